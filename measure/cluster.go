@@ -41,7 +41,8 @@ func NewCluster(etcd lease.Config, ttl time.Duration) *Cluster {
 type node struct {
 	*drm.Node
 	id    string
-	store *lease.Store // its own, by which what it left is given back
+	used  *lease.Store // by the node
+	store *lease.Store // as a supervisor has one, by which what it left is given back
 	leave context.CancelFunc
 	ended chan struct{}
 
@@ -68,6 +69,7 @@ func (c *Cluster) start(self cluster.Node, kind string) error {
 	}
 	n := &node{id: self.ID, store: store, ended: make(chan struct{})}
 	host := &parts.Host{Etcd: &cfg, Guard: n.guarded, Observe: c.observe}
+	host.Opened = func(used *lease.Store, _ *slog.Logger) { n.used = used }
 	ctx, leave := context.WithCancel(host.In(context.Background()))
 	n.leave = leave
 	n.Node, err = drm.Open(ctx, drm.Options{
@@ -172,9 +174,9 @@ func (c *Cluster) Filled(ctx context.Context, resources int, nodes ...cluster.No
 	return newest(c.Since(0)).Sub(c.bid), nil
 }
 
-// Crash ends a node as a crash of its worker does: nothing is handed off, and its leases are revoked. It returns once
-// others hold all that it held: how much that was, and how long it took from when the first of them saw that it is
-// gone.
+// Crash ends a node as a crash of its worker does: nothing is handed off, and its key is made to say that it is over. It
+// returns once others hold all that it held: how much that was, and how long it took from when the first of them saw
+// that it is gone.
 func (c *Cluster) Crash(ctx context.Context, id string) (held int, took time.Duration, err error) {
 	n := c.take(id)
 	held, before := c.Held(id), c.Ever()
@@ -182,8 +184,8 @@ func (c *Cluster) Crash(ctx context.Context, id string) (held int, took time.Dur
 	for _, other := range c.nodes {
 		running += c.Held(other.id)
 	}
-	abort(n)
-	if err := n.close(ctx); err != nil {
+	defer func() { err = errors.Join(err, n.close(ctx)) }()
+	if err := n.crash(ctx); err != nil {
 		return 0, 0, err
 	}
 	if err := c.Wait(ctx, func(now Now) bool { return now.Running == running+held && now.Ever >= before+held }); err != nil {
@@ -239,14 +241,28 @@ func (c *Cluster) take(id string) *node {
 	panic(fmt.Sprintf("end node %s: there is no such node", id))
 }
 
+// crash stops the node's runners, and then does what its supervisor would.
+func (n *node) crash(ctx context.Context) error {
+	if err := n.used.Close(); err != nil { // or it would revoke its leases, which no dead process does
+		return err
+	}
+	abort(n)
+	return cluster.EndTerm(ctx, n.store, n.lastWord(), "it was ended for a measurement", 0)
+}
+
+// lastWord is what a supervisor would know of the node.
+func (n *node) lastWord() cluster.Guarded {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.guard
+}
+
 // close tells the node to leave, waits until it has, and revokes what it may have had no time to, as a supervisor does.
 // That is every lease that it ever named: one whose grant was cut off by the end holds nothing, but would be left.
 func (n *node) close(ctx context.Context) error {
 	n.leave()
 	<-n.ended
-	n.mu.Lock()
-	g := n.guard
-	n.mu.Unlock()
+	g := n.lastWord()
 	ids := make([]cluster.LeaseID, g.Named)
 	for i := range ids {
 		ids[i] = g.Term.Lease(i)
