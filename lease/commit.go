@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,8 +14,7 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// Commit does the ops as nested transactions of one request. See cluster.Store. What is wrong with the ops
-// themselves is ErrRefused too.
+// Commit does the ops in one transaction. See cluster.Store. What is wrong with the ops themselves is ErrRefused too.
 func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, err error) {
 	if len(ops) == 0 {
 		return cluster.Answer{}, nil
@@ -31,21 +31,55 @@ func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.An
 		s.cfg.Observe("commit", time.Since(began), err)
 		answered(answer, err)
 	}()
-	request := &pb.TxnRequest{Success: make([]*pb.RequestOp, len(ops))}
-	for i, op := range ops {
-		request.Success[i] = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: s.nested(op)}}
-	}
 	seen := s.pin.seen()
-	response, err := s.txn(ctx, request)
+	answer, done, err := s.commitAll(ctx, ops)
+	if err == nil && !done {
+		answer, err = s.commitEach(ctx, ops)
+	}
 	if noSpace(err) {
 		s.noteAlarm(s.alarmIn(err))
 		answer, err = s.madeAnyway(ctx, ops, seen, err)
-		return answer, s.explain("commit", err)
 	}
+	return answer, s.explain("commit", err)
+}
+
+// commitAll does all ops if all their guards hold, and else none. They nearly always do, and one plain transaction
+// costs etcd less than a nested one for each. It does nothing for ops with which that would gain little, or not fit.
+func (s *Store) commitAll(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, done bool, err error) {
+	unfit := func(op cluster.Op) bool { return len(op.If) > 1 || len(op.Read) > 0 || op.Path == "" }
+	if len(ops) < manyOps || slices.ContainsFunc(ops, unfit) {
+		return cluster.Answer{}, false, nil
+	}
+	request := &pb.TxnRequest{}
+	for _, op := range ops {
+		s.addOp(request, op)
+	}
+	response, err := s.txn(ctx, request)
+	if err != nil || !response.Succeeded {
+		return cluster.Answer{}, false, err
+	}
+	return cluster.Answer{Rev: response.Header.Revision, Results: slices.Repeat([]cluster.Result{{Done: true}}, len(ops))}, true, nil
+}
+
+// manyOps is from how many ops on it pays to risk a request in vain.
+const manyOps = 16
+
+// commitEach does each op in a nested transaction, which reads the guarded keys if it fails.
+func (s *Store) commitEach(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	request := &pb.TxnRequest{Success: make([]*pb.RequestOp, len(ops))}
+	for i, op := range ops {
+		nested := &pb.TxnRequest{}
+		s.addOp(nested, op)
+		for _, guard := range nested.Compare {
+			nested.Failure = append(nested.Failure, read(guard.Key))
+		}
+		request.Success[i] = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: nested}}
+	}
+	response, err := s.txn(ctx, request)
 	if err != nil {
-		return cluster.Answer{}, s.explain("commit", err)
+		return cluster.Answer{}, err
 	}
-	return s.answer(ops, response)
+	return s.answer(ops, response), nil
 }
 
 func checkOps(ops []cluster.Op) error {
@@ -80,16 +114,14 @@ func checkOps(ops []cluster.Op) error {
 	return nil
 }
 
-// nested returns the transaction of one op.
-func (s *Store) nested(op cluster.Op) *pb.TxnRequest {
-	t := &pb.TxnRequest{}
+// addOp adds the guards of an op to a transaction, and what is done if they hold.
+func (s *Store) addOp(t *pb.TxnRequest, op cluster.Op) {
 	for _, g := range op.If {
 		key := s.key(g.Path)
 		// An absent key compares as revision 0.
 		t.Compare = append(t.Compare, &pb.Compare{
 			Key: key, Target: pb.Compare_MOD, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_ModRevision{ModRevision: g.Rev},
 		})
-		t.Failure = append(t.Failure, read(key))
 	}
 	switch {
 	case op.Path == "":
@@ -103,7 +135,6 @@ func (s *Store) nested(op cluster.Op) *pb.TxnRequest {
 	for _, path := range op.Read {
 		t.Success = append(t.Success, read(s.key(path)))
 	}
-	return t
 }
 
 func read(key []byte) *pb.RequestOp { return rangeOp(&pb.RangeRequest{Key: key}) }
@@ -154,7 +185,7 @@ func (s *Store) txnOn(ctx context.Context, m *member, request *pb.TxnRequest) (*
 	return response, s.pin.check(before, response.Header)
 }
 
-func (s *Store) answer(ops []cluster.Op, response *pb.TxnResponse) (cluster.Answer, error) {
+func (s *Store) answer(ops []cluster.Op, response *pb.TxnResponse) cluster.Answer {
 	a := cluster.Answer{Rev: response.Header.Revision, Results: make([]cluster.Result, len(ops))}
 	for i, op := range ops {
 		nested := response.Responses[i].GetResponseTxn()
@@ -172,7 +203,7 @@ func (s *Store) answer(ops []cluster.Op, response *pb.TxnResponse) (cluster.Answ
 			a.Results[i].Read = append(a.Results[i].Read, s.found(path, ranges[j].GetResponseRange().Kvs, a.Rev))
 		}
 	}
-	return a, nil
+	return a
 }
 
 // found is the record of one path read at a revision.

@@ -116,3 +116,53 @@ func TestCommitPassesOverADeadMember(t *testing.T) {
 	commit(t, s, put("claims/a/1"))
 	t.Logf("first commit after %v", time.Since(began))
 }
+
+// Many ops are first tried as one. A guard that doesn't hold still costs only its own op.
+func TestOneOfManyOpsFailsAlone(t *testing.T) {
+	t.Parallel()
+	s := open(t, etcdtest.Start(t).Endpoints())
+	first := commit(t, s, put("claims/a/7"))
+	var ops []cluster.Op
+	for i := range 2 * manyOps {
+		op := put(fmt.Sprint("claims/a/", i))
+		op.If = []cluster.Guard{{Path: op.Path}}
+		ops = append(ops, op)
+	}
+	answer := commit(t, s, ops...)
+	for i, r := range answer.Results {
+		want := answer.Rev
+		if i == 7 {
+			want = first.Rev
+		}
+		there := commit(t, s, cluster.Op{Read: []string{ops[i].Path}}).Results[0].Read[0]
+		if r.Done == (i == 7) || there.Deleted || there.Rev != want {
+			t.Errorf("op %d is done: %v, and has left %+v", i, r.Done, there)
+		}
+	}
+}
+
+// The statuses of many resources are found, whether none has one, the first and the last, or all.
+func TestStatusesAreFoundAmongMany(t *testing.T) {
+	t.Parallel()
+	s := open(t, etcdtest.Start(t).Endpoints())
+	var reads, all []cluster.Op
+	there := map[string]bool{}
+	for i := range cluster.MaxCommit {
+		key := cluster.Key{Kind: "a", ID: fmt.Sprintf("%03d", i)}
+		reads = append(reads, cluster.Op{Read: []string{cluster.ResourcePath(key), cluster.StatusPath(key)}})
+		all = append(all, put(cluster.StatusPath(key)))
+	}
+	for _, puts := range [][]cluster.Op{{put("resources/a/005"), put("status/a/005-other")}, {all[0], all[len(all)-1]}, all} {
+		commit(t, s, puts...)
+		for _, op := range puts {
+			there[op.Path] = true
+		}
+		for i, r := range commit(t, s, reads...).Results {
+			for j, path := range reads[i].Read {
+				if got := r.Read[j]; got.Path != path || got.Deleted == there[path] || there[path] && string(got.Value) != path {
+					t.Fatalf("among %d keys %s is read as %+v", len(there), path, got)
+				}
+			}
+		}
+	}
+}

@@ -2,8 +2,11 @@ package lease
 
 import (
 	"context"
+	"slices"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/drm-cluster/drm/cluster"
 )
@@ -26,7 +29,7 @@ func onlyReads(ops []cluster.Op) (paths []string, only bool) {
 // after a word with the leader; nested ones, as ops that write need them, go through the log, and every member reads
 // all of it in turn.
 func (s *Store) lookUp(ctx context.Context, ops []cluster.Op, paths []string) (answer cluster.Answer, err error) {
-	found, rev, err := s.find(ctx, paths, 0)
+	found, rev, err := s.findWithStatuses(ctx, paths)
 	if err != nil {
 		return cluster.Answer{}, err
 	}
@@ -36,6 +39,60 @@ func (s *Store) lookUp(ctx context.Context, ops []cluster.Op, paths []string) (a
 		found = found[len(op.Read):]
 	}
 	return answer, nil
+}
+
+// findWithStatuses does as find at the newest revision. Only resources in trouble have a status, so for many of them it
+// asks once what there is from the first to the last, and for each only if that is too much.
+func (s *Store) findWithStatuses(ctx context.Context, paths []string) ([]cluster.Record, int64, error) {
+	var statuses, others []string
+	for _, path := range paths {
+		if strings.HasPrefix(path, statusRoot) {
+			statuses = append(statuses, path)
+		} else {
+			others = append(others, path)
+		}
+	}
+	if len(statuses) < manyOps || len(others) >= maxLookUp {
+		return s.find(ctx, paths, 0)
+	}
+	between := &pb.RangeRequest{Key: s.key(slices.Min(statuses)), RangeEnd: s.key(slices.Max(statuses) + "\x00"), Limit: manyOps}
+	response, err := s.readAlone(ctx, append(s.rangesOf(others, 0), rangeOp(between)))
+	if err != nil {
+		return nil, 0, err
+	}
+	rev, there := response.Header.Revision, response.Responses[len(others)].GetResponseRange()
+	ofOthers, ofStatuses := s.recordsIn(response, others, rev), s.recordsAmong(there.Kvs, statuses, rev)
+	if there.More {
+		if ofStatuses, _, err = s.find(ctx, statuses, rev); err != nil {
+			return nil, 0, err
+		}
+	}
+	found := make([]cluster.Record, len(paths))
+	for i, path := range paths {
+		if strings.HasPrefix(path, statusRoot) {
+			found[i], ofStatuses = ofStatuses[0], ofStatuses[1:]
+		} else {
+			found[i], ofOthers = ofOthers[0], ofOthers[1:]
+		}
+	}
+	return found, rev, nil
+}
+
+// statusRoot is what every cluster.StatusPath begins with.
+const statusRoot = "status/"
+
+// recordsAmong returns the records of paths from a few keys that are all there is in their range.
+func (s *Store) recordsAmong(kvs []*mvccpb.KeyValue, paths []string, rev int64) []cluster.Record {
+	found := make([]cluster.Record, len(paths))
+	for i, path := range paths {
+		found[i] = s.found(path, nil, rev)
+		for _, kv := range kvs {
+			if string(kv.Key[len(s.cfg.Prefix):]) == path {
+				found[i] = s.record(kv)
+			}
+		}
+	}
+	return found
 }
 
 // Read returns the records of paths, any number of them, as of one revision; Deleted where there is nothing. It is

@@ -81,4 +81,14 @@ var writeMutants = []mutant{
 		edits: []edit{{"lease/joint.go", "return s.readAlone(ctx, ranges)", "return nil, context.Canceled"}},
 		in:    "lease", test: "TestAReadOutlivesTheOneItJoined", says: `is read as`,
 	},
+	{
+		rule: "An op is done only if its guards held, also among many.", broken: "many ops count as done together",
+		edits: []edit{{"lease/commit.go", "if err != nil || !response.Succeeded {", "if err != nil {"}},
+		in:    "lease", test: "TestOneOfManyOpsFailsAlone", says: `is done: true`,
+	},
+	{
+		rule: "A new holder finds the trouble of the last, however many have some.", broken: "only the first statuses are read",
+		edits: []edit{{"lease/lookup.go", "if there.More {", "if false {"}},
+		in:    "lease", test: "TestStatusesAreFoundAmongMany", says: `is read as`,
+	},
 }
