@@ -63,6 +63,8 @@ linters:
           files: ["${base-path}/cluster/*.go", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/internal/memo$
+            - github.com/drm-cluster/drm/internal/scan$
             - github.com/cespare/xxhash/v2$
             - github.com/drm-cluster/drm/internal/text$ # specs are read as people save them
         the-plan-is-pure: # no clock, no chance, no input: the same view gives every node the same plan
@@ -192,7 +194,7 @@ linters:
             - go.uber.org/zap$ # etcd's client logs to it
         small-tools-know-nothing-of-ours:
           list-mode: strict
-          files: ["${base-path}/internal/build/**", "${base-path}/internal/mask/**", "${base-path}/internal/pool/**", "${base-path}/internal/times/**", "${base-path}/internal/turns/**", "!$test"]
+          files: ["${base-path}/internal/build/**", "${base-path}/internal/mask/**", "${base-path}/internal/memo/**", "${base-path}/internal/pool/**", "${base-path}/internal/times/**", "${base-path}/internal/turns/**", "!$test"]
           allow: [$gostd]
         internal-files-as-people-save-them:
           list-mode: strict
@@ -223,6 +225,7 @@ linters:
           files: ["${base-path}/resources/*.go", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/internal/footprint$
             - golang.org/x/net/idna$
             - github.com/drm-cluster/drm/internal
             - code.dny.dev/ssrf$
@@ -347,6 +350,7 @@ linters:
           files: ["${base-path}/resources/websocket/**", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/internal/scan$
             - github.com/drm-cluster/drm/internal
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/resources$
@@ -361,6 +365,7 @@ linters:
           files: ["${base-path}/sink/**", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/internal/footprint$
             - github.com/drm-cluster/drm/internal
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/events$
@@ -402,6 +407,7 @@ linters:
           files: ["${base-path}/internal/history/**", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/internal/memo$
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/internal/times$
             - github.com/drm-cluster/drm/lease$ # how a range is said

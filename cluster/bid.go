@@ -293,13 +293,13 @@ func (l *Loop) bid(now Instant) {
 		return
 	}
 	l.grantAhead(len(due), now)
-	sent := 0
+	sent, valueOf := 0, l.bidValues(now)
 	for _, s := range due {
 		on := l.leaseWithRoom(now)
 		if on == nil {
 			break
 		}
-		l.bidFor(s, on, now)
+		l.bidFor(s, valueOf(s), on, now)
 		sent++
 	}
 	if sent > 0 {
@@ -316,9 +316,24 @@ type asking struct {
 	gap gap
 }
 
+// bidValues returns what makes the values of the claims that are bid for at one moment. Most of them are the same.
+func (l *Loop) bidValues(now Instant) func(*slot) []byte {
+	wall, texts := wallClock(), map[Arrival][]byte{}
+	return func(s *slot) []byte {
+		var a Arrival
+		if l.AllRead(FormArrival) {
+			a = l.view.arrival(s, now, wall)
+		}
+		if texts[a] == nil {
+			texts[a] = claimText(ClaimValue{Node: l.cfg.Self.ID, Arrival: a})
+		}
+		return texts[a]
+	}
+}
+
 // arrival tells of a resource that a bid is made for.
-func (v *view) arrival(s *slot, now Instant) Arrival {
-	a := Arrival{Since: wallClock(), Cause: CauseNew}
+func (v *view) arrival(s *slot, now Instant, wall time.Time) Arrival {
+	a := Arrival{Since: wall, Cause: CauseNew}
 	if s.claim != 0 {
 		a.Cause, a.Gap = CauseFreed, Duration(now.Sub(v.runlessSince(s)).Round(time.Millisecond))
 	}
@@ -331,7 +346,7 @@ func (v *view) arrival(s *slot, now Instant) Arrival {
 // wallClock is the time of day, as exact as claims tell it.
 func wallClock() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
 
-func (l *Loop) bidFor(s *slot, on *lease, now Instant) {
+func (l *Loop) bidFor(s *slot, value []byte, on *lease, now Instant) {
 	key := s.key
 	a := asking{how: ChangeNew}
 	if s.claim != 0 {
@@ -339,10 +354,6 @@ func (l *Loop) bidFor(s *slot, on *lease, now Instant) {
 	}
 	l.asking[key] = a
 	s.asked = true
-	value := l.claimValue
-	if l.AllRead(FormArrival) {
-		value = claimText(ClaimValue{Node: l.cfg.Self.ID, Arrival: l.view.arrival(s, now)})
-	}
 	l.post(request{
 		op: Op{
 			If: []Guard{{ClaimPath(key), l.view.over.claims[s]}}, Path: ClaimPath(key), Value: value, Lease: on.id,
@@ -350,7 +361,7 @@ func (l *Loop) bidFor(s *slot, on *lease, now Instant) {
 		on: on,
 		then: func(res Result, ans Answer, err error) {
 			delete(l.asking, key)
-			answered := l.cfg.Clock()
+			answered := l.out.answered
 			l.view.bidAnswered(s, answered.Sub(now), ans.Rev)
 			switch {
 			case err != nil:

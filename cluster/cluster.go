@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/drm-cluster/drm/internal/scan"
 	"github.com/drm-cluster/drm/internal/text"
 )
 
@@ -215,6 +217,9 @@ func ReadShared(spec []byte) (Shared, error) {
 	if err != nil {
 		return s, fmt.Errorf("read spec: it %w", err)
 	}
+	if sharesNothing(spec) {
+		return s, nil
+	}
 	switch err := s.read(spec); {
 	case err != nil:
 		return s, fmt.Errorf("read spec: %w", err)
@@ -224,22 +229,21 @@ func ReadShared(spec []byte) (Shared, error) {
 	return s, nil
 }
 
-// read takes only members that are called exactly so. encoding/json takes Paused for paused, which no kind does: it
-// tells quickly that there is none of any case, as in most specs.
+// sharesNothing tells quickly that a spec is an object without any shared field, as most are. Every node reads them all.
+func sharesNothing(spec []byte) bool {
+	for _, sign := range []string{`"paused"`, `"weight"`, `"requires"`, `"prefers"`, `\u006`, `\u007`} { // the last are letters
+		if bytes.Contains(spec, []byte(sign)) {
+			return false
+		}
+	}
+	return bytes.HasPrefix(spec, []byte("{")) && scan.Valid(spec)
+}
+
+// read takes only members that are called exactly so: encoding/json takes Paused for paused, which no kind does.
 func (s *Shared) read(spec []byte) error {
-	var some struct {
-		Paused   json.RawMessage `json:"paused"`
-		Weight   json.RawMessage `json:"weight"`
-		Requires json.RawMessage `json:"requires"`
-		Prefers  json.RawMessage `json:"prefers"`
-	}
-	err := typed("it", json.Unmarshal(spec, &some))
-	if err != nil || len(some.Paused)+len(some.Weight)+len(some.Requires)+len(some.Prefers) == 0 {
-		return err
-	}
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(spec, &members); err != nil {
-		return err
+		return typed("it", err)
 	}
 	for _, field := range []struct {
 		name string

@@ -21,38 +21,38 @@ type hold struct {
 	spent int64  // epochs up to this one never run again
 	how   string // how the claim came: one of the Change constants
 	gap   gap
-	came  Arrival
+	came  *ClaimValue // as it was when it came; shared with what came along
 
-	spec     json.RawMessage // the last good one
-	specRev  int64           // its mod revision; 0: not read yet
-	refused  refusal         // why nothing is run, or why a newer spec isn't
-	warning  error           // why the spec would be refused if it were put now
-	changed  bool            // a newer good spec waits for the run to end
-	searched bool            // for a last good spec in the store
+	spec    json.RawMessage // the last good one
+	specRev int64           // its mod revision; 0: not read yet
+	refused refusal         // why nothing is run, or why a newer spec isn't
+	warning error           // why the spec would be refused if it were put now
 
 	run      *run
-	origin   string     // the node that handed it off as it left; "": none
 	runless  Instant    // since when nobody has run it, until others can be told when it was open; 0: they were
-	stopped  time.Time  // when its last run had returned, by the wall clock
+	stopped  *time.Time // when its last run had returned, by the wall clock; nil: there was none
 	complete *time.Time // until when that, here or elsewhere, had passed on all that came in; nil: until it returned
-	busy     bool       // a request about the claim is under way
 	pauseTo  Instant    // no request before this, since the last one went wrong
-	trouble  trouble
-	move     *move // to another node, decided or begun; nil: it stays
-	dirty    bool  // in Loop.dirty
+	trouble  *trouble   // to change it, use ownTrouble
+	move     *move      // to another node, decided or begun; nil: it stays
 	note     note
+
+	changed  bool // a newer good spec waits for the run to end
+	searched bool // for a last good spec in the store
+	busy     bool // a request about the claim is under way
+	dirty    bool // in Loop.dirty
 }
 
 // gap is when a resource was last known to have lost its runner, to measure how long it had none.
 type gap struct {
-	from Instant   // by this node's clock, 0 if not known
-	wall time.Time // by the wall clock of the node that handed it off
+	from Instant    // by this node's clock, 0 if not known
+	wall *time.Time // by the wall clock of the node that handed it off; nil: none did
 }
 
 func (g gap) length(now Instant) time.Duration {
 	switch {
-	case !g.wall.IsZero():
-		return max(time.Since(g.wall), 0)
+	case g.wall != nil:
+		return max(time.Since(*g.wall), 0)
 	case g.from != 0:
 		return now.Sub(g.from)
 	}
@@ -114,7 +114,9 @@ func (l *Loop) onRecord(s *slot, rec Record) {
 	case rec.Path == ResourcePath(s.key) && !rec.Deleted:
 		l.onSpec(h, rec.Value, rec.Rev)
 	case rec.Path == ClaimPath(s.key) && !rec.Deleted && h.epoch == 0:
-		h.onClaim(rec.Value)
+		if claim, err := l.claims.Decode(rec.Value); err == nil {
+			h.onClaim(claim)
+		}
 	}
 	l.markDirty(h)
 }
@@ -122,7 +124,7 @@ func (l *Loop) onRecord(s *slot, rec Record) {
 // newHold begins to look after a claim that has come to a lease of this term: by a bid, from another node, or by a
 // request of which no answer came.
 func (l *Loop) newHold(s *slot) *hold {
-	h := &hold{key: s.key, slot: s, how: ChangeAdopted}
+	h := &hold{key: s.key, slot: s, how: ChangeAdopted, came: &unreadClaim, trouble: &noTrouble}
 	if bid, ok := l.asking[s.key]; ok {
 		h.how, h.gap = bid.how, bid.gap
 	}
@@ -130,20 +132,16 @@ func (l *Loop) newHold(s *slot) *hold {
 	return h
 }
 
+// unreadClaim stands for the value of a claim until that is read. It is never changed.
+var unreadClaim ClaimValue
+
 // ownClaim tells whether the newest record of a claim is a put on a lease of this term.
 func (l *Loop) ownClaim(s *slot) bool { return s.lease != 0 && s.lease.Term() == l.term.id }
 
 // onClaim notes how a claim came: from whom, if another node put it on a lease of ours.
-func (h *hold) onClaim(value []byte) {
-	var v ClaimValue
-	if json.Unmarshal(value, &v) != nil {
-		return
-	}
-	if h.came = v.Arrival; v.From != "" {
-		h.how, h.origin, h.complete = ChangeHandOff, v.Origin, v.Complete
-		if v.Stopped != nil {
-			h.gap.wall = *v.Stopped
-		}
+func (h *hold) onClaim(v *ClaimValue) {
+	if h.came = v; v.From != "" {
+		h.how, h.complete, h.gap.wall = ChangeHandOff, v.Complete, v.Stopped
 	}
 }
 
@@ -167,7 +165,7 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64) {
 	h.changed = h.changed || h.run != nil && (failing || !sameWork(h.spec, spec))
 	h.spec, h.specRev = append(json.RawMessage{}, spec...), rev
 	h.refused = refusal{}
-	h.trouble = trouble{}
+	h.trouble = &noTrouble
 	h.warning = err
 }
 
@@ -399,7 +397,7 @@ func (l *Loop) readSpec(h *hold) {
 				if !spec.Deleted {
 					l.onSpec(h, text.OrBytes(spec.Value), spec.Rev)
 				}
-				h.adoptTrouble(status, l.cfg.Clock())
+				h.adoptTrouble(status, l.out.answered)
 				if h.note.shown != nil && h.note.shown.NotHere {
 					l.view.keepFrom(h.slot, h.note.shown.Tried)
 				}
@@ -446,9 +444,9 @@ func (l *Loop) rewrite(h *hold) {
 		return
 	}
 	h.busy = true
-	value := ClaimValue{Node: l.cfg.Self.ID, Origin: h.origin}
+	value := ClaimValue{Node: l.cfg.Self.ID, Origin: h.came.Origin}
 	if l.AllRead(FormArrival) {
-		value.Arrival = h.came
+		value.Arrival = h.came.Arrival
 	}
 	l.post(request{
 		op: Op{
@@ -523,17 +521,14 @@ func (l *Loop) handOff(h *hold) {
 // back first when it takes its part again, unless the resource has come from another such node: then it has moved
 // twice, and is at home where it goes.
 func (l *Loop) handOver(h *hold) ClaimValue {
-	v := ClaimValue{Node: h.move.to.id, From: l.cfg.Self.ID, Complete: h.complete}
+	v := ClaimValue{Node: h.move.to.id, From: l.cfg.Self.ID, Stopped: h.stopped, Complete: h.complete}
 	if l.AllRead(FormArrival) {
 		v.Arrival = Arrival{Since: wallClock(), Cause: h.move.cause}
 	}
-	if !h.stopped.IsZero() {
-		v.Stopped = &h.stopped
-		if v.Cause != "" {
-			v.Gap = Duration(time.Since(h.stopped).Round(time.Millisecond))
-		}
+	if h.stopped != nil && v.Cause != "" {
+		v.Gap = Duration(time.Since(*h.stopped).Round(time.Millisecond))
 	}
-	if l.emptying() && l.view.peer(h.origin) == nil {
+	if l.emptying() && l.view.peer(h.came.Origin) == nil {
 		v.Origin = l.cfg.Self.ID
 	}
 	return v

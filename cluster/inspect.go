@@ -379,7 +379,7 @@ func (l *Loop) publishStats(now Instant) {
 	}
 	s.Nodes, s.Resources, s.Unheld = l.view.gauges(now, s.At)
 	s.Working = l.view.working()
-	if len(l.holds) <= fewHolds || now.Sub(l.counted) >= checkEvery {
+	if len(l.holds) <= fewHolds || now.Sub(l.counted) >= l.checkPause() {
 		l.counted = now
 		l.count(&s)
 	}

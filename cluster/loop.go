@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/memo"
 )
 
 // Config says how a node takes part. Required: Self.ID, Store, Runners, Clock.
@@ -103,11 +105,11 @@ func orDefault(d *time.Duration, standard time.Duration) {
 // Loop is a node's own part in the cluster. One goroutine, that of Run, owns all its state: it folds what the store
 // tells, decides, and starts and stops runners. What blocks is done beside it and comes back as a result.
 type Loop struct {
-	cfg        Config
-	claimValue []byte
-	stats      atomic.Pointer[Stats]
-	reads      atomic.Pointer[[]string] // stored forms that all nodes read; nil while this node is not registered
-	queries    chan func()
+	cfg     Config
+	claims  memo.JSON[ClaimValue]
+	stats   atomic.Pointer[Stats]
+	reads   atomic.Pointer[[]string] // stored forms that all nodes read; nil while this node is not registered
+	queries chan func()
 
 	// The inputs, beside the clock and the batches of the store.
 	results  chan func()   // what requests came to
@@ -178,7 +180,7 @@ func New(cfg Config) (*Loop, error) {
 		return nil, err
 	}
 	l := &Loop{
-		cfg: cfg, claimValue: claimText(ClaimValue{Node: cfg.Self.ID}),
+		cfg:     cfg,
 		queries: make(chan func()), results: make(chan func()), returned: make(chan *run),
 		wake: make(chan struct{}, 1), past: map[TermID]bool{}, view: newView(cfg.Self.ID),
 	}
@@ -479,7 +481,7 @@ func (l *Loop) await(f func()) {
 
 // rejoinPause grows to some seconds while no term gets as far as registering: each lists everything first, and a store
 // that is full lets nobody in.
-func rejoinPause(fruitless int) time.Duration {
-	least := 200 * time.Millisecond << min(fruitless, 3)
+func rejoinPause(failedJoins int) time.Duration {
+	least := 200 * time.Millisecond << min(failedJoins, 3)
 	return least + rand.N(4*least)
 }

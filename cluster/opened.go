@@ -11,7 +11,7 @@ import (
 // long nobody truly ran the resource; its holder does, some moments later, of all that has come to it in one key.
 
 // Opener is a Runner whose runs have something to open first, such as a connection. Opens tells whether that is open in
-// a state of its kind. Runs of other runners are open as they begin.
+// a state of its kind. Runs of other runners are open as they begin, moments after their claims say.
 type Opener interface {
 	Opens(state string) bool
 }
@@ -42,15 +42,12 @@ const (
 
 // reporter returns the Claim.Report of a run, which also notes when the run is open. An attempt in vain ends the wait
 // for that: how long it goes on is told as the trouble that it is.
-func (l *Loop) reporter(r *run, runner Runner) func(Condition) {
-	opener, opens := runner.(Opener)
-	if !opens {
-		r.open.Store(int64(r.started))
-	}
+func (r *run) reporter(runner Runner) func(Condition) {
+	opener, _ := runner.(Opener)
 	return func(c Condition) {
-		r.condition.Store(&c)
-		if r.open.Load() == 0 && (c.Attempts > 0 || opener.Opens(c.State)) {
-			r.open.Store(int64(l.cfg.Clock()))
+		r.condition.Store(r.term.conditions.share(c))
+		if opener != nil && r.open.Load() == 0 && (c.Attempts > 0 || opener.Opens(c.State)) {
+			r.open.Store(int64(r.term.cfg.Clock()))
 		}
 	}
 }

@@ -11,12 +11,22 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
+// connecting is a runner that says when it is open.
+type connecting struct{ cluster.Runner }
+
+func (connecting) Opens(state string) bool { return state == "connected" }
+
+func (r connecting) Run(ctx context.Context, c cluster.Claim) error {
+	c.Report(cluster.Condition{State: "connected"})
+	return r.Runner.Run(ctx, c)
+}
+
 // That resources are open at their new holder is told of all at once, and again when the answer was lost.
 func TestOpenedIsTold(t *testing.T) {
 	play(t, func(s *sim) {
 		s.putAll(20)
 		w := &tamper{}
-		s.start("a", tampered(w))
+		s.start("a", tampered(w), func(cfg *cluster.Config) { cfg.Runners["x"] = connecting{cfg.Runners["x"]} })
 		s.start("b")
 		s.settle(10 * time.Second)
 		time.Sleep(10 * time.Second)

@@ -52,6 +52,9 @@ func (v *view) endTerm(n Node, rev int64, st foldContext) {
 		}
 	}
 	v.forgetTerm(p)
+	if me := v.nodes[v.self]; me != nil {
+		me.wanted.sortByKey() // bids follow this order, and a store finds keys faster that lie together
+	}
 }
 
 // free takes a claim that stands from its holder.

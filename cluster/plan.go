@@ -493,6 +493,9 @@ func (c *class) prefersNode(p *peer) bool { return slices.Contains(c.preferred, 
 
 // labelText writes labels in order, each behind a mark.
 func labelText(mark string, labels map[string]string) (text string) {
+	if len(labels) == 0 {
+		return "" // as of most resources, and even to sort nothing makes garbage
+	}
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
 		text += mark + label + "=" + labels[label]
 	}

@@ -59,6 +59,7 @@ type outbox struct {
 	bidding  int           // those of them with bids
 	extra    int           // with bids, that the store has time for beside one
 	quickest time.Duration // answer of the term; 0: none yet
+	answered Instant       // when the last answer came
 	queued   int
 }
 
@@ -126,12 +127,13 @@ func bidsIn(batch []request) int {
 // answered folds an answer like a step of the watch (per key the highest revision wins), then tells the askers.
 func (l *Loop) answered(batch []request, answer Answer, err error) {
 	now := l.cfg.Clock()
+	l.out.answered = now
 	l.out.underWay--
 	l.out.bidding -= bidsIn(batch)
 	if err == nil {
-		var records []Record
+		records := make([]Record, 0, len(batch))
 		for i, r := range batch {
-			records = append(records, recordsOf(r.op, answer, answer.Results[i])...)
+			records = appendRecords(records, r.op, answer, answer.Results[i])
 			if answer.Results[i].Done && r.op.Path != "" {
 				l.lastWrite = now
 			}
@@ -155,9 +157,8 @@ func (l *Loop) answered(batch []request, answer Answer, err error) {
 	}
 }
 
-// recordsOf returns what an answered op shows of the control range.
-func recordsOf(op Op, answer Answer, result Result) []Record {
-	var records []Record
+// appendRecords appends what an answered op shows of the control range.
+func appendRecords(records []Record, op Op, answer Answer, result Result) []Record {
 	if result.Done && op.Path >= ControlFirst && op.Path < ControlEnd {
 		records = append(records, Record{
 			Path: op.Path, Value: op.Value, Lease: op.Lease, Rev: answer.Rev, Deleted: op.Delete,

@@ -72,6 +72,22 @@ type Condition struct {
 	Complete *time.Time
 }
 
+// plainConditions has one copy of each condition that is nothing but a state, as those of most runs are.
+type plainConditions [16]atomic.Pointer[Condition]
+
+// share returns a copy of a condition, which must not be changed.
+func (p *plainConditions) share(c Condition) *Condition {
+	for i := 0; i < len(p) && c == (Condition{State: c.State}); i++ {
+		if p[i].Load() == nil {
+			p[i].CompareAndSwap(nil, new(c))
+		}
+		if known := p[i].Load(); known.State == c.State {
+			return known
+		}
+	}
+	return new(c)
+}
+
 // Permanent marks an error that no node can get past until the spec changes.
 func Permanent(err error) error { return permanentError{err} }
 
@@ -114,8 +130,9 @@ var (
 type run struct {
 	hold      *hold
 	epoch     int64
+	term      *term
 	lease     *lease
-	ctx       context.Context
+	ctx, held heldContext
 	cancel    context.CancelCauseFunc
 	void      context.CancelCauseFunc // ends Claim.Held; ctx has ended before
 	started   Instant
@@ -137,15 +154,12 @@ type run struct {
 // nothing then.
 type heldContext struct {
 	context.Context
-	lease *lease
-	cfg   *Config
-	stop  time.Duration
-	right context.Context // Claim.Held: see Fence
+	run *run
 }
 
 func (c *heldContext) Err() error {
-	if c.Context.Err() == nil && !c.lease.trusted(c.cfg.Clock(), c.stop) {
-		c.lease.lose(ErrTrustEnded)
+	if r := c.run; c.Context.Err() == nil && !r.lease.trusted(r.term.cfg.Clock(), r.term.timing.stop) {
+		r.lease.lose(ErrTrustEnded)
 	}
 	return c.Context.Err()
 }
@@ -157,7 +171,7 @@ type fenceKey struct{}
 // context: context.WithTimeout has an Err of its own, which goes by what its parent was told.
 func (c *heldContext) Value(key any) any {
 	if key == (fenceKey{}) {
-		return c.right
+		return &c.run.held
 	}
 	return c.Context.Value(key)
 }
@@ -181,21 +195,20 @@ func RightOf(ctx context.Context) context.Context {
 
 // start begins a run. advance has seen to it that it may.
 func (l *Loop) start(h *hold, now Instant) {
-	r := &run{hold: h, epoch: h.epoch, lease: h.lease, started: now}
+	r := &run{hold: h, epoch: h.epoch, term: l.term, lease: h.lease, started: now}
 	held, void := context.WithCancelCause(h.lease.ctx)
 	within, cancel := context.WithCancelCause(h.lease.ctx) // beside held, not below it: a context with a child takes 0.3 KB more
-	right := &heldContext{Context: held, lease: h.lease, cfg: &l.cfg, stop: l.term.timing.stop}
-	right.right = right
-	r.ctx, r.cancel, r.void = &heldContext{within, h.lease, &l.cfg, l.term.timing.stop, right}, cancel, void
+	r.ctx, r.cancel, r.held, r.void = heldContext{within, r}, cancel, heldContext{held, r}, void
 	h.run = r
 	h.lease.runners.Add(1)
 	runner := l.cfg.Runners[h.key.Kind]
 	claim := Claim{
-		Key: h.key, Spec: h.spec, SpecRev: h.specRev, Epoch: h.epoch, Node: l.cfg.Self.ID, Held: right,
-		Change: h.arrival(), LastRun: h.lastRun(now), Past: h.trouble.past, Report: l.reporter(r, runner),
+		Key: h.key, Spec: h.spec, SpecRev: h.specRev, Epoch: h.epoch, Node: l.cfg.Self.ID, Held: &r.held,
+		Change: h.arrival(), LastRun: h.lastRun(now), Past: h.trouble.past, Report: r.reporter(runner),
 		AllRead: l.AllRead,
 	}
-	if gap := h.gap.length(now); gap >= 0 {
+	_, opens := runner.(Opener)
+	if gap := h.gap.length(now); opens && gap >= 0 {
 		l.awaitOpen(h, now.Add(-gap), now)
 	}
 	l.running.Go(func() {
@@ -203,7 +216,7 @@ func (l *Loop) start(h *hold, now Instant) {
 		if l.cfg.Begin != nil {
 			l.cfg.Begin(claim)
 		}
-		r.err = runner.Run(r.ctx, claim) // straight from here: thousands of idle runs live on small stacks, and a claim takes a tenth of one
+		r.err = runner.Run(&r.ctx, claim) // straight from here: thousands of idle runs live on small stacks, and a claim takes a tenth of one
 	})
 	// Only now: the lease counts the run from when it was made, and telling may take its time.
 	l.tell(Event{Type: Started, Key: h.key, Epoch: h.epoch, Reason: claim.Change, Gap: h.gap.length(now)})
@@ -220,7 +233,7 @@ func (h *hold) arrival() string {
 		return ChangeRenewed
 	case h.gap == gap{}:
 		return ChangeNew
-	case h.gap.wall.IsZero():
+	case h.gap.wall == nil:
 		return ChangeTakeover
 	}
 	return ChangeHandOff
@@ -234,7 +247,10 @@ func (h *hold) lastRun(now Instant) time.Time {
 	if gap := h.gap.length(now); gap >= 0 {
 		return time.Now().Add(-gap)
 	}
-	return h.stopped
+	if h.stopped != nil {
+		return *h.stopped
+	}
+	return time.Time{}
 }
 
 // giveBack sends a run back to the loop whose runner has returned. A panic of the runner is an error of its run: one
@@ -263,7 +279,7 @@ func (l *Loop) finished(r *run, now Instant) {
 	l.noteOpened(h)
 	h.run = nil
 	h.spent = max(h.spent, r.epoch)
-	h.stopped = time.Now()
+	h.stopped = new(time.Now())
 	cause := r.cause() // before cancel, which only frees the context
 	r.cancel(nil)
 	r.void(nil)
@@ -272,11 +288,13 @@ func (l *Loop) finished(r *run, now Instant) {
 		e.Gap = now.Sub(r.stopAt)
 	}
 	l.tell(e)
-	h.trouble.past = nil
+	if h.trouble.past != nil {
+		h.ownTrouble().past = nil
+	}
 	if c := r.condition.Load(); c != nil { // a run that has told nothing has received nothing
 		h.complete = c.Complete
 		if c.Err != nil && !errors.Is(cause, ErrChanged) {
-			h.trouble.past = c
+			h.ownTrouble().past = c
 		}
 	}
 	if cause == nil {
@@ -288,7 +306,7 @@ func (l *Loop) finished(r *run, now Instant) {
 // cause is why a run was to end; nil: it ended by itself. When a lease is lost its runs hear of it one after the other,
 // and of the two contexts that each has one comes first: who sees that Held has ended, and returns, has not done the
 // work.
-func (r *run) cause() error { return cmp.Or(context.Cause(r.ctx), context.Cause(r.lease.ctx)) }
+func (r *run) cause() error { return cmp.Or(context.Cause(&r.ctx), context.Cause(r.lease.ctx)) }
 
 func stopReason(cause, err error) string {
 	switch {

@@ -33,6 +33,8 @@ type term struct {
 	fresh    atomic.Int64             // Instant up to which the view is proven complete
 	overRead atomic.Bool              // every live node reads FormOver
 
+	conditions plainConditions // of its runs
+
 	wake    chan struct{} // nudges the loop; holds one
 	renewal chan struct{} // closed to stop renewing
 	over    chan struct{} // closed to stop the watchdog, when no runner is left

@@ -33,12 +33,26 @@ type trouble struct {
 	tried    []string // nodes on which it went wrong again and again, in order
 }
 
+// noTrouble is shared by all holds with which nothing is wrong, and never changed.
+var noTrouble trouble
+
+// ownTrouble returns the hold's trouble, to be changed.
+func (h *hold) ownTrouble() *trouble {
+	if h.trouble == &noTrouble {
+		h.trouble = &trouble{}
+	}
+	return h.trouble
+}
+
 // adoptTrouble goes on from the failures that an earlier holder noted: pauses between attempts and quarantine survive a
 // move, as long as they are about the same spec.
 func (h *hold) adoptTrouble(rec Record, now Instant) {
 	h.note.read = true
+	if rec.Deleted {
+		return
+	}
 	var s Status
-	if rec.Deleted || json.Unmarshal(rec.Value, &s) != nil || s.State == "" {
+	if json.Unmarshal(rec.Value, &s) != nil || s.State == "" {
 		return
 	}
 	h.note.shown = &s
@@ -46,7 +60,7 @@ func (h *hold) adoptTrouble(rec Record, now Instant) {
 	if s.SpecRev != h.specRev {
 		return
 	}
-	t := &h.trouble
+	t := h.ownTrouble()
 	t.since, t.tried, t.before = s.Since, s.Tried, s.Attempts
 	if s.NotHere {
 		return // what went wrong there says nothing about this node
@@ -78,7 +92,7 @@ func (h *hold) adoptTrouble(rec Record, now Instant) {
 // condition is how a hold fares: in the runner's words while it has any. What went wrong before counts until a runner
 // has told otherwise, or has run for a while.
 func (h *hold) condition() Condition {
-	c, t := Condition{State: stateStarting}, &h.trouble
+	c, t := Condition{State: stateStarting}, h.trouble
 	switch {
 	case h.run == nil && h.refused.state != "":
 		return Condition{State: h.refused.state, Err: h.refused.err, Attempts: t.failures}
@@ -109,7 +123,7 @@ func (h *hold) failing() (attempts int, failing bool) {
 		return 0, false
 	}
 	c := h.condition()
-	if IsNotHere(c.Err) {
+	if c.Err != nil && IsNotHere(c.Err) {
 		return tryAfter, true
 	}
 	return c.Attempts - h.trouble.before, c.Err != nil
@@ -121,7 +135,10 @@ func (h *hold) notHere() bool { return IsNotHere(h.condition().Err) }
 // updateHealth updates, once a second, what is recorded of a hold's failures, and forgets them once all has been well
 // for a while. It returns whether the resource fails here again and again.
 func (h *hold) updateHealth(self string, now Instant) (ill bool) {
-	t := &h.trouble
+	if _, failing := h.failing(); !failing && h.trouble == &noTrouble {
+		return false
+	}
+	t := h.ownTrouble()
 	if h.run != nil && now.Sub(h.run.started) >= steadyAfter {
 		t.failures, t.err, t.past = 0, nil, nil
 	}
@@ -136,14 +153,14 @@ func (h *hold) updateHealth(self string, now Instant) (ill bool) {
 	case t.well == 0:
 		t.well = now
 	case now.Sub(t.well) >= steadyAfter && h.run.stopping == nil:
-		h.trouble = trouble{well: t.well}
+		h.trouble = &noTrouble
 	}
 	return ill
 }
 
 // onRunEnded decides what becomes of a resource whose runner ended by itself.
 func (l *Loop) onRunEnded(h *hold, r *run, now Instant) {
-	t := &h.trouble
+	t := h.ownTrouble()
 	switch {
 	case r.err == nil:
 		h.refuse(stateDone, nil)
@@ -202,10 +219,10 @@ const (
 // note is what has been written about a hold beside its claim. A healthy resource has none.
 type note struct {
 	shown   *Status // what status/ holds; nil: nothing
-	read    bool    // what it held when the claim came is known
-	kept    bool    // the last good spec is in state/
 	writes  int     // of the same trouble
 	at      Instant // of the last of them
+	read    bool    // what it held when the claim came is known
+	kept    bool    // the last good spec is in state/
 	writing bool
 }
 
@@ -224,11 +241,20 @@ func (n *note) left(key Key) []string {
 // pace is for how long what was written last is to stay as it is.
 func (n *note) pace() time.Duration { return min(noteLeast<<min(n.writes, 6), noteRarest) }
 
+// checkPause is the time between two looks at all holds. Tens of thousands take a tenth of a second, and what is still
+// to be claimed is more urgent.
+func (l *Loop) checkPause() time.Duration {
+	if len(l.holds) > 10*fewHolds && len(l.asking) > 0 {
+		return 5 * checkEvery
+	}
+	return checkEvery
+}
+
 // checkHolds updates, once a second, what is recorded of each hold's failures, writes to the store what others must
 // know of them, and publishes the gauges.
 func (l *Loop) checkHolds(now Instant) {
 	l.publishStats(now)
-	if now.Sub(l.checkedAt) < checkEvery {
+	if now.Sub(l.checkedAt) < l.checkPause() {
 		return
 	}
 	l.checkedAt = now
@@ -297,7 +323,7 @@ func (l *Loop) noteStatus(h *hold, now Instant) bool {
 
 // status returns what is written below status/ about a hold in this condition.
 func (l *Loop) status(h *hold, c Condition, now Instant) *Status {
-	t := &h.trouble
+	t := h.ownTrouble()
 	if t.since.IsZero() {
 		t.since = time.Now()
 	}

@@ -76,7 +76,7 @@ func TestAHeldContextAsksTheClock(t *testing.T) {
 	now := second
 	ctx, cancel := context.WithCancelCause(l.ctx)
 	defer cancel(nil)
-	held := &heldContext{Context: ctx, lease: l, cfg: &Config{Clock: func() Instant { return now }}, stop: tm.stop}
+	held := heldOn(ctx, l, tm, &now)
 	if err := held.Err(); err != nil {
 		t.Fatalf("with trust left: %v", err)
 	}
@@ -92,7 +92,7 @@ func TestAHeldContextAsksTheClock(t *testing.T) {
 // Whoever returns because the lease is lost, before the context of the run has heard of it, has not done the work.
 func TestARunOnALostLeaseWasToEnd(t *testing.T) {
 	l := newLease(t.Context(), 1, 0, time.Second)
-	r := &run{lease: l, ctx: t.Context()}
+	r := heldOn(t.Context(), l, timing{}, new(Instant)).run
 	if err := r.cause(); err != nil {
 		t.Errorf("it ended by itself, and the cause is %v", err)
 	}
@@ -201,8 +201,7 @@ func TestTheFenceIsFoundThroughDerivedContexts(t *testing.T) {
 	tm := newTiming(8*time.Second, time.Second, time.Second)
 	l := newLease(t.Context(), 1, 0, tm.window)
 	now := Instant(0)
-	right := &heldContext{Context: l.ctx, lease: l, cfg: &Config{Clock: func() Instant { return now }}, stop: tm.stop}
-	right.right = right
+	right := heldOn(l.ctx, l, tm, &now)
 	limited, cancel := context.WithTimeout(right, time.Hour)
 	defer cancel()
 	for name, ctx := range map[string]context.Context{"with a limit": limited, "detached": context.WithoutCancel(limited)} {
@@ -220,4 +219,11 @@ func TestTheFenceIsFoundThroughDerivedContexts(t *testing.T) {
 	if err := Fence(t.Context()); err != nil {
 		t.Errorf("a context without a run is fenced: %v", err)
 	}
+}
+
+// heldOn returns Claim.Held of a run on a lease, by a clock that the test sets.
+func heldOn(ctx context.Context, l *lease, tm timing, now *Instant) *heldContext {
+	r := &run{lease: l, term: &term{timing: tm, cfg: &Config{Clock: func() Instant { return *now }}}}
+	r.ctx, r.held = heldContext{ctx, r}, heldContext{ctx, r}
+	return &r.held
 }

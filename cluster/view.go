@@ -449,6 +449,13 @@ func (l *list) all() iter.Seq[*slot] {
 	}
 }
 
+// sortByKey brings the slots into the order of their keys.
+func (l *list) sortByKey() {
+	for _, s := range slices.SortedFunc(l.all(), func(a, b *slot) int { return a.key.Compare(b.key) }) {
+		l.push(s)
+	}
+}
+
 // oldest returns since when the slot that has been longest without a holder has been so. It looks no further than the
 // first one that is as old as any can be, so that a million of the same age cost one step.
 func (l *list) oldest() Instant {

@@ -161,7 +161,8 @@ func (p *past) foldClaim(path string, r cluster.Record) {
 	var c cluster.ClaimValue
 	if !r.Deleted {
 		if c.Node = claimer(r.Value); c.Node == "" || !p.known(r) {
-			_ = json.Unmarshal(r.Value, &c) // a claim with another value is still a claim
+			decoded, _ := p.claims.Decode(r.Value) // a claim with another value is still a claim
+			c = *decoded
 		}
 		now.holder, now.released = named(cmp.Or(c.Node, "?")), c.Released
 	}
@@ -176,9 +177,7 @@ func (p *past) foldClaim(path string, r cluster.Record) {
 	if !c.Since.IsZero() {
 		m.at = c.Since
 	}
-	if c.Since.IsZero() || c.Cause == cluster.CauseNew {
-		// How long nobody ran it is not known, or nobody ever did.
-	} else {
+	if !c.Since.IsZero() && c.Cause != cluster.CauseNew { // else how long nobody ran it is not known, or nobody ever did
 		m.gap = milliseconds(c.Gap)
 	}
 	switch last, open := p.open[path]; {
@@ -291,7 +290,7 @@ func (p *past) foldRuns(id string, r cluster.Record) {
 	if r.Deleted || json.Unmarshal(r.Value, &said) != nil {
 		return
 	}
-	holder, opened := named(id), map[string]cluster.Opened{}
+	holder, opened := named(id), make(map[string]cluster.Opened, len(said.Opened))
 	for _, o := range said.Opened {
 		if of := p.resources[o.Resource]; of.holder == holder {
 			of.gap = milliseconds(o.Gap)

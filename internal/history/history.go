@@ -18,6 +18,7 @@ import (
 	"unique"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/memo"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -72,6 +73,7 @@ type past struct {
 	cordoned  map[string]bool
 	troubled  map[string]trouble
 
+	claims            memo.JSON[cluster.ClaimValue]
 	control, statuses listing
 	log
 }

@@ -60,7 +60,7 @@ func brokenBuilds() []brokenBuild {
 		},
 		{
 			check: checkFrozen, broken: "whoever writes to a connection doesn't ask the clock whether trust has ended",
-			edits:  []edit{{"cluster/run.go", "if c.Context.Err() == nil && !c.lease.trusted(c.cfg.Clock(), c.stop) {", "if false {"}},
+			edits:  []edit{{"cluster/run.go", "c.Context.Err() == nil && !r.lease.trusted(r.term.cfg.Clock(), r.term.timing.stop) {", "false {"}},
 			faults: []string{"machine frozen"},
 		},
 		{

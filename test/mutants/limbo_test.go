@@ -91,7 +91,7 @@ var limboMutants = []mutant{
 	},
 	{
 		rule: "Trouble outlives its holder.", broken: "what was noted is not read",
-		edits: []edit{{"hold.go", "h.adoptTrouble(status, l.cfg.Clock())", "_, h.note.read = status, true"}},
+		edits: []edit{{"hold.go", "h.adoptTrouble(status, l.out.answered)", "_, h.note.read = status, true"}},
 		test:  "TestBackoffOfAnEarlierHolderEnds", says: `the pause ended with its holder`,
 	},
 	{
