@@ -84,12 +84,13 @@ func newWork(with promauto.Factory, kinds []string) work {
 // Meter returns what resources and sinks are to be given, so that what they do is counted here.
 func (m *Metrics) Meter() resources.Meter {
 	w := m.work
+	states, results := resources.States(), resources.ConnectResults()
 	meter := resources.Meter{
 		Connections: func(kind, state string, n int) {
-			w.connections.WithLabelValues(known(kind, m.kinds), known(state, resources.States())).Add(float64(n))
+			w.connections.WithLabelValues(known(kind, m.kinds), known(state, states)).Add(float64(n))
 		},
 		Connects: func(kind, result string) {
-			w.connects.WithLabelValues(known(kind, m.kinds), known(result, resources.ConnectResults())).Inc()
+			w.connects.WithLabelValues(known(kind, m.kinds), known(result, results)).Inc()
 		},
 		Throttled: func(waited time.Duration) { w.throttled.Add(waited.Seconds()) },
 		Received:  func(kind string) { w.received.WithLabelValues(known(kind, m.kinds)).Inc() },

@@ -45,8 +45,11 @@ func NewEvents(log *slog.Logger) *Events {
 
 // Observe takes an event, without blocking; it may be called concurrently, but not after Close.
 func (l *Events) Observe(e cluster.Event) {
+	if eventLevel(e) == slog.LevelDebug && !l.log.Enabled(context.Background(), slog.LevelDebug) {
+		return // most are: they would crowd out the others
+	}
 	select {
-	case l.events <- &e:
+	case l.events <- new(e):
 	default:
 		l.lost.Add(1)
 	}
@@ -81,19 +84,22 @@ func (l *Events) write() {
 
 // line writes one event, at level debug when there were too many like it in this second.
 func (l *Events) line(e cluster.Event) {
-	level, attrs := eventLevel(e), eventAttrs(e)
-	if e.Type == cluster.TermStarted && e.TTL > l.Asked {
-		level = slog.LevelWarn
-		attrs = append(attrs, slog.Duration("asked", l.Asked),
-			slog.String("hint", "a shorter TTL leaves no trust after the margin, or etcd grants none so short"))
-	}
+	level := eventLevel(e)
 	if e.Key != (cluster.Key{}) && level > slog.LevelDebug && level < slog.LevelError {
 		if l.lines++; l.lines > linesPerSecond {
 			l.more[e.Type]++
 			level = slog.LevelDebug
 		}
 	}
-	l.log.LogAttrs(context.Background(), level, string(e.Type), attrs...)
+	var hint []slog.Attr
+	if e.Type == cluster.TermStarted && e.TTL > l.Asked {
+		level = slog.LevelWarn
+		hint = append(hint, slog.Duration("asked", l.Asked),
+			slog.String("hint", "a shorter TTL leaves no trust after the margin, or etcd grants none so short"))
+	}
+	if l.log.Enabled(context.Background(), level) {
+		l.log.LogAttrs(context.Background(), level, string(e.Type), append(eventAttrs(e), hint...)...)
+	}
 }
 
 func (l *Events) summarize() {
