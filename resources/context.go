@@ -5,9 +5,11 @@ import (
 	"context"
 	"fmt"
 	"runtime/debug"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/footprint"
 )
 
 // Cause tells why nothing may be done under ctx any more; nil: it may. Other than context.Cause, it looks at the clock:
@@ -71,19 +73,23 @@ func (a *asking) Err() error { return cmp.Or(a.parent.Err(), a.Context.Err()) }
 // what needs much stack, is better done on stacks that go away. A panic of f becomes one of the caller, who may be
 // guarded against it.
 func Apart(f func()) {
-	var failed error
-	done := make(chan struct{})
+	var call struct {
+		done   sync.WaitGroup
+		failed error
+	}
+	call.done.Add(1)
 	go func() {
-		defer close(done)
+		defer call.done.Done()
 		defer func() {
 			if p := recover(); p != nil {
-				failed = fmt.Errorf("%v\n%s", p, debug.Stack()) // the caller's would not tell where
+				call.failed = fmt.Errorf("%v\n%s", p, debug.Stack()) // the caller's would not tell where
 			}
 		}()
+		footprint.GrowStack()
 		f()
 	}()
-	<-done
-	if failed != nil {
-		panic(failed)
+	call.done.Wait()
+	if call.failed != nil {
+		panic(call.failed)
 	}
 }

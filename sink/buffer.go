@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/footprint"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -54,22 +55,22 @@ type Buffer[T any] struct {
 	right context.Context // ends with the claim, and with it the right to send
 	seq   uint64          // of the last message; only the goroutine that delivers uses it
 
-	useless    waste     // what expressions drop
-	refused    waste     // what the sink refuses; only the goroutine that delivers uses it, and
-	complained time.Time // when the owner last logged that
+	useless    waste      // what expressions drop
+	refused    waste      // what the sink refuses; only the goroutine that delivers uses it, and
+	complained *time.Time // when the owner last logged that; nil: never
 
 	mu      sync.Mutex
 	waiting []element[T]
-	held    int           // messages, waiting or taken: gaps don't count
-	bytes   int64         // of them
-	room    chan struct{} // closed when there is room again; nil: nobody waits
-	enough  chan struct{} // closed when there is enough for a batch; nil: nobody waits
-	cut     func()        // interrupts the delivering goroutine; nil: there is none
+	bytes   int64 // of the messages that are held
+	held    int32 // messages, waiting or taken: gaps don't count
 	closed  bool
-	lost    *time.Time        // since when messages are missing that the end of the run has dropped; nil: none are
 	full    bool              // a message had no room, and since then more than half has been in use
+	room    chan struct{}     // closed when there is room again; nil: nobody waits
+	enough  chan struct{}     // closed when there is enough for a batch; nil: nobody waits
+	cut     func()            // interrupts the delivering goroutine; nil: there is none
+	lost    *time.Time        // since when messages are missing that the end of the run has dropped; nil: none are
 	failed  error             // why the last attempt to send failed; nil: it did not
-	waited  time.Time         // when a push last had to wait for room; zero: none had to
+	waited  *time.Time        // when a push last had to wait for room; nil: none had to
 	shows   cluster.Condition // of the connection
 	joined  sync.WaitGroup
 }
@@ -102,7 +103,7 @@ var errClosed = errors.New("the run is over")
 // until the first attempt to send.
 func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner Owner[T]) {
 	b.spec, b.owner, b.right = spec, owner, c.Held
-	b.useless.since, b.refused.since = time.Unix(0, 0), time.Unix(0, 0) // so that it shows at once if the first message is dropped
+	b.useless.since, b.refused.since = &ever, &ever
 	if c.Past != nil && c.Past.Attempts > 0 {
 		b.shows.Err, b.shows.Attempts = c.Past.Err, c.Past.Attempts
 	}
@@ -124,7 +125,7 @@ func (b *Buffer[T]) Push(ctx context.Context, item T) error {
 		case <-ctx.Done():
 		}
 		b.mu.Lock()
-		b.waited = time.Now()
+		b.waited = new(time.Now())
 		b.mu.Unlock()
 	}
 }
@@ -142,7 +143,10 @@ func (b *Buffer[T]) Note(g resources.Gap) {
 func (b *Buffer[T]) Waited() time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.waited
+	if b.waited == nil {
+		return time.Time{}
+	}
+	return *b.waited
 }
 
 // Close delivers what waits and closes the sink. What is pushed later is dropped and counted as "stopped". heard is the
@@ -205,12 +209,12 @@ func (b *Buffer[T]) offer(ctx context.Context, e *element[T]) (room chan struct{
 
 // fits tells whether there is room. An empty buffer takes anything: what is too long for it would wait for ever.
 func (b *Buffer[T]) fits(size int64) bool {
-	return b.held == 0 || b.held < b.spec.MaxMessages && b.bytes+size <= int64(b.spec.MaxBytes)
+	return b.held == 0 || int(b.held) < b.spec.MaxMessages && b.bytes+size <= int64(b.spec.MaxBytes)
 }
 
 // crowded tells whether more than half of the buffer is full.
 func (b *Buffer[T]) crowded() bool {
-	return 2*b.held > b.spec.MaxMessages || 2*b.bytes > int64(b.spec.MaxBytes)
+	return 2*int(b.held) > b.spec.MaxMessages || 2*b.bytes > int64(b.spec.MaxBytes)
 }
 
 func (b *Buffer[T]) add(e element[T]) {
@@ -222,6 +226,7 @@ func (b *Buffer[T]) add(e element[T]) {
 		b.cut = cut
 		b.joined.Go(func() {
 			defer cut()
+			footprint.GrowStack()
 			b.deliver(ctx)
 		})
 	}

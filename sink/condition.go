@@ -37,9 +37,12 @@ const uselessAfter = time.Minute
 // waste tracks whether every message is dropped, from the first one on or for a while. Only the goroutine that delivers
 // uses it, except for shown, which the buffer's mutex protects.
 type waste struct {
-	since time.Time // since when every message was dropped; zero: the last one was not
-	shown error     // why; nil: people are not told
+	since *time.Time // since when every message was dropped; nil: the last one was not
+	shown error      // why; nil: people are not told
 }
+
+// ever is the since of a waste before the first message, so that it shows at once if that is dropped.
+var ever time.Time
 
 // Judge is called with the result of the spec's expressions for each message, by one goroutine at a time. A message on
 // which they fail is dropped and counted. When they fail on every message, the resource's status says so until they
@@ -55,14 +58,14 @@ func (b *Buffer[T]) Judge(err error) {
 // weigh records why a message was dropped; nil: it was not.
 func (b *Buffer[T]) weigh(w *waste, err error) {
 	switch {
-	case err == nil && w.since.IsZero():
+	case err == nil && w.since == nil:
 		return
 	case err == nil:
-		w.since = time.Time{}
-	case w.since.IsZero():
-		w.since = time.Now()
+		w.since = nil
+	case w.since == nil:
+		w.since = new(time.Now())
 		return
-	case time.Since(w.since) < uselessAfter:
+	case time.Since(*w.since) < uselessAfter:
 		return
 	}
 	b.mu.Lock()
@@ -79,8 +82,8 @@ const refusedAgain = 10 * time.Minute
 // judgeSink records how many messages of a batch the sink has refused, and why. They are lost, so the owner logs it now
 // and then. When the sink refuses every message, the resource's status says so.
 func (b *Buffer[T]) judgeSink(sent int, refused *RefusedError) {
-	if refused != nil && time.Since(b.complained) >= refusedAgain {
-		b.complained = time.Now()
+	if refused != nil && (b.complained == nil || time.Since(*b.complained) >= refusedAgain) {
+		b.complained = new(time.Now())
 		b.owner.Refused(refused)
 	}
 	if refused == nil || refused.Messages < sent {

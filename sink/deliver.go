@@ -137,7 +137,7 @@ func (b *Buffer[T]) abandon(batch []element[T]) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.lost = &since
-	b.owner.Dropped(resources.DropStopped, b.held)
+	b.owner.Dropped(resources.DropStopped, int(b.held))
 	b.waiting, b.held, b.bytes, b.cut, b.closed = nil, 0, 0, nil, true
 	b.wake()
 }

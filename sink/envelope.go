@@ -99,7 +99,7 @@ func fill(name string, m Message) string {
 		return name
 	}
 	kind, id, _ := strings.Cut(strings.TrimPrefix(m.Source, "drm/"), "/")
-	return strings.NewReplacer("{kind}", kind, "{id}", id).Replace(name)
+	return strings.ReplaceAll(strings.ReplaceAll(name, "{kind}", kind), "{id}", id)
 }
 
 // checkFill says what is wrong with a name that fill is to complete.

@@ -1,7 +1,6 @@
 package websocket
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -31,12 +30,14 @@ type address struct {
 }
 
 // header reads the secrets, gets a token if need be, and adds the epoch.
-func (h *hold) header(ctx context.Context, to address) (http.Header, error) {
+func (h *hold) header(to address) (http.Header, error) {
 	header := http.Header{}
 	var err error
 	switch {
 	case to.alien:
 	case h.callers != nil && h.callers.auth != nil:
+		ctx, cancel := resources.WithTimeout(h.ctx, time.Duration(h.spec.HandshakeTimeout), h.spec.errLate())
+		defer cancel()
 		header, err = h.callers.auth.Header(ctx)
 	default:
 		header, err = h.spec.Headers.Read()
@@ -44,8 +45,8 @@ func (h *hold) header(ctx context.Context, to address) (http.Header, error) {
 	if err != nil {
 		return nil, err
 	}
-	if to.usual && h.cookies != "" && header.Get("Cookie") == "" {
-		header.Set("Cookie", h.cookies)
+	if to.usual && h.callers != nil && h.callers.cookies != "" && header.Get("Cookie") == "" {
+		header.Set("Cookie", h.callers.cookies)
 	}
 	header.Set(resources.FenceHeader, strconv.FormatInt(h.epoch, 10))
 	return header, nil
@@ -113,7 +114,7 @@ func (h *hold) askAddress() (string, *ended) {
 	if err := h.spec.judge(to, from.URL); err != nil {
 		return "", rejected(paceBackoff, "ask url_from: %w", err)
 	}
-	h.answer, h.cookies = answer, cookiesFor(to, said)
+	h.callers.answer, h.callers.cookies = answer, cookiesFor(to, said)
 	return to, nil
 }
 

@@ -40,6 +40,9 @@ func (a *alarm) due() {
 
 // stop makes sure that the function neither runs nor will run. What it may be blocked on must have been ended before.
 func (a *alarm) stop() {
+	if a == nil {
+		return
+	}
 	a.mu.Lock()
 	a.stopped = true
 	if a.timer.Stop() {

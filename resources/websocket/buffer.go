@@ -1,6 +1,8 @@
 package websocket
 
 import (
+	"log/slog"
+
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
@@ -20,7 +22,7 @@ func (h *hold) Size(i *item) int { return len(i.data) }
 
 // Origin implements sink.Owner.
 func (h *hold) Origin() sink.Message {
-	return sink.Message{Source: "drm/" + h.key.String(), Epoch: h.epoch, Node: h.node}
+	return sink.Message{Source: "drm/" + h.key().String(), Epoch: h.epoch, Node: h.node.Value()}
 }
 
 // Fill implements sink.Owner.
@@ -40,7 +42,7 @@ func (h *hold) Dropped(reason string, n int) { h.meter.Drop(Kind, reason, n) }
 
 // Refused implements sink.Owner.
 func (h *hold) Refused(err *sink.RefusedError) {
-	h.logged().Warn("messages refused by the sink", "err", err)
+	h.logAt(slog.LevelWarn, "messages refused by the sink", "err", err)
 }
 
 // Report implements sink.Owner.

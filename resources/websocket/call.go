@@ -21,6 +21,17 @@ type callers struct {
 	auth *post.Poster   // knows the credentials of the handshake; nil: there are none
 	url  *post.Poster   // of url_from; nil: there is none
 	subs []*post.Poster // of subscribe_http
+
+	answer  any    // to url_from, for what is sent on the connection
+	cookies string // that came with it, for the handshake
+}
+
+// urlAnswer is what url_from has answered last, nil if there is none.
+func (c *callers) urlAnswer() any {
+	if c == nil {
+		return nil
+	}
+	return c.answer
 }
 
 func (r *Runner) newCallers(s *spec, url string) *callers {
@@ -78,7 +89,7 @@ func (h *hold) fetch(ctx context.Context, c *call, by *post.Poster, values terms
 	}
 	request := post.Request{Method: c.Method, URL: to, Header: http.Header{"Accept": {"application/json"}}}
 	if len(c.Body) > 0 {
-		body, err := h.spec.fill(c.Body, values, h.answer)
+		body, err := h.spec.fill(c.Body, values, h.callers.urlAnswer())
 		if err != nil {
 			return nil, fmt.Errorf("body: %w", err)
 		}

@@ -1,9 +1,11 @@
 package websocket
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"slices"
@@ -25,7 +27,8 @@ const (
 
 // open waits for this one's turn, and makes a connection that is ready to be read.
 func (h *hold) open() (*session, *ended) {
-	if d := h.budgets.Resting(resources.HostOf(h.home())); d > 0 {
+	host := resources.HostOf(h.home())
+	if d := h.budgets.Resting(host); d > 0 {
 		why := end(paceBackoff, "connect: the server has told this node that there are too many requests, and when to come again")
 		why.atLeast = d
 		return nil, why
@@ -38,7 +41,7 @@ func (h *hold) open() (*session, *ended) {
 	if h.memory.resumes(h.spec) && h.spec.Resume.Unlimited {
 		limit.Rate = resources.Rate{}
 	}
-	leave, err := h.budgets.Enter(h.ctx, h.group(), limit, func(why error) { h.buffer.ShowTrying(resources.StateWaiting, why) })
+	leave, err := h.budgets.Enter(h.ctx, cmp.Or(limit.Group, host), limit, func(why error) { h.buffer.ShowTrying(resources.StateWaiting, why) })
 	if err != nil {
 		return nil, end(paceBackoff, "connect: %w", err)
 	}
@@ -56,7 +59,7 @@ func (h *hold) connect() (*session, *ended) {
 	conn, r, why := h.dial()
 	if why != nil {
 		h.meter.Connect(Kind, why.result)
-		h.meter.Rates.Count(h.key, rates.Errors, 1)
+		h.meter.Rates.Count(h.key(), rates.Errors, 1)
 		h.memory.strayed()
 		if r != nil && r.link != nil {
 			r.link.release()
@@ -72,7 +75,7 @@ func (h *hold) connect() (*session, *ended) {
 	}
 	h.live.Store(s) // first: who sees that it is connected can send
 	s.buffer.Show(cluster.Condition{State: resources.StateConnected})
-	s.logged().Info("connected", "resumed", s.resumed)
+	s.logAt(slog.LevelInfo, "connected", "resumed", s.resumed)
 	s.setAlarms()
 	return s, nil
 }
@@ -84,12 +87,8 @@ func (h *hold) dial() (*websocket.Conn, *stream, *ended) {
 	if why != nil {
 		return nil, nil, why
 	}
-	limit := time.Duration(h.spec.HandshakeTimeout)
-	late := fmt.Errorf("no answer within %s (handshake_timeout)", limit)
-	ctx, cancel := resources.WithTimeout(h.ctx, limit, late)
-	header, err := h.header(ctx, to)
-	cancel()
-	r := &stream{}
+	header, err := h.header(to)
+	r := newStream()
 	if err != nil {
 		return nil, r, failedDial(err)
 	}
@@ -104,7 +103,7 @@ func (h *hold) dial() (*websocket.Conn, *stream, *ended) {
 		return nil, r, rejected(paceBackoff, "connect: the server compresses in a way that drm does not know, so that the next connection is made without; "+
 			"set compression to false")
 	case isTimeout(err):
-		return nil, r, failedDial(late)
+		return nil, r, failedDial(h.spec.errLate())
 	case err != nil:
 		return nil, r, failedDial(err)
 	}
@@ -113,6 +112,11 @@ func (h *hold) dial() (*websocket.Conn, *stream, *ended) {
 	}
 	r.link.opened(conn)
 	return conn, r, nil
+}
+
+// errLate says that a handshake took too long.
+func (s *spec) errLate() error {
+	return fmt.Errorf("no answer within %s (handshake_timeout)", time.Duration(s.HandshakeTimeout))
 }
 
 // dialer has the settings of the spec and makes the connection that r reads from.

@@ -15,15 +15,49 @@ import (
 type dialSlots struct {
 	mu    sync.Mutex
 	free  int // free slots; below 0 when some went on without one
+	kept  int // so many of them no new connection gets, so that one that has begun seldom waits
 	begun turns.Line[struct{}]
 	fresh turns.Line[struct{}]
 }
 
-func newDialSlots() *dialSlots { return &dialSlots{free: 2 * runtime.GOMAXPROCS(0)} }
+func newDialSlots() *dialSlots {
+	cores := runtime.GOMAXPROCS(0)
+	return &dialSlots{free: 4 * cores, kept: 3 * cores}
+}
+
+// ticket is a place in a line for a slot.
+type ticket struct {
+	called <-chan struct{} // gets a value when the slot is there; nil: it was at once
+	forget func() bool     // the context
+}
+
+// wait returns when there is a slot, or the context has ended. It needs next to no stack.
+func (t ticket) wait() {
+	if t.called != nil {
+		<-t.called
+	}
+}
+
+// used is called when the wait is over.
+func (t ticket) used() {
+	if t.forget != nil {
+		t.forget()
+	}
+}
+
+// lineUp is for a connection that has not begun. Thousands wait with such tickets, before they take any memory.
+func (s *dialSlots) lineUp(ctx context.Context) ticket { return s.join(ctx, &s.fresh) }
+
+// begin says that the wait for such a ticket is over.
+func (s *dialSlots) begin(t *ticket) {
+	t.used()
+	*t = ticket{} // or it would be kept for as long as the connection
+	s.leave()
+}
 
 // work calls f, which uses the processor, once there is a slot or ctx has ended.
 func (s *dialSlots) work(ctx context.Context, f func()) {
-	s.take(ctx, &s.fresh)
+	s.take(ctx)
 	defer s.leave()
 	f()
 }
@@ -31,24 +65,32 @@ func (s *dialSlots) work(ctx context.Context, f func()) {
 // wait calls f, which waits for others, from within work, and lends its slot out meanwhile.
 func (s *dialSlots) wait(ctx context.Context, f func()) {
 	s.leave()
-	defer s.take(ctx, &s.begun)
+	defer s.take(ctx)
 	f()
 }
 
-func (s *dialSlots) take(ctx context.Context, line *turns.Line[struct{}]) {
+func (s *dialSlots) take(ctx context.Context) {
+	t := s.join(ctx, &s.begun)
+	t.wait()
+	t.used()
+}
+
+func (s *dialSlots) join(ctx context.Context, line *turns.Line[struct{}]) ticket {
 	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.free > s.kept || s.free > 0 && line == &s.begun { // so nobody waits in that line
+		s.free--
+		return ticket{}
+	}
 	t := line.Join(struct{}{})
-	s.assign()
-	s.mu.Unlock()
-	select {
-	case <-t.Called:
-	case <-ctx.Done(): // to stop, go on without a slot
+	return ticket{t.Called, context.AfterFunc(ctx, func() { // to stop, go on without a slot
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if line.Leave(t) {
 			s.free--
+			t.Call()
 		}
-	}
+	})}
 }
 
 func (s *dialSlots) leave() {
@@ -62,7 +104,7 @@ func (s *dialSlots) leave() {
 func (s *dialSlots) assign() {
 	for s.free > 0 {
 		line := &s.begun
-		if line.Len() == 0 {
+		if line.Len() == 0 && s.free > s.kept {
 			line = &s.fresh
 		}
 		t := line.First()

@@ -20,6 +20,9 @@ func TestDialSlots(t *testing.T) {
 		began := time.Now()
 		for range all {
 			done.Go(func() {
+				turn := s.lineUp(t.Context())
+				turn.wait()
+				s.begin(&turn)
 				s.work(t.Context(), func() {
 					most.Store(max(most.Load(), begun.Add(1)))
 					defer begun.Add(-1)

@@ -39,15 +39,15 @@ type link struct {
 
 	mu   sync.Mutex
 	open *websocket.Conn // nil during the handshake
-	last time.Time       // after which nothing is read; zero: there is no such time yet
+	last *time.Time      // after which nothing is read; nil: there is no such time yet
 
 	// Owned by the reading goroutine:
-	read  int              // bytes read during the handshake
 	await func() error     // called before each read that may wait; nil during the handshake
 	brief time.Duration    // for how long a read may wait; 0: until the time that await sets
 	came  time.Time        // when the last byte was read
-	short bool             // that read took all there was
 	level time.Time        // when we last knew that everything sent so far had been read
+	read  int32            // bytes read during the handshake
+	short bool             // the last read took all there was
 	first [1]byte          // what woke the session
 	chunk *[readAhead]byte // nil while the connection is idle
 	ahead []byte           // what was read and not yet asked for
@@ -128,8 +128,8 @@ func (l *link) Write(b []byte) (int, error) {
 func (l *link) SetReadDeadline(t time.Time) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.last.IsZero() && (t.IsZero() || t.After(l.last)) {
-		t = l.last
+	if l.last != nil && (t.IsZero() || t.After(*l.last)) {
+		t = *l.last
 	}
 	return l.Conn.SetReadDeadline(t)
 }
@@ -138,9 +138,9 @@ func (l *link) SetReadDeadline(t time.Time) error {
 func (l *link) finish(within time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.last.IsZero() {
-		l.last = time.Now().Add(within)
-		_ = l.Conn.SetReadDeadline(l.last) // fails if it is closed: then nothing is read anyway
+	if l.last == nil {
+		l.last = new(time.Now().Add(within))
+		_ = l.Conn.SetReadDeadline(*l.last) // fails if it is closed: then nothing is read anyway
 	}
 }
 
@@ -148,8 +148,8 @@ func (l *link) finish(within time.Duration) {
 func (l *link) pause(d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.last.IsZero() {
-		l.last = l.last.Add(d)
+	if l.last != nil {
+		*l.last = l.last.Add(d)
 	}
 }
 
@@ -173,7 +173,7 @@ func (l *link) Read(b []byte) (int, error) {
 func (l *link) readHandshake(b []byte) (n int, err error) {
 	l.slots.wait(l.ctx, func() { n, err = l.Conn.Read(b) })
 	l.came = time.Now()
-	if l.read += n; l.read > maxHandshake {
+	if l.read += int32(n); l.read > maxHandshake {
 		return 0, errHandshakeBig
 	}
 	return n, err

@@ -70,7 +70,7 @@ func (s *session) ping() time.Duration {
 
 // pingMessage sends the text that is a ping. It counts as a message, and waits for none: it is asked for in time.
 func (s *session) pingMessage() {
-	text, err := s.spec.fill(s.spec.Ping.Message, terms{Resume: s.memory.values()}, s.answer)
+	text, err := s.spec.fill(s.spec.Ping.Message, terms{Resume: s.memory.values()}, s.callers.urlAnswer())
 	if err != nil {
 		s.fail(end(paceBackoff, "ping: %w", err))
 		return

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"time"
 	"unicode/utf8"
 
@@ -51,7 +52,7 @@ func (s *session) read() (received, terms, error) {
 		return received{data: data, text: text, alive: true}, values, nil
 	}
 	s.meter.Receive(Kind)
-	s.meter.Rates.Count(s.key, rates.Messages, 1)
+	s.meter.Rates.Count(s.key(), rates.Messages, 1)
 	if text && s.spec.ValidateUTF8 && !utf8.Valid(data) {
 		s.meter.Drop(Kind, resources.DropInvalidUTF8, 1)
 		s.hangUp(websocket.CloseInvalidFramePayloadData)
@@ -111,7 +112,7 @@ func (s *session) leaveOut(r io.Reader) error {
 	s.seq++
 	why := fmt.Sprintf("a message of more than %d bytes was left out; see max_message_size and max_decompressed_size", s.spec.limit())
 	s.buffer.Note(resources.Gap{From: began, To: time.Now(), Reason: why})
-	s.logged().Warn(why)
+	s.logAt(slog.LevelWarn, why)
 	return errLeftOut
 }
 
@@ -162,7 +163,7 @@ func (s *session) rest() error {
 
 // woken returns why a wait has ended; nil if there is something to do.
 func (s *session) woken(err error) error {
-	if at := s.nextTask(); isTimeout(err) && !at.IsZero() && !time.Now().Before(at) {
+	if at := s.nextTask(); !at.IsZero() && isTimeout(err) && !time.Now().Before(at) {
 		return nil
 	}
 	return err
@@ -171,8 +172,8 @@ func (s *session) woken(err error) error {
 // nextTask is when something is to be done even if nothing comes; zero: never.
 func (s *session) nextTask() time.Time {
 	at := s.repeats.next()
-	if len(s.waiting) > 0 && (at.IsZero() || s.turn.Before(at)) {
-		at = s.turn
+	if len(s.waiting) > 0 && s.pace != nil && (at.IsZero() || s.pace.turn.Before(at)) {
+		at = s.pace.turn
 	}
 	return at
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // repeats are subscriptions that control sends again, after pauses like those between connections. Else a server that
-// refuses one would be asked as fast as it answers, and might ban us. The zero value has nothing to send.
+// refuses one would be asked as fast as it answers, and might ban us.
 type repeats struct {
 	pauses resources.Pauses
 	last   time.Time // when they were sent
@@ -20,7 +20,10 @@ type repeats struct {
 
 // next is when there is something to do about them; zero: never.
 func (r *repeats) next() time.Time {
-	if r.due.IsZero() {
+	switch {
+	case r == nil:
+		return time.Time{}
+	case r.due.IsZero():
 		return r.calm
 	}
 	return r.due
@@ -28,14 +31,14 @@ func (r *repeats) next() time.Time {
 
 // repeatLater schedules the subscriptions to be sent again, and shows why.
 func (s *session) repeatLater(field string, said []byte) {
-	r := &s.repeats
+	if s.repeats == nil {
+		s.repeats = &repeats{pauses: s.spec.Reconnect.Pauses(0), last: s.since}
+	}
+	r := s.repeats
 	if !r.due.IsZero() {
 		return // this is another answer to the same
 	}
 	now := time.Now()
-	if r.last.IsZero() {
-		r.pauses, r.last = s.spec.Reconnect.Pauses(0), s.since
-	}
 	r.due = now.Add(r.pauses.Next(now.Sub(r.last)))
 	why := fmt.Errorf("%s: the subscriptions are to be sent again%s", field, resources.Said(said))
 	s.buffer.Show(cluster.Condition{State: resources.StateConnected, Err: why, Attempts: r.pauses.Failures, NextTry: r.due})
@@ -43,7 +46,7 @@ func (s *session) repeatLater(field string, said []byte) {
 
 // repeat sends the subscriptions when it is time, and clears the status when the server has accepted them.
 func (s *session) repeat() error {
-	r, now := &s.repeats, time.Now()
+	r, now := s.repeats, time.Now()
 	switch {
 	case r.next().IsZero() || now.Before(r.next()):
 		return nil

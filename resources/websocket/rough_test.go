@@ -121,7 +121,7 @@ func TestThousandsOfConnections(t *testing.T) {
 	if mean := pauses / many; mean < 25*time.Second || mean > 35*time.Second || h.pauses.Failures != many {
 		t.Errorf("%d failures counted, with pauses of %s on average", h.pauses.Failures, mean)
 	}
-	if pause := closedAfter(time.Minute).delay(&h.pauses); pause > time.Second {
+	if pause := closedAfter(time.Minute).delay(h.pauses); pause > time.Second {
 		t.Errorf("waits %s after a stable minute, want at most 1s", pause)
 	}
 }

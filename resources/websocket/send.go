@@ -23,14 +23,14 @@ const sendPatience = 5 * time.Second
 func (r *Runner) enter(h *hold) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.held[h.key.ID] = h
+	r.held[h.id] = h
 }
 
 func (r *Runner) leave(h *hold) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.held[h.key.ID] == h {
-		delete(r.held, h.key.ID)
+	if r.held[h.id] == h {
+		delete(r.held, h.id)
 	}
 }
 

@@ -31,14 +31,14 @@ type session struct {
 	greeting any          // the last message of the handshake, if subscriptions name it
 	every    atomic.Int64 // between two pings, as the server has asked; 0: as the spec says
 
-	repeats     repeats
+	repeats     *repeats // nil: there never were any
 	waiting     []string // messages to send when send_rate allows
 	waitingSize int      // bytes of them
 
-	leave  func() // gives up its place among those of its group
-	alarms []*alarm
-	cause  atomic.Pointer[ended] // why an alarm ended it
-	broken atomic.Pointer[ended] // why nothing can be written any more
+	leave          func()                // gives up its place among those of its group
+	pings, renewal *alarm                // nil: there are none
+	cause          atomic.Pointer[ended] // why an alarm ended it
+	broken         atomic.Pointer[ended] // why nothing can be written any more
 
 	writing sync.Mutex // messages and pings; other control frames go in between
 }
@@ -58,10 +58,10 @@ func (h *hold) newSession(conn *websocket.Conn, r *stream) *session {
 // setAlarms starts to ping, and to count down to the renewal.
 func (s *session) setAlarms() {
 	if s.spec.Ping.Type != pingNone {
-		s.alarms = append(s.alarms, setAlarm(s.untilPing(), s.ping))
+		s.pings = setAlarm(s.untilPing(), s.ping)
 	}
 	if s.spec.MaxLifetime > 0 {
-		s.alarms = append(s.alarms, setAlarm(s.lifetime(), s.renew))
+		s.renewal = setAlarm(s.lifetime(), s.renew)
 	}
 }
 
@@ -69,9 +69,8 @@ func (s *session) setAlarms() {
 func (s *session) close() {
 	s.live.CompareAndSwap(s, nil)
 	_ = s.link.Close() // first, so that an alarm that writes ends; it may have been closed before
-	for _, a := range s.alarms {
-		a.stop()
-	}
+	s.pings.stop()
+	s.renewal.stop()
 	s.link.release()
 	if s.leave != nil {
 		s.leave()
@@ -81,14 +80,17 @@ func (s *session) close() {
 // serve reads until the connection is over, closes it and returns what ended it. Its own stack stays small: see stream.
 func (s *session) serve() (why *ended) {
 	var err error
+	resources.Apart(func() {
+		s.arrive(s)
+		err = s.listen(noTime)
+	})
 	for err == nil {
-		resources.Apart(func() { err = s.listen() })
-		if err != nil {
-			break
-		}
-		if err = s.link.idle(); err != nil {
-			resources.Apart(func() { err = s.woken(err) })
-		}
+		err = s.link.idle()
+		resources.Apart(func() {
+			if err = s.woken(err); err == nil {
+				err = s.listen(moment)
+			}
+		})
 	}
 	resources.Apart(func() { why = s.over(err) })
 	return why
@@ -109,15 +111,16 @@ func (s *session) over(err error) *ended {
 
 // listen reads messages, and sends what send_rate allows, until no more have come. Then it sets a deadline: for the
 // next byte, or for the next message to send. It never sends in the middle of a message that comes in slow parts.
-func (s *session) listen() error {
-	for {
+// The first message is waited for as long as given, further ones for a moment.
+func (s *session) listen(wait time.Duration) error {
+	for ; ; wait = moment {
 		if err := errors.Join(s.repeat(), s.flush()); err != nil {
 			return err
 		}
 		if s.gap != nil && !s.resumed && len(s.waiting) == 0 && s.broken.Load() == nil {
 			s.tellGap()
 		}
-		s.stream.brief = min(moment, s.untilTask())
+		s.stream.brief = min(wait, s.untilTask())
 		m, values, err := s.read()
 		if errors.Is(err, errQuiet) {
 			return s.rest()

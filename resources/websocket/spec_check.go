@@ -56,7 +56,7 @@ func (s *spec) checkAddress() error {
 	var address error
 	switch {
 	case s.URLFrom == nil:
-		address = s.checkOwnURL()
+		address = s.checkOwnURL(s.URL)
 	case s.URL != "":
 		address = resources.Wrong("url", "is given with url_from, which gives another; leave one of them out")
 	default:
@@ -71,8 +71,8 @@ func (s *spec) checkAddress() error {
 }
 
 // checkOwnURL says what is wrong with the url, which may have holes for secrets.
-func (s *spec) checkOwnURL() error {
-	plain, err := s.Secrets.CheckURL("url", s.URL)
+func (s *spec) checkOwnURL(raw string) error {
+	plain, err := s.Secrets.CheckURL("url", raw)
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (s *spec) checkOwnURL() error {
 // checkURL says what is wrong with the url of a websocket.
 func (s *spec) checkURL(field, raw string) error {
 	overlooked := resources.CheckURL(field, raw, "ws", "wss")
-	if overlooked != nil && !cluster.IsOverlooked(overlooked) {
+	if len(s.Network.Ports) == 0 || overlooked != nil && !cluster.IsOverlooked(overlooked) {
 		return overlooked
 	}
 	_, port, err := net.SplitHostPort(resources.HostOf(raw))
@@ -228,14 +228,6 @@ func (h *hold) home() string {
 		return h.spec.URLFrom.URL
 	}
 	return h.url
-}
-
-// group names those that a connect_limit is shared with.
-func (h *hold) group() string {
-	if h.spec.ConnectLimit.Group != "" {
-		return h.spec.ConnectLimit.Group
-	}
-	return resources.HostOf(h.home())
 }
 
 // siteOf returns scheme, host and port of a url that was checked.

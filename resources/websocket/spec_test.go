@@ -1,6 +1,7 @@
 package websocket
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -76,11 +77,11 @@ func TestSpecsAreShared(t *testing.T) {
 	runner := New(Options{Sinks: sink.NewSet(sink.Options{})})
 	read := func(fields string) *spec {
 		t.Helper()
-		s, err := readSpec([]byte(`{"url": "ws://x.example/` + fields))
+		_, s, err := runner.specs.read([]byte(`{"url": "ws://x.example/` + fields))
 		if err != nil {
 			t.Fatal(err)
 		}
-		return runner.share(s)
+		return s
 	}
 	a, b := read(`1"}`), read(`2", "subscribe": ["x"]}`)
 	for range 10 {
@@ -93,5 +94,26 @@ func TestSpecsAreShared(t *testing.T) {
 	}
 	if read(`6"}`) == a {
 		t.Error("specs are kept for ever")
+	}
+}
+
+// Whatever stands in the place of the url, a spec is read the same after one that is like it.
+func TestAlikeSpecsAreJudgedEach(t *testing.T) {
+	const good = `"ws://x.example/a"`
+	for _, form := range []string{`{"url": URL}`, `{"network": {"ports": [80]}, "url":URL}`, `{"subscribe": [URL], "url": ` + good + `}`} {
+		for _, url := range []string{
+			`"ws://y.example/?a=1\u0026b=2"`, `"ws://x.example:81/"`, `"http://x.example/"`, `"ws://x.example/${secret:none}"`,
+			`"ws://x.example/a "`, "\"ws://x.example/\xff\"", `""`, `null`, `7`, ``, `"ws://x.example/a", "nonsense": "b"`,
+		} {
+			var specs alikeSpecs
+			if _, _, err := specs.read([]byte(strings.Replace(form, "URL", good, 1))); err != nil {
+				t.Fatal(err)
+			}
+			raw := []byte(strings.Replace(form, "URL", url, 1))
+			want, wrong := readSpec(raw)
+			if got, _, err := specs.read(raw); got != want.URL || fmt.Sprint(err) != fmt.Sprint(wrong) {
+				t.Errorf("%s: %q, %v; alone it is %q, %v", raw, got, err, want.URL, wrong)
+			}
+		}
 	}
 }

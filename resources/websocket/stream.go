@@ -3,6 +3,7 @@ package websocket
 import (
 	"errors"
 	"net"
+	"sync"
 	"time"
 )
 
@@ -13,14 +14,19 @@ import (
 // own making and returns with that: the session then waits for the next byte at the top of a small stack.
 type stream struct {
 	net.Conn
-	link   *link
-	frames frames
-	brief  time.Duration // for how long to wait for the next message; 0: for as long as it takes
-	made   bool          // the last message is the one of our making
+	link    *link
+	frames  frames
+	brief   time.Duration // for how long to wait for the next message; 0: for as long as it takes
+	request *[]byte       // of the handshake, until it is sent; nil: it is
+	made    bool          // the last message is the one of our making
 }
 
-// moment is for how long a message is waited for deep down: what comes more often costs nothing extra.
-const moment = 10 * time.Millisecond
+const (
+	// moment is for how long a message is waited for deep down: what comes more often costs nothing extra.
+	moment = 10 * time.Millisecond
+	// noTime is enough for what has been read already.
+	noTime = time.Nanosecond
+)
 
 var (
 	empty    = [2]byte{0x82, 0} // a binary message
@@ -34,8 +40,51 @@ func (s *stream) quiet() bool {
 	return made
 }
 
+// requests is memory for the requests of handshakes.
+var requests = sync.Pool{New: func() any { return new([]byte) }}
+
+func newStream() *stream { return &stream{request: requests.Get().(*[]byte)} }
+
+// Write implements net.Conn. The request of the handshake is gathered, and sent when its answer is asked for.
+func (s *stream) Write(b []byte) (int, error) {
+	if s.request == nil {
+		return s.Conn.Write(b)
+	}
+	*s.request = append(*s.request, b...)
+	return len(b), nil
+}
+
+// WriteString spares net/http a copy of each header.
+func (s *stream) WriteString(text string) (int, error) {
+	if s.request == nil {
+		return s.Conn.Write([]byte(text))
+	}
+	*s.request = append(*s.request, text...)
+	return len(text), nil
+}
+
+// WriteByte tells net/http that the request is gathered here. It would take 4 KiB for each one otherwise.
+func (s *stream) WriteByte(c byte) error {
+	_, err := s.Write([]byte{c})
+	return err
+}
+
+// sendRequest sends the request of the handshake.
+func (s *stream) sendRequest() error {
+	_, err := s.Conn.Write(*s.request)
+	*s.request = (*s.request)[:0]
+	requests.Put(s.request)
+	s.request = nil
+	return err
+}
+
 // Read implements net.Conn.
 func (s *stream) Read(b []byte) (int, error) {
+	if s.request != nil {
+		if err := s.sendRequest(); err != nil {
+			return 0, err
+		}
+	}
 	s.link.brief = 0
 	if s.frames.whole() {
 		s.link.brief = s.brief
@@ -58,11 +107,11 @@ type frames struct {
 	answered bool // the head is over
 	begun    bool // something came after the head
 	text     bool // the line of the head that is passing is not empty
+	parted   bool // of the last message more frames are to come
 
 	header int    // bytes of a frame's header that have passed; 0 also once all of it has
 	length int    // bytes of its long form of the payload's length that are missing
 	left   uint64 // bytes of its payload that are missing
-	parted bool   // of the last message more frames are to come
 }
 
 // whole tells that whatever comes next is the first frame of a message, or a control frame.

@@ -2,6 +2,7 @@ package websocket
 
 import (
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"time"
@@ -159,7 +160,7 @@ func (s *session) holds(field string, x condition, values terms) bool {
 func (s *session) doubt(err error) {
 	if !s.doubted {
 		s.doubted = true
-		s.logged().Warn("an expression fails; no other is told of on this connection", "err", err)
+		s.logAt(slog.LevelWarn, "an expression fails; no other is told of on this connection", "err", err)
 	}
 }
 

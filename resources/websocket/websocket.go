@@ -37,10 +37,10 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
-	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
+	"unique"
 
 	"golang.org/x/time/rate"
 
@@ -75,13 +75,12 @@ type Runner struct {
 	meter   resources.Meter
 	log     *slog.Logger
 
+	specs        alikeSpecs
 	slots        *dialSlots
 	writeBuffers sync.Pool // of the library's making, shared by all connections
 
-	mu    sync.Mutex
-	held  map[string]*hold // by id
-	alike [4]*spec         // the specs read last, without their urls
-	read  int              // how many specs were read
+	mu   sync.Mutex
+	held map[string]*hold // by id
 }
 
 // New returns a Runner.
@@ -106,7 +105,7 @@ func New(o Options) *Runner {
 
 // Check implements cluster.Runner: it says what is wrong with a spec, without looking at files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {
-	_, err := readSpec(raw)
+	_, _, err := r.specs.read(raw)
 	return err
 }
 
@@ -119,7 +118,12 @@ func (r *Runner) Opens(state string) bool { return resources.IsOpen(state) }
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	var h *hold
 	var err error
-	resources.Apart(func() { r.slots.work(ctx, func() { h, err = r.newHold(ctx, c) }) })
+	var turn ticket
+	resources.Apart(func() {
+		if h, err = r.newHold(ctx, c); err == nil {
+			turn = r.slots.lineUp(ctx)
+		}
+	})
 	if err != nil {
 		return cluster.Permanent(err)
 	}
@@ -127,9 +131,12 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	for {
 		var s *session
 		var why *ended
-		resources.Apart(func() { s, why = h.open() })
+		turn.wait()
+		resources.Apart(func() {
+			h.slots.begin(&turn)
+			s, why = h.open()
+		})
 		if why == nil {
-			resources.Apart(func() { h.arrive(s) })
 			why = s.serve()
 		} else {
 			h.strand(why)
@@ -142,64 +149,62 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 		if err := resources.Wait(ctx, delay); err != nil {
 			return err
 		}
+		turn = r.slots.lineUp(ctx)
 	}
 }
 
-// hold is one resource for the time of one run.
+// hold is one resource for the time of one run. There may be tens of thousands: what few of them need lies behind
+// pointers, here and in a session.
 type hold struct {
 	*Runner
 	ctx       context.Context
 	url       string
 	spec      *spec // all else that it says, which others may share
-	key       cluster.Key
+	id        string
 	epoch     int64
-	node      string
+	node      unique.Handle[string]
 	report    func(cluster.Condition)
 	seq       uint64 // of the last message, or gap: the buffer comes to the same
 	buffer    sink.Buffer[item]
-	pauses    resources.Pauses
-	callers   *callers       // nil: nobody is called before a connection
-	answer    any            // to url_from, for what is sent on the connection
-	cookies   string         // that came with it, for the handshake
-	memory    *memory        // nil: nothing is resumed
-	pace      *rate.Limiter  // of messages that are sent; nil: none
-	turn      time.Time      // of the next message that waits for it; zero: none has asked for one
-	gap       *resources.Gap // that the sink has not been told of; nil: none
-	connected bool           // it was, until the run ended
-	plain     bool           // without compression, which the server has got wrong
-	shown     string         // the state in the figures; owned by the buffer
+	pauses    *resources.Pauses // nil: no connection has ended yet
+	callers   *callers          // nil: nobody is called before a connection
+	memory    *memory           // nil: nothing is resumed
+	pace      *sendPace         // nil: messages are sent at once
+	gap       *resources.Gap    // that the sink has not been told of; nil: none
+	connected bool              // it was, until the run ended
+	plain     bool              // without compression, which the server has got wrong
+	shown     string            // the state in the figures; owned by the buffer
 
 	live    atomic.Pointer[session] // that messages can be sent on
 	leaving *session                // open until the next one is; nil: there is none
 }
 
+func (h *hold) key() cluster.Key { return cluster.Key{Kind: Kind, ID: h.id} }
+
 func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*hold, error) {
-	spec, err := readSpec(c.Spec)
+	url, spec, err := r.specs.read(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, err
 	}
-	url := spec.URL
-	spec = r.share(spec)
 	h := &hold{
 		Runner: r,
 		ctx:    ctx,
 		url:    url,
 		spec:   spec,
-		key:    c.Key,
+		id:     c.Key.ID,
 		epoch:  c.Epoch,
-		node:   c.Node,
+		node:   unique.Make(c.Node),
 		report: c.Report,
 
-		pauses:  spec.Reconnect.Pauses(0),
 		callers: r.newCallers(spec, url),
 		gap:     resources.GapBefore(c),
 	}
-	h.memory = newMemory(spec.Resume, r.book, c, func(what string, err error) { h.logged().Warn(what, "err", err) })
+	h.memory = newMemory(spec.Resume, r.book, c, func(what string, err error) { h.logAt(slog.LevelWarn, what, "err", err) })
 	if spec.SendRate != (resources.Rate{}) {
-		h.pace = rate.NewLimiter(rate.Limit(spec.SendRate.PerSecond()), 1)
+		h.pace = &sendPace{Limiter: rate.NewLimiter(rate.Limit(spec.SendRate.PerSecond()), 1)}
 	}
 	if c.Past != nil {
-		h.pauses.Failures = c.Past.Attempts
+		h.pauses = new(spec.Reconnect.Pauses(c.Past.Attempts))
 	}
 	h.buffer.Open(r.sinks, spec.Sink, &spec.Buffer, c, h)
 	if h.memory != nil && h.gap != nil {
@@ -209,26 +214,15 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*hold, error) {
 	return h, nil
 }
 
-// share takes the url out of a spec, and returns a spec read lately that is otherwise equal, if there is one. Most of
-// thousands of resources differ only in their url, and a spec takes a kilobyte.
-func (r *Runner) share(s *spec) *spec {
-	s.URL = ""
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, other := range r.alike {
-		if reflect.DeepEqual(other, s) {
-			return other
-		}
-	}
-	r.alike[r.read%len(r.alike)] = s
-	r.read++
-	return s
+// logAt logs a line that names the resource. A logger of its own would cost each resource some hundred bytes.
+func (h *hold) logAt(level slog.Level, message string, args ...any) {
+	h.log.Log(h.ctx, level, message, append([]any{"", h}, args...)...)
 }
 
-// logged returns a logger that names the resource. It is made anew each time, because keeping it would cost each
-// resource some hundred bytes.
-func (h *hold) logged() *slog.Logger {
-	return h.log.With("kind", Kind, "resource", h.key.ID, "epoch", h.epoch, "url", resources.RedactURL(h.home()))
+// LogValue implements slog.LogValuer, so that no url is redacted for a line that is left out.
+func (h *hold) LogValue() slog.Value {
+	return slog.GroupValue(slog.String("kind", Kind), slog.String("resource", h.id), slog.Int64("epoch", h.epoch),
+		slog.String("url", resources.RedactURL(h.home())))
 }
 
 // judge reports why there is no connection and returns how long to wait before the next attempt, or an error if there
@@ -242,12 +236,15 @@ func (h *hold) judge(why *ended) (time.Duration, error) {
 		return 0, cluster.Permanent(why)
 	}
 	h.connected = false
-	delay := why.delay(&h.pauses)
+	if h.pauses == nil {
+		h.pauses = new(h.spec.Reconnect.Pauses(0))
+	}
+	delay := why.delay(h.pauses)
 	if why.pace == paceNow {
-		h.logged().Info("connection renewed", "after", why.worked.Round(time.Second))
+		h.logAt(slog.LevelInfo, "connection renewed", "after", why.worked.Round(time.Second))
 		return delay, nil
 	}
-	h.logged().Warn("connection lost", "state", why.state, "retry_in", delay.Round(time.Millisecond), "err", why)
+	h.logAt(slog.LevelWarn, "connection lost", "state", why.state, "retry_in", delay.Round(time.Millisecond), "err", why)
 	h.buffer.Show(cluster.Condition{State: why.state, Err: why, Attempts: h.pauses.Failures, NextTry: time.Now().Add(delay)})
 	return delay, nil
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
+	"golang.org/x/time/rate"
 
 	"github.com/drm-cluster/drm/resources"
 )
@@ -18,9 +19,30 @@ const (
 	maxWaitingSize = 4 << 20
 )
 
+// sendPace is how fast messages may be sent.
+type sendPace struct {
+	*rate.Limiter
+	turn time.Time // of the next message that waits for it; zero: none has asked for one
+}
+
+// wait returns how long the next message has to wait. When it need not, it has used its turn.
+func (p *sendPace) wait() time.Duration {
+	if p == nil {
+		return 0
+	}
+	if p.turn.IsZero() {
+		p.turn = time.Now().Add(p.Reserve().Delay())
+	}
+	left := time.Until(p.turn)
+	if left <= 0 {
+		p.turn = time.Time{}
+	}
+	return left
+}
+
 // say sends what a template makes of the values, when send_rate allows it.
 func (s *session) say(t template, values terms) error {
-	text, err := s.spec.fill(t, values, s.answer)
+	text, err := s.spec.fill(t, values, s.callers.urlAnswer())
 	if err != nil {
 		return end(paceBackoff, "send: %w", err)
 	}
@@ -40,10 +62,7 @@ func (s *session) say(t template, values terms) error {
 // step may depend on them.
 func (s *session) flush() error {
 	for len(s.waiting) > 0 {
-		if s.pace != nil && s.turn.IsZero() {
-			s.turn = time.Now().Add(s.pace.Reserve().Delay())
-		}
-		if left := time.Until(s.turn); left > 0 {
+		for left := s.pace.wait(); left > 0; left = s.pace.wait() {
 			if s.open {
 				return nil
 			}
@@ -52,7 +71,7 @@ func (s *session) flush() error {
 			}
 		}
 		text := s.waiting[0]
-		s.waiting, s.waitingSize, s.turn = s.waiting[1:], s.waitingSize-len(text), time.Time{}
+		s.waiting, s.waitingSize = s.waiting[1:], s.waitingSize-len(text)
 		if s.write(websocket.TextMessage, []byte(text)) != nil {
 			break // the rest would fail alike; what the other side said is still to be read
 		}

@@ -22,4 +22,9 @@ var inputMutants = []mutant{
 		edits: []edit{{"internal/text/lines.go", "			line = nil\n", "			line = append(line, part...)\n"}},
 		in:    "internal/text", test: "TestLongLineTakesNoMemory", says: `bytes were taken`,
 	},
+	{
+		rule: "Each spec is judged, however like a good one it is.", broken: "the url of an alike spec is not checked",
+		edits: []edit{{"resources/websocket/spec_alike.go", "p.spec.checkOwnURL(url) == nil", "true"}},
+		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
+	},
 }
