@@ -6,46 +6,92 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"strconv"
+	"sync/atomic"
 	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources/websocket"
 )
 
 // A worker collects garbage at half of what is in use, so that it stays small. One that makes much of it, as when it
-// delivers thousands of events a second, would spend a quarter of its time on that: it may let some gather
-// (docs/internals/decisions.md).
+// delivers thousands of events a second, would spend a quarter of its time on that: it may let some gather. One that
+// opens thousands of new websockets collects sooner, since the holes that garbage leaves between them stay for as long
+// as they do (docs/internals/decisions.md).
 const (
-	calmPercent = 50       // of what is in use
-	busyPercent = 400      // the same at the most, while much is made
-	busyRoom    = 64 << 20 // bytes that may gather meanwhile
+	calmPercent  = 50       // of what is in use
+	densePercent = 20       // the same, while many new websockets are opened
+	busyPercent  = 400      // the same at the most, while much is made
+	busyRoom     = 64 << 20 // bytes that may gather meanwhile
 
 	garbageEvery = 250 * time.Millisecond
-	calmMost     = 1 << 20 // bytes made in that time that are not much
+	calmMost     = 1 << 20           // bytes made in that time that are not much
+	manyNew      = 100               // websockets started in that time that are many
+	openedWithin = 20 * garbageEvery // after their start
 )
 
-// balanceGarbage sets at how much garbage the next collection begins, by how much is made, until ctx ends. Another GOGC
-// than that which a worker is given by itself is an operator's word, which stands.
-func balanceGarbage(ctx context.Context) {
+// garbage decides at how much garbage the next collection begins.
+type garbage struct {
+	rush    chan struct{} // gets a value when what another node held is about to come here
+	started atomic.Int64  // new websockets, since the last look
+	denseTo time.Time
+}
+
+func newGarbage() *garbage { return &garbage{rush: make(chan struct{}, 1)} }
+
+// observe takes a cluster event, without blocking.
+func (g *garbage) observe(e cluster.Event) {
+	switch {
+	case e.Type == cluster.Started && e.Reason == cluster.ChangeNew && e.Key.Kind == websocket.Kind:
+		g.started.Add(1)
+	case e.Type == cluster.NodeGone, e.Type == cluster.NodeLeaving:
+		select {
+		case g.rush <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// balance does so until ctx ends. Another GOGC than that which a worker is given by itself is an operator's word, which
+// stands.
+func (g *garbage) balance(ctx context.Context) {
 	if os.Getenv("GOGC") != strconv.Itoa(calmPercent) {
 		return
 	}
 	read := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	metrics.Read(read)
 	before, percent := read[0].Value.Uint64(), calmPercent
-	tick := time.NewTicker(garbageEvery)
-	defer tick.Stop()
 	for {
+		rushed := false
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-g.rush:
+			rushed = true
+		case <-time.After(garbageEvery):
 		}
 		metrics.Read(read)
 		now := read[0].Value.Uint64()
-		if next := garbagePercent(now-before, read[1].Value.Uint64()); next != percent {
+		if next := g.percent(rushed, now-before, read[1].Value.Uint64()); next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
 		before = now
 	}
+}
+
+// percent is how much may gather until the next look, of what is in use.
+func (g *garbage) percent(rushed bool, made, live uint64) int {
+	if g.started.Swap(0) >= manyNew {
+		g.denseTo = time.Now().Add(openedWithin)
+	}
+	switch {
+	case rushed: // a takeover would be half over before it showed in what was made
+		g.denseTo = time.Time{}
+		return garbagePercent(busyRoom, live)
+	case time.Now().Before(g.denseTo):
+		return densePercent
+	}
+	return garbagePercent(made, live)
 }
 
 // garbagePercent is how much may gather, of what is in use, when so many bytes were made since the last look.

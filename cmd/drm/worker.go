@@ -48,8 +48,9 @@ const lastWord = 50 * time.Millisecond
 // worker is a program that holds the built-in kinds, written with package drm.
 type worker struct {
 	*node
-	store *lease.Store
-	drm   *drm.Node
+	store   *lease.Store
+	drm     *drm.Node
+	garbage *garbage
 	port
 }
 
@@ -69,7 +70,7 @@ func work(p process, s *settings) (err error) {
 		return exits(exitError, err)
 	}
 	guard.Tell(cluster.Guarded{}) // from now on signals do what they should, and the supervisor may pass them on
-	w := &worker{node: n}
+	w := &worker{node: n, garbage: newGarbage()}
 	if err := w.openPort(); err != nil {
 		return err
 	}
@@ -94,7 +95,8 @@ func (w *worker) open(guard *supervise.Pipe) error {
 	w.limitFiles(cfg)
 	host := &parts.Host{
 		Etcd: &cfg, Guard: guard.Tell, Exit: w.exit, Access: w.access, Dev: w.dev, Routes: []served.Route{w.conditionRoute()},
-		Opened: func(store *lease.Store, log *slog.Logger) { w.store, w.log = store, log },
+		Observe: w.garbage.observe,
+		Opened:  func(store *lease.Store, log *slog.Logger) { w.store, w.log = store, log },
 	}
 	w.drm, err = drm.Open(host.In(context.Background()), drm.Options{
 		Prefix: w.prefix, ID: w.node.node, Zone: w.zone, Labels: w.labels, Capacity: w.capacity, Weight: w.weight,
@@ -137,7 +139,7 @@ func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}) error {
 	defer servers.Wait()
 	defer shut()
 	failed := make(chan error, 3)
-	servers.Go(func() { balanceGarbage(serving) })
+	servers.Go(func() { w.garbage.balance(serving) })
 	files, _ := descriptors.Read() // the kinds tell when there is no limit to go by
 	servers.Go(func() { failed <- api.Serve(serving, w.access.Listen(files.Listener(w.listener)), w.drm.Handler()) })
 	if w.probeListener != nil {

@@ -79,7 +79,7 @@ func (s *supervisor) untilExit() syscall.WaitStatus {
 	defer look.Stop()
 	var tooLong <-chan time.Time
 	lifeline := s.Lifeline
-	shrink := time.NewTimer(started)
+	shrink := time.NewTicker(shrinkEvery)
 	defer shrink.Stop()
 	for {
 		select {
@@ -97,7 +97,6 @@ func (s *supervisor) untilExit() syscall.WaitStatus {
 			tooLong = s.pass(syscall.SIGTERM, s.pass(syscall.SIGINT, tooLong))
 		case <-shrink.C:
 			footprint.Shrink()
-			shrink.Reset(shrinkEvery)
 		case <-tooLong:
 			s.worker.Signal(syscall.SIGKILL)
 			s.Log.Error("worker did not end; killed it", "worker", s.worker.PID)
