@@ -173,7 +173,9 @@ func TestWhatIsNoEventIsRefused(t *testing.T) {
 }
 
 func TestAFullOrAbsentStoreIsNoFaultOfThePublisher(t *testing.T) {
-	d, e := newDesk(t, func(c *embed.Config) { c.QuotaBackendBytes = 2 << 20 })
+	t.Parallel()
+	// etcd knows its size as of its last batch, and a quick machine makes all these requests within one.
+	d, e := newDesk(t, func(c *embed.Config) { c.QuotaBackendBytes, c.BackendBatchLimit = 2<<20, 1 })
 	big := `"` + strings.Repeat("x", 900_000) + `"`
 	for i := 0; ; i++ {
 		status, answer := d.post("orders", big, asJSON)
