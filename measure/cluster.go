@@ -124,7 +124,7 @@ func (c *Cluster) observe(e cluster.Event) {
 		}
 		c.terms++
 	case cluster.TermEnded:
-		if e.Reason != "leaving" {
+		if e.Reason != "leaving" && !errors.Is(e.Err, lease.ErrClosed) { // or by Crash
 			c.lostTerms++
 		}
 	}
@@ -243,11 +243,13 @@ func (c *Cluster) take(id string) *node {
 
 // crash stops the node's runners, and then does what its supervisor would.
 func (n *node) crash(ctx context.Context) error {
+	g := n.lastWord()
 	if err := n.used.Close(); err != nil { // or it would revoke its leases, which no dead process does
 		return err
 	}
+	n.leave()
 	abort(n)
-	return cluster.EndTerm(ctx, n.store, n.lastWord(), "it was ended for a measurement", 0)
+	return cluster.EndTerm(ctx, n.store, g, "it was ended for a measurement", 0)
 }
 
 // lastWord is what a supervisor would know of the node.

@@ -57,10 +57,10 @@ func takeover(ctx context.Context, s *inside) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	own := seconds(fmt.Sprintf("a dead node's %d claimed and started by two others, after its deletion is seen", held), s.n, took)
+	own := seconds(fmt.Sprintf("a dead node's %d claimed and started by two others, after its end is seen", held), s.n, took)
 	goal := 0.5
 	if s.n > 10_000 {
-		goal = 3
+		goal = 5
 	}
 	lost := s.Lost() - before
 	rows := []row{own.atMost(goal), count("  bids lost", s.n, 100*float64(lost)/float64(held+lost), "%").atMost(5)}

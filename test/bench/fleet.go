@@ -69,11 +69,17 @@ func killBoth(ctx context.Context, s *stage) ([]row, error) {
 	if err := calm(ctx, 2*s.b.ttl); err != nil {
 		return nil, err
 	}
-	return s.crash(ctx, "kill -9 of worker and supervisor", "takeover-lost", (s.b.ttl * 3 / 4).Seconds(), func(n *fleet.Node) error {
+	rows, err := s.crash(ctx, "kill -9 of worker and supervisor", "takeover-lost", (s.b.ttl * 3 / 4).Seconds(), func(n *fleet.Node) error {
 		n.Supervisor.Kill()
 		n.Worker.Kill()
 		return nil
 	})
+	if err != nil {
+		return nil, err
+	}
+	rows = rows[:len(rows)-1] // over seconds, etcd's time is that of renewals
+	others, err := s.othersLose(ctx, rows[0])
+	return append(rows, others...), err
 }
 
 // pauseWorker: the supervisor ends it before etcd can give its resources to others.
@@ -99,6 +105,9 @@ func (s *stage) crash(ctx context.Context, what, picture string, goal float64, c
 	}
 	before, err := s.seen.Record(ctx)
 	if err != nil {
+		return nil, err
+	}
+	if err := calm(ctx, time.Second); err != nil { // what filling the cluster has left to do is not part of this
 		return nil, err
 	}
 	at, worked := time.Now(), s.b.etcdWorked()

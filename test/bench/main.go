@@ -118,7 +118,7 @@ func run(ctx context.Context) (err error) {
 		for _, n := range sizes {
 			fmt.Fprintf(os.Stderr, "%s, %d resources … ", p.name, n)
 			began := time.Now()
-			measured, err := b.compare(ctx, p, n)
+			measured, err := b.repeat(ctx, p, n)
 			if err != nil {
 				return fmt.Errorf("measure %s with %d resources: %w", p.name, n, err)
 			}

@@ -116,30 +116,36 @@ func (s *inside) mutexClaims(ctx context.Context, drm row) (rows []row, err erro
 	return []row{perSecond("a concurrency.Mutex for each, three nodes waiting for all", m.n, m.n, time.Since(began)).against(drm)}, nil
 }
 
-func (s *inside) mutexTakeover(ctx context.Context, drm row) (rows []row, err error) {
+func (s *inside) mutexTakeover(ctx context.Context, drm row) ([]row, error) {
+	n, took, err := s.mutexesTaken(ctx, (*concurrency.Session).Close) // which revokes its lease
+	return []row{perSecond("  a concurrency.Mutex for each, two nodes waiting for all", n, n, took).against(drm)}, err
+}
+
+// mutexesTaken ends the node that has all locks, and returns how many they are, and when others had them.
+func (s *inside) mutexesTaken(ctx context.Context, end func(*concurrency.Session) error) (n int, took time.Duration, err error) {
 	m, err := s.mutexes(ctx, "standby")
 	if err != nil {
-		return nil, err
+		return 0, 0, err
 	}
 	defer func() { err = errors.Join(err, m.close()) }()
 	m.want(m.n)
 	m.lock(m.nodes[0])
 	if err := m.got(); err != nil {
-		return nil, err
+		return 0, 0, err
 	}
 	m.want(m.n)
 	m.lock(m.nodes[1:]...)
 	if err := s.queued(ctx, m); err != nil {
-		return nil, err
+		return 0, 0, err
 	}
 	began := time.Now()
-	if err := m.nodes[0].Close(); err != nil { // revokes its lease
-		return nil, fmt.Errorf("close session: %w", err)
+	if err := end(m.nodes[0]); err != nil {
+		return 0, 0, fmt.Errorf("end session: %w", err)
 	}
 	if err := m.got(); err != nil {
-		return nil, err
+		return 0, 0, err
 	}
-	return []row{perSecond("  a concurrency.Mutex for each, two nodes waiting for all", m.n, m.n, time.Since(began)).against(drm)}, nil
+	return m.n, time.Since(began), nil
 }
 
 // queued waits until every node's wish for every lock is in etcd.

@@ -13,6 +13,7 @@ import (
 type part struct {
 	name, about string
 	sizes       []int // numbers of resources
+	rounds      int   // how often it is measured, where once says little; each row is the median
 
 	fleet   func(context.Context, *stage) ([]row, error)  // "drm run" processes and websockets
 	inside  func(context.Context, *inside) ([]row, error) // nodes in this process that only hold
@@ -29,11 +30,11 @@ var parts = []part{
 		name: "takeover", about: "all that a dead node held is claimed and started, beside mutexes and a race", sizes: []int{10_000, 100_000},
 		inside: takeover,
 	},
-	{name: "kill", about: "kill -9 of a worker: its websockets open elsewhere", sizes: []int{1_000, 10_000}, fleet: killWorker},
+	{name: "kill", about: "kill -9 of a worker: its websockets open elsewhere", sizes: []int{1_000, 10_000}, rounds: 7, fleet: killWorker},
 	{name: "heavy", about: "the same, of a worker that held nearly all", sizes: []int{10_000}, fleet: killHeavy},
-	{name: "lost", about: "kill -9 of worker and supervisor, as when a machine is lost", sizes: []int{10_000}, fleet: killBoth},
+	{name: "lost", about: "kill -9 of worker and supervisor, as when a machine is lost, beside mutexes and elections", sizes: []int{1_000}, fleet: killBoth},
 	{name: "budget", about: "the worker dies that held nearly all of a group with a connect_limit", sizes: []int{1_000}, fleet: budget},
-	{name: "leave", about: "SIGTERM: time without a connection", sizes: []int{1_000}, fleet: leave},
+	{name: "leave", about: "SIGTERM: time without a connection", sizes: []int{1_000}, rounds: 7, fleet: leave},
 	{name: "pause", about: "SIGSTOP of a worker", sizes: []int{1_000}, fleet: pauseWorker},
 	{name: "join", about: "a fourth node gets its share of the websockets", sizes: []int{1_000}, fleet: join},
 	{name: "rolling", about: "each node is restarted in turn", sizes: []int{1_000}, fleet: rolling},

@@ -17,6 +17,8 @@ type row struct {
 	Resources int     `json:"resources"`
 	Value     float64 `json:"value"`
 	Unit      string  `json:"unit"`
+	// Range is the least and the most of several rounds, whose median Value is.
+	Range []float64 `json:"range,omitempty"`
 	// Earlier is the same figure with the build that -beside names.
 	Earlier *float64 `json:"earlier,omitempty"`
 	// Baseline marks a figure of something else than drm; Ratio is then drm's figure divided by it.
@@ -88,10 +90,14 @@ func table(out io.Writer, rows []row) error {
 }
 
 func (r row) measured() string {
-	if r.Earlier == nil {
-		return quantity(r.Value, r.Unit)
+	text := quantity(r.Value, r.Unit)
+	if r.Range != nil {
+		text += fmt.Sprintf(", from %s to %s", number(r.Range[0]), number(r.Range[1]))
 	}
-	return fmt.Sprintf("%s (earlier: %s)", quantity(r.Value, r.Unit), number(*r.Earlier))
+	if r.Earlier != nil {
+		text += fmt.Sprintf(" (earlier: %s)", number(*r.Earlier))
+	}
+	return text
 }
 
 func (r row) verdict() string {

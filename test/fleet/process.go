@@ -131,16 +131,13 @@ func (p *Process) RSS() int64 {
 	return 0
 }
 
-// ProcessorTime returns how much processor time a process has used so far, in steps of 10 ms; 0 when it has ended.
+// ProcessorTime returns how much processor time a process has used so far; 0 when it has ended.
 func ProcessorTime(pid int) time.Duration {
-	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	if err != nil {
+	var used unix.Timespec
+	if unix.ClockGettime(int32(^pid<<3|2), &used) != nil { // the clock that clock_getcpuclockid(3) names
 		return 0
 	}
-	fields := bytes.Fields(text[bytes.LastIndexByte(text, ')')+1:])
-	user, _ := strconv.Atoi(string(fields[11]))
-	system, _ := strconv.Atoi(string(fields[12]))
-	return time.Duration(user+system) * 10 * time.Millisecond
+	return time.Duration(used.Nano())
 }
 
 // Running returns the pids of the processes that run a program, by its path.
