@@ -229,7 +229,8 @@ func ReadShared(spec []byte) (Shared, error) {
 	return s, nil
 }
 
-// sharesNothing tells quickly that a spec is an object without any shared field, as most are. Every node reads them all.
+// sharesNothing tells quickly that a spec is an object without any shared field, as most are. Every node reads them
+// all.
 func sharesNothing(spec []byte) bool {
 	for _, sign := range []string{`"paused"`, `"weight"`, `"requires"`, `"prefers"`, `\u006`, `\u007`} { // the last are letters
 		if bytes.Contains(spec, []byte(sign)) {
@@ -300,6 +301,18 @@ func ReadCordon(value []byte) Cordon {
 	var c Cordon
 	if json.Unmarshal(value, &c) != nil {
 		return Cordon{Reason: string(value)}
+	}
+	return c
+}
+
+// Mark returns the cordon to put on a node that has this one: what was said of it before stands, as long as nothing
+// else is said now.
+func (c Cordon) Mark(reason string, drain bool, now time.Time) Cordon {
+	if c.Since.IsZero() || c.Drain != drain {
+		c.Since = now.UTC().Truncate(time.Second)
+	}
+	if c.Drain = drain; reason != "" {
+		c.Reason = reason
 	}
 	return c
 }

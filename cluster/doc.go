@@ -20,16 +20,27 @@
 //  5. bid.go:bid claims what is this node's part of that; move.go:beginMoves chooses what it gives away.
 //  6. hold.go:advance decides the next step for each claim about which something has changed.
 //  7. run.go:start runs it, in a goroutine of its own.
-//  8. request.go:flush sends the guarded writes that these steps have asked for.
+//  8. store.go:flush sends the guarded writes that these steps have asked for.
 //
 // No step calls an earlier one. Answers to writes, and runners that have returned, come in at step 1 as the watch does.
-// Beside this path term.go grants the leases that claims are on, and trust.go says until when a node may act on them.
+//
+// # Beside this path
+//
+//	cluster.go   what lies in the store, and where
+//	view.go      what a node knows of that
+//	term.go      a node's own key, and the leases that its claims are on
+//	trust.go     until when it may act on them
+//	takeover.go  how it is proven that another node's runners are over
+//	trouble.go   what becomes of a resource that fails
+//	trial.go     whether that is the fault of its node
+//	inspect.go   what a node tells: events, gauges, answers
+//	snapshot.go  the same view for programs that take no part
 //
 // # Words
 //
-// docs/words.md and docs/internals/words.md say what resource, term, claim, epoch, view, plan, runner and hand-off mean.
-// Beside them a hold is a claim of this node's term and what is known about it, a bid is an attempt to claim, a peer is
-// a node as the view has it, and a run is one life of a runner.
+// docs/words.md and docs/internals/words.md say what resource, term, claim, epoch, view, plan, runner and hand-off
+// mean. Beside them a hold is a claim of this node's term and what is known about it, a bid is an attempt to claim, a
+// peer is a node as the view has it, and a run is one life of a runner.
 //
 // # What is promised, and what it rests on
 //
@@ -49,9 +60,9 @@
 //   - a request times out: its outcome is unknown. What the watch shows later is adopted, run or given back.
 //   - the store can't be reached: trust runs out, runners stop, the term ends; the node lists anew when it can.
 //   - a process dies: its supervisor writes into the node's key that the term is over, and others rewrite its claims
-//     (over.go).
+//     (takeover.go:EndTerm).
 //   - a machine is lost: the node that looks after it asks the store when it was last heard of, and writes the same as
-//     soon as its runners must be over (ward.go). What can't be proven so expires.
+//     soon as its runners must be over (takeover.go:lookAfterWard). What can't be proven so expires.
 //   - the loop hangs: renewals stop, since they need its tick, and the watchdog ends trust without it.
 //   - a runner doesn't stop: the process ends (Config.Exit), and its supervisor revokes the leases.
 package cluster

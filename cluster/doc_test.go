@@ -5,7 +5,9 @@ import (
 	"go/parser"
 	"go/token"
 	"os"
+	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 )
 
@@ -32,6 +34,20 @@ func TestDocNamesWhatExists(t *testing.T) {
 		}
 		if !found {
 			t.Errorf("there is no %s", n[0])
+		}
+	}
+}
+
+// A reader of doc.go has heard of every file.
+func TestDocNamesEveryFile(t *testing.T) {
+	text, err := os.ReadFile("doc.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, _ := filepath.Glob("*.go") // the pattern is well-formed
+	for _, file := range files {
+		if file != "doc.go" && !strings.HasSuffix(file, "_test.go") && !strings.Contains(string(text), file) {
+			t.Errorf("doc.go doesn't name %s", file)
 		}
 	}
 }

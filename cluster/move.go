@@ -1,9 +1,487 @@
 package cluster
 
 import (
+	"cmp"
+	"container/heap"
+	"iter"
 	"slices"
 	"time"
 )
+
+// Moves are for evenness alone, so they wait until nothing more urgent is left, and are as few as can be.
+const (
+	// quiet is how long nodes must neither have come nor gone before anything moves.
+	quiet = 2 * time.Second
+	// maxInFlight bounds a node's moves under way.
+	maxInFlight = 256
+	// cooldown is how long a resource that was moved stays where it is.
+	cooldown = 30 * time.Second
+	// balancePause is how long a node that has found nothing to give away doesn't look again.
+	balancePause = 100 * time.Millisecond
+	// brakeFor is for how long nothing moves at most after more than half of the nodes have vanished at once: they may
+	// all be back in a moment. What they held is claimed all the same, within the capacity of those left.
+	brakeFor = 30 * time.Second
+
+	bandExact  = 0 // percent of a node's part by which it may be off before anything moves
+	bandUneven = 2 // when resources differ in weight, and not every sum can be made
+	bandChurn  = 5 // while resources come and go, which evens out or undoes itself
+)
+
+// calm is what a node remembers so that it moves no more than it must.
+type calm struct {
+	changed  Instant // when a node last came, went, or changed what it may be given
+	churned  Instant // when a resource last came or went
+	braked   Instant // until when the brake is on
+	before   int     // nodes there were before they vanished
+	again    Instant // when to look again for what to give away
+	vanishes []Instant
+	moving   map[*slot]*peer   // own moves decided, of which no record has come yet
+	moved    map[*slot]Instant // resources that another node moved here, and when
+	unfit    map[*slot][]*peer // resources that came here since those nodes can't run them
+}
+
+// transfer is something that this node is to hand off.
+type transfer struct {
+	slot  *slot
+	to    *peer
+	cause string
+}
+
+// flow is how much weight this node is to give to another.
+type flow struct {
+	to     *peer
+	class  *class // nil: of any
+	weight int64
+	cause  string
+}
+
+// quietFrom is when nodes have neither come nor gone for long enough for moves to begin.
+func (c *calm) quietFrom() Instant { return c.changed.Add(quiet) }
+
+// vanished takes in that a node went without leaving, when there were so many.
+func (c *calm) vanished(now Instant, nodes int, p *peer) {
+	within := now.Add(-time.Duration(p.TTL))
+	c.vanishes = append(slices.DeleteFunc(c.vanishes, func(t Instant) bool { return t < within }), now)
+	there := nodes - 1 + len(c.vanishes)
+	if 2*len(c.vanishes) > there {
+		c.braked, c.before = now.Add(brakeFor), max(c.before, there)
+	}
+}
+
+// balance returns what this node is to begin handing off now so that all bear their parts. inflight is how many of its
+// moves are under way; may tells whether a resource held here can be moved and isn't being moved. Only the one who has
+// too much acts, but all who see the same would have it do the same.
+func (v *view) balance(now Instant, inflight int, may func(*slot) bool) (moves []transfer) {
+	me := v.nodes[v.self]
+	if me == nil || !me.accepts() || inflight > maxInFlight/2 || !v.calmEnough(now) {
+		return nil
+	}
+	idle := func(s *slot) bool {
+		_, ahead := v.leaseByWatch[s] // answered, and the watch is yet to tell
+		return !ahead && may(s)
+	}
+	for s := range v.calm.moving {
+		if idle(s) {
+			delete(v.calm.moving, s) // it came to nothing
+		}
+	}
+	flows := v.flows(me, now)
+	if now < v.calm.again || !slices.ContainsFunc(flows, func(f flow) bool { return v.credit(f.to) > 0 }) {
+		return nil
+	}
+	moves = v.pickMoves(me, flows, maxInFlight-inflight, now, v.credit, idle)
+	if len(moves) == 0 {
+		v.calm.again = max(v.calm.again, now.Add(balancePause))
+	}
+	return moves
+}
+
+// calmEnough tells whether it is time for moves: nodes stay, all plan alike, and all but a few resources are held.
+func (v *view) calmEnough(now Instant) bool { return v.whyNoMoves(now) == "" }
+
+// whyNoMoves says why it is no time for moves, "" when it is.
+func (v *view) whyNoMoves(now Instant) string {
+	c := &v.calm
+	if now >= c.braked || len(v.nodes) >= c.before {
+		c.braked, c.before = 0, 0
+	}
+	waiting := 0
+	for _, p := range v.members {
+		waiting += p.targets
+	}
+	switch {
+	case !v.allPlanAlike():
+		return "some nodes don't know this version of the planner: upgrade them"
+	case c.braked != 0:
+		return "many nodes have vanished at once: they may be back in a moment"
+	case waiting*100 > v.resources:
+		return "more than 1 % of the resources wait for a holder, or for a move to a new one"
+	case !v.listing.done || v.targetsStale || now < c.quietFrom():
+		return "a node has just come, gone or changed"
+	}
+	return ""
+}
+
+// flows returns how much this node is to give to whom. Own moves under way count as done.
+func (v *view) flows(me *peer, now Instant) []flow {
+	var shares []share
+	for _, p := range v.members {
+		if p.accepts() {
+			shares = append(shares, share{peer: p, load: p.load, room: p.Room(), home: p.load - int64(p.guests) + int64(v.away[p.mark])})
+		}
+	}
+	for s, to := range v.calm.moving {
+		for i := range shares {
+			sh, weight := &shares[i], int64(s.weight)
+			switch {
+			case sh.peer == me:
+				sh.load -= weight
+				if s.origin == 0 {
+					sh.home -= weight
+				}
+			case sh.peer == to:
+				sh.load += weight
+				if !s.cameFrom(to) {
+					sh.home += weight
+				}
+			case s.cameFrom(sh.peer):
+				sh.home -= weight // it is not given back
+			}
+		}
+	}
+	if v.sameCandidates(len(shares)) {
+		divide(shares)
+		if v.withinBand(shares, now) {
+			return nil
+		}
+		return endToEnd(shares, me)
+	}
+	return v.evenInPairs(shares, me, now)
+}
+
+// sameCandidates tells whether each resource that one of n nodes may be given may be given to all of them.
+func (v *view) sameCandidates(n int) bool {
+	for _, c := range v.classes {
+		if len(c.preferred) != n && len(c.preferred) != 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// withinBand tells whether no node is off its part by more than the band.
+func (v *view) withinBand(shares []share, now Instant) bool {
+	for _, sh := range shares {
+		if off := sh.load - sh.quota; max(off, -off)*100 > v.band(now)*sh.quota {
+			return false
+		}
+	}
+	return true
+}
+
+func (v *view) band(now Instant) int64 {
+	switch {
+	case now.Sub(v.calm.churned) < quiet:
+		return bandChurn
+	case len(v.weights) > 1:
+		return bandUneven
+	}
+	return bandExact
+}
+
+// endToEnd lays what nodes have too much of end to end, and what others lack along it: whatever lies beside each other
+// goes from the one to the other (the north-west corner rule). Nothing moves twice, and all agree on who gives what to
+// whom.
+func endToEnd(shares []share, me *peer) []flow {
+	var start, end int64 // of what this node has too much of
+	for _, sh := range shares {
+		if sh.peer == me {
+			end = start + max(0, sh.load-sh.quota)
+			break
+		}
+		start += max(0, sh.load-sh.quota)
+	}
+	var flows []flow
+	var from int64 // where what this one lacks begins
+	for _, sh := range shares {
+		to := from + max(0, sh.quota-sh.load)
+		if overlap := min(end, to) - max(start, from); overlap > 0 {
+			flows = append(flows, flow{to: sh.peer, weight: overlap, cause: CauseBalance})
+		}
+		from = to
+	}
+	return flows
+}
+
+// evenInPairs evens out nodes that can't all be given the same: whoever bears most gives to the one that bears least
+// and can take some of it, once all have gone to where they belong, until no gap is left that a move would narrow. Ways
+// through a third node would move twice as much for little gain.
+func (v *view) evenInPairs(shares []share, me *peer, now Instant) []flow {
+	held := make(map[*peer]map[*class]int64, len(shares))
+	for _, sh := range shares {
+		held[sh.peer] = map[*class]int64{}
+		for c, w := range sh.peer.byClass {
+			held[sh.peer][c] = w
+		}
+	}
+	flows := sendWhereWanted(shares, held, me)
+	for {
+		slices.SortFunc(shares, func(a, b share) int {
+			return cmp.Or(cmp.Compare(b.load*a.peer.Weight, a.load*b.peer.Weight), cmp.Compare(a.peer.id, b.peer.id))
+		})
+		from, to, c, w := widestGap(shares, held, v.band(now))
+		if w == 0 {
+			return flows
+		}
+		shares[from].load -= w
+		shares[to].load += w
+		held[shares[from].peer][c] -= w
+		held[shares[to].peer][c] += w
+		if shares[from].peer == me {
+			flows = append(flows, flow{to: shares[to].peer, class: c, weight: w, cause: CauseBalance})
+		}
+	}
+}
+
+// widestGap returns the two nodes with the widest gap that a move would narrow, of which class, and how much of it. The
+// shares are in the order of their loads, most first.
+func widestGap(shares []share, held map[*peer]map[*class]int64, band int64) (from, to int, c *class, w int64) {
+	for i := range shares {
+		for j := len(shares) - 1; j > i; j-- {
+			a, b := &shares[i], &shares[j]
+			gap := a.load*b.peer.Weight - b.load*a.peer.Weight
+			half := min(gap/(a.peer.Weight+b.peer.Weight), b.room-b.load)
+			if half <= 0 || gap*100 <= band*a.load*b.peer.Weight {
+				break
+			}
+			var best *class
+			for c, w := range held[a.peer] {
+				if w > 0 && c != nil && c.mayEvenOut(a.peer, b.peer) && (best == nil || c.name < best.name) {
+					best = c
+				}
+			}
+			if best != nil {
+				return i, j, best, min(half, held[a.peer][best])
+			}
+		}
+	}
+	return 0, 0, nil, 0
+}
+
+// sendWhereWanted sends resources that are with a node that may not have them any more, or that they don't prefer, to
+// nodes that they do prefer, as far as these have room. They are where they are because there was no room, or no such
+// node, or because their specs were others.
+func sendWhereWanted(shares []share, held map[*peer]map[*class]int64, me *peer) (flows []flow) {
+	for i := range shares { // in order of id
+		from := &shares[i]
+		for _, c := range misplacedClasses(from.peer) {
+			w := held[from.peer][c]
+			best := slices.DeleteFunc(slices.Clone(shares), func(sh share) bool { return !c.prefersNode(sh.peer) })
+			fill(best, w)
+			for _, sh := range best {
+				if sh.quota == 0 {
+					continue
+				}
+				to := slices.IndexFunc(shares, func(other share) bool { return other.peer == sh.peer })
+				shares[to].load += sh.quota
+				from.load -= sh.quota
+				held[from.peer][c] -= sh.quota
+				held[sh.peer][c] += sh.quota
+				if from.peer == me {
+					flows = append(flows, flow{to: sh.peer, class: c, weight: sh.quota, cause: CausePlace})
+				}
+			}
+		}
+	}
+	return flows
+}
+
+// misplacedClasses returns, in order, the classes of which a node holds something though they prefer other nodes.
+func misplacedClasses(p *peer) (classes []*class) {
+	for c := range p.byClass {
+		if c != nil && len(c.preferred) > 0 && !c.prefersNode(p) {
+			classes = append(classes, c)
+		}
+	}
+	slices.SortFunc(classes, func(a, b *class) int { return cmp.Compare(a.name, b.name) })
+	return classes
+}
+
+// mayEvenOut tells whether a node may give resources of a class to another to even out their loads: not if the class
+// prefers the first of them.
+func (c *class) mayEvenOut(from, to *peer) bool {
+	return c.prefersNode(to) || to.suits(c) && !c.prefersNode(from)
+}
+
+// whyMove says for people why balancing moves a resource.
+var whyMove = map[string]string{
+	CauseBalance: "evens out the load",
+	CauseReturn:  "goes back to where it was before that node left",
+	CausePlace:   "belongs there by what it requires or prefers",
+}
+
+// pickMoves picks resources for the flows, as far as the receivers give credit: those that came from a receiver as it
+// left, then what was moved once already, then the heaviest that fit, and of those the ones held longest, so that what
+// moved lately stays.
+func (v *view) pickMoves(me *peer, flows []flow, limit int, now Instant, lend func(*peer) int, may func(*slot) bool) []transfer {
+	for s, at := range v.calm.moved {
+		if now.Sub(at) >= cooldown || s.holder != me {
+			delete(v.calm.moved, s)
+		}
+	}
+	for s := range v.calm.unfit {
+		if s.holder != nil && s.holder != me {
+			delete(v.calm.unfit, s)
+		}
+	}
+	credit := map[*peer]int{}
+	for _, f := range flows {
+		credit[f.to] = lend(f.to)
+	}
+	for _, to := range v.calm.moving {
+		credit[to]--
+	}
+	var moves []transfer
+	for s := range v.inMovingOrder(me, flows, now) {
+		if len(moves) == limit || !slices.ContainsFunc(flows, func(f flow) bool { return f.weight > 0 && credit[f.to] > 0 }) {
+			break
+		}
+		_, cooling := v.calm.moved[s]
+		if _, moving := v.calm.moving[s]; moving || !s.live() || !may(s) {
+			continue
+		}
+		f := flowFor(s, flows, credit, cooling, v.calm.unfit[s])
+		if f == nil {
+			continue
+		}
+		f.weight -= int64(s.weight)
+		credit[f.to]--
+		v.calm.moving[s] = f.to
+		cause := f.cause
+		if s.cameFrom(f.to) {
+			cause = CauseReturn
+		}
+		moves = append(moves, transfer{s, f.to, cause})
+	}
+	return moves
+}
+
+// keepFrom remembers which nodes can't run a resource that this one holds, so that it isn't given to them to even out
+// the load. A node that starts again, as with another flag, is another peer.
+func (v *view) keepFrom(s *slot, nodes []string) {
+	for _, id := range nodes {
+		if p := v.nodes[id]; p != nil {
+			v.calm.unfit[s] = append(v.calm.unfit[s], p)
+		}
+	}
+}
+
+// flowFor returns the flow that a resource is to go with, nil when it stays. One that goes back to where it came from
+// need not cool down, and goes nowhere else while it can. To nodes that can't run it, it does not go.
+func flowFor(s *slot, flows []flow, credit map[*peer]int, cooling bool, unfit []*peer) (with *flow) {
+	for i := range flows {
+		f := &flows[i]
+		switch {
+		case int64(s.weight) > f.weight || f.class != nil && f.class != s.class || !f.to.suits(s.class):
+		case credit[f.to] <= 0 || slices.Contains(unfit, f.to):
+		case s.cameFrom(f.to):
+			return f
+		case with == nil && !cooling:
+			with = f
+		}
+	}
+	return with
+}
+
+// inMovingOrder yields what a node holds in the order in which it is given away: the heaviest first, and of those the
+// ones held longest. When all weigh the same, that is the order in which they came to this node, and they are listed in
+// it. Sorting 100,000 for the sake of a few hundred takes longer than moving those, and even a heap of them is built
+// only so often that it takes a quarter of the time.
+//
+// Guests come first: those that a receiver had before it left, since nothing moves again for them, then other nodes',
+// which have moved once and settle with the second time. So a rolling restart moves nothing more than twice.
+func (v *view) inMovingOrder(me *peer, flows []flow, now Instant) iter.Seq[*slot] {
+	if me.guests > 0 {
+		v.calm.again = now.Add(4 * planCost * time.Duration(me.held.n))
+		return func(yield func(*slot) bool) {
+			for _, s := range guests(me, flows) {
+				if !yield(s) {
+					return
+				}
+			}
+			v.heaviestHeld(me, now)(yield)
+		}
+	}
+	return v.heaviestHeld(me, now)
+}
+
+// guests returns what a node holds that has an origin, those first that go with a flow to theirs.
+func guests(me *peer, flows []flow) []*slot {
+	var back, other []*slot
+	for s := range me.held.all() {
+		switch {
+		case s.origin == 0:
+		case slices.ContainsFunc(flows, func(f flow) bool { return s.cameFrom(f.to) }):
+			back = append(back, s)
+		default:
+			other = append(other, s)
+		}
+	}
+	return append(back, other...)
+}
+
+// heaviestHeld is inMovingOrder without regard to origins.
+func (v *view) heaviestHeld(me *peer, now Instant) iter.Seq[*slot] {
+	if len(v.weights) <= 1 && me.id == v.self {
+		return me.held.all()
+	}
+	v.calm.again = now.Add(4 * planCost * time.Duration(me.held.n))
+	own := make(heaviest, 0, me.held.n)
+	for s := range me.held.all() {
+		own = append(own, s)
+	}
+	heap.Init(&own)
+	return func(yield func(*slot) bool) {
+		for len(own) > 0 && yield(heap.Pop(&own).(*slot)) {
+		}
+	}
+}
+
+// heaviest is a heap.
+type heaviest []*slot
+
+func (h heaviest) Len() int { return len(h) }
+
+func (h heaviest) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+
+func (h heaviest) Less(i, j int) bool {
+	return cmp.Or(cmp.Compare(h[j].weight, h[i].weight), cmp.Compare(h[i].claim, h[j].claim), h[i].key.Compare(h[j].key)) < 0
+}
+
+// Push is for package heap.
+func (h *heaviest) Push(x any) { *h = append(*h, x.(*slot)) }
+
+// Pop is for package heap.
+func (h *heaviest) Pop() any {
+	last := len(*h) - 1
+	s := (*h)[last]
+	*h = (*h)[:last]
+	return s
+}
+
+// credit returns how many more claims this node may put on a node's present intake lease, besides those it has under
+// way: its part, among all who may, of what the lease still takes. Parts of less than one are rounded up, or nobody
+// could; the quota is then overdrawn by no more than the nodes there are. It is 0 for a node whose intake lease has
+// been found gone, until it names another: each try would stop a runner for nothing.
+func (v *view) credit(p *peer) int {
+	left := p.Intake.Quota - p.onIntake
+	if left <= 0 || p.intakeGone == p.rev {
+		return 0
+	}
+	return max(1, left/max(1, len(v.members)-1))
+}
+
+// What was chosen above, or has to go because this node is emptied, begins to move as there is room for it.
 
 const (
 	// maxMoving is how many resources a node has between two holders at once.

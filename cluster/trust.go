@@ -163,8 +163,8 @@ func (t *term) renew() {
 	}
 }
 
-// renewAll renews each lease once, but those that it spares. It waits for answers for as long as they would still count, and no round waits for
-// the one before: a store that takes long to answer costs some trust, not the term.
+// renewAll renews each lease once, but those that it spares. It waits for answers for as long as they would still
+// count, and no round waits for the one before: a store that takes long to answer costs some trust, not the term.
 func (t *term) renewAll(ctx context.Context, began Instant) {
 	ids := make([]LeaseID, 0, len(t.all()))
 	byID := make(map[LeaseID]*lease, len(t.all()))
@@ -186,8 +186,8 @@ func (t *term) renewAll(ctx context.Context, began Instant) {
 	t.tellSupervisor()
 }
 
-// spares tells whether a claim lease is left out of a round since the one before has renewed it. That is so where leases
-// are small because the store looks at each claim on them: it does so for each renewal, too.
+// spares tells whether a claim lease is left out of a round since the one before has renewed it. That is so where
+// leases are small because the store looks at each claim on them: it does so for each renewal, too.
 func (t *term) spares(l *lease, now Instant) bool {
 	return t.cfg.ClaimsPerLease < standardOnLease && l.deadline().Sub(now) > t.timing.window-t.timing.renew*3/2
 }

@@ -116,7 +116,7 @@ func TestEvents(t *testing.T) {
 // happens, a reason would be hidden.
 func TestEveryWordIsKnown(t *testing.T) {
 	declared := map[string][]string{} // by first letters of the constant's name, or by its type
-	file, err := parser.ParseFile(token.NewFileSet(), "../cluster/event.go", nil, 0)
+	file, err := parser.ParseFile(token.NewFileSet(), "../cluster/inspect.go", nil, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +126,7 @@ func TestEveryWordIsKnown(t *testing.T) {
 			return true
 		}
 		literal, ok := spec.Values[0].(*ast.BasicLit)
-		if !ok {
+		if !ok || literal.Kind != token.STRING {
 			return true
 		}
 		word, err := strconv.Unquote(literal.Value)

@@ -40,7 +40,7 @@ var limboMutants = []mutant{
 	{
 		rule: "Intake is by credit.", broken: "a node that starts nothing is given everything",
 		edits: []edit{
-			{"balance.go", "	left := p.Intake.Quota - p.onIntake\n", "	left := 1 << 20\n"},
+			{"move.go", "	left := p.Intake.Quota - p.onIntake\n", "	left := 1 << 20\n"},
 		},
 		test: "TestABlackHoleIsGivenNoMoreThanItsCredit", says: `claims are on lease`,
 	},
@@ -101,7 +101,7 @@ var limboMutants = []mutant{
 	},
 	{
 		rule: "A node where everything fails asks for less.", broken: "any evidence will do",
-		edits: []edit{{"trouble.go", "well < ailEvidence || well < 2*failed", "well+failed == 0"}},
+		edits: []edit{{"trial.go", "well < ailEvidence || well < 2*failed", "well+failed == 0"}},
 		test:  "TestWhatFailsEverywhereMakesNoNodeAil", says: `ails: `,
 	},
 	{

@@ -4,7 +4,7 @@ package mutants
 var planMutants = []mutant{
 	{
 		rule: "What came from a node as it left goes back to it first.", broken: "the longest held goes first",
-		edits: []edit{{"balance.go", "	if me.guests > 0 {", "	if false {"}},
+		edits: []edit{{"move.go", "	if me.guests > 0 {", "	if false {"}},
 		test:  "TestRollingRestart", says: `has moved \d times`,
 	},
 	{

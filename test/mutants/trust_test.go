@@ -89,19 +89,19 @@ var trustMutants = []mutant{
 	},
 	{
 		rule: "A lost machine is left alone until its runners must be over.", broken: "it is a second too early",
-		edits: []edit{{"ward.go", "asked.Sub(heard) >= time.Duration(p.Silence)", "asked.Sub(heard) >= time.Duration(p.Silence)-time.Second"}},
+		edits: []edit{{"takeover.go", "asked.Sub(heard) >= time.Duration(p.Silence)", "asked.Sub(heard) >= time.Duration(p.Silence)-time.Second"}},
 		test:  "TestLosses", says: overlap,
 	},
 	{
 		rule: "A new leader's word on when a lease was renewed counts only after a TTL and an election.", broken: "it counts at once",
-		edits: []edit{{"ward.go", " && s.Led >= time.Duration(p.TTL)+2*l.term.timing.election", ""}},
+		edits: []edit{{"takeover.go", " && s.Led >= time.Duration(p.TTL)+2*l.term.timing.election", ""}},
 		test:  "TestADeposedLeaderAcksRenewals", says: overlap,
 	},
 	{
 		rule: "The claims' own leases are asked about.", broken: "the node lease stands for all",
 		edits: []edit{
-			{"ward.go", "		leases = append(leases, p.Intake.Lease)\n		leases = append(leases, l.view.leasesOf(p.Term)...)\n", ""},
-			{"ward.go", "Leases: spans(numbers, len(numbers))", "Leases: []Span{{0, maxLeases}}"},
+			{"takeover.go", "		leases = append(leases, p.Intake.Lease)\n		leases = append(leases, l.view.leasesOf(p.Term)...)\n", ""},
+			{"takeover.go", "Leases: spans(numbers, len(numbers))", "Leases: []Span{{0, maxLeases}}"},
 		},
 		test: "TestClaimsOutliveTheNodeLease", says: overlap,
 	},

@@ -15,8 +15,8 @@ var writeMutants = []mutant{
 	{
 		rule: "A term creates its node key and never overwrites.", broken: "a node key is overwritten",
 		edits: []edit{
-			{"self.go", "op: Op{If: []Guard{{path, l.view.over.keys[self.ID]}}, Path: path,", "op: Op{Path: path,"},
-			{"self.go", "p != nil && p.rev != 0 {\n		l.checkNamesake(p, now)", "p != nil && p.rev < 0 {\n		l.checkNamesake(p, now)"},
+			{"term.go", "op: Op{If: []Guard{{path, l.view.over.keys[self.ID]}}, Path: path,", "op: Op{Path: path,"},
+			{"term.go", "p != nil && p.rev != 0 {\n		l.checkNamesake(p, now)", "p != nil && p.rev < 0 {\n		l.checkNamesake(p, now)"},
 		},
 		test: "TestSimulation", says: `was overwritten`,
 	},
@@ -38,8 +38,8 @@ var writeMutants = []mutant{
 	{
 		rule: "One batch per lease: a lease that is gone rejects a whole request.", broken: "requests on all leases go together",
 		edits: []edit{
-			{"request.go", "if len(o.queues[r.op.Lease]) == 0 {\n		o.order = append(o.order, r.op.Lease)", "if len(o.queues[0]) == 0 {\n		o.order = append(o.order, 0)"},
-			{"request.go", "o.queues[r.op.Lease] = append(o.queues[r.op.Lease], r)", "o.queues[0] = append(o.queues[0], r)"},
+			{"store.go", "if len(o.queues[r.op.Lease]) == 0 {\n		o.order = append(o.order, r.op.Lease)", "if len(o.queues[0]) == 0 {\n		o.order = append(o.order, 0)"},
+			{"store.go", "o.queues[r.op.Lease] = append(o.queues[r.op.Lease], r)", "o.queues[0] = append(o.queues[0], r)"},
 		},
 		test: "TestSimulation", says: `held by nobody|the spread is|though`,
 	},
@@ -50,18 +50,18 @@ var writeMutants = []mutant{
 	},
 	{
 		rule: "An old term is revoked only when its worker is proven dead.", broken: "a life that can't be judged counts as dead",
-		edits: []edit{{"self.go", "	case verdict == Dead:\n", "	case verdict != Alive:\n"}},
+		edits: []edit{{"term.go", "	case verdict == Dead:\n", "	case verdict != Alive:\n"}},
 		test:  "TestAnUnknownLifeIsNotBuried", says: overlap,
 	},
 	{
 		rule: "A live one with the same id is refused, by address.", broken: "a second process waits",
-		edits: []edit{{"self.go", "case verdict == Alive && !p.Leaving:", "case false:"}},
+		edits: []edit{{"term.go", "case verdict == Alive && !p.Leaving:", "case false:"}},
 		test:  "TestASecondProcessIsRefused", says: `was not refused`,
 	},
 	{
 		rule: "A restored etcd: end the term, drop the view.", broken: "a term goes on over a restored store",
 		edits: []edit{
-			{"request.go", "if errors.Is(err, ErrRestored) {", "if errors.Is(nil, ErrRestored) {"},
+			{"store.go", "if errors.Is(err, ErrRestored) {", "if errors.Is(nil, ErrRestored) {"},
 			{"loop.go", "	if errors.Is(err, ErrRestored) {\n		l.endTerm(endRestored, err)\n		return\n	}\n	l.endTerm(endError, err)", "	_ = err"},
 		},
 		test: "TestARestoredStoreEndsTheTerm", says: `has not begun another term|ended because it was fenced`,

@@ -1,0 +1,244 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// A claim falls free when the store deletes it, with the lease that it is on. It does so sooner when somebody has found
+// out that nothing runs on that lease any more, and has said so in the key of the node whose it was: then whoever is to
+// have the resource rewrites the claim, which is one write and one event instead of two.
+
+// over is what is known of such terms, whose keys and claims still stand.
+type over struct {
+	terms  map[TermID]pastTerm
+	keys   map[string]int64 // revisions of the keys that say so, by node
+	claims map[*slot]int64  // revisions of claims that are free though they stand
+}
+
+// pastTerm is a term of which some leases are over.
+type pastTerm struct {
+	node   string
+	leases []Span
+	heard  Instant // when the store last heard of it
+	told   Instant
+}
+
+// forgetPast is when a term that is over is forgotten: by then its leases are long gone, and no request can come late.
+const forgetPast = 10 * time.Minute
+
+// endTerm takes in that a term, whose node is not there any more, runs nothing on some of its leases. All nodes do so
+// at the same revision, so they go on to agree on who is to have what.
+func (v *view) endTerm(n Node, rev int64, st foldContext) {
+	for term, past := range v.over.terms {
+		if st.now.Sub(past.told) > forgetPast {
+			delete(v.over.terms, term)
+		}
+	}
+	past := pastTerm{n.ID, n.Over.Leases, st.now.Add(-time.Duration(n.Over.Silent)), st.now}
+	v.over.terms[n.Term], v.over.keys[n.ID] = past, rev
+	p := v.terms[n.Term]
+	if p == nil {
+		return
+	}
+	p.heard = past.heard
+	for _, s := range slices.Collect(p.held.all()) {
+		if _, ahead := v.leaseByWatch[s]; !ahead && past.covers(s.lease) { // else the watch is about to tell of another claim
+			v.free(s, st)
+		}
+	}
+	v.forgetTerm(p)
+	if me := v.nodes[v.self]; me != nil {
+		me.wanted.sortByKey() // bids follow this order, and a store finds keys faster that lie together
+	}
+}
+
+// free takes a claim that stands from its holder.
+func (v *view) free(s *slot, st foldContext) {
+	v.countLoad(s, -1)
+	v.leaveHolder(s, s.lease)
+	v.countLoad(s, +1)
+	v.over.claims[s], v.lost[s] = s.claim, v.over.loss(s.lease)
+	v.updateSlot(s, st)
+}
+
+// covers tells whether nothing runs on a lease of the term any more.
+func (p *pastTerm) covers(lease LeaseID) bool {
+	n := int(lease & 0xffff)
+	return slices.ContainsFunc(p.leases, func(s Span) bool { return s.First <= n && n <= s.Last })
+}
+
+// covers tells whether it is known that nothing runs on a lease any more.
+func (o *over) covers(lease LeaseID) bool {
+	past, ok := o.terms[lease.Term()]
+	return ok && past.covers(lease)
+}
+
+func (o *over) loss(lease LeaseID) loss {
+	past := o.terms[lease.Term()]
+	return loss{past.node, past.heard}
+}
+
+// EndTerm has others take over what a term held whose process has ended some time ago, with all that it started: in one
+// write, which says so in its node's key, and how. When that can't be, it revokes the leases as RevokeTerm does.
+func EndTerm(ctx context.Context, store Store, g Guarded, how string, ago time.Duration) error {
+	if g.Node == "" {
+		return RevokeTerm(ctx, store, g.Leases())
+	}
+	said, err := sayOver(ctx, store, g.Node, g.Term, Over{Leases: []Span{{0, maxLeases}}, Ended: how, Silent: Duration(ago)})
+	if err != nil || !said {
+		return errors.Join(RevokeTerm(ctx, store, g.Leases()), err)
+	}
+	return nil
+}
+
+// sayOver writes into a node's key what is over of its term. It returns false when the key isn't there, is another
+// term's, or has just been changed.
+func sayOver(ctx context.Context, store Store, node string, term TermID, what Over) (said bool, err error) {
+	path, asked := NodePath(node), time.Now()
+	found, err := store.Commit(ctx, []Op{{Read: []string{path}}})
+	if err != nil {
+		return false, fmt.Errorf("read key of node %s: %w", node, err)
+	}
+	key := found.Results[0].Read[0]
+	var n Node
+	if key.Deleted || json.Unmarshal(key.Value, &n) != nil || n.Term != term {
+		return false, nil
+	}
+	what.Silent += Duration(time.Since(asked).Round(time.Millisecond))
+	n.Over = &what
+	answer, err := store.Commit(ctx, []Op{{If: []Guard{{path, key.Rev}}, Path: path, Value: nodeText(n), Lease: key.Lease}})
+	if errors.Is(err, ErrLeaseNotFound) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("say that node %s is over: %w", node, err)
+	}
+	return answer.Results[0].Done, nil
+}
+
+// A machine that is lost says nothing, and the store deletes what was on its leases only after a whole TTL. But its
+// runners are over before that: trust in a lease ends some seconds after its last renewal, for good. So each node looks
+// after another one, its ward, and asks the store when that was last heard of. Once this is longer ago than its runners
+// can have gone on, it writes into the ward's key that the term is over, and all take what was there.
+//
+// Whatever can't be proven so is left to expire.
+
+// standardSlack is what a node leaves between the end of a lost node's runners and the next ones' start.
+const standardSlack = 300 * time.Millisecond
+
+// silence returns for how long the store must not have heard of a node before others take what it holds: a lease is
+// trusted for a window from when its last renewal was sent, the watchdog looks now and then, and its clock may be slow.
+func (t *timing) silence(slack time.Duration) time.Duration {
+	return (t.window+watchEvery)*(100+driftPercent)/100 + slack
+}
+
+// ward is the node that this one looks after.
+type ward struct {
+	term   TermID
+	busy   bool      // something is being asked or written about it
+	again  Instant   // when to ask next
+	late   bool      // it has missed renewals: all its leases are asked about
+	leases []LeaseID // that were asked about last
+	heard  Instant   // the store has heard of none of them since
+	asked  Instant   // when that was last confirmed
+}
+
+// lookAfterWard asks about the next node in order of id. When that is over, the one after it is next, so several that
+// are lost together are found one after the other.
+func (l *Loop) lookAfterWard(now Instant) {
+	w, p := &l.ward, l.view.after(l.cfg.Self.ID)
+	if l.cfg.Slack < 0 || w.busy || p == nil || p.Silence == 0 || !l.AllRead(FormOver) {
+		return
+	}
+	if w.term != p.Term {
+		*w = ward{term: p.Term}
+	}
+	if now < w.again {
+		return
+	}
+	leases := []LeaseID{p.Term.Lease(0)}
+	if w.late {
+		leases = append(leases, p.Intake.Lease)
+		leases = append(leases, l.view.leasesOf(p.Term)...)
+		slices.Sort(leases)
+	}
+	w.busy = true
+	ctx, cancel := context.WithTimeout(l.term.ctx, l.term.timing.ttl/4)
+	l.work.Go(func() {
+		silence, err := l.cfg.Store.Silence(ctx, leases)
+		cancel()
+		l.results <- func() {
+			w.busy = false
+			if w.term == p.Term {
+				l.hearOfWard(p, leases, now, silence, err)
+			}
+		}
+	})
+}
+
+// hearOfWard takes in what the store said when it was asked at an instant about leases of the ward.
+func (l *Loop) hearOfWard(p *peer, leases []LeaseID, asked Instant, s Silence, err error) {
+	w, now := &l.ward, l.cfg.Clock()
+	w.again = now.Add(max(tick, 4*now.Sub(asked)))
+	if err != nil {
+		return
+	}
+	silent := slices.Min(s.Leases)
+	switch missed := time.Duration(p.TTL) / 4; {
+	case silent < missed:
+		*w = ward{term: w.term, again: now.Add(missed)}
+		return
+	case !w.late:
+		w.late, w.again = true, now
+		return
+	}
+	heard := now.Add(-silent)
+	if slices.Equal(leases, w.leases) && silent > now.Sub(w.asked) { // else one may have been renewed since
+		heard = min(heard, w.heard)
+	}
+	w.leases, w.heard, w.asked = leases, heard, asked
+	// A new leader gives every lease a whole TTL again, and the old one may have gone on to renew them for a while.
+	if asked.Sub(heard) >= time.Duration(p.Silence) && s.Led >= time.Duration(p.TTL)+2*l.term.timing.election {
+		l.endWard(p, leases, now.Sub(heard))
+	}
+}
+
+// endWard writes into the ward's key that nothing runs on its leases any more.
+func (l *Loop) endWard(p *peer, leases []LeaseID, silent time.Duration) {
+	w := &l.ward
+	w.busy = true
+	numbers := make([]int, len(leases))
+	for i, id := range leases {
+		numbers[i] = int(id & 0xffff)
+	}
+	what := Over{Leases: spans(numbers, len(numbers)), Silent: Duration(silent.Round(time.Millisecond))}
+	ctx, cancel := context.WithTimeout(l.term.ctx, l.term.timing.ttl/4)
+	l.work.Go(func() {
+		said, err := sayOver(ctx, l.cfg.Store, p.id, p.Term, what)
+		cancel()
+		l.results <- func() {
+			w.busy = false
+			if said || err != nil {
+				l.tell(Event{Type: FoundLost, Node: p.id, Gap: silent, Err: err})
+			}
+		}
+	})
+}
+
+// after returns the node that comes after another in order of id, the first after the last; nil when there is only one.
+func (v *view) after(id string) *peer {
+	for _, p := range v.members {
+		if p.id > id {
+			return p
+		}
+	}
+	if len(v.members) == 0 || v.members[0].id == id {
+		return nil
+	}
+	return v.members[0]
+}

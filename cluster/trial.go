@@ -1,0 +1,290 @@
+package cluster
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// A trial is a move to see whether another node does better with what goes wrong here again and again. It helps the
+// resource when the fault lies with this node, and tells this node so: what it gave away is looked at later. Trials are
+// few, since a fault of the other end looks the same and no move helps against it.
+const (
+	// tryAfter is how many attempts in a row go wrong on a node before another one is tried.
+	tryAfter = 5
+	// tryMost is on how many nodes a resource is tried. What goes wrong on all of them is its own fault, or that of the
+	// other end.
+	tryMost = 3
+	// trialsOpen is how many trials of a node may be without a verdict.
+	trialsOpen = 8
+	// Trials begin so far apart at least; the pause doubles with each that went no better, up to the longest.
+	trialPause     = time.Second
+	trialPauseMost = time.Minute
+	// A trial is judged once the other node has had some time, and given up after much.
+	trialLeast = 15 * time.Second
+	trialMost  = 2 * time.Minute
+	// evidenceFor is how long the outcome of a trial counts.
+	evidenceFor = 5 * time.Minute
+)
+
+// The outcomes of trials.
+const (
+	TrialWell   = "well"   // it runs there
+	TrialFailed = "failed" // it goes wrong there as well
+)
+
+// trial is a resource that was handed to another node because it went wrong here.
+type trial struct {
+	key      Key
+	node     string
+	attempts int // in vain, before
+	began    Instant
+	reading  bool
+}
+
+// verdict is what came of a trial.
+type verdict struct {
+	at   Instant
+	well bool
+}
+
+// trials are those of one term.
+type trials struct {
+	open     []*trial
+	verdicts []verdict
+	pause    time.Duration
+	next     Instant // none begins before this
+}
+
+// begin takes in that a resource was handed over on trial.
+func (t *trials) begin(h *hold, to *peer, now Instant) {
+	if h.note.shown != nil && len(t.open) < trialsOpen {
+		t.open = append(t.open, &trial{key: h.key, node: to.id, attempts: h.note.shown.Attempts, began: now})
+	}
+}
+
+// counts returns how many of the trials of late went well and how many did not.
+func (t *trials) counts(now Instant) (well, failed int) {
+	t.verdicts = slices.DeleteFunc(t.verdicts, func(v verdict) bool { return now.Sub(v.at) >= evidenceFor })
+	for _, v := range t.verdicts {
+		if v.well {
+			well++
+		}
+	}
+	return well, len(t.verdicts) - well
+}
+
+// tryElsewhere has a hold moved that goes wrong here again and again, if there is a node where it has not been tried.
+// That it has been tried here must be written down first, for the next holder to know. What can't run here at all is no
+// matter of trying: it goes at once, however much of it there is.
+func (l *Loop) tryElsewhere(h *hold, now Instant) {
+	t, n := &l.trials, h.note.shown
+	if n == nil || !slices.Contains(n.Tried, l.cfg.Self.ID) {
+		return
+	}
+	never := h.notHere()
+	switch {
+	case !never && (len(n.Tried) >= tryMost || len(t.open) >= trialsOpen || now < t.next):
+		return
+	case h.note.writing || h.busy || h.move != nil || h.run != nil && h.run.stopping != nil:
+		return
+	case l.leaving || !l.planned || l.emptying() || l.view.whyNoMoves(now) != "":
+		return
+	}
+	attempts, failing := h.failing()
+	moved, lately := l.view.calm.moved[h.slot]
+	if !failing || attempts < tryAfter || !never && lately && now.Sub(moved) < cooldown {
+		return
+	}
+	to := l.view.elsewhere(h.slot, n.Tried)
+	if to == nil {
+		return
+	}
+	if !never {
+		t.pause = max(t.pause, trialPause)
+		if t.next = now.Add(t.pause); l.health.stage > 0 {
+			t.next = now.Add(trialPauseMost) // what they are to show is known; what is left here tells when all is well again
+		}
+	}
+	l.decideMove(move{hold: h, to: to, cause: CauseTrial, decided: now})
+}
+
+// elsewhere returns who is to try a resource that goes wrong on the nodes named: of those who may have it, have room
+// and do well themselves, the one with the least load for its weight. It is nil when there is none.
+func (v *view) elsewhere(s *slot, tried []string) *peer {
+	if s.class == nil {
+		return nil
+	}
+	var best *peer
+	for _, p := range s.class.candidates {
+		if p.id == v.self || p.Ailing != nil || slices.Contains(tried, p.id) || !v.eligible(s, p) || v.credit(p) == 0 {
+			continue
+		}
+		if best == nil || lighter(s, p, best) {
+			best = p
+		}
+	}
+	return best
+}
+
+// checkTrials asks how those fare that were given to others.
+func (l *Loop) checkTrials(now Instant) {
+	l.trials.open = slices.DeleteFunc(l.trials.open, func(t *trial) bool {
+		s := l.view.slots[t.key]
+		moved := s == nil || !s.live() || s.holder == nil || s.holder.id != t.node
+		switch {
+		case t.reading:
+			return false
+		case now.Sub(t.began) < trialLeast:
+			return false
+		case moved || now.Sub(t.began) >= trialMost:
+			return true // nothing can be said
+		}
+		t.reading = true
+		l.post(request{
+			op: Op{Read: []string{StatusPath(t.key)}},
+			then: func(res Result, _ Answer, err error) {
+				t.reading = false
+				if err == nil {
+					l.endTrial(t, res.Read[0])
+				}
+			},
+		})
+		return false
+	})
+}
+
+// endTrial takes in what a holder has noted of a resource that it was given on trial: nothing, when all is well.
+func (l *Loop) endTrial(t *trial, rec Record) {
+	var s Status
+	well := rec.Deleted
+	if !well && (json.Unmarshal(rec.Value, &s) != nil || s.Node != t.node || s.Attempts <= t.attempts) {
+		return // it is yet to be tried there
+	}
+	all := &l.trials
+	all.open = slices.DeleteFunc(all.open, func(o *trial) bool { return o == t })
+	all.verdicts = append(all.verdicts, verdict{l.cfg.Clock(), well})
+	e := Event{Type: Tried, Key: t.key, Node: t.node, Reason: TrialWell}
+	all.pause = trialPause
+	if !well {
+		e.Reason = TrialFailed
+		all.pause = min(2*max(all.pause, trialPause), trialPauseMost)
+	}
+	l.tell(e)
+}
+
+// A node on which everything fails is told apart from resources that fail everywhere by trials: only what runs
+// elsewhere speaks against the node. Such a node asks for less of the load by lowering the weight under its own key, so
+// that balancing takes from it what it does badly. It never asks for nothing: by what it keeps, it notices that all is
+// well again.
+const (
+	// ailSteps is how often a node lowers its weight at most, each time to a quarter.
+	ailSteps = 3
+	// ailEvery is how far apart changes of the weight are at least: the key that says so guards every hand-off to the
+	// node.
+	ailEvery = time.Minute
+	// ailEvidence is how many trials must have gone well of late, and twice as many as went wrong.
+	ailEvidence = 3
+	// idleRecovery is after how long a node that holds nothing asks for more: it can learn nothing otherwise.
+	idleRecovery = 5 * time.Minute
+)
+
+// Ailing is what a node says of itself on which resources fail that run elsewhere.
+type Ailing struct {
+	Of     int64     `json:"of"` // the weight that it was set to
+	Reason string    `json:"reason"`
+	Since  time.Time `json:"since"`
+}
+
+// health is what a node makes of how its resources fare.
+type health struct {
+	stage   int     // how often the weight was lowered
+	changed Instant // when that last changed
+	well    Instant // since when next to nothing has failed here; 0: something does
+	reason  string
+	since   time.Time
+}
+
+// updateWeight decides, once a second, whether this node is to ask for less of the load, or for more again.
+// ill is how many resources fail here again and again.
+func (l *Loop) updateWeight(ill int, now Instant) {
+	if !l.registered || l.leaving {
+		return
+	}
+	all := len(l.holds)
+	well, failed := l.trials.counts(now)
+	v := &l.health
+	switch {
+	case ill*10 > all:
+		v.well = 0
+	case v.well == 0:
+		v.well = now
+	}
+	rank, most := l.view.ailing()
+	switch {
+	case v.stage > 0 && rank >= most:
+		l.setHealthStage(0, "", now) // so many at once are not to blame themselves: the world outside is
+	case v.changed != 0 && now.Sub(v.changed) < ailEvery:
+	case v.stage > 0 && (v.healthy(all, now) || failed >= ailEvidence && failed >= well):
+		l.trials.verdicts = nil // to get worse again takes new evidence
+		l.setHealthStage(v.stage-1, v.reason, now)
+	case v.stage == ailSteps || rank >= most || well < ailEvidence || well < 2*failed:
+	case v.stage > 0 && 2*ill >= max(all, 1), v.stage == 0 && 2*(ill+well) >= all+well:
+		l.setHealthStage(v.stage+1, fmt.Sprintf("%d of %d resources fail here, and %d of %d tried elsewhere run there", ill, all, well, well+failed), now)
+	}
+	l.publishWeight()
+}
+
+// healthy tells whether all has been well for long enough to ask for more.
+func (v *health) healthy(held int, now Instant) bool {
+	least := ailEvery
+	if held == 0 {
+		least = idleRecovery
+	}
+	return v.well != 0 && now.Sub(v.well) >= least
+}
+
+// setHealthStage changes how much less than its weight the node asks for: a quarter of it for each stage.
+func (l *Loop) setHealthStage(stage int, reason string, now Instant) {
+	v := &l.health
+	if v.stage == 0 {
+		v.since = time.Now().UTC().Truncate(time.Second)
+	}
+	v.stage, v.changed, v.reason = stage, now, reason
+	e := Event{Type: Ailed, Count: int(l.weight())}
+	if stage > 0 {
+		e.Err = errors.New(reason)
+	}
+	l.tell(e)
+}
+
+// weight is what the node asks for now.
+func (l *Loop) weight() int64 { return max(1, l.cfg.Self.Weight>>(2*l.health.stage)) }
+
+// publishWeight says under the node's key what it asks for, if that has changed.
+func (l *Loop) publishWeight() {
+	p, v := l.view.peer(l.cfg.Self.ID), l.health
+	if p == nil || p.Weight == l.weight() && (p.Ailing != nil) == (v.stage > 0) {
+		return
+	}
+	l.publish(func(n *Node) {
+		n.Weight, n.Ailing = l.weight(), nil
+		if v.stage > 0 {
+			n.Ailing = &Ailing{Of: l.cfg.Self.Weight, Reason: v.reason, Since: v.since}
+		}
+	})
+}
+
+// ailing returns how many nodes come before this one among those that ail, or would if it did, and how many may at
+// once: a third of all. Two that begin at the same time find out here, and the one whose id comes later takes it back.
+func (v *view) ailing() (rank, most int) {
+	me := v.nodes[v.self]
+	for _, p := range v.members {
+		if p != me && p.Ailing != nil && (me == nil || me.Ailing == nil || p.id < v.self) {
+			rank++
+		}
+	}
+	return rank, (len(v.members) + 2) / 3
+}
