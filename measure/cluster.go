@@ -101,7 +101,9 @@ func (h held) Make(*parts.Parts) cluster.Runner { return h.Runner }
 func (n *node) guarded(g cluster.Guarded) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.guard = g.After(n.guard)
+	if g.Named > 0 { // a node whose store was closed may begin a term in which it gets nowhere
+		n.guard = g.After(n.guard)
+	}
 }
 
 func (c *Cluster) observe(e cluster.Event) {
@@ -174,8 +176,8 @@ func (c *Cluster) Filled(ctx context.Context, resources int, nodes ...cluster.No
 	return newest(c.Since(0)).Sub(c.bid), nil
 }
 
-// Crash ends a node as a crash of its worker does: nothing is handed off, and its key is made to say that it is over. It
-// returns once others hold all that it held: how much that was, and how long it took from when the first of them saw
+// Crash ends a node as a crash of its worker does: nothing is handed off, and its key is made to say that it is over.
+// It returns once others hold all that it held: how much that was, and how long it took from when the first of them saw
 // that it is gone.
 func (c *Cluster) Crash(ctx context.Context, id string) (held int, took time.Duration, err error) {
 	n := c.take(id)
@@ -243,13 +245,12 @@ func (c *Cluster) take(id string) *node {
 
 // crash stops the node's runners, and then does what its supervisor would.
 func (n *node) crash(ctx context.Context) error {
-	g := n.lastWord()
 	if err := n.used.Close(); err != nil { // or it would revoke its leases, which no dead process does
 		return err
 	}
 	n.leave()
 	abort(n)
-	return cluster.EndTerm(ctx, n.store, g, "it was ended for a measurement", 0)
+	return cluster.EndTerm(ctx, n.store, n.lastWord(), "it was ended for a measurement", 0)
 }
 
 // lastWord is what a supervisor would know of the node.

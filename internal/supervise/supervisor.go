@@ -17,10 +17,9 @@ const (
 	// lookEvery bounds how late a passed deadline is noticed after the machine was suspended: Go's timers stand
 	// still meanwhile, the deadline doesn't.
 	lookEvery = 250 * time.Millisecond
-	// A supervisor gives back the memory that it doesn't need once its start is over, and then every minute: looking at
-	// etcd's members takes some.
-	started     = 10 * time.Second
-	shrinkEvery = time.Minute
+	// A supervisor gives back the memory that it doesn't need so often: its start takes some, and so does each look at
+	// etcd's members.
+	shrinkEvery = 10 * time.Second
 	// atOnce is how long a worker may take to stop everything after a second signal.
 	atOnce = 5 * time.Second
 	// revokeTimeout bounds the wish to be quick: what is not revoked by then expires with its TTL.
