@@ -275,8 +275,8 @@ func (a *apply) pruneBut(ctx context.Context, kept []cluster.Key) error {
 	return errors.Join(failed...)
 }
 
-// goodAfter is for how long a resource runs without a word of trouble until its spec counts as good: a holder notes what
-// fails once a second, and begins a new run, under a new epoch, within two.
+// goodAfter is for how long a resource runs without a word of trouble until its spec counts as good: a holder notes
+// what fails once a second, and begins a new run, under a new epoch, within two.
 const goodAfter = 3 * time.Second
 
 // verdicts waits until those who hold what was written say what they think of it, as far as only they can tell: until

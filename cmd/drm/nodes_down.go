@@ -52,8 +52,8 @@ func (f *fate) String() string {
 	return text
 }
 
-// down returns the nodes that died lately. Where no node is left, those that left in order are among them: somebody will
-// want to know why nothing runs.
+// down returns the nodes that died lately. Where no node is left, those that left in order are among them: somebody
+// will want to know why nothing runs.
 func (o *operator) down(ctx context.Context, s *cluster.Snapshot) ([]nodeRow, error) {
 	gone, err := departed.Find(ctx, o.store, s)
 	if err != nil {

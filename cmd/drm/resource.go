@@ -62,8 +62,8 @@ func (o *operator) lookAt(ctx context.Context, key cluster.Key) (held, error) {
 	return o.tell(info, claim, trouble), err
 }
 
-// holderSaid reads what the holder of a resource has written: its claim, unless there is another by now, and what it has
-// noted of trouble, or an earlier one has. Each is nil where there is nothing.
+// holderSaid reads what the holder of a resource has written: its claim, unless there is another by now, and what it
+// has noted of trouble, or an earlier one has. Each is nil where there is nothing.
 func (o *operator) holderSaid(ctx context.Context, info cluster.ResourceInfo) (*cluster.ClaimValue, *cluster.Status, error) {
 	read, err := o.store.Read(ctx, cluster.ClaimPath(info.Key), cluster.StatusPath(info.Key))
 	if err != nil {

@@ -23,7 +23,8 @@ const (
 	testLeases = 5
 )
 
-// grantTerm grants the leases of testTerm for longer than any test waits, each with a key, and returns the deletions of these keys.
+// grantTerm grants the leases of testTerm for longer than any test waits, each with a key, and returns the deletions of
+// these keys.
 func grantTerm(t *testing.T, etcd *etcdtest.Server) clientv3.WatchChan {
 	t.Helper()
 	store, err := lease.Open(lease.Config{Endpoints: etcd.Endpoints()})

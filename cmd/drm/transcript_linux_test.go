@@ -11,8 +11,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// What docs/operations.md shows is what happens, and so is what testdata/operations.txt has beside that. Both are written by
-// go test ./cmd/drm -run TestOperations -update.
+// What docs/operations.md shows is what happens, and so is what testdata/operations.txt has beside that. Both are
+// written by go test ./cmd/drm -run TestOperations -update.
 func TestOperations(t *testing.T) {
 	t.Parallel()
 	page, more := transcript{path: "../../docs/operations.md"}, transcript{path: "testdata/operations.txt"}

@@ -57,7 +57,8 @@ func (s *server) board(w http.ResponseWriter, r *http.Request) {
 	s.write(w, http.StatusOK, answer, "")
 }
 
-// drawBoard puts the board together, of all resources or of those that a search finds. Of more than most it tells of few.
+// drawBoard puts the board together, of all resources or of those that a search finds. Of more than most it tells of
+// few.
 func (s *server) drawBoard(ctx context.Context, most int, sought string) (*boardAnswer, error) {
 	// What changes while it is put together comes again with the stream, since that goes on from here.
 	before, err := s.info(ctx)
@@ -133,8 +134,8 @@ func (s *server) written(ctx context.Context, claims bool) (*board.Written, erro
 	return board.Read(ctx, s.Cluster.List, "", claims)
 }
 
-// outlineOf tells of a resource what the view has of it and what was written. A claim that the view hasn't got yet comes
-// with the stream.
+// outlineOf tells of a resource what the view has of it and what was written. A claim that the view hasn't got yet
+// comes with the stream.
 func (s *server) outlineOf(info cluster.ResourceInfo, wrote *board.Written) board.Resource {
 	status := wrote.Status(info.Key)
 	if info.State == stateHeld && (status == nil || !status.Of(info)) {

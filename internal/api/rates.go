@@ -71,8 +71,8 @@ func (s *server) find(ctx context.Context, key cluster.Key) (cluster.ResourceInf
 	return s.Cluster.Resource(ctx, key)
 }
 
-// Rates asks a node what it does in a second: all that it holds or, with a key, one resource. by is the node that passes
-// the question on, if one does.
+// Rates asks a node what it does in a second: all that it holds or, with a key, one resource. by is the node that
+// passes the question on, if one does.
 func (c *Caller) Rates(ctx context.Context, of cluster.Node, key cluster.Key, by string) (*rates.Told, error) {
 	path := "/v1/rates"
 	if key != (cluster.Key{}) {

@@ -8,8 +8,8 @@ import (
 )
 
 // Search finds resources by words, all of which must fit. A word is found in the resource's name, its trouble or why
-// nobody holds it, or is its holder; kind:, id:, node:, zone: and state: look at that alone. The page's script reads the
-// same words, as long as it has all resources.
+// nobody holds it, or is its holder; kind:, id:, node:, zone: and state: look at that alone. The page's script reads
+// the same words, as long as it has all resources.
 type Search struct {
 	words []string
 	zones map[string]string // by node

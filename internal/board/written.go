@@ -22,8 +22,8 @@ type claimed struct {
 	epoch int64
 }
 
-// Read reads what holders have written of resources of a kind or, with "", of all: how they fare and, if claims is true,
-// how they came to them.
+// Read reads what holders have written of resources of a kind or, with "", of all: how they fare and, if claims is
+// true, how they came to them.
 func Read(ctx context.Context, list List, kind string, claims bool) (*Written, error) {
 	if kind != "" {
 		kind += "/"
@@ -53,7 +53,8 @@ func Read(ctx context.Context, list List, kind string, claims bool) (*Written, e
 // Status is what has been noted of trouble with a resource, nil for none.
 func (w *Written) Status(key cluster.Key) *cluster.Status { return w.statuses[key] }
 
-// Claim is the claim under which somebody has a view of a resource, nil if it isn't known, or if there is another by now.
+// Claim is the claim under which somebody has a view of a resource, nil if it isn't known, or if there is another by
+// now.
 func (w *Written) Claim(info cluster.ResourceInfo) *cluster.ClaimValue {
 	if claim, ok := w.claims[info.Key]; ok && claim.epoch == info.Epoch {
 		return &claim.ClaimValue

@@ -1,8 +1,8 @@
 // Package page is what a node shows to browsers: who holds what, and what happened. Its files are the whole of it, as
 // they are in the program, with no step that builds them and nothing from elsewhere.
 //
-// index.html says by itself how the cluster is, as of when it was asked for. page.js, which draws everything, takes that
-// over with what data.js fetches from the API.
+// index.html says by itself how the cluster is, as of when it was asked for. page.js, which draws everything, takes
+// that over with what data.js fetches from the API.
 package page
 
 import (
