@@ -90,7 +90,7 @@ func (b *board) started(l nodeLine) {
 	h := b.hold(l.resource())
 	h.from, h.node, h.epoch, h.beside = cmp.Or(h.node, h.from), l.node.name, l.number("epoch"), false
 	h.reason, h.gap = l.field("reason"), l.field("gap")
-	b.touch()
+	b.markChanged()
 	b.report(h)
 }
 
@@ -105,7 +105,7 @@ func (b *board) stopped(l nodeLine) {
 		b.screen.print("%s  %s  let go by %s: %s", clock(), h.key, h.node, l.field("reason"))
 		delete(b.holds, h.key)
 	}
-	b.touch()
+	b.markChanged()
 }
 
 // socket takes what the feed saw.
@@ -114,7 +114,7 @@ func (b *board) socket(e feedEvent) {
 	if !e.open {
 		h.sockets--
 		h.lostAt, h.lostFrom = e.at, h.node
-		b.touch()
+		b.markChanged()
 		return
 	}
 	if h.sockets++; h.sockets > 1 {
@@ -122,7 +122,7 @@ func (b *board) socket(e feedEvent) {
 		b.screen.print("%s  %s  IS CONNECTED TWICE", clock(), h.key)
 	}
 	h.openedAt, h.socketEpoch = e.at, int(e.epoch)
-	b.touch()
+	b.markChanged()
 	b.report(h)
 }
 
@@ -152,16 +152,16 @@ func (b *board) report(h *holding) {
 func (b *board) died(node string, backIn time.Duration) {
 	b.away[node] = time.Now().Add(backIn)
 	b.crashes = append(b.crashes, crash{node, time.Now()})
-	b.touch()
+	b.markChanged()
 }
 
 // back notes that a node runs again.
 func (b *board) back(node string) {
 	delete(b.away, node)
-	b.touch()
+	b.markChanged()
 }
 
-func (b *board) touch() {
+func (b *board) markChanged() {
 	b.changed, b.shown = time.Now(), false
 	if b.visible {
 		b.screen.refresh()

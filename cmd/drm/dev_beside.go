@@ -80,13 +80,13 @@ func (c *claimOf) change() string {
 func (b *board) beside(others []string, claims map[cluster.Key]claimOf) {
 	if !slices.Equal(others, b.others) {
 		b.others = others
-		b.touch()
+		b.markChanged()
 	}
 	for key, h := range b.holds {
 		if _, held := claims[key]; !held && h.beside {
 			h.beside = false
 			h.from, h.node = h.node, "" // whoever has it now says so, if it is one of ours
-			b.touch()
+			b.markChanged()
 		}
 	}
 	delete(claims, trim.Key) // as in drm get
@@ -100,7 +100,7 @@ func (b *board) beside(others []string, claims map[cluster.Key]claimOf) {
 		if c.Gap > 0 {
 			h.gap = time.Duration(c.Gap).String()
 		}
-		b.touch()
+		b.markChanged()
 		b.report(h)
 	}
 }

@@ -64,7 +64,7 @@ func (r *Runner) Check(raw json.RawMessage) error {
 // others when what it has to keep can't be read or written; all trouble with the server or the sink it reports, and
 // tries again.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
-	var h *hold
+	var h *heldPoll
 	var err error
 	resources.Apart(func() { h, err = r.begin(ctx, c) })
 	if err != nil {
@@ -74,8 +74,8 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	return h.loop.Run(h.poll)
 }
 
-// hold is one resource for the time of one run. Its methods are called by one goroutine at a time.
-type hold struct {
+// heldPoll is one resource for the time of one run. Its methods are called by one goroutine at a time.
+type heldPoll struct {
 	*Runner
 	ctx   context.Context // while it lasts, something new may be begun
 	claim cluster.Claim   // without its spec
@@ -91,12 +91,12 @@ type hold struct {
 	seq       uint64 // of the last message
 }
 
-func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*hold, error) {
+func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldPoll, error) {
 	s, err := readSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
-	h := &hold{Runner: r, ctx: ctx, claim: c, spec: s, kept: r.o.Book.Page(c)}
+	h := &heldPoll{Runner: r, ctx: ctx, claim: c, spec: s, kept: r.o.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // they are read; thousands of specs are not to be kept in memory twice
 	records, err := h.kept.Load(c.Held)
 	if err != nil {
@@ -111,7 +111,7 @@ func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*hold, error) {
 }
 
 // poll makes one poll.
-func (h *hold) poll(began time.Time) (pull.Outcome, error) {
+func (h *heldPoll) poll(began time.Time) (pull.Outcome, error) {
 	r := h.newRound(began)
 	err := r.run()
 	return pull.Outcome{Err: r.partial, Asked: r.asked}, err

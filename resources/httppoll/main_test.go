@@ -112,7 +112,7 @@ func (r *rig) claim(id, spec string) cluster.Claim {
 }
 
 // hold begins a run that polls when the test says so.
-func (r *rig) hold(id, spec string) *hold {
+func (r *rig) hold(id, spec string) *heldPoll {
 	r.t.Helper()
 	h, err := r.begin(r.t.Context(), r.claim(id, spec))
 	if err != nil {
@@ -122,7 +122,7 @@ func (r *rig) hold(id, spec string) *hold {
 }
 
 // once makes one poll.
-func once(h *hold) error { return h.loop.Poll(h.poll) }
+func once(h *heldPoll) error { return h.loop.Poll(h.poll) }
 
 // is expects a state, and that its error says something.
 func (r *rig) is(id, state, says string) {

@@ -40,7 +40,7 @@ const recordName = "poll"
 const lazily = 10 * time.Minute
 
 // takeUp reads what the holder before has left.
-func (h *hold) takeUp(records []state.Record) error {
+func (h *heldPoll) takeUp(records []state.Record) error {
 	h.window = newWindow(h.spec.Dedupe)
 	for _, r := range records {
 		switch {
@@ -103,7 +103,7 @@ func digest(parts ...string) string {
 
 // keep records a successful poll, in one write with the items that were delivered. Small changes wait for the next
 // write, ten minutes at most.
-func (h *hold) keep(r record, seen []state.Change, now time.Time) error {
+func (h *heldPoll) keep(r record, seen []state.Change, now time.Time) error {
 	old := h.record
 	long := time.Duration(h.spec.Interval) >= pull.Long // then the next holder must know whether a poll was missed
 	// Not every event of a busy stream is worth a write: after a crash, those of the last second come again.

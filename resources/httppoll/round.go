@@ -20,7 +20,7 @@ const maxCursor = 64 << 10
 
 // round is one poll.
 type round struct {
-	*hold
+	*heldPoll
 	began    time.Time
 	record   record          // to be kept when all went well
 	known    map[uint64]bool // as window.known has it
@@ -32,8 +32,8 @@ type round struct {
 	partial  error           // why not all that there was came through
 }
 
-func (h *hold) newRound(began time.Time) *round {
-	r := &round{hold: h, began: began, record: h.record}
+func (h *heldPoll) newRound(began time.Time) *round {
+	r := &round{heldPoll: h, began: began, record: h.record}
 	r.record.Last = pull.Last{At: began.UTC().Truncate(time.Second)}
 	return r
 }
@@ -257,7 +257,7 @@ func (r *round) spoil(why error) {
 // flush delivers what has gathered and records that. The cursor stays where it is: after a crash, the server is asked
 // for all of it again.
 func (r *round) flush() error {
-	so := r.hold.record
+	so := r.heldPoll.record
 	so.heard, so.Changes, so.Validators = r.record.heard, r.record.Changes, pull.Validators{}
 	return r.settle(so)
 }

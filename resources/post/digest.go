@@ -26,14 +26,14 @@ func (p *Poster) prove(r *request, try func() (status int, header http.Header, e
 			return p.failed(r.url, err, false)
 		}
 		status, header, err := try()
-		if err != nil || again || p.target.Auth.digest == nil || status != http.StatusUnauthorized || !p.proofs.heed(header) {
+		if err != nil || again || p.target.Auth.digest == nil || status != http.StatusUnauthorized || !p.proofs.takeChallenge(header) {
 			return err
 		}
 	}
 }
 
-// heed takes in what the server wants, and tells whether that is something that we can do.
-func (p *proofs) heed(h http.Header) bool {
+// takeChallenge takes in what the server wants, and tells whether that is something that we can do.
+func (p *proofs) takeChallenge(h http.Header) bool {
 	challenge, err := digest.FindChallenge(h)
 	if err != nil || !digest.CanDigest(challenge) {
 		return false

@@ -13,8 +13,8 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// hold is one resource for the time of one run.
-type hold struct {
+// heldFeed is one resource for the time of one run.
+type heldFeed struct {
 	*Runner
 	ctx    context.Context
 	spec   *spec
@@ -35,12 +35,12 @@ type hold struct {
 	counted string     // the state in the figures, of a stream; owned by the goroutine of Run
 }
 
-func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*hold, error) {
+func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldFeed, error) {
 	spec, err := readSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, err
 	}
-	h := &hold{Runner: r, ctx: ctx, spec: spec, claim: c, pauses: spec.Reconnect.Pauses(0), refusals: make(chan struct{}, 1)}
+	h := &heldFeed{Runner: r, ctx: ctx, spec: spec, claim: c, pauses: spec.Reconnect.Pauses(0), refusals: make(chan struct{}, 1)}
 	if c.Past != nil {
 		h.pauses.Failures = c.Past.Attempts
 	}
@@ -51,18 +51,18 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*hold, error) {
 
 // logged returns the logger with what tells the resources apart. It is made anew each time: kept, it would cost each
 // resource some hundred bytes.
-func (h *hold) logged() *slog.Logger {
+func (h *heldFeed) logged() *slog.Logger {
 	return h.log.With("kind", Kind, "resource", h.claim.Key.ID, "epoch", h.claim.Epoch, "server", h.spec.Target.String())
 }
 
 // tooLong counts something that came in and is longer than the spec allows, and returns the gap that it leaves.
-func (h *hold) tooLong(at time.Time) *resources.Gap {
+func (h *heldFeed) tooLong(at time.Time) *resources.Gap {
 	h.meter.Drop(Kind, resources.DropTooBig, 1)
 	return &resources.Gap{From: at, To: at, Reason: fmt.Sprintf("what came was longer than %d bytes (max_payload)", h.spec.MaxPayload)}
 }
 
 // receive takes a message that came in. It blocks only if the connection is this resource's own.
-func (h *hold) receive(i item) {
+func (h *heldFeed) receive(i item) {
 	h.meter.Receive(Kind)
 	h.meter.Rates.Count(h.claim.Key, rates.Messages, 1)
 	h.mu.Lock()

@@ -20,10 +20,10 @@ type site struct {
 	ping        pingSpec
 	reconnect   resources.Reconnect
 	limit       resources.ConnectLimit
-	own         *hold // the only one, if it does not share; nil: all who do
+	own         *heldFeed // the only one, if it does not share; nil: all who do
 }
 
-func siteOf(h *hold, addr string) site {
+func siteOf(h *heldFeed, addr string) site {
 	s := site{
 		place: h.spec.Place(), addr: addr, dialTimeout: h.spec.DialTimeout,
 		ping: h.spec.Ping, reconnect: h.spec.Reconnect, limit: h.spec.ConnectLimit,
@@ -74,7 +74,7 @@ func (r *Runner) newHub(ctx context.Context, at site, s *spec, failures int) *hu
 func (u *hub) add(s *sub) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.widen(s.hold.spec.limits())
+	u.widen(s.feed.spec.limits())
 	subs, asked := u.topics[s.topic]
 	switch {
 	case u.gone != nil:
@@ -211,7 +211,7 @@ func (u *hub) trying(state string, why error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.shows.State, u.shows.NextTry = state, time.Time{}
-	u.each(func(s *sub) { s.hold.buffer.ShowTrying(state, why) })
+	u.each(func(s *sub) { s.feed.buffer.ShowTrying(state, why) })
 }
 
 // giveUp sends everybody away.

@@ -47,16 +47,16 @@ func (s *spec) shape(i *item, m *sink.Message) (wanted bool, err error) {
 // What the buffer asks of its owner: see sink.Owner.
 
 // Size implements sink.Owner.
-func (h *hold) Size(i *item) int { return len(i.data) }
+func (h *heldFeed) Size(i *item) int { return len(i.data) }
 
 // Origin implements sink.Owner.
-func (h *hold) Origin() sink.Message {
+func (h *heldFeed) Origin() sink.Message {
 	return sink.Message{Source: "drm/" + h.claim.Key.String(), Epoch: h.claim.Epoch, Node: h.claim.Node}
 }
 
 // Fill implements sink.Owner. An entry keeps the id that redis gave it: it is the same in every attempt, of every
 // holder.
-func (h *hold) Fill(m *sink.Message, i *item) bool {
+func (h *heldFeed) Fill(m *sink.Message, i *item) bool {
 	m.ID, m.Type, m.Subject = i.id, "drm.redis.message", i.channel
 	wanted, err := h.spec.shape(i, m)
 	h.buffer.Judge(err)
@@ -67,21 +67,21 @@ func (h *hold) Fill(m *sink.Message, i *item) bool {
 }
 
 // Missed implements sink.Owner.
-func (h *hold) Missed(g resources.Gap) bool {
+func (h *heldFeed) Missed(g resources.Gap) bool {
 	h.meter.Miss(Kind, g)
 	return h.spec.EmitGaps
 }
 
 // Dropped implements sink.Owner.
-func (h *hold) Dropped(reason string, n int) { h.meter.Drop(Kind, reason, n) }
+func (h *heldFeed) Dropped(reason string, n int) { h.meter.Drop(Kind, reason, n) }
 
 // Refused implements sink.Owner.
-func (h *hold) Refused(err *sink.RefusedError) {
+func (h *heldFeed) Refused(err *sink.RefusedError) {
 	h.logged().Warn("messages refused by the sink", "err", err)
 }
 
 // Report implements sink.Owner.
-func (h *hold) Report(c cluster.Condition) { h.claim.Report(c) }
+func (h *heldFeed) Report(c cluster.Condition) { h.claim.Report(c) }
 
 // Sent implements sink.Owner.
-func (h *hold) Sent(uint64) {}
+func (h *heldFeed) Sent(uint64) {}

@@ -68,7 +68,7 @@ type elsewhere struct {
 
 // keepConnected makes one connection after the other and has each used, until the run is over. A connection is closed
 // at the latest when until ends. An error that is not ctx's comes from the state, which no redis server can mend.
-func (h *hold) keepConnected(until context.Context, use func(*server) error) error {
+func (h *heldFeed) keepConnected(until context.Context, use func(*server) error) error {
 	defer func() { h.countAs("") }()
 	var at elsewhere
 	for hops := 0; ; {
@@ -94,14 +94,14 @@ func (h *hold) keepConnected(until context.Context, use func(*server) error) err
 }
 
 // countAs shows the connection, which is this resource's alone, in the figures.
-func (h *hold) countAs(state string) {
+func (h *heldFeed) countAs(state string) {
 	h.meter.Connection(Kind, h.counted, state)
 	h.counted = state
 }
 
 // connectOnce makes one connection, when it is its turn, and has it used until it is over. It returns why, how long it
 // worked, and where the cluster says that the key is.
-func (h *hold) connectOnce(until context.Context, at elsewhere, use func(*server) error) (why *ended, worked time.Duration, to elsewhere) {
+func (h *heldFeed) connectOnce(until context.Context, at elsewhere, use func(*server) error) (why *ended, worked time.Duration, to elsewhere) {
 	try := func(state string, why error) {
 		h.countAs(state)
 		h.buffer.ShowTrying(state, why)
@@ -136,7 +136,7 @@ func (h *hold) connectOnce(until context.Context, at elsewhere, use func(*server
 }
 
 // works tells, once for each connection, that it can be used.
-func (h *hold) works(s *server, more ...any) {
+func (h *heldFeed) works(s *server, more ...any) {
 	if h.counted != resources.StateConnected {
 		h.countAs(resources.StateConnected)
 		h.buffer.Show(cluster.Condition{State: resources.StateConnected})
@@ -146,7 +146,7 @@ func (h *hold) works(s *server, more ...any) {
 
 // writing returns a context for what is written as the run ends: it goes on for a moment after the run's own, so that
 // the next holder need not do again what the sink has taken.
-func (h *hold) writing() (context.Context, context.CancelFunc) {
+func (h *heldFeed) writing() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(h.claim.Held)
 	unbind := context.AfterFunc(h.ctx, func() { time.AfterFunc(partingWrite, cancel) })
 	return ctx, func() { unbind(); cancel() }

@@ -149,9 +149,9 @@ func TestComingAndGoing(t *testing.T) {
 func TestConfirmationOutOfDate(t *testing.T) {
 	t.Parallel()
 	c := topic{modePubsub, "c"}
-	h := &hold{spec: &spec{}, claim: cluster.Claim{Report: func(cluster.Condition) {}}}
+	h := &heldFeed{spec: &spec{}, claim: cluster.Claim{Report: func(cluster.Condition) {}}}
 	h.buffer.Open(sink.NewSet(sink.Options{Stdout: io.Discard}), sink.Spec{}, &h.spec.Buffer, cluster.Claim{}, h)
-	after := &sub{hold: h, topic: c}
+	after := &sub{feed: h, topic: c}
 	h.subs, h.stand[standAsked] = []*sub{after}, 1
 	u := &hub{topics: map[topic][]*sub{c: h.subs}, live: map[topic]bool{}}
 	l := &line{wake: make(chan struct{}, 1), ending: map[topic]int{}}

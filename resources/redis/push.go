@@ -69,7 +69,7 @@ func (u *hub) pass(p push, now time.Time) {
 	u.mu.Unlock()
 	i := item{channel: p.channel, pattern: p.pattern, data: p.data}
 	for _, s := range subs {
-		s.hold.receive(i)
+		s.feed.receive(i)
 	}
 }
 

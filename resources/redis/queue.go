@@ -23,21 +23,21 @@ import (
 // anybody has changed processing since it was read. So a holder that wakes up after its claim has ended removes nothing
 // that the next one is still to hand on.
 type queue struct {
-	*hold
+	*heldFeed
 	server                *server
 	key, processing, from string
 	usual                 int // bytes of an element, in the last reading; 0: not known
 }
 
 // consume hands on what is in a list until ctx ends. What the sink has not taken by then goes back to where it was.
-func (h *hold) consume() error {
+func (h *heldFeed) consume() error {
 	writing, cancel := h.writing()
 	defer cancel()
 	h.buffer.ShowTrying(resources.StateConnecting, nil)
 	list := h.spec.List
 	return h.keepConnected(writing, func(s *server) error {
 		q := &queue{
-			hold: h, server: s, key: list.Key, from: strings.ToUpper(list.From),
+			heldFeed: h, server: s, key: list.Key, from: strings.ToUpper(list.From),
 			processing: cmp.Or(list.Processing, besides(list.Key, h.claim.Key.ID)),
 		}
 		err := q.work()

@@ -20,7 +20,7 @@ type topic struct{ mode, name string }
 
 // sub is one channel or pattern that one resource follows.
 type sub struct {
-	hold *hold
+	feed *heldFeed
 	topic
 
 	// Owned by the goroutine of Run.
@@ -45,10 +45,10 @@ const (
 )
 
 // follow subscribes, again and again where that is refused, until ctx ends.
-func (h *hold) follow() error {
+func (h *heldFeed) follow() error {
 	before := resources.GapBefore(h.claim)
 	for _, name := range h.spec.names() {
-		s := &sub{hold: h, topic: topic{h.spec.Mode, name}}
+		s := &sub{feed: h, topic: topic{h.spec.Mode, name}}
 		if before != nil {
 			s.gap = *before
 		}
@@ -73,7 +73,7 @@ func (h *hold) follow() error {
 }
 
 // part ends all subscriptions and notes the time up to which none of them has missed anything.
-func (h *hold) part() {
+func (h *heldFeed) part() {
 	now := time.Now()
 	deadline := now.Add(h.lastWords)
 	if h.claim.Held.Err() != nil {
@@ -97,7 +97,7 @@ func (h *hold) part() {
 }
 
 // joinDue subscribes to what is due, and returns when to look again; zero: not before something is refused.
-func (h *hold) joinDue(now time.Time) (next time.Time) {
+func (h *heldFeed) joinDue(now time.Time) (next time.Time) {
 	for _, s := range h.subs {
 		switch {
 		case s.hub != nil:
@@ -112,7 +112,7 @@ func (h *hold) joinDue(now time.Time) (next time.Time) {
 
 // putOff handles refused subscriptions. Where the cluster names another node, it subscribes there at once; else it sets
 // a time for the next attempt. The others go on meanwhile.
-func (h *hold) putOff() {
+func (h *heldFeed) putOff() {
 	var put []*sub
 	var why error
 	refused, worked := h.takeRefused()
@@ -142,7 +142,7 @@ func (h *hold) putOff() {
 }
 
 // takeRefused returns what was refused since the last time, and how long everything had worked before.
-func (h *hold) takeRefused() (refused map[*sub]error, worked time.Duration) {
+func (h *heldFeed) takeRefused() (refused map[*sub]error, worked time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	refused = map[*sub]error{}
@@ -159,7 +159,7 @@ func (h *hold) takeRefused() (refused map[*sub]error, worked time.Duration) {
 }
 
 // retry logs why something has ended that had worked for a while, and decides when to try again.
-func (h *hold) retry(why *ended, worked time.Duration) cluster.Condition {
+func (h *heldFeed) retry(why *ended, worked time.Duration) cluster.Condition {
 	delay := why.delay(&h.pauses, worked)
 	h.logged().Warn("not followed", "state", why.state, "retry_in", delay.Round(time.Millisecond), "err", why.err)
 	return cluster.Condition{State: why.state, Err: why.err, Attempts: h.pauses.Failures, NextTry: time.Now().Add(delay)}
@@ -167,13 +167,13 @@ func (h *hold) retry(why *ended, worked time.Duration) cluster.Condition {
 
 // turn changes how the sub stands. The caller has locked, as have those of settle, tellGap and fall.
 func (s *sub) turn(to standing) {
-	s.hold.stand[s.is]--
-	s.hold.stand[to]++
+	s.feed.stand[s.is]--
+	s.feed.stand[to]++
 	s.is = to
 }
 
 // settle shows the state of the resource and tells of the last gap, once every sub has its answer.
-func (h *hold) settle() {
+func (h *heldFeed) settle() {
 	if h.stand[standAsked] > 0 {
 		return
 	}
@@ -186,7 +186,7 @@ func (h *hold) settle() {
 }
 
 // tellGap tells the sink of a gap that has ended, if there is one.
-func (h *hold) tellGap() {
+func (h *heldFeed) tellGap() {
 	if h.over.Reason != "" {
 		h.buffer.Note(h.over)
 		h.over = resources.Gap{}
@@ -195,7 +195,7 @@ func (h *hold) tellGap() {
 
 // went notes that the server has confirmed the sub: it receives.
 func (s *sub) went(now time.Time) {
-	h := s.hold
+	h := s.feed
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if s.is == standLive {
@@ -216,7 +216,7 @@ func (s *sub) went(now time.Time) {
 // down notes that the sub receives nothing any more. c says why and what happens next; heard is when the server was
 // last heard.
 func (s *sub) down(c cluster.Condition, heard time.Time) {
-	h := s.hold
+	h := s.feed
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s.fall(c.Err, heard)
@@ -226,7 +226,7 @@ func (s *sub) down(c cluster.Condition, heard time.Time) {
 // refuse notes that the server does not accept the sub, or no longer, and wakes the goroutine of Run, which decides
 // what to do.
 func (s *sub) refuse(err error, heard time.Time) {
-	h := s.hold
+	h := s.feed
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s.fall(err, heard)
@@ -247,7 +247,7 @@ func (s *sub) fall(why error, heard time.Time) {
 
 // join subscribes on a hub: that of the url, or of the node of its cluster at addr.
 func (s *sub) join(addr string) {
-	h := s.hold
+	h := s.feed
 	h.mu.Lock()
 	s.turn(standAsked)
 	h.mu.Unlock()
@@ -262,7 +262,7 @@ func (s *sub) leave() {
 	if s.hub != nil {
 		u := s.hub.Value
 		u.remove(s)
-		if s.hold.hubs.Close(s.hub, func(u *hub) { u.stop() }) {
+		if s.feed.hubs.Close(s.hub, func(u *hub) { u.stop() }) {
 			<-u.done
 		}
 		s.hub = nil

@@ -12,7 +12,7 @@ import (
 
 // tail reads the stream on from where its cursor is, until ctx ends. An error that is not ctx's comes from the state,
 // which no redis server can mend.
-func (h *hold) tail() error {
+func (h *heldFeed) tail() error {
 	page := h.book.Page(h.claim)
 	defer page.Close()
 	h.buffer.ShowTrying(resources.StateConnecting, nil)
@@ -32,7 +32,7 @@ func (h *hold) tail() error {
 }
 
 // read reads until the connection is over, or the state fails, and returns why.
-func (h *hold) read(writing context.Context, c *cursor, conn *server) error {
+func (h *heldFeed) read(writing context.Context, c *cursor, conn *server) error {
 	if err := h.begin(writing, c, conn); err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (h *hold) read(writing context.Context, c *cursor, conn *server) error {
 
 // begin finds out, once for each stream, where to begin, and keeps that: whoever holds the resource next must not begin
 // later.
-func (h *hold) begin(writing context.Context, c *cursor, conn *server) error {
+func (h *heldFeed) begin(writing context.Context, c *cursor, conn *server) error {
 	if c.begun {
 		return nil
 	}
@@ -81,7 +81,7 @@ type reading struct {
 
 // look reads the next entries, or none if none comes in time, and finds out whether any are missing before them. Both
 // commands are sent together, so that nothing is trimmed between them.
-func (h *hold) look(c *cursor, conn *server) (r reading, err error) {
+func (h *heldFeed) look(c *cursor, conn *server) (r reading, err error) {
 	err = conn.ask([]any{"XINFO", "STREAM", c.key}, []any{
 		"XREAD", "COUNT", c.next(h.spec),
 		"BLOCK", time.Duration(h.spec.Stream.Block).Milliseconds(), "STREAMS", c.key, c.at.String(),
@@ -107,7 +107,7 @@ func (h *hold) look(c *cursor, conn *server) (r reading, err error) {
 
 // passOn hands to the sink what was read, and moves the cursor when it has taken it. In the place of an entry that is
 // too long there is a gap.
-func (h *hold) passOn(c *cursor, r reading) error {
+func (h *heldFeed) passOn(c *cursor, r reading) error {
 	at, read, size := r.from, 0, 0
 	gap := r.gap
 	var items []item

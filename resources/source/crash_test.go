@@ -81,7 +81,7 @@ func TestHoldersEndAtAnyPoint(t *testing.T) {
 func key(entry string) string { return entry[:strings.Index(entry, "=")] }
 
 // agrees expects each resource but mine to have a record of its spec, and each record its resource.
-func (r *rig) agrees(h *hold) {
+func (r *rig) agrees(h *heldSource) {
 	r.t.Helper()
 	records, err := state.Load(r.t.Context(), r.store, h.claim.Key)
 	if err != nil {

@@ -58,7 +58,7 @@ func newRig(t testing.TB) *rig {
 }
 
 // hold begins a run of a source, as its next holder does.
-func (r *rig) hold(id, spec string) *hold {
+func (r *rig) hold(id, spec string) *heldSource {
 	r.t.Helper()
 	h, err := r.begin(r.t.Context(), r.claim(id, spec))
 	if err != nil {
@@ -88,7 +88,7 @@ func (r *rig) put(path, value string) int64 {
 
 func socket(id string) string { return "resources/websocket/" + id }
 
-func (h *hold) once(t testing.TB) {
+func (h *heldSource) once(t testing.TB) {
 	t.Helper()
 	if err := h.loop.Poll(h.poll); err != nil {
 		t.Fatal(err)

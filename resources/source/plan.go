@@ -58,7 +58,7 @@ type records struct {
 }
 
 // records reads them.
-func (h *hold) records() (r records, err error) {
+func (h *heldSource) records() (r records, err error) {
 	found, err := h.page.Load(h.ctx)
 	if err != nil {
 		return r, err
@@ -91,7 +91,7 @@ func (r *records) take(f state.Record) error {
 
 // resources returns the existing resources under the spec's kind and prefix, and of all kinds in which the source has
 // put any under an earlier spec.
-func (h *hold) resources(owned map[cluster.Key]record) (map[cluster.Key]found, error) {
+func (h *heldSource) resources(owned map[cluster.Key]record) (map[cluster.Key]found, error) {
 	whole := map[string]bool{} // kinds
 	for k := range owned {
 		if k.Kind != h.spec.Kind || !strings.HasPrefix(k.ID, h.spec.Prefix) {
@@ -131,7 +131,7 @@ type plan struct {
 var errForeign = errors.New("it is not this source's: it was put, or changed, by somebody else, and is left as it is")
 
 // plan decides what to do from the list, the existing resources and the records alone.
-func (h *hold) plan(listed *wishes, there map[cluster.Key]found, kept records) plan {
+func (h *heldSource) plan(listed *wishes, there map[cluster.Key]found, kept records) plan {
 	p := plan{problems: listed.lost}
 	for k, w := range listed.of {
 		now, exists := there[k]

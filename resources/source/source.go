@@ -69,7 +69,7 @@ func (r *Runner) Check(raw json.RawMessage) error {
 // when the spec is wrong, and state.ErrFenced when its claim is another's; all other trouble it reports, and tries
 // again.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
-	var h *hold
+	var h *heldSource
 	var err error
 	resources.Apart(func() { h, err = r.begin(ctx, c) })
 	if err != nil {
@@ -78,8 +78,8 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	return h.loop.Run(h.poll)
 }
 
-// hold is one source for the time of one run. Its methods are called by one goroutine at a time.
-type hold struct {
+// heldSource is one source for the time of one run. Its methods are called by one goroutine at a time.
+type heldSource struct {
 	*Runner
 	ctx   context.Context
 	claim cluster.Claim // without its spec
@@ -95,12 +95,12 @@ type hold struct {
 	outcome    pull.Outcome
 }
 
-func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*hold, error) {
+func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldSource, error) {
 	s, err := r.readSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
-	h := &hold{Runner: r, ctx: ctx, claim: c, spec: s, page: r.o.Book.Page(c)}
+	h := &heldSource{Runner: r, ctx: ctx, claim: c, spec: s, page: r.o.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // they are read
 	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, pull.Last{})
 	return h, nil
@@ -108,7 +108,7 @@ func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*hold, error) {
 
 // poll asks for the list, and does what follows from it. A list that has not changed is compared with what there is
 // once in a recheck.
-func (h *hold) poll(began time.Time) (pull.Outcome, error) {
+func (h *heldSource) poll(began time.Time) (pull.Outcome, error) {
 	var v pull.Validators
 	settled := !h.done.IsZero() && began.Sub(h.done) < time.Duration(h.spec.Recheck)
 	if settled {
@@ -145,13 +145,13 @@ func (h *hold) poll(began time.Time) (pull.Outcome, error) {
 	return h.outcome, nil
 }
 
-func (h *hold) trouble(what string, err error) error {
+func (h *heldSource) trouble(what string, err error) error {
 	return &pull.Trouble{State: resources.StateBackingOff, Asked: h.outcome.Asked, Err: fmt.Errorf("%s: %w", what, err)}
 }
 
 // follow does what is wished, as far as it may, and returns what it could not. What somebody changes meanwhile is left
 // for the next time.
-func (h *hold) follow(listed *wishes) (problems []problem, err error) {
+func (h *heldSource) follow(listed *wishes) (problems []problem, err error) {
 	kept, err := h.records()
 	if err != nil {
 		return nil, err

@@ -29,7 +29,7 @@ func BenchmarkPass(b *testing.B) {
 		b.Fatal(err)
 	}
 	s := defaults()
-	h := &hold{Runner: New(Options{Store: store}), spec: &s, claim: cluster.Claim{Key: Key, Epoch: claim.Rev}, perPass: maxPass}
+	h := &heldTrim{Runner: New(Options{Store: store}), spec: &s, claim: cluster.Claim{Key: Key, Epoch: claim.Rev}, perPass: maxPass}
 	runtime.GC()
 	before, peak := heap(), uint64(0)
 	watching, stop := context.WithCancel(ctx)

@@ -21,7 +21,7 @@ type leftover struct {
 const maxLeft = 10_000
 
 // tidy deletes what is kept of resources that have not been there for the time of grace.
-func (h *hold) tidy(ctx context.Context, now cluster.Instant) error {
+func (h *heldTrim) tidy(ctx context.Context, now cluster.Instant) error {
 	found, err := h.leftovers(ctx)
 	if err != nil {
 		return fmt.Errorf("look for what is kept of removed resources: %w", err)
@@ -43,7 +43,7 @@ func (h *hold) tidy(ctx context.Context, now cluster.Instant) error {
 }
 
 // leftovers finds what is kept of resources that are not there.
-func (h *hold) leftovers(ctx context.Context) (map[cluster.Key]*leftover, error) {
+func (h *heldTrim) leftovers(ctx context.Context) (map[cluster.Key]*leftover, error) {
 	const specs = "resources/"
 	there := newNames()
 	err := each(ctx, h.store, lease.Range{Below: specs, KeysOnly: true}, func(rec cluster.Record) { there.add(rec.Path[len(specs):]) })
@@ -77,7 +77,7 @@ func (h *hold) leftovers(ctx context.Context) (map[cluster.Key]*leftover, error)
 
 // remove deletes what is kept of a resource, unless that is put again or somebody holds it still. The cursor of a
 // webhook goes with the first: one that is put again meanwhile begins anew, and delivers what is left beside.
-func (h *hold) remove(ctx context.Context, k cluster.Key, l *leftover) error {
+func (h *heldTrim) remove(ctx context.Context, k cluster.Key, l *leftover) error {
 	var ops []cluster.Op
 	gone := 0
 	commit := func() error {

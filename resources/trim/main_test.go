@@ -102,7 +102,7 @@ func (r *rig) want(want ...string) {
 }
 
 // hold begins a run under a new epoch.
-func (r *rig) hold(spec string) *hold {
+func (r *rig) hold(spec string) *heldTrim {
 	r.t.Helper()
 	s, err := readSpec([]byte(spec))
 	if err != nil {
@@ -119,7 +119,7 @@ func (r *rig) hold(spec string) *hold {
 }
 
 // after lets time go by and then has all done that is to be done.
-func (r *rig) after(d time.Duration, h *hold) {
+func (r *rig) after(d time.Duration, h *heldTrim) {
 	r.t.Helper()
 	r.now = r.now.Add(d)
 	for more := true; more; {

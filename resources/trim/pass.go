@@ -117,7 +117,7 @@ func (p *pass) choose(most int) (all []doom, more bool) {
 }
 
 // pass deletes what may be deleted, as far as it fits into one pass.
-func (h *hold) pass(ctx context.Context) (more bool, err error) {
+func (h *heldTrim) pass(ctx context.Context) (more bool, err error) {
 	refs := newNames()
 	r, err := survey(ctx, h.store, refs)
 	if err != nil {
@@ -145,7 +145,7 @@ func (h *hold) pass(ctx context.Context) (more bool, err error) {
 }
 
 // delete deletes events, and says so aloud when somebody needed them.
-func (h *hold) delete(ctx context.Context, d doom) error {
+func (h *heldTrim) delete(ctx context.Context, d doom) error {
 	gone := 0
 	defer func() {
 		h.meter.Trim(d.reason, gone)
@@ -176,6 +176,6 @@ func (h *hold) delete(ctx context.Context, d doom) error {
 }
 
 // deletion deletes a key as it was at a revision.
-func (h *hold) deletion(path string, rev int64) cluster.Op {
+func (h *heldTrim) deletion(path string, rev int64) cluster.Op {
 	return cluster.Op{If: []cluster.Guard{h.fence(), {Path: path, Rev: rev}}, Path: path, Delete: true}
 }

@@ -84,8 +84,8 @@ func (r *Runner) Check(raw json.RawMessage) error {
 	return err
 }
 
-// hold is the resource for the time of one run. It belongs to the goroutine of Run.
-type hold struct {
+// heldTrim is the resource for the time of one run. It belongs to the goroutine of Run.
+type heldTrim struct {
 	*Runner
 	claim   cluster.Claim
 	spec    *spec
@@ -139,8 +139,8 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 }
 
 // open begins a run where the one before has ended.
-func (r *Runner) open(s *spec, c cluster.Claim) (*hold, error) {
-	h := &hold{
+func (r *Runner) open(s *spec, c cluster.Claim) (*heldTrim, error) {
+	h := &heldTrim{
 		Runner: r, claim: c, spec: s, page: r.book.Page(c), perPass: maxPass, counted: r.clock(), left: map[cluster.Key]*leftover{},
 	}
 	records, err := h.page.Load(c.Held)
@@ -164,7 +164,7 @@ func (r *Runner) open(s *spec, c cluster.Claim) (*hold, error) {
 const agesName = "ages"
 
 // round looks once, and does what is to be done.
-func (h *hold) round(ctx context.Context) (more bool, err error) {
+func (h *heldTrim) round(ctx context.Context) (more bool, err error) {
 	n, rev, err := h.store.Count(ctx, lease.Range{Below: events.Root})
 	if err != nil {
 		return false, fmt.Errorf("count events: %w", err)
@@ -189,7 +189,7 @@ func (h *hold) round(ctx context.Context) (more bool, err error) {
 }
 
 // count counts the time since it was last called.
-func (h *hold) count() cluster.Instant {
+func (h *heldTrim) count() cluster.Instant {
 	now := h.clock()
 	h.ages.Counted += cluster.Duration(now.Sub(h.counted))
 	h.counted = now
@@ -197,7 +197,7 @@ func (h *hold) count() cluster.Instant {
 }
 
 // keep stores the ages of events for the next holder, if time has been counted since they were stored.
-func (h *hold) keep() error {
+func (h *heldTrim) keep() error {
 	h.count()
 	if len(h.ages.Marks) == 0 || h.kept == h.ages.Counted || h.claim.Held.Err() != nil {
 		return nil
@@ -214,13 +214,13 @@ func (h *hold) keep() error {
 }
 
 // fence is the guard by which only the holder deletes.
-func (h *hold) fence() cluster.Guard {
+func (h *heldTrim) fence() cluster.Guard {
 	return cluster.Guard{Path: cluster.ClaimPath(h.claim.Key), Rev: h.claim.Epoch}
 }
 
 // commit makes deletions whose first guard is the fence, and returns how many were made: what has changed since it was
 // looked at stays. Those beside are made with them and not counted.
-func (h *hold) commit(ctx context.Context, ops []cluster.Op, beside ...cluster.Op) (done int, err error) {
+func (h *heldTrim) commit(ctx context.Context, ops []cluster.Op, beside ...cluster.Op) (done int, err error) {
 	answer, err := h.store.Commit(ctx, append(ops[:len(ops):len(ops)], beside...))
 	if err != nil {
 		return 0, err
@@ -242,7 +242,7 @@ const (
 )
 
 // show reports how the log fares.
-func (h *hold) show() {
+func (h *heldTrim) show() {
 	c := cluster.Condition{State: stateTrimming}
 	if h.lost != nil {
 		c = cluster.Condition{State: stateLosing, Err: h.lost}

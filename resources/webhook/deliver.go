@@ -13,7 +13,7 @@ import (
 )
 
 // send makes one attempt. Its intent is stored.
-func (h *hold) send(d *delivery) {
+func (h *heldHook) send(d *delivery) {
 	h.hands.do(func() {
 		e, err := h.event(d)
 		happened := e.Time
@@ -37,7 +37,7 @@ func (h *hold) send(d *delivery) {
 }
 
 // probe asks the receiver whether it has an event.
-func (h *hold) probe(d *delivery) {
+func (h *heldHook) probe(d *delivery) {
 	h.hands.do(func() {
 		e, err := h.event(d)
 		known := unknown
@@ -53,7 +53,7 @@ func (h *hold) probe(d *delivery) {
 }
 
 // event returns the event of a delivery, and reads it again if it isn't in memory.
-func (h *hold) event(d *delivery) (events.Event, error) {
+func (h *heldHook) event(d *delivery) (events.Event, error) {
 	if d.event != nil {
 		return *d.event, nil
 	}
@@ -65,7 +65,7 @@ func (h *hold) event(d *delivery) (events.Event, error) {
 }
 
 // end takes in how an attempt or a probe has ended.
-func (h *hold) end(e attempt) {
+func (h *heldHook) end(e attempt) {
 	now := time.Now()
 	h.over()
 	h.hands.done()
@@ -92,7 +92,7 @@ func (h *hold) end(e attempt) {
 }
 
 // tell counts what became of an event.
-func (h *hold) tell(fate string, d *delivery) {
+func (h *heldHook) tell(fate string, d *delivery) {
 	h.meter.Delivery(fate)
 	if fate == resources.FateDelivered {
 		h.meter.Rates.Count(h.claim.Key, rates.Deliveries, 1)
@@ -104,7 +104,7 @@ func (h *hold) tell(fate string, d *delivery) {
 }
 
 // count has the meter show how many deliveries are in doubt, whether the webhook is disabled, and its breaker.
-func (h *hold) count(doubt int, off bool, breaker string) {
+func (h *heldHook) count(doubt int, off bool, breaker string) {
 	h.meter.InDoubt(doubt - h.doubt)
 	if off != h.off {
 		h.meter.Disable(off)
@@ -133,7 +133,7 @@ func (o outcome) result() string {
 }
 
 // ask does what operators ask. They get their answer when the result is stored. What can't be done is logged.
-func (h *hold) ask() {
+func (h *heldHook) ask() {
 	now := time.Now()
 	for _, a := range h.page.Pending() {
 		if a.Rev <= h.askedTo {
@@ -156,7 +156,7 @@ const (
 )
 
 // show reports how the webhook fares.
-func (h *hold) show() {
+func (h *heldHook) show() {
 	h.count(h.lane.doubt, h.lane.off != nil, h.lane.pace.state(time.Now()))
 	c := cluster.Condition{State: stateReady}
 	switch l := h.lane; {
@@ -195,6 +195,6 @@ func (h *hold) show() {
 }
 
 // logged returns the logger with what tells the resources apart.
-func (h *hold) logged() *slog.Logger {
+func (h *heldHook) logged() *slog.Logger {
 	return h.logger.With("kind", Kind, "resource", h.claim.Key.ID, "epoch", h.claim.Epoch, "url", resources.RedactURL(h.spec.URL))
 }

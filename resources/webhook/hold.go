@@ -13,9 +13,9 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// hold is one webhook for the time of one run. One goroutine owns the lane. Others read the log, write the ledger and
+// heldHook is one webhook for one run. One goroutine owns the lane. Others read the log, write the ledger and
 // call the receiver.
-type hold struct {
+type heldHook struct {
 	*Runner
 	ctx    context.Context // while it lasts, something new may be begun
 	claim  cluster.Claim   // while claim.Held lasts, what was begun may go on
@@ -86,7 +86,7 @@ type attempt struct {
 }
 
 // run delivers until ctx ends. Then it waits for the answers to what was sent, as long as the webhook is held.
-func (h *hold) run() error {
+func (h *heldHook) run() error {
 	defer h.count(0, false, "")
 	defer h.giveBack()
 	defer h.places.Close()
@@ -157,7 +157,7 @@ func (h *hold) run() error {
 }
 
 // advance begins the deliveries that may begin, and returns when to call it again if nothing happens before.
-func (h *hold) advance(now time.Time) (wake time.Time) {
+func (h *heldHook) advance(now time.Time) (wake time.Time) {
 	h.read(now)
 	ok, wake := h.mayBegin(now)
 	var begun []*delivery
@@ -193,7 +193,7 @@ const firstWithin = 100 * time.Millisecond
 
 // retreat takes back deliveries that were not sent yet, so that the next holder sends them at once instead of finding
 // them in doubt.
-func (h *hold) retreat(now time.Time) {
+func (h *heldHook) retreat(now time.Time) {
 	for _, d := range h.begun {
 		h.lane.withdraw(d, now)
 	}
@@ -201,7 +201,7 @@ func (h *hold) retreat(now time.Time) {
 }
 
 // write stores what has changed, one transaction at a time; what comes meanwhile goes into the next.
-func (h *hold) write(now time.Time) {
+func (h *heldHook) write(now time.Time) {
 	if h.writing {
 		return
 	}
@@ -234,7 +234,7 @@ const refusedPause = time.Second
 
 // insist repeats a write that etcd refuses, as it does while it is full. Nothing is sent meanwhile, but only this run
 // knows the outcomes of what was sent. If it ended, these would be in doubt, so it ends only when the webhook is to go.
-func (h *hold) insist(write func() error) error {
+func (h *heldHook) insist(write func() error) error {
 	for {
 		err := write()
 		if !errors.Is(err, cluster.ErrRefused) {
@@ -251,7 +251,7 @@ func (h *hold) insist(write func() error) error {
 }
 
 // wrote sends what is on record now.
-func (h *hold) wrote(err error) error {
+func (h *heldHook) wrote(err error) error {
 	awaiting, settling := h.awaiting, h.settling
 	h.writing, h.awaiting, h.settling, h.unwritten = false, nil, nil, nil
 	if len(h.refused) > 0 {

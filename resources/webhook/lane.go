@@ -221,7 +221,7 @@ func (l *lane) begin(now time.Time) (begun []*delivery, wake time.Time) {
 // ready tells whether there is something to send or to ask about now.
 func (l *lane) ready(now time.Time) bool {
 	at := l.trialAt()
-	return l.takes() || len(l.due) > 0 && !l.due[0].due.After(now) || !at.IsZero() && !at.After(now)
+	return l.mayTakeNext() || len(l.due) > 0 && !l.due[0].due.After(now) || !at.IsZero() && !at.After(now)
 }
 
 // next takes the next delivery: first what is due again, then what is new.
@@ -229,7 +229,7 @@ func (l *lane) next(now time.Time) *delivery {
 	if len(l.due) > 0 && !l.due[0].due.After(now) {
 		return heap.Pop(&l.due).(*delivery)
 	}
-	for l.takes() {
+	for l.mayTakeNext() {
 		d := l.queue[0]
 		busy := len(l.lines[d.key]) > 0 && l.spec.Ordering != orderNone
 		l.queue = l.queue[1:]
@@ -243,8 +243,8 @@ func (l *lane) next(now time.Time) *delivery {
 	return nil
 }
 
-// takes tells whether the first of the queue is to be taken up.
-func (l *lane) takes() bool {
+// mayTakeNext tells whether the first of the queue is to be taken up.
+func (l *lane) mayTakeNext() bool {
 	if len(l.queue) == 0 || len(l.kept) >= maxKept || len(l.changes) >= maxChanges {
 		return false
 	}

@@ -33,7 +33,7 @@ type leave struct {
 
 // mayBegin tells whether the receiver has allowed to be sent events, or need not be asked. It has it asked, now and
 // then again if it refuses, and returns when that is next.
-func (h *hold) mayBegin(now time.Time) (ok bool, wake time.Time) {
+func (h *heldHook) mayBegin(now time.Time) (ok bool, wake time.Time) {
 	if h.allowed || h.asking {
 		return h.allowed, time.Time{}
 	}
@@ -49,7 +49,7 @@ func (h *hold) mayBegin(now time.Time) (ok bool, wake time.Time) {
 }
 
 // answered takes in what the receiver said.
-func (h *hold) answered(l leave) {
+func (h *heldHook) answered(l leave) {
 	h.asking, h.refusal = false, l.err
 	h.allowed = l.err == nil
 	h.askNext = time.Now().Add(time.Duration(h.spec.Breaker.OpenFor))

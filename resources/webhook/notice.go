@@ -55,7 +55,7 @@ func (s *spec) checkNotices() error {
 
 // turned logs that a webhook has begun to fail. It publishes that it is disabled, or delivers again after it had failed
 // for a while.
-func (h *hold) turned(failing bool, since time.Time, o outcome, now time.Time) {
+func (h *heldHook) turned(failing bool, since time.Time, o outcome, now time.Time) {
 	switch {
 	case h.lane.off != nil:
 		if !h.toldOff {
@@ -75,7 +75,7 @@ func (h *hold) turned(failing bool, since time.Time, o outcome, now time.Time) {
 }
 
 // tellFailing publishes that the webhook has failed for a while, and returns when to call it next; zero: never.
-func (h *hold) tellFailing(now time.Time) (at time.Time) {
+func (h *heldHook) tellFailing(now time.Time) (at time.Time) {
 	p := &h.lane.pace
 	if p.failures == 0 || h.toldFailing || h.lane.off != nil {
 		return time.Time{}
@@ -90,7 +90,7 @@ func (h *hold) tellFailing(now time.Time) (at time.Time) {
 
 // tellFallen logs that dead letters were deleted because there were too many. The status shows it until there is room
 // again.
-func (h *hold) tellFallen() {
+func (h *heldHook) tellFallen() {
 	n, most := h.lane.fallen, h.spec.DeadLetter.Max
 	if len(h.lane.dead) < most {
 		h.fallen = 0
@@ -105,7 +105,7 @@ func (h *hold) tellFallen() {
 }
 
 // notify publishes how the webhook fares, if somebody is to be told.
-func (h *hold) notify(kind string, n news) {
+func (h *heldHook) notify(kind string, n news) {
 	if h.spec.Notify.Topic == "" {
 		return
 	}
@@ -114,7 +114,7 @@ func (h *hold) notify(kind string, n news) {
 }
 
 // copyDead has a copy of a dead letter sent where the spec says. The letter itself stays on record.
-func (h *hold) copyDead(d *delivery) {
+func (h *heldHook) copyDead(d *delivery) {
 	s := h.spec.DeadLetter
 	if s.Topic == "" && s.URL == "" {
 		return
@@ -136,7 +136,7 @@ func (h *hold) copyDead(d *delivery) {
 }
 
 // notice makes an event of news.
-func (h *hold) notice(topic, kind, id string, n news) events.Event {
+func (h *heldHook) notice(topic, kind, id string, n news) events.Event {
 	n.Resource = h.claim.Key.String()
 	return events.Event{
 		Topic: topic, ID: events.IDOf(id), Type: kind, Source: "drm/" + n.Resource, Time: n.Since, ContentType: "application/json", Data: encode(n),
@@ -144,7 +144,7 @@ func (h *hold) notice(topic, kind, id string, n news) events.Event {
 }
 
 // publish publishes a notice. An earlier holder may have published the same one; then there is nothing to do.
-func (h *hold) publish(e events.Event) {
+func (h *heldHook) publish(e events.Event) {
 	if h.announce == nil {
 		h.logged().Warn("a notice can't be published: this program has no log of events", "topic", e.Topic)
 		return
@@ -169,7 +169,7 @@ func (s *spec) copyTarget() post.Target {
 }
 
 // postCopy posts a copy of a dead letter, a few times if need be.
-func (h *hold) postCopy(e events.Event) {
+func (h *heldHook) postCopy(e events.Event) {
 	patience := resources.Backoff{Initial: time.Second, Max: time.Minute}
 	target := h.spec.copyTarget()
 	poster := h.clients.Open(&target, h.spec.Network, time.Duration(h.spec.ConnectTimeout))
@@ -186,7 +186,7 @@ func (h *hold) postCopy(e events.Event) {
 	}
 }
 
-func (h *hold) postOnce(poster *post.Poster, m post.Message) error {
+func (h *heldHook) postOnce(poster *post.Poster, m post.Message) error {
 	ctx, cancel := context.WithTimeout(h.ctx, time.Duration(h.spec.Timeout))
 	defer cancel()
 	answer, err := poster.Post(ctx, m)

@@ -17,13 +17,13 @@ type fetched struct {
 }
 
 // begin starts reading the log from where it was taken up to.
-func (h *hold) begin() {
+func (h *heldHook) begin() {
 	h.source.Seek(h.lane.at)
 	h.reading, h.stopReading = context.WithCancel(h.ctx)
 }
 
 // read reads on in the log, on another goroutine, if there is room for more.
-func (h *hold) read(now time.Time) {
+func (h *heldHook) read(now time.Time) {
 	if !now.Before(h.unreadAgain) {
 		h.unreadAgain = time.Time{}
 	}
@@ -48,7 +48,7 @@ func (h *hold) read(now time.Time) {
 }
 
 // take takes in what was read from the log.
-func (h *hold) take(f fetched) error {
+func (h *heldHook) take(f fetched) error {
 	h.fetching, h.fresh = false, false
 	switch {
 	case h.lane.rewound || f.err != nil && resources.Cause(h.ctx) != nil:
@@ -78,7 +78,7 @@ func (h *hold) take(f fetched) error {
 }
 
 // sort decides whether an event is to be delivered, and with which key it is kept in order.
-func (h *hold) sort(e events.Event, now time.Time) {
+func (h *heldHook) sort(e events.Event, now time.Time) {
 	if h.lane.known(e) {
 		return
 	}
@@ -106,7 +106,7 @@ func (h *hold) sort(e events.Event, now time.Time) {
 }
 
 // settled tells the log which events it need not keep for this webhook any more.
-func (h *hold) settled(refs []string) {
+func (h *heldHook) settled(refs []string) {
 	if k, ok := h.source.(keeper); ok && len(refs) > 0 {
 		h.group.Go(func() { k.Settled(refs) })
 	}

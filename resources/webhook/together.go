@@ -7,7 +7,7 @@ import "time"
 
 // start has the lane begin what there are connections for. Only then is an intent written: whatever is on record when
 // the node dies is in doubt.
-func (h *hold) start(now time.Time) (begun []*delivery, wake time.Time) {
+func (h *heldHook) start(now time.Time) (begun []*delivery, wake time.Time) {
 	l := h.lane
 	for {
 		l.room = h.places.Count()
@@ -23,7 +23,7 @@ func (h *hold) start(now time.Time) (begun []*delivery, wake time.Time) {
 
 // placesWanted is how many more connections the lane could use. A run begins with one: of a thousand webhooks that are
 // taken over, each gets to its receiver before any catches up.
-func (h *hold) placesWanted() int {
+func (h *heldHook) placesWanted() int {
 	if !h.started {
 		return 1
 	}
@@ -35,7 +35,7 @@ const gatherMost = 250 * time.Millisecond
 
 // gather takes in the outcomes of attempts that end soon after another. An outcome waits no longer than it takes to
 // write it down.
-func (h *hold) gather() {
+func (h *heldHook) gather() {
 	if !h.stirred || h.writing || h.hands.busy == 0 {
 		return
 	}

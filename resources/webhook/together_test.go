@@ -61,9 +61,9 @@ func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 	for others.Count() < 256 {
 		others.Ask(1)
 	}
-	var holds []*hold
+	var holds []*heldHook
 	for range 3 {
-		h := &hold{spec: s.spec, places: s.poster.Places(), lane: newLane(s.spec, 1, nil)}
+		h := &heldHook{spec: s.spec, places: s.poster.Places(), lane: newLane(s.spec, 1, nil)}
 		for _, ref := range []string{"a", "b", "c", "d"} {
 			h.lane.queue = append(h.lane.queue, &delivery{ref: ref})
 		}
@@ -87,7 +87,7 @@ func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 func TestOutcomesAreGathered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := defaults()
-		h := &hold{Runner: New(Options{}), spec: &s, hands: newHands(), ended: make(chan attempt, 3), claim: cluster.Claim{Held: t.Context()}}
+		h := &heldHook{Runner: New(Options{}), spec: &s, hands: newHands(), ended: make(chan attempt, 3), claim: cluster.Claim{Held: t.Context()}}
 		h.lane, h.places = newLane(&s, 1, h.tell), &post.Places{}
 		h.stirred, h.wroteIn, h.hands.busy = true, 10*time.Millisecond, 3
 		end := func(ref string) { h.ended <- attempt{delivery: &delivery{ref: ref}, unread: errTest} }

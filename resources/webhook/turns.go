@@ -30,7 +30,7 @@ type turn struct{ leave func() }
 var errTurns = errors.New("deliver: it waits for its turn, for host_limit lets the webhooks of this receiver send no more at present; raise it if that takes too long")
 
 // lineUp asks for a turn if something is to be sent and no turn is left.
-func (h *hold) lineUp() {
+func (h *heldHook) lineUp() {
 	if !h.lane.short || h.turns.asking {
 		return
 	}
@@ -57,7 +57,7 @@ func (h *hold) lineUp() {
 }
 
 // granted takes a turn in.
-func (h *hold) granted(t turn) {
+func (h *heldHook) granted(t turn) {
 	if h.turns.long = t.leave == nil; h.turns.long {
 		return
 	}
@@ -67,7 +67,7 @@ func (h *hold) granted(t turn) {
 }
 
 // over gives back the turn of an attempt that has ended.
-func (h *hold) over() {
+func (h *heldHook) over() {
 	if n := len(h.turns.leave); n > 0 {
 		h.turns.leave[n-1]()
 		h.turns.leave = h.turns.leave[:n-1]
@@ -75,7 +75,7 @@ func (h *hold) over() {
 }
 
 // giveBack gives back all turns, and one that may just have come.
-func (h *hold) giveBack() {
+func (h *heldHook) giveBack() {
 	for {
 		select {
 		case t := <-h.turns.come:

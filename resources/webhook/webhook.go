@@ -104,7 +104,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	defer page.Close()
 	from := r.source(s, c)
 	defer from.Close()
-	h := &hold{
+	h := &heldHook{
 		Runner: r, ctx: ctx, claim: c, spec: s, page: page, sender: newSender(s, r.clients, r.agent, r.host),
 		fetched: make(chan fetched, 1), written: make(chan error, 1), refused: make(chan error, 1), ended: make(chan attempt, s.Concurrency),
 		turns: turns{come: make(chan turn, 3)}, hands: newHands(),

@@ -30,7 +30,7 @@ type address struct {
 }
 
 // header reads the secrets, gets a token if need be, and adds the epoch.
-func (h *hold) header(to address) (http.Header, error) {
+func (h *heldSocket) header(to address) (http.Header, error) {
 	header := http.Header{}
 	var err error
 	switch {
@@ -53,7 +53,7 @@ func (h *hold) header(to address) (http.Header, error) {
 }
 
 // refused is a handshake that was answered with something else.
-func (h *hold) refused(to address, header http.Header, resp *http.Response) *ended {
+func (h *heldSocket) refused(to address, header http.Header, resp *http.Response) *ended {
 	why := refusedDial("connect", resp.StatusCode, resp.Header, resources.ReadRefusal(resp.Body))
 	if h.spec.Compression && resp.StatusCode == http.StatusBadRequest {
 		if h.plain = !h.plain; h.plain { // so answers a server that can accept no way to compress, among others
@@ -73,7 +73,7 @@ func (h *hold) refused(to address, header http.Header, resp *http.Response) *end
 }
 
 // address returns where to connect to now.
-func (h *hold) address() (address, *ended) {
+func (h *heldSocket) address() (address, *ended) {
 	to, err := h.memory.address(h.spec)
 	if err != nil {
 		return address{}, end(paceBackoff, "connect: resume.url: %w", err)
@@ -95,7 +95,7 @@ func (h *hold) address() (address, *ended) {
 }
 
 // askAddress calls url_from.
-func (h *hold) askAddress() (string, *ended) {
+func (h *heldSocket) askAddress() (string, *ended) {
 	from := h.spec.URLFrom
 	said, why := h.ask("url_from", &from.call, h.callers.url, terms{})
 	if why != nil {

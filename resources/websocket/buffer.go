@@ -18,39 +18,39 @@ type item struct {
 // What the buffer asks of its owner: see sink.Owner.
 
 // Size implements sink.Owner.
-func (h *hold) Size(i *item) int { return len(i.data) }
+func (h *heldSocket) Size(i *item) int { return len(i.data) }
 
 // Origin implements sink.Owner.
-func (h *hold) Origin() sink.Message {
+func (h *heldSocket) Origin() sink.Message {
 	return sink.Message{Source: "drm/" + h.key().String(), Epoch: h.epoch, Node: h.node.Value()}
 }
 
 // Fill implements sink.Owner.
-func (h *hold) Fill(m *sink.Message, i *item) bool {
+func (h *heldSocket) Fill(m *sink.Message, i *item) bool {
 	m.ID, m.Type, m.Data, m.ContentType = i.id, "drm.websocket.message", i.data, i.content
 	return true
 }
 
 // Missed implements sink.Owner.
-func (h *hold) Missed(g resources.Gap) bool {
+func (h *heldSocket) Missed(g resources.Gap) bool {
 	h.meter.Miss(Kind, g)
 	return h.spec.EmitGaps
 }
 
 // Dropped implements sink.Owner.
-func (h *hold) Dropped(reason string, n int) { h.meter.Drop(Kind, reason, n) }
+func (h *heldSocket) Dropped(reason string, n int) { h.meter.Drop(Kind, reason, n) }
 
 // Refused implements sink.Owner.
-func (h *hold) Refused(err *sink.RefusedError) {
+func (h *heldSocket) Refused(err *sink.RefusedError) {
 	h.logAt(slog.LevelWarn, "messages refused by the sink", "err", err)
 }
 
 // Report implements sink.Owner.
-func (h *hold) Report(c cluster.Condition) {
+func (h *heldSocket) Report(c cluster.Condition) {
 	h.meter.Connection(Kind, h.shown, c.State)
 	h.shown = c.State
 	h.report(c)
 }
 
 // Sent implements sink.Owner.
-func (h *hold) Sent(seq uint64) { h.memory.sent(seq) }
+func (h *heldSocket) Sent(seq uint64) { h.memory.sent(seq) }

@@ -60,7 +60,7 @@ type answered struct {
 }
 
 // ask makes a request that a field of the spec describes, and returns what was answered.
-func (h *hold) ask(field string, c *call, by *post.Poster, values terms) (answered, *ended) {
+func (h *heldSocket) ask(field string, c *call, by *post.Poster, values terms) (answered, *ended) {
 	doing, timeout := "ask "+field, time.Duration(c.Timeout)
 	ctx, cancel := resources.WithTimeout(h.ctx, timeout, fmt.Errorf("no answer within %s (%s.timeout)", timeout, field))
 	defer cancel()
@@ -82,7 +82,7 @@ func (h *hold) ask(field string, c *call, by *post.Poster, values terms) (answer
 	return answered{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies()}, nil
 }
 
-func (h *hold) fetch(ctx context.Context, c *call, by *post.Poster, values terms) (*post.Response, error) {
+func (h *heldSocket) fetch(ctx context.Context, c *call, by *post.Poster, values terms) (*post.Response, error) {
 	to, err := c.Address()
 	if err != nil {
 		return nil, err

@@ -26,7 +26,7 @@ const (
 )
 
 // open waits for this one's turn, and makes a connection that is ready to be read.
-func (h *hold) open() (*session, *ended) {
+func (h *heldSocket) open() (*session, *ended) {
 	host := resources.HostOf(h.home())
 	if d := h.budgets.Resting(host); d > 0 {
 		why := end(paceBackoff, "connect: the server has told this node that there are too many requests, and when to come again")
@@ -54,7 +54,7 @@ func (h *hold) open() (*session, *ended) {
 	return s, nil
 }
 
-func (h *hold) connect() (*session, *ended) {
+func (h *heldSocket) connect() (*session, *ended) {
 	h.buffer.ShowTrying(resources.StateConnecting, nil)
 	conn, r, why := h.dial()
 	if why != nil {
@@ -82,7 +82,7 @@ func (h *hold) connect() (*session, *ended) {
 
 // dial connects, shakes hands and checks what was agreed. The link of the stream, if it has one, is to be released even
 // when it fails.
-func (h *hold) dial() (*websocket.Conn, *stream, *ended) {
+func (h *heldSocket) dial() (*websocket.Conn, *stream, *ended) {
 	to, why := h.address()
 	if why != nil {
 		return nil, nil, why
@@ -120,7 +120,7 @@ func (s *spec) errLate() error {
 }
 
 // dialer has the settings of the spec and makes the connection that r reads from.
-func (h *hold) dialer(r *stream) *websocket.Dialer {
+func (h *heldSocket) dialer(r *stream) *websocket.Dialer {
 	plain := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		var conn net.Conn
 		var err error

@@ -21,7 +21,7 @@ func (s *session) canMove() bool {
 }
 
 // arrive ends the connection that this one replaces, if there is one.
-func (h *hold) arrive(s *session) {
+func (h *heldSocket) arrive(s *session) {
 	old := h.leaving
 	if old == nil {
 		return
@@ -57,7 +57,7 @@ func (s *session) greeted() bool {
 }
 
 // strand closes an old connection that was not replaced, and notes since when messages may be missing.
-func (h *hold) strand(why *ended) {
+func (h *heldSocket) strand(why *ended) {
 	if old := h.leaving; old != nil {
 		h.leaving = nil
 		old.close()

@@ -64,7 +64,7 @@ func TestRenewalsAreSpread(t *testing.T) {
 		began := time.Now()
 		renewed := make(chan time.Duration, 1000)
 		for range 1000 {
-			session := &session{hold: &hold{spec: &s}}
+			session := &session{heldSocket: &heldSocket{spec: &s}}
 			alarm := setAlarm(session.lifetime(), func() time.Duration { renewed <- time.Since(began); return 0 })
 			defer alarm.stop()
 		}

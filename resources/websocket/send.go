@@ -20,13 +20,13 @@ var (
 // sendPatience is how long a message waits for its turn by send_rate.
 const sendPatience = 5 * time.Second
 
-func (r *Runner) enter(h *hold) {
+func (r *Runner) enter(h *heldSocket) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.held[h.id] = h
 }
 
-func (r *Runner) leave(h *hold) {
+func (r *Runner) leave(h *heldSocket) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.held[h.id] == h {

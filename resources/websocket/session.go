@@ -14,7 +14,7 @@ import (
 // session is one open connection. The goroutine of Run reads, answers, and follows control. Alarms ping and renew.
 // Callers of Runner.Send write.
 type session struct {
-	*hold
+	*heldSocket
 	link    *link
 	stream  *stream
 	conn    *websocket.Conn
@@ -43,9 +43,9 @@ type session struct {
 	writing sync.Mutex // messages and pings; other control frames go in between
 }
 
-func (h *hold) newSession(conn *websocket.Conn, r *stream) *session {
+func (h *heldSocket) newSession(conn *websocket.Conn, r *stream) *session {
 	now := time.Now()
-	s := &session{hold: h, conn: conn, link: r.link, stream: r, since: now, heard: now, asked: now, listens: h.spec.listens()}
+	s := &session{heldSocket: h, conn: conn, link: r.link, stream: r, since: now, heard: now, asked: now, listens: h.spec.listens()}
 	s.link.await = func() error { return s.link.SetReadDeadline(s.due()) }
 	if h.spec.Resume == nil { // with resume, messages that are too big are skipped instead
 		conn.SetReadLimit(int64(h.spec.MaxMessageSize))

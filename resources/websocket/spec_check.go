@@ -223,7 +223,7 @@ func (s *spec) limit() int64 {
 }
 
 // home is the url by which a resource is known: its own, or the one that it asks for its own.
-func (h *hold) home() string {
+func (h *heldSocket) home() string {
 	if h.spec.URLFrom != nil {
 		return h.spec.URLFrom.URL
 	}

@@ -188,7 +188,7 @@ func (s *session) obey(i int, do string, m received) error {
 
 // missed notes, after a connection, since when messages may be missing. While we read nothing, because the buffer was
 // full, the server may have been gone for long.
-func (h *hold) missed(s *session, why *ended) {
+func (h *heldSocket) missed(s *session, why *ended) {
 	h.memory.lost()
 	if h.gap != nil {
 		return // the last gap goes on: nothing has shown that the session was resumed

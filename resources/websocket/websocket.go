@@ -80,7 +80,7 @@ type Runner struct {
 	writeBuffers sync.Pool // of the library's making, shared by all connections
 
 	mu   sync.Mutex
-	held map[string]*hold // by id
+	held map[string]*heldSocket // by id
 }
 
 // New returns a Runner.
@@ -99,7 +99,7 @@ func New(o Options) *Runner {
 	}
 	return &Runner{
 		sinks: o.Sinks, book: o.Book, clients: o.Clients, guard: o.Guard, budgets: o.Budgets, meter: o.Meter, log: o.Log,
-		slots: newDialSlots(), held: map[string]*hold{},
+		slots: newDialSlots(), held: map[string]*heldSocket{},
 	}
 }
 
@@ -116,7 +116,7 @@ func (r *Runner) Opens(state string) bool { return resources.IsOpen(state) }
 // the spec is wrong or the other side closed with a code that the spec calls fatal; every other trouble it
 // reports and tries again.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
-	var h *hold
+	var h *heldSocket
 	var err error
 	var turn ticket
 	resources.Apart(func() {
@@ -153,9 +153,9 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	}
 }
 
-// hold is one resource for the time of one run. There may be tens of thousands: what few of them need lies behind
+// heldSocket is one resource for one run. There may be tens of thousands: what few of them need lies behind
 // pointers, here and in a session.
-type hold struct {
+type heldSocket struct {
 	*Runner
 	ctx       context.Context
 	url       string
@@ -179,14 +179,14 @@ type hold struct {
 	leaving *session                // open until the next one is; nil: there is none
 }
 
-func (h *hold) key() cluster.Key { return cluster.Key{Kind: Kind, ID: h.id} }
+func (h *heldSocket) key() cluster.Key { return cluster.Key{Kind: Kind, ID: h.id} }
 
-func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*hold, error) {
+func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldSocket, error) {
 	url, spec, err := r.specs.read(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, err
 	}
-	h := &hold{
+	h := &heldSocket{
 		Runner: r,
 		ctx:    ctx,
 		url:    url,
@@ -215,19 +215,19 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*hold, error) {
 }
 
 // logAt logs a line that names the resource. A logger of its own would cost each resource some hundred bytes.
-func (h *hold) logAt(level slog.Level, message string, args ...any) {
+func (h *heldSocket) logAt(level slog.Level, message string, args ...any) {
 	h.log.Log(h.ctx, level, message, append([]any{"", h}, args...)...)
 }
 
 // LogValue implements slog.LogValuer, so that no url is redacted for a line that is left out.
-func (h *hold) LogValue() slog.Value {
+func (h *heldSocket) LogValue() slog.Value {
 	return slog.GroupValue(slog.String("kind", Kind), slog.String("resource", h.id), slog.Int64("epoch", h.epoch),
 		slog.String("url", resources.RedactURL(h.home())))
 }
 
 // judge reports why there is no connection and returns how long to wait before the next attempt, or an error if there
 // is to be none.
-func (h *hold) judge(why *ended) (time.Duration, error) {
+func (h *heldSocket) judge(why *ended) (time.Duration, error) {
 	h.connected = why.worked > 0
 	if err := resources.Cause(h.ctx); err != nil {
 		return 0, err
@@ -250,7 +250,7 @@ func (h *hold) judge(why *ended) (time.Duration, error) {
 }
 
 // end waits for everything that was started and takes the resource out of the metrics.
-func (h *hold) end() {
+func (h *heldSocket) end() {
 	if h.leaving != nil {
 		h.leaving.close()
 	}

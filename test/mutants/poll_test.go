@@ -11,7 +11,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A cursor moves on at the end of a poll that went well.", broken: "it does as soon as it is known",
-		edits: []edit{{"resources/httppoll/round.go", "r.record.Cursor = cursor\n", "r.record.Cursor, r.hold.record.Cursor = cursor, cursor\n"}},
+		edits: []edit{{"resources/httppoll/round.go", "r.record.Cursor = cursor\n", "r.record.Cursor, r.heldPoll.record.Cursor = cursor, cursor\n"}},
 		in:    "resources/httppoll", test: "TestCursor", says: `step 2`,
 	},
 	{
