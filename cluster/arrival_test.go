@@ -139,6 +139,7 @@ func TestGapAfterACrash(t *testing.T) {
 
 // A runner is told how its claim came and when the resource was last run, so that it can tell what it has missed.
 func TestLastRun(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		key := resource(1)
 		s.start("a")

@@ -23,6 +23,7 @@ func (r connecting) Run(ctx context.Context, c cluster.Claim) error {
 
 // That resources are open at their new holder is told of all at once, and again when the answer was lost.
 func TestOpenedIsTold(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(20)
 		w := &tamper{}

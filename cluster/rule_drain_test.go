@@ -40,6 +40,7 @@ func stranded(s *sim) (mend func()) {
 
 // A drain is undone while what it has stopped waits to be handed off: it is run where it is.
 func TestADrainUndoneStrandsNothing(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		mend := stranded(s)
 		s.memory.Delete(cluster.CordonPath("a"))
@@ -52,6 +53,7 @@ func TestADrainUndoneStrandsNothing(t *testing.T) {
 
 // The node to which all was to go dies in the midst of a drain: what has stopped for it is run where it is.
 func TestADrainWithoutATargetStrandsNothing(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		mend := stranded(s)
 		s.crash("b", true)
@@ -67,6 +69,7 @@ func TestADrainWithoutATargetStrandsNothing(t *testing.T) {
 
 // A claim lands on a node that is being drained while the others take nothing: it is run where it is until they do.
 func TestADrainWaitsWithoutAGap(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(2500)
 		s.start("a")

@@ -111,6 +111,7 @@ func releaseLate(t *testing.T, spec string, step func(cluster.Op) bool, after ti
 // Who pauses a resource and resumes it at once has it back at once: a holder says that it has stopped before it deletes
 // its claim.
 func TestPausedAndResumed(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
 		s.start("a")
@@ -132,6 +133,7 @@ func TestPausedAndResumed(t *testing.T) {
 
 // The answer to a bid comes when the watch has long told that the claim went again.
 func TestAnAnswerThatTheWatchHasOvertaken(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		w := &tamper{}
 		s.start("a", tampered(w))
@@ -169,6 +171,7 @@ func TestAnAnswerThatTheWatchHasOvertaken(t *testing.T) {
 
 // A rewrite whose outcome is unknown is done late, after another one.
 func TestALateRewrite(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.put(resource(0), "{}")
 		w := &tamper{}
@@ -187,6 +190,7 @@ func TestALateRewrite(t *testing.T) {
 
 // A bid whose outcome is unknown was made all the same.
 func TestALateBid(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		w := &tamper{}
 		s.start("a", tampered(w))
@@ -201,6 +205,7 @@ func TestALateBid(t *testing.T) {
 
 // What was removed while the watch was silent is found by a listing alone.
 func TestADeletionFoundByListing(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(2)
 		a := s.start("a")
@@ -215,6 +220,7 @@ func TestADeletionFoundByListing(t *testing.T) {
 
 // Somebody writes a claim anew on the same lease, and a listing is the first to tell.
 func TestAForeignPutFoundByListing(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.put(resource(0), "{}")
 		a := s.start("a")
@@ -239,6 +245,7 @@ func TestAForeignPutFoundByListing(t *testing.T) {
 
 // A hand-off is slow, and meanwhile its target begins to leave.
 func TestAHandOffToALeaver(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(4)
 		slow, keeps := &tamper{}, &tamper{}
@@ -266,6 +273,7 @@ func TestAHandOffToALeaver(t *testing.T) {
 
 // A claim arrives on a lease that is lost, and that can't be revoked for a while.
 func TestNothingStartsOnALostLease(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(4)
 		w := &tamper{}

@@ -11,6 +11,7 @@ import (
 )
 
 func TestThreeThousandResources(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(3000)
 		s.start("a")
@@ -20,6 +21,7 @@ func TestThreeThousandResources(t *testing.T) {
 
 // A node takes claims and starts none of them. It is given what its intake lease may carry, and no more.
 func TestABlackHoleIsGivenNoMoreThanItsCredit(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(2500)
 		s.start("a")
@@ -45,6 +47,7 @@ func TestABlackHoleIsGivenNoMoreThanItsCredit(t *testing.T) {
 // A node has started all that came, asks for its next intake lease, and starts nothing from then on. While the store
 // takes its time, one more claim comes: the new lease is not named.
 func TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(2500)
 		s.start("a")
@@ -87,6 +90,7 @@ func TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile(t *testing.T) {
 
 // While the store takes no writes nothing is stopped for the sake of evenness.
 func TestNothingMovesWhileTheStoreIsFull(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(20)
 		s.start("a")
@@ -117,6 +121,7 @@ func TestNothingMovesWhileTheStoreIsFull(t *testing.T) {
 
 // A store that refuses, refuses at once: a node that asked again at once would keep it from all else.
 func TestAFullStoreIsNotAskedWithoutPause(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
 		var asked atomic.Int32
@@ -141,6 +146,7 @@ func TestAFullStoreIsNotAskedWithoutPause(t *testing.T) {
 
 // What no node can run is tried once, until its spec changes.
 func TestAPermanentErrorIsNotRepeated(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.put(resource(0), `{"refused":true}`)
 		s.start("a")

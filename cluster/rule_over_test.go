@@ -64,6 +64,7 @@ func (s *sim) claimsOf(name string) (claims []cluster.Record) {
 // A node that is started again joins at once, over the key that says that its last term is over, also while all that
 // others hold stays where it is.
 func TestTheNextWorkerOverwritesWhatIsOver(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(5)
 		s.start("a")
@@ -77,6 +78,7 @@ func TestTheNextWorkerOverwritesWhatIsOver(t *testing.T) {
 
 // A claim that comes late to a lease that is over, from the node whose that was, is as free as all on it.
 func TestALateBidOfADeadNode(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		w := &tamper{}
 		a := s.start("a", tampered(w))

@@ -46,6 +46,7 @@ func TestAReleaseTakenBackWhileTheWatchLags(t *testing.T) {
 
 // A release is announced late, and the answer to what came next tells of it before the watch does.
 func TestNothingRunsUnderAReleasedClaim(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		announceLate(s)
 		time.Sleep(2 * time.Second)
@@ -57,6 +58,7 @@ func TestNothingRunsUnderAReleasedClaim(t *testing.T) {
 
 // The same, and then an operator deletes the claim while its holder's watch is late.
 func TestAReleaseTakenBackAndDeleted(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		a := announceLate(s, "b")
 		time.Sleep(5 * time.Second)

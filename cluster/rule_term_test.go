@@ -16,6 +16,7 @@ import (
 func (s *sim) terms(name string) int { return len(s.events(name, cluster.TermStarted)) }
 
 func TestALostNodeKeyEndsTheTerm(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(5)
 		s.start("a")
@@ -29,6 +30,7 @@ func TestALostNodeKeyEndsTheTerm(t *testing.T) {
 
 // A store comes back from a snapshot. As its operator should, we see to it that revisions go on from where they were.
 func TestARestoredStoreEndsTheTerm(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
 		s.start("a")
@@ -62,6 +64,7 @@ func TestARestoredStoreEndsTheTerm(t *testing.T) {
 
 // An old copy may bring back the key of any earlier term, which is no other process's.
 func TestAnOldCopyBringsNoNamesake(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
 		s.start("a")
@@ -89,6 +92,7 @@ func TestAnOldCopyBringsNoNamesake(t *testing.T) {
 
 // What was claimed in an earlier term, and comes to light in a later one, is that term's: nobody renews its lease.
 func TestAnEarlierTermsClaimsAreNotRun(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		w := &tamper{revoke: func(cluster.LeaseID) error { return errUnknown }}
 		s.start("a", tampered(w))
@@ -133,6 +137,7 @@ func (s *sim) second(name string, verdict cluster.Verdict) (first, second *simNo
 }
 
 func TestASecondProcessIsRefused(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(5)
 		s.start("a")
@@ -146,6 +151,7 @@ func TestASecondProcessIsRefused(t *testing.T) {
 
 // From where nobody can tell whether the other process lives, it is left alone; when its lease goes on, it lives.
 func TestAnUnknownLifeIsNotBuried(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(5)
 		s.start("a")
@@ -161,6 +167,7 @@ func TestAnUnknownLifeIsNotBuried(t *testing.T) {
 
 // A node that leaves gives nothing up that somebody else could have been handed.
 func TestLeavingHandsEverythingOff(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
 		s.start("a")
@@ -180,6 +187,7 @@ func TestLeavingHandsEverythingOff(t *testing.T) {
 
 // A drain that gets nowhere is ended by a second signal.
 func TestAbortEndsADrain(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
 		w := &tamper{}
@@ -207,6 +215,7 @@ func TestAbortEndsADrain(t *testing.T) {
 
 // A lease that carries a single claim is used up by that one, not before: else a node would ask for leases without end.
 func TestALeaseForEachClaim(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(3)
 		var granted atomic.Int64

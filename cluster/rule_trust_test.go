@@ -42,6 +42,7 @@ func TestTrustCountsFromTheRequest(t *testing.T) {
 
 // One lease is not renewed while all others are: what is on it ends in time, and no more.
 func TestALeaseLostAloneEndsWhatIsOnIt(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(5)
 		w := &tamper{}
@@ -58,6 +59,7 @@ func TestALeaseLostAloneEndsWhatIsOnIt(t *testing.T) {
 
 // A runner that does not return takes its process with it before others may have what it held.
 func TestAHangingRunnerEndsTheProcess(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.put(resource(0), `{"hangs":true}`)
 		var exited atomic.Bool
@@ -75,6 +77,7 @@ func TestAHangingRunnerEndsTheProcess(t *testing.T) {
 
 // A loop that hangs lets go, since it would not hear that something is to be stopped.
 func TestAHangingLoopLetsGo(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
 		a := s.start("a")
@@ -95,6 +98,7 @@ func TestAHangingLoopLetsGo(t *testing.T) {
 
 // A node that is told nothing new lets go, though it can renew and write.
 func TestASilentWatchLetsGo(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
 		a := s.start("a")
@@ -135,6 +139,7 @@ func byExpiry(cfg *cluster.Config) { cfg.Slack = -1 }
 
 // A node that ends a term while it can still write gives everything back at once, its key first.
 func TestALostTermRevokesItsNodeLeaseFirst(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
 		a := s.start("a")

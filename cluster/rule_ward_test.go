@@ -11,6 +11,7 @@ import (
 // What a lost machine held runs elsewhere as soon as its runners must be over, and not when etcd deletes its claims: a
 // trust window and the slack after its last renewal.
 func TestALostMachineIsFoundOut(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(50)
 		for _, name := range []string{"a", "b", "c", "d"} {
@@ -49,6 +50,7 @@ func TestADeposedLeaderAcksRenewals(t *testing.T) {
 
 // A node's key can be lost while the claims' leases are renewed: of them others have to know, too.
 func TestClaimsOutliveTheNodeLease(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		w := &tamper{}
 		holdAlone(s, tampered(w))
@@ -60,6 +62,7 @@ func TestClaimsOutliveTheNodeLease(t *testing.T) {
 // Somebody deletes a node's key: its runners go on until it hears of that, and nobody else begins before its leases
 // end.
 func TestADeletedKeyFreesNothing(t *testing.T) {
+	t.Parallel()
 	play(t, func(s *sim) {
 		a := holdAlone(s, func(*cluster.Config) {})
 		a.client.Cut(true)

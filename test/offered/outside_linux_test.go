@@ -67,6 +67,7 @@ func TestFlags(t *testing.T) {
 
 // Each mistake still ends a command with the code that scripts and service managers know.
 func TestExitCodes(t *testing.T) {
+	t.Parallel()
 	for _, release := range releases(t) {
 		for _, line := range lines(t, release, "codes") {
 			want, command, _ := strings.Cut(line, " ")

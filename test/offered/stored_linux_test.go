@@ -17,6 +17,7 @@ import (
 
 // What an etcd held when all nodes of a release were killed opens whole: nothing is lost, repeated or misread.
 func TestStoredOpensWhole(t *testing.T) {
+	t.Parallel()
 	releases, err := filepath.Glob("*/stored.tar.gz")
 	if err != nil || len(releases) == 0 {
 		t.Fatalf("no release is here: %v", err)

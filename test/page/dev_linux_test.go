@@ -16,6 +16,7 @@ import (
 // drm dev says first where its page is. There a button kills a worker, and the page tells what the feed, which stands
 // for the other side, sees too.
 func TestWorkerKilled(t *testing.T) {
+	t.Parallel()
 	program, err := fleet.Build(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

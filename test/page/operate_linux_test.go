@@ -21,6 +21,7 @@ import (
 // Who may only read is told the commands. Who signs in, by the browser's own prompt, does it with buttons: events are
 // sent again or dropped, and what was given up is tried again.
 func TestOperators(t *testing.T) {
+	t.Parallel()
 	c := newTown(t)
 	program, at := c.guarded()
 	shop := newShop(t)

@@ -25,6 +25,7 @@ var views = []struct{ name, at, says string }{
 
 // Everybody can read the page, in the light and in the dark, at a desk and on a phone.
 func TestViews(t *testing.T) {
+	t.Parallel()
 	c := dozen(t)
 	c.held(11)
 	screens := []struct {
@@ -53,6 +54,7 @@ func TestViews(t *testing.T) {
 
 // Whoever has no mouse gets everywhere, and does everything.
 func TestKeyboard(t *testing.T) {
+	t.Parallel()
 	c := dozen(t)
 	c.held(11)
 	b := open(t, c.nodes["fra-1"].url, 1440, 900, "light")
@@ -91,6 +93,7 @@ func TestKeyboard(t *testing.T) {
 
 // What users wrote is text, wherever it stands.
 func TestMarkupStaysText(t *testing.T) {
+	t.Parallel()
 	const evil = `<img src=x onerror=document.title=\"taken\"><script>document.title=\"taken\"</script>{{.}}`
 	c := newTown(t)
 	n := c.start(drm.Options{ID: "a", Zone: strings.ReplaceAll(evil, `\"`, `'`), Environment: "<b>staging</b>=purple", Labels: map[string]string{"l": "<i>x</i>"}})
@@ -118,6 +121,7 @@ func TestMarkupStaysText(t *testing.T) {
 
 // Ten thousand are drawn while nobody notices, and each can be opened.
 func TestTenThousand(t *testing.T) {
+	t.Parallel()
 	c, specs := newTown(t), map[string]string{}
 	for i := range 12 {
 		c.start(drm.Options{ID: fmt.Sprintf("%s-%d", []string{"fra", "ams", "par"}[i%3], i/3+1), Zone: []string{"fra", "ams", "par"}[i%3], Environment: "production=red"})
@@ -156,6 +160,7 @@ func TestTenThousand(t *testing.T) {
 
 // When the node that serves the page is gone, the page says so, and goes on at another.
 func TestServingNodeGone(t *testing.T) {
+	t.Parallel()
 	c := dozen(t)
 	c.held(11)
 	b := open(t, c.nodes["ams-1"].url+"#/timeline", 1440, 900, "light")
