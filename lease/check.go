@@ -121,7 +121,7 @@ func judgeMember(said memberSaid) (warnings []string, err error) {
 const goodVersions = "3.5.33, 3.6.14, 3.7.1 or later"
 
 // judgeVersion refuses what has reached its end of life and warns of faults: a linearizable read after a pause may give
-// stale data, which looks like a restored store; and writes in nested transactions, which all of drm's are, weren't
+// stale data, which looks like a restored store; and writes in nested transactions, as many of drm's are, weren't
 // counted, so that etcd grew beyond its quota.
 func judgeVersion(version string) (warning string, err error) {
 	core, _, _ := strings.Cut(version, "-")

@@ -29,7 +29,7 @@
 //	follow.go  list.go  watch.go  relist.go
 //	                          start over; what there is, streamed or in pages; events and freshness; the listing in
 //	                          the background
-//	commit.go  nospace.go     nested transactions; those that etcd makes though it says that there is no space
+//	commit.go  nospace.go     transactions; those that etcd makes though it says that there is no space
 //	store.go  ask.go  member.go  login.go  tls.go  pin.go  errors.go
 //	                          what they stand on
 //	roster.go  trouble.go     who is asked, as members come and go; alarms and refused logins
