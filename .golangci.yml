@@ -225,7 +225,6 @@ linters:
           files: ["${base-path}/resources/*.go", "!$test"]
           allow:
             - $gostd
-            - github.com/drm-cluster/drm/internal/footprint$
             - golang.org/x/net/idna$
             - github.com/drm-cluster/drm/internal
             - code.dny.dev/ssrf$
@@ -350,7 +349,6 @@ linters:
           files: ["${base-path}/resources/websocket/**", "!$test"]
           allow:
             - $gostd
-            - github.com/drm-cluster/drm/internal/scan$
             - github.com/drm-cluster/drm/internal
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/resources$
@@ -365,7 +363,6 @@ linters:
           files: ["${base-path}/sink/**", "!$test"]
           allow:
             - $gostd
-            - github.com/drm-cluster/drm/internal/footprint$
             - github.com/drm-cluster/drm/internal
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/events$
