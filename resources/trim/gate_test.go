@@ -145,6 +145,7 @@ func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for fresh() != nil {
+		r.put("other", "") // etcd counts pages that a reader still had as free only with a later write
 		select {
 		case <-tick.C:
 		case <-r.ctx.Done():
