@@ -145,11 +145,11 @@ func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for fresh() != nil {
-		r.put("other", "") // etcd counts pages that a reader still had as free only with a later write
+		r.put("other", "1") // etcd counts pages that a reader still had as free only with a later write
 		select {
 		case <-tick.C:
 		case <-r.ctx.Done():
-			t.Fatal("there is room, and nobody is let in")
+			t.Fatalf("there is room, and nobody is let in: %v", g.room.Load().err)
 		}
 	}
 }
