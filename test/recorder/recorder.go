@@ -110,6 +110,11 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		return // Upgrade has answered
 	}
 	defer ws.Close()
+	// The library hangs up when a pong takes it a second, as one may on a busy machine.
+	ws.SetPingHandler(func(text string) error {
+		_ = ws.WriteControl(websocket.PongMessage, []byte(text), time.Now().Add(time.Minute)) // the reader sees the end
+		return nil
+	})
 	s.change(func() { c.ws = ws })
 	for {
 		if _, _, err := ws.NextReader(); err != nil {
