@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,6 +61,18 @@ func total(counts map[cluster.Key]int) (n int) {
 // begun when its giver is gone.
 const longestGap = 50 * time.Millisecond
 
+// gapsEnd requires that what has no runner now has one soon. Amid a balance something else may have none by then.
+func (s *sim) gapsEnd() {
+	s.t.Helper()
+	open := s.missing()
+	for began := time.Now(); len(open) > 0 && time.Since(began) < longestGap; {
+		time.Sleep(10 * time.Millisecond)
+		still := s.missing()
+		open = slices.DeleteFunc(open, func(what string) bool { return !slices.Contains(still, what) })
+	}
+	s.require(len(open) == 0, "after %v %d resources are not as they should be: %v", longestGap, len(open), open)
+}
+
 // Each of three nodes leaves and comes back in turn. What it holds must go somewhere, and comes back to it, whether the
 // next restart waits for that or not: no resource moves more than twice in all, and what all of them were without a
 // runner adds up to little.
@@ -85,10 +98,10 @@ func rollingRestart(t *testing.T, seed uint64, rest time.Duration) {
 		for _, name := range names {
 			err := s.outcome(s.shutdown(name), 20*time.Second)
 			s.require(err == nil, "%s has not left: %v", name, err)
-			s.settle(longestGap)
+			s.gapsEnd()
 			slow(s.start(name), 2*time.Millisecond)
 			time.Sleep(rest)
-			s.settle(longestGap)
+			s.gapsEnd()
 		}
 		time.Sleep(time.Minute)
 		s.balanced(names)

@@ -208,9 +208,10 @@ func (n *simNode) network(net clustertest.Network) {
 func (s *sim) settle(within time.Duration) time.Duration {
 	s.t.Helper()
 	began := time.Now()
-	for len(s.missing()) > 0 && time.Since(began) < within {
+	missing := s.missing() // once for each moment: nodes go on while it is looked at
+	for ; len(missing) > 0 && time.Since(began) < within; missing = s.missing() {
 		time.Sleep(10 * time.Millisecond)
 	}
-	s.require(len(s.missing()) == 0, "after %v %d resources are not as they should be, the first: %v", within, len(s.missing()), s.missing())
+	s.require(len(missing) == 0, "after %v %d resources are not as they should be, the first: %v", within, len(missing), missing)
 	return time.Since(began)
 }
