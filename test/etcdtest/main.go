@@ -20,6 +20,7 @@ func Main(m *testing.M) int {
 	defer os.RemoveAll(dir)
 	cfg, free := embed.NewConfig(), url.URL{Scheme: "http", Host: "127.0.0.1:0"}
 	cfg.Dir, cfg.UnsafeNoFsync, cfg.TickMs, cfg.ElectionMs = dir, true, 10, 100
+	cfg.EnableGRPCGateway = false // it reads os.Stderr as it starts, which "go test -json" and examples replace
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
 	cfg.ListenPeerUrls, cfg.ListenClientUrls = []url.URL{free}, []url.URL{free}
 	etcd, err := embed.StartEtcd(cfg)

@@ -121,7 +121,7 @@ func TestMarkupStaysText(t *testing.T) {
 
 // Ten thousand are drawn while nobody notices, and each can be opened.
 func TestTenThousand(t *testing.T) {
-	t.Parallel()
+	// Not beside the others: on a busy machine their common etcd would not answer them in time.
 	c, specs := newTown(t), map[string]string{}
 	for i := range 12 {
 		c.start(drm.Options{ID: fmt.Sprintf("%s-%d", []string{"fra", "ams", "par"}[i%3], i/3+1), Zone: []string{"fra", "ams", "par"}[i%3], Environment: "production=red"})
