@@ -114,7 +114,7 @@ func TestSlowSinkBlocks(t *testing.T) {
 	}
 	s.Do("PUBLISH", "c", "0")
 	receive(t, v.gates, "nothing is written")
-	for i := 1; i < 4; i++ {
+	for i := 1; i < 3; i++ { // one more may be unread when the connection ends, and is in the gap then
 		s.Do("PUBLISH", "c", fmt.Sprint(i))
 	}
 	own.troubled(resources.StateSinkBlocked, "on_full")
@@ -124,7 +124,7 @@ func TestSlowSinkBlocks(t *testing.T) {
 	}
 	cut := time.Now()
 	v.release()
-	for i := range 4 {
+	for i := range 3 {
 		own.data(fmt.Sprint(i))
 	}
 	for {
