@@ -42,7 +42,7 @@ var startMutants = []mutant{
 	{
 		rule: "A DELETE or foreign PUT seen on an own claim ends that claim at once.", broken: "the runner of a deleted claim goes on",
 		edits: []edit{{"hold.go", "case !mine || h.slot.claim != h.run.epoch:", "case false:"}},
-		test:  "TestSimulation", says: overlap,
+		test:  "TestSimulation", says: overlap + `|is held by nobody`,
 	},
 	{
 		rule: "On compaction: relist and diff by mod revision.", broken: "a relist compares holders",
