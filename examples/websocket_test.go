@@ -218,12 +218,11 @@ func TestSlack(t *testing.T) {
 	if event["id"] != "1-0" || fmt.Sprint(event["data"]) != "map[event:map[text:hi]]" {
 		t.Errorf("received %v", event)
 	}
-	w.until("event on another connection", func(e map[string]any) bool { return strings.HasPrefix(fmt.Sprint(e["id"]), "2-") })
+	// The sink may have an envelope before the service has its acknowledgement, but the next one comes only then.
+	w.until("second event on another connection", func(e map[string]any) bool { return e["id"] == "2-1" })
 	w.move(holder)
-	w.until("event on the other node", func(e map[string]any) bool {
-		return e["drmnode"] == other(holder) && strings.HasPrefix(fmt.Sprint(e["id"]), "3-")
-	})
-	if acked.Load() < 7 {
+	w.until("second event on the other node", func(e map[string]any) bool { return e["drmnode"] == other(holder) && e["id"] == "3-1" })
+	if acked.Load() < 6+1+1 {
 		t.Errorf("%d envelopes were acknowledged", acked.Load())
 	}
 	s.alone()
