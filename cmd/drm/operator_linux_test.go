@@ -54,7 +54,7 @@ func newSite(t *testing.T) *site {
 	s.etcd = etcdtest.Client(t, etcd.Endpoints())
 	s.Fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.TempDir(), Client: s.etcd, Prefix: "/drm/",
-		Flags:   []string{"--ttl=1m"}, // no lease runs out because the machine is busy
+		Flags:   []string{"--ttl=1m", fleet.Patient}, // no lease runs out because the machine is busy
 		Prepare: func(_ string, cmd *exec.Cmd) { cmd.Env = append(cmd.Env, beDRM+"=1") },
 	})
 	if err != nil {

@@ -28,6 +28,9 @@ type Config struct {
 	Prepare   func(node string, cmd *exec.Cmd) // may change how a node is started
 }
 
+// Patient is the flag for nodes whose etcd may be slow to answer because the machine is busy.
+const Patient = "--wait-for-etcd=3m"
+
 // Fleet is the nodes of one cluster. Its methods are for one goroutine.
 type Fleet struct {
 	Config

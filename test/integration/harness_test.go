@@ -86,7 +86,7 @@ func newWorld(t *testing.T, endpoints []string, flags ...string) *world {
 	t.Cleanup(w.rec.Close)
 	w.Fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, endpoints), Prefix: "/drm/",
-		Flags: append([]string{"--ttl=" + ttl.String()}, flags...),
+		Flags: append([]string{"--ttl=" + ttl.String(), fleet.Patient}, flags...),
 	})
 	if err != nil {
 		t.Fatal(err)

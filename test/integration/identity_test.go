@@ -31,6 +31,7 @@ func TestUnreachableEtcd(t *testing.T) {
 	etcd := etcdtest.Processes(t, 1)
 	etcd.Members[0].Kill()
 	w := newWorld(t, etcd.Endpoints())
+	w.Flags = nil // as people start it
 	n := w.launch("n1")
 	w.left(n, 69)
 	if !strings.Contains(n.Log(), strings.TrimPrefix(etcd.Members[0].Endpoint, "http://")) {

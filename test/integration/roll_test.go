@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -40,6 +41,7 @@ func TestRoll(t *testing.T) {
 	const sockets, nodes = 60, 3
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	w.Program = before
+	w.Flags = slices.DeleteFunc(w.Flags, func(f string) bool { return f == fleet.Patient }) // which it doesn't know
 	w.populate(nodes, sockets)
 	l := w.load()
 	w.must(w.Put(w.ctx, path(resourceID(0)), `{"url": 1}`)) // its last good spec keeps running

@@ -93,7 +93,9 @@ func TestSpecs(t *testing.T) {
 
 // A node still serves the routes and the metrics that it did.
 func TestRoutesAndMetrics(t *testing.T) {
-	f, err := fleet.New(fleet.Config{Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcdtest.Start(t).Endpoints()), Prefix: "/drm/"})
+	f, err := fleet.New(fleet.Config{
+		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcdtest.Start(t).Endpoints()), Prefix: "/drm/", Flags: []string{fleet.Patient},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

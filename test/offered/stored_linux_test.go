@@ -34,7 +34,9 @@ func opens(t *testing.T, archive string) {
 	etcd := &etcdtest.Server{Dir: filepath.Join(dir, "etcd")}
 	etcd.Start(t)
 	t.Cleanup(etcd.Stop)
-	f, err := fleet.New(fleet.Config{Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcd.Endpoints()), Prefix: "/drm/"})
+	f, err := fleet.New(fleet.Config{
+		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcd.Endpoints()), Prefix: "/drm/", Flags: []string{fleet.Patient},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

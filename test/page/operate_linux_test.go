@@ -99,7 +99,7 @@ func (c *town) guarded() (program, address string) {
 		c.t.Fatal(err)
 	}
 	nodes, err := fleet.New(fleet.Config{
-		Program: program, Dir: c.t.TempDir(), Client: c.etcd, Prefix: c.prefix, Flags: []string{"--egress-allow-loopback", "--access-file", access},
+		Program: program, Dir: c.t.TempDir(), Client: c.etcd, Prefix: c.prefix, Flags: []string{fleet.Patient, "--access-file", access},
 	})
 	if err != nil {
 		c.t.Fatal(err)

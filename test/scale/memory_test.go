@@ -71,7 +71,7 @@ type process struct {
 func (s *stage) node(program, id, prefix string) process {
 	s.t.Helper()
 	dir := s.t.TempDir()
-	f, err := fleet.New(fleet.Config{Program: program, Dir: dir, Client: s.client, Prefix: prefix, Flags: []string{"--log-level=info"}})
+	f, err := fleet.New(fleet.Config{Program: program, Dir: dir, Client: s.client, Prefix: prefix, Flags: []string{"--log-level=info", fleet.Patient}})
 	s.must(err)
 	s.t.Cleanup(f.Close)
 	debug := ports.Take(s.t, "127.0.0.1")
