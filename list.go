@@ -65,7 +65,7 @@ func (n *Node) List(ctx context.Context, kind string) ([]Status, error) {
 		})
 	}
 	if err == nil {
-		err = read("status/"+kind, func(key cluster.Key, r cluster.Record) {
+		err = read(cluster.StatusRoot+kind, func(key cluster.Key, r cluster.Record) {
 			var trouble cluster.Status
 			if s := all[key]; s != nil && json.Unmarshal(r.Value, &trouble) == nil && s.Holder != "" && trouble.Node == s.Holder {
 				s.State, s.Reason = trouble.State, trouble.Error

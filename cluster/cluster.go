@@ -334,8 +334,11 @@ func ResourcePath(k Key) string { return "resources/" + k.Kind + "/" + k.ID }
 // ClaimPath is where the claim on a resource lies.
 func ClaimPath(k Key) string { return "claims/" + k.Kind + "/" + k.ID }
 
+// StatusRoot is what every StatusPath begins with.
+const StatusRoot = "status/"
+
 // StatusPath is where the holder tells of trouble with a resource; absent while all is well.
-func StatusPath(k Key) string { return "status/" + k.Kind + "/" + k.ID }
+func StatusPath(k Key) string { return StatusRoot + k.Kind + "/" + k.ID }
 
 // StatePath is where the holder keeps what must survive it, such as a cursor, guarded by the claim's epoch.
 func StatePath(k Key, name string) string { return "state/" + k.Kind + "/" + k.ID + "/" + name }

@@ -46,7 +46,7 @@ func (s *Store) lookUp(ctx context.Context, ops []cluster.Op, paths []string) (a
 func (s *Store) findWithStatuses(ctx context.Context, paths []string) ([]cluster.Record, int64, error) {
 	var statuses, others []string
 	for _, path := range paths {
-		if strings.HasPrefix(path, statusRoot) {
+		if strings.HasPrefix(path, cluster.StatusRoot) {
 			statuses = append(statuses, path)
 		} else {
 			others = append(others, path)
@@ -61,15 +61,16 @@ func (s *Store) findWithStatuses(ctx context.Context, paths []string) ([]cluster
 		return nil, 0, err
 	}
 	rev, there := response.Header.Revision, response.Responses[len(others)].GetResponseRange()
-	ofOthers, ofStatuses := s.recordsIn(response, others, rev), s.recordsAmong(there.Kvs, statuses, rev)
-	if there.More {
-		if ofStatuses, _, err = s.find(ctx, statuses, rev); err != nil {
-			return nil, 0, err
-		}
+	ofOthers := s.recordsIn(response, others, rev)
+	var ofStatuses []cluster.Record
+	if !there.More {
+		ofStatuses = s.recordsAmong(there.Kvs, statuses, rev)
+	} else if ofStatuses, _, err = s.find(ctx, statuses, rev); err != nil {
+		return nil, 0, err
 	}
 	found := make([]cluster.Record, len(paths))
 	for i, path := range paths {
-		if strings.HasPrefix(path, statusRoot) {
+		if strings.HasPrefix(path, cluster.StatusRoot) {
 			found[i], ofStatuses = ofStatuses[0], ofStatuses[1:]
 		} else {
 			found[i], ofOthers = ofOthers[0], ofOthers[1:]
@@ -77,9 +78,6 @@ func (s *Store) findWithStatuses(ctx context.Context, paths []string) ([]cluster
 	}
 	return found, rev, nil
 }
-
-// statusRoot is what every cluster.StatusPath begins with.
-const statusRoot = "status/"
 
 // recordsAmong returns the records of paths from a few keys that are all there is in their range.
 func (s *Store) recordsAmong(kvs []*mvccpb.KeyValue, paths []string, rev int64) []cluster.Record {

@@ -29,9 +29,9 @@ func Read(ctx context.Context, list List, kind string, claims bool) (*Written, e
 		kind += "/"
 	}
 	w := &Written{statuses: map[cluster.Key]*cluster.Status{}}
-	err := list(ctx, "status/"+kind, func(r cluster.Record) {
+	err := list(ctx, cluster.StatusRoot+kind, func(r cluster.Record) {
 		var status cluster.Status
-		if place, err := cluster.ParsePath("resources/" + r.Path[len("status/"):]); err == nil && json.Unmarshal(r.Value, &status) == nil {
+		if place, err := cluster.ParsePath("resources/" + r.Path[len(cluster.StatusRoot):]); err == nil && json.Unmarshal(r.Value, &status) == nil {
 			w.statuses[place.Key] = &status
 		}
 	})

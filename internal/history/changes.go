@@ -68,7 +68,7 @@ func (h *History) Since(rev int64) (at uint64, known bool) {
 func (h *History) Changes(at uint64) (c Changes, known bool, more <-chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c.Rev, c.Whole, c.Next = h.rev, min(h.rev, h.noted[statuses], h.noted[cluster.RunsRoot]), h.next()
+	c.Rev, c.Whole, c.Next = h.rev, min(h.rev, h.noted[cluster.StatusRoot], h.noted[cluster.RunsRoot]), h.next()
 	if at < h.dropped || at > c.Next {
 		return c, false, h.changed
 	}

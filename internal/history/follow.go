@@ -77,15 +77,11 @@ func (q *queue) take(ctx context.Context) []news {
 	return all
 }
 
-// statuses is where holders note trouble. For how long nobody had run what came to them, they note below
-// cluster.RunsRoot.
-const statuses = "status/"
-
 // Run remembers what happens until ctx ends.
 func (h *History) Run(ctx context.Context) error {
 	var following sync.WaitGroup
 	defer following.Wait()
-	for _, below := range []string{statuses, cluster.RunsRoot} {
+	for _, below := range []string{cluster.StatusRoot, cluster.RunsRoot} {
 		following.Go(func() { h.followAside(ctx, below) })
 	}
 	var aside []news

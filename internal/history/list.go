@@ -100,7 +100,7 @@ func (p *past) missingNodes(l *listing) (gone []cluster.Record) {
 func (p *past) missingStatuses(l *listing) (gone []cluster.Record) {
 	for path, t := range p.troubled {
 		if t.rev <= l.rev {
-			gone = l.missing(gone, statuses+path)
+			gone = l.missing(gone, cluster.StatusRoot+path)
 		}
 	}
 	return gone

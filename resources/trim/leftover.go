@@ -51,7 +51,7 @@ func (h *heldTrim) leftovers(ctx context.Context) (map[cluster.Key]*leftover, er
 		return nil, err
 	}
 	found := map[cluster.Key]*leftover{}
-	for _, below := range []string{"state/", "status/", "asks/"} {
+	for _, below := range []string{"state/", cluster.StatusRoot, "asks/"} {
 		err := each(ctx, h.store, lease.Range{Below: below, KeysOnly: true}, func(rec cluster.Record) {
 			kind, rest, _ := strings.Cut(rec.Path[len(below):], "/")
 			id, _, _ := strings.Cut(rest, "/")
