@@ -94,7 +94,7 @@ func (s *Server) Stop() {
 func Client(t testing.TB, endpoints []string, configure ...func(*clientv3.Config)) *clientv3.Client {
 	t.Helper()
 	cfg := clientv3.Config{
-		Endpoints: endpoints, DialTimeout: 5 * time.Second, Logger: zap.NewNop(),
+		Endpoints: endpoints, DialTimeout: long.Patience(), Logger: zap.NewNop(),
 		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(insist)},
 	}
 	for _, c := range configure {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -53,6 +54,9 @@ func run(m *testing.M) int {
 		os.Setenv(name, value)
 	}
 	long.Together(atOnce)
+	// The etcds and recorders of all tests are in this process. The kernel shares time by threads: with two of them
+	// against those of fifty nodes, a busy machine would leave them next to none.
+	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), atOnce/2))
 	code := m.Run()
 	if left := fleet.Running(program); len(left) > 0 {
 		fmt.Fprintln(os.Stderr, "processes left behind:", left)

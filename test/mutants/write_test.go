@@ -88,7 +88,7 @@ var writeMutants = []mutant{
 	},
 	{
 		rule: "A new holder finds the trouble of the last, however many have some.", broken: "only the first statuses are read",
-		edits: []edit{{"lease/lookup.go", "if there.More {", "if false {"}},
+		edits: []edit{{"lease/lookup.go", "if !there.More {", "if true {"}},
 		in:    "lease", test: "TestStatusesAreFoundAmongMany", says: `is read as`,
 	},
 }
