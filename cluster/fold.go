@@ -608,6 +608,9 @@ func (v *view) foldResource(k Key, r Record, st foldContext) bool {
 	}
 	delete(v.unusable, r.Path)
 	r.Value = text.OrBytes(r.Value)
+	if v.self != "" { // nothing comes to a snapshot
+		v.specs.keep(s, r.Value)
+	}
 	was := *s
 	v.countResource(s, -1)
 	v.countLoad(s, -1)

@@ -382,35 +382,46 @@ func (l *Loop) forget(h *hold, now Instant) {
 	delete(l.holds, h.key)
 }
 
-// holderReads names what a new holder reads: the spec, and the trouble that the last holder had with it.
-func holderReads(key Key) []string { return []string{ResourcePath(key), StatusPath(key)} }
-
-// readSpec fetches what a new holder reads. It is not done with the claim: every member of the store does all that a
-// request with a write in it asks for, one after the other; one that only reads costs one of them, beside all else.
+// readSpec fetches what a new holder needs: the trouble that the last one had, and the spec unless that is kept. It is
+// not done with the claim: every member of the store does all that a request with a write in it asks for, one after the
+// other; one that only reads costs one of them, beside all else.
 func (l *Loop) readSpec(h *hold) {
 	h.busy = true
+	spec, kept := l.view.specs.take(h.slot)
+	rev, paths := h.slot.rev, []string{StatusPath(h.key)}
+	if !kept {
+		paths = append(paths, ResourcePath(h.key))
+	}
 	l.post(request{
-		op: Op{Read: holderReads(h.key)},
+		op: Op{Read: paths},
 		then: func(res Result, _ Answer, err error) {
-			if err == nil {
-				spec, status := res.Read[0], res.Read[1]
-				if !spec.Deleted {
-					l.onSpec(h, text.OrBytes(spec.Value), spec.Rev)
-				}
-				h.adoptTrouble(status, l.out.answered)
-				if h.note.shown != nil && h.note.shown.NotHere {
-					l.view.keepFrom(h.slot, h.note.shown.Tried)
-				}
-			}
 			l.afterRequest(h, err)
-			if h.trouble.retryAt != 0 {
-				l.markLater(h, h.trouble.retryAt) // nothing else would have it looked at then
-			}
-			if err == nil && h.specRev == 0 {
-				l.retryLater(h) // it was removed, and the watch is to tell of that
+			switch {
+			case err != nil:
+			case !kept:
+				l.onRead(h, res.Read[1], res.Read[0])
+			case l.view.rev >= h.epoch || h.specRev != 0: // else it may have changed before the claim, and is read next
+				l.onRead(h, Record{Value: []byte(spec), Rev: rev}, res.Read[0])
 			}
 		},
 	})
+}
+
+// onRead takes in the spec of a new hold, and its status.
+func (l *Loop) onRead(h *hold, spec, status Record) {
+	if !spec.Deleted {
+		l.onSpec(h, text.OrBytes(spec.Value), spec.Rev)
+	}
+	h.adoptTrouble(status, l.out.answered)
+	if h.note.shown != nil && h.note.shown.NotHere {
+		l.view.keepFrom(h.slot, h.note.shown.Tried)
+	}
+	if h.trouble.retryAt != 0 {
+		l.markLater(h, h.trouble.retryAt) // nothing else would have it looked at then
+	}
+	if h.specRev == 0 {
+		l.retryLater(h) // it was removed, and the watch is to tell of that
+	}
 }
 
 // readLastGood looks for the last good spec that an earlier holder kept, since the newest is invalid.

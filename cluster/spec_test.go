@@ -1,10 +1,12 @@
 package cluster_test
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -117,4 +119,51 @@ func TestSharedFieldsAreReadExactly(t *testing.T) {
 	if err := errors.Join(staleError{errors.New("x")}); !cluster.IsOverlooked(err) {
 		t.Error("an error that wraps an overlooked one is not known as such")
 	}
+}
+
+// A node that takes over reads only those specs for which it had no room.
+func TestSpecsAreKeptForATakeover(t *testing.T) {
+	for size, unkept := range map[int]int64{100: 0, 1 << 20: 7} {
+		play(t, func(s *sim) {
+			for i := range 10 {
+				s.put(resource(i), `{"prefers":{"is":"a"},"more":"`+strings.Repeat("x", size)+`"}`)
+			}
+			s.start("a", func(cfg *cluster.Config) { cfg.Self.Labels = map[string]string{"is": "a"} })
+			s.settle(5 * time.Second)
+			var read atomic.Int64
+			w := &tamper{}
+			w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+				for _, op := range ops {
+					if strings.Contains(fmt.Sprint(op.Read), "resources/") {
+						read.Add(1)
+					}
+				}
+				defer time.Sleep(100 * time.Millisecond) // the watch is quicker
+				return w.Store.Commit(ctx, ops)
+			}
+			s.start("b", tampered(w))
+			time.Sleep(5 * time.Second)
+			s.crash("a", true)
+			s.settle(5 * time.Second)
+			s.require(read.Load() == unkept, "%d specs of %d bytes were read, want %d", read.Load(), size, unkept)
+		})
+	}
+}
+
+// What is removed before its claim is made never runs, though the watch tells of that only later.
+func TestAKeptSpecMayBeStale(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 0)
+		a := r.start("a", clustertest.Network{Watch: clustertest.Span{Min: time.Second / 2, Max: time.Second / 2}})
+		time.Sleep(5 * time.Second)
+		r.memory.Put(cluster.ResourcePath(rigKey(0)), "{}")
+		r.memory.Put(cluster.ResourcePath(rigKey(1)), "{}")
+		time.Sleep(400 * time.Millisecond)
+		r.memory.Delete(cluster.ResourcePath(rigKey(0)))
+		time.Sleep(5 * time.Second)
+		r.end(a)
+		if r.runs["r0"] != 0 || r.runs["r1"] != 1 {
+			t.Errorf("what was removed ran %d times, the other %d", r.runs["r0"], r.runs["r1"])
+		}
+	})
 }

@@ -21,6 +21,7 @@ type view struct {
 
 	slots    map[Key]*slot
 	index    index             // of the same
+	specs    keptSpecs         // of some of them
 	nodes    map[string]*peer  // present, by id
 	terms    map[TermID]*peer  // present, or gone while claims on their leases are left
 	members  []*peer           // present, in order of id
@@ -57,8 +58,8 @@ type view struct {
 	calm         calm
 }
 
-// slot is one resource and the claim on it, as far as planning needs them; the spec itself is not kept. It is
-// forgotten when neither is left. Its 128 bytes are counted: a node knows every resource of the cluster.
+// slot is one resource and the claim on it, as far as planning needs them. It is forgotten when neither is left.
+// Its 128 bytes are counted: a node knows every resource of the cluster.
 type slot struct {
 	key    Key
 	hash   uint64
@@ -79,6 +80,43 @@ type slot struct {
 	bad    bool  // no spec of it that could be read has been seen; of one that was, the last good fields stay
 	asked  bool  // a bid of ours is unanswered, or its answer is ahead of the view; set by the loop
 	listed uint8 // by the listing under way: namedClaim, namedResource
+}
+
+// keptSpecs are the newest specs of resources that may come to this node, as many as there is room for. To read them
+// again would be a third of the store's work in a takeover.
+type keptSpecs struct {
+	of    map[*slot]string
+	bytes int
+}
+
+const (
+	keptRoom = 4 << 20 // bytes for all of them
+	keptCost = 48      // bytes that each takes beside its text
+)
+
+// keep replaces what is kept for a slot; an empty spec, as that of a deletion, leaves nothing.
+func (k *keptSpecs) keep(s *slot, spec []byte) {
+	k.take(s)
+	if len(spec) == 0 || k.bytes+len(spec)+keptCost > keptRoom {
+		return
+	}
+	if k.of == nil {
+		k.of = map[*slot]string{}
+	}
+	k.of[s] = string(spec)
+	k.bytes += len(spec) + keptCost
+}
+
+// take returns what is kept for a slot, and keeps it no longer.
+func (k *keptSpecs) take(s *slot) (spec string, kept bool) {
+	if spec, kept = k.of[s]; kept {
+		delete(k.of, s)
+		k.bytes -= len(spec) + keptCost
+	}
+	if k.bytes == 0 {
+		k.of = nil // a map never shrinks
+	}
+	return spec, kept
 }
 
 // peer is one life of a node: a term. A node that comes back is another peer, and what its earlier life claimed

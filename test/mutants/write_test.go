@@ -91,4 +91,14 @@ var writeMutants = []mutant{
 		edits: []edit{{"lease/lookup.go", "if !there.More {", "if true {"}},
 		in:    "lease", test: "TestStatusesAreFoundAmongMany", says: `is read as`,
 	},
+	{
+		rule: "A runner starts with a spec that is no older than its claim.", broken: "a kept spec counts while the watch is behind",
+		edits: []edit{{"hold.go", "case l.view.rev >= h.epoch || h.specRev != 0:", "default:"}},
+		test:  "TestAKeptSpecMayBeStale", says: `what was removed ran 1 times`,
+	},
+	{
+		rule: "Specs that are kept take 4 MiB at most.", broken: "all specs are kept",
+		edits: []edit{{"view.go", " || k.bytes+len(spec)+keptCost > keptRoom", ""}},
+		test:  "TestSpecsAreKeptForATakeover", says: `0 specs of \d+ bytes were read`,
+	},
 }
