@@ -131,12 +131,26 @@ func (b *Buffer[T]) Push(ctx context.Context, item T) error {
 }
 
 // Note adds a gap. There is always room for one, because gaps between the same two messages become one.
-func (b *Buffer[T]) Note(g resources.Gap) {
+func (b *Buffer[T]) Note(g resources.Gap) { b.NoteWithin(g, 0) }
+
+// NoteWithin does as Note, for a node that has more urgent work: the gap waits for so long, unless a message follows
+// it or the Buffer is closed before.
+func (b *Buffer[T]) NoteWithin(g resources.Gap, wait time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.closed {
-		b.miss(&gap{Gap: g, numbers: 1})
+	if b.closed {
+		return
 	}
+	b.miss(&gap{Gap: g, numbers: 1})
+	if wait == 0 {
+		b.start()
+		return
+	}
+	time.AfterFunc(wait, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.start()
+	})
 }
 
 // Waited returns when a push last had to wait for room; zero: none ever had to.
@@ -154,6 +168,7 @@ func (b *Buffer[T]) Waited() time.Time {
 // its gap there, or earlier if something was dropped here. nil: the next run finds out by itself what is missing.
 func (b *Buffer[T]) Close(heard *time.Time) {
 	b.mu.Lock()
+	b.start()
 	b.closed = true
 	b.hurry()
 	if b.cut != nil {
@@ -204,6 +219,7 @@ func (b *Buffer[T]) offer(ctx context.Context, e *element[T]) (room chan struct{
 	b.held++
 	b.bytes += size
 	b.add(*e)
+	b.start()
 	return nil, nil
 }
 
@@ -221,7 +237,11 @@ func (b *Buffer[T]) add(e element[T]) {
 	if b.waiting = append(b.waiting, e); len(b.waiting) >= b.Sink.of.Batch.Max || b.crowded() {
 		b.hurry()
 	}
-	if b.cut == nil {
+}
+
+// start sees to it that what waits is being delivered.
+func (b *Buffer[T]) start() {
+	if b.cut == nil && len(b.waiting) > 0 && !b.closed {
 		ctx, cut := resources.WithCancel(b.right)
 		b.cut = cut
 		b.joined.Go(func() {

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -212,5 +213,32 @@ func TestSentIsToldOfEachBatch(t *testing.T) {
 	close(v.open)
 	if n := v.dropped[resources.DropStopped]; v.sent.Load() != 2 || n != 2 {
 		t.Errorf("%d were sent and %d dropped", v.sent.Load(), n)
+	}
+}
+
+// A gap that may wait does so until its time is over, a message follows, or the run ends.
+func TestAGapThatMayWait(t *testing.T) {
+	for name, test := range map[string]struct {
+		then func(*valve)
+		want []string
+	}{
+		"its time":  {func(*valve) { time.Sleep(time.Second) }, []string{"1 gap away"}},
+		"a message": {func(v *valve) { _ = v.buffer.Push(context.Background(), "x") }, []string{"1 gap away", "2 message x"}},
+		"the end":   {func(v *valve) { v.buffer.Close(nil) }, []string{"1 gap away"}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			v := newValve(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 10, MaxBytes: 100})
+			close(v.open)
+			v.buffer.NoteWithin(resources.Gap{To: time.Now(), Reason: "away"}, time.Second)
+			synctest.Wait()
+			if v.sent.Load() > 0 {
+				t.Error("the gap has not waited")
+			}
+			test.then(v)
+			synctest.Wait()
+			if !slices.Equal(v.lines, test.want) {
+				t.Errorf("after %s the sink has %q, want %q", name, v.lines, test.want)
+			}
+		})
 	}
 }
