@@ -66,3 +66,21 @@ func TestDialSlotsOfThoseWhoStop(t *testing.T) {
 		}
 	})
 }
+
+// The last slots are for connections that have begun.
+func TestDialSlotsThatAreKept(t *testing.T) {
+	s := &dialSlots{free: 2, kept: 1}
+	first, second := s.lineUp(t.Context()), s.lineUp(t.Context())
+	if first.called != nil || second.called == nil {
+		t.Fatal("of two new connections, the second is to wait, and only that")
+	}
+	if begun := s.join(t.Context(), &s.begun); begun.called != nil {
+		t.Fatal("one that has begun waits, though a slot is kept for it")
+	}
+	if s.leave(); len(second.called) > 0 {
+		t.Error("a new connection got the slot that is kept")
+	}
+	if s.begin(&first); len(second.called) == 0 {
+		t.Error("a new connection waits, though all slots are free")
+	}
+}

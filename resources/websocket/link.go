@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -43,7 +44,7 @@ type link struct {
 
 	// Owned by the reading goroutine:
 	await func() error     // called before each read that may wait; nil during the handshake
-	brief time.Duration    // for how long a read may wait; 0: until the time that await sets
+	brief time.Duration    // for how long a read may wait, or noTime; 0: until the time that await sets
 	came  time.Time        // when the last byte was read
 	level time.Time        // when we last knew that everything sent so far had been read
 	read  int32            // bytes read during the handshake
@@ -62,9 +63,31 @@ var chunks = sync.Pool{New: func() any { return new([readAhead]byte) }}
 // bind makes a link that ends with ctx. Call release when it is no longer used.
 func bind(ctx context.Context, conn net.Conn, slots *dialSlots, code int) *link {
 	l := &link{Conn: conn, ctx: ctx, slots: slots, code: code}
+	l.setLinger(dropUnsent)
 	l.ending.Add(1)
 	l.unbind = context.AfterFunc(ctx, l.part)
 	return l
+}
+
+// What the kernel does with bytes that it hasn't sent yet when a socket is closed. It is told from the start to drop
+// them: a process that is killed can't say so any more, and they would arrive when another node holds the resource.
+const (
+	dropUnsent = 0
+	sendUnsent = -1
+)
+
+func (l *link) setLinger(linger int) {
+	if tcp, isTCP := l.Conn.(*net.TCPConn); isTCP {
+		_ = tcp.SetLinger(linger) // fails if it is closed
+	}
+}
+
+// Close implements net.Conn. What was written still goes out, unless another node may hold the resource by now.
+func (l *link) Close() error {
+	if _, ok := l.farewell(); ok {
+		l.setLinger(sendUnsent)
+	}
+	return l.Conn.Close()
 }
 
 // release closes the connection and returns when nothing of it runs any more.
@@ -91,14 +114,7 @@ func (l *link) part() {
 	l.mu.Lock()
 	conn := l.open
 	l.mu.Unlock()
-	code, ok := l.farewell()
-	if !ok {
-		if tcp, isTCP := l.Conn.(*net.TCPConn); isTCP {
-			_ = tcp.SetLinger(0) // what the kernel hasn't sent yet must not go out later either
-		}
-		return
-	}
-	if conn != nil {
+	if code, ok := l.farewell(); ok && conn != nil {
 		l.parting.Store(true)
 		_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(farewellTimeout))
 	}
@@ -172,7 +188,7 @@ func (l *link) Read(b []byte) (int, error) {
 // thousands may wait here together.
 func (l *link) readHandshake(b []byte) (n int, err error) {
 	l.slots.wait(l.ctx, func() { n, err = l.Conn.Read(b) })
-	l.came = time.Now()
+	l.came, l.short = time.Now(), n < len(b)
 	if l.read += int32(n); l.read > maxHandshake {
 		return 0, errHandshakeBig
 	}
@@ -182,10 +198,15 @@ func (l *link) readHandshake(b []byte) (n int, err error) {
 // fetch reads what there is, and waits until there is something.
 func (l *link) fetch() error {
 	var err error
-	if l.brief > 0 {
-		err = l.SetReadDeadline(time.Now().Add(l.brief))
-	} else {
+	switch {
+	case l.brief == 0:
 		err = l.await()
+	case l.brief > 0:
+		err = l.SetReadDeadline(time.Now().Add(l.brief))
+	case l.short:
+		err = os.ErrDeadlineExceeded
+	default: // more is likely to be there, and a deadline that has passed would not let it be read
+		err = l.SetReadDeadline(time.Now().Add(moment))
 	}
 	if err != nil {
 		return err
@@ -213,7 +234,7 @@ func (l *link) idle() error {
 	if n == 0 {
 		return err
 	}
-	l.ahead, l.came = l.first[:n], l.level
+	l.ahead, l.came, l.short = l.first[:n], l.level, false
 	return nil
 }
 

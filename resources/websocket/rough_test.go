@@ -107,7 +107,7 @@ func TestThousandsOfConnections(t *testing.T) {
 	for range many {
 		s, why := h.open()
 		if why == nil {
-			why = s.serve()
+			why = s.serve(s.listen())
 		}
 		pause, err := h.judge(why)
 		if err != nil {

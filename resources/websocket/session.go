@@ -78,17 +78,13 @@ func (s *session) close() {
 }
 
 // serve reads until the connection is over, closes it and returns what ended it. Its own stack stays small: see stream.
-func (s *session) serve() (why *ended) {
-	var err error
-	resources.Apart(func() {
-		s.arrive(s)
-		err = s.listen(noTime)
-	})
+// err is what came of listening first.
+func (s *session) serve(err error) (why *ended) {
 	for err == nil {
 		err = s.link.idle()
 		resources.Apart(func() {
 			if err = s.woken(err); err == nil {
-				err = s.listen(moment)
+				err = s.listen()
 			}
 		})
 	}
@@ -111,9 +107,9 @@ func (s *session) over(err error) *ended {
 
 // listen reads messages, and sends what send_rate allows, until no more have come. Then it sets a deadline: for the
 // next byte, or for the next message to send. It never sends in the middle of a message that comes in slow parts.
-// The first message is waited for as long as given, further ones for a moment.
-func (s *session) listen(wait time.Duration) error {
-	for ; ; wait = moment {
+// Only after a message is another waited for: thousands that have got a pong would each keep a stack and a buffer.
+func (s *session) listen() error {
+	for wait := noTime; ; wait = moment {
 		if err := errors.Join(s.repeat(), s.flush()); err != nil {
 			return err
 		}

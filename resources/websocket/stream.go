@@ -24,8 +24,8 @@ type stream struct {
 const (
 	// moment is for how long a message is waited for deep down: what comes more often costs nothing extra.
 	moment = 10 * time.Millisecond
-	// noTime is enough for what has been read already.
-	noTime = time.Nanosecond
+	// noTime is enough for what has come already.
+	noTime time.Duration = -1
 )
 
 var (
@@ -90,7 +90,7 @@ func (s *stream) Read(b []byte) (int, error) {
 		s.link.brief = s.brief
 	}
 	n, err := s.Conn.Read(b)
-	if s.link.brief > 0 && isTimeout(err) {
+	if s.link.brief != 0 && isTimeout(err) {
 		if n == 0 {
 			s.made = true
 			return copy(b, empty[:]), nil

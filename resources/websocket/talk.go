@@ -199,11 +199,22 @@ func (h *heldSocket) missed(s *session, why *ended) {
 	}
 }
 
+// When a node opens thousands of connections, those that are not open yet go first: they still miss messages. So only
+// some gaps are told at once, and the others with the next message, or a little later.
+const (
+	gapsAtOnce = 100 // a second
+	gapWait    = time.Second
+)
+
 // tellGap tells the sink that something may have been missed until now.
 func (s *session) tellGap() {
 	gap := *s.gap
 	gap.To = time.Now()
 	s.seq++ // it has a number as messages do
-	s.buffer.Note(gap)
+	if s.gapsTold.Allow() {
+		s.buffer.Note(gap)
+	} else {
+		s.buffer.NoteWithin(gap, gapWait)
+	}
 	s.gap = nil
 }

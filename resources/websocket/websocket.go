@@ -77,7 +77,8 @@ type Runner struct {
 
 	specs        alikeSpecs
 	slots        *dialSlots
-	writeBuffers sync.Pool // of the library's making, shared by all connections
+	gapsTold     *rate.Limiter // at once
+	writeBuffers sync.Pool     // of the library's making, shared by all connections
 
 	mu   sync.Mutex
 	held map[string]*heldSocket // by id
@@ -99,7 +100,7 @@ func New(o Options) *Runner {
 	}
 	return &Runner{
 		sinks: o.Sinks, book: o.Book, clients: o.Clients, guard: o.Guard, budgets: o.Budgets, meter: o.Meter, log: o.Log,
-		slots: newDialSlots(), held: map[string]*heldSocket{},
+		slots: newDialSlots(), gapsTold: rate.NewLimiter(gapsAtOnce, gapsAtOnce), held: map[string]*heldSocket{},
 	}
 }
 
@@ -134,10 +135,13 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 		turn.wait()
 		resources.Apart(func() {
 			h.slots.begin(&turn)
-			s, why = h.open()
+			if s, why = h.open(); why == nil {
+				h.arrive(s)
+				err = s.listen()
+			}
 		})
 		if why == nil {
-			why = s.serve()
+			why = s.serve(err)
 		} else {
 			h.strand(why)
 		}

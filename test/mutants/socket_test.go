@@ -60,4 +60,14 @@ var socketMutants = []mutant{
 		edits: []edit{{"internal/api/send.go", `&& by == "":`, ":"}},
 		in:    "internal/api", test: "TestSend", says: `as much as it can`,
 	},
+	{
+		rule: "Nothing of a process that was killed reaches the server later.", broken: "the kernel sends what is left",
+		edits: []edit{{"resources/websocket/link.go", "	l.setLinger(dropUnsent)\n", ""}},
+		in:    "resources/websocket", test: "TestUnsentBytes", says: `killed: `,
+	},
+	{
+		rule: "A gap that waits is told before its run ends.", broken: "closing forgets a gap that waits",
+		edits: []edit{{"sink/buffer.go", "	b.start()\n	b.closed = true", "	b.closed = true"}},
+		in:    "sink", test: "TestAGapThatMayWait", says: `after the end the sink has \[\]`,
+	},
 }
