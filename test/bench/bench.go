@@ -24,7 +24,7 @@ const (
 	within = 2 * time.Minute
 )
 
-// bench is what all parts share: a build of drm, and one etcd.
+// bench is what all parts share: a build of drm. The etcd is that of the part which is being measured.
 type bench struct {
 	options
 	dir     string
@@ -44,9 +44,6 @@ func newBench(o options) (*bench, error) {
 	if b.program, err = fleet.Build(dir); err == nil && o.beside != "" {
 		b.earlier, err = buildEarlier(o.beside, dir)
 	}
-	if err == nil {
-		b.etcd, b.client, err = startEtcd(dir, 1)
-	}
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -54,7 +51,6 @@ func newBench(o options) (*bench, error) {
 }
 
 func (b *bench) close() error {
-	closeEtcd(b.etcd, b.client)
 	return os.RemoveAll(b.dir)
 }
 
@@ -104,16 +100,23 @@ func (b *bench) stage(n int) (*stage, error) {
 	return s, nil
 }
 
-// close ends the stage and removes its keys, so that the next one finds etcd as this one did.
-func (s *stage) close(ctx context.Context) error {
+func (s *stage) close() {
 	s.Fleet.Close()
 	s.recorder.close()
-	_, err := s.b.client.Delete(ctx, s.Prefix, clientv3.WithPrefix())
-	return err
 }
 
-// measure runs one part on a cluster of its own.
-func (b *bench) measure(ctx context.Context, p part, n int) ([]row, error) {
+// measure runs one part on a cluster and an etcd of its own: the history and the expiring leases of another part would
+// count as its work.
+func (b *bench) measure(ctx context.Context, p part, n int) (rows []row, err error) {
+	dir := filepath.Join(b.dir, "etcd")
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return nil, fmt.Errorf("prepare: %w", err)
+	}
+	defer os.RemoveAll(dir)
+	if b.etcd, b.client, err = startEtcd(dir, 1); err != nil {
+		return nil, err
+	}
+	defer closeEtcd(b.etcd, b.client)
 	switch {
 	case p.inside != nil:
 		return b.measureInside(ctx, p, n)
@@ -129,7 +132,7 @@ func (b *bench) measureFleet(ctx context.Context, p part, n int) (rows []row, er
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, s.close(ctx)) }()
+	defer s.close()
 	rows, err = p.fleet(ctx, s)
 	if err != nil {
 		return nil, err
@@ -206,6 +209,14 @@ func (s *stage) populate(ctx context.Context) error {
 		return err
 	}
 	return s.balanced(ctx, nodes)
+}
+
+// settle comes before what is timed: what earlier steps have left to do is not part of that.
+func (s *stage) settle(ctx context.Context) error {
+	if err := s.seen.Collect(ctx); err != nil {
+		return err
+	}
+	return calm(ctx, 2*time.Second)
 }
 
 // held returns once all resources are held and there have been so many connections.

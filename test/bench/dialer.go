@@ -66,7 +66,7 @@ func (s *stage) merelyDialled(ctx context.Context, n int) (time.Duration, error)
 		defer h.close()
 		dialers = append(dialers, h)
 	}
-	if err := calm(ctx, time.Second); err != nil {
+	if err := s.settle(ctx); err != nil {
 		return 0, err
 	}
 	began := time.Now()

@@ -107,7 +107,7 @@ func (s *stage) crash(ctx context.Context, what, picture string, goal float64, c
 	if err != nil {
 		return nil, err
 	}
-	if err := calm(ctx, time.Second); err != nil { // what filling the cluster has left to do is not part of this
+	if err := s.settle(ctx); err != nil {
 		return nil, err
 	}
 	at, worked := time.Now(), s.b.etcdWorked()

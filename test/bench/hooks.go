@@ -38,7 +38,7 @@ func (b *bench) measureHooks(ctx context.Context, p part, n int) (rows []row, er
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, h.close(ctx)) }()
+	defer func() { err = errors.Join(err, h.close()) }()
 	rows, err = p.hooks(ctx, h)
 	if err != nil {
 		var tails []string
@@ -79,13 +79,10 @@ func (b *bench) hooks(n int) (h *hooks, err error) {
 	return h, err
 }
 
-// close ends the stage and removes its keys, so that the next one finds etcd as this one did.
-func (h *hooks) close(ctx context.Context) error {
+func (h *hooks) close() error {
 	h.Fleet.Close()
 	h.helper.close()
-	err := h.load.store.Close()
-	_, deleted := h.b.client.Delete(ctx, h.Prefix, clientv3.WithPrefix())
-	return errors.Join(err, deleted)
+	return h.load.store.Close()
 }
 
 func hookKey(i int) cluster.Key { return cluster.Key{Kind: webhook.Kind, ID: fmt.Sprintf("h%d", i)} }

@@ -64,6 +64,7 @@ func Start(ip string) (*Server, error) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /hold/{resource}", s.serve)
 	mux.HandleFunc("GET /record", s.serveRecord)
+	mux.HandleFunc("GET /collect", serveCollect)
 	mux.HandleFunc("GET /wait", s.serveWait)
 	s.server = http.Server{Handler: mux, ConnContext: withLink, ReadHeaderTimeout: time.Minute}
 	s.group.Go(func() { _ = s.server.Serve(listener{l}) }) // it ends with Close

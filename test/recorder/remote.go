@@ -8,12 +8,18 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"runtime"
 	"strconv"
 )
 
 func (s *Server) serveRecord(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(s.Record()) // who asked may be gone
+}
+
+func serveCollect(w http.ResponseWriter, _ *http.Request) {
+	runtime.GC()
+	w.WriteHeader(http.StatusNoContent)
 }
 
 // serveWait answers once as many resources are held as the request says, by as many connections, and there have been
@@ -52,7 +58,15 @@ func (r Remote) Record(ctx context.Context) (Record, error) {
 // Wait returns once that many resources are held, each by one connection, and there have been so many connections: one
 // that is dead may not have been noticed yet, so only its successor proves that it was replaced.
 func (r Remote) Wait(ctx context.Context, held, ever int) error {
-	response, err := r.get(ctx, fmt.Sprintf("/wait?held=%d&ever=%d", held, ever))
+	return r.call(ctx, fmt.Sprintf("/wait?held=%d&ever=%d", held, ever))
+}
+
+// Collect has the recorder collect its garbage now. With thousands of connections that takes a tenth of a second, which
+// would fall into one measurement and not into the next.
+func (r Remote) Collect(ctx context.Context) error { return r.call(ctx, "/collect") }
+
+func (r Remote) call(ctx context.Context, path string) error {
+	response, err := r.get(ctx, path)
 	if err != nil {
 		return err
 	}
