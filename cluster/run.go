@@ -212,13 +212,16 @@ func (l *Loop) start(h *hold, now Instant) {
 	if gap := h.gap.length(now); opens && gap >= 0 {
 		l.awaitOpen(h, now.Add(-gap), now)
 	}
-	l.running.Go(func() {
+	// No call lies between this goroutine and the runner, not even WaitGroup.Go: thousands of idle runs live on the
+	// smallest of stacks, where a few bytes decide whether it doubles.
+	l.running.Add(1)
+	go func() {
 		defer l.giveBack(r)
 		if l.cfg.Begin != nil {
 			l.cfg.Begin(claim)
 		}
-		r.err = runner.Run(&r.ctx, claim) // straight from here: thousands of idle runs live on small stacks, and a claim takes a tenth of one
-	})
+		r.err = runner.Run(&r.ctx, claim)
+	}()
 	// Only now: the lease counts the run from when it was made, and telling may take its time.
 	l.tell(Event{Type: Started, Key: h.key, Epoch: h.epoch, Reason: claim.Change, Gap: h.gap.length(now)})
 	if h.warning != nil {
@@ -263,6 +266,7 @@ func (l *Loop) giveBack(r *run) {
 	// Before anything else the lease must know that nothing runs on it: the watchdog looks there.
 	r.lease.runners.Add(-1)
 	l.returned <- r
+	l.running.Done()
 }
 
 // stop tells a run to end; its return is handled by finished.

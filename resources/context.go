@@ -3,13 +3,9 @@ package resources
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"runtime/debug"
-	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/footprint"
 )
 
 // Cause tells why nothing may be done under ctx any more; nil: it may. Other than context.Cause, it looks at the clock:
@@ -67,29 +63,3 @@ type asking struct {
 
 // Err implements context.Context.
 func (a *asking) Err() error { return cmp.Or(a.parent.Err(), a.Context.Err()) }
-
-// Apart runs f on a goroutine of its own and waits for it. A goroutine keeps the largest stack that it ever needed (the
-// runtime halves one only while three quarters of it are unused). So what thousands of idle goroutines rarely do, and
-// what needs much stack, is better done on stacks that go away. A panic of f becomes one of the caller, who may be
-// guarded against it.
-func Apart(f func()) {
-	var call struct {
-		done   sync.WaitGroup
-		failed error
-	}
-	call.done.Add(1)
-	go func() {
-		defer call.done.Done()
-		defer func() {
-			if p := recover(); p != nil {
-				call.failed = fmt.Errorf("%v\n%s", p, debug.Stack()) // the caller's would not tell where
-			}
-		}()
-		footprint.GrowStack()
-		f()
-	}()
-	call.done.Wait()
-	if call.failed != nil {
-		panic(call.failed)
-	}
-}

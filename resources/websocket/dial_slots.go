@@ -49,9 +49,8 @@ func (t ticket) used() {
 func (s *dialSlots) lineUp(ctx context.Context) ticket { return s.join(ctx, &s.fresh) }
 
 // begin says that the wait for such a ticket is over.
-func (s *dialSlots) begin(t *ticket) {
+func (s *dialSlots) begin(t ticket) {
 	t.used()
-	*t = ticket{} // or it would be kept for as long as the connection
 	s.leave()
 }
 

@@ -22,7 +22,7 @@ func TestDialSlots(t *testing.T) {
 			done.Go(func() {
 				turn := s.lineUp(t.Context())
 				turn.wait()
-				s.begin(&turn)
+				s.begin(turn)
 				s.work(t.Context(), func() {
 					most.Store(max(most.Load(), begun.Add(1)))
 					defer begun.Add(-1)
@@ -80,7 +80,7 @@ func TestDialSlotsThatAreKept(t *testing.T) {
 	if s.leave(); len(second.called) > 0 {
 		t.Error("a new connection got the slot that is kept")
 	}
-	if s.begin(&first); len(second.called) == 0 {
+	if s.begin(first); len(second.called) == 0 {
 		t.Error("a new connection waits, though all slots are free")
 	}
 }

@@ -29,7 +29,7 @@ func (h *heldSocket) arrive(s *session) {
 	h.leaving = nil
 	defer old.close()
 	if !s.greeted() {
-		return // serve finds out what is wrong
+		return // listen finds out what is wrong
 	}
 	old.link.finish(greeting)
 	old.stream.brief = lastPart

@@ -105,15 +105,14 @@ func TestThousandsOfConnections(t *testing.T) {
 	before := descriptors(t)
 	var pauses time.Duration
 	for range many {
-		s, why := h.open()
-		if why == nil {
-			why = s.serve(s.listen())
+		u := &run{held: h}
+		for u.lineUp(); u.turn != nil || u.open != nil; u.step() {
+			u.wait()
 		}
-		pause, err := h.judge(why)
-		if err != nil {
-			t.Fatal(err)
+		if u.err != nil {
+			t.Fatal(u.err)
 		}
-		pauses += pause
+		pauses += u.pause
 	}
 	if after := descriptors(t); after > before+20 {
 		t.Errorf("%d descriptors after %d connections, %d before", after, many, before)

@@ -7,11 +7,9 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
-
-	"github.com/drm-cluster/drm/resources"
 )
 
-// session is one open connection. The goroutine of Run reads, answers, and follows control. Alarms ping and renew.
+// session is one open connection. The steps of its run read, answer, and follow control. Alarms ping and renew.
 // Callers of Runner.Send write.
 type session struct {
 	*heldSocket
@@ -75,21 +73,6 @@ func (s *session) close() {
 	if s.leave != nil {
 		s.leave()
 	}
-}
-
-// serve reads until the connection is over, closes it and returns what ended it. Its own stack stays small: see stream.
-// err is what came of listening first.
-func (s *session) serve(err error) (why *ended) {
-	for err == nil {
-		err = s.link.idle()
-		resources.Apart(func() {
-			if err = s.woken(err); err == nil {
-				err = s.listen()
-			}
-		})
-	}
-	resources.Apart(func() { why = s.over(err) })
-	return why
 }
 
 // over closes an open connection and returns why it ended.

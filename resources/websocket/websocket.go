@@ -78,6 +78,7 @@ type Runner struct {
 	specs        alikeSpecs
 	slots        *dialSlots
 	gapsTold     *rate.Limiter // at once
+	starters     sync.Pool     // of *starter
 	writeBuffers sync.Pool     // of the library's making, shared by all connections
 
 	mu   sync.Mutex
@@ -98,10 +99,12 @@ func New(o Options) *Runner {
 	if o.Clients == nil {
 		o.Clients = post.NewClients(o.Guard)
 	}
-	return &Runner{
+	r := &Runner{
 		sinks: o.Sinks, book: o.Book, clients: o.Clients, guard: o.Guard, budgets: o.Budgets, meter: o.Meter, log: o.Log,
 		slots: newDialSlots(), gapsTold: rate.NewLimiter(gapsAtOnce, gapsAtOnce), held: map[string]*heldSocket{},
 	}
+	r.starters.New = r.newStarter
+	return r
 }
 
 // Check implements cluster.Runner: it says what is wrong with a spec, without looking at files or the network.
@@ -112,50 +115,6 @@ func (r *Runner) Check(raw json.RawMessage) error {
 
 // Opens implements cluster.Opener: a run is open once it is connected.
 func (r *Runner) Opens(state string) bool { return resources.IsOpen(state) }
-
-// Run implements cluster.Runner: it keeps the websocket open until ctx ends. It returns a permanent error when
-// the spec is wrong or the other side closed with a code that the spec calls fatal; every other trouble it
-// reports and tries again.
-func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
-	var h *heldSocket
-	var err error
-	var turn ticket
-	resources.Apart(func() {
-		if h, err = r.newHold(ctx, c); err == nil {
-			turn = r.slots.lineUp(ctx)
-		}
-	})
-	if err != nil {
-		return cluster.Permanent(err)
-	}
-	defer h.end()
-	for {
-		var s *session
-		var why *ended
-		turn.wait()
-		resources.Apart(func() {
-			h.slots.begin(&turn)
-			if s, why = h.open(); why == nil {
-				h.arrive(s)
-				err = s.listen()
-			}
-		})
-		if why == nil {
-			why = s.serve(err)
-		} else {
-			h.strand(why)
-		}
-		var delay time.Duration
-		resources.Apart(func() { delay, err = h.judge(why) })
-		if err != nil {
-			return err
-		}
-		if err := resources.Wait(ctx, delay); err != nil {
-			return err
-		}
-		turn = r.slots.lineUp(ctx)
-	}
-}
 
 // heldSocket is one resource for one run. There may be tens of thousands: what few of them need lies behind
 // pointers, here and in a session.
