@@ -79,7 +79,7 @@ func brokenBuilds() []brokenBuild {
 		},
 		{
 			check: checkLeaks, broken: "each run leaves a goroutine behind",
-			edits:  []edit{{"cluster/run.go", "	l.running.Go(func() {\n", "	go func() { select {} }()\n	l.running.Go(func() {\n"}},
+			edits:  []edit{{"cluster/run.go", "	l.running.Add(1)\n", "	go func() { select {} }()\n	l.running.Add(1)\n"}},
 			faults: []string{"ten times the resources"},
 		},
 		{
