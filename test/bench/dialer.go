@@ -23,7 +23,7 @@ import (
 const dialAtOnce = 64
 
 // dial is what programs do that merely open websockets: at the first line of their input so many, and then no more than
-// to hold them. It says when all are open.
+// to hold them.
 func dial(args []string) error {
 	name, address := args[0], args[1]
 	n, err := strconv.Atoi(args[2])
@@ -49,7 +49,6 @@ func dial(args []string) error {
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("dial: %w", err)
 	}
-	fmt.Println("open")
 	_, _ = input.ReadString('\n') // ends with whoever started it
 	runtime.KeepAlive(open)
 	return nil
@@ -75,10 +74,10 @@ func (s *stage) merelyDialled(ctx context.Context, n int) (time.Duration, error)
 			return 0, fmt.Errorf("start to dial: %w", err)
 		}
 	}
-	for _, h := range dialers {
-		if _, err := h.stdout.ReadString('\n'); err != nil {
-			return 0, fmt.Errorf("wait for websockets to be dialled: %w", err)
-		}
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	if err := s.seen.Wait(ctx, s.n+n, 0); err != nil { // by the recorder, as after a kill
+		return 0, fmt.Errorf("wait for websockets to be dialled: %w", err)
 	}
 	return time.Since(began), nil
 }
