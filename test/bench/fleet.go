@@ -70,8 +70,7 @@ func killBoth(ctx context.Context, s *stage) ([]row, error) {
 		return nil, err
 	}
 	rows, err := s.crash(ctx, "kill -9 of worker and supervisor", "takeover-lost", (s.b.ttl * 3 / 4).Seconds(), func(n *fleet.Node) error {
-		n.Supervisor.Kill()
-		n.Worker.Kill()
+		n.Lose()
 		return nil
 	})
 	if err != nil {

@@ -31,7 +31,7 @@ func nodeFaults() []fault {
 		},
 		{
 			name: "machine lost", does: "SIGKILL to worker and supervisor at once; others find out when it was last heard of",
-			hits: hitsNode, starts: true, bound: expired, make: signals(func(n *fleet.Node) { n.Supervisor.Kill(); n.Worker.Kill() }),
+			hits: hitsNode, starts: true, bound: expired, make: signals((*fleet.Node).Lose),
 		},
 		{
 			name: "worker frozen", does: "SIGSTOP to the worker, for longer than its leases last; its supervisor ends it first",

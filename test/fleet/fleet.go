@@ -191,6 +191,15 @@ func (n *Node) Leave(ctx context.Context) (int, error) {
 	return n.End(ctx)
 }
 
+// Lose ends worker and supervisor as the loss of their machine does: neither gets to act on the end of the other,
+// however long a busy machine takes between two signals.
+func (n *Node) Lose() {
+	_ = n.Supervisor.Stop(context.Background()) // fails only if it has ended
+	n.Worker.Signal(syscall.SIGKILL)
+	n.Supervisor.Kill()
+	<-n.Worker.Ended()
+}
+
 // kill ends what is left of the node, both processes at once: either alone would see to an orderly end, which takes its
 // time.
 func (n *Node) kill() {

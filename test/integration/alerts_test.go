@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"syscall"
 	"testing"
 
 	"go.etcd.io/etcd/server/v3/embed"
@@ -32,10 +31,7 @@ func TestAlertsFireAndEnd(t *testing.T) {
 		addresses[id] = nodes[id].Address
 		m.scrape(addresses)
 	}
-	die := func(id string) { // as when its machine is lost
-		nodes[id].Supervisor.Signal(syscall.SIGKILL)
-		nodes[id].Worker.Kill()
-	}
+	die := func(id string) { nodes[id].Lose() }
 
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()

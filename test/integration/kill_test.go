@@ -45,8 +45,7 @@ func TestKilledWorkerAndSupervisor(t *testing.T) {
 	victim := w.node(0)
 	lost := w.heldBy(victim.ID)
 	at := time.Now()
-	victim.Supervisor.Kill()
-	victim.Worker.Kill()
+	victim.Lose()
 	w.reopened(lost, 100, at)
 }
 
@@ -57,8 +56,7 @@ func TestReturnAfterKill(t *testing.T) {
 	victim := w.node(0)
 	lost := w.heldBy(victim.ID)
 	at := time.Now()
-	victim.Supervisor.Kill()
-	victim.Worker.Kill()
+	victim.Lose()
 	w.start(victim.ID)
 	w.reopened(lost, 20, at)
 }

@@ -59,8 +59,7 @@ func TestTroubleIsRemembered(t *testing.T) {
 	if first.Node == other.ID {
 		holder, other = other, holder
 	}
-	holder.Worker.Kill()
-	holder.Supervisor.Kill()
+	holder.Lose()
 	moved := w.noted("sick", func(s cluster.Status) bool { return s.Node == other.ID })
 	same(moved)
 
