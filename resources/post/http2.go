@@ -32,13 +32,23 @@ func (l *line) open(c net.Conn) error {
 		l.turn = make(chan struct{}, 1)
 		l.multi = &http2.Transport{ConnPool: l, DisableCompression: true, MaxHeaderListSize: maxHeader, IdleConnTimeout: maxIdle}
 	}
-	s, err := l.multi.NewClientConn(c)
+	s, err := l.multi.NewClientConn(readToEnd{c})
 	if err != nil {
 		_ = c.Close()
 		return fmt.Errorf("begin HTTP/2: %w", err)
 	}
 	l.streams = append(l.streams, s)
 	return nil
+}
+
+// readToEnd is a connection whose end only its reader reports. When a write fails, package http2 gives up all streams
+// at once, although their answers, or the GOAWAY that tells which were not looked at, may have arrived unread.
+type readToEnd struct{ net.Conn }
+
+// Write implements io.Writer. Writes have no deadline, so one fails only if the connection has ended.
+func (c readToEnd) Write(b []byte) (int, error) {
+	_, _ = c.Conn.Write(b)
+	return len(b), nil
 }
 
 // GetClientConn implements http2.ClientConnPool.

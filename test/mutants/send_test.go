@@ -23,6 +23,11 @@ var sendMutants = []mutant{
 		in:    "resources/webhook", test: "TestHTTP2Once", says: `verdict 3, .* want 1`,
 	},
 	{
+		rule: "What was certainly not sent is in no doubt.", broken: "a failed write hides the GOAWAY",
+		edits: []edit{{"resources/post/http2.go", "NewClientConn(readToEnd{c})", "NewClientConn(c)"}},
+		in:    "resources/post", test: "TestGoAwayIsReadAfterAWriteHasFailed", says: `known not to be taken: false`,
+	},
+	{
 		rule: "What was certainly not sent is in no doubt.", broken: "every failure counts as sent",
 		edits: []edit{{"resources/post/once.go", "return nil, !errors.As(err, &none), err", "return nil, err != nil || errors.As(err, &none), err"}},
 		in:    "resources/webhook", test: "TestNoConnection", says: `verdict 3, .* want 0`,
