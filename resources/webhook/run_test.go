@@ -109,13 +109,18 @@ func (s *stand) publish(from, to int) (last int64) {
 // meanwhile.
 func TestMissedEventsAreToldUntilTheNextIsDelivered(t *testing.T) {
 	s := newStand(t)
-	free := make(chan struct{})
-	r := receive(t, func(http.ResponseWriter, *http.Request) { <-free })
+	came, free := make(chan struct{}, 21), make(chan struct{})
+	r := receive(t, func(http.ResponseWriter, *http.Request) { came <- struct{}{}; <-free })
 	s.hold(r, `, "concurrency": 1`, &cluster.Condition{State: stateMissed, Err: errTest})
 	if c := s.tells(stateMissed); !errors.Is(c.Err, errTest) {
 		t.Errorf("told %v; want what the holder before told", c.Err)
 	}
 	s.publish(0, 20)
+	select {
+	case <-came: // what is deleted before a webhook begins to read was never its to miss
+	case <-s.ctx.Done():
+		t.Fatal("it does not begin")
+	}
 	for i := 10; i < 15; i++ {
 		s.commit(cluster.Op{Path: fmt.Sprintf("topics/t/e%d", i), Delete: true})
 	}
