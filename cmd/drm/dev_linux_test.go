@@ -27,6 +27,14 @@ func startDev(t *testing.T, args ...string) (r *running, banner []string) {
 	}
 }
 
+// untilAllOpen waits for the next summary with all websockets open, of which none may ever have been connected twice.
+func (r *running) untilAllOpen(t *testing.T) {
+	t.Helper()
+	if r.until(t, `12 of 12 websockets open, \d+ messages received, connected twice: (\d+) times`)[1] != "0" {
+		t.Errorf("something was connected twice:\n%s", strings.Join(r.said, "\n"))
+	}
+}
+
 var nodePids = regexp.MustCompile(`^  (node-\d)  http://\S+  +worker (\d+) +supervisor (\d+)$`)
 
 // pidsOf reads the pids from the banner: worker and supervisor of each node.
@@ -96,7 +104,7 @@ func TestDevDemo(t *testing.T) {
 	gap := r.until(t, `ALL \d+ WEBSOCKETS OF `+node+` ARE OPEN ELSEWHERE; the slowest was away for (\d+) ms`)
 	t.Logf("kill -9 of a worker: %s ms", gap[1])
 	again := r.until(t, node+` runs again: supervisor (\d+), worker (\d+)`)
-	r.until(t, `12 of 12 websockets open, \d+ messages received, connected twice: 0 times`)
+	r.untilAllOpen(t)
 
 	if err := r.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
@@ -137,5 +145,5 @@ func TestOrphanedWorkerLeaves(t *testing.T) {
 	}
 	r.untilEach(t, node+`: its supervisor was ended by a signal \(killed\)$`, node+` → node-\d  handoff`)
 	gone(t, workers[killed])
-	r.until(t, `12 of 12 websockets open, \d+ messages received, connected twice: 0 times`)
+	r.untilAllOpen(t)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"github.com/drm-cluster/drm/internal/tcp"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -27,9 +28,18 @@ type feed struct {
 	stop   chan struct{}
 	group  sync.WaitGroup
 
-	mu    sync.Mutex
-	conns map[*websocket.Conn]bool
+	mu      sync.Mutex
+	sockets map[string][]*feedSocket // that were told to be open, by resource
 }
+
+// feedSocket is a holder's connection to the feed.
+type feedSocket struct {
+	*websocket.Conn
+	id    string
+	epoch int64
+}
+
+func (s *feedSocket) ended() bool { return !tcp.Established(s.NetConn().(*net.TCPConn)) }
 
 // feedAddress is where the feed of drm dev is if it can be, so that what the README says to put can be copied.
 const feedAddress = "127.0.0.1:7375"
@@ -52,7 +62,7 @@ func startFeed(listen string) (*feed, error) {
 		address: listener.Addr().String(),
 		events:  make(chan feedEvent, 64),
 		stop:    make(chan struct{}),
-		conns:   map[*websocket.Conn]bool{},
+		sockets: map[string][]*feedSocket{},
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /sink", f.take)
@@ -67,11 +77,7 @@ func startFeed(listen string) (*feed, error) {
 func (f *feed) close() {
 	close(f.stop)
 	_ = f.server.Close()
-	f.mu.Lock()
-	for conn := range f.conns {
-		_ = conn.Close()
-	}
-	f.mu.Unlock()
+	f.each(func(s *feedSocket) { _ = s.Close() })
 	f.group.Wait()
 }
 
@@ -88,50 +94,66 @@ func (f *feed) serve(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		return // Upgrade has answered
 	}
-	if !f.enter(conn) {
+	epoch, _ := strconv.ParseInt(r.Header.Get(resources.FenceHeader), 10, 64)
+	s := &feedSocket{Conn: conn, id: strings.TrimPrefix(r.URL.Path, "/"), epoch: epoch}
+	if !f.enter(s) {
+		_ = s.Close()
 		return
 	}
-	defer f.leave(conn)
-	epoch, _ := strconv.ParseInt(r.Header.Get(resources.FenceHeader), 10, 64)
-	e := feedEvent{id: strings.TrimPrefix(r.URL.Path, "/"), epoch: epoch}
-	f.tell(e, true)
-	defer f.tell(e, false)
+	defer f.leave(s)
 	for {
-		if _, _, err := conn.NextReader(); err != nil {
+		if _, _, err := s.NextReader(); err != nil {
 			return
 		}
 	}
 }
 
-func (f *feed) tell(e feedEvent, open bool) {
-	e.open, e.at = open, time.Now()
+func (f *feed) tell(s *feedSocket, open bool) {
 	select {
-	case f.events <- e:
+	case f.events <- feedEvent{id: s.id, epoch: s.epoch, open: open, at: time.Now()}:
 	case <-f.stop:
 	}
 }
 
-// enter takes up a connection, unless the feed is closing.
-func (f *feed) enter(conn *websocket.Conn) bool {
+// enter takes up a socket, unless the feed is closing or the holder has given it up. The end of older ones is told
+// first: their readers may be late, and the resource would seem to be connected twice.
+func (f *feed) enter(s *feedSocket) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	select {
 	case <-f.stop:
-		_ = conn.Close()
 		return false
 	default:
 	}
+	if s.ended() {
+		return false
+	}
+	f.forget(s.id, (*feedSocket).ended)
 	f.group.Add(1)
-	f.conns[conn] = true
+	f.sockets[s.id] = append(f.sockets[s.id], s)
+	f.tell(s, true)
 	return true
 }
 
-func (f *feed) leave(conn *websocket.Conn) {
+func (f *feed) leave(s *feedSocket) {
 	f.mu.Lock()
-	delete(f.conns, conn)
+	f.forget(s.id, func(other *feedSocket) bool { return other == s })
 	f.mu.Unlock()
-	_ = conn.Close()
+	_ = s.Close()
 	f.group.Done()
+}
+
+// forget tells of those sockets of a resource that are gone, once. The caller holds the mutex.
+func (f *feed) forget(id string, gone func(*feedSocket) bool) {
+	all := f.sockets[id]
+	delete(f.sockets, id)
+	for _, s := range all {
+		if gone(s) {
+			f.tell(s, false)
+		} else {
+			f.sockets[id] = append(f.sockets[id], s)
+		}
+	}
 }
 
 // tick sends the time on every connection, each second.
@@ -149,10 +171,18 @@ func (f *feed) tick() {
 }
 
 func (f *feed) send(text string) {
+	f.each(func(s *feedSocket) {
+		_ = s.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
+		_ = s.WriteMessage(websocket.TextMessage, []byte(text)) // one that fails is seen by its reader
+	})
+}
+
+func (f *feed) each(do func(*feedSocket)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for conn := range f.conns {
-		_ = conn.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
-		_ = conn.WriteMessage(websocket.TextMessage, []byte(text)) // one that fails is seen by its reader
+	for _, ofOne := range f.sockets {
+		for _, s := range ofOne {
+			do(s)
+		}
 	}
 }

@@ -79,6 +79,7 @@ func (s *seconds) Scan(state fmt.ScanState, _ rune) error {
 type running struct {
 	*exec.Cmd
 	lines  chan string // of its standard output
+	said   []string    // those that were read
 	exited chan struct{}
 }
 
@@ -155,8 +156,9 @@ func (r *running) read(t *testing.T) (line string, open bool) {
 	t.Helper()
 	select {
 	case line, open = <-r.lines:
+		r.said = append(r.said, line)
 	case <-time.After(within):
-		t.Fatal("the process says nothing")
+		t.Fatalf("the process says nothing after:\n%s", strings.Join(r.said[max(0, len(r.said)-40):], "\n"))
 	}
 	return line, open
 }

@@ -10,7 +10,7 @@ import (
 	"net/netip"
 	"sync/atomic"
 
-	"golang.org/x/sys/unix"
+	"github.com/drm-cluster/drm/internal/tcp"
 )
 
 // link is a TCP connection that counts what it received and can say whether the other side has closed it.
@@ -26,19 +26,8 @@ func (l *link) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// alive asks the kernel whether both sides still have the connection open. Unread bytes don't matter.
-func (l *link) alive() bool {
-	raw, err := l.SyscallConn()
-	if err != nil {
-		return false
-	}
-	established := false
-	err = raw.Control(func(fd uintptr) {
-		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
-		established = err == nil && info.State == unix.BPF_TCP_ESTABLISHED
-	})
-	return err == nil && established
-}
+// alive tells whether both sides still have the connection open.
+func (l *link) alive() bool { return tcp.Established(l.TCPConn) }
 
 // client is the other side's address.
 func (l *link) client() netip.AddrPort { return l.RemoteAddr().(*net.TCPAddr).AddrPort() }
