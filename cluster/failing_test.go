@@ -223,6 +223,7 @@ func TestRetry(t *testing.T) {
 // one, and the claims that are rewritten for another attempt, which backoff spreads over a minute, share theirs. No
 // node loses its term by it.
 func TestTenThousandThatAllFail(t *testing.T) {
+	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		resources := long.Count(2_000, 10_000)
 		r := newRig(t, 0)

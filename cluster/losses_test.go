@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-var losses = flag.Int("sim.losses", long.Count(40, 100), "how many machines to lose in TestLosses")
+var losses = flag.Int("sim.losses", long.Count(20, 100), "how many machines to lose in TestLosses")
 
 // Machines are lost, cut off in one direction or both, or asleep, one after the other and several at once, with runners
 // that do not return and processes that take long to be gone, while the store elects leaders and those deposed go on to

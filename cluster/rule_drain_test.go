@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // stranded has a node drained whose writes all fail from its first hand-off on, until what it has stopped waits to be
@@ -69,6 +70,7 @@ func TestADrainWithoutATargetStrandsNothing(t *testing.T) {
 
 // A claim lands on a node that is being drained while the others take nothing: it is run where it is until they do.
 func TestADrainWaitsWithoutAGap(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(2500)

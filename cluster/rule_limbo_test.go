@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 func TestThreeThousandResources(t *testing.T) {
@@ -21,6 +22,7 @@ func TestThreeThousandResources(t *testing.T) {
 
 // A node takes claims and starts none of them. It is given what its intake lease may carry, and no more.
 func TestABlackHoleIsGivenNoMoreThanItsCredit(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(2500)
@@ -47,6 +49,7 @@ func TestABlackHoleIsGivenNoMoreThanItsCredit(t *testing.T) {
 // A node has started all that came, asks for its next intake lease, and starts nothing from then on. While the store
 // takes its time, one more claim comes: the new lease is not named.
 func TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(2500)

@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	seeds     = flag.Int("sim.seeds", long.Count(4, 12), "how many whole-cluster simulations to run")
+	seeds     = flag.Int("sim.seeds", long.Count(2, 12), "how many whole-cluster simulations to run")
 	firstSeed = flag.Uint64("sim.first", 1, "the seed of the first one")
 )
 

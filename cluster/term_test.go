@@ -12,6 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // The pause after a failure goes on when the resource moves, and ends.
@@ -60,6 +61,7 @@ func TestIntakeIsRenewedOnce(t *testing.T) {
 
 // A leaving node's watch lags: what it has handed over and not seen there yet takes up credit.
 func TestAnIntakeLeaseTakesNoMoreThanItsQuota(t *testing.T) {
+	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 6000)
 		lag := clustertest.Network{Watch: clustertest.Span{Min: 50 * time.Millisecond, Max: 50 * time.Millisecond}}

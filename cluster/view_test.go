@@ -6,12 +6,14 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // An index has what was added and not removed, in order, whatever came in which order; a page is what sorting all would
 // give; and what is removed leaves nothing behind.
 func TestIndexKeepsOrder(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range uint64(long.Count(2, 4)) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		v, there := newView(""), map[Key]*slot{}
 		some := func() Key { return Key{Kind: string('a' + rune(rng.IntN(3))), ID: fmt.Sprint(rng.IntN(20_000))} }

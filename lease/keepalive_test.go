@@ -14,6 +14,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // renew does one round and returns the acks by lease.
@@ -152,6 +153,7 @@ func TestASlowAnswerCounts(t *testing.T) {
 // Of the rounds that wait for a silent store the newest alone asks again, or each would add to what keeps it busy. It
 // doesn't run beside others, whose renewals would count.
 func TestTheNewestRoundAsksForAll(t *testing.T) {
+	long.Only(t)
 	p := newProxy(t, etcdtest.Start(t).Endpoint)
 	s := open(t, []string{p.Endpoint})
 	grant(t, s, 1<<16, 60*time.Second)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 func tending(c *Config) { c.TendEvery = 50 * time.Millisecond }
@@ -21,6 +22,7 @@ func asks(s *Store, endpoint string) bool {
 
 // A store that was given one member's address goes on when that member has been replaced by another.
 func TestMembersComeAndGo(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 2, "--strict-reconfig-check=false")
 	first, second := etcd.Members[0], etcd.Members[1]

@@ -12,6 +12,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 var update = flag.Bool("update", false, "rewrite deploy/grafana/drm.json")
@@ -66,14 +67,17 @@ func TestNamesExist(t *testing.T) {
 // The rules are valid and fire when they should, as promtool judges. Where promtool isn't installed only TestNamesExist
 // looks at them; CI installs it.
 func TestRules(t *testing.T) {
-	promtool, err := exec.LookPath("promtool")
-	if err != nil {
-		t.Log("promtool is not installed: rules.yml is neither checked nor tested here")
-		return
+	if _, err := exec.LookPath("promtool"); err != nil {
+		t.Skip("promtool is not installed: rules.yml is neither checked nor tested here")
 	}
-	for _, args := range [][]string{{"check", "rules", rules}, {"test", "rules", ruleTests}} {
-		if out, err := exec.CommandContext(t.Context(), promtool, args...).CombinedOutput(); err != nil {
-			t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)
+	promtool := func(t *testing.T, verb, file string) {
+		if out, err := exec.CommandContext(t.Context(), "promtool", verb, "rules", file).CombinedOutput(); err != nil {
+			t.Errorf("promtool %s rules %s: %v\n%s", verb, file, err, out)
 		}
 	}
+	promtool(t, "check", rules)
+	t.Run("fire", func(t *testing.T) {
+		long.Only(t)
+		promtool(t, "test", ruleTests)
+	})
 }

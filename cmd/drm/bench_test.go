@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // putsBelow watches what is put below /drm-bench-, until stopped.
@@ -102,6 +103,7 @@ func TestBench(t *testing.T) {
 
 // An interrupt in the middle leaves nothing.
 func TestBenchInterrupted(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	endpoint, client := somebodysEtcd(t)
 	ctx, cancel := context.WithTimeout(t.Context(), within)
@@ -215,6 +217,7 @@ func TestJudgeTTL(t *testing.T) {
 
 // What authentication costs is measured on etcds of its own.
 func TestBenchAuth(t *testing.T) {
+	long.Only(t)
 	t.Setenv(beDRM, "1") // for the etcds that it starts
 	code, stdout, stderr := call(nil, "bench", "--auth", "--resources", "300", "-o", "json")
 	var got authCost

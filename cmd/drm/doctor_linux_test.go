@@ -21,6 +21,7 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 	"github.com/drm-cluster/drm/test/certtest"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // examined is what drm doctor finds: its code, and the findings of a check.
@@ -121,6 +122,7 @@ func TestDoctorOfKeys(t *testing.T) {
 
 // A TTL must have room for renewals that are as slow as those seen.
 func TestDoctorOfTTL(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	client := etcdtest.Client(t, etcd.Endpoints())
@@ -179,6 +181,7 @@ func (l later) Write(b []byte) (int, error) {
 
 // Before etcd is full, and takes no more writes, monitoring hears of it, and then again.
 func TestDoctorOfQuota(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(c *embed.Config) {
 		c.QuotaBackendBytes, c.BackendBatchLimit = 64<<20, 1 // it knows its size after each write

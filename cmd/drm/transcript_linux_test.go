@@ -9,11 +9,13 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // What docs/operations.md shows is what happens, and so is what testdata/operations.txt has beside that. Both are
 // written by go test ./cmd/drm -run TestOperations -update.
 func TestOperations(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	page, more := transcript{path: "../../docs/operations.md"}, transcript{path: "testdata/operations.txt"}
 	page.read(t)

@@ -22,9 +22,7 @@ func TestAProgramGivesPagesBack(t *testing.T) {
 
 // Distributions build programs that can be loaded anywhere: their constants are changed when they are loaded.
 func TestAPositionIndependentProgramGoesOn(t *testing.T) {
-	if !long.Wanted() {
-		t.Skip("the standard library is compiled once more for it")
-	}
+	long.Only(t) // the standard library is compiled once more for it
 	program := filepath.Join(t.TempDir(), "test")
 	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-buildmode=pie", "-o", program, ".")
 	build.Env = append(os.Environ(), "GOFLAGS=") // not once more for the race detector

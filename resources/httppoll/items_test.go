@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 const byID = `, "emit": "items", "items": "data.list", "id": "data.id"`
@@ -116,6 +117,7 @@ func TestItems(t *testing.T) {
 
 // A list of a million items comes out whole, and what came out is remembered, in the store too.
 func TestMillionItems(t *testing.T) {
+	long.Only(t)
 	rig := newRig(t)
 	body := "[" + strings.Repeat("1,", manyItems-1) + "2]"
 	s := serve(t, says(body))

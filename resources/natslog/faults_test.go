@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
@@ -181,6 +182,7 @@ func (r *rig) hole(s *Stream) {
 // A stream without a majority of its servers is waited for, not given up and not asked at full speed; what its clients
 // were told to be stored is read when there is one again.
 func TestNoQuorum(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	servers := natstest.StartCluster(t, 3)
 	r := newRigOn(t, servers[0])

@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
@@ -199,6 +200,7 @@ func TestAStreamChangesHands(t *testing.T) {
 
 // While NATS is away what waits uses up no attempts, the webhook says what is wrong, and goes on when it is back.
 func TestAStreamThatIsAway(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	s := newStreamed(t)
 	answers := make(chan int, 2)

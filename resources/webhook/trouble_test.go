@@ -131,6 +131,7 @@ func TestACompactionFarBehind(t *testing.T) {
 
 // Another member of etcd leads from now on, in the middle of it: nothing is sent twice, nothing is in doubt.
 func TestAnotherLeader(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	const many = 200
 	e := etcdtest.Processes(t, 3)

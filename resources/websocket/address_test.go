@@ -16,6 +16,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // desk answers plain requests with f and returns its URL.
@@ -128,6 +129,7 @@ func TestRotatedSecret(t *testing.T) {
 // A token is asked for once and used again, until the server refuses it: then another is asked for, and soon. Many
 // servers can answer only 403 before a websocket is accepted.
 func TestTokenRefresh(t *testing.T) {
+	long.Only(t)
 	for _, status := range []int{http.StatusUnauthorized, http.StatusForbidden} {
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
 			t.Parallel()

@@ -36,6 +36,9 @@ type bench struct {
 }
 
 func newBench(o options) (*bench, error) {
+	if err := os.Setenv("CGO_ENABLED", "0"); err != nil { // drm is measured as it is shipped
+		return nil, fmt.Errorf("prepare: %w", err)
+	}
 	dir, err := os.MkdirTemp("", "drm-bench-")
 	if err != nil {
 		return nil, fmt.Errorf("prepare: %w", err)

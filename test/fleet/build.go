@@ -89,9 +89,6 @@ func compile(root, program string, flags []string) error {
 	args := slices.Concat([]string{"build", "-ldflags=-s -w", "-buildvcs=false", "-o", program}, flags, []string{"./cmd/drm"})
 	cmd := exec.Command("go", args...)
 	cmd.Dir = root
-	if !slices.Contains(flags, "-race") && !strings.Contains(os.Getenv("GOFLAGS"), "-race") {
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // as drm is shipped
-	}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build drm: %w\n%s", err, out)
 	}

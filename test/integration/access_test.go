@@ -18,6 +18,7 @@ import (
 
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // nobody is a user who owns nothing; its number is that on Linux.
@@ -79,6 +80,7 @@ func onGuarded(t *testing.T, nodes, resources int) *world {
 // A node needs the prefix in etcd and no rights on its machine: not to hold, not to end a worker that was stopped, and
 // not to give back what one leaves that was killed.
 func TestNodesWithoutRights(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := onGuarded(t, 2, 60)
 	killedNode, stopped := w.start("n3", noExpiry), w.node(0)

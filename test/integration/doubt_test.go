@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // unanswered puts a webhook of each mode, starts a node, publishes an event, and returns once the node has called them
@@ -58,6 +59,7 @@ func (w *world) decided(r *receiver, modes []string) {
 // A node that stands still in the middle of a POST, for longer than its leases last, is followed by another, whose
 // fence is greater. When it wakes up it sends nothing more.
 func TestAHolderThatSleepsInTheMiddleOfARequest(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)
@@ -81,6 +83,7 @@ func TestAHolderThatSleepsInTheMiddleOfARequest(t *testing.T) {
 // When etcd can't be reached a POST that has no answer goes on for as long as the node's leases are trusted, and is
 // called off before anybody else could hold the webhook.
 func TestEtcdIsGoneInTheMiddleOfARequest(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	e := etcdtest.Processes(t, 1)
 	w := newWorld(t, e.Endpoints())

@@ -49,6 +49,7 @@ func TestEtcdRestarted(t *testing.T) {
 
 // An election costs nobody anything.
 func TestEtcdLeaderKilled(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3, "--heartbeat-interval=100", "--election-timeout=1000")
 	w := newWorld(t, etcd.Endpoints())
@@ -69,6 +70,7 @@ func TestEtcdLeaderKilled(t *testing.T) {
 
 // A member that is neither dead nor alive costs nobody anything, for however long.
 func TestEtcdFollowerFrozen(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3, "--heartbeat-interval=100", "--election-timeout=1000")
 	w := newWorld(t, etcd.Endpoints())

@@ -12,6 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // Keys that drm can't use are shown by every node, with what is wrong, and disturb nothing.
@@ -78,6 +79,7 @@ func TestRequires(t *testing.T) {
 
 // etcd refuses what is above 1.5 MiB unless it is told otherwise; if it is, nodes must live with it.
 func TestHugeValue(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(c *embed.Config) { c.MaxRequestBytes = 8 << 20 })
 	w := newWorld(t, etcd.Endpoints())

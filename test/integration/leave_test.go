@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 func TestLeave(t *testing.T) {
@@ -45,6 +46,7 @@ func TestLastNodeLeaves(t *testing.T) {
 // With etcd frozen nothing can be handed off, so the node waits; a second signal ends that. The two differ because two
 // of the same may reach the process as one.
 func TestSecondSignal(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 1)
 	w := newWorld(t, etcd.Endpoints(), "--drain-timeout=5m")
@@ -70,6 +72,7 @@ func TestSecondSignal(t *testing.T) {
 // moves more than twice is for the simulation of the same name, where time is not the machine's: who is too busy to
 // take what it is given has others take it.
 func TestRollingRestart(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := onEtcd(t, 3, 100)
 	w.balanced(3, 100)

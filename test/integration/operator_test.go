@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // revoke revokes a lease as "etcdctl lease revoke" does.
@@ -22,6 +23,7 @@ func (w *world) revoke(lease cluster.LeaseID) {
 // The claims on a revoked lease vanish while their holder lives: it must stop at once, and nobody may bid until it has
 // surely.
 func TestClaimLeaseRevoked(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := onEtcd(t, 3, 100)
 	lost := w.heldBy("n1")
@@ -58,6 +60,7 @@ func TestNodeLeaseRevoked(t *testing.T) {
 }
 
 func TestClaimDeleted(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := onEtcd(t, 3, 30)
 	at := time.Now()

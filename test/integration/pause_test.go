@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
@@ -47,6 +48,7 @@ func TestShortPause(t *testing.T) {
 // It matters who wakes up first: a supervisor ends its worker if it is the faster, a worker alone has to find out by
 // itself.
 func TestPausedWorkerAndSupervisor(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	for name, wake := range map[string]func(*world, *fleet.Node){
 		"supervisor wakes first": func(w *world, n *fleet.Node) {

@@ -28,9 +28,7 @@ const oldest = "fab449e"
 // each goes on from whatever the other stored.
 func TestRoll(t *testing.T) {
 	t.Parallel()
-	if !long.Wanted() {
-		t.Skip("the oldest release would have to be compiled; run with LONG_TESTS=1")
-	}
+	long.Only(t) // the oldest release is compiled for it
 	before, err := fleet.BuildOf(oldest, t.TempDir(), buildFlags...)
 	if errors.Is(err, fleet.ErrNoHistory) {
 		t.Skip(err)

@@ -5,6 +5,8 @@ package integration
 import (
 	"testing"
 	"time"
+
+	"github.com/drm-cluster/drm/test/long"
 )
 
 func TestStart(t *testing.T) {
@@ -28,6 +30,7 @@ func TestResourcesBeforeNodes(t *testing.T) {
 }
 
 func TestTwoThousandAtOnce(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := onEtcd(t, 3, 0)
 	w.ping = 10 * time.Second // 4,000 pings a second would be more than nodes under the race detector have time for beside other tests

@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
@@ -44,6 +45,7 @@ func (w *world) noted(id string, want func(cluster.Status) bool) (s cluster.Stat
 // A resource that waits for its next attempt goes on waiting when its holder is killed, and when it is handed off: the
 // count and the time stay, and nobody dials. An operator's retry ends it at once, on whichever node is asked.
 func TestTroubleIsRemembered(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := onEtcd(t, 2, 4)
 	w.put("sick", `{"url": "ws://127.0.0.1:1/", "reconnect": {"initial": "1h", "max": "1h"}}`)

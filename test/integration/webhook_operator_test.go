@@ -14,6 +14,7 @@ import (
 
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // operate gives a command of an operator, and returns what it says and its exit code.
@@ -53,6 +54,7 @@ func (w *world) post(n *fleet.Node, path, body string) (status int, answer strin
 // Operators see what is in doubt and decide about it, from the command line and over HTTP; the holder does it once, and
 // says so.
 func TestOperatorsDecideWhatIsInDoubt(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)

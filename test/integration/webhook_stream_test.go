@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
@@ -17,6 +18,7 @@ import (
 // killed while an event is on its way leaves it in doubt, and one that is killed when it is taken, or waits, doesn't
 // send it again too soon or never, whatever the server takes to be unacknowledged.
 func TestKillsWithAStream(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)

@@ -15,6 +15,15 @@ import (
 // Wanted tells whether the long form is asked for.
 func Wanted() bool { return os.Getenv("LONG_TESTS") == "1" }
 
+// Only leaves a test to the long form, and to whoever asks for it with -run: one that takes many seconds, and has
+// quicker ones of its kind beside it.
+func Only(t *testing.T) {
+	t.Helper()
+	if !Wanted() && flag.Lookup("test.run").Value.String() == "" {
+		t.Skip("it takes long; name it with -run, or set LONG_TESTS=1")
+	}
+}
+
 // Count returns how many of something to try: a few, or all when the long form is asked for.
 func Count(few, all int) int {
 	if Wanted() {

@@ -5,7 +5,7 @@
 // by "go test -overlay": the tree is never touched. A mutant whose text is not found exactly once is an error, so that
 // the table follows the code.
 //
-//	go test ./test/mutants                  two, with LONG_TESTS=1 a dozen
+//	go test ./test/mutants                  one, with LONG_TESTS=1 a dozen
 //	go test ./test/mutants -mutants.all     every one: some minutes on two cores
 //	… -mutants.all -mutants.in sink         those whose tests are in a folder
 package mutants

@@ -81,9 +81,7 @@ func TestMutantsAreCaught(t *testing.T) {
 
 // A mutant that the compiler refuses shows nothing.
 func TestMutantsCompile(t *testing.T) {
-	if !*all && !long.Wanted() {
-		t.Skip("it takes seconds, for what those find out who run a mutant")
-	}
+	long.Only(t)
 	var folders []string
 	for _, m := range mutants() {
 		for _, e := range m.edits {

@@ -5,7 +5,7 @@ var securityMutants = []mutant{
 	{
 		rule: "No spec reads the node's own files.", broken: "a file is known by its name alone",
 		edits: []edit{{"resources/files.go", "os.SameFile(kept, info)", "kept != nil && own == path"}},
-		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", says: `as a secret: "DRM_PASSWORD=hush"`, first: true,
+		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", says: `as a secret: "DRM_PASSWORD=hush"`, short: true,
 	},
 	{
 		rule: "No spec reads what the system says of the node.", broken: "links are not followed before a name is judged",

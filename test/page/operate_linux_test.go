@@ -16,11 +16,13 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // Who may only read is told the commands. Who signs in, by the browser's own prompt, does it with buttons: events are
 // sent again or dropped, and what was given up is tried again.
 func TestOperators(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	c := newTown(t)
 	program, at := c.guarded()

@@ -34,7 +34,7 @@ func TestViews(t *testing.T) {
 		scheme        string
 	}{{"light", 1440, 900, "light"}, {"phone-dark", 360, 780, "dark"}, {"dark", 1440, 900, "dark"}, {"phone", 360, 780, "light"}}
 	if !long.Wanted() && *pictures == "" {
-		screens = screens[:2]
+		screens = screens[:1]
 	}
 	for _, screen := range screens {
 		t.Run(screen.name, func(t *testing.T) {
@@ -54,6 +54,7 @@ func TestViews(t *testing.T) {
 
 // Whoever has no mouse gets everywhere, and does everything.
 func TestKeyboard(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	c := dozen(t)
 	c.held(11)
@@ -121,6 +122,7 @@ func TestMarkupStaysText(t *testing.T) {
 
 // Ten thousand are drawn while nobody notices, and each can be opened.
 func TestTenThousand(t *testing.T) {
+	long.Only(t)
 	// Not beside the others: on a busy machine their common etcd would not answer them in time.
 	c, specs := newTown(t), map[string]string{}
 	for i := range 12 {
@@ -160,6 +162,7 @@ func TestTenThousand(t *testing.T) {
 
 // When the node that serves the page is gone, the page says so, and goes on at another.
 func TestServingNodeGone(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	c := dozen(t)
 	c.held(11)

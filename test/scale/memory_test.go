@@ -15,12 +15,14 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/ports"
 )
 
 // TestNodeAmongMany starts a real node in a cluster whose resources all are held elsewhere: how long it takes until the
 // node takes part, what it has in use then and had at most, and how it keeps up with changes.
 func TestNodeAmongMany(t *testing.T) {
+	long.Only(t)
 	if err := dependOnSources("../.."); err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +35,8 @@ func TestNodeAmongMany(t *testing.T) {
 		s.strange(cluster.TermID(i+1), "websocket", i*n/holders, (i+1)*n/holders)
 	}
 	t.Logf("%d resources and as many claims: put in %.1f s; %s", n, time.Since(began).Seconds(), s.sizes())
-	t.Setenv("GOFLAGS", strings.ReplaceAll(os.Getenv("GOFLAGS"), "-race", "")) // the program as it is shipped
+	t.Setenv("CGO_ENABLED", "0") // the program as it is shipped
+	t.Setenv("GOFLAGS", strings.ReplaceAll(os.Getenv("GOFLAGS"), "-race", ""))
 	program, err := fleet.Build(t.TempDir())
 	s.must(err)
 	few := s.node(program, "few", "/few/")

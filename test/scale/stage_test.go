@@ -23,12 +23,12 @@ import (
 )
 
 var (
-	resources = flag.Int("resources", long.Count(3_000, 10_000)/slowness, "resources in the cluster")
+	resources = flag.Int("resources", long.Count(1_000, 10_000)/slowness, "resources in the cluster")
 	nodes     = flag.Int("nodes", 10, "nodes in TestManyNodes")
 	ttl       = flag.Duration("ttl", 20*time.Second, "the nodes' TTL; the default is for machines that do other things as well")
 	rolled    = flag.Int("rolled", 1, "nodes that TestManyNodes restarts in turn")
 	rest      = flag.Duration("rest", time.Second, "how long is looked on while nothing happens")
-	dead      = flag.Int("dead", long.Count(3_000, 10_000)/slowness, "resources of the node that dies in TestDeathOfALargeNode")
+	dead      = flag.Int("dead", long.Count(2_000, 10_000)/slowness, "resources of the node that dies in TestDeathOfALargeNode")
 	quota     = flag.Int("quota", 2<<30, "etcd's --quota-backend-bytes")
 )
 
