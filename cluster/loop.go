@@ -38,8 +38,8 @@ type Config struct {
 	Reads []string
 	// Abort, when closed, ends a drain at once.
 	Abort <-chan struct{}
-	// Begin is told of each run before it begins, on its goroutine; nil: nobody is. A runner around another one could do
-	// the same, but would stay on the stacks of thousands of idle runs.
+	// Begin is told of each run before it begins, on its goroutine; nil: nobody is. A runner around another one could
+	// do the same, but would stay on the stacks of thousands of idle runs.
 	Begin func(Claim)
 	// Judge looks at the process behind an earlier term of this node; nil: it can't be told.
 	Judge func(Life) Verdict

@@ -55,8 +55,8 @@ type Buffer[T any] struct {
 	right context.Context // ends with the claim, and with it the right to send
 	seq   uint64          // of the last message; only the goroutine that delivers uses it
 
-	useless    waste      // what expressions drop
-	refused    waste      // what the sink refuses; only the goroutine that delivers uses it, and
+	useless    dropStreak // what expressions drop
+	refused    dropStreak // what the sink refuses; only the goroutine that delivers uses it, and
 	complained *time.Time // when the owner last logged that; nil: never
 
 	mu      sync.Mutex

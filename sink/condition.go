@@ -34,14 +34,14 @@ func (b *Buffer[T]) ShowTrying(state string, why error) {
 // fail on some of them, which are of another sort.
 const uselessAfter = time.Minute
 
-// waste tracks whether every message is dropped, from the first one on or for a while. Only the goroutine that delivers
-// uses it, except for shown, which the buffer's mutex protects.
-type waste struct {
+// dropStreak tracks whether every message is dropped, from the first one on or for a while. Only the goroutine that
+// delivers uses it, except for shown, which the buffer's mutex protects.
+type dropStreak struct {
 	since *time.Time // since when every message was dropped; nil: the last one was not
 	shown error      // why; nil: people are not told
 }
 
-// ever is the since of a waste before the first message, so that it shows at once if that is dropped.
+// ever is the since of a dropStreak before the first message, so that it shows at once if that is dropped.
 var ever time.Time
 
 // Judge is called with the result of the spec's expressions for each message, by one goroutine at a time. A message on
@@ -52,11 +52,11 @@ func (b *Buffer[T]) Judge(err error) {
 		b.owner.Dropped(resources.DropExpression, 1)
 		err = fmt.Errorf("all that comes in is dropped: %w", err)
 	}
-	b.weigh(&b.useless, err)
+	b.noteDrop(&b.useless, err)
 }
 
-// weigh records why a message was dropped; nil: it was not.
-func (b *Buffer[T]) weigh(w *waste, err error) {
+// noteDrop records why a message was dropped; nil: it was not.
+func (b *Buffer[T]) noteDrop(w *dropStreak, err error) {
 	switch {
 	case err == nil && w.since == nil:
 		return
@@ -87,10 +87,10 @@ func (b *Buffer[T]) judgeSink(sent int, refused *RefusedError) {
 		b.owner.Refused(refused)
 	}
 	if refused == nil || refused.Messages < sent {
-		b.weigh(&b.refused, nil)
+		b.noteDrop(&b.refused, nil)
 		return
 	}
-	b.weigh(&b.refused, fmt.Errorf("the sink refuses all that is sent: %w", refused.Err))
+	b.noteDrop(&b.refused, fmt.Errorf("the sink refuses all that is sent: %w", refused.Err))
 }
 
 // tried records the result of an attempt to send.

@@ -93,7 +93,7 @@ func (d *desk) send(ctx context.Context) {
 	}
 	d.flying++
 	d.sending.Go(func() {
-		d.b.settle(ctx, group)
+		d.b.sendUntilAnswered(ctx, group)
 		d.done <- struct{}{}
 	})
 }
@@ -110,8 +110,8 @@ func fit(writes []*write) int {
 	return len(writes)
 }
 
-// settle sends a group of writes again and again, until each is answered or its caller has gone.
-func (b *Book) settle(ctx context.Context, group []*write) {
+// sendUntilAnswered sends a group of writes again and again, until each is answered or its caller has gone.
+func (b *Book) sendUntilAnswered(ctx context.Context, group []*write) {
 	for wait := minPause; len(group) > 0; wait = min(2*wait, maxPause) {
 		var left []*write
 		var failed error

@@ -82,7 +82,7 @@ func (f *follower) step() (batch *cluster.Batch, next cluster.Instant, changed <
 			f.forget()
 		}
 		f.ask(now)
-		m.settle(now) // a perfect connection answers at once
+		m.doDue(now) // a perfect connection answers at once
 		f.queue()
 		batch, next = f.deliver(now)
 		next, changed = min(next, m.due()), m.changed

@@ -121,16 +121,16 @@ func (m *Memory) do(f func(now cluster.Instant)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now, rev, next := m.Now(), m.state.rev, m.agenda.next()
-	m.settle(now)
+	m.doDue(now)
 	f(now)
-	m.settle(now)
+	m.doDue(now)
 	if m.state.rev != rev || m.agenda.next() < next {
 		m.broadcast()
 	}
 }
 
-// settle does what has fallen due.
-func (m *Memory) settle(now cluster.Instant) {
+// doDue does what has fallen due.
+func (m *Memory) doDue(now cluster.Instant) {
 	for m.due() <= now {
 		i := m.agenda.take()
 		i.do(max(i.due, m.frozen))

@@ -18,8 +18,8 @@ const (
 	// tendEvery is how often a node looks at etcd's list of members and at its alarms. Each look costs a few answers
 	// from memory, and members may be replaced within seconds by a script.
 	tendEvery = 3 * time.Second
-	// tendSeldom is the same for a supervisor, which needs etcd once, at the end. Where all members are others by then, the
-	// node is found out as a lost machine is.
+	// tendSeldom is the same for a supervisor, which needs etcd once, at the end. Where all members are others by then,
+	// the node is found out as a lost machine is.
 	tendSeldom = time.Minute
 )
 

@@ -74,7 +74,7 @@ func TestServeFinishesRequests(t *testing.T) {
 	}
 }
 
-// A request that doesn't end is cut, so that a process can. Seen to hang without server.Close.
+// A request that doesn't end is cut, so that a process can.
 func TestServeCutsRequests(t *testing.T) {
 	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")

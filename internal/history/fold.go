@@ -184,7 +184,7 @@ func (p *past) foldClaim(path string, r cluster.Record) {
 	case r.Deleted:
 		p.let(was, m)
 	case was.holder == name{} && open:
-		p.settle(last, m)
+		p.complete(last, m)
 		delete(p.open, path)
 	case was.holder == name{}:
 		p.add(p.among(cause{what: Claimed}, r.Rev), m, false)
@@ -208,7 +208,7 @@ func (p *past) let(was resource, m move) {
 	last, open := p.open[m.resource]
 	switch _, there := p.nodes[holder]; {
 	case open && (was.released || !was.exists): // it was paused, or removed
-		p.settle(last, m)
+		p.complete(last, m)
 	case !there:
 		e := p.of(cause{what: Lost, node: holder}, m.rev)
 		if e.what == Lost && p.now.Sub(e.at) <= revokedWithin {

@@ -92,8 +92,8 @@ func (h *History) Run(ctx context.Context) error {
 			} else {
 				h.takeIn(ctx, n)
 			}
-			// When a resource is removed, its note of trouble goes too, which is no recovery. So notes wait until the rest
-			// is known up to their revision.
+			// When a resource is removed, its note of trouble goes too, which is no recovery. So notes wait until the
+			// rest is known up to their revision.
 			for len(aside) > 0 && h.seen(aside[0].Rev) {
 				h.takeIn(ctx, aside[0])
 				aside = aside[1:]

@@ -202,8 +202,8 @@ func (p *past) add(e *entry, m move, open bool) {
 	}
 }
 
-// settle completes an open move with what has come of it.
-func (p *past) settle(at place, m move) {
+// complete completes an open move with what has come of it.
+func (p *past) complete(at place, m move) {
 	m.from = at.moves[at.i].from
 	at.moves[at.i] = m
 	at.last, at.rev = p.now, m.rev

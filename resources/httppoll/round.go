@@ -73,7 +73,7 @@ func (r *round) run() error {
 	if r.asked >= pull.Long {
 		r.record.Until = r.record.At.Add(r.asked)
 	}
-	if err := r.settle(r.record); err != nil || r.known == nil {
+	if err := r.deliverAndRecord(r.record); err != nil || r.known == nil {
 		return err
 	}
 	now := time.Now()
@@ -210,7 +210,7 @@ func (r *round) takeEvents(events []pull.Event) error {
 		r.message(p, p.Data, e.Data, id)
 		r.record.EventID = e.ID
 	}
-	return r.settle(r.record)
+	return r.deliverAndRecord(r.record)
 }
 
 // message adds a message for the sink, if the filter wants it and the expressions of the spec can be evaluated on it.
@@ -259,13 +259,13 @@ func (r *round) spoil(why error) {
 func (r *round) flush() error {
 	so := r.heldPoll.record
 	so.heard, so.Changes, so.Validators = r.record.heard, r.record.Changes, pull.Validators{}
-	return r.settle(so)
+	return r.deliverAndRecord(so)
 }
 
-// settle delivers what has gathered, then writes a record of the poll and of the delivered items. If the run ends
-// before the sink has everything, only the items that it has are recorded, while the claim lasts: the next holder asks
-// the same again, and delivers the rest.
-func (r *round) settle(so record) error {
+// deliverAndRecord delivers what has gathered, then writes a record of the poll and of the delivered items. If the run
+// ends before the sink has everything, only the items that it has are recorded, while the claim lasts: the next holder
+// asks the same again, and delivers the rest.
+func (r *round) deliverAndRecord(so record) error {
 	done, ended := r.send()
 	now := time.Now()
 	seen := r.window.add(append(r.again, r.items[:min(done, len(r.items))]...), now)

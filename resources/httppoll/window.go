@@ -80,7 +80,7 @@ func (w *window) add(items []uint64, now time.Time) (changes []state.Change) {
 		}
 	}
 	for _, s := range changed {
-		changes = append(changes, state.Change{Name: s.name(), Value: s.encode()})
+		changes = append(changes, state.Change{Name: s.key(), Value: s.encode()})
 	}
 	return changes
 }
@@ -94,7 +94,7 @@ func (w *window) forget(now time.Time) (changes []state.Change) {
 			break
 		}
 		w.segments, w.size = w.segments[1:], w.size-len(first.items)
-		changes = append(changes, state.Change{Name: first.name(), Delete: true})
+		changes = append(changes, state.Change{Name: first.key(), Delete: true})
 	}
 	return changes
 }
@@ -115,7 +115,7 @@ func (w *window) last(now time.Time) *segment {
 }
 
 // name is that of the key. The order of names is that of numbers.
-func (s *segment) name() string { return fmt.Sprintf("%s%016x", seenDir, s.number) }
+func (s *segment) key() string { return fmt.Sprintf("%s%016x", seenDir, s.number) }
 
 func (s *segment) encode() []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 8+8*len(s.items)), uint64(s.since.Unix()))

@@ -1,6 +1,6 @@
 // Package pull asks other people's HTTP servers again and again, in good manners: what kinds that poll share.
 //
-//	Loop ─▶ pace: when ─▶ the kind's poll ─▶ Loop.Get: turn at the host ─▶ request with validators ─▶ unchanged or a body
+//	Loop ─▶ pace: when ─▶ the kind's poll ─▶ Loop.Get: turn at the host ─▶ request with validators ─▶ unchanged, or body
 //	            ▲                                                                     │
 //	            └──────────────────────── after how long, as the server asks ◀────────┘
 //

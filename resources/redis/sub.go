@@ -138,7 +138,7 @@ func (h *heldFeed) putOff() {
 		s.turn(standRefused)
 	}
 	h.refusal = c
-	h.settle()
+	h.showAnswers()
 }
 
 // takeRefused returns what was refused since the last time, and how long everything had worked before.
@@ -172,8 +172,8 @@ func (s *sub) turn(to standing) {
 	s.is = to
 }
 
-// settle shows the state of the resource and tells of the last gap, once every sub has its answer.
-func (h *heldFeed) settle() {
+// showAnswers shows the state of the resource and tells of the last gap, once every sub has its answer.
+func (h *heldFeed) showAnswers() {
 	if h.stand[standAsked] > 0 {
 		return
 	}
@@ -210,7 +210,7 @@ func (s *sub) went(now time.Time) {
 	if h.stand[standLive] == len(h.subs) {
 		h.since = now
 	}
-	h.settle()
+	h.showAnswers()
 }
 
 // down notes that the sub receives nothing any more. c says why and what happens next; heard is when the server was

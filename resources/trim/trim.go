@@ -14,8 +14,9 @@
 //     there, on clocks that nobody can set; so it may stay longer than it must, and never goes sooner.
 //   - Everything is deleted under the holder's epoch, and only as it was when that was decided.
 //   - What is kept of a resource that was removed goes after a while, unless it is put again.
-//   - A log of any length is gone through in the same memory, and an empty one costs a look now and then and no write. A
-//     pass over 1,000,000 events that deletes 20,000 took 3.6 s and 30 MiB on two busy cores (go test -run - -bench Pass).
+//   - A log of any length is gone through in the same memory, and an empty one costs a look now and then and no write.
+//     A pass over 1,000,000 events that deletes 20,000 took 3.6 s and 30 MiB on two busy cores
+//     (go test -run - -bench Pass).
 package trim
 
 import (

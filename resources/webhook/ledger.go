@@ -41,8 +41,8 @@ type cursor struct {
 	Spec   int64           `json:"spec,string,omitempty"` // the revision of the spec that was in use
 	Rerun  *rerun          `json:"rerun,omitempty"`
 	Flight []flight        `json:"flight,omitempty"`
-	// Taken are the last successful attempts, newest last. Answers are the results of what operators asked. Both are for
-	// people.
+	// Taken are the last successful attempts, newest last. Answers are the results of what operators asked. Both are
+	// for people.
 	Taken   []Attempt `json:"taken,omitempty"`
 	Answers []answer  `json:"answers,omitempty"`
 	Aside   []Aside   `json:"aside,omitempty"`

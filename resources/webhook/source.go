@@ -94,8 +94,8 @@ func (s sourceSpec) check() error {
 
 const sourceJetStream = "jetstream"
 
-// name tells sources apart, since a position in one means nothing in another: "" is the topics of the cluster.
-func (s sourceSpec) name() string {
+// identity tells sources apart, since a position in one means nothing in another: "" is the topics of the cluster.
+func (s sourceSpec) identity() string {
 	if s.jetstream == nil {
 		return ""
 	}

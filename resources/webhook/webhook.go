@@ -135,7 +135,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 		h.lane.forsake(time.Now())
 		found.cursor = nil
 	}
-	if found.cursor == nil || found.cursor.Source != s.Source.name() {
+	if found.cursor == nil || found.cursor.Source != s.Source.identity() {
 		h.lane.at, h.lane.stale = events.Position{}, true
 		if s.Start == startNow {
 			h.lane.at, err = from.Origin(c.Held)

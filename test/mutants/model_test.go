@@ -9,7 +9,8 @@ import (
 )
 
 var (
-	// modelCheck is a check that must fail, with the lines below it: the rule that it removes, and what else notices that.
+	// modelCheck is a check that must fail, with the lines below it: the rule that it removes, and what else notices
+	// that.
 	modelCheck = regexp.MustCompile(`(?m)^(?:bad|dead) +[*-] +(\S+).*\n((?: +.*\n)*)`)
 	modelTest  = regexp.MustCompile(`(Test[\w/-]+)(?: \(([^)]+)\)| in ([\w/]+))?`)
 )
