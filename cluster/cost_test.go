@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"testing"
 	"time"
+
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // crowd is a view of many resources, held by fifty nodes.
@@ -44,6 +46,7 @@ func (w *world) claimAt(k Key, node int, rev int64) Record {
 
 // A resource held elsewhere costs 400 bytes at most, key, maps and all.
 func TestMemoryPerResource(t *testing.T) {
+	long.Only(t)
 	if got := bytesPerResource(t, 100_000); got > 400 {
 		t.Errorf("a resource takes %d bytes; 400 are the most", got)
 	}

@@ -64,6 +64,7 @@ func (r *rig) troubles() map[string]cluster.Status {
 // A node where everything fails gives most of what it holds to the others, which run it, says so under its key, and
 // asks for its share again once it is well.
 func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
+	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 60)
 		a, sick := r.startFrail("a")
@@ -101,6 +102,7 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 // Where everything fails for all, no node asks for less: the world outside is to blame. What fails has been tried on
 // some nodes, few at a time, and goes on being tried, up to a limit.
 func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
+	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 60)
 		var nodes []*rigNode
@@ -130,12 +132,10 @@ func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 		if tried < 2 {
 			t.Error("nothing was tried on another node")
 		}
-		if long.Wanted() {
-			time.Sleep(2 * time.Hour)
-			for id, s := range r.troubles() {
-				if s.State != "quarantined" {
-					t.Errorf("%s is %s after two hours of failing; want it given up", id, s.State)
-				}
+		time.Sleep(2 * time.Hour)
+		for id, s := range r.troubles() {
+			if s.State != "quarantined" {
+				t.Errorf("%s is %s after two hours of failing; want it given up", id, s.State)
 			}
 		}
 		r.end(nodes...)
@@ -170,6 +170,7 @@ func TestTroubleIsAsOldAsItIs(t *testing.T) {
 // What was given up is tried again when an operator says so, within a second, and what is well is left alone; a spec
 // that is on a lease stays on it.
 func TestRetry(t *testing.T) {
+	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2)
 		a, f := r.startFrail("a")
@@ -225,7 +226,7 @@ func TestRetry(t *testing.T) {
 func TestTenThousandThatAllFail(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
-		resources := long.Count(2_000, 10_000)
+		const resources = 10_000
 		r := newRig(t, 0)
 		for i := range resources {
 			r.memory.Put("resources/x/"+rigKey(i).ID, `{"broken":true}`)

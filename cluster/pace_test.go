@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // A node that hears late of what happens bids little at a time, or it would hear later and later and in the end let go
@@ -50,6 +51,7 @@ func TestABusyStoreIsAskedLittle(t *testing.T) {
 
 // One that is only far away is asked for as much as any other.
 func TestAStoreFarAwayIsAskedForMuch(t *testing.T) {
+	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 5000)
 		a := r.start("a", clustertest.Network{Answer: always(300 * time.Millisecond)})

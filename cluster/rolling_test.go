@@ -77,8 +77,9 @@ func (s *sim) gapsEnd() {
 // next restart waits for that or not: no resource moves more than twice in all, and what all of them were without a
 // runner adds up to little.
 func TestRollingRestart(t *testing.T) {
+	long.Only(t)
 	for name, rest := range map[string]time.Duration{"at rest": 20 * time.Second, "at once": time.Second, "amid balance": 2100 * time.Millisecond} {
-		for seed := range uint64(long.Count(1, 3)) {
+		for seed := range uint64(3) {
 			t.Run(fmt.Sprintf("%s/%d", name, seed), func(t *testing.T) { rollingRestart(t, seed, rest) })
 		}
 	}

@@ -12,6 +12,7 @@ import (
 )
 
 func TestThreeThousandResources(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(3000)

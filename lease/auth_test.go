@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // guarded starts an etcd with authentication on, where user drm may use /drm/ only.
@@ -93,6 +94,7 @@ func TestTroubleWithUsersSaysWhatToDo(t *testing.T) {
 
 // Tokens of etcd's simple kind live in the member's memory: a restart ends them all, as does their TTL, here 1 s.
 func TestAnExpiredTokenIsReplaced(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	e := guarded(t, func(c *embed.Config) { c.AuthTokenTTL = 1 })
 	var logins atomic.Int32

@@ -11,10 +11,12 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // TestFollowTellsALargeRevisionInOneBatch tells 2.7 MB over a network that takes seconds for it.
 func TestFollowTellsALargeRevisionInOneBatch(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	e := etcdtest.Start(t)
 	p := newProxy(t, e.Endpoint)

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // startDev starts a dev cluster on free ports and returns its lines, from the banner on to the summary that says
@@ -122,6 +124,7 @@ func TestDevDemo(t *testing.T) {
 }
 
 func TestKilledDevLeavesNothingBehind(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	r, banner := startDev(t)
 	workers, supervisors := pidsOf(t, banner)

@@ -22,6 +22,7 @@ import (
 	"github.com/drm-cluster/drm/resources/trim"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
@@ -100,6 +101,7 @@ func (s *site) start(flags ...string) {
 // A drain that is done is done: nothing is connected from that node any more, everything is from elsewhere, and the
 // node lives.
 func TestDrainIsHonest(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	s := newSite(t)
 	s.start("a", "b", "c")

@@ -16,6 +16,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 const (
@@ -155,6 +156,7 @@ func TestSignalsGoToTheWorker(t *testing.T) {
 }
 
 func TestSecondSignalEndsAStubbornWorker(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	deletions := grantTerm(t, etcd)

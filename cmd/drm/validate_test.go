@@ -14,6 +14,7 @@ import (
 
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/spectest"
 )
 
@@ -206,6 +207,7 @@ func TestValidateTellsAll(t *testing.T) {
 
 // A node survives whatever is in a spec, and whatever isn't.
 func TestChecksBearAnything(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	for _, kind := range kinds.Names() {
 		var spec any

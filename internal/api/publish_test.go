@@ -173,6 +173,7 @@ func TestWhatIsNoEventIsRefused(t *testing.T) {
 }
 
 func TestAFullOrAbsentStoreIsNoFaultOfThePublisher(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	// etcd knows its size as of its last batch, and a quick machine makes all these requests within one.
 	d, e := newDesk(t, func(c *embed.Config) { c.QuotaBackendBytes, c.BackendBatchLimit = 2<<20, 1 })

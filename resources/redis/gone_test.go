@@ -3,6 +3,8 @@ package redis
 import (
 	"fmt"
 	"testing"
+
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // A stream that is deleted and begun anew while the sink is busy has lost what was added before.
@@ -30,6 +32,7 @@ func TestStreamBegunAnew(t *testing.T) {
 // An entry that is trimmed in the transaction that added it is never there for a reading that waits: that is told right
 // after.
 func TestTrimmedAsItCame(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.add("1-0", "a")

@@ -155,6 +155,7 @@ func TestDeliversAStream(t *testing.T) {
 // sends neither again, and waits with the ack of the one until somebody decides, though the server delivers both again.
 // In mode at_least_once the one is sent again.
 func TestAStreamChangesHands(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	for mode, again := range map[string]int{modeEffectively: 1, modeOnce: 1, modeAtLeast: 2} {
 		t.Run(mode, func(t *testing.T) {

@@ -90,8 +90,9 @@ func TestADeletedLog(t *testing.T) {
 // A webhook that is thousands of events behind when etcd is compacted, before it is taken over and in the middle of
 // catching up, misses none of them and sends none twice.
 func TestACompactionFarBehind(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
-	many := long.Count(3_000, 10_000)
+	const many = 10_000
 	e := etcdtest.Start(t)
 	r := newRig(t, e.Endpoints())
 	compact := func() {

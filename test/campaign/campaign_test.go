@@ -33,7 +33,7 @@ const shortSeed = 2
 // oneHand are a few faults of different sorts, all over at once, for who has no time for more. They need no clock that
 // can be stepped, for which all of drm and its libraries would have to be compiled anew.
 var oneHand = settings{
-	seed: shortSeed, only: []string{"worker killed", "etcd leader killed", "ten times the resources"},
+	seed: shortSeed, only: []string{"worker killed", "etcd leader killed"},
 	ttl: 20 * time.Second, stretch: 10,
 }
 

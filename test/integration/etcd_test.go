@@ -81,7 +81,7 @@ func TestEtcdFollowerFrozen(t *testing.T) {
 	w.Client = etcdtest.Client(t, []string{etcd.Members[leader].Endpoint})
 	at := time.Now()
 	follower.Stop()
-	w.expire(at, time.Duration(long.Count(1, 2))*ttl)
+	w.expire(at, 2*ttl)
 	w.quiet(at)
 	w.proveAlive(100, 110)
 	follower.Cont()
@@ -90,6 +90,7 @@ func TestEtcdFollowerFrozen(t *testing.T) {
 // Without etcd nobody can know that it still holds anything: all stop by themselves, and all is held again when it is
 // back.
 func TestEtcdAway(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 1)
 	w := newWorld(t, etcd.Endpoints())

@@ -7,11 +7,14 @@ import (
 	"runtime"
 	"testing"
 	"time"
+
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // TestManyNodes takes a cluster of many nodes through all that changes who holds what, and tells what each step cost.
 // Nothing ever runs twice, and no node loses its term.
 func TestManyNodes(t *testing.T) {
+	long.Only(t)
 	s := newStage(t)
 	n, size := *resources, *nodes
 	s.put("nothing", "{}", n)

@@ -23,7 +23,7 @@ import (
 )
 
 var (
-	resources = flag.Int("resources", long.Count(1_000, 10_000)/slowness, "resources in the cluster")
+	resources = flag.Int("resources", long.Count(2_000, 10_000)/slowness, "resources in the cluster")
 	nodes     = flag.Int("nodes", 10, "nodes in TestManyNodes")
 	ttl       = flag.Duration("ttl", 20*time.Second, "the nodes' TTL; the default is for machines that do other things as well")
 	rolled    = flag.Int("rolled", 1, "nodes that TestManyNodes restarts in turn")
