@@ -136,6 +136,7 @@ func TestAnEventThatWasPublishedUnheardIsNoDuplicate(t *testing.T) {
 }
 
 func TestPublishingOutlivesAFrozenStore(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	e := etcdtest.Processes(t, 1)
 	s := open(t, e.Endpoints(), func(c *lease.Config) { c.RequestTimeout = time.Second })

@@ -23,6 +23,8 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // held checks that events come from one node, and after a move from the other.
@@ -248,6 +250,7 @@ func TestRSS(t *testing.T) {
 
 // A list in pages, each of which says where the next is.
 func TestGitHub(t *testing.T) {
+	long.Only(t)
 	var site *httptest.Server
 	site = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer "+secret {

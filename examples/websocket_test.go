@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // until returns the first event that is as it should be, and the node that received it.
@@ -32,6 +34,7 @@ func other(node string) string { return map[string]string{"a": "b", "b": "a"}[no
 // A feed that pings with a payload, limits connections, and cuts each of them after a day. It is held on, at the other
 // node too; the cut and the move are told as gaps.
 func TestBinance(t *testing.T) {
+	long.Only(t)
 	var dials atomic.Int32
 	pongs := make(chan string, 1000)
 	s := serve(t, func(*http.Request) int {

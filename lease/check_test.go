@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 func TestCheckTellsWhenNothingAnswers(t *testing.T) {
@@ -26,6 +27,7 @@ func TestCheckTellsWhenNothingAnswers(t *testing.T) {
 }
 
 func TestCheckWarnsOfAHistoryThatIsNeverCompacted(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints())

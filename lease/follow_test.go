@@ -115,6 +115,7 @@ func TestFollowServesASlowReader(t *testing.T) {
 }
 
 func TestFollowResumesOverARestart(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints())

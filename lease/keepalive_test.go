@@ -74,6 +74,7 @@ func TestRenewMatchesTheFirstAnswerToTheFirstRequest(t *testing.T) {
 }
 
 func TestRenewIsNotHeldUpByAnExpiredLease(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	for name, endpoints := range map[string]int{"one member": 1, "two": 2} {
 		t.Run(name, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // followRange follows a range as follow does the control range.
@@ -125,6 +126,7 @@ func TestALeaseIsShared(t *testing.T) {
 
 // A restored store is first of all told to whoever holds resources.
 func TestARangeDoesNotHideThatTheStoreWasRestored(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints())

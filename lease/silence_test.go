@@ -7,12 +7,14 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // A leader that stood still knows nothing of what was renewed meanwhile, and wakes up believing that it leads, for some
 // milliseconds. It finds questions waiting for it then, and is asked again and again: no answer may have a lease silent
 // for longer than it has been.
 func TestADeposedLeaderIsNotBelieved(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3)
 	s := open(t, etcd.Endpoints())

@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 func TestOnlyTheHolderWrites(t *testing.T) {
@@ -76,6 +77,7 @@ func TestALateCopyOfAWriteFails(t *testing.T) {
 
 // While etcd is frozen a write is repeated; when it thaws it takes all copies.
 func TestAWriteOutlivesAFrozenStore(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	e := etcdtest.Processes(t, 1)
 	s := open(t, e.Endpoints(), func(c *lease.Config) { c.RequestTimeout = 300 * time.Millisecond })

@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
@@ -71,6 +72,7 @@ func TestClientKill(t *testing.T) {
 
 // A server that stands still, its connections open, is noticed by its silence.
 func TestSilence(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)

@@ -16,6 +16,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // resolver is a DNS server that all of the test process asks. It answers a question with what it was told, the n-th
@@ -94,6 +95,7 @@ func (r *resolver) answer(question []byte) []byte {
 
 // A connection that could not be made leaves no doubt: nothing was sent, and the event may be sent again in every mode.
 func TestNoConnection(t *testing.T) {
+	long.Only(t)
 	resolve(t, map[string][]string{"mute.example": {mute}})
 	silent := roughly(t, func(_ *rough, conn net.Conn) { untilClosed(conn) })
 	plain := roughly(t, func(_ *rough, conn net.Conn) {

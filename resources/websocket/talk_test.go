@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // hear returns the next message, as JSON has it.
@@ -80,6 +81,7 @@ func TestHandshakeSteps(t *testing.T) {
 // A server that never answers, or says all in another order than expected, is left after the step's timeout, and called
 // again only after the usual pause.
 func TestHandshakeThatFails(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	for name, test := range map[string]struct{ first, trouble string }{
 		"never answers": {"", "handshake[0]: nothing that it expects has come within 200ms"},

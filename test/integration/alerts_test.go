@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // A node that is gone, all of them, and a websocket that is answered 404 for long have alerts, which end once all is
@@ -37,6 +38,9 @@ func TestAlertsFireAndEnd(t *testing.T) {
 	defer server.Close()
 	w.must(w.Put(w.ctx, path("refused"), fmt.Sprintf(`{"url": %q}`, strings.Replace(server.URL, "http", "ws", 1))))
 	m.fires("DrmResourceFailing websocket", true)
+	if !long.Wanted() {
+		return // the rest waits for leases to expire
+	}
 	die("n3")
 	m.fires("DrmNodeGone n3", true)
 	restart("n3")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/history"
+	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
@@ -84,6 +85,7 @@ func (w *world) sawToo(e history.Entry, cause time.Time) {
 // One command tells the last ten minutes, whoever is asked: a crash, a drain and a node that joined; also when every
 // node that saw them is gone.
 func TestHistory(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := onEtcd(t, 3, 30, noExpiry)
 	w.balanced(3, 30)

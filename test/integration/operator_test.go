@@ -44,6 +44,7 @@ func TestClaimLeaseRevoked(t *testing.T) {
 
 // With its node lease a node loses its term. Its claims stand until it has stopped everything and revoked them itself.
 func TestNodeLeaseRevoked(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := onEtcd(t, 3, 100)
 	victim := w.node(0)
@@ -81,6 +82,7 @@ func TestClaimDeleted(t *testing.T) {
 
 // A cordoned node keeps what it has and is given nothing.
 func TestCordon(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := onEtcd(t, 3, 30)
 	w.balanced(3, 30)

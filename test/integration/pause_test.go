@@ -15,6 +15,7 @@ const fenced = 70
 
 // A worker that stands still is ended by its supervisor before etcd can give its resources to others.
 func TestPausedWorker(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := onEtcd(t, 3, 100)
 	victim := w.node(0)

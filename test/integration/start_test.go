@@ -46,6 +46,7 @@ func TestTwoThousandAtOnce(t *testing.T) {
 
 // A fourth node gets its share, each resource moves once at most, and none that needn't.
 func TestJoin(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := onEtcd(t, 3, 200, noExpiry)
 	w.balanced(3, 200)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // came returns once so many POSTs of an event have come to a path.
@@ -145,6 +146,7 @@ func (w *world) retrying(schedule, id, to, mode string) {
 // At whatever point the holder is killed, no mode but at_least_once sends an event a second time that may have arrived,
 // at_least_once sends it until it is taken, and none loses it.
 func TestKillsAtEachPointOfADelivery(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)
