@@ -186,6 +186,21 @@ func TestDivideIsSteady(t *testing.T) {
 	}
 }
 
+// What rounding leaves over is for the node that had it before it left, whoever has it meanwhile.
+func TestWhatRoundingLeavesGoesHome(t *testing.T) {
+	for back := range 3 {
+		shares := sharesOf(members(100, 100, 100))
+		for i := range shares {
+			shares[i].load, shares[i].home = 150, 100
+		}
+		shares[back].load, shares[back].home = 0, 101
+		shares[(back+1)%3].load++
+		if divide(shares); shares[back].quota != 101 {
+			t.Errorf("n%d had 101 of 301, and is to get back %d", back, shares[back].quota)
+		}
+	}
+}
+
 func checkQuotas(t *testing.T, seed uint64, shares []share) {
 	t.Helper()
 	var load, quota, excess int64

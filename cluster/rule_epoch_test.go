@@ -131,10 +131,17 @@ func TestPausedAndResumed(t *testing.T) {
 	})
 }
 
-// The answer to a bid comes when the watch has long told that the claim went again.
+// The answer to a bid comes when the watch has long told that the claim went again. Whether believing it shows depends
+// on which goroutine comes first, so it is played several times.
 func TestAnAnswerThatTheWatchHasOvertaken(t *testing.T) {
 	t.Parallel()
-	play(t, func(s *sim) {
+	for seed := range uint64(5) {
+		overtakenAnswer(t, seed+1)
+	}
+}
+
+func overtakenAnswer(t *testing.T, seed uint64) {
+	playSeed(t, seed, func(s *sim) {
 		w := &tamper{}
 		s.start("a", tampered(w))
 		time.Sleep(2 * time.Second)

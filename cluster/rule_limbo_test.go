@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -10,6 +11,25 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 	"github.com/drm-cluster/drm/test/long"
 )
+
+// A store refuses a request whole when a lease in it is gone, so what is claimed on two leases goes in two requests.
+func TestARequestIsOnOneLease(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		var mixed atomic.Bool
+		w := &tamper{}
+		w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+			if slices.ContainsFunc(ops, func(op cluster.Op) bool { return op.Lease != ops[0].Lease }) {
+				mixed.Store(true)
+			}
+			return w.Store.Commit(ctx, ops)
+		}
+		s.putAll(mostOnLease + cluster.MaxCommit)
+		s.start("a", tampered(w))
+		s.settle(10 * time.Second)
+		s.require(!mixed.Load(), "a request was on several leases")
+	})
+}
 
 func TestThreeThousandResources(t *testing.T) {
 	long.Only(t)

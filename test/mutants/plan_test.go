@@ -30,6 +30,6 @@ var planMutants = []mutant{
 	{
 		rule: "A rolling restart moves nothing more than twice.", broken: "rounding doesn't know whose resources are away",
 		edits: []edit{{"plan.go", "sh.home > floor == atHome", "false == atHome"}},
-		test:  "TestRollingRestart", says: `has moved`,
+		test:  "TestWhatRoundingLeavesGoesHome", says: `is to get back 100`,
 	},
 }

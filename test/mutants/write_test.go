@@ -41,7 +41,7 @@ var writeMutants = []mutant{
 			{"store.go", "if len(o.queues[r.op.Lease]) == 0 {\n		o.order = append(o.order, r.op.Lease)", "if len(o.queues[0]) == 0 {\n		o.order = append(o.order, 0)"},
 			{"store.go", "o.queues[r.op.Lease] = append(o.queues[r.op.Lease], r)", "o.queues[0] = append(o.queues[0], r)"},
 		},
-		test: "TestSimulation", says: `held by nobody|the spread is|though`,
+		test: "TestARequestIsOnOneLease", says: `on several leases`,
 	},
 	{
 		rule: "A node key lost ends the term.", broken: "a term goes on without its node key",
