@@ -106,6 +106,7 @@ func TestPollsThatFallBehind(t *testing.T) {
 		told := make(chan cluster.Condition, 99)
 		c := claim("a")
 		c.Report = func(c cluster.Condition) { told <- c }
+		gone := func() {} // ends the others of the step before
 		for i, step := range []struct {
 			others int
 			takes  time.Duration
@@ -121,7 +122,9 @@ func TestPollsThatFallBehind(t *testing.T) {
 			{0, 3 * time.Second, time.Minute, "behind polls are made less often than every 2s, since each takes longer"},
 		} {
 			takes.Store(int64(step.takes))
-			others, gone := context.WithCancel(ctx)
+			gone() // only now: whoever gets a turn by that is to take as long as this step says
+			others, end := context.WithCancel(ctx)
+			gone = end
 			for i := range step.others {
 				hold(others, claim(fmt.Sprint(i)))
 			}
@@ -129,7 +132,6 @@ func TestPollsThatFallBehind(t *testing.T) {
 				hold(ctx, c)
 			}
 			time.Sleep(step.lasts)
-			gone()
 			last := ""
 			for len(told) > 0 {
 				c := <-told
