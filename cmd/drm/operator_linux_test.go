@@ -227,21 +227,23 @@ func TestTop(t *testing.T) {
 			return n.Get(s.ctx, "/v1/rates?resource=websocket/sick", &told) == nil && told.Total.Errors > 0 && told.Node != ""
 		})
 	}
-	code, stdout, stderr := call(s.env, "top")
+	// Each move begins the counts anew, so a look may come at a moment without any.
 	rows := regexp.MustCompile(`(?m)^websocket/sick +0 +0 +(0\.\d+|[1-9][0-9.]*) +0 +[ab]$`)
-	if code != exitOK || !rows.MatchString(stdout) || !strings.Contains(stdout, "\nall ") {
-		t.Errorf("code %d:\n%s%s", code, stdout, stderr)
-	}
-	// One page has it all, and no secret.
-	code, stdout, stderr = call(s.env, "describe", "websocket/sick")
-	for _, part := range []string{
+	eventually(t, "top shows its errors", func() bool {
+		code, stdout, _ := call(s.env, "top")
+		return code == exitOK && rows.MatchString(stdout) && strings.Contains(stdout, "\nall ")
+	})
+	parts := []string{
 		"websocket/sick ", "holds it", `"url": "ws://127.0.0.1:1/?token=xxxxx"`, "MESSAGES/S",
 		"/drm/resources/websocket/sick ", "/drm/claims/websocket/sick ",
-	} {
-		if code != exitOK || !strings.Contains(stdout, part) || strings.Contains(stdout, "sesame") {
-			t.Errorf("code %d, want %q:\n%s%s", code, part, stdout, stderr)
-		}
 	}
+	eventually(t, fmt.Sprintf("describe has all of %q", parts), func() bool {
+		code, stdout, _ := call(s.env, "describe", "websocket/sick")
+		if strings.Contains(stdout, "sesame") {
+			t.Fatalf("the secret is shown:\n%s", stdout)
+		}
+		return code == exitOK && !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(stdout, part) })
+	})
 }
 
 func claimNodes(claims map[cluster.Key]fleet.Claim) []string {
