@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
@@ -47,13 +49,20 @@ func TestReadsThatWaitShareARequest(t *testing.T) {
 			}
 		}
 	})
+	puts := make([]cluster.Op, maxLookUp+1)
+	for i := range puts {
+		puts[i] = put(fmt.Sprint("state/", i))
+	}
+	for some := range slices.Chunk(puts, cluster.MaxCommit) {
+		commit(t, s, some...)
+	}
 	release := holdReads(s)
 	var reading sync.WaitGroup
-	for i := range maxLookUp + 1 {
-		path := fmt.Sprint("state/", i)
-		commit(t, s, put(path))
-		reading.Go(func() { expectOwnValue(t, s, path) })
-		awaitJoined(t, s, i%maxLookUp+1)
+	for some := range slices.Chunk(puts, maxLookUp) {
+		for _, op := range some {
+			reading.Go(func() { expectOwnValue(t, s, op.Path) })
+		}
+		awaitJoined(t, s, len(some))
 	}
 	release()
 	if reading.Wait(); requests.Load() != 2 {
