@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
@@ -166,11 +167,14 @@ func TestLeaveIsAskedFor(t *testing.T) {
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	var mu sync.Mutex
 	var came []string
+	refusal, seen := context.WithCancel(t.Context()) // lasts until the test has seen it, however late that is
+	defer seen()
 	rec := receive(t, func(w http.ResponseWriter, q *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		came = append(came, q.Method)
 		if q.Method == http.MethodOptions && len(came) > 2 {
+			<-refusal.Done()
 			w.Header().Set("WebHook-Allowed-Origin", q.Header.Get("WebHook-Request-Origin"))
 			w.Header().Set("WebHook-Allowed-Rate", "300") // a minute: one each 200 ms
 		}
@@ -181,6 +185,7 @@ func TestLeaveIsAskedFor(t *testing.T) {
 	if err := h.shown(stateFailing); !strings.Contains(err.Error(), "does not allow it to drm.example") {
 		t.Errorf("shows %v", err)
 	}
+	seen()
 	_ = h.shown(stateReady)
 	r.settled("w", 3)
 	mu.Lock()
