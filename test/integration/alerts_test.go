@@ -38,9 +38,7 @@ func TestAlertsFireAndEnd(t *testing.T) {
 	defer server.Close()
 	w.must(w.Put(w.ctx, path("refused"), fmt.Sprintf(`{"url": %q}`, strings.Replace(server.URL, "http", "ws", 1))))
 	m.fires("DrmResourceFailing websocket", true)
-	if !long.Wanted() {
-		return // the rest waits for leases to expire
-	}
+	long.Only(t) // the rest waits for leases to expire
 	die("n3")
 	m.fires("DrmNodeGone n3", true)
 	restart("n3")
