@@ -39,19 +39,20 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 		return
 	}
 	name := q.URL.Path + " " + q.Header.Get("Webhook-Id")
-	r.mu.Lock()
-	r.posts[name]++
-	r.bodies[name] = append(r.bodies[name], string(body))
-	r.fences[name] = append(r.fences[name], q.Header.Get("Drm-Fence"))
-	close(r.changed)
-	r.changed = make(chan struct{})
-	r.mu.Unlock()
+	// What becomes of a POST is decided before it is counted: a test that has seen it may mend the receiver at once.
+	taken := false
 	select {
 	case <-r.mended:
-		return
+		taken = true
 	default:
 	}
+	r.note(func() {
+		r.posts[name]++
+		r.bodies[name] = append(r.bodies[name], string(body))
+		r.fences[name] = append(r.fences[name], q.Header.Get("Drm-Fence"))
+	})
 	switch {
+	case taken:
 	case strings.Contains(q.URL.Path, "unanswered"):
 		<-q.Context().Done()
 		r.note(func() { r.off[name] = time.Now() })
