@@ -27,21 +27,17 @@ func newDialSlots() *dialSlots {
 
 // ticket is a place in a line for a slot.
 type ticket struct {
-	called <-chan struct{} // gets a value when the slot is there; nil: it was at once
-	forget func() bool     // the context
+	turn *turns.Turn[struct{}] // nil: there was a slot at once
+	end  <-chan struct{}       // of the context
 }
 
 // wait returns when there is a slot, or the context has ended. It needs next to no stack.
 func (t ticket) wait() {
-	if t.called != nil {
-		<-t.called
-	}
-}
-
-// used is called when the wait is over.
-func (t ticket) used() {
-	if t.forget != nil {
-		t.forget()
+	if t.turn != nil {
+		select {
+		case <-t.turn.Called:
+		case <-t.end:
+		}
 	}
 }
 
@@ -50,7 +46,7 @@ func (s *dialSlots) lineUp(ctx context.Context) ticket { return s.join(ctx, &s.f
 
 // begin says that the wait for such a ticket is over.
 func (s *dialSlots) begin(t ticket) {
-	t.used()
+	s.use(t, &s.fresh)
 	s.leave()
 }
 
@@ -71,7 +67,7 @@ func (s *dialSlots) wait(ctx context.Context, f func()) {
 func (s *dialSlots) take(ctx context.Context) {
 	t := s.join(ctx, &s.begun)
 	t.wait()
-	t.used()
+	s.use(t, &s.begun)
 }
 
 func (s *dialSlots) join(ctx context.Context, line *turns.Line[struct{}]) ticket {
@@ -81,15 +77,21 @@ func (s *dialSlots) join(ctx context.Context, line *turns.Line[struct{}]) ticket
 		s.free--
 		return ticket{}
 	}
-	t := line.Join(struct{}{})
-	return ticket{t.Called, context.AfterFunc(ctx, func() { // to stop, go on without a slot
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if line.Leave(t) {
-			s.free--
-			t.Call()
-		}
-	})}
+	return ticket{line.Join(struct{}{}), ctx.Done()}
+}
+
+// use ends a wait. Who is to stop, and has not been called, goes on without a slot.
+func (s *dialSlots) use(t ticket, line *turns.Line[struct{}]) {
+	select {
+	case <-t.end:
+	default:
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if line.Leave(t.turn) {
+		s.free--
+	}
 }
 
 func (s *dialSlots) leave() {

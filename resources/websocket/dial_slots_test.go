@@ -71,16 +71,16 @@ func TestDialSlotsOfThoseWhoStop(t *testing.T) {
 func TestDialSlotsThatAreKept(t *testing.T) {
 	s := &dialSlots{free: 2, kept: 1}
 	first, second := s.lineUp(t.Context()), s.lineUp(t.Context())
-	if first.called != nil || second.called == nil {
+	if first.turn != nil || second.turn == nil {
 		t.Fatal("of two new connections, the second is to wait, and only that")
 	}
-	if begun := s.join(t.Context(), &s.begun); begun.called != nil {
+	if begun := s.join(t.Context(), &s.begun); begun.turn != nil {
 		t.Fatal("one that has begun waits, though a slot is kept for it")
 	}
-	if s.leave(); len(second.called) > 0 {
+	if s.leave(); len(second.turn.Called) > 0 {
 		t.Error("a new connection got the slot that is kept")
 	}
-	if s.begin(first); len(second.called) == 0 {
+	if s.begin(first); len(second.turn.Called) == 0 {
 		t.Error("a new connection waits, though all slots are free")
 	}
 }

@@ -17,6 +17,7 @@ import (
 const (
 	farewellTimeout = 50 * time.Millisecond // for the close frame; then the connection is closed all the same
 	maxHandshake    = 256 << 10             // bytes of an answer to the handshake, certificates included
+	usualAnswer     = 512                   // bytes in which most such answers fit without TLS
 )
 
 var (
@@ -170,29 +171,35 @@ func (l *link) pause(d time.Duration) {
 }
 
 // Read implements net.Conn.
-func (l *link) Read(b []byte) (int, error) {
-	if l.await == nil {
-		return l.readHandshake(b)
+func (l *link) Read(b []byte) (n int, err error) {
+	switch {
+	case len(l.ahead) > 0:
+	case l.await == nil:
+		err = l.fetchAnswer(max(len(b), usualAnswer))
+	default:
+		err = l.fetch()
 	}
-	if len(l.ahead) == 0 {
-		if err := l.fetch(); err != nil {
-			return 0, err
-		}
+	if err != nil {
+		return 0, err
 	}
-	n := copy(b, l.ahead)
+	n = copy(b, l.ahead)
 	l.ahead = l.ahead[n:]
 	return n, nil
 }
 
-// readHandshake bounds the handshake, whose headers the library reads without a limit. It reads nothing ahead:
-// thousands may wait here together.
-func (l *link) readHandshake(b []byte) (n int, err error) {
+// fetchAnswer reads up to so many bytes of the answer to the handshake, and bounds that, whose headers the library reads
+// without a limit. It takes no chunk: thousands may wait here together.
+func (l *link) fetchAnswer(most int) (err error) {
+	b, n := make([]byte, most), 0
 	l.slots.wait(l.ctx, func() { n, err = l.Conn.Read(b) })
-	l.came, l.short = time.Now(), n < len(b)
-	if l.read += int32(n); l.read > maxHandshake {
-		return 0, errHandshakeBig
+	if n == 0 {
+		return err
 	}
-	return n, err
+	if l.read += int32(n); l.read > maxHandshake {
+		return errHandshakeBig
+	}
+	l.ahead, l.came, l.short = b[:n], time.Now(), n < most
+	return nil
 }
 
 // fetch reads what there is, and waits until there is something.
@@ -229,6 +236,9 @@ func (l *link) fetch() error {
 // idle waits for the next byte, until the deadline that is set. It is called near the top of a small stack, and needs
 // little of it.
 func (l *link) idle() error {
+	if len(l.ahead) > 0 {
+		return nil
+	}
 	n, err := l.Conn.Read(l.first[:])
 	l.level = time.Now()
 	if n == 0 {
@@ -242,6 +252,6 @@ func (l *link) idle() error {
 func (l *link) rest() {
 	if l.chunk != nil {
 		chunks.Put(l.chunk)
-		l.chunk, l.ahead = nil, nil
 	}
+	l.chunk, l.ahead = nil, nil
 }

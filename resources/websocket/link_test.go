@@ -86,3 +86,22 @@ func TestReadingInNoTime(t *testing.T) {
 		return nil
 	})
 }
+
+// The answer to a handshake is read at once, however little is asked for, and what came with it is not waited for.
+func TestWhatCameWithTheAnswer(t *testing.T) {
+	l, other := linked(t.Context(), t)
+	await := l.await
+	l.await = nil
+	_, _ = io.WriteString(other, "answer, greeting")
+	_ = other.Close()
+	if _, err := io.ReadFull(l, make([]byte, len("answer, "))); err != nil || string(l.ahead) != "greeting" {
+		t.Fatalf("read ahead %q, %v", l.ahead, err)
+	}
+	l.await = await
+	if err := l.idle(); err != nil {
+		t.Fatalf("waited for more: %v", err)
+	}
+	if rest, err := io.ReadAll(l); string(rest) != "greeting" || err != nil {
+		t.Errorf("then came %q, %v", rest, err)
+	}
+}

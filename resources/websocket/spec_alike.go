@@ -3,6 +3,7 @@ package websocket
 import (
 	"bytes"
 	"encoding/json"
+	"regexp"
 	"sync/atomic"
 	"unicode/utf8"
 
@@ -19,8 +20,11 @@ type alikeSpecs struct {
 // pattern is a good spec without its url.
 type pattern struct {
 	before, after []byte // the text around the url
+	server        []byte // the text of the url until its path has begun; nil: it has none
 	spec          *spec
 }
+
+var untilPath = regexp.MustCompile(`^"wss?://[\w.:-]+/`)
 
 // longestAlike is how many bytes a spec may have to be remembered.
 const longestAlike = 64 << 10
@@ -47,7 +51,7 @@ func (a *alikeSpecs) remember(raw []byte, rest *spec) {
 	members, ok := scan.Members(raw)
 	if url := members["url"]; ok && bytes.Count(raw, url) == 1 {
 		before, after, _ := bytes.Cut(bytes.Clone(raw), url)
-		a.last[a.count.Add(1)%uint32(len(a.last))].Store(&pattern{before, after, rest})
+		a.last[a.count.Add(1)%uint32(len(a.last))].Store(&pattern{before, after, bytes.Clone(untilPath.Find(url)), rest})
 	}
 }
 
@@ -55,8 +59,23 @@ func (a *alikeSpecs) remember(raw []byte, rest *spec) {
 func (p *pattern) match(raw []byte) (url string, ok bool) {
 	raw, begins := bytes.CutPrefix(raw, p.before)
 	raw, ends := bytes.CutSuffix(raw, p.after)
-	if !begins || !ends || !utf8.Valid(raw) || json.Unmarshal(raw, &url) != nil {
+	switch {
+	case !begins || !ends:
+		return "", false
+	case p.isPlainOnServer(raw):
+		return string(raw[1 : len(raw)-1]), true
+	case !utf8.Valid(raw) || json.Unmarshal(raw, &url) != nil:
 		return "", false
 	}
 	return url, p.spec.checkOwnURL(url) == nil
 }
+
+// isPlainOnServer tells of a url, as JSON has it, that is good for certain: it names the pattern's server, and goes on
+// with characters of which none means anything to JSON, to secrets or to the checks.
+func (p *pattern) isPlainOnServer(raw []byte) bool {
+	path, same := bytes.CutPrefix(raw, p.server)
+	path, ends := bytes.CutSuffix(path, []byte(`"`))
+	return p.server != nil && same && ends && len(bytes.TrimLeft(path, plainInURL)) == 0
+}
+
+const plainInURL = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/?&=@,._-"

@@ -104,6 +104,8 @@ func TestAlikeSpecsAreJudgedEach(t *testing.T) {
 		for _, url := range []string{
 			`"ws://y.example/?a=1\u0026b=2"`, `"ws://x.example:81/"`, `"http://x.example/"`, `"ws://x.example/${secret:none}"`,
 			`"ws://x.example/a "`, "\"ws://x.example/\xff\"", `""`, `null`, `7`, ``, `"ws://x.example/a", "nonsense": "b"`,
+			`"ws://x.example/b/c@d?e=1&f=2,3"`, `"ws://x.example/"`, `"ws://x.example/a#b"`, `"ws://x.example/%zz"`, `"ws://x.example/a`,
+			`"ws://x.example/a\u0026b"`, `"ws://x.example@y.example/"`,
 		} {
 			var specs alikeSpecs
 			if _, _, err := specs.read([]byte(strings.Replace(form, "URL", good, 1))); err != nil {

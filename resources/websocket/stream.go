@@ -3,6 +3,7 @@ package websocket
 import (
 	"errors"
 	"net"
+	"os"
 	"sync"
 	"time"
 )
@@ -90,7 +91,7 @@ func (s *stream) Read(b []byte) (int, error) {
 		s.link.brief = s.brief
 	}
 	n, err := s.Conn.Read(b)
-	if s.link.brief != 0 && isTimeout(err) {
+	if s.link.brief != 0 && errors.Is(err, os.ErrDeadlineExceeded) {
 		if n == 0 {
 			s.made = true
 			return copy(b, empty[:]), nil

@@ -202,7 +202,7 @@ func (h *heldSocket) missed(s *session, why *ended) {
 // When a node opens thousands of connections, those that are not open yet go first: they still miss messages. So only
 // some gaps are told at once, and the others with the next message, or a little later.
 const (
-	gapsAtOnce = 100 // a second
+	gapsAtOnce = 10 // a second
 	gapWait    = time.Second
 )
 

@@ -179,7 +179,13 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldSocket, err
 
 // logAt logs a line that names the resource. A logger of its own would cost each resource some hundred bytes.
 func (h *heldSocket) logAt(level slog.Level, message string, args ...any) {
-	h.log.Log(h.ctx, level, message, append([]any{"", h}, args...)...)
+	if !h.log.Enabled(h.ctx, level) {
+		return
+	}
+	r := slog.NewRecord(time.Now(), level, message, 0) // Logger.Log would walk the stack only to find this line
+	r.Add("", h)
+	r.Add(args...)
+	_ = h.log.Handler().Handle(h.ctx, r) // there is nowhere else to say it
 }
 
 // LogValue implements slog.LogValuer, so that no url is redacted for a line that is left out.

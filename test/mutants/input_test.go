@@ -27,4 +27,9 @@ var inputMutants = []mutant{
 		edits: []edit{{"resources/websocket/spec_alike.go", "p.spec.checkOwnURL(url) == nil", "true"}},
 		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
 	},
+	{
+		rule: "Each spec is judged, however like a good one it is.", broken: "every url on the same server is taken for good",
+		edits: []edit{{"resources/websocket/spec_alike.go", " && len(bytes.TrimLeft(path, plainInURL)) == 0", " && path != nil"}},
+		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
+	},
 }
