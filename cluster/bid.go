@@ -322,7 +322,7 @@ func (l *Loop) bidValues(now Instant) func(*slot) []byte {
 	return func(s *slot) []byte {
 		var a Arrival
 		if l.AllRead(FormArrival) {
-			a = l.view.arrival(s, now, wall)
+			a = s.arrival(now, wall)
 		}
 		if texts[a] == nil {
 			texts[a] = claimText(ClaimValue{Node: l.cfg.Self.ID, Arrival: a})
@@ -332,13 +332,13 @@ func (l *Loop) bidValues(now Instant) func(*slot) []byte {
 }
 
 // arrival tells of a resource that a bid is made for.
-func (v *view) arrival(s *slot, now Instant, wall time.Time) Arrival {
+func (s *slot) arrival(now Instant, wall time.Time) Arrival {
 	a := Arrival{Since: wall, Cause: CauseNew}
 	if s.claim != 0 {
-		a.Cause, a.Gap = CauseFreed, Duration(now.Sub(v.runlessSince(s)).Round(time.Millisecond))
+		a.Cause, a.Gap = CauseFreed, Duration(now.Sub(s.runlessSince()).Round(time.Millisecond))
 	}
-	if l, ok := v.lost[s]; ok {
-		a.Cause, a.Lost = CauseTakeover, l.node
+	if s.lost != nil {
+		a.Cause, a.Lost = CauseTakeover, s.lost.node
 	}
 	return a
 }
@@ -350,13 +350,13 @@ func (l *Loop) bidFor(s *slot, value []byte, on *lease, now Instant) {
 	key := s.key
 	a := asking{how: ChangeNew}
 	if s.claim != 0 {
-		a = asking{how: ChangeTakeover, gap: gap{from: l.view.runlessSince(s)}}
+		a = asking{how: ChangeTakeover, gap: gap{from: s.runlessSince()}}
 	}
 	l.asking[key] = a
 	s.asked = true
 	l.post(request{
 		op: Op{
-			If: []Guard{{ClaimPath(key), l.view.over.claims[s]}}, Path: ClaimPath(key), Value: value, Lease: on.id,
+			If: []Guard{{ClaimPath(key), s.stands}}, Path: ClaimPath(key), Value: value, Lease: on.id,
 		},
 		on: on,
 		then: func(res Result, ans Answer, err error) {

@@ -182,7 +182,7 @@ func (v *view) endListing(rev int64, st foldContext) {
 	}
 	others := len(gone)
 	for _, s := range v.slots {
-		if (s.holder != nil || v.over.claims[s] != 0) && v.claimRev(s) <= rev && s.listed&listedClaim == 0 {
+		if (s.holder != nil || s.stands != 0) && v.claimRev(s) <= rev && s.listed&listedClaim == 0 {
 			gone = append(gone, ClaimPath(s.key))
 		}
 		if s.exists() && s.rev <= rev && s.listed&listedResource == 0 {
@@ -251,18 +251,18 @@ func (v *view) foldClaim(k Key, r Record, st foldContext) bool {
 	v.countLoad(s, +1)
 	delete(v.calm.moving, s)
 	switch now := s.holder; {
-	case v.over.claims[s] != 0:
-		v.lost[s] = v.over.loss(r.Lease)
+	case s.stands != 0:
+		s.lost = v.over.loss(r.Lease)
 	case now == nil && was != nil && was.present() && (!v.released[s] || st.listed != 0):
 		// An operator deleted it, or a listing lacks it, since when it may have been claimed anew. The holder may run
 		// it for as long as it doesn't know.
 		v.notBefore[s] = st.now.Add(blindFor(was))
 	case now == nil && was != nil && !was.present():
-		v.lost[s] = loss{was.id, was.heardUntil(st.now)}
+		s.lost = &loss{was.id, was.heardUntil(st.now)}
 	case now == nil:
 	default:
 		delete(v.notBefore, s)
-		delete(v.lost, s)
+		s.lost = nil
 		v.noteClaimer(s, was, now, st)
 	}
 	v.roomFreed = v.roomFreed || was != nil && was != s.holder
@@ -324,7 +324,7 @@ func (v *view) moveClaim(s *slot, r Record, st foldContext) {
 		lease = s.lease
 	}
 	v.leaveHolder(s, lease)
-	delete(v.over.claims, s)
+	s.stands = 0
 	if ahead {
 		v.leaseByWatch[s] = r.Lease
 	}
@@ -332,7 +332,7 @@ func (v *view) moveClaim(s *slot, r Record, st foldContext) {
 	case r.Deleted:
 		return
 	case v.over.covers(r.Lease): // a request of that node that came late
-		v.over.claims[s] = r.Rev
+		s.stands = r.Rev
 		return
 	}
 	if r.Lease == 0 {
@@ -388,9 +388,12 @@ func markOf(id string) uint16 { return uint16(xxhash.Sum64String(id)>>48) | 1 }
 
 // originOf returns the mark of the origin that a claim names, 0 when it names none.
 func originOf(claim []byte) uint16 {
-	var c ClaimValue
-	if !bytes.Contains(claim, []byte(`"origin"`)) || json.Unmarshal(claim, &c) != nil || c.Origin == "" {
+	if !bytes.Contains(claim, []byte(`"origin"`)) {
 		return 0 // nearly all claims: a million of them are not decoded for this
+	}
+	var c ClaimValue
+	if json.Unmarshal(claim, &c) != nil || c.Origin == "" {
+		return 0
 	}
 	return markOf(c.Origin)
 }

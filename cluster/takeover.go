@@ -15,16 +15,14 @@ import (
 
 // over is what is known of such terms, whose keys and claims still stand.
 type over struct {
-	terms  map[TermID]pastTerm
-	keys   map[string]int64 // revisions of the keys that say so, by node
-	claims map[*slot]int64  // revisions of claims that are free though they stand
+	terms map[TermID]pastTerm
+	keys  map[string]int64 // revisions of the keys that say so, by node
 }
 
 // pastTerm is a term of which some leases are over.
 type pastTerm struct {
-	node   string
+	*loss
 	leases []Span
-	heard  Instant // when the store last heard of it
 	told   Instant
 }
 
@@ -39,7 +37,7 @@ func (v *view) endTerm(n Node, rev int64, st foldContext) {
 			delete(v.over.terms, term)
 		}
 	}
-	past := pastTerm{n.ID, n.Over.Leases, st.now.Add(-time.Duration(n.Over.Silent)), st.now}
+	past := pastTerm{&loss{n.ID, st.now.Add(-time.Duration(n.Over.Silent))}, n.Over.Leases, st.now}
 	v.over.terms[n.Term], v.over.keys[n.ID] = past, rev
 	p := v.terms[n.Term]
 	if p == nil {
@@ -62,7 +60,7 @@ func (v *view) free(s *slot, st foldContext) {
 	v.countLoad(s, -1)
 	v.leaveHolder(s, s.lease)
 	v.countLoad(s, +1)
-	v.over.claims[s], v.lost[s] = s.claim, v.over.loss(s.lease)
+	s.stands, s.lost = s.claim, v.over.loss(s.lease)
 	v.updateSlot(s, st)
 }
 
@@ -78,10 +76,7 @@ func (o *over) covers(lease LeaseID) bool {
 	return ok && past.covers(lease)
 }
 
-func (o *over) loss(lease LeaseID) loss {
-	past := o.terms[lease.Term()]
-	return loss{past.node, past.heard}
-}
+func (o *over) loss(lease LeaseID) *loss { return o.terms[lease.Term()].loss }
 
 // EndTerm has others take over what a term held whose process has ended some time ago, with all that it started: in one
 // write, which says so in its node's key, and how. When that can't be, it revokes the leases as RevokeTerm does.

@@ -41,7 +41,6 @@ type view struct {
 	invalid   list // unclaimed, the spec can't be read
 	resting   list // unclaimed, not to be bid for before notBefore; or nothing but that is left of it
 	notBefore map[*slot]Instant
-	lost      map[*slot]loss // of those that a node which is gone held
 	released  map[*slot]bool // whose claims say that their runners have ended and they are about to be deleted
 	over      over
 
@@ -59,7 +58,7 @@ type view struct {
 }
 
 // slot is one resource and the claim on it, as far as planning needs them. It is forgotten when neither is left.
-// Its 128 bytes are counted: a node knows every resource of the cluster.
+// Its 144 bytes are counted: a node knows every resource of the cluster.
 type slot struct {
 	key    Key
 	hash   uint64
@@ -70,6 +69,8 @@ type slot struct {
 	holder *peer   // by the watch alone; nil: unclaimed
 	target *peer   // who is to claim it or be handed it; nil: not homeless, or nobody can
 	since  Instant // when it was first seen without a living holder; 0: it has one
+	lost   *loss   // how, if a node that is gone held it; shared, and never changed
+	stands int64   // revision of a claim that is free though it stands, since its term is over; 0: there is none
 
 	on         *list // holder.held, target.wanted, class.pending, or one of the view's
 	prev, next *slot
@@ -183,9 +184,8 @@ func newView(self string) *view {
 		weights:      map[int16]int{},
 		kinds:        map[string]*kind{},
 		notBefore:    map[*slot]Instant{},
-		lost:         map[*slot]loss{},
 		released:     map[*slot]bool{},
-		over:         over{terms: map[TermID]pastTerm{}, keys: map[string]int64{}, claims: map[*slot]int64{}},
+		over:         over{terms: map[TermID]pastTerm{}, keys: map[string]int64{}},
 		leaseByWatch: map[*slot]LeaseID{},
 		unusable:     map[string]unusable{},
 		calm:         calm{moving: map[*slot]*peer{}, moved: map[*slot]Instant{}, unfit: map[*slot][]*peer{}},
@@ -213,8 +213,6 @@ func (v *view) addSlot(k Key) *slot {
 // removeSlot drops a slot.
 func (v *view) removeSlot(s *slot) {
 	delete(v.slots, s.key)
-	delete(v.lost, s)
-	delete(v.over.claims, s)
 	v.index.remove(s)
 	of := v.kinds[s.key.Kind]
 	if of.slots--; of.slots == 0 {
@@ -263,9 +261,9 @@ type loss struct {
 }
 
 // runlessSince returns the last moment at which a resource that nobody holds may have been run, as far as is known.
-func (v *view) runlessSince(s *slot) Instant {
-	if l, ok := v.lost[s]; ok {
-		return l.heard
+func (s *slot) runlessSince() Instant {
+	if s.lost != nil {
+		return s.lost.heard
 	}
 	return s.since
 }
@@ -385,7 +383,7 @@ func (v *view) enlist(s *slot, now Instant) {
 // is ahead of the watch: an older claim, yet to come, must not be taken for news.
 func (v *view) forgetEmpty(s *slot) {
 	_, ahead := v.leaseByWatch[s]
-	if s.exists() || s.holder != nil || v.over.claims[s] != 0 || s.on == &v.resting || s.asked || ahead {
+	if s.exists() || s.holder != nil || s.stands != 0 || s.on == &v.resting || s.asked || ahead {
 		return
 	}
 	v.removeSlot(s)

@@ -22,12 +22,12 @@ var writeMutants = []mutant{
 	},
 	{
 		rule: "Claim: if the key does not exist, then put.", broken: "a bid has no guard",
-		edits: []edit{{"bid.go", "If: []Guard{{ClaimPath(key), l.view.over.claims[s]}}, Path: ClaimPath(key)", "Path: ClaimPath(key)"}},
+		edits: []edit{{"bid.go", "If: []Guard{{ClaimPath(key), s.stands}}, Path: ClaimPath(key)", "Path: ClaimPath(key)"}},
 		test:  "TestSimulation", says: overlap + `|was taken by`, short: true,
 	},
 	{
 		rule: "Never write a claim without its lease.", broken: "a bid puts without one",
-		edits: []edit{{"bid.go", "If: []Guard{{ClaimPath(key), l.view.over.claims[s]}}, Path: ClaimPath(key), Value: value, Lease: on.id,", "If: []Guard{{ClaimPath(key), l.view.over.claims[s]}}, Path: ClaimPath(key), Value: value,"}},
+		edits: []edit{{"bid.go", "If: []Guard{{ClaimPath(key), s.stands}}, Path: ClaimPath(key), Value: value, Lease: on.id,", "If: []Guard{{ClaimPath(key), s.stands}}, Path: ClaimPath(key), Value: value,"}},
 		test:  "TestSimulation", says: `on no lease`,
 	},
 	{
