@@ -11,39 +11,39 @@ import (
 
 // work are the metrics of what resources and sinks do.
 type work struct {
-	connections *prometheus.GaugeVec
-	connects    *prometheus.CounterVec
+	connections func(kind, state string) prometheus.Gauge
+	connects    func(kind, result string) prometheus.Counter
 	throttled   prometheus.Counter
 	received    *prometheus.CounterVec
-	dropped     *prometheus.CounterVec
+	dropped     func(kind, reason string) prometheus.Counter
 	gaps        *prometheus.CounterVec
 	gapSeconds  *prometheus.CounterVec
 	sending     *prometheus.HistogramVec
 	sinkErrors  *prometheus.CounterVec
 	blocked     *prometheus.CounterVec
-	polls       *prometheus.CounterVec
+	polls       func(kind, result string) prometheus.Counter
 	polling     prometheus.Histogram
 	sourced     *prometheus.CounterVec
 	deliveries  deliveries
 }
 
 func newWork(with promauto.Factory, kinds []string) work {
-	w := work{
-		connections: with.NewGaugeVec(prometheus.GaugeOpts{
+	return work{
+		connections: byKind(with.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "drm_connections", Help: "Connections that resources keep.",
-		}, []string{"kind", "state"}),
-		connects: with.NewCounterVec(prometheus.CounterOpts{
+		}, []string{"kind", "state"}).WithLabelValues, kinds, resources.States()),
+		connects: byKind(with.NewCounterVec(prometheus.CounterOpts{
 			Name: "drm_connect_attempts_total", Help: "Attempts to connect.",
-		}, []string{"kind", "result"}),
+		}, []string{"kind", "result"}).WithLabelValues, kinds, resources.ConnectResults()),
 		throttled: with.NewCounter(prometheus.CounterOpts{
 			Name: "drm_connect_throttled_seconds_total",
 			Help: "Time that resources waited for connect_limit and host_limit, all together.",
 		}),
 		received: counters(with, "drm_messages_received_total",
 			"Messages that came in.", "kind", kinds),
-		dropped: with.NewCounterVec(prometheus.CounterOpts{
+		dropped: byKind(with.NewCounterVec(prometheus.CounterOpts{
 			Name: "drm_messages_dropped_total", Help: "Messages that came in and will not be delivered.",
-		}, []string{"kind", "reason"}),
+		}, []string{"kind", "reason"}).WithLabelValues, kinds, resources.DropReasons()),
 		gaps: counters(with, "drm_gaps_total",
 			"Times in which messages may have been missed for good.", "kind", kinds),
 		gapSeconds: counters(with, "drm_gap_seconds_total",
@@ -54,48 +54,49 @@ func newWork(with promauto.Factory, kinds []string) work {
 			"Attempts that a sink did not take.", "sink", resources.SinkNames()),
 		blocked: counters(with, "drm_egress_blocked_total",
 			"Connections that the egress guard refused, by what is at the address.", "reason", resources.BlockReasons()),
-		polls: with.NewCounterVec(prometheus.CounterOpts{
+		polls: byKind(with.NewCounterVec(prometheus.CounterOpts{
 			Name: "drm_poll_requests_total",
 			Help: "Requests of polls, by answer; failed had none that was whole.",
-		}, []string{"kind", "result"}),
+		}, []string{"kind", "result"}).WithLabelValues, kinds, resources.PollResults()),
 		polling: with.NewHistogram(durations("drm_poll_duration_seconds", "One request of a poll, from its turn at the host on.")),
 		sourced: counters(with, "drm_source_changes_total",
 			"What sources did with resources; refused: wrong entries, what is somebody else's, and what max_removal kept.",
 			"change", resources.SourceChanges()),
 		deliveries: newDeliveries(with),
 	}
+}
+
+// byKind makes a metric for each kind and each value of a second label, so that all stand at 0, and returns what finds
+// one. That is quicker than to ask Prometheus, which counts when thousands connect at once.
+func byKind[M any](metric func(labels ...string) M, kinds, values []string) func(kind, value string) M {
+	made := map[[2]string]M{}
 	for _, kind := range kinds {
-		for _, state := range resources.States() {
-			w.connections.WithLabelValues(kind, state)
-		}
-		for _, result := range resources.ConnectResults() {
-			w.connects.WithLabelValues(kind, result)
-		}
-		for _, result := range resources.PollResults() {
-			w.polls.WithLabelValues(kind, result)
-		}
-		for _, reason := range resources.DropReasons() {
-			w.dropped.WithLabelValues(kind, reason)
+		for _, value := range values {
+			made[[2]string{kind, value}] = metric(kind, value)
 		}
 	}
-	return w
+	return func(kind, value string) M {
+		if m, ok := made[[2]string{kind, value}]; ok {
+			return m
+		}
+		return metric(known(kind, kinds), known(value, values))
+	}
 }
 
 // Meter returns what resources and sinks are to be given, so that what they do is counted here.
 func (m *Metrics) Meter() resources.Meter {
 	w := m.work
-	states, results := resources.States(), resources.ConnectResults()
 	meter := resources.Meter{
 		Connections: func(kind, state string, n int) {
-			w.connections.WithLabelValues(known(kind, m.kinds), known(state, states)).Add(float64(n))
+			w.connections(kind, state).Add(float64(n))
 		},
 		Connects: func(kind, result string) {
-			w.connects.WithLabelValues(known(kind, m.kinds), known(result, results)).Inc()
+			w.connects(kind, result).Inc()
 		},
 		Throttled: func(waited time.Duration) { w.throttled.Add(waited.Seconds()) },
 		Received:  func(kind string) { w.received.WithLabelValues(known(kind, m.kinds)).Inc() },
 		Dropped: func(kind, reason string, n int) {
-			w.dropped.WithLabelValues(known(kind, m.kinds), known(reason, resources.DropReasons())).Add(float64(n))
+			w.dropped(kind, reason).Add(float64(n))
 		},
 		Missed: func(kind string, length time.Duration) {
 			w.gaps.WithLabelValues(known(kind, m.kinds)).Inc()
@@ -114,7 +115,7 @@ func (m *Metrics) Meter() resources.Meter {
 		w.sourced.WithLabelValues(known(change, resources.SourceChanges())).Add(float64(n))
 	}
 	meter.Polls = func(kind, result string, took time.Duration) {
-		w.polls.WithLabelValues(known(kind, m.kinds), known(result, resources.PollResults())).Inc()
+		w.polls(kind, result).Inc()
 		w.polling.Observe(took.Seconds())
 	}
 	w.deliveries.meter(&meter)

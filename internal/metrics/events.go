@@ -30,7 +30,7 @@ var (
 
 // events are the metrics that cluster events move.
 type events struct {
-	types    *prometheus.CounterVec
+	types    map[cluster.EventType]prometheus.Counter // found once: each resource that comes makes several events
 	changes  *prometheus.CounterVec
 	gaps     *prometheus.HistogramVec
 	bids     *prometheus.CounterVec
@@ -46,13 +46,14 @@ type events struct {
 }
 
 func newEvents(with promauto.Factory) events {
-	var types []string
+	all := Counters(with, "drm_node_events_total",
+		"All that this node reported as having happened; each is also a line in its log.", "type", nil)
+	types := map[cluster.EventType]prometheus.Counter{}
 	for _, t := range EventTypes {
-		types = append(types, eventLabel(t))
+		types[t] = all.WithLabelValues(eventLabel(t))
 	}
 	return events{
-		types: Counters(with, "drm_node_events_total",
-			"All that this node reported as having happened; each is also a line in its log.", "type", types),
+		types: types,
 		changes: Counters(with, "drm_ownership_changes_total",
 			"Claims that came to this node: new (nobody held it), takeover (its holder is gone), handoff, renewed (its own, "+
 				"under a new epoch), adopted (a request whose outcome was unknown).",
@@ -86,7 +87,9 @@ func newEvents(with promauto.Factory) events {
 
 // Observe counts what happened. Give it to cluster.Config.Observe.
 func (m *Metrics) Observe(e cluster.Event) {
-	m.events.types.WithLabelValues(eventLabel(e.Type)).Inc()
+	if count, known := m.events.types[e.Type]; known {
+		count.Inc()
+	}
 	switch e.Type {
 	case cluster.TermEnded:
 		m.events.ends.WithLabelValues(Known(e.Reason, termEnds)).Inc()
