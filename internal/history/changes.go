@@ -66,6 +66,7 @@ func (h *History) Since(rev int64) (at uint64, known bool) {
 // Changes returns what has changed from a number on, false if that is too old to be known, and what is closed when
 // there is more.
 func (h *History) Changes(at uint64) (c Changes, known bool, more <-chan struct{}) {
+	signal(h.asked)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	c.Rev, c.Whole, c.Next = h.rev, min(h.rev, h.noted[cluster.StatusRoot], h.noted[cluster.RunsRoot]), h.next()

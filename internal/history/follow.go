@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -58,8 +59,13 @@ func (q *queue) put(n news) {
 	q.mu.Lock()
 	q.all = append(q.all, n)
 	q.mu.Unlock()
+	signal(q.more)
+}
+
+// signal leaves a value in a channel that has room for one.
+func signal(c chan<- struct{}) {
 	select {
-	case q.more <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -70,6 +76,11 @@ func (q *queue) take(ctx context.Context) []news {
 	case <-q.more:
 	case <-ctx.Done():
 	}
+	return q.drain()
+}
+
+// drain returns what there is.
+func (q *queue) drain() []news {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	all := q.all
@@ -86,7 +97,12 @@ func (h *History) Run(ctx context.Context) error {
 	}
 	var aside []news
 	for ctx.Err() == nil {
-		for _, n := range h.queue.take(ctx) {
+		all := h.queue.take(ctx)
+		if slices.ContainsFunc(all, news.isRush) {
+			h.standBack(ctx)
+			all = append(all, h.queue.drain()...)
+		}
+		for _, n := range all {
 			if n.aside != "" {
 				aside = append(aside, n)
 			} else {
@@ -101,6 +117,21 @@ func (h *History) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// rushWait is how long the history may lag while thousands of resources wait for the processor to be started.
+const rushWait = time.Second
+
+// isRush tells whether nodes claim as fast as they can, as after the loss of one.
+func (n news) isRush() bool { return !n.Listing && len(n.Records) >= cluster.MaxCommit }
+
+// standBack lets a rush go first, unless somebody waits for the history.
+func (h *History) standBack(ctx context.Context) {
+	select {
+	case <-time.After(rushWait):
+	case <-h.asked:
+	case <-ctx.Done():
+	}
 }
 
 // followAside follows what holders note, which the loop doesn't.

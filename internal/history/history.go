@@ -34,6 +34,7 @@ type History struct {
 	store Store
 	ask   Ask
 	queue queue
+	asked chan struct{} // has a value when somebody waits for what is in the queue
 
 	mu      sync.Mutex
 	changed chan struct{} // closed when something is new
@@ -50,7 +51,10 @@ type Ask func(ctx context.Context, other cluster.Node, rev int64) (*Told, error)
 
 // New returns a history that has not begun. ask may be nil: then what was before it is nobody's to tell.
 func New(store Store, ask Ask) *History {
-	return &History{store: store, ask: ask, queue: queue{more: make(chan struct{}, 1)}, changed: make(chan struct{}), past: newPast()}
+	return &History{
+		store: store, ask: ask, queue: queue{more: make(chan struct{}, 1)}, asked: make(chan struct{}, 1),
+		changed: make(chan struct{}), past: newPast(),
+	}
 }
 
 // past is all that is remembered, as of a revision. It is made by fold.

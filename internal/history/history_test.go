@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -116,8 +117,15 @@ const (
 	fromAnOldSupervisor // which revokes its leases
 )
 
-// kill ends a node without a word of its own.
+// kill ends a node without a word of its own, and lets all settle.
 func (r *rig) kill(id string, heard int) {
+	r.strike(id, heard)
+	r.settle()
+	delete(r.nodes, id)
+}
+
+// strike is the beginning of that.
+func (r *rig) strike(id string, heard int) {
 	n := r.nodes[id]
 	n.client.Cut(true)
 	record, _ := r.memory.Get(cluster.NodePath(id))
@@ -132,8 +140,6 @@ func (r *rig) kill(id string, heard int) {
 	}
 	close(n.abort)
 	n.end()
-	r.settle()
-	delete(r.nodes, id)
 }
 
 // FollowRange implements history.Store.
@@ -385,4 +391,37 @@ func holders(n *node) map[string]string {
 		}
 	}
 	return held
+}
+
+// When hundreds are taken over at once, the history waits a second, but not if somebody waits for it.
+func TestARushGoesFirst(t *testing.T) {
+	for name, test := range map[string]struct {
+		then   func(n *node, rev int64)
+		within time.Duration
+	}{
+		"nobody asks":         {func(*node, int64) {}, time.Second},
+		"a revision is due":   {func(n *node, rev int64) { n.Reach(context.Background(), rev) }, 0},
+		"somebody follows it": {func(n *node, _ int64) { n.Changes(0) }, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t)
+			for i := range 2 * cluster.MaxCommit {
+				r.put(fmt.Sprint(i), `{}`)
+			}
+			r.start("a")
+			b := r.start("b")
+			r.strike("a", fromItsSupervisor)
+			time.Sleep(400 * time.Millisecond)
+			rev, asked := r.memory.Rev(), time.Now()
+			if at := b.Tell(history.Query{}).Rev; at >= rev {
+				t.Errorf("%s: the history has kept up with the claims", name)
+			}
+			test.then(b, rev)
+			time.Sleep(test.within)
+			synctest.Wait()
+			if at, took := b.Tell(history.Query{}).Rev, time.Since(asked); at < rev || took > test.within {
+				t.Errorf("%s: after %v it is at revision %d of %d", name, took, at, rev)
+			}
+		})
+	}
 }

@@ -102,6 +102,7 @@ func (h *History) Reach(ctx context.Context, rev int64) bool {
 		if !ready || reached {
 			return ready
 		}
+		signal(h.asked)
 		select {
 		case <-changed:
 		case <-ctx.Done():
