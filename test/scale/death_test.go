@@ -31,14 +31,12 @@ func TestDeathOfALargeNode(t *testing.T) {
 	calm := c.read()
 	c.fresh()
 	before := s.load()
-	began := time.Now()
 	victim.dies(s)
-	revoked := time.Since(began)
 	c.running(*dead, survivors)
 	after := c.read()
 	used := s.load().since(before)
 	t.Logf("%d resources, %d of them of the node that died, %d nodes to take them", n, *dead, survivors)
-	t.Logf("its death seen → all run elsewhere: %.2f s; its leases revoked in %.2f s", after.last.Sub(after.gone).Seconds(), revoked.Seconds())
+	t.Logf("its death seen → all run elsewhere: %.2f s", after.last.Sub(after.gone).Seconds())
 	t.Logf("a round of renewals: p50 %v, p99 %v, longest %v; in calm before: p50 %v, p99 %v, longest %v",
 		percentile(after.renewals, 0.5), percentile(after.renewals, 0.99), percentile(after.renewals, 1),
 		percentile(calm.renewals, 0.5), percentile(calm.renewals, 0.99), percentile(calm.renewals, 1))

@@ -29,6 +29,7 @@ var (
 	rolled    = flag.Int("rolled", 1, "nodes that TestManyNodes restarts in turn")
 	rest      = flag.Duration("rest", time.Second, "how long is looked on while nothing happens")
 	dead      = flag.Int("dead", long.Count(2_000, 10_000)/slowness, "resources of the node that dies in TestDeathOfALargeNode")
+	revoked   = flag.Bool("revoked", false, "its leases are revoked, so that etcd deletes its claims before others take them")
 	quota     = flag.Int("quota", 2<<30, "etcd's --quota-backend-bytes")
 )
 
@@ -130,16 +131,15 @@ func (s *stage) put(kind, spec string, n int) {
 
 // stranger is a node that only etcd knows: its keys are there, as drm writes them, and nobody runs it.
 type stranger struct {
-	leases []cluster.LeaseID // the node lease first
+	cluster.Guarded // what its supervisor knows
 }
 
 // strange puts a node with the claims on resources from one number up to another. Its leases outlive the test.
 func (s *stage) strange(term cluster.TermID, kind string, from, to int) stranger {
 	s.t.Helper()
 	id := fmt.Sprintf("stranger-%d", term)
-	g := stranger{}
-	for n := range 1 + (to-from+onLease-1)/onLease {
-		g.leases = append(g.leases, term.Lease(n))
+	last := (to - from + onLease - 1) / onLease // of its leases
+	for n := range 1 + last {
 		_, err := s.store.Grant(s.ctx, term.Lease(n), time.Hour)
 		s.must(err)
 	}
@@ -155,13 +155,16 @@ func (s *stage) strange(term cluster.TermID, kind string, from, to int) stranger
 		on := clientv3.WithLease(clientv3.LeaseID(term.Lease(1 + i/onLease)))
 		return clientv3.OpPut(prefix+cluster.ClaimPath(thing(kind, from+i)), value, on)
 	})
-	return g
+	return stranger{cluster.Guarded{Node: id, Term: term, Live: []cluster.Span{{Last: last}}}}
 }
 
-// dies ends its leases as the supervisor of a crashed worker does.
+// dies ends its term as the supervisor of a crashed worker does.
 func (g stranger) dies(s *stage) {
 	s.t.Helper()
-	s.must(cluster.RevokeTerm(s.ctx, s.store, g.leases))
+	if *revoked {
+		g.Node = ""
+	}
+	s.must(cluster.EndTerm(s.ctx, s.store, g.Guarded, "killed", 0))
 }
 
 // pass lets time pass in which nothing is waited for: what is measured is that nothing happens.
