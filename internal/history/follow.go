@@ -76,11 +76,11 @@ func (q *queue) take(ctx context.Context) []news {
 	case <-q.more:
 	case <-ctx.Done():
 	}
-	return q.drain()
+	return q.takeNow()
 }
 
-// drain returns what there is.
-func (q *queue) drain() []news {
+// takeNow returns what there is.
+func (q *queue) takeNow() []news {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	all := q.all
@@ -100,7 +100,7 @@ func (h *History) Run(ctx context.Context) error {
 		all := h.queue.take(ctx)
 		if slices.ContainsFunc(all, news.isRush) {
 			h.standBack(ctx)
-			all = append(all, h.queue.drain()...)
+			all = append(all, h.queue.takeNow()...)
 		}
 		for _, n := range all {
 			if n.aside != "" {
