@@ -67,7 +67,7 @@ func newWork(with promauto.Factory, kinds []string) work {
 }
 
 // byKind makes a metric for each kind and each value of a second label, so that all stand at 0, and returns what finds
-// one. That is quicker than to ask Prometheus, which counts when thousands connect at once.
+// one. That is quicker than to ask Prometheus, which matters when thousands connect at once.
 func byKind[M any](metric func(labels ...string) M, kinds, values []string) func(kind, value string) M {
 	made := map[[2]string]M{}
 	for _, kind := range kinds {

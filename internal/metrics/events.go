@@ -30,7 +30,8 @@ var (
 
 // events are the metrics that cluster events move.
 type events struct {
-	types    map[cluster.EventType]prometheus.Counter // found once: each resource that comes makes several events
+	types    *prometheus.CounterVec
+	ofType   map[cluster.EventType]prometheus.Counter // found once: each resource that comes makes several events
 	changes  *prometheus.CounterVec
 	gaps     *prometheus.HistogramVec
 	bids     *prometheus.CounterVec
@@ -46,14 +47,14 @@ type events struct {
 }
 
 func newEvents(with promauto.Factory) events {
-	all := Counters(with, "drm_node_events_total",
+	types := Counters(with, "drm_node_events_total",
 		"All that this node reported as having happened; each is also a line in its log.", "type", nil)
-	types := map[cluster.EventType]prometheus.Counter{}
+	ofType := map[cluster.EventType]prometheus.Counter{}
 	for _, t := range EventTypes {
-		types[t] = all.WithLabelValues(eventLabel(t))
+		ofType[t] = types.WithLabelValues(eventLabel(t))
 	}
 	return events{
-		types: types,
+		types: types, ofType: ofType,
 		changes: Counters(with, "drm_ownership_changes_total",
 			"Claims that came to this node: new (nobody held it), takeover (its holder is gone), handoff, renewed (its own, "+
 				"under a new epoch), adopted (a request whose outcome was unknown).",
@@ -87,9 +88,11 @@ func newEvents(with promauto.Factory) events {
 
 // Observe counts what happened. Give it to cluster.Config.Observe.
 func (m *Metrics) Observe(e cluster.Event) {
-	if count, known := m.events.types[e.Type]; known {
-		count.Inc()
+	count, known := m.events.ofType[e.Type]
+	if !known {
+		count = m.events.types.WithLabelValues(eventLabel(e.Type))
 	}
+	count.Inc()
 	switch e.Type {
 	case cluster.TermEnded:
 		m.events.ends.WithLabelValues(Known(e.Reason, termEnds)).Inc()
