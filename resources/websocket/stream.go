@@ -3,7 +3,6 @@ package websocket
 import (
 	"errors"
 	"net"
-	"os"
 	"sync"
 	"time"
 )
@@ -91,7 +90,7 @@ func (s *stream) Read(b []byte) (int, error) {
 		s.link.brief = s.brief
 	}
 	n, err := s.Conn.Read(b)
-	if s.link.brief != 0 && errors.Is(err, os.ErrDeadlineExceeded) {
+	if s.link.brief != 0 && isTimeout(err) {
 		if n == 0 {
 			s.made = true
 			return copy(b, empty[:]), nil
