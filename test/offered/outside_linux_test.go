@@ -49,6 +49,16 @@ func drm(t *testing.T, args ...string) (code int, said string) {
 	return cmd.ProcessState.ExitCode(), string(output)
 }
 
+// Code that uses the exported Go names of a release still compiles.
+func TestGoNames(t *testing.T) {
+	for _, release := range releases(t) {
+		output, err := exec.CommandContext(t.Context(), "go", "build", "./"+release+"/...").CombinedOutput()
+		if err != nil {
+			t.Errorf("%s: %v\n%s", release, err, output)
+		}
+	}
+}
+
 // Each command still has the flags that it had.
 func TestFlags(t *testing.T) {
 	for _, release := range releases(t) {
@@ -104,6 +114,10 @@ func TestRoutesAndMetrics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	devNode, err := f.Start(t.Context(), "b", "--dev")
+	if err != nil {
+		t.Fatal(err)
+	}
 	metrics, err := node.Metrics(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -121,7 +135,11 @@ func TestRoutesAndMetrics(t *testing.T) {
 		}
 		for _, line := range lines(t, release, "routes") {
 			method, path, _ := strings.Cut(line, " ")
-			if allowed := methods(t, node, path); !strings.Contains(allowed, method) {
+			server := node
+			if path == "/v1/nodes/{node}/kill" { // only the nodes of "drm dev" serve this route
+				server = devNode
+			}
+			if allowed := methods(t, server, path); !strings.Contains(allowed, method) {
 				t.Errorf("%s: %s is served with %q, not with %s", release, path, allowed, method)
 			}
 		}
@@ -131,7 +149,7 @@ func TestRoutesAndMetrics(t *testing.T) {
 // methods returns those that a path is served with, as the node answers to one that no path has.
 func methods(t *testing.T, node *fleet.Node, path string) string {
 	t.Helper()
-	path = strings.NewReplacer("{kind}", "websocket", "{id}", "a", "{topic}", "orders").Replace(path)
+	path = strings.NewReplacer("{kind}", "websocket", "{id}", "a", "{topic}", "orders", "{node}", "a").Replace(path)
 	request, err := http.NewRequestWithContext(t.Context(), "WHICH", "http://"+node.Address+path, nil)
 	if err != nil {
 		t.Fatal(err)

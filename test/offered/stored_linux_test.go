@@ -3,14 +3,25 @@ package offered
 import (
 	"archive/tar"
 	"compress/gzip"
+	"context"
+	"encoding/json"
 	"errors"
 	"io"
+	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/fstest"
+	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	library "github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
 )
@@ -29,27 +40,7 @@ func TestStoredOpensWhole(t *testing.T) {
 
 func opens(t *testing.T, archive string) {
 	o := surround(t)
-	dir := t.TempDir()
-	unpack(t, archive, dir)
-	etcd := &etcdtest.Server{Dir: filepath.Join(dir, "etcd")}
-	etcd.Start(t)
-	t.Cleanup(etcd.Stop)
-	f, err := fleet.New(fleet.Config{
-		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcd.Endpoints()), Prefix: "/drm/", Flags: []string{fleet.Patient},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(f.Close)
-	for _, id := range []string{"n0", "n1"} { // the names of those that were killed
-		if _, err := f.Launch(id); err != nil {
-			t.Fatal(err)
-		}
-	}
-	ask := func(args ...string) string {
-		_, said := drm(t, append(args, "--endpoints", etcd.Endpoints()[0])...)
-		return said
-	}
+	f := restoreCluster(t, archive)
 	// The second of each kind comes after all that the first could have brought with it.
 	for _, id := range []string{"o-new", "o-last"} {
 		if err := f.Put(t.Context(), "topics/orders/"+id, `{"type":"order.paid","data":{"n":9}}`); err != nil {
@@ -82,17 +73,195 @@ func opens(t *testing.T, archive string) {
 			t.Errorf("%s got %v, want %v", path, got, want)
 		}
 	}
-	if said := ask("deliveries", "webhook/dead"); strings.Count(said, "o-") < 7 {
-		t.Errorf("events that were given up are not shown:\n%s", said)
-	}
-	if said := ask("get", "websocket/plain"); !strings.Contains(said, "pings is not a known field") {
+	checkDeadLetters(t, f)
+	if _, said := runCommand(t, f, "get", "websocket/plain"); !strings.Contains(said, "pings is not a known field") {
 		t.Errorf("the invalid spec beside the last good one is not shown:\n%s", said)
 	}
-	if said := ask("nodes"); !strings.Contains(said, "kept back") {
+	if _, said := runCommand(t, f, "nodes"); !strings.Contains(said, "kept back") {
 		t.Errorf("the cordon of n9 is not shown:\n%s", said)
+	}
+	if filepath.Dir(archive) != "fab449e" { // the first release had no taken ids, no library and no "drm apply"
+		checkTakenID(t, f)
+		checkSavedValue(t, f)
+		checkAppliedResources(t, f, o)
 	}
 	if o.twice != "" {
 		t.Errorf("%s was held twice", o.twice)
+	}
+}
+
+// restoreCluster starts etcd on the data in archive and launches two nodes of the current version.
+func restoreCluster(t *testing.T, archive string) *fleet.Fleet {
+	t.Helper()
+	dir := t.TempDir()
+	modified := unpack(t, archive, dir)
+	etcd := &etcdtest.Server{Dir: filepath.Join(dir, "etcd")}
+	etcd.Start(t)
+	t.Cleanup(etcd.Stop)
+	f, err := fleet.New(fleet.Config{
+		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcd.Endpoints()), Prefix: "/drm/", Flags: []string{fleet.Patient},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(f.Close)
+	// By default, a webhook is disabled after failing for 5 days and drops its dead letters after 7 days. The state of
+	// the failing webhook is made less than a day old, so that the result does not depend on the age of the archive.
+	shiftDates(t, f, "state/webhook/dead/", int(time.Since(modified)/(24*time.Hour)))
+	for _, id := range []string{"n0", "n1"} { // the IDs of the nodes that were killed
+		if _, err := f.Launch(id); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return f
+}
+
+// timestampDate matches the date of an RFC 3339 timestamp, with the T that follows it.
+var timestampDate = regexp.MustCompile(`\d{4}-\d\d-\d\dT`)
+
+// shiftDates adds days to each timestamp in the values below dir. All other bytes stay as the release wrote them.
+func shiftDates(t *testing.T, f *fleet.Fleet, dir string, days int) {
+	t.Helper()
+	const layout = time.DateOnly + "T"
+	for name, value := range readValues(t, f, dir) {
+		shifted := timestampDate.ReplaceAllStringFunc(value, func(text string) string {
+			date, err := time.Parse(layout, text)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return date.AddDate(0, 0, days).Format(layout)
+		})
+		if err := f.Put(t.Context(), dir+name, shifted); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// readValues returns the values that etcd has below dir, by the rest of their keys.
+func readValues(t *testing.T, f *fleet.Fleet, dir string) map[string]string {
+	t.Helper()
+	response, err := f.Client.Get(t.Context(), f.Prefix+dir, clientv3.WithPrefix())
+	if err != nil {
+		t.Fatal(err)
+	}
+	values := map[string]string{}
+	for _, kv := range response.Kvs {
+		values[strings.TrimPrefix(string(kv.Key), f.Prefix+dir)] = string(kv.Value)
+	}
+	return values
+}
+
+// runCommand runs a drm command against the etcd of f and returns the exit code and the output.
+func runCommand(t *testing.T, f *fleet.Fleet, args ...string) (code int, output string) {
+	t.Helper()
+	return drm(t, append(args, "--endpoints", f.Client.Endpoints()[0])...)
+}
+
+// checkDeadLetters checks that "drm deliveries" lists the five stored events as dead letters of webhook/dead.
+func checkDeadLetters(t *testing.T, f *fleet.Fleet) {
+	t.Helper()
+	_, output := runCommand(t, f, "deliveries", "webhook/dead", "--dead", "--output", "json")
+	var deliveries struct {
+		Events []struct{ Event string }
+	}
+	if err := json.Unmarshal([]byte(output), &deliveries); err != nil {
+		t.Fatalf("decode deliveries: %v\n%s", err, output)
+	}
+	dead := map[string]bool{}
+	for _, e := range deliveries.Events {
+		_, id, _ := strings.Cut(e.Event, "~orders~")
+		dead[id] = true
+	}
+	for _, id := range []string{"o-1", "o-2", "o-3", "o-4", "o-5"} {
+		if !dead[id] {
+			t.Errorf("%s is not among the dead letters %v", id, deliveries.Events)
+		}
+	}
+}
+
+// checkTakenID checks that the id i-1 still belongs to the stored event of the topic invoices, whose data is 1.
+func checkTakenID(t *testing.T, f *fleet.Fleet) {
+	t.Helper()
+	for _, c := range []struct {
+		name, topic, data string
+		code              int
+	}{
+		{"the stored event again", "invoices", "1", 0},
+		{"a different event with the taken id", "invoices", "2", 1},
+		{"the taken id in another topic", "receipts", "1", 0},
+	} {
+		if code, output := runCommand(t, f, "publish", c.topic, "--id", "i-1", "--data", c.data); code != c.code {
+			t.Errorf("publish %s: exit code %d, want %d:\n%s", c.name, code, c.code, output)
+		}
+	}
+	if ids := listKeys(t, f, "topics/invoices/"); !slices.Equal(ids, []string{"i-1"}) {
+		t.Errorf("invoices has the events %v, want only i-1", ids)
+	}
+	// The key taken/i-1 reserves the id across topics, so the event in receipts gets a suffix.
+	if ids := listKeys(t, f, "topics/receipts/"); len(ids) != 1 || !strings.HasPrefix(ids[0], "i-1-") {
+		t.Errorf("receipts has the events %v, want only i-1 with a suffix", ids)
+	}
+}
+
+// listKeys returns the sorted keys that etcd has below dir, relative to dir.
+func listKeys(t *testing.T, f *fleet.Fleet, dir string) []string {
+	t.Helper()
+	return slices.Sorted(maps.Keys(readValues(t, f, dir)))
+}
+
+// checkSavedValue checks that a handler of counter/c loads the value that a program saved with Resource.Save.
+func checkSavedValue(t *testing.T, f *fleet.Fleet) {
+	t.Helper()
+	const want int64 = 1<<53 + 1 // a float64 cannot represent this value
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	node, err := library.Open(ctx, library.Options{
+		ID: "reader", Etcd: clientv3.Config{Endpoints: f.Client.Endpoints()}, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer node.Close()
+	var got atomic.Int64
+	node.HandleFunc("counter", func(held context.Context, r *library.Resource) error {
+		var cursor int64
+		if err := r.Load(held, "cursor", &cursor); err != nil {
+			return err
+		}
+		got.Store(cursor)
+		cancel()
+		<-held.Done()
+		return nil
+	})
+	if err := node.Run(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		t.Errorf("the handler of counter/c loaded no value within %v", patience)
+	} else if got.Load() != want {
+		t.Errorf("the handler of counter/c loaded %d, want %d", got.Load(), want)
+	}
+}
+
+// checkAppliedResources checks that the three applied websockets run and that "drm apply" still owns them: --prune
+// removes the one that has no file, and no resource of another owner.
+func checkAppliedResources(t *testing.T, f *fleet.Fleet, o *surroundings) {
+	t.Helper()
+	o.until(t, "the applied websockets are not connected", func() bool {
+		return o.open["/filed-1"] == 1 && o.open["/filed-2"] == 1 && o.open["/filed-3"] == 1
+	})
+	dir := t.TempDir()
+	files := fstest.MapFS{}
+	for _, id := range []string{"filed-1", "filed-2"} {
+		files["websocket/"+id+".yaml"] = &fstest.MapFile{Data: []byte("url: ws://" + feed + "/" + id + "\n")}
+	}
+	if err := os.CopyFS(dir, files); err != nil {
+		t.Fatal(err)
+	}
+	code, output := runCommand(t, f, "apply", "--file", dir, "--prune")
+	want := []string{"filed-1", "filed-2", "listed-one", "listed-two", "plain"}
+	if got := listKeys(t, f, "resources/websocket/"); code != 0 || !slices.Equal(got, want) {
+		t.Errorf("drm apply --prune exited with %d and left %v, want 0 and %v:\n%s", code, got, want, output)
 	}
 }
 
@@ -101,8 +270,8 @@ func same(a, b []string) bool {
 	return slices.Equal(a, b)
 }
 
-// unpack writes the files of an archive below a folder.
-func unpack(t *testing.T, archive, dir string) {
+// unpack writes the files of an archive below a folder and returns their latest modification time.
+func unpack(t *testing.T, archive, dir string) (modified time.Time) {
 	t.Helper()
 	must := func(err error) {
 		if t.Helper(); err != nil {
@@ -117,9 +286,12 @@ func unpack(t *testing.T, archive, dir string) {
 	for files := tar.NewReader(plain); ; {
 		head, err := files.Next()
 		if errors.Is(err, io.EOF) {
-			return
+			return modified
 		}
 		must(err)
+		if head.ModTime.After(modified) {
+			modified = head.ModTime
+		}
 		path := filepath.Join(dir, filepath.FromSlash(head.Name))
 		if head.FileInfo().IsDir() {
 			must(os.MkdirAll(path, 0o700))
