@@ -24,12 +24,25 @@ import (
 // oldest is the first release that users may come from.
 const oldest = "fab449e"
 
-// A cluster is rolled from the oldest release to this version, and back, while it works: nothing is held twice, and
-// each goes on from whatever the other stored.
+// releases are the commits that users may upgrade from.
+var releases = []string{oldest, "698f37b"}
+
+// A cluster under load is rolled from each release to this version, and back. No resource is held twice, and each
+// version continues from the state that the other stored.
 func TestRoll(t *testing.T) {
 	t.Parallel()
-	long.Only(t) // the oldest release is compiled for it
-	before, err := fleet.BuildOf(oldest, t.TempDir(), buildFlags...)
+	long.Only(t) // each release is compiled for this test
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			rollCluster(t, release)
+		})
+	}
+}
+
+// rollCluster starts a cluster of release, replaces its nodes one by one with this version, and then rolls them back.
+func rollCluster(t *testing.T, release string) {
+	before, err := fleet.BuildOf(release, t.TempDir(), buildFlags...)
 	if errors.Is(err, fleet.ErrNoHistory) {
 		t.Skip(err)
 	}
@@ -39,7 +52,9 @@ func TestRoll(t *testing.T) {
 	const sockets, nodes = 60, 3
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	w.Program = before
-	w.Flags = slices.DeleteFunc(w.Flags, func(f string) bool { return f == fleet.Patient }) // which it doesn't know
+	if release == oldest { // that release has no --wait-for-etcd
+		w.Flags = slices.DeleteFunc(w.Flags, func(f string) bool { return f == fleet.Patient })
+	}
 	w.populate(nodes, sockets)
 	l := w.load()
 	w.must(w.Put(w.ctx, path(resourceID(0)), `{"url": 1}`)) // its last good spec keeps running
