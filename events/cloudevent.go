@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/internal/scan"
 )
@@ -54,7 +55,12 @@ func ReadHeaders(header map[string][]string, data []byte) (Event, error) {
 			e.ContentType = values[0]
 		}
 		if name, ok := strings.CutPrefix(name, "ce-"); ok && len(values) > 0 {
-			wrong = append(wrong, e.Set(name, unescape(values[0])))
+			value := unescape(values[0])
+			if !utf8.ValidString(value) {
+				wrong = append(wrong, fmt.Errorf("ce-%s is not valid UTF-8; send UTF-8, percent-encoded", name))
+				continue
+			}
+			wrong = append(wrong, e.Set(name, value))
 		}
 	}
 	return e, all(wrong)

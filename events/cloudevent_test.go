@@ -51,6 +51,17 @@ func TestAttributesAreReadFromHeaders(t *testing.T) {
 	}
 }
 
+// A ce- header that is not UTF-8, as it is or once decoded, is refused.
+func TestHeaderMustBeUTF8(t *testing.T) {
+	for _, name := range []string{"ce-id", "ce-subject", "ce-tenant"} {
+		for _, value := range []string{"caf\xe9", "caf%E9", "%C0%A0"} {
+			if e, err := ReadHeaders(map[string][]string{name: {value}}, nil); err == nil {
+				t.Errorf("%s: %q is read as %+v", name, value, e)
+			}
+		}
+	}
+}
+
 // The same event is known however it is written, and another one as well.
 func TestSameEvents(t *testing.T) {
 	read := func(members string) *Event {
