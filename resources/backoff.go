@@ -2,7 +2,6 @@ package resources
 
 import (
 	"cmp"
-	"errors"
 	"math/rand/v2"
 	"net/http"
 	"strconv"
@@ -80,12 +79,16 @@ func TooMany(status int) bool {
 	return status == http.StatusTooManyRequests || status == http.StatusTeapot
 }
 
-// RetryAfter reads the header Retry-After, in seconds or as a date. It is 0 if there is none, it is in the past or
-// malformed, and most at most: a server can't make us wait for longer.
+// RetryAfter reads the header Retry-After: seconds, with or without a fraction, or a date. The result is 0 if the header
+// is missing, malformed or in the past. It never exceeds most, so a server can't make us wait longer.
 func RetryAfter(h http.Header, now time.Time, most time.Duration) time.Duration {
 	s := strings.TrimSpace(h.Get("Retry-After"))
-	if seconds, err := strconv.ParseUint(s, 10, 64); err == nil || errors.Is(err, strconv.ErrRange) {
-		return time.Duration(min(seconds, uint64(most/time.Second))) * time.Second
+	if strings.Trim(s, "0123456789.") == "" {
+		seconds, _ := strconv.ParseFloat(s, 64) // 0 if malformed, infinite if too large
+		if seconds >= most.Seconds() {
+			return most
+		}
+		return time.Duration(seconds * float64(time.Second))
 	}
 	at, err := http.ParseTime(s)
 	if err != nil {
