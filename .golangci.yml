@@ -260,10 +260,9 @@ linters:
           allow:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
-            - github.com/drm-cluster/drm/internal/times$
+            - github.com/drm-cluster/drm/internal/build$
             - github.com/drm-cluster/drm/resources$
             - github.com/icholy/digest$
-            - golang.org/x/net/http/httpguts$
             - golang.org/x/net/http2$
         resources-redis-follows-redis:
           list-mode: strict

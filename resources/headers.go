@@ -29,6 +29,16 @@ func (h Headers) Check(own ...string) error {
 	return errors.Join(wrong...)
 }
 
+// Has reports whether there is a header with the name, in any letter case.
+func (h Headers) Has(name string) bool {
+	for own := range h {
+		if strings.EqualFold(own, name) {
+			return true
+		}
+	}
+	return false
+}
+
 // Read reads the secrets and returns what to send. Errors never hold a value.
 func (h Headers) Read() (http.Header, error) {
 	header := make(http.Header, len(h)+2)

@@ -29,7 +29,8 @@ func (h *httpSpec) check() error {
 	return errors.Join(
 		resources.WrongIf(h.Format == formatRaw && h.Batch.Max > 1, "batch.max",
 			`is above 1, but the format is "raw": only CloudEvents can be told apart in one request`),
-		h.Target.Check(&h.Network, "Content-Type"),
+		resources.WrongIf(h.Method == http.MethodGet, "method", "is GET, which has no body for the messages"),
+		h.Target.Check(&h.Network),
 		h.Network.Check(),
 	)
 }
@@ -38,7 +39,7 @@ func (h *httpSpec) open(set *Set) target {
 	return &poster{poster: set.clients.Open(&h.Target, h.Network, 0), spec: h}
 }
 
-// poster sends messages by HTTP POST, as CloudEvents in structured mode, one or a batch a request.
+// poster sends messages by HTTP, as CloudEvents in structured mode, one or a batch a request.
 type poster struct {
 	poster *post.Poster
 	spec   *httpSpec
@@ -68,15 +69,20 @@ func (p *poster) send(ctx context.Context, batch []Message) error {
 	ctx, cancel := resources.WithTimeout(ctx, time.Duration(p.spec.Timeout), p.spec.late())
 	defer cancel()
 	header := http.Header{}
-	header.Set("Content-Type", content)
+	if !p.spec.Headers.Has("Content-Type") {
+		header.Set("Content-Type", content)
+	}
 	header.Set(resources.FenceHeader, strconv.FormatInt(batch[0].Epoch, 10))
 	named := batch[0]
 	if len(batch) > 1 { // sent again, the batch may be another one
 		named.ID += "-" + batch[len(batch)-1].ID
 	}
 	answer, err := p.poster.Post(ctx, post.Message{ID: idOf(named), Header: header, Body: body})
-	if err != nil || answer.Status/100 == 2 {
+	switch {
+	case err != nil || answer.Accepted:
 		return err
+	case answer.Unclear != nil:
+		return fmt.Errorf("call %s: it answered %d: %w", resources.RedactURL(p.spec.URL), answer.Status, answer.Unclear)
 	}
 	failed := &answerError{
 		target:     resources.RedactURL(p.spec.URL),
@@ -112,7 +118,7 @@ func (p *poster) body(buffer *[]byte, batch []Message) (content string, body []b
 	return contentBatch, body, nil
 }
 
-// answerError is an answer other than 2xx.
+// answerError is an answer that did not accept the messages.
 type answerError struct {
 	target     string
 	status     int
@@ -121,7 +127,11 @@ type answerError struct {
 
 // Error names the target and the status.
 func (e *answerError) Error() string {
-	return fmt.Sprintf("call %s: it answered %d %s", e.target, e.status, http.StatusText(e.status))
+	text := fmt.Sprintf("call %s: it answered %d %s", e.target, e.status, http.StatusText(e.status))
+	if e.status/100 == 2 {
+		text += ", but success is false"
+	}
+	return text
 }
 
 // retryAfter is how long the target asked to be left alone.

@@ -159,9 +159,9 @@ func TestLogin(t *testing.T) {
 	} {
 		given.Store(0)
 		p := open(t, s.URL, `, "auth": {"type": "login", "url": "`+door.URL+`/login", "body": {"user": "ada", "password": "${secret:word}"}, "secrets": {"word": "h\"sh"}, `+auth+`}`, resources.Network{})
-		for _, status := range []int{401, 200, 200} {
-			if a, err := p.hello(t.Context()); err != nil || a.Status != status {
-				t.Errorf("%s: %+v, %v; want %d", auth, a, err, status)
+		for range 2 { // the first is refused, and sent again at once
+			if a, err := p.hello(t.Context()); err != nil || !a.Accepted {
+				t.Errorf("%s: %+v, %v", auth, a, err)
 			}
 		}
 		last := s.requests[len(s.requests)-1].Header
@@ -226,10 +226,8 @@ func TestTokens(t *testing.T) {
 		t.Errorf("asked as %s with %s", user, password)
 	}
 	refuse.Store(true)
-	for _, want := range []int{401, 200} {
-		if a, err := p.hello(t.Context()); err != nil || a.Status != want {
-			t.Errorf("%+v, %v", a, err)
-		}
+	if a, err := p.hello(t.Context()); err != nil || !a.Accepted {
+		t.Errorf("a 401 is not retried with a new token: %+v, %v", a, err)
 	}
 	p.tokens.until = time.Now().Add(-time.Second)
 	if _, err := p.hello(t.Context()); err != nil {

@@ -1,47 +1,55 @@
-// Package post sends HTTP requests to other people's servers on behalf of resources: what kinds and sinks share that
-// do.
+// Package post makes the HTTP requests of resources and sinks to other people's servers.
 //
-//	spec ──▶ Target ──Clients.Open──▶ Poster.Post: secrets, auth, signature ──▶ guard, TLS, proxy ──▶ server
+//	spec ──▶ Target ──Clients.Open──▶ Poster.Post: secrets, auth, signature ──▶ net/http ──▶ guard, TLS, proxy ──▶ server
 //	                                      │
 //	                                      ▼
-//	                    Answer, or an Error that tells whether it may have been sent
+//	                    Answer, or an Error that reports whether the server may have the request
 //
-// What is promised:
+// The package guarantees:
 //
-//   - A request is taken once at the most. Of one that Post makes it is known whether the server can have taken it; if
-//     not, it is made again on another connection (once.go). Go's HTTP client, which makes the others, sends some again
-//     on its own; none of these are such, whatever their headers.
-//   - Redirects of a POST are not followed: they would turn it into a GET without a body. Those of a GET are only if
-//     the caller says so (Fetch), under the same rules as the URL of the spec, and no credentials are passed on.
-//   - Not a byte of a body is sent once the context's Err is not nil, which may look at a clock.
-//   - An error without Sent set means that the server has not taken the request. With it, nobody on this side can know.
-//   - Time and memory are bounded whatever the server does: by the context, maxAnswer and maxHeader. Only the body of a
-//     Response is for the caller to bound.
-//   - Errors hold no secret and no query of a URL.
+//   - Every request is an ordinary one, made by net/http, with a User-Agent. The package only observes how much of the
+//     request was written (exchange.go).
+//   - The server gets a complete request at most once. Post repeats a request only if the server certainly has not
+//     processed it, or has asked for other credentials with a 401.
+//   - An Answer is Accepted only if the whole body was written.
+//   - An Error without Sent means that the server has no complete request. With Sent, the outcome is unknown.
+//   - Post follows no redirects. Fetch follows those of a GET if the caller asks for it, under the same rules as the URL
+//     of the spec, and passes no credentials to another origin.
+//   - No byte of a body is written once the context's Err, which may read a clock, is not nil.
+//   - Time and memory are bounded whatever the server does: by the context, maxAnswer and maxHeader. The caller bounds
+//     the body of a Response.
+//   - Errors contain no secret and no query of a URL.
 package post
 
 import (
-	"context"
-	"crypto/tls"
+	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"sync"
 	"time"
 
+	"golang.org/x/net/http2"
+
 	"github.com/drm-cluster/drm/resources"
 )
 
+// The values of Target.Connection. They choose how HTTP/1.1 connections are used; HTTP/2 always reuses them.
 const (
-	// maxConns is how many connections there may be to one host with the same settings: many resources share a
-	// target, and beyond this they wait for each other.
-	maxConns = 256
-	// maxIdle is how long a connection is kept unused: for less than any server keeps it, so that few end as they are
-	// used again.
-	maxIdle = time.Second
+	Fresh          = "fresh"           // one connection for each request
+	Reuse          = "reuse"           // keep-alive
+	ExpectContinue = "expect_continue" // keep-alive, and the body waits for "100 Continue"
+)
 
-	maxHeader = 64 << 10 // of an answer
+const (
+	// maxConns limits the concurrent requests to one host with the same settings.
+	maxConns = 256
+	// maxIdle is how long an unused connection is kept. Servers keep theirs longer, so they rarely close one just as it
+	// is reused.
+	maxIdle = time.Second
+	// continueTimeout is how long a body waits for "100 Continue" before it is sent anyway.
+	continueTimeout = time.Second
+	// maxHeader limits the headers of a response.
+	maxHeader = 64 << 10
 )
 
 // settings say how connections are made.
@@ -51,147 +59,105 @@ type settings struct {
 	ConnectTimeout time.Duration // from the name look-up to the end of the TLS handshake; 0: until the context ends
 }
 
-// Clients are what makes the HTTP requests of a node: a pool of connections for each settings in use. It may be used
-// concurrently.
+// Clients holds the connection pools of a node, one for each settings in use. It may be used concurrently.
 type Clients struct {
 	guard *resources.Guard
 
-	mu         sync.Mutex
-	transports map[pool]*http.Transport
-	lines      map[way]*line // of requests that must not be made twice
+	mu    sync.Mutex
+	pools map[poolKey]*pool
 }
 
-// pool tells settings apart. As text they don't show secrets.
-type pool struct {
+// poolKey identifies settings. Their text hides secrets, so the proxy's password is compared separately.
+type poolKey struct {
 	settings      string
 	proxyPassword resources.Secret
 }
 
-func poolOf(s settings) pool { return pool{fmt.Sprintf("%+v", s), s.Network.ProxyPassword} }
-
-// way tells lines apart.
-type way struct {
-	pool
-	scheme, addr string
+// pool holds the transports for one settings. They are used without an http.Client, which would follow redirects.
+type pool struct {
+	fetches *http.Transport   // for Fetch, Ask and logins; event streams occupy its connections for long
+	reused  *http.Transport   // for Reuse and ExpectContinue
+	http2   *http.Transport   // for Fresh, if the server chooses HTTP/2
+	single  *http.Transport   // for Fresh otherwise
+	hosts   map[string]*crowd // by host:port; guarded by Clients.mu
 }
 
-// NewClients returns Clients whose connections the guard judges; nil is the strictest. Close it when it is used no
-// more.
+// NewClients returns Clients whose connections the guard judges; nil is the strictest. Close it after use.
 func NewClients(guard *resources.Guard) *Clients {
 	if guard == nil {
 		guard = &resources.Guard{}
 	}
-	return &Clients{guard: guard, transports: map[pool]*http.Transport{}, lines: map[way]*line{}}
+	return &Clients{guard: guard, pools: map[poolKey]*pool{}}
 }
 
-// Close gives up connections that are not in use.
+// Close closes the idle connections.
 func (c *Clients) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, t := range c.transports {
-		t.CloseIdleConnections()
-	}
-	for _, l := range c.lines {
-		l.close()
+	for _, p := range c.pools {
+		for _, t := range []*http.Transport{p.fetches, p.reused, p.http2, p.single} {
+			t.CloseIdleConnections()
+		}
 	}
 }
 
-// transport returns the transport for the settings. It is used without an http.Client, which would follow redirects,
-// and take an answer whose Location is malformed for none. Transports are kept until Close; one without connections
-// costs a few hundred bytes.
-func (c *Clients) transport(s settings) *http.Transport {
-	key := poolOf(s)
+// findPool returns the pool for the settings. Pools are never removed; an idle one takes a few KiB.
+func (c *Clients) findPool(s settings) *pool {
+	key := poolKey{fmt.Sprintf("%+v", s), s.Network.ProxyPassword}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if t := c.transports[key]; t != nil {
-		return t
+	if p := c.pools[key]; p != nil {
+		return p
 	}
 	d := &dialer{settings: s, guard: c.guard}
+	p := &pool{fetches: newTransport(d), reused: newTransport(d), http2: newTransport(d), single: newTransport(d), hosts: map[string]*crowd{}}
+	p.fetches.MaxConnsPerHost = maxConns
+	p.http2.DialTLSContext = d.dialHTTP2
+	p.single.DialTLSContext, p.single.DisableKeepAlives = takeHandoff, true
+	c.pools[key] = p
+	return p
+}
+
+// findLimiter returns the limiter of concurrent requests to a host.
+func (c *Clients) findLimiter(p *pool, host string) *crowd {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if p.hosts[host] == nil {
+		p.hosts[host] = &crowd{}
+	}
+	return p.hosts[host]
+}
+
+func newTransport(d *dialer) *http.Transport {
 	t := &http.Transport{
-		DialContext:            d.dial,
+		DialContext:            d.dialPlain,
 		DialTLSContext:         d.dialTLS,
-		ForceAttemptHTTP2:      true,
-		MaxConnsPerHost:        maxConns,
 		MaxIdleConnsPerHost:    maxConns,
 		IdleConnTimeout:        maxIdle,
+		ExpectContinueTimeout:  continueTimeout,
 		MaxResponseHeaderBytes: maxHeader,
-		DisableCompression:     true, // decompressing is for whoever bounds what comes out of it
+		DisableCompression:     true, // callers decompress, because they bound the result
 	}
-	c.transports[key] = t
+	// The HTTP/2 client in Go 1.26 repeats a request after PROTOCOL_ERROR, although the server may have processed it.
+	// The clients of x/net and of Go 1.27 repeat only what RFC 9113, section 8.7, allows.
+	_, _ = http2.ConfigureTransports(t) //nolint:staticcheck // see above; it fails only if called twice
 	return t
 }
 
-// dialer makes the connections of one pool.
-type dialer struct {
-	settings
-	guard *resources.Guard
-}
-
-func (d *dialer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	ctx, cancel := d.limit(ctx)
-	defer cancel()
-	conn, err := d.guard.Connect(ctx, d.Network, network, addr)
-	if err != nil {
-		return nil, late(ctx, err)
+// roundTrip passes a request to the transport for a connection mode; the empty mode is for all but deliveries.
+//
+// Only the TLS handshake shows whether a server speaks HTTP/2, and "Connection: close" would end an HTTP/2 connection
+// too. A Fresh request therefore goes to the HTTP/2 transport first, which hands an HTTP/1.1 connection off unused.
+func (p *pool) roundTrip(mode string, req *http.Request) (*http.Response, error) {
+	switch {
+	case mode == "":
+		return p.fetches.RoundTrip(req)
+	case mode != Fresh:
+		return p.reused.RoundTrip(req)
+	case req.URL.Scheme == "https":
+		if resp, err := p.http2.RoundTrip(req); !errors.Is(err, errHTTP1) {
+			return resp, err
+		}
 	}
-	return plain{conn}, nil
-}
-
-// plain is a connection without TLS. net/http hands it bodies by ReadFrom, for each of which that of net.TCPConn makes
-// a buffer.
-type plain struct{ net.Conn }
-
-var copies = sync.Pool{New: func() any { return new([64 << 10]byte) }}
-
-// ReadFrom implements io.ReaderFrom.
-func (p plain) ReadFrom(r io.Reader) (int64, error) {
-	b := copies.Get().(*[64 << 10]byte)
-	defer copies.Put(b)
-	return io.CopyBuffer(struct{ io.Writer }{p.Conn}, r, b[:])
-}
-
-func (d *dialer) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
-	ctx, cancel := d.limit(ctx)
-	defer cancel()
-	conn, err := d.secure(ctx, network, addr)
-	return conn, late(ctx, err)
-}
-
-// limit bounds the making of one connection.
-func (d *dialer) limit(ctx context.Context) (context.Context, context.CancelFunc) {
-	if d.ConnectTimeout == 0 {
-		return ctx, func() {}
-	}
-	return context.WithTimeoutCause(ctx, d.ConnectTimeout, fmt.Errorf("no connection within %s (connect_timeout)", d.ConnectTimeout))
-}
-
-// secure connects and shakes hands.
-func (d *dialer) secure(ctx context.Context, network, addr string) (net.Conn, error) {
-	plain, err := d.guard.Connect(ctx, d.Network, network, addr)
-	if err != nil {
-		return nil, err
-	}
-	conn, err := d.TLS.Client(ctx, plain, addr, "h2", "http/1.1")
-	if err != nil {
-		_ = plain.Close()
-		return nil, err
-	}
-	return conn, nil
-}
-
-// speaks tells which protocol was agreed on over TLS.
-func speaks(c net.Conn) string {
-	secured, ok := c.(*tls.Conn)
-	if !ok {
-		return ""
-	}
-	return secured.ConnectionState().NegotiatedProtocol
-}
-
-// late puts the cause in the place of an error that says no more than that a deadline has passed.
-func late(ctx context.Context, err error) error {
-	if err != nil && ctx.Err() != nil {
-		return resources.Cause(ctx)
-	}
-	return err
+	return p.single.RoundTrip(req)
 }

@@ -68,6 +68,7 @@ func (p *Poster) sign(r *request) error {
 	if err != nil {
 		return fmt.Errorf("authenticate: %w", err)
 	}
+	r.header = r.header.Clone() // net/http may still read those of the refused request
 	r.header.Set("Authorization", proof.String())
 	return nil
 }

@@ -83,10 +83,11 @@ func (p *Poster) fetch(ctx context.Context, r Request, to *url.URL, trusted bool
 			_ = resp.Body.Close()
 			stop()
 		}
-		var err error
-		if resp, stop, err = p.send(ctx, send); err != nil {
+		next, x, err := p.send(ctx, &send)
+		if err != nil {
 			return 0, nil, err
 		}
+		resp, stop = next, x.end
 		return resp.StatusCode, resp.Header, nil
 	}
 	var err error

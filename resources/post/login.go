@@ -91,14 +91,20 @@ func (p *Poster) login(ctx context.Context) (value string, life time.Duration, e
 }
 
 func answered(a *Answer) loginAnswer {
-	said := loginAnswer{Data: resources.ParseData(a.Body), Headers: map[string]string{}}
-	for name, values := range a.Header {
-		said.Headers[strings.ToLower(name)] = strings.Join(values, ", ")
-	}
+	said := loginAnswer{Data: resources.ParseData(a.Body), Headers: flattenHeader(a.Header)}
 	var cookies []string
 	for _, c := range (&http.Response{Header: a.Header}).Cookies() {
 		cookies = append(cookies, c.Name+"="+c.Value)
 	}
 	said.Cookies = strings.Join(cookies, "; ")
 	return said
+}
+
+// flattenHeader returns headers as expressions see them: names in lower case, values joined by commas.
+func flattenHeader(h http.Header) map[string]string {
+	flat := make(map[string]string, len(h))
+	for name, values := range h {
+		flat[strings.ToLower(name)] = strings.Join(values, ", ")
+	}
+	return flat
 }

@@ -103,13 +103,6 @@ func (c *crowd) enter(ctx context.Context) error {
 	}
 }
 
-// busy is how many places are in use.
-func (c *crowd) busy() int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.used
-}
-
 // pressed tells whether a caller that has had its places since then is to let others have them.
 func (c *crowd) pressed(since time.Time) bool {
 	c.mu.Lock()
@@ -120,7 +113,7 @@ func (c *crowd) pressed(since time.Time) bool {
 // Places are what one caller has of the connections to its target, for requests that it prepares only when they can be
 // made. They belong to one goroutine.
 type Places struct {
-	crowd  *crowd // nil: the target's address is wrong, which each request will say
+	crowd  *crowd
 	n      int
 	since  time.Time // when the last ones came
 	shared time.Time // when others were let go first
@@ -130,11 +123,7 @@ type Places struct {
 
 // Places returns places of which there are none yet. Close them when no request is under way any more.
 func (p *Poster) Places() *Places {
-	places := &Places{come: make(chan struct{}, 1)}
-	if to, err := p.route(); err == nil {
-		places.crowd = &to.crowd
-	}
-	return places
+	return &Places{crowd: p.limiter(), come: make(chan struct{}, 1)}
 }
 
 // Count is how many there are.
@@ -146,11 +135,7 @@ func (p *Places) Ask(n int) bool {
 		return false
 	}
 	p.wait = &wait{n: min(n, maxTogether), come: p.come}
-	if p.crowd == nil {
-		p.come <- struct{}{}
-	} else {
-		p.crowd.ask(p.wait, p.n > 0 || time.Since(p.shared) < stint)
-	}
+	p.crowd.ask(p.wait, p.n > 0 || time.Since(p.shared) < stint)
 	select {
 	case <-p.come:
 		p.Came()
@@ -174,15 +159,13 @@ func (p *Places) Keep(n int) {
 	if p.n <= n {
 		return
 	}
-	if p.crowd != nil {
-		p.crowd.leave(p.n - n)
-	}
+	p.crowd.leave(p.n - n)
 	p.n = n
 }
 
 // Share does as Keep if others wait, and it is their turn. Call it when a request has ended.
 func (p *Places) Share(n int) {
-	if p.n > n && p.crowd != nil && p.crowd.pressed(p.since) {
+	if p.n > n && p.crowd.pressed(p.since) {
 		p.withdraw() // so that all are asked for together next time
 		p.Keep(n)
 		p.shared = time.Now()
@@ -196,7 +179,7 @@ func (p *Places) Close() {
 }
 
 func (p *Places) withdraw() {
-	if p.wait != nil && p.crowd != nil {
+	if p.wait != nil {
 		p.crowd.withdraw(p.wait)
 	}
 	p.wait = nil

@@ -97,7 +97,7 @@ func TestPlacesAreGivenBack(t *testing.T) {
 	for _, each := range p {
 		each.Close()
 	}
-	if c.busy() != maxConns-1 || len(c.fresh)+len(c.spent) > 0 {
-		t.Errorf("%d places are in use, and %d wait; want %d and none", c.busy(), len(c.fresh)+len(c.spent), maxConns-1)
+	if c.used != maxConns-1 || len(c.fresh)+len(c.spent) > 0 {
+		t.Errorf("%d places are in use, and %d wait; want %d and none", c.used, len(c.fresh)+len(c.spent), maxConns-1)
 	}
 }

@@ -1,11 +1,13 @@
 package post
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
-	"net/url"
+	"slices"
 	"sync"
 	"time"
 
@@ -44,14 +46,44 @@ func (e *Endpoint) CheckURL(n *resources.Network, field, raw string) error {
 // Address returns the url with its secrets.
 func (e *Endpoint) Address() (string, error) { return e.Secrets.FillURL(e.URL) }
 
-// Target is an endpoint to post to, in the same fields for all that do. Begin with DefaultTarget.
+// Target is an endpoint that messages are delivered to. Webhooks and sinks share its fields. Begin with DefaultTarget.
 type Target struct {
 	Endpoint
-	Signing Signing `json:"signing"`
+	Method     string                               `json:"method" oneof:"POST PUT PATCH DELETE GET"`       // empty: POST
+	Connection string                               `json:"connection" oneof:"fresh reuse expect_continue"` // empty: Reuse
+	Success    resources.Expression[response, bool] `json:"success"`                                        // empty: any 2xx
+	Signing    Signing                              `json:"signing"`
 }
 
-// DefaultTarget returns what holds for the fields that a spec leaves out.
-func DefaultTarget() Target { return Target{Signing: DefaultSigning()} }
+// response is the environment of a success expression.
+type response struct {
+	Status  int               `expr:"status"`
+	Headers map[string]string `expr:"headers"` // names in lower case
+	Body    string            `expr:"body"`
+	Data    any               `expr:"data"` // the body as JSON; text if it is not JSON
+}
+
+// DefaultTarget returns the defaults of the fields that a spec leaves out.
+func DefaultTarget() Target {
+	return Target{Method: http.MethodPost, Connection: Reuse, Signing: DefaultSigning()}
+}
+
+// judgeAnswer sets a.Accepted and a.Unclear.
+func (t *Target) judgeAnswer(a *Answer) {
+	ok := a.Status/100 == 2
+	if t.Success.Empty() {
+		a.Accepted = ok
+		return
+	}
+	accepted, err := t.Success.Eval(response{a.Status, flattenHeader(a.Header), string(a.Body), resources.ParseData(a.Body)})
+	if a.cut && (t.Success.Uses("body") || t.Success.Uses("data")) {
+		accepted, err = false, errors.New("the body is incomplete, or larger than 64 KiB")
+	}
+	a.Accepted = accepted
+	if ok && err != nil {
+		a.Unclear = fmt.Errorf("evaluate success: %w", err)
+	}
+}
 
 // Check says what is wrong with a target, as Endpoint.Check does.
 func (t *Target) Check(n *resources.Network, own ...string) error {
@@ -59,92 +91,98 @@ func (t *Target) Check(n *resources.Network, own ...string) error {
 	return errors.Join(t.Endpoint.Check(n, own...), t.Signing.check())
 }
 
-// Poster posts to one target. It may be used concurrently.
+// Poster makes requests to one target. It may be used concurrently.
 type Poster struct {
-	target    *Target
-	network   resources.Network
-	transport *http.Transport
-	tokens    tokens
-	proofs    proofs
-	route     func() (route, error) // to the target
-	next      chan struct{}         // has room for the one request that waits for the line
+	target  *Target
+	network resources.Network
+	pool    *pool
+	limiter func() *crowd // of the target's host
+	next    chan struct{} // has room for the one request that waits for the limiter
+	tokens  tokens
+	proofs  proofs
 }
 
 // Open returns a Poster. It connects to nothing yet.
 func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Duration) *Poster {
-	s := settings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout}
+	pool := c.findPool(settings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout})
 	return &Poster{
-		target: t, network: n, transport: c.transport(s), tokens: tokens{turn: make(chan struct{}, 1)}, next: make(chan struct{}, 1),
-		route: sync.OnceValues(func() (route, error) { return c.route(t.URL, s) }),
+		target: t, network: n, pool: pool, tokens: tokens{turn: make(chan struct{}, 1)}, next: make(chan struct{}, 1),
+		limiter: sync.OnceValue(func() *crowd { return c.findLimiter(pool, resources.HostOf(t.URL)) }),
 	}
 }
 
-// Message is what to post.
+// Message is a message to deliver.
 type Message struct {
-	ID     string // goes along as webhook-id, and is signed
+	ID     string // sent as webhook-id, and signed
+	URL    string // replaces the target's URL, whose host and port it must have
 	Header http.Header
-	Body   []byte // read by nobody when Post has returned
-	Placed bool   // the caller has one of its Places for it
+	Body   []byte // not read after Post has returned
+	Placed bool   // the caller has reserved one of its Places for the message
+	Once   bool   // a 401 is final, even if there are new credentials
 }
 
-// Post makes one request, and returns the answer, whatever it is, or an *Error. It adds the target's headers,
-// credentials and signature to those of the message, which win over the target's.
+// Post delivers a message and returns the answer, whatever its status, or an *Error. It adds the target's headers,
+// credentials and signature. The message's headers win over the target's. After a 401, Post
+// sends the message once more if it can get other credentials.
 func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
+	if !m.Placed {
+		if err := p.enter(ctx); err != nil {
+			return nil, p.failed(p.target.URL, err, false)
+		}
+		defer p.limiter().leave(1)
+	}
 	header, err := p.header(ctx, m.Header)
 	if err != nil {
 		return nil, p.failed(p.target.URL, err, false)
 	}
-	if err := p.target.Signing.sign(header, m.ID, time.Now(), m.Body); err != nil {
-		return nil, p.failed(p.target.URL, err, false)
+	answer, err := p.deliver(ctx, m, header)
+	if err != nil || answer.Accepted || answer.Status != http.StatusUnauthorized || m.Once {
+		return answer, err
 	}
-	to, err := p.target.Address()
-	if err != nil {
-		return nil, p.failed(p.target.URL, err, false)
-	}
-	r := request{method: http.MethodPost, url: to, header: header, body: m.Body, placed: m.Placed}
-	return p.authorized(ctx, &r, p.once)
-}
-
-// once makes a request that must not be made twice.
-func (p *Poster) once(ctx context.Context, r *request) (*Answer, error) {
-	if err := resources.Cause(ctx); err != nil {
-		return nil, p.failed(r.url, err, false)
-	}
-	to, err := p.route()
-	if err != nil {
-		return nil, p.failed(r.url, err, false)
-	}
-	if !r.placed {
-		if err := p.enter(ctx, to.line); err != nil {
-			return nil, p.failed(r.url, err, false)
+	renewed, _ := p.header(ctx, m.Header) // after an error the 401 stands, and the next attempt reports the error
+	for name, values := range renewed {
+		if !slices.Equal(values, header[name]) {
+			return p.deliver(ctx, m, renewed)
 		}
-		defer to.crowd.leave(1)
-	}
-	r.path = to.path
-	if r.url != p.target.URL { // it has secrets, which may be others by now
-		u, err := url.Parse(r.url)
-		if err != nil {
-			return nil, p.failed(r.url, err, false)
-		}
-		r.path = u.RequestURI()
-	}
-	answer, sent, err := to.once(ctx, r)
-	if err != nil {
-		return nil, p.failed(r.url, err, sent)
 	}
 	return answer, nil
 }
 
-// enter returns once a request may go on a line. Of each Poster one request at a time waits for that, so that who has
-// many to make doesn't keep others from their first.
-func (p *Poster) enter(ctx context.Context, l *line) error {
+// deliver signs a message, sends it with the header, and judges the answer.
+func (p *Poster) deliver(ctx context.Context, m Message, header http.Header) (*Answer, error) {
+	t := p.target
+	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse)}
+	var err error
+	if r.url, err = t.Secrets.FillURL(cmp.Or(m.URL, t.URL)); err == nil {
+		err = t.Signing.sign(header, m.ID, time.Now(), m.Body)
+	}
+	if m.URL != "" && resources.HostOf(m.URL) != resources.HostOf(t.URL) {
+		err = errors.New("the url of the message names another host")
+	}
+	if err != nil {
+		return nil, p.failed(t.URL, err, false)
+	}
+	a, err := p.authorized(ctx, &r)
+	if err != nil {
+		return nil, err
+	}
+	if t.judgeAnswer(a); !a.request.written && (a.Accepted || a.Unclear != nil) {
+		return nil, p.failed(r.url, fmt.Errorf("it answered %d before the body was sent, so it does not have the message%s",
+			a.Status, map[string]string{ExpectContinue: `; set connection to "fresh" for this receiver`}[r.mode]), a.request.sent)
+	}
+	return a, nil
+}
+
+// enter waits for the host's limiter. Only one request of each Poster waits there, so that a Poster with many requests
+// doesn't starve the others.
+func (p *Poster) enter(ctx context.Context) error {
 	select {
 	case p.next <- struct{}{}:
 	case <-ctx.Done():
 		return resources.Cause(ctx)
 	}
 	defer func() { <-p.next }()
-	return l.crowd.enter(ctx)
+	return p.limiter().enter(ctx)
 }
 
 // Ask makes one request without a body to another URL of the same spec, with the target's headers and credentials.
@@ -157,7 +195,7 @@ func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*An
 	if err != nil {
 		return nil, p.failed(to, err, false)
 	}
-	return p.authorized(ctx, &request{method: method, url: filled, header: header}, p.do)
+	return p.authorized(ctx, &request{method: method, url: filled, header: header})
 }
 
 // Header returns the target's headers and credentials as of now, for a request that is made by other means, such as a
@@ -189,13 +227,12 @@ func (p *Poster) header(ctx context.Context, more http.Header) (http.Header, err
 	return header, nil
 }
 
-// authorized makes a request in one way or another, with the proof that the server wants, and sees to it that a token
-// that was refused is not used again.
-func (p *Poster) authorized(ctx context.Context, r *request, try func(context.Context, *request) (*Answer, error)) (*Answer, error) {
+// authorized makes a request with digest authentication if the server asks for it, and discards a refused token.
+func (p *Poster) authorized(ctx context.Context, r *request) (*Answer, error) {
 	var answer *Answer
 	err := p.prove(r, func() (int, http.Header, error) {
 		var err error
-		if answer, err = try(ctx, r); err != nil {
+		if answer, err = p.do(ctx, r); err != nil {
 			return 0, nil, err
 		}
 		return answer.Status, answer.Header, nil

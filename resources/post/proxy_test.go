@@ -152,7 +152,7 @@ func TestPools(t *testing.T) {
 	to := target(t, "http://x.example", "")
 	other := *to
 	other.TLS.ServerName = "y.example"
-	pool := func(to *Target, n resources.Network) *http.Transport { return clients.Open(to, n, 1).transport }
+	pool := func(to *Target, n resources.Network) *pool { return clients.Open(to, n, 1).pool }
 	same := pool(to, resources.Network{Ports: []int{80}}) == pool(target(t, "http://y.example", ""), resources.Network{Ports: []int{80}})
 	differ := pool(to, resources.Network{}) != pool(&other, resources.Network{}) &&
 		pool(to, resources.Network{ProxyPassword: resources.Literal("a")}) != pool(to, resources.Network{ProxyPassword: resources.Literal("b")})

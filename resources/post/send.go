@@ -2,110 +2,154 @@ package post
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
-	"net/http/httptrace"
 	"net/url"
-	"sync"
-	"sync/atomic"
+	"slices"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/build"
 	"github.com/drm-cluster/drm/resources"
 )
 
 const (
-	maxAnswer = 64 << 10    // what is read of an answer at the most, so that its connection can be used again
-	maxLinger = time.Second // for how long; its status has already said what matters
+	// maxAnswer limits how much of a response body is read.
+	maxAnswer = 64 << 10
+	// maxLinger limits each wait for a server that has begun its response.
+	maxLinger = time.Second
+	// maxTries limits the connections on which a request is tried while the server certainly has not processed it.
+	maxTries = 10
 )
 
-// Answer is what a server answered.
+// userAgent is sent with requests that have no User-Agent of their own.
+var userAgent = []string{"drm/" + build.This().Version}
+
+// Answer is a server's response.
 type Answer struct {
 	Status int
 	Header http.Header
-	Body   []byte // at most its first 64 KiB, and what came of it within a second
+	Body   []byte // at most the first 64 KiB; unless the target has a success expression, only what came within a second
+
+	// Accepted reports whether the receiver took the message: by the target's success expression, or else by a 2xx
+	// status. Only Post sets it.
+	Accepted bool
+	// Unclear is set if the status is 2xx but the success expression can't decide. The receiver may have the message.
+	Unclear error
+
+	cut     bool // Body is incomplete
+	request progress
 }
 
-// Error tells why there is no answer.
+// Error is the reason why there is no answer.
 type Error struct {
 	URL string // without query
 	Err error  // no secrets
-	// Sent tells that the server may have the request, and may have acted upon it. If it is not set, it has not.
+	// Sent reports whether the server may have the complete request, and may have acted on it.
 	Sent bool
 }
 
-// Error names the URL and what happened.
+// Error names the URL and the reason.
 func (e *Error) Error() string { return fmt.Sprintf("call %s: %v", e.URL, e.Err) }
 
-// Unwrap returns what happened.
+// Unwrap returns the reason.
 func (e *Error) Unwrap() error { return e.Err }
 
-var errAnswered = errors.New("the answer came before the request was sent")
-
-// request is one request, with all its headers.
+// request is one request with all its headers.
 type request struct {
 	method, url string
 	header      http.Header
-	body        []byte // of a POST
-	path        string // as HTTP/1.1 has it; of a request that is made once
-	placed      bool   // the caller has seen to it that there is room
+	body        []byte
+	mode        string // Target.Connection for a delivery, otherwise empty
 }
 
-// do makes a request once, and returns when the answer's status is known and some of its body was read.
+// expects reports whether the body waits for "100 Continue".
+func (r *request) expects() bool { return r.mode == ExpectContinue && len(r.body) > 0 }
+
+// repeatable reports whether net/http may send the request again, even if the server has processed it.
+func (r *request) repeatable() bool {
+	return r.mode == "" && (r.method == http.MethodGet || r.method == http.MethodOptions)
+}
+
+// do makes a request and reads the start of the response body.
 func (p *Poster) do(ctx context.Context, r *request) (*Answer, error) {
-	resp, stop, err := p.send(ctx, *r)
+	resp, x, err := p.send(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	defer stop()
-	return read(resp, stop), nil
-}
-
-// read reads some of an answer's body, for a while; stop cuts it off.
-func read(resp *http.Response, stop func()) *Answer {
+	defer x.end()
 	defer resp.Body.Close()
-	answer := &Answer{Status: resp.StatusCode, Header: resp.Header}
-	if answer.Status == http.StatusSwitchingProtocols {
-		return answer // what follows is no body, and does not end with the context
+	if x.expects() && !x.snapshot().declined() {
+		x.awaitWrite()
 	}
-	timer := time.AfterFunc(maxLinger, stop)
-	defer timer.Stop()
-	answer.Body, _ = io.ReadAll(io.LimitReader(resp.Body, maxAnswer)) // cut short or not
-	return answer
+	a := &Answer{Status: resp.StatusCode, Header: resp.Header}
+	if resp.ContentLength != 0 && a.Status != http.StatusSwitchingProtocols { // after 101 comes no body, and no end
+		if r.mode == "" || p.target.Success.Empty() {
+			defer time.AfterFunc(maxLinger, x.end).Stop()
+		}
+		a.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+		a.Body, a.cut = a.Body[:min(len(a.Body), maxAnswer)], err != nil || len(a.Body) > maxAnswer
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.finished, x.closed = !a.cut, true
+	a.request = x.progress
+	return a, nil
 }
 
-// send makes a request once, and returns when the answer's status is known. Its body is to be closed; stop cuts it off,
-// and is to be called in the end.
-func (p *Poster) send(ctx context.Context, r request) (resp *http.Response, stop context.CancelFunc, err error) {
-	if err := resources.Cause(ctx); err != nil {
-		return nil, nil, p.failed(r.url, err, false)
+// send makes a request and returns when the status is known. The caller closes the response body and ends the exchange.
+//
+// A request is tried on another connection only if the server certainly has not processed it: a kept connection ended
+// before the request was written, or an HTTP/2 server sent GOAWAY or REFUSED_STREAM.
+func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchange, error) {
+	if r.header["User-Agent"] == nil {
+		r.header["User-Agent"] = userAgent
 	}
-	answered, cancel := context.WithCancel(ctx)
-	sending := &body{ctx: ctx, rest: r.body}
-	stop = func() {
-		cancel()
-		sending.end()
+	if r.expects() {
+		r.header.Set("Expect", "100-continue")
 	}
-	var sent atomic.Bool
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }}
-	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(answered, trace), r.method, r.url, nil)
-	if err != nil {
-		stop()
-		return nil, nil, p.failed(r.url, err, false)
+	for try := 1; ; try++ {
+		if err := resources.Cause(ctx); err != nil {
+			return nil, nil, p.failed(r.url, err, false)
+		}
+		x, req, err := newExchange(ctx, r)
+		if err == nil {
+			var resp *http.Response
+			if resp, err = p.pool.roundTrip(r.mode, req); err == nil {
+				return resp, x, nil
+			}
+		}
+		x.end()
+		state := x.snapshot()
+		unprocessed := state.resend && !state.http1
+		switch {
+		case unprocessed:
+			err = errors.New("the server closed the connection, or refused the stream, before it looked at the request")
+		case state.resend:
+			err = errResend
+		}
+		sent := state.sent && !unprocessed && !isCertificateAlert(err)
+		if sent || !unprocessed && !state.reused || try == maxTries {
+			return nil, nil, p.failed(r.url, preferCause(ctx, err), sent)
+		}
 	}
-	req.Header = r.header
-	if r.method == http.MethodPost {
-		req.Body, req.ContentLength = sending, int64(len(r.body))
-	}
-	if resp, err = p.transport.RoundTrip(req); err != nil {
-		stop()
-		return nil, nil, p.failed(r.url, err, sent.Load())
-	}
-	return resp, stop, nil
 }
 
-// failed makes an Error; that of a malformed URL would hold it as a whole, and with it its secrets.
+// certificateAlerts are the TLS alerts that refuse a client's certificate (RFC 8446, section 6.2).
+var certificateAlerts = []tls.AlertError{42, 43, 44, 45, 46, 48, 49, 116}
+
+// isCertificateAlert reports whether the server refused the client's certificate, and so has read no request. With TLS
+// 1.3 that alert arrives after the handshake, when the request may already be written.
+func isCertificateAlert(err error) bool {
+	var op *net.OpError
+	return errors.As(err, &op) &&
+		slices.ContainsFunc(certificateAlerts, func(a tls.AlertError) bool { return a.Error() == op.Err.Error() })
+}
+
+// failed returns an Error. It unwraps a url.Error, which would show the whole URL with its secrets.
 func (p *Poster) failed(to string, err error, sent bool) error {
 	var whole *url.Error
 	if errors.As(err, &whole) {
@@ -113,42 +157,3 @@ func (p *Poster) failed(to string, err error, sent bool) error {
 	}
 	return &Error{URL: p.target.Secrets.RedactURL(to), Err: resources.ExplainTLS(err), Sent: sent}
 }
-
-// body is the body of a request. It gives nothing any more when the context's Err, which may look at a clock, is not
-// nil, and so fences a process that wakes up from a pause: a request without the whole body is none. Being no type that
-// net/http knows, it is not rewound, and an empty one not left out: such requests may be sent again.
-type body struct {
-	ctx context.Context
-
-	mu   sync.Mutex // net/http may read on when the answer is there
-	rest []byte
-	over bool
-}
-
-// Read implements io.Reader.
-func (b *body) Read(to []byte) (int, error) {
-	if err := resources.Cause(b.ctx); err != nil {
-		return 0, err
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	switch {
-	case b.over:
-		return 0, errAnswered
-	case len(b.rest) == 0:
-		return 0, io.EOF
-	}
-	n := copy(to, b.rest)
-	b.rest = b.rest[n:]
-	return n, nil
-}
-
-// end sees to it that the memory is read no more.
-func (b *body) end() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.over, b.rest = true, nil
-}
-
-// Close implements io.Closer.
-func (b *body) Close() error { return nil }

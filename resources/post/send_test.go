@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/drm-cluster/drm/resources"
 )
@@ -50,42 +49,22 @@ func TestBodyIsTheCallersAgain(t *testing.T) {
 	}
 }
 
-// An answer's body is not waited for once the right to hold the resource has ended: its status has said what matters.
-func TestNoBodyIsWaitedForAfterTheEnd(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		here, there := net.Pipe()
-		defer there.Close()
-		c := newConn(here)
-		c.most = maxHeader
-		go func() { _, _ = io.WriteString(there, "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n") }()
-		resp, _, err := c.answer()
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		begin := time.Now()
-		if a := c.finish(ctx, resp); a.Status != 200 || time.Since(begin) != 0 {
-			t.Errorf("it answered %d after %v; want 200 at once", a.Status, time.Since(begin))
-		}
-	})
-}
-
 // Who has many requests to make to a host that takes no more for now doesn't keep others from their first.
 func TestOneOfManyWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &line{}
-		l.crowd.ask(&wait{n: maxConns, come: make(chan struct{}, 1)}, false)
+		c := &crowd{}
+		limiter := func() *crowd { return c }
+		c.ask(&wait{n: maxConns, come: make(chan struct{}, 1)}, false)
 		var order []string
 		enter := func(name string, p *Poster, ctx context.Context) {
 			go func() {
-				if p.enter(ctx, l) == nil {
+				if p.enter(ctx) == nil {
 					order = append(order, name)
 				}
 			}()
 			synctest.Wait()
 		}
-		many, one := &Poster{next: make(chan struct{}, 1)}, &Poster{next: make(chan struct{}, 1)}
+		many, one := &Poster{limiter: limiter, next: make(chan struct{}, 1)}, &Poster{limiter: limiter, next: make(chan struct{}, 1)}
 		ctx, cancel := context.WithCancel(t.Context())
 		enter("given up", many, ctx)
 		cancel()
@@ -94,7 +73,7 @@ func TestOneOfManyWaits(t *testing.T) {
 		}
 		enter("one", one, t.Context())
 		for range 4 {
-			l.crowd.leave(1)
+			c.leave(1)
 			synctest.Wait()
 		}
 		if got := strings.Join(order, " "); got != "many one many many" {

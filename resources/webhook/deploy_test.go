@@ -74,8 +74,8 @@ func (d *desk) Close() error {
 	return nil
 }
 
-// A receiver that is deployed anew in good order leaves nothing in doubt: there is always an instance that takes
-// connections, the one before answers what has come and closes what is idle.
+// With expect_continue, a rolling deploy of a Go server leaves nothing in doubt, although Shutdown may drop a request that
+// it has just read.
 func TestARollingDeploy(t *testing.T) {
 	t.Parallel()
 	rec := receive(t, status(http.StatusNoContent))
@@ -123,7 +123,7 @@ func TestARollingDeploy(t *testing.T) {
 		_ = server.Close()
 		running.Wait()
 	})
-	burst(t, senderTo(t, "http://"+front.Addr().String(), ""), deploy, rec.counts)
+	burst(t, senderTo(t, "http://"+front.Addr().String(), `, "connection": "expect_continue"`), deploy, rec.counts)
 }
 
 // nginx closes a connection after so many requests, and all of them, in its own time, when it is told to read its

@@ -68,15 +68,9 @@ func (p *pace) slow(every time.Duration) {
 // introduce says for whom an event is sent to a receiver that was asked for leave. The headers of the spec may have
 // another name for that.
 func (s *sender) introduce(h http.Header) {
-	if s.spec.Validate == validateNone {
-		return
+	if s.spec.Validate != validateNone && !s.spec.Target.Headers.Has(headerOrigin) {
+		h.Set(headerOrigin, s.origin)
 	}
-	for name := range s.spec.Headers {
-		if http.CanonicalHeaderKey(name) == headerOrigin {
-			return
-		}
-	}
-	h.Set(headerOrigin, s.origin)
 }
 
 // validate asks the receiver for leave to send it events. It returns how long to leave between two at the least: 0 if
@@ -86,7 +80,7 @@ func (s *sender) validate(ctx context.Context, epoch int64) (time.Duration, erro
 	defer cancel()
 	h := http.Header{}
 	s.about(h, "", epoch)
-	own, err := s.spec.Headers.Read()
+	own, err := s.spec.Target.Headers.Read()
 	if err != nil {
 		return 0, fmt.Errorf("ask for leave to send: %w", err)
 	}

@@ -162,7 +162,7 @@ func (s *spec) copyTarget() post.Target {
 	own, err := url.Parse(s.URL)
 	to, wrong := url.Parse(s.DeadLetter.URL)
 	if err == nil && wrong == nil && post.SameOrigin(own, to) {
-		target = s.Target
+		target.Endpoint = s.Endpoint
 	}
 	target.URL, target.Signing = s.DeadLetter.URL, s.Signing
 	return target
@@ -190,7 +190,7 @@ func (h *heldHook) postOnce(poster *post.Poster, m post.Message) error {
 	ctx, cancel := context.WithTimeout(h.ctx, time.Duration(h.spec.Timeout))
 	defer cancel()
 	answer, err := poster.Post(ctx, m)
-	if err == nil && answer.Status/100 != 2 {
+	if err == nil && !answer.Accepted {
 		err = fmt.Errorf("it answered %d", answer.Status)
 	}
 	return err

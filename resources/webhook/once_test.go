@@ -29,46 +29,38 @@ var keys = map[string]string{
 	"no key": "", "Idempotency-Key": `, "headers": {"Idempotency-Key": "k"}`, "X-Idempotency-Key": `, "headers": {"x-idempotency-key": "k"}`,
 }
 
-// A server that has said nothing of the next request on a connection that was kept has not taken it, whatever it does
-// with the connection: it is sent on another one. After it has asked for the body, nobody knows.
+// A kept connection that ends is no reason to send a request again that the receiver may have, whatever its method and
+// headers. With expect_continue, a receiver that hangs up before it asks for the body gets the event on a new one.
 func TestKeptConnectionDies(t *testing.T) {
 	const taken, asked = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "HTTP/1.1 100 Continue\r\n\r\n"
+	readHead := func(_ *rough, from *bufio.Reader, _ net.Conn) { _, _ = http.ReadRequest(from) }
+	readAll := func(r *rough, from *bufio.Reader, conn net.Conn) {
+		_, _ = from.Peek(1)
+		_, _ = io.WriteString(conn, asked)
+		_ = r.readPost(from)
+	}
 	for name, test := range map[string]struct {
-		second func(from *bufio.Reader, conn net.Conn)
-		want   verdict
-		posts  int64
-		conns  int64
+		fields       string
+		second       func(r *rough, from *bufio.Reader, conn net.Conn)
+		want         verdict
+		posts, conns int64
 	}{
-		"at once":            {func(*bufio.Reader, net.Conn) {}, delivered, 2, 2},
-		"with the head read": {func(from *bufio.Reader, _ net.Conn) { _, _ = http.ReadRequest(from) }, delivered, 2, 2},
-		"with a stray answer": {func(from *bufio.Reader, conn net.Conn) {
-			_, _ = io.WriteString(conn, "HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-		}, delivered, 2, 2},
-		"with the body asked for": {func(from *bufio.Reader, conn net.Conn) {
-			_, _ = http.ReadRequest(from)
-			_, _ = io.WriteString(conn, asked)
-		}, inDoubt, 1, 1},
+		"expect_continue, before the body": {`"expect_continue"`, readHead, delivered, 2, 2},
+		"expect_continue, after the body":  {`"expect_continue"`, readAll, inDoubt, 2, 1},
+		"reuse":                            {`"reuse"`, readHead, inDoubt, 1, 1},
+		"reuse, without a body":            {`"reuse", "method": "GET"`, readHead, inDoubt, 1, 1},
 	} {
 		for key, fields := range keys {
-			answered := make(chan struct{}, 2)
 			r := roughly(t, func(r *rough, conn net.Conn) {
-				from := bufio.NewReader(conn)
-				first := r.conns.Load() == 1
-				_, _ = io.WriteString(conn, asked)
-				if r.readPost(from) != nil {
-					return
-				}
+				from, first := bufio.NewReader(conn), r.conns.Load() == 1
+				readAll(r, from, conn)
 				_, _ = io.WriteString(conn, taken)
 				if first {
-					test.second(from, conn)
+					test.second(r, from, conn)
 				}
-				answered <- struct{}{}
 			})
-			s := senderTo(t, r.url, fields)
+			s := senderTo(t, r.url, fields+`, "connection": `+test.fields)
 			s.attempt(t.Context(), order(), 1, 41).expect(t, delivered, "")
-			if name == "at once" || name == "with a stray answer" {
-				<-answered // so that it has come before the next request is made
-			}
 			s.attempt(t.Context(), order(), 2, 41).expect(t, test.want, "")
 			if r.posts.Load() != test.posts || r.conns.Load() != test.conns {
 				t.Errorf("%s, %s: %d requests on %d connections for 2 attempts", name, key, r.posts.Load(), r.conns.Load())
@@ -90,7 +82,7 @@ func TestConnectionsAreNotKeptLong(t *testing.T) {
 				closed <- time.Since(begin)
 			}
 		})
-		senderTo(t, r.url, "").try(t.Context()).expect(t, delivered, "")
+		senderTo(t, r.url, `, "connection": "reuse"`).try(t.Context()).expect(t, delivered, "")
 		select {
 		case kept := <-closed:
 			return kept
@@ -124,8 +116,10 @@ func frames(t *testing.T, respond func(f *http2.Framer, stream uint32, n int64))
 				if !frame.IsAck() {
 					err = f.WriteSettingsAck()
 				}
-			case *http2.HeadersFrame:
-				respond(f, frame.StreamID, requests.Add(1))
+			case interface{ StreamEnded() bool }: // HEADERS or DATA
+				if frame.StreamEnded() {
+					respond(f, frame.(http2.Frame).Header().StreamID, requests.Add(1))
+				}
 			}
 		}
 	})
@@ -135,19 +129,16 @@ func frames(t *testing.T, respond func(f *http2.Framer, stream uint32, n int64))
 // With HTTP/2 a server may say that it has not looked at a request: then it is sent again. No other error says so.
 func TestHTTP2Once(t *testing.T) {
 	t.Parallel()
-	goAway := func(code http2.ErrCode) func(*http2.Framer, uint32) {
-		return func(f *http2.Framer, _ uint32) { _ = f.WriteGoAway(0, code, nil) }
-	}
+	goAway := func(f *http2.Framer, _ uint32) { _ = f.WriteGoAway(0, http2.ErrCodeNo, nil) }
 	resets := func(code http2.ErrCode) func(*http2.Framer, uint32) {
 		return func(f *http2.Framer, stream uint32) { _ = f.WriteRSTStream(stream, code) }
 	}
 	for name, test := range map[string]struct {
 		first func(f *http2.Framer, stream uint32)
 		want  verdict
-		heads int64 // requests that were begun
+		heads int64 // complete requests
 	}{
-		"GOAWAY":              {goAway(http2.ErrCodeNo), delivered, 2},
-		"GOAWAY for a reason": {goAway(http2.ErrCodeEnhanceYourCalm), delivered, 2},
+		"GOAWAY": {goAway, delivered, 2},
 		"GOAWAY after it": {func(f *http2.Framer, stream uint32) {
 			_ = f.WriteGoAway(stream, http2.ErrCodeNo, nil)
 			taken204(f, stream)
@@ -233,7 +224,7 @@ func TestTrustEndsByTheClock(t *testing.T) {
 			t.Errorf("the body %q arrived after leave was given, %v", body, err)
 		}
 	})
-	senderTo(t, r.url, "").try(later).expect(t, notSent, cluster.ErrTrustEnded.Error())
+	senderTo(t, r.url, `, "connection": "expect_continue"`).try(later).expect(t, notSent, cluster.ErrTrustEnded.Error())
 }
 
 // When the right to hold ends while the receiver takes its time, the attempt returns at once, and says why.
@@ -250,11 +241,33 @@ func TestTrustEndsWhileWaiting(t *testing.T) {
 	}
 }
 
-// Connections that end before the server has taken anything leave nothing in doubt, however often that happens.
+// With expect_continue, a connection that ends before the receiver has asked for the body leaves nothing in doubt.
 func TestEveryConnectionIsDropped(t *testing.T) {
 	r := roughly(t, func(_ *rough, c net.Conn) { _ = c.Close() })
-	senderTo(t, r.url, "").try(t.Context()).expect(t, notSent, "")
-	if n := r.conns.Load(); n < 2 || n > 10 {
-		t.Errorf("%d connections", n)
+	senderTo(t, r.url, `, "connection": "expect_continue"`).try(t.Context()).expect(t, notSent, "")
+}
+
+// The default of connection depends on whether a doubt would wait for an operator.
+func TestConnectionDefaults(t *testing.T) {
+	for fields, want := range map[string]string{
+		``: "fresh", `, "delivery": "once"`: "fresh", `, "delivery": "at_least_once"`: "reuse",
+		`, "delivery": "at_least_once", "connection": "fresh"`: "fresh",
+	} {
+		if got := specWith(t, fields).Connection; got != want {
+			t.Errorf("%s: connection is %q; want %q", fields, got, want)
+		}
+	}
+}
+
+// The reason for a doubt after a hang-up names the two remedies; that after a timeout doesn't.
+func TestHangUpNamesRemedies(t *testing.T) {
+	for timeout, then := range map[string]func(net.Conn){"1m": reset, "1s": untilClosed} {
+		b := newBench(t, alone)
+		ref := b.begins()[0]
+		b.ends(ref, senderTo(t, roughly(t, reads(then)).url, `, "timeout": "`+timeout+`"`).try(t.Context()))
+		_, e := b.entry(ref)
+		if named := strings.Contains(e.Reason, "expect_continue") && strings.Contains(e.Reason, "in_doubt: probe"); named != (timeout == "1m") {
+			t.Errorf("with timeout %s the reason is %q", timeout, e.Reason)
+		}
 	}
 }

@@ -4,43 +4,56 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/scan"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
 )
 
 // The forms of a request's body.
 const (
 	payloadStandard = "standard"           // {"type", "timestamp", "data"}, as Standard Webhooks recommends
 	payloadRaw      = "raw"                // the data as it is
+	payloadForm     = "form"               // the members of the data as application/x-www-form-urlencoded
 	payloadEvent    = "cloudevents"        // CloudEvents 1.0, structured mode
 	payloadBinary   = "cloudevents-binary" // CloudEvents 1.0, binary mode: the data as it is, all else in headers
 )
 
-// compose makes headers and body of an event's request, the same for each attempt. An error is about this very event:
-// it can't be sent before the spec changes.
-func (s *spec) compose(e events.Event) (http.Header, []byte, error) {
-	if !s.Transform.Empty() {
-		if err := s.Make(termsOf(&e), &e.Data, &e.ContentType); err != nil {
-			return nil, nil, err
+// compose returns the request for an event, which is the same in every attempt. An error concerns this event only: it
+// can't be sent until the spec changes.
+func (s *spec) compose(e events.Event) (m post.Message, err error) {
+	m = post.Message{ID: e.ID, Header: http.Header{}, Once: s.Delivery == modeOnce}
+	values := cacheTerms(e)
+	if s.urlTemplate != nil {
+		if m.URL, err = s.urlTemplate.FillURL(values()); err != nil {
+			return m, fmt.Errorf("compose url: %w", err)
 		}
 	}
-	h := http.Header{}
-	body, err := s.form(&e, h)
+	if !s.Transform.Empty() {
+		if err := s.Make(values(), &e.Data, &e.ContentType); err != nil {
+			return m, err
+		}
+	}
+	if s.Method != http.MethodGet {
+		m.Body, err = s.form(&e, m.Header)
+	}
 	switch {
 	case err != nil:
-		return nil, nil, fmt.Errorf("compose payload: %w", err)
-	case len(body) > int(s.MaxPayload):
-		return nil, nil, fmt.Errorf("compose payload: it has %d bytes; max_payload allows %d", len(body), s.MaxPayload)
+		return m, fmt.Errorf("compose payload: %w", err)
+	case len(m.Body) > int(s.MaxPayload):
+		return m, fmt.Errorf("compose payload: it has %d bytes; max_payload allows %d", len(m.Body), s.MaxPayload)
+	case s.Target.Headers.Has("Content-Type"):
+		m.Header.Del("Content-Type")
 	}
-	return h, body, nil
+	return m, s.fillHeaders(m.Header, values)
 }
 
 // form makes the body, and sets the headers that belong to it.
@@ -52,6 +65,9 @@ func (s *spec) form(e *events.Event, h http.Header) ([]byte, error) {
 	case payloadStandard:
 		h.Set("Content-Type", "application/json")
 		return standard(e)
+	case payloadForm:
+		h.Set("Content-Type", "application/x-www-form-urlencoded")
+		return encodeForm(e.Data)
 	}
 	contentType := e.ContentType
 	if e.Data != nil {
@@ -67,6 +83,30 @@ func (s *spec) form(e *events.Event, h http.Header) ([]byte, error) {
 		return e.Data, binary(e, h)
 	}
 	return e.Data, nil
+}
+
+// encodeForm encodes a JSON object as a form. A list repeats its field, null leaves the field out, and other values
+// that are not strings stay JSON.
+func encodeForm(data []byte) ([]byte, error) {
+	var members map[string]json.RawMessage
+	if json.Unmarshal(data, &members) != nil || members == nil {
+		return nil, errors.New("a form needs a JSON object as data; make one with transform, such as {text: data}")
+	}
+	form := url.Values{}
+	for name, member := range members {
+		var values []json.RawMessage
+		if json.Unmarshal(member, &values) != nil {
+			values = []json.RawMessage{member}
+		}
+		for _, value := range values {
+			var text string
+			if json.Unmarshal(value, &text) != nil {
+				text = string(value)
+			}
+			form.Add(name, text)
+		}
+	}
+	return []byte(form.Encode()), nil
 }
 
 // structured writes the event as a whole in JSON. Extensions have the types that they came in.
@@ -113,25 +153,12 @@ func binary(e *events.Event, h http.Header) error {
 		case !resources.IsToken(name):
 			wrong = fmt.Errorf("its extension %q can't be the name of a header", name)
 		case value != "":
-			h.Set("Ce-"+name, percent(value))
+			h.Set("Ce-"+name, resources.PercentEncode(value, ` "%`))
 		}
 	}
 	set("specversion", "1.0")
 	attributes(e, set)
 	return wrong
-}
-
-// percent encodes what a header can't hold as it is: all but printable ASCII, and the space, quote and percent sign.
-func percent(s string) string {
-	var b strings.Builder
-	for i := range len(s) {
-		if c := s[i]; c <= ' ' || c >= 0x7f || c == '"' || c == '%' {
-			fmt.Fprintf(&b, "%%%02X", c)
-		} else {
-			b.WriteByte(c)
-		}
-	}
-	return b.String()
 }
 
 // attributes gives the attributes of CloudEvents that an event has, and its extensions in the order of their names.

@@ -12,13 +12,13 @@ import (
 // composed returns what a request of an event would be, as text: its headers but the content type's name, and its body.
 func composed(t *testing.T, fields string, e events.Event) string {
 	t.Helper()
-	h, body, err := specWith(t, fields).compose(e)
+	m, err := specWith(t, fields).compose(e)
 	if err != nil {
 		return err.Error()
 	}
 	var head strings.Builder
-	_ = h.Write(&head)
-	return strings.ReplaceAll(strings.TrimPrefix(head.String(), "Content-Type: "), "\r\n", "\n") + string(body)
+	_ = m.Header.Write(&head)
+	return strings.ReplaceAll(strings.TrimPrefix(head.String(), "Content-Type: "), "\r\n", "\n") + string(m.Body)
 }
 
 // Each form has all that an event says, JSON as it came, and what is no text in base64.

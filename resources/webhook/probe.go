@@ -26,6 +26,9 @@ func (s *sender) probe(ctx context.Context, e events.Event, epoch int64) (knowle
 	defer cancel()
 	h := http.Header{}
 	s.about(h, e.Extensions["traceparent"], epoch)
+	if err := s.spec.fillHeaders(h, cacheTerms(e)); err != nil {
+		return unknown, fmt.Errorf("probe %s: %w", e.ID, err)
+	}
 	url := strings.ReplaceAll(s.spec.Probe.URL, "{id}", e.ID)
 	answer, err := s.poster.Ask(ctx, http.MethodGet, url, h)
 	switch {

@@ -39,14 +39,14 @@ func (f fault) test(t *testing.T, timeout string) outcome {
 	return o
 }
 
-// A receiver that was sent an event, or part of it, and gives no proper answer leaves it in doubt, after the timeout at
-// the latest.
+// A receiver that was sent a whole event and gives no proper answer leaves it in doubt, after the timeout at the latest.
+// One that can have only a part of the event does not.
 func TestNoAnswer(t *testing.T) {
 	big := strings.Repeat("x", 8<<20)
 	const late = "no answer within 3s (timeout)"
 	for name, f := range map[string]fault{
-		"reads nothing":            {serve: hangs, data: big, want: inDoubt, says: late},
-		"reads a byte at a time":   {serve: sips, data: big, want: inDoubt, says: late},
+		"reads nothing":            {serve: hangs, data: big, want: notSent, says: late},
+		"reads a byte at a time":   {serve: sips, data: big, want: notSent, says: late},
 		"drops what it read":       {serve: reads(func(c net.Conn) { _ = c.Close() }), want: inDoubt, says: "EOF", posts: 1},
 		"resets what it read":      {serve: reads(reset), want: inDoubt, says: "reset by peer", posts: 1},
 		"never answers":            {serve: reads(untilClosed), want: inDoubt, says: late, posts: 1},

@@ -29,8 +29,8 @@ const headerWord = "Webhook-Delivery"
 type verdict int
 
 const (
-	notSent   verdict = iota // certainly not a byte of it has left
-	delivered                // answered with 2xx
+	notSent   verdict = iota // the receiver certainly has no complete request
+	delivered                // the answer accepted it
 	refused                  // answered otherwise
 	inDoubt                  // it may have arrived, and may have been acted upon
 	unfit                    // no request can be made of this event until the spec changes; nothing was sent
@@ -54,6 +54,7 @@ type outcome struct {
 	err        error  // why it was not delivered; without secrets and query
 	body       string // the beginning of the answer, at most log_response_bytes
 	took       time.Duration
+	hungUp     bool // the receiver ended the connection without an answer
 }
 
 // sender makes the attempts of one webhook. It may be used concurrently.
@@ -94,19 +95,25 @@ func brief(err error) error {
 }
 
 func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) outcome {
-	h, body, err := s.spec.compose(e)
+	m, err := s.spec.compose(e)
 	if err != nil {
 		return outcome{verdict: unfit, err: err}
 	}
-	s.about(h, e.Extensions["traceparent"], epoch)
-	h.Set(headerAttempt, strconv.Itoa(n))
+	s.about(m.Header, e.Extensions["traceparent"], epoch)
+	m.Header.Set(headerAttempt, strconv.Itoa(n))
+	m.Placed = true
+	return s.post(ctx, m)
+}
+
+// post makes one request within the spec's timeout, and classifies the result.
+func (s *sender) post(ctx context.Context, m post.Message) outcome {
 	ctx, cancel := s.limit(ctx)
 	defer cancel()
-	answer, err := s.poster.Post(ctx, post.Message{ID: e.ID, Header: h, Body: body, Placed: true})
+	answer, err := s.poster.Post(ctx, m)
 	var failed *post.Error
 	switch {
 	case errors.As(err, &failed) && failed.Sent:
-		return outcome{verdict: inDoubt, err: err}
+		return outcome{verdict: inDoubt, err: err, hungUp: ctx.Err() == nil}
 	case err != nil:
 		return outcome{verdict: notSent, err: err}
 	}
@@ -135,18 +142,24 @@ func (s *sender) judge(a *post.Answer) outcome {
 	case "abort-message":
 		o.word = wordAbort
 	}
-	if a.Status/100 == 2 {
+	if a.Accepted {
 		return o
 	}
-	if o.verdict = refused; timedOut(a.Status) {
+	if o.verdict = refused; timedOut(a.Status) || a.Unclear != nil {
 		o.verdict = inDoubt
 	}
 	o.retryAfter = resources.RetryAfter(a.Header, time.Now(), time.Duration(s.spec.Retry.RetryAfterMax))
 	o.err = fmt.Errorf("call %s: it answered %d %s", resources.RedactURL(s.spec.URL), a.Status, http.StatusText(a.Status))
-	if location := a.Header.Get("Location"); a.Status/100 == 3 && location != "" {
-		o.err = fmt.Errorf("%w, to %s; put the final address into url", o.err, resources.RedactURL(location))
+	switch location := a.Header.Get("Location"); {
+	case a.Unclear != nil:
+		o.err = fmt.Errorf("%w: %w", o.err, a.Unclear)
+	case a.Status/100 == 2:
+		o.err = fmt.Errorf("%w, but success is false", o.err)
+	case a.Status/100 == 3 && location != "":
+		o.err = fmt.Errorf("%w, to %s; put the final address into url, or set success if the receiver has done its work",
+			o.err, resources.RedactURL(location))
 	}
-	if a.Status == http.StatusGone && s.spec.Disable.On410 {
+	if a.Status == http.StatusGone && s.spec.Disable.On410 && s.spec.urlTemplate == nil {
 		o.word = wordDisable
 	}
 	return o

@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/times"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -81,9 +82,20 @@ func (l *lane) doubted(d *delivery, o outcome, now time.Time) {
 		l.tell(resources.FateInDoubt, d)
 	default:
 		d.due = time.Time{}
-		l.put(d, doubtDir, entry{Since: now, Status: o.status, Reason: o.err.Error()})
+		l.put(d, doubtDir, entry{Since: now, Status: o.status, Reason: l.explainDoubt(o)})
 		l.tell(resources.FateInDoubt, d)
 	}
+}
+
+// explainDoubt returns the reason for an event that waits for an operator. After a hang-up it names the remedies.
+func (l *lane) explainDoubt(o outcome) string {
+	switch {
+	case !o.hungUp:
+		return o.err.Error()
+	case l.spec.Connection == post.ExpectContinue:
+		return o.err.Error() + "; the receiver hung up despite connection: expect_continue; in_doubt: probe would ask it"
+	}
+	return o.err.Error() + "; the receiver hung up: connection: expect_continue avoids such doubt, and in_doubt: probe resolves it"
 }
 
 // maxProbes is how often a receiver is asked about an event before that is left to a person.

@@ -3,6 +3,7 @@ package webhook
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -46,10 +47,14 @@ type spec struct {
 	post.Target
 	resources.Shape[terms]
 
+	// Headers replaces the field of post.Target, because its values may be templates.
+	Headers     map[string]headerValue    `json:"headers"`
+	urlTemplate resources.Template[terms] // nil: the url is the same for every event
+
 	Topics      []string                         `json:"topics"`      // names, or globs
 	Source      sourceSpec                       `json:"source"`      // in their place
 	EventTypes  []string                         `json:"event_types"` // globs; empty: any
-	Payload     string                           `json:"payload" oneof:"standard raw cloudevents cloudevents-binary"`
+	Payload     string                           `json:"payload" oneof:"standard raw form cloudevents cloudevents-binary"`
 	Delivery    string                           `json:"delivery" oneof:"once effectively_once at_least_once"`
 	InDoubt     string                           `json:"in_doubt" oneof:"hold retry drop probe"`
 	Probe       probeSpec                        `json:"probe"`
@@ -124,7 +129,7 @@ type notifySpec struct {
 func defaults() spec {
 	retry := retrySpec{
 		Jitter: 0.2, RetryAfterMax: cluster.Duration(24 * time.Hour),
-		OnStatus: resources.StatusesOf("3xx", "4xx", "5xx"),
+		OnStatus: resources.StatusesOf("2xx", "3xx", "4xx", "5xx"),
 	}
 	for _, d := range []time.Duration{
 		5 * time.Second, 5 * time.Minute, 30 * time.Minute, 2 * time.Hour, 5 * time.Hour,
@@ -132,8 +137,10 @@ func defaults() spec {
 	} {
 		retry.Schedule = append(retry.Schedule, cluster.Duration(d))
 	}
+	target := post.DefaultTarget()
+	target.Connection = "" // depends on delivery
 	return spec{
-		Target:           post.DefaultTarget(),
+		Target:           target,
 		Payload:          payloadStandard,
 		Delivery:         modeEffectively,
 		InDoubt:          doubtHold,
@@ -157,12 +164,20 @@ func defaults() spec {
 // readSpec reads a spec strictly.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	return &s, resources.Decode(raw, &s, s.check, s.checkProbe)
+	err := resources.Decode(raw, &s, s.checkTarget, s.check, s.checkProbe)
+	switch {
+	case s.Connection != "":
+	case s.Delivery == modeAtLeast:
+		s.Connection = post.Reuse
+	default:
+		s.Connection = post.Fresh // a kept connection that ends leaves its event in doubt
+	}
+	return &s, err
 }
 
 // ownHeaders are those that a spec can't set, for they come from the event or are about the attempt.
 func (s *spec) ownHeaders() []string {
-	own := []string{"Content-Type", "User-Agent", headerAttempt, headerTrace}
+	own := []string{"User-Agent", headerAttempt, headerTrace}
 	for name := range s.Headers {
 		if strings.HasPrefix(strings.ToLower(name), "ce-") {
 			own = append(own, name)
@@ -176,7 +191,6 @@ func (s *spec) check() error {
 	const maxPauses, maxPause = 100, 30 * 24 * time.Hour
 	wrong := []error{
 		s.Network.Check(),
-		s.Target.Check(&s.Network, s.ownHeaders()...),
 		s.Source.check(),
 		s.checkNotices(),
 		resources.WrongIf(len(s.Topics) > 0 && s.Source.jetstream != nil, "source", "is given beside topics; a webhook has one of them"),
@@ -184,6 +198,9 @@ func (s *spec) check() error {
 		resources.WrongIf(s.Ordering == orderKey && s.OrderingKey.Empty(), "ordering_key",
 			`is missing; an ordering by "key" needs one, such as "data.customer"`),
 		resources.WrongIf(s.Ordering != orderKey && !s.OrderingKey.Empty(), "ordering_key", `is given, but ordering is not "key"`),
+		resources.WrongIf(s.Method == http.MethodGet && (s.Payload != payloadStandard || !s.Transform.Empty()), "method",
+			"is GET, which sends no body; leave out payload and transform, and put ${…} into url or headers"),
+		resources.WrongIf(s.Validate != validateNone && s.urlTemplate != nil, "validate", "needs a url without ${…} from the event"),
 		resources.WrongIf(len(s.Retry.Schedule) > maxPauses, "retry.schedule",
 			fmt.Sprintf("has %d pauses; it may have %d", len(s.Retry.Schedule), maxPauses)),
 		resources.WrongIf(s.Retry.Jitter < 0 || s.Retry.Jitter > 1, "retry.jitter", "is out of range; it must be from 0 to 1"),

@@ -36,7 +36,7 @@ func TestSpec(t *testing.T) {
 		`{` + url + `, "filter": "typ == 'a'"}`:                                        `filter is wrong: unknown name typ; did you mean type? (line 1, column 1 of the expression)`,
 		`{` + url + `, "filter": "id"}`:                                                `expected bool, but got string`,
 		`{` + url + `, "transform": "{"}`:                                              `transform is wrong`,
-		`{` + url + `, "payload": "xml"}`:                                              `payload is "xml"; it must be "standard", "raw", "cloudevents" or "cloudevents-binary"`,
+		`{` + url + `, "payload": "xml"}`:                                              `payload is "xml"; it must be "standard", "raw", "form", "cloudevents" or "cloudevents-binary"`,
 		`{` + url + `, "delivery": "exactly_once"}`:                                    `must be "once", "effectively_once" or "at_least_once"`,
 		`{` + url + `, "in_doubt": "probe"}`:                                           `probe.url has no {id}`,
 		`{` + url + `, "probe": {"url": "https://x.example/{id}"}}`:                    `in_doubt is not "probe"`,

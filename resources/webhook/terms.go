@@ -29,6 +29,17 @@ func termsOf(e *events.Event) terms {
 	}
 }
 
+// cacheTerms returns a function that parses the event's data when it is first called.
+func cacheTerms(e events.Event) func() terms {
+	var cached *terms
+	return func() terms {
+		if cached == nil {
+			cached = new(termsOf(&e))
+		}
+		return *cached
+	}
+}
+
 // wants tells whether an event is to be delivered. An error is about the filter and this very event.
 func (s *spec) wants(e *events.Event) (bool, error) {
 	if len(s.EventTypes) > 0 && !slices.ContainsFunc(s.EventTypes, func(g string) bool { return events.Match(g, e.Type) }) {

@@ -1,0 +1,255 @@
+package post
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// exchange observes one request while net/http makes it. It answers the two questions that net/http doesn't: whether
+// the server may have the complete request, and whether all of the body was written. It is also the request's body.
+type exchange struct {
+	*request
+	ctx    context.Context // the caller's; its Err may read a clock
+	active context.Context // ends with the exchange
+	cancel context.CancelFunc
+
+	handoff  atomic.Pointer[net.Conn] // see dialHTTP2
+	writeEnd chan struct{}            // closed when no more of the request will be written
+
+	mu sync.Mutex
+	progress
+}
+
+// progress is the state of an exchange.
+type progress struct {
+	connected, reused, http1 bool
+
+	read     int  // bytes of the body that net/http has read
+	sent     bool // the last byte of the request may have left
+	written  bool // the last byte has left
+	stopped  bool // writeEnd is closed
+	resend   bool // net/http wanted to send the request again
+	answered bool // the first byte of a response has arrived
+	invited  bool // "100 Continue" has arrived
+	finished bool // the response was read
+	closed   bool // the body's memory is the caller's again
+}
+
+var errResend = errors.New("the server closed the connection or refused the stream")
+
+type exchangeKey struct{}
+
+// exchangeOf returns the exchange for which net/http dials.
+func exchangeOf(ctx context.Context) *exchange { return ctx.Value(exchangeKey{}).(*exchange) }
+
+// newExchange returns an exchange and its request for net/http. The caller must call end.
+func newExchange(ctx context.Context, r *request) (*exchange, *http.Request, error) {
+	x := &exchange{request: r, ctx: ctx, writeEnd: make(chan struct{})}
+	x.active, x.cancel = context.WithCancel(ctx)
+	traced := httptrace.WithClientTrace(context.WithValue(x.active, exchangeKey{}, x), &httptrace.ClientTrace{
+		GetConn: x.cancelRepeat, GotConn: x.attachConn, WroteRequest: x.noteWrite,
+		GotFirstResponseByte: x.noteResponse, Got100Continue: x.noteContinue,
+	})
+	req, err := http.NewRequestWithContext(traced, r.method, r.url, nil)
+	if err != nil {
+		return x, nil, err
+	}
+	req.Header = r.header
+	if len(r.body) > 0 {
+		req.Body, req.ContentLength, req.GetBody = x, int64(len(r.body)), x.refuseResend
+	}
+	return x, req, nil
+}
+
+func (x *exchange) snapshot() progress {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.progress
+}
+
+// end cancels the request. The body's memory is not read afterwards, and progress.sent can't become true.
+func (x *exchange) end() {
+	x.mu.Lock()
+	x.closed = true
+	x.mu.Unlock()
+	x.cancel()
+}
+
+// cancelRepeat cancels the request if net/http looks for a second connection to send it again. It does so for a request
+// without a body, for which it doesn't call refuseResend.
+func (x *exchange) cancelRepeat(string) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.connected && !x.repeatable() {
+		x.resend, x.closed = true, true
+		x.cancel()
+	}
+}
+
+// attachConn records the connection that net/http has chosen.
+func (x *exchange) attachConn(info httptrace.GotConnInfo) {
+	x.cancelRepeat("")
+	conn, http1 := info.Conn.(*http1Conn)
+	if http1 {
+		conn.exchange.Store(x)
+		conn.head, conn.inBody = conn.head[:0], false
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.checkOpen() != nil {
+		x.cancel()
+		return
+	}
+	x.connected, x.reused, x.http1 = true, info.Reused, http1
+	x.sent = x.sent || !http1 && len(x.body) == 0
+}
+
+// refuseResend is the request's GetBody. It keeps net/http from repeating the request, which Poster.send decides.
+func (x *exchange) refuseResend() (io.ReadCloser, error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.resend = true
+	return nil, errResend
+}
+
+// Read implements io.Reader for the body. It fails once the caller's context has ended by its clock, which fences a
+// process that wakes from a pause.
+func (x *exchange) Read(to []byte) (int, error) {
+	if x.expects() && x.snapshot().declined() {
+		<-x.active.Done() // an error now would replace the response
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.read == len(x.body) {
+		return 0, io.EOF
+	}
+	if err := x.checkOpen(); err != nil {
+		return 0, err
+	}
+	n := copy(to, x.body[x.read:])
+	x.read += n
+	x.sent = x.sent || !x.http1 && x.read == len(x.body)
+	return n, nil
+}
+
+// Close implements io.Closer for the body.
+func (*exchange) Close() error { return nil }
+
+// declined reports whether the server has answered in place of "100 Continue".
+func (p progress) declined() bool { return p.answered && !p.invited && p.read == 0 }
+
+// checkOpen returns an error if nothing more may be written. The caller holds mu.
+func (x *exchange) checkOpen() error {
+	if x.closed {
+		return errResend
+	}
+	return resources.Cause(x.ctx)
+}
+
+// noteWrite records the end of an HTTP/2 request. With HTTP/1.1, net/http calls it before it flushes its buffer, so
+// http1Conn reports the end instead.
+func (x *exchange) noteWrite(info httptrace.WroteRequestInfo) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if !x.http1 {
+		x.stopWriting(info.Err == nil && x.sent)
+	}
+}
+
+// stopWriting records that no more will be written. The caller holds mu.
+func (x *exchange) stopWriting(written bool) {
+	if !x.stopped {
+		x.stopped, x.written = true, written
+		close(x.writeEnd)
+	}
+}
+
+func (x *exchange) noteContinue() {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.invited = true
+}
+
+// noteResponse holds a response back until the request is written. Some servers answer first and read the body
+// afterwards, and net/http stops writing once it has read the response.
+func (x *exchange) noteResponse() {
+	x.mu.Lock()
+	x.answered = true
+	x.mu.Unlock()
+	if !x.expects() {
+		x.awaitWrite()
+	}
+}
+
+// awaitWrite returns when no more will be written, or when writing has stalled for maxLinger.
+func (x *exchange) awaitWrite() {
+	for last, now := -1, x.snapshot(); !now.stopped && now.read > last; last, now = now.read, x.snapshot() {
+		select {
+		case <-x.writeEnd:
+		case <-x.active.Done():
+			return
+		case <-time.After(maxLinger):
+		}
+	}
+}
+
+// http1Conn is an HTTP/1.1 connection that reports to its exchange how much of the request net/http has written.
+type http1Conn struct {
+	net.Conn
+	socket   *socket
+	exchange atomic.Pointer[exchange] // the latest
+
+	head   []byte // the start of the request, until it is written
+	inBody bool   // head is written
+	left   int    // bytes of the body that are not written
+}
+
+// Write implements io.Writer. It joins the headers, which net/http flushes separately, with the start of the body. A
+// small request then takes one system call and one packet, and leaves whole or not at all.
+func (c *http1Conn) Write(b []byte) (int, error) {
+	x, n := c.exchange.Load(), len(b)
+	if c.inBody {
+		c.left -= n
+	} else {
+		c.head = append(c.head, b...)
+		_, body, complete := bytes.Cut(c.head, []byte("\r\n\r\n"))
+		if !complete || len(body) == 0 && len(x.body) > 0 && !x.expects() {
+			return n, nil
+		}
+		b, c.inBody, c.left = c.head, true, len(x.body)-len(body)
+	}
+	x.mu.Lock()
+	err := x.checkOpen()
+	x.sent = x.sent || err == nil && c.left == 0
+	x.mu.Unlock()
+	if err != nil {
+		return 0, err
+	}
+	_, err = c.Conn.Write(b)
+	if failed := err != nil || c.socket.broken.Load(); failed || c.left == 0 {
+		x.mu.Lock()
+		x.sent = !failed
+		x.stopWriting(!failed)
+		x.mu.Unlock()
+	}
+	return n, err
+}
+
+// Close implements io.Closer. After a request with "Connection: close" that was not cut off, the server closes first.
+func (c *http1Conn) Close() error {
+	if x := c.exchange.Load(); x != nil && x.mode == Fresh {
+		cutOff, p := resources.Ended(x.active), x.snapshot()
+		c.socket.linger.Store(p.written && (p.finished || p.answered && !cutOff))
+	}
+	return c.Conn.Close()
+}

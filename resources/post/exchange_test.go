@@ -1,0 +1,263 @@
+package post
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// acceptOne runs handle on the first connection to the returned URL. The test waits for handle before it ends.
+func acceptOne(t *testing.T, handle func(conn net.Conn)) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var handling sync.WaitGroup
+	handling.Go(func() {
+		if conn, err := l.Accept(); err == nil {
+			defer conn.Close()
+			handle(conn)
+		}
+	})
+	t.Cleanup(func() { _ = l.Close(); handling.Wait() })
+	return "http://" + l.Addr().String()
+}
+
+// Each connection mode sends an ordinary request, and uses connections as the manual says.
+func TestConnectionModes(t *testing.T) {
+	for _, test := range []struct {
+		mode, protocol string
+		want           string
+	}{
+		{Fresh, "http", `3 connections, 0 resumed, close true, expect ""`},
+		{Fresh, "https", `3 connections, 2 resumed, close true, expect ""`},
+		{Fresh, "h2", `1 connections, 0 resumed, close false, expect ""`},
+		{Reuse, "http", `1 connections, 0 resumed, close false, expect ""`},
+		{Reuse, "https", `1 connections, 0 resumed, close false, expect ""`},
+		{ExpectContinue, "http", `1 connections, 0 resumed, close false, expect "100-continue"`},
+	} {
+		var conns, resumed atomic.Int64
+		var last atomic.Pointer[http.Request]
+		s := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if body, _ := io.ReadAll(r.Body); string(body) != "hello" || !strings.HasPrefix(r.UserAgent(), "drm/") {
+				t.Errorf("%+v: body %q from %q", test, body, r.UserAgent())
+			}
+			if last.Store(r); r.TLS != nil && r.TLS.DidResume {
+				resumed.Add(1)
+			}
+		}))
+		s.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+			if state == http.StateNew {
+				conns.Add(1)
+			}
+		}
+		if s.EnableHTTP2 = test.protocol == "h2"; test.protocol == "http" {
+			s.Start()
+		} else {
+			s.StartTLS()
+		}
+		t.Cleanup(s.Close)
+		p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}, "connection": "`+test.mode+`"`, resources.Network{})
+		for range 3 {
+			if a, err := p.hello(t.Context()); err != nil || !a.Accepted {
+				t.Fatalf("%+v: %+v, %v", test, a, err)
+			}
+		}
+		r := last.Load()
+		got := fmt.Sprintf("%d connections, %d resumed, close %t, expect %q", conns.Load(), resumed.Load(), r.Close, r.Header.Get("Expect"))
+		if got != test.want {
+			t.Errorf("%s over %s: %s; want %s", test.mode, test.protocol, got, test.want)
+		}
+	}
+}
+
+// A receiver that answers first and reads afterwards gets the whole body, even one that no socket buffer holds.
+func TestEarlyAnswerGetsTheWholeBody(t *testing.T) {
+	body := bytes.Repeat([]byte("a"), 16<<20)
+	for _, mode := range []string{Fresh, Reuse} {
+		read := make(chan int64, 1)
+		url := acceptOne(t, func(conn net.Conn) {
+			defer close(read)
+			if req, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
+				_, _ = io.WriteString(conn, "HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
+				n, _ := io.Copy(io.Discard, req.Body)
+				read <- n
+			}
+		})
+		a, err := open(t, url, `, "connection": "`+mode+`"`, resources.Network{}).Post(t.Context(), Message{Body: body})
+		if n := <-read; err != nil || !a.Accepted || n != int64(len(body)) {
+			t.Errorf("%s: the receiver read %d of %d bytes: %+v, %v", mode, n, len(body), a, err)
+		}
+	}
+}
+
+// A 2xx accepts nothing if the body was not written: because the receiver hung up, or never asked for it.
+func TestAnswerBeforeTheBodyIsAFailure(t *testing.T) {
+	for mode, size := range map[string]int{Fresh: 16 << 20, Reuse: 16 << 20, ExpectContinue: 5} {
+		url := acceptOne(t, func(conn net.Conn) {
+			req, err := http.ReadRequest(bufio.NewReader(conn))
+			if err != nil {
+				return
+			}
+			_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+			if mode != ExpectContinue {
+				return
+			}
+			if body, _ := io.ReadAll(req.Body); len(body) > 0 {
+				t.Errorf("the body %q was sent after the answer, and would be sent again", body)
+			}
+		})
+		a, err := open(t, url, `, "connection": "`+mode+`"`, resources.Network{}).Post(t.Context(), Message{Body: make([]byte, size)})
+		var failed *Error
+		if !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), "200 before the body was sent") {
+			t.Errorf("%s: %+v, %#v", mode, a, err)
+		}
+	}
+}
+
+// recordingConn counts the writes to a connection, and fails them with err.
+type recordingConn struct {
+	net.Conn
+	writes []string
+	err    error
+}
+
+func (c *recordingConn) Write(b []byte) (int, error) {
+	c.writes = append(c.writes, string(b))
+	return len(b), c.err
+}
+
+// However net/http splits a request, the headers leave together with the start of the body, and the request counts as
+// written with its last byte, unless that write fails.
+func FuzzRequestIsTrackedAcrossWrites(f *testing.F) {
+	f.Add([]byte("hello"), uint8(1), false)
+	f.Add([]byte("\r\n\r\n"), uint8(19), true)
+	f.Add([]byte{}, uint8(200), false)
+	f.Fuzz(func(t *testing.T, body []byte, step uint8, broken bool) {
+		const head = "POST / HTTP/1.1\r\n\r\n"
+		x, _, _ := newExchange(t.Context(), &request{method: http.MethodPost, body: body})
+		defer x.end()
+		raw := &recordingConn{}
+		if broken {
+			raw.err = syscall.EPIPE
+		}
+		s := &socket{Conn: raw}
+		c := &http1Conn{Conn: s, socket: s}
+		c.exchange.Store(x)
+		for rest := append([]byte(head), body...); len(rest) > 0; {
+			if p := x.snapshot(); p.sent || p.written {
+				t.Fatalf("%+v with %d bytes to go", p, len(rest))
+			}
+			n, err := c.Write(rest[:min(len(rest), int(step)+1)])
+			if err != nil {
+				t.Fatalf("a write reports %v, which hides the response", err)
+			}
+			rest = rest[n:]
+		}
+		p := x.snapshot()
+		if p.sent == broken || p.written == broken || len(raw.writes[0]) < len(head)+min(len(body), 1) ||
+			!broken && strings.Join(raw.writes, "") != head+string(body) {
+			t.Errorf("%+v after the writes %q", p, raw.writes)
+		}
+	})
+}
+
+// After "Connection: close" the server closes first, so that its side, not ours, holds a port in TIME_WAIT.
+func TestServerClosesFirst(t *testing.T) {
+	for mode, want := range map[string]error{Fresh: nil, Reuse: io.ErrClosedPipe} {
+		synctest.Test(t, func(t *testing.T) {
+			x, _, _ := newExchange(t.Context(), &request{mode: mode})
+			x.written, x.finished = true, true
+			x.end()
+			client, server := net.Pipe()
+			defer server.Close()
+			s := &socket{Conn: client}
+			c := &http1Conn{Conn: s, socket: s}
+			c.exchange.Store(x)
+			_ = c.Close()
+			if _, err := server.Write([]byte("x")); !errors.Is(err, want) {
+				t.Errorf("%s: the server's write reports %v; want %v", mode, err, want)
+			}
+			if _, err := server.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+				t.Errorf("%s: a server that never closes reads %v", mode, err)
+			}
+		})
+	}
+}
+
+// A success expression decides in place of the status. If it can't decide about a 2xx, the outcome is unclear.
+func TestSuccess(t *testing.T) {
+	for _, test := range []struct {
+		success           string
+		status            int
+		body              string
+		accepted, unclear bool
+	}{
+		{"", 200, `{"ok": false}`, true, false},
+		{"", 302, "", false, false},
+		{"data.ok == true", 200, `{"ok": true}`, true, false},
+		{"data.ok == true", 200, `{"ok": false}`, false, false},
+		{"data.ok == true", 200, `<html>`, false, true},
+		{"data.ok == true", 502, `<html>`, false, false},
+		{"status == 302 && headers.location startsWith '/done'", 302, "", true, false},
+		{"body == 'ok'", 200, "ok", true, false},
+		{"not (body contains 'error')", 200, strings.Repeat(" ", maxAnswer) + "error", false, true},
+	} {
+		s := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Location", "/done")
+			w.WriteHeader(test.status)
+			_, _ = io.WriteString(w, test.body)
+		})
+		a, err := open(t, s.URL, `, "success": "`+test.success+`"`, resources.Network{}).hello(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if a.Accepted != test.accepted || (a.Unclear != nil) != test.unclear {
+			t.Errorf("%q on %d %.20q: accepted %t, unclear %v", test.success, test.status, test.body, a.Accepted, a.Unclear)
+		}
+	}
+}
+
+// After a 401 a message is sent again at once if there are other credentials, unless it is to be sent only once.
+func TestUnauthorizedWithNewCredentials(t *testing.T) {
+	for _, test := range []struct {
+		next string
+		once bool
+		want string
+	}{{"new", false, "Bearer old,Bearer new"}, {"old", false, "Bearer old"}, {"new", true, "Bearer old"}} {
+		file := filepath.Join(t.TempDir(), "token")
+		write := func(token string) {
+			if err := os.WriteFile(file, []byte(token), 0o600); err != nil {
+				t.Error(err)
+			}
+		}
+		write("old")
+		s := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+			write(test.next)
+			w.WriteHeader(http.StatusUnauthorized)
+		})
+		p := open(t, s.URL, fmt.Sprintf(`, "auth": {"type": "bearer", "token": {"from_file": %q}}`, file), resources.Network{})
+		if _, err := p.Post(t.Context(), Message{Body: []byte("a"), Once: test.once}); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(s.all("Authorization"), ","); got != test.want {
+			t.Errorf("%+v: sent with %s", test, got)
+		}
+	}
+}
