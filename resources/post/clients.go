@@ -76,9 +76,10 @@ type poolKey struct {
 // pool holds the transports for one settings. They are used without an http.Client, which would follow redirects.
 type pool struct {
 	fetches *http.Transport   // for Fetch, Ask and logins; event streams occupy its connections for long
-	reused  *http.Transport   // for Reuse and ExpectContinue
-	http2   *http.Transport   // for Fresh, if the server chooses HTTP/2
-	single  *http.Transport   // for Fresh otherwise
+	reused  *http.Transport   // for Reuse
+	http2   *http.Transport   // for Fresh and ExpectContinue, if the server chooses HTTP/2
+	single  *http.Transport   // for Fresh over HTTP/1.1
+	waiting *http.Transport   // for ExpectContinue over HTTP/1.1
 	hosts   map[string]*crowd // by host:port; guarded by Clients.mu
 }
 
@@ -95,7 +96,7 @@ func (c *Clients) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range c.pools {
-		for _, t := range []*http.Transport{p.fetches, p.reused, p.http2, p.single} {
+		for _, t := range []*http.Transport{p.fetches, p.reused, p.http2, p.single, p.waiting} {
 			t.CloseIdleConnections()
 		}
 	}
@@ -110,10 +111,12 @@ func (c *Clients) findPool(s settings) *pool {
 		return p
 	}
 	d := &dialer{settings: s, guard: c.guard}
-	p := &pool{fetches: newTransport(d), reused: newTransport(d), http2: newTransport(d), single: newTransport(d), hosts: map[string]*crowd{}}
+	p := &pool{hosts: map[string]*crowd{}}
+	p.fetches, p.reused, p.http2, p.single, p.waiting = newTransport(d), newTransport(d), newTransport(d), newTransport(d), newTransport(d)
 	p.fetches.MaxConnsPerHost = maxConns
 	p.http2.DialTLSContext = d.dialHTTP2
 	p.single.DialTLSContext, p.single.DisableKeepAlives = takeHandoff, true
+	p.waiting.DialTLSContext, p.waiting.ExpectContinueTimeout = takeHandoff, continueTimeout
 	c.pools[key] = p
 	return p
 }
@@ -134,7 +137,6 @@ func newTransport(d *dialer) *http.Transport {
 		DialTLSContext:         d.dialTLS,
 		MaxIdleConnsPerHost:    maxConns,
 		IdleConnTimeout:        maxIdle,
-		ExpectContinueTimeout:  continueTimeout,
 		MaxResponseHeaderBytes: maxHeader,
 		DisableCompression:     true, // callers decompress, because they bound the result
 	}
@@ -146,18 +148,27 @@ func newTransport(d *dialer) *http.Transport {
 
 // roundTrip passes a request to the transport for a connection mode; the empty mode is for all but deliveries.
 //
-// Only the TLS handshake shows whether a server speaks HTTP/2, and "Connection: close" would end an HTTP/2 connection
-// too. A Fresh request therefore goes to the HTTP/2 transport first, which hands an HTTP/1.1 connection off unused.
+// Only the TLS handshake shows whether a server speaks HTTP/2, where "Connection: close" would end a shared connection
+// and nginx never answers Expect. So the transports for HTTP/1.1 make no TLS connections themselves. If they have no
+// idle one, the HTTP/2 transport is tried, which hands its new connection off unused if the server chooses HTTP/1.1.
 func (p *pool) roundTrip(mode string, req *http.Request) (*http.Response, error) {
-	switch {
-	case mode == "":
+	http1, req1 := p.single, req
+	switch mode {
+	case "":
 		return p.fetches.RoundTrip(req)
-	case mode != Fresh:
+	case Reuse:
 		return p.reused.RoundTrip(req)
-	case req.URL.Scheme == "https":
-		if resp, err := p.http2.RoundTrip(req); !errors.Is(err, errHTTP1) {
-			return resp, err
+	case ExpectContinue:
+		if http1 = p.waiting; req.ContentLength > 0 {
+			req1 = req.Clone(req.Context())
+			req1.Header.Set("Expect", "100-continue")
 		}
 	}
-	return p.single.RoundTrip(req)
+	if resp, err := http1.RoundTrip(req1); !errors.Is(err, errNoHandoff) {
+		return resp, err
+	}
+	if resp, err := p.http2.RoundTrip(req); !errors.Is(err, errHTTP1) {
+		return resp, err
+	}
+	return http1.RoundTrip(req1)
 }

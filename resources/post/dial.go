@@ -35,8 +35,10 @@ func (d *dialer) dialTLS(ctx context.Context, _, addr string) (net.Conn, error) 
 	return d.dial(ctx, addr, true)
 }
 
-// errHTTP1 reports that the server chose HTTP/1.1, and that the connection waits in exchange.handoff.
-var errHTTP1 = errors.New("the server does not speak HTTP/2")
+var (
+	errHTTP1     = errors.New("the server does not speak HTTP/2") // the connection waits in exchange.handoff
+	errNoHandoff = errors.New("there is no connection")
+)
 
 // dialHTTP2 returns only HTTP/2 connections. It hands any other to the request that caused the dial.
 func (d *dialer) dialHTTP2(ctx context.Context, _, addr string) (net.Conn, error) {
@@ -61,7 +63,7 @@ func takeHandoff(ctx context.Context, _, _ string) (net.Conn, error) {
 	if conn := exchangeOf(ctx).handoff.Swap(nil); conn != nil {
 		return *conn, nil
 	}
-	return nil, net.ErrClosed
+	return nil, errNoHandoff
 }
 
 // dial returns a *tls.Conn if the server chooses HTTP/2, and otherwise an *http1Conn.

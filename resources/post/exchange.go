@@ -34,6 +34,7 @@ type exchange struct {
 type progress struct {
 	connected, reused, http1 bool
 
+	expect   bool // the body waits for "100 Continue"
 	read     int  // bytes of the body that net/http has read
 	sent     bool // the last byte of the request may have left
 	written  bool // the last byte has left
@@ -111,6 +112,7 @@ func (x *exchange) attachConn(info httptrace.GotConnInfo) {
 		return
 	}
 	x.connected, x.reused, x.http1 = true, info.Reused, http1
+	x.expect = http1 && x.mode == ExpectContinue && len(x.body) > 0
 	x.sent = x.sent || !http1 && len(x.body) == 0
 }
 
@@ -125,7 +127,7 @@ func (x *exchange) refuseResend() (io.ReadCloser, error) {
 // Read implements io.Reader for the body. It fails once the caller's context has ended by its clock, which fences a
 // process that wakes from a pause.
 func (x *exchange) Read(to []byte) (int, error) {
-	if x.expects() && x.snapshot().declined() {
+	if x.mode == ExpectContinue && x.snapshot().declined() {
 		<-x.active.Done() // an error now would replace the response
 	}
 	x.mu.Lock()
@@ -146,7 +148,7 @@ func (x *exchange) Read(to []byte) (int, error) {
 func (*exchange) Close() error { return nil }
 
 // declined reports whether the server has answered in place of "100 Continue".
-func (p progress) declined() bool { return p.answered && !p.invited && p.read == 0 }
+func (p progress) declined() bool { return p.expect && p.answered && !p.invited && p.read == 0 }
 
 // checkOpen returns an error if nothing more may be written. The caller holds mu.
 func (x *exchange) checkOpen() error {
@@ -185,8 +187,9 @@ func (x *exchange) noteContinue() {
 func (x *exchange) noteResponse() {
 	x.mu.Lock()
 	x.answered = true
+	expect := x.expect
 	x.mu.Unlock()
-	if !x.expects() {
+	if !expect {
 		x.awaitWrite()
 	}
 }
@@ -223,7 +226,7 @@ func (c *http1Conn) Write(b []byte) (int, error) {
 	} else {
 		c.head = append(c.head, b...)
 		_, body, complete := bytes.Cut(c.head, []byte("\r\n\r\n"))
-		if !complete || len(body) == 0 && len(x.body) > 0 && !x.expects() {
+		if !complete || len(body) == 0 && len(x.body) > 0 && x.mode != ExpectContinue {
 			return n, nil
 		}
 		b, c.inBody, c.left = c.head, true, len(x.body)-len(body)

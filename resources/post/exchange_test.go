@@ -51,6 +51,8 @@ func TestConnectionModes(t *testing.T) {
 		{Reuse, "http", `1 connections, 0 resumed, close false, expect ""`},
 		{Reuse, "https", `1 connections, 0 resumed, close false, expect ""`},
 		{ExpectContinue, "http", `1 connections, 0 resumed, close false, expect "100-continue"`},
+		{ExpectContinue, "https", `1 connections, 0 resumed, close false, expect "100-continue"`},
+		{ExpectContinue, "h2", `1 connections, 0 resumed, close false, expect ""`},
 	} {
 		var conns, resumed atomic.Int64
 		var last atomic.Pointer[http.Request]

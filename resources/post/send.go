@@ -66,9 +66,6 @@ type request struct {
 	mode        string // Target.Connection for a delivery, otherwise empty
 }
 
-// expects reports whether the body waits for "100 Continue".
-func (r *request) expects() bool { return r.mode == ExpectContinue && len(r.body) > 0 }
-
 // repeatable reports whether net/http may send the request again, even if the server has processed it.
 func (r *request) repeatable() bool {
 	return r.mode == "" && (r.method == http.MethodGet || r.method == http.MethodOptions)
@@ -82,7 +79,7 @@ func (p *Poster) do(ctx context.Context, r *request) (*Answer, error) {
 	}
 	defer x.end()
 	defer resp.Body.Close()
-	if x.expects() && !x.snapshot().declined() {
+	if state := x.snapshot(); state.expect && !state.declined() {
 		x.awaitWrite()
 	}
 	a := &Answer{Status: resp.StatusCode, Header: resp.Header}
@@ -107,9 +104,6 @@ func (p *Poster) do(ctx context.Context, r *request) (*Answer, error) {
 func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchange, error) {
 	if r.header["User-Agent"] == nil {
 		r.header["User-Agent"] = userAgent
-	}
-	if r.expects() {
-		r.header.Set("Expect", "100-continue")
 	}
 	for try := 1; ; try++ {
 		if err := resources.Cause(ctx); err != nil {
