@@ -43,6 +43,7 @@ type Book struct {
 	begun  chan struct{} // closed when Run was called
 	ended  chan struct{} // closed when it has returned
 	asks   asks
+	outbox outbox
 }
 
 // Errors of writes that were not made because the Book doesn't run.
@@ -70,7 +71,10 @@ func New(store Store, o Options) *Book {
 	if o.Opened == nil {
 		o.Opened = func() {}
 	}
-	return &Book{store: store, o: o, writes: make(chan *write), begun: make(chan struct{}), ended: make(chan struct{}), asks: newAsks()}
+	return &Book{
+		store: store, o: o, writes: make(chan *write), begun: make(chan struct{}), ended: make(chan struct{}),
+		asks: newAsks(), outbox: outbox{filled: make(chan struct{}, 1)},
+	}
 }
 
 // Run commits what is written and follows what operators ask, until ctx ends; then it returns nil. Call it once.
@@ -80,6 +84,7 @@ func (b *Book) Run(ctx context.Context) error {
 	var following sync.WaitGroup
 	defer following.Wait()
 	following.Go(func() { b.followAsks(ctx) })
+	following.Go(func() { b.sendOutbox(ctx) })
 	d := &desk{b: b, done: make(chan struct{}, maxFlying), turn: time.NewTimer(0)}
 	defer d.turn.Stop()
 	d.run(ctx)

@@ -4,6 +4,7 @@
 //	runner ─▶ Page.Write ─┼─▶ Book.Run ─▶ Commit ─▶ each op: if the claim is at this epoch, and nobody wrote since
 //	runner ─▶ Page.Write ─┘      (one request for what waits at the same time)
 //	operator ─▶ Request ─▶ asks/<kind>/<id>/… ─▶ Page.Asked, Page.Answer
+//	ended run ─▶ Page.AskNextHolder ─┘
 //
 // # What it promises
 //

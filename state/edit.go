@@ -95,3 +95,21 @@ func (p *Page) Resources(ctx context.Context, kind, prefix string, each func(k c
 	}
 	return nil
 }
+
+// ReadSpecAt returns the spec of the page's resource as it was at a revision; its Rev is 0 if there was none. The error
+// is lease.ErrForgotten if etcd has compacted that revision.
+func (p *Page) ReadSpecAt(ctx context.Context, rev int64) (spec cluster.Record, err error) {
+	path := cluster.ResourcePath(p.key)
+	err = p.book.store.List(ctx, lease.Range{Below: path, At: rev, Few: true}, func(b cluster.Batch) error {
+		for _, r := range b.Records {
+			if r.Path == path {
+				spec = r
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return spec, fmt.Errorf("read an earlier spec of %s: %w", p.key, err)
+	}
+	return spec, nil
+}
