@@ -57,6 +57,14 @@ func Deliveries(webhooks *webhook.Operator) []api.Route {
 			Says: "of a webhook: how far it is, what waits, is in doubt or dead; ?state= ?since= ?limit=",
 		},
 		{
+			Path: "/v1/resources/{kind}/{id}/deliveries/{event...}", Answer: o.operated(o.findEvent),
+			Says: "of a webhook: what became of one event, named by its id or topic/id",
+		},
+		{
+			Path: "/v1/resources/{kind}/{id}/test", Answer: o.operated(o.sendTestEvent), Posts: true,
+			Says: "send a test event to a webhook, and return the receiver's answer",
+		},
+		{
 			Path: "/v1/resources/{kind}/{id}/replay", Answer: o.operated(o.decide(webhook.Replay)), Posts: true,
 			Says: "have a webhook send events now, whatever has happened to them",
 		},
@@ -137,6 +145,28 @@ func (o *operator) deliveries(r *http.Request, id string) (any, error) {
 	answer := deliveriesAnswer{Key: cluster.Key{Kind: webhook.Kind, ID: id}, Deliveries: d}
 	answer.Left = answer.Narrow(states, since, limit)
 	return answer, nil
+}
+
+// findEvent returns what became of one event.
+func (o *operator) findEvent(r *http.Request, id string) (any, error) {
+	if _, err := api.Query(r); err != nil {
+		return nil, err
+	}
+	return o.webhooks.Find(r.Context(), id, r.PathValue("event"))
+}
+
+// sendTestEvent returns the receiver's answer to a test event. An empty body asks for the default event.
+func (o *operator) sendTestEvent(r *http.Request, id string) (any, error) {
+	if _, err := api.Query(r); err != nil {
+		return nil, err
+	}
+	var e webhook.TestEvent
+	d := json.NewDecoder(r.Body)
+	d.DisallowUnknownFields()
+	if err := d.Decode(&e); err != nil && !errors.Is(err, io.EOF) || d.More() {
+		return nil, badRequest(`the body is neither empty nor {"type": …, "data": …}: %v`, err)
+	}
+	return o.webhooks.Test(r.Context(), id, e)
 }
 
 // decide has a webhook's holder replay or drop events, and answers when that is on record.

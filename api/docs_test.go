@@ -35,7 +35,7 @@ func TestDocumentation(t *testing.T) {
 		delete(documented, heading)
 		example := strings.NewReplacer("{kind}/{id}/retry", "websocket/ticker/retry", "{kind}/{id}/explain", "websocket/ticker/explain", "{node}", "a", "{kind}/{id}/send", "websocket/ticker/send",
 			"{kind}/{id}/", "webhook/shop/", "history/{id}", "history/48100", "{kind}", "websocket", "{id}", "ticker",
-			"{topic}", "orders").Replace(path)
+			"{topic}", "orders", "{event...}", "orders/o-2").Replace(path)
 		switch {
 		case !found:
 			t.Errorf("docs/api.md has no heading with `%s`", heading)

@@ -47,3 +47,15 @@ func List(ctx context.Context, store *lease.Store, topics []string, each func(Li
 	}
 	return nil
 }
+
+// Read returns a listed event; the error is ErrGone if it was deleted or overwritten since.
+func Read(ctx context.Context, store *lease.Store, l Listed) (Event, error) {
+	found, err := store.Read(ctx, l.Path)
+	if err == nil && (found[0].Deleted || found[0].Rev != l.At.Rev) {
+		err = ErrGone
+	}
+	if err != nil {
+		return Event{}, fmt.Errorf("read event %s: %w", l.Ref(), err)
+	}
+	return readEvent(found[0]), nil
+}

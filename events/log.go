@@ -243,3 +243,15 @@ func (e *entry) event(value []byte) Event {
 	v.decode(value)
 	return v
 }
+
+// IsGone reports whether the event of a ref is known to have left the log. It reads only memory.
+func (l *Log) IsGone(ref string) bool {
+	name, _, at, err := ParseRef(ref)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err != nil || l.rev < at.Rev {
+		return false
+	}
+	t := l.topics[name]
+	return t == nil || t.find(at) == nil
+}

@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -25,12 +27,13 @@ func newDeliveries(p process) *cobra.Command {
 	v := &deliveriesView{operator: newOperator(p)}
 	chosen := map[webhook.State]*bool{}
 	cmd := &cobra.Command{
-		Use:   "deliveries KIND/ID",
+		Use:   "deliveries KIND/ID [EVENT]",
 		Short: "Show what became of the events of a webhook",
 		Long: "Show how far a webhook has come, which events are on their way, wait, are in doubt or dead and why, and its last attempts.\n" +
-			"What was delivered is not kept, but for the last five attempts.",
-		Example: "  drm deliveries webhook/shop\n  drm deliveries webhook/shop --dead --since 1h -o json | jq -r '.events[].event'",
-		Args:    cobra.ExactArgs(1),
+			"With an EVENT (its id, TOPIC/ID or its ref), show what became of that one, for as long as it is in the log: pending, sending,\n" +
+			"waiting, in doubt, dead, delivered, dropped, skipped or unknown.",
+		Example: "  drm deliveries webhook/shop\n  drm deliveries webhook/shop orders/o-1\n  drm deliveries webhook/shop --dead --since 1h -o json | jq -r '.events[].event'",
+		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
 			key, err := v.keyOfKind(args[0], webhook.Kind, "deliver events")
 			if err != nil {
@@ -41,7 +44,13 @@ func newDeliveries(p process) *cobra.Command {
 					v.states = append(v.states, s)
 				}
 			}
-			return v.do(func(ctx context.Context) error { return v.show(ctx, key) })
+			switch {
+			case len(args) == 1:
+				return v.do(func(ctx context.Context) error { return v.show(ctx, key) })
+			case len(v.states) > 0 || v.since > 0:
+				return exits(exitUsage, errors.New("name an event, or choose events with flags, but not both"))
+			}
+			return v.do(func(ctx context.Context) error { return v.showEvent(ctx, key, args[1]) })
 		},
 	}
 	f := cmd.Flags()
@@ -100,6 +109,24 @@ func (v *deliveriesView) show(ctx context.Context, key cluster.Key) error {
 	return err
 }
 
+// showEvent prints what became of one event.
+func (v *deliveriesView) showEvent(ctx context.Context, key cluster.Key, name string) error {
+	fate, err := webhook.NewOperator(v.store).Find(ctx, key.ID, name)
+	switch {
+	case errors.Is(err, webhook.ErrWrong):
+		return exits(exitUsage, err)
+	case err != nil:
+		return err
+	case v.output == "json":
+		return v.print(fate, nil)
+	}
+	_, err = v.stdout.Write(v.table(eventRows([]webhook.Delivery{fate.Delivery})))
+	if err == nil && len(fate.Recent) > 0 {
+		_, err = fmt.Fprintf(v.stdout, "\n%s", v.table(attemptRows(fate.Recent)))
+	}
+	return err
+}
+
 // facts are what is to be said of the webhook as a whole, a line each.
 func (s *shownDeliveries) facts() [][]string {
 	where := s.State
@@ -126,7 +153,10 @@ func (s *shownDeliveries) facts() [][]string {
 func eventRows(all []webhook.Delivery) [][]string {
 	rows := [][]string{{"EVENT", "STATE", "SINCE", "ATTEMPTS", "NEXT", "STATUS", "REASON"}}
 	for _, e := range all {
-		var since, next string
+		var since, attempts, next string
+		if slices.Contains(webhook.States(), e.State) { // attempts of settled events are not on record
+			attempts = strconv.Itoa(e.Attempts)
+		}
 		if !e.Since.IsZero() {
 			since = ago(e.Since)
 		}
@@ -136,7 +166,7 @@ func eventRows(all []webhook.Delivery) [][]string {
 			next = "now"
 		}
 		rows = append(rows, []string{
-			e.Name(), strings.ReplaceAll(string(e.State), "_", " "), since, strconv.Itoa(e.Attempts), next, status(e.Status), e.Reason,
+			e.Name(), strings.ReplaceAll(string(e.State), "_", " "), since, attempts, next, status(e.Status), e.Reason,
 		})
 	}
 	return rows

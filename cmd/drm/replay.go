@@ -143,7 +143,7 @@ func (d *decision) decide(ctx context.Context, key cluster.Key, choice webhook.C
 	case err != nil:
 		return err
 	case d.dryRun:
-		return d.preview(plan)
+		return errors.Join(d.preview(plan), d.warnIfDisabled(key, plan))
 	case h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting:
 		return fmt.Errorf("nothing was asked: nobody holds %s: %s", key, reason(h))
 	}
@@ -156,7 +156,16 @@ func (d *decision) decide(ctx context.Context, key cluster.Key, choice webhook.C
 	if err != nil && n == 0 {
 		return err
 	}
-	return errors.Join(d.tellDone(decided{plan, n}), err)
+	return errors.Join(d.tellDone(decided{plan, n}), d.warnIfDisabled(key, plan), err)
+}
+
+// warnIfDisabled says that a replay has no effect yet. JSON output has the member "disabled" instead.
+func (d *decision) warnIfDisabled(key cluster.Key, p *webhook.Plan) error {
+	if p.Disabled == nil || d.do != webhook.Replay || d.output == "json" {
+		return nil
+	}
+	_, err := fmt.Fprintf(d.stdout, "nothing will be sent while %s is disabled (%s); enable it with: drm retry %[1]s\n", key, plain(p.Disabled.Reason))
+	return err
 }
 
 // undone says of an ask that was not done who holds the webhook and how that fares, or why nobody holds it.
@@ -195,6 +204,8 @@ func (d *decision) tellDone(all decided) error {
 	}
 	said := fmt.Sprintf("%s to be sent now", howMany(all.Done, "event"))
 	switch {
+	case all.Disabled != nil && d.do == webhook.Replay:
+		said = howMany(max(all.Done, all.Again), "event") + " queued"
 	case all.Until != "":
 		said = fmt.Sprintf("what comes after %s, up to %s, is sent again: %s, as far as it is wanted", all.After, all.Until, howMany(all.Again, "event"))
 	case all.After != "":

@@ -18,7 +18,7 @@ type rights uint8
 const (
 	toRead    rights = 1 << iota // all that nodes tell of the cluster and its topics
 	toPublish                    // events
-	toOperate                    // retry, send, replay, drop
+	toOperate                    // retry, send, replay, drop, test
 	toAll     = toRead | toPublish | toOperate
 	toNothing = rights(0)
 )

@@ -49,10 +49,16 @@ func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
 
 // load is Look without the backlog.
 func (o *Operator) load(ctx context.Context, id string) (Deliveries, error) {
+	l, err := o.loadLedger(ctx, id)
+	return deliveries(l), err
+}
+
+// loadLedger reads a webhook's ledger; the error is cluster.ErrNoResource if there is neither that nor a spec.
+func (o *Operator) loadLedger(ctx context.Context, id string) (ledger, error) {
 	k := cluster.Key{Kind: Kind, ID: id}
 	records, err := state.Load(ctx, o.store, k)
 	if err != nil {
-		return Deliveries{}, err
+		return ledger{}, err
 	}
 	l, err := readLedger(records)
 	if err == nil && len(records) == 0 {
@@ -61,7 +67,7 @@ func (o *Operator) load(ctx context.Context, id string) (Deliveries, error) {
 			err = fmt.Errorf("look at %s: %w", k, cluster.ErrNoResource)
 		}
 	}
-	return deliveries(l), err
+	return l, err
 }
 
 // Retry asks for another attempt at everything that waits, and returns how many events that are. It blocks as Carry

@@ -37,16 +37,26 @@ const (
 	Drop   Action = "drop"   // forget it
 )
 
+// byOperator is the reason in the note of an event that an operator has dropped.
+const byOperator = "dropped by an operator"
+
 // answer does what an operator asks, unless that was done before, and records the result for the operator.
 func (l *lane) answer(ask state.Ask, now time.Time) error {
 	if slices.ContainsFunc(l.answers, func(a answer) bool { return a.Rev == ask.Rev }) {
 		return nil // done before; its key is about to be deleted
 	}
 	var a Ask
+	var r report
 	done := answer{Rev: ask.Rev}
 	err := json.Unmarshal(ask.Value, &a)
-	if err == nil {
+	switch {
+	case err != nil:
+	case a.Do != actionReport:
 		done.Events, err = l.do(a, now)
+	case json.Unmarshal(ask.Value, &r) == nil:
+		l.applyReport(r, now)
+		l.stale = true
+		return nil // nobody waits for an answer, and a second copy changes nothing
 	}
 	if err != nil {
 		done.Error = err.Error()
@@ -124,8 +134,9 @@ func (l *lane) resolve(d *delivery, do Action, now time.Time) {
 	if i := slices.Index(l.due, d); i >= 0 {
 		heap.Remove(&l.due, i)
 	}
+	d.leftBy = 0
 	if do == Drop {
-		l.done(d, resources.FateDropped, now)
+		l.drop(d, byOperator, now)
 		return
 	}
 	d.attempt, d.due = 0, now
@@ -137,9 +148,11 @@ func (l *lane) resolve(d *delivery, do Action, now time.Time) {
 func (l *lane) exhume(ref string, do Action, now time.Time) {
 	d := &delivery{ref: ref, key: ref, first: l.unbury(ref)} // a key of its own: it is late for any order
 	if do == Drop {
+		l.writeNote(ref, note{State: Dropped, Since: now, Reason: byOperator})
 		l.tell(resources.FateDropped, d)
 		return
 	}
+	l.writeNote(ref, note{State: Delivered, Since: now, Reason: "replayed by an operator"}) // no selection may have chosen it
 	l.line(d)
 	l.put(d, waitingDir, entry{Since: now, Next: now, Reason: "replayed"})
 	l.rouse(d, now)
@@ -147,21 +160,25 @@ func (l *lane) exhume(ref string, do Action, now time.Time) {
 
 // rewind reads the log again from a position.
 func (l *lane) rewind(after events.Position, until *events.Position) error {
-	if after.Compare(l.at) > 0 {
-		return fmt.Errorf("replay what is after %s: the log is taken up to %s only, and nothing in between was delivered yet", after, l.at)
+	taken := l.takenUpTo()
+	if after.Compare(taken) > 0 {
+		return fmt.Errorf("replay what is after %s: the log is taken up to %s only, and nothing in between was delivered yet", after, taken)
 	}
-	taken := l.at
-	if l.rerun != nil && l.rerun.Taken.Compare(taken) > 0 {
-		taken = l.rerun.Taken // the last replay is not over
-	}
-	if l.rerun = nil; until != nil && until.Compare(taken) < 0 {
+	masks, catchingUp := l.unmask(after, until), taken != l.at && l.rerun == nil
+	l.rerun = nil
+	if until != nil && until.Compare(taken) < 0 && !catchingUp {
 		l.rerun = &rerun{*until, taken}
 	}
-	l.at, l.queue, l.stale, l.rewound = after, nil, true, true
+	if after.Compare(l.at) > 0 {
+		after = l.at
+	}
+	l.startSelection(after, masks)
+	l.queue, l.rewound = nil, true
 	return nil
 }
 
 // restart begins a log from its first event, after the webhook's source has changed.
 func (l *lane) restart() {
-	l.at, l.queue, l.stale, l.rewound, l.rerun = events.Position{}, nil, true, true, nil
+	l.startLog(events.Position{})
+	l.queue, l.rewound = nil, true
 }

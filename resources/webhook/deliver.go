@@ -1,9 +1,11 @@
 package webhook
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -45,7 +47,7 @@ func (h *heldHook) probe(d *delivery) {
 		case err == nil:
 			known, err = h.sender.probe(h.claim.Held, e, h.claim.Epoch)
 		case !errors.Is(err, events.ErrGone):
-			h.ended <- attempt{delivery: d, unread: err}
+			h.ended <- attempt{delivery: d, probe: true, unread: err}
 			return
 		}
 		h.ended <- attempt{delivery: d, probe: true, known: known, outcome: outcome{err: err}}
@@ -70,9 +72,12 @@ func (h *heldHook) end(e attempt) {
 	h.over()
 	h.hands.done()
 	h.stirred = true
+	if !e.probe {
+		h.unrecorded = append(h.unrecorded, e)
+	}
 	switch {
 	case resources.Ended(h.claim.Held):
-		// Its outcome can't be written down: the next holder finds the intent.
+		// The outcome can't be written to the ledger; reportUnrecorded passes it on.
 	case e.unread != nil:
 		h.lane.postpone(e.delivery, e.unread, now)
 	case e.probe:
@@ -139,10 +144,15 @@ func (h *heldHook) ask() {
 		if a.Rev <= h.askedTo {
 			continue // it is about to be answered, or was a moment ago
 		}
+		h.askedTo = a.Rev
+		if t := (testAsk{}); json.Unmarshal(a.Value, &t) == nil && t.Do == actionTest {
+			h.startTest(a, t)
+			continue
+		}
 		if err := h.lane.answer(a, now); err != nil {
 			h.logged().Warn("an operator asked for what can't be done", "ask", string(a.Value), "err", err)
 		}
-		h.asked, h.askedTo = append(h.asked, a), a.Rev
+		h.asked = append(h.asked, a)
 	}
 }
 
@@ -176,14 +186,14 @@ func (h *heldHook) show() {
 	case h.turns.long:
 		c = cluster.Condition{State: stateReady, Err: errTurns}
 	case h.fallen > 0:
-		c = cluster.Condition{State: stateMissed, Err: fmt.Errorf(
-			"deliver: %d dead letters were deleted, since dead_letter.max is %d; raise it, or see to them: drm deliveries %s", h.fallen, h.spec.DeadLetter.Max, h.claim.Key)}
+		c = cluster.Condition{State: stateMissed}
 	case h.missed != nil:
 		c = cluster.Condition{State: stateMissed, Err: h.missed}
 	case l.doubt > 0:
 		c = cluster.Condition{State: stateInDoubt, Err: fmt.Errorf("deliver: %d in doubt: the receiver may have them; drm deliveries %s shows why, drm replay or drm drop decides",
 			l.doubt, h.claim.Key)}
 	}
+	c.Err = h.addWarnings(c.Err)
 	shown := c.State
 	if c.Err != nil {
 		shown += c.Err.Error()
@@ -192,6 +202,25 @@ func (h *heldHook) show() {
 		h.shown = shown
 		h.claim.Report(c)
 	}
+}
+
+// addWarnings adds to a condition's error the problems that no other state may hide.
+func (h *heldHook) addWarnings(err error) error {
+	add := func(warning string) {
+		if err == nil {
+			err = errors.New("deliver: " + warning)
+		} else {
+			err = fmt.Errorf("deliver: %s; %s", warning, strings.TrimPrefix(err.Error(), "deliver: "))
+		}
+	}
+	if h.lane.full() {
+		add("no new event is taken up, because too many wait or are in doubt")
+	}
+	if h.fallen > 0 {
+		add(fmt.Sprintf("%d dead letters were deleted, since dead_letter.max is %d (raise it, or see drm deliveries %s)",
+			h.fallen, h.spec.DeadLetter.Max, h.claim.Key))
+	}
+	return err
 }
 
 // logged returns the logger with what tells the resources apart.

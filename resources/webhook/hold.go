@@ -38,6 +38,12 @@ type heldHook struct {
 	written chan error
 	refused chan error // why etcd does not take what is being written
 	ended   chan attempt
+	tested  chan tested
+	done    chan struct{} // closed when nothing reads those any more
+
+	unrecorded []attempt // ended since the last cursor was begun
+	recording  []attempt // ended before it, while it is being written
+	tests      int       // test events sent
 
 	fetching bool
 	begun    []*delivery // whose intent is not on record
@@ -81,24 +87,25 @@ type attempt struct {
 	probe    bool
 	known    knowledge // by a probe
 	outcome  outcome
-	unread   error     // why the event can't be read, so that nothing was sent
+	unread   error     // why the attempt never began, usually because the event can't be read
 	happened time.Time // the event, as its publisher says; zero if nobody did
 }
 
 // run delivers until ctx ends. Then it waits for the answers to what was sent, as long as the webhook is held.
 func (h *heldHook) run() error {
+	defer h.reportUnrecorded()
 	defer h.count(0, false, "")
 	defer h.giveBack()
 	defer h.places.Close()
 	defer h.group.Wait()
 	defer h.hands.close()
+	defer close(h.done)
 	h.begin()
 	first := time.Now().Add(firstWithin)
 	h.fresh = true
 	defer func() { h.stopReading() }()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	stop := h.ctx.Done()
 	for {
 		h.gather()
 		now := time.Now()
@@ -125,35 +132,44 @@ func (h *heldHook) run() error {
 		}
 		h.show()
 		timer.Reset(until(wake, now))
-		var err error
-		select {
-		case f := <-h.fetched:
-			err = h.take(f)
-		case err = <-h.written:
-			err = h.wrote(err)
-		case h.unwritten = <-h.refused:
-		case e := <-h.ended:
-			h.end(e)
-			for len(h.ended) > 0 {
-				h.end(<-h.ended)
-			}
-		case <-h.places.Come():
-			h.places.Came()
-		case t := <-h.turns.come:
-			h.granted(t)
-		case l := <-h.leaves:
-			h.answered(l)
-		case <-h.page.Asked():
-			h.ask()
-		case <-timer.C:
-		case <-stop:
-			stop = nil
-		case <-h.claim.Held.Done():
-		}
-		if err != nil {
+		if err := h.awaitInput(timer.C, stopping != nil); err != nil {
 			return err
 		}
 	}
+}
+
+// awaitInput blocks until there is a result, an ask or a timeout, and takes it in.
+func (h *heldHook) awaitInput(timeout <-chan time.Time, stopping bool) error {
+	stop := h.ctx.Done()
+	if stopping {
+		stop = nil
+	}
+	select {
+	case f := <-h.fetched:
+		return h.take(f)
+	case err := <-h.written:
+		return h.wrote(err)
+	case h.unwritten = <-h.refused:
+	case e := <-h.ended:
+		h.end(e)
+		for len(h.ended) > 0 {
+			h.end(<-h.ended)
+		}
+	case <-h.places.Come():
+		h.places.Came()
+	case t := <-h.turns.come:
+		h.granted(t)
+	case l := <-h.leaves:
+		h.answered(l)
+	case t := <-h.tested:
+		h.finishTest(t)
+	case <-h.page.Asked():
+		h.ask()
+	case <-timeout:
+	case <-stop:
+	case <-h.claim.Held.Done():
+	}
+	return nil
 }
 
 // advance begins the deliveries that may begin, and returns when to call it again if nothing happens before.
@@ -176,6 +192,9 @@ func (h *heldHook) advance(now time.Time) (wake time.Time) {
 		wake = earlier(wake, at)
 	}
 	h.tellFallen()
+	if h.spec.Source.jetstream == nil {
+		h.lane.expireNotes(h.log.IsGone)
+	}
 	return wake
 }
 
@@ -196,6 +215,7 @@ const firstWithin = 100 * time.Millisecond
 func (h *heldHook) retreat(now time.Time) {
 	for _, d := range h.begun {
 		h.lane.withdraw(d, now)
+		h.unrecorded = append(h.unrecorded, attempt{delivery: d, unread: context.Canceled})
 	}
 	h.begun = nil
 }
@@ -214,6 +234,7 @@ func (h *heldHook) write(now time.Time) {
 	var asked []state.Ask
 	if r.cursor {
 		h.awaiting, h.begun = h.begun, nil
+		h.recording, h.unrecorded = h.unrecorded, nil
 	}
 	if len(h.lane.changes) == 0 {
 		asked, h.asked = h.asked, nil
@@ -252,22 +273,21 @@ func (h *heldHook) insist(write func() error) error {
 
 // wrote sends what is on record now.
 func (h *heldHook) wrote(err error) error {
-	awaiting, settling := h.awaiting, h.settling
-	h.writing, h.awaiting, h.settling, h.unwritten = false, nil, nil, nil
-	if len(h.refused) > 0 {
-		<-h.refused // from before it was taken
-	}
 	if err != nil {
 		return fmt.Errorf("write down what is delivered: %w", err)
 	}
-	h.settled(settling)
+	awaiting := h.awaiting
+	h.settled(h.settling)
+	h.writing, h.awaiting, h.settling, h.recording, h.unwritten = false, nil, nil, nil, nil
+	if len(h.refused) > 0 {
+		<-h.refused // from before it was taken
+	}
 	h.wroteIn = time.Since(h.wroteAt)
-	now, stopping := time.Now(), resources.Cause(h.ctx)
+	if resources.Cause(h.ctx) != nil {
+		h.begun = append(h.begun, awaiting...) // for retreat
+		return nil
+	}
 	for _, d := range awaiting {
-		if stopping != nil {
-			h.lane.withdraw(d, now)
-			continue
-		}
 		h.send(d)
 	}
 	return nil

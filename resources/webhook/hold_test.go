@@ -7,10 +7,10 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/state"
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
@@ -68,15 +68,16 @@ func TestARecordIsAheadOfEachRequest(t *testing.T) {
 // hanging is a receiver that lets the first POST wait until the test says so, or until it is called off.
 func hanging(t *testing.T) (rec *receiver, arrived, answer chan struct{}) {
 	arrived, answer = make(chan struct{}), make(chan struct{})
-	var first sync.Once
+	var begun atomic.Bool
 	return receive(t, func(_ http.ResponseWriter, q *http.Request) {
-		first.Do(func() {
-			close(arrived)
-			select {
-			case <-answer:
-			case <-q.Context().Done():
-			}
-		})
+		if begun.Swap(true) {
+			return
+		}
+		close(arrived)
+		select {
+		case <-answer:
+		case <-q.Context().Done():
+		}
 	}), arrived, answer
 }
 
@@ -110,21 +111,20 @@ func TestAnEditWaitsForTheAnswer(t *testing.T) {
 	}
 }
 
-// A holder whose claim is another's in the middle of a POST writes nothing more, whatever the answer. The next one
-// finds the event in doubt, and sends it again in mode at_least_once alone, under its own fence.
+// A request that is cut off because the claim is lost leaves its event in doubt for the next holder, which sends it again
+// only in mode at_least_once, under its own fence.
 func TestAClaimLostInTheMiddleOfARequest(t *testing.T) {
 	for mode, want := range map[string]int{modeOnce: 1, modeEffectively: 1, modeAtLeast: 2} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 			r := newRig(t, etcdtest.Start(t).Endpoints())
-			rec, arrived, answer := hanging(t)
+			rec, arrived, _ := hanging(t)
 			more := `, "retry": {"schedule": ["0s", "0s"]}, "delivery": "` + mode + `"`
 			before := r.hold("w", rec.URL, more)
 			r.publish(0, 1)
 			<-arrived
-			r.put(cluster.ClaimPath(before.claim.Key), `{"node":"other"}`) // which this node hears of later
-			close(answer)
-			if err := before.end(); !errors.Is(err, state.ErrFenced) {
+			before.lose(cluster.ErrClaimLost)
+			if err := before.end(); !errors.Is(err, cluster.ErrClaimLost) {
 				t.Errorf("ended with %v", err)
 			}
 			if _, c := r.ledger("w"); len(c.Flight) != 1 {

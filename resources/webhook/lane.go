@@ -11,9 +11,10 @@ import (
 )
 
 const (
-	// maxKept is how many events may wait for another attempt before no more are taken from the log, which keeps the
-	// rest.
-	maxKept = 1000
+	// maxKept limits the events that wait or are in doubt. At the limit no more are taken from the log, which keeps the
+	// rest. Rejected events don't hold up others until there are maxKeptWithRejected in all.
+	maxKept             = 1000
+	maxKeptWithRejected = 10_000
 	// maxChanges is how many entries one transaction writes, beside the cursor.
 	maxChanges = 90
 	// unreadPause is how long an event waits if the log can't be read at present.
@@ -25,19 +26,21 @@ const (
 
 // delivery is an event on its way to the receiver.
 type delivery struct {
-	ref     string
-	event   *events.Event   // nil: to be read again
-	through events.Position // the position in the log once this one is taken up
-	key     string          // events with the same key are delivered in order
-	attempt int             // attempts begun
-	first   time.Time       // when the first attempt began: the time of an event that has none
-	dir     string          // where its entry lies; "" for nowhere
-	due     time.Time       // when it is tried, or asked about, again
-	probes  int             // how often the receiver was asked whether it has this one
-	failed  time.Time       // when the last attempt was in vain
-	early   time.Time       // when it would be due, if it is tried before that
-	revived bool            // it was tried early since the receiver was back
-	why     string          // it was given up
+	ref      string
+	event    *events.Event   // nil: to be read again
+	through  events.Position // the position in the log once this one is taken up
+	key      string          // events with the same key are delivered in order
+	attempt  int             // attempts begun
+	first    time.Time       // when the first attempt began: the time of an event that has none
+	dir      string          // where its entry lies; "" for nowhere
+	due      time.Time       // when it is tried, or asked about, again
+	probes   int             // how often the receiver was asked whether it has this one
+	failed   time.Time       // when the last attempt was in vain
+	early    time.Time       // when it would be due, if it is tried before that
+	revived  bool            // it was tried early since the receiver was back
+	rejected bool            // its entry records that the receiver rejected it
+	leftBy   int64           // the epoch of the run that left its last attempt without an outcome, or 0
+	why      string          // it was given up
 }
 
 // lane holds what is to be sent to one receiver. It decides what to send next, what becomes of each event, and what to
@@ -49,19 +52,20 @@ type delivery struct {
 //	  its key)└────▶ waiting ─────▶ dead
 //	                  doubt ──ask──▶
 type lane struct {
-	spec   *spec
-	pace   pace
-	at     events.Position // the log is taken up to here
-	queue  []*delivery     // read from the log, not taken up yet
-	active map[string]*delivery
-	due    dueHeap
-	kept   map[string]*delivery   // those with an entry in waiting or doubt, active ones too
-	lines  map[string][]*delivery // with an ordering: by key, the first is active, waiting or in doubt and the others wait for it
-	doubt  int
-	dead   []buried             // oldest first
-	graves map[string]time.Time // when the dead, by ref, were first to be sent
-	fallen int                  // dead letters deleted because there were too many, of which nobody was told yet
-	off    *Disabled
+	spec     *spec
+	pace     pace
+	at       events.Position // the log is taken up to here
+	queue    []*delivery     // read from the log, not taken up yet
+	active   map[string]*delivery
+	due      dueHeap
+	kept     map[string]*delivery   // those with an entry in waiting or doubt, active ones too
+	lines    map[string][]*delivery // with an ordering: by key, the first is active, waiting or in doubt and the others wait for it
+	doubt    int
+	rejected int                  // among kept
+	dead     []buried             // oldest first
+	graves   map[string]time.Time // when the dead, by ref, were first to be sent
+	fallen   int                  // dead letters deleted because there were too many, of which nobody was told yet
+	off      *Disabled
 
 	taken   []Attempt // the last ones, newest last
 	answers []answer  // to the last asks, newest last
@@ -81,7 +85,12 @@ type lane struct {
 	turns   int                       // that host_limit leaves, if there is one
 	short   bool                      // something waits for a turn under host_limit
 
+	history        history
+	historyChanged bool // since it was written
+	notes          notes
+
 	specRev int64 // when the spec was put
+	epoch   int64
 	tell    func(fate string, d *delivery)
 }
 
@@ -90,17 +99,22 @@ type buried struct {
 	since time.Time
 }
 
-func newLane(s *spec, specRev int64, tell func(string, *delivery)) *lane {
+func newLane(s *spec, specRev, epoch int64, tell func(string, *delivery)) *lane {
 	return &lane{
-		spec: s, pace: newPace(s), specRev: specRev, tell: tell, room: s.Concurrency,
+		spec: s, pace: newPace(s), specRev: specRev, epoch: epoch, tell: tell, room: s.Concurrency,
 		active: map[string]*delivery{}, kept: map[string]*delivery{}, graves: map[string]time.Time{}, lines: map[string][]*delivery{},
-		changes: map[string][]state.Change{},
+		changes: map[string][]state.Change{}, notes: notes{byRef: map[string]note{}},
 	}
 }
 
 // hungry tells whether more of the log is to be read: early enough for it to come before it is needed.
 func (l *lane) hungry() bool {
-	return l.off == nil && len(l.queue) < 2*l.spec.Concurrency && len(l.kept) < maxKept
+	return l.off == nil && len(l.queue) < 2*l.spec.Concurrency && !l.full()
+}
+
+// full reports whether too many events are unsettled to take up another.
+func (l *lane) full() bool {
+	return len(l.kept)-l.rejected >= maxKept || len(l.kept) >= maxKeptWithRejected
 }
 
 // known tells whether an event was read before. A log delivers an event again if it doesn't know that it is settled.
@@ -120,15 +134,14 @@ func (l *lane) known(e events.Event) bool {
 	return true
 }
 
-// take puts an event into the queue, unless it is on its way already, as may be when the log is read again. A dead
-// letter of it goes.
+// take puts an event into the queue, unless it is on its way already, as may be when the log is read again.
 func (l *lane) take(e events.Event, key string, now time.Time) {
 	ref := e.Ref()
 	if l.kept[ref] != nil || l.active[ref] != nil {
 		l.pass(e, now)
 		return
 	}
-	l.queue = append(l.queue, &delivery{ref: ref, event: &e, through: e.At, key: key, first: l.unbury(ref)})
+	l.queue = append(l.queue, &delivery{ref: ref, event: &e, through: e.At, key: key})
 }
 
 // noteAside notes what was put aside of an event.
@@ -137,18 +150,6 @@ func (l *lane) noteAside(e events.Event) {
 		l.aside = slices.Delete(l.aside, 0, 1)
 	}
 	l.aside = append(l.aside, Aside{e.Ref(), e.Aside})
-}
-
-// unasked tells whether an event was read again only because it comes after those that were to be replayed.
-func (l *lane) unasked(e events.Event) bool {
-	if l.rerun == nil || e.At.Compare(l.rerun.Until) <= 0 {
-		return false
-	}
-	if e.At.Compare(l.rerun.Taken) > 0 {
-		l.rerun = nil
-		return false
-	}
-	return true
 }
 
 // skip passes over an event that is not to be delivered.
@@ -207,6 +208,7 @@ func (l *lane) begin(now time.Time) (begun []*delivery, wake time.Time) {
 		l.turns--
 		if d.dir != doubtDir {
 			d.attempt++
+			d.leftBy = 0
 			if d.first.IsZero() {
 				d.first = now.UTC().Truncate(time.Millisecond)
 			}
@@ -224,16 +226,30 @@ func (l *lane) ready(now time.Time) bool {
 	return l.mayTakeNext() || len(l.due) > 0 && !l.due[0].due.After(now) || !at.IsZero() && !at.After(now)
 }
 
-// next takes the next delivery: first what is due again, then what is new.
+// next takes the next delivery: first one that is due again, then a new one. An open breaker is probed with a new
+// event, because one that has failed may fail for its own reasons.
 func (l *lane) next(now time.Time) *delivery {
-	if len(l.due) > 0 && !l.due[0].due.After(now) {
-		return heap.Pop(&l.due).(*delivery)
+	due := len(l.due) > 0 && !l.due[0].due.After(now)
+	if !due || l.pace.open() {
+		if d := l.takeNew(now); d != nil || !due {
+			return d
+		}
 	}
+	return heap.Pop(&l.due).(*delivery)
+}
+
+// takeNew takes up events from the queue, and returns the first that may be sent.
+func (l *lane) takeNew(now time.Time) *delivery {
 	for l.mayTakeNext() {
 		d := l.queue[0]
 		busy := len(l.lines[d.key]) > 0 && l.spec.Ordering != orderNone
 		l.queue = l.queue[1:]
 		l.at, l.stale = d.through, true
+		if l.kept[d.ref] != nil || l.active[d.ref] != nil {
+			continue // an operator has replayed it by name meanwhile
+		}
+		d.first = l.unbury(d.ref) // only now: until here, a dead letter or a note is the event's only record
+		l.eraseNote(d.ref)
 		l.line(d)
 		if !busy {
 			return d
@@ -245,7 +261,7 @@ func (l *lane) next(now time.Time) *delivery {
 
 // mayTakeNext tells whether the first of the queue is to be taken up.
 func (l *lane) mayTakeNext() bool {
-	if len(l.queue) == 0 || len(l.kept) >= maxKept || len(l.changes) >= maxChanges {
+	if len(l.queue) == 0 || l.full() || len(l.changes) >= maxChanges {
 		return false
 	}
 	return l.spec.Ordering != orderStrict || len(l.lines[l.queue[0].key]) == 0
@@ -289,17 +305,25 @@ func (l *lane) rouse(d *delivery, now time.Time) {
 func (l *lane) put(d *delivery, dir string, e entry) {
 	l.unput(d)
 	d.event = nil // whatever becomes of it is on record
-	e.Attempt, e.Key, e.First = d.attempt, d.key, d.first
+	e.Attempt, e.Key, e.First, e.Epoch = d.attempt, d.key, d.first, d.leftBy
 	l.changes[d.ref] = append(l.changes[d.ref], state.Change{Name: dir + d.ref, Value: encode(e)})
 	if dir == deadDir {
 		l.dead = append(l.dead, buried{d.ref, e.Since})
 		l.graves[d.ref] = d.first
 		return
 	}
-	d.dir = dir
+	l.track(d, dir, e.Status)
+}
+
+// track counts a delivery whose entry lies in waitingDir or doubtDir.
+func (l *lane) track(d *delivery, dir string, status int) {
+	d.dir, d.rejected = dir, dir == waitingDir && l.spec.classifyStatus(status) == causeEvent
 	l.kept[d.ref] = d
 	if dir == doubtDir {
 		l.doubt++
+	}
+	if d.rejected {
+		l.rejected++
 	}
 }
 
@@ -312,8 +336,11 @@ func (l *lane) unput(d *delivery) {
 	if d.dir == doubtDir {
 		l.doubt--
 	}
+	if d.rejected {
+		l.rejected--
+	}
 	delete(l.kept, d.ref)
-	d.dir = ""
+	d.dir, d.rejected = "", false
 }
 
 // unbury deletes a dead letter, if there is one, and returns when it was first to be sent.

@@ -3,6 +3,7 @@ package webhook
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -24,6 +25,8 @@ const (
 	headerAllowedOrigin = "Webhook-Allowed-Origin"
 	headerAllowedRate   = "Webhook-Allowed-Rate" // requests a minute, or *
 )
+
+var errNotValidated = errors.New("the receiver has not passed validate yet")
 
 // leave is what a receiver said when it was asked whether it may be sent events.
 type leave struct {

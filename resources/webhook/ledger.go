@@ -21,7 +21,12 @@ import (
 //	doubt/<ref>           an attempt may have reached the receiver, and somebody must say what to do
 //	dead/<ref>            it was given up
 //
-// Beside them, for people to look at, are the last failed attempts: attempts/0 to attempts/9, in turn.
+// The other entries are:
+//
+//	selections            which events were chosen from which part of the log (selection.go)
+//	notes/<ref>           a settled event was dropped, or replayed by name (notes.go)
+//	attempts/0 … 9        the last failed attempts, in turn
+//	tests/0 … 7           the results of the last test events, in turn
 //
 // If both an entry and the flight name the same attempt, the entry counts: the two are written in one transaction.
 const (
@@ -30,7 +35,10 @@ const (
 	doubtDir   = "doubt/"
 	deadDir    = "dead/"
 
-	attemptsDir = "attempts/"
+	selectionsName = "selections"
+	notesDir       = "notes/"
+	attemptsDir    = "attempts/"
+	testsDir       = "tests/"
 )
 
 // cursor is how far the log has been taken up, and what is on its way.
@@ -39,8 +47,12 @@ type cursor struct {
 	Source string          `json:"source,omitempty"` // which log it is a position of; "": the topics of the cluster
 	At     events.Position `json:"at"`
 	Spec   int64           `json:"spec,string,omitempty"` // the revision of the spec that was in use
-	Rerun  *rerun          `json:"rerun,omitempty"`
-	Flight []flight        `json:"flight,omitempty"`
+	// Epoch is that of the run that wrote the cursor. Older releases leave it out, and don't maintain selections and notes.
+	Epoch int64 `json:"epoch,string,omitempty"`
+	// Behind is where the log is read while the webhook catches up on an added topic. Older releases go on from At.
+	Behind *events.Position `json:"behind,omitempty"`
+	Rerun  *rerun           `json:"rerun,omitempty"`
+	Flight []flight         `json:"flight,omitempty"`
 	// Taken are the last successful attempts, newest last. Answers are the results of what operators asked. Both are
 	// for people.
 	Taken   []Attempt `json:"taken,omitempty"`
@@ -51,8 +63,15 @@ type cursor struct {
 	Disabled     *Disabled `json:"disabled,omitempty"`
 }
 
-// rerun is a part of the log that is read again for a replay. What comes after it is read again too, but not delivered
-// again.
+// readingAt returns the position after which the log is read next.
+func (c *cursor) readingAt() events.Position {
+	if c.Behind != nil {
+		return *c.Behind
+	}
+	return c.At
+}
+
+// rerun describes a replay that ends before the end of the log. It repeats a mask, in the form that older releases read.
 type rerun struct {
 	Until events.Position `json:"until"` // its last event
 	Taken events.Position `json:"taken"` // how far the log had been taken up before the replay
@@ -107,6 +126,7 @@ type entry struct {
 	Next    time.Time `json:"next,omitzero"` // when it is tried or asked about again; zero: when the event before it is settled
 	Status  int       `json:"status,omitempty"`
 	Reason  string    `json:"reason,omitempty"`
+	Epoch   int64     `json:"epoch,string,omitempty"` // of the run that left its last attempt without an outcome (report.go)
 }
 
 // due is when an entry is to be tried, or asked about. It is no further away than its whole pause, since the clock that
@@ -129,14 +149,18 @@ const (
 
 // ledger is what Load found.
 type ledger struct {
-	cursor   *cursor // nil: this webhook was never held
+	cursor   *cursor  // nil: this webhook was never held
+	history  *history // nil: an older release has written the cursor
+	notes    map[string]note
 	entries  map[string]map[string]entry
 	attempts map[string]Attempt // in vain, by the name of their place
 }
 
 // readLedger reads the ledger. Anything unreadable is an error: a guess would send events twice, or not at all.
 func readLedger(records []state.Record) (ledger, error) {
-	l := ledger{entries: map[string]map[string]entry{waitingDir: {}, doubtDir: {}, deadDir: {}}, attempts: map[string]Attempt{}}
+	l := ledger{
+		entries: map[string]map[string]entry{waitingDir: {}, doubtDir: {}, deadDir: {}}, attempts: map[string]Attempt{}, notes: map[string]note{},
+	}
 	for _, r := range records {
 		dir, ref := "", r.Name
 		if i := strings.IndexByte(r.Name, '/'); i >= 0 {
@@ -147,6 +171,12 @@ func readLedger(records []state.Record) (ledger, error) {
 		case r.Name == cursorName:
 			l.cursor = &cursor{}
 			err = json.Unmarshal(r.Value, l.cursor)
+		case r.Name == selectionsName:
+			err = json.Unmarshal(r.Value, &l.history)
+		case dir == notesDir:
+			var n note
+			err = json.Unmarshal(r.Value, &n)
+			l.notes[ref] = n
 		case dir == attemptsDir:
 			var a Attempt
 			err = json.Unmarshal(r.Value, &a)
@@ -159,6 +189,9 @@ func readLedger(records []state.Record) (ledger, error) {
 		if err != nil {
 			return ledger{}, fmt.Errorf("read what was delivered: state %q is not as drm writes it; mend or delete it: %w", r.Name, err)
 		}
+	}
+	if l.cursor == nil || l.cursor.Epoch == 0 || l.history != nil && len(l.history.Selections) == 0 {
+		l.history = nil
 	}
 	return l, nil
 }

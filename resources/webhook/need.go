@@ -64,7 +64,7 @@ func ReadEntry(name string, value []byte) Entry {
 			n := everything(events.Position{})
 			return Entry{Cursor: &n}
 		}
-		e := Entry{Cursor: &Need{Topics: c.Topics, After: c.At, Idle: c.Disabled != nil || !c.FailingSince.IsZero()}}
+		e := Entry{Cursor: &Need{Topics: c.Topics, After: c.readingAt(), Idle: c.Disabled != nil || !c.FailingSince.IsZero()}}
 		for _, f := range c.Flight {
 			e.Refs = append(e.Refs, f.Event)
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -42,7 +41,7 @@ func (s *spec) checkNotices() error {
 		if topic == "" {
 			continue
 		}
-		own := slices.ContainsFunc(s.Topics, func(g string) bool { return events.Match(g, topic) })
+		own := matchAny(s.Topics, topic)
 		wrong = append(wrong,
 			resources.WrongIf(events.CheckTopic(topic) != nil, field, "is not the name of a topic; it has letters, digits and . _ -"),
 			resources.WrongIf(own, field, "is one of this webhook's own topics; name another one"))

@@ -33,6 +33,8 @@ type Plan struct {
 	After string `json:"after,omitempty"`
 	Until string `json:"until,omitempty"`
 	Again int    `json:"again,omitempty"`
+	// Disabled is set if the webhook is disabled: a replay sends nothing until it is enabled again.
+	Disabled *Disabled `json:"disabled,omitempty"`
 
 	id   string
 	asks []Ask
@@ -47,7 +49,7 @@ func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*P
 	if err != nil {
 		return nil, err
 	}
-	p := &Plan{Do: do, Events: []Delivery{}, id: id}
+	p := &Plan{Do: do, Events: []Delivery{}, Disabled: d.Disabled, id: id}
 	switch {
 	case c.All != "":
 		p.asks = []Ask{{Do: do, All: c.All}}

@@ -82,7 +82,7 @@ func (h *heldHook) sort(e events.Event, now time.Time) {
 	if h.lane.known(e) {
 		return
 	}
-	if h.lane.unasked(e) {
+	if h.lane.history.current().findMask(e.Topic, e.At) != nil {
 		h.lane.pass(e, now)
 		return
 	}

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -32,7 +33,10 @@ func (l *lane) record(now time.Time) (r record) {
 		r.changes = append(r.changes, lastOfEach(changes)...)
 		delete(l.changes, ref)
 	}
-	r.cursor = true
+	if l.historyChanged {
+		r.changes = append(r.changes, state.Change{Name: selectionsName, Value: encode(l.history)})
+	}
+	r.cursor, l.historyChanged = true, false
 	r.changes = append(r.changes, state.Change{Name: cursorName, Value: encodeCursor(l.cursor())})
 	l.stale, l.skips = false, 0
 	r.settled, l.settled = l.settled, nil
@@ -53,7 +57,14 @@ func lastOfEach(changes []state.Change) (last []state.Change) {
 
 func (l *lane) cursor() cursor {
 	c := cursor{
-		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.at, Spec: l.specRev, Rerun: l.rerun, Taken: l.taken, Answers: l.answers, Aside: l.aside, FailingSince: l.pace.since, Disabled: l.off,
+		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.at, Spec: l.specRev, Epoch: l.epoch,
+		Taken: l.taken, Answers: l.answers, Aside: l.aside, FailingSince: l.pace.since, Disabled: l.off,
+	}
+	switch furthest := l.takenUpTo(); {
+	case l.rerun != nil && l.at.Compare(l.rerun.Taken) < 0:
+		c.Rerun = l.rerun
+	case furthest != l.at:
+		c.At, c.Behind = furthest, new(l.at)
 	}
 	for _, d := range l.active {
 		if d.dir != doubtDir { // of those the receiver is only asked
@@ -74,6 +85,7 @@ func (l *lane) lazily() time.Time {
 // takeover fills the lane with what earlier holders have left. Intents without an outcome are in doubt.
 func (l *lane) takeover(found ledger, now time.Time) {
 	again := l.resume(found)
+	l.resumeHistory(found)
 	for _, ref := range slices.Sorted(maps.Keys(found.entries[deadDir])) {
 		e := found.entries[deadDir][ref]
 		l.dead = append(l.dead, buried{ref, e.Since})
@@ -83,14 +95,12 @@ func (l *lane) takeover(found ledger, now time.Time) {
 	all := map[string]*delivery{}
 	for _, dir := range []string{waitingDir, doubtDir} {
 		for ref, e := range found.entries[dir] {
-			d := &delivery{ref: ref, attempt: e.Attempt, first: e.First, key: e.Key, dir: dir, due: e.due(now), failed: e.Since}
+			d := &delivery{ref: ref, attempt: e.Attempt, first: e.First, key: e.Key, due: e.due(now), failed: e.Since, leftBy: e.Epoch}
 			if again && !d.due.IsZero() {
 				d.due = now
 			}
-			all[ref], l.kept[ref] = d, d
-			if dir == doubtDir {
-				l.doubt++
-			}
+			all[ref] = d
+			l.track(d, dir, e.Status)
 		}
 	}
 	left := map[string]bool{}
@@ -98,7 +108,8 @@ func (l *lane) takeover(found ledger, now time.Time) {
 		if left[f.Event] = true; all[f.Event] == nil {
 			all[f.Event] = &delivery{ref: f.Event}
 		}
-		all[f.Event].attempt, all[f.Event].key, all[f.Event].first = f.Attempt, f.Key, f.First
+		d := all[f.Event]
+		d.attempt, d.key, d.first, d.leftBy = f.Attempt, f.Key, f.First, found.cursor.Epoch
 	}
 	for _, ref := range slices.Sorted(maps.Keys(all)) {
 		d := all[ref]
@@ -125,7 +136,7 @@ func (l *lane) resume(found ledger) (again bool) {
 	if c == nil {
 		return false
 	}
-	l.at, l.rerun, l.taken, l.answers, l.aside, l.pace.since = c.At, c.Rerun, c.Taken, c.Answers, c.Aside, c.FailingSince
+	l.at, l.rerun, l.taken, l.answers, l.aside, l.pace.since = c.readingAt(), c.Rerun, c.Taken, c.Answers, c.Aside, c.FailingSince
 	if c.Disabled != nil && c.Disabled.Spec >= l.specRev {
 		l.off = c.Disabled
 	}
@@ -135,6 +146,40 @@ func (l *lane) resume(found ledger) (again bool) {
 	}
 	l.stale = len(c.Flight) > 0 || again
 	return again
+}
+
+// resumeHistory loads the selections and notes. If an older release has held the webhook since they were written, they
+// are out of date, and the history begins at the cursor.
+func (l *lane) resumeHistory(found ledger) {
+	l.notes = notes{byRef: found.notes, refs: slices.Sorted(maps.Keys(found.notes))}
+	if found.history != nil {
+		l.history = *found.history
+		return
+	}
+	first := l.spec.newSelection(l.at)
+	if found.cursor != nil {
+		first.Topics = found.cursor.Topics
+	}
+	forgotten := l.at
+	if l.rerun != nil {
+		forgotten, first.Masks = l.rerun.Taken, []mask{{After: l.rerun.Until, Until: l.rerun.Taken, Topics: []string{"*"}}}
+	}
+	l.resetHistory(forgotten, first)
+}
+
+// resetHistory discards all selections and notes. They are written with the next cursor.
+func (l *lane) resetHistory(forgotten events.Position, first selection) {
+	l.history, l.historyChanged = history{forgotten, []selection{first}}, true
+	for _, ref := range l.notes.refs {
+		l.erase(ref, notesDir)
+	}
+	l.notes = notes{byRef: map[string]note{}}
+}
+
+// startLog begins another log after a position: the webhook is new, or its source has changed.
+func (l *lane) startLog(after events.Position) {
+	l.at, l.rerun, l.stale = after, nil, true
+	l.resetHistory(events.Position{}, l.spec.newSelection(after))
 }
 
 // errLeftover is why an attempt of an earlier holder is in doubt.

@@ -4,10 +4,12 @@ import (
 	"container/heap"
 	"math/rand/v2"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/times"
 )
 
-// While a receiver takes nothing, one event is now and then tried early, so that its return is noticed. Then everything
-// that waits because of it is tried soon.
+// During an outage of the endpoint, one event is tried early now and then, so that the end of the outage is noticed. Then
+// all events that wait because of it are tried soon. Rejected events keep to their schedule.
 const (
 	// trialRarest is the longest time between such trials. They are a tenth of the present outage apart.
 	trialRarest = 5 * time.Minute
@@ -30,7 +32,7 @@ func (l *lane) trial(now time.Time) *delivery {
 	l.pace.plan(now) // also when there is nothing to try it with
 	first := -1
 	for i, d := range l.due {
-		if d.dir == waitingDir && (first < 0 || l.due.Less(i, first)) {
+		if d.dir == waitingDir && !d.rejected && (first < 0 || l.due.Less(i, first)) {
 			first = i
 		}
 	}
@@ -44,19 +46,23 @@ func (l *lane) trial(now time.Time) *delivery {
 
 // trialAt is when the receiver is to be tried; zero for never.
 func (l *lane) trialAt() time.Time {
-	if l.pace.breaker.Failures == 0 || l.pace.failures == 0 || len(l.due) == 0 {
+	if l.pace.breaker.Failures == 0 || !l.pace.outage || len(l.due) == 0 {
 		return time.Time{}
 	}
 	return l.pace.trial
 }
 
-// revive makes everything due soon, spread out, that has failed since a time. An event that fails again, while the
-// receiver takes others, follows its schedule from then on.
-func (l *lane) revive(since, now time.Time) {
+// revive makes the events that failed in an outage due soon, spread out. Each is revived only once, and not before the
+// first step of the schedule has passed; after a long outage, breaker.open_for is enough.
+func (l *lane) revive(outage *pace, now time.Time) {
+	least, openFor := l.spec.Retry.pause(1), time.Duration(outage.breaker.OpenFor)
+	if outage.open() || now.Sub(outage.since) >= openFor {
+		least = min(least, openFor)
+	}
 	spread := min(time.Duration(len(l.due))*reviveEach, reviveMost)
 	for _, d := range l.due {
-		soon := now.Add(rand.N(spread + 1))
-		if d.dir == waitingDir && !d.revived && !d.failed.Before(since) && soon.Before(d.due) {
+		soon := times.Later(now.Add(rand.N(spread+1)), d.failed.Add(least))
+		if d.dir == waitingDir && !d.rejected && !d.revived && !d.failed.Before(outage.since) && soon.Before(d.due) {
 			d.due, d.revived = soon, true
 		}
 	}

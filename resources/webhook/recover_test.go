@@ -1,10 +1,7 @@
 package webhook
 
 import (
-	"encoding/json"
-	"fmt"
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -71,28 +68,17 @@ func TestRetryAtOnce(t *testing.T) {
 	r := newRig(t, e.Endpoints())
 	var refusals atomic.Int64
 	rec := receive(t, func(w http.ResponseWriter, q *http.Request) {
-		if q.Header.Get("Webhook-Id") == eventID(0) && refusals.Add(1) <= 2 { // once more when others are taken
+		if q.Header.Get("Webhook-Id") == eventID(0) && refusals.Add(1) == 1 {
 			w.WriteHeader(http.StatusConflict)
 		}
 	})
 	r.publish(0, 1)
 	h := r.hold("w", rec.URL, `, "concurrency": 1, "retry": {"schedule": ["2h", "2h"]}, "breaker": {"failures": 0}`)
 	_ = h.shown(stateFailing)
-	waits := func(attempts int) {
-		r.recorded("w", fmt.Sprintf("it waits after %d attempts", attempts), func(found map[string]string, c cursor) bool {
-			var w entry
-			for name, value := range found {
-				if strings.HasPrefix(name, waitingDir) {
-					_ = json.Unmarshal([]byte(value), &w)
-				}
-			}
-			return w.Attempt == attempts && len(c.Flight) == 0
-		})
-	}
-	waits(1)
+	r.recorded("w", "it waits", func(found map[string]string, c cursor) bool {
+		return len(below(found, waitingDir)) == 1 && len(c.Flight) == 0
+	})
 	r.publish(1, 1)
-	waits(2)
-	r.publish(2, 1)
 	_ = h.shown(stateReady)
 	store, err := lease.Open(lease.Config{Endpoints: e.Endpoints()})
 	if err != nil {
@@ -103,8 +89,8 @@ func TestRetryAtOnce(t *testing.T) {
 		t.Errorf("%d are tried now, %v; want one", n, err)
 	}
 	r.recorded("w", "nothing waits", func(found map[string]string, c cursor) bool { return len(below(found, waitingDir))+len(c.Flight) == 0 })
-	if n := rec.counts()[eventID(0)]; n != 3 {
-		t.Errorf("it came %d times; want 3", n)
+	if n := rec.counts()[eventID(0)]; n != 2 {
+		t.Errorf("it came %d times; want 2", n)
 	}
 }
 

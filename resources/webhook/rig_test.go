@@ -78,6 +78,9 @@ func (r *rig) hold(id, to, more string) *holder {
 	if strings.Contains(more, `"start"`) {
 		spec = strings.Replace(spec, `"start": "oldest", `, "", 1)
 	}
+	if strings.Contains(more, `"topics"`) {
+		spec = strings.Replace(spec, `"topics": ["t"], `, "", 1)
+	}
 	h := &holder{r: r, ended: make(chan error, 1), changed: make(chan struct{})}
 	held, lose := context.WithCancelCause(context.Background())
 	ctx, let := context.WithCancel(held)

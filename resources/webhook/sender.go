@@ -72,8 +72,8 @@ func newSender(s *spec, clients *post.Clients, agent, origin string) *sender {
 	return &sender{spec: s, poster: poster, agent: agent, origin: origin, late: late}
 }
 
-// attempt makes one POST of an event, its n-th from 1, and says what can be known of it. It returns within the spec's
-// timeout, and soon after ctx ends; not a byte of the event is sent once ctx.Err is not nil.
+// attempt makes the n-th request for an event, counted from 1, and classifies the result; n is 0 for a test event. It
+// returns within the spec's timeout, and soon after ctx ends. No byte of the event is sent once ctx.Err is not nil.
 func (s *sender) attempt(ctx context.Context, e events.Event, n int, epoch int64) outcome {
 	begin := time.Now()
 	o := s.send(ctx, e, n, epoch)
@@ -100,13 +100,11 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) o
 		return outcome{verdict: unfit, err: err}
 	}
 	s.about(m.Header, e.Extensions["traceparent"], epoch)
-	m.Header.Set(headerAttempt, strconv.Itoa(n))
-	m.Placed = true
-	return s.post(ctx, m)
-}
-
-// post makes one request within the spec's timeout, and classifies the result.
-func (s *sender) post(ctx context.Context, m post.Message) outcome {
+	m.Header.Set(headerAttempt, strconv.Itoa(max(n, 1)))
+	m.Placed = n > 0
+	if n == 0 {
+		m.Header.Set(headerTest, "true")
+	}
 	ctx, cancel := s.limit(ctx)
 	defer cancel()
 	answer, err := s.poster.Post(ctx, m)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strconv"
 	"time"
@@ -19,14 +20,31 @@ import (
 func (l *lane) ended(d *delivery, o outcome, now time.Time) {
 	delete(l.active, d.ref)
 	l.stale = true
-	if failing := l.pace.since; o.verdict == delivered && l.pace.failures > 0 {
-		l.revive(failing, now)
+	before := l.pace
+	if o.verdict == delivered {
+		l.pace.recordDelivery()
+	} else {
+		l.pace.recordFailure(o, l.spec.classifyFailure(o), now)
 	}
-	l.pace.ended(o, now)
+	if before.outage && !l.pace.outage {
+		l.revive(&before, now)
+	}
 	l.remember(d, o, now)
+	l.settle(d, o, now)
+	failing, most := l.pace.since, time.Duration(l.spec.Disable.FailingFor)
+	if l.off == nil && most > 0 && !failing.IsZero() && now.Sub(failing) >= most {
+		l.disable(fmt.Sprintf("nothing was delivered since %s: %v", failing.UTC().Format(time.RFC3339), o.err), now)
+	}
+}
+
+// settle decides by the outcome of an attempt what becomes of the event.
+func (l *lane) settle(d *delivery, o outcome, now time.Time) {
 	switch o.verdict {
 	case delivered:
 		l.done(d, resources.FateDelivered, now)
+		if o.word == wordDisable {
+			l.disable("the receiver took an event and answered with "+headerWord+": disable", now)
+		}
 	case notSent:
 		l.again(d, o, now)
 	case inDoubt:
@@ -35,10 +53,6 @@ func (l *lane) ended(d *delivery, o outcome, now time.Time) {
 		l.refused(d, o, now)
 	case unfit:
 		l.bury(d, o, "it can't be sent before the spec changes", now)
-	}
-	failing, most := l.pace.since, time.Duration(l.spec.Disable.FailingFor)
-	if l.off == nil && most > 0 && !failing.IsZero() && now.Sub(failing) >= most {
-		l.disable(fmt.Sprintf("nothing was delivered since %s: %v", failing.UTC().Format(time.RFC3339), o.err), now)
 	}
 }
 
@@ -54,10 +68,13 @@ func (l *lane) refused(d *delivery, o outcome, now time.Time) {
 		l.bury(d, o, "in mode once an answer is final", now)
 	case o.status == 410:
 		l.bury(d, o, "what is gone does not come back", now)
-	case l.spec.Retry.retries(o.status):
-		l.again(d, o, now)
-	default:
+	case !l.spec.Retry.retries(o.status):
 		l.bury(d, o, fmt.Sprintf("retry.on_status does not have %d", o.status), now)
+	case o.status == http.StatusTooManyRequests:
+		d.early = times.Later(d.early, l.pace.rest)
+		l.notYet(d, o, now)
+	default:
+		l.again(d, o, now)
 	}
 }
 
@@ -74,7 +91,7 @@ func (l *lane) doubted(d *delivery, o outcome, now time.Time) {
 	case doubtRetry:
 		l.again(d, o, now)
 	case doubtDrop:
-		l.done(d, resources.FateDropped, now)
+		l.drop(d, fmt.Sprintf(`in_doubt is "drop": %v`, o.err), now)
 	case doubtProbe:
 		d.due = now
 		l.put(d, doubtDir, entry{Since: now, Next: now, Status: o.status, Reason: o.err.Error()})
@@ -101,6 +118,8 @@ func (l *lane) explainDoubt(o outcome) string {
 // maxProbes is how often a receiver is asked about an event before that is left to a person.
 const maxProbes = 20
 
+var errUnseen = errors.New("the receiver says that it does not have it")
+
 // probed takes what the receiver said when it was asked whether it has an event.
 func (l *lane) probed(d *delivery, k knowledge, err error, now time.Time) {
 	delete(l.active, d.ref)
@@ -108,9 +127,7 @@ func (l *lane) probed(d *delivery, k knowledge, err error, now time.Time) {
 	case seen:
 		l.done(d, resources.FateDelivered, now)
 	case unseen:
-		d.due = now
-		l.put(d, waitingDir, entry{Since: now, Next: now, Reason: "the receiver says that it does not have it"})
-		l.rouse(d, now)
+		l.again(d, outcome{err: errUnseen}, now)
 	default:
 		e := entry{Since: now, Reason: fmt.Sprintf("ask the receiver whether it has the event: %v", err)}
 		d.due = time.Time{}
@@ -141,7 +158,7 @@ func (l *lane) wait(d *delivery, o outcome, now time.Time) {
 	l.keep(d, o, now.Add(max(l.spec.Retry.pause(d.attempt), o.retryAfter)), now)
 }
 
-// notYet returns an event that was tried early to its schedule.
+// notYet keeps an event until d.early without counting its attempt, which was a trial or was answered with 429.
 func (l *lane) notYet(d *delivery, o outcome, now time.Time) {
 	d.attempt--
 	l.keep(d, o, times.Later(d.early, now.Add(o.retryAfter)), now)
@@ -178,6 +195,12 @@ func (l *lane) done(d *delivery, fate string, now time.Time) {
 	l.depart(d, fate, now)
 }
 
+// drop settles an event that was not delivered.
+func (l *lane) drop(d *delivery, reason string, now time.Time) {
+	l.writeNote(d.ref, note{State: Dropped, Since: now, Reason: reason, Epoch: d.leftBy})
+	l.done(d, resources.FateDropped, now)
+}
+
 func (l *lane) depart(d *delivery, fate string, now time.Time) {
 	l.settled = append(l.settled, d.ref)
 	d.event = nil // whatever becomes of it is on record
@@ -188,9 +211,6 @@ func (l *lane) depart(d *delivery, fate string, now time.Time) {
 // withdraw takes back an attempt before anything was sent, so that the next holder makes it at once.
 func (l *lane) withdraw(d *delivery, now time.Time) {
 	delete(l.active, d.ref)
-	if d.dir == doubtDir {
-		return
-	}
 	d.attempt--
 	l.stale = true
 	d.due = now
@@ -225,10 +245,13 @@ func (l *lane) expire(now time.Time) (next time.Time) {
 		if len(l.dead) <= limit.Max && next.After(now) {
 			return next
 		}
+		reason := "a dead letter for longer than dead_letter.retention"
 		if next.After(now) {
 			l.fallen++
+			reason = "a dead letter beyond dead_letter.max"
 		}
 		l.unbury(oldest.ref)
+		l.writeNote(oldest.ref, note{State: Dropped, Since: now, Reason: reason})
 		l.tell(resources.FateDropped, &delivery{ref: oldest.ref})
 	}
 	return time.Time{}
@@ -252,16 +275,12 @@ func (l *lane) remember(d *delivery, o outcome, now time.Time) {
 	l.changes[name] = append(l.changes[name], state.Change{Name: name, Value: encode(a)})
 }
 
-// pause is how long to wait after attempt n, counted from 1: the schedule with jitter. Short steps are random over
-// nearly their whole length, so that events that failed together are not tried together.
+// pause returns how long to wait after an attempt, counted from 1: its step of the schedule, with jitter.
 func (r *retrySpec) pause(attempt int) time.Duration {
 	if len(r.Schedule) == 0 {
 		return 0
 	}
 	step := time.Duration(r.Schedule[min(max(attempt, 1), len(r.Schedule))-1])
-	if step <= 5*time.Second {
-		return resources.Jitter(step/10, step)
-	}
 	spread := time.Duration(r.Jitter * float64(step))
 	return resources.Jitter(step-spread, step+spread)
 }

@@ -100,14 +100,14 @@ func TestRetryAfterSlowsTheLane(t *testing.T) {
 }
 
 // After failures in a row nothing is sent for a while, then one attempt at a time, and everything once one was
-// delivered. What is about one event, as it seems, counts as well: many dead letters in a row are about something else.
+// delivered. A 404 counts, even if it makes a dead letter: a proxy answers so during a deploy.
 func TestBreaker(t *testing.T) {
 	b := newBench(t, func(s *spec) {
 		s.Breaker.Failures, s.Retry.Schedule[0], s.Retry.OnStatus = 3, cluster.Duration(24*time.Hour), resources.StatusesOf("5xx")
 	})
 	for i, ref := range b.begins() {
 		b.ends(ref, []outcome{
-			{verdict: notSent, err: errTest}, {verdict: refused, status: 404, err: errTest}, {verdict: unfit, err: errTest},
+			{verdict: notSent, err: errTest}, {verdict: refused, status: 404, err: errTest}, {verdict: refused, status: 503, err: errTest},
 		}[i])
 	}
 	if refs := b.begins(); len(refs) > 0 || b.lane.pace.state(b.now) != resources.BreakerOpen {

@@ -2,7 +2,6 @@ package webhook
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
@@ -42,7 +41,7 @@ func cacheTerms(e events.Event) func() terms {
 
 // wants tells whether an event is to be delivered. An error is about the filter and this very event.
 func (s *spec) wants(e *events.Event) (bool, error) {
-	if len(s.EventTypes) > 0 && !slices.ContainsFunc(s.EventTypes, func(g string) bool { return events.Match(g, e.Type) }) {
+	if len(s.EventTypes) > 0 && !matchAny(s.EventTypes, e.Type) {
 		return false, nil
 	}
 	if s.Filter.Empty() {

@@ -63,7 +63,7 @@ func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 	}
 	var holds []*heldHook
 	for range 3 {
-		h := &heldHook{spec: s.spec, places: s.poster.Places(), lane: newLane(s.spec, 1, nil)}
+		h := &heldHook{spec: s.spec, places: s.poster.Places(), lane: newLane(s.spec, 1, 1, nil)}
 		for _, ref := range []string{"a", "b", "c", "d"} {
 			h.lane.queue = append(h.lane.queue, &delivery{ref: ref})
 		}
@@ -88,7 +88,7 @@ func TestOutcomesAreGathered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := defaults()
 		h := &heldHook{Runner: New(Options{}), spec: &s, hands: newHands(), ended: make(chan attempt, 3), claim: cluster.Claim{Held: t.Context()}}
-		h.lane, h.places = newLane(&s, 1, h.tell), &post.Places{}
+		h.lane, h.places = newLane(&s, 1, 1, h.tell), &post.Places{}
 		h.stirred, h.wroteIn, h.hands.busy = true, 10*time.Millisecond, 3
 		end := func(ref string) { h.ended <- attempt{delivery: &delivery{ref: ref}, unread: errTest} }
 		time.AfterFunc(4*time.Millisecond, func() { end("a") })

@@ -10,8 +10,10 @@
 //     attempt, its outcome. What a holder that ended left without outcome is in doubt for the next one: it was sent, or
 //     it was not.
 //   - An intent waits for a connection, so that no more than can be sent is in doubt when the node dies.
-//   - An attempt is in doubt only from the moment that a connection was there to send on. Before that it was certainly
-//     not sent, and is made again in every mode.
+//   - An attempt is in doubt only if the receiver may have the complete request. Otherwise it is made again in every
+//     mode.
+//   - A process that survives the loss of its claim reports what it knows of its attempts to the next holder
+//     (report.go).
 //   - Every event is delivered, or on record with its reason: waiting, in doubt or dead. Disabling a webhook loses
 //     nothing but what the log itself forgets.
 //   - Nothing is sent once the webhook is not held any more, and the epoch goes along as header drm-fence, so that a
@@ -21,8 +23,8 @@
 // No sender can promise more. A request that got no answer may have been taken or not, and only the receiver knows: it
 // can tell by the webhook-id, which stays the same in every attempt.
 //
-// The ledger (ledger.go) is what lies in the store. The lane (lane.go, settle.go, record.go, pace.go, commands.go)
-// decides and does nothing else, so that all of it can be tested without network or clock. The hold (hold.go,
+// The ledger (ledger.go) is what lies in the store. The lane (lane.go, settle.go, record.go, pace.go, selection.go,
+// commands.go) decides and does nothing else, so that all of it can be tested without network or clock. The hold (hold.go,
 // together.go, deliver.go) does what it says, and the sender (sender.go, probe.go, payload.go) makes the requests.
 package webhook
 
@@ -107,18 +109,28 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	h := &heldHook{
 		Runner: r, ctx: ctx, claim: c, spec: s, page: page, sender: newSender(s, r.clients, r.agent, r.host),
 		fetched: make(chan fetched, 1), written: make(chan error, 1), refused: make(chan error, 1), ended: make(chan attempt, s.Concurrency),
+		tested: make(chan tested), done: make(chan struct{}),
 		turns: turns{come: make(chan turn, 3)}, hands: newHands(),
 		leaves: make(chan leave, 1), allowed: s.Validate == validateNone,
 		source:   from,
 		patience: resources.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second},
 	}
 	h.places = h.sender.poster.Places()
-	h.lane = newLane(s, c.SpecRev, h.tell)
+	h.lane = newLane(s, c.SpecRev, c.Epoch, h.tell)
 	if c.Past != nil && c.Past.State == stateMissed {
 		h.missed = c.Past.Err
 	}
 	h.claim.Spec = nil
-	records, err := page.Load(c.Held)
+	if err := h.resume(); err != nil {
+		return err
+	}
+	return h.run()
+}
+
+// resume fills the lane from the ledger, and finds where in the log the webhook continues.
+func (h *heldHook) resume() error {
+	ctx, s := h.claim.Held, h.spec
+	records, err := h.page.Load(ctx)
 	if err != nil {
 		return err
 	}
@@ -127,7 +139,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 		return err
 	}
 	h.lane.takeover(found, time.Now())
-	if anew, err := r.putAnew(c, found.cursor); err != nil {
+	if anew, err := h.putAnew(h.claim, found.cursor); err != nil {
 		return err
 	} else if anew && s.Start == startNow {
 		h.logged().Warn("the webhook was removed and put again, and begins with what is new: of what was published before, nothing is sent",
@@ -135,16 +147,21 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 		h.lane.forsake(time.Now())
 		found.cursor = nil
 	}
-	if found.cursor == nil || found.cursor.Source != s.Source.identity() {
-		h.lane.at, h.lane.stale = events.Position{}, true
-		if s.Start == startNow {
-			h.lane.at, err = from.Origin(c.Held)
+	var at events.Position
+	if c := found.cursor; c != nil && c.Source == s.Source.identity() {
+		if at, err = h.findTopicsAdded(ctx, c.Topics, c.Spec); err == nil {
+			h.lane.adoptSpec(at)
 		}
-	}
-	if err != nil {
 		return err
 	}
-	return h.run()
+	if s.Start == startNow {
+		at, err = h.source.Origin(ctx)
+	}
+	h.lane.startLog(at)
+	if found.cursor == nil && len(records) > 0 {
+		h.lane.history.forget(at) // the earlier webhook of this name may have delivered those
+	}
+	return err
 }
 
 // putAnew tells whether a webhook was removed since its cursor was written, and put again.

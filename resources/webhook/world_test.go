@@ -23,11 +23,12 @@ type world struct {
 	now    time.Time
 	log    []events.Event
 	ledger map[string][]byte
-	sent   map[string]*history
+	sent   map[string]*truth
 	// forgotten are the refs that the log was told to be settled.
 	forgotten map[string]bool
 	put       int64 // when the spec was
-	calm      bool  // from now on everything is delivered at the first attempt, and nobody ends
+	epoch     int64
+	calm      bool // from now on everything is delivered at the first attempt, and nobody ends
 
 	lane   *lane
 	read   int         // how much of the log this holder has read
@@ -35,8 +36,8 @@ type world struct {
 	flying []*delivery
 }
 
-// history is what has happened to one event.
-type history struct {
+// truth is what has happened to one event.
+type truth struct {
 	last    verdict // of the last attempt that was sent; notSent if none was
 	taken   int     // how often the receiver took it
 	settled bool
@@ -54,13 +55,13 @@ func newWorld(t testing.TB, seed uint64, change func(*spec)) *world {
 	change(&s)
 	w := &world{
 		t: t, rand: rand.New(rand.NewPCG(seed, 1)), spec: &s, now: time.Unix(1_700_000_000, 0),
-		ledger: map[string][]byte{}, sent: map[string]*history{}, forgotten: map[string]bool{},
+		ledger: map[string][]byte{}, sent: map[string]*truth{}, forgotten: map[string]bool{},
 	}
 	for i := range 30 {
 		// Some share a revision, as those of one transaction do.
 		e := events.Event{Topic: "t", ID: fmt.Sprint("e", i), At: events.Position{Rev: int64(10 + i/2), Name: fmt.Sprintf("t/e%02d", i)}}
 		w.log = append(w.log, e)
-		w.sent[e.Ref()] = &history{}
+		w.sent[e.Ref()] = &truth{}
 	}
 	w.holdAgain()
 	return w
@@ -74,7 +75,8 @@ func (w *world) holdAgain() {
 			w.sent[d.ref].taken += w.rand.IntN(2)
 		}
 	}
-	w.lane = newLane(w.spec, w.put, w.told)
+	w.epoch++
+	w.lane = newLane(w.spec, w.put, w.epoch, w.told)
 	w.lane.takeover(w.found(), w.now)
 	w.begun, w.flying = nil, nil
 	w.read, _ = slices.BinarySearchFunc(w.log, w.lane.at, func(e events.Event, at events.Position) int {

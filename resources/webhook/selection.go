@@ -1,0 +1,179 @@
+package webhook
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// selection is the rule by which a webhook chose events from one stretch of the log. A new selection begins when the
+// spec's topics, event_types or filter change, and when a replay rewinds the log. The ledger keeps the latest ones, so
+// that the fate of a settled event can be derived without a record for each event (lookup.go).
+type selection struct {
+	After  events.Position `json:"after"`
+	Until  events.Position `json:"until,omitzero"` // of the current selection: the cursor
+	Topics []string        `json:"topics,omitempty"`
+	Types  []string        `json:"event_types,omitempty"`
+	Filter string          `json:"filter,omitempty"`
+	Masks  []mask          `json:"masks,omitempty"`
+}
+
+// mask excludes events from a selection: those after After and up to Until whose topic matches, because they were taken
+// up before. With Others it excludes those whose topic doesn't match, because it was added later.
+type mask struct {
+	After  events.Position `json:"after,omitzero"`
+	Until  events.Position `json:"until"`
+	Topics []string        `json:"topics"`
+	Others bool            `json:"others,omitempty"`
+}
+
+// history is the value of the ledger entry "selections".
+type history struct {
+	// Forgotten is the position up to which the record is incomplete: an older release has held the webhook, or a
+	// limit was reached.
+	Forgotten  events.Position `json:"forgotten,omitzero"`
+	Selections []selection     `json:"selections"` // oldest first
+}
+
+const (
+	maxSelections = 32
+	maxMasks      = 16
+)
+
+func matchAny(globs []string, name string) bool {
+	return slices.ContainsFunc(globs, func(g string) bool { return events.Match(g, name) })
+}
+
+// newSelection returns the spec's rule for the log after a position.
+func (s *spec) newSelection(after events.Position) selection {
+	return selection{After: after, Topics: s.Topics, Types: s.EventTypes, Filter: s.Filter.String()}
+}
+
+// findMask returns the mask that excludes an event, or nil.
+func (s *selection) findMask(topic string, at events.Position) *mask {
+	for i, m := range s.Masks {
+		if at.Compare(m.After) > 0 && at.Compare(m.Until) <= 0 && matchAny(m.Topics, topic) != m.Others {
+			return &s.Masks[i]
+		}
+	}
+	return nil
+}
+
+// current returns the selection in use.
+func (h *history) current() *selection { return &h.Selections[len(h.Selections)-1] }
+
+// takenUpTo returns the furthest position that the lane has reached for any of its topics. It lies after l.at while the
+// lane catches up on an added topic.
+func (l *lane) takenUpTo() events.Position {
+	furthest := l.at
+	for _, m := range l.history.current().Masks {
+		if !m.Others && m.Until.Compare(furthest) > 0 {
+			furthest = m.Until
+		}
+	}
+	return furthest
+}
+
+// startSelection ends the current selection, and continues after a position with the spec's rule.
+func (l *lane) startSelection(after events.Position, masks []mask) {
+	h := &l.history
+	h.current().Until = l.at
+	if len(h.Selections) == maxSelections {
+		h.forget(h.Selections[0].Until)
+		h.Selections = h.Selections[1:]
+	}
+	h.Selections = append(h.Selections, l.spec.newSelection(after))
+	h.current().Masks = masks[max(0, len(masks)-maxMasks):]
+	l.at, l.stale, l.historyChanged = after, true, true
+}
+
+func (h *history) forget(until events.Position) {
+	if until.Compare(h.Forgotten) > 0 {
+		h.Forgotten = until
+	}
+}
+
+// adoptSpec starts a new selection if the spec chooses other events than the current one. A topic that the spec has
+// added follows start: it begins with its oldest event, or after added.
+func (l *lane) adoptSpec(added events.Position) {
+	old := l.history.current()
+	if slices.Equal(old.Topics, l.spec.Topics) && slices.Equal(old.Types, l.spec.EventTypes) && old.Filter == l.spec.Filter.String() {
+		return
+	}
+	// A mask that the lane has passed still matters if it names a removed topic, which may be added again.
+	masks := slices.DeleteFunc(slices.Clone(old.Masks), func(m mask) bool {
+		return m.Until.Compare(l.at) <= 0 && (m.Others || len(subtract(m.Topics, old.Topics)) == 0)
+	})
+	after, grown := l.at, len(subtract(l.spec.Topics, old.Topics)) > 0
+	switch {
+	case slices.Equal(old.Topics, l.spec.Topics):
+	case l.spec.Start == startOldest:
+		masks = append(masks, mask{Until: l.at, Topics: old.Topics})
+		if grown {
+			after, l.rerun = events.Position{}, nil
+		}
+	case grown:
+		masks = append(masks, mask{Until: added, Topics: old.Topics, Others: true})
+	}
+	l.startSelection(after, masks)
+}
+
+// subtract returns the topics that are not among others.
+func subtract(topics, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(topics), func(t string) bool { return slices.Contains(others, t) })
+}
+
+// unmask returns the masks for reading the log again: everything taken up so far stays excluded, except the events after
+// after and up to until; nil is the end of the log.
+func (l *lane) unmask(after events.Position, until *events.Position) (masks []mask) {
+	taken := mask{Until: l.at, Topics: l.spec.Topics}
+	if len(taken.Topics) == 0 {
+		taken.Topics = []string{"*"}
+	}
+	for _, m := range append(slices.Clone(l.history.current().Masks), taken) {
+		before, behind := m, m
+		if after.Compare(m.Until) < 0 {
+			before.Until = after
+		}
+		if before.Until.Compare(l.at) > 0 {
+			masks = append(masks, before)
+		}
+		if until == nil || until.Compare(m.Until) >= 0 {
+			continue
+		}
+		if until.Compare(m.After) > 0 {
+			behind.After = *until
+		}
+		masks = append(masks, behind)
+	}
+	return masks
+}
+
+// findTopicsAdded returns the position at which the spec got topics that old lacks. The spec may have been put several
+// times since the revision last, for example while the webhook was paused. If etcd has compacted those versions, the
+// result is the earliest possible position, which loses no event.
+func (h *heldHook) findTopicsAdded(ctx context.Context, old []string, last int64) (events.Position, error) {
+	added, rev := subtract(h.spec.Topics, old), h.claim.SpecRev
+	for len(added) > 0 && h.spec.Start == startNow {
+		before, err := h.page.ReadSpecAt(ctx, rev-1)
+		switch {
+		case errors.Is(err, lease.ErrForgotten):
+			return events.Position{Rev: last}, nil
+		case err != nil:
+			return events.Position{}, err
+		}
+		var earlier struct {
+			Topics []string `json:"topics"`
+		}
+		invalid := json.Unmarshal(before.Value, &earlier) != nil
+		if before.Rev <= last || !invalid && len(subtract(added, earlier.Topics)) == len(added) {
+			break
+		}
+		rev = before.Rev
+	}
+	return events.Position{Rev: rev}, nil
+}
