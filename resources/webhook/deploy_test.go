@@ -2,20 +2,15 @@ package webhook
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"net/http"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 
 	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/test/servertest"
 )
 
 // burst sends many events while a receiver is deployed anew again and again, each until it is taken, and checks that
@@ -130,43 +125,22 @@ func TestARollingDeploy(t *testing.T) {
 // configuration again. Nothing of that is left in doubt.
 func TestNginxBeforeAReceiver(t *testing.T) {
 	t.Parallel()
-	binary, err := exec.LookPath("nginx")
-	if err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatalf("%v: install Debian's package nginx", err)
-		}
-		t.Skip("there is no nginx")
-	}
 	for _, protocol := range []string{"", "http2"} {
 		t.Run("with "+protocol, func(t *testing.T) {
 			rec := receive(t, status(http.StatusNoContent))
 			a := certtest.New(t, t.TempDir())
 			a.Leaf("hooks.example")
-			dir, address := t.TempDir(), ports.Take(t, "127.0.0.1")
-			config := fmt.Sprintf(`daemon off; error_log stderr error; pid %[1]s/pid; worker_processes 2; events {}
-http { access_log off; client_body_temp_path %[1]s; proxy_temp_path %[1]s; fastcgi_temp_path %[1]s; uwsgi_temp_path %[1]s; scgi_temp_path %[1]s;
-  server { listen %[2]s ssl %[3]s; ssl_certificate %[4]s; ssl_certificate_key %[5]s; keepalive_requests 7; location / { proxy_pass %[6]s; } } }`,
-				dir, address, protocol, a.Cert("hooks.example"), a.Key("hooks.example"), rec.URL)
-			file := filepath.Join(dir, "conf")
-			if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			nginx := exec.Command(binary, "-c", file, "-e", "stderr")
-			nginx.Stderr = os.Stderr
-			if err := nginx.Start(); err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() {
-				_ = nginx.Process.Signal(syscall.SIGTERM)
-				_ = nginx.Wait()
+			nginx := servertest.StartNginx(t, servertest.NginxConfig{
+				Backend: rec.URL, Cert: a.Cert("hooks.example"), Key: a.Key("hooks.example"),
+				HTTP2: protocol == "http2", Directives: "keepalive_requests 7;",
 			})
-			s := senderTo(t, "https://"+address, `, "tls": {"ca_file": "`+a.Cert("ca")+`", "server_name": "hooks.example"}`)
+			s := senderTo(t, "https://"+nginx.Address, `, "tls": {"ca_file": "`+a.Cert("ca")+`", "server_name": "hooks.example"}`)
 			for s.try(t.Context()).verdict != delivered { // it is starting
 				if t.Context().Err() != nil {
 					t.Fatal("nginx does not start")
 				}
 			}
-			burst(t, s, func() { _ = nginx.Process.Signal(syscall.SIGHUP) }, rec.counts)
+			burst(t, s, nginx.Reload, rec.counts)
 			if last, _ := rec.last(t); !strings.HasPrefix(last.Proto, "HTTP/1") {
 				t.Errorf("nginx passes on %s", last.Proto)
 			}
