@@ -5,9 +5,13 @@ package main
 import (
 	"context"
 	"fmt"
+	"net/netip"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/measure"
+	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
@@ -19,15 +23,24 @@ const (
 	each = 50
 )
 
-// deliveries compares one node that delivers what has gathered with the plainest program that calls the same receiver
-// as often; and tells how late events are at half of that node's rate.
+// deliveries measures both connection modes, each with a cluster and a receiver of its own.
 func deliveries(ctx context.Context, h *hooks) ([]row, error) {
-	bare, bareUse, err := h.plain(ctx, "a loop of plain POSTs whose bodies don't wait", false)
+	reuse, err := h.measureMode(ctx, post.Reuse, "a plain keep-alive POST loop", 0.45)
 	if err != nil {
 		return nil, err
 	}
-	const alike = "a loop of plain POSTs that uses connections as drm does"
-	plain, plainUse, err := h.plain(ctx, alike, true)
+	h.Fleet.Close()
+	fresh, err := h.b.measureHooks(ctx, part{name: "fresh", hooks: func(ctx context.Context, h *hooks) ([]row, error) {
+		return h.measureMode(ctx, post.Fresh, "a plain POST loop with a connection for each request", 0.6)
+	}}, h.n)
+	return append(reuse, fresh...), err
+}
+
+// measureMode compares one node that delivers a backlog with a plain program that uses connections alike, and measures
+// the delivery lag at half of the node's rate.
+func (h *hooks) measureMode(ctx context.Context, mode, baseline string, goal float64) ([]row, error) {
+	h.connection = mode
+	plain, plainUse, err := h.plain(ctx, baseline)
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +48,7 @@ func deliveries(ctx context.Context, h *hooks) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	again, againUse, err := h.plain(ctx, alike, true) // before and after, since a shared machine's speed drifts
+	again, againUse, err := h.plain(ctx, baseline) // before and after, since a shared machine's speed drifts
 	if err != nil {
 		return nil, err
 	}
@@ -50,11 +63,40 @@ func deliveries(ctx context.Context, h *hooks) ([]row, error) {
 	}
 	lag := measure.SpreadOf(half.Lags)
 	return []row{
-		own, plain.against(own), count("  deliveries / plain POSTs", h.n, own.Value/plain.Value, "").atLeast(0.5),
-		use, plainUse.against(use), bare.against(own), bareUse.against(use),
-		seconds(fmt.Sprintf("delivery lag at half of that, %.0f events a second: from before an event is published to its POST, p50", own.Value/2), h.n, lag.P50),
+		own, plain.against(own), count("  "+mode+" / plain loop", h.n, own.Value/plain.Value, "").atLeast(goal),
+		use, plainUse.against(use),
+		seconds(fmt.Sprintf("  lag from publishing to the POST at half of that rate, %.0f events a second: p50", own.Value/2), h.n, lag.P50),
 		seconds("  p99", h.n, lag.P99),
 		seconds("  longest", h.n, lag.Max),
+	}, nil
+}
+
+// portUse delivers 2,000 events a second to one host for two minutes, each on a fresh connection, and counts the node's
+// ports that wait in TIME_WAIT at the end. Linux has 28,000 for one host, and holds each for a minute.
+func portUse(ctx context.Context, h *hooks) ([]row, error) {
+	if err := h.put(ctx); err != nil {
+		return nil, err
+	}
+	if _, err := h.Start(ctx, nodeID(0)); err != nil {
+		return nil, err
+	}
+	n, err := h.load.trickle(ctx, 2000, h.n, 2*time.Minute)
+	if err != nil {
+		return nil, err
+	}
+	all, err := h.to.came(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	sockets, err := os.ReadFile("/proc/net/tcp")
+	if err != nil {
+		return nil, err
+	}
+	const timeWait = "06"
+	waiting := strings.Count(string(sockets), fmt.Sprintf(":%04X %s ", netip.MustParseAddrPort(h.to.address).Port(), timeWait))
+	return []row{
+		perSecond("deliveries on fresh connections, for two minutes", h.n, all.Posts, all.Last.Sub(all.First)),
+		count("  the node's ports in TIME_WAIT at the end", h.n, float64(waiting), "").atMost(1000),
 	}, nil
 }
 
@@ -70,13 +112,13 @@ func (h *hooks) guarded(ctx context.Context, posts int) (rate, use row, err erro
 	if err != nil {
 		return rate, use, err
 	}
-	return h.pace(ctx, "guarded deliveries, effectively_once, 1 KiB, one node", "  the node's processor time for each", posts, node.Worker.PID)
+	return h.pace(ctx, "connection "+h.connection+": deliveries, effectively_once, 1 KiB, one node", "  the node's processor time for each", posts, node.Worker.PID)
 }
 
 // plain has the plain program call the receiver as often as the webhooks will.
-func (h *hooks) plain(ctx context.Context, what string, waits bool) (rate, use row, err error) {
+func (h *hooks) plain(ctx context.Context, what string) (rate, use row, err error) {
 	posts := each * h.n
-	poster, err := startHelper(rolePoster, h.to.address, fmt.Sprint(posters), fmt.Sprint(posts), fmt.Sprint(waits))
+	poster, err := startHelper(rolePoster, h.to.address, fmt.Sprint(posters), fmt.Sprint(posts), fmt.Sprint(h.connection == post.Fresh))
 	if err != nil {
 		return rate, use, err
 	}

@@ -28,6 +28,8 @@ type hooks struct {
 	to   remote
 	load *loader
 
+	connection string // of the specs; empty: the default
+
 	helper *helper // the receiver
 }
 
@@ -90,10 +92,13 @@ func hookKey(i int) cluster.Key { return cluster.Key{Kind: webhook.Kind, ID: fmt
 // put puts the webhooks, with the defaults of a spec: effectively_once, four requests at a time.
 func (h *hooks) put(ctx context.Context) error {
 	_, port, _ := strings.Cut(h.to.address, ":")
-	specs := map[string]string{}
+	specs, more := map[string]string{}, ""
+	if h.connection != "" && h.b.program != h.b.earlier { // released versions lack the field, and always reuse connections
+		more = fmt.Sprintf(`, "connection": %q`, h.connection)
+	}
 	for i := range h.n {
 		specs[cluster.ResourcePath(hookKey(i))] = fmt.Sprintf(
-			`{"url": %q, "topics": [%q], "start": "oldest", "network": {"allow_http": true, "ports": [%s]}}`, h.to.url(hookKey(i).ID), topic(i), port)
+			`{"url": %q, "topics": [%q], "start": "oldest", "network": {"allow_http": true, "ports": [%s]}%s}`, h.to.url(hookKey(i).ID), topic(i), port, more)
 	}
 	return h.PutAll(ctx, specs)
 }

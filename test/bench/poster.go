@@ -11,30 +11,28 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"time"
 )
 
-// post is the plainest program that calls urls, in a process of its own: so many at a time, over connections that are
-// kept, each answer read to its end; nothing is written down, and nothing is asked of anybody else. If it waits,
-// it uses its connections as drm does: a body is sent when the server has said that it reads it.
-func post(args []string) error {
+// postInLoop is the plainest program that makes POSTs, in a process of its own: so many at a time, each response read to
+// its end, and nothing recorded. With FRESH, each request has a connection of its own.
+func postInLoop(args []string) error {
 	if len(args) != 4 {
-		return errors.New("post: want ADDRESS AT-ONCE POSTS WAITS")
+		return errors.New("post: want ADDRESS AT-ONCE POSTS FRESH")
 	}
 	atOnce, err := strconv.Atoi(args[1])
 	posts, err2 := strconv.Atoi(args[2])
-	waits, err3 := strconv.ParseBool(args[3])
+	fresh, err3 := strconv.ParseBool(args[3])
 	if err := errors.Join(err, err2, err3); err != nil {
 		return fmt.Errorf("post: %w", err)
 	}
-	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: atOnce, ExpectContinueTimeout: time.Second}}
+	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: atOnce, DisableKeepAlives: fresh}}
 	var turn atomic.Int64
 	var posting sync.WaitGroup
 	failed := make([]error, atOnce)
 	for who := range atOnce {
 		posting.Go(func() {
 			for n := int(turn.Add(1)); n <= posts && failed[who] == nil; n = int(turn.Add(1)) {
-				failed[who] = postOne(client, remote{args[0]}.url("plain"), strconv.Itoa(n), waits)
+				failed[who] = postOne(client, remote{args[0]}.url("plain"), strconv.Itoa(n))
 			}
 		})
 	}
@@ -42,16 +40,13 @@ func post(args []string) error {
 	return errors.Join(failed...)
 }
 
-func postOne(client *http.Client, url, id string, waits bool) error {
+func postOne(client *http.Client, url, id string) error {
 	request, err := http.NewRequest(http.MethodPost, url, bytes.NewReader(data))
 	if err != nil {
 		return err
 	}
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("Webhook-Id", id)
-	if waits {
-		request.Header.Set("Expect", "100-continue")
-	}
 	response, err := client.Do(request)
 	if err != nil {
 		return err

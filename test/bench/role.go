@@ -63,7 +63,7 @@ func role(args []string) bool {
 	case roleDialer:
 		orExit(dial(args[1:]))
 	case rolePoster:
-		orExit(post(args[1:]))
+		orExit(postInLoop(args[1:]))
 	default:
 		return false
 	}
