@@ -46,8 +46,12 @@ func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.An
 // commitAll does all ops if all their guards hold, and else none. They nearly always do, and one plain transaction
 // costs etcd less than a nested one for each. It does nothing for ops with which that would gain little, or not fit.
 func (s *Store) commitAll(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, done bool, err error) {
-	unfit := func(op cluster.Op) bool { return len(op.If) > 1 || len(op.Read) > 0 || op.Path == "" }
-	if len(ops) < manyOps || slices.ContainsFunc(ops, unfit) {
+	guards := 0
+	for _, op := range ops {
+		guards += len(op.If)
+	}
+	unfit := func(op cluster.Op) bool { return len(op.Read) > 0 || op.Path == "" }
+	if len(ops) < manyOps || guards > cluster.MaxCommit || slices.ContainsFunc(ops, unfit) {
 		return cluster.Answer{}, false, nil
 	}
 	request := &pb.TxnRequest{}

@@ -16,6 +16,9 @@ const (
 	maxFlying = 4
 	// gather is how long a write waits for others while requests are under way.
 	gather = 10 * time.Millisecond
+	// maxOps is how many ops one request carries, unless a single write has more. Each has two guards, and with no more
+	// guards than that the store can send a plain transaction, which costs etcd less than nested ones.
+	maxOps = cluster.MaxCommit / 2
 	// maxBytes is how much one request carries, unless a single write is larger: etcd takes 1.5 MiB.
 	maxBytes = 1 << 20
 	// minPause and maxPause bound how long to wait before a request whose outcome is unknown is sent again.
@@ -78,7 +81,7 @@ func (d *desk) due() bool {
 	if len(d.queue) == 0 || d.flying == maxFlying {
 		return false
 	}
-	return d.flying == 0 || d.ops >= cluster.MaxCommit || time.Since(d.since) >= gather
+	return d.flying == 0 || d.ops >= maxOps || time.Since(d.since) >= gather
 }
 
 // send takes from the queue what fits into one request, and sends it.
@@ -103,7 +106,7 @@ func fit(writes []*write) int {
 	ops, size := 0, 0
 	for i, w := range writes {
 		o, s := w.size()
-		if ops, size = ops+o, size+s; i > 0 && (ops > cluster.MaxCommit || size > maxBytes) {
+		if ops, size = ops+o, size+s; i > 0 && (ops > maxOps || size > maxBytes) {
 			return i
 		}
 	}
