@@ -116,6 +116,7 @@ func (c *Clients) findPool(s settings) *pool {
 	p.fetches.MaxConnsPerHost = maxConns
 	p.http2.DialTLSContext = d.dialHTTP2
 	p.single.DialTLSContext, p.single.DisableKeepAlives = takeHandoff, true
+	p.single.ReadBufferSize, p.single.WriteBufferSize = 1<<10, 1<<10 // allocated for each request, and used only for headers
 	p.waiting.DialTLSContext, p.waiting.ExpectContinueTimeout = takeHandoff, continueTimeout
 	c.pools[key] = p
 	return p

@@ -107,7 +107,7 @@ func (x *exchange) attachConn(info httptrace.GotConnInfo) {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.checkOpen() != nil {
+	if x.checkOpen(!http1 && len(x.body) == 0) != nil {
 		x.cancel()
 		return
 	}
@@ -135,7 +135,7 @@ func (x *exchange) Read(to []byte) (int, error) {
 	if x.read == len(x.body) {
 		return 0, io.EOF
 	}
-	if err := x.checkOpen(); err != nil {
+	if err := x.checkOpen(!x.http1); err != nil {
 		return 0, err
 	}
 	n := copy(to, x.body[x.read:])
@@ -150,12 +150,16 @@ func (*exchange) Close() error { return nil }
 // declined reports whether the server has answered in place of "100 Continue".
 func (p progress) declined() bool { return p.expect && p.answered && !p.invited && p.read == 0 }
 
-// checkOpen returns an error if nothing more may be written. The caller holds mu.
-func (x *exchange) checkOpen() error {
-	if x.closed {
+// checkOpen returns an error if nothing more may be written. The clock costs a system call, so it is read only by the
+// last check before bytes leave: with HTTP/1.1 that of http1Conn. The caller holds mu.
+func (x *exchange) checkOpen(last bool) error {
+	switch {
+	case x.closed:
 		return errResend
+	case last:
+		return resources.Cause(x.ctx)
 	}
-	return resources.Cause(x.ctx)
+	return nil
 }
 
 // noteWrite records the end of an HTTP/2 request. With HTTP/1.1, net/http calls it before it flushes its buffer, so
@@ -232,7 +236,7 @@ func (c *http1Conn) Write(b []byte) (int, error) {
 		b, c.inBody, c.left = c.head, true, len(x.body)-len(body)
 	}
 	x.mu.Lock()
-	err := x.checkOpen()
+	err := x.checkOpen(true)
 	x.sent = x.sent || err == nil && c.left == 0
 	x.mu.Unlock()
 	if err != nil {
@@ -246,6 +250,15 @@ func (c *http1Conn) Write(b []byte) (int, error) {
 		x.mu.Unlock()
 	}
 	return n, err
+}
+
+var copyBuffers = sync.Pool{New: func() any { return new([32 << 10]byte) }}
+
+// ReadFrom implements io.ReaderFrom. Without it, net/http allocates a buffer for each body.
+func (c *http1Conn) ReadFrom(body io.Reader) (int64, error) {
+	b := copyBuffers.Get().(*[32 << 10]byte)
+	defer copyBuffers.Put(b)
+	return io.CopyBuffer(struct{ io.Writer }{c}, body, b[:])
 }
 
 // Close implements io.Closer. After a request with "Connection: close" that was not cut off, the server closes first.

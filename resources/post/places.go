@@ -14,8 +14,10 @@ const (
 	maxTogether = 16
 	// stint is how long a caller may go on using its places while others wait who have had theirs.
 	stint = 250 * time.Millisecond
-	// headStart is by how much later a caller may have come, and still go before one that has had its turn.
-	headStart = time.Second
+	// A caller that asks for its first places goes before busy ones that have waited for less than firstLead. One that
+	// was idle has idleLead, which is short because it is what a busy caller's events may be delayed by.
+	firstLead = time.Second
+	idleLead  = 50 * time.Millisecond
 )
 
 // crowd shares what may be under way to one host among those who call it. Who waits longest comes next, and gets all
@@ -31,14 +33,16 @@ type crowd struct {
 type wait struct {
 	n     int
 	come  chan struct{}
+	lead  time.Duration // over callers that have had their turn; 0 for those
 	since time.Time
 }
 
 // ask asks for places.
-func (c *crowd) ask(w *wait, spent bool) {
+func (c *crowd) ask(w *wait) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if w.since = time.Now(); spent {
+	w.since = time.Now()
+	if w.lead == 0 {
 		c.spent = append(c.spent, w)
 	} else {
 		c.fresh = append(c.fresh, w)
@@ -84,7 +88,7 @@ func (c *crowd) admit() {
 
 // next returns the queue whose first comes next.
 func (c *crowd) next() *[]*wait {
-	if len(c.fresh) == 0 || len(c.spent) > 0 && c.fresh[0].since.Sub(c.spent[0].since) > headStart {
+	if len(c.fresh) == 0 || len(c.spent) > 0 && c.fresh[0].since.Sub(c.spent[0].since) > c.fresh[0].lead {
 		return &c.spent
 	}
 	return &c.fresh
@@ -92,8 +96,8 @@ func (c *crowd) next() *[]*wait {
 
 // enter returns once there is a place.
 func (c *crowd) enter(ctx context.Context) error {
-	w := &wait{n: 1, come: make(chan struct{}, 1)}
-	c.ask(w, false)
+	w := &wait{n: 1, come: make(chan struct{}, 1), lead: firstLead}
+	c.ask(w)
 	select {
 	case <-w.come:
 		return nil
@@ -135,7 +139,13 @@ func (p *Places) Ask(n int) bool {
 		return false
 	}
 	p.wait = &wait{n: min(n, maxTogether), come: p.come}
-	p.crowd.ask(p.wait, p.n > 0 || time.Since(p.shared) < stint)
+	switch {
+	case p.since.IsZero():
+		p.wait.lead = firstLead
+	case p.n == 0 && time.Since(p.shared) >= stint:
+		p.wait.lead = idleLead
+	}
+	p.crowd.ask(p.wait)
 	select {
 	case <-p.come:
 		p.Came()

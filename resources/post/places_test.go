@@ -79,7 +79,7 @@ func TestNobodyWaitsForEver(t *testing.T) {
 		p[1].Ask(1)
 		p[0].Share(0)
 		p[0].Ask(1)
-		time.Sleep(headStart + 1)
+		time.Sleep(firstLead + 1)
 		p[2].Ask(1)
 		if c.leave(1); !p[0].came() || p[2].came() {
 			t.Error("who came much later has gone first")

@@ -209,20 +209,20 @@ func (p *Poster) Answered(ctx context.Context, header http.Header, status int) {
 	}
 }
 
-// signatures is how many headers sign adds to these, for which there is to be room.
-const signatures = 3
-
-// header reads the secrets of the target's headers and its credentials.
+// header returns the target's headers and credentials, with their secrets read, and more on top of them.
 func (p *Poster) header(ctx context.Context, more http.Header) (http.Header, error) {
-	own, err := p.target.Headers.Read()
-	if err != nil {
+	const signatures = 3 // headers that Signing.sign adds
+	header := make(http.Header, len(p.target.Headers)+len(more)+1+signatures)
+	if len(p.target.Headers) > 0 {
+		own, err := p.target.Headers.Read()
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(header, own)
+	}
+	if err := p.apply(ctx, header); err != nil {
 		return nil, err
 	}
-	if err := p.apply(ctx, own); err != nil {
-		return nil, err
-	}
-	header := make(http.Header, len(own)+len(more)+signatures)
-	maps.Copy(header, own)
 	maps.Copy(header, more)
 	return header, nil
 }

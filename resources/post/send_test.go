@@ -54,7 +54,7 @@ func TestOneOfManyWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &crowd{}
 		limiter := func() *crowd { return c }
-		c.ask(&wait{n: maxConns, come: make(chan struct{}, 1)}, false)
+		c.ask(&wait{n: maxConns, come: make(chan struct{}, 1)})
 		var order []string
 		enter := func(name string, p *Poster, ctx context.Context) {
 			go func() {

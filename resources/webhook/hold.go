@@ -43,7 +43,8 @@ type heldHook struct {
 
 	unrecorded []attempt // ended since the last cursor was begun
 	recording  []attempt // ended before it, while it is being written
-	tests      int       // test events sent
+	tests      int       // test events answered
+	testing    int       // test events under way
 
 	fetching bool
 	begun    []*delivery // whose intent is not on record
@@ -109,10 +110,13 @@ func (h *heldHook) run() error {
 	for {
 		h.gather()
 		now := time.Now()
-		if h.claim.Held.Err() != nil { // it looks at a clock
+		if resources.Ended(h.claim.Held) { // no clock is needed here: etcd fences writes, and package post fences requests
 			return resources.Cause(h.claim.Held)
 		}
-		stopping := context.Cause(h.ctx)
+		var stopping error
+		if resources.Ended(h.ctx) {
+			stopping = context.Cause(h.ctx)
+		}
 		var wake time.Time
 		if stopping == nil {
 			wake = h.advance(now)
@@ -131,8 +135,10 @@ func (h *heldHook) run() error {
 			h.hands.rest()
 		}
 		h.show()
-		timer.Reset(until(wake, now))
-		if err := h.awaitInput(timer.C, stopping != nil); err != nil {
+		if !wake.IsZero() {
+			timer.Reset(wake.Sub(now))
+		}
+		if err := h.awaitInput(only(!wake.IsZero(), timer.C), stopping != nil); err != nil {
 			return err
 		}
 	}
@@ -140,34 +146,33 @@ func (h *heldHook) run() error {
 
 // awaitInput blocks until there is a result, an ask or a timeout, and takes it in.
 func (h *heldHook) awaitInput(timeout <-chan time.Time, stopping bool) error {
-	stop := h.ctx.Done()
+	end := h.ctx.Done() // it ends with h.claim.Held at the latest
 	if stopping {
-		stop = nil
+		end = h.claim.Held.Done()
 	}
 	select {
 	case f := <-h.fetched:
 		return h.take(f)
-	case err := <-h.written:
+	case err := <-only(h.writing, h.written):
 		return h.wrote(err)
-	case h.unwritten = <-h.refused:
-	case e := <-h.ended:
+	case h.unwritten = <-only(h.writing, h.refused):
+	case e := <-only(h.hands.busy > 0, h.ended):
 		h.end(e)
 		for len(h.ended) > 0 {
 			h.end(<-h.ended)
 		}
 	case <-h.places.Come():
 		h.places.Came()
-	case t := <-h.turns.come:
+	case t := <-only(h.turns.asking, h.turns.come):
 		h.granted(t)
-	case l := <-h.leaves:
+	case l := <-only(h.asking, h.leaves):
 		h.answered(l)
-	case t := <-h.tested:
+	case t := <-only(h.testing > 0, h.tested):
 		h.finishTest(t)
 	case <-h.page.Asked():
 		h.ask()
 	case <-timeout:
-	case <-stop:
-	case <-h.claim.Held.Done():
+	case <-end:
 	}
 	return nil
 }
@@ -283,7 +288,7 @@ func (h *heldHook) wrote(err error) error {
 		<-h.refused // from before it was taken
 	}
 	h.wroteIn = time.Since(h.wroteAt)
-	if resources.Cause(h.ctx) != nil {
+	if resources.Ended(h.ctx) {
 		h.begun = append(h.begun, awaiting...) // for retreat
 		return nil
 	}
@@ -293,10 +298,11 @@ func (h *heldHook) wrote(err error) error {
 	return nil
 }
 
-// until is how long to sleep: an hour if there is nothing to wake up for.
-func until(wake, now time.Time) time.Duration {
-	if wake.IsZero() {
-		return time.Hour
+// only returns c if a value is expected on it, and otherwise nil. A select pays for each channel that is not nil, and
+// with all of them it cost more than the rest of the loop.
+func only[T any](expected bool, c <-chan T) <-chan T {
+	if !expected {
+		return nil
 	}
-	return max(wake.Sub(now), 0)
+	return c
 }

@@ -22,6 +22,9 @@ const (
 	headerTrace   = "Traceparent" // W3C Trace Context
 )
 
+// headerFence is resources.FenceHeader in the form that http.Header needn't convert.
+const headerFence = "Drm-Fence"
+
 // headerWord is the header by which a receiver may say what is to become of its webhook.
 const headerWord = "Webhook-Delivery"
 
@@ -126,7 +129,7 @@ func (s *sender) limit(ctx context.Context) (context.Context, context.CancelFunc
 // about sets the headers that say who asks, and as part of what.
 func (s *sender) about(h http.Header, trace string, epoch int64) {
 	h.Set("User-Agent", s.agent)
-	h.Set(resources.FenceHeader, strconv.FormatInt(epoch, 10))
+	h.Set(headerFence, strconv.FormatInt(epoch, 10))
 	h.Set(headerTrace, span(trace))
 	s.introduce(h)
 }

@@ -99,6 +99,7 @@ func (h *heldHook) startTest(ask state.Ask, t testAsk) {
 		e.Data = []byte(`{"test":true}`)
 	}
 	timeout, allowed, refusal := time.Duration(cmp.Or(t.Timeout, h.spec.Timeout)), h.allowed, h.refusal
+	h.testing++
 	h.group.Go(func() {
 		ctx, cancel := resources.WithTimeout(h.ctx, timeout, fmt.Errorf("no answer within %s", timeout))
 		defer cancel()
@@ -121,6 +122,7 @@ func (h *heldHook) startTest(ask state.Ask, t testAsk) {
 func (h *heldHook) finishTest(t tested) {
 	name := testsDir + strconv.Itoa(h.tests%testsKept)
 	h.tests++
+	h.testing--
 	h.lane.changes[name] = append(h.lane.changes[name], state.Change{Name: name, Value: encode(t.result)})
 	h.asked = append(h.asked, t.ask)
 }
