@@ -48,13 +48,88 @@ var deliverMutants = []mutant{
 	},
 	{
 		rule: "An answer about the way is no verdict on the event.", broken: "only some answers are tried again by default",
-		edits: []edit{{"resources/webhook/spec.go", `resources.StatusesOf("3xx", "4xx", "5xx")`, `resources.StatusesOf("429", "5xx")`}},
+		edits: []edit{{"resources/webhook/spec.go", `resources.StatusesOf("2xx", "3xx", "4xx", "5xx")`, `resources.StatusesOf("429", "5xx")`}},
 		in:    "resources/webhook", test: "TestSpecDefaults|TestWhatBecomesOfAnAttempt", says: `404`,
 	},
 	{
-		rule: "Many dead letters in a row are about the receiver.", broken: "an answer about one event doesn't count",
-		edits: []edit{{"resources/webhook/pace.go", "	default: // it may be about this event alone", "	case o.verdict == unfit, o.status == 404:\n	default: // it may be about this event alone"}},
+		rule: "Only failures of the endpoint open the breaker.", broken: "a 404 of a fixed url doesn't count",
+		edits: []edit{{"resources/webhook/pace.go", "\t\tif s.urlTemplate == nil {", "\t\tif s.urlTemplate != nil {"}},
 		in:    "resources/webhook", test: "TestBreaker", says: `was sent while the breaker was open`,
+	},
+	{
+		rule: "Only failures of the endpoint open the breaker.", broken: "rejected events count",
+		edits: []edit{{"resources/webhook/pace.go", "if status/100 == 4 || status/100 == 2 {", "if status/100 == 2 {"}},
+		in:    "resources/webhook", test: "TestRejectedEventsLeaveTheBreakerClosed", says: `the breaker is open`,
+	},
+	{
+		rule: "Rejected events hold up no others.", broken: "they count towards the limit of waiting events",
+		edits: []edit{{"resources/webhook/lane.go", "len(l.kept)-l.rejected >=", "len(l.kept) >="}},
+		in:    "resources/webhook", test: "TestManyRejectedEventsHoldUpNoOthers", says: `full is true`,
+	},
+	{
+		rule: "A new event probes the breaker.", broken: "one that has failed does",
+		edits: []edit{{"resources/webhook/lane.go", "if !due || l.pace.open() {", "if !due {"}},
+		in:    "resources/webhook", test: "TestANewEventProbesTheBreaker", says: `probes the breaker`,
+	},
+	{
+		rule: "A 429 is pacing.", broken: "it uses up an attempt",
+		edits: []edit{{"resources/webhook/settle.go", "case o.status == http.StatusTooManyRequests:", "case o.status == -http.StatusTooManyRequests:"}},
+		in:    "resources/webhook", test: "TestTooManyRequestsIsPacing", says: `after 1 attempts`,
+	},
+	{
+		rule: "Every resend waits its turn.", broken: "another delivery ends the wait",
+		edits: []edit{{"resources/webhook/recover.go", "d.failed.Add(least))", "d.failed.Add(-least))"}},
+		in:    "resources/webhook", test: "TestEveryResendWaits", says: `503: it is sent again after`,
+	},
+	{
+		rule: "Every resend waits its turn.", broken: "a rejected event is used as a trial",
+		edits: []edit{{"resources/webhook/recover.go", "!d.rejected && (first", "(first"}},
+		in:    "resources/webhook", test: "TestRejectedEventKeepsItsSchedule", says: `was tried`,
+	},
+	{
+		rule: "A process that survives reports what it knows.", broken: "it keeps its outcomes to itself",
+		edits: []edit{{"resources/webhook/hold.go", "\tdefer h.reportUnrecorded()\n", ""}},
+		in:    "resources/webhook", test: "TestASurvivorReportsWhatItKnows", says: `not within the time|timed out`,
+	},
+	{
+		rule: "A process that survives reports what it knows.", broken: "it leaves out intents that were never sent",
+		edits: []edit{{"resources/webhook/report.go", "slices.Concat(h.awaiting, h.begun)", "h.begun"}},
+		in:    "resources/webhook", test: "TestUnsentIntentIsReported", says: `it shows in_doubt|timed out`,
+	},
+	{
+		rule: "A report settles only what its own run left in doubt.", broken: "any run's report counts",
+		edits: []edit{{"resources/webhook/report.go", "d.leftBy != epoch ||", "d.leftBy == 0 ||"}},
+		in:    "resources/webhook", test: "TestApplyReport", says: `earlier run`,
+	},
+	{
+		rule: "An added topic follows start.", broken: "it begins at the cursor",
+		edits: []edit{{"resources/webhook/selection.go", "\tcase grown:\n", "\tcase grown && false:\n"}},
+		in:    "resources/webhook", test: "TestAddedTopicStartsNow", says: `the receiver got`,
+	},
+	{
+		rule: "An added topic follows start.", broken: "it begins at the latest edit",
+		edits: []edit{{"resources/webhook/selection.go", "if before.Rev <= last || ", "if true || "}},
+		in:    "resources/webhook", test: "TestAddedTopicStartsNow", says: `the receiver got`,
+	},
+	{
+		rule: "An added topic repeats nothing of the others.", broken: "masks are ignored",
+		edits: []edit{{"resources/webhook/read.go", "findMask(e.Topic, e.At) != nil {", "findMask(e.Topic, events.Position{}) != nil {"}},
+		in:    "resources/webhook", test: "TestReplayWhileCatchingUp", says: `want a2 twice`,
+	},
+	{
+		rule: "An event is called delivered only if it was.", broken: "a dead letter that is displaced leaves no note",
+		edits: []edit{{"resources/webhook/settle.go", "\t\tl.writeNote(oldest.ref, note{State: Dropped, Since: now, Reason: reason})\n", "\t\t_ = reason\n"}},
+		in:    "resources/webhook", test: "TestFindEvent", says: `bad1 is .*delivered`,
+	},
+	{
+		rule: "An event is called delivered only if it was.", broken: "the history of an older holder is trusted",
+		edits: []edit{{"resources/webhook/ledger.go", "l.cursor.Epoch == 0 || ", ""}},
+		in:    "resources/webhook", test: "TestFindEvent", says: `want unknown`,
+	},
+	{
+		rule: "Displaced dead letters are reported in every state.", broken: "only while nothing else is wrong",
+		edits: []edit{{"resources/webhook/deliver.go", "\tif h.fallen > 0 {\n\t\tadd(", "\tif h.fallen > 0 && err == nil {\n\t\tadd("}},
+		in:    "resources/webhook", test: "TestDisplacedDeadLettersAreReported", says: `it shows`,
 	},
 	{
 		rule: "A receiver that fails is tried now and then, at no event's cost.", broken: "a trial is an attempt",
@@ -63,7 +138,7 @@ var deliverMutants = []mutant{
 	},
 	{
 		rule: "When a receiver is back, what waited is tried soon.", broken: "it waits for its time",
-		edits: []edit{{"resources/webhook/settle.go", "l.revive(failing, now)", "_ = failing"}},
+		edits: []edit{{"resources/webhook/settle.go", "l.revive(&before, now)", "_ = now"}},
 		in:    "resources/webhook", test: "TestAReceiverComesBack", says: `is tried after`,
 	},
 	{
@@ -138,7 +213,7 @@ var deliverMutants = []mutant{
 	},
 	{
 		rule: "Who has had a turn gets another.", broken: "places always go to newcomers",
-		edits: []edit{{"resources/post/places.go", "> headStart {", "> time.Hour {"}},
+		edits: []edit{{"resources/post/places.go", "> c.fresh[0].lead {", "> time.Hour {"}},
 		in:    "resources/post", test: "TestNobodyWaitsForEver", says: `has gone first`,
 	},
 }

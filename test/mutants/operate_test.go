@@ -19,7 +19,7 @@ var operateMutants = []mutant{
 	},
 	{
 		rule: "A replay sends what was delivered, and skips nothing that was not.", broken: "the log is taken up further on",
-		edits: []edit{{"resources/webhook/commands.go", "if after.Compare(l.at) > 0 {", "if after.Rev < 0 {"}},
+		edits: []edit{{"resources/webhook/commands.go", "if after.Compare(taken) > 0 {", "if after.Rev < 0 {"}},
 		in:    "resources/webhook", test: "TestOperatorsDecide$", says: `was done`,
 	},
 	{

@@ -4,50 +4,103 @@ package mutants
 var sendMutants = []mutant{
 	{
 		rule: "A request leaves once at the most.", broken: "one that had no answer is sent again on another connection",
-		edits: []edit{{
-			"resources/post/conn.go", "	case err != nil:\n		return nil, late(ctx, err)\n	}\n	if len(r.body) > 0 {",
-			"	case err != nil:\n		return nil, untaken{late(ctx, err)}\n	}\n	if len(r.body) > 0 {",
-		}},
-		in: "resources/webhook", test: "TestNoAnswer", says: `verdict 0, .* want 3`, short: true,
+		edits: []edit{{"resources/post/send.go", "if sent || !unprocessed && !state.reused ||", "if !unprocessed && !state.reused ||"}},
+		in:    "resources/webhook", test: "TestKeptConnectionDies", says: `verdict 1, .* want 3`, short: true,
 	},
 	{
-		rule: "What a connection ended before is in no doubt.", broken: "that there was one counts",
-		edits: []edit{{
-			"resources/post/conn.go", "	case err != nil:\n		return nil, untaken{late(ctx, err)}", "	case err != nil:\n		return nil, late(ctx, err)",
-		}},
-		in: "resources/webhook", test: "TestKeptConnectionDies", says: `verdict 3, .* want 1`,
+		rule: "A request leaves once at the most.", broken: "net/http repeats one without a body",
+		edits: []edit{{"resources/post/exchange.go", "if x.connected && !x.repeatable() {", "if false {"}},
+		in:    "resources/webhook", test: "TestKeptConnectionDies", says: `without a body`,
+	},
+	{
+		rule: "A request leaves once at the most.", broken: "the HTTP/2 client of Go 1.26 repeats one after PROTOCOL_ERROR",
+		edits: []edit{{"resources/post/clients.go", "_, _ = http2.ConfigureTransports(t)", "t.ForceAttemptHTTP2 = http2.NextProtoTLS != \"\""}},
+		in:    "resources/webhook", test: "TestHTTP2Once", says: `PROTOCOL_ERROR`,
 	},
 	{
 		rule: "With HTTP/2 a server says what it has not looked at.", broken: "nobody listens",
-		edits: []edit{{"resources/post/http2.go", "return nil, untaken{err}", "return nil, err"}},
+		edits: []edit{{"resources/post/send.go", "state.resend && !state.http1", "state.resend && state.http1"}},
 		in:    "resources/webhook", test: "TestHTTP2Once", says: `verdict 3, .* want 1`,
 	},
 	{
-		rule: "What was certainly not sent is in no doubt.", broken: "a failed write hides the GOAWAY",
-		edits: []edit{{"resources/post/http2.go", "NewClientConn(readToEnd{c})", "NewClientConn(c)"}},
-		in:    "resources/post", test: "TestGoAwayIsReadAfterAWriteHasFailed", says: `known not to be taken: false`,
+		rule: "What was certainly not sent is in no doubt.", broken: "a failed write hides the response",
+		edits: []edit{{"resources/post/dial.go", "\t\ts.broken.Store(err != nil)\n", "\t\tif err != nil {\n\t\t\treturn 0, err\n\t\t}\n"}},
+		in:    "resources/post", test: "FuzzRequestIsTrackedAcrossWrites", says: `hides the response`,
 	},
 	{
-		rule: "What was certainly not sent is in no doubt.", broken: "every failure counts as sent",
-		edits: []edit{{"resources/post/once.go", "return nil, !errors.As(err, &none), err", "return nil, err != nil || errors.As(err, &none), err"}},
-		in:    "resources/webhook", test: "TestNoConnection", says: `verdict 3, .* want 0`,
+		rule: "What was certainly not sent is in no doubt.", broken: "a connection counts as sent",
+		edits: []edit{{"resources/post/send.go", "sent := state.sent &&", "sent := state.connected &&"}},
+		in:    "resources/webhook", test: "TestKeptConnectionDies", says: `verdict 3, .* want 1`,
+	},
+	{
+		rule: "What was certainly not sent is in no doubt.", broken: "a refused client certificate leaves doubt",
+		edits: []edit{{"resources/post/send.go", " && !isCertificateAlert(err)", ""}},
+		in:    "resources/webhook", test: "TestCertificates", says: `verdict 3, .* want 0`,
+	},
+	{
+		rule: "An event is delivered only if its whole body was written.", broken: "any 2xx counts",
+		edits: []edit{{"resources/post/post.go", "!a.request.written && (", "false && ("}},
+		in:    "resources/post", test: "TestAnswerBeforeTheBodyIsAFailure", says: `Accepted:true`,
+	},
+	{
+		rule: "An event is delivered only if its whole body was written.", broken: "an early answer cuts the body off",
+		edits: []edit{{"resources/post/exchange.go", "\tif !expect {\n", "\tif !expect && false {\n"}},
+		in:    "resources/post", test: "TestEarlyAnswerGetsTheWholeBody", says: `the receiver read`,
+	},
+	{
+		rule: "A fresh connection carries one request.", broken: "it is kept",
+		edits: []edit{{"resources/post/clients.go", "= takeHandoff, true", "= takeHandoff, false"}},
+		in:    "resources/post", test: "TestConnectionModes", says: `fresh over http: 1 conn`,
+	},
+	{
+		rule: "A fresh connection resumes its TLS session.", broken: "there is no session cache",
+		edits: []edit{{"resources/post/dial.go", "config.ClientSessionCache = d.find", "_ = d.find"}},
+		in:    "resources/post", test: "TestConnectionModes", says: `3 connections, 0 resumed`,
+	},
+	{
+		rule: "Fresh connections don't exhaust ports.", broken: "the client closes first",
+		edits: []edit{{"resources/post/dial.go", "if !s.linger.Load() {", "if true {"}},
+		in:    "resources/post", test: "TestServerClosesFirst", says: `fresh: the server`,
+	},
+	{
+		rule: "A success expression that can't decide leaves a 2xx in doubt.", broken: "it counts as a refusal",
+		edits: []edit{{"resources/post/post.go", "if ok && err != nil {", "if !ok && err != nil {"}},
+		in:    "resources/post", test: "TestSuccess", says: `unclear`,
+	},
+	{
+		rule: "In mode once an answer is final.", broken: "a 401 is sent again with a new token",
+		edits: []edit{{"resources/post/post.go", " || m.Once {", " {"}},
+		in:    "resources/post", test: "TestUnauthorizedWithNewCredentials", says: `once:true`,
+	},
+	{
+		rule: "An event can't leave its place in the url.", broken: "values in the path are not escaped",
+		edits: []edit{{"resources/template_http.go", "return url.PathEscape(value),", "return value,"}},
+		in:    "resources/webhook", test: "FuzzEventStaysInItsPlace", says: `gives https`,
+	},
+	{
+		rule: "An event can't leave its place in the url.", broken: "a value may be ..",
+		edits: []edit{{"resources/template_http.go", " && value != \"..\"", ""}},
+		in:    "resources/webhook", test: "TestEventThatDoesNotFitTheRequest", says: `want 4`,
+	},
+	{
+		rule: "An event can't choose the host.", broken: "the spec is not checked for that",
+		edits: []edit{{"resources/webhook/template.go", "!strings.ContainsAny(rest, \"/?\") {", "rest == \"-\" {"}},
+		in:    "resources/webhook", test: "TestTemplatesAreChecked", says: `choose the host`,
 	},
 	{
 		rule: "A redirect is a refusal.", broken: "it counts as taken",
-		edits: []edit{{"resources/webhook/sender.go", "if a.Status/100 == 2 {", "if a.Status/100 == 2 || a.Status/100 == 3 {"}},
+		edits: []edit{{"resources/post/post.go", "ok := a.Status/100 == 2", "ok := a.Status/100 <= 3"}},
 		in:    "resources/webhook", test: "TestRedirects", says: `verdict 1, .* want 2`,
 	},
 	{
 		rule: "A gateway's time-out is in doubt.", broken: "it is a refusal like others",
-		edits: []edit{{"resources/webhook/sender.go", "timedOut(a.Status) {", "timedOut(-a.Status) {"}},
+		edits: []edit{{"resources/webhook/sender.go", "timedOut(a.Status) ||", "timedOut(-a.Status) ||"}},
 		in:    "resources/webhook", test: "TestVerdicts", says: `504`,
 	},
 	{
 		rule: "Nothing is sent once trust is over by the clock.", broken: "the body does not ask the clock",
-		edits: []edit{
-			{"resources/post/conn.go", "	if err := resources.Cause(ctx); err != nil {\n		return nil, err\n	}\n	if len(body)", "	if len(body)"},
-		},
-		in: "resources/webhook", test: "TestTrustEndsByTheClock", says: `the body .* arrived`,
+		edits: []edit{{"resources/post/exchange.go", "x.checkOpen(true)", "x.checkOpen(false)"}},
+		in:    "resources/webhook", test: "TestTrustEndsByTheClock", says: `the body .* arrived`,
 	},
 	{
 		rule: "Nothing is sent once trust is over by the clock.", broken: "a batch for NATS is sent to its end",
