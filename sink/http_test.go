@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -159,6 +160,22 @@ func TestHTTPRetryAfter(t *testing.T) {
 	})
 	if err := openHTTP(t, rec.URL, "", ignore).Send(t.Context(), sample(1)); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// An answer that success refuses is tried again, with the method and content type of the spec.
+func TestHTTPSuccess(t *testing.T) {
+	t.Parallel()
+	rec := receive(t, func(n int, w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodPut || r.Header.Get("Content-Type") != "text/x-own" || !strings.HasPrefix(r.UserAgent(), "drm/") {
+			t.Errorf("%s with %v", r.Method, r.Header)
+		}
+		fmt.Fprintf(w, `{"ok": %t}`, n > 1)
+	})
+	var trouble error
+	s := openHTTP(t, rec.URL, `, "success": "data.ok", "method": "PUT", "headers": {"content-type": "text/x-own"}`, func(err error) { trouble = cmp.Or(trouble, err) })
+	if err := s.Send(t.Context(), sample(1)); err != nil || rec.count() != 2 || !strings.Contains(fmt.Sprint(trouble), "success is false") {
+		t.Errorf("%v after %d requests; the trouble was %v", err, rec.count(), trouble)
 	}
 }
 

@@ -143,7 +143,7 @@ func newTransport(d *dialer) *http.Transport {
 	}
 	// The HTTP/2 client in Go 1.26 repeats a request after PROTOCOL_ERROR, although the server may have processed it.
 	// The clients of x/net and of Go 1.27 repeat only what RFC 9113, section 8.7, allows.
-	_, _ = http2.ConfigureTransports(t) //nolint:staticcheck // see above; it fails only if called twice
+	_, _ = http2.ConfigureTransports(t) // it fails only if called twice
 	return t
 }
 

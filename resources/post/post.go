@@ -75,9 +75,13 @@ func (t *Target) judgeAnswer(a *Answer) {
 		a.Accepted = ok
 		return
 	}
-	accepted, err := t.Success.Eval(response{a.Status, flattenHeader(a.Header), string(a.Body), resources.ParseData(a.Body)})
-	if a.cut && (t.Success.Uses("body") || t.Success.Uses("data")) {
+	data := resources.ParseData(a.Body)
+	accepted, err := t.Success.Eval(response{a.Status, flattenHeader(a.Header), string(a.Body), data})
+	switch _, isText := data.(string); {
+	case a.cut && (t.Success.Uses("body") || t.Success.Uses("data")):
 		accepted, err = false, errors.New("the body is incomplete, or larger than 64 KiB")
+	case err != nil && isText && t.Success.Uses("data"):
+		err = fmt.Errorf("the body is not a JSON object: %w", err)
 	}
 	a.Accepted = accepted
 	if ok && err != nil {

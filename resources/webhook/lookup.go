@@ -22,7 +22,8 @@ const (
 // Fate is what became of one event.
 type Fate struct {
 	Delivery
-	Recent []Attempt `json:"recent_attempts"` // those of the event among the webhook's last attempts, newest first
+	Attempts int       `json:"attempts,omitempty"` // as in Delivery; the number is not on record for settled events
+	Recent   []Attempt `json:"recent_attempts"`    // those of the event among the webhook's last attempts, newest first
 }
 
 // Find returns what became of an event, named by its id, topic/id or ref. It works for as long as the event is in the
@@ -40,7 +41,7 @@ func (o *Operator) Find(ctx context.Context, id, name string) (Fate, error) {
 	if err != nil {
 		return Fate{}, err
 	}
-	return Fate{*found, slices.DeleteFunc(d.Attempts, func(a Attempt) bool { return a.Event != found.Event })}, nil
+	return Fate{*found, found.Attempts, slices.DeleteFunc(d.Attempts, func(a Attempt) bool { return a.Event != found.Event })}, nil
 }
 
 // findSettledFate returns the fate of an event that is not being sent, waiting, in doubt or dead.

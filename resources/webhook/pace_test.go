@@ -18,8 +18,13 @@ func TestRejectedEventsLeaveTheBreakerClosed(t *testing.T) {
 		templated bool
 		opens     bool
 	}{
-		{outcome: answer4xx(400)}, {outcome: answer4xx(403)}, {outcome: answer4xx(409)}, {outcome: answer4xx(422)}, {outcome: answer4xx(429)},
-		{outcome: outcome{verdict: refused, status: 200, err: errTest}}, {outcome: outcome{verdict: unfit, err: errTest}},
+		{outcome: answer4xx(400)},
+		{outcome: answer4xx(403)},
+		{outcome: answer4xx(409)},
+		{outcome: answer4xx(422)},
+		{outcome: answer4xx(429)},
+		{outcome: outcome{verdict: refused, status: 200, err: errTest}},
+		{outcome: outcome{verdict: unfit, err: errTest}},
 		{outcome: answer4xx(404), templated: true},
 		{outcome: answer4xx(404), opens: true},
 		{outcome: outcome{verdict: refused, status: 503, err: errTest}, opens: true},

@@ -78,6 +78,7 @@ func TestOperatorsDecideWhatIsInDoubt(t *testing.T) {
 	w.says(0, "would forget 1 event", "drop", "webhook/shop", "e1", "--dry-run")
 	w.says(0, "1 event forgotten", "drop", "webhook/shop", "e1")
 	w.says(1, "no such event", "drop", "webhook/shop", "e1")
+	w.says(0, "dropped by an operator", "deliveries", "webhook/shop", "e1")
 	close(r.mended)
 	if status, answer := w.post(n, "/v1/resources/webhook/shop/replay", `{"events": ["t/e2"]}`); status != http.StatusOK || !strings.Contains(answer, `"done": 1`) {
 		t.Errorf("replay over HTTP: %d %s", status, answer)
@@ -93,6 +94,11 @@ func TestOperatorsDecideWhatIsInDoubt(t *testing.T) {
 	w.came(r, "/unanswered e3", 3)
 	w.delivered("shop", "t/e3")
 	w.says(0, "0 in doubt, 0 dead", "deliveries", "webhook/shop")
+	w.says(0, `"state": "delivered"`, "deliveries", "webhook/shop", "t/e1", "-o", "json")
+	w.says(0, `"delivered": true`, "test", "webhook/shop", "-o", "json")
+	if status, answer := w.post(n, "/v1/resources/webhook/shop/test", ""); status != http.StatusOK || !strings.Contains(answer, `"delivered": true`) {
+		t.Errorf("a test event over HTTP: %d %s", status, answer)
+	}
 
 	w.must(w.Put(w.ctx, "resources/webhook/shop", `{"paused": true}`))
 	w.says(1, "nothing was asked: nobody holds webhook/shop: paused", "replay", "webhook/shop", "e1")
@@ -113,12 +119,14 @@ func TestRetryEnablesADisabledWebhook(t *testing.T) {
 	w.kept("shop", "cursor", `"disabled":`)
 	first.Worker.Kill()
 	w.ended(first.Worker)
-	close(r.mended)
 	w.start(nodeID(1))
 	w.keys("the trouble of the second node", w.Prefix+"status/webhook/shop", func(kv map[string]string) bool {
 		noted := kv[w.Prefix+"status/webhook/shop"]
 		return strings.Contains(noted, `"state":"disabled"`) && strings.Contains(noted, "drm retry webhook/shop") && strings.Contains(noted, nodeID(1))
 	})
+	w.says(0, "nothing will be sent while webhook/shop is disabled", "replay", "webhook/shop", "e1")
+	w.says(1, "it answered 410", "test", "webhook/shop")
+	close(r.mended)
 	w.says(0, "tried again; it was disabled on "+nodeID(1), "retry", "webhook/shop")
 	w.came(r, "/gone e1", 2)
 	w.delivered("shop", "t/e1")
