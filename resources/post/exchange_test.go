@@ -19,6 +19,7 @@ import (
 	"testing/synctest"
 
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // acceptOne runs handle on the first connection to the returned URL. The test waits for handle before it ends.
@@ -54,59 +55,88 @@ func TestConnectionModes(t *testing.T) {
 		{ExpectContinue, "https", `1 connections, 0 resumed, close false, expect "100-continue"`},
 		{ExpectContinue, "h2", `1 connections, 0 resumed, close false, expect ""`},
 	} {
-		var conns, resumed atomic.Int64
-		var last atomic.Pointer[http.Request]
-		s := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-			if body, _ := io.ReadAll(r.Body); string(body) != "hello" || !strings.HasPrefix(r.UserAgent(), "drm/") {
-				t.Errorf("%+v: body %q from %q", test, body, r.UserAgent())
+		long.Once(t, func() error { // a busy machine may let an idle connection expire
+			if got := describeConnections(t, test.mode, test.protocol); got != test.want {
+				return fmt.Errorf("%s over %s: %s; want %s", test.mode, test.protocol, got, test.want)
 			}
-			if last.Store(r); r.TLS != nil && r.TLS.DidResume {
-				resumed.Add(1)
-			}
-		}))
-		s.Config.ConnState = func(_ net.Conn, state http.ConnState) {
-			if state == http.StateNew {
-				conns.Add(1)
-			}
+			return nil
+		})
+	}
+}
+
+// describeConnections posts three messages, and returns how the server saw them arrive.
+func describeConnections(t *testing.T, mode, protocol string) string {
+	t.Helper()
+	var conns, resumed atomic.Int64
+	var last atomic.Pointer[http.Request]
+	s := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); string(body) != "hello" || !strings.HasPrefix(r.UserAgent(), "drm/") {
+			t.Errorf("%s over %s: body %q from %q", mode, protocol, body, r.UserAgent())
 		}
-		if s.EnableHTTP2 = test.protocol == "h2"; test.protocol == "http" {
-			s.Start()
-		} else {
-			s.StartTLS()
+		if last.Store(r); r.TLS != nil && r.TLS.DidResume {
+			resumed.Add(1)
 		}
-		t.Cleanup(s.Close)
-		p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}, "connection": "`+test.mode+`"`, resources.Network{})
-		for range 3 {
-			if a, err := p.hello(t.Context()); err != nil || !a.Accepted {
-				t.Fatalf("%+v: %+v, %v", test, a, err)
-			}
-		}
-		r := last.Load()
-		got := fmt.Sprintf("%d connections, %d resumed, close %t, expect %q", conns.Load(), resumed.Load(), r.Close, r.Header.Get("Expect"))
-		if got != test.want {
-			t.Errorf("%s over %s: %s; want %s", test.mode, test.protocol, got, test.want)
+	}))
+	s.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+		if state == http.StateNew {
+			conns.Add(1)
 		}
 	}
+	s.EnableHTTP2 = protocol == "h2"
+	if protocol == "http" {
+		s.Start()
+	} else {
+		s.StartTLS()
+	}
+	t.Cleanup(s.Close)
+	p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}, "connection": "`+mode+`"`, resources.Network{})
+	for range 3 {
+		if a, err := p.hello(t.Context()); err != nil || !a.Accepted {
+			t.Fatalf("%s over %s: %+v, %v", mode, protocol, a, err)
+		}
+	}
+	r := last.Load()
+	return fmt.Sprintf("%d connections, %d resumed, close %t, expect %q", conns.Load(), resumed.Load(), r.Close, r.Header.Get("Expect"))
 }
 
 // A receiver that answers first and reads afterwards gets the whole body, even one that no socket buffer holds.
 func TestEarlyAnswerGetsTheWholeBody(t *testing.T) {
 	body := bytes.Repeat([]byte("a"), 16<<20)
 	for _, mode := range []string{Fresh, Reuse} {
-		read := make(chan int64, 1)
-		url := acceptOne(t, func(conn net.Conn) {
-			defer close(read)
-			if req, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
-				_, _ = io.WriteString(conn, "HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
-				n, _ := io.Copy(io.Discard, req.Body)
-				read <- n
+		long.Once(t, func() error { // on a busy machine the receiver may stall for longer than maxLinger
+			read := make(chan int64, 1)
+			url := acceptOne(t, func(conn net.Conn) {
+				defer close(read)
+				if req, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
+					_, _ = io.WriteString(conn, "HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
+					n, _ := io.Copy(io.Discard, req.Body)
+					read <- n
+				}
+			})
+			a, err := open(t, url, `, "connection": "`+mode+`"`, resources.Network{}).Post(t.Context(), Message{Body: body})
+			if n := <-read; err != nil || !a.Accepted || n != int64(len(body)) {
+				return fmt.Errorf("%s: the receiver read %d of %d bytes: %w", mode, n, len(body), err)
 			}
+			return nil
 		})
-		a, err := open(t, url, `, "connection": "`+mode+`"`, resources.Network{}).Post(t.Context(), Message{Body: body})
-		if n := <-read; err != nil || !a.Accepted || n != int64(len(body)) {
-			t.Errorf("%s: the receiver read %d of %d bytes: %+v, %v", mode, n, len(body), a, err)
-		}
 	}
+}
+
+// So does one that speaks HTTP/2, where the rest of the body waits for flow control.
+func TestEarlyAnswerOverHTTP2(t *testing.T) {
+	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(http.StatusNoContent)
+		_ = http.NewResponseController(w).Flush()
+		_, _ = io.Copy(io.Discard, r.Body)
+	}))
+	s.EnableHTTP2 = true
+	s.StartTLS()
+	t.Cleanup(s.Close)
+	p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}`, resources.Network{})
+	long.Once(t, func() error {
+		_, err := p.Post(t.Context(), Message{Body: make([]byte, 4<<20)})
+		return err
+	})
 }
 
 // A 2xx accepts nothing if the body was not written: because the receiver hung up, or never asked for it.

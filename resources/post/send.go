@@ -79,8 +79,8 @@ func (p *Poster) do(ctx context.Context, r *request) (*Answer, error) {
 	}
 	defer x.end()
 	defer resp.Body.Close()
-	if state := x.snapshot(); state.expect && !state.declined() {
-		x.awaitWrite()
+	if resp.StatusCode < http.StatusBadRequest && !x.snapshot().declined() {
+		x.awaitWrite() // noteResponse doesn't wait after "100 Continue", and can't for HTTP/2's flow control
 	}
 	a := &Answer{Status: resp.StatusCode, Header: resp.Header}
 	if resp.ContentLength != 0 && a.Status != http.StatusSwitchingProtocols { // after 101 comes no body, and no end

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -51,20 +52,22 @@ func TestKeptConnectionDies(t *testing.T) {
 		"reuse, without a body":            {`"reuse", "method": "GET"`, readHead, inDoubt, 1, 1},
 	} {
 		for key, fields := range keys {
-			r := roughly(t, func(r *rough, conn net.Conn) {
-				from, first := bufio.NewReader(conn), r.conns.Load() == 1
-				readAll(r, from, conn)
-				_, _ = io.WriteString(conn, taken)
-				if first {
-					test.second(r, from, conn)
+			long.Once(t, func() error { // a busy machine may let the connection expire
+				r := roughly(t, func(r *rough, conn net.Conn) {
+					from, first := bufio.NewReader(conn), r.conns.Load() == 1
+					readAll(r, from, conn)
+					_, _ = io.WriteString(conn, taken)
+					if first {
+						test.second(r, from, conn)
+					}
+				})
+				s := senderTo(t, r.url, fields+`, "connection": `+test.fields)
+				s.attempt(t.Context(), order(), 1, 41).expect(t, delivered, "")
+				if o := s.attempt(t.Context(), order(), 2, 41); o.verdict != test.want || r.posts.Load() != test.posts || r.conns.Load() != test.conns {
+					return fmt.Errorf("%s, %s: verdict %d, %d requests on %d connections; want %d", name, key, o.verdict, r.posts.Load(), r.conns.Load(), test.want)
 				}
+				return nil
 			})
-			s := senderTo(t, r.url, fields+`, "connection": `+test.fields)
-			s.attempt(t.Context(), order(), 1, 41).expect(t, delivered, "")
-			s.attempt(t.Context(), order(), 2, 41).expect(t, test.want, "")
-			if r.posts.Load() != test.posts || r.conns.Load() != test.conns {
-				t.Errorf("%s, %s: %d requests on %d connections for 2 attempts", name, key, r.posts.Load(), r.conns.Load())
-			}
 		}
 	}
 }

@@ -249,9 +249,9 @@ func TestLeavingWaitsForAnswers(t *testing.T) {
 	w.must(w.Put(w.ctx, "topics/t/e2", `{"n":2}`))
 	w.came(r, "/slow e2", 1)
 	w.delivered("slow", "t/e2")
-	w.keys("nothing but the cursor", w.Prefix+"state/webhook/slow/", func(kv map[string]string) bool {
+	w.keys("no event on record", w.Prefix+"state/webhook/slow/", func(kv map[string]string) bool {
 		for name := range kv {
-			if !strings.HasSuffix(name, "/cursor") && !strings.HasSuffix(name, "/fence") { // the fence is there after a write was repeated
+			if !strings.HasSuffix(name, "/cursor") && !strings.HasSuffix(name, "/selections") && !strings.HasSuffix(name, "/fence") { // the fence is there after a write was repeated
 				return false
 			}
 		}
