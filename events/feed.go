@@ -3,6 +3,7 @@ package events
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/drm-cluster/drm/internal/times"
@@ -118,6 +119,13 @@ func (f *Feed) Next(ctx context.Context, most int) ([]Event, error) {
 			return found, nil
 		}
 	}
+}
+
+// IsDrained reports whether the log is loaded and the feed has no event to return. It may be called during Next.
+func (f *Feed) IsDrained() bool {
+	f.log.mu.Lock()
+	defer f.log.mu.Unlock()
+	return f.log.rev > 0 && !slices.ContainsFunc(f.topics, func(t *topic) bool { return t.after(f.after) < len(t.entries) })
 }
 
 // pick returns the next entries; if events are missing before them, it returns that gap first.

@@ -46,19 +46,20 @@ type heldHook struct {
 	tests      int       // test events answered
 	testing    int       // test events under way
 
-	fetching bool
-	begun    []*delivery // whose intent is not on record
-	asked    []state.Ask // done, but not written down yet, so not answered
-	askedTo  int64       // the revision of the last of these
-	writing  bool        // a transaction is under way
-	awaiting []*delivery // to be sent when it is done
-	settling []string    // these are done with when it is done
-	shown    string
-	doubt    int // the meter was told these three
-	off      bool
-	breaker  string
-	missed   error // why events were missed; set until the next delivery
-	fallen   int   // dead letters deleted because there were too many, while there are
+	fetching   bool
+	fetchedAny bool        // this run has begun to read the log
+	begun      []*delivery // whose intent is not on record
+	asked      []state.Ask // done, but not written down yet, so not answered
+	askedTo    int64       // the revision of the last of these
+	writing    bool        // a transaction is under way
+	awaiting   []*delivery // to be sent when it is done
+	settling   []string    // these are done with when it is done
+	shown      string
+	doubt      int // the meter was told these three
+	off        bool
+	breaker    string
+	missed     error // why events were missed; set until the next delivery
+	fallen     int   // dead letters deleted because there were too many, while there are
 
 	toldFailing, toldOff bool // others were told so
 
@@ -68,6 +69,10 @@ type heldHook struct {
 	hands   *hands
 	fresh   bool // nothing was read yet, nor written
 	started bool // a delivery was begun
+
+	starting   bool            // Runner.gate counts this run
+	gateOpens  <-chan struct{} // nil: the run is not waiting for the gate
+	yieldUntil time.Time
 
 	stirred bool          // an attempt has ended since the last transaction was begun
 	wroteAt time.Time     // when it was begun
@@ -171,6 +176,8 @@ func (h *heldHook) awaitInput(timeout <-chan time.Time, stopping bool) error {
 		h.finishTest(t)
 	case <-h.page.Asked():
 		h.ask()
+	case <-h.gateOpens:
+		h.gateOpens = nil
 	case <-timeout:
 	case <-end:
 	}
@@ -179,12 +186,20 @@ func (h *heldHook) awaitInput(timeout <-chan time.Time, stopping bool) error {
 
 // advance begins the deliveries that may begin, and returns when to call it again if nothing happens before.
 func (h *heldHook) advance(now time.Time) (wake time.Time) {
-	h.read(now)
 	ok, wake := h.mayBegin(now)
 	var begun []*delivery
-	if ok {
+	if !h.yieldToStarting(now) && ok {
 		begun, wake = h.start(now)
 		h.lineUp()
+		h.yieldToStarting(now) // that may have been its first delivery
+	}
+	if h.gateOpens != nil {
+		h.places.Keep(len(h.lane.active))
+		wake = earlier(wake, h.yieldUntil)
+	}
+	h.read(now)
+	if h.starting {
+		wake = earlier(wake, h.checkStart(now))
 	}
 	for _, d := range begun {
 		if d.dir == doubtDir {
@@ -294,6 +309,7 @@ func (h *heldHook) wrote(err error) error {
 	}
 	for _, d := range awaiting {
 		h.send(d)
+		h.finishStart()
 	}
 	return nil
 }

@@ -37,12 +37,16 @@ func (h *heldHook) read(now time.Time) {
 		h.begin()
 		h.lane.rewound = false
 	}
-	if !h.lane.hungry() || !h.unreadAgain.IsZero() {
+	if !h.lane.hungry() || !h.unreadAgain.IsZero() || h.gateOpens != nil {
 		return
 	}
-	h.fetching = true
+	most := 4 * h.spec.Concurrency
+	if !h.fetchedAny {
+		most = 1 // see startup.go
+	}
+	h.fetching, h.fetchedAny = true, true
 	h.group.Go(func() {
-		es, err := h.source.Next(h.reading, 4*h.spec.Concurrency)
+		es, err := h.source.Next(h.reading, most)
 		h.fetched <- fetched{es, err}
 	})
 }

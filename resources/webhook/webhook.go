@@ -74,6 +74,7 @@ type Runner struct {
 
 	budgets  *resources.Budgets // of the cluster
 	crowds   *resources.Budgets // of this node
+	gate     startGate
 	announce func(context.Context, []events.Event) []events.Receipt
 }
 
@@ -115,6 +116,9 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 		source:   from,
 		patience: resources.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second},
 	}
+	r.gate.enter()
+	h.starting, h.yieldUntil = true, time.Now().Add(maxYield)
+	defer h.finishStart()
 	h.places = h.sender.poster.Places()
 	h.lane = newLane(s, c.SpecRev, c.Epoch, h.tell)
 	if c.Past != nil && c.Past.State == stateMissed {

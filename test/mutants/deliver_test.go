@@ -212,6 +212,11 @@ var deliverMutants = []mutant{
 		in:    "resources/webhook", test: "TestEachWebhookBeginsBeforeAnyCatchesUp", says: `begins 0 deliveries`,
 	},
 	{
+		rule: "Each webhook begins before any catches up.", broken: "a webhook doesn't wait for those that are starting",
+		edits: []edit{{"resources/webhook/startup.go", "if h.started && now", "if false && now"}},
+		in:    "resources/webhook", test: "TestStartingWebhooksGoFirst", says: `while another webhook starts`,
+	},
+	{
 		rule: "Who has had a turn gets another.", broken: "places always go to newcomers",
 		edits: []edit{{"resources/post/places.go", "> c.fresh[0].lead {", "> time.Hour {"}},
 		in:    "resources/post", test: "TestNobodyWaitsForEver", says: `has gone first`,
