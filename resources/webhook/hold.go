@@ -231,8 +231,9 @@ func earlier(a, b time.Time) time.Time {
 const firstWithin = 100 * time.Millisecond
 
 // retreat takes back deliveries that were not sent yet, so that the next holder sends them at once instead of finding
-// them in doubt.
+// them in doubt. It also makes the cursor due if filtered events have moved it: no timer runs while the run stops.
 func (h *heldHook) retreat(now time.Time) {
+	h.lane.stale = h.lane.stale || h.lane.skips > 0
 	for _, d := range h.begun {
 		h.lane.withdraw(d, now)
 		h.unrecorded = append(h.unrecorded, attempt{delivery: d, unread: context.Canceled})

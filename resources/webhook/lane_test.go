@@ -32,6 +32,22 @@ func TestLaneKeepsItsPromises(t *testing.T) {
 	}
 }
 
+// A run ends only when its lane is idle, and no timer wakes it while it stops. So it must not postpone the cursor
+// write for filtered events then.
+func TestStopRecordsFilteredEvents(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 0, func(*spec) {})
+	w.lane.record(w.now)
+	w.lane.skip(w.log[0], w.now)
+	if r := w.lane.record(w.now); r.cursor {
+		t.Fatal("a running webhook writes its cursor for a single filtered event")
+	}
+	(&heldHook{lane: w.lane}).retreat(w.now)
+	if r := w.lane.record(w.now); !r.cursor || !w.lane.idle() {
+		t.Errorf("cursor written: %t, idle: %t; the run would never end", r.cursor, w.lane.idle())
+	}
+}
+
 // judge checks that no event has vanished.
 func (w *world) judge(seed uint64) {
 	for _, e := range w.log {

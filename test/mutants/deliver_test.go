@@ -37,6 +37,11 @@ var deliverMutants = []mutant{
 		in:    "resources/webhook", test: "TestAnEditWaitsForTheAnswer", says: `the run ended|on record is`,
 	},
 	{
+		rule: "A run that stops writes its cursor at once.", broken: "the cursor waits after filtered events",
+		edits: []edit{{"resources/webhook/hold.go", "\th.lane.stale = h.lane.stale || h.lane.skips > 0\n", ""}},
+		in:    "resources/webhook", test: "TestStopRecordsFilteredEvents", says: `would never end`,
+	},
+	{
 		rule: "What etcd refuses is written again.", broken: "the run ends, and forgets the outcomes",
 		edits: []edit{{"resources/webhook/hold.go", "if !errors.Is(err, cluster.ErrRefused) {", "if h != nil || !errors.Is(err, cluster.ErrRefused) {"}},
 		in:    "resources/webhook", test: "TestAFullStoreSendsNothing", says: `the run has not ended|it shows|on record is`,
