@@ -41,7 +41,9 @@ func TestDialSlots(t *testing.T) {
 		if took := time.Since(began); took > all*handshake/4*time.Millisecond*3/2 {
 			t.Errorf("took %s", took)
 		}
-		if n := most.Load(); n > 20 {
+		// Twelve keep four slots busy. The exact number depends on the scheduler: each goroutine that is between begin and
+		// work lets one more in. If new connections were not held back, it would be nearly all.
+		if n := most.Load(); n > all/10 {
 			t.Errorf("%d had begun at a time", n)
 		}
 	})
