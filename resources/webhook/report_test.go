@@ -104,8 +104,7 @@ func TestUnsentIntentIsReported(t *testing.T) {
 	_ = h.shown(stateInDoubt)
 	claim := cluster.Claim{Key: k, Epoch: 7}
 	(&heldHook{claim: claim, page: r.runner.book.Page(claim), awaiting: []*delivery{{ref: ref}}}).reportUnrecorded()
-	_ = h.shown(stateReady)
-	r.settled("w", 0)
+	r.recorded("w", "the event is delivered", func(_ map[string]string, c cursor) bool { return len(c.Taken) > 0 })
 	if last, _ := rec.last(t); rec.counts()[eventID(0)] != 1 || last.Header.Get(headerAttempt) != "1" {
 		t.Errorf("came %v, as attempt %s", rec.counts(), last.Header.Get(headerAttempt))
 	}
