@@ -69,6 +69,7 @@ func TestADeletedLog(t *testing.T) {
 	r.hold("w", rec.URL, `, "concurrency": 1, "retry": {"schedule": ["100ms", "1h"], "jitter": 0}`)
 	r.publish(0, many)
 	<-arrived
+	before := rec.counts()[eventID(0)] // 2 if its retry was due before the second event was read
 	if _, err := r.client.Delete(r.ctx, "/drm/topics/", clientv3.WithPrefix()); err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +84,7 @@ func TestADeletedLog(t *testing.T) {
 	r.recorded("w", "the first is dead", func(found map[string]string, c cursor) bool {
 		return strings.HasSuffix(c.At.Name, eventID(many)) && len(c.Flight) == 0 && fmt.Sprint(below(found, deadDir)) == fmt.Sprint([]string{eventID(0)})
 	})
-	if n := rec.counts(); n[eventID(0)] != 1 || n[eventID(1)] != 1 || n[eventID(many)] != 1 {
+	if n := rec.counts(); n[eventID(0)] != before || n[eventID(1)] != 1 || n[eventID(many)] != 1 {
 		t.Errorf("came %v", n)
 	}
 }
