@@ -63,6 +63,7 @@ linters:
           files: ["${base-path}/cluster/*.go", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/internal/callback$
             - github.com/drm-cluster/drm/internal/memo$
             - github.com/drm-cluster/drm/internal/scan$
             - github.com/cespare/xxhash/v2$
@@ -194,7 +195,7 @@ linters:
             - go.uber.org/zap$ # etcd's client logs to it
         small-tools-know-nothing-of-ours:
           list-mode: strict
-          files: ["${base-path}/internal/build/**", "${base-path}/internal/mask/**", "${base-path}/internal/memo/**", "${base-path}/internal/pool/**", "${base-path}/internal/times/**", "${base-path}/internal/turns/**", "!$test"]
+          files: ["${base-path}/internal/build/**", "${base-path}/internal/callback/**", "${base-path}/internal/mask/**", "${base-path}/internal/memo/**", "${base-path}/internal/pool/**", "${base-path}/internal/times/**", "${base-path}/internal/turns/**", "!$test"]
           allow: [$gostd]
         internal-files-as-people-save-them:
           list-mode: strict
@@ -322,6 +323,7 @@ linters:
           files: ["${base-path}/resources/source/**", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/internal/callback$
             - github.com/drm-cluster/drm/internal/text$
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/resources$
@@ -390,6 +392,7 @@ linters:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/internal/footprint$
+            - github.com/drm-cluster/drm/internal/logs$
             - github.com/drm-cluster/drm/lease$
             - golang.org/x/sys/unix$
         footprint-asks-the-system:
@@ -413,6 +416,8 @@ linters:
           allow:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
+            - github.com/drm-cluster/drm/internal/callback$
+            - google.golang.org/grpc/grpclog$
         parts-are-shared:
           list-mode: strict
           files: ["${base-path}/internal/parts/**", "!$test"]

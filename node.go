@@ -16,6 +16,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/build"
 	"github.com/drm-cluster/drm/internal/history"
+	"github.com/drm-cluster/drm/internal/logs"
 	"github.com/drm-cluster/drm/internal/metrics"
 	"github.com/drm-cluster/drm/internal/page"
 	"github.com/drm-cluster/drm/internal/parts"
@@ -29,6 +30,7 @@ type Node struct {
 	o           Options
 	environment page.Environment
 	log         *slog.Logger
+	logQueue    logs.Queue // under log
 	store       parts.Store
 	clock       func() cluster.Instant
 	host        *parts.Host
@@ -61,14 +63,18 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 	if n.o.Log == nil {
 		n.o.Log = slog.Default()
 	}
+	n.logQueue = logs.NewQueue(n.o.Log.Handler())
+	defer n.logQueue.Flush()
 	program := build.This()
 	n.o.Version = cmp.Or(n.o.Version, program.Version)
 	if n.o.TTL == 0 {
 		n.o.TTL = standardTTL
 	}
-	counts := metrics.New(metrics.Options{Version: n.o.Version, Revision: program.Revision, Log: n.o.Log})
+	counts := metrics.New(metrics.Options{
+		Version: n.o.Version, Revision: program.Revision, Log: slog.New(n.logQueue), DroppedLogs: n.logQueue.Dropped,
+	})
 	n.parts = &parts.Parts{Version: n.o.Version, Metrics: counts, Stats: n.stats, Runners: func() map[string]cluster.Runner { return n.handlers }}
-	n.log = slog.New(counts.CountLogs(n.o.Log.Handler()))
+	n.log = slog.New(counts.CountLogs(n.logQueue))
 	if err := n.connect(ctx); err != nil {
 		return nil, fmt.Errorf("open drm: %w", err)
 	}
@@ -221,6 +227,7 @@ func (n *Node) Close() error {
 	if !first {
 		return nil
 	}
+	defer n.logQueue.Flush()
 	n.locks.end(n)
 	if n.name != nil {
 		n.name()

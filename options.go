@@ -50,7 +50,9 @@ type Options struct {
 	// DrainTimeout is how long handing everything over may take when Run ends; default 20 s.
 	DrainTimeout time.Duration
 
-	Log *slog.Logger // default: slog.Default()
+	// Log receives the node's log lines; default: slog.Default(). Its handler is called from a separate goroutine, so a
+	// blocked log delays nothing: lines are dropped and counted instead.
+	Log *slog.Logger
 	// Registerer gets the node's metrics, beside the /metrics of Handler; nil: none does.
 	Registerer prometheus.Registerer
 	// Address is where others reach the HTTP server that serves Handler, as host:port; empty: it isn't served.

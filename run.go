@@ -22,6 +22,7 @@ func (n *Node) Run(ctx context.Context) error {
 		return fmt.Errorf("run node: %w", err)
 	}
 	defer n.over.Done()
+	defer n.logQueue.Flush()
 	lines := logs.NewEvents(n.log)
 	lines.Asked = n.o.TTL
 	defer lines.Close()
@@ -68,10 +69,6 @@ func (n *Node) newLoop(lines *logs.Events) (*cluster.Loop, error) {
 		kinds = append(kinds, kind)
 	}
 	n.parts.Metrics.Know(kinds, nil)
-	exit := n.exit
-	if n.host.Exit != nil {
-		exit = n.host.Exit
-	}
 	look := &lookout{node: n, paused: map[cluster.Key]int{}}
 	n.parts.Beside = append(n.parts.Beside, look.run, n.history.Run)
 	watch := append(n.parts.Watch, n.parts.Metrics.Observe, lines.Observe, look.observe)
@@ -88,7 +85,7 @@ func (n *Node) newLoop(lines *logs.Events) (*cluster.Loop, error) {
 	loop, err := cluster.New(cluster.Config{
 		Self: self, Store: n.history.Watching(n.store), Runners: n.handlers, Clock: n.clock, Reads: []string{events.Form},
 		TTL: n.o.TTL, Slack: n.o.TakeoverSlack, DrainTimeout: n.o.DrainTimeout, Abort: n.closed, Judge: judge,
-		ClaimsPerLease: onLease, Guard: n.guard(), Exit: exit, OutliveNaps: n.host.Guard == nil && !supervised(),
+		ClaimsPerLease: onLease, Guard: n.guard(), Exit: n.exit, OutliveNaps: n.host.Guard == nil && !supervised(),
 		Begin: n.parts.Begin,
 		Observe: func(e cluster.Event) {
 			for _, told := range watch {

@@ -3,6 +3,8 @@ package drm
 import (
 	"log/slog"
 	"sync"
+
+	"github.com/drm-cluster/drm/internal/logs"
 )
 
 // Supervise makes a crash of the program cost the others milliseconds instead of the TTL. Call it first in main;
@@ -17,7 +19,9 @@ import (
 // Under go test, under a debugger and on systems other than Linux it does nothing, and says so.
 func Supervise() {
 	if why := superviseThis(); why != "" {
-		slog.Info("drm: without a supervisor: a crash will cost the others the TTL", "reason", why)
+		queue := logs.NewQueue(slog.Default().Handler())
+		defer queue.Flush()
+		slog.New(queue).Info("drm: without a supervisor: a crash will cost the others the TTL", "reason", why)
 	}
 }
 

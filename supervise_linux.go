@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/logs"
 	"github.com/drm-cluster/drm/internal/supervise"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -70,8 +71,10 @@ func beWorker() (why string) {
 	go func() {
 		<-gone
 		// Whoever ended the supervisor meant the program.
-		slog.Warn("drm: the supervisor is gone; ending")
+		queue := logs.NewQueue(slog.Default().Handler())
+		slog.New(queue).Warn("drm: the supervisor is gone; ending")
 		closeAll()
+		queue.Flush()
 		_ = syscall.Kill(os.Getpid(), syscall.SIGTERM)
 	}()
 	return ""

@@ -15,9 +15,11 @@ import (
 	"os/signal"
 	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/drm-cluster/drm/internal/callback"
 	"github.com/drm-cluster/drm/internal/text"
 )
 
@@ -71,9 +73,26 @@ func run(p process, args []string) int {
 		}
 		return exitUsage
 	case e.err != nil && !hasEnough(e.err):
-		fmt.Fprintf(p.stderr, "drm: %s\n", text.Visible(e.err.Error(), '\n', '\t'))
+		p.printError(cmd, e.err)
 	}
 	return e.code
+}
+
+// daemon annotates the commands that must exit even if nobody reads their standard error.
+const daemon = "daemon"
+
+// printError prints the error with which cmd ends. A daemon waits a second at most for the write.
+func (p process) printError(cmd *cobra.Command, err error) {
+	ctx := context.Background()
+	if cmd.Annotations[daemon] != "" {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Second)
+		defer cancel()
+	}
+	_ = callback.Await(ctx, "standard error", func() error {
+		_, err := fmt.Fprintf(p.stderr, "drm: %s\n", text.Visible(err.Error(), '\n', '\t'))
+		return err
+	})
 }
 
 // hasEnough tells whether nothing is wrong but that whoever reads the output, such as head, has closed it.

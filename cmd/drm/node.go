@@ -12,7 +12,7 @@ import (
 type node struct {
 	*settings
 	log     *slog.Logger
-	handler slog.Handler
+	handler logs.Queue
 	leveler slog.LevelVar
 }
 
@@ -22,13 +22,10 @@ func openNode(p process, s *settings) (*node, error) {
 	}
 	n := &node{settings: s}
 	n.leveler.Set(logs.Level(s.logLevel))
-	n.handler = logs.New(p.stderr, s.logFormat, &n.leveler)
-	n.logTo(n.handler)
+	n.handler = logs.NewQueue(logs.New(p.stderr, s.logFormat, &n.leveler))
+	n.log = slog.New(n.handler).With("node", n.node)
 	return n, nil
 }
-
-// logTo makes the log write to another handler.
-func (n *node) logTo(h slog.Handler) { n.log = slog.New(h).With("node", n.node) }
 
 // reload is what SIGHUP does. What can't be read leaves everything as it was.
 func (n *node) reload(store *lease.Store) {

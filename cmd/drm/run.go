@@ -29,8 +29,9 @@ func newRun(p process) *cobra.Command {
 			"If the supervisor is killed, the worker hands everything over. Only if both are gone do others wait, as --takeover says.",
 		Example: "  drm run --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 --zone eu-1a --label disk=ssd\n" +
 			"  ETCDCTL_ENDPOINTS=https://etcd:2379 DRM_NODE=a drm run",
-		Args: cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error { return runSupervisor(p, s) },
+		Args:        cobra.NoArgs,
+		Annotations: map[string]string{daemon: "true"},
+		RunE:        func(*cobra.Command, []string) error { return runSupervisor(p, s) },
 	}
 	s.define(cmd.Flags())
 	return cmd
@@ -42,6 +43,7 @@ func runSupervisor(p process, s *settings) error {
 	if err != nil {
 		return err
 	}
+	defer n.handler.Flush()
 	cfg, err := s.etcd(n.log)
 	if err != nil {
 		return exits(exitConfig, err)

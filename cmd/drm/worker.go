@@ -8,7 +8,6 @@ import (
 	"os"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	served "github.com/drm-cluster/drm/internal/api"
 	"github.com/drm-cluster/drm/internal/descriptors"
+	"github.com/drm-cluster/drm/internal/logs"
 	"github.com/drm-cluster/drm/internal/parts"
 	"github.com/drm-cluster/drm/internal/supervise"
 	"github.com/drm-cluster/drm/kinds"
@@ -27,10 +27,11 @@ import (
 func newWorker(p process) *cobra.Command {
 	s := &settings{etcdSettings: etcdSettings{env: variables(p.env)}}
 	cmd := &cobra.Command{
-		Use:    "worker",
-		Short:  "The part of a node that holds resources; started by drm run",
-		Hidden: true,
-		Args:   cobra.NoArgs,
+		Use:         "worker",
+		Short:       "The part of a node that holds resources; started by drm run",
+		Hidden:      true,
+		Args:        cobra.NoArgs,
+		Annotations: map[string]string{daemon: "true"},
 		RunE: func(*cobra.Command, []string) error {
 			if s.guardFD == 0 {
 				return exits(exitUsage, errors.New("drm worker is started by drm run only"))
@@ -41,9 +42,6 @@ func newWorker(p process) *cobra.Command {
 	s.define(cmd.Flags())
 	return cmd
 }
-
-// lastWord is how long a log may take for the line before the process is ended.
-const lastWord = 50 * time.Millisecond
 
 // worker is a program that holds the built-in kinds, written with package drm.
 type worker struct {
@@ -60,6 +58,8 @@ func work(p process, s *settings) (err error) {
 	if err != nil {
 		return err
 	}
+	defer n.handler.Flush()
+	logs.CaptureLibraries(n.log.Handler())
 	gone, release, err := supervise.OpenLifeline(s.lifelineFD)
 	if err != nil {
 		return exits(exitError, err)
@@ -116,17 +116,10 @@ func (w *worker) limitFiles(cfg lease.Config) {
 	}
 }
 
-// exit ends the process, with a last word if the log takes it at once: a runner goes on that nobody may trust.
+// exit ends the process because a runner is still running when its lease can no longer be trusted.
 func (w *worker) exit(err error) {
-	said := make(chan struct{})
-	go func() {
-		defer close(said)
-		w.log.Error("fenced; ending the process", "err", err)
-	}()
-	select {
-	case <-said:
-	case <-time.After(lastWord):
-	}
+	w.log.Error("fenced; ending the process", "err", err)
+	w.handler.FlushBeforeFencing()
 	os.Exit(exitFenced)
 }
 

@@ -4,92 +4,41 @@ package logs
 import (
 	"context"
 	"log/slog"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 )
 
-const (
-	// eventsWaiting is how many events may wait for a log that is slow to be written.
-	eventsWaiting = 8192
-	// linesPerSecond is how many lines about single resources are written at their own level; a node that
-	// takes over thousands says the rest in one line, and each at level debug.
-	linesPerSecond = 100
-)
+// linesPerSecond is how many lines about single resources are written at their own level; a node that takes over
+// thousands sums up the rest in one line, and logs each at level debug.
+const linesPerSecond = 100
 
-// Events writes a line for each cluster event. The loop that reports them must never wait for a disk or a
-// terminal, so they are written by a goroutine of the log's own; what doesn't fit is counted.
+// Events writes a line for each cluster event. The node's loop calls it, so its log must go through a Queue.
 type Events struct {
-	log    *slog.Logger
-	events chan *cluster.Event // an event is large, and there is room for thousands
-	done   chan struct{}
-	lost   atomic.Int64  // events that found no room
-	Asked  time.Duration // the TTL that was asked for; set before the first event
+	log   *slog.Logger
+	Asked time.Duration // the TTL that was asked for; set before the first event
 
-	lines int                       // about single resources, in this second
-	more  map[cluster.EventType]int // left out in this second
+	mu      sync.Mutex
+	lines   int                       // about single resources, in this second
+	more    map[cluster.EventType]int // left out in this second
+	summary *time.Timer               // ends this second; nil before its first line
 }
 
-// NewEvents begins to write; Close must be called.
+// NewEvents returns an Events that writes to log. Close must be called.
 func NewEvents(log *slog.Logger) *Events {
-	l := &Events{
-		log:    log,
-		events: make(chan *cluster.Event, eventsWaiting),
-		done:   make(chan struct{}),
-		more:   map[cluster.EventType]int{},
-	}
-	go l.write()
-	return l
+	return &Events{log: log, more: map[cluster.EventType]int{}}
 }
 
-// Observe takes an event, without blocking; it may be called concurrently, but not after Close.
+// Close logs the summary of the lines that were left out last.
+func (l *Events) Close() { l.summarize() }
+
+// Observe logs one event, at level debug when there were too many like it in this second. It may be called
+// concurrently, but not after Close.
 func (l *Events) Observe(e cluster.Event) {
-	if eventLevel(e) == slog.LevelDebug && !l.log.Enabled(context.Background(), slog.LevelDebug) {
-		return // most are: they would crowd out the others
-	}
-	select {
-	case l.events <- new(e):
-	default:
-		l.lost.Add(1)
-	}
-}
-
-// Close returns when all is written.
-func (l *Events) Close() {
-	close(l.events)
-	<-l.done
-	if n := l.lost.Load(); n > 0 {
-		l.log.Warn("events were not logged: the log was written too slowly", "count", n)
-	}
-}
-
-func (l *Events) write() {
-	defer close(l.done)
-	second := time.NewTicker(time.Second)
-	defer second.Stop()
-	for {
-		select {
-		case e, open := <-l.events:
-			if !open {
-				l.summarize()
-				return
-			}
-			l.line(*e)
-		case <-second.C:
-			l.summarize()
-		}
-	}
-}
-
-// line writes one event, at level debug when there were too many like it in this second.
-func (l *Events) line(e cluster.Event) {
 	level := eventLevel(e)
-	if e.Key != (cluster.Key{}) && level > slog.LevelDebug && level < slog.LevelError {
-		if l.lines++; l.lines > linesPerSecond {
-			l.more[e.Type]++
-			level = slog.LevelDebug
-		}
+	if e.Key != (cluster.Key{}) && level > slog.LevelDebug && level < slog.LevelError && !l.allowLine(e.Type) {
+		level = slog.LevelDebug
 	}
 	var hint []slog.Attr
 	if e.Type == cluster.TermStarted && e.TTL > l.Asked {
@@ -102,7 +51,27 @@ func (l *Events) line(e cluster.Event) {
 	}
 }
 
+// allowLine counts a line about a single resource, and reports whether this second's limit allows it.
+func (l *Events) allowLine(event cluster.EventType) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.summary == nil {
+		l.summary = time.AfterFunc(time.Second, l.summarize)
+	}
+	l.lines++
+	if l.lines > linesPerSecond {
+		l.more[event]++
+	}
+	return l.lines <= linesPerSecond
+}
+
 func (l *Events) summarize() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.summary != nil {
+		l.summary.Stop()
+		l.summary = nil
+	}
 	for event, count := range l.more {
 		l.log.Info(string(event)+", and more", "count", count, "hint", "level debug shows each")
 	}

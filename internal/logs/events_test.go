@@ -59,25 +59,3 @@ func TestEventLogSaysManyInOneLine(t *testing.T) {
 		t.Errorf("the others are not counted:\n%s", out.String())
 	}
 }
-
-// The loop must never wait for the log.
-func TestEventLogThatNobodyReads(t *testing.T) {
-	stuck := make(chan struct{})
-	var out bytes.Buffer
-	events := NewEvents(slog.New(New(writerFunc(func(b []byte) (int, error) {
-		<-stuck
-		return out.Write(b)
-	}), "text", slog.LevelInfo)))
-	for range 2 * eventsWaiting {
-		events.Observe(cluster.Event{Type: cluster.NodeJoined, Node: "b"})
-	}
-	close(stuck)
-	events.Close()
-	if !strings.Contains(out.String(), "events were not logged") {
-		t.Error("what was lost is not said")
-	}
-}
-
-type writerFunc func([]byte) (int, error)
-
-func (f writerFunc) Write(b []byte) (int, error) { return f(b) }

@@ -5,9 +5,20 @@ import (
 	"log/slog"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 )
 
 var levels = []string{"debug", "info", "warn", "error"}
+
+// countDroppedLogs exports how many log lines were dropped.
+func countDroppedLogs(with promauto.Factory, dropped func() int64) {
+	if dropped == nil {
+		dropped = func() int64 { return 0 }
+	}
+	with.NewCounterFunc(prometheus.CounterOpts{
+		Name: "drm_log_messages_dropped_total", Help: "Log lines dropped because the log was blocked, too slow or failing.",
+	}, func() float64 { return float64(dropped()) })
+}
 
 // CountLogs returns a handler that counts by level what next handles. A line that next's level leaves out is not
 // counted: the count is of what an operator could have read.

@@ -33,6 +33,8 @@ type Options struct {
 	Kinds []string
 	// Log is told of what can't be gathered; nil: nobody is.
 	Log *slog.Logger
+	// DroppedLogs returns how many log lines were dropped; nil: none ever are.
+	DroppedLogs func() int64
 	// States are the words that the kinds have for how a resource fares, beside those of package cluster.
 	States []string
 }
@@ -74,6 +76,7 @@ func New(o Options) *Metrics {
 	m.store = newStore(with)
 	m.kept = newKept(with)
 	m.logged = Counters(with, "drm_log_messages_total", "Lines logged.", "level", levels)
+	countDroppedLogs(with, o.DroppedLogs)
 	return m
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/footprint"
+	"github.com/drm-cluster/drm/internal/logs"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -48,6 +49,9 @@ type Options struct {
 // revoked. The worker finds its pipes under GuardFD and LifelineFD.
 func Run(cmd *exec.Cmd, o Options) (code int, err error) {
 	footprint.Wait()
+	queue := logs.NewQueue(o.Log.Handler())
+	defer queue.Flush()
+	o.Log = slog.New(queue)
 	s := &supervisor{Options: o, clock: lease.Boottime}
 	if s.Reload == nil {
 		s.Reload = func() {}

@@ -55,12 +55,13 @@ func (s *supervisor) watch() int {
 	if s.fenced {
 		code = Fenced
 	}
+	left := s.family.End()
 	level := slog.LevelInfo
 	if code != 0 {
 		level = slog.LevelWarn
 	}
 	s.Log.Log(context.Background(), level, WorkerEnded, "worker", s.worker.PID, "code", code)
-	if left := s.family.End(); left > 0 {
+	if left > 0 {
 		s.Log.Warn("killed what the worker left behind", "processes", left)
 	}
 	for n, g := range s.guard.latest() {

@@ -22,15 +22,22 @@ type brokenBuild struct {
 // edit is one change to a file of the repository, whose text must be there exactly once.
 type edit struct{ file, from, to string }
 
-// replacements returns the files of a broken build. A text that is not found exactly once is an error, so that the
-// table follows the code.
-func (b brokenBuild) replacements() ([]replacement, error) {
+// synchronousLog makes a node write each log line before it goes on. The campaign reads from the logs which writes a
+// node has sent, and a queued line would be lost when the node is killed.
+var synchronousLog = edit{
+	"internal/logs/queue.go", "func (q Queue) Handle(ctx context.Context, r slog.Record) error {\n",
+	"func (q Queue) Handle(ctx context.Context, r slog.Record) error {\n	if q.next != nil {\n		return q.next.Handle(ctx, r)\n	}\n",
+}
+
+// applyEdits returns the edited files. A text that is not found exactly once is an error, so that the edits follow the
+// code.
+func applyEdits(edits ...edit) ([]replacement, error) {
 	root, err := fleet.Root()
 	if err != nil {
 		return nil, err
 	}
 	texts := map[string]string{}
-	for _, e := range b.edits {
+	for _, e := range edits {
 		path := filepath.Join(root, e.file)
 		if texts[path] == "" {
 			text, err := os.ReadFile(path)

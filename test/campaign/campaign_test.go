@@ -79,14 +79,15 @@ func campaignWith(t *testing.T, s settings, replaced []replacement) *campaign {
 	if s.dir, err = os.MkdirTemp("", fmt.Sprintf("drm-campaign-%d-", s.seed)); err != nil {
 		t.Fatal(err)
 	}
-	flags := slices.Clone(buildFlags)
-	if len(replaced) > 0 {
-		flag, err := overlay(s.dir, replaced)
-		if err != nil {
-			t.Fatal(err)
-		}
-		flags = append(flags, flag)
+	log, err := applyEdits(synchronousLog)
+	if err != nil {
+		t.Fatal(err)
 	}
+	overlayFlag, err := overlay(s.dir, append(replaced, log...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	flags := append(slices.Clone(buildFlags), overlayFlag)
 	began := time.Now()
 	if s.program, err = fleet.Build(s.dir, flags...); err != nil {
 		t.Fatal(err)
@@ -106,7 +107,7 @@ func TestBrokenBuildsAreNoticed(t *testing.T) {
 	}
 	for _, b := range brokenBuilds() {
 		t.Run(strings.ReplaceAll(b.check+" "+b.broken, " ", "_"), func(t *testing.T) {
-			replaced, err := b.replacements()
+			replaced, err := applyEdits(b.edits...)
 			if err != nil {
 				t.Fatal(err)
 			}

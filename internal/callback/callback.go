@@ -1,0 +1,50 @@
+// Package callback calls user code so that a panic or a slow call fails only the operation that made the call.
+package callback
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+)
+
+// Call runs f and returns its error. A panic in f becomes an error that holds name and the stack.
+//
+// The methods of the returned error are user code too, and an error that holds a nil pointer panics in them. Call runs
+// them once, so that such a panic happens here and not where the error is logged.
+func Call(name string, f func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("%s: panic: %v\n%s", name, p, debug.Stack())
+		}
+	}()
+	if err = f(); err != nil {
+		_ = err.Error()
+		_ = errors.Is(err, errExited) // visits every wrapped error
+	}
+	return err
+}
+
+var errExited = errors.New("its goroutine exited before it returned")
+
+// Go runs f like Call, but on a new goroutine, and sends its error to the returned channel. It also sends an error if f
+// calls runtime.Goexit.
+func Go(name string, f func() error) <-chan error {
+	done := make(chan error, 1)
+	go func() {
+		err := fmt.Errorf("%s: %w", name, errExited)
+		defer func() { done <- err }()
+		err = Call(name, f)
+	}()
+	return done
+}
+
+// Await runs f like Go and waits for its error. If ctx ends first, Await returns the cause and f keeps running.
+func Await(ctx context.Context, name string, f func() error) error {
+	select {
+	case err := <-Go(name, f):
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("wait for %s: %w", name, context.Cause(ctx))
+	}
+}
