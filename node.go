@@ -37,6 +37,7 @@ type Node struct {
 	parts       *parts.Parts
 	guard       func() func(cluster.Guarded) // one more that tells the supervisor of leases; nil inside: there is none
 	name        func()                       // lets others have the ID
+	stopExport  func()                       // removes the metrics from Options.Registerer
 	close       func() error
 	closed      chan struct{} // closed by Close
 	ending      sync.Mutex    // held to close that, and to begin with Run
@@ -94,8 +95,8 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 	}
 	n.history = history.New(n.store, n.host.Access.Caller().WholeHistory)
 	if n.o.Registerer != nil {
-		if err := n.o.Registerer.Register(counts.Collector()); err != nil {
-			return nil, errors.Join(fmt.Errorf("open drm: register metrics: %w", err), n.close())
+		if n.stopExport, err = counts.Export(n.o.Registerer); err != nil {
+			return nil, errors.Join(fmt.Errorf("open drm: register metrics: %w", err), n.Close())
 		}
 	}
 	n.opened()
@@ -232,8 +233,8 @@ func (n *Node) Close() error {
 	if n.name != nil {
 		n.name()
 	}
-	if n.o.Registerer != nil {
-		n.o.Registerer.Unregister(n.parts.Metrics.Collector())
+	if n.stopExport != nil {
+		n.stopExport()
 	}
 	n.forgotten()
 	return n.close()

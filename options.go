@@ -53,7 +53,8 @@ type Options struct {
 	// Log receives the node's log lines; default: slog.Default(). Its handler is called from a separate goroutine, so a
 	// blocked log delays nothing: lines are dropped and counted instead.
 	Log *slog.Logger
-	// Registerer gets the node's metrics, beside the /metrics of Handler; nil: none does.
+	// Registerer gets the node's metrics until Close, beside the /metrics of Handler; nil: none does. Open refuses a
+	// second open node on the same Registerer: give each a label with prometheus.WrapRegistererWith.
 	Registerer prometheus.Registerer
 	// Address is where others reach the HTTP server that serves Handler, as host:port; empty: it isn't served.
 	Address string

@@ -125,14 +125,9 @@ func (m *Metrics) Name(node string) {
 	}).Set(1)
 }
 
-// Collector is all of drm's own metrics, for the registry of a program.
-func (m *Metrics) Collector() prometheus.Collector { return all{m.registry} }
-
-// all describes nothing, since more is registered as a node begins: a registry checks then as it gathers.
-type all struct{ *prometheus.Registry }
-
-// Describe implements prometheus.Collector.
-func (all) Describe(chan<- *prometheus.Desc) {}
+// Collector is all of drm's own metrics, for the registry of a program. Unlike with Export, they can't be removed from
+// that registry again.
+func (m *Metrics) Collector() prometheus.Collector { return newExporter(m.registry) }
 
 // other stands for every label value that is not known in advance.
 const other = "other"
