@@ -10,20 +10,26 @@ import (
 // Supervise makes a crash of the program cost the others milliseconds instead of the TTL. Call it first in main;
 // without it all is as safe, and slower.
 //
-// It starts the program again, with the same arguments, environment, standard input and terminal: that process, the
-// worker, returns from Supervise and is the program. This one never returns: it watches the worker, passes signals on
-// to it, ends it if it is stuck past the end of its leases, gives them back when it is gone, and exits with its code.
-// It restarts nothing. Package initialisation runs in both processes; whatever must not happen twice belongs behind
-// Supervise.
+// It starts the program again, with the same arguments, environment, descriptors, terminal and process name: that
+// process, the worker, returns from Supervise and is the program. This one never returns: it watches the worker, passes
+// signals on to it, ends it if it is stuck past the end of its leases, gives them back when it is gone, and exits as it
+// did. It restarts nothing. Package initialisation runs in both processes; whatever must not happen twice belongs behind
+// Supervise. A second call does nothing.
+//
+// Ctrl-C reaches the worker once. A signal that a program sends to both processes, as pkill does, reaches it twice.
 //
 // Under go test, under a debugger and on systems other than Linux it does nothing, and says so.
 func Supervise() {
-	if why := superviseThis(); why != "" {
-		queue := logs.NewQueue(slog.Default().Handler())
-		defer queue.Flush()
-		slog.New(queue).Info("drm: without a supervisor: a crash will cost the others the TTL", "reason", why)
-	}
+	superviseOnce.Do(func() {
+		if why := superviseThis(); why != "" {
+			queue := logs.NewQueue(slog.Default().Handler())
+			slog.New(queue).Info("drm: without a supervisor: a crash will cost the others the TTL", "reason", why)
+			queue.Flush()
+		}
+	})
 }
+
+var superviseOnce sync.Once
 
 // open are the nodes of this process.
 var open struct {

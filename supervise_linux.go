@@ -4,12 +4,8 @@ import (
 	"bytes"
 	"crypto/x509"
 	"flag"
-	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
-	"os/signal"
-	"strconv"
 	"sync/atomic"
 	"syscall"
 
@@ -19,10 +15,6 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// supervisedBy, in the environment, has the pid of the worker's supervisor. What the worker starts must not take itself
-// for one, so it is unset at once, and counts only for a child of that process.
-const supervisedBy = "SUPERVISED_BY"
-
 var (
 	guard   *supervise.Pipe // of this process, if it is a worker
 	guarded atomic.Int32    // numbers given to who uses it
@@ -30,54 +22,31 @@ var (
 
 // superviseThis does what Supervise says, and returns why it doesn't.
 func superviseThis() (why string) {
-	by := os.Getenv(supervisedBy)
-	_ = os.Unsetenv(supervisedBy)
-	if by != "" && by == strconv.Itoa(os.Getppid()) {
-		return beWorker()
-	}
+	pipe, gone, err := supervise.OpenWorker()
 	switch {
+	case err != nil:
+		return err.Error()
+	case pipe != nil:
+		guard = pipe
+		guard.Tell(cluster.Guarded{})
+		go endWithSupervisor(gone)
+		return ""
 	case flag.Lookup("test.v") != nil:
 		return "this is a test"
 	case traced():
 		return "a debugger is attached"
 	}
-	signals := make(chan os.Signal, 16)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
-	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Args[0] = os.Args[0]
-	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d", supervisedBy, os.Getpid()))
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	code, err := supervise.Run(cmd, supervise.Options{Log: slog.Default(), Signals: signals, Together: true})
-	if err != nil {
-		signal.Stop(signals)
-		return err.Error()
-	}
-	os.Exit(code)
-	return ""
+	return supervise.Program(slog.Default()).Error()
 }
 
-// beWorker takes the pipes that the supervisor has left.
-func beWorker() (why string) {
-	opened, err := supervise.OpenPipe(supervise.GuardFD)
-	if err != nil {
-		return err.Error()
-	}
-	gone, _, err := supervise.OpenLifeline(supervise.LifelineFD)
-	if err != nil {
-		return err.Error()
-	}
-	guard = opened
-	guard.Tell(cluster.Guarded{})
-	go func() {
-		<-gone
-		// Whoever ended the supervisor meant the program.
-		queue := logs.NewQueue(slog.Default().Handler())
-		slog.New(queue).Warn("drm: the supervisor is gone; ending")
-		closeAll()
-		queue.Flush()
-		_ = syscall.Kill(os.Getpid(), syscall.SIGTERM)
-	}()
-	return ""
+// endWithSupervisor ends the program when its supervisor is gone: whoever killed that process meant the program.
+func endWithSupervisor(gone <-chan struct{}) {
+	<-gone
+	queue := logs.NewQueue(slog.Default().Handler())
+	slog.New(queue).Warn("drm: the supervisor is gone; ending")
+	closeAll()
+	queue.Flush()
+	_ = syscall.Kill(os.Getpid(), syscall.SIGTERM)
 }
 
 // supervised tells whether this process is a worker.

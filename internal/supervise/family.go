@@ -103,11 +103,15 @@ func (f *Family) bury(pid int, status syscall.WaitStatus) {
 	}
 }
 
-// End kills every descendant and returns when none is left, with the number there were. A family ends once.
-func (f *Family) End() int {
+func (f *Family) stopReaping() {
 	signal.Stop(f.sigchld)
 	close(f.stop)
 	<-f.stopped
+}
+
+// End kills every descendant and returns when none is left, with the number there were. A family ends once.
+func (f *Family) End() int {
+	f.stopReaping()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for ended := 0; ; ended++ {

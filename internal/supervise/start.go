@@ -40,41 +40,53 @@ type Options struct {
 	Reload func()
 	// Lifeline is closed when whoever started this process is gone; nil: nobody minds.
 	Lifeline <-chan struct{}
-	// Together leaves the worker in this process's group, so that it has the terminal too: what is typed, Ctrl-C and
-	// Ctrl-Z, which the terminal sends to both. All signals are the worker's own affair then.
-	Together bool
+
+	// together leaves the worker in this process's group, so that it has the terminal too, and leaves it to the worker
+	// what each signal means.
+	together bool
 }
 
 // Run starts a worker, and returns its exit code once it has ended, nothing that it started is left and its leases are
 // revoked. The worker finds its pipes under GuardFD and LifelineFD.
 func Run(cmd *exec.Cmd, o Options) (code int, err error) {
-	footprint.Wait()
-	queue := logs.NewQueue(o.Log.Handler())
-	defer queue.Flush()
-	o.Log = slog.New(queue)
-	s := &supervisor{Options: o, clock: lease.Boottime}
+	s, err := startWorker(cmd, o, func(cmd *exec.Cmd, guard, lifeline *os.File) error {
+		cmd.ExtraFiles = []*os.File{guard, lifeline}
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	code, _ = s.watch()
+	return code, nil
+}
+
+// startWorker starts cmd, after passPipes has arranged for it to inherit the worker's ends of both pipes.
+func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, guard, lifeline *os.File) error) (_ *supervisor, err error) {
+	s := &supervisor{Options: o, clock: lease.Boottime, logQueue: logs.NewQueue(o.Log.Handler())}
+	s.Log = slog.New(s.logQueue)
 	if s.Reload == nil {
 		s.Reload = func() {}
 	}
 	if s.family, err = NewFamily(); err != nil {
-		return 0, err
+		return nil, err
 	}
-	guard, guardEnd, err := newGuardPipe()
-	if err != nil {
-		return 0, err
+	var guardEnd, lifelineEnd *os.File
+	if s.guard, guardEnd, err = newGuardPipe(); err != nil {
+		return nil, err
 	}
 	defer guardEnd.Close()
-	lifelineEnd, hold, err := os.Pipe()
-	if err != nil {
-		return 0, fmt.Errorf("open lifeline: %w", err)
+	if lifelineEnd, s.lifeline, err = os.Pipe(); err != nil {
+		return nil, fmt.Errorf("open lifeline: %w", err)
 	}
-	defer hold.Close()
 	defer lifelineEnd.Close()
-	cmd.ExtraFiles = []*os.File{guardEnd, lifelineEnd}
-	s.guard = guard
-	if s.worker, err = s.family.start(cmd, !o.Together); err != nil {
-		return 0, err
+	if err := passPipes(cmd, guardEnd, lifelineEnd); err != nil {
+		return nil, err
 	}
+	if s.worker, err = s.family.start(cmd, !o.together); err != nil {
+		s.family.stopReaping() // the program goes on unsupervised, and waits for its own children
+		return nil, err
+	}
+	footprint.Wait()
 	s.Log.Info(WorkerStarted, "worker", s.worker.PID, "supervisor", os.Getpid())
-	return s.watch(), nil
+	return s, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/footprint"
+	"github.com/drm-cluster/drm/internal/logs"
 )
 
 const (
@@ -36,11 +37,13 @@ const (
 // over, and when the worker is gone, with everything that it started, gives its leases back at once.
 type supervisor struct {
 	Options
-	clock  func() cluster.Instant
-	family *Family
-	worker *Child
-	guard  *guardReader
-	stores stores
+	clock    func() cluster.Instant
+	family   *Family
+	worker   *Child
+	guard    *guardReader
+	stores   stores
+	lifeline *os.File   // the writing end
+	logQueue logs.Queue // under Log
 
 	early  []os.Signal // came before the worker could take them
 	asked  int         // how often the worker was asked to end
@@ -48,10 +51,12 @@ type supervisor struct {
 }
 
 // watch returns the exit code once the worker has ended, nothing that it started is left and its leases are revoked.
-func (s *supervisor) watch() int {
-	status := s.untilExit()
+func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
+	defer s.logQueue.Flush()
+	defer s.lifeline.Close()
+	status = s.untilExit()
 	began := time.Now()
-	code := ExitCode(status)
+	code = ExitCode(status)
 	if s.fenced {
 		code = Fenced
 	}
@@ -70,7 +75,7 @@ func (s *supervisor) watch() int {
 		}
 	}
 	s.stores.close()
-	return code
+	return code, status
 }
 
 // untilExit passes signals on until wait4 says that the worker has ended.
@@ -109,10 +114,8 @@ func (s *supervisor) untilExit() syscall.WaitStatus {
 // pass gives a signal to the worker; from the second request to end on, it has a few seconds. A process that has
 // only just begun would die of any signal, so they wait until the worker has said its first word.
 func (s *supervisor) pass(sig os.Signal, tooLong <-chan time.Time) <-chan time.Time {
-	if s.Together {
-		if !fromTerminal(sig) {
-			s.worker.Signal(sig)
-		}
+	if s.together {
+		s.worker.Signal(sig)
 		return nil
 	}
 	if s.guard.latest(); s.guard.any {
