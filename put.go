@@ -6,6 +6,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/callback"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -34,7 +35,7 @@ func (n *Node) Put(ctx context.Context, kind, id string, spec any) error {
 		return fmt.Errorf("put %s: %w", key, err)
 	}
 	if handler := n.handlers[kind]; handler != nil {
-		if err := handler.Check(text); err != nil {
+		if err := callback.Await(ctx, "Check", func() error { return handler.Check(text) }); err != nil {
 			return fmt.Errorf("put %s: %w", key, err)
 		}
 	}

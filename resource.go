@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/callback"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -14,7 +15,7 @@ import (
 // it by now.
 var ErrFenced = errors.New("fenced: another process may have it by now")
 
-// Permanent marks an error that no process can get past until the spec changes.
+// Permanent marks an error that no process can get past until the spec changes. Permanent(nil) is nil.
 func Permanent(err error) error { return cluster.Permanent(err) }
 
 // Resource is what a Handler is given: one resource, and the right to hold it. Its methods may be called concurrently.
@@ -109,7 +110,7 @@ func (r *Resource) Load(ctx context.Context, name string, into any) error {
 // drm get, the API and the metrics show it. Keep the words few, they are labels. It doesn't block.
 func (r *Resource) Report(state string, err error) {
 	if r.report != nil {
-		r.report(cluster.Condition{State: state, Err: err})
+		r.report(cluster.Condition{State: state, Err: callback.Call("Report", func() error { return err })})
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/callback"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -32,7 +33,7 @@ func (r *runner) Run(ctx context.Context, c cluster.Claim) error {
 		held: c.Held, report: c.Report, page: r.node.parts.Book.Page(c), turn: make(chan struct{}, 1),
 	}
 	defer resource.page.Close()
-	err := r.handler.Hold(ctx, resource)
+	err := callback.Call("Hold", func() error { return r.handler.Hold(ctx, resource) })
 	if errors.Is(context.Cause(ctx), cluster.ErrUnwanted) {
 		r.forget(resource)
 	}

@@ -31,6 +31,7 @@
 //	term.go      a node's own key, and the leases that its claims are on
 //	trust.go     until when it may act on them
 //	takeover.go  how it is proven that another node's runners are over
+//	check.go     how specs are checked beside the loop
 //	trouble.go   what becomes of a resource that fails
 //	trial.go     whether that is the fault of its node
 //	inspect.go   what a node tells: events, gauges, answers

@@ -48,6 +48,12 @@ type unusable struct {
 	err string
 }
 
+// malformed is such a record that has not been reported yet.
+type malformed struct {
+	Record
+	err error
+}
+
 // fold takes in one batch. onRecord is called for every slot of which a record, resource or claim, was newer than
 // what was known, with that record, whose Value is valid during the call; for what a complete listing didn't name, with
 // a deletion made up for it.
@@ -209,12 +215,13 @@ func (v *view) noteUnusable(r Record, st foldContext, why error) {
 	v.listing.markListed(r.Path, st)
 	if r.Rev > v.unusable[r.Path].rev {
 		v.unusable[r.Path] = unusable{r.Rev, why.Error()}
-		v.newMalformed = append(v.newMalformed, MalformedInfo{Path: r.Path, Error: why.Error()})
+		r.Value = slices.Clone(r.Value)
+		v.newMalformed = append(v.newMalformed, malformed{r, why})
 	}
 }
 
 // takeMalformed returns what has been found since it was last called.
-func (v *view) takeMalformed() []MalformedInfo {
+func (v *view) takeMalformed() []malformed {
 	told := v.newMalformed
 	v.newMalformed = nil
 	return told
@@ -646,9 +653,6 @@ func (v *view) foldSpec(s *slot, r Record, st foldContext) {
 		s.class = v.class(s.key.Kind, nil, nil)
 	default:
 		s.class = v.class(s.key.Kind, s.class.requires, s.class.prefers)
-	}
-	if v.checkSpec != nil { // its kind can say more
-		err = cmp.Or(v.checkSpec(s.key, r.Value), err)
 	}
 	v.noteUnusable(r, st, err)
 }

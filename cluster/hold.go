@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"container/heap"
 	"encoding/json"
 	"errors"
@@ -112,7 +111,7 @@ func (l *Loop) onRecord(s *slot, rec Record) {
 	}
 	switch {
 	case rec.Path == ResourcePath(s.key) && !rec.Deleted:
-		l.onSpec(h, rec.Value, rec.Rev)
+		l.checkHoldSpec(h, rec.Value, rec.Rev, nil)
 	case rec.Path == ClaimPath(s.key) && !rec.Deleted && h.epoch == 0:
 		if claim, err := l.claims.Decode(rec.Value); err == nil {
 			h.onClaim(claim)
@@ -145,13 +144,19 @@ func (h *hold) onClaim(v *ClaimValue) {
 	}
 }
 
-// onSpec takes a newer spec in. One that its kind refuses changes nothing but what is told: the last good one goes on.
-func (l *Loop) onSpec(h *hold, spec []byte, rev int64) {
+// onSpec takes in a spec and the verdict of Check on it. A refused spec changes only what is reported: the last good
+// one goes on.
+func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
+	if rev == h.refused.rev && errors.Is(h.refused.err, errCheckOverdue) { // Check has returned after all
+		h.refused = refusal{}
+		if h.spec == nil {
+			h.specRev = 0
+		}
+	}
 	if rev <= h.specRev || rev <= h.refused.rev {
 		return
 	}
 	l.markDirty(h)
-	err := l.checkSpec(h.key, spec)
 	if err != nil && !(IsOverlooked(err) && l.hasRun(h, rev)) {
 		if h.spec == nil { // nothing has been good yet
 			h.specRev = rev
@@ -163,7 +168,7 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64) {
 	// A spec put again while it is in trouble asks for it to be tried again now.
 	_, failing := h.failing()
 	h.changed = h.changed || h.run != nil && (failing || !sameWork(h.spec, spec))
-	h.spec, h.specRev = append(json.RawMessage{}, spec...), rev
+	h.spec, h.specRev = spec, rev
 	h.refused = refusal{}
 	h.trouble = &noTrouble
 	h.warning = err
@@ -174,21 +179,6 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64) {
 // which adoptTrouble reads.
 func (l *Loop) hasRun(h *hold, rev int64) bool {
 	return rev <= l.begun || h.specRev == 0 && h.arrival() != ChangeNew
-}
-
-func (l *Loop) checkSpec(key Key, spec []byte) error {
-	_, err := ReadShared(spec)
-	runner := l.cfg.Runners[key.Kind]
-	if runner == nil {
-		return cmp.Or(err, errUnknownKind)
-	}
-	return cmp.Or(runner.Check(spec), err)
-}
-
-// canGoOn tells whether a spec that has run may run again.
-func (l *Loop) canGoOn(key Key, spec []byte) bool {
-	err := l.checkSpec(key, spec)
-	return err == nil || IsOverlooked(err)
 }
 
 // sameWork tells whether two specs differ only in what planning reads, so that the runner need not be disturbed.
@@ -318,6 +308,7 @@ func (l *Loop) advanceStopped(h *hold, now Instant) {
 		if l.clearNotes(h) { // else they would outlive the claim; the answer brings us back here
 			l.release(h, unwanted)
 		}
+	case l.awaitsCheck(h.key):
 	case h.moving() && !h.move.to.accepts():
 		h.move = nil
 		l.markDirty(h)
@@ -407,11 +398,17 @@ func (l *Loop) readSpec(h *hold) {
 	})
 }
 
-// onRead takes in the spec of a new hold, and its status.
+// onRead takes in the spec of a new hold and, once that is checked, its status.
 func (l *Loop) onRead(h *hold, spec, status Record) {
-	if !spec.Deleted {
-		l.onSpec(h, text.OrBytes(spec.Value), spec.Rev)
+	if spec.Deleted {
+		l.onStatus(h, status)
+		return
 	}
+	l.checkHoldSpec(h, text.OrBytes(spec.Value), spec.Rev, func() { l.onStatus(h, status) })
+}
+
+// onStatus takes in the status that the previous holder has left.
+func (l *Loop) onStatus(h *hold, status Record) {
 	h.adoptTrouble(status, l.out.answered)
 	if h.note.shown != nil && h.note.shown.NotHere {
 		l.view.keepFrom(h.slot, h.note.shown.Tried)
@@ -434,14 +431,20 @@ func (l *Loop) readLastGood(h *hold) {
 				h.searched = true
 				if rec := res.Read[0]; !rec.Deleted {
 					h.note.kept = true
-					if h.spec == nil && h.blocked() && l.canGoOn(h.key, rec.Value) {
-						h.spec, h.specRev = rec.Value, 1 // older than the one refused
-					}
+					l.checkSpec(h.key, rec.Value, func(err error) { l.onLastGood(h, rec.Value, err) })
 				}
 			}
 			l.afterRequest(h, err)
 		},
 	})
+}
+
+// onLastGood takes in the verdict on the last good spec that an earlier holder kept.
+func (l *Loop) onLastGood(h *hold, spec []byte, err error) {
+	if h.spec == nil && h.blocked() && (err == nil || IsOverlooked(err)) {
+		h.spec, h.specRev = spec, 1 // older than the one refused
+		l.markDirty(h)
+	}
 }
 
 // rewrite puts the claim on a lease of this node again, under a new epoch: the present one is spent. It also makes any

@@ -138,6 +138,7 @@ type termState struct {
 	holds  map[Key]*hold
 	alarms alarms
 	out    outbox
+	checks checks
 	asking map[Key]asking // bids under way
 
 	listed, registering, registered, planned bool
@@ -184,7 +185,6 @@ func New(cfg Config) (*Loop, error) {
 		queries: make(chan func()), results: make(chan func()), returned: make(chan *run),
 		wake: make(chan struct{}, 1), past: map[TermID]bool{}, view: newView(cfg.Self.ID),
 	}
-	l.view.checkSpec = l.checkSpec
 	l.stats.Store(&Stats{At: time.Now()})
 	return l, nil
 }
@@ -235,7 +235,6 @@ func (l *Loop) serve(ctx context.Context) ending {
 	in := batches
 	following, unfollow := context.WithCancel(context.Background())
 	next := newView(l.cfg.Self.ID) // the old one answers queries until the listing is complete
-	next.checkSpec = l.checkSpec
 	l.work.Go(func() {
 		err := l.cfg.Store.Follow(following, batches)
 		close(batches)
@@ -271,6 +270,7 @@ func (l *Loop) serve(ctx context.Context) ending {
 		}
 		now := l.cfg.Clock()
 		l.turn(now, len(batches)+len(l.results) == 0)
+		l.startChecks()
 		timer.Reset(l.untilDue(now))
 	}
 	l.closeTerm(batches, unfollow)
@@ -303,7 +303,7 @@ func (l *Loop) tellNews(v *view) {
 		l.tell(e)
 	}
 	for _, m := range v.takeMalformed() {
-		l.tell(Event{Type: Malformed, Path: m.Path, Err: errors.New(m.Error)})
+		l.reportMalformed(v, m)
 	}
 }
 

@@ -14,7 +14,8 @@ import (
 
 // Runner runs the resources of one kind. A node calls its methods concurrently, for many resources.
 type Runner interface {
-	// Check says what is wrong with a spec, before anything is stopped for it. It must not block. An error that
+	// Check says what is wrong with a spec, before anything is stopped for it. It runs beside the node's loop: a
+	// panic refuses the spec, and so does a call that takes over five seconds, until it returns. An error that
 	// IsOverlooked tells of refuses a spec when it is put; one that has run goes on, and the error is told as a
 	// warning.
 	Check(spec json.RawMessage) error
@@ -89,8 +90,13 @@ func (p *plainConditions) share(c Condition) *Condition {
 	return new(c)
 }
 
-// Permanent marks an error that no node can get past until the spec changes.
-func Permanent(err error) error { return permanentError{err} }
+// Permanent marks an error that no node can get past until the spec changes. Permanent(nil) is nil.
+func Permanent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return permanentError{err}
+}
 
 // IsPermanent tells whether an error was marked by Permanent.
 func IsPermanent(err error) bool {
@@ -125,6 +131,8 @@ var (
 	ErrUnwanted   = errors.New("the resource was removed or paused")
 	ErrLeaving    = errors.New("the node is leaving")
 )
+
+var errGoexit = errors.New("its goroutine exited before it returned")
 
 // run is one life of a runner: one resource under one epoch. Each has its own goroutine, which the loop joins by
 // receiving it from Loop.returned.
@@ -200,6 +208,7 @@ func (l *Loop) start(h *hold, now Instant) {
 	held, void := context.WithCancelCause(h.lease.ctx)
 	within, cancel := context.WithCancelCause(h.lease.ctx) // beside held, not below it: a context with a child takes 0.3 KB more
 	r.ctx, r.cancel, r.held, r.void = heldContext{within, r}, cancel, heldContext{held, r}, void
+	r.err = errGoexit // until the runner returns
 	h.run = r
 	h.lease.runners.Add(1)
 	runner := l.cfg.Runners[h.key.Kind]

@@ -385,7 +385,7 @@ func (l *Loop) keepLastGood(h *hold) bool {
 	n := &h.note
 	want := h.refused.state == stateInvalid && h.refused.rev != h.specRev && l.unwanted(h) == nil
 	switch {
-	case want == n.kept:
+	case want == n.kept || l.awaitsCheck(h.key): // a verdict may change what is wanted
 		return true
 	case n.writing || h.busy:
 	case want:

@@ -47,8 +47,7 @@ type view struct {
 	listing      listing
 	leaseByWatch map[*slot]LeaseID // the lease on which the watch last saw a claim, while an answer has told of a newer one
 	unusable     map[string]unusable
-	newMalformed []MalformedInfo
-	checkSpec    func(Key, []byte) error // what is wrong with a spec; nil: nobody here knows the kinds
+	newMalformed []malformed
 	news         []Event
 
 	targetsStale bool // all targets are to be chosen anew

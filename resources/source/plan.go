@@ -1,14 +1,18 @@
 package source
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/callback"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
@@ -130,6 +134,17 @@ type plan struct {
 
 var errForeign = errors.New("it is not this source's: it was put, or changed, by somebody else, and is left as it is")
 
+// checkSpec checks a listed spec. The Check of a program's own kind may panic or hang, which must not end or block the
+// source.
+func (h *heldSource) checkSpec(kind string, spec []byte) error {
+	if slices.Contains(h.o.Kinds, kind) {
+		return h.o.Check(kind, spec)
+	}
+	ctx, cancel := context.WithTimeout(h.ctx, 5*time.Second)
+	defer cancel()
+	return callback.Await(ctx, "Check", func() error { return h.o.Check(kind, spec) })
+}
+
 // plan decides what to do from the list, the existing resources and the records alone.
 func (h *heldSource) plan(listed *wishes, there map[cluster.Key]found, kept records) plan {
 	p := plan{problems: listed.lost}
@@ -147,7 +162,7 @@ func (h *heldSource) plan(listed *wishes, there map[cluster.Key]found, kept reco
 			p.problems = append(p.problems, problem{k, errForeign})
 		case exists && want == now.spec:
 		default:
-			if err := h.o.Check(k.Kind, w.spec); err != nil {
+			if err := h.checkSpec(k.Kind, w.spec); err != nil {
 				p.problems = append(p.problems, problem{k, err})
 				continue
 			}

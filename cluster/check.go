@@ -1,0 +1,188 @@
+package cluster
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/callback"
+)
+
+// Runner.Check is user code: it may panic, take long or never return. The loop therefore queues checks, goroutines run
+// them, and the verdicts return to the loop as results, like the answers of the store.
+
+const (
+	// checkTimeout is how long a resource waits for Check. After that its spec counts as invalid until Check returns.
+	checkTimeout = 5 * time.Second
+	// addCheckersEvery is how often the goroutines that work on one batch of checks are doubled. Fast checks share one
+	// goroutine, and a slow check delays the rest of its batch by about this long.
+	addCheckersEvery = 10 * time.Millisecond
+)
+
+var errCheckOverdue = fmt.Errorf("check spec: Check has not returned for %v", checkTimeout)
+
+// specCheck is one call of Runner.Check.
+type specCheck struct {
+	key  Key
+	spec []byte
+	// apply is called on the loop with the verdict. If Check is slow, it is called twice: first with errCheckOverdue.
+	apply func(err error)
+
+	// Owned by the loop.
+	verdict error
+	decided bool // verdict is set
+	applied bool // apply was called
+}
+
+// checkResult is a verdict on its way to the loop.
+type checkResult struct {
+	check *specCheck
+	err   error
+}
+
+// checks are the spec checks of one term.
+type checks struct {
+	unstarted []*specCheck
+	pending   map[Key][]*specCheck // not applied yet, oldest first
+}
+
+// checkSpec queues a check of spec, which must not change afterwards. The verdicts on one resource's specs are applied
+// in the order in which they were queued.
+func (l *Loop) checkSpec(key Key, spec []byte, apply func(err error)) {
+	c := &specCheck{key: key, spec: spec, apply: apply}
+	if l.checks.pending == nil {
+		l.checks.pending = map[Key][]*specCheck{}
+	}
+	l.checks.pending[key] = append(l.checks.pending[key], c)
+	l.checks.unstarted = append(l.checks.unstarted, c)
+}
+
+// awaitsCheck reports whether a verdict on one of the resource's specs is outstanding.
+func (l *Loop) awaitsCheck(key Key) bool { return len(l.checks.pending[key]) > 0 }
+
+// startChecks starts the checks that were queued in this turn, as one batch.
+func (l *Loop) startChecks() {
+	if batch := l.checks.unstarted; len(batch) > 0 {
+		l.checks.unstarted = nil
+		ended := l.term.ctx.Done()
+		l.work.Go(func() { l.runChecks(batch, ended) })
+	}
+}
+
+// runChecks runs a batch and sends the verdicts to the loop, until all are sent or the term has ended. It doesn't join
+// the goroutines that call Check: one that never returns must not keep the node from leaving.
+func (l *Loop) runChecks(batch []*specCheck, ended <-chan struct{}) {
+	results := make(chan checkResult, len(batch))
+	var next atomic.Int64
+	work := func() {
+		for i := next.Add(1) - 1; i < int64(len(batch)); i = next.Add(1) - 1 {
+			results <- checkResult{batch[i], l.callCheck(batch[i].key, batch[i].spec)}
+		}
+	}
+	go work()
+	grow, overdue := time.NewTicker(addCheckersEvery), time.NewTimer(checkTimeout)
+	defer grow.Stop()
+	defer overdue.Stop()
+	var ready []checkResult
+	for left, checkers := len(batch), 1; left > 0; {
+		select {
+		case r := <-results:
+			ready = append(ready, r)
+			if left--; left > 0 {
+				continue
+			}
+		case <-grow.C:
+			more := min(checkers, len(batch)-int(next.Load()))
+			for range more {
+				checkers++
+				go work()
+			}
+		case <-overdue.C:
+			grow.Reset(tick)
+			for _, c := range batch {
+				ready = append(ready, checkResult{c, errCheckOverdue})
+			}
+		case <-ended:
+			return
+		}
+		if verdicts := ready; len(verdicts) > 0 {
+			ready = nil
+			l.results <- func() { l.applyVerdicts(verdicts) }
+		}
+	}
+}
+
+// callCheck returns what is wrong with a spec. It may be called from any goroutine.
+func (l *Loop) callCheck(key Key, spec []byte) error {
+	_, err := ReadShared(spec)
+	runner := l.cfg.Runners[key.Kind]
+	if runner == nil {
+		return cmp.Or(err, errUnknownKind)
+	}
+	return cmp.Or(callback.Call("Check", func() error { return runner.Check(spec) }), err)
+}
+
+// applyVerdicts records verdicts, and applies each as soon as the earlier ones on its resource are applied.
+func (l *Loop) applyVerdicts(results []checkResult) {
+	for _, r := range results {
+		c := r.check
+		switch {
+		case c.decided && errors.Is(r.err, errCheckOverdue):
+			continue // Check has returned in time
+		case c.applied:
+			c.apply(r.err)
+			continue
+		}
+		c.verdict, c.decided = r.err, true
+		for l.awaitsCheck(c.key) && l.checks.pending[c.key][0].decided {
+			first := l.checks.pending[c.key][0]
+			l.checks.pending[c.key] = l.checks.pending[c.key][1:]
+			first.applied = true
+			first.apply(first.verdict)
+		}
+		if !l.awaitsCheck(c.key) {
+			delete(l.checks.pending, c.key)
+		}
+		if h := l.holds[c.key]; h != nil {
+			l.markDirty(h)
+		}
+	}
+	if len(l.checks.pending) == 0 {
+		l.checks.pending = nil // a map never shrinks
+	}
+}
+
+// checkHoldSpec checks a spec of a hold and applies the verdict to the hold. then, if not nil, is called once after
+// that.
+func (l *Loop) checkHoldSpec(h *hold, spec []byte, rev int64, then func()) {
+	spec = append([]byte{}, spec...)
+	l.checkSpec(h.key, spec, func(err error) {
+		if l.holds[h.key] != h {
+			return
+		}
+		l.onSpec(h, spec, rev, err)
+		if then != nil {
+			then()
+			then = nil
+		}
+	})
+}
+
+// reportMalformed emits the event about a key that drm can't use. If the key is a spec, its kind is asked first, which
+// may have a more precise error.
+func (l *Loop) reportMalformed(v *view, m malformed) {
+	place, err := ParsePath(m.Path)
+	if err != nil || place.Family != "resources" {
+		l.tell(Event{Type: Malformed, Path: m.Path, Err: m.err})
+		return
+	}
+	l.checkSpec(place.Key, m.Value, func(err error) {
+		err = cmp.Or(err, m.err)
+		if v.unusable[m.Path].rev == m.Rev {
+			v.unusable[m.Path] = unusable{m.Rev, err.Error()}
+		}
+		l.tell(Event{Type: Malformed, Path: m.Path, Err: err})
+	})
+}
