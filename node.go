@@ -177,8 +177,9 @@ type Handler interface {
 	// has ended: cluster.ErrUnwanted if the resource was removed or paused, and so on.
 	//
 	// What it returns while ctx lives says how it goes on: nil, that all is done until the spec changes; an error made
-	// by Permanent, that nothing can be done until then; any other, that it is to be tried again, later and later. A
-	// panic is such an error, with its stack.
+	// by Permanent, that nothing can be done until then; any other, that it is to be tried again, for ever, with a
+	// backoff of up to a minute. A panic is such an error, with its stack. An error or panic after ctx has ended is
+	// logged and counted.
 	Hold(ctx context.Context, r *Resource) error
 }
 

@@ -16,9 +16,9 @@ const (
 	restartMost  = time.Minute
 	// steadyAfter is how long all must have been well for what went wrong before to be forgotten.
 	steadyAfter = time.Minute
-	// quarantineAfter is how many runs in a row may fail: about 20 minutes of them. Kinds that try again by themselves,
-	// such as those that keep a connection, go on for ever, at the pace that their spec says.
-	quarantineAfter = 50
+	// gaveUp begins the error with which released versions quarantined a resource after 50 failures in a row. Such a
+	// resource is retried.
+	gaveUp = "given up after it failed "
 )
 
 // trouble is what is wrong with a hold, and what earlier holders have told of it. The zero value: nothing.
@@ -65,7 +65,11 @@ func (h *hold) adoptTrouble(rec Record, now Instant) {
 	if s.NotHere {
 		return // what went wrong there says nothing about this node
 	}
-	switch s.State {
+	state := s.State
+	if state == stateQuarantined && strings.HasPrefix(s.Error, gaveUp) {
+		state = stateFailed
+	}
+	switch state {
 	case stateQuarantined:
 		h.refused = refusal{s.State, s.SpecRev, errors.New(s.Error)}
 		return
@@ -174,10 +178,6 @@ func (l *Loop) onRunEnded(h *hold, r *run, now Instant) {
 	t.failures++
 	t.err = r.err
 	l.tell(Event{Type: Failed, Key: h.key, Epoch: r.epoch, Err: r.err, Count: t.failures})
-	if t.failures >= quarantineAfter {
-		l.quarantine(h, fmt.Errorf("given up after it failed %d times in a row: %w", t.failures, r.err))
-		return
-	}
 	t.retryAt = now.Add(restartPause(t.failures))
 	l.markLater(h, t.retryAt)
 }
