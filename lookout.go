@@ -73,7 +73,7 @@ func (l *lookout) pauses(ctx context.Context) {
 			continue
 		}
 		l.node.log.Warn("not started yet: it failed before, and its pause between attempts goes on", "kind", key.Kind, "resource", key.ID,
-			"attempts", s.Attempts, "next", s.NextTry, "err", s.Error, "hint", "put its spec again to have it tried at once")
+			"attempts", s.Attempts, "next", s.NextTry, "err", s.Error, "hint", "drm retry tries it at once")
 	}
 }
 

@@ -1,7 +1,9 @@
 package drm
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -15,6 +17,7 @@ const maxSpec = 1 << 20
 
 // Put has exactly one process hold a resource from now on, one that handles its kind; or, if it is held already, under
 // a new spec. A spec is encoded as a JSON object, nil as an empty one; json.RawMessage and []byte are taken as JSON.
+// Putting the spec that a resource has already changes nothing.
 // Some fields mean the same for every kind: "paused", "weight", "requires" and "prefers". Run need not go on here.
 func (n *Node) Put(ctx context.Context, kind, id string, spec any) error {
 	key, err := resourceKey(kind, id)
@@ -38,6 +41,13 @@ func (n *Node) Put(ctx context.Context, kind, id string, spec any) error {
 		if err := callback.Await(ctx, "Check", func() error { return handler.Check(text) }); err != nil {
 			return fmt.Errorf("put %s: %w", key, err)
 		}
+	}
+	switch found, err := n.store.Read(ctx, cluster.ResourcePath(key)); {
+	case errors.Is(err, cluster.ErrRefused): // a user who may only write
+	case err != nil:
+		return fmt.Errorf("put %s: %w", key, err)
+	case !found[0].Deleted && found[0].Lease == 0 && bytes.Equal(found[0].Value, text):
+		return nil
 	}
 	return n.commit(ctx, "put", key, cluster.Op{Path: cluster.ResourcePath(key), Value: text})
 }

@@ -33,6 +33,7 @@
 //	takeover.go  how it is proven that another node's runners are over
 //	check.go     how specs are checked beside the loop
 //	trouble.go   what becomes of a resource that fails
+//	outcome.go   how "done" and permanent failures are recorded
 //	trial.go     whether that is the fault of its node
 //	inspect.go   what a node tells: events, gauges, answers
 //	snapshot.go  the same view for programs that take no part

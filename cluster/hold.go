@@ -165,6 +165,10 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 		l.tell(Event{Type: Invalid, Key: h.key, Err: err})
 		return
 	}
+	if h.refused.state == stateDone && h.spec != nil && sameWork(h.spec, spec) {
+		h.spec, h.specRev, h.refused.rev = spec, rev, rev
+		return
+	}
 	// A spec put again while it is in trouble asks for it to be tried again now.
 	_, failing := h.failing()
 	h.changed = h.changed || h.run != nil && (failing || !sameWork(h.spec, spec))
@@ -179,22 +183,6 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 // which adoptTrouble reads.
 func (l *Loop) hasRun(h *hold, rev int64) bool {
 	return rev <= l.begun || h.specRev == 0 && h.arrival() != ChangeNew
-}
-
-// sameWork tells whether two specs differ only in what planning reads, so that the runner need not be disturbed.
-func sameWork(a, b []byte) bool {
-	work := func(spec []byte) string {
-		fields := map[string]any{}
-		if json.Unmarshal(spec, &fields) != nil {
-			return string(spec)
-		}
-		for _, shared := range []string{"paused", "weight", "requires", "prefers"} {
-			delete(fields, shared)
-		}
-		text, _ := json.Marshal(fields) // of what was just decoded
-		return string(text)
-	}
-	return work(a) == work(b)
 }
 
 // markDirty has advance called for a hold in this turn of the loop.
@@ -308,6 +296,8 @@ func (l *Loop) advanceStopped(h *hold, now Instant) {
 		if l.clearNotes(h) { // else they would outlive the claim; the answer brings us back here
 			l.release(h, unwanted)
 		}
+	case h.outcomeUnrecorded():
+		l.recordOutcome(h, now)
 	case l.awaitsCheck(h.key):
 	case h.moving() && !h.move.to.accepts():
 		h.move = nil
@@ -391,6 +381,7 @@ func (l *Loop) readSpec(h *hold) {
 			case err != nil:
 			case !kept:
 				l.onRead(h, res.Read[1], res.Read[0])
+			case mayStillBeDone(res.Read[0], rev): // that depends on when the spec was created, so it is read next
 			case l.view.rev >= h.epoch || h.specRev != 0: // else it may have changed before the claim, and is read next
 				l.onRead(h, Record{Value: []byte(spec), Rev: rev}, res.Read[0])
 			}
@@ -404,7 +395,13 @@ func (l *Loop) onRead(h *hold, spec, status Record) {
 		l.onStatus(h, status)
 		return
 	}
-	l.checkHoldSpec(h, text.OrBytes(spec.Value), spec.Rev, func() { l.onStatus(h, status) })
+	spec.Value = text.OrBytes(spec.Value)
+	l.checkHoldSpec(h, spec.Value, spec.Rev, func() {
+		l.onStatus(h, status)
+		if h.specRev == spec.Rev && stillDone(spec, status) {
+			h.refuse(stateDone, nil)
+		}
+	})
 }
 
 // onStatus takes in the status that the previous holder has left.

@@ -29,7 +29,7 @@ const (
 	BidLost     EventType = "bid lost"     // Key
 	Claimed     EventType = "claimed"      // Key, Epoch, Reason (one of the Change constants): the claim is ours
 	Started     EventType = "started"      // Key, Epoch, Reason, Gap: time without a runner, if known
-	Stopped     EventType = "stopped"      // Key, Epoch, Reason (moving, changed, unwanted, lost, fenced, failed, done, leaving), Gap: time to stop
+	Stopped     EventType = "stopped"      // Key, Epoch, Reason (moving, changed, unwanted, lost, fenced, failed, done, leaving), Gap: time to stop, Err: an error or panic while stopping
 	Failed      EventType = "failed"       // Key, Epoch, Err, Count: failures in a row
 	Quarantined EventType = "quarantined"  // Key, Err: not run until its spec is put again
 	Tried       EventType = "tried"        // Key, Node, Reason (well, failed): how it fares there what failed here
@@ -191,6 +191,8 @@ type Status struct {
 	Since    time.Time `json:"since"`
 	NextTry  time.Time `json:"next_try,omitzero"`
 	SpecRev  int64     `json:"spec_revision,omitempty"` // the spec that the trouble is with
+	// SpecHash identifies the content of the spec under which the resource is done; empty in other states.
+	SpecHash string `json:"spec_hash,omitempty"`
 	// Tried are the nodes on which it went wrong again and again, in order.
 	Tried []string `json:"tried,omitempty"`
 	// NotHere: these nodes can't run it, whatever they try, and another may.

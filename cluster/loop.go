@@ -419,8 +419,8 @@ func (l *Loop) endTerm(reason string, err error) {
 	}
 }
 
-// closeTerm ends the term in the only safe order: stop renewing, cancel runners, wait until each has returned, then
-// revoke. A runner that doesn't return is dealt with by the watchdog.
+// closeTerm ends the term in the only safe order: stop renewing, cancel runners, wait until each has returned, record
+// which are done, then revoke. A runner that doesn't return is dealt with by the watchdog.
 func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	cause := ErrTrustEnded
 	if l.over.reason == endLeaving {
@@ -444,10 +444,11 @@ func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	default:
 	}
 	var err error
+	outcomes := l.unrecordedOutcomes(l.cfg.Clock())
 	l.await(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
-		err = l.term.end(ctx)
+		err = errors.Join(commitOutcomes(ctx, l.cfg.Store, outcomes), l.term.end(ctx))
 	})
 	l.tell(Event{Type: TermEnded, Term: l.term.id, Reason: l.over.reason, Err: errors.Join(l.over.err, err)})
 	l.registered, l.planned = false, false

@@ -155,7 +155,8 @@ type run struct {
 	lost          bool    // the claim is no longer ours
 
 	// Set by the run's goroutine before it is sent back.
-	err error
+	err   error
+	ended error // its cause when the runner returned
 }
 
 // heldContext is a context of a run. Its Err asks the clock, not only whether the watchdog has been round: a process
@@ -272,6 +273,7 @@ func (l *Loop) giveBack(r *run) {
 	if p := recover(); p != nil {
 		r.err = fmt.Errorf("run %s: panic: %v\n%s", r.hold.key, p, debug.Stack())
 	}
+	r.ended = r.cause()
 	// Before anything else the lease must know that nothing runs on it: the watchdog looks there.
 	r.lease.runners.Add(-1)
 	l.returned <- r
@@ -294,12 +296,15 @@ func (l *Loop) finished(r *run, now Instant) {
 	h.run = nil
 	h.spent = max(h.spent, r.epoch)
 	h.stopped = new(time.Now())
-	cause := r.cause() // before cancel, which only frees the context
+	cause := r.ended
 	r.cancel(nil)
 	r.void(nil)
 	e := Event{Type: Stopped, Key: h.key, Epoch: r.epoch, Reason: stopReason(cause, r.err), Gap: -1}
 	if r.stopping != nil {
 		e.Gap = now.Sub(r.stopAt)
+	}
+	if cause != nil && !onlyCancelled(r.err, cause) {
+		e.Err = r.err
 	}
 	l.tell(e)
 	if h.trouble.past != nil {
@@ -311,7 +316,7 @@ func (l *Loop) finished(r *run, now Instant) {
 			h.ownTrouble().past = c
 		}
 	}
-	if cause == nil {
+	if cause == nil && !h.changed { // else its outcome is that of an older spec
 		l.onRunEnded(h, r, now)
 	}
 	l.markDirty(h)

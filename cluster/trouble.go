@@ -311,14 +311,23 @@ func (l *Loop) noteStatus(h *hold, now Instant) bool {
 	if n.shown == nil && since >= noteRarest {
 		n.writes = 0 // another trouble
 	}
-	text, err := json.Marshal(s)
-	if err != nil {
-		return false // a status is strings, numbers and times: it always encodes
-	}
-	n.at = now
-	n.writes++
-	l.write(h, Op{Path: StatusPath(h.key), Value: text}, func() { n.shown = s })
+	l.writeStatus(h, s, now)
 	return true
+}
+
+func (l *Loop) writeStatus(h *hold, s *Status, now Instant) {
+	h.note.at = now
+	h.note.writes++
+	l.write(h, Op{Path: StatusPath(h.key), Value: statusText(s)}, func() { h.note.shown = s })
+}
+
+func statusText(s *Status) []byte {
+	text, err := json.Marshal(s)
+	if err != nil { // a runner has reported a time that JSON can't hold
+		s.NextTry = time.Time{}
+		text, _ = json.Marshal(s)
+	}
+	return text
 }
 
 // status returns what is written below status/ about a hold in this condition.
@@ -333,6 +342,8 @@ func (l *Loop) status(h *hold, c Condition, now Instant) *Status {
 	}
 	s.Error, s.Warning = noted(c.Err), noted(h.warning)
 	switch {
+	case h.refused.state == stateDone:
+		s.SpecRev, s.SpecHash = h.refused.rev, hashWork(h.spec)
 	case h.refused.state != "":
 		s.SpecRev = h.refused.rev
 	case h.run == nil && t.failures > 0:

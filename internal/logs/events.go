@@ -85,11 +85,11 @@ func eventLevel(e cluster.Event) slog.Level {
 	case cluster.Stuck:
 		return slog.LevelError
 	case cluster.TermEnded:
-		if e.Reason != "leaving" {
+		if e.Reason != "leaving" || e.Err != nil {
 			return slog.LevelWarn
 		}
 		return slog.LevelInfo
-	case cluster.Divided, cluster.Ailed:
+	case cluster.Divided, cluster.Ailed, cluster.Stopped:
 		if e.Err != nil {
 			return slog.LevelWarn
 		}
@@ -98,7 +98,7 @@ func eventLevel(e cluster.Event) slog.Level {
 		cluster.LostLease, cluster.Malformed, cluster.Overlooked, cluster.FoundLost:
 		return slog.LevelWarn
 	case cluster.TermStarted, cluster.NodeJoined, cluster.NodeLeaving, cluster.NodeGone, cluster.Started,
-		cluster.Stopped, cluster.Balanced, cluster.Tried:
+		cluster.Balanced, cluster.Tried:
 		return slog.LevelInfo
 	}
 	return slog.LevelDebug

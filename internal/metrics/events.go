@@ -30,20 +30,21 @@ var (
 
 // events are the metrics that cluster events move.
 type events struct {
-	types    *prometheus.CounterVec
-	ofType   map[cluster.EventType]prometheus.Counter // found once: each resource that comes makes several events
-	changes  *prometheus.CounterVec
-	gaps     *prometheus.HistogramVec
-	bids     *prometheus.CounterVec
-	ends     *prometheus.CounterVec
-	fenced   prometheus.Counter
-	starts   *prometheus.CounterVec
-	stops    *prometheus.CounterVec
-	stopping prometheus.Histogram
-	failures *prometheus.CounterVec
-	trials   *prometheus.CounterVec
-	moves    prometheus.Counter
-	drift    prometheus.Counter
+	types      *prometheus.CounterVec
+	ofType     map[cluster.EventType]prometheus.Counter // found once: each resource that comes makes several events
+	changes    *prometheus.CounterVec
+	gaps       *prometheus.HistogramVec
+	bids       *prometheus.CounterVec
+	ends       *prometheus.CounterVec
+	fenced     prometheus.Counter
+	starts     *prometheus.CounterVec
+	stops      *prometheus.CounterVec
+	stopping   prometheus.Histogram
+	failures   *prometheus.CounterVec
+	stopErrors *prometheus.CounterVec
+	trials     *prometheus.CounterVec
+	moves      prometheus.Counter
+	drift      prometheus.Counter
 }
 
 func newEvents(with promauto.Factory) events {
@@ -76,6 +77,8 @@ func newEvents(with promauto.Factory) events {
 			"From telling a run to stop to its end.")),
 		failures: Counters(with, "drm_runner_failures_total",
 			"Runs that ended with an error; each is tried again.", "kind", nil),
+		stopErrors: Counters(with, "drm_runner_stop_errors_total",
+			"Runs that returned an error or panicked after they were told to stop.", "kind", nil),
 		trials: Counters(with, "drm_trials_total",
 			"Resources that failed here again and again and that another node tried; well: they run there, so the fault is here.",
 			"result", []string{cluster.TrialWell, cluster.TrialFailed}),
@@ -114,6 +117,9 @@ func (m *Metrics) Observe(e cluster.Event) {
 		m.events.stops.WithLabelValues(Known(e.Reason, stopReasons)).Inc()
 		if e.Gap >= 0 {
 			m.events.stopping.Observe(e.Gap.Seconds())
+		}
+		if e.Err != nil {
+			m.events.stopErrors.WithLabelValues(Known(e.Key.Kind, m.kinds)).Inc()
 		}
 	case cluster.Failed:
 		m.events.failures.WithLabelValues(Known(e.Key.Kind, m.kinds)).Inc()

@@ -87,6 +87,7 @@ func (m *Metrics) Know(kinds, states []string) {
 	for _, kind := range kinds {
 		m.events.starts.WithLabelValues(kind)
 		m.events.failures.WithLabelValues(kind)
+		m.events.stopErrors.WithLabelValues(kind)
 	}
 }
 
