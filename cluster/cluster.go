@@ -140,8 +140,9 @@ type Intake struct {
 	Quota int     `json:"quota"`
 }
 
-// Life is what proves that the process which published it is dead, to a process that can look: same
-// machine and another boot, or the same pid namespace in which that pid is absent or started at another time.
+// Life is what proves that the process which published it is dead, to a process that can look: the same boot and
+// pid namespace, in which that pid is absent or started at another time. Machine proves nothing, since a cloned machine
+// has the same.
 type Life struct {
 	Machine string `json:"machine,omitempty"`
 	Boot    string `json:"boot,omitempty"`

@@ -24,10 +24,7 @@ func judge(self, other cluster.Life, look func(pid int) process) cluster.Verdict
 	case other.Boot == "" || self.Boot == "":
 		return cluster.Unknown
 	case other.Boot != self.Boot:
-		// Only the same machine can have been started again since; another one may still run.
-		if self.Machine != "" && self.Machine == other.Machine {
-			return cluster.Dead
-		}
+		// The machine may have rebooted, or this may be a clone of it, with the same machine id, while it still runs.
 		return cluster.Unknown
 	case other.PIDNS == "" || other.PIDNS != self.PIDNS || other.PID <= 0:
 		// Two containers share a boot id, and a pid of theirs can't be looked up here.
