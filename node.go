@@ -71,6 +71,9 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 	if n.o.TTL == 0 {
 		n.o.TTL = standardTTL
 	}
+	if need := cluster.TTLForSlack(n.o.TakeoverSlack); need > max(n.o.TTL, 0) {
+		return nil, fmt.Errorf("open drm: Options.TakeoverSlack of %v needs an Options.TTL of %v or more", n.o.TakeoverSlack, need)
+	}
 	counts := metrics.New(metrics.Options{
 		Version: n.o.Version, Revision: program.Revision, Log: slog.New(n.logQueue), DroppedLogs: n.logQueue.Dropped,
 	})

@@ -45,7 +45,8 @@ type Options struct {
 	TTL time.Duration
 	// TakeoverSlack is what is left between that moment and the start of the next holder's functions; default 0.3 s. It
 	// has to cover for how long the clock of a virtual machine stands still when that is paused, as for a snapshot or
-	// to be moved. Less than 0: others wait until etcd has deleted what the machine held, some 4 s longer.
+	// to be moved. More than 3.9 s needs a longer TTL, which the error of Open names. Less than 0: others wait until
+	// etcd has deleted what the machine held, some 4 s longer.
 	TakeoverSlack time.Duration
 	// DrainTimeout is how long handing everything over may take when Run ends; default 20 s.
 	DrainTimeout time.Duration

@@ -25,8 +25,8 @@ type Config struct {
 	ElectionTimeout time.Duration // the store's; default 1 s, etcd's own
 	StopBudget      time.Duration // how long runners may take to stop; default 1 s
 	// Slack is what is left between the end of a lost node's runners and the start of the next ones; default 0.3 s. It
-	// has to cover what a virtual machine's clock may miss while the machine is paused. Less than 0: what this node
-	// holds is taken over only when its leases have expired, and it takes nothing sooner.
+	// has to cover what a virtual machine's clock may miss while the machine is paused, and needs a TTL of at least
+	// TTLForSlack. Less than 0: what this node holds is taken over only when its leases have expired.
 	Slack        time.Duration
 	DrainTimeout time.Duration // how long to hand off when leaving; default 20 s
 

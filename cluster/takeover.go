@@ -132,6 +132,16 @@ func (t *timing) silence(slack time.Duration) time.Duration {
 	return (t.window+watchEvery)*(100+driftPercent)/100 + slack
 }
 
+// TTLForSlack returns the shortest Config.TTL under which a Config.Slack has its full effect; 0 if any TTL will do.
+// Under a shorter TTL the store deletes a lost node's claims before the slack is over.
+func TTLForSlack(slack time.Duration) time.Duration {
+	for ttl := time.Duration(0); ; ttl += max(time.Second, wholeSeconds(slack/1000)) {
+		if t := newTiming(ttl, time.Second, time.Second); t.silence(slack) <= t.claimTTL {
+			return ttl
+		}
+	}
+}
+
 // ward is the node that this one looks after.
 type ward struct {
 	term   TermID
@@ -143,11 +153,12 @@ type ward struct {
 	asked  Instant   // when that was last confirmed
 }
 
-// lookAfterWard asks about the next node in order of id. When that is over, the one after it is next, so several that
+// lookAfterWard asks about the next node in order of id that allows an early takeover, whether or not this one does.
+// When that is over, the one after it is next, so several that
 // are lost together are found one after the other.
 func (l *Loop) lookAfterWard(now Instant) {
-	w, p := &l.ward, l.view.after(l.cfg.Self.ID)
-	if l.cfg.Slack < 0 || w.busy || p == nil || p.Silence == 0 || !l.AllRead(FormOver) {
+	w, p := &l.ward, l.view.wardOf(l.cfg.Self.ID)
+	if w.busy || p == nil || !l.AllRead(FormOver) {
 		return
 	}
 	if w.term != p.Term {
@@ -225,15 +236,17 @@ func (l *Loop) endWard(p *peer, leases []LeaseID, silent time.Duration) {
 	})
 }
 
-// after returns the node that comes after another in order of id, the first after the last; nil when there is only one.
-func (v *view) after(id string) *peer {
+// wardOf returns the first node that allows an early takeover after node id, in cyclic order of id; nil if no other
+// node does.
+func (v *view) wardOf(id string) (ward *peer) {
 	for _, p := range v.members {
-		if p.id > id {
+		switch {
+		case p.Silence == 0 || p.id == id:
+		case p.id > id:
 			return p
+		case ward == nil:
+			ward = p
 		}
 	}
-	if len(v.members) == 0 || v.members[0].id == id {
-		return nil
-	}
-	return v.members[0]
+	return ward
 }

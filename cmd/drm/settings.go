@@ -16,6 +16,7 @@ import (
 
 const (
 	defaultListen = "127.0.0.1:7376"
+	defaultTTL    = 8 * time.Second
 	// defaultBacklog is half of what trim/topics keeps by default: publishers are to wait before anything is deleted
 	// that is needed.
 	defaultBacklog = 50_000
@@ -84,7 +85,7 @@ func (s *settings) define(f *pflag.FlagSet) {
 	s.portSettings.define(f)
 	f.Var(&s.hosts, "allow-host", "further Host names that HTTP requests may name, with commas between them")
 	f.StringVar(&s.debugListen, "debug-listen", "", "where to serve pprof, on a loopback address (default: nowhere)")
-	f.DurationVar(&s.ttl, "ttl", 8*time.Second, "how long etcd keeps what a lost machine held, see --takeover; raised to what etcd's election timeout allows")
+	f.DurationVar(&s.ttl, "ttl", defaultTTL, "how long etcd keeps what a lost machine held, see --takeover; raised to what etcd's election timeout allows")
 	s.takeover = takeoverEarly
 	f.Var(oneOf(&s.takeover, takeoverEarly, takeoverExpiry), "takeover", "when others take over from this node if its machine is lost: early, once it must have let go, after two thirds of --ttl; or at the expiry of what it held in etcd")
 	f.DurationVar(&s.takeoverSlack, "takeover-slack", 300*time.Millisecond, "what early leaves between the end here and the start elsewhere: more than the clock of a virtual machine loses when that is paused")
@@ -125,6 +126,10 @@ func (s *settings) complete() error {
 	}
 	if s.ttl < 0 || s.ttl > time.Hour {
 		return fmt.Errorf("--ttl is %v; it must be positive and at most 1h", s.ttl)
+	}
+	if need := cluster.TTLForSlack(s.slack()); need > cmp.Or(s.ttl, defaultTTL) {
+		return fmt.Errorf("--takeover-slack %v needs --ttl %v or more: with less, etcd frees a lost machine's resources before the slack is over",
+			s.takeoverSlack, need)
 	}
 	if !s.flags.Changed(drainTimeoutFlag) && inDocker() {
 		s.drainTimeout = dockerDrain
