@@ -23,9 +23,9 @@ func newDrain(p process) *cobra.Command {
 		Long: "Move everything from a node to others, and give it nothing more until drm uncordon. The node lives on; what nobody else\n" +
 			"can take runs on there until somebody can.\n\n" +
 			"The command returns once all is done: the node has said that it asks for nothing more and holds no claim, each\n" +
-			"resource that it held is claimed by another live node (or was removed), and for 2 s their new holders have noted no trouble\n" +
-			"with them. What was in trouble before need not be well. Interrupting it, or its deadline, doesn't end the drain; to see how\n" +
-			"it goes on, give the same command again.",
+			"resource that it held is claimed by another live node (or was removed), and for 2 s their new holders have renewed their\n" +
+			"leases and noted no trouble with them. What was in trouble before need not be well. Interrupting it, or its deadline, doesn't\n" +
+			"end the drain; to see how it goes on, give the same command again.",
 		Example: "  drm drain a --reason 'new kernel' --deadline 5m && ssh a reboot",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -141,13 +141,11 @@ func (d *drain) follow(ctx context.Context, s *cluster.Snapshot) (more bool, err
 	}
 	d.survey(s, d.node, now)
 	well := false
-	if !d.settled.IsZero() && (len(d.held) == 0 || now.Sub(d.settled) >= wellAfter) && now.Sub(d.looked) >= time.Second {
-		troubles, err := d.troubles(ctx, slices.Collect(maps.Keys(d.held)))
-		if err != nil {
+	if !d.settled.IsZero() && now.Sub(d.looked) >= time.Second {
+		d.looked = now
+		if well, err = d.checkHolders(ctx, s, now); err != nil {
 			return false, err
 		}
-		d.looked = now
-		well = d.judge(troubles)
 	}
 	if text := d.text(d.node); text != d.said {
 		d.said = text
@@ -157,6 +155,41 @@ func (d *drain) follow(ctx context.Context, s *cluster.Snapshot) (more bool, err
 	}
 	d.screen.refresh()
 	return !well, nil
+}
+
+// checkHolders reports whether the new holders have renewed their leases, and noted no new trouble, for wellAfter. A
+// claim alone proves nothing: a lost machine is handed resources until its loss is noticed.
+func (d *drain) checkHolders(ctx context.Context, s *cluster.Snapshot, now time.Time) (well bool, err error) {
+	if d.silent, err = d.silentNodes(ctx, s, slices.Sorted(maps.Keys(d.on))); err != nil {
+		return false, err
+	}
+	if len(d.silent) > 0 {
+		d.settled = now
+	}
+	if len(d.held) > 0 && now.Sub(d.settled) < wellAfter {
+		return false, nil
+	}
+	troubles, err := d.troubles(ctx, slices.Collect(maps.Keys(d.held)))
+	return err == nil && d.judge(troubles), err
+}
+
+// silentNodes returns those of nodes that are not known to have renewed their lease within the last second.
+func (d *drain) silentNodes(ctx context.Context, s *cluster.Snapshot, nodes []string) (silent []string, err error) {
+	leases := make([]cluster.LeaseID, len(nodes))
+	for i, id := range nodes {
+		node, _ := s.Node(id)
+		leases[i] = node.Term.Lease(0)
+	}
+	answer, err := d.store.Silence(ctx, leases)
+	if errors.Is(err, cluster.ErrRefused) {
+		return nil, err
+	}
+	for i, id := range nodes {
+		if err != nil || answer.Leases[i] != 0 {
+			silent = append(silent, id)
+		}
+	}
+	return silent, nil
 }
 
 // conclude says what was done.

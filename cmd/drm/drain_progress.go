@@ -31,6 +31,7 @@ type progress struct {
 	heard    bool                   // the node has said that nothing more comes to it
 	sick     map[cluster.Key]string // with what new holders have had trouble that the node had not, when last asked
 	ill      int                    // with how much they have, as the node had
+	silent   []string               // new holders that had not renewed their leases, when last asked
 	surveyed time.Time
 	settled  time.Time // since when everything has been elsewhere; zero: it is not
 	looked   time.Time // when troubles were last read
@@ -79,7 +80,7 @@ func (p *progress) survey(s *cluster.Snapshot, node string, now time.Time) {
 		p.settled = time.Time{}
 		return
 	case p.settled.IsZero():
-		p.settled, p.sick = now, nil
+		p.settled, p.sick, p.silent = now, nil, nil
 	}
 	maps.Copy(p.left, p.sick)
 }
@@ -88,9 +89,11 @@ func (p *progress) survey(s *cluster.Snapshot, node string, now time.Time) {
 func (p *progress) judge(troubles map[cluster.Key]cluster.Status) bool {
 	p.ill, p.sick = 0, map[cluster.Key]string{}
 	for k, t := range troubles {
-		if _, before := p.before[k]; before {
+		switch _, before := p.before[k]; {
+		case t.State == "done":
+		case before:
 			p.ill++
-		} else {
+		default:
 			p.sick[k] = fmt.Sprintf("in trouble on %s: %s: %s", t.Node, t.State, t.Error)
 		}
 	}
@@ -127,6 +130,8 @@ func (p *progress) text(node string) string {
 	switch {
 	case p.here == 0 && !p.heard:
 		parts = append(parts, "waiting for the node to say that nothing more comes to it")
+	case !p.settled.IsZero() && len(p.silent) > 0:
+		parts = append(parts, "no recent lease renewal from "+strings.Join(p.silent, ", "))
 	case !p.settled.IsZero() && len(p.left) > 0:
 		some := slices.MinFunc(slices.Collect(maps.Keys(p.left)), cluster.Key.Compare)
 		parts = append(parts, fmt.Sprintf("%d in trouble there, such as %s: %s", len(p.left), some, plain(p.left[some])))
