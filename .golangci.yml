@@ -66,6 +66,7 @@ linters:
             - github.com/drm-cluster/drm/internal/callback$
             - github.com/drm-cluster/drm/internal/memo$
             - github.com/drm-cluster/drm/internal/scan$
+            - github.com/drm-cluster/drm/internal/times$
             - github.com/cespare/xxhash/v2$
             - github.com/drm-cluster/drm/internal/text$ # specs are read as people save them
         the-plan-is-pure: # no clock, no chance, no input: the same view gives every node the same plan

@@ -47,7 +47,7 @@ type Node struct {
 	loop     atomic.Pointer[cluster.Loop]
 	running  atomic.Bool
 	over     sync.WaitGroup // Run
-	locks    locks
+	locker   *cluster.Locker
 }
 
 // ErrClosed is returned by the methods of a Node that was closed.
@@ -87,6 +87,7 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 	}
 	n.log = n.log.With("node", n.o.ID)
 	counts.Name(n.o.ID)
+	n.locker = n.newLocker()
 	n.parts.Node, n.parts.Log = n.o.ID, n.log
 	n.parts.Book = state.New(n.store, state.Options{Wrote: counts.Wrote, Opened: n.parts.Need, Log: n.log})
 	if n.parts.Store != nil {
@@ -110,7 +111,7 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 func (n *Node) connect(ctx context.Context) error {
 	if n.host.Memory != nil {
 		n.store, n.clock, n.close = n.host.Memory, n.host.Clock, func() error { return nil }
-		n.guard = func() func(cluster.Guarded) { return n.host.Guard }
+		n.guard = func() func(cluster.Guarded) { return nil }
 		return nil
 	}
 	cfg, err := n.o.etcd()
@@ -145,8 +146,8 @@ func (n *Node) connect(ctx context.Context) error {
 	n.store, n.parts.Store, n.parts.Endpoints = store, store, cfg.Endpoints
 	n.clock, n.close = lease.Boottime, store.Close
 	n.guard = func() func(cluster.Guarded) {
-		if n.host.Guard != nil {
-			return n.host.Guard
+		if n.host.NewGuard != nil {
+			return n.host.NewGuard()
 		}
 		return supervisor(cfg, seen.seen(), n.log)
 	}
@@ -220,8 +221,9 @@ func (n *Node) HandleFunc(kind string, hold func(ctx context.Context, r *Resourc
 	n.Handle(kind, HandlerFunc(hold))
 }
 
-// Close ends what the node does. While Run goes on, everything is stopped at once and Run returns: to hand over what is
-// held, end Run's ctx instead.
+// Close ends what the node does. The contexts of all handlers and locks end at once, and Close waits until their
+// functions have returned before it releases anything, so none of them may call it. Run returns too: to hand over what
+// is held, end Run's ctx instead.
 func (n *Node) Close() error {
 	n.ending.Lock()
 	first := !n.isClosed()
@@ -229,12 +231,12 @@ func (n *Node) Close() error {
 		close(n.closed)
 	}
 	n.ending.Unlock()
+	n.locker.Close()
 	n.over.Wait()
 	if !first {
 		return nil
 	}
 	defer n.logQueue.Flush()
-	n.locks.end(n)
 	if n.name != nil {
 		n.name()
 	}
@@ -244,6 +246,10 @@ func (n *Node) Close() error {
 	n.forgotten()
 	return n.close()
 }
+
+// outlivesNaps reports whether the process goes on after it was paused for longer than its leases are trusted. A
+// supervised process is ended instead.
+func (n *Node) outlivesNaps() bool { return n.host.NewGuard == nil && !supervised() }
 
 func (n *Node) isClosed() bool {
 	select {

@@ -85,7 +85,7 @@ func (n *Node) newLoop(lines *logs.Events) (*cluster.Loop, error) {
 	loop, err := cluster.New(cluster.Config{
 		Self: self, Store: n.history.Watching(n.store), Runners: n.handlers, Clock: n.clock, Reads: []string{events.Form},
 		TTL: n.o.TTL, Slack: n.o.TakeoverSlack, DrainTimeout: n.o.DrainTimeout, Abort: n.closed, Judge: judge,
-		ClaimsPerLease: onLease, Guard: n.guard(), Exit: n.exit, OutliveNaps: n.host.Guard == nil && !supervised(),
+		ClaimsPerLease: onLease, Guard: n.guard(), Exit: n.exit, OutliveNaps: n.outlivesNaps(),
 		Begin: n.parts.Begin,
 		Observe: func(e cluster.Event) {
 			for _, told := range watch {

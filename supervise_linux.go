@@ -6,7 +6,6 @@ import (
 	"flag"
 	"log/slog"
 	"os"
-	"sync/atomic"
 	"syscall"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -15,10 +14,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-var (
-	guard   *supervise.Pipe // of this process, if it is a worker
-	guarded atomic.Int32    // numbers given to who uses it
-)
+// guard is the pipe to the supervisor, if this process is a worker.
+var guard *supervise.Pipe
 
 // superviseThis does what Supervise says, and returns why it doesn't.
 func superviseThis() (why string) {
@@ -70,7 +67,7 @@ func supervisor(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) f
 	if guard == nil {
 		return nil
 	}
-	mine := guard.Node(int(guarded.Add(1)))
+	mine := guard.Next()
 	way, err := supervise.ReachOf(cfg, roots)
 	if err == nil {
 		err = mine.Reach(way)

@@ -35,6 +35,7 @@
 //	trouble.go   what becomes of a resource that fails
 //	outcome.go   how "done" and permanent failures are recorded
 //	trial.go     whether that is the fault of its node
+//	lock.go      named locks, on the same leases and trust; lockqueue.go has their queue
 //	inspect.go   what a node tells: events, gauges, answers
 //	snapshot.go  the same view for programs that take no part
 //

@@ -70,6 +70,11 @@ func (c *Config) Validate() error {
 	if err := CheckID(c.Self.ID); err != nil {
 		return fmt.Errorf("configure node: %w", err)
 	}
+	c.setDefaults()
+	return nil
+}
+
+func (c *Config) setDefaults() {
 	if c.Self.Weight == 0 {
 		c.Self.Weight = StandardWeight
 	}
@@ -93,7 +98,6 @@ func (c *Config) Validate() error {
 	if c.Exit == nil {
 		c.Exit = func(err error) { panic(err) }
 	}
-	return nil
 }
 
 func orDefault(d *time.Duration, standard time.Duration) {

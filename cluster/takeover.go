@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 )
 
@@ -135,11 +136,15 @@ func (t *timing) silence(slack time.Duration) time.Duration {
 // TTLForSlack returns the shortest Config.TTL under which a Config.Slack has its full effect; 0 if any TTL will do.
 // Under a shorter TTL the store deletes a lost node's claims before the slack is over.
 func TTLForSlack(slack time.Duration) time.Duration {
-	for ttl := time.Duration(0); ; ttl += max(time.Second, wholeSeconds(slack/1000)) {
-		if t := newTiming(ttl, time.Second, time.Second); t.silence(slack) <= t.claimTTL {
-			return ttl
-		}
-	}
+	return shortestTTL(func(t timing) bool { return t.silence(slack) <= t.claimTTL })
+}
+
+// shortestTTL returns the shortest TTL, in whole seconds, whose timing is enough under etcd's default election timeout.
+func shortestTTL(enough func(timing) bool) time.Duration {
+	const most = 1 << 24 // seconds; the arithmetic of a longer TTL overflows
+	return time.Second * time.Duration(sort.Search(most, func(seconds int) bool {
+		return enough(newTiming(time.Duration(seconds)*time.Second, time.Second, time.Second))
+	}))
 }
 
 // ward is the node that this one looks after.

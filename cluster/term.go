@@ -28,6 +28,8 @@ type term struct {
 	timing timing
 	ctx    context.Context // ends with the term; every lease's and so every runner's context derives from it
 	cancel context.CancelCauseFunc
+	// ofLocks marks the term of a Locker. It has no loop, view or node key, and a lease without a runner is a waiter's.
+	ofLocks bool
 
 	leases   atomic.Pointer[[]*lease] // replaced, never changed, by the loop; leases[0] is the node lease
 	index    map[LeaseID]*lease       // the same, for the loop

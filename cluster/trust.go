@@ -193,6 +193,9 @@ func (t *term) spares(l *lease, now Instant) bool {
 }
 
 func (t *term) notUseful(now Instant) error {
+	if t.ofLocks {
+		return nil
+	}
 	if age := now.Sub(Instant(t.tick.Load())); age > t.timing.usefulFor {
 		return fmt.Errorf("renew leases: the loop has not turned for %v", age.Round(time.Millisecond))
 	}
@@ -225,7 +228,7 @@ func (t *term) watchdog() {
 				}
 			}
 			if n := l.runners.Load(); n > 0 && now >= t.lastMoment(l) {
-				t.cfg.Exit(fmt.Errorf("hold resources: %d runners on lease %s did not return within the stop budget of %v",
+				t.cfg.Exit(fmt.Errorf("%d runners on lease %s did not return within the stop budget of %v",
 					n, l.id, t.timing.stop))
 			}
 		}
@@ -298,7 +301,7 @@ func (t *term) tellSupervisor() {
 	numbers := make([]int, 0, len(t.all()))
 	for _, l := range t.all() {
 		numbers = append(numbers, int(l.id&0xffff))
-		if (l.runners.Load() > 0 || !l.lost.Load()) && (g.Deadline == 0 || l.deadline() < g.Deadline) {
+		if (l.runners.Load() > 0 || !l.lost.Load() && !t.ofLocks) && (g.Deadline == 0 || l.deadline() < g.Deadline) {
 			g.Deadline = l.deadline()
 		}
 	}

@@ -68,7 +68,7 @@ func (c *Cluster) start(self cluster.Node, kind string) error {
 		return err
 	}
 	n := &node{id: self.ID, store: store, ended: make(chan struct{})}
-	host := &parts.Host{Etcd: &cfg, Guard: n.guarded, Observe: c.observe}
+	host := &parts.Host{Etcd: &cfg, NewGuard: func() func(cluster.Guarded) { return n.guarded }, Observe: c.observe}
 	host.Opened = func(used *lease.Store, _ *slog.Logger) { n.used = used }
 	ctx, leave := context.WithCancel(host.In(context.Background()))
 	n.leave = leave

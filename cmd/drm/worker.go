@@ -94,7 +94,7 @@ func (w *worker) open(guard *supervise.Pipe) error {
 	cfg.TendEvery = tendEvery
 	w.limitFiles(cfg)
 	host := &parts.Host{
-		Etcd: &cfg, Guard: guard.Tell, Exit: w.exit, Access: w.access, Dev: w.dev, Routes: []served.Route{w.conditionRoute()},
+		Etcd: &cfg, NewGuard: func() func(cluster.Guarded) { return guard.Next().Tell }, Exit: w.exit, Access: w.access, Dev: w.dev, Routes: []served.Route{w.conditionRoute()},
 		Observe: w.garbage.observe,
 		Opened:  func(store *lease.Store, log *slog.Logger) { w.store, w.log = store, log },
 	}

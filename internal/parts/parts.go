@@ -74,8 +74,9 @@ type Host struct {
 	// Memory is the store of a test, instead of etcd, and Clock its time.
 	Memory Store
 	Clock  func() cluster.Instant
-	// Guard, Exit and Observe are those of a cluster.Config.
-	Guard   func(cluster.Guarded)
+	// NewGuard returns a cluster.Config.Guard, a separate one each time.
+	NewGuard func() func(cluster.Guarded)
+	// Exit and Observe are those of a cluster.Config.
 	Exit    func(error)
 	Observe func(cluster.Event)
 	// Access decides who may do what over HTTP; nil: everybody everything.

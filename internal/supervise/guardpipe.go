@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -27,6 +28,7 @@ type guardLine struct {
 type Pipe struct {
 	conn syscall.RawConn
 	of   int
+	last *atomic.Int32 // the highest number that Next has given out
 }
 
 // OpenPipe takes the pipe that the supervisor left open under fd.
@@ -39,11 +41,11 @@ func OpenPipe(fd int) (*Pipe, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open pipe to the supervisor: %w", err)
 	}
-	return &Pipe{conn: conn}, nil
+	return &Pipe{conn: conn, last: new(atomic.Int32)}, nil
 }
 
-// Node returns what another node of the same process is to use.
-func (w *Pipe) Node(n int) *Pipe { return &Pipe{w.conn, n} }
+// Next returns a separate channel on the same pipe, for one more node or term of locks.
+func (w *Pipe) Next() *Pipe { return &Pipe{w.conn, int(w.last.Add(1)), w.last} }
 
 // Tell sends what the supervisor must know. It never blocks, and a line that the pipe has no room for is left out:
 // the pipe is full only when the supervisor has been stopped for minutes, and the next renewal says it all again.

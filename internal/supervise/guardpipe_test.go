@@ -61,7 +61,7 @@ func TestReachGoesByThePipe(t *testing.T) {
 	want := Reach{Endpoints: []string{"https://etcd:2379"}, Password: "secret", Roots: bytes.Repeat([]byte("root"), 5000)}
 	writer.Tell(cluster.Guarded{Term: 7, Named: 1, Deadline: 1})
 	said := make(chan error, 1)
-	go func() { said <- writer.Node(1).Reach(want) }()
+	go func() { said <- writer.Next().Reach(want) }()
 	for n := 0; len(said) == 0; n++ {
 		writer.Tell(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
 		reader.latest()

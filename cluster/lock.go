@@ -1,0 +1,303 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/times"
+)
+
+// A lock is a queue of keys, and the oldest key holds it (lockqueue.go). Each attempt to take a lock puts its key on a
+// lease of its own, and releases it by revoking that lease. So a put that arrives late fails, and a release that doesn't
+// get through affects no other lock. The leases belong to a term, which renews them, ends trust in them and reports
+// their deadline to the supervisor exactly as for claims.
+
+// LockerConfig configures a Locker. Node, Store, Follow and Clock are required.
+type LockerConfig struct {
+	Node  string // shown as holder or waiter
+	Store Store
+	// Follow lists the keys whose paths begin with below and then delivers their changes, as Store.Follow does for the
+	// control range.
+	Follow func(ctx context.Context, below string, out chan<- Batch) error
+
+	// Clock, TTL, Slack, Exit and OutliveNaps are as in Config.
+	Clock       func() Instant
+	TTL, Slack  time.Duration
+	Exit        func(error)
+	OutliveNaps bool
+	// NewGuard returns a Config.Guard that nobody else uses, or nil if there is no supervisor. It may be nil itself.
+	NewGuard func() func(Guarded)
+	// Retrying is called when a call of Lock queues again for the first time, with the reason. It may be nil.
+	Retrying func(name string, err error)
+}
+
+// ErrLockerClosed is returned by Lock once Close was called.
+var ErrLockerClosed = errors.New("the locker is closed")
+
+// releaseGrace is how long Lock waits for its release once its context has ended. The release goes on after that.
+const releaseGrace = 100 * time.Millisecond
+
+// Locker takes named locks for one process, which need not be a node. Its methods may be called concurrently.
+type Locker struct {
+	LockerConfig
+	termConfig Config
+
+	closing   context.Context // ends when Close is called
+	close     context.CancelCauseFunc
+	releasing context.Context // ends when Close gives up on releases
+	abandon   context.CancelFunc
+	calls     sync.WaitGroup // of Lock
+	releases  sync.WaitGroup
+	opening   chan struct{} // a semaphore: one caller at a time begins a term
+
+	mu          sync.Mutex // also guards the leases of all terms
+	current     *lockTerm  // that new attempts use; nil: they begin one
+	spareGuards []func(Guarded)
+}
+
+// lockTerm is a term whose leases carry lock keys. It ends when it is not current and no attempt uses it.
+type lockTerm struct {
+	*term
+	attempts int
+}
+
+// NewLocker returns a Locker. It makes no request before the first Lock. Close must be called.
+func NewLocker(cfg LockerConfig) *Locker {
+	k := &Locker{LockerConfig: cfg, opening: make(chan struct{}, 1)}
+	c := &k.termConfig
+	*c = Config{Store: cfg.Store, Clock: cfg.Clock, TTL: cfg.TTL, Slack: cfg.Slack, Exit: cfg.Exit, OutliveNaps: cfg.OutliveNaps}
+	c.setDefaults()
+	// A lock falls free when its lease expires, so the TTL must cover the slack.
+	c.TTL = max(c.TTL, shortestTTL(func(t timing) bool { return t.silence(c.Slack) <= t.ttl }))
+	k.closing, k.close = context.WithCancelCause(context.Background())
+	k.releasing, k.abandon = context.WithCancel(context.Background())
+	return k
+}
+
+// Lock waits for its turn at the lock name, calls f, releases the lock, and returns the error of f. A waiter that
+// loses its place, as in an outage of the store, queues again. Lock returns without calling f only when ctx ends, the
+// Locker is closed, or the store refuses the request.
+//
+// held ends with the right to the lock, and its Err asks the clock, like that of Claim.Held. f must then return within
+// the stop budget, or the process is ended. epoch grows from holder to holder.
+func (k *Locker) Lock(ctx context.Context, name string, f func(held context.Context, epoch int64) error) error {
+	if err := k.enterCall(); err != nil {
+		return err
+	}
+	defer k.calls.Done()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(k.closing, func() { cancel(ErrLockerClosed) })()
+	for failures := 0; ctx.Err() == nil; failures++ {
+		called, err := k.attempt(ctx, name, f)
+		if called || errors.Is(err, ErrRefused) {
+			return err
+		}
+		if failures == 0 && k.Retrying != nil && ctx.Err() == nil && k.closing.Err() == nil {
+			k.Retrying(name, err)
+		}
+		_ = times.Pause(ctx, rejoinPause(failures)/4) // the loop looks at ctx
+	}
+	return context.Cause(ctx)
+}
+
+func (k *Locker) enterCall() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.closing.Err() != nil {
+		return ErrLockerClosed
+	}
+	k.calls.Add(1)
+	return nil
+}
+
+// attempt queues once, on a new lease, and calls f if its turn comes.
+func (k *Locker) attempt(ctx context.Context, name string, f func(context.Context, int64) error) (called bool, err error) {
+	t, l, err := k.grantLease(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer k.release(ctx, t, l)
+	defer context.AfterFunc(k.closing, func() { l.lose(ErrLockerClosed) })()
+	q := newLockQueue(k, t.term, l, name)
+	defer q.stopFollowing()
+	if err := q.awaitTurn(ctx); err != nil {
+		return false, err
+	}
+	r := &run{term: t.term, lease: l}
+	r.held = heldContext{l.ctx, r}
+	// From here on the watchdog and the supervisor end the process if f outlives the lease's trust.
+	l.runners.Add(1)
+	defer l.runners.Add(-1)
+	t.tellSupervisor()
+	if r.held.Err() != nil { // the process was paused since its turn came
+		return false, context.Cause(l.ctx)
+	}
+	if ctx.Err() != nil {
+		return false, context.Cause(ctx)
+	}
+	return true, f(&r.held, q.epoch)
+}
+
+// grantLease returns a new lease that is being renewed, and its term. The caller must release it.
+func (k *Locker) grantLease(ctx context.Context) (*lockTerm, *lease, error) {
+	select {
+	case k.opening <- struct{}{}:
+	case <-ctx.Done():
+		return nil, nil, context.Cause(ctx)
+	}
+	t, id := k.reserveLease()
+	if t == nil {
+		defer func() { <-k.opening }()
+		return k.beginTerm(ctx)
+	}
+	<-k.opening
+	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl/2)
+	defer cancel()
+	l, err := t.grant(ctx, id)
+	if err != nil {
+		k.endAttempt(t, nil) // a lease that was granted after all has no key, and expires
+		return nil, nil, err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	t.add(l)
+	return t, l, nil
+}
+
+// reserveLease counts an attempt on the current term and reserves a lease id for it. It returns a nil term if there is
+// no current one.
+func (k *Locker) reserveLease() (*lockTerm, LeaseID) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	t := k.current
+	if t == nil {
+		return nil, 0
+	}
+	t.attempts++
+	id, _ := t.reserveID() // the current term has one left
+	if t.reserved.Load() == maxLeases {
+		k.current = nil
+	}
+	return t, id
+}
+
+// beginTerm begins a term, makes it the current one, and returns it with its first lease.
+func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
+	cfg := k.termConfig
+	cfg.Guard = k.takeGuard()
+	t := &lockTerm{term: newTerm(&cfg, nil), attempts: 1}
+	t.ofLocks = true
+	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl)
+	defer cancel()
+	l, timing, err := t.grantNode(ctx)
+	if err != nil {
+		k.endAttempt(t, nil)
+		return nil, nil, err
+	}
+	timing.claimTTL = timing.ttl // no node key has to expire first
+	t.begin(l, timing)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.current = t
+	return t, l, nil
+}
+
+// takeGuard returns a guard for a new term. Guards are reused, because a supervisor opens a connection for each.
+func (k *Locker) takeGuard() (guard func(Guarded)) {
+	k.mu.Lock()
+	if last := len(k.spareGuards) - 1; last >= 0 {
+		guard, k.spareGuards = k.spareGuards[last], k.spareGuards[:last]
+	}
+	k.mu.Unlock()
+	if guard == nil && k.NewGuard != nil {
+		guard = k.NewGuard()
+	}
+	if guard == nil {
+		return k.termConfig.Guard
+	}
+	return guard
+}
+
+// release stops renewing a lease on which nothing runs any more, and revokes it. It waits for that for up to the stop
+// budget, or for releaseGrace once ctx has ended; the revocation then goes on in the background.
+func (k *Locker) release(ctx context.Context, t *lockTerm, l *lease) {
+	l.lose(errRetired)
+	t.tellSupervisor()
+	released := make(chan struct{})
+	k.releases.Go(func() {
+		defer close(released)
+		ctx, cancel := context.WithTimeout(k.releasing, t.timing.ttl) // by then it has expired
+		defer cancel()
+		for ctx.Err() == nil && k.revoke(ctx, t, l) != nil {
+			_ = times.Pause(ctx, retryPause) // the loop looks at ctx
+		}
+		k.endAttempt(t, l)
+	})
+	waiting, cancel := context.WithTimeout(ctx, t.timing.stop)
+	defer cancel()
+	select {
+	case <-released:
+		return
+	case <-waiting.Done():
+	}
+	select {
+	case <-released:
+	case <-time.After(releaseGrace):
+	}
+}
+
+func (k *Locker) revoke(ctx context.Context, t *lockTerm, l *lease) error {
+	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl/4)
+	defer cancel()
+	return k.Store.Revoke(ctx, l.id)
+}
+
+// endAttempt removes an attempt and its lease, if it got one, from a term. If the lease lost its trust, later attempts
+// begin a new term, which asks the store for its election timeout again.
+func (k *Locker) endAttempt(t *lockTerm, l *lease) {
+	k.mu.Lock()
+	if l != nil {
+		t.remove(l)
+		if k.current == t && errors.Is(context.Cause(l.ctx), ErrTrustEnded) {
+			k.current = nil
+		}
+	}
+	t.attempts--
+	unused := t.attempts == 0 && k.current != t
+	k.mu.Unlock()
+	if unused {
+		k.endTerm(t)
+	}
+}
+
+// endTerm joins the goroutines of a term that has no leases left.
+func (k *Locker) endTerm(t *lockTerm) {
+	close(t.renewal)
+	t.cancel(errTermOver)
+	_ = t.end(t.ctx) // it has nothing to revoke
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.spareGuards = append(k.spareGuards, t.cfg.Guard)
+}
+
+// Close ends the right to every lock, waits until all calls of Lock have returned, and then waits for up to the stop
+// budget for their releases. A lock is never released while its function runs.
+func (k *Locker) Close() {
+	k.mu.Lock()
+	k.close(ErrLockerClosed)
+	k.mu.Unlock()
+	k.calls.Wait()
+	defer time.AfterFunc(k.termConfig.StopBudget, k.abandon).Stop()
+	k.releases.Wait()
+	k.abandon()
+	k.mu.Lock()
+	t := k.current
+	k.current = nil
+	k.mu.Unlock()
+	if t != nil {
+		k.endTerm(t)
+	}
+}

@@ -1,0 +1,195 @@
+package cluster
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/times"
+)
+
+// LocksRoot is what the paths of all lock keys begin with. Each holder and waiter has a key turns/<name>/<random>, and
+// the key that was created first holds the lock.
+const LocksRoot = "turns/"
+
+// LockValue is the value of a lock key.
+type LockValue struct {
+	Node string `json:"node"`
+	// Asked is when the key was queued, by its node's wall clock. A key that has it is the only one on its lease, and is
+	// released by revoking that lease.
+	Asked time.Time `json:"asked,omitzero"`
+}
+
+var errLockKeyDeleted = errors.New("the lock's key is gone")
+
+// lockQueue is one attempt's place in the queue of a lock.
+type lockQueue struct {
+	locker      *Locker
+	term        *term
+	lease       *lease
+	below, path string
+	epoch       int64 // the revision at which the key was created
+
+	following sync.WaitGroup
+	unfollow  context.CancelFunc
+	first     chan struct{} // closed when no key is ahead
+
+	// Owned by the goroutine that follows the queue, until first is closed.
+	ahead    map[string]Record // the older keys
+	previous Record            // the last key that has left the head of the queue
+	listed   map[string]bool   // by the listing under way; nil: there is none
+	listRev  int64
+	complete bool // a listing has been
+}
+
+func newLockQueue(k *Locker, t *term, l *lease, name string) *lockQueue {
+	below := LocksRoot + name + "/"
+	return &lockQueue{
+		locker: k, term: t, lease: l, below: below, path: below + rand.Text(),
+		unfollow: func() {}, first: make(chan struct{}), ahead: map[string]Record{},
+	}
+}
+
+// awaitTurn joins the queue and returns when the lock is this attempt's. The queue is followed until stopFollowing, so
+// that a holder loses its lease when its key is deleted.
+func (q *lockQueue) awaitTurn(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(q.lease.ctx, func() { cancel(context.Cause(q.lease.ctx)) })()
+	if err := q.putKey(ctx); err != nil {
+		return err
+	}
+	q.follow()
+	select {
+	case <-q.first:
+		return q.awaitPreviousHolder(ctx)
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// putKey creates the key. It repeats a request whose outcome is unknown.
+func (q *lockQueue) putKey(ctx context.Context) error {
+	value, err := json.Marshal(LockValue{Node: q.locker.Node, Asked: wallClock()})
+	if err != nil {
+		return fmt.Errorf("encode lock key: %w", err)
+	}
+	ops := []Op{{If: []Guard{{q.path, 0}}, Path: q.path, Value: value, Lease: q.lease.id}}
+	for {
+		request, cancel := context.WithTimeout(ctx, q.term.timing.ttl/4)
+		answer, err := q.locker.Store.Commit(request, ops)
+		cancel()
+		switch {
+		case err == nil && answer.Results[0].Done:
+			q.epoch = answer.Rev
+			return nil
+		case err == nil: // an earlier request has created it
+			q.epoch = answer.Results[0].Read[0].Rev
+			return nil
+		case errors.Is(err, ErrLeaseNotFound), errors.Is(err, ErrRefused), errors.Is(err, ErrRestored):
+			return err
+		}
+		if err := times.Pause(ctx, retryPause); err != nil {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// follow starts to follow the queue. The lease is lost when that fails, or shows that the key is gone.
+func (q *lockQueue) follow() {
+	ctx, cancel := context.WithCancel(q.lease.ctx)
+	q.unfollow = cancel
+	batches := make(chan Batch)
+	q.following.Go(func() {
+		defer close(batches)
+		if err := q.locker.Follow(ctx, q.below, batches); ctx.Err() == nil {
+			q.lease.lose(fmt.Errorf("follow the lock's queue: %w", err))
+		}
+	})
+	q.following.Go(func() {
+		waiting := true
+		for b := range batches {
+			q.fold(b)
+			if waiting && q.complete && len(q.ahead) == 0 {
+				waiting = false
+				close(q.first)
+			}
+		}
+	})
+}
+
+func (q *lockQueue) stopFollowing() {
+	q.unfollow()
+	q.following.Wait()
+}
+
+// fold takes in one batch. A key that a complete listing doesn't name was deleted, as happens across a compaction.
+func (q *lockQueue) fold(b Batch) {
+	if b.Listing && (q.listed == nil || b.Rev != q.listRev) {
+		q.listed, q.listRev = map[string]bool{}, b.Rev
+	}
+	for _, r := range b.Records {
+		if b.Listing {
+			q.listed[r.Path] = true
+		}
+		switch {
+		case r.Path == q.path && (r.Deleted || r.Created != q.epoch):
+			q.lease.lose(errLockKeyDeleted)
+		case r.Deleted || r.Created >= q.epoch:
+			q.removeAhead(r.Path)
+		case !q.complete: // no older key can appear later
+			q.ahead[r.Path] = r
+		}
+	}
+	if !b.Complete {
+		return
+	}
+	if !q.listed[q.path] {
+		q.lease.lose(errLockKeyDeleted)
+	}
+	for path := range q.ahead {
+		if !q.listed[path] {
+			q.removeAhead(path)
+		}
+	}
+	q.listed, q.complete = nil, true
+}
+
+// removeAhead takes a key out of those ahead, and remembers it if it was the oldest.
+func (q *lockQueue) removeAhead(path string) {
+	gone, wasAhead := q.ahead[path]
+	if !wasAhead {
+		return
+	}
+	delete(q.ahead, path)
+	for _, other := range q.ahead {
+		if other.Created < gone.Created {
+			return
+		}
+	}
+	q.previous = gone
+}
+
+// awaitPreviousHolder returns when the previous holder's lease is gone. It is gone already after a release or an
+// expiry. It outlasts a key that an operator has deleted, until the holder's function has returned.
+func (q *lockQueue) awaitPreviousHolder(ctx context.Context) error {
+	var value LockValue
+	if json.Unmarshal(q.previous.Value, &value) != nil || value.Asked.IsZero() {
+		return nil // there was none, or it is of a version whose locks share one lease
+	}
+	for pause := 5 * time.Millisecond; ; pause = min(2*pause, retryPause) {
+		request, cancel := context.WithTimeout(ctx, q.term.timing.ttl/4)
+		silence, err := q.locker.Store.Silence(request, []LeaseID{q.previous.Lease})
+		cancel()
+		if err == nil && silence.Leases[0] < 0 || errors.Is(err, ErrRefused) {
+			return nil
+		}
+		if err := times.Pause(ctx, pause); err != nil {
+			return context.Cause(ctx)
+		}
+	}
+}
