@@ -54,7 +54,8 @@ var (
 	// ErrRefused: the store took nothing of the request and says why (no space, no permission).
 	ErrRefused = errors.New("refused by the store")
 	// ErrRestored: the store is not the one it was: another cluster id, or a revision below one already
-	// seen. Every lease and view taken from it is void. Commit answers so until Follow is called again.
+	// seen. Every lease and view taken from it is void. If Follow is used, Commit answers so until Follow is
+	// called again.
 	ErrRestored = errors.New("the store was restored or replaced")
 )
 

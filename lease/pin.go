@@ -13,14 +13,16 @@ import (
 // snapshot may keep its id, but its revision falls, and a watch that waits for a later one waits in silence.
 //
 // A breach voids the era in which it was found: everything fails with ErrRestored until a Follow begins the
-// next era, because nothing that was learnt before may be acted on, and a listing is where a term starts.
+// next era, because nothing that was learnt before may be acted on, and a listing is where a term starts. A
+// store on which Follow was never called has no term, so there the next request begins the next era.
 // Headers of keepalives and status are never judged: a member that lags answers them with an older revision.
 type pin struct {
-	mu      sync.Mutex
-	era     *era
-	breach  error
-	cluster uint64
-	rev     int64
+	mu       sync.Mutex
+	era      *era
+	breach   error
+	cluster  uint64
+	rev      int64
+	followed bool // Follow has been called
 }
 
 // era is the time during which the pin held.
@@ -32,9 +34,8 @@ func newPin() *pin { return &pin{era: &era{voided: make(chan struct{})}} }
 
 // present returns the era that holds now, or why none does.
 func (p *pin) present() (*era, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.era, p.breach
+	m, err := p.mark()
+	return m.era, err
 }
 
 // mark is what was known when a request was sent.
@@ -47,10 +48,15 @@ type mark struct {
 func (p *pin) begin() *era {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.followed = true
+	p.replaceVoidedEra()
+	return p.era
+}
+
+func (p *pin) replaceVoidedEra() {
 	if p.breach != nil {
 		p.era, p.breach, p.cluster, p.rev = &era{voided: make(chan struct{})}, nil, 0, 0
 	}
-	return p.era
 }
 
 // mark is to be taken before a request is sent: answers may come out of order, so what is seen while it is on its
@@ -58,6 +64,9 @@ func (p *pin) begin() *era {
 func (p *pin) mark() (mark, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if !p.followed {
+		p.replaceVoidedEra()
+	}
 	return mark{p.era, p.rev}, p.breach
 }
 

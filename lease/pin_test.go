@@ -57,6 +57,7 @@ func TestARestoredStoreIsNoticed(t *testing.T) {
 func TestPin(t *testing.T) {
 	head := func(id uint64, rev int64) *pb.ResponseHeader { return &pb.ResponseHeader{ClusterId: id, Revision: rev} }
 	p := newPin()
+	p.begin()
 	early, _ := p.mark()
 	if err := p.check(early, head(7, 100)); err != nil {
 		t.Fatal(err)

@@ -60,8 +60,8 @@ func (s *Store) keysOf(r Range) keys {
 }
 
 // FollowRange lists a range and then delivers every later change, as Follow does with the control range. It ends with
-// cluster.ErrRestored when the store was restored or replaced, and can't begin again before Follow has: whoever
-// holds resources is to hear of it first. A listing tells nothing of keys that were deleted, nor of their order.
+// cluster.ErrRestored when the store was restored or replaced. If Follow is used on this store, it can't
+// begin again before Follow has: whoever holds resources is to hear of it first. A listing tells nothing of keys that were deleted, nor of their order.
 func (s *Store) FollowRange(ctx context.Context, r Range, out chan<- cluster.Batch) error {
 	era, err := s.pin.present()
 	if err != nil {
