@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/callback"
@@ -14,6 +15,10 @@ import (
 // ErrFenced says that this process may no longer act for a resource, or under a lock: another one has it, or may have
 // it by now.
 var ErrFenced = errors.New("fenced: another process may have it by now")
+
+// ErrUnknownOutcome says that Save got no answer from etcd: the next holder may or may not load the value. The error
+// also matches ErrFenced if the resource was lost meanwhile.
+var ErrUnknownOutcome = state.ErrUnknownOutcome
 
 // Permanent marks an error that no process can get past until the spec changes. Permanent(nil) is nil.
 func Permanent(err error) error { return cluster.Permanent(err) }
@@ -27,6 +32,7 @@ type Resource struct {
 	Epoch int64
 	Spec  json.RawMessage
 
+	run    context.Context // the ctx of Hold
 	held   context.Context // ends with the right to hold
 	report func(cluster.Condition)
 
@@ -47,10 +53,12 @@ func (r *Resource) Err() error {
 // savedDir keeps what programs save apart from what drm itself stores of a resource.
 const savedDir = "saved/"
 
-// Save keeps a value as JSON under a name for whoever holds the resource next, and returns when etcd has it. It is
-// ErrFenced once the resource is another's: then nothing was written. A ctx that was cancelled, as Hold's is when the
-// resource is to move, keeps nothing from being saved while Hold has not returned; a deadline does. A value may have up
-// to a megabyte.
+// Save keeps a value as JSON under a name for whoever holds the resource next, and returns when etcd has it. A value may
+// have up to a megabyte. Save returns ErrFenced once the resource is another's; nothing was written then, unless the
+// error also matches ErrUnknownOutcome.
+//
+// Save returns when ctx ends, with one exception, so that a handler can save as it stops: once the ctx of Hold has
+// ended, only a deadline of ctx counts.
 func (r *Resource) Save(ctx context.Context, name string, value any) error {
 	text, err := asJSON(value)
 	if err != nil {
@@ -59,30 +67,79 @@ func (r *Resource) Save(ctx context.Context, name string, value any) error {
 	return r.write(ctx, "save", state.Change{Name: savedDir + name, Value: text})
 }
 
+// saveGrace is how long Save still waits for etcd when its context was cancelled while Hold goes on.
+const saveGrace = 100 * time.Millisecond
+
 func (r *Resource) write(ctx context.Context, what string, changes ...state.Change) error {
 	if err := r.Err(); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
-	written := make(chan error, 1)
-	r.turn <- struct{}{}
-	go func() {
-		defer func() { <-r.turn }()
-		written <- r.page.Write(r.held, changes...) // not ctx: after one that was given up on, none can be told from it
-	}()
-	for over := ctx.Done(); ; {
+	ctx, cancel := r.writeContext(ctx)
+	defer cancel()
+	err := r.lockPage(ctx)
+	if err == nil {
+		written := make(chan error, 1)
+		go func() {
+			defer r.unlockPage()
+			// Not ctx: a write that was abandoned may still commit, so the page would refuse all later ones.
+			written <- r.page.Write(r.held, changes...)
+		}()
 		select {
-		case err := <-written:
-			if err != nil && (errors.Is(err, state.ErrFenced) || r.held.Err() != nil) {
-				return fmt.Errorf("%s: %s/%s: %w", what, r.Kind, r.ID, ErrFenced)
-			}
-			return err
-		case <-over:
-			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				return fmt.Errorf("%s: %s/%s: %w; it may still be done", what, r.Kind, r.ID, context.Cause(ctx))
-			}
-			over = nil // Hold is to end, and this is the last that it has to say
+		case err = <-written:
+		case <-ctx.Done():
+			err = fmt.Errorf("%w: %w", context.Cause(ctx), ErrUnknownOutcome)
 		}
 	}
+	switch {
+	case err == nil:
+		return nil
+	case !errors.Is(err, state.ErrFenced) && r.held.Err() == nil:
+	case errors.Is(err, ErrUnknownOutcome):
+		err = fmt.Errorf("%w; %w", ErrFenced, ErrUnknownOutcome)
+	default:
+		err = ErrFenced
+	}
+	return fmt.Errorf("%s: %s/%s: %w", what, r.Kind, r.ID, err)
+}
+
+// writeContext returns a context that ends when a caller with ctx stops waiting for a write, as Save describes.
+func (r *Resource) writeContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	waiting, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		select {
+		case <-waiting.Done():
+		case <-time.After(saveGrace):
+			if r.run.Err() == nil {
+				cancel(context.Cause(ctx))
+			}
+		}
+	})
+	bounded, release := waiting, context.CancelFunc(func() {})
+	if deadline, ok := ctx.Deadline(); ok {
+		bounded, release = context.WithDeadline(waiting, deadline)
+	}
+	return bounded, func() { stop(); release(); cancel(nil) }
+}
+
+// lockPage waits until nobody else uses the page, or until ctx ends.
+func (r *Resource) lockPage(ctx context.Context) error {
+	select {
+	case r.turn <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (r *Resource) unlockPage() { <-r.turn }
+
+// loadAll reads everything that is stored for the resource.
+func (r *Resource) loadAll(ctx context.Context) ([]state.Record, error) {
+	if err := r.lockPage(ctx); err != nil {
+		return nil, fmt.Errorf("load state of %s/%s: %w", r.Kind, r.ID, err)
+	}
+	defer r.unlockPage()
+	return r.page.Load(ctx)
 }
 
 // Load reads what a holder has saved under a name. If nothing was saved, into stays as it is and the error is nil.
@@ -90,9 +147,7 @@ func (r *Resource) Load(ctx context.Context, name string, into any) error {
 	if r.held == nil {
 		return fmt.Errorf("load: %w", r.Err())
 	}
-	r.turn <- struct{}{}
-	found, err := r.page.Load(ctx)
-	<-r.turn
+	found, err := r.loadAll(ctx)
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ func (r *runner) Check(spec json.RawMessage) error {
 func (r *runner) Run(ctx context.Context, c cluster.Claim) error {
 	resource := &Resource{
 		Kind: c.Key.Kind, ID: c.Key.ID, Epoch: c.Epoch, Spec: c.Spec,
-		held: c.Held, report: c.Report, page: r.node.parts.Book.Page(c), turn: make(chan struct{}, 1),
+		run: ctx, held: c.Held, report: c.Report, page: r.node.parts.Book.Page(c), turn: make(chan struct{}, 1),
 	}
 	defer resource.page.Close()
 	err := callback.Call("Hold", func() error { return r.handler.Hold(ctx, resource) })
@@ -49,9 +49,7 @@ func (r *runner) forget(resource *Resource) {
 	if err != nil || !spec[0].Deleted {
 		return // it is only paused
 	}
-	resource.turn <- struct{}{}
-	found, err := resource.page.Load(ctx)
-	<-resource.turn
+	found, err := resource.loadAll(ctx)
 	var gone []state.Change
 	for _, record := range found {
 		if strings.HasPrefix(record.Name, savedDir) && len(gone) < state.MaxChanges {

@@ -3,6 +3,7 @@ package state
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -108,7 +109,7 @@ func (b *Book) submit(ctx context.Context, w *write) (fence int64, err error) {
 	case v := <-w.answered:
 		return v.fence, v.err
 	case <-ctx.Done():
-		return 0, context.Cause(ctx)
+		return 0, fmt.Errorf("%w: %w", context.Cause(ctx), ErrUnknownOutcome)
 	}
 }
 

@@ -132,7 +132,7 @@ func (b *Book) sendUntilAnswered(ctx context.Context, group []*write) {
 		}
 	}
 	for _, w := range group {
-		w.answered <- verdict{err: ErrClosed}
+		w.answered <- w.failure(ErrClosed)
 	}
 }
 

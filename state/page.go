@@ -30,8 +30,11 @@ type Record struct {
 
 // Errors that a caller branches on.
 var (
-	// ErrFenced: the claim is not at this epoch any more, and nothing was written. The run is over.
+	// ErrFenced: the claim is not at this epoch any more, and the run is over. Nothing was written, unless the error
+	// matches ErrUnknownOutcome too.
 	ErrFenced = errors.New("the claim is not at this epoch any more")
+	// ErrUnknownOutcome: the write was sent and no answer came, so it may have been made.
+	ErrUnknownOutcome = errors.New("the write may or may not have been made")
 	// ErrUnsettled: it is not known whether an earlier write was made, which was given up on. Only a new run, under a
 	// new epoch, can write again.
 	ErrUnsettled = errors.New("an earlier write was given up on, and may still be made")

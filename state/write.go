@@ -68,7 +68,7 @@ func (w *write) judge(result cluster.Result, rev int64) (v verdict, ok bool) {
 	}
 	switch {
 	case claim.Deleted || claim.Rev != w.claim.Rev:
-		return verdict{err: ErrFenced}, true
+		return w.failure(ErrFenced), true
 	case fence.Rev == w.fence.Rev:
 		return verdict{fence: fence.Rev}, true // only an ask stands first, and it was taken back
 	case w.repeated && bytes.Equal(fence.Value, w.mark()):
@@ -77,4 +77,13 @@ func (w *write) judge(result cluster.Result, rev int64) (v verdict, ok bool) {
 	// Somebody has changed the fence by hand.
 	w.fence.Rev = fence.Rev
 	return verdict{}, false
+}
+
+// failure returns the verdict on a write that is given up because of err. If it was sent before without an answer, that
+// request may have made it.
+func (w *write) failure(err error) verdict {
+	if w.repeated {
+		err = fmt.Errorf("%w: %w", err, ErrUnknownOutcome)
+	}
+	return verdict{err: err}
 }
