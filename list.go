@@ -133,10 +133,7 @@ func (n *Node) served() api.Options {
 	o := api.Options{
 		Cluster: api.Cluster{
 			Stats: n.stats,
-			Info: func(ctx context.Context) (info cluster.ClusterInfo, err error) {
-				err = n.ask(func(l *cluster.Loop) error { info, err = l.Cluster(ctx); return err })
-				return info, err
-			},
+			Info:  n.clusterInfo,
 			Resource: func(ctx context.Context, key cluster.Key) (info cluster.ResourceInfo, known bool, err error) {
 				err = n.ask(func(l *cluster.Loop) error { info, known, err = l.Resource(ctx, key); return err })
 				return info, known, err
@@ -171,6 +168,11 @@ func (n *Node) served() api.Options {
 		}
 	}
 	return o
+}
+
+func (n *Node) clusterInfo(ctx context.Context) (info cluster.ClusterInfo, err error) {
+	err = n.ask(func(l *cluster.Loop) error { info, err = l.Cluster(ctx); return err })
+	return info, err
 }
 
 // ask asks the loop, if there is one.

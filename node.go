@@ -77,7 +77,10 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 	counts := metrics.New(metrics.Options{
 		Version: n.o.Version, Revision: program.Revision, Log: slog.New(n.logQueue), DroppedLogs: n.logQueue.Dropped,
 	})
-	n.parts = &parts.Parts{Version: n.o.Version, Metrics: counts, Stats: n.stats, Runners: func() map[string]cluster.Runner { return n.handlers }}
+	n.parts = &parts.Parts{
+		Version: n.o.Version, Metrics: counts, Stats: n.stats, Cluster: n.clusterInfo,
+		Runners: func() map[string]cluster.Runner { return n.handlers },
+	}
 	n.log = slog.New(counts.CountLogs(n.logQueue))
 	if err := n.connect(ctx); err != nil {
 		return nil, fmt.Errorf("open drm: %w", err)

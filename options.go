@@ -107,7 +107,7 @@ func (o *Options) etcd() (lease.Config, error) {
 // self is what the node says of itself.
 func (o *Options) self(life cluster.Life) cluster.Node {
 	return cluster.Node{
-		ID: o.ID, Version: o.Version, Zone: o.Zone, Labels: o.Labels, Capacity: o.Capacity, Weight: o.Weight,
+		ID: o.ID, Version: o.Version, Zone: o.Zone, Capacity: o.Capacity, Weight: o.Weight,
 		Address: o.Address, Life: life,
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -76,6 +77,9 @@ func (n *Node) newLoop(lines *logs.Events) (*cluster.Loop, error) {
 		watch = append(watch, n.host.Observe)
 	}
 	self := n.o.self(life)
+	self.Labels = map[string]string{}
+	maps.Copy(self.Labels, n.o.Labels)
+	maps.Copy(self.Labels, n.parts.Labels)
 	n.host.Access.Describe(&self)
 	onLease := 0
 	if n.parts.Store != nil {

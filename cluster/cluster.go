@@ -208,6 +208,10 @@ type Shared struct {
 	Prefers  map[string]string `json:"prefers"`                   // labels of nodes that are to have it as long as they have room
 }
 
+// ReceiveLabel is the label of nodes whose program takes messages with a callback. A spec whose sink has the type
+// "receive" requires it.
+const ReceiveLabel = "drm.receive"
+
 // ReadShared reads the shared fields of a spec, leniently: what else the spec says is for its kind to judge.
 // The error says what to mend.
 func ReadShared(spec []byte) (Shared, error) {
@@ -234,7 +238,7 @@ func ReadShared(spec []byte) (Shared, error) {
 // sharesNothing tells quickly that a spec is an object without any shared field, as most are. Every node reads them
 // all.
 func sharesNothing(spec []byte) bool {
-	for _, sign := range []string{`"paused"`, `"weight"`, `"requires"`, `"prefers"`, `\u006`, `\u007`} { // the last are letters
+	for _, sign := range []string{`"paused"`, `"weight"`, `"requires"`, `"prefers"`, `"receive"`, `\u006`, `\u007`} { // the last are letters
 		if bytes.Contains(spec, []byte(sign)) {
 			return false
 		}
@@ -257,6 +261,15 @@ func (s *Shared) read(spec []byte) error {
 				return typed(field.name, err)
 			}
 		}
+	}
+	var sink struct {
+		Type string `json:"type"`
+	}
+	if json.Unmarshal(members["sink"], &sink) == nil && sink.Type == "receive" {
+		if s.Requires == nil {
+			s.Requires = map[string]string{}
+		}
+		s.Requires[ReceiveLabel] = "true"
 	}
 	return nil
 }

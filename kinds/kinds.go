@@ -43,9 +43,13 @@ type Message = sink.Message
 // Options says what the kinds of a node may do and where what they receive goes. The zero value holds everything, with
 // standard output as the sink of specs that name none, and connects to public addresses only.
 type Options struct {
-	// Receive takes what is received by resources whose spec names no sink. Messages of one resource come one at a time
-	// and in order; after an error the same comes again, later and later. It may have come before: Message.ID tells,
-	// and Message.Epoch, which grows with each holder. ctx ends with the right to hold the resource.
+	// Receive takes the messages of resources whose sink has the type "receive", which run only on nodes that have a
+	// Receive, and of those without a sink that happen to run here. Messages of one resource come one at a time and in
+	// order. After an error or a panic the same message comes again, with backoff. An error made by drm.Permanent
+	// refuses the message: it is counted and dropped, or goes to the sink's dead_letter topic.
+	//
+	// A message may have come before: Message.ID tells, and Message.Epoch, which grows with each holder. ctx ends with
+	// the right to hold the resource.
 	Receive func(ctx context.Context, m Message) error
 	// Stdout is written to by sinks of type stdout; default os.Stdout. With Receive there are none.
 	Stdout io.Writer
@@ -124,6 +128,9 @@ func (o Options) runners(p *parts.Parts) map[string]cluster.Runner {
 		Stdout: o.Stdout, Receive: o.Receive, Clients: clients, NATS: nats, Redis: dialer, Dir: o.SinkDir,
 		Publish: p.Publish, Full: p.Full, Meter: meter,
 	})
+	if o.Receive != nil {
+		offerReceive(p)
+	}
 	budgets := resources.NewBudgets(func() int { return p.Stats().Working }, meter)
 	all := runners(equipment{
 		origin: originOf(p.Store), agent: agent, store: p.Store, topics: p.Topics, book: p.Book, guard: guard, budgets: budgets, clients: clients,

@@ -103,17 +103,18 @@ func DropReasons() []string {
 
 // The sinks.
 const (
-	SinkEvent  = "event"
-	SinkFile   = "file"
-	SinkHTTP   = "http"
-	SinkNATS   = "nats"
-	SinkRedis  = "redis"
-	SinkStdout = "stdout"
+	SinkEvent   = "event"
+	SinkFile    = "file"
+	SinkHTTP    = "http"
+	SinkNATS    = "nats"
+	SinkReceive = "receive"
+	SinkRedis   = "redis"
+	SinkStdout  = "stdout"
 )
 
 // SinkNames returns the sinks that a Meter hears of.
 func SinkNames() []string {
-	return []string{SinkEvent, SinkFile, SinkHTTP, SinkNATS, SinkRedis, SinkStdout}
+	return []string{SinkEvent, SinkFile, SinkHTTP, SinkNATS, SinkReceive, SinkRedis, SinkStdout}
 }
 
 // Why the egress guard refused an address.

@@ -91,7 +91,7 @@ func (p *poster) send(ctx context.Context, batch []Message) error {
 	}
 	switch answer.Status {
 	case http.StatusUnsupportedMediaType: // all have the same
-		return &refusal{batch, failed}
+		return &refusal{messages: batch, err: failed}
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity:
 		return &refusal{err: failed}
 	}

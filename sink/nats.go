@@ -93,7 +93,7 @@ func (s *subject) send(ctx context.Context, batch []Message) error {
 	case failed != nil:
 		return &rest{open, failed}
 	case refused != nil:
-		return &refusal{open, refused}
+		return &refusal{messages: open, err: refused}
 	}
 	return nil
 }

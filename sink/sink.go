@@ -5,7 +5,8 @@
 //	http_poll  ├─ Sink.Send ──batches──▶├─ http:   POST, by package post
 //	  …        │  (blocks)    retries   ├─ event:  a topic of events, and so webhooks
 //	another   ─┘                        ├─ nats:   a subject, plain or in JetStream
-//	                                    └─ redis:  a stream, or a channel
+//	                                    ├─ redis:  a stream, or a channel
+//	                                    └─ receive: a callback of the program
 //
 // What is promised:
 //
@@ -21,6 +22,7 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -55,7 +57,8 @@ type Message struct {
 // Options say what the sinks of a node share. Stdout is required.
 type Options struct {
 	Stdout io.Writer
-	// Receive, if set, takes each message that would be written to standard output; after an error it comes again.
+	// Receive, if set, takes each message of sinks of type receive and stdout. After an error or a panic the message
+	// comes again; an error marked by cluster.Permanent refuses it.
 	Receive func(context.Context, Message) error
 	Clients *post.Clients                                 // nil: own ones, under the strictest guard
 	Publish publishFunc                                   // nil: sinks that need it say so
@@ -201,6 +204,9 @@ func (s Sink) persist(ctx context.Context, batch []Message, begun time.Time) (lo
 		case *refusal:
 			s.trouble(nil)
 			switch {
+			case len(e.untried) > 0:
+				more, why := s.persist(ctx, e.untried, begun)
+				return slices.Concat(e.messages, more), cmp.Or(why, e.err)
 			case e.messages != nil:
 				return e.messages, e.err
 			case len(batch) > 1:
@@ -259,7 +265,7 @@ func (s Sink) count(batch []Message, err error) {
 		taken, failed = len(batch), 0
 	case *refusal:
 		if e.messages != nil {
-			taken = len(batch) - len(e.messages)
+			taken = len(batch) - len(e.messages) - len(e.untried)
 		}
 	case *rest:
 		taken = len(batch) - len(e.messages)
@@ -271,6 +277,7 @@ func (s Sink) count(batch []Message, err error) {
 // refusal tells that the target has taken a batch but for some messages that it will never take.
 type refusal struct {
 	messages []Message // nil: it has taken none, and doesn't say which it won't
+	untried  []Message // after those, to be sent next
 	err      error     // why, of the last one
 }
 

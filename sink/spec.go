@@ -105,12 +105,13 @@ func (r *remote) late() error {
 
 // kinds make the specs of each type, with its defaults.
 var kinds = map[string]func() kind{
-	resources.SinkStdout: func() kind { return defaultStdout() },
-	resources.SinkFile:   func() kind { return defaultFile() },
-	resources.SinkHTTP:   func() kind { return defaultHTTP() },
-	resources.SinkEvent:  func() kind { return defaultEvent() },
-	resources.SinkNATS:   func() kind { return defaultNATS() },
-	resources.SinkRedis:  func() kind { return defaultRedis() },
+	resources.SinkStdout:  func() kind { return defaultStdout() },
+	resources.SinkFile:    func() kind { return defaultFile() },
+	resources.SinkHTTP:    func() kind { return defaultHTTP() },
+	resources.SinkEvent:   func() kind { return defaultEvent() },
+	resources.SinkNATS:    func() kind { return defaultNATS() },
+	resources.SinkReceive: func() kind { return defaultReceive() },
+	resources.SinkRedis:   func() kind { return defaultRedis() },
 }
 
 // usual is what is not written in a spec at all, of which there are many.

@@ -25,9 +25,9 @@ func writeCA(t *testing.T, server *httptest.Server) string {
 func TestSpec(t *testing.T) {
 	for text, want := range map[string]string{
 		`"stdout"`:                          `sink is not an object`,
-		`{}`:                                `sink.type is missing; known types are event, file, http, nats, redis, stdout`,
-		`{"type": "kafka"}`:                 `sink.type is "kafka"; known types are event, file, http, nats, redis, stdout`,
-		`{"type": 1}`:                       `known types are event, file, http, nats, redis, stdout`,
+		`{}`:                                `sink.type is missing; known types are event, file, http, nats, receive, redis, stdout`,
+		`{"type": "kafka"}`:                 `sink.type is "kafka"; known types are event, file, http, nats, receive, redis, stdout`,
+		`{"type": 1}`:                       `known types are event, file, http, nats, receive, redis, stdout`,
 		`{"type": "stdout", "url": "x"}`:    `line 1, column 29: sink.url is not a known field; known are batch, dead_letter, format, on_error, retry, type`,
 		`{"type": "http"}`:                  `sink.url is missing`,
 		`{"type": "http", "url": "ws://x"}`: `sink.url has the scheme "ws"; it must be "https" or "http"`,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/drm-cluster/drm/internal/callback"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -17,7 +18,7 @@ func (s *stdoutSpec) check() error { return nil }
 
 func (s *stdoutSpec) open(set *Set) target {
 	if set.receive != nil {
-		return function(set.receive)
+		return receiveTarget(set.receive)
 	}
 	return &stdout{s, set.stdout}
 }
@@ -77,11 +78,13 @@ func (w *writer) write(ctx context.Context, lines []byte) error {
 		if w.cut {
 			lines = append([]byte("\n"), lines...)
 		}
-		n, err := w.w.Write(lines)
-		if n > 0 {
-			w.cut = lines[n-1] != '\n'
-		}
-		done <- err
+		done <- callback.Call("Stdout", func() error {
+			n, err := w.w.Write(lines)
+			if n > 0 {
+				w.cut = lines[n-1] != '\n'
+			}
+			return err
+		})
 	}()
 	select {
 	case err := <-done:

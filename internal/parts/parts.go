@@ -32,9 +32,11 @@ type Parts struct {
 	Book          *state.Book
 	Metrics       *metrics.Metrics
 	Stats         func() cluster.Stats
+	Cluster       func(context.Context) (cluster.ClusterInfo, error)
 	Runners       func() map[string]cluster.Runner // all of the node's, once it runs
 	Log           *slog.Logger
 
+	Labels map[string]string                             // added to the node's own
 	Begin  func(cluster.Claim)                           // told of each run before it begins; see cluster.Config
 	Watch  []func(cluster.Event)                         // told what happens; must not block
 	Beside []func(context.Context) error                 // run until the node has left; an error makes it leave
