@@ -34,7 +34,8 @@ func newGet(p process) *cobra.Command {
 		Long: "Show all resources, those of a kind, or one: its state, who holds it since when, and the reason when it is not well. The\n" +
 			"state of what is held is the holder's own word while something is wrong, else held; drm describe says more about one.\n" +
 			"Keys that can't be resources, such as resources/websocket/a/b, are shown in full, as malformed. What nodes put for\n" +
-			"themselves, trim/topics, is shown when it is asked for or not well.",
+			"themselves, trim/topics, is shown when it is asked for or not well.\n\n" +
+			"Locks that are held follow in a second table, with holder and waiters; drm get locks and drm get lock/NAME show only them.",
 		Example: "  drm get websocket --label zone=eu-1\n  drm get --state troubled -w\n  drm get -o json | jq '.[] | select(.state != \"held\")'",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -48,7 +49,11 @@ func newGet(p process) *cobra.Command {
 			}
 			o.kind = key.Kind
 			return o.do(func(ctx context.Context) error {
-				switch {
+				switch locks, err := o.asksForLocks(ctx); {
+				case err != nil:
+					return err
+				case locks:
+					return o.getLocks(ctx, key.ID, watch)
 				case watch:
 					return o.follow(ctx, key)
 				case one:
@@ -115,7 +120,10 @@ func (o *getting) getAll(ctx context.Context) error {
 	if len(all) == 0 && o.states == nil && o.labels == nil {
 		fmt.Fprintf(o.stderr, "drm: no resources there; drm put %s/ID SPEC puts one\n", cmp.Or(o.kind, "websocket"))
 	}
-	return o.list(all)
+	if err := o.list(all); err != nil {
+		return err
+	}
+	return o.appendLocks(ctx)
 }
 
 // checkKind refuses a kind that no node runs and no resource is of: it is misspelt.

@@ -200,6 +200,9 @@ func (s *server) routes() []route {
 			route{"/v1/nodes/{node}/uncordon", "let a node take its part again; ends a drain too", s.asked(s.uncordon), toOperate},
 		)
 	}
+	if s.Cluster.List != nil {
+		routes = append(routes, route{"/v1/locks", "the locks that are held, each with its holder and waiters", s.asked(s.listLocks), toRead})
+	}
 	if s.Dev {
 		routes = append(routes, route{"/v1/nodes/{node}/kill", "kill a node's worker, to see what happens", s.kill, toOperate})
 	}
