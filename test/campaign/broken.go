@@ -66,6 +66,10 @@ func brokenBuilds() []brokenBuild {
 			edits: []edit{forAMinute}, faults: []string{"packets to a node dropped"},
 		},
 		{
+			check: checkLocks, broken: "a renewal is trusted for a minute more",
+			edits: []edit{forAMinute}, faults: []string{"packets from a node dropped"},
+		},
+		{
 			check: checkFrozen, broken: "whoever writes to a connection doesn't ask the clock whether trust has ended",
 			edits:  []edit{{"cluster/run.go", "c.Context.Err() == nil && !r.lease.trusted(r.term.cfg.Clock(), r.term.timing.stop) {", "false {"}},
 			faults: []string{"machine frozen"},

@@ -58,6 +58,8 @@ type campaign struct {
 	clocks  []clock
 	watch   *claimWatch
 
+	stopContenders func()
+
 	hidden map[string]bool         // nodes that are frozen or cut off
 	cuts   map[string][]freeze     // when nodes were
 	own    map[string][]*operation // what the campaign itself did to claims
@@ -87,6 +89,7 @@ func start(t testing.TB, s settings) *campaign {
 		c.rec.Ask(c.reachable)
 	}
 	c.startFleet()
+	c.startContenders()
 	c.must(c.put(c.base(), ""))
 	c.must(c.untilCalm("the start", time.Now(), 0, rejoining))
 	c.must(c.sizes.measure(c))

@@ -92,6 +92,9 @@ func campaignWith(t *testing.T, s settings, replaced []replacement) *campaign {
 	if s.program, err = fleet.Build(s.dir, flags...); err != nil {
 		t.Fatal(err)
 	}
+	if err := buildContender(s.dir, flags); err != nil {
+		t.Fatal(err)
+	}
 	t.Logf("drm built in %v", time.Since(began).Round(time.Second))
 	c := start(t, s)
 	c.play()

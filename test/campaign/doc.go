@@ -18,6 +18,7 @@
 //   - at most one live runner, always: no second connection comes in while the first is open at the node's own end.
 //     Only a node that is frozen with its supervisor is excused, and only while it sends nothing and hangs up on
 //     waking;
+//   - a lock has one holder: beside each node, on its network, a program takes locks and records when it has them;
 //   - epochs only grow: the server sees none twice, and none below one that it has seen;
 //   - all is held again in time: each fault has its bound;
 //   - no process grows: goroutines and file descriptors of those that survived are as they were;

@@ -48,6 +48,7 @@ func (r report) String() string {
 
 // conclude ends all processes, judges what can only be judged then, and prints what there is to tell.
 func (c *campaign) conclude() {
+	c.judgeLocks()
 	c.watchAll()
 	c.fleet.Close()
 	c.watch.close()

@@ -1,0 +1,90 @@
+//go:build linux
+
+package campaign
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// buildContender builds testdata/contender into dir, with the flags that drm is built with.
+func buildContender(dir string, flags []string) error {
+	args := slices.Concat([]string{"build", "-ldflags=-s -w", "-buildvcs=false", "-o", dir}, flags, []string{"./testdata/contender"})
+	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("build the lock contender: %w\n%s", err, out)
+	}
+	return nil
+}
+
+// startContenders starts a program that takes locks beside each node, with that node's network and clock. Each keeps a
+// lock of its own, for which its neighbour waits, and all take turns at one more. They append to one file, whose order
+// is that of the events.
+func (c *campaign) startContenders() {
+	events, err := os.OpenFile(c.lockEventsPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	c.must(err)
+	defer events.Close()
+	log, err := os.Create(filepath.Join(c.dir, "contenders.log"))
+	c.must(err)
+	defer log.Close()
+	lifeline, hold, err := os.Pipe()
+	c.must(err)
+	defer lifeline.Close()
+	var running sync.WaitGroup
+	c.stopContenders = func() {
+		_ = hold.Close()
+		running.Wait()
+	}
+	c.t.Cleanup(c.stopContenders)
+	for i := 1; i <= nodeCount; i++ {
+		cmd := exec.Command(filepath.Join(c.dir, "contender"), nodeID(i), c.ttl.String(), nodeID(i), nodeID(i%nodeCount+1))
+		cmd.Env = []string{"ETCDCTL_ENDPOINTS=" + strings.Join(c.etcd.Endpoints(), ",")}
+		cmd.Stdin, cmd.Stdout, cmd.Stderr = lifeline, events, log
+		c.prepare(nodeID(i), cmd)
+		c.must(cmd.Start())
+		running.Go(func() { _ = cmd.Wait() })
+	}
+}
+
+func (c *campaign) lockEventsPath() string { return filepath.Join(c.dir, "locks.log") }
+
+func (c *campaign) lockEvents() string {
+	text, err := os.ReadFile(c.lockEventsPath())
+	c.must(err)
+	return string(text)
+}
+
+// judgeLocks checks that locks are still passed on after all faults, and that none ever had two holders.
+func (c *campaign) judgeLocks() {
+	turns := func() int { return strings.Count(c.lockEvents(), "enter busy ") }
+	before, since := turns(), time.Now()
+	for ; turns() == before; c.tick() {
+		if time.Since(since) > rejoining*c.stretch {
+			c.violated(checkLocks, errors.New("nobody gets a lock any more"))
+			break
+		}
+	}
+	c.stopContenders()
+	inside, last := map[string]int{}, map[string]int64{}
+	for line := range strings.Lines(c.lockEvents()) {
+		var what, name string
+		var epoch int64
+		_, err := fmt.Sscan(line, &what, &name, &epoch)
+		c.must(err)
+		if what == "leave" {
+			inside[name]--
+			continue
+		}
+		if inside[name] > 0 || epoch <= last[name] {
+			c.violated(checkLocks, fmt.Errorf("lock %s: epoch %d began after epoch %d, with %d still inside", name, epoch, last[name], inside[name]))
+		}
+		inside[name], last[name] = inside[name]+1, epoch
+	}
+	c.say("locks were taken %d times", strings.Count(c.lockEvents(), "enter "))
+}
