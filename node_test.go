@@ -186,15 +186,16 @@ func TestMistakesAreTold(t *testing.T) {
 	}
 	defer node.Close()
 	for want, err := range map[string]error{
-		"call Handle first":      node.Run(t.Context()),
-		"is not JSON":            node.Put(t.Context(), "job", "x", []byte("{")),
-		"is not allowed":         node.Put(t.Context(), "job", "a/b", nil),
-		"weight is 0":            node.Put(t.Context(), "job", "x", map[string]int{"weight": 0}),
-		"fenced":                 new(drm.Resource).Err(), // none that drm has given
-		`'/' is not allowed`:     node.Lock(t.Context(), "a/b", nil),
-		"ETCDCTL_ENDPOINTS":      opened(t, drm.Options{Endpoints: []string{"127.0.0.1:1"}}),
-		"must end in /":          opened(t, drm.Options{Prefix: "/drm"}),
-		"Token is not supported": opened(t, drm.Options{Etcd: clientv3.Config{Token: "x"}}),
+		"call Handle first":           node.Run(t.Context()),
+		"is not JSON":                 node.Put(t.Context(), "job", "x", []byte("{")),
+		"is not allowed":              node.Put(t.Context(), "job", "a/b", nil),
+		"weight is 0":                 node.Put(t.Context(), "job", "x", map[string]int{"weight": 0}),
+		"fenced":                      new(drm.Resource).Err(), // none that drm has given
+		`'/' is not allowed`:          node.Lock(t.Context(), "a/b", nil),
+		"ETCDCTL_ENDPOINTS":           opened(t, drm.Options{Endpoints: []string{"127.0.0.1:1"}}),
+		"needs an Options.TTL of 21s": opened(t, drm.Options{TakeoverSlack: 10 * time.Second}),
+		"must end in /":               opened(t, drm.Options{Prefix: "/drm"}),
+		"Token is not supported":      opened(t, drm.Options{Etcd: clientv3.Config{Token: "x"}}),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v; want it to say %q", err, want)

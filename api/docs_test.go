@@ -57,7 +57,10 @@ func served(t *testing.T) []endpoint {
 	request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/", nil)
 	request.Header.Set("Accept", "application/json")
 	New(Options{
-		Cluster: Cluster{Look: func(context.Context) (*cluster.Snapshot, error) { return nil, nil }},
+		Cluster: Cluster{
+			Look: func(context.Context) (*cluster.Snapshot, error) { return nil, nil },
+			List: func(context.Context, string, func(cluster.Record)) error { return nil },
+		},
 		Metrics: http.NotFoundHandler(), Send: func(context.Context, string, []byte, bool) (int64, error) { return 0, nil },
 	}).ServeHTTP(answer, request)
 	var index struct{ Endpoints []endpoint }

@@ -89,12 +89,11 @@ func TestClaimsBesideAnOldNode(t *testing.T) {
 func takeover(t *testing.T, revoke bool, slack time.Duration) (truly, told time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
-		lost := r.start("a", clustertest.Network{})
+		lost := r.start("a", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) { cfg.Slack = slack })
 		time.Sleep(3 * time.Second)
 		leases := r.memory.Leases()
 		var start atomic.Pointer[cluster.Event]
 		next := r.start("b", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) {
-			cfg.Slack = slack
 			cfg.Observe = func(e cluster.Event) {
 				if e.Type == cluster.Started {
 					start.Store(&e)

@@ -33,6 +33,49 @@ func TestALostMachineIsFoundOut(t *testing.T) {
 	})
 }
 
+// A node that has others wait for its leases to expire still watches its neighbour, and hides no node behind it.
+func TestTakeoverAtExpiryIsOneNodesChoice(t *testing.T) {
+	t.Parallel()
+	expiry := func(cfg *cluster.Config) { cfg.Slack = -1 }
+	for _, lost := range [][]string{{"c"}, {"a", "c"}, {"b", "c"}} {
+		play(t, func(s *sim) {
+			s.memory.Put(cluster.CordonPath("b"), "") // so that everything can be taken over early
+			s.putAll(20)
+			s.start("a")
+			s.start("b", expiry)
+			s.start("c")
+			s.settle(5 * time.Second)
+			time.Sleep(15 * time.Second) // until the leader has been seen for long enough
+			for _, name := range lost {
+				s.crash(name, false)
+			}
+			if lost[0] == "a" {
+				s.memory.Delete(cluster.CordonPath("b"))
+			}
+			s.settle(6500 * time.Millisecond)
+		})
+	}
+}
+
+// Under the TTL that TTLForSlack names, the slack passes between the end of a lost node's runner and the next one.
+func TestTTLForSlack(t *testing.T) {
+	t.Parallel()
+	const slack = 10 * time.Second
+	ttl := cluster.TTLForSlack(slack)
+	if ttl > 25*time.Second || cluster.TTLForSlack(3900*time.Millisecond) != 0 || cluster.TTLForSlack(4*time.Second) <= 8*time.Second {
+		t.Errorf("a slack of %v needs a TTL of %v", slack, ttl)
+	}
+	play(t, func(s *sim) {
+		a := holdAlone(s, func(cfg *cluster.Config) { cfg.TTL, cfg.Slack = ttl, slack })
+		a.client.Cut(true)
+		for !s.ledger.isDead(a.process) {
+			time.Sleep(10 * time.Millisecond)
+		}
+		time.Sleep(slack - 10*time.Millisecond)
+		s.require(len(s.ledger.heldBy()) == 0, "the resource runs again before the slack is over")
+	})
+}
+
 // A deposed leader goes on to ack renewals, of which the new one knows nothing: whoever has had such an ack holds on
 // for longer than the new one's word would have it.
 func TestADeposedLeaderAcksRenewals(t *testing.T) {

@@ -83,6 +83,9 @@ func (s *sim) start(name string, change ...func(*cluster.Config)) *simNode {
 		n.mu.Unlock()
 		s.ledger.kill(n.process, true)
 	})
+	if s.started != nil {
+		s.started(n)
+	}
 	return n
 }
 

@@ -28,6 +28,8 @@ type sim struct {
 	nodes map[string]*simNode    // that run now, by name
 	specs map[cluster.Key]string // what the user wants
 
+	started func(*simNode) // called for each process that starts; may be nil
+
 	mu    sync.Mutex
 	pids  []*simNode // every process there ever was; guarded by mu
 	trace []line     // guarded by mu

@@ -25,13 +25,12 @@ var (
 func TestSimulation(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+uint64(*seeds); seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { simulate(t, seed) })
+			synctest.Test(t, func(t *testing.T) { simulate(newSim(t, seed)) })
 		})
 	}
 }
 
-func simulate(t *testing.T, seed uint64) {
-	s := newSim(t, seed)
+func simulate(s *sim) {
 	names := []string{"a", "b", "c", "d", "e"}[:2+s.rng.IntN(4)]
 	s.putAll(30)
 	for _, name := range names {
@@ -46,7 +45,7 @@ func simulate(t *testing.T, seed uint64) {
 		s.calm(names)
 	}
 	s.end()
-	t.Logf("%d runs on %d nodes, revision %d", s.ledger.runs, len(names), s.memory.Rev())
+	s.t.Logf("%d runs on %d nodes, revision %d", s.ledger.runs, len(names), s.memory.Rev())
 }
 
 // fault makes one thing go wrong, or has a user or an operator do something.

@@ -18,6 +18,7 @@ package drmtest
 
 import (
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"sync"
 	"testing"
@@ -79,7 +80,7 @@ func (c *Cluster) Start(id string, handle func(*drm.Node)) *Node {
 	c.nodes[id] = n
 	go func() {
 		defer close(n.ended)
-		if err := opened.Run(ctx); err != nil {
+		if err := opened.Run(ctx); err != nil && !errors.Is(err, drm.ErrClosed) { // it may be killed before it runs
 			c.t.Errorf("drmtest: node %s: %v", id, err)
 		}
 	}()

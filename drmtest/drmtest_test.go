@@ -72,7 +72,7 @@ func TestHoldersComeAndGo(t *testing.T) {
 				c.start(cl, "b")
 				cl.Put("count", "x", `{}`)
 				first := cl.Await("count", "x")
-				time.Sleep(5 * time.Second)
+				time.Sleep(5500 * time.Millisecond) // between two steps: a Save that is paused after its write returns late
 				harm(first)
 				second := cl.Await("count", "x")
 				time.Sleep(5 * time.Second)

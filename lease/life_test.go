@@ -20,7 +20,7 @@ func TestJudge(t *testing.T) {
 		"pid hidden":                   {func(*cluster.Life) {}, process{exists: true}, cluster.Unknown},
 		"zombie without threads":       {func(*cluster.Life) {}, process{exists: true, known: true, zombie: true, ended: true, started: 100}, cluster.Dead},
 		"zombie with threads":          {func(*cluster.Life) {}, process{exists: true, known: true, zombie: true, started: 100}, cluster.Unknown},
-		"other boot, same machine":     {func(l *cluster.Life) { l.Boot = "c" }, running, cluster.Dead},
+		"other boot, perhaps a clone":  {func(l *cluster.Life) { l.Boot = "c" }, running, cluster.Unknown},
 		"other boot, other machine":    {func(l *cluster.Life) { l.Boot, l.Machine = "c", "n" }, process{}, cluster.Unknown},
 		"other boot, unknown machine":  {func(l *cluster.Life) { l.Boot, l.Machine = "c", "" }, process{}, cluster.Unknown},
 		"other pid namespace":          {func(l *cluster.Life) { l.PIDNS = "2" }, process{}, cluster.Unknown},

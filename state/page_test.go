@@ -75,6 +75,39 @@ func TestALateCopyOfAWriteFails(t *testing.T) {
 	}
 }
 
+// losesAnswer makes one commit, has another node take the claim, and returns no answer.
+type losesAnswer struct {
+	*lease.Store
+	claim cluster.Claim
+	lost  bool
+}
+
+func (s *losesAnswer) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	answer, err := s.Store.Commit(ctx, ops)
+	if s.lost || err != nil {
+		return answer, err
+	}
+	s.lost = true
+	_, err = s.Store.Commit(ctx, []cluster.Op{{Path: cluster.ClaimPath(s.claim.Key), Value: []byte(`{"node":"b"}`)}})
+	return cluster.Answer{}, errors.Join(errors.New("no answer"), err)
+}
+
+func TestAWriteThatIsFencedWhenRepeated(t *testing.T) {
+	t.Parallel()
+	s := open(t, etcdtest.Start(t).Endpoints())
+	c := claim(t, s, "a")
+	b := New(&losesAnswer{Store: s, claim: c}, Options{})
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	running.Go(func() { _ = b.Run(ctx) })
+	err := b.Page(c).Write(timeout(t), put("cursor", "1"))
+	if found := kept(t, s, c.Key); found["cursor"] != "1" || !errors.Is(err, ErrFenced) || !errors.Is(err, ErrUnknownOutcome) {
+		t.Errorf("the write was made (%v), and returned %v", found, err)
+	}
+}
+
 // While etcd is frozen a write is repeated; when it thaws it takes all copies.
 func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 	long.Only(t)

@@ -37,7 +37,7 @@ func TestNoOutputShowsASecret(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s.start("a")
+	s.start("a --label=drm.receive=true") // so that specs with that sink are placed too
 	for waits := s.underWay(); len(waits) > 0; waits = s.underWay() {
 		if s.ctx.Err() != nil {
 			t.Fatalf("still to come: %.2000s", waits)

@@ -68,6 +68,7 @@ func TestCommandLine(t *testing.T) {
 		{"the variable", "run", "DRM_NODE=c/d", exitConfig, `"c/d"`},
 		{"a weight out of range", "run --weight 0", "", exitConfig, "--weight is 0; it must be from 1 to 1000"},
 		{"a negative capacity", "run --capacity -1", "", exitUsage, "not negative"},
+		{"a slack that the TTL can't give", "run --takeover-slack 10s", "", exitConfig, "needs --ttl 21s"},
 		{"a listener without a port", "run --listen here", "", exitConfig, "--listen: address here: missing port"},
 		{"no env file", "run --env-file /nowhere", "", exitConfig, "read --env-file: open /nowhere"},
 		{"a prefix without its end", "run --prefix /drm", "", exitConfig, "must end in /"},

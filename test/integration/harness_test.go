@@ -72,8 +72,9 @@ type world struct {
 	ctx context.Context // ends before the test's own time is up
 	rec *recorder.Server
 
-	ping    time.Duration // how often each websocket pings
-	excused int           // overlaps that the test has judged itself
+	ping      time.Duration // how often each websocket pings
+	redialled int           // connections that the test has hung up, and whose node has no log to say so
+	excused   int           // overlaps that the test has judged itself
 }
 
 // newWorld returns a world on an etcd, without nodes. When the test ends it checks the promises that hold for all.
@@ -131,7 +132,7 @@ func (w *world) end() {
 	if len(r.Stale) > 0 {
 		w.t.Errorf("%d dials carried an epoch below one seen before, first: %+v", len(r.Stale), r.Stale[0])
 	}
-	if repeated := slices.DeleteFunc(r.Repeated, w.lost); len(repeated) > 0 {
+	if repeated := slices.DeleteFunc(r.Repeated, w.lost); len(repeated) > w.redialled {
 		w.t.Errorf("%d dials repeated an epoch, first: %+v", len(repeated), repeated[0])
 	}
 	if r.Unfenced > 0 {

@@ -1,0 +1,328 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/internal/times"
+)
+
+// pollRange returns a LockerConfig.Follow that lists the range again and again through client, as a watch does that
+// is always compacted.
+func pollRange(memory *clustertest.Memory, client *clustertest.Client) func(context.Context, string, chan<- cluster.Batch) error {
+	return func(ctx context.Context, below string, out chan<- cluster.Batch) error {
+		for {
+			request, cancel := context.WithTimeout(ctx, time.Second)
+			_, err := client.Commit(request, []cluster.Op{{Read: []string{below}}})
+			cancel()
+			if err == nil {
+				select {
+				case out <- cluster.Batch{Records: memory.List(below), Rev: memory.Rev(), Listing: true, Complete: true}:
+				case <-ctx.Done():
+				}
+			}
+			if err := times.Pause(ctx, 50*time.Millisecond); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// lockRig is processes that only take locks, on a store in memory.
+type lockRig struct {
+	t      *testing.T
+	memory *clustertest.Memory
+	calls  sync.WaitGroup
+
+	mu     sync.Mutex
+	inside map[string]string // the process whose function runs, by lock
+	order  []string          // the processes whose functions were called
+}
+
+type lockProcess struct {
+	*cluster.Locker
+	*clustertest.Client
+	name     string
+	exited   atomic.Pointer[time.Time]
+	deadline atomic.Int64 // that the supervisor was told last
+}
+
+func playLocks(t *testing.T, f func(r *lockRig)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &lockRig{t: t, memory: clustertest.NewMemory(1), inside: map[string]string{}}
+		t.Cleanup(r.calls.Wait)
+		f(r)
+	})
+}
+
+func (r *lockRig) start(name string, change ...func(*cluster.LockerConfig)) *lockProcess {
+	p := &lockProcess{Client: r.memory.Client(name), name: name}
+	cfg := cluster.LockerConfig{
+		Node: name, Store: p.Client, Follow: pollRange(r.memory, p.Client), Clock: p.Client.Clock,
+		Exit: func(error) { p.exited.CompareAndSwap(nil, new(time.Now())) },
+		NewGuard: func() func(cluster.Guarded) {
+			return func(g cluster.Guarded) { p.deadline.Store(int64(g.Deadline)) }
+		},
+	}
+	for _, c := range change {
+		c(&cfg)
+	}
+	p.Locker = cluster.NewLocker(cfg)
+	r.t.Cleanup(p.Close)
+	return p
+}
+
+// hold has p take a lock in the background, keep it until it is lost or ctx ends, and then take stopping to return. It
+// returns a second later, with a channel for the error of Lock.
+func (r *lockRig) hold(ctx context.Context, p *lockProcess, lock string, stopping time.Duration) <-chan error {
+	result := make(chan error, 1)
+	r.calls.Go(func() {
+		result <- p.Lock(ctx, lock, func(held context.Context, _ int64) error {
+			r.enter(p, lock)
+			defer r.leave(lock)
+			select {
+			case <-held.Done():
+			case <-ctx.Done():
+			}
+			time.Sleep(stopping)
+			return context.Cause(held)
+		})
+	})
+	time.Sleep(time.Second)
+	return result
+}
+
+func (r *lockRig) enter(p *lockProcess, lock string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if other := r.inside[lock]; other != "" {
+		r.t.Errorf("two holders of %s: %s and %s", lock, other, p.name)
+	}
+	r.inside[lock], r.order = p.name, append(r.order, p.name)
+}
+
+func (r *lockRig) leave(lock string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.inside, lock)
+}
+
+// requireHolder checks who holds a lock after a while.
+func (r *lockRig) requireHolder(after time.Duration, lock, want string) {
+	r.t.Helper()
+	time.Sleep(after)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if got := r.inside[lock]; got != want {
+		r.t.Errorf("%s is held by %q, want %q", lock, got, want)
+	}
+}
+
+// However a holder loses its lock, its function has returned before the next one is called.
+func TestLockHasOneHolder(t *testing.T) {
+	for name, lose := range map[string]func(*lockRig, *lockProcess){
+		"cut off": func(_ *lockRig, a *lockProcess) { a.Cut(true) },
+		"closed":  func(_ *lockRig, a *lockProcess) { a.Close() },
+		"key deleted": func(r *lockRig, _ *lockProcess) {
+			oldest := slices.MinFunc(r.memory.List(cluster.LocksRoot), func(a, b cluster.Record) int { return int(a.Created - b.Created) })
+			r.memory.Delete(oldest.Path)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			playLocks(t, func(r *lockRig) {
+				a, b := r.start("a"), r.start("b")
+				r.hold(r.t.Context(), a, "x", stopping)
+				r.hold(r.t.Context(), b, "x", 0)
+				lose(r, a)
+				r.requireHolder(10*time.Second, "x", "b")
+				if a.exited.Load() != nil {
+					r.t.Error("a had to exit, though its function returned in time")
+				}
+			})
+		})
+	}
+}
+
+func TestLockIsGivenInOrder(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		names := []string{"d", "a", "c", "b"}
+		for i, name := range names {
+			ctx, cancel := context.WithTimeout(r.t.Context(), time.Duration(10+i)*time.Second)
+			defer cancel()
+			r.hold(ctx, r.start(name), "x", 0)
+		}
+		r.calls.Wait()
+		if !slices.Equal(r.order, names) || len(r.memory.Leases()) > 0 {
+			r.t.Errorf("held by %v, want %v; %d leases are left", r.order, names, len(r.memory.Leases()))
+		}
+	})
+}
+
+func TestLockThatIsOverstayedEndsTheProcess(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		a := r.start("a")
+		r.hold(r.t.Context(), a, "x", time.Minute)
+		cut := time.Now()
+		a.Cut(true)
+		time.Sleep(10 * time.Second)
+		if exited := a.exited.Load(); exited == nil || exited.Sub(cut) > 5*time.Second {
+			r.t.Errorf("the process has not ended in time: cut off at %v, ended at %v", cut, exited)
+		}
+	})
+}
+
+// The supervisor kills a process at its deadline, so only a process whose function runs may have one.
+func TestLockDeadlineIsTheHoldersAlone(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		a, b := r.start("a"), r.start("b")
+		err := a.Lock(r.t.Context(), "x", func(context.Context, int64) error {
+			if a.deadline.Load() == 0 {
+				r.t.Error("the supervisor has no deadline when the function is called")
+			}
+			r.hold(r.t.Context(), b, "x", 0)
+			if b.deadline.Load() != 0 {
+				r.t.Error("the supervisor has a deadline for a waiter")
+			}
+			return nil
+		})
+		if err != nil || a.deadline.Load() != 0 {
+			r.t.Errorf("the supervisor has a deadline after the release; Lock returned %v", err)
+		}
+	})
+}
+
+// lateCommits delivers each write a while after its caller has given up.
+type lateCommits struct {
+	cluster.Store
+	arriving *sync.WaitGroup
+}
+
+func (s lateCommits) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	<-ctx.Done()
+	s.arriving.Go(func() {
+		time.Sleep(time.Second)
+		_, _ = s.Store.Commit(context.Background(), ops)
+	})
+	return cluster.Answer{}, ctx.Err()
+}
+
+func TestLockRequestThatArrivesLate(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		a := r.start("a", func(cfg *cluster.LockerConfig) { cfg.Store = lateCommits{cfg.Store, &r.calls} })
+		ctx, cancel := context.WithTimeout(r.t.Context(), 300*time.Millisecond)
+		defer cancel()
+		if err := <-r.hold(ctx, a, "x", 0); !errors.Is(err, context.DeadlineExceeded) {
+			r.t.Errorf("Lock returned %v", err)
+		}
+		time.Sleep(time.Second)
+		r.hold(r.t.Context(), r.start("b"), "x", 0)
+		r.requireHolder(0, "x", "b")
+	})
+}
+
+// lostRevokes loses every revocation.
+type lostRevokes struct{ cluster.Store }
+
+func (lostRevokes) Revoke(context.Context, cluster.LeaseID) error { return errors.New("no answer") }
+
+func TestLockReleaseThatFailsAffectsNoOtherLock(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		a := r.start("a", func(cfg *cluster.LockerConfig) { cfg.Store = lostRevokes{cfg.Store} })
+		r.hold(r.t.Context(), a, "long", 0)
+		if err := a.Lock(r.t.Context(), "short", func(context.Context, int64) error { return nil }); err != nil {
+			r.t.Error(err)
+		}
+		r.hold(r.t.Context(), r.start("b"), "short", 0)
+		r.requireHolder(9*time.Second, "short", "b")
+		r.requireHolder(time.Minute, "long", "a")
+	})
+}
+
+func TestLockWaiterQueuesAgain(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		a, b := r.start("a"), r.start("b")
+		r.hold(r.t.Context(), a, "x", 0)
+		r.hold(r.t.Context(), b, "x", 0)
+		r.memory.Stall(30 * time.Second)
+		r.requireHolder(time.Minute, "x", "b")
+	})
+}
+
+func TestLockReturnsWithItsContext(t *testing.T) {
+	for _, cutAfter := range []time.Duration{0, 150 * time.Millisecond} {
+		playLocks(t, func(r *lockRig) {
+			a, b := r.start("a"), r.start("b")
+			r.hold(r.t.Context(), a, "x", 0)
+			b.Adjust(func(n *clustertest.Network) { n.Request = clustertest.Span{Min: time.Millisecond} })
+			time.AfterFunc(cutAfter, func() { b.Cut(true) })
+			var callers sync.WaitGroup
+			for _, timeout := range []time.Duration{3 * time.Second, 200 * time.Millisecond} {
+				callers.Go(func() {
+					ctx, cancel := context.WithTimeout(r.t.Context(), timeout)
+					defer cancel()
+					began := time.Now()
+					if err := b.Lock(ctx, "x", nil); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > timeout+100*time.Millisecond {
+						r.t.Errorf("Lock took %v of %v, and returned %v", time.Since(began), timeout, err)
+					}
+				})
+				synctest.Wait()
+			}
+			callers.Wait()
+		})
+	}
+}
+
+// A key of 698f37b has no time, and its lease lives on after the release.
+func TestLockHeldByAnEarlierVersion(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		const path, shared = cluster.LocksRoot + "x/old", cluster.LeaseID(1 << 16)
+		old := r.memory.Client("old")
+		_, err := old.Grant(r.t.Context(), shared, time.Hour)
+		if err == nil {
+			_, err = old.Commit(r.t.Context(), []cluster.Op{{Path: path, Value: []byte(`{"node":"old"}`), Lease: shared}})
+		}
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		r.hold(r.t.Context(), r.start("a"), "x", 0)
+		r.requireHolder(time.Minute, "x", "")
+		r.memory.Delete(path)
+		r.requireHolder(time.Second, "x", "a")
+	})
+}
+
+func TestLockIsFreeOnlyAfterTheSlack(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		const slack = 3900 * time.Millisecond
+		a := r.start("a", func(cfg *cluster.LockerConfig) { cfg.Slack = slack })
+		stopped := r.hold(r.t.Context(), a, "x", time.Second-time.Millisecond)
+		r.hold(r.t.Context(), r.start("b"), "x", 0)
+		a.Cut(true)
+		<-stopped // 1.1 s after the function has returned, since the release gets no answer
+		r.requireHolder(slack-1100*time.Millisecond, "x", "")
+		r.requireHolder(time.Minute, "x", "b")
+	})
+}
+
+// A term has 65,535 lease ids. The lock that was taken under the first outlives the last.
+func TestLocksOutliveTheirTermsLeaseIDs(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		a := r.start("a")
+		r.hold(r.t.Context(), a, "long", 0)
+		a.UseUpLeaseIDs()
+		for i := range 3 {
+			r.hold(r.t.Context(), a, fmt.Sprint(i), 0)
+			r.requireHolder(0, fmt.Sprint(i), "a")
+		}
+		r.requireHolder(time.Minute, "long", "a")
+	})
+}

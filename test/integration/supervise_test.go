@@ -1,0 +1,245 @@
+//go:build linux
+
+package integration
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/drm-cluster/drm/test/etcdtest"
+)
+
+// supervised is a process of testdata/program.
+type supervised struct {
+	*exec.Cmd
+	t     *testing.T
+	lines chan string // of its standard output
+}
+
+func startSupervised(t *testing.T, cmd *exec.Cmd) *supervised {
+	t.Helper()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	cmd.Stdout = w
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	p := &supervised{cmd, t, make(chan string, 100)}
+	go func() {
+		defer r.Close()
+		defer close(p.lines)
+		for lines := bufio.NewScanner(r); lines.Scan(); {
+			p.lines <- lines.Text()
+		}
+	}()
+	t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() }) // the worker ends with its supervisor
+	return p
+}
+
+// expect returns the rest of the next line, which must begin with prefix.
+func (p *supervised) expect(prefix string) string {
+	p.t.Helper()
+	select {
+	case line := <-p.lines:
+		rest, ok := strings.CutPrefix(line, prefix)
+		if !ok {
+			p.t.Fatalf("the program printed %q, want %q", line, prefix)
+		}
+		return strings.TrimSpace(rest)
+	case <-time.After(within):
+		p.t.Fatalf("the program has not printed %q", prefix)
+		return ""
+	}
+}
+
+func (p *supervised) expectNumber(prefix string) int {
+	p.t.Helper()
+	n, err := strconv.Atoi(p.expect(prefix))
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return n
+}
+
+// status waits for the supervisor to end.
+func (p *supervised) status() syscall.WaitStatus {
+	defer time.AfterFunc(within, func() { _ = p.Process.Kill() }).Stop()
+	_ = p.Wait()
+	return p.ProcessState.Sys().(syscall.WaitStatus)
+}
+
+// fullPipe returns the writing end of a pipe that takes no more.
+func fullPipe(t *testing.T) *os.File {
+	t.Helper()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.Close(); w.Close() })
+	size, err := unix.FcntlInt(w.Fd(), unix.F_GETPIPE_SZ, 0)
+	if err == nil {
+		_, err = w.Write(make([]byte, size))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+// openTerminal returns both sides of a new pseudo-terminal.
+func openTerminal(t *testing.T) (master, slave *os.File) {
+	t.Helper()
+	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
+	if err != nil {
+		t.Skipf("no pseudo-terminal here: %v", err)
+	}
+	number, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
+	if err == nil {
+		err = unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0)
+	}
+	if err == nil {
+		slave, err = os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|syscall.O_NOCTTY, 0)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { master.Close(); slave.Close() })
+	return master, slave
+}
+
+func TestSupervise(t *testing.T) {
+	t.Parallel()
+	program := filepath.Join(t.TempDir(), "program")
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", program, "./testdata/program").CombinedOutput(); err != nil {
+		t.Fatalf("build a program with the library: %v\n%s", err, out)
+	}
+	for name, test := range map[string]func(*testing.T, string){
+		"inherits":          testWorkerInherits,
+		"signals":           testWorkerGetsEachSignalOnce,
+		"worker killed":     testLockOfAKilledWorker,
+		"worker frozen":     testLockOfAFrozenWorker,
+		"supervisor killed": testLockOfAKilledSupervisor,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, program)
+		})
+	}
+}
+
+func testWorkerInherits(t *testing.T, program string) {
+	cmd := exec.Command("sh", "-c", `trap "" HUP; LISTEN_PID=$$ exec "$0" describe`, program)
+	for _, text := range []string{"three", "four"} {
+		r, w, err := os.Pipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		fmt.Fprint(w, text)
+		w.Close()
+		cmd.ExtraFiles = append(cmd.ExtraFiles, r)
+	}
+	p := startSupervised(t, cmd)
+	p.expect(fmt.Sprint("name=program 3=three 4=four addressed=true nohup=true parent=", p.Process.Pid))
+}
+
+// SIGWINCH, sent through the supervisor, marks the point by which a second SIGINT would have been forwarded.
+func testWorkerGetsEachSignalOnce(t *testing.T, program string) {
+	master, slave := openTerminal(t)
+	cmd := exec.Command(program, "signals")
+	cmd.Stdin, cmd.SysProcAttr = slave, &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	p := startSupervised(t, cmd)
+	p.expect("ready")
+	for _, interrupt := range []func(){
+		func() { _ = p.Process.Signal(syscall.SIGINT) },
+		func() { _, _ = master.Write([]byte{3}) }, // Ctrl-C
+	} {
+		awaitSignalWait(t, p.Process.Pid)
+		interrupt()
+		p.expect("interrupt")
+		_ = p.Process.Signal(syscall.SIGWINCH)
+		p.expect("window changed")
+	}
+	_ = p.Process.Signal(syscall.SIGTERM)
+	if status := p.status(); status.Signal() != syscall.SIGTERM {
+		t.Errorf("the worker died of SIGTERM, and the supervisor ended with status %#x", status)
+	}
+}
+
+// awaitSignalWait waits until the main thread of a supervisor sleeps in sigtimedwait, where that can be seen.
+func awaitSignalWait(t *testing.T, pid int) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), within)
+	defer cancel()
+	for look := time.Tick(time.Millisecond); ; <-look {
+		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", pid))
+		switch {
+		case err != nil:
+			t.Skipf("the supervisor's system call can't be seen here: %v", err)
+		case strings.HasPrefix(string(call), fmt.Sprint(unix.SYS_RT_SIGTIMEDWAIT, " ")):
+			return
+		case ctx.Err() != nil:
+			t.Fatalf("the supervisor's main thread doesn't wait for signals: %s", call)
+		}
+	}
+}
+
+// contendForALock starts a holder, whose log is blocked, and a waiter. It returns them and the pid of the holder's worker.
+func contendForALock(t *testing.T, program string, ttl time.Duration) (holder, waiter *supervised, worker int) {
+	etcd := etcdtest.Start(t)
+	start := func(ttl time.Duration) *supervised {
+		cmd := exec.Command(program, "lock", ttl.String())
+		cmd.Env, cmd.Stderr = append(os.Environ(), "ETCDCTL_ENDPOINTS="+etcd.Endpoint), fullPipe(t)
+		return startSupervised(t, cmd)
+	}
+	holder = start(ttl)
+	worker = holder.expectNumber("asks")
+	holder.expect("enters")
+	waiter = start(time.Hour)
+	waiter.expect("asks")
+	return holder, waiter, worker
+}
+
+func testLockOfAKilledWorker(t *testing.T, program string) {
+	holder, waiter, worker := contendForALock(t, program, time.Hour)
+	_ = syscall.Kill(worker, syscall.SIGKILL)
+	waiter.expect("enters")
+	if code := holder.status().ExitStatus(); code != 128+int(syscall.SIGKILL) {
+		t.Errorf("the supervisor ended with code %d", code)
+	}
+}
+
+func testLockOfAFrozenWorker(t *testing.T, program string) {
+	holder, waiter, worker := contendForALock(t, program, ttl)
+	_ = syscall.Kill(worker, syscall.SIGSTOP)
+	waiter.expect("enters")
+	if syscall.Kill(worker, 0) == nil {
+		t.Error("the frozen holder lives beside the next one")
+		_ = syscall.Kill(worker, syscall.SIGKILL)
+	}
+	if code := holder.status().ExitStatus(); code != 70 {
+		t.Errorf("the supervisor ended with code %d", code)
+	}
+}
+
+func testLockOfAKilledSupervisor(t *testing.T, program string) {
+	holder, waiter, _ := contendForALock(t, program, ttl)
+	_ = holder.Process.Kill()
+	if left, entered := holder.expectNumber("leaves"), waiter.expectNumber("enters"); entered < left {
+		t.Errorf("two holders for %v", time.Duration(left-entered))
+	}
+}

@@ -1,0 +1,227 @@
+package mutants
+
+// Locks: the rules of claims hold for them too.
+var lockMutants = []mutant{
+	{
+		rule: "A lock's lease is trusted like a claim's.", broken: "a lock is trusted for twice the TTL",
+		edits: []edit{{"lock.go", "	t.begin(l, timing)\n", "	timing.window = 2 * timing.ttl\n	t.begin(l, timing)\n"}},
+		test:  "TestLockHasOneHolder", says: `two holders`,
+	},
+	{
+		rule: "A lock's function has the margin to stop in.", broken: "a lock is trusted for two seconds more",
+		edits: []edit{{"lock.go", "	t.begin(l, timing)\n", "	timing.window += 2 * time.Second\n	t.begin(l, timing)\n"}},
+		test:  "TestLocksInSimulation", says: `left on its lease`,
+	},
+	{
+		rule: "Stop first, then release: also at Close.", broken: "Close revokes a lock at once",
+		edits: []edit{{"lock.go", "func() { l.lose(ErrLockerClosed) }", "func() { l.lose(ErrLockerClosed); _ = k.revoke(k.releasing, t, l) }"}},
+		test:  "TestLockHasOneHolder", says: `two holders`,
+	},
+	{
+		rule: "A lock's function that outlives its trust ends the process.", broken: "the watchdog doesn't know of a lock's function",
+		edits: []edit{{"lock.go", "	l.runners.Add(1)\n	defer l.runners.Add(-1)\n", ""}},
+		test:  "TestLockThatIsOverstayed", says: `the process has not ended`,
+	},
+	{
+		rule: "The supervisor knows a lock's deadline before the function is called.", broken: "it hears of a lock with the next renewal",
+		edits: []edit{{"lock.go", "	t.tellSupervisor()\n	if r.held.Err()", "	if r.held.Err()"}},
+		test:  "TestLockDeadline", says: `has no deadline`,
+	},
+	{
+		rule: "A waiter has no deadline.", broken: "a frozen waiter is killed",
+		edits: []edit{{"trust.go", "!l.lost.Load() && !t.ofLocks)", "!l.lost.Load())"}},
+		test:  "TestLockDeadline", says: `a deadline for a waiter`,
+	},
+	{
+		rule: "A lock request that arrives late fails.", broken: "a caller that gives up keeps its lease",
+		edits: []edit{{"lock.go", "	defer k.release(ctx, t, l)\n", "	defer func() {\n		if called {\n			k.release(ctx, t, l)\n		}\n	}()\n"}},
+		test:  "TestLockRequestThatArrivesLate", says: `x is held by ""`,
+	},
+	{
+		rule: "A key that a listing doesn't name is gone.", broken: "a release that was compacted is missed",
+		edits: []edit{{"lockqueue.go", "		if !q.listed[path] {", "		if false {"}},
+		test:  "TestLockHeldByAnEarlierVersion", says: `x is held by ""`,
+	},
+	{
+		rule: "A holder notices that its key was deleted.", broken: "it misses that in a listing",
+		edits: []edit{{"lockqueue.go", "	if !q.listed[q.path] {", "	if false {"}},
+		test:  "TestLockHasOneHolder", says: `x is held by "a"`,
+	},
+	{
+		rule: "A holder notices that its key was deleted.", broken: "it misses that in the watch",
+		edits: []edit{{"lockqueue.go", "case r.Path == q.path && (r.Deleted || r.Created != q.epoch):", "case false:"}},
+		test:  "TestALockWhoseKeyIsDeletedIsLost", says: `has not noticed`, in: ".",
+	},
+	{
+		rule: "A waiter lets a holder stop whose key was deleted by hand.", broken: "it enters at once",
+		edits: []edit{{"lockqueue.go", "		return q.awaitPreviousHolder(ctx)", "		return nil"}},
+		test:  "TestLockHasOneHolder", says: `two holders`,
+	},
+	{
+		rule: "The lease of an earlier version's lock outlives its release.", broken: "a waiter waits for that lease too",
+		edits: []edit{{"lockqueue.go", " || value.Asked.IsZero() {", " {"}},
+		test:  "TestLockHeldByAnEarlierVersion", says: `x is held by ""`,
+	},
+	{
+		rule: "Locks don't share their fate.", broken: "a release that fails ends all locks",
+		edits: []edit{{"lock.go", "			_ = times.Pause(ctx, retryPause)", "			t.cancel(ErrTrustEnded)\n			_ = times.Pause(ctx, retryPause)"}},
+		test:  "TestLockReleaseThatFails", says: `long is held by ""`,
+	},
+	{
+		rule: "A waiter that loses its place queues again.", broken: "a waiter gives up",
+		edits: []edit{{"lock.go", "if called || errors.Is(err, ErrRefused) {", "if called || err != nil {"}},
+		test:  "TestLockWaiterQueuesAgain", says: `x is held by ""`,
+	},
+	{
+		rule: "Lock returns when its context ends.", broken: "it waits for its release",
+		edits: []edit{{"lock.go", "context.WithTimeout(ctx, t.timing.stop)", "context.WithTimeout(k.releasing, t.timing.stop)"}},
+		test:  "TestLockReturnsWithItsContext", says: `Lock took`,
+	},
+	{
+		rule: "A lock's TTL covers the takeover slack.", broken: "locks ignore the slack",
+		edits: []edit{{"lock.go", "return t.silence(c.Slack) <= t.ttl", "return true"}},
+		test:  "TestLockIsFreeOnlyAfterTheSlack", says: `x is held by "b"`,
+	},
+	{
+		rule: "A process that is no node goes on after a restore.", broken: "only Follow accepts a restored etcd",
+		edits: []edit{{"lease/pin.go", "	if !p.followed {", "	if false {"}},
+		test:  "TestLockAfterARestore", says: `after the restore`, in: ".",
+	},
+}
+
+// Containment: diagnostics and users' code can fail only themselves, and only proof counts as proof.
+var containMutants = []mutant{
+	{
+		rule: "Nothing waits for the log.", broken: "a node logs synchronously",
+		edits: []edit{{"./node.go", "counts.CountLogs(n.logQueue)", "counts.CountLogs(n.o.Log.Handler())"}},
+		test:  "TestABlockedLogStopsNothing", says: `waits for its log`, in: ".",
+	},
+	{
+		rule: "The log's queue is bounded.", broken: "it keeps every line",
+		edits: []edit{{"internal/logs/queue.go", "len(q.waiting) >= queueLength {", "false {"}},
+		test:  "TestQueueDrops", says: `0 records were dropped`, in: "internal/logs",
+	},
+	{
+		rule: "Another boot id proves nothing.", broken: "it proves a reboot",
+		edits: []edit{{"lease/life.go", "while it still runs.\n		return cluster.Unknown", "while it still runs.\n		return cluster.Dead"}},
+		test:  "TestJudge", says: `perhaps a clone`, in: "lease",
+	},
+	{
+		rule: "A Save without an answer has an unknown outcome.", broken: "it is only fenced",
+		edits: []edit{{"./resource.go", "	case errors.Is(err, ErrUnknownOutcome):", "	case false:"}},
+		test:  "TestSaveOfUnknownOutcome", says: `without an answer`, in: "drmtest",
+	},
+	{
+		rule: "A write that is fenced when it is repeated may have been made before.", broken: "the first request is forgotten",
+		edits: []edit{{"state/write.go", "return w.failure(ErrFenced), true", "return verdict{err: ErrFenced}, true"}},
+		test:  "TestAWriteThatIsFencedWhenRepeated", says: `was made`, in: "state",
+	},
+	{
+		rule: "A slack that the TTL can't give is refused.", broken: "every TTL will do",
+		edits: []edit{{"takeover.go", "t.silence(slack) <= t.claimTTL", "t.silence(slack) <= 2*t.claimTTL"}},
+		test:  "TestTTLForSlack", says: `before the slack is over`,
+	},
+	{
+		rule: "A node's choice of takeover slows no other's.", broken: "a node that expires watches nobody",
+		edits: []edit{{"takeover.go", "	if w.busy || p == nil ||", "	if l.cfg.Slack < 0 || w.busy || p == nil ||"}},
+		test:  "TestTakeoverAtExpiry", says: `are not as they should be`,
+	},
+	{
+		rule: "A node's choice of takeover slows no other's.", broken: "a node that expires hides the next",
+		edits: []edit{
+			{"takeover.go", "case p.Silence == 0 || p.id == id:", "case p.id == id:"},
+			{"takeover.go", "	if w.busy || p == nil ||", "	if w.busy || p == nil || p.Silence == 0 ||"},
+		},
+		test: "TestTakeoverAtExpiry", says: `are not as they should be`,
+	},
+	{
+		rule: "A panic in a callback is an error.", broken: "Check may panic",
+		edits: []edit{{"check.go", `callback.Call("Check", func() error { return runner.Check(spec) })`, `runner.Check(spec), callback.Call("", func() error { return nil })`}},
+		test:  "TestACheckThatPanics", says: `panic: a bug in Check`,
+	},
+	{
+		rule: "A slow Check delays one resource.", broken: "checks wait for each other",
+		edits: []edit{{"check.go", "				go work()\n", ""}},
+		test:  "TestASlowCheck", says: `beside the slow checks`,
+	},
+	{
+		rule: "Verdicts are applied in the order of the specs.", broken: "a fast verdict overtakes a slow one",
+		edits: []edit{{"check.go", "append(l.checks.pending[key], c)", "append([]*specCheck{c}, l.checks.pending[key]...)"}},
+		test:  "TestVerdictsAreAppliedInOrder", says: `it runs by`,
+	},
+	{
+		rule: "A panic in a callback is an error.", broken: "Receive may panic",
+		edits: []edit{{"sink/receive.go", `callback.Call("Receive", func() error { return f(ctx, m) })`, `errors.Join(f(ctx, m), callback.Call("", func() error { return nil }))`}},
+		test:  "TestReceiveThatPanicsOrRefuses", says: `panic: a bug`, in: "kinds",
+	},
+	{
+		rule: "A permanent error of Receive refuses the message.", broken: "the message comes again",
+		edits: []edit{{"sink/receive.go", "if cluster.IsPermanent(err) {", "if false {"}},
+		test:  "TestReceiveThatPanicsOrRefuses", says: `poison poison`, in: "kinds",
+	},
+	{
+		rule: "Permanent(nil) is nil.", broken: "it is an error",
+		edits: []edit{{"run.go", "	if err == nil {\n		return nil\n	}\n	return permanentError", "	return permanentError"}},
+		test:  "TestOddHandlersAreContained", says: `done is`, in: "drmtest",
+	},
+	{
+		rule: "An error while stopping is reported.", broken: "one that is joined to the cancellation is not",
+		edits: []edit{{"run.go", "!onlyCancelled(r.err, cause) {", "!onlyCancelled(r.err, cause) && !errors.Is(r.err, context.Canceled) {"}},
+		test:  "TestErrorsWhileStopping", says: `stop 4 was reported with <nil>`,
+	},
+	{
+		rule: "What fails is retried for ever.", broken: "it is given up after 50 failures",
+		edits: []edit{{"trouble.go", "	case IsPermanent(r.err):", "	case IsPermanent(r.err) || t.failures >= 50:"}},
+		test:  "TestAFailingResourceIsRetriedForEver", says: `it was retried 1 times`,
+	},
+	{
+		rule: "Done is recorded at once, and before a hand-off.", broken: "it waits for the periodic check",
+		edits: []edit{{"hold.go", "	case h.outcomeUnrecorded():", "	case false:"}},
+		test:  "TestDoneJobsDoNotRunAgain", says: `ran again`,
+	},
+	{
+		rule: "Done is recorded before leases are revoked.", broken: "a term ends without that",
+		edits: []edit{{"loop.go", "l.cfg.Store, outcomes)", "l.cfg.Store, outcomes[:0])"}},
+		test:  "TestDoneJobsDoNotRunAgain", says: `ran again`,
+	},
+	{
+		rule: "The same spec leaves a job done.", broken: "its holder runs it again",
+		edits: []edit{{"hold.go", "h.refused.state == stateDone && h.spec != nil &&", "false &&"}},
+		test:  "TestTheSameSpecLeavesAJobDone", says: `put again: it was run 2`,
+	},
+	{
+		rule: "A job that was removed and put again is a new one.", broken: "it stays done",
+		edits: []edit{{"outcome.go", " && spec.Created <= s.SpecRev", ""}},
+		test:  "TestTheSameSpecLeavesAJobDone", says: `removed and put without a holder`,
+	},
+	{
+		rule: "Put of the same spec writes nothing.", broken: "Put always writes",
+		edits: []edit{{"./put.go", "case !found[0].Deleted &&", "case false &&"}},
+		test:  "TestPutOfTheSameSpec", says: `it was run 3 times`, in: "drmtest",
+	},
+	{
+		rule: "Specs are compared exactly.", broken: "numbers are rounded",
+		edits: []edit{{"outcome.go", "			_ = json.Compact(&work, fields[name])", "			var value any\n			_ = json.Unmarshal(fields[name], &value)\n			fmt.Fprint(&work, value)"}},
+		test:  "TestSpecsAreComparedExactly", says: `789.* it was run 1 times`,
+	},
+	{
+		rule: "Save returns when its context ends.", broken: "it waits for an earlier write",
+		edits: []edit{{"./resource.go", "	err := r.lockPage(ctx)\n	if err == nil {", "	err := r.lockPage(r.held)\n	if err == nil {"}},
+		test:  "TestCallsReturnWithTheirContext", says: `call 0 took`, in: "drmtest",
+	},
+	{
+		rule: "A handler that is told to stop can still save.", broken: "Save gives up with Hold's context",
+		edits: []edit{{"./resource.go", "if r.run.Err() == nil {", "if true {"}},
+		test:  "TestSaveWhileStopping", says: `Save returned`, in: "drmtest",
+	},
+	{
+		rule: "A node that is closed exports no metrics.", broken: "it goes on",
+		edits: []edit{{"internal/metrics/export.go", "		e.from.Store(nil)\n", ""}},
+		test:  "TestNodesShareARegisterer", says: `nodes are gathered`, in: ".",
+	},
+	{
+		rule: "A receive sink is placed only where there is a Receive.", broken: "it is placed anywhere",
+		edits: []edit{{"cluster.go", `		s.Requires[ReceiveLabel] = "true"` + "\n", ""}},
+		test:  "TestReceiveBesideANodeWithout", says: `Receive got`, in: "kinds",
+	},
+}
