@@ -157,6 +157,7 @@ func (s *Store) txn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnRespons
 		}
 		if ctx.Err() != nil {
 			s.best.CompareAndSwap(m, s.after(m)) // it may be frozen: let the next request try another
+			return nil, unanswered(ctx, err)
 		}
 		if !untaken(err) {
 			return nil, err

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -84,6 +85,28 @@ func TestCommitRefusesWhatCannotBe(t *testing.T) {
 	}
 	if r := commit(t, s, cluster.Op{Read: []string{"claims/a/1", "claims/a/2"}}).Results[0]; !r.Read[0].Deleted || !r.Read[1].Deleted {
 		t.Errorf("something of a refused request was written: %+v", r)
+	}
+}
+
+func TestCommitReturnsTheErrorOfItsContext(t *testing.T) {
+	e := etcdtest.Start(t)
+	p := newProxy(t, e.Endpoint)
+	s, direct := open(t, []string{p.Endpoint}), open(t, e.Endpoints())
+	commit(t, s, put("claims/a/1"))
+	p.deaf.Store(true)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	end := make(chan error, 1)
+	go func() {
+		_, err := s.Commit(ctx, []cluster.Op{put("claims/a/2")})
+		end <- err
+	}()
+	eventually(t, "the write", func() bool {
+		return !commit(t, direct, cluster.Op{Read: []string{"claims/a/2"}}).Results[0].Read[0].Deleted
+	})
+	cancel()
+	if err := <-end; !errors.Is(err, context.Canceled) {
+		t.Errorf("a commit that was cancelled: %v", err)
 	}
 }
 
