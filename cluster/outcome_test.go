@@ -105,6 +105,21 @@ func TestTheSameSpecLeavesAJobDone(t *testing.T) {
 	})
 }
 
+// A status of 698f37b has no hash of the spec.
+func TestAJobThatAnEarlierVersionHasDone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 0)
+		rev := r.memory.Put(cluster.ResourcePath(rigKey(0)), "{}")
+		r.memory.Put(cluster.StatusPath(rigKey(0)), fmt.Sprintf(`{"node":"old","state":"done","last_error":"","spec_revision":%d}`, rev))
+		a := r.start("a", clustertest.Network{}, finishAtOnce)
+		time.Sleep(5 * time.Second)
+		if runs, s := r.runsOf("r0"), r.status(rigKey(0)); runs != 0 || s.State != "done" || s.SpecHash == "" {
+			t.Errorf("it was run %d times; its status is %+v", runs, s)
+		}
+		r.end(a)
+	})
+}
+
 func TestAFailingResourceIsRetriedForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
