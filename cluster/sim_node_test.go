@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -162,11 +163,18 @@ func (s *sim) crash(name string, supervised bool) {
 			return
 		}
 		for _, r := range s.memory.List("") {
-			if g.Term != 0 && r.Lease.Term() == g.Term && !s.isOver(n.name, g.Term) { // it may have had no term yet
+			if g.Term != 0 && r.Lease.Term() == g.Term && !s.isOver(n.name, g.Term) && !s.hasSuccessor(n) { // it may have had no term yet
 				s.t.Errorf("%s crashed, and its supervisor, which knew of the leases %v, left %s on %v", n.process.name, g.Live, r.Path, r.Lease)
 			}
 		}
 	})
+}
+
+// hasSuccessor reports whether a later process has the same name. That one may be deleting the node's key just now.
+func (s *sim) hasSuccessor(n *simNode) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.pids[slices.Index(s.pids, n)+1:], func(later *simNode) bool { return later.name == n.name })
 }
 
 // isOver tells whether a node's key says that one of its terms is over.
