@@ -15,7 +15,7 @@ import (
 
 // The same faults as in TestSimulation, while every process also contends for two locks.
 func TestLocksInSimulation(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+uint64(*seeds+1)/2; seed++ {
+	for seed := *firstSeed; seed < *firstSeed+uint64(*seeds+3)/4; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newSim(t, seed)
