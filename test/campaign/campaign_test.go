@@ -109,7 +109,7 @@ func TestBrokenBuildsAreNoticed(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, b := range brokenBuilds() {
-		t.Run(strings.ReplaceAll(b.check+" "+b.broken, " ", "_"), func(t *testing.T) {
+		t.Run(strings.NewReplacer(" ", "_", ",", "").Replace(b.check+" "+b.broken), func(t *testing.T) {
 			replaced, err := applyEdits(b.edits...)
 			if err != nil {
 				t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 // The checks. broken.go has a build for each that must fail it.
 const (
 	checkHeldTwice = "no resource is held twice"
-	checkLocks     = "a lock has one holder, and is passed on"
+	checkLocks     = "a lock has one holder at a time"
 	checkFrozen    = "a holder that was frozen sends nothing, and hangs up on waking"
 	checkEpochs    = "epochs only grow"
 	checkCalm      = "all is held again in time"
