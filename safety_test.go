@@ -2,6 +2,7 @@ package drm_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"log/slog"
 	"os"
@@ -88,7 +89,7 @@ func TestABlockedLogStopsNothing(t *testing.T) {
 	t.Parallel()
 	ctx, finish := context.WithCancel(t.Context())
 	defer finish()
-	node := openNode(t, drm.Options{Prefix: "/blocked/", Log: slog.New(slog.NewTextHandler(blockedLog{t.Context()}, nil))})
+	node := openNode(t, drm.Options{Prefix: "/blocked/" + rand.Text() + "/", Log: slog.New(slog.NewTextHandler(blockedLog{t.Context()}, nil))})
 	node.HandleFunc("job", func(context.Context, *drm.Resource) error { finish(); return nil })
 	ended := make(chan error, 1)
 	go func() { ended <- errors.Join(node.Put(ctx, "job", "x", nil), node.Run(ctx), node.Close()) }()
