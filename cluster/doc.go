@@ -33,8 +33,8 @@
 //	takeover.go  how it is proven that another node's runners are over
 //	check.go     how specs are checked beside the loop
 //	trouble.go   what becomes of a resource that fails
-//	outcome.go   how "done" and permanent failures are recorded
 //	trial.go     whether that is the fault of its node
+//	outcome.go   how "done" and permanent failures are recorded
 //	lock.go      named locks, on the same leases and trust; lockqueue.go has their queue
 //	inspect.go   what a node tells: events, gauges, answers
 //	snapshot.go  the same view for programs that take no part

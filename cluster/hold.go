@@ -111,6 +111,9 @@ func (l *Loop) onRecord(s *slot, rec Record) {
 	}
 	switch {
 	case rec.Path == ResourcePath(s.key) && !rec.Deleted:
+		if h.refused.state == stateDone && rec.Created > h.specRev {
+			h.spec = nil // it was removed since, so even the same spec is a new job
+		}
 		l.checkHoldSpec(h, rec.Value, rec.Rev, nil)
 	case rec.Path == ClaimPath(s.key) && !rec.Deleted && h.epoch == 0:
 		if claim, err := l.claims.Decode(rec.Value); err == nil {
@@ -158,7 +161,10 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 	}
 	l.markDirty(h)
 	if err != nil && !(IsOverlooked(err) && l.hasRun(h, rev)) {
-		if h.spec == nil { // nothing has been good yet
+		switch {
+		case h.spec != nil && h.blocked() && errors.Is(err, errCheckOverdue):
+			return // its outcome stands until there is a verdict
+		case h.spec == nil || h.blocked(): // nothing has been good yet, or the last good spec is not to run again
 			h.specRev = rev
 		}
 		h.refused = refusal{stateInvalid, rev, err}

@@ -101,6 +101,8 @@ func TestTheSameSpecLeavesAJobDone(t *testing.T) {
 		step("changed without a holder", false, 2, func() { r.memory.Put(path, `{"n":2}`) })
 		step("removed and put without a holder", false, 3, func() { r.memory.Delete(path); r.memory.Put(path, `{"n":2}`) })
 		step("changed", true, 4, func() { r.memory.Put(path, `{"n":3}`) })
+		step("removed and put at once", true, 5, func() { r.memory.Delete(path); r.memory.Put(path, `{"n":3}`) })
+		step("an invalid spec put", true, 5, func() { r.memory.Put(path, `{"weight":0}`) })
 		r.end(a)
 	})
 }

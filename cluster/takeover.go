@@ -159,8 +159,7 @@ type ward struct {
 }
 
 // lookAfterWard asks about the next node in order of id that allows an early takeover, whether or not this one does.
-// When that is over, the one after it is next, so several that
-// are lost together are found one after the other.
+// When that is over, the one after it is next, so several that are lost together are found one after the other.
 func (l *Loop) lookAfterWard(now Instant) {
 	w, p := &l.ward, l.view.wardOf(l.cfg.Self.ID)
 	if w.busy || p == nil || !l.AllRead(FormOver) {

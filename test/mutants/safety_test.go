@@ -195,6 +195,16 @@ var containMutants = []mutant{
 		test:  "TestTheSameSpecLeavesAJobDone", says: `removed and put without a holder`,
 	},
 	{
+		rule: "A job that was removed and put again is a new one.", broken: "its holder keeps it done",
+		edits: []edit{{"hold.go", "rec.Created > h.specRev {", "false {"}},
+		test:  "TestTheSameSpecLeavesAJobDone", says: `removed and put at once`,
+	},
+	{
+		rule: "An invalid spec leaves a job done.", broken: "the last good spec runs again",
+		edits: []edit{{"hold.go", "case h.spec == nil || h.blocked():", "case h.spec == nil:"}},
+		test:  "TestTheSameSpecLeavesAJobDone", says: `an invalid spec put`,
+	},
+	{
 		rule: "Put of the same spec writes nothing.", broken: "Put always writes",
 		edits: []edit{{"./put.go", "case !found[0].Deleted &&", "case false &&"}},
 		test:  "TestPutOfTheSameSpec", says: `it was run 3 times`, in: "drmtest",
