@@ -24,10 +24,12 @@ func TestARequestIsOnOneLease(t *testing.T) {
 			}
 			return w.Store.Commit(ctx, ops)
 		}
-		s.putAll(mostOnLease + cluster.MaxCommit)
-		s.start("a", tampered(w))
-		s.settle(10 * time.Second)
+		s.start("a", tampered(w), func(cfg *cluster.Config) { cfg.ClaimsPerLease = cluster.MaxCommit / 4 })
+		time.Sleep(5 * time.Second) // until it has spare leases
+		s.putAll(3 * cluster.MaxCommit)
+		time.Sleep(5 * time.Second)
 		s.require(!mixed.Load(), "a request was on several leases")
+		s.settle(5 * time.Second)
 	})
 }
 
