@@ -19,13 +19,17 @@ import (
 // frail runs resources as a rig does, unless the node is sick: then each fails at once.
 type frail struct {
 	rigRunner
-	sick atomic.Bool
+	sick      atomic.Bool
+	permanent atomic.Bool // its errors are
 }
 
 var errSick = errors.New("no way out from here")
 
 func (f *frail) Run(ctx context.Context, c cluster.Claim) error {
-	if f.sick.Load() {
+	switch {
+	case f.sick.Load() && f.permanent.Load():
+		return cluster.Permanent(errSick)
+	case f.sick.Load():
 		return errSick
 	}
 	return f.rigRunner.Run(ctx, c)
@@ -132,10 +136,10 @@ func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 		if tried < 2 {
 			t.Error("nothing was tried on another node")
 		}
-		time.Sleep(2 * time.Hour)
+		time.Sleep(30 * time.Minute)
 		for id, s := range r.troubles() {
-			if s.State != "quarantined" {
-				t.Errorf("%s is %s after two hours of failing; want it given up", id, s.State)
+			if s.State == "quarantined" || r.said(s.Node).Ailing != nil {
+				t.Errorf("after forty minutes of failing %s is %s, on a node that ails: %+v", id, s.State, r.said(s.Node).Ailing)
 			}
 		}
 		r.end(nodes...)
@@ -149,7 +153,7 @@ func TestTroubleIsAsOldAsItIs(t *testing.T) {
 		a, sick := r.startFrail("a")
 		sick.sick.Store(true)
 		began := time.Now()
-		time.Sleep(3 * time.Minute) // nine minutes of failing in all: nothing is given up yet
+		time.Sleep(3 * time.Minute)
 		b, too := r.startFrail("b")
 		too.sick.Store(true)
 		time.Sleep(3 * time.Minute)
@@ -167,19 +171,20 @@ func TestTroubleIsAsOldAsItIs(t *testing.T) {
 	})
 }
 
-// What was given up is tried again when an operator says so, within a second, and what is well is left alone; a spec
+// What has failed permanently is tried again when an operator says so, within a second, and what is well is left alone; a spec
 // that is on a lease stays on it.
 func TestRetry(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2)
 		a, f := r.startFrail("a")
+		f.permanent.Store(true)
 		f.sick.Store(true)
-		time.Sleep(2 * time.Hour)
+		time.Sleep(time.Minute)
 		f.sick.Store(false)
 		time.Sleep(10 * time.Minute)
 		if n := r.running("a"); n != 0 {
-			t.Fatalf("%d of what was given up run", n)
+			t.Fatalf("%d of what has failed permanently run", n)
 		}
 		s, err := cluster.Retry(t.Context(), a.Client.Commit, rigKey(0))
 		if err != nil || s == nil || s.State != "quarantined" {

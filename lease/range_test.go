@@ -136,6 +136,7 @@ func TestARangeDoesNotHideThatTheStoreWasRestored(t *testing.T) {
 		t.Fatal(err)
 	}
 	e.Start(t)
+	follow(t, s).complete() // as a node does
 	f := followRange(t, s, Range{Below: "topics/"})
 	f.complete()
 	for range 5 {

@@ -14,7 +14,7 @@ var inputMutants = []mutant{
 	},
 	{
 		rule: "The reason told is that of the newest spec.", broken: "the second mistake is taken for one in place of a good spec",
-		edits: []edit{{"hold.go", "if h.spec == nil { // nothing has been good yet", "if h.specRev == 0 {"}},
+		edits: []edit{{"hold.go", "case h.spec == nil || h.blocked():", "case h.specRev == 0:"}},
 		test:  "TestAMistakePutTwice", says: `after "wrong`,
 	},
 	{
