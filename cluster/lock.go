@@ -41,7 +41,7 @@ const releaseGrace = 100 * time.Millisecond
 
 // Locker takes named locks for one process, which need not be a node. Its methods may be called concurrently.
 type Locker struct {
-	LockerConfig
+	cfg        LockerConfig
 	termConfig Config
 
 	closing   context.Context // ends when Close is called
@@ -65,7 +65,7 @@ type lockTerm struct {
 
 // NewLocker returns a Locker. It makes no request before the first Lock. Close must be called.
 func NewLocker(cfg LockerConfig) *Locker {
-	k := &Locker{LockerConfig: cfg, opening: make(chan struct{}, 1)}
+	k := &Locker{cfg: cfg, opening: make(chan struct{}, 1)}
 	c := &k.termConfig
 	*c = Config{Store: cfg.Store, Clock: cfg.Clock, TTL: cfg.TTL, Slack: cfg.Slack, Exit: cfg.Exit, OutliveNaps: cfg.OutliveNaps}
 	c.setDefaults()
@@ -95,8 +95,8 @@ func (k *Locker) Lock(ctx context.Context, name string, f func(held context.Cont
 		if called || errors.Is(err, ErrRefused) {
 			return err
 		}
-		if failures == 0 && k.Retrying != nil && ctx.Err() == nil && k.closing.Err() == nil {
-			k.Retrying(name, err)
+		if failures == 0 && k.cfg.Retrying != nil && ctx.Err() == nil && k.closing.Err() == nil {
+			k.cfg.Retrying(name, err)
 		}
 		_ = times.Pause(ctx, rejoinPause(failures)/4) // the loop looks at ctx
 	}
@@ -121,7 +121,7 @@ func (k *Locker) attempt(ctx context.Context, name string, f func(context.Contex
 	}
 	defer k.release(ctx, t, l)
 	defer context.AfterFunc(k.closing, func() { l.lose(ErrLockerClosed) })()
-	q := newLockQueue(k, t.term, l, name)
+	q := newLockQueue(&k.cfg, t.term, l, name)
 	defer q.stopFollowing()
 	if err := q.awaitTurn(ctx); err != nil {
 		return false, err
@@ -212,8 +212,8 @@ func (k *Locker) takeGuard() (guard func(Guarded)) {
 		guard, k.spareGuards = k.spareGuards[last], k.spareGuards[:last]
 	}
 	k.mu.Unlock()
-	if guard == nil && k.NewGuard != nil {
-		guard = k.NewGuard()
+	if guard == nil && k.cfg.NewGuard != nil {
+		guard = k.cfg.NewGuard()
 	}
 	if guard == nil {
 		return k.termConfig.Guard
@@ -252,7 +252,7 @@ func (k *Locker) release(ctx context.Context, t *lockTerm, l *lease) {
 func (k *Locker) revoke(ctx context.Context, t *lockTerm, l *lease) error {
 	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl/4)
 	defer cancel()
-	return k.Store.Revoke(ctx, l.id)
+	return k.cfg.Store.Revoke(ctx, l.id)
 }
 
 // endAttempt removes an attempt and its lease, if it got one, from a term. If the lease lost its trust, later attempts

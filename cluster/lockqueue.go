@@ -28,7 +28,7 @@ var errLockKeyDeleted = errors.New("the lock's key is gone")
 
 // lockQueue is one attempt's place in the queue of a lock.
 type lockQueue struct {
-	locker      *Locker
+	cfg         *LockerConfig
 	term        *term
 	lease       *lease
 	below, path string
@@ -46,10 +46,10 @@ type lockQueue struct {
 	complete bool // a listing has been
 }
 
-func newLockQueue(k *Locker, t *term, l *lease, name string) *lockQueue {
+func newLockQueue(cfg *LockerConfig, t *term, l *lease, name string) *lockQueue {
 	below := LocksRoot + name + "/"
 	return &lockQueue{
-		locker: k, term: t, lease: l, below: below, path: below + rand.Text(),
+		cfg: cfg, term: t, lease: l, below: below, path: below + rand.Text(),
 		unfollow: func() {}, first: make(chan struct{}), ahead: map[string]Record{},
 	}
 }
@@ -74,14 +74,14 @@ func (q *lockQueue) awaitTurn(ctx context.Context) error {
 
 // putKey creates the key. It repeats a request whose outcome is unknown.
 func (q *lockQueue) putKey(ctx context.Context) error {
-	value, err := json.Marshal(LockValue{Node: q.locker.Node, Asked: wallClock()})
+	value, err := json.Marshal(LockValue{Node: q.cfg.Node, Asked: wallClock()})
 	if err != nil {
 		return fmt.Errorf("encode lock key: %w", err)
 	}
 	ops := []Op{{If: []Guard{{q.path, 0}}, Path: q.path, Value: value, Lease: q.lease.id}}
 	for {
 		request, cancel := context.WithTimeout(ctx, q.term.timing.ttl/4)
-		answer, err := q.locker.Store.Commit(request, ops)
+		answer, err := q.cfg.Store.Commit(request, ops)
 		cancel()
 		switch {
 		case err == nil && answer.Results[0].Done:
@@ -94,7 +94,7 @@ func (q *lockQueue) putKey(ctx context.Context) error {
 			return err
 		}
 		if err := times.Pause(ctx, retryPause); err != nil {
-			return context.Cause(ctx)
+			return err
 		}
 	}
 }
@@ -106,7 +106,7 @@ func (q *lockQueue) follow() {
 	batches := make(chan Batch)
 	q.following.Go(func() {
 		defer close(batches)
-		if err := q.locker.Follow(ctx, q.below, batches); ctx.Err() == nil {
+		if err := q.cfg.Follow(ctx, q.below, batches); ctx.Err() == nil {
 			q.lease.lose(fmt.Errorf("follow the lock's queue: %w", err))
 		}
 	})
@@ -183,13 +183,13 @@ func (q *lockQueue) awaitPreviousHolder(ctx context.Context) error {
 	}
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, retryPause) {
 		request, cancel := context.WithTimeout(ctx, q.term.timing.ttl/4)
-		silence, err := q.locker.Store.Silence(request, []LeaseID{q.previous.Lease})
+		silence, err := q.cfg.Store.Silence(request, []LeaseID{q.previous.Lease})
 		cancel()
 		if err == nil && silence.Leases[0] < 0 || errors.Is(err, ErrRefused) {
 			return nil
 		}
 		if err := times.Pause(ctx, pause); err != nil {
-			return context.Cause(ctx)
+			return err
 		}
 	}
 }
