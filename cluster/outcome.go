@@ -73,18 +73,25 @@ func hashWork(spec []byte) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// mayStillBeDone reports whether status says that the resource was done before its spec was put at revision rev.
+// decodeDone decodes a status record, and reports whether its state is done.
+func decodeDone(status Record) (s Status, done bool) {
+	if status.Deleted || json.Unmarshal(status.Value, &s) != nil {
+		return Status{}, false
+	}
+	return s, s.State == stateDone
+}
+
+// mayStillBeDone reports whether the resource was done before its spec was put at revision rev.
 func mayStillBeDone(status Record, rev int64) bool {
-	var s Status
-	return !status.Deleted && json.Unmarshal(status.Value, &s) == nil && s.State == stateDone && s.SpecRev < rev
+	s, done := decodeDone(status)
+	return done && s.SpecRev < rev
 }
 
 // stillDone reports whether the work that status records as done is that of spec, which may have been put again while
 // nobody held the resource. A resource that was removed in between is a new one.
 func stillDone(spec, status Record) bool {
-	var s Status
-	return !status.Deleted && json.Unmarshal(status.Value, &s) == nil && s.State == stateDone &&
-		spec.Created != 0 && spec.Created <= s.SpecRev && s.SpecHash == hashWork(spec.Value)
+	s, done := decodeDone(status)
+	return done && spec.Created != 0 && spec.Created <= s.SpecRev && s.SpecHash == hashWork(spec.Value)
 }
 
 // onlyCancelled reports whether the error of a runner that was told to stop for cause says nothing else. An error that
