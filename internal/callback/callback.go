@@ -27,22 +27,17 @@ func Call(name string, f func() error) (err error) {
 
 var errExited = errors.New("its goroutine exited before it returned")
 
-// Go runs f like Call, but on a new goroutine, and sends its error to the returned channel. It also sends an error if f
-// calls runtime.Goexit.
-func Go(name string, f func() error) <-chan error {
+// Await runs f like Call, but on a new goroutine, and waits for its error. runtime.Goexit in f is an error too. If ctx
+// ends first, Await returns the cause and f keeps running.
+func Await(ctx context.Context, name string, f func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		err := fmt.Errorf("%s: %w", name, errExited)
 		defer func() { done <- err }()
 		err = Call(name, f)
 	}()
-	return done
-}
-
-// Await runs f like Go and waits for its error. If ctx ends first, Await returns the cause and f keeps running.
-func Await(ctx context.Context, name string, f func() error) error {
 	select {
-	case err := <-Go(name, f):
+	case err := <-done:
 		return err
 	case <-ctx.Done():
 		return fmt.Errorf("wait for %s: %w", name, context.Cause(ctx))
