@@ -13,8 +13,8 @@ import (
 // error of f. It waits for its turn until ctx ends, also through an outage of etcd; callers are served in the order in
 // which they queued. Run need not go on.
 //
-// epoch grows from holder to holder: pass it on to whoever can refuse an older one. The ctx of f also ends when the lock
-// is lost: when etcd can't be reached for too long, the lock's key is deleted, or the node is closed. Its own Err,
+// epoch grows from holder to holder: use it as a fencing token. The ctx of f also ends when the lock is lost:
+// when etcd can't be reached for too long, the lock's key is deleted, or the node is closed. Its own Err,
 // though not that of a context derived from it, asks the clock, so that a process which was paused notices at once.
 // Lock then returns ErrFenced. f has a second to return; if it is still running when another process may get the lock,
 // this process is ended with code 70.

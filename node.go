@@ -176,8 +176,8 @@ func (n *Node) check(ctx context.Context, store *lease.Store, endpoints []string
 func (n *Node) ID() string { return n.o.ID }
 
 // Handler holds the resources of a kind. With a method Check(json.RawMessage) error beside Hold, specs are checked: a
-// new one that it refuses is told in log, metrics and API, and the last good one stays in force. A Check that panics or
-// takes over five seconds refuses that one spec.
+// refused spec is reported in the log, the metrics and the API, and the last good spec keeps running. A Check that panics
+// or takes over five seconds refuses that one spec.
 type Handler interface {
 	// Hold holds one resource until ctx ends, and is to return within a second then. If this process has lost its right
 	// to the resource, it is ended otherwise, with code 70; else the next holder waits. context.Cause(ctx) says why ctx

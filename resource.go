@@ -53,7 +53,7 @@ func (r *Resource) Err() error {
 // savedDir keeps what programs save apart from what drm itself stores of a resource.
 const savedDir = "saved/"
 
-// Save keeps a value as JSON under a name for whoever holds the resource next, and returns when etcd has it. A value may
+// Save stores a value as JSON under a name for the resource's next holder, and returns when etcd has it. A value may
 // have up to a megabyte. Save returns ErrFenced once the resource is another's; nothing was written then, unless the
 // error also matches ErrUnknownOutcome.
 //

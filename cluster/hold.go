@@ -147,8 +147,8 @@ func (h *hold) onClaim(v *ClaimValue) {
 	}
 }
 
-// onSpec takes in a spec and the verdict of Check on it. A refused spec changes only what is reported: the last good
-// one goes on.
+// onSpec applies a spec and the result of its Check to a hold. A refused spec is only reported: the last good spec keeps
+// running.
 func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 	if rev == h.refused.rev && errors.Is(h.refused.err, errCheckOverdue) { // Check has returned after all
 		h.refused = refusal{}

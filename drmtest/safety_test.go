@@ -192,7 +192,7 @@ func (c pauseOnUse) Deadline() (time.Time, bool) {
 	return c.Context.Deadline()
 }
 
-// A handler that is told to stop can still save, even if that takes a while.
+// A handler whose context has ended can still save, even if that takes a while.
 func TestSaveWhileStopping(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, cl *drmtest.Cluster) {
 		a, r, ctx := holdOne(t, cl)

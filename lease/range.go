@@ -60,8 +60,9 @@ func (s *Store) keysOf(r Range) keys {
 }
 
 // FollowRange lists a range and then delivers every later change, as Follow does with the control range. It ends with
-// cluster.ErrRestored when the store was restored or replaced. If Follow is used on this store, it can't
-// begin again before Follow has: whoever holds resources is to hear of it first. A listing tells nothing of keys that were deleted, nor of their order.
+// cluster.ErrRestored when the store was restored or replaced. On a store that uses Follow, it then fails until Follow
+// is called again, so that the node notices the restore first. A listing shows neither deleted keys nor the order of
+// changes.
 func (s *Store) FollowRange(ctx context.Context, r Range, out chan<- cluster.Batch) error {
 	era, err := s.pin.present()
 	if err != nil {
