@@ -32,6 +32,7 @@ type exchange struct {
 
 // progress is the state of an exchange.
 type progress struct {
+	conn                     net.Conn // the last one that net/http has chosen
 	connected, reused, http1 bool
 
 	expect   bool // the body waits for "100 Continue"
@@ -107,6 +108,7 @@ func (x *exchange) attachConn(info httptrace.GotConnInfo) {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	x.conn = info.Conn
 	if x.checkOpen(!http1 && len(x.body) == 0) != nil {
 		x.cancel()
 		return
@@ -223,6 +225,9 @@ type http1Conn struct {
 
 // Write implements io.Writer. It joins the headers, which net/http flushes separately, with the start of the body. A
 // small request then takes one system call and one packet, and leaves whole or not at all.
+//
+// Like socket.Write, it leaves it to the reader to report a broken connection. TLS fails a write once the reader has
+// closed the connection, and that error would hide the reader's, such as an alert about the client's certificate.
 func (c *http1Conn) Write(b []byte) (int, error) {
 	x, n := c.exchange.Load(), len(b)
 	if c.inBody {
@@ -249,7 +254,7 @@ func (c *http1Conn) Write(b []byte) (int, error) {
 		x.stopWriting(!failed)
 		x.mu.Unlock()
 	}
-	return n, err
+	return n, nil
 }
 
 var copyBuffers = sync.Pool{New: func() any { return new([32 << 10]byte) }}

@@ -124,12 +124,29 @@ func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchang
 			err = errors.New("the server closed the connection, or refused the stream, before it looked at the request")
 		case state.resend:
 			err = errResend
+		case state.conn != nil && isClosedBeforeWrite(err):
+			state.sent, err = false, readCloseReason(state.conn)
 		}
 		sent := state.sent && !unprocessed && !isCertificateAlert(err)
 		if sent || !unprocessed && !state.reused || try == maxTries {
 			return nil, nil, p.failed(r.url, preferCause(ctx, err), sent)
 		}
 	}
+}
+
+// isClosedBeforeWrite reports whether an HTTP/2 connection was closed before the request was written in full: before
+// its first stream, or before a frame of the body. The client doesn't export these errors, and they omit the reason.
+func isClosedBeforeWrite(err error) bool {
+	return err.Error() == "http2: client conn could not be established" || err.Error() == "http2: client conn is closed"
+}
+
+// readCloseReason returns the certificate alert that has ended a connection, or else a general error. A tls.Conn
+// repeats the error of its last read. net/http must have given the connection up, because a read consumes its data.
+func readCloseReason(conn net.Conn) error {
+	if _, err := conn.Read(make([]byte, 1)); isCertificateAlert(err) {
+		return err
+	}
+	return errors.New("the connection was closed before the request was written")
 }
 
 // certificateAlerts are the TLS alerts that refuse a client's certificate (RFC 8446, section 6.2).

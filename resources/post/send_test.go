@@ -4,12 +4,19 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
+	"errors"
 	"io"
+	"log"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httptrace"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/drm-cluster/drm/resources"
 )
@@ -80,4 +87,54 @@ func TestOneOfManyWaits(t *testing.T) {
 			t.Errorf("they enter as %s", got)
 		}
 	})
+}
+
+// With TLS 1.3, a server refuses a client's certificate after the handshake. The alert may close the connection before
+// net/http writes the request, or while it does. The error names the certificate and the request counts as not sent.
+func TestRefusedCertificateIsReported(t *testing.T) {
+	for _, h2 := range []bool{false, true} {
+		s := httptest.NewUnstartedServer(http.NotFoundHandler())
+		s.EnableHTTP2, s.TLS = h2, &tls.Config{ClientAuth: tls.RequireAnyClientCert}
+		s.Config.ErrorLog = log.New(io.Discard, "", 0)
+		s.StartTLS()
+		t.Cleanup(s.Close)
+		for _, mode := range []string{Fresh, Reuse, ExpectContinue} {
+			p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}, "connection": "`+mode+`"`, resources.Network{})
+			for _, body := range []string{"", "hello"} {
+				for _, ctx := range []context.Context{t.Context(), delayUntilClosed(t.Context())} {
+					_, err := p.Post(ctx, Message{Body: []byte(body)})
+					var failed *Error
+					if !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), "certificate required; see tls.cert_file") {
+						t.Errorf("HTTP/2 %t, %s, body %q: %#v: %v", h2, mode, body, err, err)
+					}
+				}
+			}
+		}
+	}
+}
+
+// delayUntilClosed returns a context whose request waits until net/http has closed its connection.
+func delayUntilClosed(ctx context.Context) context.Context {
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		for info.Conn.SetWriteDeadline(time.Time{}) == nil {
+			runtime.Gosched()
+		}
+	}})
+}
+
+// When net/http's reader has closed the TLS connection, its writer must not report that in place of the reader's error.
+func TestWriteAfterCloseLeavesTheErrorToTheReader(t *testing.T) {
+	x, _, _ := newExchange(t.Context(), &request{method: http.MethodPost, body: []byte("hello")})
+	defer x.end()
+	client, server := net.Pipe()
+	defer server.Close()
+	c := &http1Conn{Conn: tls.Client(client, &tls.Config{ServerName: "hooks.example"}), socket: &socket{Conn: client}}
+	c.exchange.Store(x)
+	_ = c.Close()
+	if _, err := io.WriteString(c, "POST / HTTP/1.1\r\n\r\nhello"); err != nil {
+		t.Errorf("a write reports %v, which hides the reader's error", err)
+	}
+	if p := x.snapshot(); p.sent || p.written || !p.stopped {
+		t.Errorf("%+v after a write to a closed connection", p)
+	}
 }

@@ -28,6 +28,16 @@ var sendMutants = []mutant{
 		in:    "resources/post", test: "FuzzRequestIsTrackedAcrossWrites", says: `hides the response`,
 	},
 	{
+		rule: "What was certainly not sent is in no doubt.", broken: "a write to a closed TLS connection hides the alert",
+		edits: []edit{{"resources/post/exchange.go", "\t}\n\treturn n, nil\n}\n\nvar copyBuffers", "\t}\n\treturn n, err\n}\n\nvar copyBuffers"}},
+		in:    "resources/post", test: "TestWriteAfterCloseLeavesTheErrorToTheReader", says: `hides the reader's error`,
+	},
+	{
+		rule: "What was certainly not sent is in no doubt.", broken: "an HTTP2 connection that was never used leaves doubt",
+		edits: []edit{{"resources/post/send.go", "case state.conn != nil && isClosedBeforeWrite(err):", "case false:"}},
+		in:    "resources/post", test: "TestRefusedCertificateIsReported", says: `Sent:true`,
+	},
+	{
 		rule: "What was certainly not sent is in no doubt.", broken: "a connection counts as sent",
 		edits: []edit{{"resources/post/send.go", "sent := state.sent &&", "sent := state.connected &&"}},
 		in:    "resources/webhook", test: "TestKeptConnectionDies", says: `verdict 3, .* want 1`,
