@@ -543,7 +543,8 @@ func (l *Loop) handOver(h *hold) ClaimValue {
 		v.Arrival = Arrival{Since: wallClock(), Cause: h.move.cause}
 	}
 	if h.stopped != nil && v.Cause != "" {
-		v.Gap = Duration(time.Since(*h.stopped).Round(time.Millisecond))
+		// The history takes Since minus Gap for the time of the stop, so both come from one reading of the clock.
+		v.Gap = Duration(max(v.Since.Sub(*h.stopped), 0).Round(time.Millisecond))
 	}
 	if l.emptying() && l.view.peer(h.came.Origin) == nil {
 		v.Origin = l.cfg.Self.ID
