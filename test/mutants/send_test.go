@@ -45,7 +45,7 @@ var sendMutants = []mutant{
 	{
 		rule: "What was certainly not sent is in no doubt.", broken: "a refused client certificate leaves doubt",
 		edits: []edit{{"resources/post/send.go", " && !isCertificateAlert(err)", ""}},
-		in:    "resources/webhook", test: "TestCertificates", says: `verdict 3, .* want 0`,
+		in:    "resources/post", test: "TestRefusedCertificateIsReported", says: `Sent:true`,
 	},
 	{
 		rule: "An event is delivered only if its whole body was written.", broken: "any 2xx counts",
