@@ -99,6 +99,9 @@ type Batch struct {
 	Listing, Complete bool
 	// Fresh, when not 0: this batch and those before it hold everything committed before this instant.
 	Fresh Instant
+	// Leader, when not 0, identifies the store's leader as of Fresh. It changes with each election, after which every
+	// lease has its whole TTL again.
+	Leader uint64
 }
 
 // Op is one guarded write, with what to read beside it.

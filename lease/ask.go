@@ -11,12 +11,13 @@ import (
 
 // ask does a request that may safely be done twice, and returns the first answer. It starts with the member that
 // answered last; when that is silent for as long as patience, or fails, the next one is asked too, and so on round
-// the members until ctx or the request timeout ends.
+// the members until ctx or the request timeout ends. A silent member is asked again once its connection is replaced.
 func ask[T any](ctx context.Context, s *Store, op string, patience time.Duration, call func(context.Context, *member) (T, error)) (value T, err error) {
 	began := time.Now()
 	defer func() { s.cfg.Observe(op, time.Since(began), err) }()
 	type answer struct {
 		from  *member
+		over  *connection
 		value T
 		err   error
 	}
@@ -26,20 +27,20 @@ func ask[T any](ctx context.Context, s *Store, op string, patience time.Duration
 	defer cancel()
 
 	answers := make(chan answer)
-	busy := map[*member]bool{}
+	busy := map[*connection]bool{}
 	next, asked := s.best.Load(), 0
 	turn := time.NewTimer(0)
 	defer turn.Stop()
 	for {
 		select {
 		case <-turn.C:
-			if m := next; !busy[m] {
-				busy[m] = true
+			if m, conn := next, next.requests.current(); !busy[conn] {
+				busy[conn] = true
 				asked++
 				running.Go(func() {
 					v, err := call(ctx, m)
 					select {
-					case answers <- answer{m, v, err}:
+					case answers <- answer{m, conn, v, err}:
 					case <-ctx.Done():
 					}
 				})
@@ -47,7 +48,7 @@ func ask[T any](ctx context.Context, s *Store, op string, patience time.Duration
 			next = s.after(next)
 			turn.Reset(patience)
 		case a := <-answers:
-			busy[a.from] = false
+			busy[a.over] = false
 			if a.err == nil {
 				s.best.Store(a.from)
 			}

@@ -172,7 +172,7 @@ func (s *Store) txn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnRespons
 var errNotSent = errors.New("not connected")
 
 func (s *Store) txnOn(ctx context.Context, m *member, request *pb.TxnRequest) (*pb.TxnResponse, error) {
-	if !connected(ctx, m.requests) {
+	if !m.requests.connected(ctx) {
 		return nil, fmt.Errorf("%s: %w", m.endpoint, errNotSent)
 	}
 	var response *pb.TxnResponse

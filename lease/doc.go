@@ -4,6 +4,8 @@
 //
 //   - One endpoint that is frozen, cut off or gone costs a renewal milliseconds and any request at most its
 //     time-out; two of three are etcd's own limit.
+//   - A connection that stops answering is replaced by one that does, so an endpoint may be a load balancer, or a
+//     name whose address changes.
 //   - An acknowledged renewal is anchored before it was sent: SentAt is read before the request that the
 //     answer answers. Answers are matched by stream and lease; an abandoned stream is never heard again.
 //   - Follow tells every change once, in revision order, all of one revision together, over lost
@@ -32,6 +34,7 @@
 //	commit.go  nospace.go     transactions; those that etcd makes though it says that there is no space
 //	store.go  ask.go  member.go  login.go  tls.go  pin.go  errors.go
 //	                          what they stand on
+//	channel.go                a connection that is replaced when it stops working
 //	roster.go  trouble.go     who is asked, as members come and go; alarms and refused logins
 //	check.go  config.go  life.go
 //	                          for operators; proof of death
@@ -45,6 +48,6 @@
 //
 // # Not supported
 //
-// etcd's grpc-proxy (it answers renewals with those it sent earlier; Check warns of one), its gateway in front of
-// several members (a frozen one could not be told from the others), DNS discovery, and servers before 3.5.
+// etcd's grpc-proxy (it answers renewals with those it sent earlier; Check warns of one), DNS discovery, and
+// servers before 3.5.
 package lease

@@ -87,7 +87,10 @@ func (s *Store) follow(ctx context.Context, era *era, keys keys, out chan<- clus
 				return err
 			}
 		}
-		if times.Pause(ctx, wait/2+rand.N(wait)) != nil {
+		paused, done := s.reconnects.until(ctx)
+		_ = times.Pause(paused, wait/2+rand.N(wait))
+		done()
+		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		wait = min(2*wait, maxPause)

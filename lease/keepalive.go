@@ -46,16 +46,19 @@ func (s *Store) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clust
 	r := newRound(ids)
 	n := s.rounds.Add(1)
 	for {
+		attempt, done := s.reconnects.until(ctx)
 		if s.rounds.Load() == n {
-			s.ask(ctx, r, ack)
+			s.ask(attempt, r, ack)
 		} else {
-			s.gather(ctx, r, nil, ack) // the newest round asks for all; this one only listens
+			s.gather(attempt, r, nil, ack) // the newest round asks for all; this one only listens
 		}
+		if len(r.left) > 0 {
+			_ = times.Pause(attempt, roundPause(0, 1)) // so as not to spin when every member fails at once
+		}
+		done()
 		if len(r.left) == 0 {
 			return nil
 		}
-		// So as not to spin when every member fails at once.
-		_ = times.Pause(ctx, roundPause(0, 1))
 		if ctx.Err() != nil {
 			return s.explain(fmt.Sprintf("renew %d of %d leases", len(r.left), len(ids)), unanswered(ctx, r.last()))
 		}
@@ -71,6 +74,7 @@ func (s *Store) ask(ctx context.Context, r *round, ack func(cluster.Ack)) {
 	for _, st := range s.lineUp() {
 		ids := r.remaining()
 		if !st.request(r, ids) {
+			st.from.keepalives.check()
 			continue
 		}
 		used = append(used, st)
@@ -80,21 +84,22 @@ func (s *Store) ask(ctx context.Context, r *round, ack func(cluster.Ack)) {
 		if len(r.left) == 0 || ctx.Err() != nil {
 			return
 		}
+		st.from.keepalives.check()
 	}
 	for _, st := range used {
 		s.gather(whole, r, st, ack)
 	}
 }
 
-// lineUp returns a stream to each member: first to the one that answered last, and those that owe an answer for
-// long after the others.
+// lineUp returns a stream to each member: first to the one that answered last, and last to those that are late
+// with an answer or have no working connection.
 func (s *Store) lineUp() []*stream {
 	now := Boottime()
 	var prompt, late []*stream
 	m := s.best.Load()
 	for range s.all() {
 		st := s.streamOf(m, now)
-		if st.behind(now) > s.patience() {
+		if st.behind(now) > s.patience() || m.keepalives.failing.Load() {
 			late = append(late, st)
 		} else {
 			prompt = append(prompt, st)
@@ -104,13 +109,14 @@ func (s *Store) lineUp() []*stream {
 	return append(prompt, late...)
 }
 
-// streamOf returns the stream to a member, a new one when the last has ended or is silent. The silent one is heard for
-// as long as what it may still say is worth anything: the member may just be slow, and then the new stream is no
-// faster.
+// streamOf returns the stream to a member, a new one when the last has ended, is silent or is on a connection that was
+// replaced. The old stream is heard for as long as its answers are worth anything: the member may just be slow, and
+// then the new stream is no faster.
 func (s *Store) streamOf(m *member, now cluster.Instant) *stream {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	silent := m.stream != nil && m.stream.behind(now) > s.giveUp()/2 // it was asked in the round before
+	// A stream that is behind by half of giveUp was asked in the round before.
+	silent := m.stream != nil && (m.stream.behind(now) > s.giveUp()/2 || m.stream.conn != m.keepalives.current())
 	if silent {
 		old := m.stream
 		time.AfterFunc(s.shortest(), func() { old.fail(errAbandoned) })

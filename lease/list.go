@@ -171,8 +171,14 @@ func (s *Store) Revision(ctx context.Context) (int64, error) {
 
 // revision reads the store's revision: everything committed before the call is at or below it.
 func (s *Store) revision(ctx context.Context) (int64, error) {
+	header, err := s.readHeader(ctx)
+	return header.GetRevision(), err
+}
+
+// readHeader returns the header of the cheapest linearizable read.
+func (s *Store) readHeader(ctx context.Context) (*pb.ResponseHeader, error) {
 	answer, err := s.read(ctx, "read", &pb.RangeRequest{Key: s.key(cluster.ControlFirst), CountOnly: true})
-	return answer.GetHeader().GetRevision(), err
+	return answer.GetHeader(), err
 }
 
 // read does a linearizable read, judged by the pin.

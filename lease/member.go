@@ -2,7 +2,6 @@ package lease
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -13,7 +12,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -22,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// member is one endpoint: a connection each for keepalives, watches and requests, so that neither a long listing nor
+// member is one endpoint: a channel each for keepalives, watches and requests, so that neither a long listing nor
 // a burst of events delays a renewal, and the login that they share. The etcd client's own balancer isn't used
 // because it goes on asking a member that is frozen.
 type member struct {
@@ -32,13 +30,14 @@ type member struct {
 
 	id, cluster atomic.Uint64 // which it is, of which etcd, as it last said; 0: it has not said yet
 
-	keepalives, watches, requests *grpc.ClientConn
+	keepalives, watches, requests *channel
 
 	mu     sync.Mutex
 	stream *stream // of keepalives; nil before the first and after a failure
 }
 
-func newMember(cfg Config, endpoint string, tls credentials.TransportCredentials, as *account) (*member, error) {
+// newMember returns a member that is not connected yet. restored is called when one of its channels works again.
+func newMember(cfg Config, endpoint string, tls credentials.TransportCredentials, as *account, restored func()) (*member, error) {
 	to, err := cfg.parse(endpoint)
 	if err != nil {
 		return nil, err
@@ -57,26 +56,26 @@ func newMember(cfg Config, endpoint string, tls credentials.TransportCredentials
 	}
 	options = append(options, cfg.DialOptions...)
 	m := &member{endpoint: endpoint}
-	for _, conn := range []**grpc.ClientConn{&m.keepalives, &m.watches, &m.requests} {
-		if *conn, err = grpc.NewClient("dns:///"+to.address, options...); err != nil {
-			return nil, errors.Join(fmt.Errorf("connect to %s: %w", m.endpoint, err), m.close())
+	dial := func() (*grpc.ClientConn, error) { return grpc.NewClient("dns:///"+to.address, options...) }
+	for c, redial := range map[**channel]time.Duration{&m.keepalives: redialKeepalives, &m.watches: redialOthers, &m.requests: redialOthers} {
+		if *c, err = newChannel(dial, redial, restored); err != nil {
+			m.close()
+			return nil, fmt.Errorf("connect to %s: %w", m.endpoint, err)
 		}
 	}
 	m.login = newLogin(as, pb.NewAuthClient(m.requests))
 	return m, nil
 }
 
-func (m *member) close() error {
-	var errs []error
-	for _, conn := range []*grpc.ClientConn{m.keepalives, m.watches, m.requests} {
-		if conn != nil {
-			errs = append(errs, conn.Close())
+func (m *member) close() {
+	for _, c := range []*channel{m.keepalives, m.watches, m.requests} {
+		if c != nil {
+			c.close()
 		}
 	}
 	if m.login != nil {
 		m.login.end()
 	}
-	return errors.Join(errs...)
 }
 
 // call does one unary request with a valid token: a request with a refused one wasn't looked at, so it is sent
@@ -106,24 +105,6 @@ func withToken(ctx context.Context, token string) context.Context {
 		return ctx
 	}
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
-}
-
-// connected waits while a connection is being made, and tells whether there is one.
-func connected(ctx context.Context, conn *grpc.ClientConn) bool {
-	for {
-		state := conn.GetState()
-		switch state {
-		case connectivity.Ready:
-			return true
-		case connectivity.TransientFailure, connectivity.Shutdown:
-			return false
-		case connectivity.Idle:
-			conn.Connect()
-		}
-		if !conn.WaitForStateChange(ctx, state) {
-			return false
-		}
-	}
 }
 
 // list reads the member's list of members, as it knows it or, linearizable, as it is. The answer's header tells who it

@@ -174,7 +174,7 @@ func (s *Store) addOne(ctx context.Context, endpoint string, id uint64) bool {
 		return false
 	}
 	if len(s.identify(ctx, []*member{m})) == 0 || m.id.Load() != id || !s.pin.is(m.cluster.Load()) {
-		_ = m.close() // it has done nothing yet
+		m.close()
 		return false
 	}
 	s.changing.Lock()
@@ -221,7 +221,7 @@ func (s *Store) drop(listed []*pb.Member, working []*member) {
 		s.cfg.Log.Info("etcd has a member no more", "endpoint", m.endpoint)
 		s.work.Go(func() {
 			_ = times.Pause(s.ctx, s.cfg.RequestTimeout) // for requests that are under way
-			_ = m.close()
+			m.close()
 		})
 	}
 	s.members.Store(&next)

@@ -26,6 +26,8 @@ type Store struct {
 	reign   reign
 	joint   jointReads
 
+	reconnects reconnects
+
 	members  atomic.Pointer[[]*member]
 	changing sync.Mutex             // held by whoever changes the members
 	nudge    chan struct{}          // has them looked at now
@@ -39,7 +41,7 @@ type Store struct {
 	ctx    context.Context // ends with Close
 	cancel context.CancelCauseFunc
 	work   sync.WaitGroup // goroutines that end with ctx
-	close  func() error
+	close  func()
 }
 
 var _ cluster.Store = (*Store)(nil)
@@ -55,7 +57,7 @@ func Open(cfg Config) (*Store, error) {
 	s.account = newAccount(s.cfg)
 	s.members.Store(new([]*member))
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
-	s.close = sync.OnceValue(s.closeOnce)
+	s.close = sync.OnceFunc(s.closeOnce)
 	if to, err := cfg.parse(cfg.Endpoints[0]); err == nil && to.secure {
 		s.tls = newReloading(s.cfg)
 		if err := s.ReloadTLS(); err != nil {
@@ -78,7 +80,7 @@ func (s *Store) newMember(endpoint string) (*member, error) {
 	if s.tls != nil {
 		tls = s.tls
 	}
-	return newMember(s.cfg, endpoint, tls, s.account)
+	return newMember(s.cfg, endpoint, tls, s.account, s.reconnects.signal)
 }
 
 // Prefix is what every key of the cluster begins with; it ends in /.
@@ -86,16 +88,17 @@ func (s *Store) Prefix() string { return s.cfg.Prefix }
 
 // Close ends every call in progress with ErrClosed and closes the connections. Leases live on until they expire.
 // Closing again does nothing.
-func (s *Store) Close() error { return s.close() }
+func (s *Store) Close() error {
+	s.close()
+	return nil
+}
 
-func (s *Store) closeOnce() error {
+func (s *Store) closeOnce() {
 	s.cancel(ErrClosed)
 	s.work.Wait()
-	var errs []error
 	for _, m := range s.all() {
-		errs = append(errs, m.close())
+		m.close()
 	}
-	return errors.Join(errs...)
 }
 
 // joined returns a context that ends with ctx and with the store.

@@ -17,6 +17,7 @@ import (
 // frozen. Such a stream is abandoned, and what it might still say is never heard.
 type stream struct {
 	from   *member
+	conn   *connection // of from.keepalives, when the stream was opened
 	cancel context.CancelFunc
 
 	mu    sync.Mutex
@@ -36,7 +37,9 @@ type request struct {
 // openStream starts a stream; it connects and logs in by itself.
 func (s *Store) openStream(m *member) *stream {
 	ctx, cancel := context.WithCancel(s.ctx)
-	st := &stream{from: m, cancel: cancel, wake: make(chan struct{}, 1), sent: map[cluster.LeaseID][]request{}}
+	st := &stream{
+		from: m, conn: m.keepalives.current(), cancel: cancel, wake: make(chan struct{}, 1), sent: map[cluster.LeaseID][]request{},
+	}
 	s.work.Go(func() {
 		limited, cancel := context.WithTimeout(s.ctx, s.cfg.DialTimeout)
 		token, err := m.login.token(limited)

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/times"
@@ -31,9 +32,10 @@ type said struct {
 
 // probe is a linearizable read of the revision: what was committed before at is at or below rev.
 type probe struct {
-	at  cluster.Instant
-	rev int64
-	err error
+	at     cluster.Instant
+	rev    int64
+	leader uint64 // the raft term
+	err    error
 }
 
 // watching is one watch stream and what goes on beside it. Its fields belong to the follower's goroutine.
@@ -62,7 +64,7 @@ func (f *follower) watch(ctx context.Context) error {
 	if err != nil {
 		return f.s.explain("watch", err)
 	}
-	if !connected(limited, m.watches) {
+	if !m.watches.connected(limited) {
 		return fmt.Errorf("watch %s: %w", m.endpoint, errNotSent)
 	}
 	remote, err := pb.NewWatchClient(m.watches).Watch(signed(ctx, token))
@@ -105,6 +107,9 @@ func (w *watching) run(ctx context.Context, words <-chan said, probes <-chan pro
 		case <-progress.C:
 			if w.created && len(w.owed) > 0 {
 				_ = w.remote.Send(progressRequest)
+			}
+			if !w.created || len(w.owed) > 0 && Boottime().Sub(w.owed[0].at) > lateAfter {
+				w.member.watches.check()
 			}
 			continue
 		case <-silent.C:
@@ -169,7 +174,8 @@ func (w *watching) hear(ctx context.Context, heard said) error {
 		return nil
 	}
 	w.rev, b.Rev = rev, rev
-	b.Fresh = w.paid()
+	reached := w.paid()
+	b.Fresh, b.Leader = reached.at, reached.leader
 	w.listing.note(b.Records)
 	return w.send(ctx, b)
 }
@@ -184,6 +190,9 @@ func cancelled(reason string) error {
 
 // ended judges why a watch has ended.
 func (w *watching) ended(err error) error {
+	if codeOf(err) == codes.Unavailable {
+		w.member.watches.check()
+	}
 	if tokenRefused(err) {
 		w.member.login.drop(w.token)
 		return fmt.Errorf("watch: %w", err)
@@ -199,7 +208,7 @@ func (w *watching) owe(ctx context.Context, p probe) error {
 	case p.err != nil:
 		return nil
 	case p.rev <= w.rev:
-		return w.send(ctx, cluster.Batch{Rev: w.rev, Fresh: p.at})
+		return w.send(ctx, cluster.Batch{Rev: w.rev, Fresh: p.at, Leader: p.leader})
 	}
 	w.owed = append(w.owed, p)
 	if w.created {
@@ -208,12 +217,12 @@ func (w *watching) owe(ctx context.Context, p probe) error {
 	return nil
 }
 
-// paid takes the probes that the watch has reached and returns the instant of the newest, 0 for none.
-func (w *watching) paid() (at cluster.Instant) {
+// paid takes the probes that the watch has reached and returns the newest, the zero probe for none.
+func (w *watching) paid() (newest probe) {
 	for len(w.owed) > 0 && w.owed[0].rev <= w.rev {
-		at, w.owed = w.owed[0].at, w.owed[1:]
+		newest, w.owed = w.owed[0], w.owed[1:]
 	}
-	return at
+	return newest
 }
 
 // hear receives responses and passes them on, until the stream or ctx ends.
@@ -235,8 +244,9 @@ func hear(ctx context.Context, remote pb.Watch_WatchClient, words chan<- said) {
 func (s *Store) probe(ctx context.Context, every time.Duration, probes chan<- probe) {
 	for ctx.Err() == nil {
 		began := time.Now()
-		p := probe{at: Boottime()}
-		p.rev, p.err = s.revision(ctx)
+		at := Boottime()
+		header, err := s.readHeader(ctx)
+		p := probe{at, header.GetRevision(), header.GetRaftTerm(), err}
 		select {
 		case probes <- p:
 		case <-ctx.Done():

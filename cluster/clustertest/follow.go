@@ -122,7 +122,7 @@ func (f *follower) askHowFar(now cluster.Instant) {
 	f.send(now, func(at cluster.Instant) {
 		if f.listed {
 			f.queue()
-			f.stand(at, c.network.Watch, cluster.Batch{Rev: c.store.state.rev, Fresh: asked})
+			f.stand(at, c.network.Watch, cluster.Batch{Rev: c.store.state.rev, Fresh: asked, Leader: uint64(c.store.elected) + 1})
 		}
 	})
 }
@@ -202,7 +202,7 @@ func (f *follower) deliver(now cluster.Instant) (batch *cluster.Batch, next clus
 		b.Records = append(b.Records, p.Records...)
 		b.Rev, b.Listing, b.Complete = p.Rev, p.Listing, p.Complete
 		if p.Fresh > f.fresh {
-			f.fresh, b.Fresh = p.Fresh, p.Fresh
+			f.fresh, b.Fresh, b.Leader = p.Fresh, p.Fresh, p.Leader
 		}
 		f.account(p)
 	}

@@ -1,0 +1,281 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/drm-cluster/drm/internal/times"
+)
+
+const (
+	// lateAfter is how long a call may wait for its answer before its connection is checked.
+	lateAfter = 150 * time.Millisecond
+	// pingWithin is how long a connection has to answer that check. etcd answers it from memory, so a member that is
+	// only slow to commit keeps its connections.
+	pingWithin = 500 * time.Millisecond
+	// candidateLife is how long a new connection has to answer. After a second, TCP would repeat its first packet.
+	candidateLife = time.Second
+
+	// The pauses between two new connections. The pause grows with the outage, up to redialSlowest.
+	redialKeepalives = 100 * time.Millisecond
+	redialOthers     = 500 * time.Millisecond
+	redialSlowest    = 2 * time.Second
+)
+
+// channel is a gRPC connection to one endpoint that is replaced when it stops working.
+//
+// gRPC's own recovery takes longer than a lease is trusted. It detects a silent connection after 10 s at the earliest,
+// backs off between dials, and resolves a name once in 30 s. After lost packets, TCP backs off too. A new connection
+// has none of these delays, and a load balancer gives it a working member.
+//
+// The old connection is used until a new one answers, so a DNS outage costs nothing. It is closed when its last call
+// has ended: a write that is cut off would have an unknown outcome.
+type channel struct {
+	dial     func() (*grpc.ClientConn, error)
+	redial   time.Duration // the shortest pause between two new connections
+	restored func()        // called when the channel works again after a failed check
+
+	ctx      context.Context // ends with close
+	cancel   context.CancelFunc
+	work     sync.WaitGroup
+	checking atomic.Bool
+	failing  atomic.Bool // a check has failed, and no connection has answered since
+
+	mu   sync.Mutex // guards conn, the users of each connection, and the start of work
+	conn *connection
+}
+
+// connection is one gRPC connection of a channel.
+type connection struct {
+	*grpc.ClientConn
+	users  int           // calls under way, and the channel while this is its connection
+	unused chan struct{} // closed when users is 0
+}
+
+func newChannel(dial func() (*grpc.ClientConn, error), redial time.Duration, restored func()) (*channel, error) {
+	conn, err := dial()
+	if err != nil {
+		return nil, err
+	}
+	c := &channel{dial: dial, redial: redial, restored: restored}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.use(conn)
+	return c, nil
+}
+
+// close ends all calls and closes all connections.
+func (c *channel) close() {
+	c.mu.Lock()
+	c.cancel()
+	c.mu.Unlock()
+	c.work.Wait()
+}
+
+// use makes conn the channel's connection.
+func (c *channel) use(conn *grpc.ClientConn) {
+	next := &connection{ClientConn: conn, users: 1, unused: make(chan struct{})}
+	c.work.Go(func() {
+		select {
+		case <-next.unused:
+		case <-c.ctx.Done():
+		}
+		_ = conn.Close() // fails only if it is closed already
+	})
+	c.mu.Lock()
+	old := c.conn
+	c.conn = next
+	c.mu.Unlock()
+	if old != nil {
+		c.release(old)
+	}
+}
+
+func (c *channel) current() *connection {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.conn
+}
+
+// acquire returns the current connection, which stays open until it is released.
+func (c *channel) acquire() *connection {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.conn.users++
+	return c.conn
+}
+
+func (c *channel) release(conn *connection) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	conn.users--
+	if conn.users == 0 {
+		close(conn.unused)
+	}
+}
+
+// Invoke implements grpc.ClientConnInterface.
+func (c *channel) Invoke(ctx context.Context, method string, request, reply any, options ...grpc.CallOption) error {
+	conn := c.acquire()
+	defer c.release(conn)
+	defer time.AfterFunc(lateAfter, c.check).Stop()
+	err := conn.Invoke(ctx, method, request, reply, options...)
+	if codeOf(err) == codes.Unavailable {
+		c.check()
+	}
+	return err
+}
+
+// NewStream implements grpc.ClientConnInterface. The caller must end ctx when it is done with the stream, and call
+// check when an answer is late.
+func (c *channel) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
+	conn := c.acquire()
+	context.AfterFunc(ctx, func() { c.release(conn) })
+	return conn.NewStream(ctx, desc, method, options...)
+}
+
+// connected waits while the channel is connecting, and reports whether it is connected.
+func (c *channel) connected(ctx context.Context) bool {
+	for {
+		conn := c.current()
+		state := conn.GetState()
+		switch state {
+		case connectivity.Ready:
+			return true
+		case connectivity.TransientFailure, connectivity.Shutdown:
+			c.check()
+			return false
+		case connectivity.Idle:
+			conn.Connect()
+		}
+		late := time.AfterFunc(lateAfter, c.check)
+		changed := conn.WaitForStateChange(ctx, state) // a connection that is replaced is closed, which is a change
+		late.Stop()
+		if !changed || c.ctx.Err() != nil {
+			return false
+		}
+	}
+}
+
+// check pings the connection in the background, and replaces it if it doesn't answer. It doesn't block.
+func (c *channel) check() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx.Err() != nil || c.checking.Swap(true) {
+		return
+	}
+	conn := c.conn.ClientConn
+	c.work.Go(func() {
+		defer c.checking.Store(false)
+		ctx, cancel := context.WithTimeout(c.ctx, pingWithin)
+		defer cancel()
+		if ping(ctx, conn) == nil {
+			_ = times.Pause(c.ctx, lateAfter) // limits the pings to a member that is slow
+			return
+		}
+		c.failing.Store(true)
+		working := c.findWorking(conn)
+		if working == nil {
+			return
+		}
+		if working != conn {
+			c.use(working)
+		}
+		c.failing.Store(false)
+		c.restored()
+	})
+}
+
+// findWorking races the old connection against a series of new ones, and returns the first that answers a ping. It
+// returns nil if the channel is closed before.
+func (c *channel) findWorking(old *grpc.ClientConn) *grpc.ClientConn {
+	var pings sync.WaitGroup
+	defer pings.Wait()
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	working := make(chan *grpc.ClientConn)
+	var leaderless atomic.Bool
+	try := func(ctx context.Context, conn *grpc.ClientConn) (won bool) {
+		err := ping(ctx, conn)
+		leaderless.Store(errors.Is(err, rpctypes.ErrNoLeader))
+		if err != nil {
+			return false
+		}
+		select {
+		case working <- conn:
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	}
+	pings.Go(func() {
+		for !try(ctx, old) && times.Pause(ctx, redialOthers) == nil {
+		}
+	})
+	for began := time.Now(); ; {
+		pings.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, candidateLife)
+			defer cancel()
+			if conn, err := c.dial(); err == nil && !try(ctx, conn) {
+				_ = conn.Close() // it has done nothing yet
+			}
+		})
+		pause := max(c.redial, min(time.Since(began)/30, redialSlowest))
+		if leaderless.Load() {
+			pause = max(pause, redialOthers) // a flood of handshakes would only delay the election
+		}
+		select {
+		case conn := <-working:
+			return conn
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// ping returns an error unless a connection leads to a member that knows a leader. A refusal is an answer too.
+func ping(ctx context.Context, conn *grpc.ClientConn) error {
+	_, err := healthpb.NewHealthClient(conn).Check(signed(ctx, ""), &healthpb.HealthCheckRequest{})
+	if code := codeOf(err); code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled {
+		return rpctypes.Error(err)
+	}
+	return nil
+}
+
+// reconnects lets retries skip their backoff when a channel works again.
+type reconnects struct {
+	mu     sync.Mutex
+	next   context.Context // ends at the next reconnect; nil: nobody waits
+	cancel context.CancelFunc
+}
+
+// signal ends the contexts that until has returned.
+func (r *reconnects) signal() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.next != nil {
+		r.cancel()
+		r.next = nil
+	}
+}
+
+// until returns a context that ends with ctx and at the next reconnect.
+func (r *reconnects) until(ctx context.Context) (context.Context, context.CancelFunc) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.next == nil {
+		r.next, r.cancel = context.WithCancel(context.Background())
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(r.next, cancel)
+	return ctx, func() { stop(); cancel() }
+}
