@@ -85,7 +85,7 @@ func TestClaimsBesideAnOldNode(t *testing.T) {
 }
 
 // takeover has a node lose what it holds, and returns for how long nobody ran that, and for how long by the next
-// holder. With revoke somebody ends its term at once, as a supervisor does.
+// holder. With revoke somebody revokes its leases at once.
 func takeover(t *testing.T, revoke bool, slack time.Duration) (truly, told time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -129,10 +129,11 @@ func TestGapAfterALostMachine(t *testing.T) {
 	}
 }
 
-func TestGapAfterACrash(t *testing.T) {
+// Leases that are revoked without a note may belong to a process that ended long before.
+func TestGapAfterARevocation(t *testing.T) {
 	truly, told := takeover(t, true, 0)
-	if truly > 100*time.Millisecond || told > truly {
-		t.Errorf("nobody ran it for %v, and it is said to be %v", truly, told)
+	if truly > 100*time.Millisecond || told < 8*time.Second || told > 9*time.Second {
+		t.Errorf("nobody ran it for %v, and it is said to be %v; want a TTL more", truly, told)
 	}
 }
 

@@ -79,9 +79,9 @@ func TestBalanceWaits(t *testing.T) {
 	}
 	w.feed(v, w.rev, 1, now)
 	v.targetsStale = false
-	now = now.Add(time.Minute)
+	now = now.Add(exactFor / 2)
 	if len(v.balance(now, 0, anyOf)) == 0 {
-		t.Error("nothing moves at rest")
+		t.Error("nothing moves at rest after a join")
 	}
 	clear(v.calm.moving)
 	w.put(ResourcePath(key(300)), spec(1), 0)

@@ -322,7 +322,7 @@ func (l *Loop) bidValues(now Instant) func(*slot) []byte {
 	return func(s *slot) []byte {
 		var a Arrival
 		if l.AllRead(FormArrival) {
-			a = s.arrival(now, wall)
+			a = l.arrivalOf(s, now, wall)
 		}
 		if texts[a] == nil {
 			texts[a] = claimText(ClaimValue{Node: l.cfg.Self.ID, Arrival: a})
@@ -331,13 +331,14 @@ func (l *Loop) bidValues(now Instant) func(*slot) []byte {
 	}
 }
 
-// arrival tells of a resource that a bid is made for.
-func (s *slot) arrival(now Instant, wall time.Time) Arrival {
-	a := Arrival{Since: wall, Cause: CauseNew}
-	if s.claim != 0 {
-		a.Cause, a.Gap = CauseFreed, Duration(now.Sub(s.runlessSince()).Round(time.Millisecond))
+// arrivalOf returns the Arrival of a bid.
+func (l *Loop) arrivalOf(s *slot, now Instant, wall time.Time) Arrival {
+	g := l.gapOf(s)
+	if g == (gap{}) {
+		return Arrival{Since: wall, Cause: CauseNew}
 	}
-	if s.lost != nil {
+	a := Arrival{Since: wall, Cause: CauseFreed, Gap: Duration(max(g.length(now), 0).Round(time.Millisecond)), GapUnknown: g.unknown}
+	if s.lost != nil && s.lost.node != "" {
 		a.Cause, a.Lost = CauseTakeover, s.lost.node
 	}
 	return a
@@ -348,9 +349,9 @@ func wallClock() time.Time { return time.Now().UTC().Truncate(time.Millisecond) 
 
 func (l *Loop) bidFor(s *slot, value []byte, on *lease, now Instant) {
 	key := s.key
-	a := asking{how: ChangeNew}
-	if s.claim != 0 {
-		a = asking{how: ChangeTakeover, gap: gap{from: s.runlessSince()}}
+	a := asking{how: ChangeNew, gap: l.gapOf(s)}
+	if a.gap != (gap{}) {
+		a.how = ChangeTakeover
 	}
 	l.asking[key] = a
 	s.asked = true

@@ -92,6 +92,8 @@ type Node struct {
 	Life     Life              `json:"life"`
 	Leaving  bool              `json:"leaving,omitempty"`
 	Draining int64             `json:"draining,string,omitempty"` // revision of the cordon whose drain it carries out: it asks for nothing since
+	// NoBalance keeps the node from handing resources off to even out the load.
+	NoBalance bool `json:"no_balance,omitempty"`
 	// Identified tells whether the node has credentials to show to the HTTP listeners of others.
 	Identified bool `json:"identified,omitempty"`
 	// Silence is for how long the store must not have heard of this node for others to take what it holds; 0: they wait
@@ -106,10 +108,12 @@ type Node struct {
 // is claimed there rewrites the claims, and doesn't wait until they are deleted.
 type Over struct {
 	Leases []Span `json:"leases"`
-	// Silent is for how long the store had not heard of the node when that was found out.
+	// Silent is how long before this note the node's runners were last known to run.
 	Silent Duration `json:"silent,omitempty"`
 	// Ended says for people how its process ended; empty: nobody has seen that.
 	Ended string `json:"ended,omitempty"`
+	// Reason says for people why the node has ended the term itself; empty: another process wrote this note.
+	Reason string `json:"reason,omitempty"`
 }
 
 // FormOver is the form of a node's key that says what is over.
@@ -185,6 +189,8 @@ type Arrival struct {
 	Cause string    `json:"cause,omitempty"`
 	Lost  string    `json:"lost,omitempty"` // at a takeover, the node that held it before; at a hand-off that is From
 	Gap   Duration  `json:"gap,omitempty"`  // for how long nobody had run it by then: the next runner starts milliseconds later
+	// GapUnknown means that there was a gap of unknown length; Gap is 0.
+	GapUnknown bool `json:"gap_unknown,omitempty"`
 }
 
 // Why a resource came to its holder.
@@ -333,8 +339,8 @@ func (c Cordon) Mark(reason string, drain bool, now time.Time) Cordon {
 }
 
 // Paths are keys below the prefix. What planning needs lies between ControlFirst and ControlEnd, so that one
-// watch gives a consistent view in revision order; the other families (asks, runs, state, status, topics) sort outside
-// it.
+// watch gives a consistent view in revision order; the other families (asks, runs, state, status, topics, trials,
+// used) sort outside it.
 const (
 	ControlFirst = "claims/"
 	ControlEnd   = "resources0"

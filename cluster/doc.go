@@ -34,6 +34,10 @@
 //	check.go     how specs are checked beside the loop
 //	trouble.go   what becomes of a resource that fails
 //	trial.go     whether that is the fault of its node
+//	failures.go  which failures other nodes have too, so that no trial can help
+//	tolerance.go when an imbalance is worth moves
+//	gap.go       since when a resource has had no runner
+//	stale.go     when the view is reported as out of date
 //	outcome.go   how "done" and permanent failures are recorded
 //	lock.go      named locks, on the same leases and trust; lockqueue.go has their queue
 //	inspect.go   what a node tells: events, gauges, answers
@@ -61,7 +65,8 @@
 // # What happens when …
 //
 //   - a request times out: its outcome is unknown. What the watch shows later is adopted, run or given back.
-//   - the store can't be reached: trust runs out, runners stop, the term ends; the node lists anew when it can.
+//   - the store can't be reached: trust runs out, runners stop, the term ends. The node reports its view as
+//     stale, and lists anew when it can.
 //   - a process dies: its supervisor writes into the node's key that the term is over, and others rewrite its claims
 //     (takeover.go:EndTerm).
 //   - a machine is lost: the node that looks after it asks the store when it was last heard of, and writes the same as

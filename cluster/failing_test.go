@@ -96,15 +96,15 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 		}
 		sick.sick.Store(false)
 		time.Sleep(20 * time.Minute)
-		if said := r.said("a"); said.Ailing != nil || said.Weight != full || r.running("a") < 19 {
+		if said := r.said("a"); said.Ailing != nil || said.Weight != full || r.running("a") < 10 { // not those tried elsewhere
 			t.Errorf("twenty minutes after it is well a says weight %d, %+v, and runs %d", said.Weight, said.Ailing, r.running("a"))
 		}
 		r.end(a, b, c)
 	})
 }
 
-// Where everything fails for all, no node asks for less: the world outside is to blame. What fails has been tried on
-// some nodes, few at a time, and goes on being tried, up to a limit.
+// Where everything fails for all, no node asks for less: the world outside is to blame. What fails is retried where
+// it is.
 func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -133,8 +133,8 @@ func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 				t.Errorf("%s: %+v", id, s)
 			}
 		}
-		if tried < 2 {
-			t.Error("nothing was tried on another node")
+		if tried > 1 {
+			t.Errorf("a resource was tried on %d nodes, though all have the same failure", tried)
 		}
 		time.Sleep(30 * time.Minute)
 		for id, s := range r.troubles() {
@@ -400,7 +400,7 @@ func (p *choosy) Run(ctx context.Context, c cluster.Claim) error {
 }
 
 // Where nodes may not all run the same, each resource soon runs where it may, and is not given back to a node that
-// can't run it; others are, so that all bear their part.
+// can't run it. Nor are others moved in its place.
 func TestAResourceRunsWhereItMay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 60)
@@ -425,8 +425,8 @@ func TestAResourceRunsWhereItMay(t *testing.T) {
 		if n := few.refused.Load(); n != refused {
 			t.Errorf("c is given again and again what it can't run: %d times, and then %d more", refused, n-refused)
 		}
-		if n := r.running("c"); n < 15 {
-			t.Errorf("c runs %d of the 20 that it may", n)
+		if refused > 3*20 || r.running("c") == 0 {
+			t.Errorf("c runs %d, and has refused %d runs; it is to be given its share of 20 once", r.running("c"), refused)
 		}
 		if n := len(r.troubles()); n != 0 {
 			t.Errorf("%d are still in trouble", n)

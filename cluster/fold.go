@@ -85,6 +85,7 @@ func (v *view) fold(b Batch, now Instant, onRecord func(*slot, Record)) {
 		v.endListing(b.Rev, st)
 	}
 	v.fresh = max(v.fresh, b.Fresh)
+	v.noteLivePeers(b, now)
 	if b.Rev > v.rev {
 		v.rev = b.Rev
 		v.catchUp()
@@ -259,18 +260,24 @@ func (v *view) foldClaim(k Key, r Record, st foldContext) bool {
 	delete(v.calm.moving, s)
 	switch now := s.holder; {
 	case s.stands != 0:
-		s.lost = v.over.loss(r.Lease)
+		s.lost = cmp.Or(s.lost, v.over.loss(r.Lease))
 	case now == nil && was != nil && was.present() && (!v.released[s] || st.listed != 0):
 		// An operator deleted it, or a listing lacks it, since when it may have been claimed anew. The holder may run
 		// it for as long as it doesn't know.
 		v.notBefore[s] = st.now.Add(blindFor(was))
+		if st.listed != 0 {
+			s.lost = cmp.Or(s.lost, &loss{heard: v.fresh})
+		}
 	case now == nil && was != nil && !was.present():
-		s.lost = &loss{was.id, was.heardUntil(st.now)}
+		s.lost = cmp.Or(s.lost, &loss{was.id, was.heard})
 	case now == nil:
 	default:
 		delete(v.notBefore, s)
 		s.lost = nil
-		v.noteClaimer(s, was, now, st)
+		if saysReleased(r.Value) {
+			s.lost = releasedLoss(r.Value, st.now)
+		}
+		v.noteClaimer(s, was, r, st)
 	}
 	v.roomFreed = v.roomFreed || was != nil && was != s.holder
 	fresh := r.Rev > s.claim
@@ -375,9 +382,14 @@ func (v *view) countClaim(lease LeaseID, holder *peer, sign int) {
 	}
 }
 
-// noteClaimer notes what a new claim tells about its holder: that it is not late, and whether it plans as this node
-// does.
-func (v *view) noteClaimer(s *slot, was, now *peer, st foldContext) {
+// noteClaimer notes what a new claim tells about its holder: that it is not late, whether it plans as this node
+// does, and whether it has the resource on trial.
+func (v *view) noteClaimer(s *slot, was *peer, claim Record, st foldContext) {
+	now := s.holder
+	if was != nil && was != now && isTrial(claim.Value) {
+		was.lent += int64(s.weight)
+		now.lent -= int64(s.weight)
+	}
 	if s.target != nil && s.target != now {
 		v.onDisagreement(st.now)
 	}
@@ -486,6 +498,9 @@ func (v *view) peerOfTerm(t TermID, id string, st foldContext) *peer {
 func (v *view) addNode(p *peer, n Node, rev int64, st foldContext) {
 	p.setID(n.ID)
 	p.Node, p.rev, p.onIntake = n, rev, v.leases[n.Intake.Lease]
+	if st.ordered() {
+		p.heard = v.fresh // it has joined since
+	}
 	v.nodes[p.id] = p
 	v.applyCordon(p)
 	v.reconsider(p, st)
@@ -507,6 +522,9 @@ func (v *view) changeNode(p *peer, n Node, rev int64, st foldContext) {
 		return
 	}
 	v.reconsider(p, st)
+	if was.Ailing != nil {
+		v.calm.exactUntil = 0 // a node that recovers is given healthy resources only if it lacks many
+	}
 	if n.Leaving {
 		v.news = append(v.news, Event{Type: NodeLeaving, Node: p.id})
 		return
@@ -544,7 +562,11 @@ func (v *view) forgetTerm(p *peer) {
 // an order on which all nodes agree.
 func (v *view) reconsider(p *peer, st foldContext) {
 	v.calm.changed = st.now
+	accepted := p.zone != nil
 	v.updateMembers()
+	if p.accepts() && !accepted {
+		v.wantExact(st.now)
+	}
 	affected := slices.Collect(p.held.all())
 	affected = slices.AppendSeq(affected, p.wanted.all())
 	if p.targets > p.wanted.n { // others are still claimed, or rest

@@ -42,22 +42,6 @@ type hold struct {
 	dirty    bool // in Loop.dirty
 }
 
-// gap is when a resource was last known to have lost its runner, to measure how long it had none.
-type gap struct {
-	from Instant    // by this node's clock, 0 if not known
-	wall *time.Time // by the wall clock of the node that handed it off; nil: none did
-}
-
-func (g gap) length(now Instant) time.Duration {
-	switch {
-	case g.wall != nil:
-		return max(time.Since(*g.wall), 0)
-	case g.from != 0:
-		return now.Sub(g.from)
-	}
-	return -1
-}
-
 // refusal says that a spec is not run, and which.
 type refusal struct {
 	state string // stateInvalid, stateQuarantined, stateDone; "" for none
@@ -117,7 +101,7 @@ func (l *Loop) onRecord(s *slot, rec Record) {
 		l.checkHoldSpec(h, rec.Value, rec.Rev, nil)
 	case rec.Path == ClaimPath(s.key) && !rec.Deleted && h.epoch == 0:
 		if claim, err := l.claims.Decode(rec.Value); err == nil {
-			h.onClaim(claim)
+			h.onClaim(claim, l.cfg.Clock())
 		}
 	}
 	l.markDirty(h)
@@ -140,10 +124,17 @@ var unreadClaim ClaimValue
 // ownClaim tells whether the newest record of a claim is a put on a lease of this term.
 func (l *Loop) ownClaim(s *slot) bool { return s.lease != 0 && s.lease.Term() == l.term.id }
 
-// onClaim notes how a claim came: from whom, if another node put it on a lease of ours.
-func (h *hold) onClaim(v *ClaimValue) {
-	if h.came = v; v.From != "" {
-		h.how, h.complete, h.gap.wall = ChangeHandOff, v.Complete, v.Stopped
+// onClaim notes how a claim came: from another node, or by a bid of this one whose answer was lost.
+func (h *hold) onClaim(v *ClaimValue, now Instant) {
+	h.came = v
+	switch {
+	case v.From != "":
+		h.how, h.complete, h.gap = ChangeHandOff, v.Complete, gap{wall: v.Stopped, unknown: v.GapUnknown}
+	case h.how != ChangeAdopted || v.Cause == CauseNew:
+	case v.Cause == "" || v.GapUnknown:
+		h.gap = gap{unknown: true}
+	default:
+		h.gap = gap{from: instantOf(v.Since.Add(-time.Duration(v.Gap)), now)}
 	}
 }
 
@@ -260,8 +251,8 @@ func (l *Loop) advance(h *hold, now Instant) {
 		l.advanceRunning(h, mine, now)
 	case !mine:
 		l.forget(h, now)
-	case !l.followClaim(h) || h.lease.lost.Load():
-		// The lease is about to be revoked, and its claims with it.
+	case !l.followClaim(h):
+		// The lease was revoked, and its claims with it.
 	case h.busy || now < h.pauseTo:
 	default:
 		l.advanceStopped(h, now)
@@ -312,7 +303,9 @@ func (l *Loop) advanceStopped(h *hold, now Instant) {
 		if kept { // else the next holder would have only the newest spec, which is invalid
 			l.handOff(h)
 		}
-	case l.closing:
+	case l.closing != 0:
+	case h.lease.lost.Load():
+		l.rewrite(h)
 	case h.specRev == 0:
 		l.readSpec(h)
 	case h.refused.state == stateInvalid && h.spec == nil && !h.searched:
@@ -450,8 +443,8 @@ func (l *Loop) onLastGood(h *hold, spec []byte, err error) {
 	}
 }
 
-// rewrite puts the claim on a lease of this node again, under a new epoch: the present one is spent. It also makes any
-// request about the present epoch fail that is still on its way.
+// rewrite puts the claim on a lease of this node again, under a new epoch: the present one is spent, or its lease is
+// lost. It also makes any request about the present epoch fail that is still on its way.
 func (l *Loop) rewrite(h *hold) {
 	now := l.cfg.Clock()
 	l.grantAhead(1, now)
@@ -478,7 +471,11 @@ func (l *Loop) rewrite(h *hold) {
 // first says so itself. Its deletion alone could be an operator's, who knows nothing of the runner: after that, others
 // have to wait.
 func (l *Loop) release(h *hold, why error) {
-	l.spendEpoch(h, Op{Value: claimText(ClaimValue{Node: l.cfg.Self.ID, Released: true}), Lease: h.lease.id}, func(rev int64) {
+	value := ClaimValue{Node: l.cfg.Self.ID, Released: true}
+	if h.complete != nil || h.gap != (gap{}) {
+		value.Complete = new(h.lastRun(l.cfg.Clock()))
+	}
+	l.spendEpoch(h, Op{Value: claimText(value), Lease: h.lease.id}, func(rev int64) {
 		h.epoch = rev
 		l.spendEpoch(h, Op{Delete: true}, func(int64) {
 			l.tell(Event{Type: Released, Key: h.key, Reason: why.Error()})
@@ -538,13 +535,14 @@ func (l *Loop) handOff(h *hold) {
 // back first when it takes its part again, unless the resource has come from another such node: then it has moved
 // twice, and is at home where it goes.
 func (l *Loop) handOver(h *hold) ClaimValue {
-	v := ClaimValue{Node: h.move.to.id, From: l.cfg.Self.ID, Stopped: h.stopped, Complete: h.complete}
+	v := ClaimValue{Node: h.move.to.id, From: l.cfg.Self.ID}
+	v.Stopped, v.Complete = h.stopTimes(l.cfg.Clock())
 	if l.AllRead(FormArrival) {
-		v.Arrival = Arrival{Since: wallClock(), Cause: h.move.cause}
+		v.Arrival = Arrival{Since: wallClock(), Cause: h.move.cause, GapUnknown: h.gap.unknown}
 	}
-	if h.stopped != nil && v.Cause != "" {
+	if v.Stopped != nil && v.Cause != "" && !v.GapUnknown {
 		// The history takes Since minus Gap for the time of the stop, so both come from one reading of the clock.
-		v.Gap = Duration(max(v.Since.Sub(*h.stopped), 0).Round(time.Millisecond))
+		v.Gap = Duration(max(v.Since.Sub(*v.Stopped), 0).Round(time.Millisecond))
 	}
 	if l.emptying() && l.view.peer(h.came.Origin) == nil {
 		v.Origin = l.cfg.Self.ID

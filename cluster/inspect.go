@@ -15,7 +15,7 @@ type EventType string
 
 // The events. Each is one line in a log and moves one metric; in every event Time is set, and the fields named.
 const (
-	TermStarted EventType = "term started" // Term, TTL granted, Margin of it that is never used
+	TermStarted EventType = "term started" // Term, TTL granted, Margin of it that is never used, Election
 	TermEnded   EventType = "term ended"   // Term, Reason (leaving, fenced, lost, restored, error, duplicate), Err
 	TermWaiting EventType = "term waiting" // Err: why the node can't register yet
 	NodeJoined  EventType = "node joined"  // Node
@@ -28,7 +28,7 @@ const (
 	BidWon      EventType = "bid won"      // Key, Epoch
 	BidLost     EventType = "bid lost"     // Key
 	Claimed     EventType = "claimed"      // Key, Epoch, Reason (one of the Change constants): the claim is ours
-	Started     EventType = "started"      // Key, Epoch, Reason, Gap: time without a runner, if known
+	Started     EventType = "started"      // Key, Epoch, Reason, Gap: time without a runner; negative if there was none, or its length is unknown
 	Stopped     EventType = "stopped"      // Key, Epoch, Reason (moving, changed, unwanted, lost, fenced, failed, done, leaving), Gap: time to stop, Err: an error or panic while stopping
 	Failed      EventType = "failed"       // Key, Epoch, Err, Count: failures in a row
 	Quarantined EventType = "quarantined"  // Key, Err: not run until its spec is put again
@@ -43,12 +43,14 @@ const (
 	Malformed   EventType = "malformed"    // Path, Err: a key that drm can't use
 	Balanced    EventType = "balanced"     // Count moves decided
 	Divided     EventType = "divided"      // Err: nodes share no version of the planner, so nothing moves; nil once they do
+	ViewStale   EventType = "view stale"   // Gap: for how long the store has not answered, Err: a *Stale, Reason: paused if the process itself stood still
+	ViewFresh   EventType = "view fresh"   // Gap: for how long the store had not answered
 	Stuck       EventType = "stuck"        // Err: renewals are withheld, or, with Key and Epoch, a runner does not stop
 )
 
 // How a claim came to a node.
 const (
-	ChangeNew      = "new"      // nobody had held it since this node listed
+	ChangeNew      = "new"      // nobody has held it before
 	ChangeTakeover = "takeover" // its holder is gone
 	ChangeHandOff  = "handoff"  // its holder handed it over
 	ChangeRenewed  = "renewed"  // this node's own claim under a new epoch
@@ -57,27 +59,29 @@ const (
 
 // Event is something that happened on this node. Which fields are set is said at its type.
 type Event struct {
-	Type   EventType
-	Time   time.Time
-	Key    Key
-	Epoch  int64
-	Node   string
-	Term   TermID
-	Lease  LeaseID
-	Path   string
-	Reason string
-	Count  int
-	Drift  int
-	Gap    time.Duration // negative: not known
-	TTL    time.Duration
-	Margin time.Duration
-	Err    error
+	Type     EventType
+	Time     time.Time
+	Key      Key
+	Epoch    int64
+	Node     string
+	Term     TermID
+	Lease    LeaseID
+	Path     string
+	Reason   string
+	Count    int
+	Drift    int
+	Gap      time.Duration // negative: not known
+	TTL      time.Duration
+	Margin   time.Duration
+	Election time.Duration // the store's election timeout, at most
+	Err      error
 }
 
 // Stats are the gauges of a node, as of At. They are published by the loop a few times a second.
 type Stats struct {
 	At        time.Time
 	Rev       int64
+	Stale     *Stale                    // nil: the view is fresh; else Nodes, Working, Resources and Unheld are as of Stale.Since
 	Term      TermID                    // 0 while between terms
 	Planned   bool                      // the first plan of this term is made
 	Leaving   bool                      // the node hands off what it holds, or has done so
@@ -117,8 +121,11 @@ const (
 
 // ClusterInfo is the whole cluster as one node sees it.
 type ClusterInfo struct {
-	Self      string            `json:"self"`
-	Rev       int64             `json:"revision"`
+	Self string `json:"self"`
+	Rev  int64  `json:"revision"`
+	// Stale is nil while the view is fresh. Else Held is 0, the state of each node is unknown, and the rest is as of
+	// Stale.Since.
+	Stale     *Stale            `json:"stale,omitempty"`
 	Nodes     []NodeInfo        `json:"nodes"`
 	Resources int               `json:"resources"`
 	Held      int               `json:"held"`
@@ -130,7 +137,7 @@ type ClusterInfo struct {
 // NodeInfo is one node in a ClusterInfo.
 type NodeInfo struct {
 	ID    string `json:"id"`
-	State string `json:"state"` // ready, ailing, leaving, cordoned, draining, gone (its claims have not expired yet)
+	State string `json:"state"` // ready, ailing, leaving, cordoned, draining, gone (its claims have not expired yet), unknown
 	Held  int    `json:"held"`
 	Load  int64  `json:"load"`
 	// Cordon is what an operator says of the node, nil for nothing.
@@ -171,7 +178,8 @@ type ResourceInfo struct {
 	// Address is where the holder's HTTP server is reached, as it says itself.
 	Address string `json:"-"`
 	Scheme  string `json:"-"` // by which it is called; empty: http
-	// State is, for what is held here, the runner's own word; for what another node holds, "held"; else "pending".
+	// State is, for what is held here, the runner's own word; for what another node holds, "held", or "unknown"
+	// while the view is stale; else "pending".
 	State   string       `json:"state"`
 	Error   string       `json:"last_error,omitempty"`
 	Pending *PendingInfo `json:"pending,omitempty"`
@@ -365,8 +373,9 @@ const (
 	stateLeaving  = "leaving"
 	stateCordoned = "cordoned"
 	stateDraining = "draining"
-	stateAiling   = "ailing" // ready, but asks for less than its weight, since what runs elsewhere fails there
-	stateGone     = "gone"   // its claims have not ended yet
+	stateAiling   = "ailing"  // ready, but asks for less than its weight, since what runs elsewhere fails there
+	stateGone     = "gone"    // its claims have not ended yet
+	stateUnknown  = "unknown" // the view is stale; also of resources
 )
 
 func (p *peer) state() string {
@@ -471,13 +480,13 @@ func (l *Loop) Stats() Stats { return *l.stats.Load() }
 const statsEvery = 250 * time.Millisecond
 
 func (l *Loop) publishStats(now Instant) {
-	if now.Sub(l.published) < statsEvery {
+	if changed := l.updateStale(now); !changed && now.Sub(l.published) < statsEvery {
 		return
 	}
 	l.published = now
 	last := l.stats.Load()
 	s := Stats{
-		At: time.Now(), Rev: l.view.rev, Planned: l.planned, Leaving: l.leaving,
+		At: time.Now(), Rev: l.view.rev, Stale: l.stale, Planned: l.planned, Leaving: l.leaving,
 		Held: last.Held, Troubled: last.Troubled, TroubledSince: last.TroubledSince, Invalid: last.Invalid,
 	}
 	if l.registered {
@@ -524,7 +533,7 @@ func (l *Loop) count(s *Stats) {
 func (l *Loop) query(ctx context.Context, f func()) error {
 	done := make(chan struct{})
 	select {
-	case l.queries <- func() { f(); close(done) }:
+	case l.queries <- func() { l.publishStats(l.cfg.Clock()); f(); close(done) }: // a process that was paused is stale
 		<-done
 		return nil
 	case <-ctx.Done():
@@ -535,7 +544,12 @@ func (l *Loop) query(ctx context.Context, f func()) error {
 // Cluster returns the cluster as this node sees it. It waits for the loop to have a moment, or ctx to end; it
 // may be called concurrently.
 func (l *Loop) Cluster(ctx context.Context) (info ClusterInfo, err error) {
-	err = l.query(ctx, func() { info = l.view.clusterInfo(l.cfg.Clock(), time.Now()) })
+	err = l.query(ctx, func() {
+		info = l.view.clusterInfo(l.cfg.Clock(), time.Now())
+		if l.stale != nil {
+			info.markUnknown(l.stale)
+		}
+	})
 	return info, err
 }
 
@@ -576,7 +590,10 @@ func (l *Loop) Find(ctx context.Context, keys []Key) (infos []ResourceInfo, rev 
 // inspect adds to what the view knows how a resource fares that is held here.
 func (l *Loop) inspect(s *slot) ResourceInfo {
 	info := l.view.resourceInfo(s, l.cfg.Clock(), time.Now())
-	if h := l.holds[s.key]; h != nil {
+	if l.stale != nil && info.State == stateHeld {
+		info.State = stateUnknown
+	}
+	if h := l.holds[s.key]; h != nil && (l.stale == nil || !l.stale.Stopped) {
 		c := h.condition()
 		info.State = c.State
 		if c.Err != nil {

@@ -110,6 +110,7 @@ func compareMoves(t *testing.T, c *chaos) int {
 	var want []Move
 	for _, p := range s.view.members {
 		v := c.lister(p.id)
+		v.calm.exactUntil = 0 // no node has joined lately
 		for _, m := range v.balance(c.now.Add(quiet), 0, func(*slot) bool { return true }) {
 			want = append(want, Move{Key: m.slot.key, Weight: int64(m.slot.weight), From: p.id, To: m.to.id, Why: whyMove[m.cause]})
 		}

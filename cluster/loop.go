@@ -82,7 +82,7 @@ func (c *Config) setDefaults() {
 		c.ClaimsPerLease = standardOnLease
 	}
 	orDefault(&c.TTL, 8*time.Second)
-	orDefault(&c.ElectionTimeout, time.Second)
+	orDefault(&c.ElectionTimeout, standardElection)
 	orDefault(&c.StopBudget, time.Second)
 	orDefault(&c.Slack, standardSlack)
 	orDefault(&c.DrainTimeout, 20*time.Second)
@@ -120,9 +120,9 @@ type Loop struct {
 	returned chan *run     // runs whose runner has returned
 	wake     chan struct{} // a lease was lost
 
-	work    sync.WaitGroup  // requests under way
-	running sync.WaitGroup  // runners
-	past    map[TermID]bool // this node's own earlier terms: a store that is restored may bring back the key of any
+	work    sync.WaitGroup    // requests under way
+	running sync.WaitGroup    // runners
+	past    map[TermID]ownEnd // this node's own earlier terms: a store that is restored may bring back the key of any
 
 	view        *view
 	begun       int64 // revision of the store when this node listed it first
@@ -131,6 +131,7 @@ type Loop struct {
 	leaveBy     Instant
 	published   Instant // when gauges last were,
 	counted     Instant // and what is held among them
+	freshness
 	termState
 }
 
@@ -151,7 +152,7 @@ type termState struct {
 	namesakeTerm                             TermID
 	revokeAgain                              Instant
 
-	closing    bool // nothing is started any more: the node is leaving, and nobody is there to take over
+	closing    Instant // since when nothing is started any more: the node is leaving, and nobody is there to take over
 	publishing bool
 	written    int64  // revision of this node's key, as it was last written
 	intake     *lease // that this node's key names
@@ -174,6 +175,8 @@ type termState struct {
 	telling   bool
 	quietTo   Instant // nothing is told before this, since it went wrong
 	trials    trials
+	failures  failures
+	use       use
 	health    health
 	askPause  Instant // no lease, probe or word about this node is asked for before this
 	ward      ward
@@ -187,9 +190,10 @@ func New(cfg Config) (*Loop, error) {
 	l := &Loop{
 		cfg:     cfg,
 		queries: make(chan func()), results: make(chan func()), returned: make(chan *run),
-		wake: make(chan struct{}, 1), past: map[TermID]bool{}, view: newView(cfg.Self.ID),
+		wake: make(chan struct{}, 1), past: map[TermID]ownEnd{}, view: newView(cfg.Self.ID),
 	}
-	l.stats.Store(&Stats{At: time.Now()})
+	l.updateStale(0)
+	l.stats.Store(&Stats{At: time.Now(), Stale: l.stale})
 	return l, nil
 }
 
@@ -234,6 +238,7 @@ func (l *Loop) serve(ctx context.Context) ending {
 	l.termState = termState{
 		term: newTerm(&l.cfg, l.wake), holds: map[Key]*hold{}, asking: map[Key]asking{},
 		moves: moves{waiting: map[*peer][]*move{}}, out: outbox{queues: map[LeaseID][]request{}},
+		failures: failures{own: map[signature]failureSpan{}},
 	}
 	batches := make(chan Batch, 16)
 	in := batches
@@ -291,7 +296,8 @@ func (l *Loop) fold(next *view, b Batch) *view {
 	if b.Listing && b.Complete {
 		e := Event{Type: Listed, Count: len(next.slots), Reason: "again", Drift: next.listing.drift}
 		if !l.listed {
-			l.view, l.listed = next, true
+			next.inheritLosses(l.view)
+			l.view, l.listed, l.fencedAt, l.use.listedAt = next, true, 0, b.Rev
 			l.begun = cmp.Or(l.begun, b.Rev)
 			e.Reason, e.Drift = "start", 0
 		}
@@ -353,6 +359,7 @@ func (l *Loop) turn(now Instant, calm bool) {
 	l.beginMoves(now)
 	l.advanceDirty(now) // what is to move need not wait for the next input
 	l.deleteOrphans()
+	l.recordUse(now)
 	l.retireLeases(now)
 	l.checkHolds(now)
 	l.tellOpened(now)
@@ -432,7 +439,11 @@ func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	}
 	l.reads.Store(nil)
 	close(l.term.renewal)
-	l.past[l.term.id] = true
+	end := l.describeEnd()
+	l.past[l.term.id] = end
+	if l.over.reason == endFenced {
+		l.fencedAt = end.heard
+	}
 	l.term.cancel(cause)
 	unfollow()
 	l.await(func() {
@@ -448,15 +459,30 @@ func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	default:
 	}
 	var err error
+	l.keepLosses(end.heard, l.cfg.Clock())
 	outcomes := l.unrecordedOutcomes(l.cfg.Clock())
 	l.await(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
-		err = errors.Join(commitOutcomes(ctx, l.cfg.Store, outcomes), l.term.end(ctx))
+		err = commitOutcomes(ctx, l.cfg.Store, outcomes)
+		l.noteEnd(ctx, l.term.id, end)
+		err = errors.Join(err, l.term.end(ctx))
 	})
 	l.tell(Event{Type: TermEnded, Term: l.term.id, Reason: l.over.reason, Err: errors.Join(l.over.err, err)})
 	l.registered, l.planned = false, false
 	l.holds = map[Key]*hold{}
+}
+
+// describeEnd returns how the present term ends. A node that has left in order needs no note.
+func (l *Loop) describeEnd() ownEnd {
+	end := ownEnd{heard: l.term.renewedAt()}
+	if l.closing != 0 {
+		end.heard = min(end.heard, l.closing)
+	}
+	if l.term.overRead.Load() && (len(l.holds) > 0 || !l.leavingSeen()) {
+		end.reason = endReasons[l.over.reason]
+	}
+	return end
 }
 
 // await does something that blocks, while the loop goes on to take back runs and results and to answer queries.

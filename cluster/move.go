@@ -29,15 +29,16 @@ const (
 
 // calm is what a node remembers so that it moves no more than it must.
 type calm struct {
-	changed  Instant // when a node last came, went, or changed what it may be given
-	churned  Instant // when a resource last came or went
-	braked   Instant // until when the brake is on
-	before   int     // nodes there were before they vanished
-	again    Instant // when to look again for what to give away
-	vanishes []Instant
-	moving   map[*slot]*peer   // own moves decided, of which no record has come yet
-	moved    map[*slot]Instant // resources that another node moved here, and when
-	unfit    map[*slot][]*peer // resources that came here since those nodes can't run them
+	changed    Instant // when a node last came, went, or changed what it may be given
+	churned    Instant // when a resource last came or went
+	braked     Instant // until when the brake is on
+	before     int     // nodes there were before they vanished
+	again      Instant // when to look again for what to give away
+	exactUntil Instant // until when even a small imbalance is evened out
+	vanishes   []Instant
+	moving     map[*slot]*peer   // own moves decided, of which no record has come yet
+	moved      map[*slot]Instant // resources that another node moved here, and when
+	unfit      map[*slot][]*peer // resources that came here since those nodes can't run them
 }
 
 // transfer is something that this node is to hand off.
@@ -127,7 +128,7 @@ func (v *view) flows(me *peer, now Instant) []flow {
 	var shares []share
 	for _, p := range v.members {
 		if p.accepts() {
-			shares = append(shares, share{peer: p, load: p.load, room: p.Room(), home: p.load - int64(p.guests) + int64(v.away[p.mark])})
+			shares = append(shares, v.shareOf(p))
 		}
 	}
 	for s, to := range v.calm.moving {
@@ -149,14 +150,19 @@ func (v *view) flows(me *peer, now Instant) []flow {
 			}
 		}
 	}
+	var placing, evening []flow
+	var even bool
 	if v.sameCandidates(len(shares)) {
 		divide(shares)
-		if v.withinBand(shares, now) {
-			return nil
-		}
-		return endToEnd(shares, me)
+		evening, even = endToEnd(shares, me), v.withinBand(shares, now)
+	} else {
+		placing, evening = v.evenInPairs(shares, me, now)
+		even = !slices.ContainsFunc(shares, func(sh share) bool { return sh.load != sh.quota })
 	}
-	return v.evenInPairs(shares, me, now)
+	if !v.wantsEvening(shares, even, now) || me.NoBalance {
+		return placing
+	}
+	return append(placing, evening...)
 }
 
 // sameCandidates tells whether each resource that one of n nodes may be given may be given to all of them.
@@ -215,8 +221,9 @@ func endToEnd(shares []share, me *peer) []flow {
 
 // evenInPairs evens out nodes that can't all be given the same: whoever bears most gives to the one that bears least
 // and can take some of it, once all have gone to where they belong, until no gap is left that a move would narrow. Ways
-// through a third node would move twice as much for little gain.
-func (v *view) evenInPairs(shares []share, me *peer, now Instant) []flow {
+// through a third node would move twice as much for little gain. It leaves in each share its load after placing, and as
+// its quota the load after evening too.
+func (v *view) evenInPairs(shares []share, me *peer, now Instant) (placing, evening []flow) {
 	held := make(map[*peer]map[*class]int64, len(shares))
 	for _, sh := range shares {
 		held[sh.peer] = map[*class]int64{}
@@ -224,34 +231,37 @@ func (v *view) evenInPairs(shares []share, me *peer, now Instant) []flow {
 			held[sh.peer][c] = w
 		}
 	}
-	flows := sendWhereWanted(shares, held, me)
+	placing = sendWhereWanted(shares, held, me)
+	for i := range shares {
+		shares[i].quota = shares[i].load
+	}
 	for {
 		slices.SortFunc(shares, func(a, b share) int {
-			return cmp.Or(cmp.Compare(b.load*a.peer.Weight, a.load*b.peer.Weight), cmp.Compare(a.peer.id, b.peer.id))
+			return cmp.Or(cmp.Compare(b.quota*a.peer.Weight, a.quota*b.peer.Weight), cmp.Compare(a.peer.id, b.peer.id))
 		})
 		from, to, c, w := widestGap(shares, held, v.band(now))
 		if w == 0 {
-			return flows
+			return placing, evening
 		}
-		shares[from].load -= w
-		shares[to].load += w
+		shares[from].quota -= w
+		shares[to].quota += w
 		held[shares[from].peer][c] -= w
 		held[shares[to].peer][c] += w
 		if shares[from].peer == me {
-			flows = append(flows, flow{to: shares[to].peer, class: c, weight: w, cause: CauseBalance})
+			evening = append(evening, flow{to: shares[to].peer, class: c, weight: w, cause: CauseBalance})
 		}
 	}
 }
 
 // widestGap returns the two nodes with the widest gap that a move would narrow, of which class, and how much of it. The
-// shares are in the order of their loads, most first.
+// shares are in the order of their quotas, most first.
 func widestGap(shares []share, held map[*peer]map[*class]int64, band int64) (from, to int, c *class, w int64) {
 	for i := range shares {
 		for j := len(shares) - 1; j > i; j-- {
 			a, b := &shares[i], &shares[j]
-			gap := a.load*b.peer.Weight - b.load*a.peer.Weight
-			half := min(gap/(a.peer.Weight+b.peer.Weight), b.room-b.load)
-			if half <= 0 || gap*100 <= band*a.load*b.peer.Weight {
+			gap := a.quota*b.peer.Weight - b.quota*a.peer.Weight
+			half := min(gap/(a.peer.Weight+b.peer.Weight), b.room-b.quota)
+			if half <= 0 || gap*100 <= band*a.quota*b.peer.Weight {
 				break
 			}
 			var best *class
@@ -523,7 +533,10 @@ func (l *Loop) rebalance(now Instant) {
 	}
 	moves := l.view.balance(now, decided, func(s *slot) bool {
 		h := l.holds[s.key]
-		return h != nil && !h.busy && h.move == nil && h.specRev != 0
+		if h == nil || h.busy || h.move != nil || h.specRev == 0 {
+			return false
+		}
+		return l.health.stage == 0 || h.condition().Err != nil // an ailing node keeps its healthy resources
 	})
 	for _, m := range moves {
 		l.decideMove(move{hold: l.holds[m.slot.key], to: m.to, cause: m.cause, decided: now})

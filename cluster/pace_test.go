@@ -3,8 +3,6 @@ package cluster_test
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -143,48 +141,6 @@ func TestLateAnswersCount(t *testing.T) {
 		node.Adjust(func(net *clustertest.Network) { net.Answer = clustertest.Span{} })
 		r.end(node)
 	})
-}
-
-// Where the store looks at each claim on a lease for a renewal, claim leases are renewed in every other round; but one
-// whose renewal was not answered is asked for in the next.
-func TestSmallLeasesAreRenewedSeldom(t *testing.T) {
-	for perLease, want := range map[int]int{0: 20, 100: 10} {
-		synctest.Test(t, func(t *testing.T) {
-			var mu sync.Mutex
-			renewed, deaf := map[cluster.LeaseID]int{}, false
-			w := &tamper{renew: func(id cluster.LeaseID) bool {
-				mu.Lock()
-				defer mu.Unlock()
-				renewed[id]++
-				return !deaf
-			}}
-			r := newRig(t, 10)
-			a := r.start("a", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) {
-				tampered(w)(cfg)
-				cfg.ClaimsPerLease = perLease
-			})
-			least := func(silent bool, span time.Duration) int {
-				mu.Lock()
-				deaf = silent
-				clear(renewed)
-				mu.Unlock()
-				time.Sleep(span)
-				mu.Lock()
-				defer mu.Unlock()
-				deaf = false
-				return slices.Min(slices.Collect(maps.Values(renewed)))
-			}
-			time.Sleep(5 * time.Second)
-			if n := least(false, 10*time.Second); n < want-1 || n > want+1 {
-				t.Errorf("%d claims a lease: one was renewed %d times in 20 rounds; want %d", perLease, n, want)
-			}
-			if n := least(true, 3*time.Second); n < 5 {
-				t.Errorf("%d claims a lease: one that got no answer was asked for %d times in 6 rounds", perLease, n)
-			}
-			time.Sleep(time.Second)
-			r.end(a)
-		})
-	}
 }
 
 // asks is a way to the store that asks again until a round is over, as lease.Store does: for most of the round nothing

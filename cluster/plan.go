@@ -160,6 +160,7 @@ type share struct {
 	load  int64
 	room  int64 // the most that it can bear
 	home  int64 // what it would have if everybody were given back what they had before they left
+	lent  int64 // the part of load that is elsewhere on trial; negative: it has more than load
 	quota int64
 }
 

@@ -111,7 +111,7 @@ var planCases = []struct {
 		for i := range 1000 {
 			s.after(0, 3*time.Second, func() { s.toggle(500 + i) })
 		}
-		return s.now, outcome{moves: -1, spread: 1}
+		return s.now, outcome{spread: 2 * tolerancePercent} // each node has about 100
 	}},
 	{"nodes list again amid adds", func(s *planSim) (Instant, outcome) {
 		s.warm(10, 1000)

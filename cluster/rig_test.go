@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,6 +37,8 @@ type rigNode struct {
 
 	refuse  func(op string) error // nil: nothing is refused
 	granted func()                // called before a granted lease is told of
+
+	refuseRenewals atomic.Bool
 
 	mu    sync.Mutex
 	calls map[string]int // by operation; guarded by mu
@@ -124,6 +127,13 @@ func (n *rigNode) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Durati
 		n.granted()
 	}
 	return granted, err
+}
+
+func (n *rigNode) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
+	if n.refuseRenewals.Load() {
+		return errUnknown
+	}
+	return n.Client.Renew(ctx, ids, ack)
 }
 
 func (n *rigNode) Revoke(ctx context.Context, id cluster.LeaseID) error {

@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -278,7 +279,7 @@ func TestAHandOffToALeaver(t *testing.T) {
 	})
 }
 
-// A claim arrives on a lease that is lost, and that can't be revoked for a while.
+// A claim arrives on a lease that is lost, and can't be rewritten or revoked for a while.
 func TestNothingStartsOnALostLease(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -297,6 +298,12 @@ func TestNothingStartsOnALostLease(t *testing.T) {
 			w.renew = func(id cluster.LeaseID) bool { return id != intake }
 			w.revoke = func(cluster.LeaseID) error { return errUnknown }
 			w.grant = func(cluster.LeaseID) error { return errUnknown }
+			w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+				if slices.ContainsFunc(ops, isBid) {
+					return cluster.Answer{}, errUnknown
+				}
+				return w.Store.Commit(ctx, ops)
+			}
 		})
 		time.Sleep(3200 * time.Millisecond)
 		s.memory.Delete(cluster.CordonPath("a"))
@@ -308,7 +315,7 @@ func TestNothingStartsOnALostLease(t *testing.T) {
 			}
 		}
 		s.require(s.counts()["a"] == 0, "%d run on a lost lease", s.counts()["a"])
-		w.set(func() { w.renew, w.revoke, w.grant = nil, nil, nil })
+		w.set(func() { w.renew, w.revoke, w.grant, w.commit = nil, nil, nil, nil })
 		s.settle(25 * time.Second)
 		s.require(!s.ledger.isDead(a.process), "the process ended")
 	})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -108,22 +109,24 @@ func (w *tamper) catch(which func(cluster.Op) bool) (caught <-chan struct{}, del
 	done := make(chan struct{})
 	w.set(func() {
 		w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
-			mu.Lock()
-			defer mu.Unlock()
-			for _, op := range ops {
-				if held == nil && which(op) {
-					held = ops
-					close(done)
-					return cluster.Answer{}, errUnknown
-				}
+			mu.Lock() // not while the store is asked: who waits for a mutex stops the clock
+			first := held == nil && slices.ContainsFunc(ops, which)
+			if first {
+				held = ops
+			}
+			mu.Unlock()
+			if first {
+				close(done)
+				return cluster.Answer{}, errUnknown
 			}
 			return w.Store.Commit(ctx, ops)
 		}
 	})
 	return done, func() {
 		mu.Lock()
-		defer mu.Unlock()
-		_, _ = w.Store.Commit(context.Background(), held) // whoever sent it does not listen any more
+		ops := held
+		mu.Unlock()
+		_, _ = w.Store.Commit(context.Background(), ops) // whoever sent it does not listen any more
 	}
 }
 

@@ -40,7 +40,7 @@ func TestTrustCountsFromTheRequest(t *testing.T) {
 	})
 }
 
-// One lease is not renewed while all others are: what is on it ends in time, and no more.
+// One lease is not renewed while all others are: what is on it ends in time, and goes on at once on another lease.
 func TestALeaseLostAloneEndsWhatIsOnIt(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -50,8 +50,15 @@ func TestALeaseLostAloneEndsWhatIsOnIt(t *testing.T) {
 		s.settle(5 * time.Second)
 		claim, _ := s.memory.Get(cluster.ClaimPath(resource(0)))
 		w.set(func() { w.renew = func(id cluster.LeaseID) bool { return id != claim.Lease } })
-		time.Sleep(6 * time.Second)
-		s.require(len(s.ledger.heldBy()) == 0, "%d run on a lost lease", len(s.ledger.heldBy()))
+		time.Sleep(4800 * time.Millisecond)
+		s.require(len(s.events("a", cluster.Stopped)) == 5, "%d of 5 were stopped", len(s.events("a", cluster.Stopped)))
+		s.settle(0)
+		for _, r := range s.memory.List("claims/") {
+			s.require(r.Lease != claim.Lease && r.Created < claim.Rev+5, "%s is on the lost lease, or was deleted meanwhile", r.Path)
+		}
+		time.Sleep(time.Second)
+		_, stands := s.memory.TimeToLive(claim.Lease)
+		s.require(!stands, "the lost lease was not revoked")
 		s.require(!s.ledger.isDead(a.process) && len(s.events("a", cluster.TermEnded)) == 0, "the process ended for one lease")
 		s.settle(20 * time.Second)
 	})

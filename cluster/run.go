@@ -46,9 +46,9 @@ type Claim struct {
 	// Change is how the claim came, one of the Change constants; new means that nobody is known to have run the
 	// resource before.
 	Change string
-	// LastRun is when the run before this one ended, here or elsewhere, as far as this node knows: at a takeover, when
-	// the store last heard of its holder; or until when it had passed on all that came in, if it has said so
-	// (Condition.Complete). It goes by the wall clock of the node that handed it off. Zero: not known.
+	// LastRun is when the run before this one ended, here or elsewhere; or until when it had passed on all that came in,
+	// if it has said so (Condition.Complete). At a takeover it is when that run was last known to go on, which may be up
+	// to a TTL early. It goes by the wall clock of the node that handed it off. Zero: not known.
 	LastRun time.Time
 	// Past is how the run before fared, here or on another node, if it was in trouble; nil if it wasn't. A runner that
 	// waits between attempts goes on from there: moving is no reason to begin anew.
@@ -222,6 +222,9 @@ func (l *Loop) start(h *hold, now Instant) {
 	if gap := h.gap.length(now); opens && gap >= 0 {
 		l.awaitOpen(h, now.Add(-gap), now)
 	}
+	if opens && h.gap != (gap{}) {
+		h.complete = new(claim.LastRun) // the gap goes on if this run ends before it has reported anything
+	}
 	// No call lies between this goroutine and the runner, not even WaitGroup.Go: thousands of idle runs live on the
 	// smallest of stacks, where a few bytes decide whether it doubles.
 	l.running.Add(1)
@@ -251,20 +254,6 @@ func (h *hold) arrival() string {
 		return ChangeTakeover
 	}
 	return ChangeHandOff
-}
-
-// lastRun is when the run before ended, or until when it was complete, as far as that is known.
-func (h *hold) lastRun(now Instant) time.Time {
-	if h.complete != nil {
-		return *h.complete
-	}
-	if gap := h.gap.length(now); gap >= 0 {
-		return time.Now().Add(-gap)
-	}
-	if h.stopped != nil {
-		return *h.stopped
-	}
-	return time.Time{}
 }
 
 // giveBack sends a run back to the loop whose runner has returned. A panic of the runner is an error of its run: one

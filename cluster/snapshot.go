@@ -262,10 +262,11 @@ type Balance struct {
 
 // Share is what a node bears now, and would after all moves.
 type Share struct {
-	Node   string `json:"node"`
-	Weight int64  `json:"weight"`
-	Load   int64  `json:"load"`
-	After  int64  `json:"after"`
+	Node      string `json:"node"`
+	Weight    int64  `json:"weight"`
+	Load      int64  `json:"load"`
+	After     int64  `json:"after"`
+	NoBalance bool   `json:"no_balance,omitempty"` // the node hands nothing off to even out the load
 }
 
 // Move is a resource that balancing would hand from one node to another.
@@ -278,7 +279,8 @@ type Move struct {
 }
 
 // Balance works out all that nodes would move for all of them to bear their parts, with the plan of the nodes. Nodes go
-// there a limited number of moves at a time, and look anew after each.
+// there a limited number of moves at a time, and look anew after each. Just after a join, they also even out a small
+// imbalance that a snapshot tolerates.
 func (s *Snapshot) Balance() Balance {
 	v := s.view
 	at := max(s.now, v.calm.quietFrom()) // that the nodes were listed just now is no reason to wait
@@ -288,8 +290,9 @@ func (s *Snapshot) Balance() Balance {
 		if !p.accepts() {
 			continue
 		}
+		v.calm.exactUntil = 0 // that the nodes were listed just now is no join
 		moves := v.pickMoves(p, v.flows(p, at), math.MaxInt, at, func(*peer) int { return math.MaxInt }, func(*slot) bool { return true })
-		clear(v.calm.moving) // choose takes them for begun
+		clear(v.calm.moving) // pickMoves takes them for begun
 		for _, m := range moves {
 			weight := int64(m.slot.weight)
 			b.Moves = append(b.Moves, Move{Key: m.slot.key, Weight: weight, From: p.id, To: m.to.id, Why: whyMove[m.cause]})
@@ -299,7 +302,7 @@ func (s *Snapshot) Balance() Balance {
 	}
 	for _, p := range v.members {
 		if p.accepts() {
-			b.Shares = append(b.Shares, Share{Node: p.id, Weight: p.Weight, Load: p.load, After: p.load + after[p]})
+			b.Shares = append(b.Shares, Share{Node: p.id, Weight: p.Weight, Load: p.load, After: p.load + after[p], NoBalance: p.NoBalance})
 		}
 	}
 	return b

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -61,7 +62,7 @@ func (v *view) free(s *slot, st foldContext) {
 	v.countLoad(s, -1)
 	v.leaveHolder(s, s.lease)
 	v.countLoad(s, +1)
-	s.stands, s.lost = s.claim, v.over.loss(s.lease)
+	s.stands, s.lost = s.claim, cmp.Or(s.lost, v.over.loss(s.lease))
 	v.updateSlot(s, st)
 }
 
@@ -92,6 +93,29 @@ func EndTerm(ctx context.Context, store Store, g Guarded, how string, ago time.D
 	return nil
 }
 
+// ownEnd is how one of this node's own terms has ended.
+type ownEnd struct {
+	heard  Instant // when its runners were last known to run
+	reason string  // Over.Reason; empty: no note is written
+}
+
+// endReasons are the values of Over.Reason, by the reason for which a term has ended.
+var endReasons = map[string]string{
+	endFenced:  "its leases were not renewed in time, so it stopped its resources",
+	endLeaving: "it stopped without handing its resources off",
+	endError:   "it could not go on following etcd, so it stopped its resources",
+}
+
+// noteEnd writes into this node's key why and when a term ended, before its leases are revoked. The revocation alone
+// would look like a crash at this moment. A failure only makes the gaps of the next holders less exact.
+func (l *Loop) noteEnd(ctx context.Context, term TermID, end ownEnd) {
+	if end.reason == "" {
+		return
+	}
+	silent := Duration(l.cfg.Clock().Sub(end.heard).Round(time.Millisecond))
+	_, _ = sayOver(ctx, l.cfg.Store, l.cfg.Self.ID, term, Over{Leases: []Span{{0, maxLeases}}, Silent: silent, Reason: end.reason})
+}
+
 // sayOver writes into a node's key what is over of its term. It returns false when the key isn't there, is another
 // term's, or has just been changed.
 func sayOver(ctx context.Context, store Store, node string, term TermID, what Over) (said bool, err error) {
@@ -104,6 +128,9 @@ func sayOver(ctx context.Context, store Store, node string, term TermID, what Ov
 	var n Node
 	if key.Deleted || json.Unmarshal(key.Value, &n) != nil || n.Term != term {
 		return false, nil
+	}
+	if n.Over != nil && what.Reason != "" {
+		return false, nil // the first note stands
 	}
 	what.Silent += Duration(time.Since(asked).Round(time.Millisecond))
 	n.Over = &what
@@ -143,7 +170,7 @@ func TTLForSlack(slack time.Duration) time.Duration {
 func shortestTTL(enough func(timing) bool) time.Duration {
 	const most = 1 << 24 // seconds; the arithmetic of a longer TTL overflows
 	return time.Second * time.Duration(sort.Search(most, func(seconds int) bool {
-		return enough(newTiming(time.Duration(seconds)*time.Second, time.Second, time.Second))
+		return enough(newTiming(time.Duration(seconds)*time.Second, standardElection, time.Second))
 	}))
 }
 
@@ -156,6 +183,7 @@ type ward struct {
 	leases []LeaseID // that were asked about last
 	heard  Instant   // the store has heard of none of them since
 	asked  Instant   // when that was last confirmed
+	alive  Instant   // the store has heard of one of them since
 }
 
 // lookAfterWard asks about the next node in order of id that allows an early takeover, whether or not this one does.
@@ -212,9 +240,10 @@ func (l *Loop) hearOfWard(p *peer, leases []LeaseID, asked Instant, s Silence, e
 		heard = min(heard, w.heard)
 	}
 	w.leases, w.heard, w.asked = leases, heard, asked
+	w.alive = max(w.alive, asked.Add(-silent-time.Second)) // etcd rounds to whole seconds
 	// A new leader gives every lease a whole TTL again, and the old one may have gone on to renew them for a while.
 	if asked.Sub(heard) >= time.Duration(p.Silence) && s.Led >= time.Duration(p.TTL)+2*l.term.timing.election {
-		l.endWard(p, leases, now.Sub(heard))
+		l.endWard(p, leases, now.Sub(min(heard, w.alive)))
 	}
 }
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -299,8 +300,8 @@ var errUsedUp = errors.New("grant lease: all 65,536 lease numbers of this term a
 // and a watch that lags shows late what was written.
 func (l *Loop) pauseAsking() { l.askPause = l.cfg.Clock().Add(retryPause) }
 
-// retireLeases revokes leases that are lost, once no runner is left on them, and those that nothing has been on for a
-// while.
+// retireLeases revokes leases that are lost, once their claims were rewritten onto other leases, and those that
+// nothing has been on for a while. Revoked with its claims, a lease would look like a deletion by hand.
 func (l *Loop) retireLeases(now Instant) {
 	for i, c := range l.term.all() {
 		if i == 0 {
@@ -314,7 +315,7 @@ func (l *Loop) retireLeases(now Instant) {
 			c.retired = true
 			l.tell(Event{Type: LostLease, Lease: c.id, Reason: context.Cause(c.ctx).Error()})
 		}
-		if c.retired && !c.revoking && now >= c.revokeAfter && c.runners.Load() == 0 {
+		if c.retired && !c.revoking && now >= c.revokeAfter && empty {
 			l.revoke(c)
 		}
 	}
@@ -445,7 +446,7 @@ func (l *Loop) createKey(intake *lease, err error) {
 	self.Kinds = slices.Sorted(maps.Keys(l.cfg.Runners))
 	path := NodePath(self.ID)
 	l.post(request{
-		op: Op{If: []Guard{{path, l.view.over.keys[self.ID]}}, Path: path, Value: nodeText(self), Lease: l.term.id.Lease(0)},
+		op: Op{If: []Guard{{path, l.view.over.keys[self.ID]}}, Path: path, Value: nodeText(self), Lease: l.term.id.Lease(0), Read: []string{usedPath}},
 		then: func(res Result, _ Answer, err error) {
 			l.registering = false
 			if err != nil || !res.Done {
@@ -453,7 +454,9 @@ func (l *Loop) createKey(intake *lease, err error) {
 				return
 			}
 			l.registered, l.failedJoins = true, 0
-			l.tell(Event{Type: TermStarted, Term: l.term.id, TTL: l.term.timing.ttl, Margin: l.term.timing.margin})
+			l.use.onRead(res.Read[0])
+			t := l.term.timing
+			l.tell(Event{Type: TermStarted, Term: l.term.id, TTL: t.ttl, Margin: t.margin, Election: t.election})
 		},
 	})
 }
@@ -463,7 +466,7 @@ func (l *Loop) createKey(intake *lease, err error) {
 // somebody renews it, that process is alive and this one must not run.
 func (l *Loop) checkNamesake(p *peer, now Instant) {
 	verdict := l.cfg.Judge(p.Life)
-	if l.past[p.Term] {
+	if _, own := l.past[p.Term]; own {
 		verdict = Dead
 	}
 	switch {
@@ -495,7 +498,9 @@ func (l *Loop) revokeDeadTerm(p *peer) {
 	l.registering = true
 	ids := append([]LeaseID{p.Term.Lease(0), p.Intake.Lease}, l.view.leasesOf(p.Term)...)
 	ctx, cancel := context.WithTimeout(l.term.ctx, l.term.timing.ttl)
+	term, end := p.Term, l.past[p.Term]
 	l.work.Go(func() {
+		l.noteEnd(ctx, term, end)
 		err := RevokeTerm(ctx, l.cfg.Store, ids)
 		cancel()
 		l.results <- func() {
@@ -565,7 +570,7 @@ func (l *Loop) leave(now Instant) {
 				return
 			}
 		}
-		l.closing = true
+		l.closing = cmp.Or(l.closing, now)
 		running := false
 		for _, h := range l.holds {
 			if h.run != nil {

@@ -31,6 +31,9 @@ type trouble struct {
 	since    time.Time
 	well     Instant  // since when nothing has been wrong; 0: something is
 	tried    []string // nodes on which it went wrong again and again, in order
+
+	signed    string // the error that signature was computed from
+	signature signature
 }
 
 // noTrouble is shared by all holds with which nothing is wrong, and never changed.
@@ -263,6 +266,7 @@ func (l *Loop) checkHolds(now Instant) {
 		if h.updateHealth(l.cfg.Self.ID, now) {
 			ill++
 		}
+		l.noteFailure(h, now)
 		l.reportStuckRunner(h, now)
 		l.keepLastGood(h) // first: it matters more, and one write is under way at a time
 		if budget > 0 && l.noteStatus(h, now) {
@@ -270,6 +274,7 @@ func (l *Loop) checkHolds(now Instant) {
 		}
 		l.tryElsewhere(h, now)
 	}
+	l.publishFailures(now)
 	l.checkTrials(now)
 	l.updateWeight(ill, now)
 }

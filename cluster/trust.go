@@ -27,15 +27,26 @@ const (
 	driftPercent = 1                      // how much faster the store's clock may run than ours
 	leastTrust   = 500 * time.Millisecond // least time between a renewal sent and runners cancelled
 	watchEvery   = 50 * time.Millisecond  // the watchdog looks as often at least
+
+	standardElection = time.Second // etcd's default election timeout
+	// aroundElection is the trust that an election costs beside its own time: the last renewal before it is up to half
+	// a second old, and the next one has to find the new leader.
+	aroundElection = 1500 * time.Millisecond
 )
 
 // newTiming computes the durations for a TTL, raising it where it is too short to be of use. The margin covers a
 // leader that renews for up to two election timeouts after it was deposed, and the stop budget; and two
 // trust windows must fit into what a new leader grants at least (TTL + 2 elections), since a stale leader's
 // acks can be followed by one more: 2 × window <= ttl + 2 × election.
+//
+// The default TTL outlasts an election at etcd's default timeout, and a shorter TTL is the operator's choice. Under a
+// longer election timeout the TTL is raised until trust outlasts an election, which takes up to two timeouts.
 func newTiming(ttl, election, stop time.Duration) timing {
-	margin := 2*election + stop
-	least := time.Duration(float64(margin+stop+leastTrust) / (1 - driftPercent/100.0))
+	margin, trust := 2*election+stop, leastTrust
+	if election > standardElection {
+		trust = 2*election + aroundElection
+	}
+	least := time.Duration(float64(margin+stop+trust) / (1 - driftPercent/100.0))
 	ttl = wholeSeconds(max(ttl, least))
 	counted := ttl * (100 - driftPercent) / 100
 	margin = max(margin, counted-(ttl+2*election)/2)
@@ -163,13 +174,13 @@ func (t *term) renew() {
 	}
 }
 
-// renewAll renews each lease once, but those that it spares. It waits for answers for as long as they would still
-// count, and no round waits for the one before: a store that takes long to answer costs some trust, not the term.
+// renewAll renews each lease once. It waits for answers for as long as they would still count, and no
+// round waits for the one before: a store that takes long to answer costs some trust, not the term.
 func (t *term) renewAll(ctx context.Context, began Instant) {
 	ids := make([]LeaseID, 0, len(t.all()))
 	byID := make(map[LeaseID]*lease, len(t.all()))
-	for i, l := range t.all() {
-		if l.trusted(t.cfg.Clock(), t.timing.stop) && (i == 0 || !t.spares(l, began)) {
+	for _, l := range t.all() {
+		if l.trusted(t.cfg.Clock(), t.timing.stop) {
 			ids = append(ids, l.id)
 			byID[l.id] = l
 		}
@@ -184,12 +195,6 @@ func (t *term) renewAll(ctx context.Context, began Instant) {
 		}
 	})
 	t.tellSupervisor()
-}
-
-// spares tells whether a claim lease is left out of a round since the one before has renewed it. That is so where
-// leases are small because the store looks at each claim on them: it does so for each renewal, too.
-func (t *term) spares(l *lease, now Instant) bool {
-	return t.cfg.ClaimsPerLease < standardOnLease && l.deadline().Sub(now) > t.timing.window-t.timing.renew*3/2
 }
 
 func (t *term) notUseful(now Instant) error {
@@ -257,6 +262,7 @@ type Guarded struct {
 	Named    int     // leases have been asked for by the ids Term.Lease(0) … Term.Lease(Named-1), and no others
 	Live     []Span  // of those, the ones that may hold something, in order, with a few that hold nothing
 	Deadline Instant // when trust of the first lease ends; 0: nothing is held
+	Renewed  Instant // when the last answered renewal of the node lease was sent; 0: there is no such lease
 	Node     string  // whose key is to say that the term is over (EndTerm); "": its leases are to be revoked
 }
 
@@ -305,10 +311,19 @@ func (t *term) tellSupervisor() {
 			g.Deadline = l.deadline()
 		}
 	}
+	g.Renewed = t.renewedAt()
 	if !t.revoked {
 		g.Live = spans(numbers, maxSpans)
 	}
 	t.cfg.Guard(g)
+}
+
+// renewedAt returns when the last answered renewal of the node lease was sent, 0 if there is no such lease.
+func (t *term) renewedAt() Instant {
+	if all := t.all(); len(all) > 0 && !t.ofLocks {
+		return all[0].deadline().Add(-t.timing.window)
+	}
+	return 0
 }
 
 // spans puts numbers into so many spans at most, with the least of others between them.

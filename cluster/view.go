@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sort"
 	"strings"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 )
@@ -18,6 +17,9 @@ type view struct {
 	self  string
 	rev   int64   // everything up to here has been folded
 	fresh Instant // and everything committed before this instant
+
+	leader   uint64  // the newest Batch.Leader
+	ledSince Instant // when that was first seen
 
 	slots    map[Key]*slot
 	index    index             // of the same
@@ -68,7 +70,7 @@ type slot struct {
 	holder *peer   // by the watch alone; nil: unclaimed
 	target *peer   // who is to claim it or be handed it; nil: not homeless, or nobody can
 	since  Instant // when it was first seen without a living holder; 0: it has one
-	lost   *loss   // how, if a node that is gone held it; shared, and never changed
+	lost   *loss   // how it lost its last runner; nil: it has one, has had none, or lost it at since
 	stands int64   // revision of a claim that is free though it stands, since its term is over; 0: there is none
 
 	on         *list // holder.held, target.wanted, class.pending, or one of the view's
@@ -132,6 +134,7 @@ type peer struct {
 	cordoned   bool   // an operator says: give it nothing
 	draining   bool   // and what it has is to go; else it stays
 	load       int64  // weight held by it and targeted at it
+	lent       int64  // weight that it has given away in trials, less what it was given so, since view.wantExact
 	targets    int    // homeless resources targeted at it
 	live       int    // resources held by it that somebody should hold
 	onIntake   int    // claims on its present intake lease
@@ -142,7 +145,7 @@ type peer struct {
 
 	byClass   map[*class]int64 // weight held of each class
 	gone      Instant          // when it was first seen to be gone
-	heard     Instant          // when the store last heard of it, once it is gone and that is known
+	heard     Instant          // when its runners were last known to run; 0: unknown
 	waited    Instant          // when it first had some of wanted
 	claimed   Instant          // when it was last seen to claim one
 	lateSince Instant          // when it was found to be late; 0: it has claimed something since
@@ -251,36 +254,6 @@ func (v *view) leasesOf(t TermID) []LeaseID {
 // node is to have.
 func (v *view) planned(now Instant) bool {
 	return v.listing.done && !v.targetsStale && now >= v.bids.settled
-}
-
-// loss is how a resource lost its holder.
-type loss struct {
-	node  string
-	heard Instant // when the store last heard of that node
-}
-
-// runlessSince returns the last moment at which a resource that nobody holds may have been run, as far as is known.
-func (s *slot) runlessSince() Instant {
-	if s.lost != nil {
-		return s.lost.heard
-	}
-	return s.since
-}
-
-// revokedWithin is how long after a node's key its first claim goes when somebody ends its term, who revokes all its
-// leases at once.
-const revokedWithin = 250 * time.Millisecond
-
-// heardUntil returns when the store last heard of a node that is gone. Its first claim that ends tells: the leases of a
-// lost machine run out, that of its key a TTL after it was last renewed, and those of its claims a second later.
-func (p *peer) heardUntil(now Instant) Instant {
-	if p.heard == 0 {
-		p.heard = p.gone
-		if now.Sub(p.gone) > revokedWithin {
-			p.heard = p.gone.Add(-time.Duration(p.TTL))
-		}
-	}
-	return p.heard
 }
 
 // exists tells whether the resource is there, and not only a claim on it.

@@ -25,7 +25,7 @@ func (g Gap) Length() time.Duration {
 
 // GapBefore returns the gap with which a run begins, its end still open; nil if nobody is known to have run the
 // resource before. An orderly run has recorded until when nothing is missing. If the resource was in trouble when its
-// node died, the beginning is unknown: it may have received nothing for long.
+// node died, the beginning is unknown: it may have received nothing for long, or have lost a full buffer.
 func GapBefore(c cluster.Claim) *Gap {
 	gap := &Gap{From: c.LastRun, Reason: "the resource was begun anew"}
 	if now := time.Now(); gap.From.After(now) {
@@ -37,8 +37,8 @@ func GapBefore(c cluster.Claim) *Gap {
 	case cluster.ChangeHandOff:
 		gap.Reason = "the resource has moved here from another node"
 	case cluster.ChangeTakeover:
-		gap.Reason = "the node that held the resource is gone"
-		if c.Past != nil && c.Past.State != StateSinkBlocked && c.Past.State != StateConnected {
+		gap.Reason = "the node that held the resource is gone, or has stopped it"
+		if c.Past != nil && c.Past.State != StateConnected {
 			gap.From = time.Time{}
 		}
 	}

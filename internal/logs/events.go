@@ -3,6 +3,7 @@ package logs
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -43,8 +44,12 @@ func (l *Events) Observe(e cluster.Event) {
 	var hint []slog.Attr
 	if e.Type == cluster.TermStarted && e.TTL > l.Asked {
 		level = slog.LevelWarn
-		hint = append(hint, slog.Duration("asked", l.Asked),
-			slog.String("hint", "a shorter TTL leaves no trust after the margin, or etcd grants none so short"))
+		why := "a shorter TTL leaves no trust after the margin, or etcd grants none so short"
+		if e.Election > time.Second {
+			why = fmt.Sprintf("the TTL was raised to outlast a leader election, since etcd's election timeout is about %v; "+
+				"failover from a lost machine takes longer", e.Election.Truncate(time.Second))
+		}
+		hint = append(hint, slog.Duration("asked", l.Asked), slog.String("hint", why))
 	}
 	if l.log.Enabled(context.Background(), level) {
 		l.log.LogAttrs(context.Background(), level, string(e.Type), append(eventAttrs(e), hint...)...)
@@ -95,10 +100,10 @@ func eventLevel(e cluster.Event) slog.Level {
 		}
 		return slog.LevelInfo
 	case cluster.TermWaiting, cluster.Failed, cluster.Quarantined, cluster.Invalid, cluster.LostClaim,
-		cluster.LostLease, cluster.Malformed, cluster.Overlooked, cluster.FoundLost:
+		cluster.LostLease, cluster.Malformed, cluster.Overlooked, cluster.FoundLost, cluster.ViewStale:
 		return slog.LevelWarn
 	case cluster.TermStarted, cluster.NodeJoined, cluster.NodeLeaving, cluster.NodeGone, cluster.Started,
-		cluster.Balanced, cluster.Tried:
+		cluster.Balanced, cluster.Tried, cluster.ViewFresh:
 		return slog.LevelInfo
 	}
 	return slog.LevelDebug

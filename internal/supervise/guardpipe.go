@@ -21,6 +21,7 @@ type guardLine struct {
 	Named    int             `json:"named"`
 	Live     []cluster.Span  `json:"live"`
 	Deadline cluster.Instant `json:"deadline"` // CLOCK_BOOTTIME, which all processes of a machine share
+	Renewed  cluster.Instant `json:"renewed,omitempty"`
 	Node     string          `json:"node,omitempty"`
 }
 
@@ -51,7 +52,7 @@ func (w *Pipe) Next() *Pipe { return &Pipe{w.conn, int(w.last.Add(1)), w.last} }
 // the pipe is full only when the supervisor has been stopped for minutes, and the next renewal says it all again.
 // A line is shorter than PIPE_BUF, so it is written whole or not at all, whoever else writes.
 func (w *Pipe) Tell(g cluster.Guarded) {
-	line, _ := json.Marshal(guardLine{w.of, g.Term, g.Named, g.Live, g.Deadline, g.Node})
+	line, _ := json.Marshal(guardLine{w.of, g.Term, g.Named, g.Live, g.Deadline, g.Renewed, g.Node})
 	line = append(line, '\n')
 	_ = w.conn.Write(func(fd uintptr) bool {
 		_, _ = syscall.Write(int(fd), line)
@@ -168,5 +169,5 @@ func (r *guardReader) hear(line []byte) {
 		node.reach, node.whole = append(node.reach, way.Reach...), !way.More
 		return
 	}
-	node.Guarded = cluster.Guarded{Term: g.Term, Named: g.Named, Live: g.Live, Deadline: g.Deadline, Node: g.Node}.After(node.Guarded)
+	node.Guarded = cluster.Guarded{Term: g.Term, Named: g.Named, Live: g.Live, Deadline: g.Deadline, Renewed: g.Renewed, Node: g.Node}.After(node.Guarded)
 }

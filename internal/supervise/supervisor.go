@@ -25,6 +25,8 @@ const (
 	atOnce = 5 * time.Second
 	// revokeTimeout bounds the wish to be quick: what is not revoked by then expires with its TTL.
 	revokeTimeout = 3 * time.Second
+	// missedRenewal is how old a worker's last renewal must be at its end for the worker to count as frozen since.
+	missedRenewal = time.Second
 )
 
 // Lines of the supervisor's log that "drm dev" reads.
@@ -175,9 +177,19 @@ func (s *supervisor) giveBack(n int, g *guarded, code int, began time.Time) {
 			return
 		}
 	}
-	if err := cluster.EndTerm(ctx, store, g.Guarded, HowEnded(code), time.Since(began)); err != nil {
+	if err := cluster.EndTerm(ctx, store, g.Guarded, HowEnded(code), s.sinceLastRun(g, began)); err != nil {
 		s.Log.Error("revoke leases; those left expire with their TTL", "leases", len(ids), "err", err)
 		return
 	}
 	s.Log.Info("gave leases back", "leases", len(ids), "took", time.Since(began))
+}
+
+// sinceLastRun returns how long ago the runners of a worker were last known to run: when the worker ended, or at its
+// last renewal if it was frozen or cut off before.
+func (s *supervisor) sinceLastRun(g *guarded, ended time.Time) time.Duration {
+	ago, silent := time.Since(ended), s.clock().Sub(g.Renewed)
+	if g.Renewed != 0 && silent > ago+missedRenewal {
+		return silent
+	}
+	return ago
 }

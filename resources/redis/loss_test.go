@@ -131,6 +131,10 @@ func TestGapOverAMove(t *testing.T) {
 	if from, _ := ill.gap("is gone"); !from.IsZero() {
 		t.Errorf("the gap goes from %s, which nobody knows", from)
 	}
+	blocked := n.hold("blocked", spec, claimed(cluster.ChangeTakeover, &cluster.Condition{State: resources.StateSinkBlocked, Err: errors.New("x")}))
+	if from, _ := blocked.gap("is gone"); !from.IsZero() {
+		t.Errorf("the gap goes from %s, though older messages were lost with the buffer", from)
+	}
 	for _, state := range []string{resources.StateSinkBlocked, resources.StateConnected} { // the trouble was with the sink, or with an expression
 		h := n.hold(state, spec, claimed(cluster.ChangeHandOff, &cluster.Condition{State: state, Err: errors.New("x")}))
 		if from, _ := h.gap("moved here"); !from.Equal(last) {

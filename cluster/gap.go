@@ -1,0 +1,199 @@
+package cluster
+
+import (
+	"encoding/json"
+	"time"
+)
+
+// A gap begins when the last runner of a resource stopped, or was last known to run. It never begins when another node
+// noticed: consumers backfill from it. The sources, best first:
+//
+//   - the claim, if the holder handed it off or released it;
+//   - the note in the holder's key that its term is over (Over.Silent);
+//   - the holder's key itself, which proves a renewal within the last TTL (noteLivePeers);
+//   - what this node knew in its previous term (inheritLosses).
+//
+// Without any of them the beginning is unknown, and the next runner is told so.
+
+// gap is the time since a hold last had a runner. The zero gap: there is none, or the resource is new.
+type gap struct {
+	from    Instant    // by this node's clock
+	wall    *time.Time // by the wall clock of the node that handed it off; nil: none did
+	unknown bool       // there is a gap, and its beginning is unknown
+}
+
+// length returns how long the gap is by now, -1 if there is none or its length is unknown.
+func (g gap) length(now Instant) time.Duration {
+	switch {
+	case g.unknown:
+	case g.wall != nil:
+		return max(time.Since(*g.wall), 0)
+	case g.from != 0:
+		return now.Sub(g.from)
+	}
+	return -1
+}
+
+// loss records how a resource lost its runner. It may be shared, and is never changed.
+type loss struct {
+	node  string  // the holder that is gone; empty: the claim was given up, or the holder is unknown
+	heard Instant // when the resource was last known to run; 0: unknown
+}
+
+// unlisted is the loss of a resource that had no claim in a view's first listing. It may never have run.
+var unlisted loss
+
+// instantOf converts a time of day to this node's clock. The zero time, which means unknown, becomes 0.
+func instantOf(wall time.Time, now Instant) Instant {
+	if wall.IsZero() {
+		return 0
+	}
+	return now.Add(-max(time.Since(wall), 0))
+}
+
+// expiryLag is how long etcd may keep a lease that has expired.
+const expiryLag = 500 * time.Millisecond
+
+// noteLivePeers records that each node whose key was there at b.Fresh had renewed its lease within the TTL before. That
+// doesn't hold after an election, which extends every lease by its TTL and an election timeout.
+func (v *view) noteLivePeers(b Batch, now Instant) {
+	if b.Leader == 0 {
+		return
+	}
+	if b.Leader != v.leader {
+		v.leader, v.ledSince = b.Leader, now
+	}
+	for _, p := range v.members {
+		ttl := time.Duration(p.TTL)
+		renewed := b.Fresh.Add(-ttl - expiryLag)
+		if renewed.Sub(v.ledSince) > ttl/2 { // an election timeout is less than half of a TTL, see newTiming
+			p.heard = max(p.heard, renewed)
+		}
+	}
+}
+
+// releasedLoss returns the loss that a released claim records, nil if it records none.
+func releasedLoss(claim []byte, now Instant) *loss {
+	var c ClaimValue
+	if json.Unmarshal(claim, &c) != nil || c.Complete == nil {
+		return nil
+	}
+	return &loss{heard: instantOf(*c.Complete, now)}
+}
+
+// lastLoss returns what a view knows of a slot's last runner, if that runner is over by now.
+func (s *slot) lastLoss() *loss {
+	switch {
+	case s == nil:
+	case s.lost != nil:
+		return s.lost
+	case s.holder != nil:
+		return &loss{s.holder.id, s.holder.heard}
+	case s.claim != 0:
+		return &loss{heard: s.since}
+	}
+	return &unlisted
+}
+
+// inheritLosses completes a first listing with the view of the previous term. A listing shows neither that a resource
+// has run, nor when.
+func (v *view) inheritLosses(old *view) {
+	for term, p := range v.terms {
+		if was := old.terms[term]; was != nil {
+			p.heard = max(p.heard, was.heard)
+		}
+	}
+	for key, s := range v.slots {
+		switch was := old.slots[key]; {
+		case s.claim == 0:
+			s.lost = was.lastLoss()
+		case was != nil && was.claim == s.claim && was.lost != nil:
+			s.lost = was.lost
+		}
+	}
+}
+
+// keepLosses records in the view, for the next term, when the runners of an ended term were last known to run.
+func (l *Loop) keepLosses(heard, now Instant) {
+	if me := l.view.terms[l.term.id]; me != nil {
+		me.heard = heard
+	}
+	for _, h := range l.holds {
+		if (h.complete != nil || h.gap != gap{}) && l.ownClaim(h.slot) {
+			h.slot.lost = &loss{l.cfg.Self.ID, min(heard, instantOf(h.lastRun(now), now))}
+		}
+	}
+}
+
+// gapOf returns the gap of a resource that nobody holds.
+func (l *Loop) gapOf(s *slot) gap {
+	switch {
+	case s.lost == &unlisted && !l.use.beforeListing:
+	case s.lost != nil:
+		return gap{from: s.lost.heard, unknown: s.lost.heard == 0}
+	case s.claim != 0:
+		return gap{from: s.since}
+	}
+	return gap{}
+}
+
+// lastRun returns when the previous run ended, or until when it was complete; the zero time if that is unknown.
+func (h *hold) lastRun(now Instant) time.Time {
+	if h.complete != nil {
+		return *h.complete
+	}
+	if gap := h.gap.length(now); gap >= 0 {
+		return time.Now().Add(-gap)
+	}
+	if h.stopped != nil {
+		return *h.stopped
+	}
+	return time.Time{}
+}
+
+// stopTimes returns ClaimValue.Stopped and Complete for the next holder. A hold that never ran here passes on the gap
+// that it came with.
+func (h *hold) stopTimes(now Instant) (stopped, complete *time.Time) {
+	switch {
+	case h.gap == gap{}:
+		return h.stopped, h.complete
+	case h.gap.unknown:
+		return new(time.Now()), new(h.lastRun(now))
+	}
+	return new(time.Now().Add(-h.gap.length(now))), h.complete
+}
+
+// usedPath is a key that exists once any node has run a resource. Without it, a node that starts after all others have
+// stopped could not tell its resources from those of a new cluster, which have no gap.
+const usedPath = "used"
+
+// use is what a term knows of usedPath.
+type use struct {
+	listedAt      int64 // the revision of the term's first listing
+	beforeListing bool  // the key was written before it
+	recorded      bool  // the key exists, or is being written
+}
+
+// onRead takes in the key as it was when the node registered.
+func (u *use) onRead(key Record) {
+	u.recorded = !key.Deleted
+	u.beforeListing = u.recorded && key.Rev <= u.listedAt
+}
+
+// recordUse creates usedPath once this node has claimed its first resources. It waits until no bid is left, so that the
+// nodes of a new cluster, which start together, report no gap for what they claim first.
+func (l *Loop) recordUse(now Instant) {
+	if l.use.recorded || len(l.holds) == 0 || len(l.asking) > 0 || l.view.peer(l.cfg.Self.ID).wanted.n > 0 || now < l.askPause {
+		return
+	}
+	l.use.recorded = true
+	l.post(request{
+		op: Op{If: []Guard{{usedPath, 0}}, Path: usedPath, Value: []byte("{}")},
+		then: func(_ Result, _ Answer, err error) {
+			if err != nil {
+				l.use.recorded = false
+				l.pauseAsking()
+			}
+		},
+	})
+}
