@@ -11,19 +11,20 @@ import (
 
 // Resource is one resource in short form. What is not known, or goes without saying, is left out.
 type Resource struct {
-	Resource string    `json:"resource"` // KIND/ID
-	Holder   string    `json:"holder,omitempty"`
-	State    string    `json:"state,omitempty"`        // as in GET /v1/resources
-	Since    time.Time `json:"since,omitzero"`         // when it came to its holder, or was first seen without one
-	From     string    `json:"from,omitempty"`         // the node that had it before
-	Gap      int64     `json:"gap_ms,omitempty"`       // for how long nobody had run it when it came here
-	Weight   int64     `json:"weight,omitempty"`       // unless it is 1
-	Error    string    `json:"error,omitempty"`        // while it is in trouble
-	Troubled time.Time `json:"error_since,omitzero"`   // since when that has been so
-	Reason   string    `json:"reason,omitempty"`       // why nobody holds it: one of cluster's Unheld constants,
-	Detail   string    `json:"detail,omitempty"`       // and a sentence for people
-	Epoch    int64     `json:"epoch,omitempty,string"` // under which it is held
-	Removed  bool      `json:"removed,omitempty"`      // there is no such resource any more; only in the stream
+	Resource   string    `json:"resource"` // KIND/ID
+	Holder     string    `json:"holder,omitempty"`
+	State      string    `json:"state,omitempty"`        // as in GET /v1/resources
+	Since      time.Time `json:"since,omitzero"`         // when it came to its holder, or was first seen without one
+	From       string    `json:"from,omitempty"`         // the node that had it before
+	Gap        int64     `json:"gap_ms,omitempty"`       // for how long nobody had run it when it came here
+	GapUnknown bool      `json:"gap_unknown,omitempty"`  // there was a gap, and its length is unknown
+	Weight     int64     `json:"weight,omitempty"`       // unless it is 1
+	Error      string    `json:"error,omitempty"`        // while it is in trouble
+	Troubled   time.Time `json:"error_since,omitzero"`   // since when that has been so
+	Reason     string    `json:"reason,omitempty"`       // why nobody holds it: one of cluster's Unheld constants,
+	Detail     string    `json:"detail,omitempty"`       // and a sentence for people
+	Epoch      int64     `json:"epoch,omitempty,string"` // under which it is held
+	Removed    bool      `json:"removed,omitempty"`      // there is no such resource any more; only in the stream
 }
 
 // Of tells of a resource as a node's view has it, with the value of the claim on it and with what has been noted of its
@@ -48,7 +49,7 @@ func Of(info cluster.ResourceInfo, claim *cluster.ClaimValue, status *cluster.St
 
 // came takes in how the resource came to its holder.
 func (r *Resource) came(claim *cluster.ClaimValue) {
-	r.Since, r.From = claim.Since, claim.From
+	r.Since, r.From, r.GapUnknown = claim.Since, claim.From, claim.GapUnknown
 	if r.From == "" {
 		r.From = claim.Lost
 	}

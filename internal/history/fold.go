@@ -13,21 +13,22 @@ import (
 
 // What has happened, as an entry says it.
 const (
-	Began      = "began"      // the history begins; its moves are who held what by then
-	Joined     = "joined"     // a node has come
-	Died       = "died"       // its process has ended, and somebody has proven it
-	Lost       = "lost"       // its leases ran out
-	Left       = "left"       // it handed over what it held, and ended
-	Drained    = "drained"    // an operator has it hand over what it holds
-	Cordoned   = "cordoned"   // an operator has it given nothing
-	Uncordoned = "uncordoned" // it may be given something again
-	Balanced   = "balanced"   // nodes that stay handed resources to each other
-	Put        = "put"        // specs were written
-	Removed    = "removed"    // resources were removed
-	Freed      = "freed"      // claims were deleted by hand
-	Claimed    = "claimed"    // what had waited for a node was given one
-	Trouble    = "trouble"    // resources fail
-	Recovered  = "recovered"  // they are well again
+	Began      = "began"       // the history begins; its moves are who held what by then
+	Joined     = "joined"      // a node has come
+	Died       = "died"        // its process has ended, and somebody has proven it
+	Lost       = "lost"        // its leases ran out, or it gave them up
+	Outage     = "etcd_outage" // this node had no contact with etcd
+	Left       = "left"        // it handed over what it held, and ended
+	Drained    = "drained"     // an operator has it hand over what it holds
+	Cordoned   = "cordoned"    // an operator has it given nothing
+	Uncordoned = "uncordoned"  // it may be given something again
+	Balanced   = "balanced"    // nodes that stay handed resources to each other
+	Put        = "put"         // specs were written
+	Removed    = "removed"     // resources were removed
+	Freed      = "freed"       // claims were deleted by hand
+	Claimed    = "claimed"     // what had waited for a node was given one
+	Trouble    = "trouble"     // resources fail
+	Recovered  = "recovered"   // they are well again
 )
 
 // revokedWithin is how long after a node's key its first claim ends when somebody ends its term, who revokes all its
@@ -72,6 +73,10 @@ func (p *past) foldNode(id string, r cluster.Record) {
 		case was.Leaving || p.known(r):
 		case now.Over != nil && now.Over.Ended != "":
 			p.begin(cause{Died, id, now.Over.Ended}, r.Rev)
+		case p.outage.explains(was, now.Over, p.now):
+			p.absorbEnd(id)
+		case now.Over != nil:
+			p.begin(cause{Lost, id, now.Over.Reason}, r.Rev)
 		default:
 			p.begin(cause{what: Lost, node: id}, r.Rev) // until something proves more
 		}
@@ -82,7 +87,7 @@ func (p *past) foldNode(id string, r cluster.Record) {
 	now.ID, now.created = id, r.Created
 	p.nodes[id] = now
 	switch {
-	case p.known(r):
+	case p.known(r), !there && p.outage.absorbJoin(id):
 	case !there:
 		p.begin(cause{what: Joined, node: id}, r.Rev)
 	case now.Leaving && !was.Leaving:
@@ -132,7 +137,7 @@ func (p *past) foldResource(path string, r cluster.Record) {
 	case was.paused && !now.paused:
 		c.why = "resumed"
 	}
-	p.add(p.among(c, r.Rev), move{resource: path, from: was.holder, to: was.holder, at: p.now, rev: r.Rev, gap: -1}, true)
+	p.add(p.among(c, r.Rev), move{resource: path, from: was.holder, to: was.holder, at: p.now, rev: r.Rev, gap: noGap}, true)
 }
 
 // pauses tells whether a spec pauses its resource; few have the word in them.
@@ -157,7 +162,7 @@ func (p *past) keep(path string, r resource) {
 func (p *past) foldClaim(path string, r cluster.Record) {
 	was := p.resources[path]
 	now := was
-	now.holder, now.released = name{}, false
+	now.holder, now.term, now.released = name{}, uint32(r.Lease.Term()), false
 	var c cluster.ClaimValue
 	if !r.Deleted {
 		if c.Node = claimer(r.Value); c.Node == "" || !p.known(r) {
@@ -166,19 +171,17 @@ func (p *past) foldClaim(path string, r cluster.Record) {
 		}
 		now.holder, now.released = named(cmp.Or(c.Node, "?")), c.Released
 	}
-	if now.holder != was.holder {
+	stays := now.holder == was.holder && (r.Deleted || now.term == was.term)
+	if !stays {
 		now.gap = 0
 	}
 	p.keep(path, now)
-	if p.known(r) || now.holder == was.holder {
+	if p.known(r) || stays {
 		return
 	}
-	m := move{resource: path, from: was.holder, to: now.holder, at: p.now, rev: r.Rev, gap: -1}
+	m := move{resource: path, from: was.holder, to: now.holder, at: p.now, rev: r.Rev, gap: p.gapOf(was, c)}
 	if !c.Since.IsZero() {
 		m.at = c.Since
-	}
-	if !c.Since.IsZero() && c.Cause != cluster.CauseNew { // else how long nobody ran it is not known, or nobody ever did
-		m.gap = milliseconds(c.Gap)
 	}
 	switch last, open := p.open[path]; {
 	case r.Deleted:
@@ -191,6 +194,25 @@ func (p *past) foldClaim(path string, r cluster.Record) {
 	default:
 		p.add(p.handedOver(was, c, r.Rev), m, false)
 	}
+}
+
+// gapOf returns the gap that ends with a claim.
+func (p *past) gapOf(was resource, c cluster.ClaimValue) int32 {
+	// A listing may show only a later hand-off, whose gap is not that after the holder's end.
+	skipped := p.relisting && c.From != "" && was.holder != name{} && c.Cause != cluster.CauseLeaving && p.hasEnded(was)
+	switch {
+	case c.GapUnknown || skipped:
+		return unknownGap
+	case c.Since.IsZero() || c.Cause == cluster.CauseNew:
+		return noGap
+	}
+	return milliseconds(c.Gap)
+}
+
+// hasEnded reports whether the term under which a resource was held is over.
+func (p *past) hasEnded(was resource) bool {
+	n, there := p.nodes[was.holder.String()]
+	return !there || uint32(n.Term) != was.term
 }
 
 // claimer reads whose claim it is from the value that nodes write: a hundred thousand are not decoded for that.
@@ -206,17 +228,19 @@ func claimer(claim []byte) string {
 func (p *past) let(was resource, m move) {
 	holder := was.holder.String()
 	last, open := p.open[m.resource]
-	switch _, there := p.nodes[holder]; {
+	switch {
 	case open && (was.released || !was.exists): // it was paused, or removed
 		p.complete(last, m)
-	case !there:
+	case p.hasEnded(was):
 		e := p.of(cause{what: Lost, node: holder}, m.rev)
-		if e.what == Lost && p.now.Sub(e.at) <= revokedWithin {
+		if e.what == Lost && e.why == "" && !p.relisting && p.now.Sub(e.at) <= revokedWithin {
 			e.what = Died
 		}
 		p.add(e, m, true)
 	case was.released:
 		p.add(p.among(cause{what: Freed, why: "their nodes gave them up"}, m.rev), m, true)
+	case p.relisting:
+		p.add(p.among(cause{what: Freed, why: "their claims ended while this node was not following etcd"}, m.rev), m, true)
 	default:
 		p.add(p.among(cause{what: Freed, why: "their claims were deleted by hand"}, m.rev), m, true)
 	}
@@ -234,9 +258,9 @@ var whyMoved = map[string]string{
 // anybody saw it free.
 func (p *past) handedOver(was resource, c cluster.ClaimValue, rev int64) *entry {
 	from := was.holder.String()
-	last, there := p.nodes[from]
+	last := p.nodes[from]
 	switch {
-	case c.Cause == cluster.CauseTakeover, !there:
+	case c.Cause == cluster.CauseTakeover, p.hasEnded(was):
 		return p.of(cause{what: Lost, node: from}, rev)
 	case c.Cause == cluster.CauseLeaving, c.Cause == "" && last.Leaving:
 		return p.of(cause{what: Left, node: from}, rev)
@@ -255,7 +279,7 @@ func (p *past) foldStatus(path string, r cluster.Record) {
 	}
 	why := s.Trouble()
 	of := p.resources[path]
-	m := move{resource: path, from: of.holder, to: of.holder, at: p.now, rev: r.Rev, gap: -1}
+	m := move{resource: path, from: of.holder, to: of.holder, at: p.now, rev: r.Rev, gap: noGap}
 	switch {
 	case why == "":
 		delete(p.troubled, path)
@@ -299,8 +323,10 @@ func (p *past) foldRuns(id string, r cluster.Record) {
 	}
 	for _, e := range slices.Backward(p.entries) {
 		for i := len(e.moves) - 1; i >= 0 && len(opened) > 0; i-- {
-			o, told := opened[e.moves[i].resource]
-			if told && e.moves[i].to == holder && e.moves[i].from != holder && e.moves[i].rev <= o.Epoch {
+			m := e.moves[i]
+			o, told := opened[m.resource]
+			arrived := m.from != holder || m.gap >= 0 && e.what != Recovered // also back to the node that had it
+			if told && m.to == holder && arrived && m.rev <= o.Epoch {
 				delete(opened, o.Resource)
 				p.correct(place{e, i}, milliseconds(o.Gap), r.Rev)
 			}

@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -44,8 +45,9 @@ func (w *watched) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 type news struct {
 	cluster.Batch
 	at     time.Time
-	begins bool   // the first batch since the loop began to follow
-	aside  string // what the paths in it begin with, if the loop doesn't follow those
+	begins bool           // the first batch since the loop began to follow
+	aside  string         // what the paths in it begin with, if the loop doesn't follow those
+	event  *cluster.Event // instead of a batch: ViewStale or ViewFresh
 }
 
 // queue has what was followed and is not folded yet. Whoever puts something in never waits.
@@ -188,7 +190,13 @@ func (p *past) take(n news) {
 	if n.aside != "" {
 		p.noted[n.aside] = max(p.noted[n.aside], n.Rev)
 	}
+	defer p.settleOutage()
+	var stale *cluster.Stale
 	switch {
+	case n.event != nil && errors.As(n.event.Err, &stale):
+		p.beginOutage(stale)
+	case n.event != nil:
+		p.endOutage()
 	case n.Listing && p.rev == 0 && n.aside == "":
 		p.first(n.Batch)
 	case n.Listing && n.aside != cluster.RunsRoot:

@@ -12,6 +12,7 @@ package history
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -79,6 +80,8 @@ type past struct {
 
 	claims            memo.JSON[cluster.ClaimValue]
 	control, statuses listing
+	relisting         bool    // the records being folded come from a listing: their times and order are unknown
+	outage            *outage // the latest, until its aftermath is over
 	log
 }
 
@@ -111,8 +114,9 @@ type resource struct {
 	holder   name
 	exists   bool // it was not removed
 	paused   bool
-	released bool  // its claim says that it is about to be deleted
-	gap      int32 // milliseconds for which nobody had run it when its holder did; 0: that has not said so
+	released bool   // its claim says that it is about to be deleted
+	term     uint32 // the low bits of its claim's term
+	gap      int32  // milliseconds for which nobody had run it when its holder did; 0: that has not said so
 
 	claimIn, specIn uint8 // the last listings that had them
 }
@@ -136,6 +140,7 @@ type entry struct {
 	cause
 	id, rev  int64 // revisions of the first and the last that belongs to it
 	at, last time.Time
+	until    time.Time // of an outage: when it ended
 	moves    []move
 }
 
@@ -157,8 +162,13 @@ type move struct {
 	from, to name // the same: it stayed where it was
 	at       time.Time
 	rev      int64
-	gap      int32 // for how long nobody ran it, in milliseconds; -1: not known, or doesn't apply
+	gap      int32 // for how long nobody ran it, in milliseconds; or noGap, or unknownGap
 }
+
+const (
+	noGap      = -1 // the move has no gap, or it has not ended yet
+	unknownGap = -2 // its gap has an unknown length
+)
 
 // place is where a move is.
 type place struct {
@@ -217,7 +227,7 @@ func (p *past) complete(at place, m move) {
 // correct takes in for how long nobody had run what has moved when it was open at its new holder.
 func (p *past) correct(at place, gap int32, rev int64) {
 	m := &at.moves[at.i]
-	if m.gap == gap {
+	if m.gap == gap || m.gap == unknownGap {
 		return
 	}
 	if m.gap >= 0 {
@@ -237,7 +247,9 @@ func (p *past) forget() {
 		}
 		p.moves -= len(e.moves)
 		p.began, p.beganAt = e.last, max(p.beganAt, e.rev)
-		if root := e.root(); p.latest[root] == e {
+		if e.what == Outage {
+			maps.DeleteFunc(p.latest, func(_ cause, latest *entry) bool { return latest == e })
+		} else if root := e.root(); p.latest[root] == e {
 			delete(p.latest, root)
 		}
 		for i, m := range e.moves {

@@ -68,7 +68,7 @@ func (r *rig) start(id string) *node {
 	})
 	loop, err := cluster.New(cluster.Config{
 		Self: cluster.Node{ID: id, Address: "its address"}, Store: n.Watching(n.client), Clock: n.client.Clock, Abort: n.abort,
-		Runners: map[string]cluster.Runner{"x": runner{}},
+		Runners: map[string]cluster.Runner{"x": runner{}}, Observe: n.Observe,
 	})
 	if err != nil {
 		r.t.Fatal(err)
@@ -255,7 +255,7 @@ func TestCauses(t *testing.T) {
 		"one is paused":  {func(r *rig) { r.operator("resources/x/r1", `{"paused":true}`, `{}`) }, []string{"put paused: r1 b>", "put resumed: r1 >b"}},
 		"one is removed": {func(r *rig) { r.operator("resources/x/r1", "") }, []string{"removed: r1 b>"}},
 		"one fails": {func(r *rig) { r.operator("resources/x/r1", `{"fail":1}`, `{}`) }, []string{
-			"put changed: r1 b", "trouble its r1 is refused: r1 b", "balanced they failed where they were: r1 b>a", "balanced to even out the load: r4 a>b",
+			"put changed: r1 b", "trouble its r1 is refused: r1 b", "balanced they failed where they were: r1 b>a",
 			"put changed: r1 a", "recovered its r1 is refused: r1 a",
 		}},
 		"a claim is deleted": {func(r *rig) { r.operator("claims/x/r1", "") }, []string{"freed their claims were deleted by hand: r1 b"}},

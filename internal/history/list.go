@@ -43,6 +43,7 @@ func (p *past) list(n news) {
 		p.foldAll(p.missingStatuses(l))
 	case n.Rev > p.rev: // else the watch has told all of it
 		// Nodes go first: why resources moved follows from them.
+		p.relisting = true
 		gone := p.missingResources(l)
 		p.foldAll(p.missingNodes(l))
 		slices.SortStableFunc(l.ahead, func(a, b cluster.Record) int {
@@ -50,7 +51,7 @@ func (p *past) list(n news) {
 		})
 		p.foldAll(l.ahead)
 		p.foldAll(gone)
-		p.rev = n.Rev
+		p.rev, p.relisting = n.Rev, false
 	}
 	l.ahead, l.others = nil, nil
 }

@@ -52,7 +52,7 @@ func (p *past) adopt(t *Told) {
 			p.beganAt = told.ID
 			continue
 		}
-		e := &entry{cause: cause{told.What, told.Node, told.Why}, id: told.ID, rev: told.ID, at: told.At, last: told.At}
+		e := &entry{cause: cause{told.What, told.Node, told.Why}, id: told.ID, rev: told.ID, at: told.At, last: times.Later(told.At, told.Until), until: told.Until}
 		for i, m := range told.Moves {
 			e.moves = append(e.moves, m.read())
 			e.rev, e.last = max(e.rev, m.Rev), times.Later(e.last, m.At)
@@ -76,9 +76,11 @@ func (p *past) adopt(t *Told) {
 }
 
 func (m Move) read() move {
-	read := move{resource: m.Resource, from: named(m.From), to: named(m.To), at: m.At, rev: m.Rev, gap: -1}
+	read := move{resource: m.Resource, from: named(m.From), to: named(m.To), at: m.At, rev: m.Rev, gap: noGap}
 	if m.Gap != nil {
 		read.gap = int32(*m.Gap)
+	} else if m.GapUnknown {
+		read.gap = unknownGap
 	}
 	return read
 }

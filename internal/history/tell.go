@@ -19,15 +19,17 @@ type Told struct {
 
 // Entry is what had one cause.
 type Entry struct {
-	ID    int64     `json:"id,string"` // the revision at which it began, the same on every node
-	At    time.Time `json:"at"`
-	What  string    `json:"what"` // one of the constants
-	Node  string    `json:"node,omitempty"`
-	Why   string    `json:"why,omitempty"` // for people
-	Count int       `json:"count"`         // of moves
-	Gap   *Gaps     `json:"gap_ms,omitempty"`
-	Flows []Flow    `json:"flows,omitempty"` // how many went from whom to whom
-	Moves []Move    `json:"moves"`           // the first of them
+	ID          int64     `json:"id,string"` // the revision at which it began, the same on every node
+	At          time.Time `json:"at"`
+	Until       time.Time `json:"until,omitzero"` // of an outage: when it ended
+	What        string    `json:"what"`           // one of the constants
+	Node        string    `json:"node,omitempty"`
+	Why         string    `json:"why,omitempty"` // for people
+	Count       int       `json:"count"`         // of moves
+	Gap         *Gaps     `json:"gap_ms,omitempty"`
+	UnknownGaps int       `json:"unknown_gaps,omitempty"` // how many moves have a gap of unknown length, which Gap leaves out
+	Flows       []Flow    `json:"flows,omitempty"`        // how many went from whom to whom
+	Moves       []Move    `json:"moves"`                  // the first of them
 }
 
 // Flow is how many resources have gone from one node to another.
@@ -46,12 +48,13 @@ type Gaps struct {
 
 // Move is what has become of a resource.
 type Move struct {
-	Resource string    `json:"resource"`       // KIND/ID
-	From     string    `json:"from,omitempty"` // who held it; empty: nobody did
-	To       string    `json:"to,omitempty"`   // who holds it since; the same: it has stayed
-	At       time.Time `json:"at"`
-	Gap      *int64    `json:"gap_ms,omitempty"` // for how long nobody ran it, if that is known; of what recovered, for how long it was in trouble
-	Rev      int64     `json:"epoch,string"`     // of the claim, or the revision of what else has happened
+	Resource   string    `json:"resource"`       // KIND/ID
+	From       string    `json:"from,omitempty"` // who held it; empty: nobody did
+	To         string    `json:"to,omitempty"`   // who holds it since; the same: it has stayed
+	At         time.Time `json:"at"`
+	Gap        *int64    `json:"gap_ms,omitempty"`      // for how long nobody ran it, if that is known; of what recovered, for how long it was in trouble
+	GapUnknown bool      `json:"gap_unknown,omitempty"` // there was a gap, and its length is unknown
+	Rev        int64     `json:"epoch,string"`          // of the claim, or the revision of what else has happened
 }
 
 // Query says what is to be told.
@@ -85,7 +88,8 @@ func (h *History) Tell(q Query) *Told {
 		told.add(q, h.beginning())
 	}
 	for _, e := range h.entries {
-		if q.in(e.at, e.last) {
+		goesOn := e.what == Outage && e.until.IsZero()
+		if q.in(e.at, e.last) || goesOn && q.in(e.at, time.Now()) {
 			told.add(q, e)
 		}
 	}
@@ -151,7 +155,7 @@ func (t *Told) add(q Query, e *entry) {
 
 // tell tells of an entry, as far as it is about some moves, and of the first of those one by one.
 func (e *entry) tell(moves []move, most int) Entry {
-	told := Entry{ID: e.id, At: e.at, What: e.what, Node: e.node, Why: e.why, Count: len(moves), Moves: []Move{}}
+	told := Entry{ID: e.id, At: e.at, Until: e.until, What: e.what, Node: e.node, Why: e.why, Count: len(moves), Moves: []Move{}}
 	var gaps []int32
 	flows := map[[2]name]int{}
 	for i, m := range moves {
@@ -163,6 +167,8 @@ func (e *entry) tell(moves []move, most int) Entry {
 		}
 		if m.gap >= 0 {
 			gaps = append(gaps, m.gap)
+		} else if m.gap == unknownGap {
+			told.UnknownGaps++
 		}
 	}
 	for ends, n := range flows {
@@ -177,7 +183,7 @@ func (e *entry) tell(moves []move, most int) Entry {
 }
 
 func (m move) tell() Move {
-	told := Move{Resource: m.resource, From: m.from.String(), To: m.to.String(), At: m.at, Rev: m.rev}
+	told := Move{Resource: m.resource, From: m.from.String(), To: m.to.String(), At: m.at, GapUnknown: m.gap == unknownGap, Rev: m.rev}
 	if m.gap >= 0 {
 		told.Gap = new(int64(m.gap))
 	}
@@ -201,7 +207,7 @@ func (p *past) beginning() *entry {
 	b := &entry{cause: cause{what: Began}, id: p.beganAt, rev: p.beganAt, at: p.began, last: p.began}
 	for _, path := range slices.Sorted(maps.Keys(then)) {
 		if holder := then[path]; holder != (name{}) {
-			b.moves = append(b.moves, move{resource: path, from: holder, to: holder, at: p.began, rev: p.beganAt, gap: -1})
+			b.moves = append(b.moves, move{resource: path, from: holder, to: holder, at: p.began, rev: p.beganAt, gap: noGap})
 		}
 	}
 	return b

@@ -1,0 +1,108 @@
+package history
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+)
+
+// outage is a time in which this node had no contact with etcd, and its aftermath. Nodes that stop their resources and
+// join again because of it belong to its entry: none of them has died.
+type outage struct {
+	*entry
+	observer string
+	terms    map[string]cluster.TermID // of the nodes when it began
+	away     map[string]bool           // nodes whose terms it has ended, and that have not joined again
+	// aftermath is for how long after the outage leases may still expire because of it.
+	aftermath time.Duration
+}
+
+// Observe takes the events of the node's loop, which tell when etcd doesn't answer. A process that was paused
+// has seen no outage. Observe doesn't block.
+func (h *History) Observe(e cluster.Event) {
+	if e.Type == cluster.ViewStale && e.Reason == "" || e.Type == cluster.ViewFresh {
+		h.queue.put(news{at: e.Time, event: &e})
+	}
+}
+
+// beginOutage begins the entry of an outage. No revision belongs to it, so it takes the last one that is free.
+func (p *past) beginOutage(stale *cluster.Stale) {
+	p.closeOutage()
+	id := max(p.rev, p.beganAt+1)
+	if n := len(p.entries); n > 0 {
+		id = max(id, p.entries[n-1].id+1)
+	}
+	o := &outage{observer: stale.Node, terms: map[string]cluster.TermID{}, away: map[string]bool{}}
+	o.entry = p.begin(cause{what: Outage, why: fmt.Sprintf("node %s has no contact with etcd", stale.Node)}, id)
+	o.at = stale.Since
+	for id, n := range p.nodes {
+		o.terms[id], o.aftermath = n.Term, max(o.aftermath, 2*time.Duration(n.TTL))
+	}
+	p.outage = o
+}
+
+// endOutage records that etcd answers again.
+func (p *past) endOutage() {
+	o := p.outage
+	if o == nil || !o.until.IsZero() {
+		return
+	}
+	o.until, o.last = p.now, p.now
+	o.why = fmt.Sprintf("node %s had no contact with etcd for %v", o.observer, o.until.Sub(o.at).Round(100*time.Millisecond))
+	p.note(step{rev: p.rev + 1, in: o.entry, move: -1})
+}
+
+// explains reports whether a node's term has ended because of the outage.
+func (o *outage) explains(was node, note *cluster.Over, now time.Time) bool {
+	switch {
+	case o == nil || o.terms[was.ID] != was.Term:
+		return false
+	case note == nil:
+		return true
+	}
+	return note.Ended == "" && (o.until.IsZero() || now.Add(-time.Duration(note.Silent)).Before(o.until))
+}
+
+// absorbEnd makes the outage the cause of what happens to a node's resources.
+func (p *past) absorbEnd(id string) {
+	p.outage.away[id] = true
+	p.latest[cause{what: Lost, node: id}.root()] = p.outage.entry
+}
+
+// absorbJoin reports whether a node is only coming back from the outage.
+func (o *outage) absorbJoin(id string) bool {
+	if o == nil || !o.away[id] {
+		return false
+	}
+	delete(o.away, id)
+	return true
+}
+
+// settleOutage closes the outage once its aftermath is over.
+func (p *past) settleOutage() {
+	if o := p.outage; o != nil && !o.until.IsZero() && p.now.Sub(o.until) > o.aftermath {
+		p.closeOutage()
+	}
+}
+
+// closeOutage records the nodes that have not come back, and whether other nodes were spared.
+func (p *past) closeOutage() {
+	o := p.outage
+	if o == nil {
+		return
+	}
+	p.outage = nil
+	for id, n := range p.nodes {
+		if o.terms[id] == n.Term && o.terms[o.observer] != p.nodes[o.observer].Term {
+			o.node, o.why = o.observer, o.why+"; other nodes kept running"
+			p.note(step{rev: p.rev + 1, in: o.entry, move: -1})
+			break
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(o.away)) {
+		p.begin(cause{Lost, id, "it has not come back since the outage of etcd"}, p.rev)
+	}
+}
