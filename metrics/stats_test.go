@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -110,4 +111,19 @@ func gathered(t *testing.T, m *Metrics, name string) float64 {
 	}
 	t.Fatalf("no %s", name)
 	return 0
+}
+
+// A stale node exports nothing about the cluster, which max() over all nodes would take for its state.
+func TestGaugesOfAStaleView(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stats := busyStats()
+		stats.Stale = &cluster.Stale{Since: time.Now().Add(-time.Minute)}
+		m := fresh(stats)
+		want(t, m, map[string]float64{`drm_view_stale_seconds`: 60})
+		for name := range series(t, m) {
+			if strings.HasPrefix(name, "drm_cluster_") {
+				t.Errorf("%s is exported", name)
+			}
+		}
+	})
 }

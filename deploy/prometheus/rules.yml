@@ -85,6 +85,14 @@ groups:
           summary: "{{ $labels.instance }} is {{ $value | humanizeDuration }} from stopping everything, at best, for a minute."
           description: "Renewals are slow: look at drm_lease_keepalive_duration_seconds and at etcd's disks and network."
 
+      - alert: DrmEtcdUnreachable
+        # A node without contact exports no drm_cluster_ gauges, so the alerts about unowned resources stay silent.
+        expr: min by (job) (drm_view_stale_seconds) > 15
+        labels: {severity: critical}
+        annotations:
+          summary: "No node has had contact with etcd for {{ $value | humanizeDuration }}."
+          description: "Nodes stop all resources without etcd. Check it with \"etcdctl endpoint health\", and the network to it; they resume by themselves."
+
       - alert: DrmNoTerm
         expr: max_over_time(drm_lease_trust_seconds[1m]) == 0
         for: 1m

@@ -209,6 +209,24 @@ tests:
               summary: "out has no lease and can hold nothing."
               description: "GET /readyz?verbose on that node says why; most often etcd is out of reach."
 
+  - name: one node loses etcd, and then the other
+    interval: 15s
+    input_series:
+      - series: 'drm_view_stale_seconds{job="drm",instance="a"}'
+        values: "0+15x12"
+      - series: 'drm_view_stale_seconds{job="drm",instance="b"}'
+        values: "0x8 15+15x3"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: DrmEtcdUnreachable
+      - eval_time: 3m
+        alertname: DrmEtcdUnreachable
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drm}
+            exp_annotations:
+              summary: "No node has had contact with etcd for 1m 0s."
+              description: "Nodes stop all resources without etcd. Check it with \"etcdctl endpoint health\", and the network to it; they resume by themselves."
+
   - name: a loop is stuck, another has not begun
     interval: 15s
     input_series:

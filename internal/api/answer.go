@@ -28,7 +28,10 @@ func badRequest(format string, args ...any) problem {
 // refuse tells an error. One that is no problem of the caller's is the node's: it can't reach its loop in time.
 func (s *server) refuse(w http.ResponseWriter, err error) {
 	var p problem
-	if !errors.As(err, &p) {
+	var stale *cluster.Stale
+	if errors.As(err, &stale) { // logged once already
+		p = problem{http.StatusServiceUnavailable, stale.Error()}
+	} else if !errors.As(err, &p) {
 		s.Log.Warn("http request not answered", "err", err)
 		p = problem{http.StatusServiceUnavailable, err.Error() + "; see /readyz?verbose, or ask another node"}
 	}
@@ -136,6 +139,7 @@ type statusAnswer struct {
 
 type detailAnswer struct {
 	resourceAnswer
+	Stale     *cluster.Stale  `json:"stale,omitempty"`
 	Spec      json.RawMessage `json:"spec"`
 	Redacted  []string        `json:"redacted,omitempty"` // where in spec something is masked
 	SpecError string          `json:"spec_error,omitempty"`
@@ -143,6 +147,7 @@ type detailAnswer struct {
 }
 
 type pageAnswer struct {
+	Stale *cluster.Stale   `json:"stale,omitempty"`
 	Items []resourceAnswer `json:"items"`
 	Next  string           `json:"next,omitempty"` // the after of the next page; absent on the last
 }

@@ -113,6 +113,7 @@ func newServer(o Options) *server {
 	if s.Prefix == "" {
 		s.Prefix = "/drm/"
 	}
+	s.failFastWhenStale()
 	return s
 }
 
@@ -138,7 +139,7 @@ func (s *server) handler(routes []route) http.Handler {
 	}
 	crossOrigin := http.NewCrossOriginProtection()
 	crossOrigin.SetDenyHandler(http.HandlerFunc(s.crossOrigin))
-	return secured(newHostCheck(append([]string{s.Node}, s.AllowedHosts...), crossOrigin.Handler(mux)))
+	return secured(newHostCheck(append([]string{s.Node}, s.AllowedHosts...), crossOrigin.Handler(s.markStale(mux))))
 }
 
 type server struct {

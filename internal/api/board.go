@@ -25,6 +25,7 @@ const (
 // boardAnswer is all resources in short form, or how many there are. The stream of changes goes on from its revision.
 type boardAnswer struct {
 	Rev       int64            `json:"revision,string"`
+	Stale     *cluster.Stale   `json:"stale,omitempty"`
 	Matches   int              `json:"matches"` // how many resources there are, or were found
 	Resources []board.Resource `json:"resources"`
 	Counts    []board.Count    `json:"counts,omitempty"` // of all, when there are too many to name each
@@ -65,11 +66,11 @@ func (s *server) drawBoard(ctx context.Context, most int, sought string) (*board
 	if err != nil {
 		return nil, err
 	}
-	answer := &boardAnswer{Rev: before.Rev, Resources: []board.Resource{}, of: before}
+	answer := &boardAnswer{Rev: before.Rev, Stale: before.Stale, Resources: []board.Resource{}, of: before}
 	if s.Environment.Name != "" {
 		answer.Environment = &s.Environment
 	}
-	wrote, err := s.written(ctx, before.Resources <= most)
+	wrote, err := s.written(ctx, s.Cluster.List, before.Resources <= most)
 	if err != nil {
 		return nil, err
 	}
@@ -126,12 +127,13 @@ func (s *server) some(ctx context.Context, after cluster.Key) ([]cluster.Resourc
 	return s.Cluster.Resources(ctx, "", after, pageMost)
 }
 
-// written reads what holders have written: how resources came to them, if claims is true, and how they fare.
-func (s *server) written(ctx context.Context, claims bool) (*board.Written, error) {
-	if s.Cluster.List == nil {
+// written reads what holders have written: how resources came to them, if claims is true, and how they fare. While the
+// view is stale there is nothing, and the states of resources are unknown.
+func (s *server) written(ctx context.Context, list board.List, claims bool) (*board.Written, error) {
+	if list == nil || s.stale() != nil {
 		return &board.Written{}, nil
 	}
-	return board.Read(ctx, s.Cluster.List, "", claims)
+	return board.Read(ctx, list, "", claims)
 }
 
 // outlineOf tells of a resource what the view has of it and what was written. A claim that the view hasn't got yet

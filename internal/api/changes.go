@@ -33,8 +33,10 @@ const (
 // stream is one who follows the changes.
 type stream struct {
 	*server
-	w    http.ResponseWriter
-	text bytes.Buffer // to be sent
+	w        http.ResponseWriter
+	text     bytes.Buffer   // to be sent
+	sent     time.Time      // when something was last sent
+	wasStale *cluster.Stale // as it was then
 }
 
 // changes streams what changes. Every reader gets, at its own pace, the state as it is by then. Nobody waits for slow
@@ -78,11 +80,12 @@ func (s *stream) follow(ctx context.Context, resumed bool, after int64) error {
 		now, _, _ := s.History.Changes(at)
 		at, known = now.Next, true
 	}
-	beat := time.NewTicker(streamBeat)
-	defer beat.Stop()
-	for begins := true; ; begins = false {
+	look := time.NewTicker(time.Second) // at whether the view is stale
+	defer look.Stop()
+	for {
 		changes, all, more := s.History.Changes(at)
-		if !known || !all {
+		stale := s.stale()
+		if !known || !all || s.wasStale != nil && stale == nil {
 			s.event("reset", struct{}{})
 		} else if err := s.look(ctx, changes.Nodes, changes.Resources, changes.Rev); err != nil {
 			return err
@@ -91,7 +94,11 @@ func (s *stream) follow(ctx context.Context, resumed bool, after int64) error {
 				s.event("history", entry)
 			}
 		}
-		if begins || s.text.Len() > 0 {
+		if stale != nil && (s.wasStale == nil || *stale != *s.wasStale) {
+			s.event("stale", stale)
+		}
+		s.wasStale = stale
+		if s.text.Len() > 0 || time.Since(s.sent) > streamBeat-time.Second {
 			if err := s.now(changes.Whole); err != nil {
 				return err
 			}
@@ -102,10 +109,7 @@ func (s *stream) follow(ctx context.Context, resumed bool, after int64) error {
 		}
 		select {
 		case <-more:
-		case <-beat.C:
-			if err := s.now(changes.Whole); err != nil {
-				return err
-			}
+		case <-look.C:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -127,9 +131,11 @@ func (s *stream) event(name string, data any) {
 func (s *stream) now(rev int64) error {
 	fmt.Fprintf(&s.text, "id: %d\n", rev)
 	s.event("now", struct {
-		Time time.Time `json:"time"`
-		Rev  int64     `json:"revision,string"`
-	}{time.Now().UTC(), rev})
+		Time  time.Time      `json:"time"`
+		Rev   int64          `json:"revision,string"`
+		Stale *cluster.Stale `json:"stale,omitempty"`
+	}{time.Now().UTC(), rev, s.wasStale})
+	s.sent = time.Now()
 	control := http.NewResponseController(s.w)
 	if err := control.SetWriteDeadline(time.Now().Add(streamPatience)); err != nil {
 		return err
@@ -168,7 +174,7 @@ func (s *stream) look(ctx context.Context, nodes []string, resources []cluster.K
 		if err != nil {
 			return err
 		}
-		wrote, err := board.Read(ctx, s.notes(some), "", true)
+		wrote, err := s.written(ctx, s.notes(some), true)
 		if err != nil {
 			return err
 		}

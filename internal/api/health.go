@@ -40,8 +40,12 @@ func (s *server) ready(w http.ResponseWriter, r *http.Request) {
 	loop := s.loop(r.Context())
 	stats := s.Cluster.Stats()
 	checks := []check{{"loop", loop}, {"term", term(stats)}, {"trust", trust(stats)}, {"plan", plan(stats)}, {"stays", stays(stats)}}
-	if s.Trouble != nil {
-		checks = append(checks, check{"etcd", s.Trouble()})
+	etcd := s.trouble()
+	if etcd == nil && stats.Stale != nil {
+		etcd = stats.Stale
+	}
+	if etcd != nil || s.Trouble != nil {
+		checks = append(checks, check{"etcd", etcd})
 	}
 	s.report(w, r, checks)
 }

@@ -62,9 +62,17 @@ func (s *server) history(r *http.Request) (any, error) {
 		}
 	}
 	if told := s.History.Tell(asked); told != nil {
-		return told, nil
+		return historyAnswer{told, s.stale()}, nil
+	}
+	if stale := s.stale(); stale != nil {
+		return nil, stale
 	}
 	return nil, errNoHistory
+}
+
+type historyAnswer struct {
+	*history.Told
+	Stale *cluster.Stale `json:"stale,omitempty"`
 }
 
 var errNoHistory = problem{http.StatusServiceUnavailable, "this node has just started, and asks the others what was before; ask another, or again in a moment"}

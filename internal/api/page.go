@@ -41,7 +41,7 @@ func (s *server) page(w http.ResponseWriter, r *http.Request) {
 	if board, err := s.drawBoard(ctx, pageNames, ""); err != nil {
 		v.Error = err.Error()
 	} else {
-		v.Nodes, v.Total, v.Resources = board.of.Nodes, board.of.Resources, board.Resources
+		v.Stale, v.Nodes, v.Total, v.Resources = board.Stale, board.of.Nodes, board.of.Resources, board.Resources
 	}
 	s.failed(page.Write(w, v))
 }

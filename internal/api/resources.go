@@ -65,7 +65,7 @@ func (s *server) resources(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	page := pageAnswer{Items: []resourceAnswer{}}
+	page := pageAnswer{Stale: s.stale(), Items: []resourceAnswer{}}
 	if len(infos) > limit {
 		infos = infos[:limit]
 		page.Next = infos[limit-1].Key.String()
@@ -101,7 +101,7 @@ func (s *server) resource(r *http.Request) (any, error) {
 		if !known {
 			return nil, fmt.Errorf("read %s: %w", key, err)
 		}
-		return detailAnswer{resourceAnswer: s.outline(info), SpecError: "etcd was not read: " + err.Error()}, nil
+		return detailAnswer{resourceAnswer: s.outline(info), Stale: s.stale(), SpecError: "etcd was not read: " + err.Error()}, nil
 	}
 	read := answer.Results[0].Read
 	if !known {

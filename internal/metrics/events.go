@@ -18,7 +18,8 @@ var (
 		cluster.Listed, cluster.Planned, cluster.BidsSent, cluster.BidWon, cluster.BidLost,
 		cluster.Claimed, cluster.Started, cluster.Stopped, cluster.Failed, cluster.Quarantined, cluster.Invalid, cluster.Overlooked,
 		cluster.HandedOff, cluster.Released, cluster.LostClaim, cluster.LostLease, cluster.Divided,
-		cluster.Malformed, cluster.Balanced, cluster.Stuck, cluster.Tried, cluster.Ailed,
+		cluster.Malformed, cluster.Balanced, cluster.Stuck,
+		cluster.ViewStale, cluster.ViewFresh, cluster.Tried, cluster.Ailed,
 	}
 	// ChangeReasons are how claims come.
 	ChangeReasons = []string{
@@ -30,21 +31,22 @@ var (
 
 // events are the metrics that cluster events move.
 type events struct {
-	types      *prometheus.CounterVec
-	ofType     map[cluster.EventType]prometheus.Counter // found once: each resource that comes makes several events
-	changes    *prometheus.CounterVec
-	gaps       *prometheus.HistogramVec
-	bids       *prometheus.CounterVec
-	ends       *prometheus.CounterVec
-	fenced     prometheus.Counter
-	starts     *prometheus.CounterVec
-	stops      *prometheus.CounterVec
-	stopping   prometheus.Histogram
-	failures   *prometheus.CounterVec
-	stopErrors *prometheus.CounterVec
-	trials     *prometheus.CounterVec
-	moves      prometheus.Counter
-	drift      prometheus.Counter
+	types       *prometheus.CounterVec
+	ofType      map[cluster.EventType]prometheus.Counter // found once: each resource that comes makes several events
+	changes     *prometheus.CounterVec
+	gaps        *prometheus.HistogramVec
+	unknownGaps prometheus.Counter
+	bids        *prometheus.CounterVec
+	ends        *prometheus.CounterVec
+	fenced      prometheus.Counter
+	starts      *prometheus.CounterVec
+	stops       *prometheus.CounterVec
+	stopping    prometheus.Histogram
+	failures    *prometheus.CounterVec
+	stopErrors  *prometheus.CounterVec
+	trials      *prometheus.CounterVec
+	moves       prometheus.Counter
+	drift       prometheus.Counter
 }
 
 func newEvents(with promauto.Factory) events {
@@ -63,6 +65,8 @@ func newEvents(with promauto.Factory) events {
 		gaps: Histograms(with, "drm_ownership_gap_seconds",
 			"How long a resource had no runner before it started here, where that is known.",
 			"reason", ChangeReasons),
+		unknownGaps: Counter(with, "drm_ownership_gaps_unknown_total",
+			"Resources that started here after a gap of unknown length, which drm_ownership_gap_seconds leaves out."),
 		bids: Counters(with, "drm_bids_total",
 			"Attempts to claim a free resource; lost: another node was first.",
 			"result", []string{"won", "lost"}),
@@ -112,6 +116,8 @@ func (m *Metrics) Observe(e cluster.Event) {
 		m.events.starts.WithLabelValues(Known(e.Key.Kind, m.kinds)).Inc()
 		if e.Gap >= 0 {
 			m.events.gaps.WithLabelValues(Known(e.Reason, ChangeReasons)).Observe(e.Gap.Seconds())
+		} else if e.Reason == cluster.ChangeTakeover || e.Reason == cluster.ChangeHandOff {
+			m.events.unknownGaps.Inc()
 		}
 	case cluster.Stopped:
 		m.events.stops.WithLabelValues(Known(e.Reason, stopReasons)).Inc()

@@ -64,11 +64,14 @@ var (
 	revisionDesc = gauge("drm_view_revision",
 		"The etcd revision that this node knows of; one that stays behind the others is blind.")
 
+	staleDesc = gauge("drm_view_stale_seconds",
+		"For how long this node has had no contact with etcd; 0 while its view is fresh. Meanwhile it exports no drm_cluster_ gauges.")
+
 	updatedDesc = gauge("drm_stats_timestamp_seconds",
 		"When the node's loop last told of its state, as Unix time; it does so several times a second, with or without etcd.")
 )
 
-// Collect registers the gauges, which read stats at each scrape. Call it once, when the loop exists; stats may be
+// Collect registers the gauges, which read stats at each scrape. Call it once, after Know; stats may be
 // called concurrently and must not block.
 func (m *Metrics) Collect(stats func() cluster.Stats) {
 	c := &collector{stats: stats, kinds: m.kinds, held: map[[2]string]bool{}}
@@ -94,7 +97,7 @@ type collector struct {
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		heldDesc, invalidDesc, troubledDesc, troubledAgeDesc, partDesc, resourcesDesc, nodesDesc, unheldDesc, unheldAgeDesc,
-		trustDesc, leasesDesc, plannedDesc, revisionDesc, updatedDesc,
+		trustDesc, leasesDesc, plannedDesc, revisionDesc, staleDesc, updatedDesc,
 	} {
 		ch <- d
 	}
@@ -118,18 +121,23 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		tell(troubledAgeDesc, age.Seconds(), kind)
 	}
 	tell(partDesc, s.Part)
-	tellEach(resourcesDesc, s.Resources, c.kinds)
-	tellEach(nodesDesc, s.Nodes, nodeStates)
 	for labels, n := range c.holds(s.Held) {
 		tell(heldDesc, float64(n), labels[0], labels[1])
 	}
-	for _, reason := range UnheldReasons {
-		u, age := s.Unheld[reason], time.Duration(0)
-		if u.Count > 0 && !u.Oldest.IsZero() {
-			age = max(now.Sub(u.Oldest), 0)
+	if s.Stale != nil { // an absent series can't be taken for a healthy cluster, and leaves max() to the other nodes
+		tell(staleDesc, now.Sub(s.Stale.Since).Seconds())
+	} else {
+		tell(staleDesc, 0)
+		tellEach(resourcesDesc, s.Resources, c.kinds)
+		tellEach(nodesDesc, s.Nodes, nodeStates)
+		for _, reason := range UnheldReasons {
+			u, age := s.Unheld[reason], time.Duration(0)
+			if u.Count > 0 && !u.Oldest.IsZero() {
+				age = max(now.Sub(u.Oldest), 0)
+			}
+			tell(unheldDesc, float64(u.Count), reason)
+			tell(unheldAgeDesc, age.Seconds(), reason)
 		}
-		tell(unheldDesc, float64(u.Count), reason)
-		tell(unheldAgeDesc, age.Seconds(), reason)
 	}
 
 	trust := time.Duration(0)

@@ -17,7 +17,7 @@ export async function ask(path, body) {
 
 export function open(changed) {
   const c = {environment: served.environment, colour: served.colour, self: served.node, revision: '0', nodes: [], resources: new Map(), groups: null, history: [],
-    loaded: false, heard: 0, failing: 0, why: '', changed};
+    began: 0, outage: null, loaded: false, heard: 0, failing: 0, why: '', changed};
   load(c);
   setInterval(() => tend(c), second);
   document.addEventListener('visibilitychange', () => tend(c));
@@ -33,6 +33,8 @@ async function load(c) {
     c.nodes = [];
     cluster.nodes.forEach(n => takeNode(c, n));
     c.history = past?.entries.map(entry) ?? [];
+    c.began = past ? Date.parse(past.began) : 0;
+    c.outage = cluster.stale ?? board.stale ?? null;
     for (const e of c.history) if (e.node && !node(c, e.node)) c.nodes.push(away(e.node));
     order(c);
     takeBoard(c, board);
@@ -40,7 +42,7 @@ async function load(c) {
     c.revision = [cluster.revision, board.revision, ...(past ? [past.revision] : [])].sort(compare)[0];
     c.loaded = true;
     hear(c);
-    follow(c);
+    if (!c.outage) follow(c);
   } catch (e) { miss(c, e.message); }
   c.loading = false;
   c.changed();
@@ -75,9 +77,9 @@ function takeBoard(c, board) {
 }
 
 function entry(e) {
-  return {id: e.id, at: Date.parse(e.at), what: e.what, node: e.node, note: e.why, count: e.count, gap: e.gap_ms, flows: e.flows, moves: e.moves.map(move)};
+  return {id: e.id, at: Date.parse(e.at), what: e.what, node: e.node, note: e.why, count: e.count, gap: e.gap_ms, unknown: e.unknown_gaps ?? 0, until: Date.parse(e.until), flows: e.flows, moves: e.moves.map(move)};
 }
-const move = m => ({key: m.resource, from: m.from ?? null, to: m.to ?? null, gap: m.gap_ms ?? null, epoch: m.epoch, at: Date.parse(m.at)});
+const move = m => ({key: m.resource, from: m.from ?? null, to: m.to ?? null, gap: m.gap_ms ?? null, gap_unknown: m.gap_unknown, epoch: m.epoch, at: Date.parse(m.at)});
 
 function takeEntry(c, told) {
   const e = entry(told), old = c.history.find(o => o.id === e.id);
@@ -119,6 +121,7 @@ function follow(c) {
     }
   });
   on('reset', () => load(c));
+  on('stale', stale => { c.outage = stale; load(c); });
   on('now', n => { c.revision = n.revision ?? c.revision; });
   s.onerror = () => {
     if (s !== c.stream) return;
@@ -149,11 +152,23 @@ function tend(c) {
   }
   c.hidden = 0;
   if (c.loading) return;
+  if (c.outage) return awaitEtcd(c);
   if (c.rests) { c.rests = false; hear(c); follow(c); }
   if (c.stream && Date.now() - c.heard > silence) miss(c, `${c.self} says nothing, or hears nothing from etcd`);
   if (!c.stream && (!c.polls || Date.now() - c.drawn > 2 * second)) if (c.loaded && !c.polls) follow(c); else load(c);
   if (c.failing && Date.now() - c.failing > 2 * second) seek(c);
   if (c.stale && Date.now() - c.drawn > 5 * second) { c.stale = false; ask('v1/board').then(b => { takeBoard(c, b); c.changed(); }, () => c.stale = true); }
+}
+
+// awaitEtcd asks whether the node has contact with etcd again, or has stopped its resources. Until then nothing changes that a stream could report.
+async function awaitEtcd(c) {
+  c.loading = true;
+  try {
+    const {stale} = await ask('v1/cluster');
+    if (stale?.stopped !== c.outage.stopped) return await load(c);
+    hear(c);
+  } catch (e) { miss(c, e.message); seek(c); }
+  c.loading = false;
 }
 
 // seek goes on at another node, if the browser can reach one. It asks no more than whether it is there: what the page

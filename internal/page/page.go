@@ -29,10 +29,11 @@ var Files = []string{"page.css", "page.js", "data.js"}
 type View struct {
 	Node        string // which serves it
 	Environment Environment
-	May         string // what whoever asks may do, with commas between
-	Known       bool   // whoever asks has shown who it is, or need not
-	Dev         bool   // the cluster is that of drm dev
-	Error       string // why nothing is known of the cluster
+	May         string         // what whoever asks may do, with commas between
+	Known       bool           // whoever asks has shown who it is, or need not
+	Dev         bool           // the cluster is that of drm dev
+	Error       string         // why nothing is known of the cluster
+	Stale       *cluster.Stale // nil: the view is fresh
 	Nodes       []cluster.NodeInfo
 	Total       int
 	Resources   []board.Resource // the first, or those that need somebody

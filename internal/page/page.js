@@ -52,10 +52,11 @@ const sum = list => list.reduce((n, r) => n + (r.count ?? 1), 0);
 const helps = {paused: 'Nothing to do.', requires: 'Start a node with them, or relax requires.', capacity: 'Add a node, or raise --capacity.', no_node: 'Uncordon one.',
   kind: 'Start a node that runs it, or mend its name.', invalid: 'Mend its spec: drm validate says what is wrong.'};
 
-// Five tones for all states of all kinds. Each has its own lightness and its own mark, so that none rests on hue.
-const tones = {well: 'runs', moving: 'just moved', trouble: 'in trouble', over: 'given up', nobody: 'held by nobody', paused: 'paused'};
+// The tones for all states of all kinds. Each has its own lightness and its own mark, so that none rests on hue.
+const tones = {well: 'runs', moving: 'just moved', trouble: 'in trouble', over: 'given up', nobody: 'held by nobody', paused: 'paused', unknown: 'unknown'};
 const over = new Set(['quarantined', 'disabled', 'auth_failed', 'invalid']);
 function tone(r) {
+  if (r.state === 'unknown') return 'unknown';
   if (!r.holder) return r.reason === 'paused' ? 'paused' : 'nobody';
   if (r.error) return over.has(r.state) ? 'over' : 'trouble';
   return r.from && now() - r.moved < 3e4 ? 'moving' : 'well';
@@ -96,7 +97,7 @@ async function look(t) {
       if (!r) continue;
       if (e.what === 'trouble') Object.assign(r, {error: e.note, state: 'in trouble', since: m.at});
       else if (e.what === 'recovered') Object.assign(r, {error: null, state: 'running', since: m.at});
-      else Object.assign(r, {holder: m.to, from: m.from, gap: m.gap, epoch: m.epoch, moved: m.at, ...(!r.error && {since: m.at, state: 'running'})});
+      else Object.assign(r, {holder: m.to, from: m.from, gap: m.gap, gap_unknown: m.gap_unknown, epoch: m.epoch, moved: m.at, ...(!r.error && {since: m.at, state: 'running'})});
     }
   }
 }
@@ -126,7 +127,7 @@ function match(q) {
 }
 
 const all = () => c.groups ?? [...c.resources.values()];
-const rank = {nobody: 0, over: 1, trouble: 2, paused: 3, moving: 4, well: 4};
+const rank = {nobody: 0, over: 1, trouble: 2, paused: 3, unknown: 3, moving: 4, well: 4};
 const grave = (a, b) => rank[tone(a)] - rank[tone(b)];
 
 // --- parts that views share ----------------------------------------------------------------------------------------
@@ -134,17 +135,18 @@ const grave = (a, b) => rank[tone(a)] - rank[tone(b)];
 const mark = t => h('i', {class: 'mark ' + t, 'aria-hidden': 'true'});
 const nodeLink = id => id ? h('a', {class: 'id', href: link('node', id)}, id) : 'nobody';
 
-const soon = e => !e.gap ? '' : worst(e) < 1 ? ' at once' : `${e.what === 'lost' ? ' after ' : ' within '}${span(worst(e))}`;
+const soon = e => e.unknown ? ' after an unknown time' : !e.gap ? '' : worst(e) < 1 ? ' at once' : `${e.what === 'lost' ? ' after ' : ' within '}${span(worst(e))}`;
 // One sentence for each thing that happened. It says who, what became of what it held, and the longest gap.
 const resourceLink = key => { const [kind, ...id] = key.split('/'); return h('a', {class: 'id', href: link('resource', kind, id.join('/'))}, key); };
 function told(e) {
-  const n = e.count, others = `${n === 1 ? 'its one resource was' : `its ${count(n)} were`} held elsewhere${soon(e)}`, most = e.gap ? `, each held by nobody for ${span(worst(e))}${worst(e) < 1 ? '' : ' at most'}` : '';
+  const n = e.count, others = `${n === 1 ? 'its one resource was' : `its ${count(n)} were`} held elsewhere${soon(e)}`, most = e.unknown ? ', each held by nobody for an unknown time' : e.gap ? `, each held by nobody for ${span(worst(e))}${worst(e) < 1 ? '' : ' at most'}` : '';
   const what = n === 1 && e.moves[0] ? resourceLink(e.moves[0].key) : many(n, 'resource'), is = n === 1 ? 'is' : 'are', was = n === 1 ? 'was' : 'were';
   const on = drm.node(live, e.node)?.state;
   switch (e.what) {
     case 'began': return ['What is known begins here, with ', many(n, 'resource'), ' held.'];
     case 'died': return [nodeLink(e.node), n ? ` died: ${others}.` : ' died. It held nothing.'];
     case 'lost': return [nodeLink(e.node), n ? ` was lost: ${others}.` : ' was lost. It held nothing.'];
+    case 'etcd_outage': return [e.until ? `etcd was out of reach for ${span(e.until - e.at)}` : 'etcd is out of reach', n ? `: ${many(n, 'resource')} stopped${most}.` : '.'];
     case 'left': return [nodeLink(e.node), n ? ` left in order: ${count(n)} handed over${most}.` : ' left in order.'];
     case 'drained': return [nodeLink(e.node), on === 'draining' && c.nodes.find(o => o.id === e.node)?.held ? ` is being drained: ${count(n)} handed over so far.` : ` was drained: ${count(n)} handed over${most}.`];
     case 'joined': return [nodeLink(e.node), n ? ` joined and was given ${count(n)}${most}.` : ' joined.'];
@@ -154,25 +156,35 @@ function told(e) {
     case 'trouble': return [what, ` ${is} in trouble.`];
     case 'recovered': return [what, ` ${is} well again.`];
     case 'put': return [what, ` ${was} put.`];
-    case 'claimed': return [what, ` ${was} claimed for the first time.`];
+    case 'claimed': return [what, ` ${was} claimed${e.unknown || e.gap ? most : ' for the first time'}.`];
     case 'freed': return [what, ` ${was} let go.`];
     case 'removed': return [what, ` ${was} removed.`];
   }
   return [e.node && nodeLink(e.node), ` ${plain(e.what)}: `, many(n, 'resource'), '.'];
 }
-const dies = e => e.what === 'died' || e.what === 'lost', unplanned = e => dies(e) || e.what === 'trouble';
+const dies = e => e.what === 'died' || e.what === 'lost', unplanned = e => dies(e) || e.what === 'etcd_outage' || e.what === 'trouble';
+
+// outage is the headline of a node that has no contact with etcd, on every view.
+const outage = () => c.outage && !past() && h('div', {class: 'headline', role: 'alert'},
+  h('h1', {}, `No contact with etcd since ${time(Date.parse(c.outage.since))}${c.outage.stopped ? ': everything has stopped here' : ''}.`),
+  h('p', {class: 'silent'}, mark('trouble'), upper(c.outage.detail), '. The holders below are those from before.'));
+
+// sinceWhen says for how long the history shows no death.
+const sinceWhen = () => !c.began ? '' : c.began < now() - drm.hours * 36e5 ? `No node has died in the last ${drm.hours} hours.` : `No node has died since ${time(c.began)}, when the history begins.`;
 
 function headline() {
+  if (outage()) return null;
   const list = all(), total = sum(list), nobody = sum(list.filter(r => tone(r) === 'nobody')), bad = sum(list.filter(r => r.holder && r.error)), paused = sum(list.filter(r => tone(r) === 'paused'));
   const last = c.history.findLast(dies), back = last && c.history.find(e => e.at > last.at && e.node === last.node && e.what === 'joined');
+  const cut = c.history.findLast(e => e.what === 'etcd_outage' && !(e.at < last?.at));
   const old = !frozen && drm.silent(live), at = past() ? `At ${time(frozen)}, ` : old ? `At ${time(old)}, ` : '';
   return h('div', {class: 'headline'},
     old > 0 && h('p', {class: 'silent', role: 'alert'}, mark('trouble'), `No news for ${span(Math.floor((Date.now() - old) / 1e3) * 1e3)}: ${live.why || `${live.self} is silent`}. What is below is as old as that; looking for a node that answers.`),
     h('h1', {'aria-live': 'polite'}, at, nobody ? [h('a', {href: find('state:nobody')}, count(nobody)), ` of ${count(total)} ${nobody === 1 ? 'is' : 'are'} held by nobody`]
       : total ? `${at ? 'all' : 'All'} ${count(total - paused)} ${past() || old ? 'were' : 'are'} held, each by one node` : 'There are no resources yet',
       bad ? [', ', h('a', {href: find('state:trouble')}, count(bad)), ` ${bad === 1 ? 'is' : 'are'} in trouble`] : '', '.'),
-    h('p', {}, last ? [nodeLink(last.node), ` ${last.what === 'lost' ? 'was lost' : 'died'} ${ago(last.at)}: `, last.count ? `its ${count(last.count)} were held elsewhere${soon(last)}. ` : 'it held nothing. ',
-        back ? `It was back after ${span(back.at - last.at)}.` : 'It is not back yet.'] : total ? 'No node has died in the last hours.' : ['Put one: ', h('code', {}, `drm put websocket/mine '{"url": "wss://…"}'`)]));
+    h('p', {}, cut ? [`At ${time(cut.at)}, `, told(cut)] : last ? [nodeLink(last.node), ` ${last.what === 'lost' ? 'was lost' : 'died'} ${ago(last.at)}: `, last.count ? `its ${count(last.count)} were held elsewhere${soon(last)}. ` : 'it held nothing. ',
+        back ? `It was back after ${span(back.at - last.at)}.` : 'It is not back yet.'] : total ? sinceWhen() : ['Put one: ', h('code', {}, `drm put websocket/mine '{"url": "wss://…"}'`)]));
 }
 
 // --- board ---------------------------------------------------------------------------------------------------------
@@ -184,10 +196,10 @@ function board() {
   const kinds = Map.groupBy(list, r => r.kind), hits = query && sum(list.filter(matches)), sorts = {};
   for (const r of list) { const t = tone(r); sorts[t] = (sorts[t] ?? 0) + (r.count ?? 1); }
   const cell = r => {
-    const t = tone(r), from = r.from && r.gap != null && now() - r.moved < 9e5;
+    const t = tone(r), from = r.from && (r.gap != null || r.gap_unknown) && now() - r.moved < 9e5, gap = r.gap_unknown ? 'an unknown time' : span(r.gap);
     return h('a', {class: `cell ${t}${matches(r) ? '' : ' dim'}`, href: to(r), title: r.id.length > 20 && r.id, 'data-key': r.key, 'data-at': r.holder, style: {'--w': Math.min(r.weight, 6)}},
       h('b', {}, mark(t), r.id), h('span', {}, r.error ? [plain(r.state), ' for ', span(now() - r.since)] : r.kind),
-      from && h('small', {title: `came from ${r.from}; nobody held it for ${span(r.gap)}`}, `from ${r.from}, ${span(r.gap)}`),
+      from && h('small', {title: `came from ${r.from}; nobody held it for ${gap}`}, `from ${r.from}, ${r.gap_unknown ? 'gap unknown' : gap}`),
       r.weight > 1 && h('small', {}, `weighs ${r.weight}`));
   };
   const column = n => {
@@ -213,7 +225,7 @@ function board() {
         h('section', {class: 'zone', 'data-key': 'zone ' + zone, style: {'--n': nodes.length}},
           h('h2', {}, h('span', {}, zone || (there.some(n => n.zone) ? 'no zone' : 'nodes')), h('small', {}, count(nodes.reduce((s, n) => s + n.held, 0)))),
           h('div', {class: 'nodes'}, nodes.map(column))))),
-      todo(c.groups ? [...c.resources.values()] : list)),
+      !outage() && todo(c.groups ? [...c.resources.values()] : list)),
     h('section', {class: 'strip'}, h('h2', {}, 'The last hour ', h('a', {href: '#/timeline'}, 'open the timeline')), tracks(60, true)));
 }
 
@@ -437,7 +449,7 @@ function moved(e) {
   return h('table', {class: 'moves'}, h('caption', {}, top.length > 12 ? `The 12 that were gone longest, of ${count(e.count)}` : 'What moved, longest gap first'),
     h('thead', {}, h('tr', {}, ['resource', 'from', 'to', 'nobody held it for', 'epoch'].map(t => h('th', {scope: 'col'}, t)))),
     h('tbody', {}, top.slice(0, 12).map(m => h('tr', {}, h('td', {}, resourceLink(m.key)), h('td', {}, m.from ?? ''), h('td', {}, m.to ?? ''),
-      h('td', {}, m.gap != null && [h('i', {class: 'bar', style: {width: m.gap / max * 90 + 'px'}}), span(m.gap)]), h('td', {class: 'soft'}, m.epoch)))));
+      h('td', {}, m.gap_unknown ? 'an unknown time' : m.gap != null && [h('i', {class: 'bar', style: {width: m.gap / max * 90 + 'px'}}), span(m.gap)]), h('td', {class: 'soft'}, m.epoch)))));
 }
 
 // --- list ----------------------------------------------------------------------------------------------------------
@@ -482,7 +494,7 @@ function resource(kind, id) {
             h('td', {}, h('span', {class: 'sign', 'aria-hidden': 'true'}, n.holds ? '●' : n.fits ? '○' : '×'), n.holds ? ['Holds it', !n.fits && `; would not be given it: ${n.against.join('; ')}`] : n.fits ? n.node === x.target ? 'Is to have it' : 'Could have it' : upper(n.against.join('; '))),
             h('td', {}, count(n.load), n.capacity != null && ` of ${count(n.capacity)}`), h('td', {}, n.weight))))))]),
       h('section', {}, h('h2', {}, 'Who has held it'), !told.value ? waits(told) : past.length ? [lanes([r], drm.hours * 60, log, true), h('div', {class: 'scroll', tabindex: 0, role: 'region', 'aria-label': 'who has held it'}, h('table', {}, h('thead', {}, h('tr', {}, ['since', 'holder', 'for', 'nobody held it for', 'because'].map(t => h('th', {scope: 'col'}, t)))),
-        h('tbody', {}, past.slice(0, 30).map(m => h('tr', {class: unplanned(m.why) ? 'bad' : ''}, h('td', {}, when(m.at)), h('th', {scope: 'row'}, nodeLink(m.to)), h('td', {}, span((m.end ?? now()) - m.at)), h('td', {}, m.gap == null ? '' : span(m.gap)),
+        h('tbody', {}, past.slice(0, 30).map(m => h('tr', {class: unplanned(m.why) ? 'bad' : ''}, h('td', {}, when(m.at)), h('th', {scope: 'row'}, nodeLink(m.to)), h('td', {}, span((m.end ?? now()) - m.at)), h('td', {}, m.gap_unknown ? 'unknown' : m.gap == null ? '' : span(m.gap)),
           h('td', {}, m.why.what === 'began' ? 'not known: it was there before' : m.why.node ? [nodeLink(m.why.node), ' ', m.why.what] : plain(m.why.what)))))))] : h('p', {class: 'soft'}, 'Nobody yet.'))),
       h('div', {},
         r.holder && !frozen && rates(r),
@@ -627,15 +639,15 @@ function draw() {
   if (name.startsWith('list?')) { query = [name.slice(5), ...rest].join('/'); name = 'list'; rest = []; if (document.activeElement !== $('#q')) $('#q').value = query; }
   if (!views[name]) name = 'board';
   const view = $('#view');
-  morph(view, h('main', {id: 'view', tabindex: -1, 'data-view': name}, live.loaded ? views[name](...rest) : headline()));
+  morph(view, h('main', {id: 'view', tabindex: -1, 'data-view': name}, outage(), live.loaded ? views[name](...rest) : headline()));
   paint();
   fly();
   for (const a of document.querySelectorAll('nav a')) a.toggleAttribute('aria-current', a.hash === '#/' + name);
   const bad = sum(all().filter(r => tone(r) === 'nobody')), old = !frozen && drm.silent(live);
-  document.title = [`${old ? 'no news · ' : bad ? `(${bad}) ` : ''}${['resource', 'node'].includes(name) ? rest.at(-1) : name}`, c.environment, 'drm'].filter(Boolean).join(' · ');
-  $('#pause').textContent = past() ? `${time(frozen)}, back to now` : frozen ? `paused at ${time(frozen)}` + (missed ? `, ${missed} since` : '') : old ? 'no news' : 'live';
+  document.title = [`${old ? 'no news · ' : c.outage ? 'no etcd · ' : bad ? `(${bad}) ` : ''}${['resource', 'node'].includes(name) ? rest.at(-1) : name}`, c.environment, 'drm'].filter(Boolean).join(' · ');
+  $('#pause').textContent = past() ? `${time(frozen)}, back to now` : frozen ? `paused at ${time(frozen)}` + (missed ? `, ${missed} since` : '') : old ? 'no news' : c.outage ? 'no etcd' : 'live';
   document.documentElement.classList.toggle('past', past());
-  document.documentElement.classList.toggle('old', !!old);
+  document.documentElement.classList.toggle('old', !!old || !!c.outage);
   $('#pause').setAttribute('aria-pressed', String(!!frozen));
   $('#command').textContent = commands[name](...rest);
   const kills = $('#kill');

@@ -71,8 +71,10 @@ func (p *Parts) Publish(ctx context.Context, es []events.Event) []events.Receipt
 
 // Host is who runs a node and knows more than drm.Options can say. The zero Host is any program.
 type Host struct {
-	// Etcd is how to reach etcd, instead of what Options say. It has been checked.
+	// Etcd is how to reach etcd, instead of what Options say. Open doesn't check it.
 	Etcd *lease.Config
+	// AwaitEtcd is called by Run before the node joins, while its HTTP handlers already answer. Its error ends Run.
+	AwaitEtcd func(context.Context) error
 	// Memory is the store of a test, instead of etcd, and Clock its time.
 	Memory Store
 	Clock  func() cluster.Instant
