@@ -170,16 +170,19 @@ func (n *Node) served() api.Options {
 	return o
 }
 
-func (n *Node) clusterInfo(ctx context.Context) (info cluster.ClusterInfo, err error) {
-	err = n.ask(func(l *cluster.Loop) error { info, err = l.Cluster(ctx); return err })
+func (n *Node) clusterInfo(ctx context.Context) (cluster.ClusterInfo, error) {
+	info := cluster.ClusterInfo{Self: n.o.ID, Stale: n.stats().Stale}
+	err := n.ask(func(l *cluster.Loop) (err error) { info, err = l.Cluster(ctx); return err })
 	return info, err
 }
 
-// ask asks the loop, if there is one.
+// ask calls f with the loop. A node that waits for etcd at its start knows of nothing, and its answers are marked as stale.
 func (n *Node) ask(f func(*cluster.Loop) error) error {
-	loop := n.loop.Load()
-	if loop == nil {
+	if loop := n.loop.Load(); loop != nil {
+		return f(loop)
+	}
+	if !n.isJoining() {
 		return fmt.Errorf("the node doesn't run yet")
 	}
-	return f(loop)
+	return nil
 }

@@ -39,6 +39,7 @@ type Node struct {
 	name        func()                       // lets others have the ID
 	stopExport  func()                       // removes the metrics from Options.Registerer
 	close       func() error
+	openedAt    time.Time
 	closed      chan struct{} // closed by Close
 	ending      sync.Mutex    // held to close that, and to begin with Run
 
@@ -60,7 +61,10 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open drm: %w", err)
 	}
-	n := &Node{o: o, environment: environment, host: parts.HostOf(ctx), closed: make(chan struct{}), handlers: map[string]cluster.Runner{}}
+	n := &Node{
+		o: o, environment: environment, host: parts.HostOf(ctx),
+		openedAt: time.Now().UTC().Truncate(time.Millisecond), closed: make(chan struct{}), handlers: map[string]cluster.Runner{},
+	}
 	if n.o.Log == nil {
 		n.o.Log = slog.Default()
 	}

@@ -39,9 +39,12 @@ type Options struct {
 	// Capacity is the most that it holds, as a sum of the specs' "weight", 1 each by default; nil: no limit.
 	Capacity *int64
 	Weight   int64 // its part of the load, relative to the others'; 1 to 1000, default 100
+	// NoBalance keeps this process from handing resources off to even out the load. Set it in all processes to turn
+	// balancing off. Failover, drains and placement by labels go on.
+	NoBalance bool
 
 	// TTL is how long etcd keeps what a lost machine held. Others take over after about two thirds of it, by when its
-	// functions must have returned. Default 8 s.
+	// functions must have returned. Default 8 s. It is raised if etcd's election timeout is above 1 s.
 	TTL time.Duration
 	// TakeoverSlack is what is left between that moment and the start of the next holder's functions; default 0.3 s. It
 	// has to cover for how long the clock of a virtual machine stands still when that is paused, as for a snapshot or
@@ -107,7 +110,7 @@ func (o *Options) etcd() (lease.Config, error) {
 // self is what the node says of itself.
 func (o *Options) self(life cluster.Life) cluster.Node {
 	return cluster.Node{
-		ID: o.ID, Version: o.Version, Zone: o.Zone, Capacity: o.Capacity, Weight: o.Weight,
+		ID: o.ID, Version: o.Version, Zone: o.Zone, Capacity: o.Capacity, Weight: o.Weight, NoBalance: o.NoBalance,
 		Address: o.Address, Life: life,
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -24,6 +25,13 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	defer n.over.Done()
 	defer n.logQueue.Flush()
+	n.parts.Metrics.Know(slices.Collect(maps.Keys(n.handlers)), nil)
+	n.parts.Metrics.Collect(n.stats)
+	if n.host.AwaitEtcd != nil {
+		if err := n.host.AwaitEtcd(ctx); err != nil {
+			return err
+		}
+	}
 	lines := logs.NewEvents(n.log)
 	lines.Asked = n.o.TTL
 	defer lines.Close()
@@ -65,14 +73,9 @@ func (n *Node) newLoop(lines *logs.Events) (*cluster.Loop, error) {
 	} else if life, err = lease.Self(); err != nil {
 		n.log.Warn("a crash of this process can't be proven to the next one", "err", err)
 	}
-	kinds := make([]string, 0, len(n.handlers))
-	for kind := range n.handlers {
-		kinds = append(kinds, kind)
-	}
-	n.parts.Metrics.Know(kinds, nil)
 	look := &lookout{node: n, paused: map[cluster.Key]int{}}
 	n.parts.Beside = append(n.parts.Beside, look.run, n.history.Run)
-	watch := append(n.parts.Watch, n.parts.Metrics.Observe, lines.Observe, look.observe)
+	watch := append(n.parts.Watch, n.parts.Metrics.Observe, lines.Observe, look.observe, n.history.Observe)
 	if n.host.Observe != nil {
 		watch = append(watch, n.host.Observe)
 	}
@@ -86,7 +89,7 @@ func (n *Node) newLoop(lines *logs.Events) (*cluster.Loop, error) {
 		n.parts.Beside = append(n.parts.Beside, n.space)
 		onLease = n.parts.Store.ClaimsPerLease(context.Background())
 	}
-	loop, err := cluster.New(cluster.Config{
+	return cluster.New(cluster.Config{
 		Self: self, Store: n.history.Watching(n.store), Runners: n.handlers, Clock: n.clock, Reads: []string{events.Form},
 		TTL: n.o.TTL, Slack: n.o.TakeoverSlack, DrainTimeout: n.o.DrainTimeout, Abort: n.closed, Judge: judge,
 		ClaimsPerLease: onLease, Guard: n.guard(), Exit: n.exit, OutliveNaps: n.outlivesNaps(),
@@ -97,10 +100,6 @@ func (n *Node) newLoop(lines *logs.Events) (*cluster.Loop, error) {
 			}
 		},
 	})
-	if err == nil {
-		n.parts.Metrics.Collect(loop.Stats)
-	}
-	return loop, err
 }
 
 // beside runs the loop, and all that a node does beside it until it has left.
@@ -134,10 +133,16 @@ func (n *Node) beside(ctx context.Context, loop *cluster.Loop) error {
 	}
 }
 
-// stats are the node's gauges; none before it runs.
+// stats returns the node's gauges. While it waits for etcd at its start, they say only that it has no view.
 func (n *Node) stats() cluster.Stats {
 	if loop := n.loop.Load(); loop != nil {
 		return loop.Stats()
 	}
-	return cluster.Stats{}
+	if !n.isJoining() {
+		return cluster.Stats{}
+	}
+	return cluster.Stats{Stale: &cluster.Stale{Node: n.o.ID, Since: n.openedAt, Stopped: true}}
 }
+
+// isJoining reports whether a node without a loop is about to have one.
+func (n *Node) isJoining() bool { return n.running.Load() || n.host.AwaitEtcd != nil }

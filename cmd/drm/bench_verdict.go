@@ -32,21 +32,24 @@ const (
 func judgeTTL(granted, margin, slowest, least time.Duration) verdict {
 	window := granted*99/100 - margin - stopBudget
 	need := reserve * (slowest + cluster.RenewEvery(granted))
-	fits := max(least, shortestTTL(need))
+	election := assumedElection
+	if least > 2*time.Second { // etcd grants no less than 3/2 of its election timeout
+		election = least * 2 / 3
+	}
+	fits := shortestTTL(need, election)
 	v := verdict{
 		Granted: inSeconds(granted.Seconds()), Window: round(window), Slowest: round(slowest), Recommended: inSeconds(fits.Seconds()),
 	}
 	was := fmt.Sprintf("the slowest renewal took %v of the %v for which nodes go on without one", pretty(slowest), pretty(window))
 	switch {
-	case least*2/3 > 2*assumedElection: // the margin has room for twice what is assumed
-		v.Recommended = 0
-		v.Says = fmt.Sprintf("TTL %v does not suit this etcd: it grants none below %v, so its election timeout is above %v, and nodes count on %v.\n"+
-			"Set etcd's --election-timeout to 1000, its default.", granted, least, pretty((least-time.Second)*2/3), assumedElection)
 	case window < need:
 		v.Says = fmt.Sprintf("TTL %v does not suit this etcd: %s.\nUse --ttl %v, or find out why it is slow.", granted, was, fits)
 	default:
 		v.Suits = true
 		v.Says = fmt.Sprintf("TTL %v suits this etcd: %s.", granted, was)
+		if election > assumedElection {
+			v.Says += fmt.Sprintf("\netcd's election timeout is about %v, so nodes raise a shorter TTL to %v.", election.Truncate(time.Second), shortestTTL(0, election))
+		}
 		if fits < granted {
 			v.Says += fmt.Sprintf("\nThe shortest that would: --ttl %v. A lost machine's resources wait for that long.", fits)
 		}
@@ -55,9 +58,11 @@ func judgeTTL(granted, margin, slowest, least time.Duration) verdict {
 }
 
 // shortestTTL returns the shortest TTL whose window leaves so much time.
-func shortestTTL(need time.Duration) time.Duration {
+func shortestTTL(need, election time.Duration) time.Duration {
+	window := func(ttl time.Duration) time.Duration { return cluster.TrustWindow(ttl, election, stopBudget) }
 	ttl := time.Second
-	for cluster.TrustWindow(ttl, assumedElection, stopBudget) < need && ttl < time.Hour {
+	// A TTL that nodes would raise has the window of the next one.
+	for (window(ttl) < need || window(ttl) == window(ttl+time.Second)) && ttl < time.Hour {
 		ttl += time.Second
 	}
 	return ttl

@@ -87,7 +87,7 @@ func TestNodeWaitsForEtcd(t *testing.T) {
 	}
 	defer store.Close()
 	var code *codedError
-	if err := check(t.Context(), store, cfg, slog.New(slog.DiscardHandler), 0); !errors.As(err, &code) || code.code != exitUnreachable {
+	if err := awaitEtcd(t.Context(), store, cfg, slog.New(slog.DiscardHandler), 0); !errors.As(err, &code) || code.code != exitUnreachable {
 		t.Errorf("without patience: %v", err)
 	}
 	waited := false
@@ -97,7 +97,7 @@ func TestNodeWaitsForEtcd(t *testing.T) {
 			e.Start(t)
 		}
 	}}
-	if err := check(t.Context(), store, cfg, slog.New(log), long.Patience()); err != nil || !waited {
+	if err := awaitEtcd(t.Context(), store, cfg, slog.New(log), waitLimit(long.Patience())); err != nil || !waited {
 		t.Errorf("waited: %t; %v", waited, err)
 	}
 }

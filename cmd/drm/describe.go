@@ -186,10 +186,7 @@ func happened(e history.Entry) []string {
 	row := []string{e.At.Local().Format(time.DateTime), e.What, e.Node, "", "", e.Why}
 	if len(e.Moves) > 0 {
 		m := e.Moves[len(e.Moves)-1]
-		row[2], row[3] = m.From, m.To
-		if m.Gap != nil {
-			row[4] = milliseconds(*m.Gap)
-		}
+		row[2], row[3], row[4] = m.From, m.To, moveGap(m)
 	}
 	return row
 }

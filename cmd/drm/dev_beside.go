@@ -99,6 +99,8 @@ func (b *board) beside(others []string, claims map[cluster.Key]claimOf) {
 		h.reason, h.gap = c.change(), ""
 		if c.Gap > 0 {
 			h.gap = time.Duration(c.Gap).String()
+		} else if c.GapUnknown {
+			h.gap = "unknown"
 		}
 		b.markChanged()
 		b.report(h)

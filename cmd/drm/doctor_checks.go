@@ -104,7 +104,7 @@ func (o *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
 		ttl := time.Duration(n.TTL)
 		need := reserve * (slowest + cluster.RenewEvery(ttl))
 		if window := cluster.TrustWindow(ttl, assumedElection, stopBudget); window < need {
-			o.find("ttl", healthWarning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (drm bench says more)", shortestTTL(need)),
+			o.find("ttl", healthWarning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (drm bench says more)", shortestTTL(need, assumedElection)),
 				"node %s has a TTL of %v, which leaves it %v without an answer, and a renewal took %v", n.ID, ttl, pretty(max(window, 0)), pretty(slowest))
 			return
 		}

@@ -16,6 +16,9 @@ const stateRemoved = "removed"
 // lookEvery is how often it is looked at the most what has changed: each look lists claims and what holders have noted.
 const lookEvery = 500 * time.Millisecond
 
+// silentAfter is how long etcd may be silent before a warning is printed. It reports progress every second.
+const silentAfter = 5 * time.Second
+
 // follow shows resources, then each that changes, until the process is asked to end.
 func (o *getting) follow(ctx context.Context, key cluster.Key) error {
 	s, err := o.look(ctx)
@@ -28,7 +31,15 @@ func (o *getting) follow(ctx context.Context, key cluster.Key) error {
 		return err
 	}
 	w := &follower{getting: o, key: key, shown: map[string]held{}}
+	silent := time.AfterFunc(silentAfter, func() {
+		fmt.Fprintf(o.stderr, "drm: etcd has not answered for %v; the rows above may be out of date\n", silentAfter)
+	})
+	defer silent.Stop()
 	followed := cluster.Watch(ctx, o.store, lease.Boottime, func(s *cluster.Snapshot) bool {
+		if !silent.Stop() {
+			fmt.Fprintln(o.stderr, "drm: etcd answers again")
+		}
+		defer silent.Reset(silentAfter)
 		if time.Since(w.looked) >= lookEvery {
 			err = w.show(ctx, s)
 			w.looked = time.Now()

@@ -138,13 +138,33 @@ func (o *historian) row(e history.Entry) []string {
 	if o.about.Has("resource") && len(e.Moves) > 0 {
 		at, moved = e.Moves[0].At, way(e.Moves[0])
 	}
-	gap := ""
+	return []string{at.Local().Format(time.TimeOnly), strconv.FormatInt(e.ID, 10), strings.TrimSpace(e.Node + " " + e.What), moved, entryGap(e), e.Why}
+}
+
+// entryGap formats the median and the longest gap of an entry, and how many are unknown.
+func entryGap(e history.Entry) string {
+	var parts []string
 	if e.Gap != nil {
-		if gap = milliseconds(e.Gap.Middle); e.Gap.Most != e.Gap.Middle {
-			gap += ", " + milliseconds(e.Gap.Most)
-		}
+		parts = slices.Compact([]string{milliseconds(e.Gap.Middle), milliseconds(e.Gap.Most)})
 	}
-	return []string{at.Local().Format(time.TimeOnly), strconv.FormatInt(e.ID, 10), strings.TrimSpace(e.Node + " " + e.What), moved, gap, e.Why}
+	switch {
+	case e.UnknownGaps > 0 && e.Gap == nil:
+		return "unknown"
+	case e.UnknownGaps > 0:
+		parts = append(parts, fmt.Sprintf("%d unknown", e.UnknownGaps))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// moveGap formats the gap of one move.
+func moveGap(m history.Move) string {
+	switch {
+	case m.GapUnknown:
+		return "unknown"
+	case m.Gap != nil:
+		return milliseconds(*m.Gap)
+	}
+	return ""
 }
 
 func milliseconds(n int64) string {
@@ -209,11 +229,7 @@ func (o *historian) open(ctx context.Context, id string) error {
 	}
 	rows := [][]string{{"TIME", "RESOURCE", "FROM", "TO", "GAP"}}
 	for _, m := range entry.Moves {
-		gap := ""
-		if m.Gap != nil {
-			gap = milliseconds(*m.Gap)
-		}
-		rows = append(rows, []string{m.At.Local().Format(time.TimeOnly), m.Resource, m.From, m.To, gap})
+		rows = append(rows, []string{m.At.Local().Format(time.TimeOnly), m.Resource, m.From, m.To, moveGap(m)})
 	}
 	fmt.Fprintln(o.stdout)
 	return o.print(nil, rows)

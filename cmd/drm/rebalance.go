@@ -19,7 +19,8 @@ func newRebalance(p process) *cobra.Command {
 		Use:   "rebalance --dry-run",
 		Short: "Show what nodes would move for each to bear its part, and why",
 		Long: "Show what nodes would move for each to bear its part, and why. They do so by themselves, a limited number at a\n" +
-			"time, once no node has come or gone for some seconds; a resource that has just moved stays for 30 s.",
+			"time, once no node has come or gone for some seconds; a resource that has just moved stays for 30 s.\n" +
+			"An imbalance of up to 10 % or two resources is tolerated, except just after a node has joined.",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if !dryRun {
@@ -44,7 +45,11 @@ func (o *operator) rebalance(ctx context.Context) error {
 		return o.print(b, nil)
 	}
 	rows := [][]string{{"NODE", "WEIGHT", "LOAD", "AFTER"}}
+	var off []string
 	for _, share := range b.Shares {
+		if share.NoBalance {
+			off = append(off, share.Node)
+		}
 		rows = append(rows, []string{share.Node, number(share.Weight), number(share.Load), number(share.After)})
 	}
 	if _, err := o.stdout.Write(o.table(rows)); err != nil {
@@ -53,8 +58,14 @@ func (o *operator) rebalance(ctx context.Context) error {
 	if b.Waits != "" {
 		fmt.Fprintf(o.stdout, "\nNothing moves now: %s.\n", b.Waits)
 	}
+	if len(off) > 0 {
+		fmt.Fprintf(o.stdout, "\nBalancing is off (--balance off) on %s.\n", few(off))
+	}
+	if len(b.Moves) == 0 && len(off) > 0 {
+		return nil
+	}
 	if len(b.Moves) == 0 {
-		_, err := fmt.Fprintln(o.stdout, "\nNothing is to move: each node bears its part.")
+		_, err := fmt.Fprintln(o.stdout, "\nNothing is to move: each node bears its part, or nearly.")
 		return err
 	}
 	_, err = fmt.Fprintf(o.stdout, "\nTo move, %s:\n%s", howMany(len(b.Moves), "resource"), o.table(moveRows(b.Moves)))

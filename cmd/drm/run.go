@@ -15,6 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/supervise"
+	"github.com/drm-cluster/drm/internal/times"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -54,9 +55,6 @@ func runSupervisor(p process, s *settings) error {
 		return exits(exitConfig, err)
 	}
 	defer store.Close()
-	if err := p.interruptible(func(ctx context.Context) error { return check(ctx, store, cfg, n.log, s.etcdPatience) }); err != nil {
-		return err
-	}
 	gone, release, err := supervise.OpenLifeline(s.lifelineFD)
 	if err != nil {
 		return exits(exitError, err)
@@ -83,24 +81,25 @@ func runSupervisor(p process, s *settings) error {
 	return nil
 }
 
-// check asks etcd, before anything is started, whether a node can work with it. While nobody answers it asks again, for
-// as long as patience lasts.
-func check(ctx context.Context, store *lease.Store, cfg lease.Config, log *slog.Logger, patience time.Duration) error {
+// awaitEtcd asks etcd, before the node joins, whether a node can work with it. While nobody answers it asks again, for as
+// long as patience lasts. With endless patience it also waits for an operator to fix whatever else is wrong.
+func awaitEtcd(ctx context.Context, store *lease.Store, cfg lease.Config, log *slog.Logger, patience waitLimit) error {
 	for began := time.Now(); ; {
 		warnings, err := store.Check(ctx)
 		for _, w := range warnings {
 			log.Warn(w)
 		}
 		err = reached(ctx, err, cfg)
-		if exit := new(codedError); !errors.As(err, &exit) || exit.code != exitUnreachable || errors.Is(err, lease.ErrAlarm) ||
-			time.Since(began) >= patience {
+		exit := new(codedError)
+		if !errors.As(err, &exit) || ctx.Err() != nil {
+			return err
+		}
+		unreachable := exit.code == exitUnreachable && !errors.Is(err, lease.ErrAlarm)
+		if patience != forever && (!unreachable || time.Since(began) >= time.Duration(patience)) {
 			return err
 		}
 		log.Warn("waiting for etcd", "err", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Second):
-		}
+		_ = times.Pause(ctx, time.Second) // the next check looks at ctx
 	}
 }
 

@@ -35,11 +35,12 @@ const (
 type settings struct {
 	etcdSettings
 	portSettings
-	etcdPatience        time.Duration
+	etcdPatience        waitLimit
 	node, zone          string
 	labels              pairs
 	capacity            *int64
 	weight              int64
+	balance             string
 	listen, debugListen string
 	hosts               list
 	ttl, drainTimeout   time.Duration
@@ -74,18 +75,20 @@ func (s *settings) slack() time.Duration {
 func (s *settings) define(f *pflag.FlagSet) {
 	s.etcdSettings.define(f)
 	s.logFormat, s.logLevel = "text", "info"
-	f.DurationVar(&s.etcdPatience, "wait-for-etcd", 0, "how long to wait at start for an etcd that doesn't answer, before ending with code 69")
+	f.Var(&s.etcdPatience, "wait-for-etcd", "how long to wait at start for an etcd that doesn't answer, before ending with code 69; forever also waits out an alarm or a refusal")
 	f.StringVar(&s.node, "node", "", "this node's id, the same after a restart (default: the host name)")
 	f.StringVar(&s.zone, "zone", "", "where this node is, for people to see")
 	f.Var(&s.labels, labelFlag, "what resources may require of a node: key=value, repeated or with commas between")
 	f.Var(limit{&s.capacity}, "capacity", "the most this node holds, as a sum of resource weights (default: no limit)")
 	f.Int64Var(&s.weight, "weight", cluster.StandardWeight, "this node's share of the load, relative to the others': from 1 to 1000")
+	s.balance = "on"
+	f.Var(oneOf(&s.balance, "on", "off"), "balance", "whether this node hands resources off to even out the load; failover, drains and placement by labels go on when it is off")
 	f.StringVar(&s.listen, "listen", defaultListen, "where to serve health, metrics, the API and the page")
 	f.StringVar(&s.environment, "environment", "", "what the page says at its top, as a name or with a colour: production=red. Where it is red, draining a node takes its name")
 	s.portSettings.define(f)
 	f.Var(&s.hosts, "allow-host", "further Host names that HTTP requests may name, with commas between them")
 	f.StringVar(&s.debugListen, "debug-listen", "", "where to serve pprof, on a loopback address (default: nowhere)")
-	f.DurationVar(&s.ttl, "ttl", defaultTTL, "how long etcd keeps what a lost machine held, see --takeover; raised to what etcd's election timeout allows")
+	f.DurationVar(&s.ttl, "ttl", defaultTTL, "how long etcd keeps what a lost machine held, see --takeover; raised to outlast an election if etcd's election timeout is above 1s")
 	s.takeover = takeoverEarly
 	f.Var(oneOf(&s.takeover, takeoverEarly, takeoverExpiry), "takeover", "when others take over from this node if its machine is lost: early, once it must have let go, after two thirds of --ttl; or at the expiry of what it held in etcd")
 	f.DurationVar(&s.takeoverSlack, "takeover-slack", 300*time.Millisecond, "what early leaves between the end here and the start elsewhere: more than the clock of a virtual machine loses when that is paused")

@@ -3,9 +3,11 @@ package main
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 )
@@ -95,5 +97,32 @@ func (l limit) Set(s string) error {
 		return fmt.Errorf("it must be a whole number that is not negative")
 	}
 	*l.n = &n
+	return nil
+}
+
+// waitLimit is a flag that takes a duration or the word forever.
+type waitLimit time.Duration
+
+const forever waitLimit = math.MaxInt64
+
+func (w *waitLimit) Type() string { return "duration" }
+
+func (w *waitLimit) String() string {
+	if *w == forever {
+		return "forever"
+	}
+	return time.Duration(*w).String()
+}
+
+func (w *waitLimit) Set(s string) error {
+	if s == "forever" {
+		*w = forever
+		return nil
+	}
+	d, err := time.ParseDuration(s)
+	if err != nil {
+		return fmt.Errorf("it must be a duration, such as 50s, or forever")
+	}
+	*w = waitLimit(d)
 	return nil
 }

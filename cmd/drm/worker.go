@@ -82,7 +82,11 @@ func work(p process, s *settings) (err error) {
 	kinds.Add(w.drm, kinds.Options{
 		Stdout: p.stdout, AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback, SinkDir: w.sinkDir, MaxBacklog: w.maxBacklog,
 	})
-	return exits(exitError, w.serve(p.signals, gone))
+	err = w.serve(p.signals, gone)
+	if coded := new(codedError); errors.As(err, &coded) {
+		return exits(coded.code, err)
+	}
+	return exits(exitError, err)
 }
 
 // open opens the node as the flags say.
@@ -95,12 +99,14 @@ func (w *worker) open(guard *supervise.Pipe) error {
 	w.limitFiles(cfg)
 	host := &parts.Host{
 		Etcd: &cfg, NewGuard: func() func(cluster.Guarded) { return guard.Next().Tell }, Exit: w.exit, Access: w.access, Dev: w.dev, Routes: []served.Route{w.conditionRoute()},
-		Observe: w.garbage.observe,
-		Opened:  func(store *lease.Store, log *slog.Logger) { w.store, w.log = store, log },
+		Observe:   w.garbage.observe,
+		AwaitEtcd: func(ctx context.Context) error { return awaitEtcd(ctx, w.store, cfg, w.log, w.etcdPatience) },
+		Opened:    func(store *lease.Store, log *slog.Logger) { w.store, w.log = store, log },
 	}
 	w.drm, err = drm.Open(host.In(context.Background()), drm.Options{
 		Prefix: w.prefix, ID: w.node.node, Zone: w.zone, Labels: w.labels, Capacity: w.capacity, Weight: w.weight,
-		TTL: w.ttl, TakeoverSlack: w.slack(), DrainTimeout: w.drainTimeout, Log: slog.New(w.handler),
+		NoBalance: w.balance == "off",
+		TTL:       w.ttl, TakeoverSlack: w.slack(), DrainTimeout: w.drainTimeout, Log: slog.New(w.handler),
 		Address: w.address(), Hosts: w.hosts,
 		Environment: w.environment,
 	})

@@ -36,6 +36,8 @@ spec:
             - name: DRM_NODE
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: DRM_ENDPOINTS, value: "etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379"}
+            # A sidecar that exits keeps its pod from starting and from being ready.
+            - {name: DRM_WAIT_FOR_ETCD, value: forever}
             # The API is for this pod alone, at localhost:7376; health and metrics are for the kubelet and Prometheus too.
             - {name: DRM_LISTEN, value: "127.0.0.1:7376"}
             - {name: DRM_METRICS_LISTEN, value: ":7377"}
