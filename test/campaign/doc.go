@@ -25,6 +25,8 @@
 //   - what was done to claims is linearizable (porcupine), every change that a node was told of is in etcd, and every
 //     change in etcd is accounted for by a node.
 //
+// Ordinary events of etcd (ordinary.go) are made one at a time, and judged more strictly: nothing may be closed.
+//
 // "go test" plays a single hand, and with LONG_TESTS=1 the whole deck once. By hand:
 //
 //	go test ./test/campaign -v -timeout 0 -args -campaign 30m               for half an hour, with a seed that it prints

@@ -86,6 +86,17 @@ hold everything again in time. The times are for a TTL of ` + ttl.String() + `, 
 With ` + "`-args -campaign 30m`" + ` it goes on for that long, in random order, and with ` + "`-campaign.losses 50`" + ` until so many
 machines were lost. With ` + "`-campaign.broken`" + ` it [breaks a rule](../../test/campaign/broken.go) for each check, which must
 notice.
+
+## Ordinary events
+
+Each of these is made on a cluster of its own, and must close no connection. With ` + "`-run Ordinary -args -campaign.exact`" + `
+the TTL is the default of 8 s. Otherwise it is 16 s, for a busy machine.
+
+| event | what is done |
+| --- | --- |
 `)
+	for _, e := range ordinaryEvents() {
+		fmt.Fprintf(&text, "| %s | %s |\n", e.name, e.does)
+	}
 	return text.String()
 }

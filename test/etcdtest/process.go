@@ -144,6 +144,15 @@ func (m *Member) Restart() {
 	}
 }
 
+// Reconfigure restarts the member with more flags, which override earlier ones, and returns when it answers.
+func (m *Member) Reconfigure(flags ...string) {
+	m.t.Helper()
+	m.Kill()
+	m.args = append(m.args, flags...)
+	m.Restart()
+	m.WaitReady()
+}
+
 // WaitReady returns once the member answers a linearizable read.
 func (m *Member) WaitReady() {
 	m.t.Helper()

@@ -53,7 +53,7 @@ const enough = 10 * time.Minute
 
 func mutants() []mutant {
 	return slices.Concat(trustMutants, startMutants, stopMutants, writeMutants, limboMutants, planMutants, sendMutants, deliverMutants, operateMutants, trimMutants, pollMutants, socketMutants, redisMutants, securityMutants, inputMutants,
-		lockMutants, containMutants)
+		lockMutants, containMutants, outageMutants)
 }
 
 // Whoever breaks a rule is told by the test named in the table.

@@ -14,7 +14,7 @@ var startMutants = []mutant{
 	{
 		rule: "Start only on a trusted lease.", broken: "a lease that is lost or past its trust will do",
 		edits: []edit{
-			{"hold.go", "case !l.followClaim(h) || h.lease.lost.Load():", "case !l.followClaim(h):"},
+			{"hold.go", "case h.lease.lost.Load():", "case false:"},
 			{"hold.go", "case h.lease.trusted(now, l.term.timing.stop):", "default:"},
 		},
 		test: "TestNothingStartsOnALostLease", says: `with only .* left on lease`,

@@ -19,7 +19,7 @@ var stopMutants = []mutant{
 	},
 	{
 		rule: "A lost lease is revoked when its runners have returned.", broken: "a lost lease is revoked under its runners",
-		edits: []edit{{"term.go", "if c.retired && !c.revoking && now >= c.revokeAfter && c.runners.Load() == 0 {", "if c.retired && !c.revoking && now >= c.revokeAfter {"}},
+		edits: []edit{{"term.go", "if c.retired && !c.revoking && now >= c.revokeAfter && empty {", "if c.retired && !c.revoking && now >= c.revokeAfter {"}},
 		test:  "TestSimulation", says: overlap,
 	},
 	{

@@ -84,7 +84,7 @@ var trustMutants = []mutant{
 	},
 	{
 		rule: "A gap is counted from when the holder may last have acted.", broken: "from when it was known to be gone",
-		edits: []edit{{"view.go", "p.heard = p.gone.Add(-time.Duration(p.TTL))", "p.heard = p.gone"}},
+		edits: []edit{{"gap.go", "p.heard = max(p.heard, renewed)", "p.heard = b.Fresh"}},
 		test:  "TestGapAfterALostMachine", says: `it is said to be`,
 	},
 	{

@@ -1,0 +1,204 @@
+//go:build linux
+
+package campaign
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/test/servertest"
+)
+
+// ordinaryEvent is something that happens to a healthy etcd, and must close no connection.
+type ordinaryEvent struct {
+	name string
+	does string
+	// etcdFlags are added to the members' command lines.
+	etcdFlags []string
+	// prepare changes the site before its nodes start; nil: nothing.
+	prepare func(*site)
+	// happen makes the event, and returns when it is over.
+	happen func(*site)
+	// needsNetwork: it takes root and a network namespace.
+	needsNetwork bool
+}
+
+func ordinaryEvents() []ordinaryEvent {
+	return []ordinaryEvent{
+		{
+			name: "network blip", does: "etcd asks for a login, and all packets to and from it are dropped for 3.2 s, three times",
+			prepare: (*site).requireLogin, needsNetwork: true,
+			happen: func(s *site) { s.filterClients("drop", 3200*time.Millisecond) },
+		},
+		{
+			name: "connections refused", does: "all connections to etcd are reset and refused for 3 s, three times",
+			needsNetwork: true,
+			happen:       func(s *site) { s.filterClients("reject with tcp reset", 3*time.Second) },
+		},
+		{
+			name: "etcd moves to new addresses", does: "each member is restarted under its name at another address, as pods are",
+			prepare: (*site).useNames, happen: (*site).rollToNewAddresses, needsNetwork: true,
+		},
+		{
+			name: "follower frozen behind a load balancer", does: "HAProxy is the one endpoint, and each follower in turn gets SIGSTOP for longer than the TTL",
+			prepare: (*site).useLoadBalancer, happen: (*site).freezeFollowers,
+		},
+		{
+			name: "leader lost with an election timeout of 2 s", does: "SIGSTOP to the leader; the nodes have raised their TTL",
+			etcdFlags: []string{"--election-timeout=2000"}, happen: (*site).freezeLeader,
+		},
+		{
+			name: "leader lost with an election timeout of 5 s", does: "the same",
+			etcdFlags: []string{"--election-timeout=5000"}, happen: (*site).freezeLeader,
+		},
+		{
+			name: "defragmentation", does: "each member is defragmented after it has given up the lead, while leases are granted",
+			happen: (*site).defragmentFollowers,
+		},
+	}
+}
+
+// requireLogin turns authentication on, with a role on the prefix for the nodes.
+func (s *site) requireLogin() {
+	ctx, c := s.t.Context(), s.client
+	keep := func(_ any, err error) { s.must(err) }
+	for _, name := range []string{"root", "drm"} {
+		keep(c.RoleAdd(ctx, name))
+		keep(c.UserAdd(ctx, name, "password"))
+		keep(c.UserGrantRole(ctx, name, name))
+	}
+	keep(c.RoleGrantPermission(ctx, "drm", "/drm/", clientv3.GetPrefixRangeEnd("/drm/"), clientv3.PermissionType(clientv3.PermReadWrite)))
+	keep(c.AuthEnable(ctx))
+	s.flags = append(s.flags, "--user=drm:password")
+}
+
+// filterClients applies a verdict of nft to the packets of etcd's clients for a while, at three moments between two
+// renewals. The members still reach each other.
+func (s *site) filterClients(verdict string, length time.Duration) {
+	var clientPorts []string
+	for _, endpoint := range s.etcd.Endpoints() {
+		clientPorts = append(clientPorts, portOf(endpoint))
+	}
+	table, set := "inet clients"+clientPorts[0], "{ "+strings.Join(clientPorts, ", ")+" }"
+	s.must(run("nft", "add table "+table, "add chain "+table+" in { type filter hook input priority 0; }"))
+	rules := fmt.Sprintf("add rule %s in tcp dport %s %s", table, set, verdict)
+	if verdict == "drop" {
+		rules += fmt.Sprintf(" ; add rule %s in tcp sport %s drop", table, set)
+	}
+	for i := range 3 {
+		s.must(run("nft", rules))
+		s.pause(length)
+		s.must(run("nft", "flush table "+table))
+		s.pause(2*time.Second + time.Duration(i)*170*time.Millisecond)
+	}
+}
+
+func portOf(endpoint string) string { return endpoint[strings.LastIndex(endpoint, ":")+1:] }
+
+// useNames gives the members names, in a hosts file that only the nodes see.
+func (s *site) useNames() {
+	s.hosts = filepath.Join(s.dir, "hosts")
+	s.writeHosts()
+	for i, m := range s.etcd.Members {
+		s.endpoints[i] = fmt.Sprintf("http://etcd-%d.etcd:%s", i, portOf(m.Endpoint))
+		m.Reconfigure("--advertise-client-urls=" + s.endpoints[i])
+	}
+}
+
+func (s *site) writeHosts() {
+	hosts := "127.0.0.1 localhost\n"
+	for i, m := range s.etcd.Members {
+		ip, _, _ := net.SplitHostPort(strings.TrimPrefix(m.Endpoint, "http://"))
+		hosts += fmt.Sprintf("%s etcd-%d.etcd\n", ip, i)
+	}
+	s.must(os.WriteFile(s.hosts, []byte(hosts), 0o644)) // in place: the nodes have this very file mounted
+}
+
+// mountHosts has a node started with the site's hosts file, if it has one.
+func (s *site) mountHosts(_ string, cmd *exec.Cmd) {
+	if s.hosts != "" {
+		cmd.Args = append([]string{"unshare", "--mount", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, s.hosts}, cmd.Args...)
+		cmd.Path, cmd.Err = exec.LookPath("unshare")
+	}
+}
+
+func (s *site) rollToNewAddresses() {
+	for _, m := range s.etcd.Members {
+		m.Kill()
+		s.pause(2 * time.Second)
+		m.Endpoint = "http://127.0.0.2:" + portOf(m.Endpoint)
+		s.writeHosts()
+		m.Reconfigure("--listen-client-urls=" + m.Endpoint)
+		s.pause(4 * time.Second)
+	}
+}
+
+// useLoadBalancer puts HAProxy in front of the members, which publish its address only. It gives no new connections to
+// a member that doesn't answer, and leaves the old ones open.
+func (s *site) useLoadBalancer() {
+	address := ports.Take(s.t, "127.0.0.1")
+	config := "defaults\n mode tcp\n timeout connect 1s\n timeout client 1h\n timeout server 1h\n" +
+		"listen etcd\n bind " + address + "\n balance roundrobin\n option httpchk GET /version\n"
+	for i, m := range s.etcd.Members {
+		m.Reconfigure("--advertise-client-urls=http://" + address)
+		config += fmt.Sprintf(" server m%d %s check inter 2s fall 2\n", i, strings.TrimPrefix(m.Endpoint, "http://"))
+	}
+	path := filepath.Join(s.dir, "haproxy.cfg")
+	s.must(os.WriteFile(path, []byte(config), 0o644))
+	haproxy := exec.CommandContext(s.t.Context(), servertest.FindProgram(s.t, "haproxy", "haproxy"), "-db", "-f", path)
+	s.must(haproxy.Start())
+	s.t.Cleanup(func() { _ = haproxy.Wait() }) // it was killed with the test's context
+	s.endpoints = []string{"http://" + address}
+}
+
+func (s *site) freezeFollowers() {
+	leader := s.etcd.Leader()
+	for i, m := range s.etcd.Members {
+		if i != leader {
+			m.Stop()
+			s.pause(s.ttl + time.Second)
+			m.Cont()
+			m.WaitReady()
+		}
+	}
+}
+
+// freezeLeader returns when the other members have a new leader.
+func (s *site) freezeLeader() {
+	leader := s.etcd.Leader()
+	s.etcd.Members[leader].Stop()
+	s.etcd.Members[(leader+1)%memberCount].WaitReady()
+}
+
+// defragmentFollowers does what docs/etcd.md tells operators to do.
+func (s *site) defragmentFollowers() {
+	ctx, stop := context.WithCancel(s.t.Context())
+	granting := make(chan struct{})
+	go func() {
+		defer close(granting)
+		for tick := time.Tick(20 * time.Millisecond); ctx.Err() == nil; <-tick {
+			_, _ = s.client.Grant(ctx, 5) // one that a busy member refuses is as good
+		}
+	}()
+	for i, m := range s.etcd.Members {
+		if s.etcd.Leader() == i {
+			next, err := s.client.Status(ctx, s.etcd.Members[(i+1)%memberCount].Endpoint)
+			s.must(err)
+			_, err = s.clientOf(m).MoveLeader(ctx, next.Header.MemberId)
+			s.must(err)
+		}
+		_, err := s.client.Defragment(ctx, m.Endpoint)
+		s.must(err)
+	}
+	stop()
+	<-granting
+}

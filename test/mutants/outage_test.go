@@ -1,0 +1,135 @@
+package mutants
+
+// outageMutants break what drm does and reports when etcd or a provider has trouble.
+var outageMutants = []mutant{
+	{
+		rule: "A gap covers the time without a runner.", broken: "a new term forgets what the last one knew",
+		edits: []edit{{"loop.go", "next.inheritLosses(l.view)", "_ = next"}},
+		test:  "TestGapAfterAllLeasesExpired|TestGapAfterARestartOfAllNodes", says: `a run came as`,
+	},
+	{
+		rule: "A gap covers the time without a runner.", broken: "a fenced node revokes its leases without a note",
+		edits: []edit{{"takeover.go", "if end.reason == \"\" {", "if true {"}},
+		test:  "TestGapAfterANodeHasFencedItself", says: `a run came as`,
+	},
+	{
+		rule: "A gap covers the time without a runner.", broken: "an election is overlooked",
+		edits: []edit{{"gap.go", "if b.Leader != v.leader {", "if v.leader == 0 {"}},
+		test:  "TestGapAfterAMachineWasLostWithTheLeader|TestGapAfterTheStoreWasDown", says: `a run came as`,
+	},
+	{
+		rule: "A gap covers the time without a runner.", broken: "a restarted cluster is taken for a new one",
+		edits: []edit{{"gap.go", "u.beforeListing = u.recorded && key.Rev <= u.listedAt", "u.beforeListing = false"}},
+		test:  "TestGapAfterARestartOfAllNodes", says: `want a takeover`,
+	},
+	{
+		rule: "A gap covers the time without a runner.", broken: "a new cluster is taken for a restarted one",
+		edits: []edit{{"gap.go", "u.beforeListing = u.recorded && key.Rev <= u.listedAt", "u.beforeListing = true"}},
+		test:  "TestANewClusterHasNoGaps", says: `never ran`,
+	},
+	{
+		rule: "A gap covers the time without a runner.", broken: "an adopted claim is taken for new",
+		edits: []edit{{"hold.go", "case h.how != ChangeAdopted || v.Cause == CauseNew:", "case true:"}},
+		test:  "TestGapOfAnAdoptedClaim", says: `a run came as`,
+	},
+	{
+		rule: "A gap covers the time without a runner.", broken: "a released claim forgets when its run was complete",
+		edits: []edit{{"hold.go", "value.Complete = new(h.lastRun(l.cfg.Clock()))", "_ = value"}},
+		test:  "TestGapAfterAPauseBeginsWhenTheRunWasComplete", says: `was complete until`,
+	},
+	{
+		rule: "A gap covers the time without a runner.", broken: "a frozen worker ran until it was killed",
+		edits: []edit{{"internal/supervise/supervisor.go", "\t\treturn silent\n", "\t\treturn ago\n"}},
+		test:  "TestAFrozenWorkerLastRanAtItsLastRenewal", says: `last ran`, in: "internal/supervise",
+	},
+	{
+		rule: "A stale view is reported.", broken: "a stale view counts its holders",
+		edits: []edit{{"inspect.go", "info.markUnknown(l.stale)", "_ = info"}},
+		test:  "TestAStaleViewSaysSo", says: `the cluster is`,
+	},
+	{
+		rule: "A stale view is reported.", broken: "the etcd check passes without contact",
+		edits: []edit{{"internal/api/health.go", "etcd = stats.Stale", "_ = stats"}},
+		test:  "TestEveryAnswerSaysThatTheViewIsStale", says: `/readyz`, in: "internal/api",
+	},
+	{
+		rule: "A stale view is reported.", broken: "the stream reports an outage as another event",
+		edits: []edit{{"internal/api/changes.go", "s.event(\"stale\", stale)", "s.event(\"node\", stale)"}},
+		test:  "TestTheStreamSaysThatTheViewIsStale", says: `want stale`, in: "internal/api",
+	},
+	{
+		rule: "A stale view is reported.", broken: "a stale node exports cluster gauges",
+		edits: []edit{{"internal/metrics/stats.go", "if s.Stale != nil { //", "if false { //"}},
+		test:  "TestGaugesOfAStaleView", says: `is exported`, in: "metrics",
+	},
+	{
+		rule: "The history names the real cause.", broken: "nodes are blamed for an outage",
+		edits: []edit{{"internal/history/fold.go", "case p.outage.explains(was, now.Over, p.now):", "case false:"}},
+		test:  "TestAnOutageIsOneEntry", says: `lost`, in: "internal/history",
+	},
+	{
+		rule: "The history names the real cause.", broken: "an outage is told only when it begins",
+		edits: []edit{{"internal/history/tell.go", "goesOn := e.what == Outage && e.until.IsZero()", "goesOn := false"}},
+		test:  "TestAnOutageIsToldWhileItLasts", says: `want`, in: "internal/history",
+	},
+	{
+		rule: "The history names the real cause.", broken: "an outage is never closed",
+		edits: []edit{{"internal/history/follow.go", "defer p.settleOutage()", "_ = p"}},
+		test:  "TestANodeThatDoesNotComeBackIsLost|TestOneNodeIsCutOff", says: `tells`, in: "internal/history",
+	},
+	{
+		rule: "The history names the real cause.", broken: "a pause is taken for an outage",
+		edits: []edit{{"stale.go", "if l.wokeAt > contact {", "if false {"}},
+		test:  "TestAPausedNodeHasSeenNoOutage", says: `etcd_outage`, in: "internal/history",
+	},
+	{
+		rule: "The history names the real cause.", broken: "an unknown gap is told as none",
+		edits: []edit{{"internal/history/fold.go", "case c.GapUnknown || skipped:", "case skipped:"}},
+		test:  "TestAnUnknownGapIsNoShortOne", says: `the last entry`, in: "internal/history",
+	},
+	{
+		rule: "Ordinary events close nothing.", broken: "the TTL ignores how long an election takes",
+		edits: []edit{{"trust.go", "trust = 2*election + aroundElection", "trust = leastTrust"}},
+		test:  "TestTrustOutlastsALongElection", says: `was run`,
+	},
+	{
+		rule: "Ordinary events close nothing.", broken: "leases are renewed once a second",
+		edits: []edit{{"trust.go", "min(max(ttl/16, 100*time.Millisecond), 500*time.Millisecond)", "time.Second"}},
+		test:  "TestAShortStallCostsNothing", says: `was run`,
+	},
+	{
+		rule: "Ordinary events close nothing.", broken: "a silent connection is kept",
+		edits: []edit{{"lease/channel.go", "\t\t\tc.use(working)\n", "\t\t\t_ = working.Close()\n"}},
+		test:  "TestSilentConnectionsAreReplaced", says: `renew 1 of 1`, in: "lease",
+	},
+	{
+		rule: "Ordinary events close nothing.", broken: "a replaced connection is closed under its calls",
+		edits: []edit{{"lease/channel.go", "if conn.users == 0 {", "if conn != c.conn && conn.users == 1 {"}},
+		test:  "TestAReplacedConnectionFinishesItsCalls", says: `closing`, in: "lease",
+	},
+	{
+		rule: "Healthy resources are left alone.", broken: "every imbalance is evened out",
+		edits: []edit{{"tolerance.go", "case !withinTolerance(shares),", "case true,"}},
+		test:  "TestASmallImbalanceIsTolerated", says: `moves after three`,
+	},
+	{
+		rule: "Healthy resources are left alone.", broken: "a join is tolerated",
+		edits: []edit{{"fold.go", "v.wantExact(st.now)", "_ = v"}},
+		test:  "TestAJoiningNodeGetsASmallShare", says: `want 2`,
+	},
+	{
+		rule: "Healthy resources are left alone.", broken: "balancing can't be turned off",
+		edits: []edit{{"move.go", " || me.NoBalance {", " {"}},
+		test:  "TestBalancingCanBeTurnedOff", says: `moves after a join`,
+	},
+	{
+		rule: "Healthy resources are left alone.", broken: "a shared failure is tried elsewhere",
+		edits: []edit{{"failures.go", "nodes = append(nodes, node)", "_ = node"}},
+		test:  "TestASharedFailureCausesNoTrials", says: `moves`,
+	},
+	{
+		rule: "Healthy resources are left alone.", broken: "the load of trials is evened out",
+		edits: []edit{{"tolerance.go", "lent := max(p.lent, -p.load)", "lent := int64(0)"}},
+		test:  "TestTrialsDisplaceNoHealthyResource", says: `healthy resources were moved`,
+	},
+}

@@ -1,0 +1,101 @@
+package page
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/test/recorder"
+)
+
+// newOutage returns an etcd that the test may stop, with two resources in it, and a fleet without nodes.
+func newOutage(t *testing.T) (*etcdtest.Server, *fleet.Fleet) {
+	t.Helper()
+	long.Only(t)
+	t.Parallel()
+	program, err := fleet.Build(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	feed, err := recorder.Start("127.0.0.1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(feed.Close)
+	etcd := etcdtest.Start(t)
+	nodes, err := fleet.New(fleet.Config{
+		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcd.Endpoints()), Prefix: "/drm/", Flags: []string{"--wait-for-etcd=forever", "--ttl=20s"},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(nodes.Close)
+	for _, id := range []string{"one", "two"} {
+		if err := nodes.Put(t.Context(), "resources/websocket/"+id, `{"url":"`+feed.URL(id)+`"}`); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return etcd, nodes
+}
+
+// saysNothingIsKnown waits for the headline of an outage, and checks that nothing beside it claims otherwise.
+func (b *tab) saysNothingIsKnown() {
+	b.t.Helper()
+	b.until(`/^No contact with etcd since .*everything has stopped/.test(document.querySelector('h1').innerText)`)
+	b.says("etcdctl endpoint health")
+	b.until(`document.querySelector('#pause').innerText == 'no etcd' && !/are held|is held|runs \d/.test(document.body.innerText)`)
+	b.usable()
+}
+
+func TestEtcdStopsWhileThePageIsOpen(t *testing.T) {
+	etcd, nodes := newOutage(t)
+	a, err := nodes.Start(t.Context(), "a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := open(t, "http://"+a.Address+"/", 1200, 900, "light")
+	b.says("All 2 are held")
+	b.says("when the history begins")
+
+	etcd.Stop()
+	b.saysNothingIsKnown()
+	b.picture("outage")
+	second := open(t, "http://"+a.Address+"/#/list", 1200, 900, "dark")
+	second.saysNothingIsKnown()
+	second.says("websocket/one")
+	second.picture("outage-list")
+
+	etcd.Start(t)
+	b.says("All 2 are held")
+	b.until(`/etcd was out of reach for .*2 resources stopped, each held by nobody for \d+ (s|min)/.test(document.body.innerText)`)
+	b.picture("after-outage")
+}
+
+func TestThePageOfANodeThatStartsWithoutEtcd(t *testing.T) {
+	etcd, nodes := newOutage(t)
+	etcd.Stop()
+	address := ports.Take(t, "127.0.0.1")
+	if _, err := nodes.Launch("a", "--listen="+address); err != nil {
+		t.Fatal(err)
+	}
+	for began := time.Now(); !isAlive(address); {
+		if time.Since(began) > patience || times.Pause(t.Context(), 50*time.Millisecond) != nil {
+			t.Fatal("/livez doesn't answer without etcd")
+		}
+	}
+	b := open(t, "http://"+address+"/", 1200, 900, "light")
+	b.saysNothingIsKnown()
+	b.picture("start-without-etcd")
+	etcd.Start(t)
+	b.says("All 2 are held")
+}
+
+func isAlive(address string) bool {
+	answer, err := http.Get("http://" + address + "/livez")
+	return err == nil && answer.Body.Close() == nil && answer.StatusCode == http.StatusOK
+}
