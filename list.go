@@ -176,7 +176,8 @@ func (n *Node) clusterInfo(ctx context.Context) (cluster.ClusterInfo, error) {
 	return info, err
 }
 
-// ask calls f with the loop. A node that waits for etcd at its start knows of nothing, and its answers are marked as stale.
+// ask calls f with the loop. A node that waits for etcd at its start knows of nothing, and its answers are marked as
+// stale.
 func (n *Node) ask(f func(*cluster.Loop) error) error {
 	if loop := n.loop.Load(); loop != nil {
 		return f(loop)

@@ -113,8 +113,8 @@ func (l *Loop) publishFailures(now Instant) {
 	})
 }
 
-// sharingNodes returns the other nodes that have the same failure as a hold. If that is not known yet, it asks the store
-// and returns false.
+// sharingNodes returns the other nodes that have the same failure as a hold. If that is not known yet, it asks the
+// store and returns false.
 func (l *Loop) sharingNodes(h *hold, now Instant) (nodes []string, known bool) {
 	f, s := &l.failures, h.trouble.signature
 	settled := f.own[s].first.Add(failureSettles)

@@ -6,11 +6,16 @@ import (
 	"time"
 )
 
-// staleAfter is how old a view may be before it is reported as stale. An election of etcd takes less.
-const staleAfter = 4 * time.Second
+const (
+	// leastStale is how old a view is at least when it is reported as stale. Under a TTL above the default, that is half
+	// of the TTL: until then the node renews its leases, and an election of etcd takes less.
+	leastStale = 4 * time.Second
+	// pausedAfter is how long the loop must not have turned for its process to count as paused.
+	pausedAfter = 2 * time.Second
+)
 
-// Stale reports that a node's view of the cluster is out of date, because the store doesn't answer it. Whatever the node
-// says about other nodes and their resources is the state at Since.
+// Stale reports that a node's view of the cluster is out of date, because the store doesn't answer it. Whatever the
+// node says about other nodes and their resources is the state at Since.
 type Stale struct {
 	Node    string    `json:"node"`
 	Since   time.Time `json:"since"`   // when the store last answered, or the node started
@@ -47,7 +52,7 @@ type freshness struct {
 
 // updateStale brings l.stale up to date, and reports whether it has changed.
 func (l *Loop) updateStale(now Instant) (changed bool) {
-	if now.Sub(l.turnedAt) > staleAfter/2 {
+	if now.Sub(l.turnedAt) > pausedAfter {
 		l.wokeAt = now
 	}
 	l.turnedAt = now
@@ -57,7 +62,7 @@ func (l *Loop) updateStale(now Instant) (changed bool) {
 		contact = now // the first call sets Since
 	case l.fencedAt != 0:
 		contact = min(contact, l.fencedAt)
-	case now.Sub(contact) <= staleAfter:
+	case now.Sub(contact) <= max(leastStale, l.term.timing.usefulFor):
 		l.stale = nil
 		if l.reportedStale {
 			l.reportedStale = false

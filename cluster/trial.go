@@ -77,8 +77,8 @@ func (t *trials) counts(now Instant) (well, failed int) {
 }
 
 // tryElsewhere has a hold moved that goes wrong here again and again, if there is a node where it has not been tried
-// and that doesn't have the same failure. That it has been tried here must be written down first, for the next holder to know. What can't run here at all is no
-// matter of trying: it goes at once, however much of it there is.
+// and that doesn't have the same failure. That it has been tried here must be written down first, for the next holder
+// to know. What can't run here at all is no matter of trying: it goes at once, however much of it there is.
 func (l *Loop) tryElsewhere(h *hold, now Instant) {
 	t, n := &l.trials, h.note.shown
 	if n == nil || !slices.Contains(n.Tried, l.cfg.Self.ID) {
@@ -184,8 +184,8 @@ func (l *Loop) endTrial(t *trial, rec Record) {
 
 // A node on which everything fails is told apart from resources that fail everywhere by trials: only what runs
 // elsewhere speaks against the node. Such a node asks for less of the load by lowering the weight under its own key, so
-// that balancing takes its failing resources from it. It never asks for nothing: by what it keeps, it notices that all is
-// well again.
+// that balancing takes its failing resources from it. It never asks for nothing: by what it keeps, it notices that all
+// is well again.
 const (
 	// ailSteps is how often a node lowers its weight at most, each time to a quarter.
 	ailSteps = 3

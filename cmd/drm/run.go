@@ -81,8 +81,8 @@ func runSupervisor(p process, s *settings) error {
 	return nil
 }
 
-// awaitEtcd asks etcd, before the node joins, whether a node can work with it. While nobody answers it asks again, for as
-// long as patience lasts. With endless patience it also waits for an operator to fix whatever else is wrong.
+// awaitEtcd asks etcd, before the node joins, whether a node can work with it. While nobody answers it asks again, for
+// as long as patience lasts. With endless patience it also waits for an operator to fix whatever else is wrong.
 func awaitEtcd(ctx context.Context, store *lease.Store, cfg lease.Config, log *slog.Logger, patience waitLimit) error {
 	for began := time.Now(); ; {
 		warnings, err := store.Check(ctx)

@@ -11,8 +11,13 @@ import (
 // staleHeader is on every answer of a node whose view is stale. Its value is when etcd last answered.
 const staleHeader = "Drm-Stale-Since"
 
-// stale returns why the node's view is out of date, nil if it is fresh.
-func (s *server) stale() *cluster.Stale { return s.Cluster.Stats().Stale }
+// stale returns why the node's view is out of date, nil if it is fresh. A server without Stats has no view.
+func (s *server) stale() *cluster.Stale {
+	if s.Cluster.Stats == nil {
+		return nil
+	}
+	return s.Cluster.Stats().Stale
+}
 
 // markStale adds staleHeader to the answers of next.
 func (s *server) markStale(next http.Handler) http.Handler {

@@ -73,8 +73,8 @@ func TestCampaign(t *testing.T) {
 	campaignWith(t, s, clock).verdict()
 }
 
-// Ordinary events close no connection. The default TTL leaves a fifth of a second to spare, which a busy machine uses up,
-// so it is doubled unless -campaign.exact is given. An election may take a second round by chance.
+// Ordinary events close no connection. The default TTL leaves a fifth of a second to spare, which a busy machine uses
+// up, so it is doubled unless -campaign.exact is given. An election may take a second round by chance.
 func TestOrdinaryEvents(t *testing.T) {
 	long.Only(t)
 	program, err := fleet.Build(t.TempDir())
