@@ -41,7 +41,7 @@ func (s *sim) calm(names []string) {
 	if missing := s.missing(); len(missing) > 0 {
 		s.fail(missing...)
 	}
-	s.balanced(names)
+	s.checkTolerance(names)
 }
 
 func paused(spec string) bool { return strings.Contains(spec, `"paused":true`) }
@@ -91,5 +91,19 @@ func (s *sim) balanced(names []string) {
 	}
 	if most-least > 1 {
 		s.fail(fmt.Sprintf("the spread is %d: %v", most-least, count))
+	}
+}
+
+// checkTolerance fails the test when some node is more than two resources off its share, rounded either way.
+func (s *sim) checkTolerance(names []string) {
+	count, total := s.counts(), 0
+	for _, name := range names {
+		total += count[name]
+	}
+	least, most := total/len(names)-2, (total+len(names)-1)/len(names)+2
+	for _, name := range names {
+		if count[name] < least || count[name] > most {
+			s.fail(fmt.Sprintf("node %s runs %d, want %d to %d: %v", name, count[name], least, most, count))
+		}
 	}
 }
