@@ -28,7 +28,10 @@ func (n *Node) Run(ctx context.Context) error {
 	n.parts.Metrics.Know(slices.Collect(maps.Keys(n.handlers)), nil)
 	n.parts.Metrics.Collect(n.stats)
 	if n.host.AwaitEtcd != nil {
-		if err := n.host.AwaitEtcd(ctx); err != nil {
+		switch err := n.host.AwaitEtcd(ctx); {
+		case ctx.Err() != nil:
+			return nil // the node holds nothing, so it has left in order
+		case err != nil:
 			return err
 		}
 	}

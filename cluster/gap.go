@@ -163,11 +163,11 @@ func (h *hold) stopTimes(now Instant) (stopped, complete *time.Time) {
 	return new(time.Now().Add(-h.gap.length(now))), h.complete
 }
 
-// usedPath is a key that exists once any node has run a resource. Without it, a node that starts after all others have
+// UsedPath is a key that exists once any node has run a resource. Without it, a node that starts after all others have
 // stopped could not tell its resources from those of a new cluster, which have no gap.
-const usedPath = "used"
+const UsedPath = "used"
 
-// use is what a term knows of usedPath.
+// use is what a term knows of UsedPath.
 type use struct {
 	listedAt      int64 // the revision of the term's first listing
 	beforeListing bool  // the key was written before it
@@ -180,7 +180,7 @@ func (u *use) onRead(key Record) {
 	u.beforeListing = u.recorded && key.Rev <= u.listedAt
 }
 
-// recordUse creates usedPath once this node has claimed its first resources. It waits until no bid is left, so that the
+// recordUse creates UsedPath once this node has claimed its first resources. It waits until no bid is left, so that the
 // nodes of a new cluster, which start together, report no gap for what they claim first.
 func (l *Loop) recordUse(now Instant) {
 	if l.use.recorded || len(l.holds) == 0 || len(l.asking) > 0 || l.view.peer(l.cfg.Self.ID).wanted.n > 0 || now < l.askPause {
@@ -188,7 +188,7 @@ func (l *Loop) recordUse(now Instant) {
 	}
 	l.use.recorded = true
 	l.post(request{
-		op: Op{If: []Guard{{usedPath, 0}}, Path: usedPath, Value: []byte("{}")},
+		op: Op{If: []Guard{{UsedPath, 0}}, Path: UsedPath, Value: []byte("{}")},
 		then: func(_ Result, _ Answer, err error) {
 			if err != nil {
 				l.use.recorded = false

@@ -446,7 +446,7 @@ func (l *Loop) createKey(intake *lease, err error) {
 	self.Kinds = slices.Sorted(maps.Keys(l.cfg.Runners))
 	path := NodePath(self.ID)
 	l.post(request{
-		op: Op{If: []Guard{{path, l.view.over.keys[self.ID]}}, Path: path, Value: nodeText(self), Lease: l.term.id.Lease(0), Read: []string{usedPath}},
+		op: Op{If: []Guard{{path, l.view.over.keys[self.ID]}}, Path: path, Value: nodeText(self), Lease: l.term.id.Lease(0), Read: []string{UsedPath}},
 		then: func(res Result, _ Answer, err error) {
 			l.registering = false
 			if err != nil || !res.Done {

@@ -87,6 +87,9 @@ func (s *Scratch) Resources(ctx context.Context, n int) error {
 			path := s.Prefix + cluster.ResourcePath(cluster.Key{Kind: Kind, ID: fmt.Sprintf("r%d", i)})
 			ops = append(ops, clientv3.OpPut(path, "{}", clientv3.WithLease(leases[i/s.perLease()])))
 		}
+		if from == 0 { // or a node would create this key, without a lease
+			ops = append(ops, clientv3.OpPut(s.Prefix+cluster.UsedPath, "{}", clientv3.WithLease(leases[0])))
+		}
 		if _, err := s.Client.Txn(ctx).Then(ops...).Commit(); err != nil {
 			return fmt.Errorf("put resources: %w", err)
 		}

@@ -38,9 +38,17 @@ func reaching(endpoint string) []string {
 	return []string{"ETCDCTL_ENDPOINTS=" + endpoint, "ETCDCTL_COMMAND_TIMEOUT=1m"}
 }
 
-// call runs a command line inside the test.
+// call runs a command line inside the test. "drm run" gets a process, because it starts its own program as the worker.
 func call(env []string, args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
+	if len(args) > 0 && args[0] == "run" {
+		cmd := command(env, args...)
+		cmd.Stdout, cmd.Stderr = &out, &errs
+		if err := cmd.Run(); cmd.ProcessState == nil {
+			return -1, "", err.Error()
+		}
+		return cmd.ProcessState.ExitCode(), out.String(), errs.String()
+	}
 	code = run(process{env: env, stdout: &out, stderr: &errs, signals: make(chan os.Signal)}, args)
 	return code, out.String(), errs.String()
 }
