@@ -277,7 +277,7 @@ func (k *Locker) endAttempt(t *lockTerm, l *lease) {
 func (k *Locker) endTerm(t *lockTerm) {
 	close(t.renewal)
 	t.cancel(errTermOver)
-	_ = t.end(t.ctx) // it has nothing to revoke
+	t.stop()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.spareGuards = append(k.spareGuards, t.cfg.Guard)

@@ -462,11 +462,12 @@ func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	l.keepLosses(end.heard, l.cfg.Clock())
 	outcomes := l.unrecordedOutcomes(l.cfg.Clock())
 	l.await(func() {
+		l.term.stop()
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
 		err = commitOutcomes(ctx, l.cfg.Store, outcomes)
 		l.noteEnd(ctx, l.term.id, end)
-		err = errors.Join(err, l.term.end(ctx))
+		err = errors.Join(err, l.term.revokeLeases(ctx))
 	})
 	l.tell(Event{Type: TermEnded, Term: l.term.id, Reason: l.over.reason, Err: errors.Join(l.over.err, err)})
 	l.registered, l.planned = false, false

@@ -182,17 +182,23 @@ func (t *term) remaining(now Instant) time.Duration {
 	return least
 }
 
-// end revokes the leases, node lease first, and joins the term's goroutines. No runner may be left. What can't be
-// revoked in the time given expires by itself.
-func (t *term) end(ctx context.Context) error {
+// stop joins the term's goroutines and ends the trust in its leases. No runner may be left. It must come before any
+// further request to the store: until then, the supervisor kills the process at the last deadline.
+func (t *term) stop() {
 	close(t.over)
 	t.group.Wait()
+	for _, l := range t.all() {
+		l.lose(errTermOver)
+	}
+	t.tellSupervisor() // should this process end now, its supervisor does the rest
+}
+
+// revokeLeases revokes the leases of a stopped term. What can't be revoked in the time given expires by itself.
+func (t *term) revokeLeases(ctx context.Context) error {
 	ids := make([]LeaseID, len(t.all()))
 	for i, l := range t.all() {
 		ids[i] = l.id
-		l.lose(errTermOver)
 	}
-	t.tellSupervisor() // nothing can overrun any more, and should this process end now, its supervisor does the rest
 	err := RevokeTerm(ctx, t.cfg.Store, ids)
 	if t.revoked = err == nil; t.revoked {
 		t.tellSupervisor() // who would ask the store for them again, which complains of that in its log

@@ -217,6 +217,42 @@ func TestALeaseGrantedTooLateIsOfNoUse(t *testing.T) {
 	})
 }
 
+// A fenced node writes to a store that may not answer. Its supervisor must know before that nothing runs any more, or it
+// would kill the process at the deadline.
+func TestAFencedNodeIsNotKilled(t *testing.T) {
+	for name, fault := range map[string]func(*rigNode){
+		"cut off": func(n *rigNode) { n.Cut(true) },
+		"cut off after its renewals have ended": func(n *rigNode) {
+			n.Adjust(func(net *clustertest.Network) { net.StallWatch = true })
+			time.Sleep(5 * time.Second)
+			n.Cut(true)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 2)
+				var deadline atomic.Int64
+				n := r.start("a", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) {
+					cfg.Guard = func(g cluster.Guarded) { deadline.Store(int64(g.Deadline)) }
+				})
+				time.Sleep(10 * time.Second)
+				fault(n)
+				for range 200 {
+					time.Sleep(100 * time.Millisecond)
+					if at := cluster.Instant(deadline.Load()); at != 0 && n.Clock() > at {
+						t.Errorf("the supervisor's deadline has passed while %d resources run", r.running("a"))
+						break
+					}
+				}
+				if r.running("a") != 0 {
+					t.Error("the node was not fenced")
+				}
+				r.end(n)
+			})
+		})
+	}
+}
+
 // lateGrants is a store that is late to say that it has granted a lease, but for the shortest, of which its election
 // timeout is told.
 type lateGrants struct {

@@ -88,6 +88,11 @@ var outageMutants = []mutant{
 		test:  "TestAnUnknownGapIsNoShortOne", says: `the last entry`, in: "internal/history",
 	},
 	{
+		rule: "A fenced node resumes by itself.", broken: "its supervisor is told only after the store has answered",
+		edits: []edit{{"loop.go", "\t\tl.term.stop()\n", "\t\tdefer l.term.stop()\n"}},
+		test:  "TestAFencedNodeIsNotKilled", says: `deadline has passed`,
+	},
+	{
 		rule: "Ordinary events close nothing.", broken: "the TTL ignores how long an election takes",
 		edits: []edit{{"trust.go", "trust = 2*election + aroundElection", "trust = leastTrust"}},
 		test:  "TestTrustOutlastsALongElection", says: `was run`,
