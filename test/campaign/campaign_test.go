@@ -23,7 +23,7 @@ var (
 	lasts   = flag.Duration("campaign", 0, "deal hands for this long, instead of a few faults, or with LONG_TESTS=1 every one once")
 	lose    = flag.Int("campaign.losses", 0, "lose machines in every way, among elections of etcd, until it were so many")
 	broken  = flag.Bool("campaign.broken", false, "build drm with one rule broken at a time, and require that a check notices")
-	exact   = flag.Bool("campaign.exact", false, "make the ordinary events at the default TTL, without a second attempt; it needs an idle machine")
+	events  = flag.String("campaign.ordinary", "", "make the ordinary events: exact, one by one at the default TTL; or quick, side by side at twice that")
 	rewrite = flag.Bool("campaign.write", false, "write docs/internals/faults.md")
 	seed    = flag.Uint64("campaign.seed", 0, "decides the schedule; 0: always the same for the short form, so that it fails only by a change, and a random one otherwise")
 )
@@ -73,25 +73,31 @@ func TestCampaign(t *testing.T) {
 	campaignWith(t, s, clock).verdict()
 }
 
-// Ordinary events close no connection. The default TTL leaves a fifth of a second to spare, which a busy machine uses
-// up, so it is doubled unless -campaign.exact is given. An election may take a second round by chance.
+// Ordinary events close no connection. An overloaded machine fences nodes by itself, so no other test may run meanwhile.
+// The default TTL leaves a fifth of a second to spare, so the quick form doubles it. That form also makes a second
+// attempt, because an election may take a second round by chance.
 func TestOrdinaryEvents(t *testing.T) {
-	long.Only(t)
+	exact := *events == "exact"
+	if *events == "" {
+		t.Skip("needs the machine to itself: -run Ordinary -args -campaign.ordinary quick")
+	} else if !exact && *events != "quick" {
+		t.Fatalf("-campaign.ordinary is %q, want exact or quick", *events)
+	}
 	program, err := fleet.Build(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 	ttl := 16 * time.Second
-	if *exact {
+	if exact {
 		ttl = 8 * time.Second
 	}
 	for _, event := range ordinaryEvents() {
 		t.Run(event.name, func(t *testing.T) {
-			if !*exact {
+			if !exact {
 				t.Parallel()
 			}
 			err := playOrdinary(t, program, event, ttl)
-			if err != nil && !*exact {
+			if err != nil && !exact {
 				t.Logf("first attempt: %v", err)
 				err = playOrdinary(t, program, event, ttl)
 			}

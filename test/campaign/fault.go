@@ -89,8 +89,9 @@ notice.
 
 ## Ordinary events
 
-Each of these is made on a cluster of its own, and must close no connection. With ` + "`-run Ordinary -args -campaign.exact`" + `
-the TTL is the default of 8 s. Otherwise it is 16 s, for a busy machine.
+Each of these is made on a cluster of its own, and must close no connection. They need the machine to themselves.
+` + "`-run Ordinary -args -campaign.ordinary exact`" + ` makes one after the other at the default TTL of 8 s. CI uses ` + "`quick`" + `,
+which makes them side by side at 16 s.
 
 | event | what is done |
 | --- | --- |
