@@ -209,11 +209,11 @@ func TestAProgramOfTheLibrary(t *testing.T) {
 			t.Logf("kill -9: taken over after %v", c.taken())
 			delete(pids, pid)
 			if args == nil {
-				// Its lease ended 8 s after it was last renewed, and until then it might have run.
+				c.pause(victim())
+				// Its lease ended 8 s after it was last renewed. The first gap is unknown: the others had only just started.
 				if gap := c.gap(); gap < 7*time.Second {
 					t.Errorf("the next holder tells of %v without one", gap)
 				}
-				c.pause(victim())
 			}
 			c.inOrder(saves)
 		})
