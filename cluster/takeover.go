@@ -108,12 +108,14 @@ var endReasons = map[string]string{
 
 // noteEnd writes into this node's key why and when a term ended, before its leases are revoked. The revocation alone
 // would look like a crash at this moment. A failure only makes the gaps of the next holders less exact.
+//
+// The note frees no claim. Bids that rewrite a claim would fail when the revocation deletes it.
 func (l *Loop) noteEnd(ctx context.Context, term TermID, end ownEnd) {
 	if end.reason == "" {
 		return
 	}
 	silent := Duration(l.cfg.Clock().Sub(end.heard).Round(time.Millisecond))
-	_, _ = sayOver(ctx, l.cfg.Store, l.cfg.Self.ID, term, Over{Leases: []Span{{0, maxLeases}}, Silent: silent, Reason: end.reason})
+	_, _ = sayOver(ctx, l.cfg.Store, l.cfg.Self.ID, term, Over{Leases: []Span{}, Silent: silent, Reason: end.reason})
 }
 
 // sayOver writes into a node's key what is over of its term. It returns false when the key isn't there, is another
