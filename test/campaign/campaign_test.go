@@ -20,7 +20,8 @@ import (
 )
 
 var (
-	lasts   = flag.Duration("campaign", 0, "deal hands for this long, instead of a few faults, or with LONG_TESTS=1 every one once")
+	lasts   = flag.Duration("campaign", 0, "deal hands for this long, instead of a few faults")
+	whole   = flag.Bool("campaign.deck", false, "make every fault once; it needs the machine to itself")
 	lose    = flag.Int("campaign.losses", 0, "lose machines in every way, among elections of etcd, until it were so many")
 	broken  = flag.Bool("campaign.broken", false, "build drm with one rule broken at a time, and require that a check notices")
 	events  = flag.String("campaign.ordinary", "", "make the ordinary events: exact, one by one at the default TTL; or quick, side by side at twice that")
@@ -54,7 +55,7 @@ func TestCampaign(t *testing.T) {
 		s.only = slices.Concat(losses, losses, losses, []string{"etcd leader killed", "etcd leader frozen"})
 	}
 	switch {
-	case s.seed == 0 && s.lasts == 0 && s.losses == 0 && !long.Wanted():
+	case s.seed == 0 && s.lasts == 0 && s.losses == 0 && !*whole:
 		campaignWith(t, oneHand, nil).verdict()
 		return
 	case s.lasts == 0 && s.losses == 0:

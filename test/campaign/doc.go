@@ -27,8 +27,9 @@
 //
 // Ordinary events of etcd (ordinary.go) are made one at a time, and judged more strictly: nothing may be closed.
 //
-// "go test" plays a single hand, and with LONG_TESTS=1 the whole deck once. By hand:
+// "go test" plays a single hand. More needs the machine to itself: slow disks stall other writers on their file system.
 //
+//	go test ./test/campaign -v -args -campaign.deck                         every fault once, as CI does
 //	go test ./test/campaign -v -timeout 0 -args -campaign 30m               for half an hour, with a seed that it prints
 //	go test ./test/campaign -v -timeout 0 -args -campaign 30m -campaign.seed 7   the same schedule again
 //	go test ./test/campaign -v -timeout 0 -args -campaign.broken            one fault in each build: must be noticed

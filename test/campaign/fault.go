@@ -68,9 +68,9 @@ func page() string {
 	var text strings.Builder
 	text.WriteString(`# What is survived
 
-` + "`LONG_TESTS=1 go test ./test/campaign`" + ` makes each fault once, several at a time, on three etcd members and five
-nodes. From outside it judges that no resource or lock is ever held twice, that epochs only grow, and that healthy nodes
-hold everything again in time. The times are for a TTL of ` + ttl.String() + `, with ` + slack.String() + ` of slack for a busy machine.
+` + "`go test ./test/campaign -args -campaign.deck`" + ` makes each fault once, several at a time, on three etcd members and
+five nodes. From outside it judges that no resource or lock is ever held twice, that epochs only grow, and that healthy
+nodes hold everything again in time. The times are for a TTL of ` + ttl.String() + `, with ` + slack.String() + ` of slack for a busy machine.
 
 | fault | what is done | all held again within |
 | --- | --- | --- |
