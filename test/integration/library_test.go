@@ -210,8 +210,8 @@ func TestAProgramOfTheLibrary(t *testing.T) {
 			delete(pids, pid)
 			if args == nil {
 				c.pause(victim())
-				// Its lease ended 8 s after it was last renewed. The first gap is unknown: the others had only just started.
-				if gap := c.gap(); gap < 7*time.Second {
+				// Others wait for its trust to end, 4.9 s after its last renewal. The first gap is unknown: they had just started.
+				if gap := c.gap(); gap < 4*time.Second {
 					t.Errorf("the next holder tells of %v without one", gap)
 				}
 			}

@@ -39,7 +39,8 @@ func (w *world) received(r *receiver, what string, ok func() bool) {
 		select {
 		case <-changed:
 		case <-late:
-			w.t.Fatalf("%s: not within the time; there are %v", what, r.posts)
+			r.note(func() { what += fmt.Sprintf(": not within the time; there are %v", r.posts) })
+			w.t.Fatal(what)
 		}
 	}
 }

@@ -6,7 +6,7 @@ var startMutants = []mutant{
 		rule: "Start only on a lease of this term.", broken: "claims of an earlier term of the node are its own",
 		edits: []edit{
 			{"hold.go", "l.ownClaim(s) && l.term.index[s.lease] != nil", "l.ownClaim(s)"},
-			{"hold.go", "s.lease != 0 && s.lease.Term() == l.term.id", "s.lease != 0 && (s.lease.Term() == l.term.id || l.past[s.lease.Term()])"},
+			{"hold.go", "s.lease != 0 && s.lease.Term() == l.term.id", "s.lease != 0 && (s.lease.Term() == l.term.id || l.past[s.lease.Term()] != ownEnd{})"},
 			{"hold.go", "if h.lease = l.term.index[h.slot.lease]; h.lease == nil {", "if h.lease = l.term.index[h.slot.lease]; h.lease == nil {\n\t\t\th.lease = l.term.all()[0]\n\t\t}\n\t\tif h.lease == nil {"},
 		},
 		test: "TestAnEarlierTermsClaimsAreNotRun", says: `ran on an earlier term's claim|though its claim in the store|with only .* left`,
