@@ -3,6 +3,7 @@ package logs
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -130,6 +131,6 @@ func eventAttrs(e cluster.Event) []slog.Attr {
 	add(e.Count != 0, slog.Int("count", e.Count))
 	add(e.Drift != 0, slog.Int("drift", e.Drift))
 	add(e.Gap > 0, slog.Duration("gap", e.Gap))
-	add(e.Err != nil, slog.Any("err", e.Err))
+	add(e.Err != nil, slog.Any("err", errors.Join(e.Err))) // Join hides a MarshalJSON, so that err is always text
 	return attrs
 }

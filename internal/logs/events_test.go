@@ -42,6 +42,17 @@ func TestEventLog(t *testing.T) {
 	}
 }
 
+// Log stores refuse a field that is a string in one line and an object in another.
+func TestErrIsAStringInJSON(t *testing.T) {
+	var out bytes.Buffer
+	events := NewEvents(slog.New(New(&out, "json", slog.LevelInfo)))
+	events.Observe(cluster.Event{Type: cluster.ViewStale, Err: &cluster.Stale{Node: "a"}})
+	events.Close()
+	if want := `"err":"node a has had no contact with etcd`; !strings.Contains(out.String(), want) {
+		t.Errorf("no %s in %s", want, &out)
+	}
+}
+
 func TestEventLogSaysManyInOneLine(t *testing.T) {
 	var out bytes.Buffer
 	events := NewEvents(slog.New(New(&out, "text", slog.LevelInfo)))
