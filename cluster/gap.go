@@ -13,7 +13,7 @@ import (
 //   - the holder's key itself, which proves a renewal within the last TTL (noteLivePeers);
 //   - what this node knew in its previous term (inheritLosses).
 //
-// Without any of them the beginning is unknown, and the next runner is told so.
+// Without any of them, the next runner gets a gap without a start time.
 
 // gap is the time since a hold last had a runner. The zero gap: there is none, or the resource is new.
 type gap struct {
@@ -119,7 +119,7 @@ func (l *Loop) keepLosses(heard, now Instant) {
 		me.heard = heard
 	}
 	for _, h := range l.holds {
-		if (h.complete != nil || h.gap != gap{}) && l.ownClaim(h.slot) {
+		if h.hasOpenGap() && l.ownClaim(h.slot) {
 			h.slot.lost = &loss{l.cfg.Self.ID, min(heard, instantOf(h.lastRun(now), now))}
 		}
 	}
@@ -136,6 +136,9 @@ func (l *Loop) gapOf(s *slot) gap {
 	}
 	return gap{}
 }
+
+// hasOpenGap reports whether a hold's messages are missing since before its runner stopped, or it had no runner yet.
+func (h *hold) hasOpenGap() bool { return h.complete != nil || h.gap != gap{} }
 
 // lastRun returns when the previous run ended, or until when it was complete; the zero time if that is unknown.
 func (h *hold) lastRun(now Instant) time.Time {

@@ -472,7 +472,7 @@ func (l *Loop) rewrite(h *hold) {
 // have to wait.
 func (l *Loop) release(h *hold, why error) {
 	value := ClaimValue{Node: l.cfg.Self.ID, Released: true}
-	if h.complete != nil || h.gap != (gap{}) {
+	if h.hasOpenGap() {
 		value.Complete = new(h.lastRun(l.cfg.Clock()))
 	}
 	l.spendEpoch(h, Op{Value: claimText(value), Lease: h.lease.id}, func(rev int64) {

@@ -117,7 +117,7 @@ func TestASmallImbalanceIsTolerated(t *testing.T) {
 	})
 }
 
-// The joining node's share is within the tolerance, and it gets it all the same.
+// A joining node gets its share even if that share is smaller than the tolerance.
 func TestAJoiningNodeGetsASmallShare(t *testing.T) {
 	playMoves(t, func(m *moveRig) {
 		m.join("d", func(_ *rigNode, c *cluster.Config) { c.Self.Weight = 22 })
