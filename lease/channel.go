@@ -126,7 +126,7 @@ func (c *channel) release(conn *connection) {
 func (c *channel) Invoke(ctx context.Context, method string, request, reply any, options ...grpc.CallOption) error {
 	conn := c.acquire()
 	defer c.release(conn)
-	defer time.AfterFunc(lateAfter, c.check).Stop()
+	defer c.checkWhileWaiting()()
 	err := conn.Invoke(ctx, method, request, reply, options...)
 	if codeOf(err) == codes.Unavailable {
 		c.check()
@@ -156,12 +156,30 @@ func (c *channel) connected(ctx context.Context) bool {
 		case connectivity.Idle:
 			conn.Connect()
 		}
-		late := time.AfterFunc(lateAfter, c.check)
+		stop := c.checkWhileWaiting()
 		changed := conn.WaitForStateChange(ctx, state) // a connection that is replaced is closed, which is a change
-		late.Stop()
+		stop()
 		if !changed || c.ctx.Err() != nil {
 			return false
 		}
+	}
+}
+
+// checkWhileWaiting checks the connection every lateAfter until stop is called. One check is not enough: the connection
+// may fall silent after it has passed, and a check is skipped while another is under way.
+func (c *channel) checkWhileWaiting() (stop func()) {
+	var stopped atomic.Bool
+	var repeat func()
+	repeat = func() {
+		if !stopped.Load() {
+			c.check()
+			time.AfterFunc(lateAfter, repeat)
+		}
+	}
+	first := time.AfterFunc(lateAfter, repeat)
+	return func() {
+		stopped.Store(true)
+		first.Stop()
 	}
 }
 

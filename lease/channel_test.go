@@ -6,9 +6,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -83,4 +87,52 @@ func TestAReplacedConnectionFinishesItsCalls(t *testing.T) {
 	case <-timeout(t).Done():
 		t.Error("the old connection stays open")
 	}
+}
+
+// slowServer answers pings at once, and other calls never.
+type slowServer struct {
+	healthpb.UnimplementedHealthServer
+	pings atomic.Int32
+}
+
+func (s *slowServer) Check(ctx context.Context, r *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
+	if r.Service != "" {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	s.pings.Add(1)
+	return &healthpb.HealthCheckResponse{}, nil
+}
+
+// A connection that has passed one check can fall silent while the same call still waits.
+func TestAWaitingCallIsCheckedRepeatedly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		listener, server, slow := bufconn.Listen(1<<16), grpc.NewServer(), &slowServer{}
+		healthpb.RegisterHealthServer(server, slow)
+		go func() { _ = server.Serve(listener) }() // Stop ends it
+		defer server.Stop()
+		c, err := newChannel(func() (*grpc.ClientConn, error) {
+			return grpc.NewClient("passthrough:///slow", grpc.WithTransportCredentials(insecure.NewCredentials()),
+				grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
+		}, redialOthers, func() {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.close()
+
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		if _, err := healthpb.NewHealthClient(c).Check(ctx, &healthpb.HealthCheckRequest{Service: "slow"}); err == nil {
+			t.Fatal("the call was answered")
+		}
+		synctest.Wait()
+		pings := slow.pings.Load()
+		if pings < 9 || pings > 20 {
+			t.Errorf("%d pings while a call waited for 3 s; want 9 to 20", pings)
+		}
+		time.Sleep(time.Minute)
+		if n := slow.pings.Load() - pings; n > 0 {
+			t.Errorf("%d pings after the call had ended", n)
+		}
+	})
 }
