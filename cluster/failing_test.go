@@ -66,7 +66,7 @@ func (r *rig) troubles() map[string]cluster.Status {
 }
 
 // A node where everything fails gives most of what it holds to the others, which run it, says so under its key, and
-// asks for its share again once it is well.
+// asks for its share again once it is well. While it is empty, it is tested with two resources, which may not return.
 func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -74,6 +74,7 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 		a, sick := r.startFrail("a")
 		b, _ := r.startFrail("b")
 		c, _ := r.startFrail("c")
+		defer r.end(a, b, c)
 		time.Sleep(20 * time.Second)
 		if n := r.running("a"); n != 20 {
 			t.Fatalf("a runs %d before it is sick; want 20", n)
@@ -84,22 +85,23 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 			r.memory.Put(cluster.ResourcePath(rigKey(i)), `{"changed":true}`)
 		}
 		time.Sleep(10 * time.Minute)
-		said := r.said("a")
-		if said.Ailing == nil || said.Weight >= full || said.Ailing.Of != full {
-			t.Errorf("after ten minutes a says weight %d, %+v; want less than %d, and why", said.Weight, said.Ailing, full)
-		}
-		if n := r.running("b") + r.running("c"); n < 55 {
-			t.Errorf("b and c run %d of 60", n)
+		for at := 10 * time.Minute; at < 25*time.Minute; at += 5 * time.Second { // a is emptied and tested again
+			if said := r.said("a"); said.Ailing == nil || said.Weight >= full || said.Ailing.Of != full {
+				t.Fatalf("after %v a says weight %d, %+v; want less than %d, and why", at, said.Weight, said.Ailing, full)
+			}
+			if n := r.running("b") + r.running("c"); n < 55 {
+				t.Fatalf("after %v b and c run %d of 60", at, n)
+			}
+			time.Sleep(5 * time.Second)
 		}
 		if s := r.said("b"); s.Ailing != nil || s.Weight != full {
 			t.Errorf("b ails too: %+v", s.Ailing)
 		}
 		sick.sick.Store(false)
-		time.Sleep(20 * time.Minute)
-		if said := r.said("a"); said.Ailing != nil || said.Weight != full || r.running("a") < 10 { // not those tried elsewhere
-			t.Errorf("twenty minutes after it is well a says weight %d, %+v, and runs %d", said.Weight, said.Ailing, r.running("a"))
+		time.Sleep(10 * time.Minute)
+		if said := r.said("a"); said.Ailing != nil || said.Weight != full || r.running("a") < 18 {
+			t.Errorf("ten minutes after it is well a says weight %d, %+v, and runs %d", said.Weight, said.Ailing, r.running("a"))
 		}
-		r.end(a, b, c)
 	})
 }
 

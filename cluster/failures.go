@@ -70,12 +70,13 @@ type failures struct {
 // failureSpan is when a failure was first and last seen.
 type failureSpan struct{ first, last Instant }
 
-// noteFailure records the signature of a hold's failure, if it has one.
+// noteFailure records the signature of a hold's failure, if it has failed on this node. An error that came with the
+// resource from its last holder doesn't count.
 func (l *Loop) noteFailure(h *hold, now Instant) {
 	if h.trouble == &noTrouble {
 		return
 	}
-	if _, failing := h.failing(); !failing {
+	if attempts, failing := h.failing(); !failing || attempts < 1 {
 		return
 	}
 	t, f := h.trouble, &l.failures

@@ -522,7 +522,11 @@ func (v *view) changeNode(p *peer, n Node, rev int64, st foldContext) {
 		return
 	}
 	v.reconsider(p, st)
-	if was.Ailing != nil {
+	switch {
+	case was.Ailing == nil:
+	case p.held.n == 0 && n.Weight > was.Weight:
+		v.wantExact(st.now) // an empty node needs resources to show whether it has recovered
+	default:
 		v.calm.exactUntil = 0 // a node that recovers is given healthy resources only if it lacks many
 	}
 	if n.Leaving {

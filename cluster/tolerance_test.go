@@ -177,3 +177,24 @@ func TestTrialsDisplaceNoHealthyResource(t *testing.T) {
 		}
 	})
 }
+
+// A resource on trial waits out its backoff on the new node, with the error of the old one. That error is not the new
+// node's: if it were published, no other resource would be tried there.
+func TestAnInheritedFailureIsNotPublished(t *testing.T) {
+	playMoves(t, func(m *moveRig) {
+		m.failOn("a")
+		m.putAll(m.heldBy("a", 4), `{"url":"wss://down/"}`)
+		for range 180 {
+			time.Sleep(time.Second)
+			for _, node := range []string{"b", "c"} {
+				if record, _ := m.memory.Get("trials/" + node); len(record.Value) > 0 {
+					t.Errorf("%s, where nothing has failed, publishes %s", node, record.Value)
+					return
+				}
+			}
+		}
+		if n := m.running("b") + m.running("c"); n != 24 {
+			t.Errorf("b and c run %d; want their 20 and the 4 that failed on a", n)
+		}
+	})
+}

@@ -184,8 +184,8 @@ func (l *Loop) endTrial(t *trial, rec Record) {
 
 // A node on which everything fails is told apart from resources that fail everywhere by trials: only what runs
 // elsewhere speaks against the node. Such a node asks for less of the load by lowering the weight under its own key, so
-// that balancing takes its failing resources from it. It never asks for nothing: by what it keeps, it notices that all
-// is well again.
+// that balancing takes its failing resources from it. By what it keeps, it notices that all is well again. If it keeps
+// nothing, it starts again from the lowest weight, and goes up one step for each minute without failures.
 const (
 	// ailSteps is how often a node lowers its weight at most, each time to a quarter.
 	ailSteps = 3
@@ -237,6 +237,8 @@ func (l *Loop) updateWeight(ill int, now Instant) {
 	case v.stage > 0 && (v.healthy(all, now) || failed >= ailEvidence && failed >= well):
 		l.trials.verdicts = nil // to get worse again takes new evidence
 		l.setHealthStage(v.stage-1, v.reason, now)
+	case v.stage > 0 && v.stage < ailSteps && all == 0:
+		l.setHealthStage(ailSteps, v.reason, now) // so that the next step up risks few healthy resources
 	case v.stage == ailSteps || rank >= most || well < ailEvidence || well < 2*failed:
 	case v.stage > 0 && 2*ill >= max(all, 1), v.stage == 0 && 2*(ill+well) >= all+well:
 		l.setHealthStage(v.stage+1, fmt.Sprintf("%d of %d resources fail here, and %d of %d tried elsewhere run there", ill, all, well, well+failed), now)

@@ -113,6 +113,11 @@ var outageMutants = []mutant{
 		test:  "TestAReplacedConnectionFinishesItsCalls", says: `closing`, in: "lease",
 	},
 	{
+		rule: "Ordinary events close nothing.", broken: "a waiting call is checked only once",
+		edits: []edit{{"lease/channel.go", "\t\t\ttime.AfterFunc(lateAfter, repeat)\n", ""}},
+		test:  "TestAWaitingCallIsCheckedRepeatedly", says: `1 pings`, in: "lease",
+	},
+	{
 		rule: "Healthy resources are left alone.", broken: "every imbalance is evened out",
 		edits: []edit{{"tolerance.go", "case !withinTolerance(shares),", "case true,"}},
 		test:  "TestASmallImbalanceIsTolerated", says: `moves after three`,
@@ -136,5 +141,15 @@ var outageMutants = []mutant{
 		rule: "Healthy resources are left alone.", broken: "the load of trials is evened out",
 		edits: []edit{{"tolerance.go", "lent := max(p.lent, -p.load)", "lent := int64(0)"}},
 		test:  "TestTrialsDisplaceNoHealthyResource", says: `healthy resources were moved`,
+	},
+	{
+		rule: "What fails on one node only is tried elsewhere.", broken: "an inherited failure is published",
+		edits: []edit{{"failures.go", "!failing || attempts < 1", "!failing || attempts < 0"}},
+		test:  "TestAnInheritedFailureIsNotPublished", says: `where nothing has failed`,
+	},
+	{
+		rule: "Healthy resources are left alone.", broken: "an empty ailing node is not tested before it gets its share",
+		edits: []edit{{"fold.go", "case p.held.n == 0 && n.Weight > was.Weight:", "case false:"}},
+		test:  "TestANodeWhereEverythingFailsShrinks", says: `says weight 100`,
 	},
 }
