@@ -198,3 +198,25 @@ func TestAnInheritedFailureIsNotPublished(t *testing.T) {
 		}
 	})
 }
+
+// Each resource has a dead host of its own, so no two nodes share a failure. The trials fail, and blame no node.
+func TestFailedTrialsMakeNoNodeAil(t *testing.T) {
+	playMoves(t, func(m *moveRig) {
+		m.failOn("abc")
+		for _, key := range m.heldBy("a", 10) {
+			m.putAll([]cluster.Key{key}, fmt.Sprintf(`{"url":"wss://down-%s/"}`, key.ID))
+		}
+		for range 60 {
+			time.Sleep(5 * time.Second)
+			for _, n := range m.nodes {
+				if s := m.said(n.name); s.Ailing != nil {
+					t.Errorf("%s ails: %+v", n.name, s.Ailing)
+					return
+				}
+			}
+		}
+		if m.movesAfter(0) == 0 {
+			t.Error("there was no trial")
+		}
+	})
+}

@@ -102,7 +102,7 @@ var limboMutants = []mutant{
 	{
 		rule: "A node where everything fails asks for less.", broken: "any evidence will do",
 		edits: []edit{{"trial.go", "well < ailEvidence || well < 2*failed", "well+failed == 0"}},
-		test:  "TestWhatFailsEverywhereMakesNoNodeAil", says: `ails: `,
+		test:  "TestFailedTrialsMakeNoNodeAil", says: `ails: `,
 	},
 	{
 		rule: "Nothing is left of what was removed while nobody held it.", broken: "nobody cleans up",

@@ -124,7 +124,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "Healthy resources are left alone.", broken: "a join is tolerated",
-		edits: []edit{{"fold.go", "v.wantExact(st.now)", "_ = v"}},
+		edits: []edit{{"fold.go", "if p.accepts() && !accepted {", "if false && !accepted {"}},
 		test:  "TestAJoiningNodeGetsASmallShare", says: `want 2`,
 	},
 	{
