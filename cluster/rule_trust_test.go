@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -144,8 +145,32 @@ func TestANodesKeyGoesBeforeItsClaims(t *testing.T) {
 // byExpiry has a node wait until the store has deleted what another one held.
 func byExpiry(cfg *cluster.Config) { cfg.Slack = -1 }
 
-// A node that ends a term while it can still write gives everything back at once, its key first.
-func TestALostTermRevokesItsNodeLeaseFirst(t *testing.T) {
+// revocationLog is a store that records which leases are revoked.
+type revocationLog struct {
+	cluster.Store
+	revoked chan cluster.LeaseID
+}
+
+func (r revocationLog) Revoke(_ context.Context, id cluster.LeaseID) error {
+	r.revoked <- id
+	return nil
+}
+
+// Claims that vanish while their node's key exists look like a deletion by hand, which delays their failover.
+func TestTheNodeLeaseIsRevokedFirst(t *testing.T) {
+	term := cluster.TermID(7)
+	ids := []cluster.LeaseID{term.Lease(0), term.Lease(1), term.Lease(2)}
+	store := revocationLog{revoked: make(chan cluster.LeaseID, len(ids))}
+	if err := cluster.RevokeTerm(t.Context(), store, ids); err != nil || len(store.revoked) != len(ids) {
+		t.Fatalf("%d of %d leases are revoked: %v", len(store.revoked), len(ids), err)
+	}
+	if order := []cluster.LeaseID{<-store.revoked, <-store.revoked, <-store.revoked}; order[0] != ids[0] {
+		t.Errorf("revoked in the order %v; want %v first", order, ids[0])
+	}
+}
+
+// A node that ends a term while it can still write gives everything back at once.
+func TestALostTermRevokesItsLeases(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)

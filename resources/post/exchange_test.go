@@ -207,6 +207,9 @@ func FuzzRequestIsTrackedAcrossWrites(f *testing.F) {
 			!broken && strings.Join(raw.writes, "") != head+string(body) {
 			t.Errorf("%+v after the writes %q", p, raw.writes)
 		}
+		if _, err := (&socket{Conn: raw}).Write(body); err != nil { // TLS and HTTP/2 write to the socket directly
+			t.Errorf("the socket reports %v, which hides the response", err)
+		}
 	})
 }
 

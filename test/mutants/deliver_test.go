@@ -99,7 +99,7 @@ var deliverMutants = []mutant{
 	{
 		rule: "A process that survives reports what it knows.", broken: "it leaves out intents that were never sent",
 		edits: []edit{{"resources/webhook/report.go", "slices.Concat(h.awaiting, h.begun)", "h.begun"}},
-		in:    "resources/webhook", test: "TestUnsentIntentIsReported", says: `it shows in_doubt|timed out`,
+		in:    "resources/webhook", test: "TestUnsentIntentIsReported", says: `the event is delivered`,
 	},
 	{
 		rule: "A report settles only what its own run left in doubt.", broken: "any run's report counts",

@@ -97,7 +97,7 @@ var limboMutants = []mutant{
 	{
 		rule: "What fails on a node is tried on another.", broken: "it stays where it is",
 		edits: []edit{{"trouble.go", "		l.tryElsewhere(h, now)\n", ""}},
-		test:  "TestANodeWhereEverythingFailsShrinks", says: `b and c run`,
+		test:  "TestANodeWhereEverythingFailsShrinks", says: `says weight 100`,
 	},
 	{
 		rule: "A node where everything fails asks for less.", broken: "any evidence will do",

@@ -70,7 +70,7 @@ var trustMutants = []mutant{
 			{"term.go", "	if err := store.Revoke(ctx, ids[0]); err != nil {\n		return fmt.Errorf(\"revoke node lease %s: %w\", ids[0], err)\n	}\n	errs", "	errs"},
 			{"term.go", "	group.Wait()\n	return errors.Join(errs...)", "	group.Wait()\n	errs[0] = store.Revoke(ctx, ids[0])\n	return errors.Join(errs...)"},
 		},
-		test: "TestALostTermRevokesItsNodeLeaseFirst", says: `are not as they should be`,
+		test: "TestTheNodeLeaseIsRevokedFirst", says: `revoked in the order`,
 	},
 	{
 		rule: "The margin is two election timeouts and the stop budget.", broken: "only a TTL that is raised tells of long ones",
