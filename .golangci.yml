@@ -158,7 +158,7 @@ linters:
             - github.com/drm-cluster/drm/internal/board$
         api-speaks-http: # of any node
           list-mode: strict
-          files: ["${base-path}/internal/api/**", "!$test"]
+          files: ["${base-path}/internal/server/**", "!$test"]
           allow:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
@@ -179,7 +179,7 @@ linters:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/events$
-            - github.com/drm-cluster/drm/internal/api$
+            - github.com/drm-cluster/drm/internal/server$
             - github.com/drm-cluster/drm/resources/webhook$ # what operators ask of it
             - github.com/drm-cluster/drm/state$
         measure-runs-nodes: # beside etcd's own client, which it compares them with

@@ -10,7 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/api"
+	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -123,15 +123,15 @@ func (s *Status) claimed(r cluster.Record) {
 
 // Handler serves the node's health, metrics and API, for the program's own server: docs/api.md says what there is. It
 // may be served before Run. Everything is for loopback or a private network.
-func (n *Node) Handler() http.Handler { return api.New(n.served()) }
+func (n *Node) Handler() http.Handler { return server.New(n.served()) }
 
 // Probes serves health and metrics alone, for a listener that more people reach than may use the API.
-func (n *Node) Probes() http.Handler { return api.NewProbes(n.served()) }
+func (n *Node) Probes() http.Handler { return server.NewProbes(n.served()) }
 
 // served is what the node's HTTP side is made of.
-func (n *Node) served() api.Options {
-	o := api.Options{
-		Cluster: api.Cluster{
+func (n *Node) served() server.Options {
+	o := server.Options{
+		Cluster: server.Cluster{
 			Stats: n.stats,
 			Info:  n.clusterInfo,
 			Resource: func(ctx context.Context, key cluster.Key) (info cluster.ResourceInfo, known bool, err error) {

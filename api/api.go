@@ -9,7 +9,7 @@ import (
 	"net/http"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/api"
+	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/resources/webhook"
 )
 
@@ -42,32 +42,32 @@ type Options struct {
 }
 
 // Cluster is what the HTTP side asks of the node.
-type Cluster = api.Cluster
+type Cluster = server.Cluster
 
 // Access decides who may do what on a node's HTTP port.
-type Access = api.Access
+type Access = server.Access
 
 // AccessOptions say who that is.
-type AccessOptions = api.AccessOptions
+type AccessOptions = server.AccessOptions
 
 // Caller calls nodes over HTTP, with what it has to show them.
-type Caller = api.Caller
+type Caller = server.Caller
 
 // NewCaller returns a caller with what is set in another.
-func NewCaller(c Caller) *Caller { return api.NewCaller(c) }
+func NewCaller(c Caller) *Caller { return server.NewCaller(c) }
 
 // OpenAccess reads the files that they name.
-func OpenAccess(o AccessOptions) (*Access, error) { return api.OpenAccess(o) }
+func OpenAccess(o AccessOptions) (*Access, error) { return server.OpenAccess(o) }
 
 // New returns the handler of everything that a node serves. It may be used concurrently.
-func New(o Options) http.Handler { return api.New(o.all()) }
+func New(o Options) http.Handler { return server.New(o.all()) }
 
 // NewProbes returns the handler of a node's health and metrics alone, for a listener of their own: whoever reaches that
 // may see them.
-func NewProbes(o Options) http.Handler { return api.NewProbes(o.all()) }
+func NewProbes(o Options) http.Handler { return server.NewProbes(o.all()) }
 
-func (o Options) all() api.Options {
-	return api.Options{
+func (o Options) all() server.Options {
+	return server.Options{
 		Cluster: o.Cluster, Publish: o.Publish, Full: o.Full, Look: o.Look, More: Deliveries(o.Webhooks), Send: o.Send,
 		Trouble: o.Trouble, Metrics: o.Metrics, Node: o.Node, Version: o.Version, Prefix: o.Prefix, AllowedHosts: o.AllowedHosts, Access: o.Access, Log: o.Log,
 	}
@@ -76,9 +76,9 @@ func (o Options) all() api.Options {
 // Serve answers requests on ln until ctx ends, then lets those under way finish for up to two seconds, cuts the
 // rest, and returns nil. It closes ln. An error says that ln broke.
 func Serve(ctx context.Context, ln net.Listener, handler http.Handler) error {
-	return api.Serve(ctx, ln, handler)
+	return server.Serve(ctx, ln, handler)
 }
 
 // Debug serves Go's profiles under /debug/pprof/ at addr until ctx ends, then returns nil. It refuses an address
 // that is not loopback: a heap profile holds secrets, and a CPU profile costs time.
-func Debug(ctx context.Context, addr string) error { return api.Debug(ctx, addr) }
+func Debug(ctx context.Context, addr string) error { return server.Debug(ctx, addr) }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/api"
+	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/state"
 )
@@ -49,9 +49,9 @@ type operator struct {
 }
 
 // Deliveries are the routes about the deliveries of webhooks.
-func Deliveries(webhooks *webhook.Operator) []api.Route {
+func Deliveries(webhooks *webhook.Operator) []server.Route {
 	o := &operator{webhooks, make(chan struct{}, maxOperating)}
-	return []api.Route{
+	return []server.Route{
 		{
 			Path: "/v1/resources/{kind}/{id}/deliveries", Answer: o.operated(o.deliveries),
 			Says: "of a webhook: how far it is, what waits, is in doubt or dead; ?state= ?since= ?limit=",
@@ -82,17 +82,17 @@ func (o *operator) operated(answer func(*http.Request, string) (any, error)) fun
 		case o.operating <- struct{}{}:
 			defer func() { <-o.operating }()
 		default:
-			return nil, api.Problem(http.StatusTooManyRequests, "this node is asked about deliveries as often as it can answer; try again in a second, or ask another node")
+			return nil, server.Problem(http.StatusTooManyRequests, "this node is asked about deliveries as often as it can answer; try again in a second, or ask another node")
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), operateTimeout)
 		defer cancel()
 		r.Body = http.MaxBytesReader(nil, r.Body, maxChoice)
-		key, err := api.Key(r)
+		key, err := server.Key(r)
 		if err != nil {
 			return nil, err
 		}
 		if key.Kind != webhook.Kind {
-			return nil, api.Problem(http.StatusNotFound, fmt.Sprintf("%s is of kind %s; only resources of kind %s deliver events", key, key.Kind, webhook.Kind))
+			return nil, server.Problem(http.StatusNotFound, fmt.Sprintf("%s is of kind %s; only resources of kind %s deliver events", key, key.Kind, webhook.Kind))
 		}
 		value, err := answer(r.WithContext(ctx), key.ID)
 		return value, explain(err, key)
@@ -103,24 +103,24 @@ func (o *operator) operated(answer func(*http.Request, string) (any, error)) fun
 func explain(err error, key cluster.Key) error {
 	switch {
 	case errors.Is(err, webhook.ErrNoEvent):
-		return api.Problem(http.StatusNotFound, err.Error())
+		return server.Problem(http.StatusNotFound, err.Error())
 	case errors.Is(err, webhook.ErrWrong):
 		return badRequest("%v", err)
 	case errors.Is(err, webhook.ErrRefused):
-		return api.Problem(http.StatusConflict, err.Error())
+		return server.Problem(http.StatusConflict, err.Error())
 	case errors.Is(err, state.ErrUnanswered):
-		return api.Problem(http.StatusGatewayTimeout, fmt.Sprintf("%v; GET /v1/resources/%s says how it fares", err, key))
+		return server.Problem(http.StatusGatewayTimeout, fmt.Sprintf("%v; GET /v1/resources/%s says how it fares", err, key))
 	}
 	return err
 }
 
 func badRequest(format string, args ...any) error {
-	return api.Problem(http.StatusBadRequest, fmt.Sprintf(format, args...))
+	return server.Problem(http.StatusBadRequest, fmt.Sprintf(format, args...))
 }
 
 // deliveries tells what is on record of a webhook's deliveries.
 func (o *operator) deliveries(r *http.Request, id string) (any, error) {
-	q, err := api.Query(r, "state", "since", "limit")
+	q, err := server.Query(r, "state", "since", "limit")
 	if err != nil {
 		return nil, err
 	}
@@ -130,11 +130,11 @@ func (o *operator) deliveries(r *http.Request, id string) (any, error) {
 			return nil, err
 		}
 	}
-	since, err := api.Moment("since", q.Get("since"))
+	since, err := server.Moment("since", q.Get("since"))
 	if err != nil {
 		return nil, err
 	}
-	limit, err := api.Number("limit", q.Get("limit"), deliveriesStandard, 1, deliveriesMost)
+	limit, err := server.Number("limit", q.Get("limit"), deliveriesStandard, 1, deliveriesMost)
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +149,7 @@ func (o *operator) deliveries(r *http.Request, id string) (any, error) {
 
 // findEvent returns what became of one event.
 func (o *operator) findEvent(r *http.Request, id string) (any, error) {
-	if _, err := api.Query(r); err != nil {
+	if _, err := server.Query(r); err != nil {
 		return nil, err
 	}
 	return o.webhooks.Find(r.Context(), id, r.PathValue("event"))
@@ -157,7 +157,7 @@ func (o *operator) findEvent(r *http.Request, id string) (any, error) {
 
 // sendTestEvent returns the receiver's answer to a test event. An empty body asks for the default event.
 func (o *operator) sendTestEvent(r *http.Request, id string) (any, error) {
-	if _, err := api.Query(r); err != nil {
+	if _, err := server.Query(r); err != nil {
 		return nil, err
 	}
 	var e webhook.TestEvent
@@ -172,7 +172,7 @@ func (o *operator) sendTestEvent(r *http.Request, id string) (any, error) {
 // decide has a webhook's holder replay or drop events, and answers when that is on record.
 func (o *operator) decide(do webhook.Action) func(*http.Request, string) (any, error) {
 	return func(r *http.Request, id string) (any, error) {
-		if _, err := api.Query(r); err != nil {
+		if _, err := server.Query(r); err != nil {
 			return nil, err
 		}
 		choice, dry, err := readChoice(r.Body)
@@ -216,7 +216,7 @@ func readChoice(body io.Reader) (c webhook.Choice, dry bool, err error) {
 			}
 			*end.at = &at
 		}
-		if *end.moment, err = api.Moment(end.name, end.time); err != nil {
+		if *end.moment, err = server.Moment(end.name, end.time); err != nil {
 			return c, false, err
 		}
 	}

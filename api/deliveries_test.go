@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/api"
+	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/state"
@@ -101,7 +101,7 @@ func TestErrorsOfOperatorsHaveTheirStatus(t *testing.T) {
 		webhook.ErrNoEvent: 404, webhook.ErrWrong: 400, webhook.ErrRefused: 409, state.ErrUnanswered: 504,
 	} {
 		got := explain(fmt.Errorf("do it: %w", err), cluster.Key{Kind: webhook.Kind, ID: "shop"})
-		if status, ok := api.StatusOf(got); !ok || status != want {
+		if status, ok := server.StatusOf(got); !ok || status != want {
 			t.Errorf("%v: %v; want status %d", err, got, want)
 		}
 	}

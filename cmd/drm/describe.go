@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/api"
 	"github.com/drm-cluster/drm/internal/history"
 	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/server"
 )
 
 func newDescribe(p process) *cobra.Command {
@@ -97,7 +97,7 @@ func (o *sender) readKeys(ctx context.Context, key cluster.Key, d *described) er
 		}
 	}
 	if spec := single[0]; !spec.Deleted {
-		if d.Spec, err = api.Redact(spec.Value); err != nil {
+		if d.Spec, err = server.Redact(spec.Value); err != nil {
 			d.Unknown = append(d.Unknown, err.Error())
 		}
 	}

@@ -15,8 +15,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/api"
 	"github.com/drm-cluster/drm/internal/logs"
+	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/internal/supervise"
 )
 
@@ -39,7 +39,7 @@ func (d *dev) heard(l nodeLine) {
 			d.screen.print("%s  %s: %s", clock(), l.node.name, supervise.HowEnded(l.number("code")))
 		}
 		return
-	case api.KillAsked:
+	case server.KillAsked:
 		for _, n := range d.nodes {
 			if n.name == l.field("of") && n.worker != 0 && !n.gone {
 				d.screen.print("%s  the page has %s's worker killed", clock(), n.name)

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	served "github.com/drm-cluster/drm/internal/api"
 	"github.com/drm-cluster/drm/internal/certs"
 	"github.com/drm-cluster/drm/internal/descriptors"
+	"github.com/drm-cluster/drm/internal/server"
 )
 
 // condition is what a node tells of itself for drm doctor.
@@ -32,11 +32,11 @@ var apart = map[string]bool{
 }
 
 // conditionRoute serves the node's condition.
-func (w *worker) conditionRoute() served.Route {
-	return served.Route{
+func (w *worker) conditionRoute() server.Route {
+	return server.Route{
 		Path: "/v1/condition", Says: "what drm doctor asks of a node: its flags, open files, and what is wrong with its port",
 		Answer: func(r *http.Request) (any, error) {
-			if _, err := served.Query(r); err != nil {
+			if _, err := server.Query(r); err != nil {
 				return nil, err
 			}
 			return w.condition(), nil

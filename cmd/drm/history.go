@@ -16,15 +16,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/api"
 	"github.com/drm-cluster/drm/internal/history"
+	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/internal/times"
 )
 
 // historian shows what has happened.
 type historian struct {
 	sender
-	caller *api.Caller
+	caller *server.Caller
 	about  url.Values // what is asked for
 	grid   grid
 }
@@ -94,7 +94,7 @@ func (o *historian) ask(ctx context.Context, what func(context.Context, cluster.
 		within, cancel := context.WithTimeout(ctx, sendTimeout)
 		err = what(within, n)
 		cancel()
-		refused := (*api.Refusal)(nil)
+		refused := (*server.Refusal)(nil)
 		if err == nil || ctx.Err() != nil || errors.As(err, &refused) && refused.Status < http.StatusInternalServerError && refused.Status != http.StatusNotFound {
 			return err
 		}

@@ -14,10 +14,10 @@ import (
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/api"
 	"github.com/drm-cluster/drm/cluster"
-	served "github.com/drm-cluster/drm/internal/api"
 	"github.com/drm-cluster/drm/internal/descriptors"
 	"github.com/drm-cluster/drm/internal/logs"
 	"github.com/drm-cluster/drm/internal/parts"
+	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/internal/supervise"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/lease"
@@ -98,7 +98,7 @@ func (w *worker) open(guard *supervise.Pipe) error {
 	cfg.TendEvery = tendEvery
 	w.limitFiles(cfg)
 	host := &parts.Host{
-		Etcd: &cfg, NewGuard: func() func(cluster.Guarded) { return guard.Next().Tell }, Exit: w.exit, Access: w.access, Dev: w.dev, Routes: []served.Route{w.conditionRoute()},
+		Etcd: &cfg, NewGuard: func() func(cluster.Guarded) { return guard.Next().Tell }, Exit: w.exit, Access: w.access, Dev: w.dev, Routes: []server.Route{w.conditionRoute()},
 		Observe:   w.garbage.observe,
 		AwaitEtcd: func(ctx context.Context) error { return awaitEtcd(ctx, w.store, cfg, w.log, w.etcdPatience) },
 		Opened:    func(store *lease.Store, log *slog.Logger) { w.store, w.log = store, log },

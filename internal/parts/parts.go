@@ -8,9 +8,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/api"
 	"github.com/drm-cluster/drm/internal/metrics"
 	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
 )
@@ -43,7 +43,7 @@ type Parts struct {
 	After  []func()                                      // called when no runner is left
 	Kept   func()                                        // told that something is kept of a resource, or published
 	Full   func(ctx context.Context, topic string) error // why a topic takes no more events for now
-	Routes []api.Route                                   // that are served beside the node's own
+	Routes []server.Route                                // that are served beside the node's own
 	Send   func(ctx context.Context, id string, data []byte, binary bool) (epoch int64, err error)
 	Rates  *rates.Rates // of what resources do; nil: they aren't counted
 }
@@ -84,11 +84,11 @@ type Host struct {
 	Exit    func(error)
 	Observe func(cluster.Event)
 	// Access decides who may do what over HTTP; nil: everybody everything.
-	Access *api.Access
+	Access *server.Access
 	// Dev: the node is one of drm dev, whose page can have a worker killed.
 	Dev bool
 	// Routes are served beside the node's own.
-	Routes []api.Route
+	Routes []server.Route
 	// Opened is told the store and the log, which counts its lines.
 	Opened func(*lease.Store, *slog.Logger)
 }

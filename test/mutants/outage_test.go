@@ -49,13 +49,13 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "A stale view is reported.", broken: "the etcd check passes without contact",
-		edits: []edit{{"internal/api/health.go", "etcd = stats.Stale", "_ = stats"}},
-		test:  "TestEveryAnswerSaysThatTheViewIsStale", says: `/readyz`, in: "internal/api",
+		edits: []edit{{"internal/server/health.go", "etcd = stats.Stale", "_ = stats"}},
+		test:  "TestEveryAnswerSaysThatTheViewIsStale", says: `/readyz`, in: "internal/server",
 	},
 	{
 		rule: "A stale view is reported.", broken: "the stream reports an outage as another event",
-		edits: []edit{{"internal/api/changes.go", "s.event(\"stale\", stale)", "s.event(\"node\", stale)"}},
-		test:  "TestTheStreamSaysThatTheViewIsStale", says: `want stale`, in: "internal/api",
+		edits: []edit{{"internal/server/changes.go", "s.event(\"stale\", stale)", "s.event(\"node\", stale)"}},
+		test:  "TestTheStreamSaysThatTheViewIsStale", says: `want stale`, in: "internal/server",
 	},
 	{
 		rule: "A stale view is reported.", broken: "a stale node exports cluster gauges",

@@ -22,18 +22,18 @@ var securityMutants = []mutant{
 	},
 	{
 		rule: "Who has one right over HTTP has no other.", broken: "whoever is known may do everything",
-		edits: []edit{{"internal/api/admit.go", "	case who.may&route.needs == 0:\n", "	case who.may == 0:\n"}},
-		in:    "internal/api", test: "TestWhoMayDoWhat", says: `who may "read": POST`, short: true,
+		edits: []edit{{"internal/server/admit.go", "	case who.may&route.needs == 0:\n", "	case who.may == 0:\n"}},
+		in:    "internal/server", test: "TestWhoMayDoWhat", says: `who may "read": POST`, short: true,
 	},
 	{
 		rule: "A node's word is taken without credentials only where it has none.", broken: "whoever names a node is taken for it",
-		edits: []edit{{"internal/api/admit.go", "!from.Identified && comesFrom(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
-		in:    "internal/api", test: "TestNodesOfAnOldVersion", says: `a node with credentials: 200`,
+		edits: []edit{{"internal/server/admit.go", "!from.Identified && comesFrom(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
+		in:    "internal/server", test: "TestNodesOfAnOldVersion", says: `a node with credentials: 200`,
 	},
 	{
 		rule: "What comes unsecured to a port with TLS is not admitted.", broken: "a token in clear is taken",
-		edits: []edit{{"internal/api/admit.go", "s.Access.Secure() && r.TLS == nil", "s.Access == nil"}},
-		in:    "internal/api", test: "TestNodesOfAnOldVersion", says: `a token in clear`,
+		edits: []edit{{"internal/server/admit.go", "s.Access.Secure() && r.TLS == nil", "s.Access == nil"}},
+		in:    "internal/server", test: "TestNodesOfAnOldVersion", says: `a token in clear`,
 	},
 	{
 		rule: "A key in the path of a url is shown to nobody.", broken: "paths are shown as they are",

@@ -57,8 +57,8 @@ var socketMutants = []mutant{
 	},
 	{
 		rule: "A message that was passed on once goes no further.", broken: "who has passed it on is not asked",
-		edits: []edit{{"internal/api/send.go", `&& by == "":`, ":"}},
-		in:    "internal/api", test: "TestSend", says: `as much as it can`,
+		edits: []edit{{"internal/server/send.go", `&& by == "":`, ":"}},
+		in:    "internal/server", test: "TestSend", says: `as much as it can`,
 	},
 	{
 		rule: "Nothing of a process that was killed reaches the server later.", broken: "the kernel sends what is left",

@@ -1,0 +1,401 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/test/certtest"
+)
+
+// lines is a log that may be read while it is written.
+type lines struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (l *lines) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
+}
+
+func (l *lines) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+// guarded is a node whose port is, and what it has sent.
+type guarded struct {
+	*node
+	id, addr, url string
+	log           *lines
+	access        *Access
+}
+
+// guard serves a node that holds the websockets named, until the test ends.
+func guard(t *testing.T, id string, o AccessOptions, holds ...string) *guarded {
+	t.Helper()
+	g := &guarded{node: newNode(), id: id, log: &lines{}}
+	o.Log = slog.New(slog.NewTextHandler(g.log, nil))
+	access, err := OpenAccess(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.access, g.addr = access, ln.Addr().String()
+	self := cluster.Node{ID: id, Address: g.addr}
+	access.Describe(&self)
+	g.url = map[string]string{"": "http://", "https": "https://"}[self.Scheme] + g.addr
+	handler := New(Options{
+		Cluster: g.cluster(), Metrics: http.NotFoundHandler(), Node: id, Access: access, Log: o.Log,
+		Publish: func(_ context.Context, es []events.Event) []events.Receipt { return make([]events.Receipt, len(es)) },
+		Send: func(_ context.Context, to string, _ []byte, _ bool) (int64, error) {
+			if !slices.Contains(holds, to) {
+				return 0, errNotHeldForTest
+			}
+			return 7, nil
+		},
+	})
+	stop, done := startServing(t, func(ctx context.Context) error { return Serve(ctx, access.Listen(ln), handler) })
+	t.Cleanup(func() {
+		stop()
+		if err := <-done; err != nil {
+			t.Errorf("Serve: %v", err)
+		}
+	})
+	return g
+}
+
+// ask sends a request with headers, by a client certificate if there is one, to a server that this authority has
+// signed.
+func (g *guarded) ask(t *testing.T, client *tls.Config, method, path string, header ...string) (int, string) {
+	t.Helper()
+	request, err := http.NewRequestWithContext(t.Context(), method, g.url+path, strings.NewReader(map[string]string{"POST": "x"}[method]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := 0; i < len(header); i += 2 {
+		request.Header.Set(header[i], header[i+1])
+	}
+	transport := &http.Transport{TLSClientConfig: client}
+	defer transport.CloseIdleConnections()
+	answer, err := transport.RoundTrip(request)
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer answer.Body.Close()
+	body, err := io.ReadAll(answer.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return answer.StatusCode, string(body)
+}
+
+// client is a configuration that trusts an authority, and shows a certificate of it if a name is given.
+func client(t *testing.T, a *certtest.Authority, name string) *tls.Config {
+	t.Helper()
+	text, err := os.ReadFile(a.Cert("ca"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := &tls.Config{RootCAs: x509.NewCertPool()}
+	config.RootCAs.AppendCertsFromPEM(text)
+	if name != "" {
+		pair, err := tls.LoadX509KeyPair(a.Cert(name), a.Key(name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		config.Certificates = []tls.Certificate{pair}
+	}
+	return config
+}
+
+const (
+	readToken    = "r-token-of-prometheus"
+	publishToken = "p-token-of-the-shop"
+	operateToken = "o-token-of-oncall"
+	nodesToken   = "n-token-of-all-nodes"
+	people       = "# who may what\n\nprometheus read " + readToken + "\r\nshop publish " + publishToken + "\n oncall\tread,operate  " + operateToken +
+		"\nnodes operate " + nodesToken + "\nbilling publish\n"
+)
+
+// file writes a file anew, as an editor or Kubernetes does: another takes its place.
+func file(t *testing.T, path, text string) string {
+	t.Helper()
+	if err := os.WriteFile(path+".new", []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Rename(path+".new", path); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// Each may do what his line says and nothing else; how the node is, everybody may ask.
+func TestWhoMayDoWhat(t *testing.T) {
+	dir := t.TempDir()
+	ca := certtest.New(t, dir)
+	for _, name := range []string{"node", "billing", "stranger"} {
+		ca.Leaf(name)
+	}
+	g := guard(t, "a", AccessOptions{
+		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Cert("ca"), RightsFile: file(t, filepath.Join(dir, "access"), people),
+	})
+	routes := map[string][]string{
+		"read":    {"GET /", "GET /metrics", "GET /v1/cluster", "GET /v1/resources", "GET /v1/resources/websocket/a", "GET /v1/events/bad%20topic"},
+		"publish": {"POST /v1/events/orders"},
+		"operate": {"POST /v1/resources/websocket/a/retry", "POST /v1/resources/websocket/a/send"},
+	}
+	for _, c := range []struct {
+		who, token, cert string
+		may              string
+		otherwise        int
+	}{
+		{"nobody", "", "", "", 401},
+		{"a wrong token", "r-token-of-prometheuS", "", "", 401},
+		{"a wrong token, with a certificate", "wrong", "billing", "", 401},
+		{"prometheus", readToken, "", "read", 403},
+		{"shop", publishToken, "", "publish", 403},
+		{"oncall", operateToken, "", "read operate", 403},
+		{"billing", "", "billing", "publish", 403},
+		{"stranger", "", "stranger", "", 403},
+	} {
+		as := client(t, ca, c.cert)
+		var header []string
+		if c.token != "" {
+			header = []string{"Authorization", "Bearer " + c.token}
+		}
+		for _, path := range []string{"/healthz", "/livez", "/readyz", "/-/healthy", "/-/ready"} {
+			if status, body := g.ask(t, as, "GET", path, header...); status != 200 {
+				t.Errorf("%s: GET %s: %d %s", c.who, path, status, body)
+			}
+		}
+		for _, right := range slices.Sorted(maps.Keys(routes)) {
+			for _, route := range routes[right] {
+				method, path, _ := strings.Cut(route, " ")
+				status, body := g.ask(t, as, method, path, header...)
+				refused := status == 401 || status == 403
+				if refused == strings.Contains(c.may, right) || refused && status != c.otherwise || status == 0 {
+					t.Errorf("%s, who may %q: %s: %d %s", c.who, c.may, route, status, body)
+				}
+			}
+		}
+	}
+	// A browser asks for a password, and has no other way to send a token.
+	request, _ := http.NewRequest("GET", "/", nil)
+	request.SetBasicAuth("whoever", readToken)
+	if status, body := g.ask(t, client(t, ca, ""), "GET", "/v1/cluster", "Authorization", request.Header.Get("Authorization")); status != 200 {
+		t.Errorf("a token as a password: %d %s", status, body)
+	}
+	// One line for each write, and by whom; never by what.
+	log := g.log.String()
+	for _, want := range []string{
+		`msg="http write" by=shop from=127.0.0.1 path=/v1/events/orders status=20`, `by=billing from=127.0.0.1 path=/v1/events/orders status=20`,
+		`by=oncall from=127.0.0.1 path=/v1/resources/websocket/a/retry status=404`, `by=anonymous from=127.0.0.1 path=/v1/events/orders status=401`,
+		`by=prometheus from=127.0.0.1 path=/v1/events/orders status=403`, `by=stranger from=127.0.0.1 path=/v1/events/orders status=403`,
+	} {
+		if strings.Count(log, want) != 1+strings.Count(want, "by=anonymous")*2 { // three of them are anonymous
+			t.Errorf("want a line with %s in\n%s", want, log)
+		}
+	}
+	if strings.Contains(log, "-token-of-") || strings.Contains(log, "path=/v1/cluster") {
+		t.Errorf("the log tells too much:\n%s", log)
+	}
+}
+
+// Whoever has a certificate may do everything where no file says less, and those without may be given something.
+func TestCertificatesAloneAndAnonymous(t *testing.T) {
+	dir := t.TempDir()
+	ca, other := certtest.New(t, dir), certtest.New(t, t.TempDir())
+	ca.Leaf("node")
+	other.Leaf("mallory")
+	certs := AccessOptions{CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Cert("ca")}
+	g := guard(t, "a", certs)
+	if status, body := g.ask(t, client(t, ca, "node"), "POST", "/v1/events/orders"); status != 201 && status != 200 {
+		t.Errorf("with a certificate: %d %s", status, body)
+	}
+	if status, body := g.ask(t, client(t, ca, ""), "POST", "/v1/events/orders"); status != 401 || !strings.Contains(body, "say who you are") {
+		t.Errorf("without: %d %s", status, body)
+	}
+	alien := client(t, other, "mallory")
+	alien.RootCAs = client(t, ca, "").RootCAs
+	if status, body := g.ask(t, alien, "GET", "/v1/cluster"); status == 200 {
+		t.Errorf("with one of another authority: %d %s", status, body)
+	}
+	g = guard(t, "a", AccessOptions{RightsFile: file(t, filepath.Join(dir, "access"), "anonymous read\nshop publish "+publishToken)})
+	if status, body := g.ask(t, nil, "GET", "/v1/cluster"); status != 200 {
+		t.Errorf("anonymous may read: %d %s", status, body)
+	}
+	if status, _ := g.ask(t, nil, "POST", "/v1/events/orders"); status != 401 {
+		t.Errorf("anonymous may not publish: %d", status)
+	}
+}
+
+// What is read-only takes no writes, whoever asks; without any access everything is as it was.
+func TestReadOnly(t *testing.T) {
+	g := guard(t, "a", AccessOptions{ReadOnly: true}, "w")
+	if status, body := g.ask(t, nil, "GET", "/v1/cluster"); status != 200 {
+		t.Errorf("read: %d %s", status, body)
+	}
+	for _, path := range []string{"/v1/events/orders", "/v1/resources/websocket/w/send", "/v1/resources/websocket/w/retry"} {
+		if status, body := g.ask(t, nil, "POST", path); status != 403 || !strings.Contains(body, "--read-only") {
+			t.Errorf("POST %s: %d %s", path, status, body)
+		}
+	}
+	g = guard(t, "a", AccessOptions{}, "w")
+	if status, body := g.ask(t, nil, "POST", "/v1/resources/websocket/w/send"); status != 200 {
+		t.Errorf("open as ever: %d %s", status, body)
+	}
+	if log := g.log.String(); !strings.Contains(log, "by=anonymous from=127.0.0.1 path=/v1/resources/websocket/w/send status=200") {
+		t.Errorf("log: %s", log)
+	}
+}
+
+// Files count as they are now. One that can't be used leaves everything as it was.
+func TestFilesOfThePortAreReadAnew(t *testing.T) {
+	dir := t.TempDir()
+	ca := certtest.New(t, dir)
+	ca.Leaf("node")
+	path := file(t, filepath.Join(dir, "access"), "shop publish "+publishToken)
+	g := guard(t, "a", AccessOptions{CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), RightsFile: path})
+	publish := func(token string) int {
+		t.Helper()
+		status, _ := g.ask(t, client(t, ca, ""), "POST", "/v1/events/orders", "Authorization", "Bearer "+token)
+		return status
+	}
+	if status := publish(publishToken); status > 201 {
+		t.Fatalf("the first token: %d", status)
+	}
+	file(t, path, "shop publish "+publishToken+"-2")
+	if old, now := publish(publishToken), publish(publishToken+"-2"); old != 401 || now > 201 {
+		t.Errorf("after another took its place the old token gets %d and the new one %d", old, now)
+	}
+	file(t, path, "shop publish short")
+	if status := publish(publishToken + "-2"); status > 201 || !strings.Contains(g.log.String(), "line 1: its token is shorter than 16") {
+		t.Errorf("with a file that is wrong: %d\n%s", status, g.log)
+	}
+
+	before := client(t, ca, "")
+	renewed := certtest.New(t, dir) // another authority: the old one's clients can't know the new certificate
+	renewed.Leaf("node")
+	if status, err := g.ask(t, before, "GET", "/healthz"); status != 0 || !strings.Contains(err, "unknown authority") {
+		t.Errorf("the old certificate is still shown: %d %s", status, err)
+	}
+	if status, err := g.ask(t, client(t, renewed, ""), "GET", "/healthz"); status != 200 {
+		t.Errorf("the new certificate is not shown: %d %s", status, err)
+	}
+	file(t, ca.Key("node"), "half a file")
+	if status, err := g.ask(t, client(t, renewed, ""), "GET", "/healthz"); status != 200 {
+		t.Errorf("with a key that is wrong: %d %s", status, err)
+	}
+}
+
+// Mistakes are found at start, and no token is in what is said of them.
+func TestMistakesInAccess(t *testing.T) {
+	dir := t.TempDir()
+	ca := certtest.New(t, dir)
+	ca.Leaf("node")
+	for text, want := range map[string]string{
+		"":                                       "names nobody",
+		"# nobody":                               "names nobody",
+		"shop hush-hush-hush-hush":               "line 1: its second word must be rights",
+		"\nshop write hush-hush-hush":            "line 2: its second word must be rights",
+		"shop read, publish hush-hush-hush-hush": "it has 4 words",
+		"hush-hush-hush-hush":                    "it has 1 words",
+		"shop read hush":                         "shorter than 16 characters",
+		"anonymous read hush-hush-hush-hush":     "anonymous has no token",
+		"a read hush-hush-hush-hush\nb read hush-hush-hush-hush": "line 2: a line before has the same token",
+		"a read\na publish": "line 2: a line before has",
+	} {
+		_, err := OpenAccess(AccessOptions{RightsFile: file(t, filepath.Join(dir, "access"), text)})
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hush") {
+			t.Errorf("%q: %v, want %s", text, err, want)
+		}
+	}
+	for _, o := range []AccessOptions{
+		{RightsFile: filepath.Join(dir, "none")},
+		{CertFile: ca.Cert("node")},
+		{KeyFile: ca.Key("node")},
+		{ClientCAFile: ca.Cert("ca")},
+		{CertFile: ca.Cert("node"), KeyFile: ca.Key("ca")},
+		{CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Key("node")},
+	} {
+		if _, err := OpenAccess(o); err == nil {
+			t.Errorf("%+v is taken", o)
+		}
+	}
+}
+
+// Warnings name what is open, and nothing is said of loopback.
+func TestWarnings(t *testing.T) {
+	dir := t.TempDir()
+	ca := certtest.New(t, dir)
+	ca.Leaf("node")
+	path := file(t, filepath.Join(dir, "access"), people)
+	everywhere, loopback := &net.TCPAddr{IP: net.IPv6zero, Port: 7376}, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 7376}
+	for _, c := range []struct {
+		o    AccessOptions
+		want string
+	}{
+		{AccessOptions{}, "may publish, send on websockets, replay and drop"},
+		{AccessOptions{ReadOnly: true}, "may read all that is published"},
+		{AccessOptions{RightsFile: path}, "tokens come to this port in clear"},
+		{AccessOptions{RightsFile: path, CertFile: ca.Cert("node"), KeyFile: ca.Key("node")}, ""},
+		{AccessOptions{RightsFile: file(t, path+"2", "a read "+readToken), CertFile: ca.Cert("node"), KeyFile: ca.Key("node")}, "nodes operate TOKEN"},
+	} {
+		access, err := OpenAccess(c.o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		said := strings.Join(access.Warnings(everywhere), "\n")
+		if !strings.Contains(said, c.want) || (said == "") != (c.want == "") {
+			t.Errorf("%+v: %q, want %q", c.o, said, c.want)
+		}
+		if said := access.Warnings(loopback); len(said) > 0 {
+			t.Errorf("on loopback: %q", said)
+		}
+	}
+}
+
+// Health and metrics on a listener of their own are everybody's, and nothing else is there.
+func TestProbes(t *testing.T) {
+	dir := t.TempDir()
+	access, err := OpenAccess(AccessOptions{RightsFile: file(t, filepath.Join(dir, "access"), people)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := newNode()
+	url := "http://" + serveForTest(t, NewProbes(Options{
+		Cluster: n.cluster(), Node: "a", Access: access,
+		Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "up 1") }), //nolint:errcheck // the client looks
+	}))
+	for path, want := range map[string]string{
+		"/metrics": "up 1", "/healthz": "ok", "/readyz": "ok", "/": "GET /metrics", "/v1/cluster": "there is nothing at", "/v1/events/orders": "there is nothing at",
+	} {
+		if body := fetch(url + path); !strings.Contains(body, want) {
+			t.Errorf("GET %s: %s, want %s", path, body, want)
+		}
+	}
+	if body := fetch(url + "/"); strings.Contains(body, "/v1/") {
+		t.Errorf("the list has more than there is:\n%s", body)
+	}
+}

@@ -1,0 +1,186 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/certs"
+)
+
+// Caller calls nodes over HTTP, for other nodes and for drm send. It shows them its credentials and checks their
+// certificates. It may be used concurrently.
+type Caller struct {
+	CAFile            string // authorities of nodes' certificates, beside the system's
+	CertFile, KeyFile string // its own certificate, for nodes that ask for one
+	Token             string
+
+	node      *Access // that of the node whose caller it is; nil: it is no node's
+	transport *http.Transport
+}
+
+// NewCaller returns a caller with what is set in another.
+func NewCaller(c Caller) *Caller {
+	// Without http.ProxyFromEnvironment: that is for what lies outside.
+	c.transport = &http.Transport{DialTLSContext: c.dial, MaxIdleConnsPerHost: 1, IdleConnTimeout: time.Second, MaxResponseHeaderBytes: maxAnswer}
+	return &c
+}
+
+// Caller returns how the node itself calls others.
+func (a *Access) Caller() *Caller {
+	if a == nil {
+		a = &Access{}
+	}
+	return NewCaller(Caller{CAFile: a.ClientCAFile, CertFile: a.CertFile, KeyFile: a.KeyFile, node: a})
+}
+
+// Send asks the node that holds a websocket to send a message. sort is the message's content type, by the node that
+// passes it on, if one does. An error of net with the Op "dial" says that nothing was sent.
+func (c *Caller) Send(ctx context.Context, to cluster.ResourceInfo, sort string, message []byte, by string) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, to.HolderURL()+"/v1/resources/"+to.Key.String()+"/send", bytes.NewReader(message))
+	if err != nil {
+		return nil, err
+	}
+	if sort != "" {
+		request.Header.Set("Content-Type", sort)
+	}
+	if by != "" {
+		request.Header.Set(forwardedBy, by)
+	}
+	return c.call(request, to.Holder)
+}
+
+// Read reads the JSON that a node answers with at a path of its API, which may have a query. by is the node that passes
+// the question on, if one does.
+func (c *Caller) Read(ctx context.Context, of cluster.Node, path, by string, into any) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, of.URL()+path, nil)
+	if err != nil {
+		return err
+	}
+	if by != "" {
+		request.Header.Set(forwardedBy, by)
+	}
+	answer, err := c.call(request, of.ID)
+	if err != nil {
+		return fmt.Errorf("ask node %s at %s: %w", of.ID, of.Address, err)
+	}
+	defer answer.Body.Close()
+	if answer.StatusCode == http.StatusOK {
+		err = json.NewDecoder(answer.Body).Decode(into)
+	} else {
+		var said struct {
+			Error string `json:"error"`
+		}
+		if err = json.NewDecoder(io.LimitReader(answer.Body, maxAnswer)).Decode(&said); err == nil {
+			return &Refusal{Node: of.ID, Status: answer.StatusCode, Says: said.Error}
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("read the answer of node %s at %s (%s): %w", of.ID, of.Address, answer.Status, err)
+	}
+	return nil
+}
+
+// Refusal is what a node says instead of an answer.
+type Refusal struct {
+	Node   string
+	Status int
+	Says   string
+}
+
+func (r *Refusal) Error() string { return fmt.Sprintf("node %s says: %s", r.Node, r.Says) }
+
+// call sends a request to a node, with what there is to show to it.
+func (c *Caller) call(request *http.Request, node string) (*http.Response, error) {
+	request.Host = node // a name under which it answers, whatever its address is called
+	token := c.Token
+	if c.node != nil {
+		token = c.node.nodeToken()
+	}
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
+	}
+	return c.transport.RoundTrip(request)
+}
+
+// dial connects by TLS. Nodes of a cluster often share one certificate that doesn't name their addresses, so a node
+// also accepts the names in its own certificate for the others, and a command those in one that it was given as theirs.
+func (c *Caller) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	host, _, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	config, err := c.config(host)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
+	}
+	plain, err := (&net.Dialer{}).DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	conn := tls.Client(plain, config)
+	if err := conn.HandshakeContext(ctx); err != nil {
+		return nil, errors.Join(&net.OpError{Op: "dial", Net: network, Addr: plain.RemoteAddr(), Err: err}, plain.Close())
+	}
+	return conn, nil
+}
+
+func (c *Caller) config(host string) (*tls.Config, error) {
+	if c.node != nil && !c.node.Secure() {
+		// The cluster is getting certificates, and this node has none yet, so it can't check those of others. Up to now
+		// it sent everything unsecured.
+		return &tls.Config{InsecureSkipVerify: true}, nil
+	}
+	names := []string{host}
+	roots, err := x509.SystemCertPool()
+	if err != nil {
+		return nil, fmt.Errorf("read authorities: %w", err)
+	}
+	config := &tls.Config{ServerName: host, MinVersion: tls.VersionTLS12}
+	if c.CertFile != "" {
+		own, err := certs.Pair(c.CertFile, c.KeyFile)
+		if err != nil {
+			return nil, fmt.Errorf("read certificate: %w", err)
+		}
+		config.Certificates = []tls.Certificate{own}
+		if c.node != nil {
+			roots.AddCert(own.Leaf) // for a self-signed certificate that all nodes share
+			names = append(names, own.Leaf.DNSNames...)
+		}
+	}
+	if c.CAFile != "" {
+		shared, err := certs.ServerNames(c.CAFile)
+		if err := errors.Join(err, certs.Add(roots, c.CAFile)); err != nil {
+			return nil, fmt.Errorf("read authorities: %w", err)
+		}
+		names = append(names, shared...)
+	}
+	config.InsecureSkipVerify = true // VerifyConnection does the same, for any of several names
+	config.VerifyConnection = func(state tls.ConnectionState) error { return verify(state.PeerCertificates, roots, names) }
+	return config, nil
+}
+
+// verify does as package tls does for a server with one name.
+func verify(chain []*x509.Certificate, roots *x509.CertPool, names []string) error {
+	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	for _, cert := range chain[1:] {
+		options.Intermediates.AddCert(cert)
+	}
+	if _, err := chain[0].Verify(options); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(names, func(name string) bool { return chain[0].VerifyHostname(name) == nil }) {
+		return chain[0].VerifyHostname(names[0])
+	}
+	return nil
+}

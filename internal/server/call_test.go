@@ -1,0 +1,135 @@
+package server
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/sending"
+	"github.com/drm-cluster/drm/test/certtest"
+)
+
+var errNotHeldForTest = sending.ErrNotHeld
+
+// knows has a node see another, which holds a websocket, as its key would tell.
+func (g *guarded) knows(other *guarded, holds string) {
+	key := cluster.Key{Kind: "websocket", ID: holds}
+	n := other.key()
+	g.add(cluster.ResourceInfo{Key: key, Holder: other.id, Address: n.Address, Scheme: n.Scheme})
+	g.info.Self = g.id
+	g.info.Nodes = []cluster.NodeInfo{{ID: g.id, Node: g.key()}, {ID: other.id, Node: n}}
+}
+
+// key is what the node's key in the store says of it; nodes of an older version say no more than where they are.
+func (g *guarded) key() cluster.Node {
+	n := cluster.Node{ID: g.id, Address: g.addr, Life: cluster.Life{Boot: "this", PIDNS: "this"}}
+	g.access.Describe(&n)
+	return n
+}
+
+// Nodes pass messages on to each other by the token that they share, or by their certificates, whatever the caller had.
+func TestNodesKnowEachOther(t *testing.T) {
+	dir := t.TempDir()
+	ca := certtest.New(t, dir)
+	ca.Leaf("drm.svc") // a name that all share, and that is no node's address
+	tokens := AccessOptions{RightsFile: file(t, filepath.Join(dir, "access"), people)}
+	secured := tokens
+	secured.CertFile, secured.KeyFile = ca.Cert("drm.svc"), ca.Key("drm.svc")
+	certificates := secured
+	certificates.RightsFile, certificates.ClientCAFile = "", ca.Cert("ca")
+	for name, o := range map[string]AccessOptions{"tokens": tokens, "tokens by TLS": secured, "certificates": certificates} {
+		t.Run(name, func(t *testing.T) {
+			a, b := guard(t, "node-a", o), guard(t, "node-b", o, "feed")
+			a.knows(b, "feed")
+			b.knows(a, "other")
+			as := client(t, ca, "")
+			header := []string{"Authorization", "Bearer " + operateToken}
+			if o.RightsFile == "" {
+				as, header = client(t, ca, "drm.svc"), nil
+			}
+			if status, body := a.ask(t, as, "POST", "/v1/resources/websocket/feed/send", header...); status != 200 || !strings.Contains(body, "node-b") {
+				t.Errorf("sent through the other node: %d %s", status, body)
+			}
+			if log := b.log.String(); !strings.Contains(log, "through=node-a") || strings.Contains(log, "by=anonymous") {
+				t.Errorf("the holder says: %s", log)
+			}
+			// Its name alone opens nothing to who isn't that node.
+			if status, _ := b.ask(t, client(t, ca, ""), "POST", "/v1/resources/websocket/feed/send", forwardedBy, "node-a"); status != 401 {
+				t.Errorf("somebody who says that he is node-a: %d", status)
+			}
+		})
+	}
+}
+
+// While a cluster is rolled, nodes of the old version pass messages on as they did: without credentials, and in plain
+// HTTP. Only they may, from where they are, and only that.
+func TestNodesOfAnOldVersion(t *testing.T) {
+	dir := t.TempDir()
+	ca := certtest.New(t, dir)
+	ca.Leaf("node")
+	b := guard(t, "node-b", AccessOptions{
+		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), RightsFile: file(t, filepath.Join(dir, "access"), people),
+	}, "feed")
+	old := cluster.Node{ID: "old", Address: "127.0.0.1:1", Life: cluster.Life{Boot: "this", PIDNS: "this"}}
+	see := func(n cluster.Node) {
+		b.info = cluster.ClusterInfo{Self: b.id, Nodes: []cluster.NodeInfo{{ID: b.id, Node: b.key()}, {ID: n.ID, Node: n, State: "ready"}}}
+	}
+	b.url = "http://" + b.addr
+	const send = "/v1/resources/websocket/feed/send"
+	see(old)
+	if status, body := b.ask(t, nil, "POST", send, forwardedBy, "old"); status != 200 {
+		t.Errorf("passed on by an old node: %d %s", status, body)
+	}
+	if !strings.Contains(b.log.String(), `by="node old"`) {
+		t.Errorf("log: %s", b.log)
+	}
+	for name, c := range map[string]struct {
+		path, by string
+		change   func(*cluster.Node)
+	}{
+		"nobody's":                   {send, "", func(*cluster.Node) {}},
+		"of no node":                 {send, "gone", func(*cluster.Node) {}},
+		"something else":             {"/v1/events/orders", "old", func(*cluster.Node) {}},
+		"another address":            {send, "old", func(n *cluster.Node) { n.Address = "192.0.2.1:7376" }},
+		"another machine's loopback": {send, "old", func(n *cluster.Node) { n.Life.Boot = "other" }},
+		"a node with credentials":    {send, "old", func(n *cluster.Node) { n.Identified = true }},
+	} {
+		n := old
+		c.change(&n)
+		see(n)
+		var header []string
+		if c.by != "" {
+			header = []string{forwardedBy, c.by}
+		}
+		if status, body := b.ask(t, nil, "POST", c.path, header...); status != http.StatusUnauthorized || !strings.Contains(body, "https://") {
+			t.Errorf("%s: %d %s", name, status, body)
+		}
+	}
+	// A token that comes in clear is known to whoever listens; it is not taken.
+	if status, _ := b.ask(t, nil, "POST", "/v1/events/orders", "Authorization", "Bearer "+publishToken); status != http.StatusUnauthorized {
+		t.Errorf("a token in clear: %d", status)
+	}
+}
+
+// In Kubernetes a node's address is in no certificate. Who has the one that all nodes share knows them by that.
+func TestNodesAreKnownByTheCertificateTheyShare(t *testing.T) {
+	ca := certtest.New(t, t.TempDir())
+	ca.Leaf("drm.svc")
+	shared, err := tls.LoadX509KeyPair(ca.Cert("drm.svc"), ca.Key("drm.svc"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for file, known := range map[string]bool{"drm.svc": true, "ca": false} {
+		config, err := NewCaller(Caller{CAFile: ca.Cert(file)}).config("10.0.0.7")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := config.VerifyConnection(tls.ConnectionState{PeerCertificates: []*x509.Certificate{shared.Leaf}}); (err == nil) != known {
+			t.Errorf("with %s.crt: %v", file, err)
+		}
+	}
+}

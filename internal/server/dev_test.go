@@ -1,0 +1,49 @@
+package server
+
+import (
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+)
+
+// onKill is a log that calls itself when drm dev would kill a worker.
+type onKill func()
+
+func (f onKill) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), KillAsked) {
+		f()
+	}
+	return len(line), nil
+}
+
+// The page of drm dev has the button that kills the very worker which serves it. Whoever presses it gets an answer.
+func TestKillAnswersFirst(t *testing.T) {
+	n := newNode()
+	n.info.Nodes = []cluster.NodeInfo{{ID: "a", State: "ready", Held: 4}}
+	answered := make(chan struct{})
+	log := slog.New(slog.NewTextHandler(onKill(func() {
+		select {
+		case <-answered:
+		case <-time.After(10 * time.Second):
+			t.Error("the worker is killed before its answer has come")
+		}
+	}), nil))
+	server := httptest.NewServer(New(Options{Cluster: n.cluster(), Metrics: http.NotFoundHandler(), Node: "a", Dev: true, Log: log}))
+	defer server.Close()
+	answer, err := http.Post(server.URL+"/v1/nodes/a/kill", "", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	body, err := io.ReadAll(answer.Body)
+	if err != nil || answer.StatusCode != http.StatusOK || !strings.Contains(string(body), `"held": 4`) {
+		t.Errorf("%s, %v: %s", answer.Status, err, body)
+	}
+	close(answered)
+}

@@ -1,0 +1,100 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/internal/history"
+	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// noTrouble is a range in which nothing is ever written.
+type noTrouble struct{ *clustertest.Memory }
+
+func (m noTrouble) FollowRange(ctx context.Context, _ lease.Range, out chan<- cluster.Batch) error {
+	for ctx.Err() == nil {
+		out <- cluster.Batch{Rev: m.Rev()}
+		_ = times.Pause(ctx, time.Millisecond)
+	}
+	return ctx.Err()
+}
+
+// remember has the node remember from now on, until the test ends, what is written to its store.
+func (n *node) remember(t *testing.T) {
+	n.past = history.New(noTrouble{n.memory}, nil)
+	ctx, cancel := context.WithCancel(context.Background())
+	var following sync.WaitGroup
+	t.Cleanup(func() { cancel(); following.Wait() })
+	batches, listed := make(chan cluster.Batch), make(chan struct{})
+	following.Go(func() { _ = n.past.Run(ctx) })
+	following.Go(func() { _ = n.past.Watching(n.store).Follow(ctx, batches); close(batches) })
+	following.Go(func() {
+		<-batches
+		close(listed)
+		for range batches {
+		}
+	})
+	<-listed
+	for {
+		_, _, more := n.past.Changes(0)
+		if n.past.Tell(history.Query{}) != nil { // it has begun
+			return
+		}
+		<-more
+	}
+}
+
+func TestHistory(t *testing.T) {
+	n := newNode()
+	n.past = history.New(noTrouble{n.memory}, nil)
+	if answer, body := n.ask(t, "GET", "/v1/history"); answer.StatusCode != http.StatusServiceUnavailable {
+		t.Errorf("before anything is known: %s %s", answer.Status, body)
+	}
+	n.remember(t)
+	n.memory.Put("nodes/a", `{"term":1,"weight":1}`)
+	for _, id := range []string{"1", "2", "3"} {
+		n.memory.Put("resources/x/"+id, `{}`)
+	}
+	rev := n.memory.Rev()
+	for query, want := range map[string]string{
+		"":                                   "[began  0 0] [joined a 0 0] [put  3 3] ",
+		"&moves=2&node=":                     "[began  0 0] [joined a 0 0] [put  3 2] ",
+		"&since=1m&resource=x/2":             "[put  1 1] ",
+		"&node=a":                            "[joined a 0 0] ",
+		"&until=1m":                          "",
+		"&since=2026-01-01T00:00:00Z&node=b": "",
+	} {
+		var told history.Told
+		n.get(t, fmt.Sprintf("/v1/history?at=%d%s", rev, query), &told)
+		got := ""
+		for _, e := range told.Entries {
+			got += fmt.Sprintf("[%s %s %d %d] ", e.What, e.Node, e.Count, len(e.Moves))
+		}
+		if got != want || told.Rev < rev {
+			t.Errorf("%q: %s as of %d, want %s as of %d", query, got, told.Rev, want, rev)
+		}
+	}
+
+	var all history.Told
+	n.get(t, "/v1/history?moves=0", &all)
+	var put history.Entry
+	n.get(t, fmt.Sprintf("/v1/history/%d?after=1&limit=1", all.Entries[2].ID), &put)
+	if put.Count != 3 || len(put.Moves) != 1 || put.Moves[0].Resource != "x/2" {
+		t.Errorf("the second move of three: %+v", put)
+	}
+	for path, status := range map[string]int{
+		"/v1/history?since=yesterday": 400, "/v1/history?moves=-1": 400, "/v1/history?at=x": 400, "/v1/history?sinec=1m": 400,
+		"/v1/history/999999": 404, "/v1/history/x": 400, "/v1/history/1?limit=0": 400,
+	} {
+		if answer, body := n.ask(t, "GET", path); answer.StatusCode != status {
+			t.Errorf("%s: %s %s", path, answer.Status, body)
+		}
+	}
+}

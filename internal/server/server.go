@@ -1,0 +1,257 @@
+// Package server is the HTTP side of a node: is it well, who holds what, and its metrics.
+//
+// Any node answers for the whole cluster, because every node's view has all of it. What is read here changes nothing,
+// and what does something is asked for with POST. Who may do which is Access' to say; what keeps a page in somebody's
+// browser from reading it all the same is said at hostCheck.
+//
+// Revisions and epochs are 64 bits wide and travel as decimal strings, as in etcd's own JSON: JavaScript and jq would
+// round large ones silently. They are to be compared as integers. All other numbers are small.
+package server
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/history"
+	"github.com/drm-cluster/drm/internal/page"
+	"github.com/drm-cluster/drm/internal/rates"
+)
+
+// Options says what a node's HTTP side is made of. Cluster, Metrics and Node are required.
+type Options struct {
+	Cluster Cluster
+	// Publish is that of an *events.Publisher.
+	Publish func(context.Context, []events.Event) []events.Receipt
+	// Full returns an error that says what to do when a topic takes no more events for now, else nil; nil: all always
+	// do.
+	Full func(ctx context.Context, topic string) error
+	// Look is events.Look on the node's store.
+	Look func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error)
+	// More are routes beside the node's own.
+	More []Route
+	// Send is that of a *websocket.Runner; nil: nothing is sent here.
+	Send func(ctx context.Context, id string, data []byte, binary bool) (epoch int64, err error)
+	// Rates tells what resources held here do in a second; nil: nobody counts.
+	Rates *rates.Rates
+	// Trouble returns what keeps the store from doing what it is asked, though it answers, and what to do; nil for
+	// nothing.
+	Trouble func() error
+	History *history.History // nil: nothing is remembered
+	Metrics http.Handler
+	Node    string // the node's id; also a name under which it may be called
+	Version string // of the program
+	Prefix  string // of drm's keys in the store, to name them in full; default /drm/
+	// Environment is what the page says at its top.
+	Environment page.Environment
+	Dev         bool // the cluster is that of drm dev
+	// AllowedHosts are further names under which the node may be called, each with or without a port. One that begins
+	// with a dot stands for every name that ends with it. localhost and IP addresses always may.
+	AllowedHosts []string
+	Access       *Access      // who may do what; nil: everybody everything
+	Log          *slog.Logger // of what goes wrong in answering; nil: nowhere
+}
+
+// Cluster is what the HTTP side asks of the node. The first four are the methods of a *cluster.Loop, Commit is that of
+// its store. All may be called concurrently.
+type Cluster struct {
+	Stats     func() cluster.Stats
+	Info      func(context.Context) (cluster.ClusterInfo, error)
+	Resource  func(context.Context, cluster.Key) (cluster.ResourceInfo, bool, error)
+	Resources func(ctx context.Context, kind string, after cluster.Key, limit int) ([]cluster.ResourceInfo, error)
+	Find      func(ctx context.Context, keys []cluster.Key) (found []cluster.ResourceInfo, rev int64, err error)
+	Commit    func(context.Context, []cluster.Op) (cluster.Answer, error)
+	// List reads the keys whose paths begin with below; nil: what holders have written is not told.
+	List func(ctx context.Context, below string, each func(cluster.Record)) error
+	// Look is cluster.Look on the node's store; nil: nothing is explained here, and no node cordoned or drained.
+	Look func(context.Context) (*cluster.Snapshot, error)
+}
+
+const (
+	// askTimeout is how long a request may wait for the loop and the store.
+	askTimeout = 5 * time.Second
+	// maxAsking is how many requests may ask the loop at a time: it answers between its own turns, and
+	// nobody who reads may keep it from renewing.
+	maxAsking = 2
+)
+
+// New returns the handler of everything that a node serves. It may be used concurrently.
+func New(o Options) http.Handler {
+	s := newServer(o)
+	return s.handler(s.routes())
+}
+
+// NewProbes returns the handler of a node's health and metrics alone, for a listener of their own: whoever reaches that
+// may see them.
+func NewProbes(o Options) http.Handler {
+	s := newServer(o)
+	s.probes = true
+	var probes []route
+	for _, r := range s.routes() {
+		if !strings.HasPrefix(r.path, "/v1/") {
+			r.needs = toNothing
+			probes = append(probes, r)
+		}
+	}
+	return s.handler(probes)
+}
+
+func newServer(o Options) *server {
+	s := &server{
+		Options: o,
+		asking:  make(chan struct{}, maxAsking), publishing: make(chan struct{}, maxPublishing),
+		sending: make(chan struct{}, maxSending), looking: make(chan struct{}, maxLooking), boards: make(chan struct{}, maxBoards),
+		recalling: make(chan struct{}, maxAsking), streaming: make(chan struct{}, maxStreaming), between: o.Access.Caller(),
+	}
+	if s.Log == nil {
+		s.Log = slog.New(slog.DiscardHandler)
+	}
+	if s.Prefix == "" {
+		s.Prefix = "/drm/"
+	}
+	s.failFastWhenStale()
+	return s
+}
+
+// handler serves some routes.
+func (s *server) handler(routes []route) http.Handler {
+	s.served = routes
+	mux := http.NewServeMux()
+	methods := map[string][]string{} // by path
+	for _, r := range routes {
+		mux.HandleFunc(r.method()+" "+r.path, s.admitted(r))
+		methods[r.path] = append(methods[r.path], r.method())
+	}
+	for path, served := range methods {
+		mux.HandleFunc(path, s.wrongMethod(served))
+	}
+	mux.HandleFunc("/", s.notFound)
+
+	// Pages of other origins, in the browser of somebody who can reach this node, are not to change anything.
+	if !s.probes {
+		for _, name := range page.Files {
+			mux.HandleFunc("GET /"+name, func(w http.ResponseWriter, _ *http.Request) { s.failed(page.File(w, name)) })
+		}
+	}
+	crossOrigin := http.NewCrossOriginProtection()
+	crossOrigin.SetDenyHandler(http.HandlerFunc(s.crossOrigin))
+	return secured(newHostCheck(append([]string{s.Node}, s.AllowedHosts...), crossOrigin.Handler(s.markStale(mux))))
+}
+
+type server struct {
+	Options
+	served     []route
+	probes     bool          // nothing but health and metrics
+	asking     chan struct{} // holds a place per request that asks the loop
+	publishing chan struct{} // and one per request that publishes
+	sending    chan struct{} // and one per message that is sent
+	looking    chan struct{} // and one per request that looks at a topic
+	boards     chan struct{} // and one per board that is put together
+	recalling  chan struct{} // and one per request that asks the history
+	streaming  chan struct{} // and one per stream of changes
+	between    *Caller       // of other nodes
+}
+
+// route is one thing that is served, for the mux and for the index.
+type route struct {
+	path  string // a pattern of http.ServeMux
+	says  string
+	serve http.HandlerFunc
+	needs rights // one of them; none: it is for everybody
+}
+
+// method is POST for what does something.
+func (r route) method() string {
+	if r.needs&(toPublish|toOperate) != 0 {
+		return http.MethodPost
+	}
+	return http.MethodGet
+}
+
+func (s *server) routes() []route {
+	routes := []route{
+		{"/{$}", "this list; to browsers a page of who holds what, and what happened", s.index, toRead},
+		{"/metrics", "metrics for Prometheus", s.Metrics.ServeHTTP, toRead},
+		{"/healthz", "200 while the node itself works, whether or not etcd does; ?verbose lists each check", s.live, toNothing},
+		{"/livez", "the same, as Kubernetes names it", s.live, toNothing},
+		{"/-/healthy", "the same, as Prometheus names it", s.live, toNothing},
+		{"/readyz", "200 once the node holds a trusted lease and has made its first plan; ?verbose lists each check", s.ready, toNothing},
+		{"/-/ready", "the same, as Prometheus names it", s.ready, toNothing},
+		{"/v1/cluster", "the nodes, how much each holds, and what has no holder and why", s.asked(s.clusterInfo), toRead},
+		{"/v1/rates", "messages, deliveries and errors a second, and backlogs, of what this node holds; of one resource by any node: ?resource=", s.rates, toRead},
+		{"/v1/board", "who holds what, of all resources at once and in short; ?q=", s.board, toRead},
+		{"/v1/history", "what has happened, by its causes; ?since= ?until= ?resource= ?node= ?moves=", s.recalled(s.history), toRead},
+		{"/v1/history/{id}", "one of them, with all that followed from it; ?after= ?limit=", s.recalled(s.historyEntry), toRead},
+		{"/v1/changes", "a stream of what changes, as it does (text/event-stream); ?after=", s.changes, toRead},
+		{"/v1/resources", "resources and their holders, in pages; ?kind= ?limit= ?after=", s.asked(s.resources), toRead},
+		{"/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.asked(s.resource), toRead},
+		{"/v1/resources/{kind}/{id}/retry", "try it again now, if it failed or was given up", s.asked(s.retry), toOperate},
+		{"/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.look, toRead},
+		{"/v1/events/{topic}", "publish an event, or a batch of CloudEvents; answered when etcd has it", s.publish, toPublish},
+	}
+	if s.Cluster.Look != nil {
+		routes = append(routes,
+			route{"/v1/resources/{kind}/{id}/explain", "why it is where it is, or why it is nowhere, and what speaks against each node", s.asked(s.explain), toRead},
+			route{"/v1/nodes/{node}/cordon", "give a node nothing more; what it holds stays", s.asked(s.cordon), toOperate},
+			route{"/v1/nodes/{node}/drain", "move everything from a node to others, or say where it would go", s.asked(s.drain), toOperate},
+			route{"/v1/nodes/{node}/uncordon", "let a node take its part again; ends a drain too", s.asked(s.uncordon), toOperate},
+		)
+	}
+	if s.Cluster.List != nil {
+		routes = append(routes, route{"/v1/locks", "the locks that are held, each with its holder and waiters", s.asked(s.listLocks), toRead})
+	}
+	if s.Dev {
+		routes = append(routes, route{"/v1/nodes/{node}/kill", "kill a node's worker, to see what happens", s.kill, toOperate})
+	}
+	if s.Send != nil {
+		routes = append(routes, route{
+			sendPath, "of a websocket: send the body as a message; answered when it is written to the connection", s.send, toOperate,
+		})
+	}
+	for _, r := range s.More {
+		needs := toRead
+		if r.Posts {
+			needs = toOperate
+		}
+		routes = append(routes, route{r.Path, r.Says, s.answered(r.Answer), needs})
+	}
+	return routes
+}
+
+// asked makes a handler of a function that asks the loop or the store: its answer, or its error, is told as JSON.
+func (s *server) asked(answer func(*http.Request) (any, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
+		defer cancel()
+		if err := s.enter(ctx); err != nil {
+			s.refuse(w, err)
+			return
+		}
+		defer s.leave()
+		value, err := answer(r.WithContext(ctx))
+		if err != nil {
+			s.refuse(w, err)
+			return
+		}
+		s.tell(w, http.StatusOK, value)
+	}
+}
+
+// enter waits until the loop may be asked; leave is to be called when it has answered.
+func (s *server) enter(ctx context.Context) error { return take(ctx, s.asking) }
+
+// take waits for one of some places.
+func take(ctx context.Context, places chan<- struct{}) error {
+	select {
+	case places <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return problem{http.StatusServiceUnavailable, "others ask this node too; try again in a moment, or ask another node"}
+	}
+}
+
+func (s *server) leave() { <-s.asking }
