@@ -1,0 +1,107 @@
+package offered
+
+import (
+	"cmp"
+	"go/importer"
+	"go/token"
+	"go/types"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// An exported name is promised for ever, so each one must be added to exported.txt on purpose.
+func TestExportedNamesAreListed(t *testing.T) {
+	text, err := os.ReadFile("exported.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	listed := map[string]bool{}
+	for line := range strings.Lines(string(text)) {
+		listed[strings.TrimSpace(line)] = true
+	}
+	for _, name := range exportedNames(t) {
+		if !listed[name] {
+			t.Errorf("new exported name: %s", name)
+		}
+		delete(listed, name)
+	}
+	for name := range listed {
+		t.Errorf("no longer exported: %s", name)
+	}
+	if t.Failed() {
+		t.Log("Unexport a new name unless users need it; else add it to test/offered/exported.txt. A released name must stay.")
+	}
+}
+
+// exportedNames returns the names that other modules can use, as "package.Name" and "package.Type.Member".
+func exportedNames(t *testing.T) (names []string) {
+	t.Helper()
+	const module = "github.com/drm-cluster/drm"
+	var public []string
+	for _, path := range goList(t, "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, module+"/...") {
+		if !strings.Contains(path, "/internal/") && !strings.HasPrefix(path, module+"/test/") {
+			public = append(public, path)
+		}
+	}
+	files := map[string]string{}
+	for _, line := range goList(t, append([]string{"-export", "-deps", "-f", "{{.ImportPath}}={{.Export}}"}, public...)...) {
+		path, file, _ := strings.Cut(line, "=")
+		files[path] = file
+	}
+	compiled := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
+	for _, path := range public {
+		pkg, err := compiled.Import(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		prefix := cmp.Or(strings.TrimPrefix(strings.TrimPrefix(path, module), "/"), "drm") + "."
+		for _, name := range pkg.Scope().Names() {
+			object := pkg.Scope().Lookup(name)
+			if !object.Exported() {
+				continue
+			}
+			names = append(names, prefix+name)
+			if _, isType := object.(*types.TypeName); isType {
+				for _, member := range members(object.Type()) {
+					names = append(names, prefix+name+"."+member)
+				}
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// members returns the exported methods and fields of a type, also those that it has by embedding or as an alias.
+func members(typ types.Type) (names []string) {
+	for _, receiver := range []types.Type{typ, types.NewPointer(typ)} {
+		for method := range types.NewMethodSet(receiver).Methods() {
+			names = append(names, method.Obj().Name())
+		}
+	}
+	if pointer, ok := typ.(*types.Pointer); ok {
+		typ = pointer.Elem()
+	}
+	if structure, ok := typ.Underlying().(*types.Struct); ok {
+		for field := range structure.Fields() {
+			names = append(names, field.Name())
+			if field.Embedded() {
+				names = append(names, members(field.Type())...)
+			}
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return !token.IsExported(name) })
+}
+
+func goList(t *testing.T, args ...string) []string {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "go", append([]string{"list"}, args...)...).Output()
+	if err != nil {
+		t.Fatalf("go list %s: %v", args, err)
+	}
+	return strings.Fields(string(out))
+}
