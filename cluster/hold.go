@@ -98,7 +98,12 @@ func (l *Loop) onRecord(s *slot, rec Record) {
 		if h.refused.state == stateDone && rec.Created > h.specRev {
 			h.spec = nil // it was removed since, so even the same spec is a new job
 		}
-		l.checkHoldSpec(h, rec.Value, rec.Rev, nil)
+		var restart func()
+		if run := h.run; run != nil && rec.Created > max(h.specRev, run.epoch) {
+			// It was removed and put again between two turns. The run is the old resource's, even if the spec is the same.
+			restart = func() { h.changed = h.changed || h.run == run }
+		}
+		l.checkHoldSpec(h, rec.Value, rec.Rev, restart)
 	case rec.Path == ClaimPath(s.key) && !rec.Deleted && h.epoch == 0:
 		if claim, err := l.claims.Decode(rec.Value); err == nil {
 			h.onClaim(claim, l.cfg.Clock())
