@@ -21,6 +21,8 @@ var (
 	ErrInvalid = errors.New("the event is invalid")
 	// ErrTooLarge: it is larger than MaxBytes.
 	ErrTooLarge = errors.New("the event is too large")
+	// ErrFull: the topic takes no events for now, because its webhooks are too far behind or etcd is nearly full.
+	ErrFull = errors.New("the topic is full")
 	// ErrConflict: another event has its ID.
 	ErrConflict = errors.New("another event of this topic has this id")
 )

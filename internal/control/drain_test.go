@@ -1,0 +1,32 @@
+package control
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+)
+
+// What was well before must be well where it is now; what was in trouble before is not waited for.
+func TestDrainWaitsForWhatWasWell(t *testing.T) {
+	was, now := cluster.Key{Kind: "websocket", ID: "was"}, cluster.Key{Kind: "websocket", ID: "now"}
+	p := DrainProgress{
+		node: "a", held: map[cluster.Key]bool{was: true, now: true}, before: map[cluster.Key]*Status{was: {}},
+		on: map[string]int{"b": 2}, Left: map[cluster.Key]string{}, heard: true, settled: time.Unix(1, 0),
+	}
+	if got := p.String(); got != "a: 0 of 2 still here, 2 on b, looking whether they run" {
+		t.Error(got)
+	}
+	trouble := newStatus(cluster.Status{Node: "b", State: "backing_off", Error: "refused"})
+	if p.compareStatuses(map[cluster.Key]*Status{was: trouble, now: trouble}) || p.Ill != 1 {
+		t.Errorf("a new trouble is passed over: %+v", p)
+	}
+	p.Left = p.sick
+	if got := p.String(); !strings.HasSuffix(got, "1 in trouble there, such as websocket/now: in trouble on b: backing_off: refused") {
+		t.Errorf("%q", got)
+	}
+	if !p.compareStatuses(map[cluster.Key]*Status{was: trouble}) {
+		t.Errorf("an old trouble is waited for: %+v", p)
+	}
+}

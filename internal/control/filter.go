@@ -1,0 +1,152 @@
+package control
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/nearest"
+)
+
+// justMoved is how long after a move the word moving selects a resource.
+const justMoved = 30 * time.Second
+
+// stateGroups are the filter words that select by more than State: the phases, and the words that earlier releases had
+// in drm get and on the page. internal/page/page.js has the same table, and a test compares the two.
+var stateGroups = map[string]func(*Resource) bool{
+	"pending": inPhase(Pending),
+	"paused":  inPhase(Paused),
+	"running": inPhase(Running),
+	"done":    inPhase(Done),
+	"unknown": inPhase(Unknown),
+	// Monitoring that uses this word must also see a resource that no node can hold.
+	"troubled": func(r *Resource) bool {
+		return r.Phase == Troubled || r.Phase == Pending && r.Pending != nil && r.Pending.Reason != cluster.UnheldWaiting
+	},
+
+	StateHeld: inPhase(Running),
+	"well":    inPhase(Running),
+	"trouble": func(r *Resource) bool { return r.Phase == Troubled && r.Holder != "" },
+	"nobody":  func(r *Resource) bool { return r.Pending != nil && r.Phase != Paused },
+	"moving":  func(r *Resource) bool { return r.Phase == Running && r.From != "" && time.Since(r.Since) < justMoved },
+	"over": func(r *Resource) bool { // not retried until somebody acts
+		return slices.Contains([]string{stateQuarantined, stateInvalid, "disabled", "auth_failed"}, r.RecordedState)
+	},
+}
+
+func inPhase(p Phase) func(*Resource) bool { return func(r *Resource) bool { return r.Phase == p } }
+
+// troubleStates are the states that the engine and the built-in kinds record. Other kinds have their own.
+var troubleStates = []string{
+	"failed", stateQuarantined, stateInvalid, StateMalformed, "waiting", "backing_off", "silent", "auth_failed", "sink_blocked",
+	"failing", "missed", "in_doubt", "disabled", "partial", "throttled", "behind", "losing",
+}
+
+// StateWords returns the words that a StateFilter knows without seeing a resource, sorted.
+func StateWords() []string {
+	return slices.Sorted(slices.Values(slices.AppendSeq(slices.Clone(troubleStates), maps.Keys(stateGroups))))
+}
+
+// StateFilter selects resources by phase or recorded state, in any letter case. It is for one goroutine.
+type StateFilter struct {
+	matched map[string]bool // by word: whether a resource has matched it
+}
+
+// NewStateFilter returns a filter for resources that match any of words. Without words it selects all.
+func NewStateFilter(words ...string) StateFilter {
+	f := StateFilter{map[string]bool{}}
+	for _, word := range words {
+		f.matched[strings.ToLower(strings.TrimSpace(word))] = false
+	}
+	return f
+}
+
+// Match reports whether the filter selects r.
+func (f StateFilter) Match(r *Resource) bool {
+	match := len(f.matched) == 0
+	for word := range f.matched {
+		if group := stateGroups[word]; group != nil && group(r) || group == nil && word != "" && strings.EqualFold(word, r.RecordedState) {
+			f.matched[word], match = true, true
+		}
+	}
+	return match
+}
+
+// Warnings returns a warning for each word that is not known and has matched no resource so far.
+func (f StateFilter) Warnings() (warnings []string) {
+	known := StateWords()
+	for _, word := range slices.Sorted(maps.Keys(f.matched)) {
+		if f.matched[word] || slices.Contains(known, word) {
+			continue
+		}
+		warning := fmt.Sprintf("unknown state %q: no resource has it, and the phases are pending, paused, running, troubled and done", word)
+		if meant := nearest.Name(word, known); meant != "" {
+			warning += "; did you mean " + meant + "?"
+		}
+		warnings = append(warnings, warning)
+	}
+	return warnings
+}
+
+// Search selects resources by words, all of which must match. A plain word is looked for in the resource's name and
+// reason, or is its holder; kind:, id:, node:, zone: and state: restrict a word to that field.
+type Search struct {
+	words  []string
+	states []StateFilter
+	zones  map[string]string // by node
+}
+
+// NewSearch parses the text of a search.
+func NewSearch(text string, nodes []cluster.NodeInfo) Search {
+	s := Search{zones: map[string]string{}}
+	for word := range strings.FieldsSeq(strings.ToLower(text)) {
+		if field, value, ok := strings.Cut(word, ":"); ok && (field == "state" || field == "phase") {
+			s.states = append(s.states, NewStateFilter(strings.Split(value, ",")...))
+		} else {
+			s.words = append(s.words, word)
+		}
+	}
+	for _, n := range nodes {
+		s.zones[n.ID] = strings.ToLower(n.Zone)
+	}
+	return s
+}
+
+// Match reports whether the search selects r.
+func (s Search) Match(r *Resource) bool {
+	match := true
+	for _, f := range s.states {
+		match = f.Match(r) && match // each filter sees every resource, for its warnings
+	}
+	return match && !slices.ContainsFunc(s.words, func(word string) bool { return !s.matchWord(r, word) })
+}
+
+// Warnings returns the warnings of the search's state filters.
+func (s Search) Warnings() (warnings []string) {
+	for _, f := range s.states {
+		warnings = append(warnings, f.Warnings()...)
+	}
+	return warnings
+}
+
+func (s Search) matchWord(r *Resource, word string) bool {
+	holder, detail := strings.ToLower(cmp.Or(r.Holder, "nobody")), r.Error
+	if r.Pending != nil {
+		detail = r.Pending.Detail
+	}
+	switch field, value, _ := strings.Cut(word, ":"); field {
+	case "kind":
+		return strings.HasPrefix(strings.ToLower(r.Kind), value)
+	case "id":
+		return strings.HasPrefix(strings.ToLower(r.ID), value)
+	case "node":
+		return holder == value
+	case "zone":
+		return r.Holder != "" && s.zones[r.Holder] == value
+	}
+	return holder == word || strings.Contains(strings.ToLower(r.Key.String()), word) || strings.Contains(strings.ToLower(detail), word)
+}

@@ -1,0 +1,51 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// Lock is a lock that is held.
+type Lock struct {
+	Name    string      `json:"name"`
+	Holder  Contender   `json:"holder"`
+	Waiters []Contender `json:"waiters"` // in the order in which they get the lock
+}
+
+// Contender is the holder of a lock, or a waiter.
+type Contender struct {
+	Node  string    `json:"node"`
+	Epoch int64     `json:"epoch,string"`
+	Asked time.Time `json:"asked,omitzero"` // when it queued; older versions don't record that
+}
+
+// Locks returns all locks that are held, in the order of their names.
+func (c *Client) Locks(ctx context.Context) ([]Lock, error) {
+	queues := map[string][]Contender{}
+	err := c.list(ctx, lease.Range{Below: cluster.LocksRoot, Few: true}, func(r cluster.Record) {
+		var value cluster.LockValue
+		_ = json.Unmarshal(r.Value, &value) // a key with any value has its place in the queue
+		if name, _, ok := strings.Cut(strings.TrimPrefix(r.Path, cluster.LocksRoot), "/"); ok {
+			queues[name] = append(queues[name], Contender{Node: value.Node, Epoch: r.Created, Asked: value.Asked})
+		}
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read locks: %w", err)
+	}
+	locks := []Lock{}
+	for _, name := range slices.Sorted(maps.Keys(queues)) {
+		queue := queues[name]
+		slices.SortFunc(queue, func(a, b Contender) int { return cmp.Compare(a.Epoch, b.Epoch) })
+		locks = append(locks, Lock{Name: name, Holder: queue[0], Waiters: queue[1:]})
+	}
+	return locks, nil
+}

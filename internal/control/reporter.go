@@ -1,0 +1,145 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/times"
+)
+
+// ReportRoot is where the states lie that handlers have reported, one key for each resource. They are not in status/,
+// because older versions take every key there for trouble.
+const ReportRoot = "status-reports/"
+
+// report is the value of a key below ReportRoot. It counts only while the claim is at Epoch.
+type report struct {
+	Epoch int64  `json:"epoch"`
+	State string `json:"state"`
+}
+
+const (
+	// A node writes at most reportCommits requests in each reportInterval, however often its handlers report.
+	reportInterval = time.Second
+	reportCommits  = 4
+	reportTimeout  = 5 * time.Second
+	// maxReportBytes is how much of a state is stored.
+	maxReportBytes = 200
+)
+
+// Reporter stores the states that the handlers of one node report, so that other processes can show them.
+type Reporter struct {
+	store Store
+	wake  chan struct{}
+
+	mu      sync.Mutex
+	entries map[cluster.Key]*reportEntry
+}
+
+type reportEntry struct {
+	wanted, stored report // an empty State stands for no key
+	rev            int64  // of the stored key
+}
+
+// NewReporter returns a Reporter, which writes while Run goes on.
+func NewReporter(store Store) *Reporter {
+	return &Reporter{store: store, wake: make(chan struct{}, 1), entries: map[cluster.Key]*reportEntry{}}
+}
+
+// Set records the state of the run with the given epoch; an empty state deletes it. Set doesn't block.
+func (r *Reporter) Set(key cluster.Key, epoch int64, state string) {
+	wanted := report{epoch, strings.ToValidUTF8(state[:min(len(state), maxReportBytes)], "")}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	e := r.entries[key]
+	switch {
+	case e == nil && state == "", e != nil && (e.wanted == wanted || e.wanted.Epoch > epoch):
+		return
+	case e == nil:
+		e = &reportEntry{}
+		r.entries[key] = e
+	}
+	e.wanted = wanted
+	r.signal()
+}
+
+func (r *Reporter) signal() {
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Run writes reports until ctx ends, then returns nil.
+func (r *Reporter) Run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		select {
+		case <-r.wake:
+		case <-ctx.Done():
+			return nil
+		}
+		more := true
+		for i := 0; more && i < reportCommits; i++ {
+			more = r.flush(ctx)
+		}
+		if more {
+			r.signal()
+		}
+		_ = times.Pause(ctx, reportInterval) // the loop checks ctx
+	}
+	return nil
+}
+
+// flush sends one request, and reports whether another should follow at once.
+func (r *Reporter) flush(ctx context.Context) (more bool) {
+	ops, sent := r.nextOps()
+	if len(ops) == 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	answer, err := r.store.Commit(ctx, ops)
+	if err != nil { // the store counts the failure; the next round tries again
+		r.signal()
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, op := range ops {
+		_, key := splitPath(op.Path)
+		e := r.entries[key]
+		e.stored = sent[i] // also if the guard failed: that run is over
+		if answer.Results[i].Done || op.Delete {
+			e.rev = answer.Rev
+		}
+	}
+	return true
+}
+
+// nextOps returns the writes of one request and the report that each stores, and drops entries that are finished.
+func (r *Reporter) nextOps() (ops []cluster.Op, sent []report) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for key, e := range r.entries {
+		op := cluster.Op{Path: ReportRoot + key.String()}
+		switch {
+		case len(ops) == cluster.MaxCommit:
+			return ops, sent
+		case e.wanted.State == "" && (e.stored.State == "" || e.rev == 0):
+			delete(r.entries, key)
+			continue
+		case e.wanted == e.stored:
+			continue
+		case e.wanted.State == "": // the next holder's report must survive
+			op.If, op.Delete = []cluster.Guard{{Path: op.Path, Rev: e.rev}}, true
+		default:
+			op.If = []cluster.Guard{{Path: cluster.ClaimPath(key), Rev: e.wanted.Epoch}}
+			op.Value, _ = json.Marshal(e.wanted) // a number and a string always encode
+		}
+		ops, sent = append(ops, op), append(sent, e.wanted)
+	}
+	return ops, sent
+}

@@ -1,0 +1,284 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+)
+
+// Phase summarises a resource in one word. It is derived only from what is in the store, so every interface and every
+// node reports the same.
+type Phase string
+
+// The phases.
+const (
+	Pending  Phase = "pending"  // no live node holds it
+	Paused   Phase = "paused"   // its spec pauses it, and it has stopped
+	Running  Phase = "running"  // it is held, and no trouble is recorded
+	Troubled Phase = "troubled" // it fails, or its spec is invalid
+	Done     Phase = "done"     // its work is finished
+	// Unknown stands in for the phase of a held resource while the store can't be read.
+	Unknown Phase = "unknown"
+)
+
+// The values of State that don't come from a kind.
+const (
+	StateHeld      = "held"      // the holder has recorded nothing
+	StateMalformed = "malformed" // the key can't be a resource
+
+	statePending     = "pending"
+	stateDone        = "done"
+	stateQuarantined = "quarantined"
+	stateInvalid     = "invalid"
+)
+
+// Resource is the report of one resource. Revisions are strings in JSON, because its readers round large numbers.
+//
+// State is the holder's own word if the holder has recorded one or is the node that reports, else held, pending or
+// unknown. Holder is empty unless a live node holds the resource.
+type Resource struct {
+	cluster.ResourceInfo
+	Phase   Phase     `json:"phase,omitempty"`
+	SpecRev int64     `json:"spec_revision,string"`
+	Epoch   int64     `json:"epoch,string,omitempty"`
+	Since   time.Time `json:"since,omitzero"` // when it came to its holder
+	From    string    `json:"from,omitempty"` // the node that held it before
+
+	Claim  *cluster.ClaimValue `json:"-"` // nil: there is none, or it was not read
+	Status *Status             `json:"-"` // nil: there is none; it may be an earlier holder's
+
+	// RecordedState is the word that the holder has stored, if any. Filters match it, because State differs by node.
+	RecordedState string `json:"-"`
+}
+
+// Report joins the view of a resource with its records; nil records mean that they could not be read. This is the only
+// place where a state or phase is decided.
+func (c *Client) Report(info cluster.ResourceInfo, records *Records) Resource {
+	r := Resource{ResourceInfo: info, Phase: Running, SpecRev: info.SpecRev}
+	if records != nil {
+		r.Status = records.statuses[info.Key]
+	}
+	switch {
+	case info.Pending != nil || info.Holder == "":
+		r.markUnheld(c.cfg.StoreError)
+		return r
+	case records == nil:
+		r.Epoch, r.Phase = info.Epoch, Unknown
+		return r
+	}
+	r.Epoch = info.Epoch
+	if claim, ok := records.claims[info.Key]; ok && claim.epoch == info.Epoch {
+		r.applyClaim(claim.ClaimValue)
+	}
+	if report := records.reports[info.Key]; report.Epoch == info.Epoch && report.State != "" {
+		r.RecordedState = report.State
+		if r.State == StateHeld {
+			r.State = report.State
+		}
+	}
+	if r.statusApplies() {
+		r.applyStatus()
+	}
+	return r
+}
+
+// markUnheld completes the report of a resource that no live node holds. The claim of a dead node may still exist.
+func (r *Resource) markUnheld(storeError func() error) {
+	r.Phase, r.Holder, r.ResourceInfo.Epoch, r.Lease, r.Address = Pending, "", 0, 0, ""
+	if r.Pending == nil {
+		return
+	}
+	switch r.Pending.Reason {
+	case cluster.UnheldPaused:
+		r.Phase = Paused
+	case cluster.UnheldInvalid:
+		r.Phase = Troubled
+	case cluster.UnheldWaiting:
+		r.Pending.Hindered(storeError())
+	}
+}
+
+func (r *Resource) applyClaim(claim cluster.ClaimValue) {
+	r.Claim, r.Since, r.From = &claim, claim.Since, cmp.Or(claim.From, claim.Lost)
+	if r.Since.IsZero() && claim.Stopped != nil { // an older version wrote the claim
+		r.Since = *claim.Stopped
+	}
+}
+
+// statusApplies reports whether Status describes the resource as it is now. An earlier holder's status does if it ends
+// the work on this spec, since the next holder adopts it.
+func (r *Resource) statusApplies() bool {
+	switch s := r.Status; {
+	case s == nil, s.State == stateDone && s.SpecRev < r.SpecRev:
+		return false
+	case s.Node == r.Holder:
+		return true
+	default:
+		return s.SpecRev == r.SpecRev && (s.State == stateDone || s.State == stateQuarantined)
+	}
+}
+
+func (r *Resource) applyStatus() {
+	r.Phase, r.RecordedState = Troubled, r.Status.State
+	if r.Status.State == stateDone {
+		r.Phase = Done
+	}
+	if r.Error == "" { // else this node is the holder, and its own error is newer
+		r.State, r.Error = r.Status.State, r.Status.Trouble()
+	}
+}
+
+// Reason returns why the resource is not simply running, or "".
+func (r *Resource) Reason() string {
+	switch {
+	case r.Pending != nil:
+		return r.Pending.Reason + ": " + r.Pending.Detail
+	case r.SpecRev == 0 && r.State != StateMalformed:
+		return "it was removed, and is about to be stopped"
+	}
+	return r.Error
+}
+
+// RunningState returns State with running in place of held, which is how the HTTP API and the library were released.
+func (r *Resource) RunningState() string {
+	if r.State == StateHeld && r.Phase != Unknown {
+		return string(Running)
+	}
+	return r.State
+}
+
+// Reports returns the reports of resources from a view. After an error it still returns them, with phases unknown.
+func (c *Client) Reports(ctx context.Context, infos ...cluster.ResourceInfo) ([]Resource, error) {
+	keys := make([]cluster.Key, len(infos))
+	for i, info := range infos {
+		keys[i] = info.Key
+	}
+	records, err := c.readRecords(ctx, keys)
+	if err != nil {
+		records = nil
+	}
+	reports := c.reportAll(infos, records)
+	if err == nil {
+		err = c.explainInvalid(ctx, reports)
+	}
+	return reports, err
+}
+
+// Resources returns the reports of all resources of a kind, or of all kinds if kind is empty, ordered by key.
+func (c *Client) Resources(ctx context.Context, s *cluster.Snapshot, kind string) ([]Resource, error) {
+	records, err := c.ListRecords(ctx, kind, true)
+	if err != nil {
+		return nil, err
+	}
+	reports := c.reportAll(s.Resources(kind), records)
+	return reports, c.explainInvalid(ctx, reports)
+}
+
+func (c *Client) reportAll(infos []cluster.ResourceInfo, records *Records) []Resource {
+	reports := make([]Resource, len(infos))
+	for i, info := range infos {
+		reports[i] = c.Report(info, records)
+	}
+	return reports
+}
+
+// explainInvalid replaces the detail of each unreadable spec with the error of its kind, which is more precise.
+func (c *Client) explainInvalid(ctx context.Context, reports []Resource) error {
+	var invalid []*cluster.PendingInfo
+	var paths []string
+	for _, r := range reports {
+		if p := r.Pending; p != nil && p.Reason == cluster.UnheldInvalid && c.cfg.Kind(r.Kind).Check != nil {
+			invalid, paths = append(invalid, p), append(paths, cluster.ResourcePath(r.Key))
+		}
+	}
+	specs, err := c.read(ctx, paths...)
+	if err != nil {
+		return fmt.Errorf("read specs: %w", err)
+	}
+	for i, spec := range specs {
+		if err := c.checkKind(ctx, invalid[i].Kind, spec.Value); err != nil && !spec.Deleted {
+			invalid[i].Detail = err.Error()
+		}
+	}
+	return nil
+}
+
+// Malformed returns the report of a key that can't be a resource.
+func Malformed(m cluster.MalformedInfo) Resource {
+	return Resource{ResourceInfo: cluster.ResourceInfo{State: StateMalformed, Error: m.Error}, Phase: Troubled, RecordedState: StateMalformed}
+}
+
+// Detail returns the report of one resource and the record of its spec. view is what a node's view had of the resource
+// at revision viewRev, nil if nothing. A view lags, so a newer spec or claim in the store takes precedence.
+func (c *Client) Detail(ctx context.Context, key cluster.Key, view *cluster.ResourceInfo, viewRev int64) (Resource, cluster.Record, error) {
+	read, err := c.read(ctx, cluster.ResourcePath(key), cluster.ClaimPath(key))
+	if err != nil {
+		return Resource{}, cluster.Record{}, fmt.Errorf("read %s: %w", key, err)
+	}
+	spec, info := read[0], cluster.ResourceInfo{Key: key, State: statePending, Weight: 1}
+	switch {
+	case view != nil:
+		info = *view
+	case spec.Deleted:
+		return Resource{}, spec, notFound(key)
+	}
+	if !spec.Deleted {
+		info.SpecRev = spec.Rev
+	}
+	if read[1].Rev > viewRev { // an older claim that the view doesn't count is that of a node proven dead
+		applyNewerClaim(&info, read[1])
+	}
+	reports, err := c.Reports(ctx, info)
+	return reports[0], spec, err
+}
+
+// applyNewerClaim corrects a view by a claim, or a deletion, that it has not seen yet.
+func applyNewerClaim(info *cluster.ResourceInfo, claim cluster.Record) {
+	switch {
+	case claim.Deleted && info.Epoch == 0, claim.Rev <= info.Epoch:
+	case claim.Deleted:
+		info.Holder, info.State, info.Error = "", statePending, ""
+	default:
+		var value cluster.ClaimValue
+		if json.Unmarshal(claim.Value, &value) != nil {
+			value.Node = "?" // written by hand: the lease decides who holds it
+		}
+		info.Holder, info.Epoch, info.Lease, info.State = value.Node, claim.Rev, claim.Lease, StateHeld
+		info.Error, info.Pending = "", nil
+	}
+}
+
+// Explanation says why a resource is where it is, or why it is nowhere.
+type Explanation struct {
+	Resource
+	Requires map[string]string   `json:"requires,omitempty"`
+	Prefers  map[string]string   `json:"prefers,omitempty"`
+	Target   string              `json:"target,omitempty"` // the node that the plan assigns it to
+	Why      string              `json:"why"`
+	Nodes    []cluster.Fit       `json:"nodes"`
+	Claim    *cluster.ClaimValue `json:"claim,omitempty"`
+	Status   *Status             `json:"status,omitempty"`
+}
+
+// Explain returns the explanation of a resource, or cluster.ErrNoResource.
+func (c *Client) Explain(ctx context.Context, s *cluster.Snapshot, key cluster.Key) (*Explanation, error) {
+	e, known := s.Explain(key)
+	if !known {
+		return nil, notFound(key)
+	}
+	reports, err := c.Reports(ctx, e.ResourceInfo)
+	if err != nil {
+		return nil, err
+	}
+	r := reports[0]
+	if r.Pending != nil {
+		e.Why = r.Pending.Detail
+	}
+	return &Explanation{r, e.Requires, e.Prefers, e.Target, e.Why, e.Nodes, r.Claim, r.Status}, nil
+}
+
+func notFound(key cluster.Key) error { return fmt.Errorf("%s: %w", key, cluster.ErrNoResource) }
