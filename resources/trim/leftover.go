@@ -1,12 +1,15 @@
 package trim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -14,8 +17,11 @@ import (
 type leftover struct {
 	since  cluster.Instant // it was first seen so
 	newest int64           // revision of what was written last
-	status int64           // revision of its status; 0: none
+	single []cluster.Guard // its keys below singleRoots, with their revisions
 }
+
+// singleRoots are where a resource has at most one key.
+var singleRoots = []string{cluster.StatusRoot, control.ReportRoot, control.AppliedRoot}
 
 // maxLeft is how many resources that are not there are remembered at a time.
 const maxLeft = 10_000
@@ -51,7 +57,7 @@ func (h *heldTrim) leftovers(ctx context.Context) (map[cluster.Key]*leftover, er
 		return nil, err
 	}
 	found := map[cluster.Key]*leftover{}
-	for _, below := range []string{"state/", cluster.StatusRoot, "asks/"} {
+	for _, below := range append([]string{"state/", "asks/"}, singleRoots...) {
 		err := each(ctx, h.store, lease.Range{Below: below, KeysOnly: true}, func(rec cluster.Record) {
 			kind, rest, _ := strings.Cut(rec.Path[len(below):], "/")
 			id, _, _ := strings.Cut(rest, "/")
@@ -64,8 +70,9 @@ func (h *heldTrim) leftovers(ctx context.Context) (map[cluster.Key]*leftover, er
 				l = &leftover{}
 				found[k] = l
 			}
-			if l.newest = max(l.newest, rec.Rev); rec.Path == cluster.StatusPath(k) {
-				l.status = rec.Rev
+			l.newest = max(l.newest, rec.Rev)
+			if slices.Contains(singleRoots, below) {
+				l.single = append(l.single, cluster.Guard{Path: rec.Path, Rev: rec.Rev})
 			}
 		})
 		if err != nil {
@@ -95,8 +102,8 @@ func (h *heldTrim) remove(ctx context.Context, k cluster.Key, l *leftover) error
 		return err
 	}
 	var err error
-	if l.status != 0 {
-		err = add(cluster.StatusPath(k), l.status)
+	for _, key := range l.single {
+		err = cmp.Or(err, add(key.Path, key.Rev))
 	}
 	for _, below := range []string{cluster.StatePath(k, ""), cluster.AskPath(k, "")} {
 		if err != nil {

@@ -11,7 +11,7 @@ import (
 func (r *rig) kept(want ...string) {
 	r.t.Helper()
 	var got []string
-	for _, below := range []string{"asks/", "state/", "status/"} {
+	for _, below := range []string{"applied/", "asks/", "state/", "status-reports/", "status/"} {
 		for _, name := range r.there(below) {
 			got = append(got, below+name)
 		}
@@ -28,13 +28,14 @@ func TestWhatIsKeptOfARemovedResourceGoesAfterItsGrace(t *testing.T) {
 	r := newRig(t)
 	r.put("resources/webhook/here", "{}", "state/webhook/here/cursor", "{}", "status/webhook/here", "{}", "asks/webhook/here/1", "{}")
 	r.put("state/webhook/gone/cursor", "{}", "status/webhook/gone", "{}", "asks/webhook/gone/1", "{}", "state/webhook/gone2/cursor", "{}")
+	r.put("applied/webhook/gone", "{}", "status-reports/webhook/gone", "{}")
 	r.put("status/webhook/held", "{}", "claims/webhook/held", "{}")
 	h := r.hold(graceful)
 	h.tidied = r.now.Add(-time.Hour)
 	before := []string{
-		"asks/webhook/gone/1", "asks/webhook/here/1",
+		"applied/webhook/gone", "asks/webhook/gone/1", "asks/webhook/here/1",
 		"state/webhook/gone/cursor", "state/webhook/gone2/cursor", "state/webhook/here/cursor",
-		"status/webhook/gone", "status/webhook/held", "status/webhook/here",
+		"status-reports/webhook/gone", "status/webhook/gone", "status/webhook/held", "status/webhook/here",
 	}
 	r.after(0, h)
 	r.after(9*time.Minute, h)
