@@ -7,6 +7,7 @@ linters:
     - depguard    # the architecture: who may import what
     - errcheck    # an error that nobody looks at
     - errorlint   # errors compared with == or formatted without %w
+    - forbidigo   # an interface that uses the store instead of internal/control
     - funlen      # a function that doesn't fit on a screen
     - godot       # a comment that is not a sentence
     - govet       # what the compiler lets pass: wrong formats, copied locks, lost cancels
@@ -19,6 +20,11 @@ linters:
     - unused      # dead code
     - usetesting  # t.Context, t.TempDir and t.Setenv not used where they belong
   settings:
+    forbidigo:
+      analyze-types: true
+      forbid:
+        - pattern: ^(lease\.Store|cluster\.Store|control\.Store)\.(Commit|Read|List|Count|Follow|FollowRange|Silence)$|^cluster\.(Look|Watch|Retry)$
+          msg: operations and reports belong to internal/control
     funlen:
       lines: 70
       statements: -1
@@ -130,41 +136,47 @@ linters:
             - github.com/drm-cluster/drm/internal/metrics$
             - github.com/drm-cluster/drm/resources$
             - github.com/prometheus
-        board-is-a-short-form:
+        control-links-no-kind:
           list-mode: strict
-          files: ["${base-path}/internal/board/**", "!$test"]
+          files: ["${base-path}/internal/control/**", "!$test"]
           allow:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
+            - github.com/drm-cluster/drm/events$
+            - github.com/drm-cluster/drm/internal/callback$
+            - github.com/drm-cluster/drm/internal/text$
+            - github.com/drm-cluster/drm/internal/times$
+            - github.com/drm-cluster/drm/lease$
+            - github.com/drm-cluster/drm/nearest$
+            - github.com/drm-cluster/drm/state$
         rates-count:
           list-mode: strict
           files: ["${base-path}/internal/rates/**", "!$test"]
           allow:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
-        departed-reads-history:
+        term-formats-text:
           list-mode: strict
-          files: ["${base-path}/internal/departed/**", "!$test"]
+          files: ["${base-path}/internal/term/**", "!$test"]
           allow:
             - $gostd
-            - github.com/drm-cluster/drm/cluster$
-            - github.com/drm-cluster/drm/lease$
+            - github.com/drm-cluster/drm/internal/text$
+            - golang.org/x/sys/unix$
         page-is-files:
           list-mode: strict
           files: ["${base-path}/internal/page/**", "!$test"]
           allow:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
-            - github.com/drm-cluster/drm/internal/board$
-        api-speaks-http: # of any node
+        server-speaks-http: # of any node
           list-mode: strict
-          files: ["${base-path}/internal/server/**", "!$test"]
+          files: ["${base-path}/internal/server/*.go", "!$test"]
           allow:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/events$
-            - github.com/drm-cluster/drm/internal/board$
             - github.com/drm-cluster/drm/internal/certs$
+            - github.com/drm-cluster/drm/internal/control$
             - github.com/drm-cluster/drm/internal/history$
             - github.com/drm-cluster/drm/internal/mask$
             - github.com/drm-cluster/drm/internal/rates$
@@ -172,23 +184,24 @@ linters:
             - github.com/drm-cluster/drm/internal/sending$
             - github.com/drm-cluster/drm/internal/text$
             - github.com/drm-cluster/drm/internal/times$
-        api-adds-the-built-in-kinds:
+        server-adds-the-built-in-kinds:
           list-mode: strict
-          files: ["${base-path}/api/**", "!$test"]
+          files: ["${base-path}/api/**", "${base-path}/internal/server/deliveries/**", "!$test"]
           allow:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/events$
-            - github.com/drm-cluster/drm/internal/server$
-            - github.com/drm-cluster/drm/resources/webhook$ # what operators ask of it
+            - github.com/drm-cluster/drm/internal/control$
+            - github.com/drm-cluster/drm/internal/server
+            - github.com/drm-cluster/drm/lease$
+            - github.com/drm-cluster/drm/resources/webhook$
             - github.com/drm-cluster/drm/state$
         measure-runs-nodes: # beside etcd's own client, which it compares them with
           list-mode: strict
           files: ["${base-path}/measure/**", "!$test"]
           allow:
             - $gostd
-            - github.com/drm-cluster/drm$
-            - github.com/drm-cluster/drm/internal/parts$
+            - github.com/drm-cluster/drm/internal/node$
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/lease$
             - go.etcd.io/etcd/api/v3/v3rpc/rpctypes$
@@ -295,6 +308,7 @@ linters:
             - github.com/drm-cluster/drm/events$
             - github.com/drm-cluster/drm/lease$
             - github.com/drm-cluster/drm/resources$
+            - github.com/drm-cluster/drm/internal/control$ # which keys a resource has
             - github.com/drm-cluster/drm/resources/webhook$ # what it needs of the log
             - github.com/drm-cluster/drm/state$
         resources-pull-polls:
@@ -385,7 +399,6 @@ linters:
             - github.com/drm-cluster/drm/state$
             - github.com/prometheus/client_golang/prometheus$
             - go.etcd.io/etcd/client/v3$ # whose Config programs have already
-            - golang.org/x/sys/windows$
         supervise-watches-processes:
           list-mode: strict
           files: ["${base-path}/internal/supervise/**", "!$test"]
@@ -401,6 +414,7 @@ linters:
           files: ["${base-path}/internal/footprint/**", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/cluster$ # whose events show a burst
             - golang.org/x/sys/unix$
         history-is-made-of-keys:
           list-mode: strict
@@ -419,9 +433,9 @@ linters:
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/internal/callback$
             - google.golang.org/grpc/grpclog$
-        parts-are-shared:
+        node-links-no-kind:
           list-mode: strict
-          files: ["${base-path}/internal/parts/**", "!$test"]
+          files: ["${base-path}/internal/node/**", "!$test"]
           allow:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
@@ -429,6 +443,39 @@ linters:
             - github.com/drm-cluster/drm/internal
             - github.com/drm-cluster/drm/lease$
             - github.com/drm-cluster/drm/state$
+            - github.com/prometheus/client_golang/prometheus$
+            - golang.org/x/sys/windows$
+        dev-runs-etcd:
+          list-mode: strict
+          files: ["${base-path}/internal/dev/**", "!$test"]
+          allow:
+            - $gostd
+            - github.com/drm-cluster/drm/cluster$
+            - github.com/drm-cluster/drm/internal
+            - github.com/drm-cluster/drm/lease$
+            - github.com/drm-cluster/drm/resources
+            - github.com/gorilla/websocket$ # the feed
+            - github.com/standard-webhooks/standard-webhooks/libraries/go$ # by which "drm receive" verifies
+            - go.etcd.io/etcd/server/v3/embed$
+            - go.etcd.io/etcd/server/v3/storage/wal$ # how much room it takes
+        diagnose-examines-clusters:
+          list-mode: strict
+          files: ["${base-path}/internal/diagnose/**", "!$test"]
+          allow:
+            - $gostd
+            - github.com/drm-cluster/drm/cluster$
+            - github.com/drm-cluster/drm/internal
+            - github.com/drm-cluster/drm/lease$
+            - github.com/drm-cluster/drm/measure$
+        specfile-reads-specs:
+          list-mode: strict
+          files: ["${base-path}/internal/specfile/**", "!$test"]
+          allow:
+            - $gostd
+            - github.com/drm-cluster/drm/cluster$
+            - github.com/drm-cluster/drm/internal
+            - github.com/drm-cluster/drm/kinds$
+            - github.com/drm-cluster/drm/resources$
         kinds-are-gathered:
           list-mode: strict
           files: ["${base-path}/kinds/**", "!$test"]
@@ -443,7 +490,7 @@ linters:
             - github.com/drm-cluster/drm$
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/cluster/clustertest$
-            - github.com/drm-cluster/drm/internal/parts$
+            - github.com/drm-cluster/drm/internal/node$
             - github.com/drm-cluster/drm/lease$ # how a range is said
         examples-use-the-library:
           list-mode: strict
@@ -452,33 +499,23 @@ linters:
             - $gostd
             - github.com/drm-cluster/drm$
             - github.com/drm-cluster/drm/kinds$
-        cmd-wires-all: # and is the only one with a command line; etcd only as the server of "drm dev"
+        cmd-has-flags-and-printing:
           list-mode: strict
           files: ["${base-path}/cmd/**", "!$test"]
           allow:
             - $gostd
             - github.com/drm-cluster/drm$
-            - github.com/drm-cluster/drm/internal
-            - github.com/drm-cluster/drm/kinds$
-            - github.com/drm-cluster/drm/api$
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/events$
-            - github.com/drm-cluster/drm/lease$
-            - github.com/drm-cluster/drm/measure$
-            - github.com/drm-cluster/drm/metrics$
+            - github.com/drm-cluster/drm/internal
+            - github.com/drm-cluster/drm/kinds$
+            - github.com/drm-cluster/drm/lease$ # how to reach etcd; forbidigo keeps it from the keys
             - github.com/drm-cluster/drm/nearest$
             - github.com/drm-cluster/drm/resources
-            - github.com/drm-cluster/drm/sink$
             - github.com/drm-cluster/drm/state$
-            - github.com/gorilla/websocket$ # the feed of "drm dev --demo"
             - github.com/spf13/cobra$
             - github.com/spf13/cobra/doc$ # manual pages
             - github.com/spf13/pflag$
-            - github.com/standard-webhooks/standard-webhooks/libraries/go$ # by which "drm receive" verifies
-            - go.etcd.io/etcd/api/v3/etcdserverpb$ # what "drm dev --demo" tells its own etcd
-            - go.etcd.io/etcd/server/v3/embed$
-            - go.etcd.io/etcd/server/v3/storage/wal$ # how much room "drm dev" takes
-            - go.uber.org/zap # the embedded etcd logs to it
             - golang.org/x/crypto/x509roots/fallback$
             - golang.org/x/sys/unix$
         a-new-folder-gets-a-row:
@@ -525,6 +562,13 @@ linters:
       - linters: [staticcheck] # net/http, which is to replace it, does not tell which requests a server has not looked at
         path: ^resources/post/
         text: golang.org/x/net/http2
+      - linters: [forbidigo]
+        path-except: ^(cmd/|internal/server/|internal/dev/|[^/]*$)
+      - linters: [forbidigo]
+        path: _test\.go
+      - linters: [staticcheck] # what is deprecated must go on working
+        path: _test\.go|^test/offered/
+        text: "SA1019: \"?(github.com/drm-cluster/drm/|events|metrics|resources|state|p\\d+\\.)"
       - linters: [unparam] # helpers of tests read better with all that they could be told
         path: _test\.go
 

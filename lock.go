@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/lease"
 )
 
 // Lock runs f while no other process, and no other caller in this one, runs one under the same name, and returns the
@@ -26,7 +25,7 @@ func (n *Node) Lock(ctx context.Context, name string, f func(ctx context.Context
 		return fmt.Errorf("lock: name: %w", err)
 	}
 	called := false
-	err := n.locker.Lock(ctx, name, func(held context.Context, epoch int64) error {
+	err := n.core().Locker().Lock(ctx, name, func(held context.Context, epoch int64) error {
 		called = true
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
@@ -62,17 +61,4 @@ func (c lockContext) Err() error {
 		c.cancel(ErrFenced)
 	}
 	return c.Context.Err()
-}
-
-func (n *Node) newLocker() *cluster.Locker {
-	return cluster.NewLocker(cluster.LockerConfig{
-		Node: n.o.ID, Store: n.store, Clock: n.clock, TTL: n.o.TTL, Slack: n.o.TakeoverSlack,
-		Exit: n.exit, OutliveNaps: n.outlivesNaps(), NewGuard: n.guard,
-		Follow: func(ctx context.Context, below string, out chan<- cluster.Batch) error {
-			return n.store.FollowRange(ctx, lease.Range{Below: below, Few: true}, out)
-		},
-		Retrying: func(name string, err error) {
-			n.log.Warn("waiting for a lock was interrupted; queueing again", "lock", name, "err", err)
-		},
-	})
 }

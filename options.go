@@ -2,11 +2,9 @@ package drm
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
 	"sync"
@@ -16,6 +14,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/node"
+	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -64,15 +64,30 @@ type Options struct {
 	Address string
 	// Hosts are the names under which Handler may be called, beside IP addresses, localhost and ID: what a browser is
 	// made to believe is none of them.
-	Hosts   []string
+	Hosts []string
+	// Access decides who may do what over HTTP; by default everybody may do everything.
+	Access  Access
 	Version string // of the program; default: what its build says
 	// Environment is what the page that Handler serves says at its top, as a name or with a colour: production=red.
 	Environment string
 }
 
+// Access is the access control of a node's HTTP API, as docs/api.md describes it for the flags of drm run. The files are
+// read again when they change, and no spec may read them.
+type Access struct {
+	// File has lines of NAME RIGHTS TOKEN, with the permissions read, publish and operate (--access-file).
+	File string
+	// CertFile and KeyFile are the node's certificate (--listen-cert, --listen-key). Serve then speaks TLS, and Handler
+	// refuses requests without TLS, except for health.
+	CertFile, KeyFile string
+	// ClientCAFile has the CAs of client certificates and of the other nodes (--listen-client-ca).
+	ClientCAFile string
+	// ReadOnly refuses all writes over HTTP (--read-only).
+	ReadOnly bool
+}
+
 const (
 	standardEndpoint = "127.0.0.1:2379"
-	standardTTL      = 8 * time.Second
 	// tendEvery is how often etcd's list of members and its alarms are looked at.
 	tendEvery = 3 * time.Second
 )
@@ -107,12 +122,25 @@ func (o *Options) etcd() (lease.Config, error) {
 	return cfg, err
 }
 
-// self is what the node says of itself.
-func (o *Options) self(life cluster.Life) cluster.Node {
-	return cluster.Node{
-		ID: o.ID, Version: o.Version, Zone: o.Zone, Capacity: o.Capacity, Weight: o.Weight, NoBalance: o.NoBalance,
-		Address: o.Address, Life: life,
+// config returns the configuration of the node.
+func (o *Options) config() (node.Config, error) {
+	etcd, err := o.etcd()
+	seen := &authorities{}
+	etcd.TLS = seen.watch(etcd.TLS)
+	a := o.Access
+	cfg := node.Config{
+		Self: cluster.Node{
+			ID: o.ID, Version: o.Version, Zone: o.Zone, Labels: o.Labels, Capacity: o.Capacity, Weight: o.Weight,
+			NoBalance: o.NoBalance, Address: o.Address,
+		},
+		Etcd: etcd, TTL: o.TTL, TakeoverSlack: o.TakeoverSlack, DrainTimeout: o.DrainTimeout,
+		Log: o.Log, Registerer: o.Registerer, Hosts: o.Hosts, Environment: o.Environment,
+		Access: server.AccessOptions{RightsFile: a.File, CertFile: a.CertFile, KeyFile: a.KeyFile, ClientCAFile: a.ClientCAFile, ReadOnly: a.ReadOnly},
 	}
+	if supervised() {
+		cfg.NewGuard = func(log *slog.Logger) func(cluster.Guarded) { return supervisor(etcd, seen.seen(), log) }
+	}
+	return cfg, err
 }
 
 // authorities remembers who has signed the certificates that etcd's members showed: a pool of authorities can't be
@@ -147,9 +175,4 @@ func (a *authorities) seen() []*x509.Certificate {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.all
-}
-
-// within bounds how long Open may take.
-func within(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, 8*time.Second, fmt.Errorf("no answer within 8s"))
 }

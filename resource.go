@@ -5,10 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -32,9 +35,10 @@ type Resource struct {
 	Epoch int64
 	Spec  json.RawMessage
 
-	run    context.Context // the ctx of Hold
-	held   context.Context // ends with the right to hold
-	report func(cluster.Condition)
+	run   context.Context // the ctx of Hold
+	held  context.Context // ends with the right to hold
+	node  *node.Node
+	claim cluster.Claim
 
 	page *state.Page
 	turn chan struct{} // holds a token while somebody uses the page
@@ -50,9 +54,6 @@ func (r *Resource) Err() error {
 	return nil
 }
 
-// savedDir keeps what programs save apart from what drm itself stores of a resource.
-const savedDir = "saved/"
-
 // Save stores a value as JSON under a name for the resource's next holder, and returns when etcd has it. A value may
 // have up to a megabyte. Save returns ErrFenced once the resource is another's; nothing was written then, unless the
 // error also matches ErrUnknownOutcome.
@@ -64,7 +65,7 @@ func (r *Resource) Save(ctx context.Context, name string, value any) error {
 	if err != nil {
 		return fmt.Errorf("save %s of %s/%s: %w", name, r.Kind, r.ID, err)
 	}
-	return r.write(ctx, "save", state.Change{Name: savedDir + name, Value: text})
+	return r.write(ctx, "save", state.Change{Name: control.SavedDir + name, Value: text})
 }
 
 // saveGrace is how long Save still waits for etcd when its context was cancelled while Hold goes on.
@@ -143,6 +144,7 @@ func (r *Resource) loadAll(ctx context.Context) ([]state.Record, error) {
 }
 
 // Load reads what a holder has saved under a name. If nothing was saved, into stays as it is and the error is nil.
+// Values that were saved before the resource was removed, by whatever means, are forgotten.
 func (r *Resource) Load(ctx context.Context, name string, into any) error {
 	if r.held == nil {
 		return fmt.Errorf("load: %w", r.Err())
@@ -151,21 +153,35 @@ func (r *Resource) Load(ctx context.Context, name string, into any) error {
 	if err != nil {
 		return err
 	}
-	for _, record := range found {
-		if record.Name == savedDir+name {
-			if err := json.Unmarshal(record.Value, into); err != nil {
-				return fmt.Errorf("load %s of %s/%s: %w", name, r.Kind, r.ID, err)
-			}
-		}
+	i := slices.IndexFunc(found, func(record state.Record) bool { return record.Name == control.SavedDir+name })
+	if i < 0 {
+		return nil
+	}
+	forgotten := false
+	if found[i].Rev < r.claim.SpecRev { // the resource may have been deleted with etcdctl while nobody held it
+		forgotten, err = r.node.Control().CreatedAfter(ctx, r.claim.Key, found[i].Rev)
+	}
+	if err == nil && !forgotten {
+		err = json.Unmarshal(found[i].Value, into)
+	}
+	if err != nil {
+		return fmt.Errorf("load %s of %s/%s: %w", name, r.Kind, r.ID, err)
 	}
 	return nil
 }
 
-// Report tells how the resource fares, in a word of the program's such as "connected", and what is wrong, if anything:
-// drm get, the API and the metrics show it. Keep the words few, they are labels. It doesn't block.
+// Report tells how the resource fares, in a word of the program's such as "connected", and what is wrong, if anything.
+// drm get, List, the API and the metrics show the word as the state, within about a second; an error makes the phase
+// troubled. Keep the words few: they are labels, and each change is written to etcd. Report doesn't block.
 func (r *Resource) Report(state string, err error) {
-	if r.report != nil {
-		r.report(cluster.Condition{State: state, Err: callback.Call("Report", func() error { return err })})
+	if r.node == nil {
+		return
+	}
+	r.claim.Report(cluster.Condition{State: state, Err: callback.Call("Report", func() error { return err })})
+	select {
+	case <-r.run.Done(): // the report is about to be deleted
+	default:
+		r.node.Reporter().Set(r.claim.Key, r.claim.Epoch, state)
 	}
 }
 

@@ -4,17 +4,20 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/state"
 )
 
 // runner is a Handler as package cluster has it.
 type runner struct {
-	node    *Node
+	node    *node.Node
 	handler Handler
 }
 
@@ -30,36 +33,39 @@ func (r *runner) Check(spec json.RawMessage) error {
 func (r *runner) Run(ctx context.Context, c cluster.Claim) error {
 	resource := &Resource{
 		Kind: c.Key.Kind, ID: c.Key.ID, Epoch: c.Epoch, Spec: c.Spec,
-		run: ctx, held: c.Held, report: c.Report, page: r.node.parts.Book.Page(c), turn: make(chan struct{}, 1),
+		node: r.node, claim: c, run: ctx, held: c.Held, page: r.node.Book().Page(c), turn: make(chan struct{}, 1),
 	}
 	defer resource.page.Close()
+	defer r.node.Reporter().Set(c.Key, c.Epoch, "")
 	err := callback.Call("Hold", func() error { return r.handler.Hold(ctx, resource) })
-	if errors.Is(context.Cause(ctx), cluster.ErrUnwanted) {
-		r.forget(resource)
+	if cause := context.Cause(ctx); errors.Is(cause, cluster.ErrUnwanted) || errors.Is(cause, cluster.ErrChanged) {
+		if err := resource.forgetIfRemoved(); err != nil {
+			r.node.Log().Warn("what was saved of a removed resource may still be there", "kind", c.Key.Kind, "resource", c.Key.ID, "err", err)
+		}
 	}
 	return err
 }
 
-// forget deletes what was saved of a resource that was removed: one that is put under its name later is another.
-func (r *runner) forget(resource *Resource) {
-	ctx, cancel := context.WithTimeout(resource.held, 500*time.Millisecond)
+// forgetIfRemoved deletes the saved values if the resource was removed during this run, even if it was put again. The
+// handler may have saved some as it stopped, which whoever removed the resource could not delete.
+func (r *Resource) forgetIfRemoved() error {
+	ctx, cancel := context.WithTimeout(r.held, 500*time.Millisecond)
 	defer cancel()
-	key := cluster.Key{Kind: resource.Kind, ID: resource.ID}
-	spec, err := r.node.store.Read(ctx, cluster.ResourcePath(key))
-	if err != nil || !spec[0].Deleted {
-		return // it is only paused
+	began := max(r.claim.Epoch, r.claim.SpecRev) // SpecRev alone is too old if the run has the last good spec
+	if removed, err := r.node.Control().CreatedAfter(ctx, r.claim.Key, began); !removed {
+		return err
 	}
-	found, err := resource.loadAll(ctx)
-	var gone []state.Change
+	found, err := r.loadAll(ctx)
+	var deletions []state.Change
 	for _, record := range found {
-		if strings.HasPrefix(record.Name, savedDir) && len(gone) < state.MaxChanges {
-			gone = append(gone, state.Change{Name: record.Name, Delete: true})
+		if strings.HasPrefix(record.Name, control.SavedDir) {
+			deletions = append(deletions, state.Change{Name: record.Name, Delete: true})
 		}
 	}
-	if err == nil && len(gone) > 0 {
-		err = resource.write(ctx, "forget", gone...)
+	for batch := range slices.Chunk(deletions, state.MaxChanges) {
+		if err == nil {
+			err = r.write(ctx, "forget", batch...)
+		}
 	}
-	if err != nil {
-		r.node.log.Warn("what was saved of a removed resource is still there", "kind", key.Kind, "resource", key.ID, "err", err)
-	}
+	return err
 }

@@ -61,12 +61,8 @@ func traced() bool {
 	return pid != "" && pid != "0"
 }
 
-// supervisor tells this process's supervisor how etcd is reached, and returns what is to be told of leases; nil without
-// one.
+// supervisor tells this process's supervisor how etcd is reached, and returns what is to be told of leases.
 func supervisor(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
-	if guard == nil {
-		return nil
-	}
 	mine := guard.Next()
 	way, err := supervise.ReachOf(cfg, roots)
 	if err == nil {

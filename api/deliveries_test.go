@@ -1,17 +1,14 @@
 package api
 
 import (
-	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources/webhook"
-	"github.com/drm-cluster/drm/state"
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
@@ -93,16 +90,4 @@ func ask(t *testing.T, handler http.Handler, method, path, body string) (int, st
 	recorder := httptest.NewRecorder()
 	handler.ServeHTTP(recorder, httptest.NewRequestWithContext(t.Context(), method, "http://localhost"+path, strings.NewReader(body)))
 	return recorder.Code, recorder.Body.String()
-}
-
-// Each error of an operator has a status by which a program can tell what to do.
-func TestErrorsOfOperatorsHaveTheirStatus(t *testing.T) {
-	for err, want := range map[error]int{
-		webhook.ErrNoEvent: 404, webhook.ErrWrong: 400, webhook.ErrRefused: 409, state.ErrUnanswered: 504,
-	} {
-		got := explain(fmt.Errorf("do it: %w", err), cluster.Key{Kind: webhook.Kind, ID: "shop"})
-		if status, ok := server.StatusOf(got); !ok || status != want {
-			t.Errorf("%v: %v; want status %d", err, got, want)
-		}
-	}
 }

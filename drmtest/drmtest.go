@@ -28,7 +28,7 @@ import (
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
-	"github.com/drm-cluster/drm/internal/parts"
+	"github.com/drm-cluster/drm/internal/node"
 )
 
 // Cluster is some nodes and their store. Its methods are for the test's own goroutine.
@@ -69,12 +69,14 @@ func (c *Cluster) Start(id string, handle func(*drm.Node)) *Node {
 	}
 	l := &link{client: c.memory.Client(id), memory: c.memory}
 	l.client.Cut(false)
-	host := &parts.Host{Memory: l, Clock: l.clock}
 	ctx, leave := l.context(c.t)
-	opened, err := drm.Open(host.In(ctx), drm.Options{ID: id, Log: slog.New(slog.NewTextHandler(c.t.Output(), nil))})
+	core, err := node.Open(ctx, node.Config{
+		Self: cluster.Node{ID: id}, Memory: l, Clock: l.clock, Log: slog.New(slog.NewTextHandler(c.t.Output(), nil)),
+	})
 	if err != nil {
 		c.t.Fatalf("drmtest: start node %s: %v", id, err)
 	}
+	opened := (*drm.Node)(core)
 	handle(opened)
 	n := &Node{Node: opened, cluster: c, link: l, leave: leave, ended: make(chan struct{})}
 	c.nodes[id] = n

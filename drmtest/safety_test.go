@@ -1,18 +1,23 @@
 package drmtest_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/drmtest"
+	"github.com/drm-cluster/drm/state"
 )
 
 func handleNothing(n *drm.Node) {
@@ -200,6 +205,78 @@ func TestSaveWhileStopping(t *testing.T) {
 		<-ctx.Done()
 		if err := r.Save(pauseOnUse{ctx, a}, "n", 2); err != nil {
 			t.Errorf("Save returned %v", err)
+		}
+	})
+}
+
+// A handler that saves as it stops does so after its resource was put again. That value is the removed resource's too.
+func TestWhatIsSavedAfterARemovalIsForgotten(t *testing.T) {
+	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+		var loaded []int
+		c.Start("a", func(n *drm.Node) {
+			n.HandleFunc("job", func(ctx context.Context, r *drm.Resource) error {
+				var value int
+				err := r.Load(ctx, "last", &value)
+				loaded = append(loaded, value)
+				<-ctx.Done()
+				time.Sleep(100 * time.Millisecond)
+				for i := range 2 * state.MaxChanges { // more than one write can delete
+					err = errors.Join(err, r.Save(ctx, fmt.Sprint("a", i), 1))
+				}
+				return errors.Join(err, r.Save(ctx, "last", 1))
+			})
+		})
+		c.Put("job", "daily", `{}`)
+		c.Await("job", "daily")
+		c.Remove("job", "daily")
+		c.Put("job", "daily", `{}`)
+		time.Sleep(time.Minute)
+		c.Put("job", "daily", `{"changed":true}`)
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		if !slices.Equal(loaded, []int{0, 0, 1}) {
+			t.Errorf("the runs have loaded %v; want nothing after the removal, and the value after the change", loaded)
+		}
+	})
+}
+
+// picky refuses specs that say "wrong", and loads and saves a counter.
+type picky struct{ loaded *[]int }
+
+func (picky) Check(spec json.RawMessage) error {
+	if bytes.Contains(spec, []byte("wrong")) {
+		return errors.New("it is wrong")
+	}
+	return nil
+}
+
+func (p picky) Hold(ctx context.Context, r *drm.Resource) error {
+	var runs int
+	err := errors.Join(r.Load(ctx, "runs", &runs), r.Save(ctx, "runs", runs+1))
+	*p.loaded = append(*p.loaded, runs)
+	<-ctx.Done()
+	return err
+}
+
+// A run under the last good spec doesn't know that spec's revision, which is no sign of a removal.
+func TestSavedValuesSurviveAnInvalidSpec(t *testing.T) {
+	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+		var loaded []int
+		handle := func(n *drm.Node) { n.Handle("job", picky{&loaded}) }
+		first := c.Start("a", handle)
+		for _, spec := range []string{`{}`, `{"wrong":true}`} {
+			c.Put("job", "daily", spec)
+			time.Sleep(time.Minute)
+		}
+		c.Start("b", handle)
+		time.Sleep(time.Minute)
+		first.Drain()
+		time.Sleep(time.Minute)
+		c.Put("job", "daily", `{"mended":true}`)
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		if !slices.Equal(loaded, []int{0, 1, 2}) {
+			t.Errorf("the runs have loaded %v; want 0, 1, 2", loaded)
 		}
 	})
 }

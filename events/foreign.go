@@ -8,6 +8,8 @@ import (
 // Of makes an event of a value that lies in another log than the cluster's own, by the rules that hold there: an
 // envelope is opened, other JSON is itself the data, and so is what is none. The topic and the ID must be of TopicOf
 // and IDOf.
+//
+// Deprecated: Use OfMessage, then Event.Call.
 func Of(topic, id string, at int64, value []byte) Event {
 	e := Event{Topic: topic, ID: id, At: Position{Rev: at, Name: topic + "/" + id}}
 	e.decode(value)

@@ -11,20 +11,19 @@ package kinds
 
 import (
 	"context"
-	"errors"
 	"io"
 	"log/slog"
 	"os"
-	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/api"
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/descriptors"
+	"github.com/drm-cluster/drm/internal/footprint"
 	"github.com/drm-cluster/drm/internal/logs"
-	"github.com/drm-cluster/drm/internal/parts"
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/server/deliveries"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
@@ -58,108 +57,104 @@ type Options struct {
 	AllowPrivate, AllowLoopback bool
 	// SinkDir is the directory below which sinks of type file may write; empty: nowhere.
 	SinkDir string
-	// MaxBacklog is how many events of a topic may lie before the quickest of its webhooks until no more are taken; 0:
-	// any number.
+	// SecretDirs are the directories below which the secrets, certificates and keys that specs name must lie; none:
+	// anywhere. What a process can read is the same for all its nodes, so the limit applies to all of them.
+	SecretDirs []string
+	// MaxBacklog is how many events of a topic may wait for the quickest of its webhooks. Beyond that, Node.Publish, the
+	// HTTP API and topic sinks take no more. 0: any number.
 	MaxBacklog int
 }
 
 // Add has a node hold all built-in kinds. Call it before the node runs, once.
-func Add(node *drm.Node, o Options) {
+func Add(n *drm.Node, o Options) {
 	if o.Stdout == nil {
 		o.Stdout = os.Stdout
 	}
-	all := &bundle{o: o}
-	for _, kind := range Names() {
-		node.Handle(kind, maker{all, kind})
+	(*node.Node)(n).Extend(o.extension)
+}
+
+// extension creates the runner of each kind, and what the node serves, counts and closes for them.
+func (o Options) extension(env node.Env) node.Extension {
+	resources.KeepFiles(env.OwnFiles...)
+	if len(o.SecretDirs) > 0 {
+		resources.AllowFiles(o.SecretDirs...)
 	}
-}
-
-// bundle makes the runners of a node, which share what they are made of.
-type bundle struct {
-	o    Options
-	once sync.Once
-	all  map[string]cluster.Runner
-}
-
-// maker is the drm.Handler of one kind.
-type maker struct {
-	*bundle
-	kind string
-}
-
-// Hold implements drm.Handler. The node runs what Make returns instead.
-func (maker) Hold(context.Context, *drm.Resource) error {
-	return errors.New("a built-in kind is held by its runner")
-}
-
-// Make implements parts.Maker.
-func (m maker) Make(p *parts.Parts) cluster.Runner {
-	m.once.Do(func() { m.all = m.o.runners(p) })
-	return m.all[m.kind]
-}
-
-// runners makes the runner of each kind, and has the node serve, count and close what belongs to them.
-func (o Options) runners(p *parts.Parts) map[string]cluster.Runner {
-	counted, quiet := metrics.Add(p.Metrics, Names()), &burst{}
-	meter := quiet.watch(counted.Meter())
-	p.Rates = rates.New(p.Node, p.Backlogs())
-	meter.Rates = p.Rates
-	p.Watch = append(p.Watch, p.Rates.Observe)
-	p.Beside = append(p.Beside, p.Rates.Run)
-	log := slog.New(logs.Limit(p.Log.Handler()))
-	files, err := descriptors.Read()
-	if err != nil {
-		p.Log.Warn("resources may open as many connections as there is room for", "err", err)
-	} else if files.Limit > 0 {
-		p.Log.Info("the limit of open files leaves room for connections of resources", "connections", files.Resources, "limit", files.Limit)
+	var ext node.Extension
+	var backlogs func() map[string]int
+	counted, burst := metrics.Add(env.Metrics, Names()), &footprint.Burst{}
+	if env.Etcd != nil {
+		ext, backlogs = o.topicExtension(env), env.Topics.Backlogs
+		counted.CollectBacklog(env.Topics.Unread)
 	}
-	guard := &resources.Guard{
-		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, StoreNow: (&etcdAddresses{store: p.Store, log: p.Log}).now,
-		Descriptors: files.Resources, Meter: meter,
+	ext.Rates = rates.New(env.Node, backlogs)
+	meter := counted.Meter()
+	countConnect := meter.Connects
+	meter.Rates = ext.Rates
+	meter.Connects = func(kind, result string) { // on a busy machine they come seconds after their resources started
+		countConnect(kind, result)
+		burst.Count()
 	}
-	agent := "drm/" + p.Version
-	clients := post.NewClients(guard)
-	nats := natsconn.New(natsconn.Options{Guard: guard, Name: agent + " " + p.Node, Log: log})
-	dialer := redisconn.NewDialer(guard)
-	if p.Topics != nil {
-		p.Full = trim.NewGate(p.Topics, p.Store, o.MaxBacklog, p.Log).Full
-	}
-	sinks := sink.NewSet(sink.Options{
-		Stdout: o.Stdout, Receive: o.Receive, Clients: clients, NATS: nats, Redis: dialer, Dir: o.SinkDir,
-		Publish: p.Publish, Full: p.Full, Meter: meter,
-	})
+	e := o.newEquipment(env, meter, ext.TopicFull)
+	all := runners(e)
+	ext.Runners, ext.Send = all, all[websocket.Kind].(*websocket.Runner).Send
+	ext.Observers = append(ext.Observers, ext.Rates.Observe, burst.Observe)
+	ext.Services = append(ext.Services, ext.Rates.Run, burst.Run)
 	if o.Receive != nil {
-		offerReceive(p)
+		check := newReceiveCheck(env)
+		ext.Labels = map[string]string{cluster.ReceiveLabel: "true"}
+		ext.Observers, ext.Services = append(ext.Observers, check.observe), append(ext.Services, check.run)
 	}
-	budgets := resources.NewBudgets(func() int { return p.Stats().Working }, meter)
-	all := runners(equipment{
-		origin: originOf(p.Store), agent: agent, store: p.Store, topics: p.Topics, book: p.Book, guard: guard, budgets: budgets, clients: clients,
-		nats: nats, dialer: dialer, sinks: sinks, meter: meter, log: log, own: p.Runners,
-		publish: p.Publish,
-		pulls:   pull.NewSet(pull.Options{Clients: clients, Budgets: budgets, Agent: agent, Meter: meter, Log: log}),
-	})
-	p.Watch = append(p.Watch, quiet.observe)
-	p.Beside = append(p.Beside, func(ctx context.Context) error { quiet.run(ctx); return nil })
-	p.After = append(p.After, func() {
-		clients.Close()
+	ext.BeforeRun = func(c cluster.Claim) {
+		if all[c.Key.Kind] != nil {
+			resources.TellFiles(c, e.log)
+		}
+	}
+	ext.Close = func() {
+		e.clients.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		if err := sinks.Close(ctx); err != nil {
-			p.Log.Warn("close sinks", "err", err)
+		if err := e.sinks.Close(ctx); err != nil {
+			env.Log.Warn("close sinks", "err", err)
 		}
+	}
+	return ext
+}
+
+// topicExtension returns the part of the extension that needs topics, which only etcd has.
+func (o Options) topicExtension(env node.Env) node.Extension {
+	webhooks, tidier := webhook.NewOperator(env.Etcd), newTidier(env.Etcd, env.Log)
+	return node.Extension{
+		RetryEvents: map[string]func(context.Context, string) (int, error){webhook.Kind: webhooks.Retry},
+		Routes:      deliveries.Routes(webhooks),
+		Services:    []func(context.Context) error{func(ctx context.Context) error { tidier.run(ctx); return nil }},
+		EnsureTrim:  tidier.need,
+		TopicFull:   trim.NewGate(env.Topics, env.Etcd, o.MaxBacklog, env.Log).Full,
+	}
+}
+
+// newEquipment creates what the runners share.
+func (o Options) newEquipment(env node.Env, meter resources.Meter, topicFull func(context.Context, string) error) equipment {
+	files, err := descriptors.Read()
+	if err != nil {
+		env.Log.Warn("resources may open as many connections as there is room for", "err", err)
+	} else if files.Limit > 0 {
+		env.Log.Info("the limit of open files leaves room for connections of resources", "connections", files.Resources, "limit", files.Limit)
+	}
+	guard := &resources.Guard{
+		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, StoreNow: (&etcdAddresses{store: env.Etcd, log: env.Log}).now,
+		Descriptors: files.Resources, Meter: meter,
+	}
+	e := equipment{
+		origin: originOf(env.Etcd), agent: "drm/" + env.Version, store: env.Etcd, topics: env.Topics, book: env.Book, guard: guard,
+		budgets: resources.NewBudgets(func() int { return env.Stats().Working }, meter),
+		clients: post.NewClients(guard), dialer: redisconn.NewDialer(guard),
+		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), own: env.Runners, publish: env.Publish,
+	}
+	e.nats = natsconn.New(natsconn.Options{Guard: guard, Name: e.agent + " " + env.Node, Log: e.log})
+	e.pulls = pull.NewSet(pull.Options{Clients: e.clients, Budgets: e.budgets, Agent: e.agent, Meter: meter, Log: e.log})
+	e.sinks = sink.NewSet(sink.Options{
+		Stdout: o.Stdout, Receive: o.Receive, Clients: e.clients, NATS: e.nats, Redis: e.dialer, Dir: o.SinkDir,
+		Publish: env.Publish, Full: topicFull, Meter: meter,
 	})
-	p.Send = all[websocket.Kind].(*websocket.Runner).Send
-	if p.Store != nil {
-		counted.CollectBacklog(p.Topics.Unread)
-		p.Routes = append(p.Routes, api.Deliveries(webhook.NewOperator(p.Store))...)
-		tidier := newTidier(p.Store, p.Log)
-		p.Kept = tidier.need
-		p.Beside = append(p.Beside, func(ctx context.Context) error { tidier.run(ctx); return nil })
-	}
-	p.Begin = func(c cluster.Claim) {
-		if all[c.Key.Kind] != nil {
-			resources.TellFiles(c, log)
-		}
-	}
-	return all
+	return e
 }

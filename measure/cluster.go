@@ -8,9 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/parts"
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -21,7 +20,7 @@ type Cluster struct {
 	TTL     time.Duration // of the nodes; 0 for drm's default
 	Renewed Latencies     // how long each round of renewals took
 
-	nodes []*node
+	nodes []*member
 
 	mu        sync.Mutex
 	bid       time.Time            // when a bid was first sent
@@ -37,11 +36,10 @@ func NewCluster(etcd lease.Config, ttl time.Duration) *Cluster {
 	return &Cluster{Ledger: NewLedger(), Etcd: etcd, TTL: ttl, gone: map[string]time.Time{}}
 }
 
-// node is one of them.
-type node struct {
-	*drm.Node
+// member is one of them.
+type member struct {
+	*node.Node
 	id    string
-	used  *lease.Store // by the node
 	store *lease.Store // as a supervisor has one, by which what it left is given back
 	leave context.CancelFunc
 	ended chan struct{}
@@ -67,20 +65,19 @@ func (c *Cluster) start(self cluster.Node, kind string) error {
 	if err != nil {
 		return err
 	}
-	n := &node{id: self.ID, store: store, ended: make(chan struct{})}
-	host := &parts.Host{Etcd: &cfg, NewGuard: func() func(cluster.Guarded) { return n.guarded }, Observe: c.observe}
-	host.Opened = func(used *lease.Store, _ *slog.Logger) { n.used = used }
-	ctx, leave := context.WithCancel(host.In(context.Background()))
+	n := &member{id: self.ID, store: store, ended: make(chan struct{})}
+	ctx, leave := context.WithCancel(context.Background())
 	n.leave = leave
-	n.Node, err = drm.Open(ctx, drm.Options{
-		ID: self.ID, Prefix: cfg.Prefix, Zone: self.Zone, Labels: self.Labels, Capacity: self.Capacity, Weight: self.Weight,
-		TTL: c.TTL, DrainTimeout: time.Minute, Log: slog.New(slog.DiscardHandler),
+	n.Node, err = node.Open(ctx, node.Config{
+		Self: cluster.Node{ID: self.ID, Zone: self.Zone, Labels: self.Labels, Capacity: self.Capacity, Weight: self.Weight},
+		Etcd: cfg, AwaitEtcd: node.SkipCheck, TTL: c.TTL, DrainTimeout: time.Minute, Log: slog.New(slog.DiscardHandler),
+		NewGuard: func(*slog.Logger) func(cluster.Guarded) { return n.guarded }, Observe: c.observe,
 	})
 	if err != nil {
 		leave()
 		return errors.Join(err, store.Close())
 	}
-	n.Handle(kind, held{Runner: waiter{c.Ledger}})
+	n.Handle(kind, waiter{c.Ledger})
 	c.nodes = append(c.nodes, n)
 	go func() {
 		defer close(n.ended)
@@ -89,16 +86,7 @@ func (c *Cluster) start(self cluster.Node, kind string) error {
 	return nil
 }
 
-// held is a drm.Handler that is a runner as package cluster has it.
-type held struct {
-	drm.HandlerFunc
-	cluster.Runner
-}
-
-// Make implements parts.Maker.
-func (h held) Make(*parts.Parts) cluster.Runner { return h.Runner }
-
-func (n *node) guarded(g cluster.Guarded) {
+func (n *member) guarded(g cluster.Guarded) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if g.Named > 0 { // a node whose store was closed may begin a term in which it gets nowhere
@@ -224,7 +212,7 @@ func (c *Cluster) Close(ctx context.Context) error {
 }
 
 // abort has nodes stop everything at once.
-func abort(nodes ...*node) {
+func abort(nodes ...*member) {
 	var closing sync.WaitGroup
 	defer closing.Wait()
 	for _, n := range nodes {
@@ -233,7 +221,7 @@ func abort(nodes ...*node) {
 }
 
 // take returns a node, which is none of the cluster's any more. Its name must be right.
-func (c *Cluster) take(id string) *node {
+func (c *Cluster) take(id string) *member {
 	for i, n := range c.nodes {
 		if n.id == id {
 			c.nodes = append(c.nodes[:i:i], c.nodes[i+1:]...)
@@ -244,8 +232,8 @@ func (c *Cluster) take(id string) *node {
 }
 
 // crash stops the node's runners, and then does what its supervisor would.
-func (n *node) crash(ctx context.Context) error {
-	if err := n.used.Close(); err != nil { // or it would revoke its leases, which no dead process does
+func (n *member) crash(ctx context.Context) error {
+	if err := n.Etcd().Close(); err != nil { // or it would revoke its leases, which no dead process does
 		return err
 	}
 	n.leave()
@@ -254,7 +242,7 @@ func (n *node) crash(ctx context.Context) error {
 }
 
 // lastWord is what a supervisor would know of the node.
-func (n *node) lastWord() cluster.Guarded {
+func (n *member) lastWord() cluster.Guarded {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.guard
@@ -262,7 +250,7 @@ func (n *node) lastWord() cluster.Guarded {
 
 // close tells the node to leave, waits until it has, and revokes what it may have had no time to, as a supervisor does.
 // That is every lease that it ever named: one whose grant was cut off by the end holds nothing, but would be left.
-func (n *node) close(ctx context.Context) error {
+func (n *member) close(ctx context.Context) error {
 	n.leave()
 	<-n.ended
 	g := n.lastWord()

@@ -32,11 +32,14 @@ type Metrics struct {
 }
 
 // New returns metrics in which everything that is known in advance stands at 0.
+//
+// Deprecated: A node makes its own metrics; use drm.Node.Handler or drm.Options.Registerer.
 func New(o Options) *Metrics {
 	return Add(metrics.New(metrics.Options{Node: o.Node, Version: o.Version, Revision: o.Revision, Log: o.Log}), o.Kinds)
 }
 
-// Add has what resources and sinks do counted beside what the node tells of itself.
+// Add has what resources and sinks do counted beside what the node tells of itself. Package kinds calls it; other
+// modules can't, because its parameter has an internal type.
 func Add(node *metrics.Metrics, kinds []string) *Metrics {
 	node.Know(kinds, resources.States())
 	kinds = slices.Sorted(slices.Values(kinds))

@@ -22,6 +22,8 @@ type Secret struct {
 }
 
 // Literal returns a secret that is written out.
+//
+// Deprecated: Decode a JSON string into a Secret, as specs do.
 func Literal(s string) Secret { return Secret{literal: s} }
 
 // Written returns the value if it is in the spec itself, and whether it is: such a one can be checked when the spec is

@@ -58,10 +58,12 @@ var (
 // patience is how long a write waits for Run to be called: those who start both may start the loop first.
 const patience = 5 * time.Second
 
-// Open returns a book that writes as soon as Run does.
+// Open is New on etcd.
+//
+// Deprecated: Use New.
 func Open(store *lease.Store, o Options) *Book { return New(store, o) }
 
-// New is Open on any Store.
+// New returns a book that writes as soon as Run does.
 func New(store Store, o Options) *Book {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)

@@ -2,20 +2,14 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
-	"github.com/spf13/pflag"
-
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/cluster"
 )
 
 // tree writes files below a new directory, which it returns.
@@ -94,19 +88,6 @@ func TestApply(t *testing.T) {
 	d.has("resources/websocket/one", `{"url":"wss://a.example/one","weight":3}`)
 }
 
-// What people see of a change holds no secret, and what is written otherwise is none.
-func TestDifference(t *testing.T) {
-	was := `{"url":"wss://a.example/ws?key=1","auth":{"type":"bearer","token":"hunter2"},"n":1.0,"topics":["a"],"id":12345678901234567890}`
-	is := `{"id":12345678901234567891, "n":1, "url":"wss://a.example/ws?key=2","auth":{"type":"bearer","token":"hunter3"},"topics":["a","b"],"weight":2}`
-	want := []string{
-		"~ auth.token: xxxxx (what has changed is not shown)", "- id: 12345678901234567890", "+ id: 12345678901234567891", `+ topics[1]: "b"`,
-		`~ url: "wss://a.example/ws" (what has changed is not shown)`, "+ weight: 2",
-	}
-	if got := difference([]byte(was), []byte(is)); !slices.Equal(got, want) {
-		t.Errorf("the difference is\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
-	}
-}
-
 // If anything in the files is wrong, nothing is written, and all of it is told.
 func TestApplyRefuses(t *testing.T) {
 	d := newDesk(t)
@@ -129,33 +110,6 @@ func TestApplyRefuses(t *testing.T) {
 	d.does("", exitUsage, "has a -f before it", "apply", dir)
 	d.does(`{"url":"wss://a.example/"}`, exitError, "it doesn't say which resource", "apply", "-f", "-")
 	d.does(`{"kind":"websocket","id":"a","spec":{"url":"wss://a.example/"}}`, exitOK, "1 added", "apply", "-f", "-")
-}
-
-// Who changes a resource between the look at it and the write keeps the change.
-func TestApplyLosesNobodysChange(t *testing.T) {
-	d := newDesk(t)
-	const path, theirs = "resources/websocket/a", `{"url":"wss://theirs.example/"}`
-	p := process{env: d.env, stdout: io.Discard, stderr: io.Discard, signals: make(chan os.Signal)}
-	for _, before := range []string{"", `{"url":"wss://before.example/"}`} {
-		if before != "" {
-			d.put(path, before)
-		}
-		a := &apply{operator: newOperator(p), changes: map[string]int{}, written: map[cluster.Key]int64{}, force: true}
-		a.define(pflag.NewFlagSet("", pflag.ContinueOnError))
-		want := listed{Key: cluster.Key{Kind: "websocket", ID: "a"}, spec: json.RawMessage(`{"url":"wss://ours.example/"}`)}
-		err := a.do(func(ctx context.Context) error {
-			now, err := a.read(ctx, []cluster.Key{want.Key})
-			if err != nil {
-				return err
-			}
-			d.put(path, theirs)
-			return a.apply(ctx, want, now[0])
-		})
-		if !errors.Is(err, errChanged) {
-			t.Errorf("it was %q: error %v", before, err)
-		}
-		d.has(path, theirs)
-	}
 }
 
 // Whether a spec of another program's kind is right, only that program knows.

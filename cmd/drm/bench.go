@@ -13,18 +13,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/dev"
+	"github.com/drm-cluster/drm/internal/diagnose"
 	"github.com/drm-cluster/drm/internal/logs"
-	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/measure"
+	"github.com/drm-cluster/drm/internal/node"
+	"github.com/drm-cluster/drm/internal/term"
 )
 
 const (
-	// benchWithin bounds a run, and scratchTTL how long its keys stay when it is killed.
-	benchWithin = 5 * time.Minute
-	scratchTTL  = benchWithin + time.Minute
-	// tidyWithin bounds the removal of what is left, also after an interrupt.
-	tidyWithin = 20 * time.Second
-
 	mostBenchNodes     = 100
 	mostBenchResources = 1_000_000
 )
@@ -32,11 +28,9 @@ const (
 // bench is "drm bench": what a user's own etcd is good for.
 type bench struct {
 	*operator
-	nodes, resources int
-	ttl              time.Duration
-	scratch          string
-	auth             bool
-	warnings         []string
+	diagnose.Bench
+	scratch string
+	auth    bool
 }
 
 func newBench(p process) *cobra.Command {
@@ -51,6 +45,10 @@ func newBench(p process) *cobra.Command {
 		Example: "  drm bench --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 --ttl 5s",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
+			if err := b.check(); err != nil {
+				return exits(exitConfig, err)
+			}
+			b.Progress = func(step string) { fmt.Fprintf(p.stderr, "drm bench: %s …\n", step) }
 			if b.auth {
 				return exits(exitError, b.interruptible(b.compareAuth))
 			}
@@ -61,9 +59,9 @@ func newBench(p process) *cobra.Command {
 	b.defineConnection(f)
 	f.StringVar(&b.envFile, envFileFlag, "", "file of DRM_ variables")
 	b.defineOutput(f)
-	f.IntVar(&b.nodes, "nodes", 3, "how many nodes")
-	f.IntVar(&b.resources, "resources", 10_000, "how many resources they hold")
-	f.DurationVar(&b.ttl, "ttl", 8*time.Second, "the --ttl that nodes are to have")
+	f.IntVar(&b.Nodes, "nodes", 3, "how many nodes")
+	f.IntVar(&b.Resources, "resources", 10_000, "how many resources they hold")
+	f.DurationVar(&b.TTL, "ttl", node.DefaultTTL, "the --ttl that nodes are to have")
 	f.StringVar(&b.scratch, "scratch", "", "prefix to work below, where no keys may be (default: /drm-bench- and random letters)")
 	f.BoolVar(&b.auth, "auth", false, "measure what authentication costs instead: on two etcds started for it on this machine, with and without")
 	return cmd
@@ -71,12 +69,12 @@ func newBench(p process) *cobra.Command {
 
 func (b *bench) check() error {
 	switch {
-	case b.nodes < 2 || b.nodes > mostBenchNodes:
-		return fmt.Errorf("--nodes is %d; it must be from 2 to %d: one crashes, and the others take over", b.nodes, mostBenchNodes)
-	case b.resources < 1 || b.resources > mostBenchResources:
-		return fmt.Errorf("--resources is %d; it must be from 1 to %d", b.resources, mostBenchResources)
-	case b.ttl <= 0 || b.ttl > time.Hour:
-		return fmt.Errorf("--ttl is %v; it must be positive and at most 1h", b.ttl)
+	case b.Nodes < 2 || b.Nodes > mostBenchNodes:
+		return fmt.Errorf("--nodes is %d; it must be from 2 to %d: one crashes, and the others take over", b.Nodes, mostBenchNodes)
+	case b.Resources < 1 || b.Resources > mostBenchResources:
+		return fmt.Errorf("--resources is %d; it must be from 1 to %d", b.Resources, mostBenchResources)
+	case b.TTL <= 0 || b.TTL > time.Hour:
+		return fmt.Errorf("--ttl is %v; it must be positive and at most 1h", b.TTL)
 	}
 	return nil
 }
@@ -85,39 +83,21 @@ func (b *bench) check() error {
 func (b *bench) do() error {
 	log := slog.New(logs.New(b.stderr, "text", slog.LevelError)) // what matters of the rest is among the figures
 	cfg, err := b.etcd(log)
-	if err := cmp.Or(b.check(), err); err != nil {
+	if err != nil {
 		return exits(exitConfig, err)
 	}
 	random := make([]byte, 4)
 	_, _ = rand.Read(random) // it never returns an error
 	cfg.Prefix = cmp.Or(b.scratch, "/drm-bench-"+hex.EncodeToString(random)+"/")
-	if b.store, err = lease.Open(cfg); err != nil {
-		return exits(exitConfig, err)
-	}
-	defer b.store.Close()
 	return b.interruptible(func(ctx context.Context) error {
-		warnings, err := b.store.Check(ctx)
-		if err := reached(ctx, err, cfg); err != nil {
-			return b.advise(err)
-		}
-		b.warnings = warnings
-		client, err := measure.Client(cfg)
-		if err != nil {
+		figures, err := b.Run(ctx, cfg)
+		switch {
+		case errors.As(err, &diagnose.CheckError{}):
+			return b.advise(reached(ctx, err, cfg))
+		case errors.As(err, &diagnose.ConfigError{}):
 			return exits(exitConfig, err)
-		}
-		defer client.Close()
-		scratch := &measure.Scratch{Client: client, Prefix: cfg.Prefix, TTL: scratchTTL, PerLease: b.store.ClaimsPerLease(ctx)}
-		if keys, err := scratch.Keys(ctx); err != nil || keys > 0 {
-			return exits(exitConfig, cmp.Or(err, fmt.Errorf("below %s are %d keys already; give a --scratch where none are", cfg.Prefix, keys)))
-		}
-		ctx, cancel := context.WithTimeout(ctx, benchWithin)
-		defer cancel()
-		r, err := b.measure(ctx, cfg, scratch)
-		if ctx.Err() != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
-			err = fmt.Errorf("not done within %v; give fewer --resources: %w", benchWithin, err)
-		}
-		if err == nil {
-			err = b.report(r)
+		case err == nil:
+			err = b.report(figures)
 		}
 		return exits(exitError, err)
 	})
@@ -132,34 +112,75 @@ func (b *bench) advise(err error) error {
 	return err
 }
 
-// measure measures, and removes what it put into etcd, whatever happened.
-func (b *bench) measure(ctx context.Context, cfg lease.Config, scratch *measure.Scratch) (r *figures, err error) {
-	nodes := measure.NewCluster(cfg, b.ttl)
-	defer func() {
-		tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyWithin)
-		defer cancel()
-		left := errors.Join(nodes.Close(tidy), scratch.Clean(tidy))
-		switch {
-		case left != nil:
-			err = errors.Join(err, fmt.Errorf("remove keys: %w; what is left below %s goes by itself within %v", left, cfg.Prefix, scratchTTL))
-		case errors.Is(context.Cause(ctx), context.Canceled):
-			err = errors.New("interrupted; nothing is left in etcd")
-		}
-	}()
-	r = &figures{Nodes: b.nodes, Resources: b.resources, Warnings: b.warnings}
-	for _, step := range []struct {
-		says string
-		do   func(context.Context) error
-	}{
-		{"reads, puts and renewals, one at a time", func(ctx context.Context) error { return r.oneAtATime(ctx, b.store, scratch) }},
-		{"puts, as many as resources", func(ctx context.Context) error { return r.puts(ctx, scratch) }},
-		{"claims", func(ctx context.Context) error { return r.claims(ctx, nodes, scratch) }},
-		{"a crash", func(ctx context.Context) error { return r.crash(ctx, nodes) }},
-	} {
-		fmt.Fprintf(b.stderr, "drm bench: %s …\n", step.says)
-		if err := step.do(ctx); err != nil {
-			return nil, err
-		}
+// report prints what was found.
+func (b *bench) report(r *diagnose.Figures) error {
+	if b.output == "json" {
+		return b.print(r, nil)
 	}
-	return r, nil
+	figure := func(v float64) string { return fmt.Sprintf("%.*f", digits(v), v) }
+	rows := [][]string{
+		{"puts, etcd's own client", figure(r.PutsPerSecond) + "/s"},
+		{fmt.Sprintf("claims, %d nodes", r.Nodes), fmt.Sprintf("%s/s, %s for each put", figure(r.ClaimsPerSecond), figure(r.ClaimsPerSecond/r.PutsPerSecond))},
+		{"takeover from a crashed node", fmt.Sprintf("%s in %s ms", term.Count(r.TakenOver, "resource"), figure(r.TakeoverMS))},
+		{"bids lost", fmt.Sprint(r.BidsLost)},
+		{"held twice", fmt.Sprint(r.HeldTwice)},
+		{"terms lost", fmt.Sprint(r.TermsLost)},
+		{"etcd's election timeout", fmt.Sprintf("%.1f s at most, as it grants a TTL of %g s", r.ElectionTimeout, r.LeastTTL)},
+	}
+	times := [][]string{{"MILLISECONDS", "P50", "P99", "MAX"}}
+	for _, line := range []struct {
+		what string
+		diagnose.Spread
+	}{
+		{"linearizable read", r.ReadMS},
+		{"put, with its sync to disk", r.PutMS},
+		{"renewal", r.RenewalMS},
+		{"renewals of a node, meanwhile", r.BusyRenewalMS},
+	} {
+		times = append(times, []string{line.what, figure(line.P50), figure(line.P99), figure(line.Max)})
+	}
+	for _, w := range r.Warnings {
+		fmt.Fprintf(b.stderr, "drm: %s\n", term.Plain(w))
+	}
+	_, err := fmt.Fprintf(b.stdout, "%s\n%s\n%s\n", b.table(rows), b.table(times), r.TTL.Says)
+	return err
+}
+
+// digits is how many places after the point say something.
+func digits(v float64) int {
+	switch {
+	case v >= 100:
+		return 0
+	case v >= 10:
+		return 1
+	}
+	return 2
+}
+
+// compareAuth measures and prints what authentication costs.
+func (b *bench) compareAuth(ctx context.Context) error {
+	c, err := b.CompareAuth(ctx)
+	if err != nil {
+		return err
+	}
+	row := func(what string, without, with, ratio float64) []string {
+		return []string{what, fmt.Sprintf("%.0f ms", without), fmt.Sprintf("%.0f ms", with), fmt.Sprintf("%.2f", ratio)}
+	}
+	return b.print(c, [][]string{
+		{fmt.Sprintf("%d NODES, %d RESOURCES, %d TIMES", c.Nodes, c.Resources, diagnose.AuthRounds), "NO AUTHENTICATION", "A ROLE ON THE PREFIX", "RATIO"},
+		row("all claimed", c.Without.ClaimsMS, c.With.ClaimsMS, c.Claims),
+		row("taken over from a crashed node", c.Without.TakeoverMS, c.With.TakeoverMS, c.Takeover),
+		row("etcd's processor time for that", c.Without.ProcessorMS, c.With.ProcessorMS, c.Processor),
+	})
+}
+
+// newEtcd is the etcd that "drm bench --auth" starts.
+func newEtcd(p process) *cobra.Command {
+	return &cobra.Command{
+		Use:    "etcd",
+		Short:  "An etcd for drm bench",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE:   func(*cobra.Command, []string) error { return exits(exitError, dev.ServeEtcd(p.stdin, p.stdout)) },
+	}
 }

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/drm-cluster/drm/internal/diagnose"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -75,7 +75,7 @@ func TestBench(t *testing.T) {
 	if code != exitOK {
 		t.Fatalf("code %d: %s", code, stderr)
 	}
-	var got figures
+	var got diagnose.Figures
 	if err := json.Unmarshal([]byte(stdout), &got); err != nil {
 		t.Fatalf("%v in: %s", err, stdout)
 	}
@@ -194,33 +194,12 @@ func readOnly(t *testing.T) (endpoint string) {
 	return e.Endpoint
 }
 
-// Whether a TTL suits goes by the slowest renewal and by etcd's election timeout.
-func TestJudgeTTL(t *testing.T) {
-	const s, ms = time.Second, time.Millisecond
-	for _, test := range []struct {
-		granted, margin, slowest, least time.Duration
-		suits                           bool
-		says                            string
-	}{
-		{8 * s, 3 * s, 50 * ms, 2 * s, true, "The shortest that would: --ttl 6s"},
-		{8 * s, 3 * s, 1400 * ms, 2 * s, true, "of the 3.92s"},
-		{8 * s, 3 * s, 2 * s, 2 * s, false, "Use --ttl 10s, or find out why it is slow"},
-		{26 * s, 11667 * ms, 50 * ms, 8 * s, true, "about 5s, so nodes raise a shorter TTL to 26s"},
-		{5 * s, 3 * s, 300 * ms, 2 * s, false, "Use --ttl 6s"},
-	} {
-		v := judgeTTL(test.granted, test.margin, test.slowest, test.least)
-		if v.Suits != test.suits || !strings.Contains(v.Says, test.says) {
-			t.Errorf("%v, slowest %v, least %v: %+v; want suits %v and %q", test.granted, test.slowest, test.least, v, test.suits, test.says)
-		}
-	}
-}
-
 // What authentication costs is measured on etcds of its own.
 func TestBenchAuth(t *testing.T) {
 	long.Only(t)
 	t.Setenv(beDRM, "1") // for the etcds that it starts
 	code, stdout, stderr := call(nil, "bench", "--auth", "--resources", "300", "-o", "json")
-	var got authCost
+	var got diagnose.AuthCost
 	if err := json.Unmarshal([]byte(stdout), &got); code != exitOK || err != nil {
 		t.Fatalf("code %d, %v: %s%s", code, err, stdout, stderr)
 	}

@@ -86,8 +86,9 @@ func TestNodeWaitsForEtcd(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
+	check := func(ctx context.Context) error { _, err := store.Check(ctx); return err }
 	var code *codedError
-	if err := awaitEtcd(t.Context(), store, cfg, slog.New(slog.DiscardHandler), 0); !errors.As(err, &code) || code.code != exitUnreachable {
+	if err := awaitEtcd(t.Context(), check, cfg, slog.New(slog.DiscardHandler), 0); !errors.As(err, &code) || code.code != exitUnreachable {
 		t.Errorf("without patience: %v", err)
 	}
 	waited := false
@@ -97,7 +98,7 @@ func TestNodeWaitsForEtcd(t *testing.T) {
 			e.Start(t)
 		}
 	}}
-	if err := awaitEtcd(t.Context(), store, cfg, slog.New(log), waitLimit(long.Patience())); err != nil || !waited {
+	if err := awaitEtcd(t.Context(), check, cfg, slog.New(log), waitLimit(long.Patience())); err != nil || !waited {
 		t.Errorf("waited: %t; %v", waited, err)
 	}
 }

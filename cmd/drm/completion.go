@@ -10,11 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
 )
 
 // completeWithin is how long a shell waits for names from etcd. Who presses Tab would rather type.
@@ -44,7 +41,7 @@ func complete(root *cobra.Command, p process) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			values := map[string][]string{
 				"kind":  kinds.Names(),
-				"state": append([]string{stateTroubled, "held", "pending", stateMalformed, "failed", "quarantined"}, resources.States()...),
+				"state": control.StateWords(),
 			}[f.Name]
 			if c, ok := f.Value.(*choice); ok {
 				values = c.words
@@ -85,10 +82,10 @@ func (p process) completer(root *cobra.Command, names func(context.Context, *ope
 		if err != nil {
 			return nil, none
 		}
-		if o.store, err = lease.Open(cfg); err != nil {
+		if o.control, err = o.dial(cfg); err != nil {
 			return nil, none
 		}
-		defer o.store.Close()
+		defer o.control.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), completeWithin)
 		defer cancel()
 		found, err := names(ctx, o, typed)
@@ -106,51 +103,22 @@ func (p process) completer(root *cobra.Command, names func(context.Context, *ope
 // resourceNames are kinds, and once one is typed its resources.
 func resourceNames(ctx context.Context, o *operator, typed string) ([]string, error) {
 	kind, _, chosen := strings.Cut(typed, "/")
+	keys, err := o.control.ResourceKeys(ctx)
 	var names []string
-	err := o.store.List(ctx, lease.Range{Below: "resources/", KeysOnly: true}, func(b cluster.Batch) error {
-		for _, r := range b.Records {
-			place, err := cluster.ParsePath(r.Path)
-			switch {
-			case err != nil:
-			case !chosen && !slices.Contains(names, place.Key.Kind+"/"):
-				names = append(names, place.Key.Kind+"/")
-			case chosen && place.Key.Kind == kind:
-				names = append(names, place.Key.String())
-			}
-		}
-		return nil
-	})
-	return names, err
-}
-
-// nodeNames are those that are there, or cordoned.
-func nodeNames(ctx context.Context, o *operator, _ string) (names []string, err error) {
-	for _, family := range []string{cluster.NodePath(""), cluster.CordonPath("")} {
-		err = o.store.List(ctx, lease.Range{Below: family, KeysOnly: true, Few: true}, func(b cluster.Batch) error {
-			for _, r := range b.Records {
-				if name := strings.TrimPrefix(r.Path, family); !slices.Contains(names, name) {
-					names = append(names, name)
-				}
-			}
-			return nil
-		})
-		if err != nil {
-			return nil, err
+	for _, key := range keys {
+		if !chosen {
+			names = append(names, key.Kind+"/")
+		} else if key.Kind == kind {
+			names = append(names, key.String())
 		}
 	}
-	return names, nil
+	return slices.Compact(names), err
 }
 
-// topicNames are those that have events.
-func topicNames(ctx context.Context, o *operator, _ string) (names []string, err error) {
-	err = o.store.List(ctx, lease.Range{Below: events.Root, KeysOnly: true}, func(b cluster.Batch) error {
-		for _, r := range b.Records {
-			name, _, _ := strings.Cut(strings.TrimPrefix(r.Path, events.Root), "/")
-			if len(names) == 0 || names[len(names)-1] != name { // they come in order
-				names = append(names, name)
-			}
-		}
-		return nil
-	})
-	return names, err
+func nodeNames(ctx context.Context, o *operator, _ string) ([]string, error) {
+	return o.control.NodeIDs(ctx)
+}
+
+func topicNames(ctx context.Context, o *operator, _ string) ([]string, error) {
+	return o.control.Topics(ctx)
 }

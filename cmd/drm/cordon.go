@@ -2,12 +2,14 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/term"
 )
 
 func newCordon(p process) *cobra.Command {
@@ -34,39 +36,37 @@ func newCordon(p process) *cobra.Command {
 }
 
 func (o *operator) cordon(ctx context.Context, node, reason string, force bool) error {
-	s, err := o.look(ctx)
-	if err != nil {
+	if err := checkNodeID(node); err != nil {
 		return err
 	}
-	info, err := findNode(s, node, force)
+	c, err := o.control.Cordon(ctx, node, reason, force)
 	if err != nil {
-		return err
-	}
-	before := s.Cordons()[node]
-	if _, err := o.put(ctx, cluster.CordonPath(node), before.Mark(reason, false, time.Now())); err != nil {
-		return err
+		return suggestForce(err)
 	}
 	said := fmt.Sprintf("%s is cordoned", node)
-	if before.Drain {
+	if c.Before != nil && c.Before.Drain {
 		said += ", and its drain ended"
 	}
-	if info.Held > 0 {
-		said += fmt.Sprintf(": it keeps the %s that it holds", howMany(info.Held, "resource"))
+	if c.Held > 0 {
+		said += fmt.Sprintf(": it keeps the %s that it holds", term.Count(c.Held, "resource"))
 	}
 	_, err = fmt.Fprintln(o.stdout, said)
 	return err
 }
 
-// findNode returns a node; when forced, also one that is not there.
-func findNode(s *cluster.Snapshot, node string, force bool) (cluster.NodeInfo, error) {
+func checkNodeID(node string) error {
 	if err := cluster.CheckID(node); err != nil {
-		return cluster.NodeInfo{}, exits(exitUsage, fmt.Errorf("node: %w", err))
+		return exits(exitUsage, fmt.Errorf("node: %w", err))
 	}
-	info, there := s.Node(node)
-	if !there && !force {
-		return info, fmt.Errorf("%w; --force marks it all the same, for when it comes", unknownNode(s, node))
+	return nil
+}
+
+// suggestForce adds to the error about an unknown node how to mark that node all the same.
+func suggestForce(err error) error {
+	if _, unknown := errors.AsType[*control.UnknownNodeError](err); unknown {
+		return fmt.Errorf("%w; --force marks it all the same, for when it comes", err)
 	}
-	return info, nil
+	return err
 }
 
 func newUncordon(p process) *cobra.Command {
@@ -86,22 +86,14 @@ func newUncordon(p process) *cobra.Command {
 }
 
 func (o *operator) uncordon(ctx context.Context, node string) error {
-	s, err := o.look(ctx)
+	c, err := o.control.Uncordon(ctx, node)
 	if err != nil {
 		return err
 	}
-	_, cordoned := s.Cordons()[node]
-	_, there := s.Node(node)
-	switch {
-	case !cordoned && !there:
-		return unknownNode(s, node)
-	case !cordoned:
-		_, err = fmt.Fprintf(o.stdout, "%s was not cordoned\n", node)
-		return err
+	said := "is uncordoned"
+	if c.Before == nil {
+		said = "was not cordoned"
 	}
-	if _, err := o.put(ctx, cluster.CordonPath(node), nil); err != nil {
-		return err
-	}
-	_, err = fmt.Fprintf(o.stdout, "%s is uncordoned\n", node)
+	_, err = fmt.Fprintln(o.stdout, node, said)
 	return err
 }

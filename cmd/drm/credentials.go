@@ -7,13 +7,13 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/drm-cluster/drm/api"
+	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/internal/text"
 )
 
 // credentials are what a command shows to nodes that it calls over HTTP, and by what it knows them.
 type credentials struct {
-	api.Caller
+	server.Caller
 	tokenFile string
 }
 
@@ -26,7 +26,7 @@ func (c *credentials) define(f *pflag.FlagSet) {
 }
 
 // caller returns what calls nodes.
-func (c *credentials) caller() (*api.Caller, error) {
+func (c *credentials) caller() (*server.Caller, error) {
 	if c.Token == "" && c.tokenFile != "" {
 		token, err := os.ReadFile(c.tokenFile)
 		if err != nil {
@@ -34,5 +34,5 @@ func (c *credentials) caller() (*api.Caller, error) {
 		}
 		c.Token = strings.TrimSpace(string(text.OrBytes(token)))
 	}
-	return api.NewCaller(c.Caller), nil
+	return server.NewCaller(c.Caller), nil
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/resources/webhook"
 )
 
@@ -66,17 +68,17 @@ func newDeliveries(p process) *cobra.Command {
 
 // shownDeliveries is a webhook with what is on record of its deliveries.
 type shownDeliveries struct {
-	held
+	control.Resource
 	webhook.Deliveries
 	Left int `json:"left,omitempty"` // events beyond the limit
 }
 
 func (v *deliveriesView) show(ctx context.Context, key cluster.Key) error {
-	h, err := v.lookAt(ctx, key)
+	h, err := v.report(ctx, key)
 	if err != nil {
 		return err
 	}
-	d, err := webhook.NewOperator(v.store).Look(ctx, key.ID)
+	d, err := v.webhooks().Look(ctx, key.ID)
 	if err != nil {
 		return err
 	}
@@ -84,7 +86,7 @@ func (v *deliveriesView) show(ctx context.Context, key cluster.Key) error {
 	if v.since > 0 {
 		since = time.Now().Add(-v.since)
 	}
-	all := shownDeliveries{held: h, Deliveries: d}
+	all := shownDeliveries{Resource: h, Deliveries: d}
 	all.Left = all.Narrow(v.states, since, v.limit)
 	if v.output == "json" {
 		return v.print(all, nil)
@@ -111,7 +113,7 @@ func (v *deliveriesView) show(ctx context.Context, key cluster.Key) error {
 
 // showEvent prints what became of one event.
 func (v *deliveriesView) showEvent(ctx context.Context, key cluster.Key, name string) error {
-	fate, err := webhook.NewOperator(v.store).Find(ctx, key.ID, name)
+	fate, err := v.webhooks().Find(ctx, key.ID, name)
 	switch {
 	case errors.Is(err, webhook.ErrWrong):
 		return exits(exitUsage, err)
@@ -131,15 +133,15 @@ func (v *deliveriesView) showEvent(ctx context.Context, key cluster.Key, name st
 func (s *shownDeliveries) facts() [][]string {
 	where := s.State
 	if s.Holder != "" {
-		where = fmt.Sprintf("%s, by %s since revision %d", s.State, s.Holder, s.held.Epoch)
+		where = fmt.Sprintf("%s, by %s since revision %d", s.State, s.Holder, s.Resource.Epoch)
 	}
 	rows := [][]string{{s.Key.String(), where}}
-	if why := reason(s.held); why != "" {
+	if why := s.Reason(); why != "" {
 		rows = append(rows, []string{"trouble", why})
 	}
 	taken := "taken up to " + s.Cursor
 	if s.Backlog != nil {
-		taken += fmt.Sprintf("; %s of %s after that", howMany(*s.Backlog, "event"), strings.Join(s.Topics, ", "))
+		taken += fmt.Sprintf("; %s of %s after that", term.Count(*s.Backlog, "event"), strings.Join(s.Topics, ", "))
 	}
 	rows = append(rows, []string{"log", taken})
 	var counts []string
@@ -177,7 +179,7 @@ func attemptRows(all []webhook.Attempt) [][]string {
 	rows := [][]string{{"ATTEMPT AT", "NUMBER", "BEGAN", "TOOK", "STATUS", "ERROR", "ANSWER"}}
 	for _, a := range all {
 		rows = append(rows, []string{
-			a.Name(), strconv.Itoa(a.Attempt), ago(a.Time), a.Took, status(a.Status), a.Error, cut(a.Response, 60),
+			a.Name(), strconv.Itoa(a.Attempt), ago(a.Time), a.Took, status(a.Status), a.Error, term.Cut(a.Response, 60),
 		})
 	}
 	return rows

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/history"
 	"github.com/drm-cluster/drm/internal/rates"
 	"github.com/drm-cluster/drm/internal/server"
@@ -61,7 +62,7 @@ type keyInfo struct {
 }
 
 func (o *sender) describe(ctx context.Context, key cluster.Key) error {
-	s, err := o.look(ctx)
+	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -84,29 +85,18 @@ func (o *sender) describe(ctx context.Context, key cluster.Key) error {
 
 // readKeys reads what etcd has of a resource.
 func (o *sender) readKeys(ctx context.Context, key cluster.Key, d *described) error {
-	note := func(r cluster.Record) {
+	records, err := o.control.StoredKeys(ctx, key)
+	for _, r := range records {
 		d.Keys = append(d.Keys, keyInfo{o.prefix + r.Path, r.Rev, r.Lease, len(r.Value)})
-	}
-	single, err := o.store.Read(ctx, cluster.ResourcePath(key), cluster.ClaimPath(key), cluster.StatusPath(key))
-	if err != nil {
-		return fmt.Errorf("read %s: %w", key, err)
-	}
-	for _, r := range single {
-		if !r.Deleted {
-			note(r)
+		if r.Path != cluster.ResourcePath(key) {
+			continue
+		}
+		var unreadable error
+		if d.Spec, unreadable = server.Redact(r.Value); unreadable != nil {
+			d.Unknown = append(d.Unknown, unreadable.Error())
 		}
 	}
-	if spec := single[0]; !spec.Deleted {
-		if d.Spec, err = server.Redact(spec.Value); err != nil {
-			d.Unknown = append(d.Unknown, err.Error())
-		}
-	}
-	for _, below := range []string{cluster.StatePath(key, ""), cluster.AskPath(key, "")} {
-		if err := o.read(ctx, below, note); err != nil {
-			return err
-		}
-	}
-	return nil
+	return err
 }
 
 // askNodes asks the holder, or else any node, for what etcd doesn't know.
@@ -115,9 +105,9 @@ func (o *sender) askNodes(ctx context.Context, s *cluster.Snapshot, d *described
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, topTakes)
+	ctx, cancel := context.WithTimeout(ctx, server.CallTimeout)
 	defer cancel()
-	nodes := present(s)
+	nodes := control.LiveNodes(s)
 	if len(nodes) == 0 {
 		d.Unknown = append(d.Unknown, "no node is there to tell what has happened")
 		return nil
@@ -174,9 +164,7 @@ func (d *described) write(to process) error {
 		rows = append(rows, []string{k.Key, number(k.Rev), lease, strconv.Itoa(k.Bytes)})
 	}
 	fmt.Fprintf(&out, "\n%s", to.table(rows))
-	for _, why := range d.Unknown {
-		fmt.Fprintf(to.stderr, "drm: %s\n", plain(why))
-	}
+	to.warn(d.Unknown...)
 	_, err := to.stdout.Write(out.Bytes())
 	return err
 }

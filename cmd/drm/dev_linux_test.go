@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -75,18 +74,6 @@ func busiest(t *testing.T, banner []string) (node int) {
 		t.Fatalf("the summary shows no node that holds anything:\n%s", strings.Join(banner, "\n"))
 	}
 	return node
-}
-
-// The image holds nothing but drm.
-func TestDevNeedsNoTmp(t *testing.T) {
-	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "none"))
-	dir, err := scratch()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Remove(dir); err != nil {
-		t.Error(err)
-	}
 }
 
 // What the README promises of the first two minutes.

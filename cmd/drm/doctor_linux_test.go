@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"golang.org/x/sys/unix"
 
+	"github.com/drm-cluster/drm/internal/diagnose"
 	"github.com/drm-cluster/drm/internal/times"
 	"github.com/drm-cluster/drm/test/certtest"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -25,28 +26,28 @@ import (
 )
 
 // examined is what drm doctor finds: its code, and the findings of a check.
-func examined(t *testing.T, env []string, args ...string) (code int, of func(check string) finding) {
+func examined(t *testing.T, env []string, args ...string) (code int, of func(check string) diagnose.Finding) {
 	t.Helper()
 	code, stdout, stderr := call(env, append([]string{"doctor", "-o", "json"}, args...)...)
 	var found []struct{ Check, State, Says, Remedy string }
 	if err := json.Unmarshal([]byte(stdout), &found); err != nil {
 		t.Fatalf("code %d, %v: %s%s", code, err, stdout, stderr)
 	}
-	return code, func(check string) finding { // the worst comes first
+	return code, func(check string) diagnose.Finding { // the worst comes first
 		for _, f := range found {
 			if f.Check == check {
-				return finding{f.Check, health(slices.Index(healthWords, f.State)), f.Says, f.Remedy}
+				return diagnose.Finding{Check: f.Check, State: diagnose.Health(slices.Index([]string{"ok", "warning", "critical", "unknown"}, f.State)), Says: f.Says, Remedy: f.Remedy}
 			}
 		}
 		t.Errorf("no check %s in %s", check, stdout)
-		return finding{}
+		return diagnose.Finding{}
 	}
 }
 
 // expect fails unless a check has found something with a remedy.
-func expect(t *testing.T, f finding, state health, says string) {
+func expect(t *testing.T, f diagnose.Finding, state diagnose.Health, says string) {
 	t.Helper()
-	if f.State != state || !strings.Contains(f.Says, says) || state != healthOK && f.Remedy == "" {
+	if f.State != state || !strings.Contains(f.Says, says) || state != diagnose.OK && f.Remedy == "" {
 		t.Errorf("%s is %v: %s; %s; want %v: %s", f.Check, f.State, f.Says, f.Remedy, state, says)
 	}
 }
@@ -69,10 +70,10 @@ func TestDoctorOfNodes(t *testing.T) {
 	}
 
 	ca := certtest.New(t, t.TempDir())
-	ca.LeafUntil("c", time.Now().Add(expiresSoon/2))
+	ca.LeafUntil("c", time.Now().Add(24*time.Hour))
 	s.start("c --max-backlog=7 --access-file=" + access + " --listen-cert=" + ca.Cert("c") + " --listen-key=" + ca.Key("c"))
 	code, of := examined(t, s.env)
-	expect(t, of("port"), healthWarning, "node c doesn't answer")
+	expect(t, of("port"), diagnose.Warning, "node c doesn't answer")
 	if code != 1 {
 		t.Errorf("code %d; want 1", code)
 	}
@@ -81,10 +82,10 @@ func TestDoctorOfNodes(t *testing.T) {
 	}
 	known := []string{"--token", "a-token-of-the-doctor", "--node-cacert", ca.Cert("ca")}
 	_, of = examined(t, s.env, known...)
-	expect(t, of("flags"), healthWarning, `--max-backlog is "50000" on a, b; "7" on c`)
-	expect(t, of("port"), healthWarning, "the certificate of node c ends on ")
-	ca.LeafUntil("c", time.Now().Add(2*expiresSoon))
-	if _, of = examined(t, s.env, known...); of("port").State != healthOK {
+	expect(t, of("flags"), diagnose.Warning, `--max-backlog is "50000" on a, b; "7" on c`)
+	expect(t, of("port"), diagnose.Warning, "the certificate of node c ends on ")
+	ca.LeafUntil("c", time.Now().Add(30*24*time.Hour))
+	if _, of = examined(t, s.env, known...); of("port").State != diagnose.OK {
 		t.Errorf("with a certificate that was renewed: %+v", of("port"))
 	}
 
@@ -93,7 +94,7 @@ func TestDoctorOfNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, of = examined(t, s.env)
-	expect(t, of("descriptors"), healthWarning, "node a has ")
+	expect(t, of("descriptors"), diagnose.Warning, "node a has ")
 }
 
 // Keys as nodes write them are enough to see what differs or has gone.
@@ -102,7 +103,7 @@ func TestDoctorOfKeys(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	client, env := etcdtest.Client(t, etcd.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + etcd.Endpoint}
 	code, of := examined(t, env)
-	expect(t, of("nodes"), healthCritical, "no node is there")
+	expect(t, of("nodes"), diagnose.Critical, "no node is there")
 	if code != 2 {
 		t.Errorf("code %d; want 2", code)
 	}
@@ -116,8 +117,8 @@ func TestDoctorOfKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, of = examined(t, env)
-	expect(t, of("versions"), healthWarning, `"v1" on old`)
-	expect(t, of("nodes"), healthWarning, "down: gone")
+	expect(t, of("versions"), diagnose.Warning, `"v1" on old`)
+	expect(t, of("nodes"), diagnose.Warning, "down: gone")
 }
 
 // A TTL must have room for renewals that are as slow as those seen.
@@ -135,10 +136,10 @@ func TestDoctorOfTTL(t *testing.T) {
 	slow := []string{"ETCDCTL_ENDPOINTS=" + slowed(t, etcd.Endpoint, 200*time.Millisecond)}
 	node("5s") // is enough for answers within 160 ms
 	_, of := examined(t, slow)
-	expect(t, of("ttl"), healthWarning, "node a has a TTL of 5s")
+	expect(t, of("ttl"), diagnose.Warning, "node a has a TTL of 5s")
 	node("2m")
 	_, of = examined(t, slow)
-	expect(t, of("ttl"), healthOK, "")
+	expect(t, of("ttl"), diagnose.OK, "")
 }
 
 // slowed returns an endpoint that passes on what is said to another, each time after a pause.
@@ -188,8 +189,8 @@ func TestDoctorOfQuota(t *testing.T) {
 	})
 	client, env := etcdtest.Client(t, etcd.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + etcd.Endpoint}
 	_, of := examined(t, env)
-	seen := []health{of("quota").State}
-	for i := 0; seen[len(seen)-1] != healthCritical; i++ {
+	seen := []diagnose.Health{of("quota").State}
+	for i := 0; seen[len(seen)-1] != diagnose.Critical; i++ {
 		if _, err := client.Put(t.Context(), fmt.Sprint("/other/", i), strings.Repeat("x", 1<<20)); err != nil {
 			t.Fatalf("after %v: %v", seen, err)
 		}
@@ -198,7 +199,7 @@ func TestDoctorOfQuota(t *testing.T) {
 			expect(t, of("quota"), seen[len(seen)-1], " % of etcd's quota are taken")
 		}
 	}
-	if !slices.Equal(seen, []health{healthOK, healthWarning, healthCritical}) {
+	if !slices.Equal(seen, []diagnose.Health{diagnose.OK, diagnose.Warning, diagnose.Critical}) {
 		t.Errorf("as etcd fills, its quota is %v", seen)
 	}
 }
@@ -214,16 +215,16 @@ func TestDoctorOfEtcd(t *testing.T) {
 		}
 	}
 	_, of := examined(t, []string{"ETCDCTL_ENDPOINTS=" + full.Endpoint})
-	expect(t, of("alarm"), healthCritical, "")
+	expect(t, of("alarm"), diagnose.Critical, "")
 
 	small := etcdtest.Start(t, func(c *embed.Config) { c.BcryptCost = 4 })
 	client, env := etcdtest.Client(t, small.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + small.Endpoint}
 	_, of = examined(t, env, "--endpoints", small.Endpoint+",http://127.0.0.1:1")
-	if f := of("etcd"); f.State != healthWarning || !strings.Contains(f.Says, "127.0.0.1:1") {
+	if f := of("etcd"); f.State != diagnose.Warning || !strings.Contains(f.Says, "127.0.0.1:1") {
 		t.Errorf("with an endpoint where nobody is: %+v", f)
 	}
 	code, of := examined(t, env, "--endpoints", "127.0.0.1:1")
-	expect(t, of("endpoints"), healthCritical, "127.0.0.1:1")
+	expect(t, of("endpoints"), diagnose.Critical, "127.0.0.1:1")
 	if code != 2 {
 		t.Errorf("code %d without an etcd; want 2", code)
 	}
@@ -244,13 +245,13 @@ func TestDoctorOfEtcd(t *testing.T) {
 		}
 	}
 	_, of = examined(t, env, "--user", "eve:pass")
-	expect(t, of("rights"), healthCritical, "permission denied")
+	expect(t, of("rights"), diagnose.Critical, "permission denied")
 }
 
 // Monitoring takes 2 for an alarm, not for a command line that is wrong.
 func TestDoctorsUsage(t *testing.T) {
 	for _, args := range [][]string{{"doctor", "--nonsense"}, {"doctor", "here"}, {"doctor", "--prefix", "/x"}} {
-		if code, stdout, stderr := call(nil, args...); code != int(healthUnknown) {
+		if code, stdout, stderr := call(nil, args...); code != int(diagnose.Unknown) {
 			t.Errorf("drm %v: code %d; want 3: %s%s", args, code, stdout, stderr)
 		}
 	}

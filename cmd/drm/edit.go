@@ -13,6 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/specfile"
+	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/internal/text"
 )
 
@@ -71,18 +73,18 @@ func (o *operator) editIn(ctx context.Context, key cluster.Key, now cluster.Reco
 			return errors.Join(append(reasons, fmt.Errorf("%s is left as it is", key))...)
 		}
 		shown, overtaken = written, false
-		spec, whole, err := oneSpec(written)
+		spec, whole, err := specfile.Decode(written)
 		if err != nil {
 			reasons = []error{err}
 			continue
 		}
-		if wrong := checkSpec(key, "spec", spec, whole); wrong != nil {
+		if wrong := specfile.Check(key, "spec", spec, whole); wrong != nil {
 			reasons = append([]error{errors.New("it is refused; lines are counted from the first below this note")}, wrong...)
 			continue
 		}
-		done, err := o.replace(ctx, now, spec)
+		done, err := o.control.Replace(ctx, now, spec)
 		if err != nil {
-			return fmt.Errorf("put %s: %w", key, err)
+			return err
 		}
 		if done {
 			_, err := fmt.Fprintf(o.stdout, "%s is changed\n", key)
@@ -93,7 +95,7 @@ func (o *operator) editIn(ctx context.Context, key cluster.Key, now cluster.Reco
 			return err
 		}
 		overtaken, reasons = true, []error{errors.New("somebody else has changed it meanwhile, as follows; save yours to have it in the place of theirs")}
-		for _, line := range difference(was, now.Value) {
+		for _, line := range specfile.Difference(was, now.Value) {
 			reasons = append(reasons, errors.New(line))
 		}
 	}
@@ -116,7 +118,7 @@ const noteSign = "# "
 // note says above a text why it is opened again. It is no part of the text, whose lines are counted without it.
 func note(reasons []error) (all []byte) {
 	for _, reason := range reasons {
-		all = append(all, noteSign+plain(reason.Error())+"\n"...)
+		all = append(all, noteSign+term.Plain(reason.Error())+"\n"...)
 	}
 	return all
 }

@@ -9,12 +9,13 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/drm-cluster/drm/internal/dev"
 	"github.com/drm-cluster/drm/internal/envfile"
 	"github.com/drm-cluster/drm/lease"
 )
 
 const (
-	defaultEndpoints = "127.0.0.1:2379"
+	defaultEndpoints = dev.DefaultEtcdAddress
 	// tendEvery is how often a node looks at etcd's list of members and at its alarms. Each look costs a few answers
 	// from memory, and members may be replaced within seconds by a script.
 	tendEvery = 3 * time.Second

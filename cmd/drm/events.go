@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/term"
 )
 
 // mostEvents is how many events drm events shows at the most.
@@ -53,7 +54,7 @@ func newEvents(p process) *cobra.Command {
 }
 
 func (o *operator) events(ctx context.Context, topic string, after *events.Position, limit int) error {
-	found, err := events.Look(ctx, o.store, topic, after, limit)
+	found, err := o.control.Events(ctx, topic, after, limit)
 	if err != nil {
 		return err
 	}
@@ -80,5 +81,5 @@ func beginning(data []byte) string {
 	if !utf8.Valid(data) {
 		return fmt.Sprintf("%d bytes", len(data))
 	}
-	return cut(string(data), 60)
+	return term.Cut(string(data), 60)
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/drm-cluster/drm/internal/node"
 )
 
 // The exit codes. 69, 70 and 78 are those of sysexits.h.
@@ -13,7 +15,7 @@ const (
 	exitError       = 1
 	exitUsage       = 2
 	exitUnreachable = 69
-	exitFenced      = 70
+	exitFenced      = node.ExitFenced
 	exitConfig      = 78
 )
 

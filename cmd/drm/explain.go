@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 func newExplain(p process) *cobra.Command {
@@ -33,24 +35,11 @@ func newExplain(p process) *cobra.Command {
 	return cmd
 }
 
-// explained is all that can be said of a resource: by the plan, by its claim, and by its holder.
-type explained struct {
-	cluster.Explanation
-	SpecRev int64               `json:"spec_revision,string"`
-	Epoch   int64               `json:"epoch,string,omitempty"`
-	Claim   *cluster.ClaimValue `json:"claim,omitempty"`
-	Status  *noted              `json:"status,omitempty"`
-}
-
-// noted is what a holder has noted of trouble.
-type noted struct {
-	cluster.Status
-	Epoch   int64 `json:"epoch,string"`
-	SpecRev int64 `json:"spec_revision,string,omitempty"`
-}
+// explained prints a control.Explanation.
+type explained struct{ *control.Explanation }
 
 func (o *operator) explain(ctx context.Context, key cluster.Key) error {
-	s, err := o.look(ctx)
+	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -72,29 +61,11 @@ func (e *explained) write(to process) error {
 
 // explanation brings together all that can be said of a resource.
 func (o *operator) explanation(ctx context.Context, s *cluster.Snapshot, key cluster.Key) (*explained, error) {
-	e, known := s.Explain(key)
-	if !known {
-		return nil, o.unknownResource(s, key)
+	e, err := o.control.Explain(ctx, s, key)
+	if errors.Is(err, cluster.ErrNoResource) {
+		err = o.unknownResource(s, key)
 	}
-	if err := o.judgeSpecs(ctx, e.ResourceInfo); err != nil {
-		return nil, err
-	}
-	if p := e.Pending; p != nil && p.Reason == cluster.UnheldInvalid {
-		e.Why = p.Detail
-	}
-	claim, trouble, err := o.holderSaid(ctx, e.ResourceInfo)
-	if err != nil {
-		return nil, err
-	}
-	if e.Pending.Hindered(o.alarm); o.alarm != nil && e.Pending != nil {
-		e.Why = e.Pending.Detail
-	}
-	all := &explained{Explanation: e, SpecRev: e.SpecRev, Epoch: e.Epoch, Claim: claim}
-	if trouble != nil {
-		all.Status = &noted{*trouble, trouble.Epoch, trouble.SpecRev}
-		all.ResourceInfo = o.tell(e.ResourceInfo, nil, trouble).ResourceInfo
-	}
-	return all, nil
+	return &explained{e}, err
 }
 
 // facts are what is known of the resource, a line each.
@@ -103,7 +74,7 @@ func (e *explained) facts() [][]string {
 	if e.Holder != "" {
 		where = fmt.Sprintf("%s, by %s since revision %d", e.State, e.Holder, e.Epoch)
 	}
-	rows := [][]string{{e.Key.String(), where}, {"why", e.Why}}
+	rows := [][]string{{e.Key.String(), where}, {"phase", string(e.Phase)}, {"why", e.Why}}
 	if c := e.Claim; c != nil && c.From != "" {
 		came := "handed off by " + c.From
 		if c.Stopped != nil {
@@ -115,7 +86,7 @@ func (e *explained) facts() [][]string {
 		rows = append(rows, []string{"reason", p.Reason})
 	}
 	if e.Status != nil {
-		rows = append(rows, e.Status.facts(e.ResourceInfo)...)
+		rows = append(rows, statusFacts(e.Status, e.ResourceInfo)...)
 	}
 	if len(e.Requires) > 0 {
 		rows = append(rows, []string{"requires", labels(e.Requires)})
@@ -126,8 +97,8 @@ func (e *explained) facts() [][]string {
 	return append(rows, []string{"weight", number(e.Weight)})
 }
 
-// facts are what a holder has noted, a line each.
-func (n *noted) facts(info cluster.ResourceInfo) [][]string {
+// statusFacts are what a holder has noted, a line each.
+func statusFacts(n *control.Status, info cluster.ResourceInfo) [][]string {
 	trouble := n.State + ": " + n.Trouble()
 	if !n.Of(info) {
 		trouble = "noted by " + n.Node + ": " + trouble

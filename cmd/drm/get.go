@@ -7,14 +7,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
-	brief "github.com/drm-cluster/drm/internal/board"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources/trim"
 )
 
@@ -23,6 +21,7 @@ type getting struct {
 	*operator
 	kind   string // "" for all
 	states list
+	filter control.StateFilter // of states
 	labels pairs
 }
 
@@ -31,12 +30,13 @@ func newGet(p process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get [KIND[/ID]]",
 		Short: "Show resources, who holds them and how they fare",
-		Long: "Show all resources, those of a kind, or one: its state, who holds it since when, and the reason when it is not well. The\n" +
-			"state of what is held is the holder's own word while something is wrong, else held; drm describe says more about one.\n" +
+		Long: "Show all resources, those of a kind, or one: who holds it since when, its phase, and the reason when it is not well. The\n" +
+			"phase is pending, paused, running, troubled or done, and the same in the HTTP API and the library. The state is the holder's\n" +
+			"own word while something is wrong, or what a program's handler reports, else held. drm describe says more about one.\n" +
 			"Keys that can't be resources, such as resources/websocket/a/b, are shown in full, as malformed. What nodes put for\n" +
 			"themselves, trim/topics, is shown when it is asked for or not well.\n\n" +
 			"Locks that are held follow in a second table, with holder and waiters; drm get locks and drm get lock/NAME show only them.",
-		Example: "  drm get websocket --label zone=eu-1\n  drm get --state troubled -w\n  drm get -o json | jq '.[] | select(.state != \"held\")'",
+		Example: "  drm get websocket --label zone=eu-1\n  drm get --state troubled -w\n  drm get -o json | jq '.[] | select(.phase != \"running\")'",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			key := cluster.Key{}
@@ -47,7 +47,7 @@ func newGet(p process) *cobra.Command {
 			if one && key.ID == "" {
 				return exits(exitUsage, fmt.Errorf("%q names no resource; write KIND or KIND/ID", args[0]))
 			}
-			o.kind = key.Kind
+			o.kind, o.filter = key.Kind, control.NewStateFilter(o.states...)
 			return o.do(func(ctx context.Context) error {
 				switch locks, err := o.asksForLocks(ctx); {
 				case err != nil:
@@ -65,48 +65,24 @@ func newGet(p process) *cobra.Command {
 	}
 	o.define(cmd.Flags())
 	o.defineOutput(cmd.Flags())
-	cmd.Flags().Var(&o.states, "state", "only those in one of these states; troubled stands for all that have a reason")
+	cmd.Flags().Var(&o.states, "state", "only those in one of these phases or states, in any letter case; troubled includes those that no node can hold")
 	cmd.Flags().VarP(&o.labels, labelFlag, "l", "only those that a node with these labels holds, node and zone included, or that wait for one")
 	_ = cmd.Flags().SetAnnotation(labelFlag, unboundFlag, []string{"DRM_LABEL has the labels of a node"})
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "go on, and show each that changes")
 	return cmd
 }
 
-// held is a resource with what its holder has noted of it, or a key that can't be one. Revisions are strings, as in the
-// HTTP API: they don't fit into the numbers of JSON's other readers.
+// held is a row of drm get: a resource, or a key that can't be one.
 type held struct {
-	cluster.ResourceInfo
-	SpecRev int64     `json:"spec_revision,string"`
-	Epoch   int64     `json:"epoch,string,omitempty"`
-	Since   time.Time `json:"since,omitzero"` // when it came to its holder
-	From    string    `json:"from,omitempty"` // the node that had it before
-	Path    string    `json:"key,omitempty"`  // of what is no resource, in full
+	control.Resource
+	Path string `json:"key,omitempty"` // of what is no resource, in full
 }
 
 // name is how a row calls it.
 func (h *held) name() string { return cmp.Or(h.Path, h.Key.String()) }
 
-// stateMalformed is that of a key below the prefix that drm can't use.
-const stateMalformed = "malformed"
-
-// stateTroubled stands for every state that has a reason.
-const stateTroubled = "troubled"
-
-// tell brings together what the view, the claim, the holder's note and etcd's alarm say. What isn't known is nil.
-func (o *operator) tell(info cluster.ResourceInfo, claim *cluster.ClaimValue, trouble *cluster.Status) held {
-	info.Pending.Hindered(o.alarm)
-	if trouble != nil && trouble.Of(info) && info.Pending == nil {
-		info.State, info.Error = trouble.State, trouble.Trouble()
-	}
-	short := brief.Of(info, claim, nil)
-	if info.Pending != nil {
-		short.Since = time.Time{} // of this look, not of the resource
-	}
-	return held{ResourceInfo: info, SpecRev: info.SpecRev, Epoch: info.Epoch, Since: short.Since, From: short.From}
-}
-
 func (o *getting) getAll(ctx context.Context) error {
-	s, err := o.look(ctx)
+	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -117,6 +93,7 @@ func (o *getting) getAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	o.warn(o.filter.Warnings()...)
 	if len(all) == 0 && o.states == nil && o.labels == nil {
 		fmt.Fprintf(o.stderr, "drm: no resources there; drm put %s/ID SPEC puts one\n", cmp.Or(o.kind, "websocket"))
 	}
@@ -160,20 +137,19 @@ func malformedOf(s *cluster.Snapshot, kind string) []cluster.MalformedInfo {
 
 // see returns what is to be shown of a snapshot.
 func (o *getting) see(ctx context.Context, s *cluster.Snapshot) ([]held, error) {
-	infos := s.Resources(o.kind)
-	wrote, err := brief.Read(ctx, o.read, o.kind, true)
-	if err := cmp.Or(err, o.judgeSpecs(ctx, infos...)); err != nil {
+	reports, err := o.control.Resources(ctx, s, o.kind)
+	if err != nil {
 		return nil, err
 	}
 	all := []held{}
-	for _, info := range infos {
-		h := o.tell(info, wrote.Claim(info), wrote.Status(info.Key))
-		if (o.kind != "" || info.Key != trim.Key || reason(h) != "") && o.wants(s, h) {
+	for _, r := range reports {
+		h := held{Resource: r}
+		if o.wants(s, h) && (o.kind != "" || r.Key != trim.Key || r.Reason() != "") {
 			all = append(all, h)
 		}
 	}
 	for _, m := range malformedOf(s, o.kind) {
-		h := held{Path: o.prefix + m.Path, ResourceInfo: cluster.ResourceInfo{State: stateMalformed, Error: m.Error}}
+		h := held{control.Malformed(m), o.prefix + m.Path}
 		if o.wants(s, h) {
 			all = append(all, h)
 		}
@@ -181,19 +157,9 @@ func (o *getting) see(ctx context.Context, s *cluster.Snapshot) ([]held, error) 
 	return all, nil
 }
 
-// read is a brief.List.
-func (o *operator) read(ctx context.Context, below string, each func(cluster.Record)) error {
-	return o.store.List(ctx, lease.Range{Below: below, Few: true}, func(b cluster.Batch) error {
-		for _, r := range b.Records {
-			each(r)
-		}
-		return nil
-	})
-}
-
 // wants tells whether a resource is among those asked for.
 func (o *getting) wants(s *cluster.Snapshot, h held) bool {
-	if o.states != nil && !slices.Contains(o.states, h.State) && !(slices.Contains(o.states, stateTroubled) && reason(h) != "") {
+	if !o.filter.Match(&h.Resource) {
 		return false
 	}
 	if o.labels == nil {
@@ -215,11 +181,11 @@ func (o *getting) wants(s *cluster.Snapshot, h held) bool {
 }
 
 func (o *getting) getOne(ctx context.Context, key cluster.Key) error {
-	h, err := o.lookAt(ctx, key)
+	h, err := o.report(ctx, key)
 	if err != nil {
 		return err
 	}
-	return o.list([]held{h})
+	return o.list([]held{{Resource: h}})
 }
 
 // list prints a row for each.
@@ -231,23 +197,12 @@ func (o *operator) list(all []held) error {
 	return o.print(all, rows)
 }
 
-var heldHeader = []string{"RESOURCE", "STATE", "HOLDER", "SINCE", "REASON"}
+var heldHeader = []string{"RESOURCE", "STATE", "HOLDER", "SINCE", "PHASE", "REASON"}
 
 func (h *held) row() []string {
 	since := ""
 	if !h.Since.IsZero() {
 		since = ago(h.Since)
 	}
-	return []string{h.name(), h.State, h.Holder, since, reason(*h)}
-}
-
-// reason is why a resource is not well, as far as it isn't.
-func reason(h held) string {
-	switch {
-	case h.Pending != nil:
-		return h.Pending.Reason + ": " + h.Pending.Detail
-	case h.SpecRev == 0 && h.Path == "":
-		return "it was removed, and is about to be stopped"
-	}
-	return h.Error
+	return []string{h.name(), h.State, h.Holder, since, string(h.Phase), h.Reason()}
 }

@@ -8,8 +8,7 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
-	brief "github.com/drm-cluster/drm/internal/board"
-	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 // asksForLocks reports whether the argument of drm get means locks. A kind of resource with that name takes precedence.
@@ -17,8 +16,8 @@ func (o *getting) asksForLocks(ctx context.Context) (bool, error) {
 	if o.kind != "lock" && o.kind != "locks" {
 		return false, nil
 	}
-	resources, _, err := o.store.Count(ctx, lease.Range{Below: cluster.ResourcePath(cluster.Key{Kind: o.kind})})
-	return resources == 0 && err == nil, err
+	exists, err := o.control.HasKind(ctx, o.kind)
+	return !exists && err == nil, err
 }
 
 // getLocks prints the lock name, or all locks if name is empty.
@@ -26,11 +25,11 @@ func (o *getting) getLocks(ctx context.Context, name string, watch bool) error {
 	if watch || o.states != nil || o.labels != nil {
 		return exits(exitUsage, errors.New("--watch, --state and --label are for resources, not for locks"))
 	}
-	locks, err := brief.ReadLocks(ctx, o.read)
+	locks, err := o.control.Locks(ctx)
 	if err != nil {
 		return err
 	}
-	locks = slices.DeleteFunc(locks, func(l brief.Lock) bool { return name != "" && l.Name != name })
+	locks = slices.DeleteFunc(locks, func(l control.Lock) bool { return name != "" && l.Name != name })
 	if len(locks) == 0 && name != "" {
 		return fmt.Errorf("nobody holds the lock %s", name)
 	}
@@ -42,7 +41,7 @@ func (o *getting) appendLocks(ctx context.Context) error {
 	if o.kind != "" || o.output == "json" || o.states != nil || o.labels != nil {
 		return nil
 	}
-	locks, err := brief.ReadLocks(ctx, o.read)
+	locks, err := o.control.Locks(ctx)
 	switch {
 	case errors.Is(err, cluster.ErrRefused): // a role that may read resources only
 		return nil
@@ -56,7 +55,7 @@ func (o *getting) appendLocks(ctx context.Context) error {
 // shownWaiters is how many waiters a row names.
 const shownWaiters = 5
 
-func lockRows(locks []brief.Lock) [][]string {
+func lockRows(locks []control.Lock) [][]string {
 	rows := [][]string{{"LOCK", "HOLDER", "ASKED", "WAITERS"}}
 	for _, l := range locks {
 		var waiters []string

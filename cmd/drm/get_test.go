@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
@@ -49,7 +50,7 @@ func TestGetOfALongKey(t *testing.T) {
 		}
 	}
 	code, stdout, _ := call(reaching(etcd.Endpoint), "get")
-	if code != exitOK || len(stdout) > 10_000 || !strings.Contains(stdout, stateMalformed) || strings.ContainsAny(stdout, "\x1b\a") {
+	if code != exitOK || len(stdout) > 10_000 || !strings.Contains(stdout, control.StateMalformed) || strings.ContainsAny(stdout, "\x1b\a") {
 		t.Errorf("code %d, %d bytes: %.2000q", code, len(stdout), stdout)
 	}
 }

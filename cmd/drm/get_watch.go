@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/term"
 )
 
 // stateRemoved is that of a resource which was shown and is no more, or is none of those asked for any more.
@@ -21,7 +22,7 @@ const silentAfter = 5 * time.Second
 
 // follow shows resources, then each that changes, until the process is asked to end.
 func (o *getting) follow(ctx context.Context, key cluster.Key) error {
-	s, err := o.look(ctx)
+	s, err := o.control.Snapshot(ctx)
 	if err == nil && key.ID == "" {
 		err = o.checkKind(s)
 	} else if _, known := s.Resource(key); err == nil && !known {
@@ -35,7 +36,7 @@ func (o *getting) follow(ctx context.Context, key cluster.Key) error {
 		fmt.Fprintf(o.stderr, "drm: etcd has not answered for %v; the rows above may be out of date\n", silentAfter)
 	})
 	defer silent.Stop()
-	followed := cluster.Watch(ctx, o.store, lease.Boottime, func(s *cluster.Snapshot) bool {
+	followed := o.control.Watch(ctx, func(s *cluster.Snapshot) bool {
 		if !silent.Stop() {
 			fmt.Fprintln(o.stderr, "drm: etcd answers again")
 		}
@@ -61,13 +62,16 @@ type follower struct {
 	key    cluster.Key // without an ID: all
 	looked time.Time
 	shown  map[string]held
-	grid   grid
+	grid   term.Grid
 }
 
 func (w *follower) show(ctx context.Context, s *cluster.Snapshot) error {
 	all, err := w.see(ctx, s)
 	if err != nil {
 		return err
+	}
+	if w.looked.IsZero() {
+		w.warn(w.filter.Warnings()...)
 	}
 	var changed []held
 	there := map[string]bool{}
@@ -84,7 +88,7 @@ func (w *follower) show(ctx context.Context, s *cluster.Snapshot) error {
 	for name, h := range w.shown {
 		if !there[name] {
 			delete(w.shown, name)
-			changed = append(changed, held{Path: h.Path, ResourceInfo: cluster.ResourceInfo{Key: h.Key, State: stateRemoved}, SpecRev: h.SpecRev})
+			changed = append(changed, held{control.Resource{ResourceInfo: cluster.ResourceInfo{Key: h.Key, State: stateRemoved}, SpecRev: h.SpecRev}, h.Path})
 		}
 	}
 	return w.print(changed)
@@ -103,17 +107,17 @@ func (w *follower) print(changed []held) error {
 		return nil
 	}
 	var rows [][]string
-	if w.grid.widths == nil {
+	if w.looked.IsZero() {
 		rows = append(rows, heldHeader)
 	}
 	for _, h := range changed {
 		rows = append(rows, h.row())
 	}
-	_, err := w.stdout.Write(w.grid.lay(rows, width(w.stdout)))
+	_, err := w.stdout.Write(w.grid.Lay(rows, term.Width(w.stdout)))
 	return err
 }
 
 // differs tells whether there is anything new to say of a resource.
 func (h *held) differs(now held) bool {
-	return h.State != now.State || h.Epoch != now.Epoch || h.SpecRev != now.SpecRev || reason(*h) != reason(now)
+	return h.State != now.State || h.Epoch != now.Epoch || h.SpecRev != now.SpecRev || h.Phase != now.Phase || h.Reason() != now.Reason()
 }

@@ -3,13 +3,13 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/drm-cluster/drm/internal/diagnose"
 )
 
 func newHealthcheck(p process) *cobra.Command {
@@ -33,7 +33,7 @@ func newHealthcheck(p process) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return askHealth(ctx, p.stdout, base, ready)
+				return diagnose.Healthcheck(ctx, p.stdout, base, ready)
 			}))
 		},
 	}
@@ -58,30 +58,4 @@ func healthURL(url, listen string) (string, error) {
 		host = "127.0.0.1"
 	}
 	return "http://" + net.JoinHostPort(host, port), nil
-}
-
-func askHealth(ctx context.Context, out io.Writer, base string, ready bool) error {
-	path := "/livez"
-	if ready {
-		path = "/readyz"
-	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, base+path, nil)
-	if err != nil {
-		return fmt.Errorf("ask node: %w", err)
-	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return fmt.Errorf("ask node: %w", err)
-	}
-	defer response.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(response.Body, 4096))
-	if err != nil {
-		return fmt.Errorf("ask node: %w", err)
-	}
-	text := strings.TrimSpace(string(body))
-	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("node is not well: %s: %s", response.Status, text)
-	}
-	_, err = fmt.Fprintln(out, text)
-	return err
 }

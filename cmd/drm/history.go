@@ -16,8 +16,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/history"
 	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/internal/times"
 )
 
@@ -26,7 +28,7 @@ type historian struct {
 	sender
 	caller *server.Caller
 	about  url.Values // what is asked for
-	grid   grid
+	grid   term.Grid
 }
 
 func newHistory(p process) *cobra.Command {
@@ -82,12 +84,12 @@ func newHistory(p process) *cobra.Command {
 
 // ask asks one node after the other until one answers.
 func (o *historian) ask(ctx context.Context, what func(context.Context, cluster.Node) error) error {
-	s, err := o.look(ctx)
+	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
 	err = errors.New("no node is there that could tell; each remembers by itself what has happened")
-	for _, n := range present(s) {
+	for _, n := range control.LiveNodes(s) {
 		if n.Address == "" {
 			continue
 		}
@@ -274,7 +276,7 @@ func (o *historian) follow(ctx context.Context) error {
 			last[e.ID] = e.Count
 		}
 		if o.output != "json" && len(rows) > 0 {
-			if _, err := o.stdout.Write(o.grid.lay(rows, width(o.stdout))); err != nil {
+			if _, err := o.stdout.Write(o.grid.Lay(rows, term.Width(o.stdout))); err != nil {
 				return err
 			}
 		}

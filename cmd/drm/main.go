@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/internal/text"
 )
 
@@ -38,7 +39,7 @@ type process struct {
 
 // await says what is read from the standard input where it is a terminal, which shows nothing by itself.
 func (p process) await(what string) {
-	if terminal(p.stdin) != nil {
+	if term.Terminal(p.stdin) != nil {
 		fmt.Fprintf(p.stderr, "drm: type %s; Ctrl-D ends it\n", what)
 	}
 }
@@ -152,4 +153,12 @@ func (p process) interruptible(f func(context.Context) error) error {
 			}
 		}
 	}
+}
+
+// table lays rows out for the standard output: whole, unless that is a terminal, to whose width they are cut.
+func (p process) table(rows [][]string) []byte { return new(term.Grid).Lay(rows, term.Width(p.stdout)) }
+
+// prose is table for rows whose last cells are sentences, which are wrapped.
+func (p process) prose(rows [][]string) []byte {
+	return (&term.Grid{Prose: true}).Lay(rows, term.Width(p.stdout))
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,7 +30,8 @@ func TestMain(m *testing.M) {
 // command is drm with arguments, as a process to be started.
 func command(env []string, args ...string) *exec.Cmd {
 	cmd := exec.Command(os.Args[0], args...)
-	cmd.Env = append(append(withoutSettings(os.Environ()), beDRM+"=1"), env...)
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, envPrefix) || strings.HasPrefix(v, "ETCDCTL_") })
+	cmd.Env = append(append(cmd.Env, beDRM+"=1"), env...)
 	return cmd
 }
 

@@ -13,6 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/term"
 )
 
 func newNodes(p process) *cobra.Command {
@@ -34,51 +36,30 @@ func newNodes(p process) *cobra.Command {
 }
 
 func (o *operator) nodes(ctx context.Context) error {
-	s, err := o.look(ctx)
+	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
-	var nodes []nodeRow
-	for _, n := range s.Cluster().Nodes {
-		nodes = append(nodes, nodeRow{NodeInfo: n})
-	}
-	down, err := o.down(ctx, s)
+	nodes, err := o.control.Nodes(ctx, s)
 	if err != nil {
 		return err
-	}
-	nodes = append(nodes, down...)
-	cordons := s.Cordons()
-	for i, n := range nodes {
-		if c, cordoned := cordons[n.ID]; cordoned {
-			nodes[i].Cordon = &c
-			delete(cordons, n.ID)
-		}
-	}
-	for _, id := range slices.Sorted(maps.Keys(cordons)) {
-		c := cordons[id]
-		nodes = append(nodes, nodeRow{NodeInfo: cluster.NodeInfo{ID: id, State: "absent", Cordon: &c}})
 	}
 	rows := [][]string{{"NODE", "STATE", "HELD", "LOAD", "WEIGHT", "ZONE", "VERSION", "LABELS", "ADDRESS", "REASON"}}
 	for _, n := range nodes {
 		rows = append(rows, []string{
 			n.ID, n.State, strconv.Itoa(n.Held), load(n.Load, n.Capacity), number(n.Weight), n.Zone,
-			n.Version, labels(n.Labels), n.Address, n.why(),
+			n.Version, labels(n.Labels), n.Address, nodeReason(n),
 		})
 	}
 	return o.print(nodes, rows)
 }
 
-// nodeRow is a node as drm nodes shows it.
-type nodeRow struct {
-	cluster.NodeInfo
-	Down *fate `json:"down,omitempty"`
-}
-
-func (n *nodeRow) why() string {
+// nodeReason says why a node holds less than its part.
+func nodeReason(n control.Node) string {
 	if n.Down == nil {
 		return whySo(n.NodeInfo)
 	}
-	why := n.Down.String()
+	why := describeFate(n.Down)
 	if c := whySo(n.NodeInfo); c != "" {
 		why += "; cordoned: " + c
 	}
@@ -122,4 +103,29 @@ func ago(t time.Time) string {
 		return strings.TrimSuffix(d.Round(time.Minute).String(), "0s") + " ago"
 	}
 	return fmt.Sprintf("%d days ago", int(d.Hours())/24)
+}
+
+// describeFate says what became of the resources of a node that is down.
+func describeFate(f *control.Fate) string {
+	var parts []string
+	for _, node := range slices.Sorted(maps.Keys(f.With)) {
+		parts = append(parts, fmt.Sprintf("%d on %s", f.With[node], node))
+	}
+	if f.Nowhere > 0 {
+		parts = append(parts, fmt.Sprintf("%d on no node", f.Nowhere))
+	}
+	if f.Removed > 0 {
+		parts = append(parts, fmt.Sprintf("%d removed", f.Removed))
+	}
+	text := "it held nothing"
+	if len(f.With) == 0 && f.Removed == 0 && f.Nowhere > 0 {
+		parts = []string{"nobody has them"}
+	}
+	if parts != nil {
+		text = "it held " + term.Count(f.Held, "resource") + ": " + strings.Join(parts, ", ")
+	}
+	if !f.Since.IsZero() {
+		text = ago(f.Since) + "; " + text
+	}
+	return text
 }

@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/rates"
 	"github.com/drm-cluster/drm/resources/trim"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -295,7 +296,7 @@ func TestOperatorsJSON(t *testing.T) {
 		}
 	}
 	if len(all) != 3 || all[0].Pending.Reason != cluster.UnheldKind || all[1].Holder != "a" || all[1].Epoch == "" ||
-		all[2].Key != "/drm/resources/websocket/eu/btc" || all[2].State != stateMalformed {
+		all[2].Key != "/drm/resources/websocket/eu/btc" || all[2].State != control.StateMalformed {
 		t.Errorf("get: %+v", all)
 	}
 	if len(nodes) != 1 || nodes[0].Held != 1 || nodes[0].State != "ready" {

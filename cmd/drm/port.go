@@ -8,13 +8,12 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/drm-cluster/drm/api"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/server"
 )
 
 // portSettings say who may do what over HTTP.
 type portSettings struct {
-	api.AccessOptions
+	server.AccessOptions
 	probeListen string
 	advertise   string
 }
@@ -33,10 +32,9 @@ func (s *portSettings) define(f *pflag.FlagSet) {
 type port struct {
 	listener      net.Listener
 	probeListener net.Listener // nil: there is none
-	access        *api.Access
 }
 
-// openPort begins to listen, and says what may not be meant to be as it is.
+// openPort begins to listen.
 func (w *worker) openPort() (err error) {
 	if w.listener, err = net.Listen("tcp", w.listen); err != nil {
 		return exits(exitError, fmt.Errorf("serve HTTP: %w; choose another address with --listen", err))
@@ -46,15 +44,6 @@ func (w *worker) openPort() (err error) {
 			return exits(exitError, fmt.Errorf("serve metrics: %w; choose another address with --metrics-listen", err))
 		}
 		w.log.Info("health and metrics are everybody's", "at", w.probeListener.Addr().String())
-	}
-	options := w.AccessOptions
-	options.Log = w.log
-	if w.access, err = api.OpenAccess(options); err != nil {
-		return exits(exitConfig, err)
-	}
-	resources.KeepFiles(w.RightsFile, w.CertFile, w.KeyFile)
-	for _, warning := range w.access.Warnings(w.listener.Addr()) {
-		w.log.Warn(warning, "listen", w.listener.Addr().String())
 	}
 	return nil
 }

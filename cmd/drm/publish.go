@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/specfile"
+	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/internal/text"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -53,18 +55,17 @@ func newPublish(p process) *cobra.Command {
 			e.Data = []byte(data)
 			if file != "" {
 				var err error
-				if e.Data, err = readFile(file, p.stdin); err != nil {
+				if e.Data, err = specfile.Read(file, p.stdin); err != nil {
 					return exits(exitUsage, fmt.Errorf("read event: %w", err))
 				}
 				e.Data = text.OrBytes(e.Data)
 			}
 			return o.do(func(ctx context.Context) error {
-				to := events.NewPublisher(o.store)
 				if !lines {
-					return errors.Join(o.publish(ctx, to, []events.Event{e})...)
+					return errors.Join(o.publish(ctx, []events.Event{e})...)
 				}
 				p.await("an event a line")
-				return o.publishLines(ctx, to, e, p.stdin)
+				return o.publishLines(ctx, e, p.stdin)
 			})
 		},
 	}
@@ -84,7 +85,7 @@ const maxLines = 100
 
 // publishLines publishes the lines of an input as they come, until it ends. One that can't be published stops only
 // itself.
-func (o *operator) publishLines(ctx context.Context, to *events.Publisher, like events.Event, input io.Reader) error {
+func (o *operator) publishLines(ctx context.Context, like events.Event, input io.Reader) error {
 	lines := make(chan text.Line, maxLines)
 	go readLines(ctx, input, lines) // nothing interrupts a read from a terminal, so it may outlive this
 	failed := 0
@@ -93,11 +94,11 @@ func (o *operator) publishLines(ctx context.Context, to *events.Publisher, like 
 		case line, more := <-lines:
 			if !more {
 				if failed > 0 {
-					return fmt.Errorf("%s not published; each is named above", howMany(failed, "line"))
+					return fmt.Errorf("%s not published; each is named above", term.Count(failed, "line"))
 				}
 				return nil
 			}
-			n, err := o.publishTogether(ctx, to, like, together(line, lines))
+			n, err := o.publishTogether(ctx, like, together(line, lines))
 			if failed += n; err != nil {
 				return err
 			}
@@ -141,7 +142,7 @@ func together(line text.Line, lines <-chan text.Line) []text.Line {
 
 // publishTogether publishes lines, and tells of each that it could not, and how many. An error is one of etcd: nothing
 // more will be published.
-func (o *operator) publishTogether(ctx context.Context, to *events.Publisher, like events.Event, lines []text.Line) (failed int, err error) {
+func (o *operator) publishTogether(ctx context.Context, like events.Event, lines []text.Line) (failed int, err error) {
 	var es []events.Event
 	var numbers []int
 	for _, line := range lines {
@@ -153,7 +154,7 @@ func (o *operator) publishTogether(ctx context.Context, to *events.Publisher, li
 		like.Data = line.Text
 		es, numbers = append(es, like), append(numbers, line.Number)
 	}
-	for i, err := range o.publish(ctx, to, es) {
+	for i, err := range o.publish(ctx, es) {
 		switch {
 		case err == nil:
 		case errors.Is(err, events.ErrInvalid), errors.Is(err, events.ErrTooLarge), errors.Is(err, events.ErrConflict):
@@ -167,12 +168,12 @@ func (o *operator) publishTogether(ctx context.Context, to *events.Publisher, li
 }
 
 // publish publishes events, tells of each, and returns what went wrong with which.
-func (o *operator) publish(ctx context.Context, to *events.Publisher, es []events.Event) []error {
+func (o *operator) publish(ctx context.Context, es []events.Event) []error {
 	for i := range es {
 		es[i].ContentType = resources.ContentOf("", es[i].Data)
 	}
 	failed := make([]error, len(es))
-	for i, r := range to.Publish(ctx, es) {
+	for i, r := range o.control.Publish(ctx, es) {
 		if failed[i] = r.Err; r.Err != nil {
 			continue
 		}

@@ -2,18 +2,13 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/documents"
-	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/specfile"
 )
 
 func newPut(p process) *cobra.Command {
@@ -33,20 +28,20 @@ func newPut(p process) *cobra.Command {
 			text := []byte(strings.Join(args[1:], ""))
 			if len(args) == 1 {
 				p.await("the spec")
-				if text, err = readFile("-", p.stdin); err != nil {
+				if text, err = specfile.Read("-", p.stdin); err != nil {
 					return exits(exitError, fmt.Errorf("read spec: %w", err))
 				}
 			}
-			spec, whole, err := oneSpec(text)
+			spec, whole, err := specfile.Decode(text)
 			if err == nil {
-				err = errors.Join(checkSpec(key, key.String(), spec, whole)...)
+				err = errors.Join(specfile.Check(key, key.String(), spec, whole)...)
 			}
 			if err != nil {
 				return exits(exitError, err)
 			}
 			return o.do(func(ctx context.Context) error {
-				if _, err := o.store.Commit(ctx, []cluster.Op{{Path: cluster.ResourcePath(key), Value: spec}}); err != nil {
-					return fmt.Errorf("put %s: %w", key, err)
+				if err := o.control.Put(ctx, key, spec); err != nil {
+					return err
 				}
 				_, err := fmt.Fprintf(o.stdout, "%s is put\n", key)
 				return err
@@ -55,37 +50,4 @@ func newPut(p process) *cobra.Command {
 	}
 	o.define(cmd.Flags())
 	return cmd
-}
-
-// oneSpec reads the spec of one resource. If it is whole, it is the text, and has its lines.
-func oneSpec(text []byte) (spec json.RawMessage, whole bool, err error) {
-	all, whole, err := documents.Read(text, false)
-	switch {
-	case err != nil:
-		return nil, false, fmt.Errorf("read spec: %w", err)
-	case len(all) == 0:
-		return nil, false, errors.New("read spec: it is empty; give a JSON object, such as {\"url\": …}")
-	case len(all) > 1:
-		return nil, false, fmt.Errorf("read spec: there are %d; drm apply takes several", len(all))
-	}
-	return all[0], whole, nil
-}
-
-// checkSpec returns what is wrong with a spec, as far as that can be told here: what kinds of other programs need is
-// for their nodes to say. Lines are named if they are those that its author sees.
-func checkSpec(key cluster.Key, where string, spec json.RawMessage, lines bool) (wrong []error) {
-	var err error
-	if slices.Contains(kinds.Names(), key.Kind) {
-		err = kinds.Check(key.Kind, spec)
-	} else {
-		_, err = cluster.ReadShared(spec)
-	}
-	for _, m := range mistakes(err) {
-		said := where + ": " + m.Says()
-		if lines || m.Line == 0 {
-			said = strings.TrimSpace(judgement{File: where, Mistakes: []*resources.SpecError{m}}.String())
-		}
-		wrong = append(wrong, errors.New(said))
-	}
-	return wrong
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/term"
 )
 
 func newRebalance(p process) *cobra.Command {
@@ -36,7 +37,7 @@ func newRebalance(p process) *cobra.Command {
 }
 
 func (o *operator) rebalance(ctx context.Context) error {
-	s, err := o.look(ctx)
+	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -68,7 +69,7 @@ func (o *operator) rebalance(ctx context.Context) error {
 		_, err := fmt.Fprintln(o.stdout, "\nNothing is to move: each node bears its part, or nearly.")
 		return err
 	}
-	_, err = fmt.Fprintf(o.stdout, "\nTo move, %s:\n%s", howMany(len(b.Moves), "resource"), o.table(moveRows(b.Moves)))
+	_, err = fmt.Fprintf(o.stdout, "\nTo move, %s:\n%s", term.Count(len(b.Moves), "resource"), o.table(moveRows(b.Moves)))
 	return err
 }
 

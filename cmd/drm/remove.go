@@ -16,8 +16,9 @@ func newRemove(p process) *cobra.Command {
 		Use:     "remove KIND/ID...",
 		Aliases: []string{"delete"},
 		Short:   "Remove resources: their holders stop them",
-		Long: "Remove resources. Their holders stop them, and forget what they kept for them, such as cursors and what a webhook has still to\n" +
-			"deliver; drm pause keeps all that. If one fails, the others are done all the same.",
+		Long: "Remove resources. Their holders stop them, and values that a program has saved for them are forgotten. What built-in kinds keep,\n" +
+			"such as cursors and undelivered events, is deleted after the grace of trim/topics, ten minutes by default; a resource that is\n" +
+			"put again before that goes on where it was. drm pause keeps everything. If one fails, the others are done all the same.",
 		Example: "  drm remove websocket/trades webhook/shop",
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    o.eachKey(o.remove),
@@ -49,29 +50,9 @@ func (o *operator) eachKey(f func(context.Context, cluster.Key) error) func(*cob
 }
 
 func (o *operator) remove(ctx context.Context, key cluster.Key) error {
-	now, err := o.spec(ctx, key)
-	if err != nil {
-		return err
+	if err := o.control.Remove(ctx, key); err != nil {
+		return o.suggestIfMissing(ctx, key, err)
 	}
-	if _, err := o.store.Commit(ctx, []cluster.Op{{Path: now.Path, Delete: true}}); err != nil {
-		return fmt.Errorf("remove %s: %w", key, err)
-	}
-	_, err = fmt.Fprintf(o.stdout, "%s is removed\n", key)
+	_, err := fmt.Fprintf(o.stdout, "%s is removed\n", key)
 	return err
-}
-
-// spec returns the spec of a resource as it lies in etcd, or an error that says what may have been meant.
-func (o *operator) spec(ctx context.Context, key cluster.Key) (cluster.Record, error) {
-	found, err := o.store.Read(ctx, cluster.ResourcePath(key))
-	if err != nil {
-		return cluster.Record{}, fmt.Errorf("read %s: %w", key, err)
-	}
-	if found[0].Deleted {
-		s, err := o.look(ctx)
-		if err != nil {
-			return cluster.Record{}, err
-		}
-		return cluster.Record{}, o.unknownResource(s, key)
-	}
-	return found[0], nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/internal/times"
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/state"
@@ -133,11 +134,11 @@ type decided struct {
 
 // decide has the holder do it.
 func (d *decision) decide(ctx context.Context, key cluster.Key, choice webhook.Choice) error {
-	h, err := d.lookAt(ctx, key)
+	h, err := d.report(ctx, key)
 	if err != nil {
 		return err
 	}
-	operator := webhook.NewOperator(d.store)
+	operator := d.webhooks()
 	plan, err := operator.Plan(ctx, key.ID, d.do, choice)
 	switch {
 	case err != nil:
@@ -145,7 +146,7 @@ func (d *decision) decide(ctx context.Context, key cluster.Key, choice webhook.C
 	case d.dryRun:
 		return errors.Join(d.preview(plan), d.warnIfDisabled(key, plan))
 	case h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting:
-		return fmt.Errorf("nothing was asked: nobody holds %s: %s", key, reason(h))
+		return fmt.Errorf("nothing was asked: nobody holds %s: %s", key, h.Reason())
 	}
 	within, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
@@ -164,17 +165,17 @@ func (d *decision) warnIfDisabled(key cluster.Key, p *webhook.Plan) error {
 	if p.Disabled == nil || d.do != webhook.Replay || d.output == "json" {
 		return nil
 	}
-	_, err := fmt.Fprintf(d.stdout, "nothing will be sent while %s is disabled (%s); enable it with: drm retry %[1]s\n", key, plain(p.Disabled.Reason))
+	_, err := fmt.Fprintf(d.stdout, "nothing will be sent while %s is disabled (%s); enable it with: drm retry %[1]s\n", key, term.Plain(p.Disabled.Reason))
 	return err
 }
 
 // undone says of an ask that was not done who holds the webhook and how that fares, or why nobody holds it.
 func (o *operator) undone(ctx context.Context, key cluster.Key, err error) error {
-	h, lookErr := o.lookAt(context.WithoutCancel(ctx), key)
+	h, lookErr := o.report(context.WithoutCancel(ctx), key)
 	if lookErr != nil {
 		return errors.Join(err, lookErr)
 	}
-	if why := reason(h); why != "" {
+	if why := h.Reason(); why != "" {
 		return fmt.Errorf("%w; %s is %s: %s", err, key, h.State, why)
 	}
 	return err
@@ -186,11 +187,11 @@ func (d *decision) preview(p *webhook.Plan) error {
 		return d.print(p, nil)
 	}
 	if p.After != "" {
-		_, err := fmt.Fprintf(d.stdout, "would send again what comes after %s: %s\n", p.After, howMany(p.Again, "event"))
+		_, err := fmt.Fprintf(d.stdout, "would send again what comes after %s: %s\n", p.After, term.Count(p.Again, "event"))
 		return err
 	}
 	verb := map[webhook.Action]string{webhook.Replay: "send", webhook.Drop: "forget"}[p.Do]
-	if _, err := fmt.Fprintf(d.stdout, "would %s %s\n", verb, howMany(len(p.Events), "event")); err != nil || len(p.Events) == 0 {
+	if _, err := fmt.Fprintf(d.stdout, "would %s %s\n", verb, term.Count(len(p.Events), "event")); err != nil || len(p.Events) == 0 {
 		return err
 	}
 	_, err := d.stdout.Write(d.table(eventRows(p.Events)))
@@ -202,16 +203,16 @@ func (d *decision) tellDone(all decided) error {
 	if d.output == "json" {
 		return d.print(all, nil)
 	}
-	said := fmt.Sprintf("%s to be sent now", howMany(all.Done, "event"))
+	said := fmt.Sprintf("%s to be sent now", term.Count(all.Done, "event"))
 	switch {
 	case all.Disabled != nil && d.do == webhook.Replay:
-		said = howMany(max(all.Done, all.Again), "event") + " queued"
+		said = term.Count(max(all.Done, all.Again), "event") + " queued"
 	case all.Until != "":
-		said = fmt.Sprintf("what comes after %s, up to %s, is sent again: %s, as far as it is wanted", all.After, all.Until, howMany(all.Again, "event"))
+		said = fmt.Sprintf("what comes after %s, up to %s, is sent again: %s, as far as it is wanted", all.After, all.Until, term.Count(all.Again, "event"))
 	case all.After != "":
-		said = fmt.Sprintf("what comes after %s is sent again: %s, as far as it is wanted", all.After, howMany(all.Again, "event"))
+		said = fmt.Sprintf("what comes after %s is sent again: %s, as far as it is wanted", all.After, term.Count(all.Again, "event"))
 	case d.do == webhook.Drop:
-		said = howMany(all.Done, "event") + " forgotten"
+		said = term.Count(all.Done, "event") + " forgotten"
 	}
 	_, err := fmt.Fprintln(d.stdout, said)
 	return err

@@ -3,13 +3,14 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/nearest"
 )
 
@@ -36,48 +37,36 @@ func (o *operator) keyOfKind(arg, kind, can string) (cluster.Key, error) {
 	return key, err
 }
 
-// find returns a resource as it is now, or an error that says what may have been meant.
-func (o *operator) find(ctx context.Context, key cluster.Key) (cluster.ResourceInfo, error) {
-	s, err := o.look(ctx)
+// report returns the report of one resource.
+func (o *operator) report(ctx context.Context, key cluster.Key) (control.Resource, error) {
+	s, err := o.control.Snapshot(ctx)
 	if err != nil {
-		return cluster.ResourceInfo{}, err
+		return control.Resource{}, err
 	}
 	info, known := s.Resource(key)
 	if !known {
-		err = o.unknownResource(s, key)
+		return control.Resource{}, o.unknownResource(s, key)
 	}
-	return info, err
+	reports, err := o.control.Reports(ctx, info)
+	return reports[0], err
 }
 
-// lookAt returns a resource with what its holder has written of it.
-func (o *operator) lookAt(ctx context.Context, key cluster.Key) (held, error) {
-	info, err := o.find(ctx, key)
-	if err == nil {
-		err = o.judgeSpecs(ctx, info)
-	}
-	if err != nil {
-		return held{}, err
-	}
-	claim, trouble, err := o.holderSaid(ctx, info)
-	return o.tell(info, claim, trouble), err
+// spec returns the record of a resource's spec.
+func (o *operator) spec(ctx context.Context, key cluster.Key) (cluster.Record, error) {
+	spec, err := o.control.Spec(ctx, key)
+	return spec, o.suggestIfMissing(ctx, key, err)
 }
 
-// holderSaid reads what the holder of a resource has written: its claim, unless there is another by now, and what it
-// has noted of trouble, or an earlier one has. Each is nil where there is nothing.
-func (o *operator) holderSaid(ctx context.Context, info cluster.ResourceInfo) (*cluster.ClaimValue, *cluster.Status, error) {
-	read, err := o.store.Read(ctx, cluster.ClaimPath(info.Key), cluster.StatusPath(info.Key))
+// suggestIfMissing replaces cluster.ErrNoResource with an error that says what may have been meant.
+func (o *operator) suggestIfMissing(ctx context.Context, key cluster.Key, err error) error {
+	if !errors.Is(err, cluster.ErrNoResource) {
+		return err
+	}
+	s, err := o.control.Snapshot(ctx)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read %s: %w", info.Key, err)
+		return err
 	}
-	var claim *cluster.ClaimValue
-	if r := read[0]; !r.Deleted && r.Rev == info.Epoch {
-		_ = json.Unmarshal(r.Value, &claim) // one written by hand says nothing more
-	}
-	var trouble *cluster.Status
-	if r := read[1]; !r.Deleted && json.Unmarshal(r.Value, &trouble) != nil {
-		trouble = nil
-	}
-	return claim, trouble, nil
+	return o.unknownResource(s, key)
 }
 
 // unknownResource says that there is no such resource, and what may have been meant.

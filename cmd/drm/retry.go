@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/resources/webhook"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/term"
 )
 
 func newRetry(p process) *cobra.Command {
@@ -53,83 +55,43 @@ func newRetry(p process) *cobra.Command {
 	return cmd
 }
 
-// retry tries some resources again, and says of each what was wrong.
 func (o *operator) retry(ctx context.Context, keys []cluster.Key) error {
 	for _, key := range keys {
-		s, err := cluster.Retry(ctx, o.store.Commit, key)
-		if errors.Is(err, cluster.ErrNoResource) {
-			_, err = o.find(ctx, key)
-		}
+		result, err := o.control.Retry(ctx, key)
 		if err != nil {
-			return err
+			return o.suggestIfMissing(ctx, key, err)
 		}
-		if s == nil && key.Kind == webhook.Kind { // it may do well, and have events that wait for hours
-			waited, err := webhook.NewOperator(o.store).Retry(ctx, key.ID)
-			if err != nil {
-				return err
-			}
-			if waited > 0 {
-				_, err = fmt.Fprintf(o.stdout, "%s is not in trouble; events that waited for another attempt, and are tried now: %d\n", key, waited)
-				if err != nil {
-					return err
-				}
-				continue
-			}
-		}
-		if err := o.retried(key, s); err != nil {
+		if err := o.printRetry(result); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (o *operator) retried(key cluster.Key, s *cluster.Status) error {
-	said := fmt.Sprintf("%s is not in trouble", key)
-	switch {
-	case s == nil:
-	case s.Retriable():
-		said = fmt.Sprintf("%s is tried again; it was %s on %s: %s", key, s.State, s.Node, s.Error)
-	case s.Error != "":
-		said = fmt.Sprintf("%s is not tried again, since its newest spec is invalid; put one that is right: %s", key, s.Error)
-	default:
-		said = fmt.Sprintf("%s is done; to have it done again, put its spec again", key)
+func (o *operator) retryAll(ctx context.Context, kind string) error {
+	retried, err := o.control.RetryAll(ctx, kind)
+	for _, result := range retried {
+		err = cmp.Or(err, o.printRetry(result))
 	}
-	_, err := fmt.Fprintln(o.stdout, plain(said))
+	if err == nil && len(retried) == 0 {
+		_, err = fmt.Fprintln(o.stdout, "nothing is in trouble that could be tried again")
+	}
 	return err
 }
 
-// retryAll tries again whatever is in trouble, of one kind or of all.
-func (o *operator) retryAll(ctx context.Context, kind string) error {
-	s, err := o.look(ctx)
-	if err != nil {
-		return err
+func (o *operator) printRetry(r control.Retry) error {
+	said := "is not in trouble"
+	switch s := r.Status; {
+	case r.Events > 0:
+		said += fmt.Sprintf("; events that waited for another attempt, and are tried now: %d", r.Events)
+	case s == nil:
+	case r.Retried:
+		said = fmt.Sprintf("is tried again; it was %s on %s: %s", s.State, s.Node, s.Error)
+	case s.Error != "":
+		said = "is not tried again, since its newest spec is invalid; put one that is right: " + s.Error
+	default:
+		said = "is done; to run it again, change its spec, or remove it and put it again"
 	}
-	var keys []cluster.Key
-	for _, r := range s.Resources(kind) {
-		keys = append(keys, r.Key)
-	}
-	troubled, err := o.troubles(ctx, keys)
-	if err != nil {
-		return err
-	}
-	tried := 0
-	for _, key := range keys {
-		if noted, ok := troubled[key]; !ok || !noted.Retriable() {
-			continue
-		}
-		s, err := cluster.Retry(ctx, o.store.Commit, key)
-		if err != nil && !errors.Is(err, cluster.ErrNoResource) {
-			return err
-		}
-		if s != nil && s.Retriable() {
-			tried++
-			if err := o.retried(key, s); err != nil {
-				return err
-			}
-		}
-	}
-	if tried == 0 {
-		_, err = fmt.Fprintln(o.stdout, "nothing is in trouble that could be tried again")
-	}
+	_, err := fmt.Fprintln(o.stdout, r.Key, term.Plain(said))
 	return err
 }

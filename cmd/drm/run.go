@@ -7,13 +7,13 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/footprint"
 	"github.com/drm-cluster/drm/internal/supervise"
 	"github.com/drm-cluster/drm/internal/times"
 	"github.com/drm-cluster/drm/lease"
@@ -68,7 +68,7 @@ func runSupervisor(p process, s *settings) error {
 	cmd.Args = append(cmd.Args, fmt.Sprintf("--%s=%d", guardFlag, supervise.GuardFD), fmt.Sprintf("--%s=%d", lifelineFlag, supervise.LifelineFD),
 		fmt.Sprintf("--%s=%t", devFlag, s.dev))
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.Env = frugal(os.Environ(), s.debugListen != "")
+	cmd.Env = footprint.WorkerEnv(os.Environ(), s.debugListen != "")
 	code, err := supervise.Run(cmd, supervise.Options{
 		Log: n.log, Signals: p.signals, Store: store, Reload: func() { n.reload(store) }, Lifeline: gone,
 	})
@@ -83,13 +83,9 @@ func runSupervisor(p process, s *settings) error {
 
 // awaitEtcd asks etcd, before the node joins, whether a node can work with it. While nobody answers it asks again, for
 // as long as patience lasts. With endless patience it also waits for an operator to fix whatever else is wrong.
-func awaitEtcd(ctx context.Context, store *lease.Store, cfg lease.Config, log *slog.Logger, patience waitLimit) error {
+func awaitEtcd(ctx context.Context, check func(context.Context) error, cfg lease.Config, log *slog.Logger, patience waitLimit) error {
 	for began := time.Now(); ; {
-		warnings, err := store.Check(ctx)
-		for _, w := range warnings {
-			log.Warn(w)
-		}
-		err = reached(ctx, err, cfg)
+		err := reached(ctx, check(ctx), cfg)
 		exit := new(codedError)
 		if !errors.As(err, &exit) || ctx.Err() != nil {
 			return err
@@ -117,22 +113,4 @@ func reached(ctx context.Context, err error, cfg lease.Config) error {
 	}
 	return exits(exitUnreachable, fmt.Errorf("etcd can't be reached at %s; name its members with --endpoints, DRM_ENDPOINTS or ETCDCTL_ENDPOINTS: %w",
 		strings.Join(cfg.Endpoints, ","), err))
-}
-
-// frugal returns an environment in which Go's runtime takes less memory than usual, where the operator hasn't said
-// otherwise.
-//
-// A node keeps what it knows and the connections that it holds, and makes little garbage beside them, so it pays with
-// memory for what would spare it little time: garbage may come to half of what is in use, instead of as much. And
-// goroutines begin with the smallest of stacks, not with one as large as others have needed lately: that would be twice
-// the size for thousands that only wait. What a profile of memory needs is kept only where somebody can ask for it.
-func frugal(env []string, profiled bool) []string {
-	if _, set := os.LookupEnv("GOGC"); !set {
-		env = append(env, "GOGC="+strconv.Itoa(calmPercent))
-	}
-	debug := "adaptivestackstart=0,"
-	if !profiled {
-		debug += "memprofilerate=0,"
-	}
-	return append(env, "GODEBUG="+debug+os.Getenv("GODEBUG")) // the last word counts, in both
 }

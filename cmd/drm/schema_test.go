@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/jsonschema-go/jsonschema"
 
+	"github.com/drm-cluster/drm/internal/specfile"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/test/spectest"
 )
@@ -23,7 +24,7 @@ func TestSchema(t *testing.T) {
 			return err
 		}
 		text, err := os.ReadFile("../../examples/" + path)
-		specs[kindOf(path)] = append(specs[kindOf(path)], string(text))
+		specs[specfile.KindOf(path)] = append(specs[specfile.KindOf(path)], string(text))
 		return err
 	})
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/resources/websocket"
 )
 
@@ -61,7 +62,7 @@ type sender struct {
 
 // send has the holder of a websocket send a message.
 func (o *sender) send(ctx context.Context, key cluster.Key, message []byte, binary bool) error {
-	info, err := o.find(ctx, key)
+	info, err := o.report(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -78,7 +79,7 @@ func (o *sender) send(ctx context.Context, key cluster.Key, message []byte, bina
 	if binary {
 		sort = "application/octet-stream"
 	}
-	answer, err := caller.Send(ctx, info, sort, message, "")
+	answer, err := caller.Send(ctx, info.ResourceInfo, sort, message, "")
 	if err != nil {
 		return fmt.Errorf("ask node %s at %s: %w", info.Holder, info.Address, err)
 	}
@@ -94,6 +95,6 @@ func (o *sender) send(ctx context.Context, key cluster.Key, message []byte, bina
 	if answer.StatusCode != http.StatusOK {
 		return errors.New(said.Error)
 	}
-	_, err = fmt.Fprintf(o.stdout, "%s: sent by %s under epoch %s\n", key, plain(said.Node), plain(said.Epoch))
+	_, err = fmt.Fprintf(o.stdout, "%s: sent by %s under epoch %s\n", key, term.Plain(said.Node), term.Plain(said.Epoch))
 	return err
 }

@@ -10,13 +10,14 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/dev"
 	"github.com/drm-cluster/drm/internal/envfile"
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/page"
 )
 
 const (
-	defaultListen = "127.0.0.1:7376"
-	defaultTTL    = 8 * time.Second
+	defaultListen = dev.DefaultListen
 	// defaultBacklog is half of what trim/topics keeps by default: publishers are to wait before anything is deleted
 	// that is needed.
 	defaultBacklog = 50_000
@@ -88,7 +89,7 @@ func (s *settings) define(f *pflag.FlagSet) {
 	s.portSettings.define(f)
 	f.Var(&s.hosts, "allow-host", "further Host names that HTTP requests may name, with commas between them")
 	f.StringVar(&s.debugListen, "debug-listen", "", "where to serve pprof, on a loopback address (default: nowhere)")
-	f.DurationVar(&s.ttl, "ttl", defaultTTL, "how long etcd keeps what a lost machine held, see --takeover; raised to outlast an election if etcd's election timeout is above 1s")
+	f.DurationVar(&s.ttl, "ttl", node.DefaultTTL, "how long etcd keeps what a lost machine held, see --takeover; raised to outlast an election if etcd's election timeout is above 1s")
 	s.takeover = takeoverEarly
 	f.Var(oneOf(&s.takeover, takeoverEarly, takeoverExpiry), "takeover", "when others take over from this node if its machine is lost: early, once it must have let go, after two thirds of --ttl; or at the expiry of what it held in etcd")
 	f.DurationVar(&s.takeoverSlack, "takeover-slack", 300*time.Millisecond, "what early leaves between the end here and the start elsewhere: more than the clock of a virtual machine loses when that is paused")
@@ -130,7 +131,7 @@ func (s *settings) complete() error {
 	if s.ttl < 0 || s.ttl > time.Hour {
 		return fmt.Errorf("--ttl is %v; it must be positive and at most 1h", s.ttl)
 	}
-	if need := cluster.TTLForSlack(s.slack()); need > cmp.Or(s.ttl, defaultTTL) {
+	if need := cluster.TTLForSlack(s.slack()); need > cmp.Or(s.ttl, node.DefaultTTL) {
 		return fmt.Errorf("--takeover-slack %v needs --ttl %v or more: with less, etcd frees a lost machine's resources before the slack is over",
 			s.takeoverSlack, need)
 	}
@@ -210,4 +211,22 @@ func inDocker() bool {
 		}
 	}
 	return false
+}
+
+// apart are flags that may well differ from node to node, and such as have secrets.
+var apart = map[string]bool{
+	"node": true, "zone": true, labelFlag: true, "capacity": true, "weight": true, "listen": true, "advertise": true, "metrics-listen": true,
+	"debug-listen": true, "allow-host": true, "endpoints": true, "user": true, "password": true, "cacert": true, "cert": true, "key": true, "log-level": true, "log-format": true,
+	envFileFlag: true, "listen-cert": true, "listen-key": true, "access-file": true, "prefix": true,
+}
+
+// sharedFlags returns the values of the flags that should be alike on all nodes.
+func (s *settings) sharedFlags() map[string]string {
+	values := map[string]string{}
+	s.flags.VisitAll(func(f *pflag.Flag) {
+		if bindable(f) && !apart[f.Name] {
+			values[f.Name] = f.Value.String()
+		}
+	})
+	return values
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/state"
 )
@@ -49,16 +50,16 @@ func newTest(p process) *cobra.Command {
 
 // sendTestEvent prints the receiver's answer, and returns an error unless the receiver took the event.
 func (o *operator) sendTestEvent(ctx context.Context, key cluster.Key, event webhook.TestEvent, timeout time.Duration) error {
-	h, err := o.lookAt(ctx, key)
+	h, err := o.report(ctx, key)
 	if err != nil {
 		return err
 	}
 	if h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting {
-		return fmt.Errorf("nothing was sent: nobody holds %s: %s", key, reason(h))
+		return fmt.Errorf("nothing was sent: nobody holds %s: %s", key, h.Reason())
 	}
 	within, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	result, err := webhook.NewOperator(o.store).Test(within, key.ID, event)
+	result, err := o.webhooks().Test(within, key.ID, event)
 	switch {
 	case errors.Is(err, state.ErrUnanswered):
 		return o.undone(ctx, key, err)
@@ -71,7 +72,7 @@ func (o *operator) sendTestEvent(ctx context.Context, key cluster.Key, event web
 		_, err = o.stdout.Write(o.prose(rows))
 	}
 	if err == nil && !result.Delivered {
-		err = errors.New("not delivered: " + plain(result.Error))
+		err = errors.New("not delivered: " + term.Plain(result.Error))
 	}
 	return err
 }

@@ -12,14 +12,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/term"
 )
 
 const (
 	// topEvery is how often drm top looks anew.
 	topEvery = 2 * time.Second
-	// topTakes is how long a node may take to answer.
-	topTakes = 3 * time.Second
 )
 
 // top shows what goes through the cluster.
@@ -57,7 +58,7 @@ type nodeLoad struct {
 }
 
 func (o *top) show(ctx context.Context) error {
-	live := !o.once && o.output != "json" && terminal(o.stdout) != nil
+	live := !o.once && o.output != "json" && term.Terminal(o.stdout) != nil
 	for {
 		loads, err := o.ask(ctx)
 		if err != nil {
@@ -77,7 +78,7 @@ func (o *top) show(ctx context.Context) error {
 
 // ask asks all nodes at once.
 func (o *top) ask(ctx context.Context) ([]nodeLoad, error) {
-	s, err := o.look(ctx)
+	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -85,12 +86,12 @@ func (o *top) ask(ctx context.Context) ([]nodeLoad, error) {
 	if err != nil {
 		return nil, err
 	}
-	nodes := present(s)
+	nodes := control.LiveNodes(s)
 	loads := make([]nodeLoad, len(nodes))
-	askEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
+	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
 		told, err := caller.Rates(ctx, n, cluster.Key{}, "")
 		if err != nil {
-			loads[i] = nodeLoad{Node: n.ID, Error: plain(err.Error())}
+			loads[i] = nodeLoad{Node: n.ID, Error: term.Plain(err.Error())}
 			return
 		}
 		loads[i] = nodeLoad{Node: n.ID, Told: told}
@@ -116,7 +117,7 @@ func (o *top) text(loads []nodeLoad, most int) []byte {
 // draw writes over what the terminal shows. It is never empty in between, which would flicker.
 func (o *top) draw(loads []nodeLoad) {
 	most := o.most
-	if size, err := unix.IoctlGetWinsize(int(terminal(o.stdout).Fd()), unix.TIOCGWINSZ); err == nil && size.Row > 0 {
+	if size, err := unix.IoctlGetWinsize(int(term.Terminal(o.stdout).Fd()), unix.TIOCGWINSZ); err == nil && size.Row > 0 {
 		const around = 6 // the time, two headers, what is between them, and the cursor
 		most = max(1, int(size.Row)-around-len(loads)-1)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/test/long"
 )
 
@@ -186,7 +187,7 @@ func realign(text string) string {
 			}
 			rows = append(rows, row)
 		}
-		blocks[i] = string(table(rows)) + rest
+		blocks[i] = string(new(term.Grid).Lay(rows, 0)) + rest
 		if i < len(blocks)-1 {
 			blocks[i] = strings.TrimSuffix(blocks[i], "\n")
 		}

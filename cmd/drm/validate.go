@@ -1,31 +1,17 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/specfile"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/nearest"
-	"github.com/drm-cluster/drm/resources"
 )
-
-// judgement is what is said of one file.
-type judgement struct {
-	File     string                 `json:"file"`
-	Kind     string                 `json:"kind,omitempty"`
-	Valid    bool                   `json:"valid"`
-	Note     string                 `json:"note,omitempty"`     // what is odd about a valid one
-	Mistakes []*resources.SpecError `json:"mistakes,omitempty"` // in the order of the text
-}
 
 func newValidate(p process) *cobra.Command {
 	kind, output := "", "text"
@@ -47,9 +33,9 @@ func newValidate(p process) *cobra.Command {
 				p.await("the spec")
 			}
 			wrong := 0
-			all := make([]judgement, len(files))
+			all := make([]specfile.Result, len(files))
 			for i, file := range files {
-				v := judge(file, cmp.Or(kind, kindOf(file)), p.stdin)
+				v := specfile.Validate(file, kind, p.stdin)
 				if all[i] = v; !v.Valid {
 					wrong++
 				}
@@ -71,83 +57,6 @@ func newValidate(p process) *cobra.Command {
 	cmd.Flags().StringVar(&kind, "kind", "", "what the specs are of: "+strings.Join(kinds.Names(), ", "))
 	cmd.Flags().VarP(oneOf(&output, "text", "json"), "output", "o", "how to print it: text or json")
 	return cmd
-}
-
-// judge says what is wrong with the spec in a file.
-func judge(file, kind string, stdin io.Reader) judgement {
-	spec, err := readFile(file, stdin)
-	switch {
-	case err != nil:
-		err = fmt.Errorf("read spec: %w", err)
-	case kind == "":
-		err = fmt.Errorf("its kind is not known: give --kind, one of %s", strings.Join(kinds.Names(), ", "))
-	default:
-		err = kinds.Check(kind, spec)
-	}
-	v := judgement{File: file, Kind: kind, Valid: err == nil, Mistakes: mistakes(err)}
-	if v.Valid && text.IsUTF16(spec) {
-		v.Note = "it is in UTF-16; other programs read UTF-8 alone"
-	}
-	return v
-}
-
-// mistakes returns what an error says of a spec, in the order of its text.
-func mistakes(err error) []*resources.SpecError {
-	var wrong *resources.Mistakes
-	switch {
-	case err == nil:
-		return nil
-	case errors.As(err, &wrong):
-		return wrong.All
-	}
-	return []*resources.SpecError{{Problem: err.Error()}}
-}
-
-// String has a line for each mistake, in the form in which editors find the place.
-func (v judgement) String() string {
-	file := text.Visible(v.File)
-	if v.Valid {
-		return strings.TrimSuffix(file+": ok, "+v.Note, ", ") + "\n"
-	}
-	told := new(strings.Builder)
-	for _, m := range v.Mistakes {
-		if m.Line == 0 { // it is about the file
-			fmt.Fprintf(told, "%s: %s\n", file, text.Visible(m.Problem))
-			continue
-		}
-		fmt.Fprintf(told, "%s:%d:%d: %s\n", file, m.Line, m.Column, m.Says())
-	}
-	return told.String()
-}
-
-// mostRead is more than any spec or event may have: what is longer need not be read to be refused.
-const mostRead = 4 << 20
-
-// readFile reads as much of a file, or of the standard input for "-".
-func readFile(file string, stdin io.Reader) ([]byte, error) {
-	if file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
-			return nil, err
-		}
-		defer f.Close()
-		stdin = f
-	}
-	return io.ReadAll(io.LimitReader(stdin, mostRead))
-}
-
-// kindOf tells the kind of a spec by the name of its file, or of the directory that the file is in; "" if it can't be
-// told.
-func kindOf(file string) string {
-	for _, name := range []string{filepath.Base(file), filepath.Base(filepath.Dir(file))} {
-		for _, cut := range []string{".", "-"} {
-			name, _, _ = strings.Cut(name, cut)
-		}
-		if slices.Contains(kinds.Names(), name) {
-			return name
-		}
-	}
-	return ""
 }
 
 func unknownKind(kind string) error {

@@ -12,15 +12,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/api"
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/descriptors"
+	"github.com/drm-cluster/drm/internal/diagnose"
+	"github.com/drm-cluster/drm/internal/footprint"
 	"github.com/drm-cluster/drm/internal/logs"
-	"github.com/drm-cluster/drm/internal/parts"
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/internal/supervise"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -43,12 +43,11 @@ func newWorker(p process) *cobra.Command {
 	return cmd
 }
 
-// worker is a program that holds the built-in kinds, written with package drm.
+// worker is the process that holds resources: a node with the built-in kinds.
 type worker struct {
-	*node
-	store   *lease.Store
-	drm     *drm.Node
-	garbage *garbage
+	*nodeProcess
+	member *node.Node
+	gc     *footprint.GCTuner
 	port
 }
 
@@ -70,7 +69,7 @@ func work(p process, s *settings) (err error) {
 		return exits(exitError, err)
 	}
 	guard.Tell(cluster.Guarded{}) // from now on signals do what they should, and the supervisor may pass them on
-	w := &worker{node: n, garbage: newGarbage()}
+	w := &worker{nodeProcess: n, gc: footprint.NewGCTuner()}
 	if err := w.openPort(); err != nil {
 		return err
 	}
@@ -78,9 +77,14 @@ func work(p process, s *settings) (err error) {
 	if err := w.open(guard); err != nil {
 		return exits(exitConfig, err)
 	}
-	defer w.drm.Close()
-	kinds.Add(w.drm, kinds.Options{
-		Stdout: p.stdout, AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback, SinkDir: w.sinkDir, MaxBacklog: w.maxBacklog,
+	defer w.member.Close()
+	resources.KeepFiles(w.envFile)
+	if len(w.secretDir) == 0 {
+		w.log.Info("specs may name any file that this node can read, but for its own; --secret-dir sets bounds to that")
+	}
+	kinds.Add((*drm.Node)(w.member), kinds.Options{
+		Stdout: p.stdout, AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback,
+		SinkDir: w.sinkDir, SecretDirs: w.secretDir, MaxBacklog: w.maxBacklog,
 	})
 	err = w.serve(p.signals, gone)
 	if coded := new(codedError); errors.As(err, &coded) {
@@ -96,37 +100,25 @@ func (w *worker) open(guard *supervise.Pipe) error {
 		return err
 	}
 	cfg.TendEvery = tendEvery
-	w.limitFiles(cfg)
-	host := &parts.Host{
-		Etcd: &cfg, NewGuard: func() func(cluster.Guarded) { return guard.Next().Tell }, Exit: w.exit, Access: w.access, Dev: w.dev, Routes: []server.Route{w.conditionRoute()},
-		Observe:   w.garbage.observe,
-		AwaitEtcd: func(ctx context.Context) error { return awaitEtcd(ctx, w.store, cfg, w.log, w.etcdPatience) },
-		Opened:    func(store *lease.Store, log *slog.Logger) { w.store, w.log = store, log },
-	}
-	w.drm, err = drm.Open(host.In(context.Background()), drm.Options{
-		Prefix: w.prefix, ID: w.node.node, Zone: w.zone, Labels: w.labels, Capacity: w.capacity, Weight: w.weight,
-		NoBalance: w.balance == "off",
-		TTL:       w.ttl, TakeoverSlack: w.slack(), DrainTimeout: w.drainTimeout, Log: slog.New(w.handler),
-		Address: w.address(), Hosts: w.hosts,
-		Environment: w.environment,
+	warnings := func() []string { return w.member.AccessWarnings(w.listener.Addr()) }
+	w.member, err = node.Open(context.Background(), node.Config{
+		Self: cluster.Node{
+			ID: w.node, Zone: w.zone, Labels: w.labels, Capacity: w.capacity, Weight: w.weight, NoBalance: w.balance == "off", Address: w.address(),
+		},
+		Etcd: cfg,
+		AwaitEtcd: func(ctx context.Context, check func(context.Context) error) error {
+			return awaitEtcd(ctx, check, cfg, w.log, w.etcdPatience)
+		},
+		TTL: w.ttl, TakeoverSlack: w.slack(), DrainTimeout: w.drainTimeout,
+		Log: slog.New(w.handler), Hosts: w.hosts, Environment: w.environment, Access: w.AccessOptions, Dev: w.dev,
+		Routes:   []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, w.AccessOptions)},
+		NewGuard: func(*slog.Logger) func(cluster.Guarded) { return guard.Next().Tell },
+		Observe:  w.gc.Observe,
 	})
-	return err
-}
-
-// limitFiles keeps from specs what the node itself is configured with, and all files outside of --secret-dir.
-func (w *worker) limitFiles(cfg lease.Config) {
-	resources.KeepFiles(w.envFile, cfg.Cert, cfg.Key)
-	resources.AllowFiles(w.secretDir...)
-	if len(w.secretDir) == 0 {
-		w.log.Info("specs may name any file that this node can read, but for its own; --secret-dir sets bounds to that")
+	if err == nil {
+		w.log = w.member.Log()
 	}
-}
-
-// exit ends the process because a runner is still running when its lease can no longer be trusted.
-func (w *worker) exit(err error) {
-	w.log.Error("fenced; ending the process", "err", err)
-	w.handler.FlushBeforeFencing()
-	os.Exit(exitFenced)
+	return err
 }
 
 // serve runs the node and the HTTP servers until the node has left.
@@ -138,17 +130,17 @@ func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}) error {
 	defer servers.Wait()
 	defer shut()
 	failed := make(chan error, 3)
-	servers.Go(func() { w.garbage.balance(serving) })
+	servers.Go(func() { w.gc.Run(serving) })
 	files, _ := descriptors.Read() // the kinds tell when there is no limit to go by
-	servers.Go(func() { failed <- api.Serve(serving, w.access.Listen(files.Listener(w.listener)), w.drm.Handler()) })
+	servers.Go(func() { failed <- w.member.Serve(serving, files.Listener(w.listener)) })
 	if w.probeListener != nil {
-		servers.Go(func() { failed <- api.Serve(serving, w.probeListener, w.drm.Probes()) })
+		servers.Go(func() { failed <- server.Serve(serving, w.probeListener, w.member.Probes()) })
 	}
 	if w.debugListen != "" {
-		servers.Go(func() { failed <- api.Debug(serving, w.debugListen) })
+		servers.Go(func() { failed <- server.Debug(serving, w.debugListen) })
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- w.drm.Run(leave) }()
+	go func() { ended <- w.member.Run(leave) }()
 	var broken error
 	for asked := 0; ; {
 		select {
@@ -167,11 +159,11 @@ func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}) error {
 			drain()
 		case sig := <-signals:
 			if sig == syscall.SIGHUP {
-				w.reload(w.store)
+				w.reload(w.member.Etcd())
 				continue
 			}
 			if asked++; asked == 2 {
-				servers.Go(func() { _ = w.drm.Close() }) // stops everything at once; Run returns
+				servers.Go(func() { _ = w.member.Close() }) // stops everything at once; Run returns
 			}
 			drain()
 		}

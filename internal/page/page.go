@@ -16,7 +16,6 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/board"
 )
 
 //go:embed index.html page.css page.js data.js
@@ -36,13 +35,17 @@ type View struct {
 	Stale       *cluster.Stale // nil: the view is fresh
 	Nodes       []cluster.NodeInfo
 	Total       int
-	Resources   []board.Resource // the first, or those that need somebody
+	Resources   []Row  // the first, or those that need somebody
+	StateWords  string // the words that a search for a state knows, separated by spaces
 }
+
+// Row is one resource in a View.
+type Row struct{ Resource, Phase, State, Holder, Reason string }
 
 // Nobody counts the resources that nobody holds.
 func (v View) Nobody() (n int) {
 	for _, r := range v.Resources {
-		if r.Reason != "" && r.Reason != cluster.UnheldPaused {
+		if r.Holder == "" && r.Phase != "paused" {
 			n++
 		}
 	}
@@ -52,7 +55,7 @@ func (v View) Nobody() (n int) {
 // Ill counts those in trouble.
 func (v View) Ill() (n int) {
 	for _, r := range v.Resources {
-		if r.Error != "" {
+		if r.Holder != "" && r.Phase == "troubled" {
 			n++
 		}
 	}

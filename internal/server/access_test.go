@@ -19,6 +19,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/test/certtest"
 )
 
@@ -67,7 +68,7 @@ func guard(t *testing.T, id string, o AccessOptions, holds ...string) *guarded {
 	g.url = map[string]string{"": "http://", "https": "https://"}[self.Scheme] + g.addr
 	handler := New(Options{
 		Cluster: g.cluster(), Metrics: http.NotFoundHandler(), Node: id, Access: access, Log: o.Log,
-		Publish: func(_ context.Context, es []events.Event) []events.Receipt { return make([]events.Receipt, len(es)) },
+		Control: g.control(control.Config{Publish: func(_ context.Context, es []events.Event) []events.Receipt { return make([]events.Receipt, len(es)) }}),
 		Send: func(_ context.Context, to string, _ []byte, _ bool) (int64, error) {
 			if !slices.Contains(holds, to) {
 				return 0, errNotHeldForTest
@@ -385,7 +386,7 @@ func TestProbes(t *testing.T) {
 	}
 	n := newNode()
 	url := "http://" + serveForTest(t, NewProbes(Options{
-		Cluster: n.cluster(), Node: "a", Access: access,
+		Cluster: n.cluster(), Control: n.control(control.Config{}), Node: "a", Access: access,
 		Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "up 1") }), //nolint:errcheck // the client looks
 	}))
 	for path, want := range map[string]string{

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 // admitted serves a route to those who may use it, and has the log say who has written what.
@@ -108,9 +109,9 @@ func (s *server) fromBareNode(r *http.Request) (id string, bare bool) {
 	var self, from *cluster.NodeInfo
 	for i := range info.Nodes {
 		switch n := &info.Nodes[i]; {
-		case n.ID == info.Self && n.State != "gone":
+		case n.ID == info.Self && control.IsLive(*n):
 			self = n
-		case n.ID == id && n.State != "gone":
+		case n.ID == id && control.IsLive(*n):
 			from = n
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 // problem is an error that the caller can do something about; its text says what.
@@ -31,6 +32,8 @@ func (s *server) refuse(w http.ResponseWriter, err error) {
 	var stale *cluster.Stale
 	if errors.As(err, &stale) { // logged once already
 		p = problem{http.StatusServiceUnavailable, stale.Error()}
+	} else if _, unknown := errors.AsType[*control.UnknownNodeError](err); unknown {
+		p = problem{http.StatusNotFound, err.Error()}
 	} else if !errors.As(err, &p) {
 		s.Log.Warn("http request not answered", "err", err)
 		p = problem{http.StatusServiceUnavailable, err.Error() + "; see /readyz?verbose, or ask another node"}
@@ -126,15 +129,7 @@ type clusterAnswer struct {
 
 type resourceAnswer struct {
 	Path string `json:"key"` // in the store, in full
-	cluster.ResourceInfo
-	SpecRev int64 `json:"spec_revision,string"`
-	Epoch   int64 `json:"epoch,omitempty,string"`
-}
-
-type statusAnswer struct {
-	cluster.Status
-	Epoch   int64 `json:"epoch,string"`
-	SpecRev int64 `json:"spec_revision,omitempty,string"`
+	control.Resource
 }
 
 type detailAnswer struct {
@@ -143,16 +138,19 @@ type detailAnswer struct {
 	Spec      json.RawMessage `json:"spec"`
 	Redacted  []string        `json:"redacted,omitempty"` // where in spec something is masked
 	SpecError string          `json:"spec_error,omitempty"`
-	Status    *statusAnswer   `json:"status,omitempty"` // what its holder wrote about its trouble
+	Status    *control.Status `json:"status,omitempty"` // what its holder wrote about its trouble
 }
 
 type pageAnswer struct {
-	Stale *cluster.Stale   `json:"stale,omitempty"`
-	Items []resourceAnswer `json:"items"`
-	Next  string           `json:"next,omitempty"` // the after of the next page; absent on the last
+	Stale    *cluster.Stale   `json:"stale,omitempty"`
+	Items    []resourceAnswer `json:"items"`
+	Next     string           `json:"next,omitempty"` // the after of the next page; absent on the last
+	Warnings []string         `json:"warnings,omitempty"`
 }
 
-func (s *server) outline(info cluster.ResourceInfo) resourceAnswer {
-	info.Pending.Hindered(s.trouble())
-	return resourceAnswer{s.Prefix + cluster.ResourcePath(info.Key), info, info.SpecRev, info.Epoch}
+func (s *server) outline(r control.Resource) resourceAnswer {
+	if r.Status == nil { // else an earlier holder's trouble may still go on
+		r.State = r.RunningState()
+	}
+	return resourceAnswer{s.Prefix + cluster.ResourcePath(r.Key), r}
 }

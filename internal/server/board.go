@@ -3,12 +3,13 @@ package server
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/board"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/page"
 )
 
@@ -24,11 +25,12 @@ const (
 
 // boardAnswer is all resources in short form, or how many there are. The stream of changes goes on from its revision.
 type boardAnswer struct {
-	Rev       int64            `json:"revision,string"`
-	Stale     *cluster.Stale   `json:"stale,omitempty"`
-	Matches   int              `json:"matches"` // how many resources there are, or were found
-	Resources []board.Resource `json:"resources"`
-	Counts    []board.Count    `json:"counts,omitempty"` // of all, when there are too many to name each
+	Rev       int64           `json:"revision,string"`
+	Stale     *cluster.Stale  `json:"stale,omitempty"`
+	Matches   int             `json:"matches"` // how many resources there are, or were found
+	Resources []boardResource `json:"resources"`
+	Counts    []boardCount    `json:"counts,omitempty"` // of all, when there are too many to name each
+	Warnings  []string        `json:"warnings,omitempty"`
 
 	Environment *page.Environment `json:"environment,omitempty"`
 
@@ -66,44 +68,49 @@ func (s *server) drawBoard(ctx context.Context, most int, sought string) (*board
 	if err != nil {
 		return nil, err
 	}
-	answer := &boardAnswer{Rev: before.Rev, Stale: before.Stale, Resources: []board.Resource{}, of: before}
+	answer := &boardAnswer{Rev: before.Rev, Stale: before.Stale, Resources: []boardResource{}, of: before}
 	if s.Environment.Name != "" {
 		answer.Environment = &s.Environment
 	}
-	wrote, err := s.written(ctx, s.Cluster.List, before.Resources <= most)
+	records, err := s.Control.ListRecords(ctx, "", before.Resources <= most)
 	if err != nil {
-		return nil, err
+		if s.stale() == nil && !errors.Is(err, errors.ErrUnsupported) {
+			return nil, err
+		}
+		records = nil
 	}
-	search := board.NewSearch(sought, before.Nodes)
-	counts := map[board.Count]int{}
+	search := control.NewSearch(sought, before.Nodes)
+	counts := map[boardCount]int{}
 	for after, more := (cluster.Key{}), true; more; {
 		few, err := s.some(ctx, after)
 		if err != nil {
 			return nil, err
 		}
 		for _, info := range few {
-			resource := s.outlineOf(info, wrote)
-			if !search.Finds(&resource) {
+			report := s.Control.Report(info, records)
+			if !search.Match(&report) {
 				continue
 			}
+			resource := s.shorten(report)
 			answer.Matches++
-			needy := sought != "" || resource.Error != "" || resource.Reason != "" && resource.Reason != cluster.UnheldPaused
+			needy := sought != "" || report.Phase == control.Troubled || report.Phase == control.Pending
 			if before.Resources <= most || needy && len(answer.Resources) < boardIll {
 				answer.Resources = append(answer.Resources, resource)
 			}
 			if before.Resources > most {
-				counts[resource.Counted()]++
+				counts[boardCount{resource.Holder, info.Kind, resource.State, resource.Phase, resource.Reason, resource.Error != "", 0}]++
 			}
 		}
 		if more = len(few) == pageMost; more {
 			after = few[pageMost-1].Key
 		}
 	}
+	answer.Warnings = search.Warnings()
 	for c, n := range counts {
 		c.Count = n
 		answer.Counts = append(answer.Counts, c)
 	}
-	slices.SortFunc(answer.Counts, func(a, b board.Count) int {
+	slices.SortFunc(answer.Counts, func(a, b boardCount) int {
 		return cmp.Or(cmp.Compare(a.Holder, b.Holder), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.State, b.State))
 	})
 	return answer, nil
@@ -127,27 +134,62 @@ func (s *server) some(ctx context.Context, after cluster.Key) ([]cluster.Resourc
 	return s.Cluster.Resources(ctx, "", after, pageMost)
 }
 
-// written reads what holders have written: how resources came to them, if claims is true, and how they fare. While the
-// view is stale there is nothing, and the states of resources are unknown.
-func (s *server) written(ctx context.Context, list board.List, claims bool) (*board.Written, error) {
-	if list == nil || s.stale() != nil {
-		return &board.Written{}, nil
-	}
-	return board.Read(ctx, list, "", claims)
+// boardResource is the short form of a resource, on the board and in the stream of changes. What is unknown or has its
+// default is left out.
+type boardResource struct {
+	Resource      string        `json:"resource"` // KIND/ID
+	Holder        string        `json:"holder,omitempty"`
+	Phase         control.Phase `json:"phase,omitempty"`
+	State         string        `json:"state,omitempty"`
+	RecordedState string        `json:"recorded_state,omitempty"` // for the page's search
+	Since         time.Time     `json:"since,omitzero"`           // when it came to its holder, or was first seen without one
+	From          string        `json:"from,omitempty"`           // the node that held it before
+	Gap           int64         `json:"gap_ms,omitempty"`         // for how long nobody had run it when it came here
+	GapUnknown    bool          `json:"gap_unknown,omitempty"`    // there was a gap, and its length is unknown
+	Weight        int64         `json:"weight,omitempty"`         // unless it is 1
+	Error         string        `json:"error,omitempty"`          // while it is in trouble
+	Troubled      time.Time     `json:"error_since,omitzero"`     // since when it has been
+	Reason        string        `json:"reason,omitempty"`         // why nobody holds it: one of cluster's Unheld constants
+	Detail        string        `json:"detail,omitempty"`         // the same as a sentence
+	Epoch         int64         `json:"epoch,omitempty,string"`   // under which it is held
+	Removed       bool          `json:"removed,omitempty"`        // only in the stream
 }
 
-// outlineOf tells of a resource what the view has of it and what was written. A claim that the view hasn't got yet
-// comes with the stream.
-func (s *server) outlineOf(info cluster.ResourceInfo, wrote *board.Written) board.Resource {
-	status := wrote.Status(info.Key)
-	if info.State == stateHeld && (status == nil || !status.Of(info)) {
-		info.State = stateRunning
+// boardCount is how many resources are alike.
+type boardCount struct {
+	Holder string        `json:"holder,omitempty"`
+	Kind   string        `json:"kind"`
+	State  string        `json:"state"`
+	Phase  control.Phase `json:"phase"`
+	Reason string        `json:"reason,omitempty"`
+	Ill    bool          `json:"ill,omitempty"` // they have an error
+	Count  int           `json:"count"`
+}
+
+// shorten returns the short form of a report.
+func (s *server) shorten(r control.Resource) boardResource {
+	short := boardResource{
+		Resource: r.Key.String(), Holder: r.Holder, Phase: r.Phase, State: r.RunningState(), RecordedState: r.RecordedState,
+		Since: r.Since, From: r.From, Error: r.Error, Epoch: r.Epoch,
 	}
-	resource := board.Of(info, wrote.Claim(info), status)
-	if s.History != nil && resource.Gap > 0 {
-		if gap, said := s.History.Gap(info.Key); said {
-			resource.Gap = gap.Milliseconds()
+	if r.Weight != 1 {
+		short.Weight = r.Weight
+	}
+	if p := r.Pending; p != nil {
+		short.Since, short.Reason, short.Detail = p.Since, p.Reason, p.Detail
+	} else if r.Phase == control.Troubled {
+		short.Troubled = r.Status.Since
+	}
+	if r.Claim != nil {
+		short.GapUnknown = r.Claim.GapUnknown
+		if gap := time.Duration(r.Claim.Gap); gap > 0 {
+			short.Gap = max(1, gap.Round(time.Millisecond).Milliseconds())
 		}
 	}
-	return resource
+	if s.History != nil && short.Gap > 0 {
+		if gap, known := s.History.Gap(r.Key); known {
+			short.Gap = gap.Milliseconds()
+		}
+	}
+	return short
 }

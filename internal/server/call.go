@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -183,4 +184,18 @@ func verify(chain []*x509.Certificate, roots *x509.CertPool, names []string) err
 		return chain[0].VerifyHostname(names[0])
 	}
 	return nil
+}
+
+// CallTimeout is how long a node may take to answer a command that asks several.
+const CallTimeout = 3 * time.Second
+
+// CallEach calls call for all nodes concurrently, with a context that ends after CallTimeout.
+func CallEach(ctx context.Context, nodes []cluster.Node, call func(ctx context.Context, i int, n cluster.Node)) {
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	var calling sync.WaitGroup
+	for i, n := range nodes {
+		calling.Go(func() { call(ctx, i, n) })
+	}
+	calling.Wait()
 }

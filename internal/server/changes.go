@@ -7,11 +7,10 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/board"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/times"
 )
 
@@ -161,7 +160,7 @@ func (s *stream) look(ctx context.Context, nodes []string, resources []cluster.K
 			return err
 		}
 		for _, id := range nodes {
-			at := slices.IndexFunc(info.Nodes, func(n cluster.NodeInfo) bool { return n.ID == id && n.State != "gone" })
+			at := slices.IndexFunc(info.Nodes, func(n cluster.NodeInfo) bool { return n.ID == id && control.IsLive(n) })
 			if at < 0 {
 				s.event("node", map[string]string{"id": id, "state": "gone"})
 			} else {
@@ -174,19 +173,19 @@ func (s *stream) look(ctx context.Context, nodes []string, resources []cluster.K
 		if err != nil {
 			return err
 		}
-		wrote, err := s.written(ctx, s.notes(some), true)
-		if err != nil {
+		reports, err := s.Control.Reports(ctx, found...)
+		if err != nil && s.stale() == nil {
 			return err
 		}
 		there := map[cluster.Key]bool{}
-		for _, info := range found {
-			if there[info.Key] = info.SpecRev != 0; there[info.Key] {
-				s.event("resource", s.outlineOf(info, wrote))
+		for _, r := range reports {
+			if there[r.Key] = r.SpecRev != 0; there[r.Key] {
+				s.event("resource", s.shorten(r))
 			}
 		}
 		for _, key := range some {
 			if !there[key] {
-				s.event("resource", board.Resource{Resource: key.String(), Removed: true})
+				s.event("resource", boardResource{Resource: key.String(), Removed: true})
 			}
 		}
 	}
@@ -207,28 +206,5 @@ func (s *stream) find(ctx context.Context, keys []cluster.Key, rev int64) ([]clu
 		if err := times.Pause(ctx, loopPause); err != nil {
 			return nil, err
 		}
-	}
-}
-
-// notes lists what holders have written of some resources, and nothing else.
-func (s *stream) notes(of []cluster.Key) board.List {
-	return func(ctx context.Context, below string, each func(cluster.Record)) error {
-		var ops []cluster.Op
-		for few := range slices.Chunk(of, cluster.MaxParts) {
-			var op cluster.Op
-			for _, key := range few {
-				op.Read = append(op.Read, below+key.String())
-			}
-			ops = append(ops, op)
-		}
-		answer, err := s.Cluster.Commit(ctx, ops)
-		for _, result := range answer.Results {
-			for _, r := range result.Read {
-				if !r.Deleted && strings.HasPrefix(r.Path, below) {
-					each(r)
-				}
-			}
-		}
-		return err
 	}
 }

@@ -77,7 +77,7 @@ func TestChanges(t *testing.T) {
 	first.lines.Scan() // it has begun
 	n.set(func(n *node) { n.add(cluster.ResourceInfo{Key: ws("a"), SpecRev: 1, State: "pending", Weight: 1}) })
 	n.memory.Put("resources/websocket/a", `{}`)
-	first.expect(`resource {"resource":"websocket/a","state":"pending"}`, `history {"id":"`)
+	first.expect(`resource {"resource":"websocket/a","phase":"pending","state":"pending"}`, `history {"id":"`)
 	n.set(func(n *node) { delete(n.resources, ws("a")) })
 	n.memory.Delete("resources/websocket/a")
 	first.expect(`resource {"resource":"websocket/a","removed":true}`, `history {"id":"`)

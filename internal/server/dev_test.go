@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 // onKill is a log that calls itself when drm dev would kill a worker.
@@ -34,7 +35,7 @@ func TestKillAnswersFirst(t *testing.T) {
 			t.Error("the worker is killed before its answer has come")
 		}
 	}), nil))
-	server := httptest.NewServer(New(Options{Cluster: n.cluster(), Metrics: http.NotFoundHandler(), Node: "a", Dev: true, Log: log}))
+	server := httptest.NewServer(New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Dev: true, Log: log}))
 	defer server.Close()
 	answer, err := http.Post(server.URL+"/v1/nodes/a/kill", "", nil)
 	if err != nil {

@@ -3,11 +3,11 @@ package server
 import (
 	"net/http"
 
-	"github.com/drm-cluster/drm/internal/board"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 type locksAnswer struct {
-	Items []board.Lock `json:"items"`
+	Items []control.Lock `json:"items"`
 }
 
 // listLocks answers with every lock that is held, its holder and its waiters.
@@ -15,6 +15,6 @@ func (s *server) listLocks(r *http.Request) (any, error) {
 	if _, err := query(r); err != nil {
 		return nil, err
 	}
-	locks, err := board.ReadLocks(r.Context(), s.Cluster.List)
+	locks, err := s.Control.Locks(r.Context())
 	return locksAnswer{locks}, err
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 // get asks for events and returns the status, what there are of them, and where they go on.
@@ -77,7 +78,7 @@ func TestATopicIsShown(t *testing.T) {
 func TestLooksAreBounded(t *testing.T) {
 	began, end := make(chan struct{}), make(chan struct{})
 	h := New(Options{
-		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(),
+		Cluster: newNode().cluster(), Control: newNode().control(control.Config{}), Node: "a", Metrics: http.NotFoundHandler(),
 		Look: func(context.Context, string, *events.Position, int) (events.Excerpt, error) {
 			began <- struct{}{}
 			<-end
@@ -110,13 +111,15 @@ func TestLooksAreBounded(t *testing.T) {
 func TestAFullTopicIsTold(t *testing.T) {
 	h := New(Options{
 		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(),
-		Publish: func(context.Context, []events.Event) []events.Receipt { return []events.Receipt{{ID: "e"}} },
-		Full: func(_ context.Context, topic string) error {
-			if topic == "full" {
-				return errors.New("webhooks are behind")
-			}
-			return nil
-		},
+		Control: newNode().control(control.Config{
+			Publish: func(context.Context, []events.Event) []events.Receipt { return []events.Receipt{{ID: "e"}} },
+			TopicFull: func(_ context.Context, topic string) error {
+				if topic == "full" {
+					return errors.New("webhooks are behind")
+				}
+				return nil
+			},
+		}),
 	})
 	for topic, want := range map[string]int{"full": http.StatusTooManyRequests, "orders": http.StatusCreated} {
 		request := httptest.NewRequest(http.MethodPost, "/v1/events/"+topic, strings.NewReader("1"))

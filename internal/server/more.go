@@ -6,6 +6,7 @@ import (
 	"net/url"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 // Route is something that a program serves beside what every node does, such as what a kind has to say.
@@ -31,7 +32,7 @@ func Query(r *http.Request, allowed ...string) (url.Values, error) { return quer
 
 // Key is the resource that the path of a request names.
 func Key(r *http.Request) (cluster.Key, error) {
-	key, err := checkKey(r.PathValue("kind"), r.PathValue("id"))
+	key, err := control.ParseKey(r.PathValue("kind"), r.PathValue("id"))
 	if err != nil {
 		return key, badRequest("%v", err)
 	}

@@ -1,9 +1,12 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"net/http"
+	"strings"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/page"
 )
 
@@ -35,13 +38,17 @@ func (s *server) page(w http.ResponseWriter, r *http.Request) {
 	}
 	v := page.View{
 		Node: s.Node, Environment: s.Environment, May: who.may.String(), Known: who.name != anonymous || !s.Access.Asks(), Dev: s.Dev,
+		StateWords: strings.Join(control.StateWords(), " "),
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
 	defer cancel()
 	if board, err := s.drawBoard(ctx, pageNames, ""); err != nil {
 		v.Error = err.Error()
 	} else {
-		v.Stale, v.Nodes, v.Total, v.Resources = board.Stale, board.of.Nodes, board.of.Resources, board.Resources
+		v.Stale, v.Nodes, v.Total = board.Stale, board.of.Nodes, board.of.Resources
+		for _, r := range board.Resources {
+			v.Resources = append(v.Resources, page.Row{Resource: r.Resource, Phase: string(r.Phase), State: r.State, Holder: r.Holder, Reason: cmp.Or(r.Error, r.Detail)})
+		}
 	}
 	s.failed(page.Write(w, v))
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/page"
 )
 
@@ -31,7 +32,7 @@ func visit(t *testing.T, rights, path, password string, readOnly bool) *httptest
 		{ID: "c", State: "ready", Node: cluster.Node{Address: "evil; script-src *"}},
 	}}
 	n.add(cluster.ResourceInfo{Key: ws("a"), State: "held", Holder: "b", Error: "<script>alert(1)</script>"})
-	handler := New(Options{Cluster: n.cluster(), Metrics: http.NotFoundHandler(), Node: "a", Access: access, Environment: page.Environment{Name: "production", Colour: "red"}})
+	handler := New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access, Environment: page.Environment{Name: "production", Colour: "red"}})
 	request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost"+path, nil)
 	request.Header.Set("Accept", browser)
 	if password != "" {

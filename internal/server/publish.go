@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -48,12 +49,10 @@ func (s *server) publish(w http.ResponseWriter, r *http.Request) {
 		s.refuse(w, problem{http.StatusTooManyRequests, "this node publishes as much as it can; try again in a second, or ask another node"})
 		return
 	}
-	if s.Full != nil {
-		if err := s.Full(r.Context(), r.PathValue("topic")); err != nil {
-			w.Header().Set("Retry-After", fullPause)
-			s.refuse(w, problem{http.StatusTooManyRequests, err.Error()})
-			return
-		}
+	if err := s.Control.CheckTopicRoom(r.Context(), r.PathValue("topic")); err != nil { // before the body is read
+		w.Header().Set("Retry-After", fullPause)
+		s.refuse(w, problem{http.StatusTooManyRequests, err.Error()})
+		return
 	}
 	es, batch, err := read(w, r)
 	if err != nil {
@@ -63,6 +62,9 @@ func (s *server) publish(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), publishTimeout)
 	defer cancel()
 	receipts := s.submit(ctx, es)
+	if slices.ContainsFunc(receipts, func(r events.Receipt) bool { return errors.Is(r.Err, events.ErrFull) }) {
+		w.Header().Set("Retry-After", fullPause)
+	}
 	if batch {
 		s.tellBatch(w, receipts)
 		return
@@ -87,7 +89,7 @@ func (s *server) submit(ctx context.Context, all []submitted) []events.Receipt {
 			good = append(good, e.Event)
 		}
 	}
-	published := s.Publish(ctx, good)
+	published := s.Control.Publish(ctx, good)
 	for i := range receipts {
 		if receipts[i].Err == nil {
 			receipts[i], published = published[0], published[1:]
@@ -129,6 +131,8 @@ func (s *server) receipt(r events.Receipt) (int, receiptAnswer) {
 		return http.StatusBadRequest, answer
 	case errors.Is(r.Err, events.ErrTooLarge):
 		return http.StatusRequestEntityTooLarge, answer
+	case errors.Is(r.Err, events.ErrFull):
+		return http.StatusTooManyRequests, answer
 	case errors.Is(r.Err, events.ErrConflict):
 		return http.StatusConflict, answer
 	case !errors.Is(r.Err, cluster.ErrRefused):

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
@@ -35,7 +36,8 @@ func newDesk(t *testing.T, configure ...func(*embed.Config)) (*desk, *etcdtest.S
 	}
 	t.Cleanup(func() { store.Close() })
 	handler := New(Options{
-		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(), Publish: events.NewPublisher(store).Publish,
+		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(),
+		Control: newNode().control(control.Config{Publish: events.NewPublisher(store).Publish}),
 		Look: func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error) {
 			return events.Look(ctx, store, topic, after, most)
 		},
@@ -199,11 +201,11 @@ func TestWhoPublishesTooMuchIsToldToWait(t *testing.T) {
 	begun, end := make(chan struct{}), make(chan struct{})
 	server := httptest.NewServer(New(Options{
 		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(),
-		Publish: func(_ context.Context, es []events.Event) []events.Receipt {
+		Control: newNode().control(control.Config{Publish: func(_ context.Context, es []events.Event) []events.Receipt {
 			begun <- struct{}{}
 			<-end
 			return make([]events.Receipt, len(es))
-		},
+		}}),
 	}))
 	defer server.Close()
 	post := func() *http.Response {

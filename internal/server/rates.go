@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/rates"
 )
 
@@ -36,7 +37,7 @@ func (s *server) ratesOf(ctx context.Context, r *http.Request) (*rates.Told, err
 		return &told, nil
 	}
 	kind, id, _ := strings.Cut(q.Get("resource"), "/")
-	key, err := checkKey(kind, id)
+	key, err := control.ParseKey(kind, id)
 	if err != nil {
 		return nil, badRequest("resource is %q; it must be KIND/ID: %v", q.Get("resource"), err)
 	}

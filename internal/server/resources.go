@@ -1,7 +1,8 @@
 package server
 
 import (
-	"encoding/json"
+	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 const (
@@ -40,7 +42,7 @@ func (s *server) clusterInfo(r *http.Request) (any, error) {
 
 // resources tells a page of resources in the order of their keys.
 func (s *server) resources(r *http.Request) (any, error) {
-	q, err := query(r, "kind", "limit", "after")
+	q, err := query(r, "kind", "state", "limit", "after")
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +53,7 @@ func (s *server) resources(r *http.Request) (any, error) {
 	}
 	if text := q.Get("after"); text != "" {
 		k, id, _ := strings.Cut(text, "/")
-		if after, err = checkKey(k, id); err != nil {
+		if after, err = control.ParseKey(k, id); err != nil {
 			return nil, badRequest("after is %q; it must be KIND/ID, such as the next of the page before", text)
 		}
 	}
@@ -60,91 +62,95 @@ func (s *server) resources(r *http.Request) (any, error) {
 			return nil, badRequest("kind: %v", err)
 		}
 	}
-	// One more than asked for tells whether there is a next page.
-	infos, err := s.Cluster.Resources(r.Context(), kind, after, limit+1)
-	if err != nil {
-		return nil, err
+	var states []string
+	if q.Get("state") != "" {
+		states = strings.Split(q.Get("state"), ",")
 	}
-	page := pageAnswer{Stale: s.stale(), Items: []resourceAnswer{}}
-	if len(infos) > limit {
-		infos = infos[:limit]
-		page.Next = infos[limit-1].Key.String()
-	}
-	s.learn(r.Context(), infos)
-	for _, info := range infos {
-		page.Items = append(page.Items, s.outline(info))
-	}
-	return page, nil
+	return s.resourcePage(r.Context(), kind, control.NewStateFilter(states...), after, limit)
 }
 
-// resource tells all about one resource: what this node's view has, and from the store its spec, its claim as it is by
-// now, and what a holder elsewhere wrote about its trouble. When the store doesn't answer, what the view has is told.
+// resourcePage returns the first limit resources after a key that the filter selects.
+func (s *server) resourcePage(ctx context.Context, kind string, filter control.StateFilter, after cluster.Key, limit int) (pageAnswer, error) {
+	page := pageAnswer{Stale: s.stale(), Items: []resourceAnswer{}}
+	// One more than the limit shows whether there is a next page.
+	for batch := limit + 1; ; batch = pageMost {
+		infos, err := s.Cluster.Resources(ctx, kind, after, batch)
+		if err != nil {
+			return page, err
+		}
+		reports, err := s.Control.Reports(ctx, infos...)
+		if err != nil && page.Stale == nil { // who holds what is worth having without phases
+			page.Warnings = []string{"phases are unknown: " + err.Error()}
+		}
+		for _, report := range reports {
+			if !filter.Match(&report) {
+				continue
+			}
+			if len(page.Items) == limit {
+				page.Next = page.Items[limit-1].Key.String()
+				break
+			}
+			page.Items = append(page.Items, s.outline(report))
+		}
+		if page.Next != "" || len(infos) < batch {
+			page.Warnings = append(page.Warnings, filter.Warnings()...)
+			return page, nil
+		}
+		after = infos[batch-1].Key
+	}
+}
+
+// resource answers with one resource and its spec. If the store doesn't answer, it answers with what the view has.
 func (s *server) resource(r *http.Request) (any, error) {
-	if _, err := query(r); err != nil {
+	key, err := keyWithoutQuery(r)
+	if err != nil {
 		return nil, err
 	}
-	key, err := checkKey(r.PathValue("kind"), r.PathValue("id"))
-	if err != nil {
-		return nil, badRequest("%v", err)
-	}
+	viewRev := s.Cluster.Stats().Rev
 	info, known, err := s.Cluster.Resource(r.Context(), key)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := s.Cluster.Commit(r.Context(), []cluster.Op{{
-		Read: []string{cluster.ResourcePath(key), cluster.StatusPath(key), cluster.ClaimPath(key)},
-	}})
-	if err == nil && (len(answer.Results) != 1 || len(answer.Results[0].Read) != 3) {
-		err = fmt.Errorf("the store gave %d results for one request", len(answer.Results))
+	var view *cluster.ResourceInfo
+	if known {
+		view = &info
 	}
-	if err != nil {
-		if !known {
-			return nil, fmt.Errorf("read %s: %w", key, err)
-		}
-		return detailAnswer{resourceAnswer: s.outline(info), Stale: s.stale(), SpecError: "etcd was not read: " + err.Error()}, nil
+	report, spec, err := s.Control.Detail(r.Context(), key, view, viewRev)
+	switch {
+	case errors.Is(err, cluster.ErrNoResource):
+		return nil, s.unknown(key)
+	case err != nil && !known:
+		return nil, err
+	case err != nil:
+		return detailAnswer{resourceAnswer: s.outline(s.Control.Report(info, nil)), Stale: s.stale(), SpecError: "etcd was not read: " + err.Error()}, nil
 	}
-	read := answer.Results[0].Read
-	if !known {
-		if read[0].Deleted {
-			return nil, s.unknown(key)
-		}
-		// It was put so lately that the view hasn't got it.
-		info = cluster.ResourceInfo{Key: key, State: "pending", SpecRev: read[0].Rev, Weight: 1}
-	}
-	return s.detail(info, read[0], read[1], read[2]), nil
-}
-
-// detail brings together what the view and the store say.
-func (s *server) detail(info cluster.ResourceInfo, spec, status, claim cluster.Record) detailAnswer {
-	asOf(&info, claim)
-	told := fares(&info, status)
-	d := detailAnswer{resourceAnswer: s.outline(info), Status: told}
+	d := detailAnswer{resourceAnswer: s.outline(report), Status: report.Status}
 	if spec.Deleted {
 		d.SpecError = "it has been removed"
-		return d
-	}
-	d.SpecRev = spec.Rev
-	var err error
-	if d.Spec, d.Redacted, err = redact(spec.Value); err != nil {
+	} else if d.Spec, d.Redacted, err = redact(spec.Value); err != nil {
 		d.SpecError = err.Error()
 	}
-	return d
+	return d, nil
 }
 
-// asOf corrects what the view says of the holder where the store knows of a newer claim, or of its end.
-func asOf(info *cluster.ResourceInfo, claim cluster.Record) {
-	switch {
-	case claim.Deleted && info.Epoch == 0, claim.Rev <= info.Epoch:
-	case claim.Deleted:
-		info.Holder, info.Epoch, info.Lease, info.State, info.Error = "", 0, 0, "pending", ""
-	default:
-		var value cluster.ClaimValue
-		if json.Unmarshal(claim.Value, &value) != nil {
-			value.Node = "?" // written by hand: the lease decides who holds it, the value is for people
-		}
-		info.Holder, info.Epoch, info.Lease, info.State, info.Error = value.Node, claim.Rev, claim.Lease, stateHeld, ""
-		info.Pending = nil
+// explain answers why a resource is where it is, by the plan that all nodes make.
+func (s *server) explain(r *http.Request) (any, error) {
+	key, err := keyWithoutQuery(r)
+	if err != nil {
+		return nil, err
 	}
+	snapshot, err := s.Control.Snapshot(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	e, err := s.Control.Explain(r.Context(), snapshot, key)
+	if errors.Is(err, cluster.ErrNoResource) {
+		return nil, s.unknown(key)
+	} else if err != nil {
+		return nil, err
+	}
+	e.State = e.RunningState()
+	return e, nil
 }
 
 // unknown says that there is no such resource, and how to find those there are.
@@ -161,11 +167,12 @@ func (s *server) unknown(key cluster.Key) problem {
 		key, s.Prefix, cluster.ResourcePath(key), hint)}
 }
 
-func checkKey(kind, id string) (cluster.Key, error) {
-	if err := cluster.CheckID(kind); err != nil {
-		return cluster.Key{}, fmt.Errorf("kind: %w", err)
+// keyWithoutQuery returns the resource that the path of a request names, for a route without parameters.
+func keyWithoutQuery(r *http.Request) (cluster.Key, error) {
+	if _, err := query(r); err != nil {
+		return cluster.Key{}, err
 	}
-	return cluster.Key{Kind: kind, ID: id}, cluster.CheckID(id)
+	return Key(r)
 }
 
 // query reads the query strictly: a parameter misspelt would otherwise be one left out.

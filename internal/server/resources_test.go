@@ -185,7 +185,7 @@ func TestResourceAsOfNow(t *testing.T) {
 		{"etcd away", func(n *node) {
 			n.add(cluster.ResourceInfo{Key: key, Holder: "a", Epoch: 3, State: "connected", SpecRev: 2})
 			n.storeErr = errors.New("no leader")
-		}, detail{Holder: "a", Epoch: "3", State: "connected", SpecRev: "2", SpecError: "etcd was not read: no leader"}},
+		}, detail{Holder: "a", Epoch: "3", State: "connected", SpecRev: "2", SpecError: "etcd was not read: read websocket/a: no leader"}},
 	} {
 		t.Run(c.name, c.run)
 	}

@@ -85,11 +85,8 @@ func (s *server) send(w http.ResponseWriter, r *http.Request) {
 
 // readOutgoing reads what is to be sent, and to whom.
 func readOutgoing(w http.ResponseWriter, r *http.Request) (m outgoing, err error) {
-	if _, err := query(r); err != nil {
+	if m.key, err = keyWithoutQuery(r); err != nil {
 		return m, err
-	}
-	if m.key, err = checkKey(r.PathValue("kind"), r.PathValue("id")); err != nil {
-		return m, badRequest("%v", err)
 	}
 	if m.key.Kind != webSocket {
 		return m, problem{http.StatusNotFound, fmt.Sprintf("%s is of kind %s; only resources of kind %s can send", m.key, m.key.Kind, webSocket)}

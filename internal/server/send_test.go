@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/sending"
 )
 
@@ -25,7 +26,7 @@ type sender struct {
 func newSender(t *testing.T, id string, errs map[string]error) *sender {
 	s := &sender{node: newNode(), id: id, errs: errs}
 	handler := New(Options{
-		Cluster: s.cluster(), Node: id, Metrics: http.NotFoundHandler(),
+		Cluster: s.cluster(), Control: s.control(control.Config{}), Node: id, Metrics: http.NotFoundHandler(),
 		Send: func(_ context.Context, to string, data []byte, binary bool) (int64, error) {
 			err, here := s.errs[to]
 			if !here {

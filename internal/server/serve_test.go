@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -193,7 +194,7 @@ func TestScrape(t *testing.T) {
 	n := newNode()
 	m := metrics.New(metrics.Options{Node: "a", Kinds: []string{"websocket"}})
 	m.Collect(n.cluster().Stats)
-	address := serveForTest(t, New(Options{Cluster: n.cluster(), Metrics: m.Handler(), Node: "a"}))
+	address := serveForTest(t, New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: m.Handler(), Node: "a"}))
 	body := fetch("http://" + address + "/metrics")
 	if !strings.Contains(body, `drm_cluster_resources{kind="websocket"} 3`) {
 		t.Fatalf("no resources in\n%s", body)

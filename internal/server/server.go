@@ -12,24 +12,24 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/history"
 	"github.com/drm-cluster/drm/internal/page"
 	"github.com/drm-cluster/drm/internal/rates"
 )
 
-// Options says what a node's HTTP side is made of. Cluster, Metrics and Node are required.
+// Options says what a node's HTTP side is made of. Cluster, Control, Metrics and Node are required.
 type Options struct {
 	Cluster Cluster
-	// Publish is that of an *events.Publisher.
-	Publish func(context.Context, []events.Event) []events.Receipt
-	// Full returns an error that says what to do when a topic takes no more events for now, else nil; nil: all always
-	// do.
-	Full func(ctx context.Context, topic string) error
+	Control *control.Client
+	// Without lists the paths of routes that are not served.
+	Without []string
 	// Look is events.Look on the node's store.
 	Look func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error)
 	// More are routes beside the node's own.
@@ -56,19 +56,13 @@ type Options struct {
 	Log          *slog.Logger // of what goes wrong in answering; nil: nowhere
 }
 
-// Cluster is what the HTTP side asks of the node. The first four are the methods of a *cluster.Loop, Commit is that of
-// its store. All may be called concurrently.
+// Cluster is the node's view: the methods of a *cluster.Loop. All may be called concurrently.
 type Cluster struct {
 	Stats     func() cluster.Stats
 	Info      func(context.Context) (cluster.ClusterInfo, error)
 	Resource  func(context.Context, cluster.Key) (cluster.ResourceInfo, bool, error)
 	Resources func(ctx context.Context, kind string, after cluster.Key, limit int) ([]cluster.ResourceInfo, error)
 	Find      func(ctx context.Context, keys []cluster.Key) (found []cluster.ResourceInfo, rev int64, err error)
-	Commit    func(context.Context, []cluster.Op) (cluster.Answer, error)
-	// List reads the keys whose paths begin with below; nil: what holders have written is not told.
-	List func(ctx context.Context, below string, each func(cluster.Record)) error
-	// Look is cluster.Look on the node's store; nil: nothing is explained here, and no node cordoned or drained.
-	Look func(context.Context) (*cluster.Snapshot, error)
 }
 
 const (
@@ -113,7 +107,13 @@ func newServer(o Options) *server {
 	if s.Prefix == "" {
 		s.Prefix = "/drm/"
 	}
-	s.failFastWhenStale()
+	// A request to a store that doesn't answer would wait for its timeout, and keep others from the loop meanwhile.
+	s.Control = o.Control.FailFast(func() error {
+		if stale := s.stale(); stale != nil {
+			return stale
+		}
+		return nil
+	})
 	return s
 }
 
@@ -187,22 +187,16 @@ func (s *server) routes() []route {
 		{"/v1/history", "what has happened, by its causes; ?since= ?until= ?resource= ?node= ?moves=", s.recalled(s.history), toRead},
 		{"/v1/history/{id}", "one of them, with all that followed from it; ?after= ?limit=", s.recalled(s.historyEntry), toRead},
 		{"/v1/changes", "a stream of what changes, as it does (text/event-stream); ?after=", s.changes, toRead},
-		{"/v1/resources", "resources and their holders, in pages; ?kind= ?limit= ?after=", s.asked(s.resources), toRead},
+		{"/v1/resources", "resources and their holders, in pages; ?kind= ?state= ?limit= ?after=", s.asked(s.resources), toRead},
 		{"/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.asked(s.resource), toRead},
-		{"/v1/resources/{kind}/{id}/retry", "try it again now, if it failed or was given up", s.asked(s.retry), toOperate},
+		{"/v1/resources/{kind}/{id}/retry", "try it again now, if it failed or was given up", s.answered(s.retry), toOperate},
 		{"/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.look, toRead},
 		{"/v1/events/{topic}", "publish an event, or a batch of CloudEvents; answered when etcd has it", s.publish, toPublish},
-	}
-	if s.Cluster.Look != nil {
-		routes = append(routes,
-			route{"/v1/resources/{kind}/{id}/explain", "why it is where it is, or why it is nowhere, and what speaks against each node", s.asked(s.explain), toRead},
-			route{"/v1/nodes/{node}/cordon", "give a node nothing more; what it holds stays", s.asked(s.cordon), toOperate},
-			route{"/v1/nodes/{node}/drain", "move everything from a node to others, or say where it would go", s.asked(s.drain), toOperate},
-			route{"/v1/nodes/{node}/uncordon", "let a node take its part again; ends a drain too", s.asked(s.uncordon), toOperate},
-		)
-	}
-	if s.Cluster.List != nil {
-		routes = append(routes, route{"/v1/locks", "the locks that are held, each with its holder and waiters", s.asked(s.listLocks), toRead})
+		{"/v1/resources/{kind}/{id}/explain", "why it is where it is, or why it is nowhere, and what speaks against each node", s.asked(s.explain), toRead},
+		{"/v1/nodes/{node}/cordon", "give a node nothing more; what it holds stays", s.asked(s.cordon), toOperate},
+		{"/v1/nodes/{node}/drain", "move everything from a node to others, or say where it would go", s.asked(s.drain), toOperate},
+		{"/v1/nodes/{node}/uncordon", "let a node take its part again; ends a drain too", s.asked(s.uncordon), toOperate},
+		{"/v1/locks", "the locks that are held, each with its holder and waiters", s.asked(s.listLocks), toRead},
 	}
 	if s.Dev {
 		routes = append(routes, route{"/v1/nodes/{node}/kill", "kill a node's worker, to see what happens", s.kill, toOperate})
@@ -219,7 +213,7 @@ func (s *server) routes() []route {
 		}
 		routes = append(routes, route{r.Path, r.Says, s.answered(r.Answer), needs})
 	}
-	return routes
+	return slices.DeleteFunc(routes, func(r route) bool { return slices.Contains(s.Without, r.path) })
 }
 
 // asked makes a handler of a function that asks the loop or the store: its answer, or its error, is told as JSON.

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,7 +17,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/history"
+	"github.com/drm-cluster/drm/lease"
 )
 
 // node stands for a running node: what its loop would answer, and a store that is real but for being in memory.
@@ -72,13 +75,6 @@ func (n *node) cluster() Cluster {
 			}
 			return page, n.loopErr
 		},
-		Commit: func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
-			if n.storeErr != nil {
-				return cluster.Answer{}, n.storeErr
-			}
-			return n.store.Commit(ctx, ops)
-		},
-		List: n.list,
 		Find: func(_ context.Context, keys []cluster.Key) (found []cluster.ResourceInfo, rev int64, err error) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
@@ -92,9 +88,33 @@ func (n *node) cluster() Cluster {
 	}
 }
 
+// control returns the client of the node's store; cfg may have what publishing needs.
+func (n *node) control(cfg control.Config) *control.Client {
+	cfg.Store = nodeStore{n: n}
+	return control.New(cfg)
+}
+
+// nodeStore is the store of a node, which fails with its storeErr.
+type nodeStore struct {
+	control.Store
+	n *node
+}
+
+func (s nodeStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	if s.n.storeErr != nil {
+		return cluster.Answer{}, s.n.storeErr
+	}
+	return s.n.store.Commit(ctx, ops)
+}
+
+func (s nodeStore) List(_ context.Context, r lease.Range, each func(cluster.Batch) error) error {
+	records := slices.DeleteFunc(slices.Clone(s.n.records), func(rec cluster.Record) bool { return !strings.HasPrefix(rec.Path, r.Below) })
+	return cmp.Or(s.n.storeErr, each(cluster.Batch{Records: records}))
+}
+
 func (n *node) handler() http.Handler {
 	return New(Options{
-		Cluster: n.cluster(),
+		Cluster: n.cluster(), Control: n.control(control.Config{}),
 		Metrics: http.NotFoundHandler(), History: n.past,
 		Node: "Node-A", Version: "v1.2.3",
 		AllowedHosts: []string{"drm.example.com:7376", ".svc.cluster.local"},
@@ -158,7 +178,7 @@ func TestErrors(t *testing.T) {
 		{"limit 0", "GET", "/v1/resources?limit=0", 400, "from 1 to 5000"},
 		{"limit too high", "GET", "/v1/resources?limit=5001", 400, "from 1 to 5000"},
 		{"after no key", "GET", "/v1/resources?after=r1", 400, "KIND/ID"},
-		{"parameter misspelt", "GET", "/v1/resources?kinds=redis", 400, "known are kind, limit, after"},
+		{"parameter misspelt", "GET", "/v1/resources?kinds=redis", 400, "known are kind, state, limit, after"},
 		{"parameter twice", "GET", "/v1/resources?kind=a&kind=b", 400, "give it once"},
 		{"parameter where none is", "GET", "/v1/cluster?kind=a", 400, "there are none here"},
 		{"query malformed", "GET", "/v1/resources?kind=%zz", 400, "read query"},
@@ -207,7 +227,7 @@ func TestFewAskAtOnce(t *testing.T) {
 		}
 		return cluster.ClusterInfo{}, nil
 	}
-	handler := New(Options{Cluster: c, Metrics: http.NotFoundHandler(), Node: "a"})
+	handler := New(Options{Cluster: c, Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a"})
 	var done sync.WaitGroup
 	for range maxAsking {
 		done.Go(func() {

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"net/http"
 	"time"
 
@@ -27,32 +26,4 @@ func (s *server) markStale(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
-}
-
-// failFastWhenStale makes the calls to the store fail at once while the view is stale. Each would wait for its timeout,
-// and keep other requests from the loop meanwhile.
-func (s *server) failFastWhenStale() {
-	store := s.Cluster
-	s.Cluster.Commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
-		if stale := s.stale(); stale != nil {
-			return cluster.Answer{}, stale
-		}
-		return store.Commit(ctx, ops)
-	}
-	if store.List != nil {
-		s.Cluster.List = func(ctx context.Context, below string, each func(cluster.Record)) error {
-			if stale := s.stale(); stale != nil {
-				return stale
-			}
-			return store.List(ctx, below, each)
-		}
-	}
-	if store.Look != nil {
-		s.Cluster.Look = func(ctx context.Context) (*cluster.Snapshot, error) {
-			if stale := s.stale(); stale != nil {
-				return nil, stale
-			}
-			return store.Look(ctx)
-		}
-	}
 }

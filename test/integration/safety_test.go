@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/internal/board"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/recorder"
 )
@@ -63,7 +63,7 @@ func TestDrainOntoALostMachine(t *testing.T) {
 func TestLocksAreListed(t *testing.T) {
 	t.Parallel()
 	w := onEtcd(t, 1, 1)
-	var listed struct{ Items []board.Lock }
+	var listed struct{ Items []control.Lock }
 	for waiters, id := range []string{"first", "second", "third"} {
 		node, err := drm.Open(w.ctx, drm.Options{ID: id, Endpoints: w.Client.Endpoints(), TTL: time.Hour})
 		w.must(err)

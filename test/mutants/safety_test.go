@@ -93,7 +93,7 @@ var lockMutants = []mutant{
 var containMutants = []mutant{
 	{
 		rule: "Nothing waits for the log.", broken: "a node logs synchronously",
-		edits: []edit{{"./node.go", "counts.CountLogs(n.logQueue)", "counts.CountLogs(n.o.Log.Handler())"}},
+		edits: []edit{{"internal/node/node.go", "CountLogs(n.logQueue)", "CountLogs(cmp.Or(cfg.Log, slog.Default()).Handler())"}},
 		test:  "TestABlockedLogStopsNothing", says: `waits for its log`, in: ".",
 	},
 	{
@@ -206,7 +206,7 @@ var containMutants = []mutant{
 	},
 	{
 		rule: "Put of the same spec writes nothing.", broken: "Put always writes",
-		edits: []edit{{"./put.go", "case !found[0].Deleted &&", "case false &&"}},
+		edits: []edit{{"internal/control/spec.go", "case old.Lease == 0 &&", "case false &&"}},
 		test:  "TestPutOfTheSameSpec", says: `it was run 3 times`, in: "drmtest",
 	},
 	{

@@ -12,9 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/parts"
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -52,31 +51,24 @@ func newCrew(s *stage) *crew {
 
 // member is one node of a crew.
 type member struct {
-	*drm.Node
+	*node.Node
 	id    string
 	leave context.CancelFunc
 	ended chan struct{}
 }
 
-// held is a drm.Handler that is a runner as package cluster has it.
-type held struct {
-	drm.HandlerFunc
-	cluster.Runner
-}
-
-// Make implements parts.Maker.
-func (h held) Make(*parts.Parts) cluster.Runner { return h.Runner }
-
 // start starts a node and doesn't wait for it.
 func (c *crew) start(id string) *member {
 	c.s.t.Helper()
-	host := &parts.Host{Etcd: &lease.Config{Endpoints: c.s.etcd.Endpoints(), Prefix: prefix, Observe: c.asked}, Observe: c.observe}
-	ctx, leave := context.WithCancel(host.In(context.Background()))
+	ctx, leave := context.WithCancel(context.Background())
 	m := &member{id: id, leave: leave, ended: make(chan struct{})}
 	var err error
-	m.Node, err = drm.Open(ctx, drm.Options{ID: id, Prefix: prefix, TTL: *ttl, Log: slog.New(slog.DiscardHandler)})
+	m.Node, err = node.Open(ctx, node.Config{
+		Self: cluster.Node{ID: id}, Etcd: lease.Config{Endpoints: c.s.etcd.Endpoints(), Prefix: prefix, Observe: c.asked},
+		AwaitEtcd: node.SkipCheck, TTL: *ttl, Log: slog.New(slog.DiscardHandler), Observe: c.observe,
+	})
 	c.s.must(err)
-	m.Handle("nothing", held{Runner: nothing{c, id}})
+	m.Handle("nothing", nothing{c, id})
 	c.s.t.Cleanup(func() { m.die(); <-m.ended })
 	c.group.Go(func() {
 		defer close(m.ended)

@@ -19,7 +19,7 @@ func Open(t testing.TB, c lease.Config) (*lease.Store, *state.Book) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = store.Close() })
-	book := state.Open(store, state.Options{})
+	book := state.New(store, state.Options{})
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {

@@ -1,0 +1,32 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestOperatorsCommandLines(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		args string
+		code int
+		says string
+	}{
+		{"drain", exitUsage, "accepts 1 arg(s), received 0"},
+		{"drain a --deadline -1s --endpoints 127.0.0.1:1", exitUsage, "--deadline is -1s"},
+		{"cordon a b", exitUsage, "accepts 1 arg(s), received 2"},
+		{"explain websocket", exitUsage, "write KIND/ID"},
+		{"explain a/b/c", exitUsage, `'/' is not allowed`},
+		{"get websocket/", exitUsage, "names no resource"},
+		{"rebalance", exitUsage, "--dry-run"},
+		{"get -o yaml", exitUsage, "one of table, json"},
+		{"nodes --prefix /drm", exitConfig, "must end in /"},
+		{"nodes --endpoints 127.0.0.1:1", exitUnreachable, "reached at 127.0.0.1:1"},
+		{"nodes --env-file /nowhere", exitConfig, "read --env-file: open /nowhere"},
+	} {
+		code, stdout, stderr := call(nil, strings.Fields(test.args)...)
+		if code != test.code || !strings.Contains(stderr, test.says) || stdout != "" {
+			t.Errorf("drm %s: code %d, want %d and %q; it said:\n%s%s", test.args, code, test.code, test.says, stdout, stderr)
+		}
+	}
+}

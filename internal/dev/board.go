@@ -1,0 +1,291 @@
+package dev
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/resources/trim"
+	"github.com/drm-cluster/drm/resources/websocket"
+)
+
+// board shows who holds what in a dev cluster, and what a crash cost. It hears from two sides: from the nodes' logs
+// who runs a resource, and from the feed, which stands for the outside world, which sockets are open. It belongs
+// to the dev loop.
+type board struct {
+	screen  *term.Screen
+	feed    *feed
+	nodes   []string
+	others  []string // nodes that were started beside drm dev
+	pids    func(node string) (worker, supervisor int)
+	away    map[string]time.Time // nodes that have ended, and when they are to be back
+	holds   map[cluster.Key]*holding
+	crashes []crash
+	twice   int // how often the feed saw two sockets of one resource
+	changed time.Time
+	shown   bool // the summary, since the last change
+	visible bool // the banner is out
+	ending  bool // nothing is told any more
+}
+
+// holding is one resource.
+type holding struct {
+	key              cluster.Key
+	followed         bool // its sockets go to the feed
+	node, from       string
+	beside           bool // node is one of the others
+	epoch, toldEpoch int
+	reason, gap      string
+	sockets          int // open at the feed
+	socketEpoch      int
+	openedAt, lostAt time.Time
+	lostFrom         string
+}
+
+// crash is a node that ended; its summary is due when all that it held is open elsewhere.
+type crash struct {
+	node string
+	at   time.Time
+}
+
+func newBoard(s *term.Screen, f *feed, nodes []string, pids func(node string) (worker, supervisor int)) *board {
+	return &board{screen: s, feed: f, nodes: nodes, pids: pids, away: map[string]time.Time{}, holds: map[cluster.Key]*holding{}}
+}
+
+// show begins to show the state below the lines.
+func (b *board) show() {
+	b.visible = true
+	b.screen.Footer = b.footer
+	b.screen.Refresh()
+}
+
+// hide ends that, and what else is told of single resources: everything is about to be let go.
+func (b *board) hide() {
+	b.visible, b.ending = false, true
+	b.screen.Leave()
+}
+
+// follow says that the sockets of a resource go to the feed.
+func (b *board) follow(key cluster.Key) { b.hold(key).followed = true }
+
+func (b *board) hold(key cluster.Key) *holding {
+	h := b.holds[key]
+	if h == nil {
+		h = &holding{key: key}
+		b.holds[key] = h
+	}
+	return h
+}
+
+// started takes a node's word that it runs a resource now. What nodes put for themselves is not shown, here as in
+// drm get.
+func (b *board) started(l nodeLine) {
+	if l.resource() == trim.Key {
+		return
+	}
+	h := b.hold(l.resource())
+	h.from, h.node, h.epoch, h.beside = cmp.Or(h.node, h.from), l.node.name, l.number("epoch"), false
+	h.reason, h.gap = l.field("reason"), l.field("gap")
+	b.markChanged()
+	b.report(h)
+}
+
+// stopped takes a node's word that it runs a resource no more; who took it over may have said so before.
+func (b *board) stopped(l nodeLine) {
+	h := b.holds[l.resource()]
+	if h == nil || h.node != l.node.name || h.epoch != l.number("epoch") {
+		return
+	}
+	switch l.field("reason") {
+	case "unwanted", "done", "lost":
+		b.screen.Print("%s  %s  let go by %s: %s", clock(), h.key, h.node, l.field("reason"))
+		delete(b.holds, h.key)
+	}
+	b.markChanged()
+}
+
+// socket takes what the feed saw.
+func (b *board) socket(e feedEvent) {
+	h := b.hold(cluster.Key{Kind: websocket.Kind, ID: e.id})
+	if !e.open {
+		h.sockets--
+		h.lostAt, h.lostFrom = e.at, h.node
+		b.markChanged()
+		return
+	}
+	if h.sockets++; h.sockets > 1 {
+		b.twice++
+		b.screen.Print("%s  %s  IS CONNECTED TWICE", clock(), h.key)
+	}
+	h.openedAt, h.socketEpoch = e.at, int(e.epoch)
+	b.markChanged()
+	b.report(h)
+}
+
+// report prints a line about a resource that has changed hands: once, when its node and, if it is followed, the
+// feed have told of the same epoch.
+func (b *board) report(h *holding) {
+	if b.ending || h.epoch == 0 || h.epoch == h.toldEpoch || h.followed && h.socketEpoch != h.epoch {
+		return
+	}
+	h.toldEpoch = h.epoch
+	text := "held by " + h.node
+	if h.from != "" && h.from != h.node {
+		text = h.from + " → " + h.node
+	}
+	switch {
+	case h.followed && !h.lostAt.IsZero():
+		text += fmt.Sprintf("  %s, its socket was away for %d ms", h.reason, h.openedAt.Sub(h.lostAt).Milliseconds())
+	case h.gap != "":
+		text += fmt.Sprintf("  %s, nobody ran it for %s", h.reason, h.gap)
+	default:
+		text += "  " + h.reason
+	}
+	b.screen.Print("%s  %s  %s  (epoch %d)", clock(), h.key, text, h.epoch)
+}
+
+// died notes that a node has ended.
+func (b *board) died(node string, backIn time.Duration) {
+	b.away[node] = time.Now().Add(backIn)
+	b.crashes = append(b.crashes, crash{node, time.Now()})
+	b.markChanged()
+}
+
+// back notes that a node runs again.
+func (b *board) back(node string) {
+	delete(b.away, node)
+	b.markChanged()
+}
+
+func (b *board) markChanged() {
+	b.changed, b.shown = time.Now(), false
+	if b.visible {
+		b.screen.Refresh()
+	}
+}
+
+const (
+	// around is how far apart the two sides may notice the same crash.
+	around = time.Second
+	// calm is how long nothing must have changed before a summary is worth a few lines.
+	calm = 700 * time.Millisecond
+)
+
+// look prints what is due by time.
+func (b *board) look(now time.Time) {
+	b.crashes = slices.DeleteFunc(b.crashes, func(c crash) bool { return now.Sub(c.at) > around/3 && b.settled(c, now) })
+	if b.visible && !b.shown && now.Sub(b.changed) > calm {
+		b.shown = true
+		if !b.screen.IsTerminal() {
+			b.screen.Print("%s", strings.Join(b.summary(), "\n"))
+		}
+	}
+	if b.visible {
+		b.screen.Refresh()
+	}
+}
+
+// settled prints what a crash cost, once that is known, and tells whether there is no more to say.
+func (b *board) settled(c crash, now time.Time) bool {
+	var slowest time.Duration
+	count := 0
+	for _, h := range b.holds {
+		if !h.followed || h.lostFrom != c.node || h.lostAt.Before(c.at.Add(-around)) || h.lostAt.After(c.at.Add(around)) {
+			continue
+		}
+		if h.openedAt.Before(h.lostAt) {
+			return false
+		}
+		count++
+		slowest = max(slowest, h.openedAt.Sub(h.lostAt))
+	}
+	if count == 0 {
+		return now.Sub(c.at) > around
+	}
+	b.screen.Print("%s  ALL %d WEBSOCKETS OF %s ARE OPEN ELSEWHERE; the slowest was away for %d ms",
+		clock(), count, c.node, slowest.Milliseconds())
+	return true
+}
+
+// footer is the present state below the lines of a terminal. The pids are there because the banner scrolls away.
+func (b *board) footer() []string {
+	lines := []string{"  NODE      WORKER  SUPERVISOR  HOLDS"}
+	held := b.held()
+	for _, node := range b.nodes {
+		worker, supervisor := b.pids(node)
+		line := fmt.Sprintf("  %-8s  %-6d  %-10d  %d  %s", node, worker, supervisor, len(held[node]), strings.Join(held[node], " "))
+		if left, gone := b.awayFor(node); gone {
+			line = fmt.Sprintf("  %-8s  -       -           %s", node, left)
+		}
+		lines = append(lines, line)
+	}
+	for _, node := range b.others {
+		lines = append(lines, fmt.Sprintf("  %-8s  -       -           %d  %s", node, len(held[node]), strings.Join(held[node], " ")))
+	}
+	return append(lines, b.totals()...)
+}
+
+// summary is the present state: a line for each node, and one with totals.
+func (b *board) summary() []string {
+	var lines []string
+	held := b.held()
+	all := append(slices.Clone(b.nodes), b.others...)
+	width := len(slices.MaxFunc(all, func(a, b string) int { return len(a) - len(b) }))
+	for _, node := range all {
+		line := fmt.Sprintf("  %-*s  %3d  %s", width, node, len(held[node]), strings.Join(held[node], " "))
+		if left, gone := b.awayFor(node); gone {
+			line = fmt.Sprintf("  %-*s    -  %s", width, node, left)
+		}
+		lines = append(lines, line)
+	}
+	return append(lines, b.totals()...)
+}
+
+// awayFor says of a node that has ended when it is to be back.
+func (b *board) awayFor(node string) (text string, gone bool) {
+	back, gone := b.away[node]
+	if left := time.Until(back); left > 0 {
+		return fmt.Sprintf("ended, back in %.0f s", left.Seconds()), gone
+	}
+	return "ended", gone
+}
+
+// held names what each node holds, the kind only where it is another than that of the one before.
+func (b *board) held() map[string][]string {
+	held := map[string][]string{}
+	kind := map[string]string{}
+	for _, key := range slices.SortedFunc(maps.Keys(b.holds), cluster.Key.Compare) {
+		h := b.holds[key]
+		if h.node == "" || h.followed && h.sockets == 0 {
+			continue
+		}
+		name := key.String()
+		if kind[h.node] == key.Kind {
+			name = key.ID
+		}
+		kind[h.node] = key.Kind
+		held[h.node] = append(held[h.node], name)
+	}
+	return held
+}
+
+// totals is the line with totals, if there is anything to count.
+func (b *board) totals() []string {
+	open, followed := 0, 0
+	for _, h := range b.holds {
+		if h.followed {
+			followed++
+			open += min(h.sockets, 1)
+		}
+	}
+	if followed == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("  %d of %d websockets open, %d messages received, connected twice: %d times",
+		open, followed, b.feed.received.Load(), b.twice)}
+}

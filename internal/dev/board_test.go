@@ -1,0 +1,76 @@
+package dev
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/resources/trim"
+)
+
+// Two kinds may have a resource of the same id.
+func TestBoardTellsKindsApart(t *testing.T) {
+	var said bytes.Buffer
+	b := newBoard(term.NewScreen(&said), nil, []string{"node-1", "node-2"}, nil)
+	for i, kind := range []string{"webhook", "websocket", "websocket"} {
+		id := []string{"shop", "shop", "till"}[i]
+		record := map[string]any{"kind": kind, "resource": id, "epoch": float64(i + 1), "reason": "new"}
+		b.started(nodeLine{node: &devNode{name: b.nodes[i/2]}, record: record})
+	}
+	want := []string{"  node-1    2  webhook/shop websocket/shop", "  node-2    1  websocket/till"}
+	if got := b.summary(); !slices.Equal(got, want) {
+		t.Errorf("%q\n%s", got, said.String())
+	}
+}
+
+// What is done to a node is done by pid, so pids stay on the terminal when the banner is long gone. What nodes put for
+// themselves is not told.
+func TestBoardKeepsPidsInSight(t *testing.T) {
+	var said bytes.Buffer
+	b := newBoard(term.NewScreen(&said), nil, []string{"node-1", "node-2"}, func(node string) (worker, supervisor int) {
+		return map[string]int{"node-1": 4711, "node-2": 4713}[node], map[string]int{"node-1": 4710, "node-2": 4712}[node]
+	})
+	for i, key := range []cluster.Key{{Kind: "websocket", ID: "till"}, trim.Key} {
+		record := map[string]any{"kind": key.Kind, "resource": key.ID, "epoch": float64(i + 1), "reason": "new"}
+		b.started(nodeLine{node: &devNode{name: "node-1"}, record: record})
+	}
+	b.died("node-2", 0)
+	want := []string{
+		"  NODE      WORKER  SUPERVISOR  HOLDS",
+		"  node-1    4711    4710        1  websocket/till",
+		"  node-2    -       -           ended",
+	}
+	if got := b.footer(); !slices.Equal(got, want) || strings.Contains(said.String(), trim.Kind) {
+		t.Errorf("%s\n%s", strings.Join(got, "\n"), said.String())
+	}
+}
+
+// A node that somebody starts beside drm dev takes its part, and the board says so as of the others.
+func TestBoardKnowsNodesBeside(t *testing.T) {
+	var said bytes.Buffer
+	b := newBoard(term.NewScreen(&said), nil, []string{"node-1"}, func(string) (worker, supervisor int) { return 2, 1 })
+	key := cluster.Key{Kind: "websocket", ID: "till"}
+	started := func(epoch float64) {
+		b.started(nodeLine{node: &devNode{name: "node-1"}, record: map[string]any{"kind": key.Kind, "resource": key.ID, "epoch": epoch, "reason": "handoff"}})
+	}
+	expect := func(want ...string) {
+		t.Helper()
+		if got := b.footer()[1:]; !slices.Equal(got, want) {
+			t.Errorf("%q; want %q", got, want)
+		}
+	}
+	started(1)
+	b.beside([]string{"extra"}, map[cluster.Key]claimOf{key: {cluster.ClaimValue{Node: "extra", From: "node-1"}, 2}, trim.Key: {cluster.ClaimValue{Node: "extra"}, 3}})
+	expect("  node-1    2       1           0  ", "  extra     -       -           1  websocket/till")
+	b.beside([]string{"extra"}, nil)
+	started(4)
+	expect("  node-1    2       1           1  websocket/till", "  extra     -       -           0  ")
+	b.beside(nil, nil)
+	expect("  node-1    2       1           1  websocket/till")
+	if told := said.String(); !strings.Contains(told, "node-1 → extra  handoff  (epoch 2)") || !strings.Contains(told, "extra → node-1  handoff  (epoch 4)") {
+		t.Errorf("it told %s", told)
+	}
+}

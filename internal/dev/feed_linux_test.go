@@ -1,0 +1,61 @@
+package dev
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/internal/tcp"
+)
+
+// On a busy machine the next holder may be there before the reader of the old socket has found its end. That is not
+// "connected twice"; two sockets that are open are.
+func TestFeedTellsOfAnEndThatIsNotReadYet(t *testing.T) {
+	t.Parallel()
+	f, err := startFeed("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.close()
+	accepted := make(chan *websocket.Conn, 1)
+	unread := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn, _ := new(websocket.Upgrader).Upgrade(w, r, nil)
+		accepted <- conn
+	}))
+	defer unread.Close()
+	var sockets []*feedSocket
+	for epoch := range int64(3) {
+		holder, _, err := websocket.DefaultDialer.Dial("ws://"+unread.Listener.Addr().String(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = holder.Close() })
+		s := &feedSocket{Conn: <-accepted, id: "till", epoch: epoch}
+		if f.enter(s) {
+			sockets = append(sockets, s)
+		}
+		if epoch == 0 {
+			_ = holder.Close()
+			for tcp.Established(s.NetConn().(*net.TCPConn)) { // until the end has arrived
+				runtime.Gosched()
+			}
+		}
+	}
+	for _, s := range sockets {
+		f.leave(s)
+	}
+	var told []string
+	for len(f.events) > 0 {
+		e := <-f.events
+		told = append(told, fmt.Sprint(e.epoch, e.open))
+	}
+	if want := []string{"0 true", "0 false", "1 true", "2 true", "1 false", "2 false"}; !slices.Equal(told, want) {
+		t.Errorf("it told of epochs, and whether they are open: %q; want %q", told, want)
+	}
+}

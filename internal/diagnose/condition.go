@@ -1,0 +1,53 @@
+package diagnose
+
+import (
+	"errors"
+	"net/http"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/certs"
+	"github.com/drm-cluster/drm/internal/descriptors"
+	"github.com/drm-cluster/drm/internal/server"
+)
+
+// condition is what a node tells of itself for drm doctor.
+type condition struct {
+	Flags    map[string]string `json:"flags"` // those that should be alike on all nodes
+	Open     int               `json:"open_files"`
+	Limit    int               `json:"open_files_limit"` // 0: there is none
+	Warnings []string          `json:"warnings"`         // of its port
+	// Until is when the certificate of its port ends.
+	Until time.Time `json:"certificate_until,omitzero"`
+}
+
+// ConditionRoute returns the route by which Doctor asks a node for its condition. flags returns the flags that should be
+// alike on all nodes, warnings those about the node's port, and access has its certificate.
+func ConditionRoute(flags func() map[string]string, warnings func() []string, access server.AccessOptions) server.Route {
+	return server.Route{
+		Path: "/v1/condition", Says: "what drm doctor asks of a node: its flags, open files, and what is wrong with its port",
+		Answer: func(r *http.Request) (any, error) {
+			if _, err := server.Query(r); err != nil {
+				return nil, err
+			}
+			return readCondition(flags(), warnings(), access), nil
+		},
+	}
+}
+
+func readCondition(flags map[string]string, warnings []string, access server.AccessOptions) condition {
+	c := condition{Flags: flags, Warnings: append([]string{}, warnings...)}
+	files, _ := descriptors.Read() // without a limit there is nothing to tell
+	c.Limit = files.Limit
+	open, err := os.ReadDir("/proc/self/fd")
+	if c.Open = len(open); errors.Is(err, syscall.EMFILE) {
+		c.Open = c.Limit // there is none left to look with
+	}
+	if access.CertFile != "" {
+		if own, err := certs.Pair(access.CertFile, access.KeyFile); err == nil {
+			c.Until = own.Leaf.NotAfter
+		}
+	}
+	return c
+}

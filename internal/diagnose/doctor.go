@@ -1,0 +1,293 @@
+// Package diagnose examines a cluster and its etcd: drm doctor and drm bench.
+package diagnose
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// Health is how a check ended. Its number is the exit code that Nagios and its kin expect, other than those of the
+// other commands: 2 is not a command line that wasn't understood, and etcd out of reach is 2 too, not 69.
+type Health int
+
+// The results of a check.
+const (
+	OK Health = iota
+	Warning
+	Critical
+	Unknown
+)
+
+var healthWords = []string{"ok", "warning", "critical", "unknown"}
+
+func (h Health) String() string { return healthWords[h] }
+
+// MarshalText has JSON say the word.
+func (h Health) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+
+// worse orders them: what isn't known may be nothing.
+func (h Health) worse() int { return []int{0, 2, 3, 1}[h] }
+
+// Finding is what a check has found.
+type Finding struct {
+	Check  string `json:"check"`
+	State  Health `json:"state"`
+	Says   string `json:"says"`
+	Remedy string `json:"remedy,omitempty"`
+}
+
+// doctor is one run of Doctor.
+type doctor struct {
+	etcd   *control.Etcd
+	store  *lease.Store
+	caller func() (*server.Caller, error)
+	found  []Finding
+}
+
+// Doctor checks etcd and the nodes, and returns its findings, the worst first. newCaller returns the client for nodes.
+func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Caller, error)) []Finding {
+	etcd, err := control.Dial(cfg, control.EtcdOptions{})
+	if err != nil {
+		return Misconfigured(err)
+	}
+	defer etcd.Close()
+	o := &doctor{etcd: etcd, store: etcd.Store(), caller: newCaller}
+	if o.checkEtcd(ctx) {
+		o.checkSpace(ctx)
+		o.checkNodes(ctx)
+	}
+	slices.SortStableFunc(o.found, func(a, b Finding) int { return b.State.worse() - a.State.worse() })
+	return o.found
+}
+
+// Misconfigured returns the findings for settings with which no connection to etcd can be made.
+func Misconfigured(err error) []Finding {
+	return []Finding{{"etcd", Unknown, term.Plain(err.Error()), "mend the flags, variables or files that say how to reach etcd"}}
+}
+
+// find records a finding.
+func (o *doctor) find(check string, state Health, remedy, says string, args ...any) {
+	o.found = append(o.found, Finding{check, state, term.Plain(fmt.Sprintf(says, args...)), remedy})
+}
+
+// checkEtcd tells whether etcd is there and does what nodes need.
+func (o *doctor) checkEtcd(ctx context.Context) (usable bool) {
+	warnings, err := o.store.Check(ctx)
+	for _, w := range warnings {
+		o.find("etcd", Warning, "", "%s", w) // with what to do
+	}
+	switch {
+	case err == nil:
+		o.find("etcd", OK, "", "it answers, its version will do, and the user may read and write all below %s", o.store.Prefix())
+		return true
+	case errors.Is(err, lease.ErrUnfit):
+		o.find("version", Critical, "upgrade etcd", "%v", err)
+	case errors.Is(err, lease.ErrAlarm):
+		o.find("alarm", Critical, "compact and defragment etcd, or raise its quota, then run: etcdctl alarm disarm", "%v", err)
+	case errors.Is(err, cluster.ErrRefused):
+		o.find("rights", Critical, "etcdctl role grant-permission ROLE readwrite --prefix "+o.store.Prefix(), "%v", err)
+	default:
+		o.find("endpoints", Critical, "start etcd, or name its members with --endpoints", "%v", err)
+		return false
+	}
+	return !errors.Is(err, lease.ErrUnfit)
+}
+
+const (
+	// fullWarning and fullCritical are how much of its quota etcd's database may take, in percent, with what has become
+	// free in it. At 100 etcd takes no more writes.
+	fullWarning, fullCritical = 80, 95
+	// renewals is how many are measured.
+	renewals = 10
+	// expiresSoon is how long before its end a certificate is told of.
+	expiresSoon = 14 * 24 * time.Hour
+	// filesWarning is how many of its open files a node may use, in percent. The last ones are kept from resources.
+	filesWarning = 75
+)
+
+func (o *doctor) checkSpace(ctx context.Context) {
+	space, err := o.store.Space(ctx)
+	const remedy = "have etcd compact its history (--auto-compaction-retention), defragment it, or raise --quota-backend-bytes"
+	switch {
+	case err != nil:
+		o.find("quota", Unknown, "let the user read the status of etcd's members, or upgrade etcd", "%v", err)
+	case space.Quota == 0:
+		o.find("quota", OK, "", "%d MiB are in use; etcd before 3.6 doesn't say of how many", space.Used>>20)
+	default:
+		state, full := OK, space.File*100/space.Quota
+		if full >= fullCritical {
+			state = Critical
+		} else if full >= fullWarning {
+			state = Warning
+		}
+		o.find("quota", state, remedyIf(state, remedy), "%d %% of etcd's quota are taken; %d of %d MiB are in use", full, space.Used>>20, space.Quota>>20)
+	}
+}
+
+// remedyIf leaves a remedy out where nothing is wrong.
+func remedyIf(state Health, remedy string) string {
+	if state == OK {
+		return ""
+	}
+	return remedy
+}
+
+// slowestRenewal measures what nodes do all the time: it renews a lease.
+func (o *doctor) slowestRenewal(ctx context.Context) (slowest time.Duration, err error) {
+	id := cluster.TermID(rand.Uint64N(1 << 47)).Lease(0)
+	if _, err := o.store.Grant(ctx, id, time.Minute); err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, o.store.Revoke(context.WithoutCancel(ctx), id)) }()
+	for range renewals {
+		began := time.Now()
+		if err := o.store.Renew(ctx, []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
+			return 0, err
+		}
+		slowest = max(slowest, time.Since(began))
+	}
+	return slowest, nil
+}
+
+// checkTTL compares the nodes' TTLs with what renewals take.
+func (o *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
+	slowest, err := o.slowestRenewal(ctx)
+	if err != nil {
+		o.find("ttl", Unknown, "", "renewals can't be measured: %v", err)
+		return
+	}
+	for _, n := range nodes {
+		ttl := time.Duration(n.TTL)
+		need := reserve * (slowest + cluster.RenewEvery(ttl))
+		if window := cluster.TrustWindow(ttl, assumedElection, stopBudget); window < need {
+			o.find("ttl", Warning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (drm bench says more)", shortestTTL(need, assumedElection)),
+				"node %s has a TTL of %v, which leaves it %v without an answer, and a renewal took %v", n.ID, ttl, pretty(max(window, 0)), pretty(slowest))
+			return
+		}
+	}
+	o.find("ttl", OK, "", "the slowest of %d renewals took %v, for which the TTL of each node has room", renewals, pretty(slowest))
+}
+
+func (o *doctor) checkNodes(ctx context.Context) {
+	s, err := o.etcd.Snapshot(ctx)
+	if err != nil {
+		o.find("nodes", Unknown, "", "%v", err)
+		return
+	}
+	nodes := control.LiveNodes(s)
+	if len(nodes) == 0 {
+		o.find("nodes", Critical, "start them: drm run", "no node is there, so nothing runs")
+		return
+	}
+	down, err := o.etcd.DownNodes(ctx, s)
+	switch {
+	case err != nil:
+		o.find("nodes", Unknown, "", "%v", err)
+	case len(down) > 0:
+		var names []string
+		for _, n := range down {
+			names = append(names, n.ID)
+		}
+		o.find("nodes", Warning, "start them again; drm nodes says what became of their resources", "down: %s", strings.Join(names, ", "))
+	default:
+		o.find("nodes", OK, "", "%s", term.Count(len(nodes), "node"))
+	}
+	versions := map[string]string{}
+	for _, n := range nodes {
+		versions[n.ID] = n.Version
+	}
+	if o.checkAlike("versions", "version", "finish the upgrade; both work together meanwhile", versions) {
+		o.find("versions", OK, "", "all nodes have the same")
+	}
+	o.checkTTL(ctx, nodes)
+	o.checkConditions(ctx, nodes)
+}
+
+// checkAlike finds fault with nodes that differ in something.
+func (o *doctor) checkAlike(check, what, remedy string, byNode map[string]string) (alike bool) {
+	nodes := map[string][]string{} // by value
+	for _, node := range slices.Sorted(maps.Keys(byNode)) {
+		nodes[byNode[node]] = append(nodes[byNode[node]], node)
+	}
+	if len(nodes) < 2 {
+		return true
+	}
+	var parts []string
+	for _, value := range slices.Sorted(maps.Keys(nodes)) {
+		parts = append(parts, fmt.Sprintf("%q on %s", value, strings.Join(nodes[value], ", ")))
+	}
+	o.find(check, Warning, remedy, "%s is %s", what, strings.Join(parts, "; "))
+	return false
+}
+
+// checkConditions asks each node for its condition.
+func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node) {
+	caller, err := o.caller()
+	if err != nil {
+		o.find("port", Unknown, "", "%v", err)
+		return
+	}
+	conditions, errs := make([]condition, len(nodes)), make([]error, len(nodes))
+	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
+		errs[i] = caller.Read(ctx, n, "/v1/condition", "", &conditions[i])
+	})
+	flags := map[string]map[string]string{} // by flag, then by node
+	for i, n := range nodes {
+		if errs[i] != nil {
+			o.find("port", Warning, "give --token-file, or --node-cacert and --node-cert, as its --access-file and certificates want it; its address must be within reach",
+				"node %s doesn't answer: %v", n.ID, errs[i])
+			continue
+		}
+		c := conditions[i]
+		for name, value := range c.Flags {
+			if flags[name] == nil {
+				flags[name] = map[string]string{}
+			}
+			flags[name][n.ID] = value
+		}
+		o.checkPort(n.ID, c)
+	}
+	alike := true
+	for _, name := range slices.Sorted(maps.Keys(flags)) {
+		alike = o.checkAlike("flags", "--"+name, "give all nodes the same, or a resource fares differently wherever it goes", flags[name]) && alike
+	}
+	if alike && len(flags) > 0 {
+		o.find("flags", OK, "", "all nodes that answer have the same")
+	}
+}
+
+// checkPort judges what a node says of its open files and its port.
+func (o *doctor) checkPort(node string, c condition) {
+	well := true
+	if c.Limit > 0 && c.Open*100 >= c.Limit*filesWarning {
+		well = false
+		o.find("descriptors", Warning, "raise its limit (ulimit -n, LimitNOFILE=), or add a node", "node %s has %d files open of the %d that it may", node, c.Open, c.Limit)
+	}
+	for _, w := range c.Warnings {
+		well = false
+		o.find("port", Warning, "", "node %s: %s", node, w)
+	}
+	if left := time.Until(c.Until); !c.Until.IsZero() && left < expiresSoon {
+		well = false
+		state := Warning
+		if left < 0 {
+			state = Critical
+		}
+		o.find("port", state, "renew it in place: it is read anew", "the certificate of node %s ends on %s", node, c.Until.Format(time.DateOnly))
+	}
+	if well {
+		o.find("port", OK, "", "node %s answers, and has %d files open of %d", node, c.Open, c.Limit)
+	}
+}

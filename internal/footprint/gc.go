@@ -1,0 +1,120 @@
+package footprint
+
+import (
+	"context"
+	"os"
+	"runtime/debug"
+	"runtime/metrics"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+)
+
+// A worker collects garbage at half of what is in use, so that it stays small. One that makes much of it, as when it
+// delivers thousands of events a second, would spend a quarter of its time on that: it may let some gather. One that
+// opens thousands of new websockets collects sooner, since the holes that garbage leaves between them stay for as long
+// as they do (docs/internals/decisions.md).
+const (
+	calmPercent  = 50       // of what is in use
+	densePercent = 20       // the same, while many new websockets are opened
+	busyPercent  = 400      // the same at the most, while much is made
+	busyRoom     = 64 << 20 // bytes that may gather meanwhile
+
+	garbageEvery = 250 * time.Millisecond
+	calmMost     = 1 << 20           // bytes made in that time that are not much
+	manyNew      = 100               // websockets started in that time that are many
+	openedWithin = 20 * garbageEvery // after their start
+)
+
+// GCTuner adjusts the GC percentage of a worker to what the worker does.
+type GCTuner struct {
+	rush    chan struct{} // gets a value when what another node held is about to come here
+	started atomic.Int64  // new websockets, since the last look
+	denseTo time.Time
+}
+
+// NewGCTuner returns a GCTuner, which acts while Run goes on.
+func NewGCTuner() *GCTuner { return &GCTuner{rush: make(chan struct{}, 1)} }
+
+// Observe takes a cluster event, without blocking.
+func (g *GCTuner) Observe(e cluster.Event) {
+	switch {
+	case e.Type == cluster.Started && e.Reason == cluster.ChangeNew && e.Key.Kind == "websocket":
+		g.started.Add(1)
+	case e.Type == cluster.NodeGone, e.Type == cluster.NodeLeaving:
+		select {
+		case g.rush <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Run adjusts the GC percentage until ctx ends. It does nothing if the operator has set GOGC; see WorkerEnv.
+func (g *GCTuner) Run(ctx context.Context) {
+	if os.Getenv("GOGC") != strconv.Itoa(calmPercent) {
+		return
+	}
+	read := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	metrics.Read(read)
+	before, percent := read[0].Value.Uint64(), calmPercent
+	for {
+		rushed := false
+		select {
+		case <-ctx.Done():
+			return
+		case <-g.rush:
+			rushed = true
+		case <-time.After(garbageEvery):
+		}
+		metrics.Read(read)
+		now := read[0].Value.Uint64()
+		if next := g.percent(rushed, now-before, read[1].Value.Uint64()); next != percent {
+			percent = next
+			debug.SetGCPercent(percent)
+		}
+		before = now
+	}
+}
+
+// percent is how much may gather until the next look, of what is in use.
+func (g *GCTuner) percent(rushed bool, made, live uint64) int {
+	if g.started.Swap(0) >= manyNew {
+		g.denseTo = time.Now().Add(openedWithin)
+	}
+	switch {
+	case rushed: // a takeover would be half over before it showed in what was made
+		g.denseTo = time.Time{}
+		return garbagePercent(busyRoom, live)
+	case time.Now().Before(g.denseTo):
+		return densePercent
+	}
+	return garbagePercent(made, live)
+}
+
+// garbagePercent is how much may gather, of what is in use, when so many bytes were made since the last look.
+func garbagePercent(made, live uint64) int {
+	if made <= calmMost {
+		return calmPercent
+	}
+	return int(min(max(busyRoom*100/max(live, 1), calmPercent), busyPercent))
+}
+
+// WorkerEnv returns an environment in which Go's runtime takes less memory than usual, where the operator hasn't said
+// otherwise.
+//
+// A node keeps what it knows and the connections that it holds, and makes little garbage beside them, so it pays with
+// memory for what would spare it little time: garbage may come to half of what is in use, instead of as much. And
+// goroutines begin with the smallest of stacks, not with one as large as others have needed lately: that would be twice
+// the size for thousands that only wait. What a profile of memory needs is kept only where somebody can ask for it.
+func WorkerEnv(env []string, profiled bool) []string {
+	if _, set := os.LookupEnv("GOGC"); !set {
+		env = append(env, "GOGC="+strconv.Itoa(calmPercent))
+	}
+	debug := "adaptivestackstart=0,"
+	if !profiled {
+		debug += "memprofilerate=0,"
+	}
+	return append(env, "GODEBUG="+debug+os.Getenv("GODEBUG")) // the last word counts, in both
+}

@@ -1,0 +1,127 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/metrics"
+	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/state"
+)
+
+// Env is what an Extension may use of its node.
+type Env struct {
+	Node, Version string
+	Etcd          *lease.Store // nil in memory
+	Topics        *events.Log  // nil in memory
+	Book          *state.Book
+	Metrics       *metrics.Metrics
+	Log           *slog.Logger
+	// OwnFiles are the files that configure the node, which no spec may read.
+	OwnFiles []string
+
+	Stats   func() cluster.Stats
+	Cluster func(context.Context) (cluster.ClusterInfo, error)
+	// Runners returns all runners of the node. Call it only while the node runs.
+	Runners func() map[string]cluster.Runner
+	// Publish publishes events, also to a topic that is full.
+	Publish func(context.Context, []events.Event) []events.Receipt
+}
+
+// Extension is what a set of kinds adds to a node. Each field may be empty.
+type Extension struct {
+	Runners map[string]cluster.Runner
+	// RetryEvents is control.Kind.Retry, by kind.
+	RetryEvents map[string]func(ctx context.Context, id string) (int, error)
+	// Labels are added to the node's own.
+	Labels map[string]string
+	Routes []server.Route
+
+	// Observers receive every cluster event, and must not block.
+	Observers []func(cluster.Event)
+	// Services run until the node has left; an error makes it leave.
+	Services []func(context.Context) error
+	// BeforeRun is cluster.Config.Begin.
+	BeforeRun func(cluster.Claim)
+	// Close is called when the node has left and no runner remains.
+	Close func()
+
+	// EnsureTrim is called before events or state are stored, which must be deleted one day. It must not block.
+	EnsureTrim func()
+	// TopicFull is control.Config.TopicFull.
+	TopicFull func(ctx context.Context, topic string) error
+	// Send and Rates are those of server.Options.
+	Send  func(ctx context.Context, id string, data []byte, binary bool) (epoch int64, err error)
+	Rates *rates.Rates
+}
+
+// Extend adds the Extension that build returns. A node has at most one. Extend panics as Handle does.
+func (n *Node) Extend(build func(Env) Extension) {
+	if n.extension.Runners != nil {
+		panic("drm: add kinds: the node has them already")
+	}
+	etcd, access := n.cfg.Etcd, n.cfg.Access
+	extension := build(Env{
+		Node: n.ID(), Version: n.cfg.Self.Version, Etcd: n.etcd, Topics: n.topics, Book: n.book, Metrics: n.metrics, Log: n.log,
+		OwnFiles: []string{etcd.Cert, etcd.Key, access.RightsFile, access.CertFile, access.KeyFile},
+		Stats:    n.stats, Cluster: n.clusterInfo, Runners: func() map[string]cluster.Runner { return n.runners }, Publish: n.publish,
+	})
+	for _, kind := range slices.Sorted(maps.Keys(extension.Runners)) {
+		n.Handle(kind, extension.Runners[kind])
+	}
+	n.extension = extension
+}
+
+// Handle has the node run resources of a kind. It panics if the kind is invalid or has a runner already, if runner is
+// nil, or if Run was called.
+func (n *Node) Handle(kind string, runner cluster.Runner) {
+	switch err := cluster.CheckID(kind); {
+	case err != nil:
+		panic(fmt.Sprintf("drm: handle kind %q: %v", kind, err))
+	case n.runners[kind] != nil:
+		panic(fmt.Sprintf("drm: handle kind %q: it has a handler already", kind))
+	case runner == nil:
+		panic(fmt.Sprintf("drm: handle kind %q: the handler is nil", kind))
+	case n.running.Load():
+		panic(fmt.Sprintf("drm: handle kind %q: the node runs already", kind))
+	}
+	n.runners[kind] = runner
+}
+
+func (n *Node) kind(name string) control.Kind {
+	kind := control.Kind{Retry: n.extension.RetryEvents[name]}
+	if runner := n.runners[name]; runner != nil {
+		kind.Check = runner.Check
+	}
+	return kind
+}
+
+func (n *Node) ensureTrim() {
+	if n.extension.EnsureTrim != nil {
+		n.extension.EnsureTrim()
+	}
+}
+
+func (n *Node) topicFull(ctx context.Context, topic string) error {
+	if n.extension.TopicFull == nil {
+		return nil
+	}
+	return n.extension.TopicFull(ctx, topic)
+}
+
+func (n *Node) publish(ctx context.Context, all []events.Event) []events.Receipt {
+	if n.publisher == nil {
+		return slices.Repeat([]events.Receipt{{Err: errors.New("there are no topics in memory")}}, len(all))
+	}
+	n.ensureTrim()
+	return n.publisher.Publish(ctx, all)
+}

@@ -1,0 +1,80 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"slices"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/server"
+)
+
+// Handler returns the handler of the node's health, metrics, API and page.
+func (n *Node) Handler() http.Handler { return server.New(n.serverOptions()) }
+
+// Probes returns the handler of health and metrics alone.
+func (n *Node) Probes() http.Handler { return server.NewProbes(n.serverOptions()) }
+
+// Serve serves Handler on ln, with TLS if Config.Access has a certificate, until ctx ends.
+func (n *Node) Serve(ctx context.Context, ln net.Listener) error {
+	for _, warning := range n.AccessWarnings(ln.Addr()) {
+		n.log.Warn(warning, "listen", ln.Addr().String())
+	}
+	return server.Serve(ctx, n.access.Listen(ln), n.Handler())
+}
+
+// AccessWarnings returns what an operator may have overlooked about serving the API at an address.
+func (n *Node) AccessWarnings(at net.Addr) []string { return n.access.Warnings(at) }
+
+func (n *Node) serverOptions() server.Options {
+	o := server.Options{
+		Cluster: server.Cluster{
+			Stats: n.stats,
+			Info:  n.clusterInfo,
+			Resource: func(ctx context.Context, key cluster.Key) (info cluster.ResourceInfo, known bool, err error) {
+				err = n.queryLoop(func(l *cluster.Loop) error { info, known, err = l.Resource(ctx, key); return err })
+				return info, known, err
+			},
+			Resources: func(ctx context.Context, kind string, after cluster.Key, limit int) (page []cluster.ResourceInfo, err error) {
+				err = n.queryLoop(func(l *cluster.Loop) error { page, err = l.Resources(ctx, kind, after, limit); return err })
+				return page, err
+			},
+			Find: func(ctx context.Context, keys []cluster.Key) (found []cluster.ResourceInfo, rev int64, err error) {
+				err = n.queryLoop(func(l *cluster.Loop) error { found, rev, err = l.Find(ctx, keys); return err })
+				return found, rev, err
+			},
+		},
+		Control: n.control, History: n.history, Metrics: n.metrics.Handler(),
+		More: slices.Concat(n.extension.Routes, n.cfg.Routes), Send: n.extension.Send, Rates: n.extension.Rates,
+		Node: n.ID(), Version: n.cfg.Self.Version, Prefix: n.cfg.Etcd.Prefix, Environment: n.environment, Dev: n.cfg.Dev,
+		AllowedHosts: n.cfg.Hosts, Access: n.access, Log: n.log,
+	}
+	if n.etcd != nil {
+		o.Trouble = n.etcd.Trouble
+		o.Look = func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error) {
+			return events.Look(ctx, n.etcd, topic, after, most)
+		}
+	}
+	return o
+}
+
+func (n *Node) clusterInfo(ctx context.Context) (cluster.ClusterInfo, error) {
+	info := cluster.ClusterInfo{Self: n.ID(), Stale: n.stats().Stale}
+	err := n.queryLoop(func(l *cluster.Loop) (err error) { info, err = l.Cluster(ctx); return err })
+	return info, err
+}
+
+// queryLoop calls f with the loop. A node that waits for etcd at its start knows of nothing, and its answers are marked
+// as stale.
+func (n *Node) queryLoop(f func(*cluster.Loop) error) error {
+	if loop := n.loop.Load(); loop != nil {
+		return f(loop)
+	}
+	if !n.isJoining() {
+		return errors.New("the node doesn't run yet")
+	}
+	return nil
+}

@@ -1,0 +1,308 @@
+// Package node assembles a node from a Config: the store, the loop, metrics, history, locks and the HTTP handlers.
+// Package drm, drm run, drmtest and the benchmarks all open their nodes here.
+//
+// The built-in kinds come as an Extension, so this package doesn't link them.
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/build"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/history"
+	"github.com/drm-cluster/drm/internal/logs"
+	"github.com/drm-cluster/drm/internal/metrics"
+	"github.com/drm-cluster/drm/internal/page"
+	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/state"
+)
+
+// DefaultTTL is the TTL of a node that sets none.
+const DefaultTTL = 8 * time.Second
+
+// Config configures a node. Fields without a comment are those of drm.Options.
+type Config struct {
+	// Self is what the node publishes about itself. Without an ID it gets the host's name.
+	Self cluster.Node
+
+	// Etcd is how to reach etcd.
+	Etcd lease.Config
+	// AwaitEtcd replaces the check of etcd in Open. Run calls it before the node joins, while the HTTP handlers already
+	// answer, and returns its error. check asks etcd once whether a node can work with it.
+	AwaitEtcd func(ctx context.Context, check func(context.Context) error) error
+	// Memory is the store of a test, instead of Etcd, and Clock is its time.
+	Memory control.Backend
+	Clock  func() cluster.Instant
+
+	TTL, TakeoverSlack, DrainTimeout time.Duration
+
+	Log         *slog.Logger
+	Registerer  prometheus.Registerer
+	Hosts       []string
+	Environment string
+	Access      server.AccessOptions
+	// Dev makes it a node of drm dev, whose page can have a worker killed.
+	Dev bool
+	// Routes are served beside the node's own.
+	Routes []server.Route
+
+	// NewGuard returns a callback that reports lease deadlines to the supervisor, a separate one each time. It is nil if
+	// there is no supervisor.
+	NewGuard func(*slog.Logger) func(cluster.Guarded)
+	// Observe receives every cluster event, and must not block.
+	Observe func(cluster.Event)
+}
+
+// Node is one member of a cluster. All methods may be called concurrently, except Handle and Extend, which come before
+// Run. It has no exported fields, because drm.Node is defined as this type.
+type Node struct {
+	cfg         Config
+	environment page.Environment
+	openedAt    time.Time
+
+	log      *slog.Logger
+	logQueue logs.Queue // under log
+	metrics  *metrics.Metrics
+	access   *server.Access
+
+	store     control.Backend
+	clock     func() cluster.Instant
+	etcd      *lease.Store      // nil in memory
+	topics    *events.Log       // nil in memory
+	publisher *events.Publisher // nil in memory
+	book      *state.Book
+	control   *control.Client
+	reporter  *control.Reporter
+	history   *history.History
+	locker    *cluster.Locker
+
+	runners   map[string]cluster.Runner
+	extension Extension
+
+	loop    atomic.Pointer[cluster.Loop]
+	running atomic.Bool
+	runDone sync.WaitGroup
+	closing sync.Mutex    // held to close closed, and to begin Run
+	closed  chan struct{} // closed by Close
+	cleanup []func()      // called by Close
+}
+
+// Open connects to the store. ctx bounds only that. Close the node when it is no longer needed.
+func Open(ctx context.Context, cfg Config) (*Node, error) {
+	environment, err := page.ParseEnvironment(cfg.Environment)
+	if err != nil {
+		return nil, err
+	}
+	program := build.This()
+	cfg.Self.Version, cfg.TTL = cmp.Or(cfg.Self.Version, program.Version), cmp.Or(cfg.TTL, DefaultTTL)
+	if need := cluster.TTLForSlack(cfg.TakeoverSlack); need > max(cfg.TTL, 0) {
+		return nil, fmt.Errorf("Options.TakeoverSlack of %v needs an Options.TTL of %v or more", cfg.TakeoverSlack, need)
+	}
+	n := &Node{
+		cfg: cfg, environment: environment, openedAt: time.Now().UTC().Truncate(time.Millisecond),
+		logQueue: logs.NewQueue(cmp.Or(cfg.Log, slog.Default()).Handler()),
+		closed:   make(chan struct{}), runners: map[string]cluster.Runner{},
+	}
+	defer n.logQueue.Flush()
+	n.metrics = metrics.New(metrics.Options{
+		Version: cfg.Self.Version, Revision: program.Revision, Log: slog.New(n.logQueue), DroppedLogs: n.logQueue.Dropped,
+	})
+	n.log = slog.New(n.metrics.CountLogs(n.logQueue))
+	if err := n.assemble(ctx); err != nil {
+		return nil, errors.Join(err, n.release())
+	}
+	return n, nil
+}
+
+// assemble creates the node's parts. After an error, release frees those that exist.
+func (n *Node) assemble(ctx context.Context) (err error) {
+	if err := n.connect(ctx); err != nil {
+		return err
+	}
+	if err := n.chooseID(ctx); err != nil {
+		return err
+	}
+	n.log = n.log.With("node", n.ID())
+	n.metrics.Name(n.ID())
+	n.cfg.Access.Log = n.log
+	if n.access, err = server.OpenAccess(n.cfg.Access); err != nil {
+		return err
+	}
+	n.locker = n.newLocker()
+	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Log: n.log})
+	n.history = history.New(n.store, n.access.Caller().WholeHistory)
+	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.kind, Publish: n.publish, TopicFull: n.topicFull}
+	if n.etcd != nil {
+		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log}), events.NewPublisher(n.etcd)
+		operations.StoreError = n.etcd.Trouble
+	}
+	n.control, n.reporter = control.New(operations), control.NewReporter(operations.Store)
+	if n.cfg.Registerer != nil {
+		unregister, err := n.metrics.Export(n.cfg.Registerer)
+		if err != nil {
+			return fmt.Errorf("register metrics: %w", err)
+		}
+		n.cleanup = append(n.cleanup, unregister)
+	}
+	return nil
+}
+
+// connect opens the store.
+func (n *Node) connect(ctx context.Context) (err error) {
+	if n.cfg.Memory != nil {
+		n.store, n.clock = n.cfg.Memory, n.cfg.Clock
+		return nil
+	}
+	cfg := n.cfg.Etcd
+	cfg.Log, cfg.Notice = n.log, n.metrics.WatchRestart
+	if n.ID() != "" {
+		cfg.Log = n.log.With("node", n.ID())
+	}
+	cfg.Observe = func(op string, took time.Duration, err error) {
+		n.metrics.Request(op, took, err)
+		if n.cfg.Etcd.Observe != nil {
+			n.cfg.Etcd.Observe(op, took, err)
+		}
+	}
+	if n.etcd, err = lease.Open(cfg); err != nil {
+		return err
+	}
+	n.store, n.clock = n.etcd, lease.Boottime
+	if n.cfg.AwaitEtcd != nil {
+		return nil
+	}
+	return n.checkEtcd(ctx)
+}
+
+// checkEtcd returns an error, with what to do, unless a node can work with etcd.
+func (n *Node) checkEtcd(ctx context.Context) error {
+	ctx, cancel := withOpenTimeout(ctx)
+	defer cancel()
+	err := n.checkOnce(ctx)
+	if err == nil || errors.Is(err, lease.ErrUnfit) || errors.Is(err, lease.ErrAlarm) || errors.Is(err, cluster.ErrRefused) {
+		return err
+	}
+	return fmt.Errorf("etcd can't be reached at %s; start it, or name its members in Options.Endpoints or ETCDCTL_ENDPOINTS: %w",
+		strings.Join(n.cfg.Etcd.Endpoints, ","), err)
+}
+
+func (n *Node) checkOnce(ctx context.Context) error {
+	warnings, err := n.etcd.Check(ctx)
+	for _, w := range warnings {
+		n.log.Warn(w)
+	}
+	return err
+}
+
+// SkipCheck is a Config.AwaitEtcd for benchmarks, whose figures are not to include the check.
+func SkipCheck(context.Context, func(context.Context) error) error { return nil }
+
+// withOpenTimeout bounds one step of Open.
+func withOpenTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, 8*time.Second, errors.New("no answer within 8s"))
+}
+
+func (n *Node) newLocker() *cluster.Locker {
+	return cluster.NewLocker(cluster.LockerConfig{
+		Node: n.ID(), Store: n.store, Clock: n.clock, TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack,
+		Exit: n.exit, OutliveNaps: n.cfg.NewGuard == nil, NewGuard: n.newGuard,
+		Follow: func(ctx context.Context, below string, out chan<- cluster.Batch) error {
+			return n.store.FollowRange(ctx, lease.Range{Below: below, Few: true}, out)
+		},
+		Retrying: func(name string, err error) {
+			n.log.Warn("waiting for a lock was interrupted; queueing again", "lock", name, "err", err)
+		},
+	})
+}
+
+func (n *Node) newGuard() func(cluster.Guarded) {
+	if n.cfg.NewGuard == nil {
+		return nil
+	}
+	return n.cfg.NewGuard(n.log)
+}
+
+// ExitFenced is the exit code of a process that is ended because it can't stop what it runs in time.
+const ExitFenced = 70
+
+// exit ends the process because a handler or a lock's function is still running when its lease can no longer be
+// trusted.
+func (n *Node) exit(err error) {
+	n.log.Error("fenced; ending the process: a function doesn't return, and another process may hold its resource or lock by now", "err", err)
+	n.logQueue.FlushBeforeFencing()
+	if n.cfg.Memory != nil {
+		panic(fmt.Sprintf("drm: node %s: %v", n.ID(), err))
+	}
+	os.Exit(ExitFenced)
+}
+
+// ID returns the node's name among the others.
+func (n *Node) ID() string { return n.cfg.Self.ID }
+
+// Log returns the node's log, whose lines the metrics count.
+func (n *Node) Log() *slog.Logger { return n.log }
+
+// Control returns the client for operations on the node's cluster.
+func (n *Node) Control() *control.Client { return n.control }
+
+// Reporter returns the writer of the states that handlers report.
+func (n *Node) Reporter() *control.Reporter { return n.reporter }
+
+// Book returns the writer of resources' state.
+func (n *Node) Book() *state.Book { return n.book }
+
+// Locker returns the node's locks.
+func (n *Node) Locker() *cluster.Locker { return n.locker }
+
+// Etcd returns the connection to etcd, nil in memory.
+func (n *Node) Etcd() *lease.Store { return n.etcd }
+
+// Close stops all runners and locks at once, waits for them and for Run, and closes the store.
+func (n *Node) Close() error {
+	n.closing.Lock()
+	first := !n.isClosed()
+	if first {
+		close(n.closed)
+	}
+	n.closing.Unlock()
+	n.locker.Close()
+	n.runDone.Wait()
+	if !first {
+		return nil
+	}
+	defer n.logQueue.Flush()
+	return n.release()
+}
+
+func (n *Node) release() error {
+	for _, f := range n.cleanup {
+		f()
+	}
+	if n.etcd == nil {
+		return nil
+	}
+	return n.etcd.Close()
+}
+
+func (n *Node) isClosed() bool {
+	select {
+	case <-n.closed:
+		return true
+	default:
+		return false
+	}
+}

@@ -1,0 +1,150 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/logs"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// Run takes part until ctx ends, then hands over what this process holds and returns nil. It also returns when another
+// live process has this node's ID. Call it once.
+func (n *Node) Run(ctx context.Context) error {
+	if len(n.runners) == 0 {
+		return errors.New("run node: it has no handler; call Handle first, or kinds.Add")
+	}
+	if err := n.begin(); err != nil {
+		return fmt.Errorf("run node: %w", err)
+	}
+	defer n.runDone.Done()
+	defer n.logQueue.Flush()
+	n.metrics.Know(slices.Collect(maps.Keys(n.runners)), nil)
+	n.metrics.Collect(n.stats)
+	if n.cfg.AwaitEtcd != nil {
+		switch err := n.cfg.AwaitEtcd(ctx, n.checkOnce); {
+		case ctx.Err() != nil:
+			return nil // the node holds nothing, so it has left in order
+		case err != nil:
+			return err
+		}
+	}
+	lines := logs.NewEvents(n.log)
+	lines.Asked = n.cfg.TTL
+	defer lines.Close()
+	pending := &pendingLogger{node: n, paused: map[cluster.Key]int{}}
+	loop, err := n.newLoop(lines.Observe, pending.observe)
+	if err != nil {
+		return fmt.Errorf("run node: %w", err)
+	}
+	n.loop.Store(loop)
+	if n.extension.Close != nil {
+		defer n.extension.Close()
+	}
+	return n.runWithServices(ctx, loop, n.services(pending))
+}
+
+// begin notes that Run goes on, unless it must not.
+func (n *Node) begin() error {
+	n.closing.Lock()
+	defer n.closing.Unlock()
+	if n.isClosed() {
+		return lease.ErrClosed
+	}
+	if n.running.Swap(true) {
+		return errors.New("it runs already, or has run; open another one")
+	}
+	n.runDone.Add(1)
+	return nil
+}
+
+// newLoop creates the loop. Its events go to the given observers too.
+func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) {
+	life, judge := cluster.Life{}, lease.Judge
+	var err error
+	if n.cfg.Memory != nil {
+		judge = nil // its nodes are all one process
+	} else if life, err = lease.Self(); err != nil {
+		n.log.Warn("a crash of this process can't be proven to the next one", "err", err)
+	}
+	observers = slices.Concat(n.extension.Observers, []func(cluster.Event){n.metrics.Observe}, observers, []func(cluster.Event){n.history.Observe})
+	if n.cfg.Observe != nil {
+		observers = append(observers, n.cfg.Observe)
+	}
+	self := n.cfg.Self
+	self.Life, self.Labels = life, map[string]string{}
+	maps.Copy(self.Labels, n.cfg.Self.Labels)
+	maps.Copy(self.Labels, n.extension.Labels)
+	n.access.Describe(&self)
+	perLease := 0
+	if n.etcd != nil {
+		perLease = n.etcd.ClaimsPerLease(context.Background())
+	}
+	return cluster.New(cluster.Config{
+		Self: self, Store: n.history.Watching(n.store), Runners: n.runners, Clock: n.clock, Reads: []string{events.Form},
+		TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: judge,
+		ClaimsPerLease: perLease, Guard: n.newGuard(), Exit: n.exit, Begin: n.extension.BeforeRun,
+		OutliveNaps: n.cfg.NewGuard == nil, // a supervisor ends a process that was paused for too long
+		Observe: func(e cluster.Event) {
+			for _, observe := range observers {
+				observe(e)
+			}
+		},
+	})
+}
+
+// services returns everything that runs beside the loop.
+func (n *Node) services(pending *pendingLogger) []func(context.Context) error {
+	all := append(slices.Clone(n.extension.Services), pending.run, n.history.Run, n.book.Run, n.reporter.Run)
+	if n.etcd != nil {
+		all = append(all, n.topics.Run, n.pollSpace)
+	}
+	return all
+}
+
+// runWithServices runs the loop, and the services until the loop has returned. A service's error makes the node leave.
+func (n *Node) runWithServices(ctx context.Context, loop *cluster.Loop, services []func(context.Context) error) error {
+	leave, drain := context.WithCancel(ctx)
+	defer drain()
+	serving, shut := context.WithCancel(context.WithoutCancel(ctx))
+	var group sync.WaitGroup
+	defer group.Wait()
+	defer shut()
+	failed := make(chan error, len(services))
+	for _, f := range services {
+		group.Go(func() {
+			if err := f(serving); err != nil && serving.Err() == nil {
+				n.log.Error("a part of the node ended; leaving", "err", err)
+				failed <- err
+				drain()
+			}
+		})
+	}
+	err := loop.Run(leave)
+	select {
+	case broken := <-failed:
+		return errors.Join(broken, err)
+	default:
+		return err
+	}
+}
+
+// stats returns the node's gauges. While it waits for etcd at its start, they say only that it has no view.
+func (n *Node) stats() cluster.Stats {
+	if loop := n.loop.Load(); loop != nil {
+		return loop.Stats()
+	}
+	if !n.isJoining() {
+		return cluster.Stats{}
+	}
+	return cluster.Stats{Stale: &cluster.Stale{Node: n.ID(), Since: n.openedAt, Stopped: true}}
+}
+
+// isJoining reports whether a node without a loop is about to have one.
+func (n *Node) isJoining() bool { return n.running.Load() || n.cfg.AwaitEtcd != nil }

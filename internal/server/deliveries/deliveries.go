@@ -1,0 +1,225 @@
+// Package deliveries has the HTTP routes of webhooks. They are apart from package server, which links no built-in kind.
+package deliveries
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/resources/webhook"
+	"github.com/drm-cluster/drm/state"
+)
+
+const (
+	// maxOperating is how many requests may ask about deliveries, or for them, at a time: each may wait for another
+	// node.
+	maxOperating = 8
+	// operateTimeout is how long a webhook's holder may take.
+	operateTimeout = 10 * time.Second
+	// maxChoice is how large the body of such a request may be.
+	maxChoice = 64 << 10
+
+	deliveriesStandard = 100
+	deliveriesMost     = 10_000
+)
+
+// deliveriesAnswer is what became of the events of a webhook.
+type deliveriesAnswer struct {
+	cluster.Key
+	webhook.Deliveries
+	Left int `json:"left,omitempty"` // events beyond the limit
+}
+
+// decidedAnswer is what was planned, and to how many events it was done.
+type decidedAnswer struct {
+	*webhook.Plan
+	Done int `json:"done"`
+}
+
+// operator serves what became of the events of webhooks, and has them sent or forgotten.
+type operator struct {
+	webhooks  *webhook.Operator
+	operating chan struct{} // holds a place per request
+}
+
+// Routes returns the routes about the deliveries of webhooks.
+func Routes(webhooks *webhook.Operator) []server.Route {
+	o := &operator{webhooks, make(chan struct{}, maxOperating)}
+	return []server.Route{
+		{
+			Path: "/v1/resources/{kind}/{id}/deliveries", Answer: o.operated(o.deliveries),
+			Says: "of a webhook: how far it is, what waits, is in doubt or dead; ?state= ?since= ?limit=",
+		},
+		{
+			Path: "/v1/resources/{kind}/{id}/deliveries/{event...}", Answer: o.operated(o.findEvent),
+			Says: "of a webhook: what became of one event, named by its id or topic/id",
+		},
+		{
+			Path: "/v1/resources/{kind}/{id}/test", Answer: o.operated(o.sendTestEvent), Posts: true,
+			Says: "send a test event to a webhook, and return the receiver's answer",
+		},
+		{
+			Path: "/v1/resources/{kind}/{id}/replay", Answer: o.operated(o.decide(webhook.Replay)), Posts: true,
+			Says: "have a webhook send events now, whatever has happened to them",
+		},
+		{
+			Path: "/v1/resources/{kind}/{id}/drop", Answer: o.operated(o.decide(webhook.Drop)), Posts: true,
+			Says: "have a webhook forget events that wait, are in doubt or dead",
+		},
+	}
+}
+
+// operated makes an answer of a function that reads or decides about the deliveries of a webhook.
+func (o *operator) operated(answer func(*http.Request, string) (any, error)) func(*http.Request) (any, error) {
+	return func(r *http.Request) (any, error) {
+		select {
+		case o.operating <- struct{}{}:
+			defer func() { <-o.operating }()
+		default:
+			return nil, server.Problem(http.StatusTooManyRequests, "this node is asked about deliveries as often as it can answer; try again in a second, or ask another node")
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), operateTimeout)
+		defer cancel()
+		r.Body = http.MaxBytesReader(nil, r.Body, maxChoice)
+		key, err := server.Key(r)
+		if err != nil {
+			return nil, err
+		}
+		if key.Kind != webhook.Kind {
+			return nil, server.Problem(http.StatusNotFound, fmt.Sprintf("%s is of kind %s; only resources of kind %s deliver events", key, key.Kind, webhook.Kind))
+		}
+		value, err := answer(r.WithContext(ctx), key.ID)
+		return value, explain(err, key)
+	}
+}
+
+// explain gives an error its status.
+func explain(err error, key cluster.Key) error {
+	switch {
+	case errors.Is(err, webhook.ErrNoEvent):
+		return server.Problem(http.StatusNotFound, err.Error())
+	case errors.Is(err, webhook.ErrWrong):
+		return badRequest("%v", err)
+	case errors.Is(err, webhook.ErrRefused):
+		return server.Problem(http.StatusConflict, err.Error())
+	case errors.Is(err, state.ErrUnanswered):
+		return server.Problem(http.StatusGatewayTimeout, fmt.Sprintf("%v; GET /v1/resources/%s says how it fares", err, key))
+	}
+	return err
+}
+
+func badRequest(format string, args ...any) error {
+	return server.Problem(http.StatusBadRequest, fmt.Sprintf(format, args...))
+}
+
+// deliveries tells what is on record of a webhook's deliveries.
+func (o *operator) deliveries(r *http.Request, id string) (any, error) {
+	q, err := server.Query(r, "state", "since", "limit")
+	if err != nil {
+		return nil, err
+	}
+	var states []webhook.State
+	if text := q.Get("state"); text != "" {
+		if states, err = webhook.ParseStates(text); err != nil {
+			return nil, err
+		}
+	}
+	since, err := server.Moment("since", q.Get("since"))
+	if err != nil {
+		return nil, err
+	}
+	limit, err := server.Number("limit", q.Get("limit"), deliveriesStandard, 1, deliveriesMost)
+	if err != nil {
+		return nil, err
+	}
+	d, err := o.webhooks.Look(r.Context(), id)
+	if err != nil {
+		return nil, err
+	}
+	answer := deliveriesAnswer{Key: cluster.Key{Kind: webhook.Kind, ID: id}, Deliveries: d}
+	answer.Left = answer.Narrow(states, since, limit)
+	return answer, nil
+}
+
+// findEvent returns what became of one event.
+func (o *operator) findEvent(r *http.Request, id string) (any, error) {
+	if _, err := server.Query(r); err != nil {
+		return nil, err
+	}
+	return o.webhooks.Find(r.Context(), id, r.PathValue("event"))
+}
+
+// sendTestEvent returns the receiver's answer to a test event. An empty body asks for the default event.
+func (o *operator) sendTestEvent(r *http.Request, id string) (any, error) {
+	if _, err := server.Query(r); err != nil {
+		return nil, err
+	}
+	var e webhook.TestEvent
+	d := json.NewDecoder(r.Body)
+	d.DisallowUnknownFields()
+	if err := d.Decode(&e); err != nil && !errors.Is(err, io.EOF) || d.More() {
+		return nil, badRequest(`the body is neither empty nor {"type": …, "data": …}: %v`, err)
+	}
+	return o.webhooks.Test(r.Context(), id, e)
+}
+
+// decide has a webhook's holder replay or drop events, and answers when that is on record.
+func (o *operator) decide(do webhook.Action) func(*http.Request, string) (any, error) {
+	return func(r *http.Request, id string) (any, error) {
+		if _, err := server.Query(r); err != nil {
+			return nil, err
+		}
+		choice, dry, err := readChoice(r.Body)
+		if err != nil {
+			return nil, err
+		}
+		plan, err := o.webhooks.Plan(r.Context(), id, do, choice)
+		if err != nil || dry {
+			return decidedAnswer{Plan: plan}, err
+		}
+		done, err := o.webhooks.Carry(r.Context(), plan)
+		return decidedAnswer{plan, done}, err
+	}
+}
+
+// readChoice reads which events are meant.
+func readChoice(body io.Reader) (c webhook.Choice, dry bool, err error) {
+	var said struct {
+		Events []string      `json:"events"`
+		All    webhook.State `json:"all"`
+		After  string        `json:"after"`
+		Since  string        `json:"since"`
+		Until  string        `json:"until"`
+		Dry    bool          `json:"dry_run"`
+	}
+	d := json.NewDecoder(body)
+	d.DisallowUnknownFields()
+	if err := d.Decode(&said); err != nil || d.More() {
+		return c, false, badRequest(`the body is not {"events": […]}, {"all": …}, {"after": …} or {"since": …}, with "dry_run" if you like: %v`, err)
+	}
+	c.Events, c.All = said.Events, said.All
+	for _, end := range []struct {
+		name, position, time string
+		at                   **events.Position
+		moment               *time.Time
+	}{{"since", said.After, said.Since, &c.After, &c.Since}, {"until", "", said.Until, &c.Until, &c.Before}} {
+		if end.position != "" {
+			at, err := events.ParsePosition(end.position)
+			if err != nil {
+				return c, false, badRequest("%v", err)
+			}
+			*end.at = &at
+		}
+		if *end.moment, err = server.Moment(end.name, end.time); err != nil {
+			return c, false, err
+		}
+	}
+	return c, said.Dry, nil
+}

@@ -1,0 +1,91 @@
+package kinds_test
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/internal/certs"
+	"github.com/drm-cluster/drm/kinds"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/test/long"
+)
+
+// A program can set what drm run can: who may use the API, over TLS, and which files specs may name.
+func TestAccessAndSecretDirs(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
+	defer cancel()
+	const token = "a-token-that-may-only-read"
+	dir, elsewhere := t.TempDir(), t.TempDir()
+	ca := certtest.New(t, dir)
+	ca.Leaf("node")
+	certtest.New(t, elsewhere)
+	access := drm.Access{File: filepath.Join(dir, "access"), CertFile: ca.Cert("node"), KeyFile: ca.Key("node")}
+	if err := os.WriteFile(access.File, []byte("viewer read "+token+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	node, err := drm.Open(ctx, drm.Options{Prefix: "/access/", Access: access, Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	kinds.Add(node, kinds.Options{AllowLoopback: true, SecretDirs: []string{dir}})
+	defer resources.AllowFiles() // the limit is the process's
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var running sync.WaitGroup
+	defer func() { cancel(); _ = node.Close(); running.Wait() }()
+	running.Go(func() { _ = node.Run(ctx) })
+	running.Go(func() { _ = node.Serve(ctx, listener) })
+
+	roots := x509.NewCertPool()
+	if err := certs.Add(roots, ca.Cert("ca")); err != nil {
+		t.Fatal(err)
+	}
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}}
+	for _, test := range []struct {
+		method, url, token string
+		want               int
+	}{
+		{"GET", "https://%s/metrics", token, http.StatusOK},
+		{"GET", "https://%s/metrics", "", http.StatusUnauthorized},
+		{"GET", "http://%s/metrics", token, http.StatusUnauthorized},
+		{"POST", "https://%s/v1/events/orders", token, http.StatusForbidden},
+	} {
+		request, _ := http.NewRequestWithContext(ctx, test.method, fmt.Sprintf(test.url, listener.Addr()), nil)
+		request.SetBasicAuth("", test.token)
+		response, err := client.Do(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if response.Body.Close(); response.StatusCode != test.want {
+			t.Errorf("%+v: %s", test, response.Status)
+		}
+	}
+
+	for file, want := range map[string]string{filepath.Join(elsewhere, "ca.crt"): "--secret-dir", access.KeyFile: "own"} {
+		spec := map[string]any{"url": "wss://127.0.0.1:1/", "headers": map[string]any{"X-Key": map[string]string{"from_file": file}}}
+		if err := node.Put(ctx, "websocket", "r", spec); err != nil {
+			t.Fatal(err)
+		}
+		for reason := ""; !strings.Contains(reason, want); {
+			list, err := node.List(ctx, "websocket")
+			if err != nil {
+				t.Fatalf("a spec that names %s has the reason %q, want %q: %v", file, reason, want, err)
+			}
+			reason = list[0].Reason
+		}
+	}
+}
