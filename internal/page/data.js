@@ -51,7 +51,7 @@ async function load(c) {
 // Revisions are integers too large for a number.
 const compare = (a, b) => a.length - b.length || (a < b ? -1 : a > b ? 1 : 0);
 
-// --- what nodes say, in the shapes that page.js reads -------------------------------------------------------------------
+// --- what nodes say, in the shapes that page.js reads ---
 
 const away = id => ({id, state: 'gone', zone: '', weight: 100, labels: {}, kinds: [], held: 0, load: 0});
 
@@ -72,7 +72,7 @@ export function short(s) {
 function takeBoard(c, board) {
   c.resources = new Map(board.resources.map(s => [s.resource, short(s)]));
   // Of too many to name each there are groups, which look like resources as far as the board is concerned.
-  c.groups = board.counts?.map(g => ({...g, key: [g.holder, g.kind, g.state].join(' '), id: g.state, weight: 1, holder: g.reason ? null : g.holder ?? null, error: g.ill ? g.state : undefined})) ?? null;
+  c.groups = board.counts?.map(g => ({...g, key: [g.holder, g.kind, g.phase, g.state].join(' '), id: g.state, weight: 1, holder: g.reason ? null : g.holder ?? null, error: g.ill ? g.state : undefined, recorded_state: g.ill ? g.state : undefined})) ?? null;
   c.drawn = Date.now();
 }
 
@@ -97,7 +97,7 @@ export async function whole(c) {
   if (c.history.some(e => e.moves.length < e.count)) (await ask(`v1/history?since=${hours}h&moves=1000000`)).entries.forEach(e => takeEntry(c, e));
 }
 
-// --- the stream --------------------------------------------------------------------------------------------------------
+// --- the stream ---
 
 const silence = 12 * second; // the stream says something every 5 s
 const rest = minute; // a page that nobody sees holds no connection for longer: browsers have six for a node
@@ -186,7 +186,7 @@ async function seek(c) {
   c.seeking = false;
 }
 
-// --- one thing at a time -------------------------------------------------------------------------------------------------
+// --- one thing at a time ---
 
 const answers = new Map();
 

@@ -18,11 +18,11 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-//go:embed index.html page.css page.js data.js
+//go:embed index.html page.css page.js data.js commands.js
 var files embed.FS
 
 // Files are the names of what index.html needs beside itself.
-var Files = []string{"page.css", "page.js", "data.js"}
+var Files = []string{"page.css", "page.js", "data.js", "commands.js"}
 
 // View is what index.html says.
 type View struct {

@@ -1,6 +1,7 @@
 import * as drm from './data.js';
+import * as cli from './commands.js';
 
-// --- elements ------------------------------------------------------------------------------------------------------
+// --- elements ---
 // Everything is made by h() and put in place by morph(): text is always text, so no id or error can become markup,
 // and focus, selection and scrolling stay where they are while the cluster changes.
 
@@ -37,7 +38,7 @@ function morph(old, want) {
   while (at) { const next = at.nextSibling; at.remove(); at = next; }
 }
 
-// --- words ---------------------------------------------------------------------------------------------------------
+// --- words ---
 
 const count = n => n.toLocaleString('en');
 const many = (n, one, more = one + 's') => `${count(n)} ${n === 1 ? one : more}`;
@@ -56,18 +57,19 @@ const helps = {paused: 'Nothing to do.', requires: 'Start a node with them, or r
 const tones = {well: 'runs', moving: 'just moved', trouble: 'in trouble', over: 'given up', nobody: 'held by nobody', paused: 'paused', unknown: 'unknown'};
 const over = new Set(['quarantined', 'disabled', 'auth_failed', 'invalid']);
 function tone(r) {
-  if (r.state === 'unknown') return 'unknown';
-  if (!r.holder) return r.reason === 'paused' ? 'paused' : 'nobody';
-  if (r.error) return over.has(r.state) ? 'over' : 'trouble';
+  if (r.phase === 'unknown' || r.phase === 'paused') return r.phase;
+  if (!r.holder) return 'nobody';
+  if (r.phase === 'troubled') return over.has(r.state) ? 'over' : 'trouble';
   return r.from && now() - r.moved < 3e4 ? 'moving' : 'well';
 }
-const state = r => r.holder ? plain(r.state) : r.reason === 'paused' ? 'paused' : 'held by nobody';
+// state is the phase, with the holder's own word if that adds anything.
+const state = r => r.holder && ![r.phase, 'held', 'running'].includes(r.state) ? `${r.phase}: ${plain(r.state)}` : r.phase;
 // Local time is read at a glance, and UTC is what logs have.
 const zone = t => new Date(t).getTimezoneOffset();
 const utc = t => new Date(t).toISOString().slice(11, 19) + ' UTC';
 const when = t => [time(t), zone(t) !== 0 && h('small', {class: 'utc'}, utc(t))];
 
-// --- state of the page ---------------------------------------------------------------------------------------------
+// --- state of the page ---
 
 let live = drm.open(() => changed());
 let c = live, d = live, frozen = 0, edge = 0, missed = 0, query = '', range = 60, by = 'node', cursor = null, shown = 100;
@@ -85,7 +87,7 @@ async function look(t) {
   c = copy(d);
   frozen = t;
   for (const n of c.nodes) Object.assign(n, {state: 'ready', cordon: null});
-  for (const r of c.resources.values()) Object.assign(r, {holder: null, error: null, reason: 'waiting', detail: 'nobody held it'});
+  for (const r of c.resources.values()) Object.assign(r, {holder: null, error: null, phase: 'pending', reason: 'waiting', detail: 'nobody held it'});
   for (const e of c.history.filter(e => e.what === 'put' && e.at > t)) for (const m of e.moves) c.resources.delete(m.key);
   c.history = c.history.filter(e => e.at <= t);
   for (const e of c.history) {
@@ -95,9 +97,9 @@ async function look(t) {
     for (const m of e.moves) if (m.at <= t) {
       const r = c.resources.get(m.key);
       if (!r) continue;
-      if (e.what === 'trouble') Object.assign(r, {error: e.note, state: 'in trouble', since: m.at});
-      else if (e.what === 'recovered') Object.assign(r, {error: null, state: 'running', since: m.at});
-      else Object.assign(r, {holder: m.to, from: m.from, gap: m.gap, gap_unknown: m.gap_unknown, epoch: m.epoch, moved: m.at, ...(!r.error && {since: m.at, state: 'running'})});
+      if (e.what === 'trouble') Object.assign(r, {error: e.note, phase: 'troubled', state: 'troubled', since: m.at});
+      else if (e.what === 'recovered') Object.assign(r, {error: null, phase: 'running', state: 'running', since: m.at});
+      else Object.assign(r, {holder: m.to, from: m.from, gap: m.gap, gap_unknown: m.gap_unknown, epoch: m.epoch, moved: m.at, phase: !m.to ? 'pending' : r.error ? 'troubled' : 'running', ...(!r.error && {since: m.at, state: 'running'})});
     }
   }
 }
@@ -113,16 +115,28 @@ const link = (...parts) => '#/' + parts.map(encodeURIComponent).join('/');
 const to = r => link('resource', r.kind, r.id);
 const find = q => '#/list?' + encodeURIComponent(q);
 
+// The words of a search for a state that select by more than the state: stateGroups of internal/control/filter.go.
+const inPhase = phase => r => r.phase === phase;
+const stateGroups = new Map(Object.entries({
+  pending: inPhase('pending'), paused: inPhase('paused'), running: inPhase('running'), done: inPhase('done'), unknown: inPhase('unknown'),
+  troubled: r => r.phase === 'troubled' || r.phase === 'pending' && r.reason !== 'waiting',
+  held: inPhase('running'), well: inPhase('running'), trouble: r => r.phase === 'troubled' && !!r.holder,
+  nobody: r => tone(r) === 'nobody', moving: r => r.phase === 'running' && tone(r) === 'moving', over: r => tone(r) === 'over',
+}));
+const hasState = (r, word) => stateGroups.get(word)?.(r) ?? r.recorded_state?.toLowerCase() === word;
+// unknownStates returns the words of a search that are no known state, and that no resource has.
+const unknownStates = q => [...q.toLowerCase().matchAll(/(?:^|\s)(?:state|phase):(\S+)/g)].flatMap(m => m[1].split(','))
+  .filter(word => !document.documentElement.dataset.states.split(' ').includes(word) && !all().some(r => hasState(r, word)));
+
 function match(q) {
   const words = q.toLowerCase().split(/\s+/).filter(Boolean);
   return r => words.every(w => {
-    const [, field, value] = w.match(/^(kind|state|node|id|zone):(.*)$/) ?? [];
-    if (!field) return r.key.toLowerCase().includes(w) || r.holder === w || (r.error ?? r.detail ?? '').toLowerCase().includes(w);
-    if (field === 'kind' || field === 'id') return r[field].startsWith(value);
-    if (field === 'node') return r.holder === value || value === 'nobody' && !r.holder;
-    if (field === 'zone') return r.holder && drm.node(c, r.holder)?.zone === value;
-    const t = tone(r);
-    return r.state === value || t === value || value === 'trouble' && t === 'over' || value === 'running' && (t === 'well' || t === 'moving');
+    const [, field, value] = w.match(/^(kind|state|phase|node|id|zone):(.*)$/) ?? [], holder = (r.holder ?? 'nobody').toLowerCase();
+    if (!field) return r.key.toLowerCase().includes(w) || holder === w || (r.error ?? r.detail ?? '').toLowerCase().includes(w);
+    if (field === 'kind' || field === 'id') return r[field].toLowerCase().startsWith(value);
+    if (field === 'node') return holder === value;
+    if (field === 'zone') return r.holder && drm.node(c, r.holder)?.zone.toLowerCase() === value;
+    return value.split(',').some(word => hasState(r, word));
   });
 }
 
@@ -130,7 +144,7 @@ const all = () => c.groups ?? [...c.resources.values()];
 const rank = {nobody: 0, over: 1, trouble: 2, paused: 3, unknown: 3, moving: 4, well: 4};
 const grave = (a, b) => rank[tone(a)] - rank[tone(b)];
 
-// --- parts that views share ----------------------------------------------------------------------------------------
+// --- parts that views share ---
 
 const mark = t => h('i', {class: 'mark ' + t, 'aria-hidden': 'true'});
 const nodeLink = id => id ? h('a', {class: 'id', href: link('node', id)}, id) : 'nobody';
@@ -184,10 +198,10 @@ function headline() {
       : total ? `${at ? 'all' : 'All'} ${count(total - paused)} ${past() || old ? 'were' : 'are'} held, each by one node` : 'There are no resources yet',
       bad ? [', ', h('a', {href: find('state:trouble')}, count(bad)), ` ${bad === 1 ? 'is' : 'are'} in trouble`] : '', '.'),
     h('p', {}, cut ? [`At ${time(cut.at)}, `, told(cut)] : last ? [nodeLink(last.node), ` ${last.what === 'lost' ? 'was lost' : 'died'} ${ago(last.at)}: `, last.count ? `its ${count(last.count)} were held elsewhere${soon(last)}. ` : 'it held nothing. ',
-        back ? `It was back after ${span(back.at - last.at)}.` : 'It is not back yet.'] : total ? sinceWhen() : ['Put one: ', h('code', {}, `drm put websocket/mine '{"url": "wss://…"}'`)]));
+        back ? `It was back after ${span(back.at - last.at)}.` : 'It is not back yet.'] : total ? sinceWhen() : ['Put one: ', h('code', {}, cli.put())]));
 }
 
-// --- board ---------------------------------------------------------------------------------------------------------
+// --- board ---
 
 function board() {
   const there = c.nodes.filter(n => n.state !== 'gone' || now() - (c.history.findLast(e => e.node === n.id && gone(e))?.at ?? 0) < 9e5);
@@ -242,11 +256,11 @@ function todo(list) {
     nobody.length ? h('ul', {}, group(nobody, r => r.detail ?? r.reason).map(([why, rs]) => item(rs, upper(why) + '.', helps[rs[0].reason], 'state:nobody')))
       : h('p', {class: 'soft'}, 'All that can be held is held.')),
     h('div', {}, h('h2', {}, 'In trouble ', h('small', {}, count(bad.length))),
-    bad.length ? h('ul', {}, group(bad, r => r.error).map(([why, rs]) => item(rs, upper(why) + '.', `${plain(rs[0].state)} for ${span(now() - Math.min(...rs.map(r => r.since)))}`, `state:${rs[0].state} ${why.split(' ').sort((a, b) => b.length - a.length)[0]}`)))
+    bad.length ? h('ul', {}, group(bad, r => r.error).map(([why, rs]) => item(rs, upper(why) + '.', `${plain(rs[0].state)} for ${span(now() - Math.min(...rs.map(r => r.since)))}`, `state:troubled ${why.split(' ').sort((a, b) => b.length - a.length)[0]}`)))
       : h('p', {class: 'soft'}, 'Nothing.')));
 }
 
-// --- cells by the thousand: one canvas for each node, so that heights compare ---------------------------------------
+// --- cells by the thousand: one canvas for each node, so that heights compare ---
 
 const fields = new Map();
 const ink = name => { const e = $('#probe'); e.className = 'ink-' + name; return getComputedStyle(e).color; };
@@ -307,7 +321,7 @@ function point(node, i, x, y) {
   paint();
 }
 
-// --- timeline ------------------------------------------------------------------------------------------------------
+// --- timeline ---
 // A track diagram: a lane for each node, as thick as what it holds, and a branch for each hand-over. A death shows as
 // a blunt end and is at least a few pixels wide, however short it was.
 
@@ -452,7 +466,7 @@ function moved(e) {
       h('td', {}, m.gap_unknown ? 'an unknown time' : m.gap != null && [h('i', {class: 'bar', style: {width: m.gap / max * 90 + 'px'}}), span(m.gap)]), h('td', {class: 'soft'}, m.epoch)))));
 }
 
-// --- list ----------------------------------------------------------------------------------------------------------
+// --- list ---
 
 const typing = 400; // a search through everything is work for the node, so it waits until nobody has typed for so long
 let typed = 0;
@@ -461,14 +475,15 @@ function table() {
   const few = c.groups && !query, asked = live.groups && query && (Date.now() < typed + typing ? {} : drm.read(live, `v1/board?q=${encodeURIComponent(query)}`, 5e3)), found = asked?.value?.resources.map(drm.short);
   const rs = (found ?? [...c.resources.values()].filter(asked ? () => false : match(query))).sort(grave), total = asked?.value?.matches ?? rs.length;
   return h('div', {}, h('div', {class: 'headline'}, h('h1', {}, asked && !found ? ['Looking for ', h('q', {}, query)] : query ? [`${many(total, 'resource')} match${total === 1 ? 'es' : ''} `, h('q', {}, query)] : few ? `${count(total)} of ${many(sum(c.groups), 'resource')} ${total === 1 ? 'is' : 'are'} in trouble or held by nobody` : `${many(total, 'resource')}, the worst first`),
-    h('p', {class: 'soft'}, 'Search by id, or ', ['state:trouble', 'state:nobody', 'kind:webhook', 'node:' + (c.nodes[0]?.id ?? 'a')].map((q, i) => [i ? ', ' : '', h('a', {class: 'id', href: find(q)}, q)]), '. Enter opens the first.')),
-    rs.length ? h('div', {class: 'scroll'}, h('table', {}, h('thead', {}, h('tr', {}, ['resource', 'state', 'holder', 'since', 'reason'].map(t => h('th', {scope: 'col'}, t)))),
+    unknownStates(query).map(word => h('p', {class: 'warn', role: 'status'}, `Unknown state “${word}”: no resource has it, and the phases are pending, paused, running, troubled and done.`)),
+    h('p', {class: 'soft'}, 'Search by id, or ', ['state:troubled', 'state:pending', 'state:paused', 'kind:webhook', 'node:' + (c.nodes[0]?.id ?? 'a')].map((q, i) => [i ? ', ' : '', h('a', {class: 'id', href: find(q)}, q)]), '. Enter opens the first.')),
+    rs.length ? h('div', {class: 'scroll'}, h('table', {}, h('thead', {}, h('tr', {}, ['resource', 'phase', 'holder', 'since', 'reason'].map(t => h('th', {scope: 'col'}, t)))),
       h('tbody', {}, rs.slice(0, shown).map(r => h('tr', {'data-key': r.key}, h('th', {scope: 'row'}, h('a', {class: 'id', href: to(r)}, r.key)), h('td', {}, mark(tone(r)), state(r)), h('td', {}, r.holder ? nodeLink(r.holder) : '–'),
         h('td', {}, span(now() - r.since)), h('td', {class: 'soft'}, r.error ?? r.detail ?? '')))))) : asked && !found ? waits(asked) : h('p', {}, few ? 'Search for others.' : 'Nothing matches. Ids match anywhere, words are joined by “and”.'),
     rs.length > shown && h('button', {'data-do': 'more'}, `Show ${Math.min(500, rs.length - shown)} more`));
 }
 
-// --- one resource --------------------------------------------------------------------------------------------------
+// --- one resource ---
 
 const waits = a => h('p', {class: 'soft'}, a.error ? upper(a.error) : 'Asking…');
 function resource(kind, id) {
@@ -485,7 +500,7 @@ function resource(kind, id) {
       h('p', {class: 'state ' + tone(r)}, mark(tone(r)), h('b', {}, state(r)), r.holder ? [' on ', nodeLink(r.holder)] : '', r.since ? ` for ${span(now() - r.since)}` : '', r.holder && h('span', {class: 'soft'}, `, epoch ${r.epoch}`))),
     r.error && h('section', {class: 'ail ' + tone(r)}, h('p', {}, upper(r.error)),
       status && h('p', {class: 'soft'}, `${many(status.attempts ?? 1, 'try', 'tries')} in vain since ${time(Date.parse(status.since))}`, Date.parse(status.next_try) > now() ? `; the next in ${span(Date.parse(status.next_try) - now())}` : ''),
-      r.state === 'invalid' ? h('code', {}, `drm edit ${r.key}`) : may('operate') ? h('button', {'data-do': 'retry', 'data-r': r.key}, 'Try it now') : h('code', {}, `drm retry ${r.key}`)),
+      r.state === 'invalid' ? h('code', {}, cli.edit(r.key)) : may('operate') ? h('button', {'data-do': 'retry', 'data-r': r.key}, 'Try it now') : h('code', {}, cli.retry(r.key))),
     h('div', {class: 'columns'}, h('div', {},
       r.kind === 'webhook' && !frozen && letters(r, at),
       h('section', {}, h('h2', {}, r.holder ? `Why ${r.holder} has it` : 'Why nobody has it'), !x ? waits(explained) : [h('p', {}, upper(x.why), '.'),
@@ -531,7 +546,7 @@ function letters(r, at) {
     !l.events.length && h('p', {class: 'soft'}, 'Nothing waits for a person.'));
 }
 
-// --- one node ------------------------------------------------------------------------------------------------------
+// --- one node ---
 
 function nodePage(id) {
   const n = drm.node(c, id);
@@ -543,11 +558,11 @@ function nodePage(id) {
   return h('div', {class: 'page'},
     h('div', {class: 'headline'}, h('p', {class: 'crumb'}, h('a', {href: '#/board'}, n.zone ? 'zone ' + n.zone : 'board')), h('h1', {class: 'id'}, id),
       h('p', {class: 'state'}, h('b', {}, here ? says(n) : 'gone'), n.cordon && n.at ? `, since ${time(n.at)}` : '', `. It holds ${many(n.held, 'resource')}`, n.state === 'ready' ? `; its part of the load is ${due.toFixed(due < 60 ? 1 : 0)}, it bears ${count(n.load)}${n.capacity != null ? ` and has room for ${count(n.capacity - n.load)} more` : ''}.` : '.'),
-      offers && h('div', {class: 'acts'}, may('operate') ? offers.map(o => button(...o)) : [offers.map(([what]) => h('code', {}, `drm ${what} ${id}`)), signIn()])),
+      offers && h('div', {class: 'acts'}, may('operate') ? offers.map(o => button(...o)) : [offers.map(([what]) => h('code', {}, cli[what](id))), signIn()])),
     drain && h('section', {class: 'drain', 'aria-live': 'polite'}, h('h2', {}, n.held ? `${count(n.held)} of ${count(moved + n.held)} still here` : nowhere ? `Nothing left here, but ${count(nowhere)} of it nowhere else yet` : done ? 'Empty. Safe to switch off.' : 'Nothing left here; waiting for the node to say that nothing more comes'),
       moved + n.held > 0 && h('div', {class: 'progress'}, n.held > 0 && h('span', {class: 'here', style: {'flex-grow': n.held}}, h('b', {}, count(n.held)), 'still here'), went.map(f => h('span', {'data-key': f.to, style: {'flex-grow': f.count}}, h('b', {}, count(f.count)), f.to))),
       h('p', {class: 'soft'}, !n.held && done ? 'The node runs on, empty, and is given nothing until you uncordon it. That also holds over a restart.' : `Each is stopped here before it starts there. What no other node can take runs on here.${e?.gap ? ` Longest gap so far ${span(worst(e))}.` : ''}`)),
-    h('div', {class: 'columns'}, h('section', {}, h('h2', {}, 'What it holds ', h('small', {}, count(n.held))), mine.length ? h('div', {class: 'scroll', tabindex: 0, role: 'region', 'aria-label': 'what it holds'}, h('table', {}, h('thead', {}, h('tr', {}, ['resource', 'state', 'here for', 'came from'].map(t => h('th', {scope: 'col'}, t)))),
+    h('div', {class: 'columns'}, h('section', {}, h('h2', {}, 'What it holds ', h('small', {}, count(n.held))), mine.length ? h('div', {class: 'scroll', tabindex: 0, role: 'region', 'aria-label': 'what it holds'}, h('table', {}, h('thead', {}, h('tr', {}, ['resource', 'phase', 'here for', 'came from'].map(t => h('th', {scope: 'col'}, t)))),
         h('tbody', {}, mine.slice(0, 50).map(r => h('tr', {'data-key': r.key}, h('th', {scope: 'row'}, h('a', {class: 'id', href: to(r)}, r.key)), h('td', {}, mark(tone(r)), state(r)), h('td', {}, r.moved ? span(now() - r.moved) : ''), h('td', {}, r.from ? `${r.from}${r.gap ? `, ${span(r.gap)}` : ''}` : '')))))) : !n.held && h('p', {class: 'soft'}, 'Nothing.'),
         n.held > mine.slice(0, 50).length && h('p', {}, h('a', {href: find('node:' + id)}, `All ${count(n.held)}`))),
       h('div', {}, h('section', {}, h('h2', {}, 'What happened to it'), h('ol', {class: 'events brief'}, c.history.filter(e => e.node === id).reverse().slice(0, 8).map(e => h('li', {class: unplanned(e) ? 'bad' : ''}, h('a', {class: 'when', href: link('timeline', e.id)}, when(e.at)), h('p', {}, told(e)))))),
@@ -555,7 +570,7 @@ function nodePage(id) {
     h('section', {}, h('h2', {}, 'The last hour'), tracks(60, true)));
 }
 
-// --- asking before something is done -------------------------------------------------------------------------------
+// --- asking before something is done ---
 
 const dialog = $('dialog');
 const plate = () => c.environment && h('p', {class: 'plate'}, c.environment);
@@ -567,7 +582,7 @@ function ask(title, body, words, then, command) {
     command && h('code', {}, command('')), h('div', {class: 'acts'}, h('button', {value: 'yes', class: 'main'}, words), h('button', {value: 'no', formnovalidate: true}, 'Leave it')));
   dialog.replaceChildren(form);
   const reason = $('[name=reason]', form);
-  form.oninput = () => { if (command) $('code', form).textContent = command(reason?.value ? ` --reason '${reason.value.replace(/'/g, "'\\''")}'` : ''); };
+  form.oninput = () => { if (command) $('code', form).textContent = command(reason?.value); };
   dialog.returnValue = 'no';
   dialog.onclose = () => { if (dialog.returnValue === 'yes') go(() => then(reason?.value)); draw(); };
   dialog.showModal();
@@ -596,19 +611,19 @@ const acts = {
   }),
   kill: d => go(() => drm.ask(at(d.node) + 'kill', {})),
   copy() { navigator.clipboard?.writeText($('#command').textContent); $('#copied').textContent = 'copied'; setTimeout(() => $('#copied').textContent = 'copy', 1500); },
-  'open-cell': () => { const r = cursor && fields.get(cursor.node)?.cells[cursor.i]?.[0]; if (r) location.hash = r.count ? find(`node:${r.holder} kind:${r.kind} state:${r.state}`) : to(r); },
-  cordon: d => ask(`Cordon ${d.node}`, [h('p', {}, 'It keeps what it holds and is given nothing more.'), why()], `Cordon ${d.node}`, reason => drm.ask(at(d.node) + 'cordon', {reason}), r => `drm cordon ${d.node}${r}`),
+  'open-cell': () => { const r = cursor && fields.get(cursor.node)?.cells[cursor.i]?.[0]; if (r) location.hash = r.count ? find(`node:${r.holder} kind:${r.kind} state:${r.phase}`) : to(r); },
+  cordon: d => ask(`Cordon ${d.node}`, [h('p', {}, 'It keeps what it holds and is given nothing more.'), why()], `Cordon ${d.node}`, reason => drm.ask(at(d.node) + 'cordon', {reason}), reason => cli.cordon(d.node, reason)),
   uncordon: d => go(() => drm.ask(at(d.node) + 'uncordon', {})),
   drain: d => go(async () => {
     const {held, to, bound} = await drm.ask(at(d.node) + 'drain', {dry_run: true}), stuck = bound ?? [];
     ask(`Drain ${d.node}`, [h('p', {}, held ? [`Its ${many(held, 'resource')} go elsewhere: `, Object.entries(to).map(([id, k], i) => `${i ? ', ' : ''}${count(k)} to ${id}`), '. Each is stopped here before it starts there.'] : 'It holds nothing, and is given nothing more.'),
       stuck.length > 0 && h('p', {class: 'warn'}, `${many(stuck.length, 'resource')} can go nowhere else and will run on here: ${stuck.slice(0, 3).map(p => `${p.kind}/${p.id}`).join(', ')}. ${upper(stuck[0].detail)}.`), why()],
-      `Drain ${d.node}`, reason => drm.ask(at(d.node) + 'drain', {reason, force: stuck.length > 0}), r => `drm drain ${d.node}${stuck.length ? ' --force' : ''}${r}`);
+      `Drain ${d.node}`, reason => drm.ask(at(d.node) + 'drain', {reason, force: stuck.length > 0}), reason => cli.drain(d.node, reason, stuck.length > 0));
   }),
   settle: d => go(async () => {
     const choice = JSON.parse(d.choice), plan = await drm.ask(of(d.r) + d.what, {...choice, dry_run: true}), n = plan.events.length, words = upper(d.what), doubt = plan.events.some(e => e.state === 'in_doubt');
     ask(`${words} ${n === 1 ? ref(plan.events[0].event) : many(n, 'event')}`, h('p', {}, d.what === 'replay' ? (doubt ? 'The receiver may have this already: then it gets it twice, under the same webhook-id.' : 'It is sent now, whatever was answered before.') : 'It is not sent again. It stays in the log, so that you can replay it later.'),
-      words, () => drm.ask(of(d.r) + d.what, choice), () => `drm ${d.what} ${d.r} ${choice.all ? `--all ${choice.all}` : ref(choice.events[0])}`);
+      words, () => drm.ask(of(d.r) + d.what, choice), () => cli.settle(d.what, d.r, {all: choice.all, event: choice.events?.[0]}));
   }),
   help() {
     const keys = [['/', 'search'], ['b', 'board'], ['t', 'timeline'], ['l', 'list'], ['j k', 'next and previous event or row'], ['p', 'pause'], ['c', 'copy the command line'], ['?', 'this']];
@@ -619,11 +634,13 @@ const acts = {
   },
 };
 
-// --- drawing -------------------------------------------------------------------------------------------------------
+// --- drawing ---
 
 const views = {board, timeline, list: table, resource, node: nodePage};
-const commands = {board: () => 'drm nodes && drm get', timeline: () => 'drm history', list: () => { const k = query.match(/^kind:(\S+)$/); return k ? `drm get ${k[1]}` : query ? `drm get | grep ${query.replace(/^\w+:/, '')}` : 'drm get'; },
-  resource: (k, id) => k === 'webhook' ? `drm explain ${k}/${id}; drm deliveries ${k}/${id}` : `drm explain ${k}/${id}`, node: id => drm.node(c, id)?.cordon ? `drm uncordon ${id}` : `drm drain ${id} --reason '…'`};
+const commands = {
+  board: cli.overview, timeline: cli.history, list: () => cli.search(query, [...new Set(all().map(r => r.kind))]),
+  resource: (kind, id) => cli.explain(`${kind}/${id}`), node: id => drm.node(c, id)?.cordon ? cli.uncordon(id) : cli.drain(id),
+};
 const places = new Map();
 
 function dress() {

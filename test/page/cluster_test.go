@@ -49,14 +49,15 @@ func newTown(t *testing.T) *town {
 // kinds are those of a real cluster.
 var kinds = []string{"http_poll", "imap", "redis", "webhook", "websocket"}
 
-// do does nothing, or fails with what the spec says.
-
+// do does nothing, or fails or finishes if the spec says so.
 func do(ctx context.Context, r *drm.Resource) error {
 	if _, why, fails := strings.Cut(string(r.Spec), `"fails":"`); fails {
 		why, _, _ = strings.Cut(why, `"`)
 		return errors.New(why)
 	}
-	<-ctx.Done()
+	if !strings.Contains(string(r.Spec), `"finishes"`) {
+		<-ctx.Done()
+	}
 	return nil
 }
 

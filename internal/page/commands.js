@@ -1,0 +1,35 @@
+// Every command line that the page offers for copying. TestOfferedCommands runs each of them.
+
+// quote makes one word for a shell. Names may come from the address of the page, so from anybody.
+const quote = word => /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+const drm = (...words) => ['drm', ...words.filter(Boolean).map(quote)].join(' ');
+const because = reason => reason ? ['--reason', reason] : [];
+
+export const overview = () => 'drm nodes && drm get';
+export const history = () => drm('history');
+export const put = () => drm('put', 'websocket/mine', '{"url": "wss://example.com/feed"}');
+export const edit = key => drm('edit', key);
+export const retry = key => drm('retry', key);
+export const explain = key => drm('explain', key) + (key.startsWith('webhook/') ? '; ' + drm('deliveries', key) : '');
+export const cordon = (node, reason) => drm('cordon', node, ...because(reason));
+export const uncordon = node => drm('uncordon', node);
+export const drain = (node, reason, force) => drm('drain', node, force && '--force', ...because(reason));
+
+// settle replays or drops one event, or all in a state.
+export const settle = (verb, key, {all, event}) => drm(verb, key, all ? '--all-' + all.replace('in_', '') : event);
+
+// search lists what the page's search finds. kinds are those that exist: drm get takes only a whole one.
+export function search(query, kinds) {
+  const args = [], filters = [], grep = (...words) => filters.push(['grep', '-i', ...words.map(quote)].join(' '));
+  for (const word of query.split(/\s+/).filter(Boolean)) {
+    const [, name, value] = word.match(/^(kind|state|phase|node|id|zone):(.+)$/i) ?? [], field = name?.toLowerCase();
+    if (field === 'kind' && kinds.includes(value) && !kinds.includes(args[0])) args.unshift(value);
+    else if (field === 'kind') grep('-e', '^' + value);
+    else if (field === 'id') grep('-e', '^[^/]*/' + value);
+    else if (field === 'state' || field === 'phase') args.push('--state', value);
+    else if (field === 'node' && value === 'nobody') args.push('--state', 'nobody,paused');
+    else if (field) args.push('--label', `${field}=${value}`);
+    else grep('-F', '-e', word);
+  }
+  return [drm('get', ...args), ...filters].join(' | ');
+}

@@ -1,0 +1,150 @@
+package page
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
+)
+
+// shell runs command lines as somebody would who has pasted them.
+type shell struct {
+	t   *testing.T
+	env []string
+}
+
+func newShell(t *testing.T, c *town) shell {
+	t.Helper()
+	program, err := fleet.Build(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	path := "PATH=" + filepath.Dir(program) + ":" + os.Getenv("PATH")
+	return shell{t, append(os.Environ(), path, "DRM_PREFIX="+c.prefix, "VISUAL=sed -i s/none/still-none/")}
+}
+
+// run returns what a command line prints, and fails unless it succeeds and prints want.
+func (s shell) run(line, want string) string {
+	s.t.Helper()
+	cmd := exec.CommandContext(s.t.Context(), "sh", "-ec", line)
+	cmd.Env = s.env
+	out, err := cmd.CombinedOutput()
+	if err != nil || !strings.Contains(string(out), want) {
+		s.t.Errorf("%s: %v; want %q in:\n%s", line, err, want, out)
+	}
+	return string(out)
+}
+
+// Every command that the page offers for copying works.
+func TestOfferedCommands(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	c := newTown(t)
+	spare := c.start(drm.Options{ID: "spare", Capacity: new(int64(0))})
+	b, sh := open(t, spare.url, 1200, 900, "light"), newShell(t, c)
+	if script := ask[string](b, `fetch('page.js').then(r => r.text())`); regexp.MustCompile("[`'\"]drm [a-z$]").MatchString(script) {
+		t.Error("page.js has a command of its own; move it to commands.js, and run it here")
+	}
+	untested := ask[[]string](b, `import('./commands.js').then(Object.keys)`)
+	offered := func(call, want string) {
+		t.Helper()
+		untested = slices.DeleteFunc(untested, func(name string) bool { return strings.HasPrefix(call, name+"(") })
+		sh.run(ask[string](b, `import('./commands.js').then(cli => cli.`+call+`)`), want)
+	}
+
+	// No node has room yet, so none connects to the example's address.
+	offered(`put()`, "websocket/mine is put")
+	sh.run("drm remove websocket/mine", "is removed")
+
+	_, at := c.guarded()
+	shop := newShop(t)
+	c.put(map[string]string{
+		"webhook/shop": fmt.Sprintf(`{"url":%q,"topics":["orders"],"start":"oldest","retry":{"schedule":["1ms"]}}`, shop.URL),
+		"imap/bad":     `{"url":"none"}`,
+	})
+	for _, id := range []string{"it's first", "second", "third"} {
+		sh.run(fmt.Sprintf("drm publish orders --data 1 --id %q", id), "")
+	}
+	offered(`overview()`, "webhook/shop")
+	offered(`history()`, "joined")
+	offered(`explain('imap/bad')`, "pending")
+	offered(`edit('imap/bad')`, "imap/bad is changed")
+	offered(`search('kind:webhook', ['webhook'])`, "webhook/shop")
+	offered(`cordon('spare', "it's $(false) old")`, "spare is cordoned")
+	sh.run("drm nodes", "it's $(false) old")
+	offered(`drain('spare')`, "spare is drained")
+	offered(`drain('spare', 'new kernel', true)`, "spare is drained")
+	offered(`uncordon('spare')`, "spare is uncordoned")
+
+	// The dialogs have the commands for what their buttons do.
+	b.signIn()
+	b.do(chromedp.Navigate("http://" + at + "/?sign-in"))
+	b.until(`document.documentElement.dataset.may.includes('operate') && !document.querySelector('.before')`)
+	ask[any](b, `location.hash = '#/resource/webhook/shop'`)
+	b.says("Drop all 3")
+	offered(`explain('webhook/shop')`, "3 dead")
+	for _, step := range [][2]string{{`[data-choice*=events]`, "1 event forgotten"}, {`[data-choice*=all]`, "2 events forgotten"}} {
+		ask[any](b, fmt.Sprintf(`document.querySelector('[data-what=drop]%s').click()`, step[0]))
+		b.until(`document.querySelector('dialog').open`)
+		sh.run(ask[string](b, `document.querySelector('dialog code').textContent`), step[1])
+		ask[any](b, `document.querySelector('dialog [value=no]').click()`)
+	}
+	for _, state := range []string{"in_doubt", "dead", "waiting"} {
+		offered(fmt.Sprintf(`settle('replay', 'webhook/shop', {all: %q})`, state), "0 events")
+	}
+	offered(`retry('webhook/shop')`, "webhook/shop is")
+	if len(untested) > 0 {
+		t.Errorf("commands that no test runs: %v", untested)
+	}
+}
+
+// The page's search, the node's, and the command that the page offers for a search find the same resources.
+func TestSearchesAgree(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	c := dozen(t)
+	c.held(11)
+	b, sh := open(t, c.nodes["fra-1"].url, 1200, 900, "light"), newShell(t, c)
+	c.put(map[string]string{"imap/old": `{"paused":true}`, "imap/once": `{"finishes":true}`, "imap/unreadable": `{`})
+	for query, phase := range map[string]string{"id:once": "done", "id:old": "paused", "id:unreadable": "troubled", "id:shipments": "troubled"} {
+		ask[any](b, fmt.Sprintf(`location.hash = '#/list?%s'`, query))
+		b.until(fmt.Sprintf(`document.querySelector('q')?.textContent === %q && document.querySelector('tbody td')?.textContent.startsWith(%q)`, query, phase))
+	}
+	queries := []string{"kind:web", "kind:redis", "id:trades", "Shop", "node:nobody", "kind:websocket state:Running", "state:done,paused", "phase:pending"}
+	for _, word := range control.StateWords() {
+		if word != "failed" && word != "moving" { // these come and go during the test
+			queries = append(queries, "state:"+word)
+		}
+	}
+	for _, query := range queries {
+		ask[any](b, fmt.Sprintf(`location.hash = '#/list?' + encodeURIComponent(%q)`, query))
+		b.until(fmt.Sprintf(`document.querySelector('q')?.textContent === %q`, query))
+		var page, node, command []string
+		// A resource that is being moved has no holder for a moment, so one differing look proves nothing.
+		for late := time.Now().Add(patience); time.Now().Before(late); {
+			page = ask[[]string](b, `[...document.querySelectorAll('tbody tr')].map(r => r.dataset.key).sort()`)
+			node = ask[[]string](b, fmt.Sprintf(`fetch('v1/board?q=' + encodeURIComponent(%q)).then(r => r.json()).then(a => a.resources.map(r => r.resource).sort())`, query))
+			command = regexp.MustCompile(`(?m)^[a-z_]+/\S+`).FindAllString(sh.run(ask[string](b, `document.querySelector('#command').textContent`), ""), -1)
+			if slices.Sort(command); slices.Equal(page, node) && slices.Equal(page, command) {
+				break
+			}
+		}
+		if !slices.Equal(page, node) || !slices.Equal(page, command) {
+			t.Fatalf("%s: the page finds %v, the node %v, the command %v", query, page, node, command)
+		}
+	}
+	ask[any](b, `location.hash = '#/list?state:runnnig'`)
+	b.says("Unknown state “runnnig”")
+}
