@@ -62,6 +62,9 @@ func TestLockAfterARestore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	if _, err := node.List(patient(t), ""); err != nil { // it follows the store for a moment, which begins no term
+		t.Fatal(err)
+	}
 	err := node.Lock(patient(t), "x", func(ctx context.Context, _ int64) error {
 		e.Stop()
 		e.Dir = backup

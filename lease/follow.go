@@ -49,7 +49,11 @@ type follower struct {
 // Follow lists and then watches the control range. See cluster.Store. The Fresh of a listing's last page is from
 // before the listing. A page of a listing whose Rev differs from that of the page before begins a new listing.
 func (s *Store) Follow(ctx context.Context, out chan<- cluster.Batch) error {
-	return s.follow(ctx, s.pin.begin(), s.control(), out)
+	err := s.follow(ctx, s.pin.begin(), s.control(), out)
+	if ctx.Err() != nil {
+		s.pin.unfollow()
+	}
+	return err
 }
 
 // follow is Follow of any keys, in an era of the pin.

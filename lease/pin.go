@@ -14,15 +14,17 @@ import (
 //
 // A breach voids the era in which it was found: everything fails with ErrRestored until a Follow begins the
 // next era, because nothing that was learnt before may be acted on, and a listing is where a term starts. A
-// store on which Follow was never called has no term, so there the next request begins the next era.
+// store that nobody follows has no term, so there the next request begins the next era.
 // Headers of keepalives and status are never judged: a member that lags answers them with an older revision.
 type pin struct {
-	mu       sync.Mutex
-	era      *era
-	breach   error
-	cluster  uint64
-	rev      int64
-	followed bool // Follow has been called
+	mu      sync.Mutex
+	era     *era
+	breach  error
+	cluster uint64
+	rev     int64
+	// followers counts the calls of Follow that have not been cancelled. One that has failed counts on: its caller may
+	// still act on what it has seen.
+	followers int
 }
 
 // era is the time during which the pin held.
@@ -48,9 +50,16 @@ type mark struct {
 func (p *pin) begin() *era {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.followed = true
+	p.followers++
 	p.replaceVoidedEra()
 	return p.era
+}
+
+// unfollow records that the caller of a Follow has cancelled it.
+func (p *pin) unfollow() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.followers--
 }
 
 func (p *pin) replaceVoidedEra() {
@@ -64,7 +73,7 @@ func (p *pin) replaceVoidedEra() {
 func (p *pin) mark() (mark, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.followed {
+	if p.followers == 0 {
 		p.replaceVoidedEra()
 	}
 	return mark{p.era, p.rev}, p.breach

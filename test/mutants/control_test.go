@@ -38,6 +38,11 @@ var controlMutants = []mutant{
 		in:    "internal/control", test: "TestPhases", says: `without records`,
 	},
 	{
+		rule: "A process that is no node goes on after a restore.", broken: "not if it has called List",
+		edits: []edit{{"lease/pin.go", "	p.followers--\n", ""}},
+		in:    ".", test: "TestLockAfterARestore", says: `after the restore`,
+	},
+	{
 		rule: "A dead node is no holder.", broken: "its claim counts as newer than the view",
 		edits: []edit{{"internal/control/resource.go", "if read[1].Rev > viewRev {", "if viewRev > 0 {"}},
 		in:    "internal/control", test: "TestDetailIgnoresTheClaimOfADeadNode", says: `the holder is`,

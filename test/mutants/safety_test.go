@@ -84,7 +84,7 @@ var lockMutants = []mutant{
 	},
 	{
 		rule: "A process that is no node goes on after a restore.", broken: "only Follow accepts a restored etcd",
-		edits: []edit{{"lease/pin.go", "	if !p.followed {", "	if false {"}},
+		edits: []edit{{"lease/pin.go", "	if p.followers == 0 {", "	if false {"}},
 		test:  "TestLockAfterARestore", says: `after the restore`, in: ".",
 	},
 }
