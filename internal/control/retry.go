@@ -40,6 +40,9 @@ func (c *Client) retryEvents(ctx context.Context, key cluster.Key) (int, error) 
 	if retry == nil {
 		return 0, nil
 	}
+	if claim, err := c.read(ctx, cluster.ClaimPath(key)); err != nil || claim[0].Deleted {
+		return 0, err // only a holder can retry
+	}
 	ctx, cancel := context.WithTimeout(ctx, retryEventsTimeout)
 	defer cancel()
 	return retry(ctx, key.ID)

@@ -340,6 +340,26 @@ func TestInterfacesRemoveAlike(t *testing.T) {
 	}
 }
 
+// retriers returns, for each interface that can, a function that retries a resource and fails the test on an error.
+func (c *interfaces) retriers() map[string]func(name string) (retried bool) {
+	return map[string]func(name string) (retried bool){
+		"command": func(name string) bool {
+			said, code := c.operate("retry", name)
+			if code != 0 {
+				c.t.Errorf("drm retry %s: %s", name, said)
+			}
+			return strings.Contains(said, "is tried again") || strings.Contains(said, "tried now: 1")
+		},
+		"HTTP": func(name string) bool {
+			var answer struct{ Retried bool }
+			if status := c.call(1, "POST", "/v1/resources/"+name+"/retry", "", &answer); status != http.StatusOK {
+				c.t.Errorf("retry of %s: status %d", name, status)
+			}
+			return answer.Retried
+		},
+	}
+}
+
 // Both interfaces that can retry do the same for a resource that was given up and for a webhook whose event waits.
 func TestInterfacesRetryAlike(t *testing.T) {
 	t.Parallel()
@@ -360,17 +380,8 @@ func TestInterfacesRetryAlike(t *testing.T) {
 	t.Cleanup(receiver.Close)
 	c.must(c.Put(c.ctx, "resources/job/given-up", `{"do":"give up"}`))
 	c.must(c.Put(c.ctx, "resources/webhook/shop", fmt.Sprintf(`{"url":%q,"topics":["orders"],"start":"oldest","retry":{"schedule":["1h","1h","1h","1h"]}}`, receiver.URL)))
-	for via, retry := range map[string]func(name string) (retried bool){
-		"command": func(name string) bool {
-			said, _ := c.operate("retry", name)
-			return strings.Contains(said, "is tried again") || strings.Contains(said, "tried now: 1")
-		},
-		"HTTP": func(name string) bool {
-			var answer struct{ Retried bool }
-			c.call(1, "POST", "/v1/resources/"+name+"/retry", "", &answer)
-			return answer.Retried
-		},
-	} {
+	retriers := c.retriers()
+	for via, retry := range retriers {
 		c.await("job/given-up", "quarantined")
 		if !retry("job/given-up") {
 			t.Errorf("%s doesn't retry what was given up", via)
@@ -397,6 +408,19 @@ func TestInterfacesRetryAlike(t *testing.T) {
 			t.Fatalf("%s doesn't retry the event that waits", via)
 		}
 		c.eventually(via+" has the event sent", func() (bool, string) { return taken.Load() > before, "" })
+	}
+
+	// Neither waits for the holder of a webhook that is paused.
+	refuse.Store(true)
+	c.says(0, "", "publish", "orders", "--data", `"late"`)
+	c.eventually("an event waits", func() (bool, string) {
+		said, _ := c.operate("deliveries", "webhook/shop")
+		return strings.Contains(said, " 1 waiting"), said
+	})
+	c.says(0, "is paused", "pause", "webhook/shop")
+	c.await("webhook/shop", "paused")
+	for _, retry := range retriers {
+		retry("webhook/shop")
 	}
 }
 
