@@ -68,7 +68,7 @@ func newInterfaces(t *testing.T) *interfaces {
 
 // holdJob does what the spec's "do" says.
 func holdJob(ctx context.Context, r *drm.Resource) error {
-	var spec struct{ Do string }
+	var spec struct{ Do, Word string }
 	if err := json.Unmarshal(r.Spec, &spec); err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func holdJob(ctx context.Context, r *drm.Resource) error {
 		if err := errors.Join(r.Load(ctx, "runs", &runs), r.Save(ctx, "runs", runs+1)); err != nil {
 			return err
 		}
-		r.Report(fmt.Sprint("run-", runs+1), nil)
+		r.Report(fmt.Sprint(cmp.Or(spec.Word, "run"), "-", runs+1), nil)
 		defer func() { _ = r.Save(ctx, "runs", runs+1) }() // as handlers do that save when they stop
 	}
 	<-ctx.Done()
@@ -170,13 +170,18 @@ func (c *interfaces) list(n *drm.Node) (list []report) {
 	return list
 }
 
-// await waits until a resource has a phase or state.
-func (c *interfaces) await(name, word string) {
+// await waits until a resource has a phase, or a state that begins with word, and returns its state.
+func (c *interfaces) await(name, word string) (state string) {
 	c.t.Helper()
 	c.eventually(name+" is "+word, func() (bool, string) {
 		list := c.list(c.nodes[0])
-		return slices.ContainsFunc(list, func(r report) bool { return r.name() == name && (r.Phase == word || r.State == word) }), fmt.Sprint(list)
+		i := slices.IndexFunc(list, func(r report) bool { return r.name() == name && (r.Phase == word || strings.HasPrefix(r.State, word)) })
+		if i >= 0 {
+			state = list[i].State
+		}
+		return i >= 0, fmt.Sprint(list)
 	})
+	return state
 }
 
 // situations are the rows of the table. state is set where all interfaces must have the same one.
@@ -320,14 +325,16 @@ func TestInterfacesRemoveAlike(t *testing.T) {
 	})
 	each(func(name, remover, _ string) {
 		removers[remover](name)
-		c.must(c.Put(c.ctx, "resources/"+name, `{"do":"count","again":true}`))
+		c.must(c.Put(c.ctx, "resources/"+name, `{"do":"count","word":"again"}`))
 	})
 	each(func(name, remover, phase string) {
-		want := "run-1"
+		want := "again-1"
 		if remover == "nothing" {
-			want = map[bool]string{true: "run-3", false: "run-2"}[phase == "running"]
+			want = map[bool]string{true: "again-3", false: "again-2"}[phase == "running"]
 		}
-		c.await(name, want)
+		if got := c.await(name, "again-"); got != want {
+			t.Errorf("%s is put again and reports %s, want %s", name, got, want)
+		}
 	})
 
 	// The values are deleted too, not only hidden.
@@ -482,11 +489,16 @@ func TestInterfacesPublishAlike(t *testing.T) {
 	t.Cleanup(func() { close(release) })
 	c.must(c.Put(c.ctx, "resources/webhook/slow", fmt.Sprintf(`{"url":%q,"topics":["orders"],"start":"oldest","timeout":"5m"}`, receiver.URL)))
 	c.await("webhook/slow", "running")
-	c.eventually("both refuse the same topic", func() (bool, string) {
-		batch := slices.Repeat([]events.Event{{Topic: "orders", Data: []byte("1")}}, 4*maxBacklog)
-		receipts, err := c.nodes[0].Publish(c.ctx, append(batch, events.Event{Topic: "other", Data: []byte("1")})...)
-		c.must(receipts[len(batch)].Err)
+	// More than the webhook can take into memory, so that the backlog doesn't shrink again.
+	batch := slices.Repeat([]events.Event{{Topic: "orders", Data: []byte("1")}}, 3000)
+	c.eventually("the topic is full", func() (bool, string) {
+		_, _ = c.nodes[0].Publish(c.ctx, batch...) // it may be full already
 		status := c.call(0, "POST", "/v1/events/orders", "1", nil)
-		return errors.Is(err, events.ErrFull) && status == http.StatusTooManyRequests, fmt.Sprint(err, status)
+		return status == http.StatusTooManyRequests, fmt.Sprint(status)
 	})
+	c.says(0, "", "publish", "orders", "--data", "1") // the command has no node, so no limit
+	receipts, err := c.nodes[0].Publish(c.ctx, batch[0], events.Event{Topic: "other", Data: []byte("1")})
+	if !errors.Is(err, events.ErrFull) || receipts[1].Err != nil {
+		t.Errorf("HTTP refuses the topic, and Publish returns %+v", receipts)
+	}
 }

@@ -5,7 +5,7 @@ var controlMutants = []mutant{
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "Load returns what was saved before the removal",
 		edits: []edit{{"./resource.go", "if err == nil && !forgotten {", "if _ = forgotten; err == nil {"}},
-		in:    "test/integration", test: "TestInterfacesRemoveAlike", says: `is run-1`,
+		in:    "test/integration", test: "TestInterfacesRemoveAlike", says: `want again-1`,
 	},
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "what a handler saves as it stops is kept",
@@ -55,6 +55,6 @@ var controlMutants = []mutant{
 	{
 		rule: "Every interface of a node honours its backlog limit.", broken: "Publish doesn't",
 		edits: []edit{{"internal/control/publish.go", "= c.CheckTopicRoom(ctx, e.Topic)", "= nil"}},
-		in:    "test/integration", test: "TestInterfacesPublishAlike", says: `both refuse`,
+		in:    "test/integration", test: "TestInterfacesPublishAlike", says: `HTTP refuses`,
 	},
 }
