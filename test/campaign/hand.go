@@ -194,6 +194,9 @@ func (c *campaign) keep(i int) error {
 			return nil
 		}
 		for _, p := range []*fleet.Process{n.Supervisor, n.Worker} {
+			if p == nil { // the node ended before its worker was known
+				continue
+			}
 			select {
 			case <-p.Ended():
 			case <-ctx.Done():
