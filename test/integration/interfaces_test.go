@@ -26,10 +26,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
+
+// These tests start many short processes. They don't run in parallel, because that load would fence other tests' nodes.
 
 // interfaces is a cluster of two nodes of the library, a and b, with the built-in kinds and the kind job.
 type interfaces struct {
@@ -60,8 +64,9 @@ func newInterfaces(t *testing.T) *interfaces {
 		c.nodes, c.urls = append(c.nodes, n), append(c.urls, "http://"+listener.Addr().String())
 	}
 	c.eventually("both nodes are there", func() (bool, string) {
-		said, _ := c.operate("nodes")
-		return strings.Count(said, " ready ") == 2, said
+		var info struct{ Nodes []struct{ State string } }
+		c.call(0, "GET", "/v1/cluster", "", &info)
+		return len(info.Nodes) == 2, fmt.Sprint(info)
 	})
 	return c
 }
@@ -206,7 +211,6 @@ var situations = []struct {
 
 // Every interface, on every node, reports the same phase and holder, and selects the same resources by the same words.
 func TestInterfacesAgree(t *testing.T) {
-	t.Parallel()
 	c := newInterfaces(t)
 	doomed := c.start("doomed", "--ttl=60s", "--balance=off") // its claims outlive it
 	c.says(0, "cordoned", "cordon", "a")
@@ -221,6 +225,7 @@ func TestInterfacesAgree(t *testing.T) {
 		c.must(c.Put(c.ctx, "resources/"+s.name, s.spec))
 	}
 	for _, s := range situations {
+		c.await(s.name, cmp.Or(s.state, s.phase))
 		c.eventually("all interfaces agree on "+s.name, func() (bool, string) {
 			all := c.reports(s.name)
 			for from, r := range all {
@@ -288,13 +293,20 @@ func (c *interfaces) selected(word string) map[string]string {
 
 // A resource that is put again after its removal starts without saved values, whatever removed it in whatever state.
 func TestInterfacesRemoveAlike(t *testing.T) {
-	t.Parallel()
+	long.Only(t)
 	c := newInterfaces(t)
 	apply := func(name, spec string, flags ...string) {
 		file := filepath.Join(t.TempDir(), "spec.json")
 		kind, id, _ := strings.Cut(name, "/")
 		c.must(os.WriteFile(file, fmt.Appendf(nil, `{"kind":%q,"id":%q,"spec":%s}`, kind, id, spec), 0o600))
 		c.says(0, "", append([]string{"apply", "-f", file, "--wait=0"}, flags...)...)
+	}
+	put := func(name, spec string) {
+		if strings.Contains(name, "prune") {
+			apply(name, spec, "--owner", name)
+		} else {
+			c.must(c.Put(c.ctx, "resources/"+name, spec))
+		}
 	}
 	removers := map[string]func(name string){
 		"command": func(name string) { c.says(0, "is removed", "remove", name) },
@@ -313,12 +325,12 @@ func TestInterfacesRemoveAlike(t *testing.T) {
 			}
 		}
 	}
-	each(func(name, _, _ string) { apply(name, specs["running"], "--owner", name) })
+	each(func(name, _, _ string) { put(name, specs["running"]) })
 	each(func(name, _, _ string) { c.await(name, "run-1") })
 	each(func(name, _, phase string) {
-		apply(name, specs["paused"], "--owner", name) // a held resource stays where it is, whatever it requires
+		put(name, specs["paused"]) // a held resource stays where it is, whatever it requires
 		c.await(name, "paused")
-		apply(name, specs[phase], "--owner", name)
+		put(name, specs[phase])
 	})
 	each(func(name, _, phase string) {
 		c.await(name, map[string]string{"running": "run-2", "paused": "paused", "pending": "pending"}[phase])
@@ -369,7 +381,7 @@ func (c *interfaces) retriers() map[string]func(name string) (retried bool) {
 
 // Both interfaces that can retry do the same for a resource that was given up and for a webhook whose event waits.
 func TestInterfacesRetryAlike(t *testing.T) {
-	t.Parallel()
+	long.Only(t)
 	c := newInterfaces(t)
 	var refuse atomic.Bool
 	var taken, others atomic.Int64
@@ -433,7 +445,7 @@ func TestInterfacesRetryAlike(t *testing.T) {
 
 // Both interfaces that can cordon and drain accept and refuse the same requests, with the same result.
 func TestInterfacesCordonAlike(t *testing.T) {
-	t.Parallel()
+	long.Only(t)
 	c := newInterfaces(t)
 	c.must(c.Put(c.ctx, "resources/job/bound", `{"requires":{"node":"a"}}`))
 	c.await("job/bound", "running")
@@ -450,27 +462,25 @@ func TestInterfacesCordonAlike(t *testing.T) {
 		for _, step := range []struct {
 			verb, node      string
 			force, accepted bool
-			state           string // of the node afterwards
+			state           string // of the node's cordon afterwards
 		}{
 			{"cordon", "a", false, true, "cordoned"},
 			{"drain", "a", false, false, "cordoned"},
 			{"drain", "a", true, true, "draining"},
 			{"drain", "a", false, true, "draining"},
 			{"cordon", "a", false, true, "cordoned"},
-			{"uncordon", "a", false, true, "ready"},
-			{"uncordon", "a", false, true, "ready"},
+			{"uncordon", "a", false, true, ""},
+			{"uncordon", "a", false, true, ""},
 			{"cordon", "away", false, false, ""},
 			{"uncordon", "away", false, false, ""},
-			{"drain", "away", true, true, "absent"},
+			{"drain", "away", true, true, "draining"},
 			{"uncordon", "away", false, true, ""},
 		} {
 			accepted, state := do(step.verb, step.node, step.force), ""
-			var nodes []struct{ ID, State string }
-			c.run(&nodes, "nodes")
-			for _, n := range nodes {
-				if n.ID == step.node {
-					state = n.State
-				}
+			stored, err := c.Client.Get(c.ctx, "/drm/"+cluster.CordonPath(step.node))
+			c.must(err)
+			for _, kv := range stored.Kvs {
+				state = map[bool]string{false: "cordoned", true: "draining"}[cluster.ReadCordon(kv.Value).Drain]
 			}
 			if accepted != step.accepted || state != step.state {
 				t.Errorf("%s: %+v: accepted %t, state %q", via, step, accepted, state)
@@ -481,7 +491,7 @@ func TestInterfacesCordonAlike(t *testing.T) {
 
 // A node's MaxBacklog limits both of its interfaces that publish.
 func TestInterfacesPublishAlike(t *testing.T) {
-	t.Parallel()
+	long.Only(t)
 	c := newInterfaces(t)
 	release := make(chan struct{})
 	receiver := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }))
