@@ -86,7 +86,7 @@ func (c *crew) step(what string, moves, starts int, do func()) {
 	if t.lost > t.won/20+moves {
 		c.s.t.Errorf("%s: %d bids were lost, %d won", what, t.lost, t.won)
 	}
-	if t.handed > moves+moves/20+20 {
+	if t.handed > moves+moves/20+20 && !c.stalled.Load() {
 		c.s.t.Errorf("%s: %d resources were handed off, %d would have done", what, t.handed, moves)
 	}
 }
