@@ -50,7 +50,6 @@ func (s shell) run(line, want string) string {
 // Every command that the page offers for copying works.
 func TestOfferedCommands(t *testing.T) {
 	long.Only(t)
-	t.Parallel()
 	c := newTown(t)
 	spare := c.start(drm.Options{ID: "spare", Capacity: new(int64(0))})
 	b, sh := open(t, spare.url, 1200, 900, "light"), newShell(t, c)
@@ -113,7 +112,6 @@ func TestOfferedCommands(t *testing.T) {
 // The page's search, the node's, and the command that the page offers for a search find the same resources.
 func TestSearchesAgree(t *testing.T) {
 	long.Only(t)
-	t.Parallel()
 	c := dozen(t)
 	c.held(11)
 	b, sh := open(t, c.nodes["fra-1"].url, 1200, 900, "light"), newShell(t, c)
