@@ -6,6 +6,8 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
+	"strings"
 
 	"github.com/drm-cluster/drm/test/fleet"
 )
@@ -17,6 +19,14 @@ func buildEarlier(commit, below string) (program string, err error) {
 		return "", fmt.Errorf("prepare: %w", err)
 	}
 	return fleet.BuildOf(commit, dir)
+}
+
+// hasConnectionField reports whether a build accepts "connection" in a webhook's spec. A build without the field always
+// reuses connections.
+func hasConnectionField(ctx context.Context, program string) bool {
+	validate := exec.CommandContext(ctx, program, "validate", "--kind", "webhook", "-")
+	validate.Stdin = strings.NewReader(`{"url": "https://example.com/", "topics": ["t"], "connection": "reuse"}`)
+	return validate.Run() == nil
 }
 
 // compare measures a part, right after the earlier build if there is one. Nodes inside this process are always of this

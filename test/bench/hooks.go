@@ -93,7 +93,7 @@ func hookKey(i int) cluster.Key { return cluster.Key{Kind: webhook.Kind, ID: fmt
 func (h *hooks) put(ctx context.Context) error {
 	_, port, _ := strings.Cut(h.to.address, ":")
 	specs, more := map[string]string{}, ""
-	if h.connection != "" && h.b.program != h.b.earlier { // released versions lack the field, and always reuse connections
+	if h.connection != "" && (h.b.program != h.b.earlier || hasConnectionField(ctx, h.b.earlier)) {
 		more = fmt.Sprintf(`, "connection": %q`, h.connection)
 	}
 	for i := range h.n {
