@@ -7,14 +7,14 @@ import (
 	"runtime"
 	"testing"
 	"time"
-
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // TestManyNodes takes a cluster of many nodes through all that changes who holds what, and tells what each step cost.
 // Nothing ever runs twice, and no node loses its term.
 func TestManyNodes(t *testing.T) {
-	long.Only(t)
+	if *nodes == 0 {
+		t.Skip("it needs the machine to itself; run it with -nodes 10")
+	}
 	s := newStage(t)
 	n, size := *resources, *nodes
 	s.put("nothing", "{}", n)
@@ -86,7 +86,7 @@ func (c *crew) step(what string, moves, starts int, do func()) {
 	if t.lost > t.won/20+moves {
 		c.s.t.Errorf("%s: %d bids were lost, %d won", what, t.lost, t.won)
 	}
-	if t.handed > moves+moves/20+20 && !c.stalled.Load() {
+	if t.handed > moves+moves/20+20 {
 		c.s.t.Errorf("%s: %d resources were handed off, %d would have done", what, t.handed, moves)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -23,8 +22,6 @@ import (
 type crew struct {
 	s     *stage
 	group sync.WaitGroup
-	// stalled: a runner got no processor time for seconds, so its node gave up a move. Nodes tolerate the imbalance.
-	stalled atomic.Bool
 
 	mu      sync.Mutex
 	changed *sync.Cond
@@ -114,7 +111,6 @@ func (c *crew) observe(e cluster.Event) {
 		}
 	case cluster.Stuck:
 		t.note(e)
-		c.stalled.Store(true)
 	case cluster.BidWon:
 		t.won++
 	case cluster.BidLost:
@@ -177,8 +173,7 @@ func (c *crew) running(resources, nodes int) {
 	c.await("all to run", func() bool { return len(c.runs) == resources && c.ready == nodes })
 }
 
-// even waits until no node runs more than one resource more than another, or after a stall until each is within
-// the tolerance of its share.
+// even waits until no node runs more than one resource more than another.
 func (c *crew) even(resources, nodes int) {
 	c.s.t.Helper()
 	c.await("an even spread", func() bool {
@@ -186,11 +181,7 @@ func (c *crew) even(resources, nodes int) {
 		for _, n := range c.held {
 			least, most = min(least, n), max(most, n)
 		}
-		allowed := 1
-		if c.stalled.Load() {
-			allowed += 2 * (1 + max(2, resources/nodes/10))
-		}
-		return len(c.runs) == resources && c.ready == nodes && len(c.held) == nodes && most-least <= allowed
+		return len(c.runs) == resources && c.ready == nodes && len(c.held) == nodes && most-least <= 1
 	})
 }
 

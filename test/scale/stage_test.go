@@ -19,16 +19,15 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 var (
-	resources = flag.Int("resources", long.Count(2_000, 10_000)/slowness, "resources in the cluster")
-	nodes     = flag.Int("nodes", 10, "nodes in TestManyNodes")
+	resources = flag.Int("resources", 2_000/slowness, "resources in the cluster")
+	nodes     = flag.Int("nodes", 0, "nodes in TestManyNodes, which is skipped without them")
 	ttl       = flag.Duration("ttl", 20*time.Second, "the nodes' TTL; the default is for machines that do other things as well")
 	rolled    = flag.Int("rolled", 1, "nodes that TestManyNodes restarts in turn")
 	rest      = flag.Duration("rest", time.Second, "how long is looked on while nothing happens")
-	dead      = flag.Int("dead", long.Count(2_000, 10_000)/slowness, "resources of the node that dies in TestDeathOfALargeNode")
+	dead      = flag.Int("dead", 2_000/slowness, "resources of the node that dies in TestDeathOfALargeNode")
 	revoked   = flag.Bool("revoked", false, "its leases are revoked, so that etcd deletes its claims before others take them")
 	quota     = flag.Int("quota", 2<<30, "etcd's --quota-backend-bytes")
 )
