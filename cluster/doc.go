@@ -29,6 +29,7 @@
 //	cluster.go   what lies in the store, and where
 //	view.go      what a node knows of that
 //	term.go      a node's own key, and the leases that its claims are on
+//	backoff.go   when it tries again after it has lost them
 //	trust.go     until when it may act on them
 //	takeover.go  how it is proven that another node's runners are over
 //	check.go     how specs are checked beside the loop

@@ -36,6 +36,8 @@ type LockerConfig struct {
 // ErrLockerClosed is returned by Lock once Close was called.
 var ErrLockerClosed = errors.New("the locker is closed")
 
+var errBackingOff = errors.New("backing off, because the store was slow or unreachable")
+
 // releaseGrace is how long Lock waits for its release once its context has ended. The release goes on after that.
 const releaseGrace = 100 * time.Millisecond
 
@@ -55,6 +57,7 @@ type Locker struct {
 	mu          sync.Mutex // also guards the leases of all terms
 	current     *lockTerm  // that new attempts use; nil: they begin one
 	spareGuards []func(Guarded)
+	backoff     backoff // while current is nil, it belongs to the holder of opening
 }
 
 // lockTerm is a term whose leases carry lock keys. It ends when it is not current and no attempt uses it.
@@ -98,7 +101,7 @@ func (k *Locker) Lock(ctx context.Context, name string, f func(held context.Cont
 		if failures == 0 && k.cfg.Retrying != nil && ctx.Err() == nil && k.closing.Err() == nil {
 			k.cfg.Retrying(name, err)
 		}
-		_ = times.Pause(ctx, rejoinPause(failures)/4) // the loop looks at ctx
+		_ = times.Pause(ctx, retryDelay(min(failures, maxFailureLevel))/4) // the loop looks at ctx
 	}
 	return context.Cause(ctx)
 }
@@ -151,13 +154,20 @@ func (k *Locker) grantLease(ctx context.Context) (*lockTerm, *lease, error) {
 	t, id := k.reserveLease()
 	if t == nil {
 		defer func() { <-k.opening }()
+		if err := k.awaitRetry(ctx); err != nil {
+			return nil, nil, err
+		}
 		return k.beginTerm(ctx)
 	}
 	<-k.opening
 	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl/2)
 	defer cancel()
+	began := time.Now()
 	l, err := t.grant(ctx, id)
 	if err != nil {
+		if suggestsOverload(began) {
+			k.failTerm(t)
+		}
 		k.endAttempt(t, nil) // a lease that was granted after all has no key, and expires
 		return nil, nil, err
 	}
@@ -165,6 +175,28 @@ func (k *Locker) grantLease(ctx context.Context) (*lockTerm, *lease, error) {
 	defer k.mu.Unlock()
 	t.add(l)
 	return t, l, nil
+}
+
+// suggestsOverload tells whether a grant that has just failed was slow. One that was refused or cancelled at once must
+// not delay other calls of Lock.
+func suggestsOverload(began time.Time) bool { return time.Since(began) >= promptAnswer }
+
+// awaitRetry waits until a term may begin. It fails after a TTL, so that Lock reports why it is waiting.
+func (k *Locker) awaitRetry(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, k.termConfig.TTL, errBackingOff)
+	defer cancel()
+	return k.backoff.awaitRetry(ctx, k.cfg.Store, k.termConfig.TTL)
+}
+
+// failTerm makes later attempts back off and begin a new term, which asks the store for its election timeout again. The
+// caller has an attempt on t.
+func (k *Locker) failTerm(t *lockTerm) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.current == t {
+		k.current = nil
+		k.backoff.recordFailure()
+	}
 }
 
 // reserveLease counts an attempt on the current term and reserves a lease id for it. It returns a nil term if there is
@@ -192,8 +224,12 @@ func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
 	t.ofLocks = true
 	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl)
 	defer cancel()
+	began := time.Now()
 	l, timing, err := t.grantNode(ctx)
 	if err != nil {
+		if suggestsOverload(began) {
+			k.backoff.recordFailure()
+		}
 		k.endAttempt(t, nil)
 		return nil, nil, err
 	}
@@ -202,6 +238,7 @@ func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.current = t
+	k.backoff.recordStart()
 	return t, l, nil
 }
 
@@ -226,6 +263,9 @@ func (k *Locker) takeGuard() (guard func(Guarded)) {
 func (k *Locker) release(ctx context.Context, t *lockTerm, l *lease) {
 	l.lose(errRetired)
 	t.tellSupervisor()
+	if errors.Is(context.Cause(l.ctx), ErrTrustEnded) {
+		k.failTerm(t)
+	}
 	released := make(chan struct{})
 	k.releases.Go(func() {
 		defer close(released)
@@ -255,15 +295,11 @@ func (k *Locker) revoke(ctx context.Context, t *lockTerm, l *lease) error {
 	return k.cfg.Store.Revoke(ctx, l.id)
 }
 
-// endAttempt removes an attempt and its lease, if it got one, from a term. If the lease lost its trust, later attempts
-// begin a new term, which asks the store for its election timeout again.
+// endAttempt removes an attempt and its lease, if it got one, from a term.
 func (k *Locker) endAttempt(t *lockTerm, l *lease) {
 	k.mu.Lock()
 	if l != nil {
 		t.remove(l)
-		if k.current == t && errors.Is(context.Cause(l.ctx), ErrTrustEnded) {
-			k.current = nil
-		}
 	}
 	t.attempts--
 	unused := t.attempts == 0 && k.current != t

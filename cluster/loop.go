@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -124,13 +123,13 @@ type Loop struct {
 	running sync.WaitGroup    // runners
 	past    map[TermID]ownEnd // this node's own earlier terms: a store that is restored may bring back the key of any
 
-	view        *view
-	begun       int64 // revision of the store when this node listed it first
-	failedJoins int   // terms in a row that were never registered
-	leaving     bool
-	leaveBy     Instant
-	published   Instant // when gauges last were,
-	counted     Instant // and what is held among them
+	view      *view
+	begun     int64 // revision of the store when this node listed it first
+	backoff   backoff
+	leaving   bool
+	leaveBy   Instant
+	published Instant // when gauges last were,
+	counted   Instant // and what is held among them
 	freshness
 	termState
 }
@@ -209,17 +208,24 @@ func (l *Loop) Run(ctx context.Context) error {
 		case l.leaving || ctx.Err() != nil:
 			return nil
 		}
-		// All nodes may have lost their terms together: they must not all come back in the same moment.
-		l.await(func() {
-			pause := time.NewTimer(rejoinPause(l.failedJoins))
-			defer pause.Stop()
-			select {
-			case <-pause.C:
-			case <-ctx.Done():
-			}
-		})
-		l.failedJoins++
+		l.awaitRejoin(ctx)
 	}
+}
+
+// awaitRejoin returns when the next term may begin, or the node is to leave.
+func (l *Loop) awaitRejoin(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer l.work.Wait()
+	defer cancel()
+	l.work.Go(func() {
+		select {
+		case <-l.cfg.Abort:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	l.backoff.recordFailure()
+	l.await(func() { _ = l.backoff.awaitRetry(ctx, l.cfg.Store, l.term.timing.ttl) }) // serve looks at ctx and Abort
 }
 
 // tick is how often the loop turns when nothing happens.
@@ -509,11 +515,4 @@ func (l *Loop) await(f func()) {
 			return
 		}
 	}
-}
-
-// rejoinPause grows to some seconds while no term gets as far as registering: each lists everything first, and a store
-// that is full lets nobody in.
-func rejoinPause(failedJoins int) time.Duration {
-	least := 200 * time.Millisecond << min(failedJoins, 3)
-	return least + rand.N(4*least)
 }

@@ -459,7 +459,8 @@ func (l *Loop) createKey(intake *lease, err error) {
 				l.joinFailed(errors.Join(errors.New("the node's key was not created"), err))
 				return
 			}
-			l.registered, l.failedJoins = true, 0
+			l.registered = true
+			l.backoff.recordStart()
 			l.use.onRead(res.Read[0])
 			t := l.term.timing
 			l.tell(Event{Type: TermStarted, Term: l.term.id, TTL: t.ttl, Margin: t.margin, Election: t.election})

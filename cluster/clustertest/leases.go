@@ -47,7 +47,7 @@ func (m *Memory) expire(at cluster.Instant, l *lease) {
 	case at < l.removal:
 		m.agenda.add(l.removal, func(at cluster.Instant) { m.expire(at, l) })
 	default:
-		m.state.remove(at, l)
+		m.removeLease(at, l)
 	}
 }
 
@@ -67,7 +67,7 @@ func (m *Memory) renew(at cluster.Instant, id cluster.LeaseID) (ttl time.Duratio
 	case m.rng.Float64() < m.settings.FalseAcks:
 		return l.ttl, 0
 	case at >= l.removal: // its end was drawn anew to be sooner than the agenda knows
-		m.state.remove(at, l)
+		m.removeLease(at, l)
 		return 0, 0
 	}
 	return 0, l.removal
@@ -90,8 +90,14 @@ func (m *Memory) silence(at cluster.Instant, ids []cluster.LeaseID) cluster.Sile
 
 func (m *Memory) revoke(at cluster.Instant, id cluster.LeaseID) {
 	if l := m.state.leases[id]; l != nil {
-		m.state.remove(at, l)
+		m.removeLease(at, l)
 	}
+}
+
+// removeLease deletes a lease and its keys, which holds up the store for Settings.RevokeTime.
+func (m *Memory) removeLease(at cluster.Instant, l *lease) {
+	m.state.remove(at, l)
+	m.frozen = max(m.frozen, at.Add(m.settings.RevokeTime))
 }
 
 // commit checks what etcd refuses outright, then commits.

@@ -40,6 +40,7 @@ type Settings struct {
 	MinTTL      time.Duration // least TTL granted; less is silently raised
 	Election    time.Duration // what a change of leader adds to every lease
 	ExpiryDelay Span          // from the end of a lease's TTL to the deletion of its keys, drawn anew for each renewal
+	RevokeTime  time.Duration // how long each revoked or expired lease holds up the store; etcd syncs its disk for each
 	StaleAcks   float64       // share of renewals that a leader acks for up to two elections after it was deposed
 	FalseAcks   float64       // share of renewals of an expired lease, its keys not deleted yet, that are acked as if in time
 	Full        bool          // out of space: puts and grants are refused; deletions, revocations and renewals go on

@@ -152,4 +152,34 @@ var outageMutants = []mutant{
 		edits: []edit{{"fold.go", "case p.held.n == 0 && n.Weight > was.Weight:", "case false:"}},
 		test:  "TestANodeWhereEverythingFailsShrinks", says: `says weight 100`,
 	},
+	{
+		rule: "Retries let an overloaded store recover.", broken: "the delay ignores the store's backlog",
+		edits: []edit{{"backoff.go", "if b.failures > 1 {", "if false {"}},
+		test:  "TestRecoveryOnASlowDisk", says: `not within`,
+	},
+	{
+		rule: "Retries let an overloaded store recover.", broken: "locks retry without the backoff",
+		edits: []edit{{"lock.go", "if err := k.awaitRetry(ctx); err != nil {", "if err := ctx.Err(); err != nil {"}},
+		test:  "TestLockBackoffOutlastsACall", says: `leases were requested`,
+	},
+	{
+		rule: "A backoff delays no more than it must.", broken: "a store that is always slow is never tried",
+		edits: []edit{{"backoff.go", "b.tolerance += b.tolerance / 8", "b.tolerance += 0"}},
+		test:  "TestBackoffEndsOnAStoreThatIsAlwaysSlow", says: `not within`,
+	},
+	{
+		rule: "A backoff delays no more than it must.", broken: "a stable term doesn't reset the backoff",
+		edits: []edit{{"term.go", "l.backoff.recordStart()", ""}},
+		test:  "TestBackoffIsResetByAStableTerm", says: `not within`,
+	},
+	{
+		rule: "A backoff delays no more than it must.", broken: "an abort doesn't end the backoff",
+		edits: []edit{{"loop.go", "case <-l.cfg.Abort:\n\t\t\tcancel()", "case <-l.cfg.Abort:"}},
+		test:  "TestBackoffEndsWithAnAbort", says: `after the abort`,
+	},
+	{
+		rule: "A backoff delays no more than it must.", broken: "a cancelled Lock counts as overload",
+		edits: []edit{{"lock.go", "time.Since(began) >= promptAnswer", "time.Since(began) >= 0"}},
+		test:  "TestLockCancelledAtOnceCausesNoBackoff", says: `the next Lock took`,
+	},
 }

@@ -54,7 +54,7 @@ var stopMutants = []mutant{
 	},
 	{
 		rule: "A second signal: stop everything now.", broken: "the drain goes on",
-		edits: []edit{{"loop.go", "		case <-l.cfg.Abort:\n", "		case <-make(chan struct{}):\n"}},
+		edits: []edit{{"loop.go", "		case <-l.cfg.Abort:\n			l.leaving", "		case <-make(chan struct{}):\n			l.leaving"}},
 		test:  "TestAbortEndsADrain", says: `has not left`,
 	},
 }
