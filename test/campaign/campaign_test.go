@@ -25,6 +25,7 @@ var (
 	lose    = flag.Int("campaign.losses", 0, "lose machines in every way, among elections of etcd, until it were so many")
 	broken  = flag.Bool("campaign.broken", false, "build drm with one rule broken at a time, and require that a check notices")
 	events  = flag.String("campaign.ordinary", "", "make the ordinary events: exact, one by one at the default TTL; or quick, side by side at twice that")
+	stall   = flag.Bool("campaign.stall", false, "stall etcd's disks and leave them slow; it needs the machine to itself")
 	rewrite = flag.Bool("campaign.write", false, "write docs/internals/faults.md")
 	seed    = flag.Uint64("campaign.seed", 0, "decides the schedule; 0: always the same for the short form, so that it fails only by a change, and a random one otherwise")
 )
@@ -109,8 +110,47 @@ func TestOrdinaryEvents(t *testing.T) {
 	}
 }
 
+// A stall ends every term at once. Nodes and locks must come back although the disks stay slow.
+func TestRecoveryFromADiskStall(t *testing.T) {
+	if !*stall {
+		t.Skip("needs the machine to itself: -run DiskStall -args -campaign.stall")
+	}
+	c := buildAndStart(t, settings{seed: shortSeed, ttl: ttl, stretch: 1}, nil)
+	if c.disks == nil {
+		t.Fatal("this machine can't slow down a disk")
+	}
+	defer func() { c.must(c.limitDisks(0)) }()
+	c.must(c.limitDisks(1))
+	c.rest(time.Now(), 3*ttl)
+	if open := len(c.shown()); open > 0 {
+		t.Fatalf("%d connections have outlasted the stall, so there is nothing to recover from", open)
+	}
+	c.must(c.limitDisks(writesASecond))
+	// Nodes rejoin one by one, and the moves to them are slow, so a few connections may be closed at any time.
+	var open []int // each second
+	for since := time.Now(); len(open) < 10 || slices.Min(open[len(open)-10:]) < resources/2; open = append(open, len(c.shown())) {
+		if time.Since(since) > 90*time.Second {
+			t.Fatalf("most resources have not run for ten seconds in a row; open connections: %v", open)
+		}
+		c.rest(time.Now(), time.Second)
+	}
+	c.say("open connections after the stall: %v", open)
+	c.must(c.limitDisks(0))
+	c.recover()
+	c.conclude()
+	c.verdict()
+}
+
 // campaignWith builds drm with files replaced, and runs a campaign on it.
 func campaignWith(t *testing.T, s settings, replaced []replacement) *campaign {
+	t.Helper()
+	c := buildAndStart(t, s, replaced)
+	c.play()
+	return c
+}
+
+// buildAndStart builds drm with files replaced, and starts a cluster of it.
+func buildAndStart(t *testing.T, s settings, replaced []replacement) *campaign {
 	t.Helper()
 	var err error
 	//nolint:usetesting // the logs of a campaign that failed are to stay
@@ -134,9 +174,7 @@ func campaignWith(t *testing.T, s settings, replaced []replacement) *campaign {
 		t.Fatal(err)
 	}
 	t.Logf("drm built in %v", time.Since(began).Round(time.Second))
-	c := start(t, s)
-	c.play()
-	return c
+	return start(t, s)
 }
 
 // Each check has been seen to fail: on a build in which one rule is broken it must notice, when the faults named are

@@ -85,7 +85,8 @@ nodes hold everything again in time. The times are for a TTL of ` + ttl.String()
 	text.WriteString(`
 With ` + "`-args -campaign 30m`" + ` it goes on for that long, in random order, and with ` + "`-campaign.losses 50`" + ` until so many
 machines were lost. With ` + "`-campaign.broken`" + ` it [breaks a rule](../../test/campaign/broken.go) for each check, which must
-notice.
+notice. ` + "`-run DiskStall -args -campaign.stall`" + ` stalls etcd's disks until all nodes have stopped their resources, and
+requires that they recover while the disks stay slow.
 
 ## Ordinary events
 

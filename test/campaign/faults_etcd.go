@@ -31,7 +31,7 @@ func etcdFaults() []fault {
 			hits: hitsEtcd, starts: true, bound: rejoining, least: ttl + 2*time.Second, fatal: true, make: killMajority,
 		},
 		{
-			name: "etcd's disks slow", does: "every member can write thirty times a second only, for longer than the TTL: a put takes a quarter of a second",
+			name: "etcd's disks slow", does: "every member can write thirty times a second only, for longer than the TTL",
 			hits: hitsEtcd, starts: true, bound: 2 * rejoining, least: ttl + 2*time.Second, needs: needsDisks, make: slowDisks,
 		},
 		{
@@ -113,23 +113,25 @@ func killMajority(c *campaign, _ card, chance *rand.Rand) (func() error, error) 
 	return restart, nil
 }
 
-// writesASecond is below the fifty that the makers of etcd ask of a disk at least: a write of etcd takes a quarter of a
-// second then.
+// writesASecond is below the fifty that the makers of etcd ask of a disk at least: etcd then takes a quarter of a second
+// to delete a lease.
 const writesASecond = 30
 
 func slowDisks(c *campaign, _ card, _ *rand.Rand) (func() error, error) {
-	limit := func(writes int) error {
-		var errs []error
-		for i, m := range c.etcd.Members {
-			errs = append(errs, c.disks.slow(i, m.PID(), writes))
-		}
-		return errors.Join(errs...)
-	}
-	heal := func() error { return limit(0) }
-	if err := limit(writesASecond); err != nil {
+	heal := func() error { return c.limitDisks(0) }
+	if err := c.limitDisks(writesASecond); err != nil {
 		return heal, err
 	}
 	return heal, c.slowly()
+}
+
+// limitDisks limits every member to a number of writes a second; 0 lifts the limit.
+func (c *campaign) limitDisks(writes int) error {
+	var errs []error
+	for i, m := range c.etcd.Members {
+		errs = append(errs, c.disks.slow(i, m.PID(), writes))
+	}
+	return errors.Join(errs...)
 }
 
 // slowly sees to it that etcd has become slow.
