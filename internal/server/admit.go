@@ -21,7 +21,7 @@ func (s *server) admitted(route route) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		r = withTLS(r)
 		who, err := s.admit(route, r)
-		if route.method() == http.MethodPost {
+		if route.method != http.MethodGet {
 			noted := &notedWriter{ResponseWriter: w, status: http.StatusOK}
 			defer s.note(who, r, noted)
 			w = noted
@@ -55,7 +55,7 @@ func (s *server) admit(route route, r *http.Request) (caller, error) {
 		}
 	}
 	switch {
-	case s.Access != nil && s.Access.ReadOnly && route.method() != http.MethodGet:
+	case s.Access != nil && s.Access.ReadOnly && route.method != http.MethodGet:
 		return who, problem{http.StatusForbidden, "this node takes no writes over HTTP (--read-only)"}
 	case err != nil, who.may&route.needs == 0 && who.name == anonymous:
 		return who, problem{http.StatusUnauthorized, cmp.Or(err, errUnknown).Error()}

@@ -98,7 +98,7 @@ func (s *server) index(w http.ResponseWriter, r *http.Request) {
 	}
 	var list []endpoint
 	for _, r := range s.served {
-		list = append(list, endpoint{r.method(), strings.TrimSuffix(r.path, "{$}"), r.says})
+		list = append(list, endpoint{r.method, strings.TrimSuffix(r.path, "{$}"), r.says})
 	}
 	if strings.Contains(r.Header.Get("Accept"), "application/json") {
 		s.tell(w, http.StatusOK, struct {

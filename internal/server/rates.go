@@ -12,6 +12,13 @@ import (
 	"github.com/drm-cluster/drm/internal/rates"
 )
 
+// activityRoutes returns the routes about the activity of running resources.
+func (s *server) activityRoutes() []route {
+	return []route{
+		{"GET", "/v1/rates", "messages, deliveries and errors a second, and backlogs, of what this node holds; of one resource by any node: ?resource=", s.rates, toRead},
+	}
+}
+
 // rates tells what resources do in a second: all that this node holds, or one, whoever holds it.
 func (s *server) rates(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), askTimeout)

@@ -123,8 +123,8 @@ func (s *server) handler(routes []route) http.Handler {
 	mux := http.NewServeMux()
 	methods := map[string][]string{} // by path
 	for _, r := range routes {
-		mux.HandleFunc(r.method()+" "+r.path, s.admitted(r))
-		methods[r.path] = append(methods[r.path], r.method())
+		mux.HandleFunc(r.method+" "+r.path, s.admitted(r))
+		methods[r.path] = append(methods[r.path], r.method)
 	}
 	for path, served := range methods {
 		mux.HandleFunc(path, s.wrongMethod(served))
@@ -158,60 +158,53 @@ type server struct {
 
 // route is one thing that is served, for the mux and for the index.
 type route struct {
-	path  string // a pattern of http.ServeMux
-	says  string
-	serve http.HandlerFunc
-	needs rights // one of them; none: it is for everybody
-}
-
-// method is POST for what does something.
-func (r route) method() string {
-	if r.needs&(toPublish|toOperate) != 0 {
-		return http.MethodPost
-	}
-	return http.MethodGet
+	method string // any but GET is a write: it is logged, and refused by --read-only
+	path   string // a pattern of http.ServeMux
+	says   string
+	serve  http.HandlerFunc
+	needs  rights // one of them; none: it is for everybody
 }
 
 func (s *server) routes() []route {
 	routes := []route{
-		{"/{$}", "this list; to browsers a page of who holds what, and what happened", s.index, toRead},
-		{"/metrics", "metrics for Prometheus", s.Metrics.ServeHTTP, toRead},
-		{"/healthz", "200 while the node itself works, whether or not etcd does; ?verbose lists each check", s.live, toNothing},
-		{"/livez", "the same, as Kubernetes names it", s.live, toNothing},
-		{"/-/healthy", "the same, as Prometheus names it", s.live, toNothing},
-		{"/readyz", "200 once the node holds a trusted lease and has made its first plan; ?verbose lists each check", s.ready, toNothing},
-		{"/-/ready", "the same, as Prometheus names it", s.ready, toNothing},
-		{"/v1/cluster", "the nodes, how much each holds, and what has no holder and why", s.asked(s.clusterInfo), toRead},
-		{"/v1/rates", "messages, deliveries and errors a second, and backlogs, of what this node holds; of one resource by any node: ?resource=", s.rates, toRead},
-		{"/v1/board", "who holds what, of all resources at once and in short; ?q=", s.board, toRead},
-		{"/v1/history", "what has happened, by its causes; ?since= ?until= ?resource= ?node= ?moves=", s.recalled(s.history), toRead},
-		{"/v1/history/{id}", "one of them, with all that followed from it; ?after= ?limit=", s.recalled(s.historyEntry), toRead},
-		{"/v1/changes", "a stream of what changes, as it does (text/event-stream); ?after=", s.changes, toRead},
-		{"/v1/resources", "resources and their holders, in pages; ?kind= ?state= ?limit= ?after=", s.asked(s.resources), toRead},
-		{"/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.asked(s.resource), toRead},
-		{"/v1/resources/{kind}/{id}/retry", "try it again now, if it failed or was given up", s.answered(s.retry), toOperate},
-		{"/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.look, toRead},
-		{"/v1/events/{topic}", "publish an event, or a batch of CloudEvents; answered when etcd has it", s.publish, toPublish},
-		{"/v1/resources/{kind}/{id}/explain", "why it is where it is, or why it is nowhere, and what speaks against each node", s.asked(s.explain), toRead},
-		{"/v1/nodes/{node}/cordon", "give a node nothing more; what it holds stays", s.asked(s.cordon), toOperate},
-		{"/v1/nodes/{node}/drain", "move everything from a node to others, or say where it would go", s.asked(s.drain), toOperate},
-		{"/v1/nodes/{node}/uncordon", "let a node take its part again; ends a drain too", s.asked(s.uncordon), toOperate},
-		{"/v1/locks", "the locks that are held, each with its holder and waiters", s.asked(s.listLocks), toRead},
+		{"GET", "/{$}", "this list; to browsers a page of who holds what, and what happened", s.index, toRead},
+		{"GET", "/metrics", "metrics for Prometheus", s.Metrics.ServeHTTP, toRead},
+		{"GET", "/healthz", "200 while the node itself works, whether or not etcd does; ?verbose lists each check", s.live, toNothing},
+		{"GET", "/livez", "the same, as Kubernetes names it", s.live, toNothing},
+		{"GET", "/-/healthy", "the same, as Prometheus names it", s.live, toNothing},
+		{"GET", "/readyz", "200 once the node holds a trusted lease and has made its first plan; ?verbose lists each check", s.ready, toNothing},
+		{"GET", "/-/ready", "the same, as Prometheus names it", s.ready, toNothing},
+		{"GET", "/v1/cluster", "the nodes, how much each holds, and what has no holder and why", s.asked(s.clusterInfo), toRead},
+		{"GET", "/v1/board", "who holds what, of all resources at once and in short; ?q=", s.board, toRead},
+		{"GET", "/v1/history", "what has happened, by its causes; ?since= ?until= ?resource= ?node= ?moves=", s.recalled(s.history), toRead},
+		{"GET", "/v1/history/{id}", "one of them, with all that followed from it; ?after= ?limit=", s.recalled(s.historyEntry), toRead},
+		{"GET", "/v1/changes", "a stream of what changes, as it does (text/event-stream); ?after=", s.changes, toRead},
+		{"GET", "/v1/resources", "resources and their holders, in pages; ?kind= ?state= ?limit= ?after=", s.asked(s.resources), toRead},
+		{"GET", "/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.asked(s.resource), toRead},
+		{"POST", "/v1/resources/{kind}/{id}/retry", "try it again now, if it failed or was given up", s.answered(s.retry), toOperate},
+		{"GET", "/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.look, toRead},
+		{"POST", "/v1/events/{topic}", "publish an event, or a batch of CloudEvents; answered when etcd has it", s.publish, toPublish},
+		{"GET", "/v1/resources/{kind}/{id}/explain", "why it is where it is, or why it is nowhere, and what speaks against each node", s.asked(s.explain), toRead},
+		{"POST", "/v1/nodes/{node}/cordon", "give a node nothing more; what it holds stays", s.asked(s.cordon), toOperate},
+		{"POST", "/v1/nodes/{node}/drain", "move everything from a node to others, or say where it would go", s.asked(s.drain), toOperate},
+		{"POST", "/v1/nodes/{node}/uncordon", "let a node take its part again; ends a drain too", s.asked(s.uncordon), toOperate},
+		{"GET", "/v1/locks", "the locks that are held, each with its holder and waiters", s.asked(s.listLocks), toRead},
 	}
+	routes = append(routes, s.activityRoutes()...)
 	if s.Dev {
-		routes = append(routes, route{"/v1/nodes/{node}/kill", "kill a node's worker, to see what happens", s.kill, toOperate})
+		routes = append(routes, route{"POST", "/v1/nodes/{node}/kill", "kill a node's worker, to see what happens", s.kill, toOperate})
 	}
 	if s.Send != nil {
 		routes = append(routes, route{
-			sendPath, "of a websocket: send the body as a message; answered when it is written to the connection", s.send, toOperate,
+			"POST", sendPath, "of a websocket: send the body as a message; answered when it is written to the connection", s.send, toOperate,
 		})
 	}
 	for _, r := range s.More {
-		needs := toRead
+		method, needs := http.MethodGet, toRead
 		if r.Posts {
-			needs = toOperate
+			method, needs = http.MethodPost, toOperate
 		}
-		routes = append(routes, route{r.Path, r.Says, s.answered(r.Answer), needs})
+		routes = append(routes, route{method, r.Path, r.Says, s.answered(r.Answer), needs})
 	}
 	return slices.DeleteFunc(routes, func(r route) bool { return slices.Contains(s.Without, r.path) })
 }
