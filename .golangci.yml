@@ -339,6 +339,7 @@ linters:
           allow:
             - $gostd
             - github.com/drm-cluster/drm/internal/callback$
+            - github.com/drm-cluster/drm/internal/control$
             - github.com/drm-cluster/drm/internal/text$
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/resources$
@@ -475,6 +476,7 @@ linters:
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/internal
             - github.com/drm-cluster/drm/kinds$
+            - github.com/drm-cluster/drm/nearest$
             - github.com/drm-cluster/drm/resources$
         kinds-are-gathered:
           list-mode: strict

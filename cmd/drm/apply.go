@@ -1,61 +1,77 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/drm-cluster/drm/internal/callback"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/specfile"
 	"github.com/drm-cluster/drm/internal/term"
 )
 
 func newApply(p process) *cobra.Command {
-	a := &apply{operator: newOperator(p)}
+	a := &apply{operator: newOperator(p), reader: specfile.Reader{Stdin: p.stdin}, plan: &control.Plan{}}
+	a.Canonical, a.Same = specfile.Canonical, specfile.Same
 	cmd := &cobra.Command{
 		Use:   "apply -f DIR|FILE|-",
-		Short: "Have the resources that files describe, and show what that changes",
-		Long: "Have the resources that files describe, in JSON or YAML, and show what that changes. Of a directory, all .json, .yaml and .yml\n" +
-			"files count, also in those below it.\n\n" +
-			"A file is the spec of the resource that it is called after: websocket/trades.json is websocket/trades. Or its documents name\n" +
-			"their resources themselves, each as {\"kind\": …, \"id\": …, \"spec\": {…}}; so do all on the standard input.\n\n" +
-			"If anything in the files is wrong, nothing is written. What somebody else has put, or has changed since it was applied, is left\n" +
-			"as it is and told, unless you --force it. For kinds that only other programs know, their word on the spec is waited for.\n" +
-			"The exit code is 1 if anything is not as the files want it.",
-		Example: "  drm apply -f resources/ --dry-run\n  drm apply -f resources/ --prune",
-		Args: func(_ *cobra.Command, args []string) error {
+		Short: "Create, update and prune resources to match files",
+		Long: "Create, update and prune resources to match JSON or YAML files, and show the changes. Directories are read recursively.\n" +
+			"Every file is either read or named as skipped.\n\n" +
+			"A file is the spec of the resource that it is named after: websocket/trades.json is websocket/trades. Or it has documents of\n" +
+			"the form {\"kind\": …, \"id\": …, \"spec\": {…}}, as the standard input must. drm get -o yaml exports such documents.\n\n" +
+			"Everything is checked first, then written, then pruned. A wrong file, a conflict with somebody else's change or a prune beyond\n" +
+			"--max-removal stops the run before the first write, with exit code 1. A resource paused with drm pause stays paused.",
+		Example: "  drm apply -f specs/ --prune --dry-run\n  drm apply -f specs/ --prune --max-removal 0.5 --wait 2m",
+		Args: func(cmd *cobra.Command, args []string) error {
+			// The value of --wait is optional, so pflag leaves that of "--wait 2m" among the arguments.
+			if f := cmd.Flags(); len(args) > 0 && f.Changed("wait") && f.Set("wait", args[0]) == nil {
+				args = args[1:]
+			}
 			if len(args) > 0 {
-				return fmt.Errorf("unexpected %q; each file or directory has a -f before it", args[0])
+				return fmt.Errorf("unexpected %q; each file or directory has a -f before it, and --wait takes a duration such as 30s", args[0])
 			}
 			return nil
 		},
-		RunE: func(*cobra.Command, []string) error {
+		RunE: func(cmd *cobra.Command, _ []string) error {
 			if len(a.files) == 0 {
 				return exits(exitUsage, errors.New("name the files or their directory with -f"))
 			}
-			if slices.Contains(a.files, "-") {
-				p.await("the specs")
+			if inRange := a.MaxRemoval >= 0 && a.MaxRemoval <= 1; !inRange {
+				return exits(exitUsage, errors.New("--max-removal is a fraction from 0 to 1, such as 0.5"))
 			}
-			all, err := specfile.List(a.files, p.stdin)
-			if err != nil {
-				return exits(exitError, fmt.Errorf("nothing is applied:\n%w", err))
+			a.wait.Healthy, a.bounded = cmd.Flags().Changed("wait"), cmd.Flags().Changed("max-removal")
+			err := a.readAndApply()
+			if a.output == "json" {
+				if err := printJSON(a.stdout, a.buildReport(err)); err != nil {
+					return exits(exitError, err)
+				}
 			}
-			return a.do(func(ctx context.Context) error { return a.run(ctx, all) })
+			return err
 		},
 	}
 	f := cmd.Flags()
 	a.define(f)
+	a.output = "text"
+	f.VarP(oneOf(&a.output, "text", "json"), "output", "o", "how to print it: text or json")
+	_ = f.SetAnnotation("output", unboundFlag, []string{"a DRM_OUTPUT that is set for other commands must not break apply"})
 	f.StringArrayVarP(&a.files, "file", "f", nil, "file or directory of specs, or - for the standard input; may be repeated")
-	f.BoolVar(&a.DryRun, "dry-run", false, "only show what would change")
-	f.BoolVar(&a.Prune, "prune", false, "remove what was applied before, by the same --owner, and is in the files no more")
-	f.BoolVar(&a.Force, "force", false, "also change, and from now on own, what somebody else has put or changed")
-	f.StringVar(&a.Owner, "owner", "apply", "whose resources these are, where several directories are applied to one cluster")
-	f.DurationVar(&a.wait, "wait", 5*time.Second, "how long to wait for the word of other programs")
+	f.BoolVar(&a.dryRun, "dry-run", false, "check and show the changes, but write nothing")
+	f.BoolVar(&a.Prune, "prune", false, "remove the resources of this --owner that are no longer in the files")
+	f.Float64Var(&a.MaxRemoval, "max-removal", 1, "largest fraction of the owner's resources to prune; if not given, a terminal asks above 0.5")
+	f.BoolVar(&a.Force, "force", false, "overwrite and adopt resources that somebody else has put or changed")
+	f.StringVar(&a.Owner, "owner", "apply", "name of this set of files, if several sets are applied to one cluster")
+	f.Var((*list)(&a.reader.CustomKinds), "custom-kinds", "directory names that are kinds although no node runs them yet")
+	f.DurationVar(&a.wait.Timeout, "wait", 5*time.Second, "how long to wait for all resources to be healthy; if not given, only new specs of custom kinds are awaited")
+	f.Lookup("wait").NoOptDefVal = "1m"
 	return cmd
 }
 
@@ -63,52 +79,85 @@ func newApply(p process) *cobra.Command {
 type apply struct {
 	*operator
 	control.ApplyOptions
-	files []string
-	wait  time.Duration
+	files   []string
+	reader  specfile.Reader
+	wait    control.Wait
+	dryRun  bool
+	bounded bool // --max-removal was given
+
+	skipped []specfile.Result
+	plan    *control.Plan
+	passed  bool // plan has passed all checks
 }
 
-func (a *apply) run(ctx context.Context, wanted []control.Wanted) error {
-	a.Canonical = specfile.Canonical
-	changes, err := a.control.Apply(ctx, wanted, a.ApplyOptions)
-	var failed []error
-	counts := map[control.Action]int{}
-	for _, c := range changes {
-		a.show(c)
-		if c.Err != nil {
-			failed = append(failed, fmt.Errorf("%s: %w", c.Key, c.Err))
-		} else {
-			counts[c.Action]++
+func nothingApplied(err error) error { return fmt.Errorf("nothing is applied:\n%w", err) }
+
+func (a *apply) readAndApply() error {
+	if slices.Contains(a.files, "-") {
+		a.await("the specs")
+	}
+	for _, v := range a.reader.Read(a.files) {
+		if v.Skipped {
+			a.skipped = append(a.skipped, v)
+			fmt.Fprint(a.stderr, "drm: ", v)
 		}
 	}
-	failed = append(failed, err, a.control.AwaitAccepted(ctx, changes, a.wait))
-	counts[control.Unchanged] += counts[control.Adopted]
-	var said []string
-	for _, action := range []control.Action{control.Added, control.Changed, control.Removed, control.Unchanged} {
-		if n := counts[action]; n > 0 {
-			said = append(said, fmt.Sprintf("%d %s", n, action))
-		}
+	wanted, skipped, err := a.reader.Wanted()
+	if err != nil {
+		return exits(exitError, nothingApplied(err))
 	}
-	if len(said) > 0 {
-		fmt.Fprintf(a.stdout, "%s%s\n", map[bool]string{true: "would be: "}[a.DryRun], strings.Join(said, ", "))
-	}
-	return errors.Join(failed...)
+	a.Skipped = skipped
+	return a.do(func(ctx context.Context) error { return a.run(ctx, wanted) })
 }
 
-// show prints what was changed about a resource.
-func (a *apply) show(c control.Change) {
-	said := string(c.Action)
+func (a *apply) run(ctx context.Context, wanted []control.Wanted) (err error) {
+	a.plan, err = a.control.PlanApply(ctx, wanted, a.ApplyOptions)
+	a.warn(a.plan.Warnings...)
+	if err == nil {
+		err = a.confirmPrune(ctx)
+	}
+	a.passed = err == nil
+	if !a.passed {
+		err = nothingApplied(err)
+	} else if !a.dryRun {
+		err = a.control.Apply(ctx, a.plan)
+	}
+	if a.output == "text" {
+		a.buildReport(nil).print(a.stdout)
+	}
 	switch {
-	case c.Action == control.Unchanged, c.Err != nil && c.Action != control.Differs:
-		return
-	case c.Action == control.Adopted:
-		said = string(control.Unchanged)
-	case c.Action == control.Kept:
-		said = "stays: the files have it no more, but somebody else has changed it since"
+	case err != nil:
+		return err
+	case a.dryRun:
+		return a.control.PredictWait(ctx, a.plan, a.wait)
 	}
-	fmt.Fprintln(a.stdout, c.Key, said)
-	if c.New != nil {
-		for _, line := range specfile.Difference(c.Old, c.New) {
-			fmt.Fprintf(a.stdout, "  %s\n", term.Cut(line, term.MaxCell))
+	return a.control.AwaitApplied(ctx, a.plan, a.wait)
+}
+
+// confirmPrune asks on a terminal before more than half of the owner's resources are removed.
+func (a *apply) confirmPrune(ctx context.Context) error {
+	if a.dryRun || a.bounded || !control.ExceedsMaxRemoval(a.plan.Removals, a.plan.Owned, 0.5) {
+		return nil
+	}
+	terminal := term.Terminal(a.stdin)
+	if terminal == nil && slices.Contains(a.files, "-") && term.Terminal(a.stderr) != nil {
+		terminal, _ = os.Open("/dev/tty") // nil without a controlling terminal
+		defer terminal.Close()
+	}
+	if terminal == nil {
+		return nil
+	}
+	for _, c := range a.plan.Changes {
+		if c.Action == control.Removed {
+			fmt.Fprintln(a.stderr, " ", term.Plain(c.String()))
 		}
 	}
+	fmt.Fprintf(a.stderr, "Remove these %d of %d resources? [y/N] ", a.plan.Removals, a.plan.Owned)
+	return callback.Await(ctx, "the confirmation", func() error {
+		answer, _ := bufio.NewReader(terminal).ReadString('\n') // no answer means no
+		if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer))) {
+			return errors.New("the prune was not confirmed; --max-removal 1 allows it without asking")
+		}
+		return nil
+	})
 }

@@ -51,7 +51,7 @@ func TestApply(t *testing.T) {
 	d.does("", exitOK, "websocket/one added\n", "apply", "-f", dir)
 	d.has("resources/websocket/one", `{"url":"wss://a.example/one","weight":2}`)
 	d.has("resources/websocket/r1", "{\"url\": \"wss://a.example/1\"}\n")
-	if said := d.does("", exitOK, "", "apply", "-f", dir); said != "14 unchanged\n" {
+	if said := d.does("", exitOK, "", "apply", "-f", dir); !strings.HasSuffix(said, "notes.txt: skipped: not a .json, .yaml or .yml file\n14 unchanged\n") {
 		t.Errorf("applied again, it says:\n%s", said)
 	}
 
@@ -63,9 +63,9 @@ func TestApply(t *testing.T) {
 		}
 	}
 	d.does("", exitOK, "websocket/r2 is paused", "pause", "websocket/r2")
-	d.does("", exitError, "\n11 unchanged\n", "apply", "-f", dir, "--prune", "--owner", "another")
+	d.does("", exitError, "nothing is applied", "apply", "-f", dir, "--prune", "--owner", "another")
 	d.does("", exitOK, "websocket/one changed\n  - weight: 2\n  + weight: 3\nwebsocket/r1 removed\n"+
-		"websocket/r2 stays: the files have it no more, but somebody else has changed it since\n1 changed, 1 removed, 11 unchanged\n", "apply", "-f", dir, "--prune")
+		"websocket/r2 stays: not pruned while it is paused by hand; drm remove removes it\n1 changed, 1 removed, 11 unchanged\n", "apply", "-f", dir, "--prune")
 	d.has("resources/websocket/r1", "")
 	d.has("resources/websocket/r2", "{\"paused\":true,\"url\": \"wss://a.example/2\"}\n")
 	d.has("resources/websocket/foreign", `{"url":"wss://b.example/"}`)
@@ -81,9 +81,11 @@ func TestApply(t *testing.T) {
 	d.has("resources/websocket/r3", spec)
 
 	// What somebody else has done is not undone unless that is asked for.
-	d.does("", exitOK, "", "pause", "websocket/one")
-	d.does("", exitError, "websocket/one differs\n  - paused: true\n10 unchanged", "apply", "-f", dir)
-	d.has("resources/websocket/one", `{"paused":true,"url":"wss://a.example/one","weight":3}`)
+	d.put("resources/websocket/one", `{"url":"wss://a.example/one","weight":4}`)
+	write(t, dir+"/websocket/new.json", spec)
+	d.does("", exitError, "websocket/one differs\n  - weight: 4\n", "apply", "-f", dir)
+	d.has("resources/websocket/one", `{"url":"wss://a.example/one","weight":4}`)
+	d.has("resources/websocket/new", "")
 	d.does("", exitOK, "websocket/one changed", "apply", "-f", dir, "--force")
 	d.has("resources/websocket/one", `{"url":"wss://a.example/one","weight":3}`)
 }
@@ -99,7 +101,7 @@ func TestApplyRefuses(t *testing.T) {
 		"ticker/a b.json":     "{}",
 	})
 	for _, says := range []string{
-		"/websocket/bad.json:2:3: urll is not a known field", "good.yaml: websocket/good is in ", "document 2: it doesn't say which resource", "no resource can be called ticker/a b",
+		"/websocket/bad.json:2:3: urll is not a known field", "good.yaml: websocket/good is in ", "several.yaml:3:1: the spec doesn't say which resource", "no resource can be called ticker/a b",
 	} {
 		d.does("", exitError, says, "apply", "-f", dir)
 	}
@@ -108,7 +110,7 @@ func TestApplyRefuses(t *testing.T) {
 	d.does("", exitError, "no such file", "apply", "-f", dir+"/nowhere")
 	d.does("", exitUsage, "with -f", "apply")
 	d.does("", exitUsage, "has a -f before it", "apply", dir)
-	d.does(`{"url":"wss://a.example/"}`, exitError, "it doesn't say which resource", "apply", "-f", "-")
+	d.does(`{"url":"wss://a.example/"}`, exitError, "doesn't say which resource", "apply", "-f", "-")
 	d.does(`{"kind":"websocket","id":"a","spec":{"url":"wss://a.example/"}}`, exitOK, "1 added", "apply", "-f", "-")
 }
 

@@ -73,12 +73,8 @@ func (o *operator) editIn(ctx context.Context, key cluster.Key, now cluster.Reco
 			return errors.Join(append(reasons, fmt.Errorf("%s is left as it is", key))...)
 		}
 		shown, overtaken = written, false
-		spec, whole, err := specfile.Decode(written)
-		if err != nil {
-			reasons = []error{err}
-			continue
-		}
-		if wrong := specfile.Check(key, "spec", spec, whole); wrong != nil {
+		spec, wrong := specfile.Check(key.Kind, "spec", written)
+		if wrong != nil {
 			reasons = append([]error{errors.New("it is refused; lines are counted from the first below this note")}, wrong...)
 			continue
 		}
@@ -95,7 +91,7 @@ func (o *operator) editIn(ctx context.Context, key cluster.Key, now cluster.Reco
 			return err
 		}
 		overtaken, reasons = true, []error{errors.New("somebody else has changed it meanwhile, as follows; save yours to have it in the place of theirs")}
-		for _, line := range specfile.Difference(was, now.Value) {
+		for _, line := range specfile.Difference(key.Kind, was, now.Value) {
 			reasons = append(reasons, errors.New(line))
 		}
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -52,6 +53,10 @@ func newGet(p process) *cobra.Command {
 				switch locks, err := o.asksForLocks(ctx); {
 				case err != nil:
 					return err
+				case o.output == "yaml" && (locks || watch):
+					return exits(exitUsage, errors.New("-o yaml exports specs; use -o json for locks and with --watch"))
+				case o.output == "yaml":
+					return o.export(ctx, key)
 				case locks:
 					return o.getLocks(ctx, key.ID, watch)
 				case watch:
@@ -64,7 +69,8 @@ func newGet(p process) *cobra.Command {
 		},
 	}
 	o.define(cmd.Flags())
-	o.defineOutput(cmd.Flags())
+	o.output = "table"
+	cmd.Flags().VarP(oneOf(&o.output, "table", "json", "yaml"), "output", "o", "table, json, or yaml: the specs, unmasked, as drm apply takes them")
 	cmd.Flags().Var(&o.states, "state", "only those in one of these phases or states, in any letter case; troubled includes those that no node can hold")
 	cmd.Flags().VarP(&o.labels, labelFlag, "l", "only those that a node with these labels holds, node and zone included, or that wait for one")
 	_ = cmd.Flags().SetAnnotation(labelFlag, unboundFlag, []string{"DRM_LABEL has the labels of a node"})

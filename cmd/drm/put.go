@@ -32,12 +32,9 @@ func newPut(p process) *cobra.Command {
 					return exits(exitError, fmt.Errorf("read spec: %w", err))
 				}
 			}
-			spec, whole, err := specfile.Decode(text)
-			if err == nil {
-				err = errors.Join(specfile.Check(key, key.String(), spec, whole)...)
-			}
-			if err != nil {
-				return exits(exitError, err)
+			spec, wrong := specfile.Check(key.Kind, key.String(), text)
+			if wrong != nil {
+				return exits(exitError, errors.Join(wrong...))
 			}
 			return o.do(func(ctx context.Context) error {
 				if err := o.control.Put(ctx, key, spec); err != nil {

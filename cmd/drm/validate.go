@@ -14,29 +14,30 @@ import (
 )
 
 func newValidate(p process) *cobra.Command {
-	kind, output := "", "text"
+	reader, output := specfile.Reader{Stdin: p.stdin, Offline: true}, "text"
 	cmd := &cobra.Command{
-		Use:   "validate FILE...",
-		Short: "Say what is wrong with specs, without a cluster",
-		Long: "Say what is wrong with specs, as the nodes would: fields, values and expressions. Nothing is connected to, and files that a spec\n" +
-			"names are not read. The file - is the standard input. Without --kind, the kind is the name of the file or of its directory, up to a\n" +
-			"dot or a hyphen: redis-stream.json and redis/orders.json are of the kind redis.\n\n" +
-			"With -o json, each mistake has its line, column, field and problem.",
-		Example: "  drm validate --kind websocket trades.json\n  drm validate resources/*/*.json\n" +
+		Use:   "validate DIR|FILE|-...",
+		Short: "Check specs without a cluster",
+		Long: "Check the files and directories that drm apply takes, in JSON or YAML: fields, values and expressions. Nothing is connected to,\n" +
+			"and files that a spec names are not read. The file - is the standard input.\n\n" +
+			"A file that is named on the command line may also get its kind from --kind, or from its name up to a dot or hyphen, as in\n" +
+			"redis-stream.json. With -o json, each mistake has its line, column, field and problem.",
+		Example: "  drm validate specs/\n  drm validate --kind websocket trades.json\n" +
 			"  etcdctl get --print-value-only /drm/resources/websocket/trades | drm validate --kind websocket -",
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(_ *cobra.Command, files []string) error {
-			if kind != "" && !slices.Contains(kinds.Names(), kind) {
+			if kind := reader.Kind; kind != "" && !slices.Contains(kinds.Names(), kind) {
 				return exits(exitUsage, unknownKind(kind))
 			}
 			if slices.Contains(files, "-") {
 				p.await("the spec")
 			}
-			wrong := 0
-			all := make([]specfile.Result, len(files))
-			for i, file := range files {
-				v := specfile.Validate(file, kind, p.stdin)
-				if all[i] = v; !v.Valid {
+			all, specs, wrong := reader.Read(files), 0, 0
+			for _, v := range all {
+				if !v.Skipped {
+					specs++
+				}
+				if !v.Valid {
 					wrong++
 				}
 				if output == "text" {
@@ -49,12 +50,13 @@ func newValidate(p process) *cobra.Command {
 				}
 			}
 			if wrong > 0 {
-				return exits(exitError, fmt.Errorf("%d of %d specs are wrong", wrong, len(files)))
+				return exits(exitError, fmt.Errorf("%d of %d specs are wrong", wrong, specs))
 			}
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&kind, "kind", "", "what the specs are of: "+strings.Join(kinds.Names(), ", "))
+	cmd.Flags().StringVar(&reader.Kind, "kind", "", "what the specs are of: "+strings.Join(kinds.Names(), ", "))
+	cmd.Flags().Var((*list)(&reader.CustomKinds), "custom-kinds", "directory names that are kinds of your own programs")
 	cmd.Flags().VarP(oneOf(&output, "text", "json"), "output", "o", "how to print it: text or json")
 	return cmd
 }

@@ -2,17 +2,12 @@ package control
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/lease"
 )
 
 // AppliedRoot is where Apply records, for each resource, who applied which spec. Nodes don't read it.
@@ -20,24 +15,29 @@ const AppliedRoot = "applied/"
 
 // appliedMark is the value of a key below AppliedRoot.
 type appliedMark struct {
-	Owner string `json:"owner"`
-	Spec  string `json:"spec"` // its digest
+	Owner  string `json:"owner"`
+	Digest string `json:"spec"` // of the spec in the file
 }
 
-// Wanted is a resource that Apply is to create or update.
+// Wanted is a resource that Apply is to create or update. The caller has checked its spec.
 type Wanted struct {
 	cluster.Key
-	Spec []byte
+	Spec        []byte
+	File        string
+	KindFromDir bool // only the name of the file's directory says that there is such a kind
 }
 
-// ApplyOptions are the options of Apply.
+// ApplyOptions are the options of PlanApply.
 type ApplyOptions struct {
-	Owner  string
-	DryRun bool
-	Prune  bool // remove resources that Owner applied before and that are no longer wanted
-	Force  bool // also take over resources that somebody else has put or changed
+	Owner      string
+	Prune      bool                   // remove resources that Owner applied before and that are no longer wanted
+	MaxRemoval float64                // see ExceedsMaxRemoval
+	Force      bool                   // also take over resources that somebody else has put or changed
+	Skipped    map[cluster.Key]string // unread files that are named after a resource, which must not be pruned
 	// Canonical returns the same bytes for all ways to write a spec. Stored digests depend on it.
 	Canonical func(spec []byte) []byte
+	// Same reports whether a stored spec need not be replaced.
+	Same func(kind string, stored, wanted []byte) bool
 }
 
 // Action is what Apply does to one resource.
@@ -51,124 +51,28 @@ const (
 	Unchanged Action = "unchanged"
 	Adopted   Action = "adopted" // the spec is the same, and now belongs to the owner
 	Differs   Action = "differs" // somebody else's spec is in the way
-	Kept      Action = "kept"    // it is no longer wanted, but somebody else has changed it
+	Kept      Action = "kept"    // it is no longer wanted, but is not pruned
 )
 
-// Change is the result of Apply for one resource.
+// Change is the part of a Plan for one resource.
 type Change struct {
 	cluster.Key
-	Action   Action
-	Old, New []byte // the specs, if they differ
-	Rev      int64  // at which a new spec was written; else 0
-	Err      error  // the action was not carried out
+	Action   Action `json:"action"` // "" if only the mark of a removed resource is deleted
+	Note     string `json:"note,omitempty"`
+	Old, New []byte `json:"-"` // the specs; Old is set only if they differ
+	Done     bool   `json:"-"` // Apply has carried it out
+
+	ops []cluster.Op
+	rev int64 // at which the spec was written
 }
 
-var (
-	errNotOwner = errors.New("somebody else has put or changed it, and it is left as it is; --force has it as the file says")
-	errRaced    = errors.New("somebody has changed it just now, and it is left as it is; look, and apply again")
-)
-
-// applier is one call of Apply.
-type applier struct {
-	*Client
-	ApplyOptions
+// addOp adds a write that happens only if the resource is still as in s.
+func (c *Change) addOp(s applied, op cluster.Op) {
+	op.If = []cluster.Guard{unchanged(s.spec), unchanged(s.mark)}
+	c.ops = append(c.ops, op)
 }
 
-// applied is a resource as it is in the store.
-type applied struct {
-	spec, mark cluster.Record
-	ours       bool // it is as the owner applied it
-}
-
-// Apply makes the resources what is wanted. A resource that fails keeps no other from being applied.
-func (c *Client) Apply(ctx context.Context, wanted []Wanted, o ApplyOptions) ([]Change, error) {
-	a := applier{c, o}
-	keys := make([]cluster.Key, len(wanted))
-	for i, w := range wanted {
-		keys[i] = w.Key
-	}
-	stored, err := a.readApplied(ctx, keys)
-	if err != nil {
-		return nil, err
-	}
-	var changes []Change
-	for i, w := range wanted {
-		changes = append(changes, a.applyOne(ctx, w, stored[i]))
-	}
-	if !o.Prune {
-		return changes, nil
-	}
-	pruned, err := a.prune(ctx, keys)
-	return append(changes, pruned...), err
-}
-
-func (a applier) readApplied(ctx context.Context, keys []cluster.Key) ([]applied, error) {
-	var paths []string
-	for _, k := range keys {
-		paths = append(paths, cluster.ResourcePath(k), AppliedRoot+k.String())
-	}
-	found, err := a.read(ctx, paths...)
-	if err != nil {
-		return nil, fmt.Errorf("read resources: %w", err)
-	}
-	all := make([]applied, len(keys))
-	for i := range keys {
-		spec, mark := found[2*i], found[2*i+1]
-		var value appliedMark
-		ours := !mark.Deleted && !spec.Deleted && spec.Created <= mark.Rev && json.Unmarshal(mark.Value, &value) == nil &&
-			value == appliedMark{a.Owner, a.digest(spec.Value)}
-		all[i] = applied{spec, mark, ours}
-	}
-	return all, nil
-}
-
-func (a applier) digest(spec []byte) string {
-	sum := sha256.Sum256(a.Canonical(spec))
-	return hex.EncodeToString(sum[:16])
-}
-
-func (a applier) applyOne(ctx context.Context, w Wanted, stored applied) Change {
-	change, digest := Change{Key: w.Key}, a.digest(w.Spec)
-	put := cluster.Op{Path: stored.spec.Path, Value: w.Spec, Lease: stored.spec.Lease}
-	switch same := !stored.spec.Deleted && a.digest(stored.spec.Value) == digest; {
-	case stored.spec.Deleted:
-		change.Action = Added
-	case same && (stored.ours || !a.Force):
-		change.Action = Unchanged
-		return change
-	case same:
-		change.Action, put = Adopted, cluster.Op{} // the holder need not restart it
-	case !stored.ours && !a.Force:
-		return Change{Key: w.Key, Action: Differs, Old: stored.spec.Value, New: w.Spec, Err: errNotOwner}
-	default:
-		change.Action, change.Old, change.New = Changed, stored.spec.Value, w.Spec
-	}
-	mark, _ := json.Marshal(appliedMark{a.Owner, digest}) // strings always encode
-	rev, err := a.commit(ctx, stored, put, cluster.Op{Path: stored.mark.Path, Value: mark})
-	change.Err = err
-	if change.Action != Adopted {
-		change.Rev = rev
-	}
-	return change
-}
-
-// commit makes all changes, or none if the resource has changed since it was read.
-func (a applier) commit(ctx context.Context, stored applied, ops ...cluster.Op) (rev int64, err error) {
-	if a.DryRun {
-		return 0, nil
-	}
-	for i := range ops {
-		ops[i].If = []cluster.Guard{unchanged(stored.spec), unchanged(stored.mark)}
-	}
-	answer, err := a.cfg.Store.Commit(ctx, ops)
-	switch {
-	case err != nil:
-		return 0, err
-	case !answer.Results[len(ops)-1].Done:
-		return 0, errRaced
-	}
-	return answer.Rev, nil
-}
+func (c *Change) writesSpec() bool { return c.Action == Added || c.Action == Changed }
 
 // unchanged returns a guard that holds while a key is as in r.
 func unchanged(r cluster.Record) cluster.Guard {
@@ -178,57 +82,126 @@ func unchanged(r cluster.Record) cluster.Guard {
 	return cluster.Guard{Path: r.Path, Rev: r.Rev}
 }
 
-// prune removes the owner's resources that are not among wanted. One that somebody else has changed is theirs now.
-func (a applier) prune(ctx context.Context, wanted []cluster.Key) (changes []Change, err error) {
-	owned := map[cluster.Key]bool{}
-	err = a.list(ctx, lease.Range{Below: AppliedRoot}, func(r cluster.Record) {
-		var mark appliedMark
-		if _, key := splitPath(r.Path); json.Unmarshal(r.Value, &mark) == nil && mark.Owner == a.Owner {
-			owned[key] = true
+var errRaced = errors.New("somebody has changed it just now, and it is left as it is; look, and apply again")
+
+// Apply carries out a plan in order, and stops at the first error. So it prunes only after every write has succeeded.
+func (c *Client) Apply(ctx context.Context, p *Plan) error {
+	for rest := p.Changes; len(rest) > 0; {
+		n, ops := nextBatch(rest)
+		var answer cluster.Answer
+		var err error
+		if len(ops) > 0 {
+			if answer, err = c.cfg.Store.Commit(ctx, ops); err != nil {
+				return fmt.Errorf("apply stopped at %s; later changes may be missing: %w", rest[0].Key, err)
+			}
 		}
-	})
-	if err != nil {
-		return nil, fmt.Errorf("read what was applied: %w", err)
+		for i := range n {
+			change := &rest[i]
+			change.Done = len(change.ops) == 0 || answer.Results[0].Done
+			answer.Results = answer.Results[len(change.ops):]
+			switch {
+			case !change.Done && change.Action != "": // nodes delete leftover marks too
+				err = errors.Join(err, fmt.Errorf("apply stopped at %s: %w", change.Key, errRaced))
+			case change.writesSpec():
+				change.rev = answer.Rev
+			case change.Action == Removed && err == nil:
+				err = c.Forget(ctx, change.Key, answer.Rev)
+			}
+		}
+		if rest = rest[n:]; err != nil {
+			return err
+		}
 	}
-	for _, key := range wanted {
-		delete(owned, key)
+	return nil
+}
+
+// nextBatch returns how many changes fit into one transaction, and their ops. Removals never share one with writes,
+// and a spec on a lease begins a new one.
+func nextBatch(changes []Change) (n int, ops []cluster.Op) {
+	size := 0
+	for i, change := range changes {
+		leased := false
+		for _, op := range change.ops {
+			size, leased = size+len(op.Value), op.Lease != 0
+		}
+		full := size > maxSpec/2 || len(ops)+len(change.ops) > cluster.MaxCommit/2 // each op has two guards
+		if i > 0 && (full || leased || (change.New == nil) != (changes[0].New == nil)) {
+			return i, ops
+		}
+		ops = append(ops, change.ops...)
 	}
-	keys := slices.SortedFunc(maps.Keys(owned), cluster.Key.Compare)
-	stored, err := a.readApplied(ctx, keys)
-	for i, s := range stored {
-		change, ops := Change{Key: keys[i], Action: Kept}, []cluster.Op{{Path: s.mark.Path, Delete: true}}
-		if s.ours {
-			change.Action, ops = Removed, append(ops, cluster.Op{Path: s.spec.Path, Delete: true})
-		}
-		var rev int64
-		if rev, change.Err = a.commit(ctx, s, ops...); s.ours && rev != 0 {
-			change.Err = a.Forget(ctx, keys[i], rev)
-		}
-		if !s.spec.Deleted || change.Err != nil {
-			changes = append(changes, change)
-		}
-	}
-	return changes, err
+	return len(changes), ops
 }
 
 // acceptedAfter is how long a resource must run without trouble for its spec to count as accepted: a holder records
 // failures once a second, and starts a new run, under a new epoch, within two.
 const acceptedAfter = 3 * time.Second
 
-// AwaitAccepted waits for the nodes to accept the specs in changes that this program can't check itself. It returns an
-// error for each resource that is in trouble or has no holder when they have decided, or when timeout has passed.
-func (c *Client) AwaitAccepted(ctx context.Context, changes []Change, timeout time.Duration) error {
-	changes = slices.DeleteFunc(slices.Clone(changes), func(ch Change) bool { return ch.Rev == 0 || c.cfg.Kind(ch.Kind).Check != nil })
-	if len(changes) == 0 || timeout <= 0 {
+// Wait selects the resources that AwaitApplied waits for.
+type Wait struct {
+	Timeout time.Duration // 0: none
+	Healthy bool          // all wanted resources, not only the unchecked ones
+}
+
+// isUnchecked reports whether ch writes a spec of a custom kind, which only its nodes can check. Trouble then counts as
+// their refusal, whereas other resources have until the timeout to recover.
+func (c *Client) isUnchecked(ch Change) bool {
+	return ch.writesSpec() && c.cfg.Kind(ch.Kind).Check == nil
+}
+
+func (c *Client) selectAwaited(p *Plan, w Wait) []Change {
+	return slices.DeleteFunc(slices.Clone(p.Changes), func(ch Change) bool {
+		return w.Timeout <= 0 || ch.New == nil || isPaused(ch.New) || !w.Healthy && !c.isUnchecked(ch)
+	})
+}
+
+// PredictWait returns the errors of AwaitApplied that a dry run can foresee: those for kinds that no node runs.
+func (c *Client) PredictWait(ctx context.Context, p *Plan, w Wait) error {
+	changes := c.selectAwaited(p, w)
+	if len(changes) == 0 {
 		return nil
 	}
+	served, err := c.servedKinds(ctx)
+	problems := []error{err}
+	for _, ch := range changes {
+		if err == nil && !served[ch.Kind] {
+			problems = append(problems, fmt.Errorf("%s: it would be pending: no node runs its kind; --wait 0 accepts that", ch.Key))
+		}
+	}
+	return errors.Join(problems...)
+}
+
+// servedKinds returns the kinds that at least one node runs.
+func (c *Client) servedKinds(ctx context.Context) (map[string]bool, error) {
+	s, err := c.Snapshot(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("read nodes: %w", err)
+	}
+	served := map[string]bool{}
+	for _, node := range s.Cluster().Nodes {
+		for _, kind := range node.Kinds {
+			served[kind] = true
+		}
+	}
+	return served, nil
+}
+
+// AwaitApplied waits for the resources of an applied plan to run. It returns an error for each that is in trouble or
+// has no holder at the end.
+func (c *Client) AwaitApplied(ctx context.Context, p *Plan, w Wait) error {
+	changes := c.selectAwaited(p, w)
+	if len(changes) == 0 {
+		return nil
+	}
+	var nextCheck time.Time
 	var problems []error
 	began, wellSince := time.Now(), time.Time{}
 	epochs := make([]int64, len(changes))
 	err := c.Watch(ctx, func(s *cluster.Snapshot) bool {
-		if s.Rev() < changes[len(changes)-1].Rev {
+		if time.Now().Before(nextCheck) || slices.ContainsFunc(changes, func(ch Change) bool { return ch.rev > s.Rev() }) {
 			return true
 		}
+		defer func() { nextCheck = time.Now().Add(200 * time.Millisecond) }() // a check reads every status
 		infos := make([]cluster.ResourceInfo, len(changes))
 		for i, ch := range changes {
 			infos[i], _ = s.Resource(ch.Key)
@@ -244,10 +217,10 @@ func (c *Client) AwaitAccepted(ctx context.Context, changes []Change, timeout ti
 			if epochs[i] != r.Epoch {
 				epochs[i], wellSince = r.Epoch, time.Time{}
 			}
-			ofOldSpec := r.Pending == nil && r.Status != nil && r.Status.SpecRev != 0 && r.Status.SpecRev < changes[i].Rev
-			if r.Reason() != "" && !r.Paused && !ofOldSpec {
+			ofOldSpec := r.Pending == nil && r.Status != nil && r.Status.SpecRev != 0 && r.Status.SpecRev < changes[i].rev
+			if r.Reason() != "" && !r.Paused && r.Phase != Done && !ofOldSpec {
 				problems = append(problems, fmt.Errorf("%s: it is put, and %s: %s", r.Key, r.State, r.Reason()))
-				pending = pending || r.Pending != nil
+				pending = pending || r.Pending != nil || !c.isUnchecked(changes[i])
 			}
 		}
 		if len(problems) > 0 {
@@ -256,7 +229,7 @@ func (c *Client) AwaitAccepted(ctx context.Context, changes []Change, timeout ti
 			wellSince = time.Now()
 		}
 		decided := len(problems) > 0 && !pending || !wellSince.IsZero() && time.Since(wellSince) >= acceptedAfter
-		return !decided && time.Since(began) < timeout
+		return !decided && time.Since(began) < w.Timeout
 	})
 	return errors.Join(append(problems, err)...)
 }

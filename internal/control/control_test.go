@@ -1,9 +1,7 @@
 package control
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -37,27 +35,6 @@ func (s *memoryStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Ans
 func (s *memoryStore) value(path string) string {
 	record, _ := s.memory.Get(path)
 	return string(record.Value)
-}
-
-// A change between Apply's read and its write is kept.
-func TestApplyLosesNobodysChange(t *testing.T) {
-	for _, before := range []string{"", `{"n":0}`} {
-		store := newMemoryStore()
-		path := cluster.ResourcePath(keyA)
-		if before != "" {
-			store.memory.Put(path, before)
-		}
-		a := applier{New(Config{Store: store}), ApplyOptions{Force: true, Canonical: bytes.Clone}}
-		stored, err := a.readApplied(t.Context(), []cluster.Key{keyA})
-		if err != nil {
-			t.Fatal(err)
-		}
-		store.memory.Put(path, `{"theirs":1}`)
-		change := a.applyOne(t.Context(), Wanted{keyA, []byte(`{"ours":1}`)}, stored[0])
-		if !errors.Is(change.Err, errRaced) || store.value(path) != `{"theirs":1}` {
-			t.Errorf("it was %q: error %v, spec %s", before, change.Err, store.value(path))
-		}
-	}
 }
 
 func TestPhases(t *testing.T) {

@@ -74,7 +74,23 @@ func withPaused(spec []byte, paused bool) ([]byte, error) {
 		}
 		return splice(spec, begin, begin, member), nil
 	}
+	if end == 0 {
+		return spec, nil
+	}
 	return withoutMember(spec, at, end, first), nil
+}
+
+// setPause is withPaused for any stored value: one that is not a JSON object is returned as it is.
+func setPause(spec []byte, paused bool) []byte {
+	if clean, err := text.UTF8(spec); err == nil && json.Valid(clean) && bytes.TrimSpace(clean)[0] == '{' {
+		spec, _ = withPaused(clean, paused) // it fails only for invalid JSON
+	}
+	return spec
+}
+
+func isPaused(spec []byte) bool {
+	shared, err := cluster.ReadShared(spec)
+	return err == nil && shared.Paused
 }
 
 // withoutMember cuts a member out, with the comma behind it, or else the one before it, and the space that set it off.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -48,4 +49,46 @@ func findMask(value any) (path string, found bool) {
 		}
 	}
 	return "", false
+}
+
+const wordPattern = `(\d{0,4}([a-z]{1,14}|[A-Z]{1,10})|[a-z]{0,14}([A-Z][a-z]{2,13}){1,3}|[a-z]{1,14}\d{1,3}|\d{1,5})`
+
+var (
+	// words matches symbols and settings, such as BTC-USD, btcusdt@depth20@100ms and 10.
+	words           = regexp.MustCompile(`^!?` + wordPattern + `([._@,:/-]` + wordPattern + `)*$`)
+	secretParameter = regexp.MustCompile(`(?i)key|tok|secret|pass|pw|auth|sig|code|cred|sess|ticket|jwt|access|appid|^(.|sid|pin|otp)$`)
+)
+
+// SpecURL masks the credentials, the fragment, the query values and the possible keys in the path of a URL. With
+// showWords, path segments and query values that consist of short words stay, unless a parameter's name suggests a secret.
+func SpecURL(raw string, showWords bool) string {
+	u, err := url.Parse(raw)
+	if err != nil {
+		return Sign
+	}
+	if u.User != nil {
+		u.User = url.User(Sign)
+	}
+	segments := strings.Split(u.Path, "/")
+	for i, segment := range segments {
+		if !showWords || !words.MatchString(segment) {
+			segments[i] = Path(segment)
+		}
+	}
+	u.Path = strings.Join(segments, "/") // String ignores a RawPath that no longer matches
+	pairs := strings.Split(u.RawQuery, "&")
+	for i, pair := range pairs {
+		name, value, _ := strings.Cut(pair, "=")
+		plain, _ := url.QueryUnescape(value) // "" after an error, which is not a word
+		if value == "" {
+			pairs[i] = Text(pair)
+		} else if !showWords || secretParameter.MatchString(name) || !words.MatchString(plain) {
+			pairs[i] = name + "=" + Sign
+		}
+	}
+	u.RawQuery = strings.Join(pairs, "&")
+	if u.Fragment != "" {
+		u.Fragment, u.RawFragment = Sign, ""
+	}
+	return u.String()
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
 	"strings"
 	"unicode"
@@ -103,7 +102,7 @@ func (r *redactor) masked(place string) string {
 // text masks what is secret in a string: in a URL, and in JSON within JSON, as in messages to be sent.
 func (r *redactor) text(s, place string) string {
 	if strings.Contains(s, "://") {
-		if masked := maskURL(s); masked != s {
+		if masked := mask.SpecURL(s, false); masked != s {
 			r.places = append(r.places, place)
 			return masked
 		}
@@ -141,36 +140,6 @@ func (r *redactor) plain(s, place string) string {
 		r.places = append(r.places, place)
 	}
 	return masked
-}
-
-// maskURL takes out credentials, what may be a key in the path, the values of query parameters, and the fragment. Which
-// parameter is a key differs from service to service, so all are taken.
-func maskURL(s string) string {
-	u, err := url.Parse(s)
-	if err != nil {
-		return mask.Sign // what can't be read can't be judged
-	}
-	if u.User != nil {
-		u.User = url.User(mask.Sign)
-	}
-	if masked := mask.Path(u.Path); masked != u.Path {
-		u.Path, u.RawPath = masked, ""
-	}
-	if u.RawQuery != "" {
-		pairs := strings.Split(u.RawQuery, "&")
-		for i, pair := range pairs {
-			name, value, _ := strings.Cut(pair, "=")
-			if value == "" {
-				continue
-			}
-			pairs[i] = name + "=" + mask.Sign
-		}
-		u.RawQuery = strings.Join(pairs, "&")
-	}
-	if u.Fragment != "" {
-		u.Fragment, u.RawFragment = mask.Sign, ""
-	}
-	return u.String()
 }
 
 // reference tells whether an object says where a secret is instead of what it is: {"from_env": "TOKEN"}.

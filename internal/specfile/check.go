@@ -2,8 +2,6 @@
 package specfile
 
 import (
-	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,38 +12,27 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/documents"
+	"github.com/drm-cluster/drm/internal/mask"
 	"github.com/drm-cluster/drm/internal/text"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Result is what is said of one file.
+// Result is the outcome of reading one document, or a file that has none.
 type Result struct {
 	File     string                 `json:"file"`
 	Kind     string                 `json:"kind,omitempty"`
+	ID       string                 `json:"id,omitempty"`
 	Valid    bool                   `json:"valid"`
-	Note     string                 `json:"note,omitempty"`     // what is odd about a valid one
+	Skipped  bool                   `json:"skipped,omitempty"`  // the file is not a spec; Note has the reason
+	Note     string                 `json:"note,omitempty"`     // a remark on a valid result
 	Mistakes []*resources.SpecError `json:"mistakes,omitempty"` // in the order of the text
+
+	spec  []byte
+	named bool // the document names its kind and id
 }
 
-// Validate says what is wrong with the spec in a file. Without a kind, that is taken from the file's name.
-func Validate(file, kind string, stdin io.Reader) Result {
-	kind = cmp.Or(kind, KindOf(file))
-	spec, err := Read(file, stdin)
-	switch {
-	case err != nil:
-		err = fmt.Errorf("read spec: %w", err)
-	case kind == "":
-		err = fmt.Errorf("its kind is not known: give --kind, one of %s", strings.Join(kinds.Names(), ", "))
-	default:
-		err = kinds.Check(kind, spec)
-	}
-	v := Result{File: file, Kind: kind, Valid: err == nil, Mistakes: mistakes(err)}
-	if v.Valid && text.IsUTF16(spec) {
-		v.Note = "it is in UTF-16; other programs read UTF-8 alone"
-	}
-	return v
-}
+func isBuiltIn(kind string) bool { return slices.Contains(kinds.Names(), kind) }
 
 // mistakes returns what an error says of a spec, in the order of its text.
 func mistakes(err error) []*resources.SpecError {
@@ -62,8 +49,14 @@ func mistakes(err error) []*resources.SpecError {
 // String has a line for each mistake, in the form in which editors find the place.
 func (v Result) String() string {
 	file := text.Visible(v.File)
+	if v.Skipped {
+		return file + ": skipped: " + v.Note + "\n"
+	}
 	if v.Valid {
-		return strings.TrimSuffix(file+": ok, "+v.Note, ", ") + "\n"
+		if v.named {
+			file += ": " + v.Kind + "/" + v.ID
+		}
+		return strings.TrimSuffix(file+": ok, "+text.Visible(v.Note), ", ") + "\n"
 	}
 	told := new(strings.Builder)
 	for _, m := range v.Mistakes {
@@ -76,10 +69,12 @@ func (v Result) String() string {
 	return told.String()
 }
 
-// mostRead is more than any spec or event may have: what is longer need not be read to be refused.
-const mostRead = 4 << 20
+const (
+	maxFile = 64 << 20
+	maxSpec = 1532 << 10 // etcd takes 1.5 MiB in a request, including keys and guards
+)
 
-// Read reads as much of a file, or of the standard input for "-".
+// Read reads a whole file, or the standard input for "-". More than 64 MiB is an error.
 func Read(file string, stdin io.Reader) ([]byte, error) {
 	if file != "-" {
 		f, err := os.Open(file)
@@ -89,7 +84,11 @@ func Read(file string, stdin io.Reader) ([]byte, error) {
 		defer f.Close()
 		stdin = f
 	}
-	return io.ReadAll(io.LimitReader(stdin, mostRead))
+	content, err := io.ReadAll(io.LimitReader(stdin, maxFile+1))
+	if len(content) > maxFile {
+		return nil, fmt.Errorf("the input is larger than %d MiB; split it", maxFile>>20)
+	}
+	return content, err
 }
 
 // KindOf tells the kind of a spec by the name of its file, or of the directory that the file is in; "" if it can't be
@@ -99,44 +98,63 @@ func KindOf(file string) string {
 		for _, cut := range []string{".", "-"} {
 			name, _, _ = strings.Cut(name, cut)
 		}
-		if slices.Contains(kinds.Names(), name) {
+		if isBuiltIn(name) {
 			return name
 		}
 	}
 	return ""
 }
 
-// Decode reads the spec of one resource. If it is whole, it is the text, and has its lines.
-func Decode(text []byte) (spec json.RawMessage, whole bool, err error) {
-	all, whole, err := documents.Read(text, false)
+// Check reads the spec of one resource from JSON or YAML. It returns an error for each mistake, prefixed with where.
+func Check(kind, where string, content []byte) (spec []byte, wrong []error) {
+	all, err := documents.Read(content, false)
 	switch {
 	case err != nil:
-		return nil, false, fmt.Errorf("read spec: %w", err)
+		return nil, []error{fmt.Errorf("read spec: %w", err)}
 	case len(all) == 0:
-		return nil, false, errors.New("read spec: it is empty; give a JSON object, such as {\"url\": …}")
+		return nil, []error{errors.New("read spec: it is empty; give a JSON object, such as {\"url\": …}")}
 	case len(all) > 1:
-		return nil, false, fmt.Errorf("read spec: there are %d; drm apply takes several", len(all))
+		return nil, []error{fmt.Errorf("read spec: there are %d; drm apply takes several", len(all))}
 	}
-	return all[0], whole, nil
+	if key, _, _ := unwrap(all[0]); key.Kind == kind {
+		return nil, []error{errors.New("read spec: this is a document with kind, id and spec; give only its spec, or use drm apply")}
+	}
+	for _, m := range checkSpec(kind, all[0]) {
+		wrong = append(wrong, Result{File: where, Mistakes: []*resources.SpecError{m}}.asError())
+	}
+	return all[0].JSON, wrong
 }
 
-// Check returns what is wrong with a spec, as far as that can be told here: what kinds of other programs need is
-// for their nodes to say. Lines are named if they are those that its author sees.
-func Check(key cluster.Key, where string, spec json.RawMessage, lines bool) (wrong []error) {
+func (v Result) asError() error { return errors.New(strings.TrimSpace(v.String())) }
+
+// checkSpec returns the mistakes in a spec, at their positions in its file. For a custom kind it checks only the fields
+// that all kinds share.
+func checkSpec(kind string, spec documents.Document) []*resources.SpecError {
 	var err error
-	if slices.Contains(kinds.Names(), key.Kind) {
-		err = kinds.Check(key.Kind, spec)
-	} else {
-		_, err = cluster.ReadShared(spec)
+	switch field := mask.Find(spec.JSON); {
+	case field != "":
+		return mistakeAt(spec, field, mask.Problem)
+	case len(spec.JSON) > maxSpec:
+		return mistakeAt(spec, "", fmt.Sprintf("is too large for etcd: %d bytes, and the limit is %d", len(spec.JSON), maxSpec))
+	case isBuiltIn(kind):
+		err = kinds.Check(kind, spec.JSON)
+	default:
+		_, err = cluster.ReadShared(spec.JSON)
 	}
-	for _, m := range mistakes(err) {
-		said := where + ": " + m.Says()
-		if lines || m.Line == 0 {
-			said = strings.TrimSpace(Result{File: where, Mistakes: []*resources.SpecError{m}}.String())
+	all := mistakes(err)
+	for _, m := range all {
+		if m.Line == 0 && m.Field == "" {
+			m.Problem = "is invalid: " + strings.TrimPrefix(m.Problem, "read spec: ")
 		}
-		wrong = append(wrong, errors.New(said))
+		m.Line, m.Column = spec.Locate(m.Line, m.Column)
 	}
-	return wrong
+	return all
+}
+
+// mistakeAt returns one mistake at the beginning of doc.
+func mistakeAt(doc documents.Document, field, problem string) []*resources.SpecError {
+	line, column := doc.Locate(1, 1)
+	return []*resources.SpecError{{Line: line, Column: column, Field: field, Problem: problem}}
 }
 
 // Canonical returns the same bytes for all ways to write a spec.

@@ -1,20 +1,34 @@
 package specfile
 
 import (
+	"bytes"
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/drm-cluster/drm/internal/documents"
 	"github.com/drm-cluster/drm/internal/mask"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/kinds"
 )
 
-// Difference tells what another spec changes, a line for each member that goes and that comes. How the specs are
-// written makes none, and secrets are not shown.
-func Difference(was, is []byte) (lines []string) {
-	before, after := members(was), members(is)
+// messageField matches the fields of built-in kinds whose JSON is sent as it is written, apart from white space.
+var messageField = regexp.MustCompile(`(^|\.)(subscribe|send|message|body|query\..+|resume\.url)$`)
+
+// Same reports whether two specs make a resource send the same bytes. White space never counts. Member order and the
+// notation of numbers and strings count inside messages, and everywhere for a custom kind, whose handler gets the text.
+func Same(kind string, stored, wanted []byte) bool {
+	return bytes.Equal(stored, wanted) || bytes.Equal(Canonical(stored), Canonical(wanted)) &&
+		Difference(kind, stored, wanted) == nil && (!isBuiltIn(kind) || kinds.Check(kind, stored) == nil)
+}
+
+// Difference returns a line for each value that was removed, added or changed, with secrets masked.
+func Difference(kind string, was, is []byte) (lines []string) {
+	before, oldOrder := flatten(kind, was)
+	after, newOrder := flatten(kind, is)
 	all := maps.Clone(before)
 	maps.Copy(all, after)
 	for _, path := range slices.Sorted(maps.Keys(all)) {
@@ -35,55 +49,59 @@ func Difference(was, is []byte) (lines []string) {
 			lines = append(lines, fmt.Sprintf("+ %s: %s", path, now))
 		}
 	}
+	for _, path := range slices.Sorted(maps.Keys(oldOrder)) {
+		old, now := oldOrder[path], newOrder[path]
+		if !slices.Equal(old, now) && slices.Equal(slices.Sorted(slices.Values(old)), slices.Sorted(slices.Values(now))) {
+			lines = append(lines, fmt.Sprintf("~ %s: the member order is now %s", cmp.Or(path, "spec"), mask.Text(strings.Join(now, ", "))))
+		}
+	}
 	return lines
 }
 
-// members returns the values of a spec that have no parts, as JSON, by where they stand.
-func members(spec []byte) map[string]string {
-	all := map[string]string{}
-	var add func(path string, v any)
-	add = func(path string, v any) {
-		switch parts := v.(type) {
-		case map[string]any:
-			for name, part := range parts {
-				add(strings.TrimPrefix(path+"."+name, "."), part)
+// flatten returns the scalar values of a spec as JSON, and the member names of the objects in messages, both by path.
+func flatten(kind string, spec []byte) (values map[string]string, order map[string][]string) {
+	values, order = map[string]string{}, map[string][]string{}
+	var add func(path string, doc documents.Document, verbatim bool)
+	add = func(path string, doc documents.Document, verbatim bool) {
+		verbatim = verbatim || messageField.MatchString(path)
+		parts := doc.Parts()
+		for i, part := range parts {
+			inner := fmt.Sprintf("%s[%d]", path, i)
+			if doc.IsObject() {
+				inner = strings.TrimPrefix(path+"."+part.Name, ".")
 			}
-			if len(parts) > 0 {
-				return
+			if verbatim {
+				order[path] = append(order[path], part.Name)
 			}
-		case []any:
-			for i, part := range parts {
-				add(fmt.Sprintf("%s[%d]", path, i), part)
-			}
-			if len(parts) > 0 {
-				return
-			}
+			add(inner, part.Document, verbatim)
 		}
-		text, err := resources.Canonical(v)
-		if err != nil {
-			text = []byte(err.Error())
+		if parts == nil && path != "" {
+			if !verbatim {
+				doc.JSON = Canonical(doc.JSON)
+			}
+			values[path] = string(doc.JSON)
 		}
-		all[path] = string(text)
 	}
-	if v, err := resources.ParseExact(spec); err == nil {
-		add("", v)
-	} else {
-		all["spec"] = string(spec) // somebody has put what is no JSON
+	var compact bytes.Buffer
+	if json.Compact(&compact, spec) != nil {
+		values["spec"] = "(invalid JSON)"
 	}
-	return all
+	add("", documents.Document{JSON: compact.Bytes()}, !isBuiltIn(kind))
+	return values, order
 }
 
-var secret = regexp.MustCompile(`(?i)password|secret|token|seed|creds|cookie|authorization|api.?key|auth\..*value`)
+var secret = regexp.MustCompile(`(?i)password|passphrase|secret|token($|[^_]|_[^u])|seed|creds|cookie|authorization|api.?key|auth\..*value`)
 
-// shown is a value as people may see it: on their screens, and in the logs of what applies for them.
+// shown masks a JSON value for terminals and CI logs.
 func shown(path, value string) string {
+	var text string
 	switch {
-	case value == "" || value[0] != '"' || strings.HasSuffix(path, ".from_env") || strings.HasSuffix(path, ".from_file"):
+	case json.Unmarshal([]byte(value), &text) != nil || strings.HasSuffix(path, ".from_env") || strings.HasSuffix(path, ".from_file"):
 		return value
 	case secret.MatchString(path):
 		return mask.Sign
-	case strings.Contains(value, "://") && !strings.Contains(value, " "):
-		return `"` + mask.URL(strings.Trim(value, `"`)) + `"`
+	case strings.Contains(text, "://") && !strings.Contains(text, " "):
+		return `"` + mask.SpecURL(text, true) + `"`
 	}
 	return mask.Text(value)
 }

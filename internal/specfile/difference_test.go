@@ -1,9 +1,13 @@
 package specfile
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/drm-cluster/drm/kinds"
+	"github.com/drm-cluster/drm/resources"
 )
 
 // What people see of a change holds no secret, and what is written otherwise is none.
@@ -12,9 +16,44 @@ func TestDifference(t *testing.T) {
 	is := `{"id":12345678901234567891, "n":1, "url":"wss://a.example/ws?key=2","auth":{"type":"bearer","token":"hunter3"},"topics":["a","b"],"weight":2}`
 	want := []string{
 		"~ auth.token: xxxxx (what has changed is not shown)", "- id: 12345678901234567890", "+ id: 12345678901234567891", `+ topics[1]: "b"`,
-		`~ url: "wss://a.example/ws" (what has changed is not shown)`, "+ weight: 2",
+		`~ url: "wss://a.example/ws?key=xxxxx" (what has changed is not shown)`, "+ weight: 2",
 	}
-	if got := Difference([]byte(was), []byte(is)); !slices.Equal(got, want) {
+	if got := Difference("websocket", []byte(was), []byte(is)); !slices.Equal(got, want) {
 		t.Errorf("the difference is\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
+
+func TestSame(t *testing.T) {
+	const url = `"url":"wss://a.example/"`
+	for _, c := range []struct{ kind, was, is, diff string }{
+		{"websocket", url + `,"subscribe":[{"a":1}]`, `"subscribe": [ {"a": 1} ], ` + url, ""},
+		{"websocket", `"subscribe":[{"a":1,"b":2}]`, `"subscribe":[{"b":2,"a":1}]`, "~ subscribe[0]: the member order is now b, a"},
+		{"http_poll", `"body":{"a":0.1}`, `"body":{"a":0.10}`, "+ body.a: 0.10"},
+		{"custom", `"a":5`, `"a":5.0`, "+ a: 5.0"},
+		{"websocket", url, `"url":"wss://a/ws/BTC-USD/btcusdt@depth20@100ms?depth=10"`, "/ws/BTC-USD/btcusdt@depth20@100ms?depth=10"},
+		{"websocket", url, `"url":"wss://u:p@a/T024BE7LD?token=abc&id=9f8e7d6c"`, "wss://xxxxx@a/xxxxx?token=xxxxx&id=xxxxx"},
+	} {
+		was, is := []byte("{"+c.was+"}"), []byte("{"+c.is+"}")
+		diff := strings.Join(Difference(c.kind, was, is), "\n")
+		if same := Same(c.kind, was, is); same != (c.diff == "") || !strings.Contains(diff, c.diff) {
+			t.Errorf("%s to %s: same %v, diff %s", was, is, same, diff)
+		}
+	}
+}
+
+// A field that takes any object is a message.
+func TestMessageFieldsAreComplete(t *testing.T) {
+	for _, kind := range kinds.Names() {
+		schema, err := kinds.Schema(kind)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resources.EachField(schema, func(path string, field map[string]any) {
+			text := fmt.Sprint(field)
+			if strings.Contains(text, "map[type:object]") && !strings.Contains(text, "properties:") &&
+				!messageField.MatchString(path) && !messageField.MatchString(path+".name") {
+				t.Errorf("messageField lacks %s of %s", path, kind)
+			}
+		})
 	}
 }

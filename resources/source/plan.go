@@ -13,12 +13,13 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
 
 const (
-	ownedDir   = "owned/"
+	ownedDir   = control.SourceOwnedDir
 	beforeName = "before"
 )
 
@@ -198,7 +199,7 @@ func (h *heldSource) plan(listed *wishes, there map[cluster.Key]found, kept reco
 	switch n := len(p.remove); {
 	case n > 0 && listed.nameless:
 		why = fmt.Errorf("%d resources of this source are listed no more; they stay while an entry has no id, which may stand for any of them", n)
-	case float64(min(n, own)) > h.spec.MaxRemoval*float64(own):
+	case control.ExceedsMaxRemoval(n, own, h.spec.MaxRemoval):
 		why = fmt.Errorf("%d resources of this source are listed no more, which is more than max_removal (%g) lets go "+
 			"at once of the %d that there were; they stay. If that is right, raise max_removal", n, h.spec.MaxRemoval, own)
 	}

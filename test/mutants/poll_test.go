@@ -56,7 +56,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A source removes no more than max_removal at once.", broken: "it does",
-		edits: []edit{{"resources/source/plan.go", "h.spec.MaxRemoval*float64(own)", "float64(own)"}},
+		edits: []edit{{"resources/source/plan.go", "(n, own, h.spec.MaxRemoval)", "(n, own, 1)"}},
 		in:    "resources/source", test: "TestSourceRefusesMassRemoval", says: `there is`,
 	},
 }

@@ -1,0 +1,186 @@
+package documents
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// With aliases, a few lines of YAML can stand for gigabytes, or for themselves.
+const (
+	maxBytes = 4 << 20   // of a document; more than etcd takes for one value
+	maxTotal = 128 << 20 // of a file
+	maxDepth = 1000
+)
+
+// jsonTag marks a string that holds JSON, which is taken byte for byte.
+const jsonTag = "!json"
+
+var (
+	lineBreaks = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
+	loneTag    = regexp.MustCompile(`^(&\S+\s+)?!(\s|$|<!>)`)
+	knownTags  = []string{"!!map", "!!seq", "!!str", "!!int", "!!float", "!!bool", "!!null", "!!timestamp", jsonTag}
+)
+
+func convertYAML(file []byte) (all []Document, err error) {
+	tagLines := map[int][]rune{}
+	for i, line := range strings.Split(lineBreaks.Replace(string(file)), "\n") {
+		if strings.Contains(line, "!") {
+			tagLines[i+1] = []rune(line)
+		}
+	}
+	for dec, total := yaml.NewDecoder(bytes.NewReader(file)), 0; ; {
+		var node yaml.Node
+		switch err := dec.Decode(&node); {
+		case errors.Is(err, io.EOF):
+			return all, nil
+		case err != nil:
+			return nil, err
+		}
+		w := writer{tagLines: tagLines, limit: min(maxBytes, maxTotal-total)}
+		if err := w.write(node.Content[0]); err != nil {
+			return nil, err
+		}
+		if total += w.Len(); w.String() != "null" || node.Content[0].Value != "" { // else there is nothing between two ---
+			all = append(all, Document{JSON: w.Bytes(), source: w.Bytes(), places: w.places})
+		}
+	}
+}
+
+// writer converts one YAML document to JSON.
+type writer struct {
+	bytes.Buffer
+	depth, limit int
+	inAlias      int
+	places       []place
+	tagLines     map[int][]rune // the lines that contain a !, by number
+}
+
+// beginNode records the position of n, and refuses a tag or anchor that was probably meant as text. The parser drops a
+// lone ! without a trace, which would invert the expression "! data.test", so the source line is checked.
+func (w *writer) beginNode(n *yaml.Node) error {
+	if w.inAlias > 0 {
+		return nil // n was checked at its anchor
+	}
+	w.places = append(w.places, place{w.Len(), n.Line, n.Column})
+	line := w.tagLines[n.Line]
+	line = line[min(n.Column-1, len(line)):]
+	var misread string
+	switch {
+	case n.Style&yaml.TaggedStyle != 0 && !slices.Contains(knownTags, n.Tag):
+		misread = n.Tag + " as a tag"
+	case loneTag.MatchString(string(line[:min(len(line), len(n.Anchor)+80)])):
+		misread = "! as a tag"
+	case n.Anchor != "" && n.Tag == "!!null" && n.Value == "":
+		misread = "& as an anchor"
+	default:
+		return nil
+	}
+	return fmt.Errorf("yaml: line %d: YAML reads %s, not as text; put the whole value in quotes", n.Line, misread)
+}
+
+func (w *writer) write(n *yaml.Node) error {
+	w.depth++
+	defer func() { w.depth-- }()
+	if w.Len() > w.limit || w.depth > maxDepth {
+		return fmt.Errorf("yaml: line %d: the document is too long, with its aliases expanded", n.Line)
+	}
+	if err := w.beginNode(n); err != nil {
+		return err
+	}
+	switch n.Kind {
+	case yaml.AliasNode:
+		w.inAlias++
+		defer func() { w.inAlias-- }()
+		return w.write(n.Alias)
+	case yaml.SequenceNode:
+		return w.list(n)
+	case yaml.MappingNode:
+		return w.object(n)
+	}
+	return w.scalar(n)
+}
+
+func (w *writer) list(n *yaml.Node) error {
+	w.WriteByte('[')
+	for i, element := range n.Content {
+		if i > 0 {
+			w.WriteByte(',')
+		}
+		if err := w.write(element); err != nil {
+			return err
+		}
+	}
+	w.WriteByte(']')
+	return nil
+}
+
+func (w *writer) object(n *yaml.Node) error {
+	w.WriteByte('{')
+	seen := map[string]int{}
+	for i := 0; i < len(n.Content); i += 2 {
+		name := n.Content[i]
+		switch {
+		case name.Kind != yaml.ScalarNode:
+			return fmt.Errorf("yaml: line %d: the name of a member must be text", name.Line)
+		case name.ShortTag() == "!!merge":
+			return fmt.Errorf("yaml: line %d: << is not read; write the members out", name.Line)
+		case seen[name.Value] != 0:
+			return fmt.Errorf("yaml: line %d: %q is given twice, first in line %d; remove one, or put --- between two documents",
+				name.Line, name.Value, seen[name.Value])
+		case i > 0:
+			w.WriteByte(',')
+		}
+		seen[name.Value] = name.Line
+		if err := errors.Join(w.beginNode(name), w.text(name.Value)); err != nil {
+			return err
+		}
+		w.WriteByte(':')
+		if err := w.write(n.Content[i+1]); err != nil {
+			return err
+		}
+	}
+	w.WriteByte('}')
+	return nil
+}
+
+func (w *writer) scalar(n *yaml.Node) error {
+	switch tag := n.ShortTag(); tag {
+	case "!!null":
+		w.WriteString("null")
+	case "!!bool":
+		var value bool
+		err := n.Decode(&value)
+		fmt.Fprint(w, value)
+		return err
+	case jsonTag:
+		if err := json.Compact(&w.Buffer, []byte(n.Value)); err != nil {
+			return fmt.Errorf("yaml: line %d: %s: %w", n.Line, tag, err)
+		}
+	case "!!int", "!!float":
+		if !json.Valid([]byte(n.Value)) {
+			return fmt.Errorf("yaml: line %d: write the number %s as JSON does, or in quotes if it is text", n.Line, n.Value)
+		}
+		w.WriteString(n.Value)
+	case "!!str", "!!timestamp":
+		return w.text(n.Value)
+	default:
+		return fmt.Errorf("yaml: line %d: the tag %s is not known", n.Line, tag)
+	}
+	return nil
+}
+
+func (w *writer) text(s string) error {
+	enc := json.NewEncoder(w)
+	enc.SetEscapeHTML(false)
+	err := enc.Encode(s)
+	w.Truncate(w.Len() - 1) // the end of the line
+	return err
+}
