@@ -60,8 +60,10 @@ spec:
             # Health and metrics alone, for the kubelet and Prometheus.
             - {name: DRM_METRICS_LISTEN, value: ":7377"}
             - {name: DRM_SECRET_DIR, value: /etc/drm/secrets}
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             # The names of the Service: requests under any other name but an IP address are refused.
-            - {name: DRM_ALLOW_HOST, value: "drm,.svc,.svc.cluster.local"}
+            - {name: DRM_ALLOW_HOST, value: "drm,drm.$(POD_NAMESPACE),.svc,.svc.cluster.local"}
             - {name: DRM_LOG_FORMAT, value: json}
             - {name: DRM_ENDPOINTS, value: "etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379"}
             # Pods of both start together. Less than the startupProbe allows.

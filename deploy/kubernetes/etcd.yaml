@@ -99,7 +99,9 @@ spec:
     matchLabels: {app.kubernetes.io/name: etcd}
   policyTypes: [Ingress]
   ingress:
-    - from: [{podSelector: {matchLabels: {app.kubernetes.io/name: drm}}}]
+    - from:
+        - podSelector: {matchLabels: {app.kubernetes.io/name: drm}}
+        - podSelector: {matchLabels: {drm/etcd-client: "true"}} # sidecar.yaml, sync.yaml and your own clients
       ports: [{port: client}]
     - from: [{podSelector: {matchLabels: {app.kubernetes.io/name: etcd}}}]
       ports: [{port: client}, {port: peer}]

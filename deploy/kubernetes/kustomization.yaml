@@ -8,7 +8,11 @@ resources:
   - disruption.yaml
   - service.yaml
   - network.yaml
-  - etcd.yaml # without this line if you have one, which deployment.yaml then names
+  - etcd.yaml # without this line if you have one, which deployment.yaml and network.yaml then name
+  # Optional; see docs/kubernetes.md.
+  #- monitor.yaml
+  #- sidecar.yaml
+  #- sync.yaml
 labels:
   - pairs: {app.kubernetes.io/part-of: drm}
     includeSelectors: false

@@ -7,7 +7,7 @@
 #	{ printf 'apiVersion: monitoring.coreos.com/v1\nkind: PrometheusRule\nmetadata: {name: drm}\nspec:\n'
 #	  sed 's/^/  /' deploy/prometheus/rules.yml; } | kubectl apply -f -
 #
-# Add to both the labels by which your Prometheus selects them, such as release.
+# Add to each the labels by which your Prometheus selects them, such as release.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -23,4 +23,22 @@ spec:
         # A job for each cluster, so that the alerts tell them apart.
         - sourceLabels: [__meta_kubernetes_namespace, __meta_kubernetes_service_name]
           separator: /
+          targetLabel: job
+---
+# Sidecars have no Service.
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: drm-sidecars
+  labels: {app.kubernetes.io/name: drm}
+spec:
+  selector:
+    matchLabels: {drm/sidecar: "true"}
+  podMetricsEndpoints:
+    - port: drm
+      interval: 15s
+      relabelings:
+        # The same job as above: they are nodes of the same cluster.
+        - sourceLabels: [__meta_kubernetes_namespace]
+          replacement: $1/drm
           targetLabel: job

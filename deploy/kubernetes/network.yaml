@@ -16,6 +16,7 @@ spec:
   egress:
     - to: [{namespaceSelector: {}}]
       ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    # For an etcd of your own, put its pods or addresses here.
     - to: [{podSelector: {matchLabels: {app.kubernetes.io/name: etcd}}}]
       ports: [{port: 2379}]
     - to: [{podSelector: {matchLabels: {app.kubernetes.io/name: drm}}}]

@@ -3,6 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: drm
+  labels: {app.kubernetes.io/name: drm} # monitor.yaml selects the Service by this label
 spec:
   selector: {app.kubernetes.io/name: drm}
   ports:

@@ -3,6 +3,7 @@
 #
 #	etcdctl put /drm/resources/websocket/ticker '{
 #	  "url": "wss://stream.example.com/ticker",
+#	  "requires": {"sidecar": "app"},
 #	  "sink": {"type": "http", "url": "http://127.0.0.1:8080/events"}}'
 #
 # Kubernetes ends the application first and drm after it. Until then drm's posts fail and are tried again; what
@@ -11,6 +12,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: app
+  labels: {drm/sidecar: "true"} # for the component secured/
 spec:
   replicas: 3
   selector:
@@ -19,7 +21,10 @@ spec:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: app}
+      labels:
+        app.kubernetes.io/name: app
+        drm/etcd-client: "true" # for etcd's NetworkPolicy
+        drm/sidecar: "true" # for the PodMonitor in monitor.yaml
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -36,6 +41,8 @@ spec:
             - name: DRM_NODE
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: DRM_ENDPOINTS, value: "etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379"}
+            # Specs require this label to stay off nodes that have no application beside them.
+            - {name: DRM_LABEL, value: sidecar=app}
             # A sidecar that exits keeps its pod from starting and from being ready.
             - {name: DRM_WAIT_FOR_ETCD, value: forever}
             # The API is for this pod alone, at localhost:7376; health and metrics are for the kubelet and Prometheus too.
@@ -65,6 +72,12 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: drm-secrets, mountPath: /etc/drm/secrets, readOnly: true}
+      volumes:
+        # The default mode lets drm read the files without an fsGroup, which would also apply to the application's volumes.
+        - name: drm-secrets
+          secret: {secretName: drm-secrets, optional: true}
       containers:
         - name: app
           image: app:latest

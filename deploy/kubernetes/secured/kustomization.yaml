@@ -1,12 +1,17 @@
-# Credentials for the API, with TLS there and to an etcd of yours that asks for certificates.
+# Credentials for the API, with TLS there and mutual TLS to etcd.
 #
 #	openssl rand -base64 24 > token
 #	printf 'oncall read,publish,operate %s\nnodes operate %s\n' "$(cat token)" "$(openssl rand -base64 24)" > access
 #	kubectl create secret generic drm-access --from-file=access --from-file=token
 #
-# Two more secrets have the keys that cert-manager writes: drm-http (tls.crt and tls.key for the names of the Service drm,
-# which all nodes share) and drm-etcd (ca.crt, tls.crt and tls.key).
+# Three more secrets have the keys that cert-manager writes: drm-http (tls.crt and tls.key for the names of the Service drm,
+# which all nodes share), drm-etcd (ca.crt, tls.crt and tls.key of a client) and, for the bundled etcd, etcd-tls (the same
+# three for etcd-0.etcd, etcd-1.etcd and etcd-2.etcd).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
+# A patch with a target is skipped if that object is not deployed.
 patches:
-  - path: deployment.yaml
+  - {path: deployment.yaml, target: {kind: Deployment, name: drm}}
+  - {path: etcd.yaml, target: {kind: StatefulSet, name: etcd}}
+  - {path: sidecar.yaml, target: {kind: Deployment, labelSelector: drm/sidecar=true}}
+  - {path: sync.yaml, target: {kind: CronJob, name: drm-sync}}
