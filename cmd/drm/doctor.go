@@ -20,9 +20,11 @@ func newDoctor(p process) *cobra.Command {
 		Use:   "doctor",
 		Short: "Look for what is wrong, or about to be, and say what to do; for people and for monitoring",
 		Long: "Check etcd (endpoints, rights, versions, history, quota), the TTL against what renewals take, and each node: versions and\n" +
-			"flags that differ, open files, credentials of its port. Each finding has its remedy. The exit codes are those of plugins for\n" +
-			"Nagios, Icinga and others: 0 ok, 1 warning, 2 critical, 3 unknown. So here, unlike with other commands, 2 also says that etcd\n" +
-			"is out of reach, and 3 that the command line was not understood. It writes nothing but a lease that it ends again.",
+			"flags that differ, open files, credentials of its port, crash loops (3 crashes in 20 minutes), and certificates that expire\n" +
+			"within 14 days, including this command's own for etcd.\n\n" +
+			"Each finding has its remedy. The exit codes are those of plugins for Nagios, Icinga and others: 0 ok, 1 warning,\n" +
+			"2 critical, 3 unknown. So here, unlike with other commands, 2 also says that etcd is out of reach, and 3 that the\n" +
+			"command line was not understood. It writes nothing but a lease that it ends again.",
 		Example: "  drm doctor\n  drm doctor -o json | jq '.[] | select(.state != \"ok\")'",
 		Args:    cobra.NoArgs,
 		RunE:    func(*cobra.Command, []string) error { return runDoctor(o) },

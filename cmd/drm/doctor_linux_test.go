@@ -83,7 +83,7 @@ func TestDoctorOfNodes(t *testing.T) {
 	known := []string{"--token", "a-token-of-the-doctor", "--node-cacert", ca.Cert("ca")}
 	_, of = examined(t, s.env, known...)
 	expect(t, of("flags"), diagnose.Warning, `--max-backlog is "50000" on a, b; "7" on c`)
-	expect(t, of("port"), diagnose.Warning, "the certificate of node c ends on ")
+	expect(t, of("port"), diagnose.Warning, "the certificate of node c expires on ")
 	ca.LeafUntil("c", time.Now().Add(30*24*time.Hour))
 	if _, of = examined(t, s.env, known...); of("port").State != diagnose.OK {
 		t.Errorf("with a certificate that was renewed: %+v", of("port"))
@@ -149,6 +149,12 @@ func slowed(t *testing.T, endpoint string, pause time.Duration) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+	forwardConnections(t, listener, endpoint, pause)
+	return "http://" + listener.Addr().String()
+}
+
+// forwardConnections forwards a listener's connections to endpoint until the test ends, and delays each write by pause.
+func forwardConnections(t *testing.T, listener net.Listener, endpoint string, pause time.Duration) {
 	var passing sync.WaitGroup
 	t.Cleanup(func() { listener.Close(); passing.Wait() })
 	passing.Go(func() {
@@ -166,7 +172,6 @@ func slowed(t *testing.T, endpoint string, pause time.Duration) string {
 			passing.Go(func() { _, _ = io.Copy(later{to, pause}, from); to.Close() })
 		}
 	})
-	return "http://" + listener.Addr().String()
 }
 
 // later writes after a pause.

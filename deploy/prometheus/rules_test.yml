@@ -24,6 +24,7 @@ tests:
             exp_annotations:
               summary: "b has not answered for two minutes."
               description: "The others have taken over what it held, if they have room. See whether it runs; if it is gone for good, take it out of Prometheus' targets."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodegone
       - {<<: *gone, eval_time: 2h30m}
       - {eval_time: 2h53m, alertname: DrmNodeGone, exp_alerts: []}
       - {eval_time: 20m, alertname: DrmFewerNodes, exp_alerts: []}
@@ -46,6 +47,7 @@ tests:
             exp_annotations: &nothing
               summary: "No node of drm answers: nothing is held."
               description: "See on their machines whether they run, and what their logs end with. If there are to be none, this ends by itself within six hours."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmallnodesgone
           - {exp_labels: {severity: critical, job: pods}, exp_annotations: *nothing}
       - {eval_time: 7h, alertname: DrmAllNodesGone, exp_alerts: [*none]}
       - {eval_time: 7h15m, alertname: DrmAllNodesGone, exp_alerts: []}
@@ -65,6 +67,7 @@ tests:
             exp_annotations:
               summary: "The cluster has 2 nodes, fewer than it had."
               description: "\"drm nodes\" lists them. If that was meant, it ends by itself within an hour."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmfewernodes
       - {eval_time: 3h5m, alertname: DrmFewerNodes, exp_alerts: []}
 
   - name: etcd fills up, is compacted, and later defragmented; one that says no quota is left alone
@@ -84,6 +87,7 @@ tests:
             exp_annotations:
               summary: "etcd is 85% full; when it is full, nothing is taken over."
               description: "Have it compact its history and defragment it, let trim/topics keep less, or raise --quota-backend-bytes."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdnearlyfull
       - {eval_time: 21m, alertname: DrmEtcdNearlyFull, exp_alerts: []}
       - eval_time: 29m
         alertname: DrmEtcdNearlyFull
@@ -92,6 +96,7 @@ tests:
             exp_annotations:
               summary: "etcd is 97% full; when it is full, nothing is taken over."
               description: "Have it compact its history and defragment it, let trim/topics keep less, or raise --quota-backend-bytes."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdnearlyfull
       - {eval_time: 37m, alertname: DrmEtcdNearlyFull, exp_alerts: []}
 
   - name: a websocket is refused for long, moves in between, and recovers; a webhook with few events delivers none
@@ -112,6 +117,7 @@ tests:
             exp_annotations:
               summary: "A resource of kind websocket has been in trouble for 17m 0s."
               description: "\"drm get websocket\" shows which, and why."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmresourcefailing
       - {eval_time: 27m, alertname: DrmResourceFailing, exp_alerts: []}
       - {eval_time: 20m, alertname: DrmReceiverFailing, exp_alerts: []}
       - eval_time: 22m
@@ -121,6 +127,7 @@ tests:
             exp_annotations:
               summary: "1 webhooks have been sending next to nothing for 15 minutes: every attempt is in vain."
               description: "\"drm deliveries webhook/ID\" shows the last attempts and what was answered."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmreceiverfailing
       - {eval_time: 32m, alertname: DrmReceiverFailing, exp_alerts: []}
 
   - name: a resource waits too long, a paused one may
@@ -141,6 +148,7 @@ tests:
             exp_annotations:
               summary: "Resources have had no holder for 1m 15s (capacity)."
               description: "GET /v1/cluster on any node lists examples and says what each of them waits for."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmresourcesunowned
 
   - name: resources wait and nobody claims them
     interval: 15s
@@ -158,6 +166,7 @@ tests:
             exp_annotations:
               summary: "7 resources wait for a holder and none takes them."
               description: "Compare drm_view_revision of the nodes, and look at drm_etcd_request_errors_total."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmunownedgrows
       - eval_time: 6m
         alertname: DrmUnreadableResources
         exp_alerts:
@@ -165,6 +174,7 @@ tests:
             exp_annotations:
               summary: "2 resources have no holder because their spec or key can't be read."
               description: "GET /v1/cluster lists them with what to mend."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmunreadableresources
 
   - name: a node fences itself
     interval: 15s
@@ -182,6 +192,7 @@ tests:
             exp_annotations:
               summary: "a lost trust in its leases and stopped everything it held."
               description: "etcd did not answer its renewals in time: look at drm_lease_keepalive_duration_seconds and at etcd."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodefenced
       - {eval_time: 4m, alertname: DrmNodeFenced, exp_alerts: []}
 
   - name: trust is low, gone, and in order
@@ -201,6 +212,7 @@ tests:
             exp_annotations:
               summary: "slow is 2s from stopping everything, at best, for a minute."
               description: "Renewals are slow: look at drm_lease_keepalive_duration_seconds and at etcd's disks and network."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmleasetrustlow
       - eval_time: 3m
         alertname: DrmNoTerm
         exp_alerts:
@@ -208,6 +220,7 @@ tests:
             exp_annotations:
               summary: "out has no lease and can hold nothing."
               description: "GET /readyz?verbose on that node says why; most often etcd is out of reach."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnoterm
 
   - name: one node loses etcd, and then the other
     interval: 15s
@@ -226,6 +239,7 @@ tests:
             exp_annotations:
               summary: "No node has had contact with etcd for 1m 0s."
               description: "Nodes stop all resources without etcd. Check it with \"etcdctl endpoint health\", and the network to it; they resume by themselves."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdunreachable
 
   - name: a loop is stuck, another has not begun
     interval: 15s
@@ -244,6 +258,7 @@ tests:
             exp_annotations:
               summary: "The loop of stuck has not moved for 1m 45s."
               description: "Restart it after saving /debug/pprof/goroutine?debug=2 from its debug listener, and report it."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmloopstuck
 
   - name: specs are refused
     interval: 15s
@@ -262,6 +277,7 @@ tests:
             exp_annotations:
               summary: "3 specs of kind websocket were refused; their last good ones go on."
               description: "GET /v1/resources?kind=websocket shows them with state invalid and what is wrong."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drminvalidspecs
 
   - name: a node ails
     interval: 15s
@@ -280,6 +296,7 @@ tests:
             exp_annotations:
               summary: "Resources fail on a that run on other nodes; it asks for 25% of its load."
               description: "Look at what this machine has and others lack: its network, DNS, proxy, secrets, clock. \"drm nodes\" says what it found; it recovers by itself."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodeailing
 
   - name: runners fail, messages are dropped, a view differs
     interval: 1m
@@ -306,6 +323,7 @@ tests:
             exp_annotations:
               summary: "Resources of kind websocket failed 5 times in 5 minutes."
               description: "GET /v1/resources?kind=websocket shows last_error of each."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmrunnerfailing
       - eval_time: 30m
         alertname: DrmMessagesDropped
         exp_alerts:
@@ -313,6 +331,7 @@ tests:
             exp_annotations:
               summary: "30 messages of kind websocket were dropped in 15 minutes (buffer_full)."
               description: "buffer_full and refused: look at the sink (drm_sink_errors_total, drm_sink_send_duration_seconds)."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmmessagesdropped
       - eval_time: 2m
         alertname: DrmEventsLost
         exp_alerts:
@@ -320,6 +339,7 @@ tests:
             exp_annotations:
               summary: "3 events were deleted in an hour that not every webhook has delivered (max_events)."
               description: "\"drm get webhook\" shows which are behind. Mend or remove them, or raise that bound of resource trim/topics."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmeventslost
       - eval_time: 5m
         alertname: DrmViewDiffers
         exp_alerts:
@@ -327,6 +347,7 @@ tests:
             exp_annotations:
               summary: "A full listing on a found what its watch had not told."
               description: "Nothing is held twice by it, but it should not happen: please report it."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmviewdiffers
 
   - name: webhooks fare badly
     interval: 15s
@@ -354,6 +375,7 @@ tests:
             exp_annotations:
               summary: "3 events may have reached their receiver, and nobody knows."
               description: "\"drm get webhook\" shows whose, \"drm deliveries webhook/ID\" which and why; decide with drm replay or drm drop."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmdeliveriesindoubt
       - {eval_time: 2m15s, alertname: DrmWebhookDisabled, exp_alerts: []}
       - eval_time: 2m30s
         alertname: DrmWebhookDisabled
@@ -362,6 +384,7 @@ tests:
             exp_annotations:
               summary: "1 webhooks deliver nothing: their receivers are gone, or have failed for days."
               description: "\"drm get webhook\" shows which and why. Their events wait; \"drm retry webhook/ID\" has them sent once it is mended."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmwebhookdisabled
       - {eval_time: 15m, alertname: DrmReceiverFailing, exp_alerts: []}
       - eval_time: 15m15s
         alertname: DrmReceiverFailing
@@ -370,6 +393,7 @@ tests:
             exp_annotations:
               summary: "1 webhooks have been sending next to nothing for 15 minutes: every attempt is in vain."
               description: "\"drm deliveries webhook/ID\" shows the last attempts and what was answered."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmreceiverfailing
       - {eval_time: 10m, alertname: DrmDeadLetters, exp_alerts: []}
       - eval_time: 10m30s
         alertname: DrmDeadLetters
@@ -378,6 +402,7 @@ tests:
             exp_annotations:
               summary: "3 events were given up in 15 minutes."
               description: "\"drm deliveries webhook/ID --dead\" shows which and why; drm replay sends them once more, until dead_letter.retention is over."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmdeadletters
 
   - name: a backlog grows, one that shrinks is left alone
     interval: 1m
@@ -397,3 +422,73 @@ tests:
             exp_annotations:
               summary: "2700 events have not been taken up by their webhooks, and they become more."
               description: "\"drm deliveries webhook/ID\" shows how many of each. Raise concurrency or rate_limit, or ask the receiver; \"drm get webhook\" shows which are disabled or failing."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmbackloggrows
+
+  - name: two nodes witness a crash loop, which causes one alert
+    interval: 1m
+    input_series:
+      - {series: 'drm_cluster_recent_crashes{job="drm",instance="a",crashed_node="c"}', values: "1 2 3 4 4 2"}
+      - {series: 'drm_cluster_recent_crashes{job="drm",instance="b",crashed_node="c"}', values: "1 2 3 4 4 2"}
+      - {series: 'process_start_time_seconds{job="drm",instance="c"}', values: "0+60x4"}
+      - {series: 'drm_node_info{job="drm",instance="c"}', values: "1x4"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: DrmWorkerCrashLooping, exp_alerts: []}
+      - eval_time: 2m
+        alertname: DrmWorkerCrashLooping
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drm, crashed_node: c}
+            exp_annotations:
+              summary: "Node c has crashed 3 times in 20 minutes."
+              description: "Each crash interrupts its resources. Read the node's log before each restart, and check its memory limit."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmworkercrashlooping
+      - {eval_time: 4m, alertname: DrmNodeRestarting, exp_alerts: []}
+      - {eval_time: 5m, alertname: DrmWorkerCrashLooping, exp_alerts: []}
+
+  - name: a crash loop without a witness is scraped now and then; an upgrade with a rollback and other programs are ignored
+    interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{job="drm",instance="a"}', values: "0 stale 100 stale 200 stale 300 stale 400x20"}
+      - {series: 'drm_node_info{job="drm",instance="a"}', values: "1 stale 1 stale 1 stale 1 stale 1x20"}
+      - {series: 'process_start_time_seconds{job="drm",instance="b"}', values: "0 50 100x26"}
+      - {series: 'drm_node_info{job="drm",instance="b"}', values: "1x28"}
+      - {series: 'process_start_time_seconds{job="drm",instance="other"}', values: "0+60x28"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: DrmNodeRestarting, exp_alerts: []}
+      - eval_time: 7m
+        alertname: DrmNodeRestarting
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drm, instance: a}
+            exp_annotations:
+              summary: "a has restarted at least 3 times in 20 minutes."
+              description: "Unless the restarts were intended, the node is in a crash loop. Read its log before each restart."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnoderestarting
+      - {eval_time: 25m, alertname: DrmNodeRestarting, exp_alerts: []}
+
+  - name: two certificates are renewed, one of them too late; one is valid for long, and one node has none
+    interval: 1m
+    input_series:
+      - {series: 'drm_etcd_client_certificate_expiry_timestamp_seconds{job="drm",instance="a"}', values: "864360x7 7776000x2"}
+      - {series: 'drm_etcd_client_certificate_expiry_timestamp_seconds{job="drm",instance="b"}', values: "180x7 7776000x2"}
+      - {series: 'drm_etcd_client_certificate_expiry_timestamp_seconds{job="drm",instance="c"}', values: "7776000x10"}
+      - {series: 'drm_etcd_client_certificate_expiry_timestamp_seconds{job="drm",instance="d"}', values: "0x10"}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: DrmEtcdCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drm, instance: a}
+            exp_annotations:
+              summary: "The etcd client certificate of a expires in 10d 0h 0m 0s."
+              description: "Renew the certificate and replace its files. No restart is needed."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdcertificateexpiring
+      - &expired
+        eval_time: 1m
+        alertname: DrmEtcdCertificateCritical
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drm, instance: b}
+            exp_annotations:
+              summary: "The etcd client certificate of b expires within a day, or has expired."
+              description: "With an expired certificate the node stops all resources when it has to reconnect. Replace the files now."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdcertificatecritical
+      - {<<: *expired, eval_time: 6m}
+      - {eval_time: 9m, alertname: DrmEtcdCertificateExpiring, exp_alerts: []}
+      - {eval_time: 9m, alertname: DrmEtcdCertificateCritical, exp_alerts: []}

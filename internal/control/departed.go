@@ -23,6 +23,7 @@ type departedNode struct {
 	cluster.Node               // its key as it last was; with Leaving, it left in order
 	Rev          int64         // the last revision at which it was there
 	Held         []cluster.Key // then
+	modRev       int64         // the revision at which its key was written
 	// Since is when another node took the first of them, by that node's clock; zero: none has, or it isn't known.
 	Since time.Time
 }
@@ -72,7 +73,7 @@ func (c *Client) findDeparted(ctx context.Context, now *cluster.Snapshot) ([]dep
 // nodesAt returns the nodes that were there at a revision.
 func (c *Client) nodesAt(ctx context.Context, at int64) (nodes []departedNode, err error) {
 	err = c.list(ctx, lease.Range{Below: cluster.NodePath(""), At: at}, func(r cluster.Record) {
-		n := departedNode{Rev: at}
+		n := departedNode{Rev: at, modRev: r.Rev}
 		if json.Unmarshal(r.Value, &n.Node) == nil {
 			n.ID = strings.TrimPrefix(r.Path, cluster.NodePath(""))
 			nodes = append(nodes, n)

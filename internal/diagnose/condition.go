@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/certs"
 	"github.com/drm-cluster/drm/internal/descriptors"
 	"github.com/drm-cluster/drm/internal/server"
@@ -20,18 +21,23 @@ type condition struct {
 	Warnings []string          `json:"warnings"`         // of its port
 	// Until is when the certificate of its port ends.
 	Until time.Time `json:"certificate_until,omitzero"`
+	// Uptime is how long the worker has been running.
+	Uptime cluster.Duration `json:"uptime"`
 }
 
 // ConditionRoute returns the route by which Doctor asks a node for its condition. flags returns the flags that should be
 // alike on all nodes, warnings those about the node's port, and access has its certificate.
 func ConditionRoute(flags func() map[string]string, warnings func() []string, access server.AccessOptions) server.Route {
+	started := time.Now()
 	return server.Route{
 		Path: "/v1/condition", Says: "what drm doctor asks of a node: its flags, open files, and what is wrong with its port",
 		Answer: func(r *http.Request) (any, error) {
 			if _, err := server.Query(r); err != nil {
 				return nil, err
 			}
-			return readCondition(flags(), warnings(), access), nil
+			c := readCondition(flags(), warnings(), access)
+			c.Uptime = cluster.Duration(time.Since(started))
+			return c, nil
 		},
 	}
 }

@@ -64,6 +64,8 @@ func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Cal
 	}
 	defer etcd.Close()
 	o := &doctor{etcd: etcd, store: etcd.Store(), caller: newCaller}
+	// This check comes first: an expired certificate explains why etcd is unreachable.
+	o.checkExpiry("certificate", "the etcd client certificate of this command", o.store.CertificateExpiry())
 	if o.checkEtcd(ctx) {
 		o.checkSpace(ctx)
 		o.checkNodes(ctx)
@@ -111,7 +113,7 @@ const (
 	fullWarning, fullCritical = 80, 95
 	// renewals is how many are measured.
 	renewals = 10
-	// expiresSoon is how long before its end a certificate is told of.
+	// expiresSoon is how long before its expiry a certificate causes a warning.
 	expiresSoon = 14 * 24 * time.Hour
 	// filesWarning is how many of its open files a node may use, in percent. The last ones are kept from resources.
 	filesWarning = 75
@@ -212,7 +214,7 @@ func (o *doctor) checkNodes(ctx context.Context) {
 		o.find("versions", OK, "", "all nodes have the same")
 	}
 	o.checkTTL(ctx, nodes)
-	o.checkConditions(ctx, nodes)
+	o.checkConditions(ctx, nodes, s.Rev())
 }
 
 // checkAlike finds fault with nodes that differ in something.
@@ -232,8 +234,8 @@ func (o *doctor) checkAlike(check, what, remedy string, byNode map[string]string
 	return false
 }
 
-// checkConditions asks each node for its condition.
-func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node) {
+// checkConditions asks each node for its condition. The nodes are those at revision rev.
+func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev int64) {
 	caller, err := o.caller()
 	if err != nil {
 		o.find("port", Unknown, "", "%v", err)
@@ -259,6 +261,7 @@ func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node) {
 		}
 		o.checkPort(n.ID, c)
 	}
+	o.checkCrashes(ctx, caller, nodes, conditions, rev)
 	alike := true
 	for _, name := range slices.Sorted(maps.Keys(flags)) {
 		alike = o.checkAlike("flags", "--"+name, "give all nodes the same, or a resource fares differently wherever it goes", flags[name]) && alike
@@ -279,15 +282,22 @@ func (o *doctor) checkPort(node string, c condition) {
 		well = false
 		o.find("port", Warning, "", "node %s: %s", node, w)
 	}
-	if left := time.Until(c.Until); !c.Until.IsZero() && left < expiresSoon {
-		well = false
-		state := Warning
-		if left < 0 {
-			state = Critical
-		}
-		o.find("port", state, "renew it in place: it is read anew", "the certificate of node %s ends on %s", node, c.Until.Format(time.DateOnly))
-	}
+	o.checkExpiry("port", "the certificate of node "+node, c.Until)
 	if well {
 		o.find("port", OK, "", "node %s answers, and has %d files open of %d", node, c.Open, c.Limit)
+	}
+}
+
+// checkExpiry records a finding about a certificate. A zero expiry means that there is no certificate.
+func (o *doctor) checkExpiry(check, certificate string, expiry time.Time) {
+	const remedy = "renew it and replace its files; no restart is needed"
+	switch left, date := time.Until(expiry), expiry.UTC().Format("2006-01-02 15:04 MST"); {
+	case expiry.IsZero():
+	case left < 0:
+		o.find(check, Critical, remedy, "%s expired on %s", certificate, date)
+	case left < expiresSoon:
+		o.find(check, Warning, remedy, "%s expires on %s", certificate, date)
+	default:
+		o.find(check, OK, "", "%s is valid until %s", certificate, date)
 	}
 }

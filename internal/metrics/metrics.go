@@ -3,8 +3,8 @@
 // Counters and histograms are fed as things happen: by the events of package cluster (Observe), by the store
 // (Request, WatchRestart), by what holders keep (Wrote) and by the log (CountLogs). Package metrics outside of internal
 // adds what the built-in kinds and sinks do. Gauges are read when Prometheus asks (Collect). Nothing is kept per
-// resource, and every label takes its values from a set that is known in advance; what falls outside is counted as
-// "other". Series whose labels are known exist from the start with the value 0, so that a first increase is seen as
+// resource, and every label but crashed_node takes its values from a set that is known in advance; what falls outside
+// is counted as "other". Series whose labels are known exist from the start with the value 0, so that a first increase is seen as
 // one.
 //
 // Names that begin with drm_cluster_ are the whole cluster as this node sees it: the same on every node, to be
@@ -16,6 +16,7 @@ import (
 	"net/http"
 	"runtime"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -35,6 +36,10 @@ type Options struct {
 	Log *slog.Logger
 	// DroppedLogs returns how many log lines were dropped; nil: none ever are.
 	DroppedLogs func() int64
+	// CertificateExpiry returns when the etcd client certificate expires, or the zero time. RecentCrashes returns the
+	// number of recent crashes by node. Each may be nil, and is called at every scrape after Collect.
+	CertificateExpiry func() time.Time
+	RecentCrashes     func() map[string]int
 	// States are the words that the kinds have for how a resource fares, beside those of package cluster.
 	States []string
 }
@@ -46,6 +51,7 @@ type Metrics struct {
 	kinds    []string
 	states   []string
 	log      *slog.Logger
+	options  Options
 
 	events events
 	store  store
@@ -57,7 +63,7 @@ type Metrics struct {
 func New(o Options) *Metrics {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(), process: prometheus.NewRegistry(),
-		log: o.Log,
+		log: o.Log, options: o,
 	}
 	if m.log == nil {
 		m.log = slog.New(slog.DiscardHandler)

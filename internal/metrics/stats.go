@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -67,6 +68,12 @@ var (
 	staleDesc = gauge("drm_view_stale_seconds",
 		"For how long this node has had no contact with etcd; 0 while its view is fresh. Meanwhile it exports no drm_cluster_ gauges.")
 
+	crashesDesc = gauge("drm_cluster_recent_crashes",
+		"Crashes in the last 20 minutes, of the 20 nodes with the most; 0 without a node's name if there were none.", "crashed_node")
+
+	expiryDesc = gauge("drm_etcd_client_certificate_expiry_timestamp_seconds",
+		"When the client certificate for the next connection to etcd expires, as Unix time; 0 without a certificate.")
+
 	updatedDesc = gauge("drm_stats_timestamp_seconds",
 		"When the node's loop last told of its state, as Unix time; it does so several times a second, with or without etcd.")
 )
@@ -74,7 +81,7 @@ var (
 // Collect registers the gauges, which read stats at each scrape. Call it once, after Know; stats may be
 // called concurrently and must not block.
 func (m *Metrics) Collect(stats func() cluster.Stats) {
-	c := &collector{stats: stats, kinds: m.kinds, held: map[[2]string]bool{}}
+	c := &collector{stats: stats, options: m.options, kinds: m.kinds, held: map[[2]string]bool{}}
 	for _, kind := range m.kinds {
 		for _, state := range slices.Concat(runStates, m.states) {
 			c.held[[2]string{kind, state}] = true
@@ -84,8 +91,9 @@ func (m *Metrics) Collect(stats func() cluster.Stats) {
 }
 
 type collector struct {
-	stats func() cluster.Stats
-	kinds []string
+	stats   func() cluster.Stats
+	options Options
+	kinds   []string
 
 	mu sync.Mutex
 	// held remembers each kind and state that was ever reported: one that nothing is in any more must be seen to
@@ -97,7 +105,7 @@ type collector struct {
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		heldDesc, invalidDesc, troubledDesc, troubledAgeDesc, partDesc, resourcesDesc, nodesDesc, unheldDesc, unheldAgeDesc,
-		trustDesc, leasesDesc, plannedDesc, revisionDesc, staleDesc, updatedDesc,
+		trustDesc, leasesDesc, plannedDesc, revisionDesc, staleDesc, updatedDesc, crashesDesc, expiryDesc,
 	} {
 		ch <- d
 	}
@@ -109,6 +117,11 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	tell := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
+	var expiry int64
+	if c.options.CertificateExpiry != nil {
+		expiry = max(c.options.CertificateExpiry().Unix(), 0)
+	}
+	tell(expiryDesc, float64(expiry))
 	tellEach := func(d *prometheus.Desc, counts map[string]int, set []string) {
 		for value, n := range bounded(counts, set) {
 			tell(d, float64(n), value)
@@ -128,6 +141,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		tell(staleDesc, now.Sub(s.Stale.Since).Seconds())
 	} else {
 		tell(staleDesc, 0)
+		c.collectCrashes(tell)
 		tellEach(resourcesDesc, s.Resources, c.kinds)
 		tellEach(nodesDesc, s.Nodes, nodeStates)
 		for _, reason := range UnheldReasons {
@@ -208,4 +222,24 @@ func seconds(t time.Time) float64 {
 		return 0
 	}
 	return float64(t.UnixNano()) / 1e9
+}
+
+// maxCrashedNodes bounds the series of drm_cluster_recent_crashes.
+const maxCrashedNodes = 20
+
+// collectCrashes emits the crashes of all nodes, because a node in a crash loop may never live until a scrape.
+func (c *collector) collectCrashes(emit func(*prometheus.Desc, float64, ...string)) {
+	var crashes map[string]int
+	if c.options.RecentCrashes != nil {
+		crashes = c.options.RecentCrashes()
+	}
+	// A key that was written by hand may have a name that is no valid label.
+	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(crashes)), func(id string) bool { return cluster.CheckID(id) != nil })
+	if len(nodes) == 0 {
+		emit(crashesDesc, 0, "")
+	}
+	slices.SortStableFunc(nodes, func(a, b string) int { return crashes[b] - crashes[a] })
+	for _, node := range nodes[:min(len(nodes), maxCrashedNodes)] {
+		emit(crashesDesc, float64(crashes[node]), node)
+	}
 }

@@ -120,6 +120,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	defer n.logQueue.Flush()
 	n.metrics = metrics.New(metrics.Options{
 		Version: cfg.Self.Version, Revision: program.Revision, Log: slog.New(n.logQueue), DroppedLogs: n.logQueue.Dropped,
+		CertificateExpiry: n.certificateExpiry, RecentCrashes: func() map[string]int { return n.history.RecentCrashes() },
 	})
 	n.log = slog.New(n.metrics.CountLogs(n.logQueue))
 	if err := n.assemble(ctx); err != nil {
@@ -206,6 +207,13 @@ func (n *Node) checkOnce(ctx context.Context) error {
 		n.log.Warn(w)
 	}
 	return err
+}
+
+func (n *Node) certificateExpiry() time.Time {
+	if n.etcd == nil {
+		return time.Time{}
+	}
+	return n.etcd.CertificateExpiry()
 }
 
 // SkipCheck is a Config.AwaitEtcd for benchmarks, whose figures are not to include the check.

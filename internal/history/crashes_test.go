@@ -1,0 +1,30 @@
+package history_test
+
+import (
+	"maps"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/history"
+)
+
+func TestRecentCrashes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "1", "2")
+		witness := r.start("a")
+		for _, heard := range []int{fromNobody, fromItsSupervisor, fromAnOldSupervisor} {
+			r.start("b")
+			r.kill("b", heard)
+		}
+		r.start("c")
+		r.leave("c")
+		if got := witness.RecentCrashes(); !maps.Equal(got, map[string]int{"b": 3}) {
+			t.Errorf("crashes: %v, want 3 of b", got)
+		}
+		time.Sleep(history.CrashWindow)
+		if got := witness.RecentCrashes(); len(got) > 0 {
+			t.Errorf("old crashes still count: %v", got)
+		}
+	})
+}
