@@ -66,7 +66,9 @@ func TestDoctorAndMetricsFindExpiringCertificates(t *testing.T) {
 	ca.LeafUntil("doctor", late)
 	s := newSite(t)
 	flags := []string{"--endpoints=" + terminateTLS(t, s.etcd.Endpoints()[0], ca.Server("etcd")), "--cacert=" + ca.Cert("ca")}
-	as := func(name string) []string { return append([]string{"--cert=" + ca.Cert(name), "--key=" + ca.Key(name)}, flags...) }
+	as := func(name string) []string {
+		return append([]string{"--cert=" + ca.Cert(name), "--key=" + ca.Key(name)}, flags...)
+	}
 	n := s.startNode("a", as("node")...)
 	defer n.Lose() // the forwarder waits for its connections
 	wantMetric := func(want time.Time) {

@@ -1,8 +1,9 @@
 # kubectl apply --kustomize deploy/kubernetes
-#
-# Needs an image that the cluster can pull: kustomize edit set image drm=registry.example.com/drm:TAG
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
+# Name an image that the cluster can pull, such as registry.example.com/drm.
+images:
+  - {name: drm, newName: drm, newTag: latest}
 resources:
   - deployment.yaml
   - disruption.yaml
