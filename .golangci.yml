@@ -144,6 +144,7 @@ linters:
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/events$
             - github.com/drm-cluster/drm/internal/callback$
+            - github.com/drm-cluster/drm/internal/mask$
             - github.com/drm-cluster/drm/internal/text$
             - github.com/drm-cluster/drm/internal/times$
             - github.com/drm-cluster/drm/lease$

@@ -65,7 +65,7 @@ type Options struct {
 	// Hosts are the names under which Handler may be called, beside IP addresses, localhost and ID: what a browser is
 	// made to believe is none of them.
 	Hosts []string
-	// Access decides who may do what over HTTP; by default everybody may do everything.
+	// Access decides who may do what over HTTP; by default everybody has every permission but put.
 	Access  Access
 	Version string // of the program; default: what its build says
 	// Environment is what the page that Handler serves says at its top, as a name or with a colour: production=red.
@@ -75,7 +75,8 @@ type Options struct {
 // Access is the access control of a node's HTTP API, as docs/api.md describes it for the flags of drm run. The files are
 // read again when they change, and no spec may read them.
 type Access struct {
-	// File has lines of NAME RIGHTS TOKEN, with the permissions read, publish and operate (--access-file).
+	// File has lines of NAME RIGHTS TOKEN, with the permissions read, publish, operate and put (--access-file). Without
+	// it, nobody has put.
 	File string
 	// CertFile and KeyFile are the node's certificate (--listen-cert, --listen-key). Serve then speaks TLS, and Handler
 	// refuses requests without TLS, except for health.

@@ -45,7 +45,7 @@ type Options struct {
 	// AllowedHosts are further names under which the node may be called, each with or without a port. One that begins
 	// with a dot stands for every name that ends with it. localhost and IP addresses always may.
 	AllowedHosts []string
-	Access       *Access      // who may do what; nil: everybody everything
+	Access       *Access      // who may do what; nil: everybody has every permission but put
 	Log          *slog.Logger // of what goes wrong in answering; nil: nowhere
 }
 

@@ -23,7 +23,7 @@ func TestDocumentation(t *testing.T) {
 	for _, section := range strings.Split(string(text), "\n## ")[1:] {
 		heading, body, _ := strings.Cut(section, "\n")
 		for _, word := range strings.Split(heading, "`") {
-			if strings.HasPrefix(word, "GET /") || strings.HasPrefix(word, "POST /") {
+			if strings.Contains(word, " /") {
 				documented[word] = body
 			}
 		}

@@ -134,7 +134,7 @@ func (c *Client) Forget(ctx context.Context, key cluster.Key, rev int64) error {
 			_, err = c.cfg.Store.Commit(ctx, batch)
 		}
 	}
-	if err != nil && !errors.Is(err, cluster.ErrRefused) {
+	if err != nil && !errors.Is(err, cluster.ErrRefused) && !errors.Is(err, errors.ErrUnsupported) {
 		return fmt.Errorf("delete the saved values of %s: %w", key, err)
 	}
 	return nil

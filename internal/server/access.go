@@ -8,7 +8,9 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/certs"
@@ -18,14 +20,15 @@ import (
 type AccessOptions struct {
 	CertFile, KeyFile string // the port's certificate and its key; none: it speaks plain HTTP
 	ClientCAFile      string // authorities of client certificates, and of the other nodes' own
-	// RightsFile has lines of NAME RIGHTS TOKEN. Without it whoever has a client certificate may do everything, and
-	// without ClientCAFile too everybody may.
+	// RightsFile has lines of NAME RIGHTS TOKEN. Without it whoever has a client certificate has every permission
+	// but put, and without ClientCAFile too everybody has.
 	RightsFile string
 	ReadOnly   bool // nothing is written over HTTP, whoever asks
 	Log        *slog.Logger
 }
 
-// Access decides who may do what on a node's HTTP port. It may be used concurrently; nil lets everybody do everything.
+// Access decides who may do what on a node's HTTP port. It may be used concurrently; nil gives everybody every
+// permission but put.
 type Access struct {
 	AccessOptions
 	roster *fresh[roster]      // nil: there are no tokens
@@ -54,12 +57,27 @@ func OpenAccess(o AccessOptions) (*Access, error) {
 		}
 	}
 	if o.RightsFile != "" {
-		a.roster = &fresh[roster]{files: []string{o.RightsFile}, make: func() (roster, error) { return readRoster(o.RightsFile) }, log: o.Log}
+		a.roster = &fresh[roster]{files: []string{o.RightsFile}, make: a.loadRoster, log: o.Log}
 		if err := a.roster.open(); err != nil {
 			return nil, fmt.Errorf("read who may use the HTTP port: %w", err)
 		}
+		if len(a.roster.get()) == 0 {
+			return nil, fmt.Errorf("the access file %s names nobody; write lines of NAME RIGHTS TOKEN, such as \"shop publish …\"", o.RightsFile)
+		}
 	}
 	return a, nil
+}
+
+// rewriteGrace is how long the access file may be empty before that revokes every token.
+const rewriteGrace = 250 * time.Millisecond
+
+// loadRoster reads the access file. It reads an empty file twice, because a rewrite in place begins by truncating it.
+func (a *Access) loadRoster() (roster, error) {
+	if all, err := readRoster(a.RightsFile); err != nil || len(all) > 0 {
+		return all, err
+	}
+	time.Sleep(rewriteGrace)
+	return readRoster(a.RightsFile)
 }
 
 func (a *Access) readCerts() (*tls.Config, error) {
@@ -156,7 +174,7 @@ var (
 // asked.
 func (a *Access) who(r *http.Request) (caller, error) {
 	if !a.Asks() {
-		return caller{anonymous, toAll}, nil
+		return caller{anonymous, toDefault}, nil
 	}
 	var known roster
 	if a.roster != nil {
@@ -169,10 +187,10 @@ func (a *Access) who(r *http.Request) (caller, error) {
 		}
 		return caller{e.name, e.may}, nil
 	}
-	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
+	if a.hasTrustedCertificate(r) {
 		names := namesOf(r.TLS.PeerCertificates[0])
 		if a.roster == nil {
-			return caller{names[0], toAll}, nil
+			return caller{names[0], toDefault}, nil
 		}
 		if e, ok := known.byName(names...); ok {
 			return caller{e.name, e.may}, nil
@@ -183,6 +201,18 @@ func (a *Access) who(r *http.Request) (caller, error) {
 		return caller{anonymous, e.may}, nil
 	}
 	return caller{name: anonymous}, errUnknown
+}
+
+// hasTrustedCertificate reports whether a request has a verified client certificate. A connection can outlive its CA's
+// entry in ClientCAFile, so that is checked again, unless a program's own server did the handshake.
+func (a *Access) hasTrustedCertificate(r *http.Request) bool {
+	return r.TLS != nil && slices.ContainsFunc(r.TLS.VerifiedChains, func(chain []*x509.Certificate) bool {
+		if a.ClientCAFile == "" || r.Context().Value(connKey{}) == nil {
+			return true
+		}
+		_, err := chain[len(chain)-1].Verify(x509.VerifyOptions{Roots: a.certs.get().ClientCAs, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+		return err == nil
+	})
 }
 
 // tokenOf returns the token that a request brings, in the way of programs or, as a password, in that of browsers.

@@ -7,10 +7,13 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/times"
 )
 
 // admitted serves a route to those who may use it, and has the log say who has written what.
@@ -27,14 +30,39 @@ func (s *server) admitted(route route) http.HandlerFunc {
 			w = noted
 		}
 		if err != nil {
-			if who.name == anonymous {
+			if status, _ := StatusOf(err); status == http.StatusUnauthorized {
 				challenge(w)
 			}
 			s.refuse(w, err)
 			return
 		}
-		route.serve(w, r)
+		if route.method == http.MethodGet && s.Access.Asks() {
+			s.serveUntilRevoked(route, who, w, r)
+		} else {
+			route.serve(w, r) // a write is short, and cancelling it would leave its outcome unknown
+		}
 	}
+}
+
+// readmitInterval is how often the credentials of an open request are checked again.
+const readmitInterval = time.Second
+
+// serveUntilRevoked serves a request, and cancels its context once the caller would no longer be admitted. This ends
+// the stream of any route.
+func (s *server) serveUntilRevoked(route route, who caller, w http.ResponseWriter, r *http.Request) {
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancelCause(r.Context())
+	defer cancel(nil)
+	watcher.Go(func() {
+		for times.Pause(ctx, readmitInterval) == nil {
+			if _, err := s.admit(route, r); err != nil {
+				s.Log.Info("http request ended: access was revoked", "by", who.name, "path", r.URL.Path)
+				cancel(err)
+			}
+		}
+	})
+	route.serve(w, r.Clone(ctx))
 }
 
 // challenge has programs and browsers ask for a token.
@@ -57,6 +85,9 @@ func (s *server) admit(route route, r *http.Request) (caller, error) {
 	switch {
 	case s.Access != nil && s.Access.ReadOnly && route.method != http.MethodGet:
 		return who, problem{http.StatusForbidden, "this node takes no writes over HTTP (--read-only)"}
+	case route.needs == toPut && who.may&toPut == 0 && (s.Access == nil || s.Access.roster == nil):
+		return who, problem{http.StatusForbidden, "changing resources needs the permission put, which nobody has without an access file; " +
+			"give this node an --access-file with a line such as \"backend read,put TOKEN\""}
 	case err != nil, who.may&route.needs == 0 && who.name == anonymous:
 		return who, problem{http.StatusUnauthorized, cmp.Or(err, errUnknown).Error()}
 	case who.may&route.needs == 0:
@@ -71,7 +102,10 @@ func (s *server) note(who caller, r *http.Request, w *notedWriter) {
 	if err != nil {
 		host = r.RemoteAddr
 	}
-	more := []any{"by", who.name, "from", host, "path", r.URL.Path, "status", w.status}
+	more := []any{"by", who.name, "from", host, "path", r.URL.Path, "status", w.status, "method", r.Method}
+	if tag := w.Header().Get("ETag"); tag != "" {
+		more = append(more, "spec_revision", strings.Trim(tag, `"`))
+	}
 	if node := r.Header.Get(forwardedBy); node != "" {
 		more = append(more, "through", node)
 	}

@@ -28,6 +28,10 @@ func badRequest(format string, args ...any) problem {
 
 // refuse tells an error. One that is no problem of the caller's is the node's: it can't reach its loop in time.
 func (s *server) refuse(w http.ResponseWriter, err error) {
+	if invalid, ok := errors.AsType[*control.InvalidSpecError](err); ok {
+		s.tell(w, http.StatusUnprocessableEntity, invalidSpecAnswer{invalid.Error(), invalid.Mistakes[0].Field, invalid.Mistakes})
+		return
+	}
 	var p problem
 	var stale *cluster.Stale
 	if errors.As(err, &stale) { // logged once already
@@ -67,8 +71,7 @@ func (s *server) wrongMethod(served []string) http.HandlerFunc {
 	allowed := strings.ReplaceAll(strings.Join(served, ", "), http.MethodGet, "GET, HEAD")
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Allow", allowed)
-		s.refuse(w, problem{http.StatusMethodNotAllowed, fmt.Sprintf(
-			"%s is not possible here, only %s; resources are written with etcdctl, under %sresources/", r.Method, strings.Join(served, " and "), s.Prefix)})
+		s.refuse(w, problem{http.StatusMethodNotAllowed, fmt.Sprintf("%s is not possible here, only %s", r.Method, strings.Join(served, ", "))})
 	}
 }
 
@@ -117,6 +120,12 @@ func (s *server) index(w http.ResponseWriter, r *http.Request) {
 	columns.Flush()
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Write(body.Bytes()) //nolint:errcheck // a caller who is gone needs no answer
+}
+
+type invalidSpecAnswer struct {
+	Error    string            `json:"error"`
+	Field    string            `json:"field,omitempty"` // of the first mistake
+	Mistakes []control.Mistake `json:"mistakes"`
 }
 
 // The types below are those of package cluster with their 64-bit numbers told as strings: a field of the outer

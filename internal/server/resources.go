@@ -100,8 +100,13 @@ func (s *server) resourcePage(ctx context.Context, kind string, filter control.S
 	}
 }
 
+// getResource serves one resource, with the revision of its spec as the ETag.
+func (s *server) getResource(w http.ResponseWriter, r *http.Request) {
+	s.asked(func(r *http.Request) (any, error) { return s.resource(w.Header(), r) })(w, r)
+}
+
 // resource answers with one resource and its spec. If the store doesn't answer, it answers with what the view has.
-func (s *server) resource(r *http.Request) (any, error) {
+func (s *server) resource(header http.Header, r *http.Request) (any, error) {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
 		return nil, err
@@ -127,10 +132,13 @@ func (s *server) resource(r *http.Request) (any, error) {
 	d := detailAnswer{resourceAnswer: s.outline(report), Status: report.Status}
 	if spec.Deleted {
 		d.SpecError = "it has been removed"
-	} else if d.Spec, d.Redacted, err = redact(spec.Value); err != nil {
+		return d, precondition(r)(0)
+	}
+	if d.Spec, d.Redacted, err = redact(spec.Value); err != nil {
 		d.SpecError = err.Error()
 	}
-	return d, nil
+	header.Set("ETag", entityTag(spec.Rev))
+	return d, precondition(r)(spec.Rev)
 }
 
 // explain answers why a resource is where it is, by the plan that all nodes make.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -19,12 +20,15 @@ const (
 	toRead    rights = 1 << iota // all that nodes tell of the cluster and its topics
 	toPublish                    // events
 	toOperate                    // retry, send, replay, drop, test
-	toAll     = toRead | toPublish | toOperate
+	toPut                        // create, change and remove resources
+
+	// toDefault applies without an access file. It lacks toPut, because a spec can send the node's secrets anywhere.
+	toDefault = toRead | toPublish | toOperate
 	toNothing = rights(0)
 )
 
 // rightNames are in the order of the bits.
-var rightNames = []string{"read", "publish", "operate"}
+var rightNames = []string{"read", "publish", "operate", "put"}
 
 func (r rights) String() string {
 	var names []string
@@ -40,7 +44,7 @@ func parseRights(words string) (r rights, err error) {
 	for name := range strings.SplitSeq(words, ",") {
 		i := slices.Index(rightNames, name)
 		if i < 0 { // it may be a token in the wrong place, so it isn't repeated
-			return 0, errors.New("its second word must be rights: read, publish and operate, with commas and no spaces between them")
+			return 0, errors.New("its second word must be rights: read, publish, operate and put, with commas and no spaces between them")
 		}
 		r |= 1 << i
 	}
@@ -63,6 +67,16 @@ type entry struct {
 
 // minToken is the least length of a token: 16 characters in base64 are 96 bits.
 const minToken = 16
+
+// placeholder matches a token that a shell, a template or a person should have replaced. Most forms must span the whole
+// token, so that generated passwords with punctuation stay valid.
+var placeholder = regexp.MustCompile(strings.Join([]string{
+	`\$\{[\w.:/-]{3}.*\}|\$\{\w+\}|\$\([\w./ -]+\)|\{\{.*\}\}`,       // anywhere: ${X}, $(cmd), {{ x }}
+	`\$[A-Z][A-Z_]{4}|%[A-Z][A-Z_]{3,}%|<([a-z_-]{5,}|[A-Z_-]{5,})>`, // anywhere: $TOKEN, %TOKEN%, <token>
+	`^["']?(\$+(env:)?[A-Za-z_]\w*|\$+[{(].*[})]|\x60.*\x60|<.*>|[#%]?\{.*\}#?|\(\(.*\)\)|\[.*\]|%\(\w+\)s|%+[\w.-]+%+|@+[\w.-]+@+|__[A-Z0-9_]+__)["']?$`,
+	`^["']?(ENC\[|op://|vault:|ref\+\w+://)`, // unresolved references of secret managers
+	`(?i:(change|replace)[_-]?me|replace[_-]with|token[_-](goes[_-])?here)`,
+}, "|"))
 
 // roster is who may do what.
 type roster []entry
@@ -92,14 +106,14 @@ func readRoster(path string) (roster, error) {
 		}
 		all = append(all, e)
 	}
-	if len(all) == 0 {
-		return nil, fmt.Errorf("%s names nobody; write lines of NAME RIGHTS TOKEN, such as \"shop publish …\"", path)
-	}
 	return all, nil
 }
 
 // readEntry reads the words of a line. Errors repeat none of them: a token may be in any place.
 func readEntry(words []string) (e entry, err error) {
+	if len(words) > 2 && placeholder.MatchString(strings.Join(words[2:], " ")) {
+		return e, errors.New("its token is an unfilled placeholder, and nothing is expanded in this file; write the token itself: openssl rand -base64 24 makes one")
+	}
 	if len(words) < 2 || len(words) > 3 {
 		return e, fmt.Errorf("it has %d words; write NAME RIGHTS TOKEN, or NAME RIGHTS for a client certificate", len(words))
 	}

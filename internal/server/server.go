@@ -1,8 +1,7 @@
 // Package server is the HTTP side of a node: is it well, who holds what, and its metrics.
 //
-// Any node answers for the whole cluster, because every node's view has all of it. What is read here changes nothing,
-// and what does something is asked for with POST. Who may do which is Access' to say; what keeps a page in somebody's
-// browser from reading it all the same is said at hostCheck.
+// Any node answers for the whole cluster, because every node's view has all of it. A GET changes nothing. Access
+// decides who may use which route, and hostCheck protects against DNS rebinding. openapi.json describes every route.
 //
 // Revisions and epochs are 64 bits wide and travel as decimal strings, as in etcd's own JSON: JavaScript and jq would
 // round large ones silently. They are to be compared as integers. All other numbers are small.
@@ -52,7 +51,7 @@ type Options struct {
 	// AllowedHosts are further names under which the node may be called, each with or without a port. One that begins
 	// with a dot stands for every name that ends with it. localhost and IP addresses always may.
 	AllowedHosts []string
-	Access       *Access      // who may do what; nil: everybody everything
+	Access       *Access      // who may do what; nil: everybody has every permission but put
 	Log          *slog.Logger // of what goes wrong in answering; nil: nowhere
 }
 
@@ -100,6 +99,9 @@ func newServer(o Options) *server {
 		asking:  make(chan struct{}, maxAsking), publishing: make(chan struct{}, maxPublishing),
 		sending: make(chan struct{}, maxSending), looking: make(chan struct{}, maxLooking), boards: make(chan struct{}, maxBoards),
 		recalling: make(chan struct{}, maxAsking), streaming: make(chan struct{}, maxStreaming), between: o.Access.Caller(),
+	}
+	for range specQueues {
+		s.specWrites = append(s.specWrites, make(chan struct{}, 1))
 	}
 	if s.Log == nil {
 		s.Log = slog.New(slog.DiscardHandler)
@@ -154,6 +156,8 @@ type server struct {
 	recalling  chan struct{} // and one per request that asks the history
 	streaming  chan struct{} // and one per stream of changes
 	between    *Caller       // of other nodes
+
+	specWrites []chan struct{} // one semaphore for each of specQueues
 }
 
 // route is one thing that is served, for the mux and for the index.
@@ -174,13 +178,16 @@ func (s *server) routes() []route {
 		{"GET", "/-/healthy", "the same, as Prometheus names it", s.live, toNothing},
 		{"GET", "/readyz", "200 once the node holds a trusted lease and has made its first plan; ?verbose lists each check", s.ready, toNothing},
 		{"GET", "/-/ready", "the same, as Prometheus names it", s.ready, toNothing},
+		{"GET", "/v1/openapi.json", "this API as an OpenAPI 3.1 document", s.answered(s.openAPI), toRead},
 		{"GET", "/v1/cluster", "the nodes, how much each holds, and what has no holder and why", s.asked(s.clusterInfo), toRead},
 		{"GET", "/v1/board", "who holds what, of all resources at once and in short; ?q=", s.board, toRead},
 		{"GET", "/v1/history", "what has happened, by its causes; ?since= ?until= ?resource= ?node= ?moves=", s.recalled(s.history), toRead},
 		{"GET", "/v1/history/{id}", "one of them, with all that followed from it; ?after= ?limit=", s.recalled(s.historyEntry), toRead},
 		{"GET", "/v1/changes", "a stream of what changes, as it does (text/event-stream); ?after=", s.changes, toRead},
 		{"GET", "/v1/resources", "resources and their holders, in pages; ?kind= ?state= ?limit= ?after=", s.asked(s.resources), toRead},
-		{"GET", "/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.asked(s.resource), toRead},
+		{"GET", "/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.getResource, toRead},
+		{"PUT", "/v1/resources/{kind}/{id}", "create a resource or replace its spec; If-Match, If-None-Match", s.putResource, toPut},
+		{"DELETE", "/v1/resources/{kind}/{id}", "remove a resource; If-Match", s.deleteResource, toPut},
 		{"POST", "/v1/resources/{kind}/{id}/retry", "try it again now, if it failed or was given up", s.answered(s.retry), toOperate},
 		{"GET", "/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.look, toRead},
 		{"POST", "/v1/events/{topic}", "publish an event, or a batch of CloudEvents; answered when etcd has it", s.publish, toPublish},

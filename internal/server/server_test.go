@@ -182,7 +182,7 @@ func TestErrors(t *testing.T) {
 		{"parameter twice", "GET", "/v1/resources?kind=a&kind=b", 400, "give it once"},
 		{"parameter where none is", "GET", "/v1/cluster?kind=a", 400, "there are none here"},
 		{"query malformed", "GET", "/v1/resources?kind=%zz", 400, "read query"},
-		{"write", "PUT", "/v1/resources/websocket/a", 405, "etcdctl, under /drm/resources/"},
+		{"write", "PUT", "/v1/resources/websocket/a", 403, "--access-file"},
 		{"delete the index", "DELETE", "/", 405, "only GET"},
 		{"post to health", "POST", "/healthz", 405, "only GET"},
 	} {

@@ -21,6 +21,16 @@ var securityMutants = []mutant{
 		in: "resources", test: "TestFilesLieInTheSecretDir", says: `secrets/out`,
 	},
 	{
+		rule: "Nobody has the permission put without an access file.", broken: "put is among the default permissions",
+		edits: []edit{{"internal/server/rights.go", "toRead | toPublish | toOperate", "toRead | toPublish | toOperate | toPut"}},
+		in:    "internal/server", test: "TestPutPermission", says: `no access file: PUT`,
+	},
+	{
+		rule: "A precondition holds at the moment of the write.", broken: "the write has no guard",
+		edits: []edit{{"internal/control/conditional.go", "op.If = []cluster.Guard{{Path: op.Path, Rev: old.Rev}}", "op.If = nil"}},
+		in:    "internal/server", test: "TestPreconditionIsAtomic", says: `overwrote`,
+	},
+	{
 		rule: "Who has one right over HTTP has no other.", broken: "whoever is known may do everything",
 		edits: []edit{{"internal/server/admit.go", "	case who.may&route.needs == 0:\n", "	case who.may == 0:\n"}},
 		in:    "internal/server", test: "TestWhoMayDoWhat", says: `who may "read": POST`, short: true,
