@@ -13,6 +13,8 @@ import (
 	"github.com/expr-lang/expr/builtin"
 	"github.com/expr-lang/expr/conf"
 	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/drm-cluster/drm/internal/certs"
 )
 
 // addTokens adds to the language jwt(key, claims) and jwt(key, claims, header), for services that want a token of their
@@ -67,7 +69,8 @@ func token(key string, claims, header map[string]any) (string, error) {
 	return t.SignedString(signer)
 }
 
-func privateKey(pem []byte) (crypto.PrivateKey, error) {
+func privateKey(data []byte) (crypto.PrivateKey, error) {
+	pem, _ := certs.PrivateKey(data) // without a key, every parser below fails
 	if key, err := jwt.ParseECPrivateKeyFromPEM(pem); err == nil {
 		return key, nil
 	}

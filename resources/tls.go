@@ -12,7 +12,7 @@ import (
 	"sync"
 	"weak"
 
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/certs"
 )
 
 // TLS is the "tls" field of a spec. It is comparable: equal values give equal configurations.
@@ -79,7 +79,7 @@ func readPEM(path string) (string, error) {
 		return "", nil
 	}
 	b, err := readFile(path, maxPEM)
-	return string(text.OrBytes(b)), err
+	return string(b), err
 }
 
 // settled is all that a configuration is made of.
@@ -103,12 +103,12 @@ func (s settled) config() (*tls.Config, error) {
 	}
 	if s.CAFile != "" {
 		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM([]byte(s.authorities)) {
-			return nil, fmt.Errorf("read tls.ca_file: %s holds no PEM certificate", s.CAFile)
+		if err := certs.AddPEM(config.RootCAs, s.CAFile, []byte(s.authorities)); err != nil {
+			return nil, fmt.Errorf("read tls.ca_file: %w", err)
 		}
 	}
 	if s.CertFile != "" {
-		pair, err := tls.X509KeyPair([]byte(s.cert), []byte(s.key))
+		pair, err := certs.ParsePair([]byte(s.cert), []byte(s.key))
 		if err != nil {
 			return nil, fmt.Errorf("read tls.cert_file and tls.key_file: %w", err)
 		}
