@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+
+	"github.com/drm-cluster/drm/internal/text"
 )
 
 // Config says how to reach etcd. Only Endpoints is required; Validate fills in the rest.
@@ -71,7 +73,10 @@ func FromEnv(lookup func(string) (string, bool)) (Config, error) {
 		PingTimeout:        e.duration("KEEPALIVE_TIMEOUT"),
 	}
 	if list := e.text("ENDPOINTS"); list != "" {
-		c.Endpoints = strings.Split(list, ",")
+		c.Endpoints = text.SplitList(list)
+		if len(c.Endpoints) == 0 {
+			e.errs = append(e.errs, fmt.Errorf("read ETCDCTL_ENDPOINTS %q: it names no endpoint", list))
+		}
 	} else if e.text("DISCOVERY_SRV") != "" {
 		e.errs = append(e.errs, errors.New("read ETCDCTL_DISCOVERY_SRV: DNS discovery is not supported; list the members in ETCDCTL_ENDPOINTS"))
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/drm-cluster/drm/internal/text"
 )
 
 // The flag values here print what they would read, so that a supervisor can pass its flags on to its worker.
@@ -40,12 +42,7 @@ func (l *list) String() string { return strings.Join(*l, ",") }
 func (l *list) Type() string   { return "list" }
 
 func (l *list) Set(s string) error {
-	*l = nil
-	for value := range strings.SplitSeq(s, ",") {
-		if value = strings.TrimSpace(value); value != "" {
-			*l = append(*l, value)
-		}
-	}
+	*l = text.SplitList(s)
 	if len(*l) == 0 {
 		return fmt.Errorf("it is empty")
 	}
@@ -69,12 +66,16 @@ func (p *pairs) Set(s string) error {
 	if *p == nil {
 		*p = pairs{}
 	}
-	for pair := range strings.SplitSeq(s, ",") {
+	var items list
+	if err := items.Set(s); err != nil {
+		return err
+	}
+	for _, pair := range items {
 		key, value, ok := strings.Cut(pair, "=")
 		if !ok || key == "" {
 			return fmt.Errorf("%q is not of the form key=value", pair)
 		}
-		(*p)[key] = value
+		(*p)[strings.TrimSpace(key)] = strings.TrimSpace(value)
 	}
 	return nil
 }

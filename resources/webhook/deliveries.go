@@ -129,7 +129,7 @@ func nameOf(ref string) string {
 // ParseStates reads names of states with commas between them.
 func ParseStates(text string) (states []State, err error) {
 	for name := range strings.SplitSeq(text, ",") {
-		s := State(strings.ToLower(name))
+		s := State(strings.ToLower(strings.TrimSpace(name)))
 		if s != Sending && s.dir() == "" {
 			return nil, fmt.Errorf("%w: there is no state %q; the states are %s, %s, %s and %s", ErrWrong, name, Sending, Waiting, InDoubt, Dead)
 		}
