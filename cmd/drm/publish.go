@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -35,6 +34,7 @@ func newPublish(p process) *cobra.Command {
 		Use:   "publish TOPIC",
 		Short: "Publish an event to a topic, or one for each line of the standard input",
 		Long: "Publish an event, whose data is --data or the contents of --file, or one event for each line of the standard input.\n" +
+			"A JSON object or array that spans several lines, as jq prints it, is one event.\n" +
 			"It returns when etcd has them. Data that is JSON is published as such, other data as text or bytes.\n" +
 			"An event with an --id is published once, however often it is asked for.\n" +
 			"Of many lines, one that can't be published stops no other; the exit code is then 1.",
@@ -94,7 +94,7 @@ func (o *operator) publishLines(ctx context.Context, like events.Event, input io
 		case line, more := <-lines:
 			if !more {
 				if failed > 0 {
-					return fmt.Errorf("%s not published; each is named above", term.Count(failed, "line"))
+					return fmt.Errorf("%s not published; each is named above", term.Count(failed, "event"))
 				}
 				return nil
 			}
@@ -108,13 +108,10 @@ func (o *operator) publishLines(ctx context.Context, like events.Event, input io
 	}
 }
 
-// readLines sends lines that are not empty, and closes the channel at the end.
+// readLines sends the data of each event, and closes the channel at the end.
 func readLines(ctx context.Context, input io.Reader, lines chan<- text.Line) {
 	defer close(lines)
-	for line := range text.Lines(input, events.MaxBytes) {
-		if line.Err == nil && len(bytes.TrimSpace(line.Text)) == 0 {
-			continue
-		}
+	for line := range text.Records(input, events.MaxBytes) {
 		select {
 		case lines <- line:
 		case <-ctx.Done():

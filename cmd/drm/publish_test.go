@@ -72,11 +72,13 @@ func TestPublishLinesAsSaved(t *testing.T) {
 		input, says string
 		published   int
 	}{
-		"marked":  {"\ufeff{\"n\":1}\r\n{\"n\":1}\r\n", "", 2},
-		"utf16":   {"\xff\xfe{\x00\"\x00n\x00\"\x00:\x001\x00}\x00\r\x00\n\x00", "", 1},
-		"long":    {"{\"n\":1}\n" + long + "x\n{\"n\":1}\n", "line 2 has more than 1433600 bytes", 2},
-		"a-bit":   {"{\"n\":1}\n" + long[5:] + "\n{\"n\":1}\n", "line 2: ", 2},
-		"windows": {"{\"n\":1}\nM\xfcnchen\n{\"n\":1}\n", "line 2 is not valid UTF-8", 2},
+		"indented": {"{\n  \"n\": 1\n}\n{\n  \"n\": 1\n}\n", "", 2},
+		"cut":      {"{\n  \"n\": 1\n}\n{\n  \"n\": 1\n", "begins in line 4", 1},
+		"marked":   {"\ufeff{\"n\":1}\r\n{\"n\":1}\r\n", "", 2},
+		"utf16":    {"\xff\xfe{\x00\"\x00n\x00\"\x00:\x001\x00}\x00\r\x00\n\x00", "", 1},
+		"long":     {"{\"n\":1}\n" + long + "x\n{\"n\":1}\n", "line 2 has more than 1433600 bytes", 2},
+		"a-bit":    {"{\"n\":1}\n" + long[5:] + "\n{\"n\":1}\n", "line 2: ", 2},
+		"windows":  {"{\"n\":1}\nM\xfcnchen\n{\"n\":1}\n", "line 2 is not valid UTF-8", 2},
 	} {
 		var out, errs bytes.Buffer
 		code := run(process{env: env, stdin: strings.NewReader(c.input), stdout: &out, stderr: &errs}, []string{"publish", topic})
