@@ -24,13 +24,16 @@ type Screen struct {
 
 // NewScreen returns a Screen without a footer.
 func NewScreen(w io.Writer) *Screen {
-	s := &Screen{w: w, Footer: func() []string { return nil }}
+	s := &Screen{w: Raw(w), Footer: func() []string { return nil }}
 	s.tty = Terminal(w)
 	return s
 }
 
 // Terminal returns a stream of this process if it is a terminal, else nil.
 func Terminal(stream any) *os.File {
+	if w, ok := stream.(io.Writer); ok {
+		stream = Raw(w)
+	}
 	f, ok := stream.(*os.File)
 	if !ok {
 		return nil
@@ -94,9 +97,8 @@ func (s *Screen) draw() {
 	lines := slices.Clone(s.shown)
 	s.drawn = len(lines)
 	for i, line := range lines {
-		if runes := []rune(line); len(runes) >= width {
-			lines[i] = string(runes[:width-1])
-		}
+		runes := []rune(text.Visible(line))
+		lines[i] = string(runes[:min(len(runes), width-1)])
 	}
 	if len(lines) > 0 {
 		fmt.Fprintln(s.w, strings.Join(lines, "\n"))

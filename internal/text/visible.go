@@ -5,11 +5,12 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf16"
+	"unicode/utf8"
 )
 
 // Visible returns a text with an escape, as JSON has them, in the place of each character that would do something to a
 // terminal or can't be seen: line breaks, colours, changes of direction. Those in keep stay. In JSON, where such
-// characters are only in strings, it changes nothing but how they are written.
+// characters are only in strings, it changes nothing but how they are written. Invalid UTF-8 becomes U+FFFD.
 func Visible(s string, keep ...rune) string {
 	hidden := func(r rune) bool {
 		for _, k := range keep {
@@ -19,7 +20,7 @@ func Visible(s string, keep ...rune) string {
 		}
 		return !unicode.IsPrint(r)
 	}
-	if !strings.ContainsFunc(s, hidden) {
+	if utf8.ValidString(s) && !strings.ContainsFunc(s, hidden) {
 		return s
 	}
 	var b strings.Builder
