@@ -26,7 +26,8 @@ type board struct {
 	away    map[string]time.Time // nodes that have ended, and when they are to be back
 	holds   map[cluster.Key]*holding
 	crashes []crash
-	twice   int // how often the feed saw two sockets of one resource
+	moves   []move // recent ones that no crash summary has counted
+	twice   int    // how often the feed saw two sockets of one resource
 	changed time.Time
 	shown   bool // the summary, since the last change
 	visible bool // the banner is out
@@ -44,13 +45,18 @@ type holding struct {
 	sockets          int // open at the feed
 	socketEpoch      int
 	openedAt, lostAt time.Time
-	lostFrom         string
 }
 
 // crash is a node that ended; its summary is due when all that it held is open elsewhere.
 type crash struct {
 	node string
 	at   time.Time
+}
+
+// move is a followed resource whose socket has been opened under a new claim.
+type move struct {
+	from, reason       string
+	closedAt, openedAt time.Time
 }
 
 func newBoard(s *term.Screen, f *feed, nodes []string, pids func(node string) (worker, supervisor int)) *board {
@@ -89,6 +95,9 @@ func (b *board) started(l nodeLine) {
 		return
 	}
 	h := b.hold(l.resource())
+	if l.number("epoch") < h.epoch {
+		return // the next holder's log was read first
+	}
 	h.from, h.node, h.epoch, h.beside = cmp.Or(h.node, h.from), l.node.name, l.number("epoch"), false
 	h.reason, h.gap = l.field("reason"), l.field("gap")
 	b.markChanged()
@@ -114,7 +123,7 @@ func (b *board) socket(e feedEvent) {
 	h := b.hold(cluster.Key{Kind: websocket.Kind, ID: e.id})
 	if !e.open {
 		h.sockets--
-		h.lostAt, h.lostFrom = e.at, h.node
+		h.lostAt = e.at
 		b.markChanged()
 		return
 	}
@@ -140,6 +149,7 @@ func (b *board) report(h *holding) {
 	}
 	switch {
 	case h.followed && !h.lostAt.IsZero():
+		b.moves = append(b.moves, move{h.from, h.reason, h.lostAt, h.openedAt})
 		text += fmt.Sprintf("  %s, its socket was away for %d ms", h.reason, h.openedAt.Sub(h.lostAt).Milliseconds())
 	case h.gap != "":
 		text += fmt.Sprintf("  %s, nobody ran it for %s", h.reason, h.gap)
@@ -171,14 +181,17 @@ func (b *board) markChanged() {
 
 const (
 	// around is how far apart the two sides may notice the same crash.
-	around = time.Second
+	around = 5 * time.Second
 	// calm is how long nothing must have changed before a summary is worth a few lines.
 	calm = 700 * time.Millisecond
 )
 
 // look prints what is due by time.
 func (b *board) look(now time.Time) {
-	b.crashes = slices.DeleteFunc(b.crashes, func(c crash) bool { return now.Sub(c.at) > around/3 && b.settled(c, now) })
+	b.crashes = slices.DeleteFunc(slices.Clone(b.crashes), b.summarizeCrash)
+	if len(b.crashes) == 0 {
+		b.moves = slices.DeleteFunc(b.moves, func(m move) bool { return now.Sub(m.openedAt) > around })
+	}
 	if b.visible && !b.shown && now.Sub(b.changed) > calm {
 		b.shown = true
 		if !b.screen.IsTerminal() {
@@ -190,25 +203,38 @@ func (b *board) look(now time.Time) {
 	}
 }
 
-// settled prints what a crash cost, once that is known, and tells whether there is no more to say.
-func (b *board) settled(c crash, now time.Time) bool {
-	var slowest time.Duration
-	count := 0
+// summarizeCrash prints what a crash cost once all sockets are open again, and reports whether they are.
+//
+// It counts takeovers, as the page does: a socket that closed just before the crash may have been handed off, either by
+// the node or to it. Hand-offs count only if there was no takeover, as when the node left in order.
+func (b *board) summarizeCrash(c crash) bool {
 	for _, h := range b.holds {
-		if !h.followed || h.lostFrom != c.node || h.lostAt.Before(c.at.Add(-around)) || h.lostAt.After(c.at.Add(around)) {
-			continue
-		}
-		if h.openedAt.Before(h.lostAt) {
+		unnoticed := h.node == c.node && h.sockets > 0 && h.openedAt.Before(c.at)
+		moving := h.lostAt.After(c.at.Add(-around)) && (h.sockets == 0 || h.socketEpoch != h.toldEpoch)
+		if h.followed && (unnoticed || moving) {
 			return false
 		}
-		count++
-		slowest = max(slowest, h.openedAt.Sub(h.lostAt))
 	}
-	if count == 0 {
-		return now.Sub(c.at) > around
+	var gaps, handOffs []time.Duration
+	b.moves = slices.DeleteFunc(b.moves, func(m move) bool {
+		ofOther := m.from != c.node && slices.ContainsFunc(b.crashes, func(other crash) bool { return other.node == m.from })
+		switch {
+		case m.reason == cluster.ChangeTakeover && !ofOther:
+			gaps = append(gaps, m.openedAt.Sub(m.closedAt))
+		case m.from == c.node && m.closedAt.After(c.at.Add(-time.Second)):
+			handOffs = append(handOffs, m.openedAt.Sub(m.closedAt))
+		default:
+			return false
+		}
+		return true
+	})
+	if len(gaps) == 0 {
+		gaps = handOffs
 	}
-	b.screen.Print("%s  ALL %d WEBSOCKETS OF %s ARE OPEN ELSEWHERE; the slowest was away for %d ms",
-		clock(), count, c.node, slowest.Milliseconds())
+	if len(gaps) > 0 {
+		b.screen.Print("%s  ALL %d WEBSOCKETS OF %s ARE OPEN ELSEWHERE; the slowest was away for %d ms",
+			clock(), len(gaps), c.node, slices.Max(gaps).Milliseconds())
+	}
 	return true
 }
 

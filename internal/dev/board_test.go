@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/term"
@@ -72,5 +73,42 @@ func TestBoardKnowsNodesBeside(t *testing.T) {
 	expect("  node-1    2       1           1  websocket/till")
 	if told := said.String(); !strings.Contains(told, "node-1 → extra  handoff  (epoch 2)") || !strings.Contains(told, "extra → node-1  handoff  (epoch 4)") {
 		t.Errorf("it told %s", told)
+	}
+}
+
+// The summary of a crash counts the claims that the node had when it died, in whatever order logs and sockets are seen.
+func TestCrashSummaryCountsTakeovers(t *testing.T) {
+	for _, logFirst := range []bool{false, true} {
+		var out bytes.Buffer
+		b := newBoard(term.NewScreen(&out), nil, []string{"a", "b"}, nil)
+		epoch := int64(0)
+		claim := func(node, reason string, ids ...string) {
+			for _, id := range ids {
+				epoch++
+				b.follow(cluster.Key{Kind: "websocket", ID: id})
+				line := nodeLine{node: &devNode{name: node}, record: map[string]any{"kind": "websocket", "resource": id, "epoch": float64(epoch), "reason": reason}}
+				if logFirst {
+					b.started(line)
+				}
+				if reason != cluster.ChangeNew {
+					b.socket(feedEvent{id: id, at: time.Now()})
+				}
+				b.socket(feedEvent{id: id, epoch: epoch, open: true, at: time.Now()})
+				b.look(time.Now().Add(time.Second))
+				if !logFirst {
+					b.started(line)
+				}
+			}
+		}
+		claim("a", cluster.ChangeNew, "1", "2", "3", "4")
+		claim("b", cluster.ChangeNew, "5")
+		claim("b", cluster.ChangeHandOff, "1", "2")
+		claim("b", cluster.ChangeTakeover, "3")
+		b.died("a", 0)
+		claim("b", cluster.ChangeTakeover, "5", "4") // 5 had been handed to a, which died before starting it
+		b.look(time.Now().Add(time.Second))
+		if got := out.String(); !strings.Contains(got, "ALL 3 WEBSOCKETS OF a ") {
+			t.Errorf("log first: %t\n%s", logFirst, got)
+		}
 	}
 }
