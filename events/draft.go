@@ -30,6 +30,8 @@ type draft struct {
 	marked string // its path if another event has the id; "" if none can
 	claim  string // the key that records that the id is taken; "" if none is needed
 	rev    int64  // of that record, if there is one for this topic
+
+	skipClaim bool // the user may not write claim
 }
 
 // takenRoot is the path below which it is on record who has an id: the name of a topic.
@@ -85,7 +87,7 @@ func markedID(e Event) string {
 
 // writes is how many ops it takes.
 func (d *draft) writes() int {
-	if d.claim != "" && d.rev == 0 {
+	if d.claim != "" && d.rev == 0 && !d.skipClaim {
 		return 2
 	}
 	return 1

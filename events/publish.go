@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io/fs"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -143,12 +144,17 @@ func (p *Publisher) commit(ctx context.Context, group []*draft) {
 			return
 		case errors.Is(err, cluster.ErrLeaseNotFound):
 			p.retention.lost(on)
+		case isLeaseDenied(err) && p.retention.avoid(on, group[0].topic):
+			continue
 		case errors.Is(err, cluster.ErrRefused) && len(group) > 1:
 			// etcd refuses a request as a whole. One bad event must not spoil the others.
 			for _, d := range group {
 				p.commit(ctx, []*draft{d})
 			}
 			return
+		case errors.Is(err, fs.ErrPermission) && group[0].writes() > 1:
+			group[0].skipClaim = true // the permission for the topic is enough to publish
+			continue
 		case errors.Is(err, cluster.ErrRefused) && !group[0].unknown, ctx.Err() != nil:
 			for _, d := range group {
 				d.receipt.Err = fmt.Errorf("publish event %s: %w", d.receipt.ID, err)

@@ -2,6 +2,7 @@ package events
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
 
@@ -30,10 +31,12 @@ type retention struct {
 	space uint64 // the first 31 bits: other clusters on the same etcd have other leases
 	now   func() time.Time
 
-	turn   chan struct{} // holds a token while somebody looks at what is below
-	bucket int64
-	lease  cluster.LeaseID // of the bucket; 0 for none
-	left   int             // how many more it takes from this publisher
+	turn    chan struct{} // holds a token while somebody looks at what is below
+	bucket  int64
+	lease   cluster.LeaseID // of the bucket; 0 for none
+	left    int             // how many more it takes from this publisher
+	private bool            // no other publisher chooses lease
+	topic   string          // if set, the first lease of a bucket is this topic's; see avoid
 }
 
 func newRetention(store *lease.Store) *retention {
@@ -67,6 +70,8 @@ func (r *retention) grant(ctx context.Context) error {
 		n := rand.Uint64N(shared)
 		if !first {
 			n = shared + rand.Uint64N(1<<16-shared)
+		} else if r.topic != "" {
+			n = shared + xxhash.Sum64String(r.topic)%(1<<16-shared)
 		}
 		id := cluster.LeaseID(r.space<<32 | uint64(r.bucket)&0xffff<<16 | n)
 		existed, err := r.store.Share(ctx, id, MaxRetention+bucket)
@@ -74,7 +79,7 @@ func (r *retention) grant(ctx context.Context) error {
 			return err
 		}
 		if first || !existed {
-			r.lease, r.left = id, maxOnLease
+			r.lease, r.left, r.private = id, maxOnLease, !first
 			return nil
 		}
 	}
@@ -87,4 +92,25 @@ func (r *retention) lost(id cluster.LeaseID) {
 	if r.lease == id {
 		r.lease, r.left = 0, 0
 	}
+}
+
+// isLeaseDenied reports whether etcd refused a put only because its lease has keys that the user may not write.
+func isLeaseDenied(err error) bool {
+	var denied interface{ LeaseDenied() bool }
+	return errors.As(err, &denied) && denied.LeaseDenied()
+}
+
+// avoid stops using a lease that etcd has denied, and reports whether another one may help. The next lease is shared
+// only with the restricted publishers of topic, so that they need not create one each. After that it is a private one.
+func (r *retention) avoid(id cluster.LeaseID, topic string) bool {
+	r.turn <- struct{}{}
+	defer func() { <-r.turn }()
+	if r.lease != id {
+		return true
+	}
+	r.left = 0
+	if r.topic == "" {
+		r.lease, r.topic = 0, topic
+	}
+	return !r.private
 }

@@ -166,3 +166,15 @@ func TestFewClaimsOnALeaseWhereAuthenticationIsOn(t *testing.T) {
 		}
 	}
 }
+
+func TestPermissionProbesChangeNothing(t *testing.T) {
+	t.Parallel()
+	s := open(t, guarded(t).Endpoints(), as("drm", "pass"))
+	commit(t, s, put("claims/a/1"))
+	if _, err := s.Check(timeout(t)); err != nil {
+		t.Fatal(err)
+	}
+	if found, err := s.Read(timeout(t), "claims/a/1"); err != nil || found[0].Deleted {
+		t.Errorf("the key is gone: %v", err)
+	}
+}

@@ -153,21 +153,20 @@ func judgeVersion(version string) (warning string, err error) {
 // checkAccess asks for everything that drm does in its prefix: whether the user may read and write all of it, and
 // whether there is room.
 func (s *Store) checkAccess(ctx context.Context) error {
-	first, end := s.key(""), s.key("")
-	end[len(end)-1]++
-	err := s.pretend(ctx, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: first, RangeEnd: end}}})
+	all := []keys{s.keysOf(Range{})}
+	err := s.probePermission(ctx, all, true)
 	if err == nil {
 		err = s.pretendPut(ctx)
+	}
+	if errors.Is(err, rpctypes.ErrPermissionDenied) {
+		return s.findMissing(ctx, map[string]access{"": {all, all}}, 0)
 	}
 	return err
 }
 
+// pretendPut asks for a write on a condition that never holds: etcd looks at permissions and for room first.
 func (s *Store) pretendPut(ctx context.Context) error {
-	return s.pretend(ctx, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: s.key(cluster.ControlFirst)}}})
-}
-
-// pretend asks for a write on a condition that never holds: etcd looks at permissions and for room first.
-func (s *Store) pretend(ctx context.Context, write *pb.RequestOp) error {
+	write := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: s.key(cluster.ControlFirst)}}}
 	first, end := s.key(""), s.key("")
 	end[len(end)-1]++
 	_, err := s.txn(ctx, &pb.TxnRequest{

@@ -24,7 +24,7 @@ func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.An
 	}
 	if paths, only := onlyReads(ops); only {
 		answer, err := s.lookUp(ctx, ops, paths)
-		return answer, s.explain("look up", err)
+		return answer, s.explain("look up", s.diagnoseOps(ctx, err, ops...))
 	}
 	began, answered := time.Now(), s.trace(ctx, ops)
 	defer func() {
@@ -40,7 +40,7 @@ func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.An
 		s.noteAlarm(s.alarmIn(err))
 		answer, err = s.madeAnyway(ctx, ops, seen, err)
 	}
-	return answer, s.explain("commit", err)
+	return answer, s.explain("commit", s.diagnoseOps(ctx, err, ops...))
 }
 
 // commitAll does all ops if all their guards hold, and else none. They nearly always do, and one plain transaction

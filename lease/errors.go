@@ -87,7 +87,7 @@ func (s *Store) advice(err error) string {
 	case errors.Is(err, rpctypes.ErrCorrupt):
 		return "etcd's members disagree: see etcd's guide to data corruption before anything else"
 	case errors.Is(err, rpctypes.ErrPermissionDenied):
-		return fmt.Sprintf("grant the user's role the prefix: etcdctl role grant-permission ROLE readwrite --prefix %s", s.cfg.Prefix)
+		return s.adviseOnPermission(err)
 	case errors.Is(err, rpctypes.ErrAuthFailed):
 		return adviceOnPassword(s.account.user())
 	case errors.Is(err, rpctypes.ErrUserEmpty):

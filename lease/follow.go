@@ -72,8 +72,8 @@ func (s *Store) follow(ctx context.Context, era *era, keys keys, out chan<- clus
 		reason := startOver(err)
 		s.cfg.Notice(reason)
 		level := slog.LevelWarn
-		if s.account.trouble() != nil {
-			level = slog.LevelDebug // it was told that etcd refuses the login, and what to do
+		if s.account.trouble() != nil || f.rev == 0 && errors.Is(err, rpctypes.ErrPermissionDenied) {
+			level = slog.LevelDebug // a refused login has been logged, and a denied listing is returned below
 		}
 		s.cfg.Log.Log(ctx, level, "following etcd starts over", "keys", keys.name, "reason", reason, "revision", f.rev, "err", err)
 		if f.rev > before {

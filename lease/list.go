@@ -39,20 +39,22 @@ func (s *Store) list(ctx context.Context, keys keys, each func(cluster.Batch) er
 	if l.ended != nil {
 		return l.ended
 	}
-	return s.explain("list keys", err)
+	return s.explain("list keys", s.diagnoseRange(ctx, err, keys))
 }
 
 // fewKeys is how many keys are few.
 const fewKeys = 100
 
 // begin finds out what the present revision is. Where there are few keys, it has them from the same answer.
-func (l *lister) begin(ctx context.Context) (err error) {
+func (l *lister) begin(ctx context.Context) error {
 	if l.keys.at != 0 {
 		l.rev = l.keys.at
 		return nil
 	}
 	if !l.keys.few {
-		l.rev, err = l.s.revision(ctx)
+		// The key is in the range, because the user may have no permission for any other.
+		answer, err := l.s.read(ctx, "read", &pb.RangeRequest{Key: l.from, CountOnly: true})
+		l.rev = answer.GetHeader().GetRevision()
 		return err
 	}
 	few := rangeOp(&pb.RangeRequest{Key: l.from, RangeEnd: l.keys.end, Limit: fewKeys, KeysOnly: l.keys.only})

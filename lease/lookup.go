@@ -98,11 +98,11 @@ func (s *Store) recordsAmong(kvs []*mvccpb.KeyValue, paths []string, rev int64) 
 func (s *Store) Read(ctx context.Context, paths ...string) ([]cluster.Record, error) {
 	if len(paths) == 0 || len(paths) > maxLookUp {
 		found, _, err := s.find(ctx, paths, 0)
-		return found, s.explain("read keys", err)
+		return found, s.explain("read keys", s.diagnoseOps(ctx, err, cluster.Op{Read: paths}))
 	}
 	response, err := s.readJointly(ctx, s.rangesOf(paths, 0))
 	if err != nil {
-		return nil, s.explain("read keys", err)
+		return nil, s.explain("read keys", s.diagnoseOps(ctx, err, cluster.Op{Read: paths}))
 	}
 	return s.recordsIn(response, paths, response.Header.Revision), nil
 }

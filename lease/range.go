@@ -27,6 +27,7 @@ type Range struct {
 // keys are what a listing or a watch is about.
 type keys struct {
 	name       string // for the log
+	below      string // the narrowest path prefix that covers the keys
 	first, end []byte
 	only       bool          // no values in listings
 	few        bool          // one question gives them all, as a rule
@@ -55,7 +56,8 @@ func (s *Store) keysOf(r Range) keys {
 	end := s.key(r.Below)
 	end[len(end)-1]++ // paths are ASCII up to where they are cut, so nothing is carried over
 	return keys{
-		name: r.Below, first: s.key(r.Below), end: end, only: r.KeysOnly, few: r.Few, at: r.At, fresh: aside * s.cfg.FreshEvery, recheck: never,
+		name: r.Below, below: r.Below, first: s.key(r.Below), end: end, only: r.KeysOnly, few: r.Few, at: r.At,
+		fresh: aside * s.cfg.FreshEvery, recheck: never,
 	}
 }
 
@@ -89,7 +91,7 @@ func (s *Store) Count(ctx context.Context, r Range) (n, rev int64, err error) {
 	keys := s.keysOf(r)
 	answer, err := s.read(ctx, "read", &pb.RangeRequest{Key: keys.first, RangeEnd: keys.end, CountOnly: true})
 	if err != nil {
-		return 0, 0, s.explain("count keys", err)
+		return 0, 0, s.explain("count keys", s.diagnoseRange(ctx, err, keys))
 	}
 	return answer.Count, answer.Header.Revision, nil
 }

@@ -197,7 +197,7 @@ func (w *watching) ended(err error) error {
 		w.member.login.drop(w.token)
 		return fmt.Errorf("watch: %w", err)
 	}
-	return w.s.explain("watch", err)
+	return w.s.explain("watch", w.s.diagnoseRange(w.s.ctx, err, w.keys))
 }
 
 // owe notes that the watch must reach the revision of a probe, or says so when it has.

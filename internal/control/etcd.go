@@ -2,6 +2,8 @@ package control
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"sync"
 	"time"
 
@@ -54,9 +56,12 @@ func (e *Etcd) Close() error { return e.store.Close() }
 // Store returns the connection, for operations that belong to a kind.
 func (e *Etcd) Store() *lease.Store { return e.store }
 
-// Ping returns an error unless etcd answers. It needs only the permission to read.
+// Ping returns an error unless etcd answers. It needs a valid login, but no permission.
 func (e *Etcd) Ping(ctx context.Context) error {
 	_, err := e.read(ctx, cluster.ControlFirst)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
 	return err
 }
 

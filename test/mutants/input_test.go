@@ -32,4 +32,14 @@ var inputMutants = []mutant{
 		edits: []edit{{"resources/websocket/spec_alike.go", " && len(bytes.TrimLeft(path, plainInURL)) == 0", " && path != nil"}},
 		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
 	},
+	{
+		rule: "No certificate of a file is lost silently.", broken: "reading stops at a damaged block",
+		edits: []edit{{"internal/certs/certs.go", "if block == nil {", "if block == nil {\nbreak\n} else if false {"}},
+		in:    "internal/certs", test: "TestDamagedFiles", says: `got <nil>`,
+	},
+	{
+		rule: "A probe for a permission changes nothing.", broken: "its deletions are executed",
+		edits: []edit{{"lease/permission.go", "{Failure: ops}", "{Success: ops}"}},
+		in:    "lease", test: "TestPermissionProbesChangeNothing", says: `the key is gone`,
+	},
 }
