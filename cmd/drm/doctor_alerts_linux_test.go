@@ -84,6 +84,7 @@ func TestDoctorAndMetricsFindExpiringCertificates(t *testing.T) {
 		expect(t, of("certificate"), state, says)
 	}
 	wantMetric(soon)
+	wantFinding(diagnose.Warning, "the etcd client certificate of node a expires on")
 	ca.LeafUntil("node", late)
 	wantMetric(late)
 	wantFinding(diagnose.OK, "is valid until")

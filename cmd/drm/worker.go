@@ -8,6 +8,7 @@ import (
 	"os"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -101,6 +102,7 @@ func (w *worker) open(guard *supervise.Pipe) error {
 	}
 	cfg.TendEvery = tendEvery
 	warnings := func() []string { return w.member.AccessWarnings(w.listener.Addr()) }
+	etcdExpiry := func() time.Time { return w.member.Etcd().CertificateExpiry() }
 	w.member, err = node.Open(context.Background(), node.Config{
 		Self: cluster.Node{
 			ID: w.node, Zone: w.zone, Labels: w.labels, Capacity: w.capacity, Weight: w.weight, NoBalance: w.balance == "off", Address: w.address(),
@@ -111,7 +113,7 @@ func (w *worker) open(guard *supervise.Pipe) error {
 		},
 		TTL: w.ttl, TakeoverSlack: w.slack(), DrainTimeout: w.drainTimeout,
 		Log: slog.New(w.handler), Hosts: w.hosts, Environment: w.environment, Access: w.AccessOptions, Dev: w.dev,
-		Routes:   []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, w.AccessOptions)},
+		Routes:   []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, w.AccessOptions, etcdExpiry)},
 		NewGuard: func(*slog.Logger) func(cluster.Guarded) { return guard.Next().Tell },
 		Observe:  w.gc.Observe,
 	})

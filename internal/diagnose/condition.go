@@ -21,13 +21,16 @@ type condition struct {
 	Warnings []string          `json:"warnings"`         // of its port
 	// Until is when the certificate of its port ends.
 	Until time.Time `json:"certificate_until,omitzero"`
+	// EtcdUntil is when its client certificate for etcd expires.
+	EtcdUntil time.Time `json:"etcd_certificate_until,omitzero"`
 	// Uptime is how long the worker has been running.
 	Uptime cluster.Duration `json:"uptime"`
 }
 
 // ConditionRoute returns the route by which Doctor asks a node for its condition. flags returns the flags that should be
-// alike on all nodes, warnings those about the node's port, and access has its certificate.
-func ConditionRoute(flags func() map[string]string, warnings func() []string, access server.AccessOptions) server.Route {
+// alike on all nodes, warnings those about the node's port, and access has its certificate. etcdExpiry returns when
+// the node's client certificate for etcd expires.
+func ConditionRoute(flags func() map[string]string, warnings func() []string, access server.AccessOptions, etcdExpiry func() time.Time) server.Route {
 	started := time.Now()
 	return server.Route{
 		Path: "/v1/condition", Says: "what drm doctor asks of a node: its flags, open files, and what is wrong with its port",
@@ -36,7 +39,7 @@ func ConditionRoute(flags func() map[string]string, warnings func() []string, ac
 				return nil, err
 			}
 			c := readCondition(flags(), warnings(), access)
-			c.Uptime = cluster.Duration(time.Since(started))
+			c.EtcdUntil, c.Uptime = etcdExpiry(), cluster.Duration(time.Since(started))
 			return c, nil
 		},
 	}

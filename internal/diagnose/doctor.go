@@ -260,6 +260,7 @@ func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 			flags[name][n.ID] = value
 		}
 		o.checkPort(n.ID, c)
+		o.checkExpiry("certificate", "the etcd client certificate of node "+n.ID, c.EtcdUntil)
 	}
 	o.checkCrashes(ctx, caller, nodes, conditions, rev)
 	alike := true
