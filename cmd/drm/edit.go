@@ -133,7 +133,7 @@ func (o *operator) editor(file string, content []byte) ([]byte, error) {
 	}
 	program := cmp.Or(o.etcdSettings.env["VISUAL"], o.etcdSettings.env["EDITOR"], "vi")
 	cmd := exec.Command("sh", "-c", program+` "$1"`, "sh", file) // it may have arguments of its own, as in "code --wait"
-	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = o.process.env, o.stdin, o.stdout, o.stderr
+	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = o.process.env, o.stdin, term.Raw(o.stdout), term.Raw(o.stderr)
 	if err := cmd.Run(); err != nil {
 		return nil, fmt.Errorf("the editor %q, of $VISUAL or $EDITOR, failed: %w", program, err)
 	}

@@ -21,7 +21,6 @@ import (
 
 	"github.com/drm-cluster/drm/internal/callback"
 	"github.com/drm-cluster/drm/internal/term"
-	"github.com/drm-cluster/drm/internal/text"
 )
 
 func main() {
@@ -56,6 +55,7 @@ func catchSignals() <-chan os.Signal {
 
 // run executes one command line and returns the exit code of the process.
 func run(p process, args []string) int {
+	p.stdout, p.stderr = term.Escape(p.stdout), term.Escape(p.stderr)
 	root := newRoot(p)
 	root.SetArgs(args)
 	cmd, err := bindAndExecute(root, p.env)
@@ -64,7 +64,7 @@ func run(p process, args []string) int {
 	case err == nil:
 		return exitOK
 	case !errors.As(err, &e): // cobra's own: the command line was not understood
-		fmt.Fprintf(p.stderr, "drm: %s\n", text.Visible(err.Error(), '\n', '\t'))
+		fmt.Fprintf(p.stderr, "drm: %s\n", err)
 		if cmd.Runnable() {
 			fmt.Fprintf(p.stderr, "Usage: %s\n", cmd.UseLine())
 		}
@@ -91,7 +91,7 @@ func (p process) printError(cmd *cobra.Command, err error) {
 		defer cancel()
 	}
 	_ = callback.Await(ctx, "standard error", func() error {
-		_, err := fmt.Fprintf(p.stderr, "drm: %s\n", text.Visible(err.Error(), '\n', '\t'))
+		_, err := fmt.Fprintf(p.stderr, "drm: %s\n", err)
 		return err
 	})
 }

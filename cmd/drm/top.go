@@ -122,7 +122,7 @@ func (o *top) draw(loads []nodeLoad) {
 		most = max(1, int(size.Row)-around-len(loads)-1)
 	}
 	text := fmt.Sprintf("%s  drm top, every %v; Ctrl-C ends it\n\n%s", time.Now().Format(time.TimeOnly), topEvery, o.text(loads, most))
-	fmt.Fprintf(o.stdout, "\x1b[H%s\x1b[J", strings.ReplaceAll(text, "\n", "\x1b[K\n"))
+	fmt.Fprintf(term.Raw(o.stdout), "\x1b[H%s\x1b[J", strings.ReplaceAll(text, "\n", "\x1b[K\n"))
 }
 
 // rows are a table of nodes and one of the busiest resources.

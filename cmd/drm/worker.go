@@ -21,6 +21,7 @@ import (
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/internal/supervise"
+	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -84,7 +85,7 @@ func work(p process, s *settings) (err error) {
 		w.log.Info("specs may name any file that this node can read, but for its own; --secret-dir sets bounds to that")
 	}
 	kinds.Add((*drm.Node)(w.member), kinds.Options{
-		Stdout: p.stdout, AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback,
+		Stdout: term.Raw(p.stdout), AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback,
 		SinkDir: w.sinkDir, SecretDirs: w.secretDir, MaxBacklog: w.maxBacklog,
 	})
 	err = w.serve(p.signals, gone)
