@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -95,22 +96,26 @@ func (c *Client) Apply(ctx context.Context, p *Plan) error {
 				return fmt.Errorf("apply stopped at %s; later changes may be missing: %w", rest[0].Key, err)
 			}
 		}
+		var forgetting sync.WaitGroup
+		errs := make([]error, n)
 		for i := range n {
 			change := &rest[i]
 			change.Done = len(change.ops) == 0 || answer.Results[0].Done
 			answer.Results = answer.Results[len(change.ops):]
 			switch {
 			case !change.Done && change.Action != "": // nodes delete leftover marks too
-				err = errors.Join(err, fmt.Errorf("apply stopped at %s: %w", change.Key, errRaced))
+				errs[i] = fmt.Errorf("apply stopped at %s: %w", change.Key, errRaced)
 			case change.writesSpec():
 				change.rev = answer.Rev
-			case change.Action == Removed && err == nil:
-				err = c.Forget(ctx, change.Key, answer.Rev)
+			case change.Action == Removed:
+				forgetting.Go(func() { errs[i] = c.Forget(ctx, change.Key, answer.Rev) })
 			}
 		}
-		if rest = rest[n:]; err != nil {
+		forgetting.Wait()
+		if err := errors.Join(errs...); err != nil {
 			return err
 		}
+		rest = rest[n:]
 	}
 	return nil
 }
@@ -229,6 +234,9 @@ func (c *Client) AwaitApplied(ctx context.Context, p *Plan, w Wait) error {
 			wellSince = time.Now()
 		}
 		decided := len(problems) > 0 && !pending || !wellSince.IsZero() && time.Since(wellSince) >= acceptedAfter
+		if w.Healthy && problems == nil { // a short timeout must not pass a resource that had no time to fail
+			return !decided && time.Since(began) < w.Timeout+acceptedAfter
+		}
 		return !decided && time.Since(began) < w.Timeout
 	})
 	return errors.Join(append(problems, err)...)

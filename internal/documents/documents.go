@@ -73,14 +73,14 @@ func (d Document) Parts() (parts []Part) {
 	return parts
 }
 
-// Read returns the documents of a file. A file that begins with { or [ is JSON, unless isYAML is set. JSON is returned
-// as it is written. Invalid JSON is returned too, so that the caller's parser can describe the error.
+// Read returns the documents of a file. Unless isYAML is set, a file that begins with {, [, a // comment or a Markdown
+// fence is JSON. JSON is returned as it is written, also if it is invalid, so that the caller can describe the error.
 func Read(file []byte, isYAML bool) ([]Document, error) {
 	clean, err := text.UTF8(file)
 	if err != nil {
 		return nil, fmt.Errorf("it %w", err)
 	}
-	if begin := bytes.TrimSpace(clean); len(begin) == 0 || !isYAML && (begin[0] == '{' || begin[0] == '[') {
+	if begin := bytes.TrimSpace(clean); len(begin) == 0 || !isYAML && bytes.ContainsAny(begin[:1], "{[/`") {
 		return splitJSON(clean), nil
 	}
 	return convertYAML(clean)

@@ -35,6 +35,8 @@ func TestRead(t *testing.T) {
 		{"no number of JSON", "a: 1\nb: 010", false, "", "line 2: write the number 010 as JSON does"},
 		{"no number at all", "a: .inf", false, "", "line 1: write the number .inf"},
 		{"a merge", "a: &x {b: 1}\nc:\n  <<: *x", false, "", "line 3: << is not read"},
+		{"a tab", "a:\n\tb: c", false, "", "indenting tabs"},
+		{"JSON with a comment", "// a\n{}", false, "// a\n{}", ""},
 		{"no YAML", "a: b: c", false, "", "mapping values"},
 		{"an alias within itself", "a: &x [*x]", false, "", "too long"},
 		{"a list as a name", "[a]: 1", true, "", "must be text"},

@@ -26,6 +26,7 @@ const jsonTag = "!json"
 var (
 	lineBreaks = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
 	loneTag    = regexp.MustCompile(`^(&\S+\s+)?!(\s|$|<!>)`)
+	pasted     = regexp.MustCompile("(?m)^ *\t|^```|\u00a0")
 	knownTags  = []string{"!!map", "!!seq", "!!str", "!!int", "!!float", "!!bool", "!!null", "!!timestamp", jsonTag}
 )
 
@@ -41,6 +42,8 @@ func convertYAML(file []byte) (all []Document, err error) {
 		switch err := dec.Decode(&node); {
 		case errors.Is(err, io.EOF):
 			return all, nil
+		case err != nil && pasted.Match(file):
+			return nil, fmt.Errorf("%w; the file has indenting tabs, no-break spaces or a Markdown fence (%+q)", err, pasted.Find(file))
 		case err != nil:
 			return nil, err
 		}

@@ -18,7 +18,7 @@ func Export(key cluster.Key, spec []byte) (document []byte, hasSecret bool, err 
 	}
 	values, _ := flatten(key.Kind, spec)
 	for path, value := range values {
-		hasSecret = hasSecret || strings.Contains(shown(path, value), mask.Sign)
+		hasSecret = hasSecret || !strings.Contains(value, "${") && strings.Contains(shown(path, value), mask.Sign)
 	}
 	wrapped := fmt.Appendf(nil, `{"kind":%q,"id":%q,"spec":%s}`, key.Kind, key.ID, spec)
 	document, err = documents.YAML(wrapped, false)
