@@ -177,8 +177,8 @@ func (k *Locker) grantLease(ctx context.Context) (*lockTerm, *lease, error) {
 	return t, l, nil
 }
 
-// suggestsOverload tells whether a grant that has just failed was slow. One that was refused or cancelled at once must
-// not delay other calls of Lock.
+// suggestsOverload reports whether a grant that has just failed was slow. A grant that was refused or cancelled at once
+// must not delay other calls of Lock.
 func suggestsOverload(began time.Time) bool { return time.Since(began) >= promptAnswer }
 
 // awaitRetry waits until a term may begin. It fails after a TTL, so that Lock reports why it is waiting.

@@ -19,7 +19,7 @@ func TestOperatorsCommandLines(t *testing.T) {
 		{"explain a/b/c", exitUsage, `'/' is not allowed`},
 		{"get websocket/", exitUsage, "names no resource"},
 		{"rebalance", exitUsage, "--dry-run"},
-		{"get -o yaml", exitUsage, "one of table, json"},
+		{"get -o toml", exitUsage, "one of table, json"},
 		{"nodes --prefix /drm", exitConfig, "must end in /"},
 		{"nodes --endpoints 127.0.0.1:1", exitUnreachable, "reached at 127.0.0.1:1"},
 		{"nodes --env-file /nowhere", exitConfig, "read --env-file: open /nowhere"},

@@ -94,6 +94,7 @@ func TestReporter(t *testing.T) {
 			}
 		}
 		for i := range 1000 {
+			synctest.Wait() // a report in the middle of a round may cost another request
 			r.Set(keyA, epoch, fmt.Sprint("step ", i))
 			time.Sleep(10 * time.Millisecond)
 		}

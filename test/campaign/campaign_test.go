@@ -110,7 +110,8 @@ func TestOrdinaryEvents(t *testing.T) {
 	}
 }
 
-// A stall ends every term at once. Nodes and locks must come back although the disks stay slow.
+// A stall ends every term at once. Half of the resources must run again while the disks stay slow; the rest and the
+// locks are checked once the disks are fast.
 func TestRecoveryFromADiskStall(t *testing.T) {
 	if !*stall {
 		t.Skip("needs the machine to itself: -run DiskStall -args -campaign.stall")
