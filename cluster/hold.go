@@ -283,6 +283,8 @@ func (l *Loop) advanceRunning(h *hold, mine bool, now Instant) {
 		l.stop(h, ErrMoving, now)
 	case h.changed:
 		l.stop(h, ErrChanged, now)
+	case h.run.restart:
+		l.stop(h, errRestart, now)
 	default:
 		l.keepLastGood(h)
 	}

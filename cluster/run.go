@@ -132,6 +132,9 @@ var (
 	ErrLeaving    = errors.New("the node is leaving")
 )
 
+// errRestart ends a run that an operator restarts. Runners treat it as a changed spec.
+var errRestart = fmt.Errorf("an operator restarts the resource, as if %w", ErrChanged)
+
 var errGoexit = errors.New("its goroutine exited before it returned")
 
 // run is one life of a runner: one resource under one epoch. Each has its own goroutine, which the loop joins by
@@ -153,6 +156,7 @@ type run struct {
 	stopAt        Instant // when it was told
 	reportedStuck bool    // that it doesn't stop has been said
 	lost          bool    // the claim is no longer ours
+	restart       bool    // an operator has requested a restart
 
 	// Set by the run's goroutine before it is sent back.
 	err   error
@@ -269,6 +273,17 @@ func (l *Loop) giveBack(r *run) {
 	l.running.Done()
 }
 
+// Restart stops the run of a resource gracefully, if it runs here under an epoch below rev, and starts it again under a
+// new epoch. rev is the revision of the request, so repeating a request has no effect. It blocks as Cluster does.
+func (l *Loop) Restart(ctx context.Context, key Key, rev int64) error {
+	return l.query(ctx, func() {
+		if h := l.holds[key]; h != nil && h.run != nil && h.run.epoch < rev {
+			h.run.restart = true
+			l.markDirty(h)
+		}
+	})
+}
+
 // stop tells a run to end; its return is handled by finished.
 func (l *Loop) stop(h *hold, why error, now Instant) {
 	if h.run.stopping == nil {
@@ -324,6 +339,8 @@ func stopReason(cause, err error) string {
 		return "failed"
 	case errors.Is(cause, ErrMoving):
 		return "moving"
+	case errors.Is(cause, errRestart):
+		return "restarted"
 	case errors.Is(cause, ErrChanged):
 		return "changed"
 	case errors.Is(cause, ErrUnwanted):

@@ -57,6 +57,7 @@ func (b *Book) followAsks(ctx context.Context) {
 	var listed map[cluster.Key]map[string]Ask
 	var rev int64
 	for batch := range batches {
+		batch.Records = b.dispatchRestarts(ctx, batch.Records)
 		if !batch.Listing {
 			b.asks.fold(batch.Records)
 			continue
@@ -74,15 +75,36 @@ func (b *Book) followAsks(ctx context.Context) {
 	}
 }
 
+// dispatchRestarts passes restart requests to Options.Restart, and returns the other records.
+func (b *Book) dispatchRestarts(ctx context.Context, records []cluster.Record) (others []cluster.Record) {
+	for _, r := range records {
+		var ask struct {
+			Do string `json:"do"`
+		}
+		key, _, ok := parseAskPath(r.Path)
+		if ok && b.o.Restart != nil && json.Unmarshal(r.Value, &ask) == nil && ask.Do == "restart" {
+			b.o.Restart(ctx, key, r.Rev)
+		} else {
+			others = append(others, r)
+		}
+	}
+	return others
+}
+
+func parseAskPath(path string) (key cluster.Key, name string, ok bool) {
+	kind, rest, _ := strings.Cut(strings.TrimPrefix(path, askRoot), "/")
+	id, name, ok := strings.Cut(rest, "/")
+	return cluster.Key{Kind: kind, ID: id}, name, ok
+}
+
 // note takes in a record and returns whose it is. ok is false if the page need not be woken.
 func note(pending map[cluster.Key]map[string]Ask, r cluster.Record) (k cluster.Key, ok bool) {
-	parts := strings.SplitN(strings.TrimPrefix(r.Path, askRoot), "/", 3)
-	if len(parts) < 3 {
+	k, name, ok := parseAskPath(r.Path)
+	if !ok {
 		return k, false
 	}
-	k = cluster.Key{Kind: parts[0], ID: parts[1]}
 	if r.Deleted {
-		delete(pending[k], parts[2])
+		delete(pending[k], name)
 		if len(pending[k]) == 0 {
 			delete(pending, k)
 		}
@@ -91,7 +113,7 @@ func note(pending map[cluster.Key]map[string]Ask, r cluster.Record) (k cluster.K
 	if pending[k] == nil {
 		pending[k] = map[string]Ask{}
 	}
-	pending[k][parts[2]] = Ask{Name: parts[2], Value: r.Value, Rev: r.Rev}
+	pending[k][name] = Ask{Name: name, Value: r.Value, Rev: r.Rev}
 	return k, true
 }
 

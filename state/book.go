@@ -19,7 +19,9 @@ type Options struct {
 	Wrote func(result string, took time.Duration)
 	// Opened is told of each page, before anything is kept there. It must not block.
 	Opened func()
-	Log    *slog.Logger // default: none
+	// Restart receives each ask {"do":"restart"} and its revision, possibly more than once. No Page sees these asks.
+	Restart func(ctx context.Context, key cluster.Key, rev int64)
+	Log     *slog.Logger // default: none
 }
 
 // Fenced is the one of Results that says that the claim was at another epoch.

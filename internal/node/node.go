@@ -144,7 +144,7 @@ func (n *Node) assemble(ctx context.Context) (err error) {
 		return err
 	}
 	n.locker = n.newLocker()
-	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Log: n.log})
+	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
 	n.history = history.New(n.store, n.access.Caller().WholeHistory)
 	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.kind, Publish: n.publish, TopicFull: n.topicFull}
 	if n.etcd != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/logs"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -87,7 +88,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 		perLease = n.etcd.ClaimsPerLease(context.Background())
 	}
 	return cluster.New(cluster.Config{
-		Self: self, Store: n.history.Watching(n.store), Runners: n.runners, Clock: n.clock, Reads: []string{events.Form},
+		Self: self, Store: n.history.Watching(n.store), Runners: n.runners, Clock: n.clock, Reads: []string{events.Form, control.FormRestart},
 		TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: judge,
 		ClaimsPerLease: perLease, Guard: n.newGuard(), Exit: n.exit, Begin: n.extension.BeforeRun,
 		OutliveNaps: n.cfg.NewGuard == nil, // a supervisor ends a process that was paused for too long
@@ -133,6 +134,11 @@ func (n *Node) runWithServices(ctx context.Context, loop *cluster.Loop, services
 	default:
 		return err
 	}
+}
+
+// restartResource passes a restart request to the loop. Only a service calls it, so the loop exists.
+func (n *Node) restartResource(ctx context.Context, key cluster.Key, rev int64) {
+	_ = n.loop.Load().Restart(ctx, key, rev) // it fails only when the node has left
 }
 
 // stats returns the node's gauges. While it waits for etcd at its start, they say only that it has no view.

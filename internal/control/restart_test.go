@@ -1,0 +1,38 @@
+package control
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/drm-cluster/drm/cluster"
+)
+
+func TestRestartThatDoesNotHappen(t *testing.T) {
+	for name, test := range map[string]struct {
+		reads, status, want string
+		refused             bool
+	}{
+		"an older holder": {reads: "claim/2", want: "older version", refused: true},
+		"a finished job":  {reads: FormRestart, status: `{"node":"b","state":"done","spec_revision":2}`, want: "it is done", refused: true},
+		"a frozen holder": {reads: FormRestart, want: "may still happen"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			store := newMemoryStore()
+			store.memory.Put(cluster.ResourcePath(keyA), `{}`)
+			store.memory.Put(cluster.NodePath("b"), `{"reads":["`+test.reads+`"]}`)
+			store.memory.Put(cluster.ClaimPath(keyA), `{"node":"b"}`)
+			if test.status != "" {
+				store.memory.Put(cluster.StatusPath(keyA), test.status)
+			}
+			_, err := New(Config{Store: store}).Restart(t.Context(), keyA)
+			if err == nil || !strings.Contains(err.Error(), test.want) || errors.Is(err, ErrNotRestartable) != test.refused {
+				t.Errorf("%s: got %v, want %q", name, err, test.want)
+			}
+			if request := store.value(cluster.AskPath(keyA, "restart")); request != "" {
+				t.Errorf("%s: the request %s is left", name, request)
+			}
+		})
+	}
+}
