@@ -126,6 +126,7 @@ linters:
           allow:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
+            - github.com/drm-cluster/drm/internal/rates$ # per-resource metrics
             - github.com/drm-cluster/drm/state$ # what becomes of a write
             - github.com/prometheus
         metrics-adds-the-built-in-kinds:
@@ -156,6 +157,7 @@ linters:
           allow:
             - $gostd
             - github.com/drm-cluster/drm/cluster$
+            - github.com/drm-cluster/drm/internal/times$
         term-formats-text:
           list-mode: strict
           files: ["${base-path}/internal/term/**", "!$test"]

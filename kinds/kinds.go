@@ -21,14 +21,17 @@ import (
 	"github.com/drm-cluster/drm/internal/descriptors"
 	"github.com/drm-cluster/drm/internal/footprint"
 	"github.com/drm-cluster/drm/internal/logs"
+	nodemetrics "github.com/drm-cluster/drm/internal/metrics"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/rates"
 	"github.com/drm-cluster/drm/internal/server/deliveries"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/httppoll"
 	"github.com/drm-cluster/drm/resources/natsconn"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/resources/redis"
 	"github.com/drm-cluster/drm/resources/redisconn"
 	"github.com/drm-cluster/drm/resources/trim"
 	"github.com/drm-cluster/drm/resources/webhook"
@@ -63,10 +66,16 @@ type Options struct {
 	// MaxBacklog is how many events of a topic may wait for the quickest of its webhooks. Beyond that, Node.Publish, the
 	// HTTP API and topic sinks take no more. 0: any number.
 	MaxBacklog int
+	// ResourceMetrics selects the resources that get series of their own, at most 1,000 per node. Each entry is KIND/ID,
+	// with the wildcards of path.Match. Add panics if one is malformed.
+	ResourceMetrics []string
 }
 
 // Add has a node hold all built-in kinds. Call it before the node runs, once.
 func Add(n *drm.Node, o Options) {
+	if err := nodemetrics.CheckResourcePatterns(o.ResourceMetrics); err != nil {
+		panic("drm: add kinds: ResourceMetrics: " + err.Error())
+	}
 	if o.Stdout == nil {
 		o.Stdout = os.Stdout
 	}
@@ -87,6 +96,10 @@ func (o Options) extension(env node.Env) node.Extension {
 		counted.CollectBacklog(env.Topics.Unread)
 	}
 	ext.Rates = rates.New(env.Node, backlogs)
+	ext.Rates.MessageKinds = []string{httppoll.Kind, redis.Kind, webhook.Kind, websocket.Kind}
+	if len(o.ResourceMetrics) > 0 {
+		ext.Observers = append(ext.Observers, nodemetrics.CollectResources(env.Metrics.Registry(), o.ResourceMetrics, ext.Rates))
+	}
 	meter := counted.Meter()
 	countConnect := meter.Connects
 	meter.Rates = ext.Rates

@@ -12,6 +12,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/metrics"
+	"github.com/drm-cluster/drm/internal/rates"
 	"github.com/drm-cluster/drm/test/long"
 )
 
@@ -41,7 +43,10 @@ func TestTypesFollowFromNames(t *testing.T) {
 
 // Rules, their tests and the page must not speak of metrics that don't exist: such an alert never fires.
 func TestNamesExist(t *testing.T) {
-	exist := families(t, fresh(cluster.Stats{}))
+	m := fresh(cluster.Stats{})
+	observe := metrics.CollectResources(m.Registry(), []string{"*/*"}, &rates.Rates{MessageKinds: []string{"websocket"}})
+	observe(cluster.Event{Type: cluster.Started, Key: cluster.Key{Kind: "websocket", ID: "trades"}})
+	exist := families(t, m)
 	name := regexp.MustCompile(`\bdrm_[a-z_]*[a-z]\b`)
 	for _, path := range []string{page, rules, ruleTests} {
 		text, err := os.ReadFile(path)

@@ -26,7 +26,7 @@ var (
 		cluster.ChangeNew, cluster.ChangeTakeover, cluster.ChangeHandOff, cluster.ChangeRenewed, cluster.ChangeAdopted,
 	}
 	termEnds    = []string{"leaving", "fenced", "lost", "restored", "error", "duplicate"}
-	stopReasons = []string{"moving", "changed", "unwanted", "lost", "fenced", "failed", "done", "leaving"}
+	stopReasons = []string{"moving", "changed", "restarted", "unwanted", "lost", "fenced", "failed", "done", "leaving"}
 )
 
 // events are the metrics that cluster events move.

@@ -1,5 +1,5 @@
-// Package rates tells how much each resource that a node holds does in a second. Metrics can't: they keep nothing for
-// each resource.
+// Package rates observes each resource that a node holds: its rates, the time of its last message, and, while somebody
+// tails it, the messages themselves. All of it is in memory and ends with the resource's run.
 package rates
 
 import (
@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/times"
 )
 
 // What is counted.
@@ -33,8 +34,11 @@ type Rates struct {
 	Node string
 	// Backlog returns how many events resources have yet to come to, by key; nil: it isn't known.
 	Backlog func() map[string]int
+	// MessageKinds are the kinds whose resources call Record.
+	MessageKinds []string
 
-	counts sync.Map // of *count by cluster.Key: those that have done something
+	taps   atomic.Pointer[[]*Tap] // replaced under mu, never changed
+	counts sync.Map               // of *count by cluster.Key: those that have done something
 	mu     sync.Mutex
 	marked [2]time.Time // when marks were made, the older first
 }
@@ -43,12 +47,17 @@ type Rates struct {
 type count struct {
 	total  [kinds]atomic.Int64
 	marked [2][kinds]int64 // at the times of Rates.marked; guarded by its mu
+
+	recorded    atomic.Int64 // calls of Record
+	lastMessage atomic.Int64 // in Unix milliseconds; 0: none
 }
 
 // New returns rates of a node.
 func New(node string, backlog func() map[string]int) *Rates {
 	now := time.Now()
-	return &Rates{Node: node, Backlog: backlog, marked: [2]time.Time{now, now}}
+	r := &Rates{Node: node, Backlog: backlog, marked: [2]time.Time{now, now}}
+	r.taps.Store(new([]*Tap))
+	return r
 }
 
 // Count adds n to what a resource has done.
@@ -56,11 +65,27 @@ func (r *Rates) Count(key cluster.Key, what What, n int) {
 	if r == nil || n == 0 {
 		return
 	}
+	r.countOf(key).total[what].Add(int64(n))
+}
+
+func (r *Rates) countOf(key cluster.Key) *count {
 	c, known := r.counts.Load(key)
 	if !known {
 		c, _ = r.counts.LoadOrStore(key, &count{})
 	}
-	c.(*count).total[what].Add(int64(n))
+	return c.(*count)
+}
+
+// Totals returns the counts of a resource's current run, and the time of its last message in Unix milliseconds or 0.
+func (r *Rates) Totals(key cluster.Key) (totals [kinds]int64, lastMessage int64) {
+	c, known := r.counts.Load(key)
+	if !known {
+		return totals, 0
+	}
+	for what := range totals {
+		totals[what] = c.(*count).total[what].Load()
+	}
+	return totals, c.(*count).lastMessage.Load()
 }
 
 // Observe forgets resources that are not held any more.
@@ -105,6 +130,8 @@ type Rate struct {
 	Deliveries float64 `json:"deliveries"`
 	Errors     float64 `json:"errors"`
 	Backlog    int     `json:"backlog"` // events that it has yet to come to
+	// LastMessage is when a feed last received a message, or a webhook delivered an event; zero if its run has had none.
+	LastMessage time.Time `json:"last_message,omitzero"`
 }
 
 // Told is what a node tells of its resources.
@@ -113,11 +140,10 @@ type Told struct {
 	At        time.Time `json:"at"`
 	Over      int64     `json:"over_ms"` // the time that the rates are of
 	Total     Rate      `json:"total"`
-	Resources []Rate    `json:"resources"` // those that do something, the busiest first
+	Resources []Rate    `json:"resources"` // those that do something or have had a message, the busiest first
+	// MessageKinds are the kinds for which a missing LastMessage means that there was no message.
+	MessageKinds []string `json:"message_kinds,omitempty"`
 }
-
-// mostTold is how many resources are told of one by one.
-const mostTold = 1000
 
 // look returns what each resource does, by name, but for the rounding. Told has no resources yet.
 func (r *Rates) look() (Told, map[string]Rate) {
@@ -128,7 +154,11 @@ func (r *Rates) look() (Told, map[string]Rate) {
 	r.counts.Range(func(key, c any) bool {
 		count, name := c.(*count), key.(cluster.Key).String()
 		rate := func(w What) float64 { return float64(count.total[w].Load()-count.marked[0][w]) / over.Seconds() }
-		all[name] = Rate{Resource: name, Messages: rate(Messages), Deliveries: rate(Deliveries), Errors: rate(Errors)}
+		var last time.Time
+		if millis := count.lastMessage.Load(); millis != 0 {
+			last = time.UnixMilli(millis).UTC()
+		}
+		all[name] = Rate{Resource: name, Messages: rate(Messages), Deliveries: rate(Deliveries), Errors: rate(Errors), LastMessage: last}
 		return true
 	})
 	r.mu.Unlock()
@@ -139,11 +169,11 @@ func (r *Rates) look() (Told, map[string]Rate) {
 			all[name] = rate
 		}
 	}
-	return Told{Node: r.Node, At: now, Over: over.Milliseconds(), Resources: []Rate{}}, all
+	return Told{Node: r.Node, At: now, Over: over.Milliseconds(), Resources: []Rate{}, MessageKinds: r.MessageKinds}, all
 }
 
-// Tell tells of all resources.
-func (r *Rates) Tell() Told {
+// Tell returns the total of all resources, and the rates of at most limit of them.
+func (r *Rates) Tell(limit int) Told {
 	told, all := r.look()
 	for _, rate := range all {
 		told.Total.Add(rate)
@@ -153,7 +183,7 @@ func (r *Rates) Tell() Told {
 	}
 	told.Total = told.Total.rounded()
 	slices.SortFunc(told.Resources, Busier)
-	told.Resources = told.Resources[:min(len(told.Resources), mostTold)]
+	told.Resources = told.Resources[:min(len(told.Resources), limit)]
 	return told
 }
 
@@ -180,6 +210,7 @@ func (r *Rate) Add(o Rate) {
 	r.Deliveries += o.Deliveries
 	r.Errors += o.Errors
 	r.Backlog += o.Backlog
+	r.LastMessage = times.Later(r.LastMessage, o.LastMessage)
 }
 
 func (r Rate) rounded() Rate {

@@ -18,7 +18,7 @@ func TestRates(t *testing.T) {
 		busy, sick := cluster.Key{Kind: "websocket", ID: "busy"}, cluster.Key{Kind: "websocket", ID: "sick"}
 		want := func(when string, want ...Rate) {
 			t.Helper()
-			told := r.Tell()
+			told := r.Tell(1000)
 			var total Rate
 			for _, w := range want {
 				total.Add(w)
@@ -45,7 +45,7 @@ func TestRates(t *testing.T) {
 		want("when nothing comes any more")
 		backlog["webhook/shop"] = 7
 		want("with a backlog", Rate{Resource: "webhook/shop", Backlog: 7})
-		for i := range mostTold {
+		for i := range 1000 {
 			backlog[fmt.Sprint("webhook/", i)] = 8
 		}
 		if of := r.Of(cluster.Key{Kind: "webhook", ID: "shop"}); of.Total.Backlog != 7 {

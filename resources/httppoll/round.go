@@ -241,6 +241,7 @@ func (r *round) message(p *page, data any, raw []byte, id string) bool {
 		r.spoil(fmt.Errorf("%q was dropped: %w", id, err))
 		return false
 	}
+	r.o.Meter.Rates.Record(r.claim.Key, m.Epoch, m.Time, id, m.Data)
 	r.seq++
 	m.Seq = r.seq
 	r.messages = append(r.messages, m)

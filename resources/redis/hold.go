@@ -61,10 +61,16 @@ func (h *heldFeed) tooLong(at time.Time) *resources.Gap {
 	return &resources.Gap{From: at, To: at, Reason: fmt.Sprintf("what came was longer than %d bytes (max_payload)", h.spec.MaxPayload)}
 }
 
-// receive takes a message that came in. It blocks only if the connection is this resource's own.
-func (h *heldFeed) receive(i item) {
+// countMessage counts a message that was read from a channel or key, and passes it to tails.
+func (h *heldFeed) countMessage(source string, data []byte) {
 	h.meter.Receive(Kind)
 	h.meter.Rates.Count(h.claim.Key, rates.Messages, 1)
+	h.meter.Rates.Record(h.claim.Key, h.claim.Epoch, time.Now(), source, data)
+}
+
+// receive takes a message that came in. It blocks only if the connection is this resource's own.
+func (h *heldFeed) receive(i item) {
+	h.countMessage(i.channel, i.data)
 	h.mu.Lock()
 	h.tellGap() // this may come before other channels are confirmed
 	h.mu.Unlock()

@@ -10,7 +10,6 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
-	"github.com/drm-cluster/drm/internal/rates"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -135,8 +134,7 @@ func (q *queue) passOn(elements [][]byte) error {
 	}
 	items := make([]item, len(elements))
 	for i, data := range elements {
-		q.meter.Receive(Kind)
-		q.meter.Rates.Count(q.claim.Key, rates.Messages, 1)
+		q.countMessage(q.key, data)
 		items[i] = item{channel: q.key, data: data}
 	}
 	if err := q.buffer.Pass(q.ctx, nil, items); err != nil {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/rates"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -115,8 +114,7 @@ func (h *heldFeed) passOn(c *cursor, r reading) error {
 		if !e.whole && i > 0 {
 			break // it was the one too many for a single reading; the next begins with it
 		}
-		h.meter.Receive(Kind)
-		h.meter.Rates.Count(h.claim.Key, rates.Messages, 1)
+		h.countMessage(c.key, e.data)
 		at, read, size = e.id, read+1, size+e.size
 		if !e.whole || e.size > int(h.spec.MaxPayload) {
 			if gap != nil || len(items) > 0 {

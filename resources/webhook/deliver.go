@@ -33,6 +33,8 @@ func (h *heldHook) send(d *delivery) {
 		h.meter.Attempt(o.result(), o.took)
 		if o.verdict != delivered {
 			h.meter.Rates.Count(h.claim.Key, rates.Errors, 1)
+		} else {
+			h.meter.Rates.Record(h.claim.Key, h.claim.Epoch, time.Now(), e.ID, e.Data)
 		}
 		h.ended <- attempt{delivery: d, outcome: o, happened: happened}
 	})

@@ -22,6 +22,7 @@ func (s *spec) listens() bool {
 // that something had no room there. If an expression fails, there is nothing to hand on, but the message may still be
 // answered.
 func (s *session) pass(m received, values terms) (lost bool, err error) {
+	s.meter.Rates.Record(s.key(), s.epoch, s.heard, "", m.data)
 	all, failed := s.spec.shape(m, values)
 	s.buffer.Judge(failed)
 	if failed != nil {

@@ -3,6 +3,16 @@ package mutants
 // One control layer: the command line, the HTTP API and the library agree.
 var controlMutants = []mutant{
 	{
+		rule: "A restart request affects only a run that is older than the request.", broken: "a repeated request restarts the next run",
+		edits: []edit{{"run.go", " && h.run.epoch < rev {", " {"}},
+		in:    "cluster", test: "TestRestartIsGracefulAndHappensOnce", says: `2 runs were stopped`,
+	},
+	{
+		rule: "A tail is bounded.", broken: "a tap keeps any number of bytes",
+		edits: []edit{{"internal/rates/tap.go", " || t.bytes >= maxTapBytes", ""}},
+		in:    "internal/rates", test: "TestTapIsBounded", says: `want 8 kept`,
+	},
+	{
 		rule: "A removed resource's saved values are forgotten.", broken: "Load returns what was saved before the removal",
 		edits: []edit{{"./resource.go", "if err == nil && !forgotten {", "if _ = forgotten; err == nil {"}},
 		in:    "test/integration", test: "TestInterfacesRemoveAlike", says: `want again-1`,
