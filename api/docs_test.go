@@ -34,6 +34,7 @@ func TestDocumentation(t *testing.T) {
 		section, found := documented[heading]
 		delete(documented, heading)
 		example := strings.NewReplacer("{kind}/{id}/retry", "websocket/ticker/retry", "{kind}/{id}/explain", "websocket/ticker/explain", "{node}", "a", "{kind}/{id}/send", "websocket/ticker/send",
+			"{kind}/{id}/tail", "websocket/ticker/tail", "{kind}/{id}/restart", "websocket/ticker/restart",
 			"{kind}/{id}/", "webhook/shop/", "history/{id}", "history/48100", "{kind}", "websocket", "{id}", "ticker",
 			"{topic}", "orders", "{event...}", "orders/o-2").Replace(path)
 		switch {

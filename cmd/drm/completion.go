@@ -22,7 +22,7 @@ var named = []struct {
 	commands []string
 	names    func(ctx context.Context, o *operator, typed string) ([]string, error)
 }{
-	{[]string{"get", "explain", "describe", "history", "edit", "remove", "pause", "resume", "retry", "send", "deliveries", "replay", "drop"}, resourceNames},
+	{[]string{"get", "explain", "describe", "history", "edit", "remove", "pause", "resume", "retry", "restart", "tail", "send", "deliveries", "replay", "drop"}, resourceNames},
 	{[]string{"cordon", "uncordon", "drain"}, nodeNames},
 	{[]string{"publish", "events"}, topicNames},
 }

@@ -145,7 +145,7 @@ func (d *described) write(to process) error {
 		out.WriteString("\n")
 	}
 	if d.Rates != nil {
-		rows := [][]string{{"MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG"}, figuresOf(*d.Rates)}
+		rows := [][]string{{"MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG", "LAST-MESSAGE"}, append(figuresOf(*d.Rates), formatLastMessage(d.Rates.LastMessage))}
 		fmt.Fprintf(&out, "\n%s", to.table(rows))
 	}
 	if len(d.History) > 0 {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/server"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources/trim"
 )
@@ -24,6 +25,7 @@ type getting struct {
 	states list
 	filter control.StateFilter // of states
 	labels pairs
+	nodes  credentials // for asking holders about the last message
 }
 
 func newGet(p process) *cobra.Command {
@@ -36,6 +38,7 @@ func newGet(p process) *cobra.Command {
 			"own word while something is wrong, or what a program's handler reports, else held. drm describe says more about one.\n" +
 			"Keys that can't be resources, such as resources/websocket/a/b, are shown in full, as malformed. What nodes put for\n" +
 			"themselves, trim/topics, is shown when it is asked for or not well.\n\n" +
+			"LAST-MESSAGE comes from the holder's HTTP port: none if this run has had no message, unknown if the holder doesn't answer.\n\n" +
 			"Locks that are held follow in a second table, with holder and waiters; drm get locks and drm get lock/NAME show only them.",
 		Example: "  drm get websocket --label zone=eu-1\n  drm get --state troubled -w\n  drm get -o json | jq '.[] | select(.phase != \"running\")'",
 		Args:    cobra.MaximumNArgs(1),
@@ -69,6 +72,7 @@ func newGet(p process) *cobra.Command {
 		},
 	}
 	o.define(cmd.Flags())
+	o.nodes.define(cmd.Flags())
 	o.output = "table"
 	cmd.Flags().VarP(oneOf(&o.output, "table", "json", "yaml"), "output", "o", "table, json, or yaml: the specs, unmasked, as drm apply takes them")
 	cmd.Flags().Var(&o.states, "state", "only those in one of these phases or states, in any letter case; troubled includes those that no node can hold")
@@ -82,6 +86,7 @@ func newGet(p process) *cobra.Command {
 type held struct {
 	control.Resource
 	Path string `json:"key,omitempty"` // of what is no resource, in full
+	server.LastMessage
 }
 
 // name is how a row calls it.
@@ -103,7 +108,7 @@ func (o *getting) getAll(ctx context.Context) error {
 	if len(all) == 0 && o.states == nil && o.labels == nil {
 		fmt.Fprintf(o.stderr, "drm: no resources there; drm put %s/ID SPEC puts one\n", cmp.Or(o.kind, "websocket"))
 	}
-	if err := o.list(all); err != nil {
+	if err := o.list(ctx, all); err != nil {
 		return err
 	}
 	return o.appendLocks(ctx)
@@ -155,7 +160,7 @@ func (o *getting) see(ctx context.Context, s *cluster.Snapshot) ([]held, error) 
 		}
 	}
 	for _, m := range malformedOf(s, o.kind) {
-		h := held{control.Malformed(m), o.prefix + m.Path}
+		h := held{Resource: control.Malformed(m), Path: o.prefix + m.Path}
 		if o.wants(s, h) {
 			all = append(all, h)
 		}
@@ -191,16 +196,41 @@ func (o *getting) getOne(ctx context.Context, key cluster.Key) error {
 	if err != nil {
 		return err
 	}
-	return o.list([]held{{Resource: h}})
+	return o.list(ctx, []held{{Resource: h}})
 }
 
-// list prints a row for each.
-func (o *operator) list(all []held) error {
-	rows := [][]string{heldHeader}
-	for _, h := range all {
-		rows = append(rows, h.row())
+// list prints a row for each resource, with the time of its last message.
+func (o *getting) list(ctx context.Context, all []held) error {
+	caller, err := o.nodes.caller()
+	if err != nil { // the rest of the listing needs no token
+		o.warn(err.Error())
+		caller = server.NewCaller(o.nodes.Caller)
 	}
-	return o.print(all, rows)
+	var running []cluster.ResourceInfo
+	builtIn := kinds.Names()
+	for _, h := range all {
+		if h.Holder != "" && slices.Contains(builtIn, h.Kind) {
+			running = append(running, h.ResourceInfo)
+		}
+	}
+	last, column, unknown := caller.LastMessages(ctx, running), len(heldHeader)-1, ""
+	rows := [][]string{slices.Insert(slices.Clone(heldHeader), column, "LAST-MESSAGE")}
+	for i := range all {
+		h := &all[i]
+		h.LastMessage = last[h.Key]
+		cell := formatLastMessage(h.At)
+		if h.None {
+			cell = "none"
+		} else if h.Unknown != "" {
+			cell, unknown = "unknown", h.Unknown
+		}
+		rows = append(rows, slices.Insert(h.row(), column, cell))
+	}
+	err = o.print(all, rows)
+	if unknown != "" && o.output != "json" {
+		o.warn("LAST-MESSAGE is unknown: " + unknown)
+	}
+	return err
 }
 
 var heldHeader = []string{"RESOURCE", "STATE", "HOLDER", "SINCE", "PHASE", "REASON"}

@@ -88,7 +88,7 @@ func (w *follower) show(ctx context.Context, s *cluster.Snapshot) error {
 	for name, h := range w.shown {
 		if !there[name] {
 			delete(w.shown, name)
-			changed = append(changed, held{control.Resource{ResourceInfo: cluster.ResourceInfo{Key: h.Key, State: stateRemoved}, SpecRev: h.SpecRev}, h.Path})
+			changed = append(changed, held{Resource: control.Resource{ResourceInfo: cluster.ResourceInfo{Key: h.Key, State: stateRemoved}, SpecRev: h.SpecRev}, Path: h.Path})
 		}
 	}
 	return w.print(changed)

@@ -119,7 +119,8 @@ func newRoot(p process) *cobra.Command {
 	root.SetFlagErrorFunc(suggestFlag)
 	group(root, "To try things on:", newDev(p), newValidate(p), newSchema(p), newReceive(p))
 	group(root, "To run nodes:", newRun(p), newHealthcheck(p), newDoctor(p), newBench(p))
-	group(root, "Resources, and who holds them:", newGet(p), newExplain(p), newDescribe(p), newHistory(p), newTop(p), newApply(p), newPut(p), newEdit(p), newRemove(p), newPause(p), newResume(p), newRetry(p), newSend(p))
+	group(root, "Resources, and who holds them:", newGet(p), newExplain(p), newDescribe(p), newHistory(p), newTop(p), newTail(p),
+		newApply(p), newPut(p), newEdit(p), newRemove(p), newPause(p), newResume(p), newRetry(p), newRestart(p), newSend(p))
 	group(root, "Nodes:", newNodes(p), newCordon(p), newUncordon(p), newDrain(p), newRebalance(p))
 	group(root, "Events, and the webhooks that deliver them:", newPublish(p), newEvents(p), newDeliveries(p), newReplay(p), newDrop(p), newTest(p))
 	root.AddCommand(newWorker(p), newEtcd(p), newFeed(p), newMan(p), newVersion(p))

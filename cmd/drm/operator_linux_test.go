@@ -229,7 +229,7 @@ func TestTop(t *testing.T) {
 		})
 	}
 	// Each move begins the counts anew, so a look may come at a moment without any.
-	rows := regexp.MustCompile(`(?m)^websocket/sick +0 +0 +(0\.\d+|[1-9][0-9.]*) +0 +[ab]$`)
+	rows := regexp.MustCompile(`(?m)^websocket/sick +0 +0 +(0\.\d+|[1-9][0-9.]*) +0 +[ab] +-$`)
 	last := ""
 	eventually(t, "top shows its errors", func() bool {
 		code, stdout, _ := call(s.env, "top")

@@ -28,6 +28,17 @@ func (o *operator) keyOf(arg string) (cluster.Key, error) {
 	return cluster.Key{Kind: kind, ID: id}, nil
 }
 
+// parseKeys is keyOf for each argument.
+func (o *operator) parseKeys(args []string) (keys []cluster.Key, err error) {
+	keys = make([]cluster.Key, len(args))
+	for i, arg := range args {
+		if keys[i], err = o.keyOf(arg); err != nil {
+			return nil, err
+		}
+	}
+	return keys, nil
+}
+
 // keyOfKind is keyOf where only one kind of resource can do what is asked for.
 func (o *operator) keyOfKind(arg, kind, can string) (cluster.Key, error) {
 	key, err := o.keyOf(arg)

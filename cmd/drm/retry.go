@@ -27,15 +27,10 @@ func newRetry(p process) *cobra.Command {
 			"what such a webhook has waiting for another attempt is tried now.",
 		Example: "  drm retry websocket/btc\n  drm retry --all --kind websocket",
 		RunE: func(_ *cobra.Command, args []string) error {
-			var keys []cluster.Key
-			for _, arg := range args {
-				key, err := o.keyOf(arg)
-				if err != nil {
-					return err
-				}
-				keys = append(keys, key)
-			}
+			keys, err := o.parseKeys(args)
 			switch {
+			case err != nil:
+				return err
 			case all == (len(keys) > 0):
 				return exits(exitUsage, errors.New("name the resources, such as websocket/btc, or all of them by --all"))
 			case kind != "" && !all:

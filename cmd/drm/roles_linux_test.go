@@ -101,7 +101,7 @@ func TestRolesOfTheManual(t *testing.T) {
 		"apply": "--prune -f " + tree(t, map[string]string{"websocket/a.json": `{"url":"ws://127.0.0.1:1/","paused":true}`}),
 		"put":   `custom/a {"v":"old"}`, "edit": "custom/a", "remove": "custom/a", "pause": "custom/kept", "resume": "custom/kept",
 		"retry": "webhook/shop", "test": "webhook/shop", "replay": "webhook/shop --since=1h", "drop": "webhook/shop --all-waiting",
-		"cordon": "a", "drain": "a --force --wait=false", "uncordon": "a", "publish": "orders --data=2 --id=o-2",
+		"restart": "webhook/shop", "cordon": "a", "drain": "a --force --wait=false", "uncordon": "a", "publish": "orders --data=2 --id=o-2",
 	}
 	commandsOf := func(role string) string {
 		return regexp.MustCompile("(?m)^\\| `" + role + "` \\|(.*)").FindStringSubmatch(string(manual))[1]

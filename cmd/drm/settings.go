@@ -12,6 +12,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/dev"
 	"github.com/drm-cluster/drm/internal/envfile"
+	"github.com/drm-cluster/drm/internal/metrics"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/page"
 )
@@ -51,6 +52,7 @@ type settings struct {
 	egressPrivate       bool
 	sinkDir             string
 	secretDir           list
+	resourceMetrics     list
 	egressLoopback      bool
 	logFormat, logLevel string
 	environment         string
@@ -96,6 +98,7 @@ func (s *settings) define(f *pflag.FlagSet) {
 	f.DurationVar(&s.drainTimeout, drainTimeoutFlag, 20*time.Second, "how long handing everything off may take when leaving; in Docker 7s unless given, as docker stop kills after 10s")
 	f.IntVar(&s.maxBacklog, "max-backlog", defaultBacklog, "events of a topic that may lie before the quickest of its webhooks until publishing over HTTP is answered with 429; 0: any number")
 	f.StringVar(&s.sinkDir, "sink-dir", "", "directory below which sinks of type file may write; empty: nowhere")
+	f.Var(&s.resourceMetrics, "resource-metrics", "resources that get metrics of their own, such as websocket/trades,redis/prod-*; at most 1,000 per node (default: none)")
 	f.Var(&s.secretDir, "secret-dir", "directories below which secrets, certificates and keys that specs name must lie, with commas between them (default: anywhere)")
 	f.BoolVar(&s.egressPrivate, "egress-allow-private", false, "let resources connect to private networks")
 	f.BoolVar(&s.egressLoopback, "egress-allow-loopback", false, "let resources connect to this machine")
@@ -146,6 +149,9 @@ func (s *settings) complete() error {
 	}
 	if s.maxBacklog < 0 {
 		return fmt.Errorf("--max-backlog is %d; it must not be negative", s.maxBacklog)
+	}
+	if err := metrics.CheckResourcePatterns(s.resourceMetrics); err != nil {
+		return fmt.Errorf("--resource-metrics: %w", err)
 	}
 	if _, err := page.ParseEnvironment(s.environment); err != nil {
 		return fmt.Errorf("--%w", err)

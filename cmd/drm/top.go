@@ -36,7 +36,7 @@ func newTop(p process) *cobra.Command {
 		Use:   "top",
 		Short: "Show what goes through: messages, deliveries and errors a second, and backlogs",
 		Long: "Show what goes through, by node and by resource: messages that come in, deliveries that a sink or a receiver has taken, and\n" +
-			"errors a second, and how many events a webhook has yet to come to. What has errors or a backlog comes first. Each node is\n" +
+			"errors a second, the backlog of a webhook, and the last message. What has errors or a backlog comes first. Each node is\n" +
 			"asked at the address that it published. On a terminal it goes on until Ctrl-C.",
 		Example: "  drm top\n  drm top -1 -o json | jq '.[].total'",
 		Args:    cobra.NoArgs,
@@ -127,17 +127,17 @@ func (o *top) draw(loads []nodeLoad) {
 
 // rows are a table of nodes and one of the busiest resources.
 func (o *top) rows(loads []nodeLoad, most int) [2][][]string {
-	nodes := [][]string{{"NODE", "MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG", "REASON"}}
-	resources := [][]string{{"RESOURCE", "MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG", "NODE"}}
+	nodes := [][]string{{"NODE", "MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG", "LAST-MESSAGE", "REASON"}}
+	resources := [][]string{{"RESOURCE", "MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG", "NODE", "LAST-MESSAGE"}}
 	var total rates.Rate
 	var all []rates.Rate
 	holder := map[string]string{}
 	for _, l := range loads {
 		if l.Told == nil {
-			nodes = append(nodes, []string{l.Node, "", "", "", "", l.Error})
+			nodes = append(nodes, []string{l.Node, "", "", "", "", "", l.Error})
 			continue
 		}
-		nodes = append(nodes, append(append([]string{l.Node}, figuresOf(l.Total)...), ""))
+		nodes = append(nodes, append(append([]string{l.Node}, figuresOf(l.Total)...), formatLastMessage(l.Total.LastMessage), ""))
 		total.Add(l.Total)
 		for _, r := range l.Resources {
 			all = append(all, r)
@@ -145,17 +145,24 @@ func (o *top) rows(loads []nodeLoad, most int) [2][][]string {
 		}
 	}
 	if len(loads) > 1 {
-		nodes = append(nodes, append(append([]string{"all"}, figuresOf(total)...), ""))
+		nodes = append(nodes, append(append([]string{"all"}, figuresOf(total)...), formatLastMessage(total.LastMessage), ""))
 	}
 	slices.SortFunc(all, rates.Busier)
 	for _, r := range all[:min(len(all), most)] {
-		resources = append(resources, append(append([]string{r.Resource}, figuresOf(r)...), holder[r.Resource]))
+		resources = append(resources, append(append([]string{r.Resource}, figuresOf(r)...), holder[r.Resource], formatLastMessage(r.LastMessage)))
 	}
 	return [2][][]string{nodes, resources}
 }
 
 func figuresOf(r rates.Rate) []string {
 	return []string{perSecond(r.Messages), perSecond(r.Deliveries), perSecond(r.Errors), strconv.Itoa(r.Backlog)}
+}
+
+func formatLastMessage(at time.Time) string {
+	if at.IsZero() {
+		return ""
+	}
+	return ago(at)
 }
 
 // perSecond is a rate for people: two decimals where there is less than one in a second, else one or none.

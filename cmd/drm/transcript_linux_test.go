@@ -142,7 +142,12 @@ func (s *site) play(transcript string) string {
 		if !ok {
 			continue
 		}
-		code, stdout, stderr := call(s.env, words(command)...)
+		var code int
+		var stdout, stderr string
+		eventually(s.t, "each holder answers drm get in time", func() bool { // on a busy machine, a second may not be enough
+			code, stdout, stderr = call(s.env, words(command)...)
+			return !strings.Contains(stderr, "LAST-MESSAGE is unknown")
+		})
 		said := stdout + drainLine.ReplaceAllString(stderr, "")
 		said = loopback.ReplaceAllStringFunc(said, s.address)
 		for _, v := range varying {

@@ -86,7 +86,7 @@ func work(p process, s *settings) (err error) {
 	}
 	kinds.Add((*drm.Node)(w.member), kinds.Options{
 		Stdout: term.Raw(p.stdout), AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback,
-		SinkDir: w.sinkDir, SecretDirs: w.secretDir, MaxBacklog: w.maxBacklog,
+		SinkDir: w.sinkDir, SecretDirs: w.secretDir, MaxBacklog: w.maxBacklog, ResourceMetrics: w.resourceMetrics,
 	})
 	err = w.serve(p.signals, gone)
 	if coded := new(codedError); errors.As(err, &coded) {

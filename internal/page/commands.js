@@ -10,6 +10,8 @@ export const history = () => drm('history');
 export const put = () => drm('put', 'websocket/mine', '{"url": "wss://example.com/feed"}');
 export const edit = key => drm('edit', key);
 export const retry = key => drm('retry', key);
+export const restart = key => drm('restart', key);
+export const tail = key => drm('tail', key);
 export const explain = key => drm('explain', key) + (key.startsWith('webhook/') ? '; ' + drm('deliveries', key) : '');
 export const cordon = (node, reason) => drm('cordon', node, ...because(reason));
 export const uncordon = node => drm('uncordon', node);

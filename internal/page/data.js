@@ -5,7 +5,7 @@ const second = 1e3, minute = 60 * second;
 export const hours = 6; // of the past are looked at
 export const served = document.documentElement.dataset; // what the node says of itself, and of whoever asks
 // Browsers refuse relative addresses where a token stands in that of the page.
-const root = location.origin + location.pathname.replace(/[^/]*$/, '');
+export const root = location.origin + location.pathname.replace(/[^/]*$/, '');
 
 // ask asks the node that serves the page. Errors are in its words.
 export async function ask(path, body) {
@@ -31,7 +31,9 @@ async function load(c) {
   try {
     const [cluster, board, past] = await Promise.all([ask('v1/cluster'), ask('v1/board'), ask(`v1/history?since=${hours}h`).catch(() => null)]);
     c.nodes = [];
+    c.self = cluster.self; // a load balancer may have chosen another node
     cluster.nodes.forEach(n => takeNode(c, n));
+    c.direct ||= cluster.nodes.some(servesDirectly);
     c.history = past?.entries.map(entry) ?? [];
     c.began = past ? Date.parse(past.began) : 0;
     c.outage = cluster.stale ?? board.stale ?? null;
@@ -171,13 +173,22 @@ async function awaitEtcd(c) {
   c.loading = false;
 }
 
+const nodeURL = n => `${n.scheme ?? 'http'}://${n.address}/`;
+
+// servesDirectly reports whether the page was loaded from the address that node n advertises. At any other address there
+// may be a reverse proxy, which the browser must not leave.
+function servesDirectly(n) {
+  const normalise = url => new URL(url).href.replace('//localhost:', '//127.0.0.1:');
+  return URL.canParse(nodeURL(n)) && normalise(nodeURL(n)) === normalise(root);
+}
+
 // seek goes on at another node, if the browser can reach one. It asks no more than whether it is there: what the page
 // shows may be read from one origin alone, so the other node serves a page of its own.
 async function seek(c) {
-  if (c.seeking || document.querySelector('dialog[open]')) return;
+  if (!c.direct || c.seeking || document.querySelector('dialog[open]')) return;
   c.seeking = true;
   const there = c.nodes.filter(n => n.state !== 'gone' && n.id !== c.self && n.address).slice(0, 20).map(async n => {
-    const at = `${n.scheme ?? 'http'}://${n.address}/`;
+    const at = nodeURL(n);
     await fetch(at + 'livez', {mode: 'no-cors', signal: AbortSignal.timeout(2 * second)});
     return at;
   });

@@ -18,17 +18,18 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-//go:embed index.html page.css page.js data.js commands.js
+//go:embed index.html page.css page.js data.js commands.js tail.js
 var files embed.FS
 
 // Files are the names of what index.html needs beside itself.
-var Files = []string{"page.css", "page.js", "data.js", "commands.js"}
+var Files = []string{"page.css", "page.js", "data.js", "commands.js", "tail.js"}
 
 // View is what index.html says.
 type View struct {
 	Node        string // which serves it
 	Environment Environment
 	May         string         // what whoever asks may do, with commas between
+	MayTail     bool           // the caller may read the messages of resources
 	Known       bool           // whoever asks has shown who it is, or need not
 	Dev         bool           // the cluster is that of drm dev
 	Error       string         // why nothing is known of the cluster

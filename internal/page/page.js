@@ -1,5 +1,6 @@
 import * as drm from './data.js';
 import * as cli from './commands.js';
+import * as tail from './tail.js';
 
 // --- elements ---
 // Everything is made by h() and put in place by morph(): text is always text, so no id or error can become markup,
@@ -497,12 +498,14 @@ function resource(kind, id) {
   const json = d?.spec && JSON.stringify(d.spec, null, 2).split(/(xxxxx)/).map(s => s === 'xxxxx' ? h('mark', {title: 'a secret; etcdctl shows it'}, s) : s);
   return h('div', {class: 'page'},
     h('div', {class: 'headline'}, h('p', {class: 'crumb'}, h('a', {href: find('kind:' + r.kind)}, r.kind)), h('h1', {class: 'id'}, r.id),
-      h('p', {class: 'state ' + tone(r)}, mark(tone(r)), h('b', {}, state(r)), r.holder ? [' on ', nodeLink(r.holder)] : '', r.since ? ` for ${span(now() - r.since)}` : '', r.holder && h('span', {class: 'soft'}, `, epoch ${r.epoch}`))),
+      h('p', {class: 'state ' + tone(r)}, mark(tone(r)), h('b', {}, state(r)), r.holder ? [' on ', nodeLink(r.holder)] : '', r.since ? ` for ${span(now() - r.since)}` : '', r.holder && h('span', {class: 'soft'}, `, epoch ${r.epoch}`)),
+      r.phase === 'running' && !frozen && may('operate') && h('div', {class: 'acts'}, h('button', {'data-do': 'restart', 'data-r': key}, 'Restart…'))),
     r.error && h('section', {class: 'ail ' + tone(r)}, h('p', {}, upper(r.error)),
       status && h('p', {class: 'soft'}, `${many(status.attempts ?? 1, 'try', 'tries')} in vain since ${time(Date.parse(status.since))}`, Date.parse(status.next_try) > now() ? `; the next in ${span(Date.parse(status.next_try) - now())}` : ''),
       r.state === 'invalid' ? h('code', {}, cli.edit(r.key)) : may('operate') ? h('button', {'data-do': 'retry', 'data-r': r.key}, 'Try it now') : h('code', {}, cli.retry(r.key))),
     h('div', {class: 'columns'}, h('div', {},
       r.kind === 'webhook' && !frozen && letters(r, at),
+      !frozen && renderMessages(r),
       h('section', {}, h('h2', {}, r.holder ? `Why ${r.holder} has it` : 'Why nobody has it'), !x ? waits(explained) : [h('p', {}, upper(x.why), '.'),
         h('div', {class: 'scroll', tabindex: 0, role: 'region', 'aria-label': 'what speaks for and against each node'}, h('table', {}, h('thead', {}, h('tr', {}, ['node', 'verdict', 'load beside it', 'weight'].map(t => h('th', {scope: 'col'}, t)))),
           h('tbody', {}, x.nodes.toSorted((a, b) => !!b.holds - !!a.holds || b.fits - a.fits).map(n => h('tr', {class: n.holds ? 'holds' : n.fits ? '' : 'no'}, h('th', {scope: 'row'}, nodeLink(n.node)),
@@ -517,10 +520,24 @@ function resource(kind, id) {
         h('section', {}, h('h2', {}, 'Spec'), json ? h('pre', {tabindex: 0, role: 'region', 'aria-label': 'spec'}, json) : d ? h('p', {class: 'soft'}, upper(d.spec_error ?? '')) : waits(detail)))));
 }
 
+const readRates = r => drm.read(live, `v1/rates?resource=${encodeURIComponent(r.key)}`, 2e3, r.epoch);
+
+// renderMessages shows the time of the last message and, on request, the messages as they arrive.
+function renderMessages(r) {
+  const {value, error} = r.holder ? readRates(r) : {}, last = Date.parse(value?.total.last_message);
+  if (!value?.message_kinds?.includes(r.kind) && !tail.events.length && (value || !error)) return null;
+  const summary = !r.holder ? 'No node holds the resource.' : error ? `Last message unknown: ${error}.`
+    : last ? ['Last message ', ago(last), ', at ', when(last), '.'] : 'No message since this run started.';
+  const renderEvent = e => h('li', {'data-key': e.id}, h('span', {class: 'soft'}, time(e.at)), h(e.notice ? 'em' : 'code', {}, e.text));
+  return h('section', {class: 'messages', 'data-key': 'messages'}, h('h2', {}, 'Messages'), h('p', {}, summary),
+    h('div', {class: 'acts'}, 'tail' in drm.served ? h('button', {'data-do': 'tail', 'data-r': r.key}, tail.isOpen() ? 'Stop' : 'Show live messages') : [h('code', {}, cli.tail(r.key)), signIn()]),
+    tail.events.length > 0 && h('ol', {tabindex: 0, 'aria-label': 'messages, newest first'}, tail.events.map(renderEvent)));
+}
+
 // What is shown of rates is what came since the view was opened: holders keep none.
 const samples = {key: '', all: []};
 function rates(r) {
-  const asked = drm.read(live, `v1/rates?resource=${encodeURIComponent(r.key)}`, 2e3, r.epoch), rate = asked.value?.total[r.kind === 'webhook' ? 'deliveries' : 'messages'];
+  const asked = readRates(r), rate = asked.value?.total[r.kind === 'webhook' ? 'deliveries' : 'messages'];
   if (samples.key !== r.key) Object.assign(samples, {key: r.key, all: [], last: 0});
   if (rate != null && asked.at !== samples.last) { samples.last = asked.at; samples.all = [...samples.all, rate].slice(-90); }
   if (rate == null) return null;
@@ -609,6 +626,8 @@ const acts = {
   retry: d => go(async () => {
     if (!(await drm.ask(of(d.r) + 'retry', {})).retried) throw new Error('its holder has not written down yet that it is in trouble; try again in a moment');
   }),
+  restart: d => ask(`Restart ${d.r}`, h('p', {}, 'The resource stops gracefully and reconnects on the same node.'), 'Restart', () => drm.ask(of(d.r) + 'restart', {}), () => cli.restart(d.r)),
+  tail: d => tail.isOpen() ? tail.close() : tail.open(of(d.r) + 'tail', changed),
   kill: d => go(() => drm.ask(at(d.node) + 'kill', {})),
   copy() { navigator.clipboard?.writeText($('#command').textContent); $('#copied').textContent = 'copied'; setTimeout(() => $('#copied').textContent = 'copy', 1500); },
   'open-cell': () => { const r = cursor && fields.get(cursor.node)?.cells[cursor.i]?.[0]; if (r) location.hash = r.count ? find(`node:${r.holder} kind:${r.kind} state:${r.phase}`) : to(r); },
@@ -739,6 +758,7 @@ let shownView = '';
 addEventListener('hashchange', () => {
   const view = route()[0].split('?')[0], same = view === shownView && view === 'timeline'; // there, only another event was picked
   shownView = view;
+  tail.reset();
   hover = null;
   point();
   draw();

@@ -85,7 +85,7 @@ func (s *server) notFound(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *server) crossOrigin(w http.ResponseWriter, r *http.Request) {
-	s.refuse(w, problem{http.StatusForbidden, "a page of another origin sent this; nothing can be written from there"})
+	s.refuse(w, problem{http.StatusForbidden, "a page of another origin sent this; nothing can be written from there. A reverse proxy must pass the Host header on"})
 }
 
 // index lists what there is: as JSON to those who ask for it, else as text. Browsers get the page.

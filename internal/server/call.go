@@ -64,32 +64,49 @@ func (c *Caller) Send(ctx context.Context, to cluster.ResourceInfo, sort string,
 // Read reads the JSON that a node answers with at a path of its API, which may have a query. by is the node that passes
 // the question on, if one does.
 func (c *Caller) Read(ctx context.Context, of cluster.Node, path, by string, into any) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, of.URL()+path, nil)
+	body, err := c.get(ctx, of, path, by)
 	if err != nil {
 		return err
+	}
+	defer body.Close()
+	if err := json.NewDecoder(body).Decode(into); err != nil {
+		return fmt.Errorf("read the answer of node %s at %s: %w", of.ID, of.Address, err)
+	}
+	return nil
+}
+
+// get returns the body of a node's response. Another status than 200 is a *Refusal.
+func (c *Caller) get(ctx context.Context, of cluster.Node, path, by string) (io.ReadCloser, error) {
+	if of.Address == "" {
+		return nil, fmt.Errorf("node %s has published no HTTP address", of.ID)
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, of.URL()+path, nil)
+	if err != nil {
+		return nil, err
 	}
 	if by != "" {
 		request.Header.Set(forwardedBy, by)
 	}
 	answer, err := c.call(request, of.ID)
 	if err != nil {
-		return fmt.Errorf("ask node %s at %s: %w", of.ID, of.Address, err)
+		return nil, fmt.Errorf("ask node %s at %s: %w", of.ID, of.Address, err)
+	}
+	if answer.StatusCode == http.StatusOK {
+		return answer.Body, nil
 	}
 	defer answer.Body.Close()
-	if answer.StatusCode == http.StatusOK {
-		err = json.NewDecoder(answer.Body).Decode(into)
-	} else {
-		var said struct {
-			Error string `json:"error"`
-		}
-		if err = json.NewDecoder(io.LimitReader(answer.Body, maxAnswer)).Decode(&said); err == nil {
-			return &Refusal{Node: of.ID, Status: answer.StatusCode, Says: said.Error}
-		}
+	var said struct {
+		Error string `json:"error"`
 	}
-	if err != nil {
-		return fmt.Errorf("read the answer of node %s at %s (%s): %w", of.ID, of.Address, answer.Status, err)
+	if err := json.NewDecoder(io.LimitReader(answer.Body, maxAnswer)).Decode(&said); err != nil {
+		return nil, fmt.Errorf("read the answer of node %s at %s (%s): %w", of.ID, of.Address, answer.Status, err)
 	}
-	return nil
+	return nil, &Refusal{Node: of.ID, Status: answer.StatusCode, Says: said.Error}
+}
+
+// holderNode returns the holder of a resource, as far as a Caller needs it.
+func holderNode(info cluster.ResourceInfo) cluster.Node {
+	return cluster.Node{ID: info.Holder, Address: info.Address, Scheme: info.Scheme}
 }
 
 // Refusal is what a node says instead of an answer.

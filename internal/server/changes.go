@@ -3,7 +3,6 @@ package server
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -65,8 +64,7 @@ func (s *server) changes(w http.ResponseWriter, r *http.Request) {
 		s.refuse(w, problem{http.StatusTooManyRequests, fmt.Sprintf("%d others follow the changes here; ask another node", maxStreaming)})
 		return
 	}
-	w.Header().Set("Content-Type", "text/event-stream")
-	w.Header().Set("X-Accel-Buffering", "no") // nginx would keep it back
+	setStreamHeaders(w)
 	ctx, cancel := untilClosing(r.Context())
 	defer cancel()
 	_ = (&stream{server: s, w: w}).follow(ctx, after != "", rev) // who is gone, or cut off, comes again by itself
@@ -116,15 +114,7 @@ func (s *stream) follow(ctx context.Context, resumed bool, after int64) error {
 }
 
 // event adds an event to what is to be sent.
-func (s *stream) event(name string, data any) {
-	fmt.Fprintf(&s.text, "event: %s\ndata: ", name)
-	encoder := json.NewEncoder(&s.text) // it ends with a line feed
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(data); err != nil {
-		panic(err) // strings, numbers and times always encode
-	}
-	s.text.WriteByte('\n')
-}
+func (s *stream) event(name string, data any) { appendEvent(&s.text, name, data) }
 
 // now ends what is sent together: with the revision from which to go on, since all before it has been told.
 func (s *stream) now(rev int64) error {
@@ -135,16 +125,7 @@ func (s *stream) now(rev int64) error {
 		Stale *cluster.Stale `json:"stale,omitempty"`
 	}{time.Now().UTC(), rev, s.wasStale})
 	s.sent = time.Now()
-	control := http.NewResponseController(s.w)
-	if err := control.SetWriteDeadline(time.Now().Add(streamPatience)); err != nil {
-		return err
-	}
-	_, err := s.w.Write(s.text.Bytes())
-	s.text.Reset()
-	if err != nil {
-		return err
-	}
-	return control.Flush()
+	return flushEvents(s.w, &s.text)
 }
 
 // look tells how nodes and resources are, as of a revision or later.

@@ -30,15 +30,17 @@ func (s *server) page(w http.ResponseWriter, r *http.Request) {
 			s.refuse(w, problem{http.StatusUnauthorized, errUnknown.Error()})
 			return
 		}
-		http.Redirect(w, r, "./", http.StatusSeeOther)
+		w.Header().Set("Location", "./") // http.Redirect would make it absolute, which leaves a reverse proxy's sub-path
+		w.WriteHeader(http.StatusSeeOther)
 		return
 	}
+	mayTail := who.may&toOperate != 0 && !s.hidesMessages()
 	if s.Access != nil && s.Access.ReadOnly {
 		who.may &= toRead
 	}
 	v := page.View{
 		Node: s.Node, Environment: s.Environment, May: who.may.String(), Known: who.name != anonymous || !s.Access.Asks(), Dev: s.Dev,
-		StateWords: strings.Join(control.StateWords(), " "),
+		StateWords: strings.Join(control.StateWords(), " "), MayTail: mayTail,
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
 	defer cancel()

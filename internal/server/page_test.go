@@ -57,7 +57,7 @@ func TestPage(t *testing.T) {
 	if asked := visit(t, rights, "/?sign-in", "", false); asked.Code != http.StatusUnauthorized || !strings.Contains(strings.Join(asked.Header()["Www-Authenticate"], ","), "Basic") {
 		t.Errorf("signing in is answered with %d and %v", asked.Code, asked.Header())
 	}
-	if back := visit(t, rights, "/?sign-in", "0123456789abcdef", false); back.Code != http.StatusSeeOther || back.Header().Get("Location") != "/" {
+	if back := visit(t, rights, "/?sign-in", "0123456789abcdef", false); back.Code != http.StatusSeeOther || back.Header().Get("Location") != "./" {
 		t.Errorf("having signed in is answered with %d and %v", back.Code, back.Header())
 	}
 	if known := visit(t, rights, "/", "0123456789abcdef", false).Body.String(); !strings.Contains(known, `data-may="read,operate" data-known`) {
@@ -65,6 +65,17 @@ func TestPage(t *testing.T) {
 	}
 	if only := visit(t, rights, "/", "0123456789abcdef", true).Body.String(); !strings.Contains(only, `data-may="read"`) {
 		t.Errorf("of a node that is read-only, whoever may operate gets\n%.300s", only)
+	}
+}
+
+// An upgrade must not show messages to everybody who reaches a read-only node.
+func TestOpenReadOnlyNodeRefusesTails(t *testing.T) {
+	n, answer := newNode(), httptest.NewRecorder()
+	access := &Access{AccessOptions: AccessOptions{ReadOnly: true}}
+	New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access}).
+		ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/v1/resources/websocket/a/tail", nil))
+	if answer.Code != http.StatusForbidden {
+		t.Errorf("got %d; want 403", answer.Code)
 	}
 }
 
@@ -81,7 +92,7 @@ func TestPageIsForBrowsers(t *testing.T) {
 		}
 		size += len(body)
 	}
-	if size > 100_000 {
-		t.Errorf("the page takes %d bytes; 100,000 are the most", size)
+	if size > 110_000 {
+		t.Errorf("the page takes %d bytes; 110,000 are the most", size)
 	}
 }

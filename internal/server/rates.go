@@ -12,10 +12,15 @@ import (
 	"github.com/drm-cluster/drm/internal/rates"
 )
 
+// The default and the greatest number of resources that GET /v1/rates lists.
+const defaultRates, maxRates = 1000, 1_000_000
+
 // activityRoutes returns the routes about the activity of running resources.
 func (s *server) activityRoutes() []route {
 	return []route{
-		{"GET", "/v1/rates", "messages, deliveries and errors a second, and backlogs, of what this node holds; of one resource by any node: ?resource=", s.rates, toRead},
+		{"GET", "/v1/rates", "messages, deliveries and errors a second, and backlogs, of what this node holds; of one resource by any node: ?resource= ?limit=", s.rates, toRead},
+		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of its messages, from whichever node holds it (text/event-stream)", s.tailHandler(), toOperate},
+		{"POST", "/v1/resources/{kind}/{id}/restart", "stop it gracefully and start it again", s.answered(s.restartResource), toOperate},
 	}
 }
 
@@ -32,7 +37,11 @@ func (s *server) rates(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *server) ratesOf(ctx context.Context, r *http.Request) (*rates.Told, error) {
-	q, err := query(r, "resource")
+	q, err := query(r, "resource", "limit")
+	if err != nil {
+		return nil, err
+	}
+	limit, err := Number("limit", q.Get("limit"), defaultRates, 1, maxRates)
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +49,7 @@ func (s *server) ratesOf(ctx context.Context, r *http.Request) (*rates.Told, err
 		return nil, problem{http.StatusNotFound, "this node doesn't count what its resources do"}
 	}
 	if !q.Has("resource") {
-		told := s.Rates.Tell()
+		told := s.Rates.Tell(limit)
 		return &told, nil
 	}
 	kind, id, _ := strings.Cut(q.Get("resource"), "/")
@@ -62,8 +71,7 @@ func (s *server) ratesOf(ctx context.Context, r *http.Request) (*rates.Told, err
 	case info.Holder == "":
 		return nil, problem{http.StatusServiceUnavailable, fmt.Sprintf("nobody runs %s now; GET /v1/resources/%s says why", key, key)}
 	}
-	holder := cluster.Node{ID: info.Holder, Address: info.Address, Scheme: info.Scheme}
-	told, err := s.between.Rates(ctx, holder, key, s.Node)
+	told, err := s.between.Rates(ctx, holderNode(info), key, s.Node)
 	if err != nil {
 		return nil, problem{http.StatusBadGateway, err.Error()}
 	}

@@ -104,6 +104,8 @@ func TestOfferedCommands(t *testing.T) {
 		offered(fmt.Sprintf(`settle('replay', 'webhook/shop', {all: %q})`, state), "0 events")
 	}
 	offered(`retry('webhook/shop')`, "webhook/shop is")
+	offered(`restart('webhook/shop')`, "webhook/shop is restarted")
+	offered(`tail('webhook/shop') + ' || true'`, "this node asks for a token")
 	if len(untested) > 0 {
 		t.Errorf("commands that no test runs: %v", untested)
 	}

@@ -1,6 +1,7 @@
 package servertest
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -29,7 +30,7 @@ http {
   %s
   server {
     listen %s %s;
-    location / { proxy_pass %s; }
+    %s
   }
 }
 `
@@ -37,6 +38,7 @@ http {
 // NginxConfig configures nginx as a reverse proxy.
 type NginxConfig struct {
 	Backend    string // the URL to which requests are forwarded
+	Location   string // a location block in place of the one for Backend
 	Cert, Key  string // paths of PEM files; TLS is used if they are set
 	HTTP2      bool   // requires TLS
 	AccessLog  string // the format of the access log, which goes to standard output; no log if empty
@@ -63,7 +65,8 @@ func StartNginx(t testing.TB, cfg NginxConfig) Nginx {
 	} else {
 		directives += fmt.Sprintf("\nlog_format custom escape=json %q;\naccess_log /dev/stdout custom;", cfg.AccessLog)
 	}
-	config := WriteConfig(t, fmt.Sprintf(nginxTemplate, nginxWorkers, directives, address, options, cfg.Backend))
+	location := cmp.Or(cfg.Location, fmt.Sprintf("location / { proxy_pass %s; }", cfg.Backend))
+	config := WriteConfig(t, fmt.Sprintf(nginxTemplate, nginxWorkers, directives, address, options, location))
 	return Nginx{Start(t, address, program, "-p", filepath.Dir(config), "-c", config, "-e", "stderr")}
 }
 

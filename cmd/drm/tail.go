@@ -1,0 +1,121 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/spf13/cobra"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/text"
+)
+
+// tailCommand prints the messages of a resource.
+type tailCommand struct {
+	sender
+	limit, printed uint
+}
+
+var errLimitReached = errors.New("--limit is reached")
+
+func newTail(p process) *cobra.Command {
+	o := &tailCommand{sender: sender{operator: newOperator(p)}}
+	cmd := &cobra.Command{
+		Use:   "tail KIND/ID",
+		Short: "Print the messages of a resource as they arrive",
+		Long: "Print the messages of a feed, or the events that a webhook delivers, one per line, from whichever node holds the resource.\n" +
+			"Moves and skipped messages are reported on standard error. A tail never slows the resource: it skips messages instead.\n" +
+			"It connects to the holder's --listen address, and needs the permission operate there.",
+		Example: "  drm tail websocket/trades\n  drm tail websocket/trades --limit 10 -o json | jq .time",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			key, err := o.keyOf(args[0])
+			if err != nil {
+				return err
+			}
+			return o.do(func(ctx context.Context) error {
+				if err := o.followResource(ctx, key); ctx.Err() == nil && !errors.Is(err, errLimitReached) {
+					return err
+				}
+				return nil
+			})
+		},
+	}
+	o.operator.define(cmd.Flags())
+	o.defineOutput(cmd.Flags())
+	o.credentials.define(cmd.Flags())
+	cmd.Flags().UintVar(&o.limit, "limit", 0, "exit after this many messages (default: run until Ctrl-C)")
+	return cmd
+}
+
+func (o *tailCommand) followResource(ctx context.Context, key cluster.Key) error {
+	caller, err := o.caller()
+	if err != nil {
+		return err
+	}
+	first, err := o.report(ctx, key)
+	if err != nil {
+		return err
+	}
+	var latest atomic.Pointer[cluster.ResourceInfo]
+	latest.Store(&first.ResourceInfo)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watching.Go(func() {
+		cancel(o.control.Watch(ctx, func(s *cluster.Snapshot) bool {
+			info, _ := s.Resource(key)
+			latest.Store(&info)
+			return true
+		}))
+	})
+	locate := func(context.Context) (cluster.ResourceInfo, error) {
+		if info := latest.Load(); info.SpecRev != 0 {
+			return *info, nil
+		}
+		return cluster.ResourceInfo{}, cluster.ErrNoResource
+	}
+	return server.Tail{Locate: locate, Read: caller.ReadTail}.Run(ctx, o.printEvents)
+}
+
+func (o *tailCommand) printEvents(events []server.TailEvent) error {
+	for _, e := range events {
+		if e.Message == nil {
+			o.warn(e.Detail)
+			continue
+		}
+		if _, err := fmt.Fprintln(o.stdout, text.Visible(o.formatMessage(e))); err != nil {
+			return err
+		}
+		if shown := len(e.Text) + len(e.Binary); shown < e.Size {
+			o.warn(fmt.Sprintf("the message above is truncated to %d of %d bytes", shown, e.Size))
+		}
+		o.printed++
+		if o.printed == o.limit {
+			return errLimitReached
+		}
+	}
+	return nil
+}
+
+func (o *tailCommand) formatMessage(e server.TailEvent) string {
+	var compact bytes.Buffer
+	switch {
+	case o.output == "json":
+		line, _ := json.Marshal(e) // it was decoded from JSON
+		return string(line)
+	case e.Binary != nil:
+		return "base64:" + base64.StdEncoding.EncodeToString(e.Binary)
+	case json.Compact(&compact, []byte(e.Text)) == nil:
+		return compact.String()
+	}
+	return e.Text
+}
