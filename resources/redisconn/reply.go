@@ -99,13 +99,19 @@ func Elsewhere(err error, from string) (addr string, asking bool) {
 		return "", false
 	}
 	host, port := to[:colon], to[colon+1:]
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return "", false
-	}
 	if host == "" { // a node that does not know its own address
 		if host, _, err = net.SplitHostPort(from); err != nil {
 			return "", false
 		}
 	}
-	return net.JoinHostPort(host, port), reply.Code == "ASK"
+	addr, ok := joinAddress(host, port)
+	return addr, ok && reply.Code == "ASK"
+}
+
+// joinAddress joins a host and a port that a server has sent, and reports whether they are valid.
+func joinAddress(host, port string) (addr string, ok bool) {
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || strings.ContainsAny(host, "[]") {
+		return "", false
+	}
+	return net.JoinHostPort(host, port), true
 }

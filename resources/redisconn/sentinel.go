@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -109,7 +108,11 @@ func masterIn(reply any, err error) (string, error) {
 	case len(at) != 2:
 		return "", fmt.Errorf("it answered %d words instead of host and port", len(at))
 	}
-	return net.JoinHostPort(at[0], at[1]), nil
+	addr, ok := joinAddress(at[0], at[1])
+	if !ok {
+		return "", fmt.Errorf("it answered %.64q instead of host and port", at)
+	}
+	return addr, nil
 }
 
 // dialAsMaster connects to a server that must be a master.
