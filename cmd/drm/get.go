@@ -213,7 +213,7 @@ func (o *getting) list(ctx context.Context, all []held) error {
 			running = append(running, h.ResourceInfo)
 		}
 	}
-	last, column, unknown := caller.LastMessages(ctx, running), len(heldHeader)-1, ""
+	last, column, unknown := server.ReadLastMessages(ctx, caller, running), len(heldHeader)-1, ""
 	rows := [][]string{slices.Insert(slices.Clone(heldHeader), column, "LAST-MESSAGE")}
 	for i := range all {
 		h := &all[i]

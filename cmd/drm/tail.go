@@ -83,7 +83,10 @@ func (o *tailCommand) followResource(ctx context.Context, key cluster.Key) error
 		}
 		return cluster.ResourceInfo{}, cluster.ErrNoResource
 	}
-	return server.Tail{Locate: locate, Read: caller.ReadTail}.Run(ctx, o.printEvents)
+	read := func(ctx context.Context, info cluster.ResourceInfo, emit func([]server.TailEvent) error) error {
+		return server.ReadTail(ctx, caller, info, emit)
+	}
+	return server.Tail{Locate: locate, Read: read}.Run(ctx, o.printEvents)
 }
 
 func (o *tailCommand) printEvents(events []server.TailEvent) error {

@@ -19,9 +19,9 @@ type LastMessage struct {
 	None    bool      `json:"-"`                            // the kind has messages, but this run has had none
 }
 
-// LastMessages asks the holders of resources concurrently. It waits only about a second, so that a lost node hardly
+// ReadLastMessages asks the holders of resources concurrently. It waits only about a second, so that a lost node hardly
 // delays a listing.
-func (c *Caller) LastMessages(ctx context.Context, resources []cluster.ResourceInfo) map[cluster.Key]LastMessage {
+func ReadLastMessages(ctx context.Context, c *Caller, resources []cluster.ResourceInfo) map[cluster.Key]LastMessage {
 	ctx, cancel := context.WithTimeout(ctx, time.Second+time.Duration(len(resources))*50*time.Microsecond)
 	defer cancel()
 	holders, keys := map[string]cluster.Node{}, map[string][]cluster.Key{}

@@ -96,7 +96,7 @@ func (s *server) newTail(key cluster.Key) Tail {
 			if info.Holder == s.Node {
 				return s.tailLocally(ctx, key, emit)
 			}
-			return s.between.ReadTail(ctx, info, emit)
+			return ReadTail(ctx, s.between, info, emit)
 		},
 	}
 }

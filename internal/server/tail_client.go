@@ -169,7 +169,7 @@ func (o *tailOutput) send(events []TailEvent) error {
 }
 
 // ReadTail is Tail.Read over HTTP.
-func (c *Caller) ReadTail(ctx context.Context, info cluster.ResourceInfo, emit func([]TailEvent) error) error {
+func ReadTail(ctx context.Context, c *Caller, info cluster.ResourceInfo, emit func([]TailEvent) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	silence := time.AfterFunc(streamBeat, func() { cancel(errors.New("no answer")) })
