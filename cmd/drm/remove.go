@@ -30,12 +30,9 @@ func newRemove(p process) *cobra.Command {
 // eachKey does something with each resource that the arguments name. What goes wrong with one keeps it from no other.
 func (o *operator) eachKey(f func(context.Context, cluster.Key) error) func(*cobra.Command, []string) error {
 	return func(_ *cobra.Command, args []string) error {
-		keys := make([]cluster.Key, len(args))
-		for i, arg := range args {
-			var err error
-			if keys[i], err = o.keyOf(arg); err != nil {
-				return err
-			}
+		keys, err := o.parseKeys(args)
+		if err != nil {
+			return err
 		}
 		return o.do(func(ctx context.Context) error {
 			var failed []error
