@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	feedSize  = 200_000 // messages of a feed
+	feedSize  = 500_000 // messages of a feed
 	feedBytes = 256     // of each
 )
 
@@ -65,10 +65,21 @@ func (a *arrivals) complete() error {
 	return nil
 }
 
-// feeder sends a feed to whoever opens it, each message in a write of its own, and takes what comes of it by POST.
+// feedFrames is a whole feed as websocket frames. The feeder sends it in one write, so that the reader sets the pace.
+// With a write for each message, a reader that keeps up only measures the feeder, and the cost of being woken by it.
+var feedFrames = sync.OnceValue(func() (frames []byte) {
+	const finalText, length16 = 0x81, 126 // RFC 6455, section 5.2
+	for i := range feedSize {
+		frames = append(append(frames, finalText, length16, feedBytes>>8, feedBytes&0xff), message(i)...)
+	}
+	return frames
+})
+
+// feeder sends a feed to each client that opens it, and receives the messages again by POST.
 type feeder struct {
 	mu    sync.Mutex
 	feeds map[string]*fed
+	body  bytes.Buffer // of the last POST; the feeder shares the cores with the node, so it makes no garbage
 }
 
 // fed is a feed by its name, known from the first time that somebody speaks of it.
@@ -93,33 +104,26 @@ func (f *feeder) feed(w http.ResponseWriter, q *http.Request) {
 		return // Upgrade has answered
 	}
 	defer conn.Close()
-	messages := make([][]byte, feedSize)
-	for i := range messages {
-		messages[i] = message(i)
-	}
+	frames := feedFrames()
 	f.mu.Lock()
 	f.of(q).Began = time.Now()
 	f.mu.Unlock()
-	for _, m := range messages {
-		if err := conn.WriteMessage(websocket.TextMessage, m); err != nil {
-			return
-		}
-	}
+	_, err = conn.NetConn().Write(frames)
 	for err == nil { // whoever has opened it closes it
 		_, _, err = conn.NextReader()
 	}
 }
 
 func (f *feeder) take(_ http.ResponseWriter, q *http.Request) {
-	body, err := io.ReadAll(q.Body)
-	if err != nil {
-		return
-	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.body.Reset()
+	if _, err := f.body.ReadFrom(q.Body); err != nil {
+		return
+	}
 	fed := f.of(q)
 	before := fed.Came
-	fed.take(body)
+	fed.take(f.body.Bytes())
 	if fed.Came == feedSize && before < feedSize {
 		fed.Ended = time.Now()
 		close(fed.whole)

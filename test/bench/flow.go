@@ -17,7 +17,7 @@ import (
 )
 
 // feedRounds is how often each way is measured, in turns: others use the machine as well, and the middle one counts.
-const feedRounds = 3
+const feedRounds = 5
 
 // trip is how one feed went.
 type trip struct {
@@ -50,22 +50,26 @@ func flow(ctx context.Context, s *stage) ([]row, error) {
 		}
 	}
 	plain := middle(bare)
-	rows := rated("a loop of ReadMessage alone", plain, trip{})
-	rows = append(rows, rated("messages of 256 B from a websocket to standard output, one node", middle(stdout), plain)...)
-	return append(rows, rated("  to an http sink, 100 in a request", middle(posted), plain)...), nil
-}
-
-// rated are the figures of a way, beside those of the plain program.
-func rated(what string, r, plain trip) []row {
-	rate := perSecond(what, 1, feedSize, r.took)
-	use := count("  processor time for each", 1, float64(r.processor.Nanoseconds())/1e3/feedSize, "µs")
-	if plain == (trip{}) {
-		return []row{rate, use}
+	rows := append(rateTrip("a loop of ReadMessage alone", plain),
+		count("  its share of a core; with less, the feeder sets the pace", 1, plain.processor.Seconds()/plain.took.Seconds(), "").atLeast(0.9),
+		count("  its slowest round / its fastest", 1, bare[feedRounds-1].took.Seconds()/bare[0].took.Seconds(), ""))
+	compare := func(what string, r trip, goal float64) {
+		rows = append(append(rows, rateTrip(what, r)...), count("  rate / that of the loop", 1, plain.took.Seconds()/r.took.Seconds(), "").atLeast(goal))
 	}
-	return []row{rate, count("  / the loop alone", 1, plain.took.Seconds()/r.took.Seconds(), "").atLeast(0.6), use}
+	compare("messages of 256 B from a websocket to standard output, one node", middle(stdout), 0.8)
+	compare("the same to an http sink, 100 in a request", middle(posted), 0.6)
+	return rows, nil
 }
 
-// middle is the trip that took neither longest nor least.
+// rateTrip returns the rate of messages, and the processor time for each.
+func rateTrip(what string, r trip) []row {
+	return []row{
+		perSecond(what, 1, feedSize, r.took),
+		count("  processor time for each", 1, float64(r.processor.Nanoseconds())/1e3/feedSize, "µs"),
+	}
+}
+
+// middle sorts the trips by duration and returns the median.
 func middle(runs []trip) trip {
 	slices.SortFunc(runs, func(a, b trip) int { return int(a.took - b.took) })
 	return runs[len(runs)/2]
@@ -126,7 +130,7 @@ func (p *pipe) stdout(ctx context.Context) (trip, error) {
 		came.take(text[info.Size():])
 		fed, err := p.arrived(ctx, name, "")
 		came.Began = fed.Began
-		return came, err
+		return came, errors.Join(err, os.Truncate(log, info.Size())) // or the kernel writes it to disk during later rounds
 	})
 }
 

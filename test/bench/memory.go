@@ -5,10 +5,13 @@ package main
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -34,42 +37,76 @@ func secureMemory(ctx context.Context, s *stage) ([]row, error) {
 	})
 }
 
+// streamMemory measures a node's memory for each idle stream of server-sent events, over HTTP/1.1 without TLS.
+func streamMemory(ctx context.Context, s *stage) ([]row, error) {
+	var open atomic.Int64
+	ctx, cancel := context.WithCancel(ctx)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/event-stream")
+		fmt.Fprint(w, "id: 1\ndata: {}\n\n")
+		_ = http.NewResponseController(w).Flush() // a failure shows as a stream too many
+		open.Add(1)
+		<-ctx.Done()
+	}))
+	defer server.Close()
+	defer cancel()
+	all := s.n
+	_, each, err := s.measureGrowth(ctx, "http_poll",
+		func(id string) string { return fmt.Sprintf(`{"url": "%s/%s", "timeout": "1h"}`, server.URL, id) },
+		func() error {
+			return poll(ctx, "the streams", func() (bool, error) { return open.Load() >= int64(s.n), nil })
+		})
+	return []row{
+		count("memory per idle event stream, all of drm", all, each/(1<<10), "KiB"),
+		count("  streams opened to one host", all, float64(open.Load()), "").exactly(float64(all)),
+	}, err
+}
+
+// measureGrowth starts a node and gives it the first resources, then all. It returns the bytes in use with the first,
+// and the bytes for each further one. awaitOpen returns when s.n of them are open.
+func (s *stage) measureGrowth(ctx context.Context, kind string, spec func(id string) string, awaitOpen func() error) (base, each float64, err error) {
+	if _, err := s.Start(ctx, nodeID(0)); err != nil {
+		return 0, 0, err
+	}
+	there := 0
+	var used [2]int64
+	for i, n := range []int{first, s.n} {
+		specs := map[string]string{}
+		for ; there < n; there++ {
+			id := fmt.Sprintf("r%d", there)
+			specs[cluster.ResourcePath(cluster.Key{Kind: kind, ID: id})] = spec(id)
+		}
+		if err := s.PutAll(ctx, specs); err != nil {
+			return 0, 0, err
+		}
+		s.n = n
+		if err := awaitOpen(); err != nil {
+			return 0, 0, err
+		}
+		if used[i], err = s.rss(ctx); err != nil {
+			return 0, 0, err
+		}
+	}
+	return float64(used[0]), float64(used[1]-used[0]) / float64(s.n-first), nil
+}
+
 // memoryGoals are for a connection in a process that does nothing else, in KiB, for a node with the first connections,
 // in MiB, and for each connection more, in KiB.
 type memoryGoals struct{ alone, node, more float64 }
 
 func (s *stage) memory(ctx context.Context, scheme string, goal memoryGoals, spec func(id string) string) ([]row, error) {
-	if _, err := s.Start(ctx, nodeID(0)); err != nil {
+	all := s.n
+	base, each, err := s.measureGrowth(ctx, "websocket", spec, func() error { return s.held(ctx, 0) })
+	if err != nil {
 		return nil, err
 	}
-	all, there := s.n, 0
-	var used [2]int64
-	for i, n := range []int{first, all} {
-		specs := map[string]string{}
-		for ; there < n; there++ {
-			id := fmt.Sprintf("r%d", there)
-			specs[cluster.ResourcePath(cluster.Key{Kind: "websocket", ID: id})] = spec(id)
-		}
-		if err := s.PutAll(ctx, specs); err != nil {
-			return nil, err
-		}
-		s.n = n
-		if err := s.held(ctx, 0); err != nil {
-			return nil, err
-		}
-		var err error
-		if used[i], err = s.rss(ctx); err != nil {
-			return nil, err
-		}
-	}
-	each := float64(used[1]-used[0]) / float64(all-first)
 	alone, err := aloneMemory(ctx, strings.TrimSuffix(scheme, "://"), all)
 	if err != nil {
 		return nil, err
 	}
 	return []row{
 		count("memory per idle "+scheme+" connection, of a process that does nothing else", all, alone, "KiB").atMost(goal.alone),
-		count(fmt.Sprintf("memory of a node with %d idle %s connections, its supervisor included", first, scheme), first, float64(used[0])/(1<<20), "MiB").atMost(goal.node),
+		count(fmt.Sprintf("memory of a node with %d idle %s connections, its supervisor included", first, scheme), first, base/(1<<20), "MiB").atMost(goal.node),
 		count("  for each one more, all of drm", all, each/(1<<10), "KiB").atMost(goal.more),
 	}, nil
 }

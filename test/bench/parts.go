@@ -51,6 +51,7 @@ var parts = []part{
 	},
 	{name: "memory", about: "memory for each idle websocket, all on one node", sizes: []int{15_000}, fleet: memory},
 	{name: "secure", about: "the same over TLS", sizes: []int{15_000}, fleet: secureMemory},
+	{name: "streams", about: "memory for each idle stream of server-sent events, all on one node", sizes: []int{5_000}, fleet: streamMemory},
 	{name: "elsewhere", about: "memory for each resource that others hold", sizes: []int{100_000}, inside: elsewhere},
 	{
 		name: "deliveries", about: "guarded deliveries of webhooks a second, beside a loop of plain POSTs; lag at half of that", sizes: []int{1_000},

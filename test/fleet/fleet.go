@@ -78,7 +78,7 @@ type Node struct {
 // Launch starts a node and doesn't wait for it.
 func (f *Fleet) Launch(id string, flags ...string) (*Node, error) {
 	n := &Node{ID: id, fleet: f, log: filepath.Join(f.Dir, fmt.Sprintf("%02d-%s.log", len(f.nodes), id))}
-	log, err := os.Create(n.log)
+	log, err := os.OpenFile(n.log, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("start node %s: %w", id, err)
 	}
