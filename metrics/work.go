@@ -86,6 +86,10 @@ func byKind[M any](metric func(labels ...string) M, kinds, values []string) func
 // Meter returns what resources and sinks are to be given, so that what they do is counted here.
 func (m *Metrics) Meter() resources.Meter {
 	w := m.work
+	received := map[string]prometheus.Counter{} // a look-up by labels would take a tenth of the time for each message
+	for _, kind := range m.kinds {
+		received[kind] = w.received.WithLabelValues(kind)
+	}
 	meter := resources.Meter{
 		Connections: func(kind, state string, n int) {
 			w.connections(kind, state).Add(float64(n))
@@ -94,7 +98,13 @@ func (m *Metrics) Meter() resources.Meter {
 			w.connects(kind, result).Inc()
 		},
 		Throttled: func(waited time.Duration) { w.throttled.Add(waited.Seconds()) },
-		Received:  func(kind string) { w.received.WithLabelValues(known(kind, m.kinds)).Inc() },
+		Received: func(kind string) {
+			counter := received[kind]
+			if counter == nil {
+				counter = w.received.WithLabelValues(known(kind, m.kinds))
+			}
+			counter.Inc()
+		},
 		Dropped: func(kind, reason string, n int) {
 			w.dropped(kind, reason).Add(float64(n))
 		},

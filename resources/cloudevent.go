@@ -64,6 +64,12 @@ func (e CloudEvent) AppendJSON(b []byte) ([]byte, error) {
 			b = appendMember(b, a.name, a.value)
 		}
 	}
+	return e.AppendData(b)
+}
+
+// AppendData completes a JSON object whose attributes the caller has written: it appends the content type, the data and
+// the closing brace.
+func (e CloudEvent) AppendData(b []byte) ([]byte, error) {
 	if e.Data == nil {
 		if e.ContentType != "" {
 			b = appendMember(b, "datacontenttype", e.ContentType)
@@ -97,12 +103,15 @@ func appendMember(b []byte, name, value string) []byte {
 func JSONData(contentType string, data []byte) (resolved, member string, value json.RawMessage, err error) {
 	known := contentType != ""
 	contentType = ContentOf(contentType, data)
+	if !known && contentType == ContentJSON {
+		return contentType, "data", data, nil
+	}
 	mediaType, _, _ := strings.Cut(strings.ToLower(contentType), ";")
 	mediaType = strings.TrimSpace(mediaType)
 	isJSON := strings.HasSuffix(mediaType, "json")
 	switch {
 	case known && !utf8.Valid(data):
-	case isJSON && (!known || IsJSON(data)):
+	case isJSON && IsJSON(data):
 		return contentType, "data", data, nil
 	case isJSON || strings.HasPrefix(mediaType, "text/") || strings.HasSuffix(mediaType, "xml"):
 		return contentType, "data", scan.AppendText(nil, string(data)), nil

@@ -8,22 +8,38 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/scan"
 	"github.com/drm-cluster/drm/resources"
 )
 
-// envelope wraps a message as a CloudEvent. Its extensions say which claim it was received under (drmepoch), its number
-// within it (drmseq) and by whom (drmnode). Both numbers are strings: a CloudEvents integer has 32 bits, and many JSON
-// readers keep no more than 53.
-func envelope(e *resources.CloudEvent, m Message) {
-	e.Reset(m.ContentType, m.Data)
-	e.Set("id", m.ID)
-	e.Set("source", m.Source)
-	e.Set("type", m.Type)
-	e.Set("subject", m.Subject)
-	e.Set("time", m.Time.UTC().Format(time.RFC3339Nano))
-	for _, x := range extensions(m) {
-		e.Set(x.name, x.value)
+// envelope encodes messages as CloudEvents. The extensions name the claim (drmepoch), the message's number within it
+// (drmseq) and the holder (drmnode). Both numbers are strings: a CloudEvents integer has 32 bits, and many JSON readers
+// keep no more than 53. The attributes that consecutive messages share are encoded once.
+type envelope struct {
+	last           *Message
+	origin, holder []byte // the attributes before and after time
+}
+
+func (e *envelope) appendEvent(b []byte, m *Message) ([]byte, error) {
+	if l := e.last; l == nil || l.Source != m.Source || l.Type != m.Type || l.Subject != m.Subject || l.Epoch != m.Epoch {
+		e.origin = appendAttribute(appendAttribute(e.origin[:0], `,"source":`, m.Source), `,"type":`, m.Type)
+		e.origin = append(appendAttribute(e.origin, `,"subject":`, m.Subject), `,"time":"`...)
+		e.holder = append(strconv.AppendInt(append(e.holder[:0], `","drmepoch":"`...), m.Epoch, 10), `","drmseq":"`...)
+		e.last = m
 	}
+	b = appendAttribute(append(b, `{"specversion":"1.0"`...), `,"id":`, m.ID)
+	b = m.Time.UTC().AppendFormat(append(b, e.origin...), time.RFC3339Nano)
+	b = strconv.AppendUint(append(b, e.holder...), m.Seq, 10)
+	b = appendAttribute(append(b, '"'), `,"drmnode":`, m.Node)
+	return resources.CloudEvent{ContentType: m.ContentType, Data: m.Data}.AppendData(b)
+}
+
+// appendAttribute leaves an empty value out, as CloudEvents requires.
+func appendAttribute(b []byte, prefix, value string) []byte {
+	if value == "" {
+		return b
+	}
+	return scan.AppendText(append(b, prefix...), value)
 }
 
 // appendEvents appends messages as CloudEvents, each in one line of JSON and followed by a byte.
@@ -33,24 +49,15 @@ func appendEvents(b []byte, batch []Message, then byte) ([]byte, error) {
 		size += len(m.Data) + 400 // as much as attributes take, most often
 	}
 	b = slices.Grow(b, size)
-	var e resources.CloudEvent
+	e := envelope{origin: make([]byte, 0, 128), holder: make([]byte, 0, 48)}
 	var err error
-	for _, m := range batch {
-		envelope(&e, m)
-		if b, err = e.AppendJSON(b); err != nil {
+	for i := range batch {
+		if b, err = e.appendEvent(b, &batch[i]); err != nil {
 			return nil, err
 		}
 		b = append(b, then)
 	}
 	return b, nil
-}
-
-type extension struct{ name, value string }
-
-func extensions(m Message) [3]extension {
-	return [3]extension{
-		{"drmepoch", strconv.FormatInt(m.Epoch, 10)}, {"drmseq", strconv.FormatUint(m.Seq, 10)}, {"drmnode", m.Node},
-	}
 }
 
 // What requests are made of, beside the data of messages.
@@ -62,30 +69,28 @@ const (
 // encode writes a message in the format of the spec, and says what that is.
 func (c *common) encode(m Message) (content string, body []byte, err error) {
 	if c.Format == formatCloudEvents {
-		var e resources.CloudEvent
-		envelope(&e, m)
-		body, err = e.AppendJSON(nil)
-		return contentOne, body, err
+		body, err = appendEvents(nil, []Message{m}, '\n')
+		return contentOne, bytes.TrimSuffix(body, []byte("\n")), err
 	}
 	return resources.ContentOf(m.ContentType, m.Data), m.Data, nil
 }
 
-// lines writes messages as one line each. JSON is brought onto one; other raw data that has line breaks keeps them.
-func (c *common) lines(batch []Message) ([]byte, error) {
+// appendLines appends a line for each message. JSON is compacted; other raw data keeps its line breaks.
+func (c *common) appendLines(b []byte, batch []Message) ([]byte, error) {
 	if c.Format == formatRaw {
-		return rawLines(batch), nil
+		return appendRawLines(b, batch), nil
 	}
-	lines, err := appendEvents(nil, batch, '\n')
+	lines, err := appendEvents(b, batch, '\n')
 	if err != nil {
 		return nil, &refusal{err: err}
 	}
 	return lines, nil
 }
 
-func rawLines(batch []Message) []byte {
-	var b bytes.Buffer
+func appendRawLines(to []byte, batch []Message) []byte {
+	b := bytes.NewBuffer(to)
 	for _, m := range batch {
-		if json.Compact(&b, m.Data) != nil {
+		if json.Compact(b, m.Data) != nil {
 			b.Write(m.Data)
 		}
 		b.WriteByte('\n')

@@ -7,6 +7,7 @@ import (
 	"encoding/base32"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -118,14 +119,11 @@ func idOf(m Message) string {
 
 // event makes an event of a message.
 func event(topic string, m Message) events.Event {
-	e := events.Event{
+	return events.Event{
 		Topic: topic, ID: idOf(m), Type: m.Type, Source: m.Source, Subject: m.Subject, Time: m.Time,
-		ContentType: resources.ContentOf(m.ContentType, m.Data), Data: m.Data, Extensions: map[string]string{},
+		ContentType: resources.ContentOf(m.ContentType, m.Data), Data: m.Data,
+		Extensions: map[string]string{"drmepoch": strconv.FormatInt(m.Epoch, 10), "drmseq": strconv.FormatUint(m.Seq, 10), "drmnode": m.Node},
 	}
-	for _, x := range extensions(m) {
-		e.Extensions[x.name] = x.value
-	}
-	return e
 }
 
 // bury publishes messages that were given up, with the reason, until etcd has them or ctx ends. It returns those that

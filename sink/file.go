@@ -60,7 +60,7 @@ func (t *toFile) send(ctx context.Context, batch []Message) error {
 	if t.set.dir == "" {
 		return errNoDir
 	}
-	lines, err := t.spec.lines(batch)
+	lines, err := t.spec.appendLines(nil, batch)
 	if err != nil {
 		return err
 	}

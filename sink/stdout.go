@@ -30,13 +30,16 @@ type stdout struct {
 }
 
 func (s *stdout) send(ctx context.Context, batch []Message) error {
-	lines, err := s.spec.lines(batch)
+	buffer := bodies.Get().(*[]byte)
+	lines, err := s.spec.appendLines((*buffer)[:0], batch)
 	if err != nil {
 		return err
 	}
 	if err := s.writer.write(ctx, lines); err != nil {
 		return fmt.Errorf("write to standard output: %w", err)
 	}
+	*buffer = lines
+	bodies.Put(buffer) // not after an error: an abandoned write may still read it
 	return nil
 }
 
