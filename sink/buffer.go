@@ -36,7 +36,19 @@ type Owner[T any] interface {
 	Dropped(reason string, number int) // counts, and does nothing else: the Buffer may be locked
 	Refused(*RefusedError)             // logs what the sink refuses; called now and then
 	Report(cluster.Condition)          // tells people how the resource is, and does nothing else: the Buffer is locked
-	Sent(seq uint64)                   // the sink has all messages up to this one
+	Sent(seq uint64)                   // all messages up to this one are delivered or given up
+}
+
+// lossTracker is implemented by an Owner that acknowledges messages.
+type lossTracker interface {
+	// Lost receives the numbers of messages that the buffer dropped or the sink gave up, before Sent passes them.
+	Lost(first, last uint64)
+}
+
+func (b *Buffer[T]) reportLost(first, last uint64) {
+	if tracker, ok := b.owner.(lossTracker); ok {
+		tracker.Lost(first, last)
+	}
 }
 
 // Buffer lies between a connection and the sink of one resource, so that the connection is read on while the sink is

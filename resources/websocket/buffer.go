@@ -53,4 +53,10 @@ func (h *heldSocket) Report(c cluster.Condition) {
 }
 
 // Sent implements sink.Owner.
-func (h *heldSocket) Sent(seq uint64) { h.memory.sent(seq) }
+func (h *heldSocket) Sent(seq uint64) {
+	h.memory.sent(seq)
+	h.acks.markDelivered(seq)
+}
+
+// Lost is called by the buffer with the numbers of items that the sink will never have.
+func (h *heldSocket) Lost(first, last uint64) { h.acks.markLost(first, last) }

@@ -128,7 +128,7 @@ func (h *heldSocket) dialer(r *stream) *websocket.Dialer {
 		if err != nil {
 			return nil, err
 		}
-		r.link = bind(h.ctx, conn, h.slots, h.spec.CloseOnHandover)
+		r.link = bind(h.ctx, conn, h.slots, h.spec.CloseOnHandover, h.acks)
 		r.Conn = r.link
 		return r, nil
 	}

@@ -3,6 +3,7 @@ package websocket
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
 )
 
 const (
@@ -33,7 +35,8 @@ type link struct {
 	net.Conn
 	ctx   context.Context
 	slots *dialSlots
-	code  int // of the close frame when the resource moves
+	code  int    // of the close frame when the resource moves
+	grace *grace // nil if the spec has no acknowledgements
 
 	parting atomic.Bool // the close frame may still go out
 	unbind  func() bool
@@ -55,6 +58,13 @@ type link struct {
 	ahead []byte           // what was read and not yet asked for
 }
 
+// grace keeps a link writable after a planned stop, so that the messages that the sink still takes are acknowledged.
+// It ends with the claim, on release, or after ackGrace.
+type grace struct {
+	held     context.Context
+	released chan struct{} // capacity 1
+}
+
 // readAhead is how much is read at once. The memory for it is taken only while something comes: thousands of
 // connections wait with none.
 const readAhead = 16 << 10
@@ -62,8 +72,11 @@ const readAhead = 16 << 10
 var chunks = sync.Pool{New: func() any { return new([readAhead]byte) }}
 
 // bind makes a link that ends with ctx. Call release when it is no longer used.
-func bind(ctx context.Context, conn net.Conn, slots *dialSlots, code int) *link {
+func bind(ctx context.Context, conn net.Conn, slots *dialSlots, code int, acks *ackQueue) *link {
 	l := &link{Conn: conn, ctx: ctx, slots: slots, code: code}
+	if acks != nil {
+		l.grace = &grace{held: acks.held, released: make(chan struct{}, 1)}
+	}
 	l.setLinger(dropUnsent)
 	l.ending.Add(1)
 	l.unbind = context.AfterFunc(ctx, l.part)
@@ -93,6 +106,9 @@ func (l *link) Close() error {
 
 // release closes the connection and returns when nothing of it runs any more.
 func (l *link) release() {
+	if l.grace != nil && len(l.grace.released) == 0 {
+		l.grace.released <- struct{}{}
+	}
 	if l.unbind() {
 		l.ending.Done()
 	}
@@ -107,25 +123,50 @@ func (l *link) opened(conn *websocket.Conn) {
 	l.mu.Unlock()
 }
 
-// part ends the link because ctx has ended: with a close frame if that may still be sent, and without waiting
-// for the other side's.
+// part ends the link because ctx has ended: with a close frame if that may still be sent.
 func (l *link) part() {
 	defer l.ending.Done()
 	defer l.Close()
 	l.mu.Lock()
 	conn := l.open
 	l.mu.Unlock()
+	released := conn != nil && l.inGrace() && l.awaitRelease()
 	if code, ok := l.farewell(); ok && conn != nil {
 		l.parting.Store(true)
 		_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(farewellTimeout))
+		if released { // closing with unread input would reset the connection, which can destroy the last acknowledgements
+			_ = l.Conn.SetReadDeadline(time.Now().Add(farewellTimeout))
+			_, _ = io.Copy(io.Discard, l.Conn)
+		}
 	}
+}
+
+// inGrace reports whether the run has ended, but acknowledgements may still be written.
+func (l *link) inGrace() bool {
+	if l.grace == nil || !resources.Ended(l.ctx) {
+		return false
+	}
+	_, ok := l.farewell()
+	return ok
+}
+
+// awaitRelease interrupts the reader and waits for the end of the grace. It reports whether release was called.
+func (l *link) awaitRelease() bool {
+	_ = l.SetReadDeadline(time.Now()) // fails only if the connection is closed
+	select {
+	case <-l.grace.released:
+		return true
+	case <-l.grace.held.Done():
+	case <-time.After(ackGrace + farewellTimeout):
+	}
+	return false
 }
 
 // farewell returns the code to close with; ok is false if another node may hold the resource by now, and nothing may be
 // sent.
 func (l *link) farewell() (code int, ok bool) {
 	switch cause := context.Cause(l.ctx); {
-	case errors.Is(cause, cluster.ErrTrustEnded), errors.Is(cause, cluster.ErrClaimLost):
+	case errors.Is(cause, cluster.ErrTrustEnded), errors.Is(cause, cluster.ErrClaimLost), l.grace != nil && l.grace.held.Err() != nil:
 		return 0, false
 	case errors.Is(cause, cluster.ErrMoving), errors.Is(cause, cluster.ErrLeaving), errors.Is(cause, cluster.ErrChanged):
 		return l.code, true // somebody goes on
@@ -135,7 +176,7 @@ func (l *link) farewell() (code int, ok bool) {
 
 // Write implements net.Conn.
 func (l *link) Write(b []byte) (int, error) {
-	if l.ctx.Err() != nil && !l.parting.Load() {
+	if l.ctx.Err() != nil && !l.parting.Load() && !l.inGrace() {
 		return 0, errFenced
 	}
 	return l.Conn.Write(b)
@@ -147,6 +188,9 @@ func (l *link) SetReadDeadline(t time.Time) error {
 	defer l.mu.Unlock()
 	if l.last != nil && (t.IsZero() || t.After(*l.last)) {
 		t = *l.last
+	}
+	if l.inGrace() {
+		t = time.Now()
 	}
 	return l.Conn.SetReadDeadline(t)
 }

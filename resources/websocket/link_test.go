@@ -26,7 +26,7 @@ func linked(ctx context.Context, t *testing.T) (*link, net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := bind(ctx, conn, newDialSlots(), 0)
+	l := bind(ctx, conn, newDialSlots(), 0, nil)
 	t.Cleanup(l.release)
 	l.await = func() error { return l.SetReadDeadline(time.Now().Add(patience)) }
 	other, err := listener.Accept()

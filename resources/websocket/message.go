@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"reflect"
+	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/resources"
@@ -18,12 +20,23 @@ func (s *spec) listens() bool {
 		!s.Filter.Empty() || !s.Transform.Empty() || !s.ID.Empty() || !s.Items.Empty()
 }
 
-// pass applies items, filter, transform and id to a message, and puts the result into the sink's buffer. lost tells
-// that something had no room there. If an expression fails, there is nothing to hand on, but the message may still be
-// answered.
-func (s *session) pass(m received, values terms) (lost bool, err error) {
-	s.meter.Rates.Record(s.key(), s.epoch, s.heard, "", m.data)
+// buffered is the result of putting one message into the buffer.
+type buffered struct {
+	items      uint64 // offered to the buffer
+	incomplete bool   // an item had no room, or an expression failed
+}
+
+// pass applies items, filter, transform and id to a message, and puts the result into the sink's buffer.
+func (s *session) pass(m received, values terms) (buffered, error) {
+	if m.alive {
+		return buffered{}, nil
+	}
 	all, failed := s.spec.shape(m, values)
+	b := buffered{items: uint64(len(all)), incomplete: failed != nil}
+	if m.expectedBy != nil && b == (buffered{}) {
+		return b, nil
+	}
+	s.meter.Rates.Record(s.key(), s.epoch, s.heard, "", m.data)
 	s.buffer.Judge(failed)
 	if failed != nil {
 		s.doubt(failed)
@@ -35,32 +48,25 @@ func (s *session) pass(m received, values terms) (lost bool, err error) {
 		s.pause(time.Since(begun))
 		switch {
 		case errors.Is(err, sink.ErrFull) && s.spec.Buffer.OnFull != sink.FullDisconnect:
-			lost = true
+			b.incomplete = true
 		case err != nil:
-			return lost, err
+			return b, err
 		}
 	}
-	return lost, nil
+	return b, nil
 }
 
 // shape returns what a message hands on to the sink. An error says why something is missing from that.
 func (s *spec) shape(m received, values terms) (all []item, err error) {
 	from := &resources.Original{Raw: m.data, Value: values.Data}
-	if s.Items.Empty() {
+	if s.Items.Empty() && m.expectedBy == nil {
 		i := item{data: m.data}
 		if !m.text {
 			i.content = resources.ContentBytes
 		}
 		return s.appendShaped(nil, i, from, values)
 	}
-	found, err := s.Items.Eval(values)
-	if err != nil {
-		return nil, fmt.Errorf("evaluate items: %w", err)
-	}
-	list, isList := resources.List(found)
-	if !isList && found != nil {
-		list = []any{found}
-	}
+	list, err := s.listItems(m, values)
 	for _, one := range list {
 		var i item
 		var failed error
@@ -71,6 +77,37 @@ func (s *spec) shape(m received, values terms) (all []item, err error) {
 		err = cmp.Or(err, failed)
 	}
 	return all, err
+}
+
+// listItems evaluates items. For a greeting it returns only the data that came with it.
+func (s *spec) listItems(m received, values terms) ([]any, error) {
+	if s.Items.Empty() {
+		return nil, nil
+	}
+	found, err := s.Items.Eval(values)
+	list, isList := resources.List(found)
+	switch {
+	case m.expectedBy != nil: // items is written for data, and may well fail on a greeting
+		return m.expectedBy.removeGreeting(list, values), nil
+	case err != nil:
+		return nil, fmt.Errorf("evaluate items: %w", err)
+	case !isList && found != nil:
+		return []any{found}, nil
+	}
+	return list, nil
+}
+
+// removeGreeting returns the items of an expected message without the greeting. The greeting is the message itself or,
+// if the message is a list, the first item that would have satisfied the step alone.
+func (s *step) removeGreeting(items []any, values terms) []any {
+	_, isList := resources.List(values.Data)
+	for i, one := range items {
+		alone, _ := s.Expect.Eval(terms{Data: []any{one}, Resume: values.Resume})
+		if isList && alone || reflect.DeepEqual(one, values.Data) {
+			return slices.Concat(items[:i], items[i+1:])
+		}
+	}
+	return items
 }
 
 // appendShaped appends what is to be passed on of one message, or one of its items, if anything is.

@@ -31,6 +31,7 @@ func (h *heldSocket) arrive(s *session) {
 	if !s.greeted() {
 		return // listen finds out what is wrong
 	}
+	defer h.acks.awaitEmpty(h.ctx, ackGrace)
 	old.link.finish(greeting)
 	old.stream.brief = lastPart
 	for quiet := 0; quiet < 2; { // on a busy machine one of them says little
@@ -43,10 +44,8 @@ func (h *heldSocket) arrive(s *session) {
 			return
 		}
 		quiet = 0
-		if !m.alive {
-			if _, err := old.pass(m, values); err != nil {
-				return
-			}
+		if b, err := old.pass(m, values); err != nil || old.sendReplies(values, b) != nil {
+			return
 		}
 	}
 }

@@ -110,7 +110,7 @@ func (s *session) why(err error) *ended {
 		return broken
 	case closed != nil, errors.Is(err, io.EOF): // the end of a connection without a close frame, as the library says it, or as link.idle does
 		return end(paceBackoff, "connection lost: the server has closed it without saying why")
-	case isTimeout(err):
+	case isTimeout(err) && !s.link.inGrace():
 		return s.silence()
 	}
 	return end(paceBackoff, "connection lost: %w", err)

@@ -20,6 +20,8 @@ type received struct {
 	data  []byte
 	text  bool
 	alive bool // it says that the server is there, and nothing else: ping.pong tells such ones
+
+	expectedBy *step // the handshake step that consumes it as a greeting; nil for other messages
 }
 
 // read returns the next message and what expressions may name of it, or errQuiet.

@@ -66,7 +66,11 @@ func (s *session) setAlarms() {
 // close ends the connection and everything that was started for it.
 func (s *session) close() {
 	s.live.CompareAndSwap(s, nil)
+	if s.link.inGrace() {
+		s.link.release() // sends the close frame
+	}
 	_ = s.link.Close() // first, so that an alarm that writes ends; it may have been closed before
+	s.acks.discardIf(func(a ack) bool { return a.session == s })
 	s.pings.stop()
 	s.renewal.stop()
 	s.link.release()
@@ -82,7 +86,9 @@ func (s *session) over(err error) *ended {
 		s.leaving = s
 		return why
 	}
-	s.close()
+	if !s.link.inGrace() { // otherwise heldSocket.end closes it, after the buffer
+		s.close()
+	}
 	s.missed(s, why)
 	why.worked = time.Since(s.since)
 	return why
@@ -107,7 +113,7 @@ func (s *session) listen() error {
 		if err != nil {
 			return err
 		}
-		if err := s.take(m, values, false); err != nil {
+		if err := s.take(m, values); err != nil {
 			return err
 		}
 		if !m.alive {

@@ -42,7 +42,7 @@ type spec struct {
 	Requests  []request      `json:"subscribe_http"` // made after the handshake, for services that take subscriptions by HTTP
 	Subscribe []template     `json:"subscribe"`      // sent in order after that
 	Resume    *resumeSpec    `json:"resume"`
-	Reply     *replySpec     `json:"reply"`
+	Reply     replyRules     `json:"reply"`
 	Control   []controlSpec  `json:"control"`
 	SendRate  resources.Rate `json:"send_rate"` // of messages, all of them together
 	EmitGaps  bool           `json:"emit_gaps"`
@@ -104,6 +104,7 @@ type step struct {
 	Timeout cluster.Duration `json:"timeout" min:"100ms" max:"10m"`
 	Fatal   condition        `json:"fatal"` // instead of what was expected: not again until the spec changes
 	Send    template         `json:"send"`
+	Deliver bool             `json:"deliver"` // the sink gets the expected message too
 }
 
 // resumeSpec says how to go on where a connection ended, here or on another node.
@@ -114,12 +115,6 @@ type resumeSpec struct {
 	MaxAge       cluster.Duration `json:"max_age" min:"1s" max:"8760h"`
 	PersistEvery cluster.Duration `json:"persist_every" min:"100ms" max:"1h"`
 	Unlimited    bool             `json:"unlimited"` // connections that resume don't count for the rate of connect_limit
-}
-
-// replySpec says what to answer to which messages.
-type replySpec struct {
-	When condition `json:"when"`
-	Send template  `json:"send"`
 }
 
 // controlSpec says what to do because of which messages.

@@ -46,7 +46,7 @@ func (s *spec) trim() {
 	if r := s.Resume; r != nil && len(r.Capture)+len(r.Send)+len(r.URL) == 0 {
 		s.Resume = nil
 	}
-	if r := s.Reply; r != nil && r.When.Empty() && len(r.Send) == 0 {
+	if r := s.Reply; len(r) == 1 && r[0].When.Empty() && len(r[0].Send) == 0 {
 		s.Reply = nil
 	}
 }
@@ -148,12 +148,13 @@ func (s *spec) checkTiming() error {
 
 // checkTalk says what is wrong with what is said, to whom it is listened, and when.
 func (s *spec) checkTalk() error {
-	wrong := []error{s.checkTemplate("ping.message", s.Ping.Message)}
+	wrong := []error{s.checkTemplate("ping.message", s.Ping.Message), s.compileReplies()}
 	for i, step := range s.Handshake {
 		field := fmt.Sprintf("handshake[%d]", i)
 		wrong = append(wrong,
 			resources.WrongIf(step.Expect.Empty() == (len(step.Send) == 0), field, "must have either expect or send"),
 			resources.WrongIf(step.Expect.Empty() && !step.Fatal.Empty(), field+".fatal", "is for steps with expect"),
+			resources.WrongIf(step.Expect.Empty() && step.Deliver, field+".deliver", "is for steps with expect"),
 			s.checkTemplate(field+".send", step.Send))
 	}
 	for i := range s.Requests {
@@ -164,9 +165,6 @@ func (s *spec) checkTalk() error {
 	}
 	for i, c := range s.Control {
 		wrong = append(wrong, resources.WrongIf(c.When.Empty() || c.Do == "", fmt.Sprintf("control[%d]", i), "needs both when and do"))
-	}
-	if r := s.Reply; r != nil {
-		wrong = append(wrong, resources.WrongIf(r.When.Empty() || len(r.Send) == 0, "reply", "needs both when and send"), s.checkTemplate("reply.send", r.Send))
 	}
 	return errors.Join(wrong...)
 }

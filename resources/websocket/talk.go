@@ -68,8 +68,8 @@ func (s *session) subscribe() error {
 	return nil
 }
 
-// await reads until the message comes that a step of the handshake expects, and returns it. That message is not handed
-// to the sink; others that come in between are.
+// await reads until the message comes that a step of the handshake expects, and returns it. The sink gets the messages
+// before it, and the items that come with it.
 func (s *session) await(i int, step *step) (any, error) {
 	limit := time.Duration(step.Timeout)
 	s.until = time.Now().Add(limit)
@@ -88,7 +88,7 @@ func (s *session) await(i int, step *step) (any, error) {
 			return nil, err
 		}
 		if m.alive {
-			if err := s.take(m, values, true); err != nil {
+			if err := s.take(m, values); err != nil {
 				return nil, err
 			}
 			continue
@@ -102,7 +102,10 @@ func (s *session) await(i int, step *step) (any, error) {
 		if err != nil {
 			doubt = err
 		}
-		if err := s.take(m, values, expected); err != nil {
+		if expected && !step.Deliver {
+			m.expectedBy = step
+		}
+		if err := s.take(m, values); err != nil {
 			return nil, err
 		}
 		if expected {
@@ -111,18 +114,11 @@ func (s *session) await(i int, step *step) (any, error) {
 	}
 }
 
-// take does everything that a message calls for: it hands it to the sink (unless the handshake has consumed it),
-// captures from it, answers it, and follows control.
-func (s *session) take(m received, values terms, consumed bool) error {
-	lost := false
-	if !consumed && !m.alive {
-		var err error
-		if lost, err = s.pass(m, values); err != nil {
-			return err
-		}
-	}
-	if !s.listens {
-		return nil
+// take buffers a message for the sink, captures from it, replies to it, and follows control.
+func (s *session) take(m received, values terms) error {
+	b, err := s.pass(m, values)
+	if err != nil || !s.listens {
+		return err
 	}
 	s.setInterval(values)
 	if s.memory.capture(values, s.seq) {
@@ -131,10 +127,8 @@ func (s *session) take(m received, values terms, consumed bool) error {
 			s.gap = nil // the session is resumed, so nothing is missing
 		}
 	}
-	if r := s.spec.Reply; r != nil && !lost && s.holds("reply.when", r.When, values) {
-		if err := s.say(r.Send, values); err != nil {
-			return err
-		}
+	if err := s.sendReplies(values, b); err != nil {
+		return err
 	}
 	for i, c := range s.spec.Control {
 		if s.holds(fmt.Sprintf("control[%d].when", i), c.When, values) {

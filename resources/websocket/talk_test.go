@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -128,7 +127,7 @@ func TestFatalAnswer(t *testing.T) {
 	}
 }
 
-// Messages are answered once they are in the buffer, and obeyed.
+// Messages are answered and obeyed.
 func TestReplyAndControl(t *testing.T) {
 	said := make(chan string, 100)
 	closed := make(chan error, 100)
@@ -200,68 +199,6 @@ func TestConditionsThatFail(t *testing.T) {
 	}
 	for range 3 {
 		h.event()
-	}
-}
-
-// What the sink has no room for is not answered.
-func TestNoReplyWithoutRoom(t *testing.T) {
-	acks := make(chan string, 10)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `{"e":1}`, `{"e":2}`, `{"e":3}`)
-		for {
-			_, ack, err := conn.ReadMessage()
-			if err != nil {
-				return
-			}
-			acks <- string(ack)
-		}
-	})
-	release := make(chan struct{})
-	h := startWith(t, url, `, "buffer": {"max_messages": 1}, "reply": {"when": "data.e > 0", "send": "${data.e}"}`,
-		func([]byte) { <-release }, nil)
-	h.until(resources.StateSinkBlocked)
-	if _, err := h.runner.Send(t.Context(), "feed", []byte("then"), false); err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{"1", "then"} {
-		if got := receive(t, acks, "no reply"); got != want {
-			t.Errorf("answered %s, want %s", got, want)
-		}
-	}
-	close(release)
-	for _, want := range []string{"2", "3"} {
-		if got := receive(t, acks, "no reply"); got != want {
-			t.Errorf("answered %s, want %s", got, want)
-		}
-	}
-}
-
-// What the buffer has left out is not acknowledged. All else is: what filter doesn't want, and that on which an
-// expression fails, which may be the server's question whether we are there.
-func TestNoReplyToWhatIsLost(t *testing.T) {
-	acks := make(chan string, 10)
-	more := make(chan struct{})
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `{"e":1,"n":1}`)
-		<-more
-		say(conn, `{"e":2,"n":1}`, `{"e":3,"n":1}`, `{"e":4}`, `{"e":5,"n":0}`)
-		for {
-			_, ack, err := conn.ReadMessage()
-			if err != nil {
-				return
-			}
-			acks <- string(ack)
-		}
-	})
-	release := make(chan struct{})
-	defer close(release)
-	begun := sync.OnceFunc(func() { close(more) })
-	startWith(t, url, `, "buffer": {"max_messages": 2, "on_full": "drop_newest"}, "filter": "data.n != 0", "transform": "data.n + 1",
-		"reply": {"when": "data.e > 0", "send": "${data.e}"}`, func([]byte) { begun(); <-release }, nil)
-	for _, want := range []string{"1", "2", "4", "5"} {
-		if got := receive(t, acks, "no reply"); got != want {
-			t.Errorf("answered %s, want %s", got, want)
-		}
 	}
 }
 

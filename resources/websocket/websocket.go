@@ -19,6 +19,9 @@
 //   - Not a byte is sent to the server once the context's Err is not nil, nor to the sink once that of Claim.Held is
 //     not: it is asked before each write, not only waited for. A context whose Err looks at the clock thereby fences a
 //     process that was paused.
+//   - A message is acknowledged only when the sink has all its items, and only on the connection that it came on. To
+//     that end a spec with acknowledgements is an exception to the last two points: after a planned stop its connection
+//     stays writable, under Claim.Held, until the buffer is closed.
 //   - The other side's silence is noticed: within ping.interval + ping.timeout of the last byte, and idle_timeout
 //     after the last message.
 //   - While messages of ours wait for send_rate the connection is read, and pings are answered. Only a full buffer
@@ -133,6 +136,7 @@ type heldSocket struct {
 	callers   *callers          // nil: nobody is called before a connection
 	memory    *memory           // nil: nothing is resumed
 	pace      *sendPace         // nil: messages are sent at once
+	acks      *ackQueue         // nil: no reply waits for the sink
 	gap       *resources.Gap    // that the sink has not been told of; nil: none
 	connected bool              // it was, until the run ended
 	plain     bool              // without compression, which the server has got wrong
@@ -166,6 +170,7 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldSocket, err
 	if spec.SendRate != (resources.Rate{}) {
 		h.pace = &sendPace{Limiter: rate.NewLimiter(rate.Limit(spec.SendRate.PerSecond()), 1)}
 	}
+	h.acks = newAckQueue(c.Held, spec.Reply, h.pace)
 	if c.Past != nil {
 		h.pauses = new(spec.Reconnect.Pauses(c.Past.Attempts))
 	}
@@ -223,7 +228,9 @@ func (h *heldSocket) end() {
 	if h.leaving != nil {
 		h.leaving.close()
 	}
-	if s := h.live.Load(); s != nil { // it has panicked
+	if s := h.live.Load(); s != nil && s.link.inGrace() {
+		defer s.close()
+	} else if s != nil { // it has panicked, or the claim was lost during the grace
 		s.close()
 	}
 	h.leave(h)
@@ -231,7 +238,9 @@ func (h *heldSocket) end() {
 	if h.gap != nil {
 		heard = h.gap.From
 	}
+	deadline := time.Now().Add(ackGrace)
 	h.buffer.Close(&heard)
+	h.acks.drain(deadline)
 	h.memory.close(h.connected)
 	h.meter.Connection(Kind, h.shown, "")
 }

@@ -52,9 +52,13 @@ func (s *session) say(t template, values terms) error {
 		return err
 	}
 	if n := len(s.waiting); n > maxWaiting+len(s.spec.Subscribe) || s.waitingSize > maxWaitingSize {
-		return end(paceBackoff, "send: %d messages wait for their turn; raise send_rate, or answer fewer of the server's messages", n)
+		return errSendBacklog(n)
 	}
 	return nil
+}
+
+func errSendBacklog(n int) error {
+	return end(paceBackoff, "send: %d messages wait for their turn; raise send_rate, or answer fewer of the server's messages", n)
 }
 
 // flush sends as many waiting messages as send_rate allows now, in order. The rest follows while the connection is
@@ -123,8 +127,9 @@ func (s *session) broke(doing string, err error) {
 	s.link.finish(within)
 }
 
-// hangUp says goodbye; the connection is closed right after.
+// hangUp sends pending acknowledgements and a close frame; the connection is closed right after.
 func (s *session) hangUp(code int) {
+	s.acks.awaitEmpty(s.ctx, ackGrace)
 	_ = s.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(goodbyeTimeout))
 }
 
