@@ -1,6 +1,7 @@
 package websocket
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -22,6 +23,13 @@ type answerTerms struct {
 	Data any `expr:"data"` // as JSON has it; text when it is none
 }
 
+// refusalTerms is the environment of resume.invalid_when.
+type refusalTerms struct {
+	Status  int               `expr:"status"`
+	Headers map[string]string `expr:"headers"` // names in lower case
+	Data    any               `expr:"data"`
+}
+
 // address is where to connect to.
 type address struct {
 	url   string
@@ -39,6 +47,7 @@ func (h *heldSocket) header(to address) (http.Header, error) {
 		ctx, cancel := resources.WithTimeout(h.ctx, time.Duration(h.spec.HandshakeTimeout), h.spec.errLate())
 		defer cancel()
 		header, err = h.callers.auth.Header(ctx)
+		h.callers.used[h.callers.auth] = header
 	default:
 		header, err = h.spec.Headers.Read()
 	}
@@ -54,7 +63,8 @@ func (h *heldSocket) header(to address) (http.Header, error) {
 
 // refused is a handshake that was answered with something else.
 func (h *heldSocket) refused(to address, header http.Header, resp *http.Response) *ended {
-	why := refusedDial("connect", resp.StatusCode, resp.Header, resources.ReadRefusal(resp.Body))
+	body := resources.ReadRefusal(resp.Body)
+	why := refusedDial("connect", resp.StatusCode, resp.Header, body)
 	if h.spec.Compression && resp.StatusCode == http.StatusBadRequest {
 		if h.plain = !h.plain; h.plain { // so answers a server that can accept no way to compress, among others
 			why.err = fmt.Errorf("%w; the next connection is made without compression", why.err)
@@ -63,8 +73,15 @@ func (h *heldSocket) refused(to address, header http.Header, resp *http.Response
 	if resources.TooMany(resp.StatusCode) {
 		h.budgets.Rest(resources.HostOf(h.home()), why.atLeast)
 	}
-	if !to.usual && why.pace == paceAuth {
-		why.pace = paceBackoff // the next attempt is made at the usual url
+	if h.spec.URLFrom != nil && to.usual && why.status == http.StatusUnauthorized {
+		why.token = tokenSuspect // the url was issued for the token of url_from
+	}
+	if h.memory.isInvalidatedBy(resp, body) {
+		h.memory.forget()
+		why.state, why.pace = resources.StateBackingOff, paceBackoff
+		why.err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server answered %d%s", why.status, resources.Said(body))
+		h.gap = cmp.Or(h.gap, &resources.Gap{})
+		h.gap.Reason = why.Error()
 	}
 	if h.callers != nil && h.callers.auth != nil {
 		h.callers.auth.Answered(h.ctx, header, resp.StatusCode)
@@ -76,6 +93,7 @@ func (h *heldSocket) refused(to address, header http.Header, resp *http.Response
 func (h *heldSocket) address() (address, *ended) {
 	to, err := h.memory.address(h.spec)
 	if err != nil {
+		h.memory.astray = true
 		return address{}, end(paceBackoff, "connect: resume.url: %w", err)
 	}
 	if to.url != "" {
@@ -87,11 +105,19 @@ func (h *heldSocket) address() (address, *ended) {
 		if to.url, why = h.askAddress(); why != nil {
 			return address{}, why
 		}
-	} else if to.url, err = h.spec.Secrets.FillURL(h.url); err != nil {
+	} else if to.url, err = h.fillOwnURL(); err != nil {
 		return address{}, failedDial(err)
 	}
 	h.memory.begin(to.url)
 	return to, nil
+}
+
+// fillOwnURL returns the spec's url with its secrets and captured values.
+func (h *heldSocket) fillOwnURL() (string, error) {
+	if h.memory == nil {
+		return h.spec.Secrets.FillURL(h.url)
+	}
+	return fillURL(h.url, h.memory.url, sendTerms{terms: terms{Resume: h.memory.values()}}, h.spec.Secrets)
 }
 
 // askAddress calls url_from.
@@ -107,9 +133,10 @@ func (h *heldSocket) askAddress() (string, *ended) {
 	to, isText := found.(string)
 	switch {
 	case err != nil:
-		return "", rejected(paceBackoff, "ask url_from: extract: %w", err)
+		return "", rejected(paceBackoff, "ask url_from: extract: %w", err).withVerdict(tokenSuspect)
 	case !isText || to == "":
-		return "", rejected(paceBackoff, "ask url_from: extract finds no text in the answer; is it an error, or is url_from.extract wrong?%s", resources.Said(raw))
+		return "", rejected(paceBackoff, "ask url_from: extract finds no text in the answer; is it an error, or is url_from.extract wrong?%s",
+			resources.Said(raw)).withVerdict(tokenSuspect)
 	}
 	if err := h.spec.judge(to, from.URL); err != nil {
 		return "", rejected(paceBackoff, "ask url_from: %w", err)

@@ -22,6 +22,9 @@ type callers struct {
 	url  *post.Poster   // of url_from; nil: there is none
 	subs []*post.Poster // of subscribe_http
 
+	keepalive *post.Poster                 // nil if keepalive_http is absent or shares the poster of url_from
+	used      map[*post.Poster]http.Header // the credentials that each poster last opened a connection with
+
 	answer  any    // to url_from, for what is sent on the connection
 	cookies string // that came with it, for the handshake
 }
@@ -35,10 +38,10 @@ func (c *callers) urlAnswer() any {
 }
 
 func (r *Runner) newCallers(s *spec, url string) *callers {
-	if s.URLFrom == nil && s.Auth.Header() == "" && len(s.Requests) == 0 {
+	if s.URLFrom == nil && s.Auth.Header() == "" && len(s.Requests) == 0 && s.Keepalive == nil {
 		return nil
 	}
-	c := &callers{}
+	c := &callers{used: map[*post.Poster]http.Header{}}
 	if s.Auth.Header() != "" {
 		self := post.Endpoint{URL: url, Headers: s.Headers, Auth: s.Auth, TLS: s.TLS}
 		c.auth = r.clients.Open(&post.Target{Endpoint: self}, s.Network, 0)
@@ -48,6 +51,9 @@ func (r *Runner) newCallers(s *spec, url string) *callers {
 	}
 	for i := range s.Requests {
 		c.subs = append(c.subs, r.clients.Open(&post.Target{Endpoint: s.Requests[i].Endpoint}, s.Network, 0))
+	}
+	if k := s.Keepalive; k != nil && (c.url == nil || len(k.Headers) > 0 || k.Auth.Header() != "" || k.TLS != resources.TLS{}) {
+		c.keepalive = r.clients.Open(&post.Target{Endpoint: k.Endpoint}, s.Network, 0)
 	}
 	return c
 }
@@ -59,10 +65,21 @@ type answered struct {
 	cookies []*http.Cookie
 }
 
-// ask makes a request that a field of the spec describes, and returns what was answered.
+// ask makes a request that is part of connecting, and records its credentials for discardTokens.
 func (h *heldSocket) ask(field string, c *call, by *post.Poster, values terms) (answered, *ended) {
+	said, why := h.callHTTP(h.ctx, field, c, by, sendTerms{terms: values, URLFrom: h.callers.answer})
+	if why == nil && c.Auth.Header() != "" {
+		ctx, cancel := resources.WithTimeout(h.ctx, time.Duration(c.Timeout), nil)
+		defer cancel()
+		h.callers.used[by], _ = by.Header(ctx) // the cached token; after an error there is none to discard
+	}
+	return said, why
+}
+
+// callHTTP makes the request that a field of the spec describes, and returns the answer.
+func (h *heldSocket) callHTTP(ctx context.Context, field string, c *call, by *post.Poster, values sendTerms) (answered, *ended) {
 	doing, timeout := "ask "+field, time.Duration(c.Timeout)
-	ctx, cancel := resources.WithTimeout(h.ctx, timeout, fmt.Errorf("no answer within %s (%s.timeout)", timeout, field))
+	ctx, cancel := resources.WithTimeout(ctx, timeout, fmt.Errorf("no answer within %s (%s.timeout)", timeout, field))
 	defer cancel()
 	resp, err := h.fetch(ctx, c, by, values)
 	if err != nil {
@@ -82,14 +99,14 @@ func (h *heldSocket) ask(field string, c *call, by *post.Poster, values terms) (
 	return answered{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies()}, nil
 }
 
-func (h *heldSocket) fetch(ctx context.Context, c *call, by *post.Poster, values terms) (*post.Response, error) {
-	to, err := c.Address()
+func (h *heldSocket) fetch(ctx context.Context, c *call, by *post.Poster, values sendTerms) (*post.Response, error) {
+	to, err := fillURL(c.URL, c.urlTemplate, values, c.Secrets)
 	if err != nil {
 		return nil, err
 	}
 	request := post.Request{Method: c.Method, URL: to, Header: http.Header{"Accept": {"application/json"}}}
 	if len(c.Body) > 0 {
-		body, err := h.spec.fill(c.Body, values, h.callers.urlAnswer())
+		body, err := h.spec.fill(c.Body, values.terms, values.URLFrom)
 		if err != nil {
 			return nil, fmt.Errorf("body: %w", err)
 		}

@@ -60,7 +60,6 @@ func (h *heldSocket) connect() (*session, *ended) {
 	if why != nil {
 		h.meter.Connect(Kind, why.result)
 		h.meter.Rates.Count(h.key(), rates.Errors, 1)
-		h.memory.strayed()
 		if r != nil && r.link != nil {
 			r.link.release()
 		}
@@ -82,11 +81,12 @@ func (h *heldSocket) connect() (*session, *ended) {
 
 // dial connects, shakes hands and checks what was agreed. The link of the stream, if it has one, is to be released even
 // when it fails.
-func (h *heldSocket) dial() (*websocket.Conn, *stream, *ended) {
+func (h *heldSocket) dial() (_ *websocket.Conn, _ *stream, why *ended) {
 	to, why := h.address()
 	if why != nil {
 		return nil, nil, why
 	}
+	defer func() { h.memory.recordDial(to, why) }()
 	header, err := h.header(to)
 	r := newStream()
 	if err != nil {

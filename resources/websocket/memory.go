@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
+	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -28,13 +30,15 @@ const (
 // for a spec without resume.
 type memory struct {
 	spec   *resumeSpec
-	origin string // of what is captured
+	origin string   // of what is captured
+	url    template // the spec's url, if it uses captured values
 	page   *state.Page
 	ctx    context.Context // of writes
 	cancel context.CancelFunc
 	log    func(string, error)
 	loaded bool   // owned by the run's goroutine, as are
-	astray bool   // resume.url has failed
+	failed int    // attempts in a row at resume.url
+	astray bool   // the next attempt goes to the usual url, not to resume.url
 	site   string // of the usual url: where our credentials go
 
 	mu        sync.Mutex
@@ -119,7 +123,7 @@ func (m *memory) values() map[string]any {
 // name captured values. Values that only pings or a handshake use don't resume anything.
 func (m *memory) resumes(s *spec) bool {
 	return len(m.values()) > 0 &&
-		(len(m.spec.Send) > 0 || len(m.spec.URL) > 0 && !m.astray || slices.ContainsFunc(s.Subscribe, resumes))
+		(m.url != nil || len(m.spec.Send) > 0 || len(m.spec.URL) > 0 && !m.astray || slices.ContainsFunc(s.Subscribe, resumes))
 }
 
 // address returns where to resume; without a url it is the usual one. Credentials go only to the site that the spec, or
@@ -144,11 +148,48 @@ func (m *memory) begin(url string) {
 	}
 }
 
-// strayed records that connecting to resume.url has failed: the next attempt goes to the usual url.
-func (m *memory) strayed() {
-	if m != nil {
+// recordDial decides from the result of an attempt (why is nil on success) whether the next one falls back from
+// resume.url to the usual url. That gives up a cursor in resume.url, so one temporary failure is never enough.
+func (m *memory) recordDial(to address, why *ended) {
+	if m == nil {
+		return
+	}
+	if why == nil || to.usual {
+		if why != nil && why.isTemporary() && m.failed >= minAttempts {
+			m.astray = false // the outage is not limited to resume.url
+		}
+		m.failed = 0
+		return
+	}
+	m.failed++
+	switch {
+	case why.isTemporary() || !m.spec.InvalidWhen.Empty():
+		m.astray = m.failed >= minAttempts && to.alien && !hasFixedHost(m.spec.URL) // a host that the server named may be gone
+		return
+	case why.status == http.StatusUnauthorized || why.status == http.StatusForbidden:
+		m.astray = to.alien || m.failed >= minAttempts // a new token may help
+	default:
 		m.astray = true
 	}
+	if why.pace == paceAuth {
+		why.pace = paceBackoff // only the usual url shows whether the credentials are wrong
+	}
+}
+
+// isInvalidatedBy reports whether resume.invalid_when is true for a refused handshake.
+func (m *memory) isInvalidatedBy(resp *http.Response, body []byte) bool {
+	if len(m.values()) == 0 || m.spec.InvalidWhen.Empty() {
+		return false
+	}
+	refusal := refusalTerms{Status: resp.StatusCode, Headers: map[string]string{}, Data: resources.ParseData(body)}
+	for name, values := range resp.Header {
+		refusal.Headers[strings.ToLower(name)] = strings.Join(values, ", ")
+	}
+	invalid, err := m.spec.InvalidWhen.Eval(refusal)
+	if err != nil {
+		m.log("resume.invalid_when fails and counts as false", err)
+	}
+	return invalid
 }
 
 // capture evaluates resume.capture on a message and tells whether a value has changed. seq is the number of the last

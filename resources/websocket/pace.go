@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"slices"
 	"time"
 
@@ -34,7 +35,17 @@ type ended struct {
 	result  string        // of an attempt to connect: one of resources.ConnectResults
 	moves   bool          // it is open still, until the next connection is
 	worked  time.Duration // for how long the connection was open; 0: it never was
+	token   tokenVerdict
 	err     error
+}
+
+// minAttempts is how often a request is tried before temporary failures lead to a fallback.
+const minAttempts = 3
+
+// isTemporary reports whether a request got no answer, or one that means "try later".
+func (e *ended) isTemporary() bool {
+	return e.status == 0 || e.status >= http.StatusInternalServerError || resources.TooMany(e.status) ||
+		e.status == http.StatusRequestTimeout || e.status == http.StatusTooEarly
 }
 
 // Error tells why.
@@ -101,7 +112,7 @@ func (s *session) why(err error) *ended {
 		if closed.Code == websocket.CloseNoStatusReceived {
 			said = "without a code"
 		}
-		return end(s.spec.pace(closed.Code), "closed by the server %s", said)
+		return end(s.spec.pace(closed.Code), "closed by the server %s", said).withVerdict(s.classifyClose(closed))
 	case errors.Is(err, websocket.ErrReadLimit):
 		s.meter.Drop(Kind, resources.DropTooBig, 1)
 		return end(paceMax, "received a message of more than %d bytes; see max_message_size and max_decompressed_size",

@@ -83,9 +83,13 @@ func (s *session) pingMessage() {
 
 // renew ends the connection before the other side does; the next one follows at once.
 func (s *session) renew() time.Duration {
-	why := end(paceNow, "renewed: it was open for max_lifetime")
+	s.disconnect(end(paceNow, "renewed: it was open for max_lifetime"))
+	return 0
+}
+
+// disconnect ends the connection from an alarm, with a close frame.
+func (s *session) disconnect(why *ended) {
 	s.cause.CompareAndSwap(nil, why) // before the server can answer our goodbye, which is not its own wish to close
 	s.hangUp(s.spec.CloseOnHandover)
 	s.fail(why)
-	return 0
 }

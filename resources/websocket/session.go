@@ -26,7 +26,7 @@ type session struct {
 	doubted bool      // it was logged that an expression fails
 	usual   int       // bytes of the last message, within bounds: a guess for the next
 
-	greeting any          // the last message of the handshake, if subscriptions name it
+	greeting any          // the last message of the handshake, if subscriptions or keepalive_http may need it
 	every    atomic.Int64 // between two pings, as the server has asked; 0: as the spec says
 
 	repeats     *repeats // nil: there never were any
@@ -35,6 +35,7 @@ type session struct {
 
 	leave          func()                // gives up its place among those of its group
 	pings, renewal *alarm                // nil: there are none
+	keepalive      *keepalive            // nil without keepalive_http
 	cause          atomic.Pointer[ended] // why an alarm ended it
 	broken         atomic.Pointer[ended] // why nothing can be written any more
 
@@ -58,6 +59,9 @@ func (s *session) setAlarms() {
 	if s.spec.Ping.Type != pingNone {
 		s.pings = setAlarm(s.untilPing(), s.ping)
 	}
+	if s.spec.Keepalive != nil {
+		s.keepalive = s.startKeepalive()
+	}
 	if s.spec.MaxLifetime > 0 {
 		s.renewal = setAlarm(s.lifetime(), s.renew)
 	}
@@ -73,6 +77,7 @@ func (s *session) close() {
 	s.acks.discardIf(func(a ack) bool { return a.session == s })
 	s.pings.stop()
 	s.renewal.stop()
+	s.keepalive.stop()
 	s.link.release()
 	if s.leave != nil {
 		s.leave()

@@ -21,6 +21,7 @@ const (
 	doReconnect   = "reconnect"
 	doResubscribe = "resubscribe"
 	doNewSession  = "new_session" // connect again, and resume nothing
+	doNewToken    = "new_token"   // reconnect with new tokens, and resume
 	doFatal       = "fatal"       // not again until the spec changes
 )
 
@@ -41,6 +42,7 @@ type spec struct {
 	Handshake []step         `json:"handshake"`
 	Requests  []request      `json:"subscribe_http"` // made after the handshake, for services that take subscriptions by HTTP
 	Subscribe []template     `json:"subscribe"`      // sent in order after that
+	Keepalive *keepaliveSpec `json:"keepalive_http"`
 	Resume    *resumeSpec    `json:"resume"`
 	Reply     replyRules     `json:"reply"`
 	Control   []controlSpec  `json:"control"`
@@ -82,9 +84,11 @@ type (
 type call struct {
 	post.Endpoint
 
-	Method  string           `json:"method" oneof:"GET POST"`
-	Body    template         `json:"body"` // of a POST
+	Method  string           `json:"method" oneof:"GET POST PUT PATCH"`
+	Body    template         `json:"body"`
 	Timeout cluster.Duration `json:"timeout" min:"100ms" max:"5m"`
+
+	urlTemplate template // nil if the URL has no expressions; otherwise URL is its outline
 }
 
 func defaultCall() call { return call{Method: "POST", Timeout: cluster.Duration(10 * time.Second)} }
@@ -97,6 +101,19 @@ type urlFrom struct {
 
 // request subscribes.
 type request struct{ call }
+
+// keepaliveSpec is a request that is repeated while the connection is open.
+type keepaliveSpec struct {
+	call
+	Interval cluster.Duration `json:"interval" min:"100ms" max:"24h"`
+}
+
+// UnmarshalJSON reads the field with its defaults.
+func (k *keepaliveSpec) UnmarshalJSON(b []byte) error {
+	type fields keepaliveSpec
+	k.call, k.Interval = defaultCall(), cluster.Duration(30*time.Minute)
+	return resources.Decode(b, (*fields)(k))
+}
 
 // step is one step of the handshake: something to wait for, or to send.
 type step struct {
@@ -115,12 +132,14 @@ type resumeSpec struct {
 	MaxAge       cluster.Duration `json:"max_age" min:"1s" max:"8760h"`
 	PersistEvery cluster.Duration `json:"persist_every" min:"100ms" max:"1h"`
 	Unlimited    bool             `json:"unlimited"` // connections that resume don't count for the rate of connect_limit
+
+	InvalidWhen resources.Expression[refusalTerms, bool] `json:"invalid_when"`
 }
 
 // controlSpec says what to do because of which messages.
 type controlSpec struct {
 	When condition `json:"when"`
-	Do   string    `json:"do" oneof:"reconnect resubscribe new_session fatal"`
+	Do   string    `json:"do" oneof:"reconnect resubscribe new_session new_token fatal"`
 }
 
 type pingSpec struct {

@@ -43,7 +43,12 @@ func (s *spec) trim() {
 			s.Requests[i].Secrets = s.Secrets
 		}
 	}
-	if r := s.Resume; r != nil && len(r.Capture)+len(r.Send)+len(r.URL) == 0 {
+	if k := s.Keepalive; k != nil && k.URL == "" && len(k.Body) == 0 && k.Method == defaultCall().Method {
+		s.Keepalive = nil
+	} else if k != nil && k.Secrets == nil {
+		k.Secrets = s.Secrets
+	}
+	if r := s.Resume; r != nil && len(r.Capture)+len(r.Send)+len(r.URL) == 0 && r.InvalidWhen.Empty() {
 		s.Resume = nil
 	}
 	if r := s.Reply; len(r) == 1 && r[0].When.Empty() && len(r[0].Send) == 0 {
@@ -70,8 +75,15 @@ func (s *spec) checkAddress() error {
 	return errors.Join(s.Network.Check(), address, digest, s.Headers.Check(own...), s.Auth.Check(&s.Network), s.TLS.Check())
 }
 
-// checkOwnURL says what is wrong with the url, which may have holes for secrets.
+// checkOwnURL says what is wrong with the url, which may have holes for secrets and captured values.
 func (s *spec) checkOwnURL(raw string) error {
+	raw, t, err := s.compileURL(raw, s.Secrets)
+	if err != nil {
+		return err
+	}
+	if t != nil && !resumes(t) {
+		return resources.Wrong("url", "has a ${…} that nothing fills in: it takes ${secret:name} and ${resume.name}")
+	}
 	plain, err := s.Secrets.CheckURL("url", raw)
 	if err != nil {
 		return err
@@ -119,7 +131,10 @@ func (u *urlFrom) check(s *spec) error {
 }
 
 func (c *call) check(s *spec, field string) error {
+	var err error
+	c.URL, c.urlTemplate, err = s.compileURL(c.URL, c.Secrets)
 	return errors.Join(
+		resources.Within(field, err),
 		resources.WrongIf(c.Method == "GET" && len(c.Body) > 0, field+".body", `is given with method "GET", which has none`),
 		s.checkTemplate(field+".body", c.Body),
 		resources.Within(field, c.Endpoint.Check(&s.Network)),
@@ -159,6 +174,9 @@ func (s *spec) checkTalk() error {
 	}
 	for i := range s.Requests {
 		wrong = append(wrong, s.Requests[i].check(s, fmt.Sprintf("subscribe_http[%d]", i)))
+	}
+	if s.Keepalive != nil {
+		wrong = append(wrong, s.Keepalive.check(s, "keepalive_http"))
 	}
 	for i, text := range s.Subscribe {
 		wrong = append(wrong, s.checkTemplate(fmt.Sprintf("subscribe[%d]", i), text))

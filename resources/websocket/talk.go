@@ -30,6 +30,9 @@ func (s *session) begin() error {
 			return err
 		}
 	}
+	if s.spec.Keepalive != nil || slices.ContainsFunc(s.spec.Subscribe, func(t template) bool { return t.Uses("data") }) {
+		s.greeting = greeting
+	}
 	if resumes && len(s.spec.Resume.Send) > 0 {
 		err := s.say(s.spec.Resume.Send, terms{Resume: s.memory.values()})
 		s.open, s.resumed = true, true
@@ -41,9 +44,6 @@ func (s *session) begin() error {
 		}
 	}
 	s.open, s.resumed = true, resumes
-	if slices.ContainsFunc(s.spec.Subscribe, func(t template) bool { return len(t.Members("data")) > 0 }) {
-		s.greeting = greeting
-	}
 	return s.subscribe()
 }
 
@@ -75,6 +75,7 @@ func (s *session) await(i int, step *step) (any, error) {
 	s.until = time.Now().Add(limit)
 	defer func() { s.until = time.Time{} }()
 	var doubt error
+	var verdict tokenVerdict // if the step fails
 	for {
 		m, values, err := s.read()
 		if isTimeout(err) && s.broken.Load() == nil {
@@ -82,10 +83,10 @@ func (s *session) await(i int, step *step) (any, error) {
 			if doubt != nil {
 				why.err = fmt.Errorf("%w; its expression failed: %w", why.err, doubt)
 			}
-			return nil, why
+			return nil, why.withVerdict(tokenSuspect)
 		}
 		if err != nil {
-			return nil, err
+			return nil, s.why(err).withVerdict(verdict)
 		}
 		if m.alive {
 			if err := s.take(m, values); err != nil {
@@ -93,6 +94,7 @@ func (s *session) await(i int, step *step) (any, error) {
 			}
 			continue
 		}
+		verdict = tokenSuspect // an unexpected message before a close may be a refusal
 		if !step.Fatal.Empty() {
 			if fatal, err := step.Fatal.Eval(values); err == nil && fatal {
 				return nil, end(paceNever, "handshake[%d]: the server has sent what its fatal speaks of; see secrets, headers and auth%s", i, resources.Said(m.data))
@@ -166,10 +168,13 @@ func (s *session) obey(i int, do string, m received) error {
 		return nil
 	case doFatal:
 		return end(paceNever, "control[%d]: the server has sent what it calls fatal%s", i, resources.Said(m.data))
+	case doNewToken:
+		s.hangUp(s.spec.CloseOnHandover)
+		return end(paceBackoff, "control[%d]: the server has rejected the token%s", i, resources.Said(m.data)).withVerdict(tokenRejected)
 	case doNewSession:
 		s.memory.forget()
 		s.hangUp(websocket.CloseNormalClosure)
-		return end(paceBackoff, "control[%d]: the server has ended the session%s", i, resources.Said(m.data))
+		return end(paceBackoff, "control[%d]: the server has ended the session%s", i, resources.Said(m.data)).withVerdict(tokenRejected)
 	}
 	if s.canMove() {
 		why := end(paceNow, "control[%d]: the server has asked to connect elsewhere", i)
@@ -177,7 +182,11 @@ func (s *session) obey(i int, do string, m received) error {
 		return why
 	}
 	s.hangUp(s.spec.CloseOnHandover)
-	return end(paceBackoff, "control[%d]: the server has asked to connect again", i)
+	why := end(paceBackoff, "control[%d]: the server has asked to connect again", i)
+	if authWords.Match(m.data) {
+		why.token = tokenSuspect
+	}
+	return why
 }
 
 // missed notes, after a connection, since when messages may be missing. While we read nothing, because the buffer was

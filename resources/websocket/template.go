@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/resources"
@@ -29,7 +30,12 @@ type template = resources.Template[sendTerms]
 
 // checkTemplate says what a template would be filled with that the spec has not.
 func (s *spec) checkTemplate(field string, t template) error {
-	wrong := []error{t.Check(field, s.Secrets)}
+	return errors.Join(t.Check(field, s.Secrets), s.checkReferences(field, t))
+}
+
+// checkReferences validates a template's references to resume and url_from.
+func (s *spec) checkReferences(field string, t template) error {
+	var wrong []error
 	for _, name := range t.Members("resume") {
 		if s.Resume == nil || s.Resume.Capture[name].Empty() {
 			wrong = append(wrong, resources.Wrong(field, fmt.Sprintf(`uses resume.%s, which is not in resume.capture; add it there, such as {%[1]q: "data.%[1]s"}`, name)))
@@ -46,16 +52,58 @@ func resumes(t template) bool { return len(t.Members("resume")) > 0 }
 
 // fill returns the text to send. The answer is that to url_from. Errors hold no values.
 func (s *spec) fill(t template, values terms, answer any) (string, error) {
-	all := sendTerms{terms: values, URLFrom: answer, Time: time.Now()}
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(t.Members("secret")))) {
-		value, err := s.Secrets[name].Read()
-		if err != nil {
-			return "", fmt.Errorf("fill in secret.%s: %w", name, err)
-		}
-		if all.Secret == nil {
-			all.Secret = map[string]string{}
-		}
-		all.Secret[name] = value
+	all := sendTerms{terms: values, URLFrom: answer}
+	if err := all.prepareFor(t, s.Secrets); err != nil {
+		return "", err
 	}
 	return t.Fill(all, s.Secrets)
+}
+
+// prepareFor sets the time, and reads the secrets that the expressions of t use.
+func (v *sendTerms) prepareFor(t template, secrets resources.Secrets) error {
+	v.Time = time.Now()
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(t.Members("secret")))) {
+		value, err := secrets[name].Read()
+		if err != nil {
+			return fmt.Errorf("fill in secret.%s: %w", name, err)
+		}
+		if v.Secret == nil {
+			v.Secret = map[string]string{}
+		}
+		v.Secret[name] = value
+	}
+	return nil
+}
+
+// compileURL returns the outline and the template of a URL with expressions. Other URLs are returned unchanged.
+func (s *spec) compileURL(raw string, secrets resources.Secrets) (outline string, t template, err error) {
+	if strings.Count(raw, "${") == strings.Count(raw, "${secret:") || t.UnmarshalText([]byte(raw)) != nil {
+		return raw, nil, nil //nolint:nilerr // Secrets.CheckURL reports the placeholders that are left
+	}
+	outline, fixed := t.Outline()
+	if outline == fixed {
+		return raw, nil, nil
+	}
+	return outline, t, errors.Join(t.Check("url", secrets), s.checkReferences("url", t),
+		resources.WrongIf(!hasFixedHost(t), "url", "has a ${…} before its path: an expression can't choose the host"))
+}
+
+// hasFixedHost reports whether the path or query of a URL begins before its first expression.
+func hasFixedHost(t template) bool {
+	outline, fixed := t.Outline()
+	_, rest, _ := strings.Cut(fixed, "://")
+	return outline == fixed || strings.ContainsAny(rest, "/?")
+}
+
+// fillURL returns the URL for the results of compileURL, with escaped values and secrets.
+func fillURL(url string, t template, values sendTerms, secrets resources.Secrets) (_ string, err error) {
+	if t != nil {
+		if err := values.prepareFor(t, secrets); err != nil {
+			return "", err
+		}
+		if url, err = t.FillURL(values); err != nil {
+			return "", err
+		}
+	}
+	return secrets.FillURL(url)
 }

@@ -167,6 +167,9 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldSocket, err
 		gap:     resources.GapBefore(c),
 	}
 	h.memory = newMemory(spec.Resume, r.book, c, func(what string, err error) { h.logAt(slog.LevelWarn, what, "err", err) })
+	if h.memory != nil {
+		h.url, h.memory.url, _ = spec.compileURL(url, spec.Secrets) // validated with the spec
+	}
 	if spec.SendRate != (resources.Rate{}) {
 		h.pace = &sendPace{Limiter: rate.NewLimiter(rate.Limit(spec.SendRate.PerSecond()), 1)}
 	}
@@ -207,8 +210,10 @@ func (h *heldSocket) judge(why *ended) (time.Duration, error) {
 		return 0, err
 	}
 	if why.pace == paceNever {
+		h.discardTokens(tokenRejected) // so that a restart does not present them again
 		return 0, cluster.Permanent(why)
 	}
+	h.discardTokens(why.token)
 	h.connected = false
 	if h.pauses == nil {
 		h.pauses = new(h.spec.Reconnect.Pauses(0))

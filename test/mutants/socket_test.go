@@ -38,12 +38,24 @@ var socketMutants = []mutant{
 		in:    "resources/websocket", test: "TestResumeURLGetsNoCredentials", says: `got other.Bearer hush`,
 	},
 	{
-		rule: "A message is acknowledged once there is room for it.", broken: "it is handed on after the reply",
-		edits: []edit{{
-			"resources/websocket/talk.go", "if lost, err = s.pass(m, values); err != nil {\n\t\t\treturn err\n\t\t}",
-			"defer func() { _, err = s.pass(m, values); _ = err }()",
-		}},
-		in: "resources/websocket", test: "TestNoReplyWithoutRoom", says: `answered 2, want then`,
+		rule: "A message is acknowledged when the sink has it.", broken: "it is acknowledged when it is buffered",
+		edits: []edit{{"resources/websocket/reply.go", " && b.items == 0:", ":"}},
+		in:    "resources/websocket", test: "TestAckWaitsForAllItems", says: `got 1, want pong`,
+	},
+	{
+		rule: "A dropped message is not acknowledged.", broken: "losses are ignored",
+		edits: []edit{{"sink/buffer.go", "tracker.Lost(first, last)", "_ = tracker"}},
+		in:    "resources/websocket", test: "TestNoAckForLostMessages", says: `got 1, want`,
+	},
+	{
+		rule: "No acknowledgement is written without the claim.", broken: "a planned stop does not check the claim",
+		edits: []edit{{"resources/websocket/link.go", ", l.grace != nil && l.grace.held.Err() != nil:", ":"}},
+		in:    "resources/websocket", test: "TestGraceEndsWithTheClaim", says: `written without the claim`,
+	},
+	{
+		rule: "A temporary failure keeps the cursor.", broken: "every failure falls back to the usual url",
+		edits: []edit{{"resources/websocket/memory.go", "case why.isTemporary() || ", "case "}},
+		in:    "resources/websocket", test: "TestCursorAfterRefusals", says: `connected with cursor ""`,
 	},
 	{
 		rule: "What a server sends stays in the string that it fills.", broken: "it is not escaped",
