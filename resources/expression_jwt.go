@@ -5,6 +5,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/rsa"
+	"encoding/base64"
 	"errors"
 	"maps"
 	"reflect"
@@ -18,7 +19,7 @@ import (
 )
 
 // addTokens adds to the language jwt(key, claims) and jwt(key, claims, header), for services that want a token of their
-// customers' own making (RFC 7519). The key says how it is signed: one in PEM by its own kind, any other text by HS256.
+// customers' own making (RFC 7519). The key says how it is signed: a private key by its own kind, any other text by HS256.
 func addTokens(c *conf.Config) {
 	text, object := reflect.TypeFor[string](), reflect.TypeFor[map[string]any]()
 	c.Functions["jwt"] = &builtin.Function{
@@ -45,8 +46,10 @@ func addTokens(c *conf.Config) {
 // token signs claims. Errors hold nothing of the key.
 func token(key string, claims, header map[string]any) (string, error) {
 	method, signer := jwt.SigningMethod(jwt.SigningMethodHS256), any([]byte(key))
-	if strings.Contains(key, "-----BEGIN") {
-		private, err := privateKey([]byte(key))
+	if raw := parseRawEd25519(key, header["alg"] == jwt.SigningMethodEdDSA.Alg()); raw != nil {
+		method, signer = jwt.SigningMethodEdDSA, raw
+	} else if strings.Contains(key, "-----BEGIN") {
+		private, err := privateKey([]byte(strings.ReplaceAll(key, `\n`, "\n"))) // as copied from a JSON key file
 		if err != nil {
 			return "", err
 		}
@@ -67,6 +70,20 @@ func token(key string, claims, header map[string]any) (string, error) {
 	t := jwt.NewWithClaims(method, jwt.MapClaims(claims))
 	maps.Copy(t.Header, header)
 	return t.SignedString(signer)
+}
+
+// parseRawEd25519 returns the key whose seed and public key are given in base64, as Coinbase issues them, or nil. The
+// public half distinguishes it from an HMAC secret, so a seed alone is accepted only with allowSeed.
+func parseRawEd25519(text string, allowSeed bool) ed25519.PrivateKey {
+	raw, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text))
+	if err != nil || len(raw) < ed25519.SeedSize {
+		return nil
+	}
+	key := ed25519.NewKeyFromSeed(raw[:ed25519.SeedSize])
+	if key.Equal(ed25519.PrivateKey(raw)) || allowSeed && len(raw) == ed25519.SeedSize {
+		return key
+	}
+	return nil
 }
 
 func privateKey(data []byte) (crypto.PrivateKey, error) {
