@@ -1,15 +1,12 @@
 package examples_test
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
+	"crypto/ed25519"
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
-	"encoding/pem"
 	"fmt"
 	"io"
 	"net/http"
@@ -125,7 +122,7 @@ func TestOKX(t *testing.T) {
 			l.say(`{"arg":{"channel":"orders"},"data":[{"ordId":"%d","px":"1.50"},{"ordId":"last"}]}`, n)
 		})
 	})
-	w := run(t, "websocket/okx.json", "wss://ws.okx.com:8443", s.url)
+	w := run(t, "websocket/okx.json", "wss://ws.okx.com", s.url)
 	w.until("order", says("px:1.50"))
 	w.held(says("ordId:last"))
 	s.alone()
@@ -133,16 +130,12 @@ func TestOKX(t *testing.T) {
 
 // An exchange that wants each subscription with a token that its customer has signed for it.
 func TestCoinbase(t *testing.T) {
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	der, err := x509.MarshalECPrivateKey(private)
+	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
 	file := filepath.Join(t.TempDir(), "coinbase.pem")
-	if err := os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der}), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(base64.StdEncoding.EncodeToString(private)+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	var mu sync.Mutex
@@ -150,7 +143,7 @@ func TestCoinbase(t *testing.T) {
 	s := serve(t, none, func(s *service, l *line) {
 		for range 2 {
 			text, _ := l.hear()["jwt"].(string)
-			token, err := jwt.Parse(text, func(*jwt.Token) (any, error) { return &private.PublicKey, nil }, jwt.WithValidMethods([]string{"ES256"}), jwt.WithExpirationRequired())
+			token, err := jwt.Parse(text, func(*jwt.Token) (any, error) { return public, nil }, jwt.WithValidMethods([]string{"EdDSA"}), jwt.WithExpirationRequired())
 			if err != nil || token.Header["kid"] != secret {
 				l.say(`{"type":"error","message":"authentication failure"}`)
 				t.Errorf("%q: %v", text, err)

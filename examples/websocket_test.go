@@ -78,6 +78,37 @@ func TestBinance(t *testing.T) {
 	s.alone()
 }
 
+// A user data stream sends events only while its listen key is extended by HTTP. An expired key is replaced.
+func TestBinanceAccount(t *testing.T) {
+	var key, extended atomic.Int32
+	s := serve(t, none, func(s *service, l *line) {
+		s.stream(l, func(int) { l.say(`{"e":"ACCOUNT_UPDATE","extended":%d}`, extended.Load()) })
+	})
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch current := key.Load(); {
+		case r.Header.Get("X-Mbx-Apikey") != secret:
+			w.WriteHeader(http.StatusUnauthorized)
+		case r.Method == http.MethodPost:
+			fmt.Fprintf(w, `{"listenKey":"k%d"}`, current)
+		case r.Method == http.MethodPut && r.FormValue("listenKey") == fmt.Sprint("k", current):
+			extended.Store(current)
+		default:
+			http.Error(w, `{"code":-1125,"msg":"This listenKey does not exist."}`, http.StatusBadRequest)
+		}
+	}))
+	t.Cleanup(api.Close)
+	key.Store(1)
+	w := run(t, "websocket/binance-account.json", "https://fapi.binance.com", api.URL, "wss://fstream.binance.com", s.url,
+		`"30m"`, `"100ms"`, `{"from_env": "BINANCE_KEY"}`, `"`+secret+`"`)
+	w.until("extension", says("extended:1"))
+	key.Store(2)
+	w.until("gap", func(e map[string]any) bool {
+		return isGap(e) && strings.Contains(fmt.Sprint(e["data"]), "does not exist")
+	})
+	w.held(says("extended:2"))
+	s.alone()
+}
+
 // discord is a gateway: sessions, each with its events, which can be resumed.
 type discord struct {
 	mu       sync.Mutex
