@@ -33,6 +33,11 @@ func (b *Buffer[T]) send(ctx context.Context, made []Message) error {
 	if err != nil && !errors.As(err, &refused) {
 		return err
 	}
+	if refused != nil {
+		for _, m := range *refused.lost {
+			b.reportLost(m.Seq, m.Seq)
+		}
+	}
 	b.judgeSink(len(made), refused)
 	return nil
 }
@@ -43,6 +48,7 @@ func (b *Buffer[T]) messages(made []Message, batch []element[T]) []Message {
 	for i := range batch {
 		e, m := &batch[i], origin
 		if e.gap != nil {
+			b.reportLost(b.seq+1, b.seq+e.gap.numbers)
 			b.seq += e.gap.numbers
 			if g := e.gap.told(); b.owner.Missed(g) {
 				tell(&m, g, b.seq)

@@ -170,9 +170,10 @@ func (s Sink) Send(ctx context.Context, messages []Message) error {
 			return &EndedError{Done: done, Err: resources.Cause(ctx)}
 		case len(lost) > 0:
 			if given == nil {
-				given = &RefusedError{}
+				given = &RefusedError{lost: new([]Message)}
 			}
 			given.Messages += len(lost)
+			*given.lost = append(*given.lost, lost...)
 			given.Err = err
 			s.set.meter.Drop(fill("{kind}", batch[0]), resources.DropRefused, len(lost))
 		}
@@ -295,6 +296,8 @@ func (r *rest) Error() string { return r.err.Error() }
 type RefusedError struct {
 	Messages int
 	Err      error // why, of the last one
+
+	lost *[]Message // a pointer keeps the type comparable
 }
 
 // Error says how many and why.
