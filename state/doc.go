@@ -5,6 +5,7 @@
 //	runner ─▶ Page.Write ─┘      (one request for what waits at the same time)
 //	operator ─▶ Request ─▶ asks/<kind>/<id>/… ─▶ Page.Asked, Page.Answer
 //	ended run ─▶ Page.AskNextHolder ─┘
+//	login ─▶ Page.SaveTokens ─▶ tokens/<kind>/<id>
 //
 // # What it promises
 //

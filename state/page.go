@@ -40,8 +40,8 @@ var (
 	ErrUnsettled = errors.New("an earlier write was given up on, and may still be made")
 )
 
-// Page is what one run of a resource keeps. Asked and Pending may be called at any time; of Load, Write and Answer one
-// at a time.
+// Page is what one run of a resource keeps. Asked and Pending may be called at any time; of the methods that read or
+// write, one at a time.
 type Page struct {
 	book  *Book
 	key   cluster.Key
@@ -49,8 +49,9 @@ type Page struct {
 	// fence is a key that every repeated request writes, and whose revision every request is guarded by: once a write
 	// has been made, whatever copies of it are still on their way fail.
 	fence     cluster.Guard
-	fenced    bool // the revision of fence is known
-	written   int  // writes so far: makes each one's mark on the fence its own
+	fenced    bool  // the revision of fence is known
+	written   int   // writes so far: makes each one's mark on the fence its own
+	tokensRev int64 // of the token record, as last read or written
 	unsettled bool
 	asked     chan struct{}
 }

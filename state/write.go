@@ -33,11 +33,17 @@ func (w *write) request() []cluster.Op {
 		op.If = append([]cluster.Guard{w.claim, w.fence}, op.If...)
 		ops[i] = op
 	}
+	if w.isOwnFence() {
+		return ops
+	}
 	if w.repeated {
 		ops = append(ops, cluster.Op{If: []cluster.Guard{w.claim, w.fence}, Path: w.fence.Path, Value: w.mark()})
 	}
 	return ops
 }
+
+// isOwnFence reports whether the write is guarded by the revision of the key that it changes, and so needs no mark.
+func (w *write) isOwnFence() bool { return w.ops[0].Path == w.fence.Path }
 
 // mark is what it writes to the fence if it has to.
 func (w *write) mark() []byte { return fmt.Appendf(nil, "%d.%d", w.claim.Rev, w.number) }
@@ -57,7 +63,7 @@ func (w *write) size() (ops, bytes int) {
 func (w *write) judge(result cluster.Result, rev int64) (v verdict, ok bool) {
 	if result.Done {
 		v.fence = w.fence.Rev
-		if w.repeated {
+		if w.repeated || w.isOwnFence() {
 			v.fence = rev
 		}
 		return v, true
@@ -74,7 +80,7 @@ func (w *write) judge(result cluster.Result, rev int64) (v verdict, ok bool) {
 	case w.repeated && bytes.Equal(fence.Value, w.mark()):
 		return verdict{fence: fence.Rev}, true // it was made before, without our hearing of it
 	}
-	// Somebody has changed the fence by hand.
+	// Somebody has changed the fence by hand, or an earlier write that is its own fence has arrived.
 	w.fence.Rev = fence.Rev
 	return verdict{}, false
 }
