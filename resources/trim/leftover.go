@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/state"
 )
 
 // leftover is what is kept of a resource that is not there.
@@ -21,7 +22,7 @@ type leftover struct {
 }
 
 // singleRoots are where a resource has at most one key.
-var singleRoots = []string{cluster.StatusRoot, control.ReportRoot, control.AppliedRoot}
+var singleRoots = []string{cluster.StatusRoot, control.ReportRoot, control.AppliedRoot, state.TokensRoot}
 
 // maxLeft is how many resources that are not there are remembered at a time.
 const maxLeft = 10_000

@@ -11,7 +11,7 @@ import (
 func (r *rig) kept(want ...string) {
 	r.t.Helper()
 	var got []string
-	for _, below := range []string{"applied/", "asks/", "state/", "status-reports/", "status/"} {
+	for _, below := range []string{"applied/", "asks/", "state/", "status-reports/", "status/", "tokens/"} {
 		for _, name := range r.there(below) {
 			got = append(got, below+name)
 		}
@@ -28,7 +28,7 @@ func TestWhatIsKeptOfARemovedResourceGoesAfterItsGrace(t *testing.T) {
 	r := newRig(t)
 	r.put("resources/webhook/here", "{}", "state/webhook/here/cursor", "{}", "status/webhook/here", "{}", "asks/webhook/here/1", "{}")
 	r.put("state/webhook/gone/cursor", "{}", "status/webhook/gone", "{}", "asks/webhook/gone/1", "{}", "state/webhook/gone2/cursor", "{}")
-	r.put("applied/webhook/gone", "{}", "status-reports/webhook/gone", "{}")
+	r.put("applied/webhook/gone", "{}", "status-reports/webhook/gone", "{}", "tokens/webhook/gone", "[]", "tokens/webhook/here", "[]")
 	r.put("status/webhook/held", "{}", "claims/webhook/held", "{}")
 	h := r.hold(graceful)
 	h.tidied = r.now.Add(-time.Hour)
@@ -36,13 +36,15 @@ func TestWhatIsKeptOfARemovedResourceGoesAfterItsGrace(t *testing.T) {
 		"applied/webhook/gone", "asks/webhook/gone/1", "asks/webhook/here/1",
 		"state/webhook/gone/cursor", "state/webhook/gone2/cursor", "state/webhook/here/cursor",
 		"status-reports/webhook/gone", "status/webhook/gone", "status/webhook/held", "status/webhook/here",
+		"tokens/webhook/gone", "tokens/webhook/here",
 	}
 	r.after(0, h)
 	r.after(9*time.Minute, h)
 	r.kept(before...)
 	r.put("resources/webhook/gone2", "{}")
 	r.after(5*time.Minute, h)
-	r.kept("asks/webhook/here/1", "state/webhook/gone2/cursor", "state/webhook/here/cursor", "status/webhook/held", "status/webhook/here")
+	r.kept("asks/webhook/here/1", "state/webhook/gone2/cursor", "state/webhook/here/cursor", "status/webhook/held", "status/webhook/here",
+		"tokens/webhook/here")
 }
 
 // What was written after a resource was removed was written by somebody who held it again.
