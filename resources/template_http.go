@@ -4,8 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // Outline returns the template's text with an asterisk for each expression, and the part before the first expression.
@@ -51,6 +53,34 @@ func (t Template[E]) FillURL(values E) (string, error) {
 // FillHeader returns a header's value. In the values filled in, every byte but printable ASCII is percent-encoded.
 func (t Template[E]) FillHeader(values E) (string, error) {
 	return t.fillEscaped(values, func(_, value string) (string, bool) { return PercentEncode(value, ""), true })
+}
+
+// FillForm is Fill for a URL-encoded form: it escapes the values of fields, unless they are escaped already. A
+// placeholder that doesn't follow "name=" may stand for whole fields, and is filled in unchanged.
+func (t Template[E]) FillForm(values E, secrets map[string]Secret) (string, error) {
+	form := ""
+	for _, p := range t {
+		text, err := p.fill(values, secrets)
+		if err != nil {
+			return "", err
+		}
+		inValue := strings.LastIndexByte(form, '=') > strings.LastIndexByte(form, '&')
+		if (p.hole != nil || p.secret != "") && inValue && !isFormEscaped(text) {
+			text = url.QueryEscape(text)
+		}
+		form += text
+	}
+	return form, nil
+}
+
+var escapedAlphanumeric = regexp.MustCompile(`(?i)%(3[0-9]|[46][1-9a-f]|[57][0-9a])`)
+
+// isFormEscaped reports whether text looks like the output of a URL encoder: it has a %XX, decodes to UTF-8, and has
+// no "&", no space and no escaped letter or digit.
+func isFormEscaped(text string) bool {
+	plain, err := url.QueryUnescape(text)
+	return err == nil && len(plain) < len(text) && utf8.ValidString(plain) &&
+		!strings.ContainsAny(text, "& ") && !escapedAlphanumeric.MatchString(text)
 }
 
 func (t Template[E]) fillEscaped(values E, escape func(before, value string) (string, bool)) (string, error) {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -37,6 +38,13 @@ func (h *httpSpec) check() error {
 
 func (h *httpSpec) open(set *Set) target {
 	return &poster{poster: set.clients.Open(&h.Target, h.Network, 0), spec: h}
+}
+
+// UseTokens makes an http sink share the tokens of its resource's run. Call it before Send.
+func (s Sink) UseTokens(cache *tokens.Cache) {
+	if p, ok := s.target.(*poster); ok {
+		p.poster.UseTokens(cache)
+	}
 }
 
 // poster sends messages by HTTP, as CloudEvents in structured mode, one or a batch a request.

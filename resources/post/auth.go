@@ -20,6 +20,8 @@ type Auth struct {
 	header *headerAuth // bearer, api_key
 	oauth2 *oauth2
 	login  *login
+
+	settings string // of oauth2 and login: see hashSettings
 }
 
 // basic is {"type": "basic", …} and {"type": "digest", …}.
@@ -66,10 +68,11 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 	case "api_key":
 		return a.readKey(b)
 	case "oauth2_client_credentials":
-		a.oauth2 = &oauth2{Style: styleBasic}
+		a.oauth2, a.settings = &oauth2{Style: styleBasic}, hashSettings(b)
 		return resources.Decode(b, a.oauth2)
 	case "login":
-		a.login = defaultLogin()
+		a.login, a.settings = defaultLogin(), hashSettings(b)
+		a.login.hasLifetime = parseFields(b)["lifetime"] != nil
 		return resources.Decode(b, a.login)
 	case nil:
 		return resources.Wrong("type", "is missing; known types are "+authTypes)
@@ -123,8 +126,16 @@ func (a *Auth) Check(n *resources.Network) error {
 	return nil
 }
 
-// asks tells whether something is asked for that opens the service for a while.
-func (a *Auth) asks() bool { return a.oauth2 != nil || a.login != nil }
+// needsToken reports whether a token or a session must be requested first.
+func (a *Auth) needsToken() bool { return a.oauth2 != nil || a.login != nil }
+
+// tokenPrefix returns the text before that token in its header.
+func (a *Auth) tokenPrefix() string {
+	if a.login != nil {
+		return a.login.Prefix
+	}
+	return "Bearer "
+}
 
 // Digest tells that each request is signed by itself, so that there is no header to give to others.
 func (a *Auth) Digest() bool { return a.digest != nil }
@@ -153,8 +164,9 @@ func (p *Poster) apply(ctx context.Context, h http.Header) error {
 	case a.basic != nil:
 		value, err = a.basic.Password.Read()
 		value = "Basic " + base64.StdEncoding.EncodeToString([]byte(a.basic.Username+":"+value))
-	case a.asks():
-		value, err = p.tokens.get(ctx, p)
+	case a.needsToken():
+		value, err = p.obtainToken(ctx)
+		value = a.tokenPrefix() + value
 	default:
 		return nil
 	}

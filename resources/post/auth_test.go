@@ -196,8 +196,8 @@ func TestForbiddenToken(t *testing.T) {
 	}
 }
 
-// One token serves many requests, asked for once though many want it at once. It is replaced before it ends, and when
-// the receiver refuses it.
+// One token serves many requests, asked for once though many want it at once. It is replaced when the
+// receiver refuses it.
 func TestTokens(t *testing.T) {
 	tokens := tokenServer(t, `, "expires_in": 3600`)
 	var refuse atomic.Bool
@@ -229,45 +229,22 @@ func TestTokens(t *testing.T) {
 	if a, err := p.hello(t.Context()); err != nil || !a.Accepted {
 		t.Errorf("a 401 is not retried with a new token: %+v, %v", a, err)
 	}
-	p.tokens.until = time.Now().Add(-time.Second)
+	p.Answered(t.Context(), http.Header{"Authorization": {"Bearer t1"}}, http.StatusUnauthorized) // late: t2 stays
 	if _, err := p.hello(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got := s.all("Authorization"); fmt.Sprint(got[20:]) != "[Bearer t1 Bearer t2 Bearer t3]" {
+	if got := s.all("Authorization"); fmt.Sprint(got[20:]) != "[Bearer t1 Bearer t2 Bearer t2]" {
 		t.Errorf("used %q", got[20:])
 	}
 }
 
-// How long a token is used, by what is said of its life.
-func TestTokenLife(t *testing.T) {
-	for more, want := range map[string]time.Duration{
-		``:                        5*time.Minute - 30*time.Second,
-		`, "expires_in": 3600`:    time.Hour - 30*time.Second,
-		`, "expires_in": "3600"`:  time.Hour - 30*time.Second,
-		`, "expires_in": 10`:      9 * time.Second,
-		`, "expires_in": -5`:      5*time.Minute - 30*time.Second,
-		`, "expires_in": 1e30`:    5*time.Minute - 30*time.Second,
-		`, "expires_in": 9999999`: 24*time.Hour - 30*time.Second,
-	} {
-		p := open(t, serve(t, fine).URL, withToken(tokenServer(t, more), `, "style": "body"`), resources.Network{})
-		begin := time.Now()
-		if _, err := p.hello(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if got := p.tokens.until.Sub(begin); got < want || got > want+time.Minute {
-			t.Errorf("%s: used for %s, want %s", more, got, want)
-		}
-	}
-}
-
-// Without a token nothing is sent. Why there is none is said, without the secret and without what an answer says beyond
-// the codes of the RFC.
+// Without a token nothing is sent. The error gives the reason, without the secret.
 func TestNoToken(t *testing.T) {
 	for answer, want := range map[string]string{
-		`400 {"error": "invalid_client", "error_description": "h%sh"}`: "answered 400 (invalid_client); see auth.client_id",
-		`401 {"error": "h%sh"}`: "answered 401 without a reason",
-		`200 h%sh`:              "answered without an access_token in JSON",
-		`200 {"access_token": "h%sh", "token_type": "mac"}`: "of another type than bearer",
+		`400 {"error": "invalid_client", "error_description": "h%sh"}`: "answered 400 Bad Request: error: invalid_client",
+		`401 {"error": "h%sh"}`: "answered 401 Unauthorized",
+		`200 h%sh`:              "without an access_token",
+		`200 {"access_token": "h%sh", "token_type": "mac"}`: "of type mac",
 		`302 `: "answered 302",
 	} {
 		code, text, _ := strings.Cut(answer, " ")

@@ -1,15 +1,22 @@
 package post
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -25,6 +32,8 @@ type login struct {
 	Header  string                                 `json:"header"`
 	Prefix  string                                 `json:"prefix"` // before it in the header
 	Life    cluster.Duration                       `json:"lifetime" min:"1s" max:"8760h"`
+
+	hasLifetime bool // the spec sets Life
 }
 
 // loginTerms are what the holes of the body may name.
@@ -55,49 +64,154 @@ func (l *login) check(n *resources.Network) error {
 	)
 }
 
-// login asks for what opens the service. Errors hold nothing of the answer.
-func (p *Poster) login(ctx context.Context) (value string, life time.Duration, err error) {
-	l := p.target.Auth.login
-	to, err := l.Secrets.FillURL(l.URL)
-	if err != nil {
-		return "", 0, fmt.Errorf("log in: %w", err)
+// refreshPattern matches the names of a refresh token: in a request, in a response and among the secrets.
+const refreshPattern = `refresh(?:[_-]?token)?`
+
+// refreshField matches a refresh token in a form or a query (group 1), or in JSON (group 2).
+var refreshField = regexp.MustCompile(`(?i)(?:^|[?&])refresh[_-]?token=([^&\s"]+)|"` + refreshPattern + `"\s*:\s*("(?:[^"\\]|\\.)+")`)
+
+// replaceRefreshToken returns the refresh token in a URL or a body, if any, and the text with current in its place.
+func replaceRefreshToken(text, current string) (found, replaced string) {
+	for _, at := range refreshField.FindAllStringSubmatchIndex(text, -1) {
+		start, end, encoded := max(at[2], at[4]), at[1], []byte(url.QueryEscape(current))
+		found, err := url.QueryUnescape(text[start:end])
+		if at[4] >= 0 {
+			err = json.Unmarshal([]byte(text[start:end]), &found)
+			encoded, _ = json.Marshal(current) // a string always encodes
+		}
+		switch _, notFlag := strconv.ParseBool(found); {
+		case err != nil || notFlag == nil: // refresh_token=true requests a refresh token
+		case current == "" || current == found:
+			return found, text
+		default:
+			return found, text[:start] + string(encoded) + text[end:]
+		}
 	}
-	body, err := l.Body.Fill(loginTerms{Time: time.Now()}, l.Secrets)
+	return "", text
+}
+
+// buildRequest returns the login request and the configured refresh token, if there is one. Unless current is empty,
+// the request has it in place of that token. The token is found by the name of its field, or else of its secret.
+func (l *login) buildRequest(current string) (r *request, configured string, err error) {
+	if r, err = l.fillRequest(l.Secrets); err != nil {
+		return nil, "", err
+	}
+	if found, body := replaceRefreshToken(string(r.body), current); found != "" {
+		r.body = []byte(body)
+		return r, found, nil
+	}
+	if found, to := replaceRefreshToken(r.url, current); found != "" {
+		r.url = to
+		return r, found, nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(l.Secrets)) {
+		if found, _ := l.Secrets[name].Written(); refreshName.MatchString(name) {
+			secrets := maps.Clone(l.Secrets)
+			secrets[name] = makeSecret(cmp.Or(current, found))
+			r, err = l.fillRequest(secrets)
+			return r, found, err
+		}
+	}
+	return r, "", nil
+}
+
+func (l *login) fillRequest(secrets resources.Secrets) (*request, error) {
+	const formType = "application/x-www-form-urlencoded"
+	to, err := secrets.FillURL(l.URL)
 	if err != nil {
-		return "", 0, fmt.Errorf("log in: auth.body: %w", err)
+		return nil, err
 	}
 	header, err := l.Headers.Read()
 	if err != nil {
-		return "", 0, fmt.Errorf("log in: %w", err)
+		return nil, err
 	}
-	if header.Get("Content-Type") == "" {
-		header.Set("Content-Type", "application/x-www-form-urlencoded")
+	contentType, fill := strings.ToLower(header.Get("Content-Type")), l.Body.Fill
+	outline, _ := l.Body.Outline()
+	if strings.HasPrefix(cmp.Or(contentType, formType), formType) && strings.IndexAny(strings.TrimSpace(outline), "{[<") != 0 {
+		fill = l.Body.FillForm
+	}
+	body, err := fill(loginTerms{Time: time.Now()}, secrets)
+	if err != nil {
+		return nil, fmt.Errorf("auth.body: %w", err)
+	}
+	if contentType == "" {
+		header.Set("Content-Type", formType)
 		if json.Valid([]byte(body)) {
 			header.Set("Content-Type", "application/json")
 		}
 	}
-	answer, err := p.do(ctx, &request{method: http.MethodPost, url: to, header: header, body: []byte(body)})
-	if err != nil {
-		return "", 0, fmt.Errorf("log in: %w", err)
-	}
-	if answer.Status/100 != 2 {
-		return "", 0, fmt.Errorf("log in: auth.url answered %d %s; see auth.body and auth.secrets", answer.Status, http.StatusText(answer.Status))
-	}
-	found, err := l.Token.Eval(answered(answer))
-	if token, ok := found.(string); ok && token != "" && err == nil {
-		return l.Prefix + token, time.Duration(l.Life), nil
-	}
-	return "", 0, errors.New("log in: auth.token finds no text in the answer; is it an error, or is auth.token wrong?")
+	return &request{method: http.MethodPost, url: to, header: header, body: []byte(body)}, nil
 }
 
-func answered(a *Answer) loginAnswer {
-	said := loginAnswer{Data: resources.ParseData(a.Body), Headers: flattenHeader(a.Header)}
-	var cookies []string
-	for _, c := range (&http.Response{Header: a.Header}).Cookies() {
-		cookies = append(cookies, c.Name+"="+c.Value)
+func (l *login) prepareLogin(p *Poster) (tokens.Login, error) {
+	_, configured, err := l.buildRequest("")
+	return tokens.Login{
+		RefreshToken: configured,
+		Request: func(ctx context.Context, current string) (tokens.Grant, error) {
+			return l.requestToken(ctx, p, current)
+		},
+	}, err
+}
+
+// requestToken logs in. The grant has the response's refresh token even if auth.token finds nothing.
+func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string) (grant tokens.Grant, err error) {
+	r, _, err := l.buildRequest(refreshToken)
+	if err != nil {
+		return grant, err
 	}
-	said.Cookies = strings.Join(cookies, "; ")
-	return said
+	r.needsBody = refreshToken != "" || l.Token.Uses("data")
+	answer, err := p.do(ctx, r)
+	if failed, ok := errors.AsType[*Error](err); ok {
+		failed.URL = resources.RedactURL(l.URL) // do knows only the target's secrets
+	}
+	if err != nil {
+		return grant, fmt.Errorf("log in: %w", err)
+	}
+	accepted := answer.Status/100 == 2 || answer.Status == http.StatusFound || answer.Status == http.StatusSeeOther
+	if accepted {
+		if grant = l.readGrant(answer); isUsableToken(grant.AccessToken) {
+			return grant, nil
+		}
+	}
+	secrets := []string{refreshToken, grant.RefreshToken}
+	for _, secret := range l.Secrets {
+		value, _ := secret.Written()
+		secrets = append(secrets, value)
+	}
+	grant.RetryAfter, err = explainFailure("auth.url", r, answer, secrets)
+	if accepted && !errors.Is(err, tokens.ErrRefused) {
+		err = fmt.Errorf("%w, but auth.token finds no text in the answer; is it an error, or is auth.token wrong?", err)
+	}
+	return grant, err
+}
+
+func (l *login) readGrant(a *Answer) tokens.Grant {
+	fields, limit := parseFields(a.Body), maxLifetime
+	if l.hasLifetime {
+		limit = time.Duration(l.Life)
+	}
+	grant := tokens.Grant{Lifetime: readLifetime(fields, time.Duration(l.Life), limit)}
+	for _, value := range findMembers(fields, refreshName) {
+		text, _ := value.(string)
+		grant.RefreshToken = cmp.Or(grant.RefreshToken, text)
+	}
+	if found, err := l.Token.Eval(loginAnswer{resources.ParseData(a.Body), flattenHeader(a.Header), joinCookies(a.Header)}); err == nil {
+		grant.AccessToken, _ = found.(string)
+	}
+	return grant
+}
+
+// joinCookies returns the Cookie header for the cookies that a response sets. A login often deletes or replaces the
+// cookie of the anonymous session, so the last of each name counts, and expired ones are left out.
+func joinCookies(h http.Header) string {
+	var pairs []string
+	for _, c := range (&http.Response{Header: h}).Cookies() {
+		if c.MaxAge > 0 || c.MaxAge == 0 && (c.Expires.IsZero() || c.Expires.After(time.Now())) {
+			pairs = slices.DeleteFunc(pairs, func(pair string) bool { return strings.HasPrefix(pair, c.Name+"=") })
+			pairs = append(pairs, (&http.Cookie{Name: c.Name, Value: c.Value, Quoted: c.Quoted}).String())
+		}
+	}
+	return strings.Join(pairs, "; ")
 }
 
 // flattenHeader returns headers as expressions see them: names in lower case, values joined by commas.

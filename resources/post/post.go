@@ -9,8 +9,11 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -102,17 +105,20 @@ type Poster struct {
 	pool    *pool
 	limiter func() *crowd // of the target's host
 	next    chan struct{} // has room for the one request that waits for the limiter
-	tokens  tokens
+	tokens  *tokens.Cache // nil if auth needs no token
 	proofs  proofs
+
+	forbiddenAt atomic.Int64 // Unix time at which a token was last dropped because of a 403
 }
 
 // Open returns a Poster. It connects to nothing yet.
 func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Duration) *Poster {
 	pool := c.findPool(settings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout})
-	return &Poster{
-		target: t, network: n, pool: pool, tokens: tokens{turn: make(chan struct{}, 1)}, next: make(chan struct{}, 1),
+	p := &Poster{
+		target: t, network: n, pool: pool, next: make(chan struct{}, 1),
 		limiter: sync.OnceValue(func() *crowd { return c.findLimiter(pool, resources.HostOf(t.URL)) }),
 	}
+	return p.UseTokens(tokens.NewCache(context.Background(), nil, cluster.Claim{}))
 }
 
 // Message is a message to deliver.
@@ -205,13 +211,6 @@ func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*An
 // Header returns the target's headers and credentials as of now, for a request that is made by other means, such as a
 // websocket's handshake. It may read files, and ask for a token.
 func (p *Poster) Header(ctx context.Context) (http.Header, error) { return p.header(ctx, nil) }
-
-// Answered tells with which status such a request was answered: a token that was refused is not used again.
-func (p *Poster) Answered(ctx context.Context, header http.Header, status int) {
-	if p.target.Auth.asks() && (status == http.StatusUnauthorized || status == http.StatusForbidden) {
-		p.tokens.refused(ctx, header.Get(p.target.Auth.Header()), status)
-	}
-}
 
 // header returns the target's headers and credentials, with their secrets read, and more on top of them.
 func (p *Poster) header(ctx context.Context, more http.Header) (http.Header, error) {

@@ -64,6 +64,7 @@ type request struct {
 	header      http.Header
 	body        []byte
 	mode        string // Target.Connection for a delivery, otherwise empty
+	needsBody   bool   // wait for the response body as long as the context allows
 }
 
 // repeatable reports whether net/http may send the request again, even if the server has processed it.
@@ -84,7 +85,7 @@ func (p *Poster) do(ctx context.Context, r *request) (*Answer, error) {
 	}
 	a := &Answer{Status: resp.StatusCode, Header: resp.Header}
 	if resp.ContentLength != 0 && a.Status != http.StatusSwitchingProtocols { // after 101 comes no body, and no end
-		if r.mode == "" || p.target.Success.Empty() {
+		if !r.needsBody && (r.mode == "" || p.target.Success.Empty()) {
 			defer time.AfterFunc(maxLinger, x.end).Stop()
 		}
 		a.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))

@@ -1,0 +1,238 @@
+// Package tokens caches the access and refresh tokens of one resource, and stores them for its next holder.
+//
+//	auth of the handshake ─┐                 ┌─▶ token endpoint, one request at a time
+//	auth of url_from ──────┼─▶ Cache.Obtain ─┤
+//	auth of the sink ──────┘                 └─▶ tokens/<kind>/<id>, encrypted
+//
+// The package guarantees:
+//
+//   - Logins with the same configured refresh token share one chain of rotated tokens.
+//   - A refresh token is sent only after a successful read of the store, and never after the run was told to stop.
+//   - A refresh that was sent outlives its caller's timeout and the stop of the run, but not the claim.
+//   - Until a rotated refresh token is stored, its access token is not used and no other token is requested.
+package tokens
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http/httptrace"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/state"
+)
+
+const (
+	// expiryMargin is how long before its expiry a token is replaced, but at most a tenth of its lifetime.
+	expiryMargin = 30 * time.Second
+	// refreshTimeout limits a refresh request, and stopTimeout its remainder after the run was told to stop.
+	refreshTimeout, stopTimeout = time.Minute, 10 * time.Second
+	// storeTimeout limits one write to the store.
+	storeTimeout = 10 * time.Second
+	// minRefusalDelay and maxRefusalDelay bound the backoff after refused credentials.
+	minRefusalDelay, maxRefusalDelay = 4 * time.Second, 5 * time.Minute
+)
+
+// ErrRefused matches errors in which a token endpoint has refused the credentials. Kinds report it as auth_failed.
+var ErrRefused = errors.New("the credentials were refused")
+
+// Login describes how to get an access token.
+type Login struct {
+	// Secret is a digest of the login's settings and secrets. It identifies the access token and derives its key.
+	Secret string
+	// RefreshToken is the configured refresh token, if any. It identifies the chain and derives its key.
+	RefreshToken string
+	// Local keeps the access token out of the store.
+	Local bool
+	// Request calls the token endpoint with the chain's current refresh token.
+	Request func(ctx context.Context, refreshToken string) (Grant, error)
+}
+
+// Grant is a token endpoint's response. RefreshToken and RetryAfter also count when they come with an error.
+type Grant struct {
+	AccessToken, RefreshToken string
+	Lifetime, RetryAfter      time.Duration
+}
+
+// result is the outcome of a login, which is reused until it expires.
+type result struct {
+	token    string // with err: the previous token
+	err      error
+	expires  time.Time
+	refusals int // in a row
+}
+
+func (r result) isUsable() bool { return r.err == nil && time.Now().Before(r.expires) }
+
+// Cache holds the tokens of one run. It may be used concurrently.
+type Cache struct {
+	run, held context.Context
+
+	busy   chan struct{} // a lock for record and for token requests
+	record record
+
+	mu      sync.Mutex
+	results map[string]result // by Login.Secret
+}
+
+// NewCache returns the Cache of the run with the context ctx. It reads nothing yet, and needs no closing. If book is
+// nil, tokens are kept in memory only.
+func NewCache(ctx context.Context, book *state.Book, c cluster.Claim) *Cache {
+	if c.Held == nil {
+		c.Held = ctx
+	}
+	return &Cache{run: ctx, held: c.Held, busy: make(chan struct{}, 1), record: record{book: book, key: c.Key, epoch: c.Epoch}}
+}
+
+// Lookup returns the valid access token that is in memory for a Login.Secret, or "".
+func (c *Cache) Lookup(secret string) string {
+	if r := c.findResult(secret); r.isUsable() {
+		return r.token
+	}
+	return ""
+}
+
+// Obtain returns an access token from memory, from the store or from the token endpoint.
+func (c *Cache) Obtain(ctx context.Context, l Login) (string, error) {
+	if err := c.lock(ctx); err != nil {
+		return "", err
+	}
+	defer c.unlock()
+	last := c.findResult(l.Secret)
+	if time.Now().Before(last.expires) {
+		return last.token, last.err
+	}
+	if err := c.record.synchronize(ctx); err != nil {
+		return "", err
+	}
+	// A stored token that was invalidated is still there if its deletion has failed.
+	if token, expires := c.record.get(accessToken, l.Secret); time.Now().Before(expires) && token != last.token {
+		c.setResult(l.Secret, result{token: token, expires: expires})
+		return token, nil
+	}
+	grant, rotated, err := c.requestGrant(ctx, l)
+	next := result{token: grant.AccessToken, expires: time.Now().Add(grant.Lifetime - min(expiryMargin, grant.Lifetime/10))}
+	switch {
+	case errors.Is(err, ErrRefused):
+		delay := resources.Backoff{Initial: minRefusalDelay, Max: maxRefusalDelay, Jitter: resources.JitterEqual, Failures: last.refusals}
+		next = result{token: last.token, err: err, expires: time.Now().Add(delay.Next(0)), refusals: last.refusals + 1}
+	case err != nil:
+		next = result{token: last.token, err: err, expires: time.Now().Add(grant.RetryAfter), refusals: last.refusals}
+	case !l.Local:
+		c.record.put(accessToken, l.Secret, next.token, next.expires)
+	}
+	if rotated || err == nil && !l.Local {
+		// An access token can be requested again, so it is used even if it can't be stored.
+		if err := c.record.save(c.held, rotated); err != nil && rotated {
+			return "", err
+		}
+	}
+	c.setResult(l.Secret, next)
+	return grant.AccessToken, err
+}
+
+// requestGrant calls the token endpoint, and puts a rotated refresh token into the record.
+func (c *Cache) requestGrant(ctx context.Context, l Login) (grant Grant, rotated bool, err error) {
+	if l.RefreshToken == "" {
+		grant, err = l.Request(ctx, "")
+		return grant, false, err
+	}
+	if err := cmp.Or(resources.Cause(c.run), resources.Cause(ctx)); err != nil {
+		return grant, false, err
+	}
+	stored, _ := c.record.get(refreshToken, l.RefreshToken)
+	current := cmp.Or(stored, l.RefreshToken)
+	ctx, release := c.detachContext(ctx)
+	defer release()
+	grant, err = l.Request(ctx, current)
+	rotated = grant.RefreshToken != "" && grant.RefreshToken != current
+	if rotated {
+		c.record.put(refreshToken, l.RefreshToken, grant.RefreshToken, time.Time{})
+	}
+	return grant, rotated, err
+}
+
+// detachContext returns the context for a refresh. It ends with caller or the run only while the request has no
+// connection: after that, the response may hold the only valid refresh token.
+func (c *Cache) detachContext(caller context.Context) (_ context.Context, release func()) {
+	ctx, cancel := context.WithCancelCause(c.held)
+	timeout := time.AfterFunc(refreshTimeout, func() { cancel(fmt.Errorf("no answer within %s", refreshTimeout)) })
+	var first sync.Once // of the connection and the cancellation
+	ignoreCaller := context.AfterFunc(caller, func() { first.Do(func() { cancel(context.Cause(caller)) }) })
+	ignoreRun := context.AfterFunc(c.run, func() {
+		abort := func() { cancel(context.Cause(c.run)) }
+		first.Do(abort)
+		time.AfterFunc(stopTimeout, abort)
+	})
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { first.Do(func() {}) }}
+	return httptrace.WithClientTrace(ctx, trace), func() {
+		ignoreCaller()
+		ignoreRun()
+		timeout.Stop()
+		cancel(nil)
+	}
+}
+
+// Invalidate removes an access token from memory and from the store. It reports whether the token was still in use.
+func (c *Cache) Invalidate(ctx context.Context, token string) bool {
+	secrets := c.expireResults(token)
+	if len(secrets) > 0 && c.lock(ctx) == nil {
+		defer c.unlock()
+		if c.record.synchronize(ctx) != nil {
+			return true
+		}
+		for _, secret := range secrets {
+			if stored, _ := c.record.get(accessToken, secret); stored == token {
+				c.record.put(accessToken, secret, "", time.Time{})
+				_ = c.record.save(c.held, false) // at worst, the next holder has the token rejected once more
+			}
+		}
+	}
+	return len(secrets) > 0
+}
+
+// expireResults marks the results with the token as expired, and returns their Login.Secret.
+func (c *Cache) expireResults(token string) (secrets []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for secret, r := range c.results {
+		if r.token == token && r.isUsable() {
+			c.results[secret] = result{token: token, expires: time.Now()}
+			secrets = append(secrets, secret)
+		}
+	}
+	return secrets
+}
+
+func (c *Cache) findResult(secret string) result {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.results[secret]
+}
+
+// setResult records a result, and drops those that have long expired, such as the results of replaced secrets.
+func (c *Cache) setResult(secret string, r result) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.results == nil {
+		c.results = map[string]result{}
+	}
+	maps.DeleteFunc(c.results, func(_ string, old result) bool { return time.Since(old.expires) > time.Hour })
+	c.results[secret] = r
+}
+
+func (c *Cache) lock(ctx context.Context) error {
+	select {
+	case c.busy <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("wait for a token: %w", resources.Cause(ctx))
+	}
+}
+
+func (c *Cache) unlock() { <-c.busy }
