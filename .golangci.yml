@@ -277,6 +277,8 @@ linters:
           files: ["${base-path}/resources/post/**", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/internal/mask$
+            - github.com/drm-cluster/drm/internal/tokens$
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/internal/build$
             - github.com/drm-cluster/drm/resources$
@@ -328,6 +330,7 @@ linters:
           files: ["${base-path}/resources/httppoll/**", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/internal/tokens$
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/internal/rates$
             - github.com/drm-cluster/drm/resources$
@@ -341,6 +344,7 @@ linters:
           files: ["${base-path}/resources/source/**", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/internal/tokens$
             - github.com/drm-cluster/drm/internal/callback$
             - github.com/drm-cluster/drm/internal/control$
             - github.com/drm-cluster/drm/internal/text$

@@ -248,7 +248,7 @@ groups:
         # A breaker opens after many attempts; a webhook with few events may have none that is taken, and no open breaker.
         expr: |
           sum by (job) (drm_breaker_state{state!="closed"}) > 0
-            or sum by (job) (drm_resources{kind="webhook",state="failing"}) > 0
+            or sum by (job) (drm_resources{kind="webhook",state=~"failing|auth_failed"}) > 0
               and max by (job) (drm_troubled_resources_oldest_seconds{kind="webhook"}) > 300
         for: 15m
         labels: {severity: warning}

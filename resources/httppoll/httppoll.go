@@ -31,6 +31,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/sink"
@@ -107,6 +108,9 @@ func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldPoll, error) 
 	}
 	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, h.record.Last)
 	h.sink = r.o.Sinks.Open(s.Sink, h.loop.SinkTrouble)
+	cache := tokens.NewCache(ctx, r.o.Book, c)
+	h.loop.UseTokens(cache)
+	h.sink.UseTokens(cache)
 	return h, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -54,6 +55,9 @@ func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last) 
 	l.claim.Report(l.shows)
 	return l
 }
+
+// UseTokens makes the polls share the tokens of the run. Call it before the first poll.
+func (l *Loop) UseTokens(cache *tokens.Cache) { l.poster.UseTokens(cache) }
 
 // Run polls at each time until the context ends, and returns its cause, or an error of poll that is no *Trouble. Each
 // poll is made on a goroutine of its own: idle ones are to keep small stacks.

@@ -32,6 +32,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -187,6 +188,9 @@ func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 		var known *Trouble
 		if !errors.As(err, &known) {
 			known = trouble("%w", overdue(limited, err))
+		}
+		if errors.Is(err, tokens.ErrRefused) {
+			known.State = resources.StateAuthFailed
 		}
 		return nil, known
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
 )
@@ -46,6 +47,7 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldFeed, error
 	}
 	h.claim.Spec = nil // it is read; thousands of specs are not to be kept in memory twice
 	h.buffer.Open(r.sinks, spec.Sink, &spec.Buffer, c, h)
+	h.buffer.Sink.UseTokens(tokens.NewCache(ctx, r.book, c))
 	return h, nil
 }
 

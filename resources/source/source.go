@@ -33,6 +33,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/state"
@@ -103,6 +104,7 @@ func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldSource, error
 	h := &heldSource{Runner: r, ctx: ctx, claim: c, spec: s, page: r.o.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // they are read
 	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, pull.Last{})
+	h.loop.UseTokens(tokens.NewCache(ctx, r.o.Book, c))
 	return h, nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -194,6 +195,9 @@ func (h *heldHook) show() {
 	case l.doubt > 0:
 		c = cluster.Condition{State: stateInDoubt, Err: fmt.Errorf("deliver: %d in doubt: the receiver may have them; drm deliveries %s shows why, drm replay or drm drop decides",
 			l.doubt, h.claim.Key)}
+	}
+	if c.State == stateFailing && strings.Contains(c.Err.Error(), tokens.ErrRefused.Error()) { // the ledger stores errors as text
+		c.State = resources.StateAuthFailed
 	}
 	c.Err = h.addWarnings(c.Err)
 	shown := c.State

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/state"
@@ -23,6 +24,7 @@ type heldHook struct {
 	sender *sender
 	lane   *lane
 	page   *state.Page
+	tokens *tokens.Cache
 
 	source      source
 	reading     context.Context

@@ -171,7 +171,7 @@ func (s *spec) copyTarget() post.Target {
 func (h *heldHook) postCopy(e events.Event) {
 	patience := resources.Backoff{Initial: time.Second, Max: time.Minute}
 	target := h.spec.copyTarget()
-	poster := h.clients.Open(&target, h.spec.Network, time.Duration(h.spec.ConnectTimeout))
+	poster := h.clients.Open(&target, h.spec.Network, time.Duration(h.spec.ConnectTimeout)).UseTokens(h.tokens)
 	header := http.Header{"Content-Type": {"application/json"}, "User-Agent": {h.agent}}
 	for range 10 {
 		err := h.postOnce(poster, post.Message{ID: e.ID, Header: header.Clone(), Body: e.Data})

@@ -36,6 +36,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
 	"github.com/drm-cluster/drm/resources/post"
@@ -119,7 +120,8 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	r.gate.enter()
 	h.starting, h.yieldUntil = true, time.Now().Add(maxYield)
 	defer h.finishStart()
-	h.places = h.sender.poster.Places()
+	h.tokens = tokens.NewCache(ctx, r.book, c)
+	h.places = h.sender.poster.UseTokens(h.tokens).Places()
 	h.lane = newLane(s, c.SpecRev, c.Epoch, h.tell)
 	if c.Past != nil && c.Past.State == stateMissed {
 		h.missed = c.Past.Err

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -37,23 +38,23 @@ func (c *callers) urlAnswer() any {
 	return c.answer
 }
 
-func (r *Runner) newCallers(s *spec, url string) *callers {
+func (r *Runner) newCallers(s *spec, url string, cache *tokens.Cache) *callers {
 	if s.URLFrom == nil && s.Auth.Header() == "" && len(s.Requests) == 0 && s.Keepalive == nil {
 		return nil
 	}
 	c := &callers{used: map[*post.Poster]http.Header{}}
 	if s.Auth.Header() != "" {
 		self := post.Endpoint{URL: url, Headers: s.Headers, Auth: s.Auth, TLS: s.TLS}
-		c.auth = r.clients.Open(&post.Target{Endpoint: self}, s.Network, 0)
+		c.auth = r.clients.Open(&post.Target{Endpoint: self}, s.Network, 0).UseTokens(cache)
 	}
 	if s.URLFrom != nil {
-		c.url = r.clients.Open(&post.Target{Endpoint: s.URLFrom.Endpoint}, s.Network, 0)
+		c.url = r.clients.Open(&post.Target{Endpoint: s.URLFrom.Endpoint}, s.Network, 0).UseTokens(cache)
 	}
 	for i := range s.Requests {
-		c.subs = append(c.subs, r.clients.Open(&post.Target{Endpoint: s.Requests[i].Endpoint}, s.Network, 0))
+		c.subs = append(c.subs, r.clients.Open(&post.Target{Endpoint: s.Requests[i].Endpoint}, s.Network, 0).UseTokens(cache))
 	}
 	if k := s.Keepalive; k != nil && (c.url == nil || len(k.Headers) > 0 || k.Auth.Header() != "" || k.TLS != resources.TLS{}) {
-		c.keepalive = r.clients.Open(&post.Target{Endpoint: k.Endpoint}, s.Network, 0)
+		c.keepalive = r.clients.Open(&post.Target{Endpoint: k.Endpoint}, s.Network, 0).UseTokens(cache)
 	}
 	return c
 }

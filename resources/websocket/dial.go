@@ -15,6 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -167,6 +168,9 @@ func failedDial(err error) *ended {
 	why.result = resources.ConnectFailed
 	if resources.IsBlocked(err) {
 		why.pace, why.result = paceMax, resources.ConnectBlocked
+	}
+	if errors.Is(err, tokens.ErrRefused) {
+		why.pace, why.state, why.result = paceAuth, resources.StateAuthFailed, resources.ConnectAuth
 	}
 	return why
 }

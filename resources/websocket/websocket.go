@@ -48,6 +48,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/sink"
@@ -153,6 +154,7 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldSocket, err
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, err
 	}
+	cache := tokens.NewCache(ctx, r.book, c)
 	h := &heldSocket{
 		Runner: r,
 		ctx:    ctx,
@@ -163,7 +165,7 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldSocket, err
 		node:   unique.Make(c.Node),
 		report: c.Report,
 
-		callers: r.newCallers(spec, url),
+		callers: r.newCallers(spec, url, cache),
 		gap:     resources.GapBefore(c),
 	}
 	h.memory = newMemory(spec.Resume, r.book, c, func(what string, err error) { h.logAt(slog.LevelWarn, what, "err", err) })
@@ -178,6 +180,7 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldSocket, err
 		h.pauses = new(spec.Reconnect.Pauses(c.Past.Attempts))
 	}
 	h.buffer.Open(r.sinks, spec.Sink, &spec.Buffer, c, h)
+	h.buffer.Sink.UseTokens(cache)
 	if h.memory != nil && h.gap != nil {
 		h.memory.alive = h.gap.From // the run before was connected until then
 	}

@@ -52,7 +52,7 @@ const overlap = `though its claim in the store|runs on .* and on`
 const enough = 10 * time.Minute
 
 func mutants() []mutant {
-	return slices.Concat(applyMutants, trustMutants, startMutants, stopMutants, writeMutants, limboMutants, planMutants, sendMutants, deliverMutants, operateMutants, controlMutants, trimMutants, pollMutants, socketMutants, redisMutants, securityMutants, inputMutants,
+	return slices.Concat(applyMutants, trustMutants, startMutants, stopMutants, writeMutants, limboMutants, planMutants, sendMutants, tokenMutants, deliverMutants, operateMutants, controlMutants, trimMutants, pollMutants, socketMutants, redisMutants, securityMutants, inputMutants,
 		lockMutants, containMutants, outageMutants, monitorMutants)
 }
 
