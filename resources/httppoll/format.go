@@ -3,17 +3,17 @@ package httppoll
 import (
 	"bytes"
 	"encoding/json"
-	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
 	"mime"
+	"regexp"
 	"strings"
+	"unicode/utf8"
 
 	"golang.org/x/net/html/charset"
 
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
 )
 
 // How a body is read.
@@ -23,130 +23,103 @@ const (
 	formatXML   = "xml"   // RSS and Atom among it
 )
 
-// parse returns what expressions see of a body.
-func (s *spec) parse(a *pull.Answer, p *page) (any, error) {
+const byteOrderMark = "\ufeff"
+
+// parseBody returns the body of a page as a value for expressions.
+func (s *spec) parseBody(p *page) (data any, err error) {
+	raw := p.body
 	switch s.Format {
-	case formatLines:
-		return readLines(p.body)
 	case formatXML:
-		return readXML(a.Body, a.Header.Get("Content-Type"))
+		if raw, err = decodeXML(p.source.Body, p.source.Header.Get("Content-Type")); err != nil {
+			return nil, err
+		}
+		return readXML(raw, groupByNamespace)
+	case formatLines:
+		if raw, err = joinLines(raw); err != nil {
+			return nil, err
+		}
 	}
-	data, err := resources.ParseExact(p.body)
-	if err == nil {
-		p.original = &resources.Original{Raw: p.body, Value: data}
+	if data, err = resources.ParseExact(raw); err == nil {
+		p.original = &resources.Original{Raw: raw, Value: data}
 	}
 	return data, err
 }
 
-func readLines(body []byte) (any, error) {
-	list := []any{}
+// joinLines converts JSON Lines into a JSON array.
+func joinLines(body []byte) ([]byte, error) {
+	var lines [][]byte
 	for dec := json.NewDecoder(bytes.NewReader(body)); ; {
 		var line json.RawMessage
 		err := dec.Decode(&line)
 		if errors.Is(err, io.EOF) {
-			return list, nil
+			return fmt.Appendf(nil, "[%s]", bytes.Join(lines, []byte(","))), nil
 		}
 		if err != nil {
-			return nil, fmt.Errorf("value %d: %w", len(list)+1, err)
+			return nil, fmt.Errorf("read JSON Lines: value %d: %w", len(lines)+1, err)
 		}
-		value, err := resources.ParseExact(line)
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, value)
+		lines = append(lines, line)
 	}
 }
 
-// inUTF8 returns a text as the rest of the world writes it, if its server says that it is written otherwise.
-func inUTF8(text []byte, contentType string) []byte {
-	_, params, err := mime.ParseMediaType(contentType)
-	if label := params["charset"]; err == nil && label != "" && !strings.EqualFold(label, "utf-8") {
-		if reader, err := charset.NewReaderLabel(label, bytes.NewReader(text)); err == nil {
-			if converted, err := io.ReadAll(reader); err == nil {
-				return converted
-			}
+// decodeText converts a body from the charset of its content type, if that is known, and removes a byte order mark.
+func decodeText(body []byte, contentType string) []byte {
+	body, marked := bytes.CutPrefix(body, []byte(byteOrderMark))
+	if _, name := charset.Lookup(findCharset(contentType)); !marked && name != "" && name != "utf-8" {
+		if converted, err := convertCharset(body, name); err == nil {
+			return converted
 		}
 	}
-	return text
+	return body
 }
 
-// maxDepth is how deep the elements of XML may lie in each other.
-const maxDepth = 1000
-
-// readXML makes of XML what expressions can read: an element with nothing but text is that text; any other is an object
-// of its elements, its attributes by their names after an @, and its text, if it has both, as "#text". Several of one
-// name are a list. Names are without their namespaces.
-func readXML(body []byte, contentType string) (any, error) {
-	decoder := xml.NewDecoder(bytes.NewReader(body))
-	decoder.Strict = false // feeds with HTML's entities are many
-	decoder.Entity = xml.HTMLEntity
-	decoder.CharsetReader = charset.NewReaderLabel
-	if !bytes.Contains(body[:min(len(body), 100)], []byte("encoding=")) {
-		if converted, err := charset.NewReader(bytes.NewReader(body), contentType); err == nil {
-			decoder = xml.NewDecoder(converted)
-			decoder.Strict, decoder.Entity = false, xml.HTMLEntity
-		}
-	}
-	for {
-		token, err := decoder.Token()
-		if err != nil {
-			return nil, fmt.Errorf("read XML: %w", err)
-		}
-		if start, ok := token.(xml.StartElement); ok {
-			root, err := readElement(decoder, start, 0)
-			if err != nil {
-				return nil, fmt.Errorf("read XML: %w", err)
-			}
-			return map[string]any{start.Name.Local: root}, nil
-		}
-	}
+func findCharset(contentType string) string {
+	_, params, _ := mime.ParseMediaType(contentType) // a malformed one names no charset
+	return params["charset"]
 }
 
-func readElement(decoder *xml.Decoder, start xml.StartElement, depth int) (any, error) {
-	if depth > maxDepth {
-		return nil, errors.New("its elements lie too deep in each other")
+// convertCharset returns body in UTF-8, without a byte order mark.
+func convertCharset(body []byte, label string) ([]byte, error) {
+	encoding, _ := charset.Lookup(label)
+	if encoding == nil {
+		return nil, fmt.Errorf("decode the body: the encoding %.50q is unknown", label)
 	}
-	members := map[string]any{}
-	for _, a := range start.Attr {
-		if a.Name.Space != "xmlns" && a.Name.Local != "xmlns" {
-			members["@"+a.Name.Local] = a.Value
-		}
-	}
-	var said strings.Builder
-	for {
-		token, err := decoder.Token()
-		if err != nil {
-			return nil, err
-		}
-		switch token := token.(type) {
-		case xml.CharData:
-			said.Write(token)
-		case xml.StartElement:
-			element, err := readElement(decoder, token, depth+1)
-			if err != nil {
-				return nil, err
-			}
-			addMember(members, token.Name.Local, element)
-		case xml.EndElement:
-			text := strings.TrimSpace(said.String())
-			if len(members) == 0 {
-				return text, nil
-			}
-			if text != "" {
-				members["#text"] = text
-			}
-			return members, nil
-		}
-	}
+	body, err := encoding.NewDecoder().Bytes(body)
+	return bytes.TrimPrefix(body, []byte(byteOrderMark)), err
 }
 
-func addMember(members map[string]any, name string, value any) {
-	switch before := members[name].(type) {
-	case nil:
-		members[name] = value
-	case []any:
-		members[name] = append(before, value)
-	default:
-		members[name] = []any{before, value}
+var xmlEncoding = regexp.MustCompile(`^\s*<\?xml\s[^>]*?encoding\s*=\s*["']([^"']+)`)
+
+// decodeXML converts a document to UTF-8. Contrary to RFC 7303, its declaration has precedence over the content type,
+// whose charset is often just the web server's default. Invalid UTF-8 is left for the parser to report.
+func decodeXML(body []byte, contentType string) ([]byte, error) {
+	switch start := string(body[:min(len(body), 2)]); {
+	case bytes.HasPrefix(body, []byte(byteOrderMark)):
+		return body[len(byteOrderMark):], nil
+	case start == "\xfe\xff", strings.HasPrefix(start, "\x00"):
+		return convertCharset(body, "utf-16be")
+	case start == "\xff\xfe", strings.HasSuffix(start, "\x00"):
+		return convertCharset(body, "utf-16le")
 	}
+	_, label := charset.Lookup(findCharset(contentType))
+	labels := []string{label}
+	if match := xmlEncoding.FindSubmatch(body); match != nil {
+		labels = append(labels, string(match[1]))
+	}
+	saysUTF8, other := false, ""
+	for _, label := range labels {
+		if _, name := charset.Lookup(label); strings.HasPrefix(name, "utf-") { // .NET declares UTF-16 and sends UTF-8
+			saysUTF8 = true
+		} else if label != "" {
+			other = label
+		}
+	}
+	hasUTF8 := bytes.ContainsFunc(body, func(r rune) bool { return r >= utf8.RuneSelf && r != utf8.RuneError })
+	switch valid := utf8.Valid(body); {
+	case saysUTF8 && hasUTF8 && valid:
+	case other != "":
+		return convertCharset(body, other)
+	case !saysUTF8 && !hasUTF8 && !valid:
+		return convertCharset(body, "windows-1252")
+	}
+	return body, nil
 }

@@ -16,7 +16,7 @@ import (
 func TestFormats(t *testing.T) {
 	rig := newRig(t)
 	for name, c := range map[string]struct{ body, fields, want string }{
-		"lines": {"{\"id\":1}\n{\"id\":2}\n", `"format": "jsonl", "id": "data.id"`, `1={"id":1} 2={"id":2}`},
+		"lines": {"{\"id\":1}\n{\"id\":2,\"a\":1}\n", `"format": "jsonl", "id": "data.id"`, `1={"id":1} 2={"id":2,"a":1}`},
 		"RSS": {
 			`<?xml version="1.0"?><rss version="2.0"><channel><item><title>A &amp; B</title><guid isPermaLink="false">g1</guid></item><item><guid>g2</guid></item></channel></rss>`,
 			`"format": "xml", "items": "data.rss.channel.item", "id": "data.guid", "transform": "data.title ?? 'none'"`, `g1="A & B" g2="none"`,

@@ -11,7 +11,7 @@
 //     its successor find the same things again, and send them under the same ids.
 //   - A holder that ends in order, be it in the middle of a list, leaves on record what the sink has taken of it.
 //   - An item that the filter leaves out comes once the filter wants it.
-//   - A cursor only moves on at the end of a poll that went well. Whatever goes wrong before, it stays.
+//   - A cursor only moves on after the last page, which may take several polls. Whatever goes wrong before, it stays.
 //   - What was on record goes with the resource to whatever node holds it next: a 304 stays a 304.
 //   - Nothing is asked and nothing is sent once the context's Err is not nil, and no two requests of a resource are
 //     ever under way at once.
@@ -21,7 +21,7 @@
 //     alone, if that is ten minutes or more.
 //   - What was put again, changed or not, is polled within seconds, and for all that there is.
 //
-// When to poll, and how to ask, is package pull's. The round (round.go, next.go) is one poll, a page tells what an
+// When to poll, and how to ask, is package pull's. The round (round.go, pass.go) is one poll, a page tells what an
 // answer holds (page.go), the window what was delivered (window.go), and the record what lies in the store (record.go).
 package httppoll
 

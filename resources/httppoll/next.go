@@ -1,6 +1,7 @@
 package httppoll
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -21,22 +22,6 @@ import (
 type question struct {
 	url  *url.URL
 	body []byte
-}
-
-// start is what a poll begins with, at a URL whose secrets are filled in.
-func (s *spec) start(raw, cursor string, began time.Time) (question, error) {
-	u, err := url.Parse(raw)
-	if err != nil {
-		return question{}, errors.New("read url: it is malformed") // Check refuses such a one
-	}
-	q, err := s.question(u, asked{Cursor: cursor, Page: 1, Time: began})
-	if err != nil {
-		return question{}, err
-	}
-	if s.Cursor.Param != "" && cursor != "" {
-		q = s.with(q, s.Cursor.Param, cursor)
-	}
-	return q, nil
 }
 
 // question fills query and body. A parameter that comes out empty is left out.
@@ -117,42 +102,80 @@ func with(u *url.URL, name, value string) *url.URL {
 	return &to
 }
 
-// way is the path of a poll through the pages so far.
+// maxVisited bounds the pages that a pass remembers in order to detect a cycle.
+const maxVisited = 100_000
+
+// way is the position of a pass in the pages.
 type way struct {
 	spec    *spec
-	from    question // where it began
-	began   time.Time
-	visited map[string]bool
+	address *url.URL // of the spec, with its secrets
+	values  asked    // of the first page
+	first   question
+
+	current question
+	number  int               // of the current page
+	cursor  string            // as the pages before the current one left it
+	limit   int               // the last page of this poll
+	visited map[uint64]int    // page numbers by place
 	before  [sha256.Size]byte // of the body of the page before
-	cut     error             // why the last page was not reached
+	cut     error             // why the last page can't be reached
 }
 
-// next returns the question for the next page; nil after the last one, or if going on would lead nowhere.
-func (w *way) next(a *pull.Answer, p *page) (*question, error) {
-	to, err := w.target(a, p)
-	if err != nil || to == nil {
-		return nil, err
+// newWay returns a way at its first page. The error is a *pull.Trouble.
+func (s *spec) newWay(address, cursor string, began time.Time) (w *way, err error) {
+	w = &way{spec: s, values: asked{Cursor: cursor, Page: 1, Time: began}, number: 1, cursor: cursor}
+	if w.address, err = url.Parse(address); err != nil {
+		err = errors.New("read url: it is malformed") // Check refuses such a one
+	} else {
+		w.first, err = w.fillQuestion(w.values)
 	}
-	place := to.place()
+	if err != nil {
+		return nil, &pull.Trouble{State: resources.StateBackingOff, Err: err}
+	}
+	w.current, w.visited = w.first, map[uint64]int{w.first.place(): 1}
+	return w, nil
+}
+
+// fillQuestion returns the question for values, with the parameter of the cursor.
+func (w *way) fillQuestion(values asked) (question, error) {
+	q, err := w.spec.question(w.address, values)
+	if err == nil && w.spec.Cursor.Param != "" && values.Cursor != "" {
+		q = w.spec.with(q, w.spec.Cursor.Param, values.Cursor)
+	}
+	return q, err
+}
+
+// advance moves past the current page p, and reports whether there is another page to request.
+func (w *way) advance(p *page) (more bool, err error) {
+	if w.cursor, err = w.spec.extractCursor(p); err != nil {
+		return false, err
+	}
+	to, err := w.target(p.source, p)
+	if err != nil || to == nil {
+		return false, err
+	}
+	seenAt := w.visited[to.place()]
 	// Numbers always lead on, even where the server takes no notice of them.
 	again := w.spec.Pagination.Type == pagesPage && p.Page > 1 && p.sum == w.before
 	switch {
-	case !post.SameOrigin(to.url, w.from.url):
+	case !post.SameOrigin(to.url, w.address):
 		w.cut = fmt.Errorf("page %d leads to another origin, %s://%s, where no credentials are sent; the pages there were not read", p.Page, to.url.Scheme, to.url.Host)
-	case w.visited[place], again:
-		w.cut = fmt.Errorf("page %d leads in circles; what may lie behind it was not read", p.Page)
-	case p.Page == w.spec.Pagination.MaxPages:
-		w.cut = fmt.Errorf("there are more than %d pages (pagination.max_pages); those behind were not read", p.Page)
+	case seenAt == p.Page && len(p.Items) == 0 && p.sum != w.before: // some lists end with an empty page that repeats its token
+	case seenAt > 0 && seenAt <= p.Page, again:
+		w.cut = fmt.Errorf("page %d leads in circles; later pages were not read", p.Page)
 	default:
-		w.visited[place] = true
-		w.before = p.sum
-		return to, nil
+		if len(w.visited) >= maxVisited {
+			clear(w.visited)
+		}
+		w.current, w.number, w.before = *to, p.Page+1, p.sum
+		w.visited[to.place()] = w.number
+		return true, nil
 	}
-	return nil, nil
+	return false, nil
 }
 
 // place tells questions apart.
-func (q question) place() string { return q.url.String() + "\n" + string(q.body) }
+func (q question) place() uint64 { return brief(q.url.String() + "\n" + string(q.body)) }
 
 // target is what the answer says to ask next, nil for nothing.
 func (w *way) target(a *pull.Answer, p *page) (*question, error) {
@@ -160,9 +183,12 @@ func (w *way) target(a *pull.Answer, p *page) (*question, error) {
 	var value any
 	if !pages.Next.Empty() {
 		var err error
-		if value, err = pages.Next.Eval(p.answer); err != nil && !p.blank {
+		if value, err = p.evaluate(pages.Next); err != nil && !p.blank {
 			return nil, fmt.Errorf("evaluate pagination.next: %w", err)
 		}
+	}
+	if w.spec.isFalse(value) {
+		value = false
 	}
 	said, ok := text(value)
 	yes, isBool := value.(bool)
@@ -180,11 +206,21 @@ func (w *way) target(a *pull.Answer, p *page) (*question, error) {
 	case pages.Type != pagesPage, !pages.Next.Empty() && !yes && said == "", pages.Next.Empty() && len(p.Items) == 0:
 		return nil, nil
 	}
-	first, err := strconv.Atoi(w.from.url.Query().Get(pages.Param))
-	if err != nil {
-		first = 1 // url doesn't say
+	return w.page(strconv.Itoa(w.first.findNumber(pages.Param)+p.Page), p)
+}
+
+// findNumber returns the page number that a parameter has in the URL or the body; 1 if it has none.
+func (q question) findNumber(param string) int {
+	member := resources.ParseData(q.body)
+	for name := range strings.SplitSeq(param, ".") {
+		members, _ := member.(map[string]any)
+		member = members[name]
 	}
-	return w.page(strconv.Itoa(first+p.Page), p)
+	inBody, _ := text(member)
+	if number, err := strconv.Atoi(cmp.Or(q.url.Query().Get(param), inBody)); err == nil {
+		return number
+	}
+	return 1
 }
 
 // link is the page that a URL leads to.
@@ -197,20 +233,19 @@ func (w *way) link(a *pull.Answer, link string) (*question, error) {
 		return nil, errors.New("read the link to the next page: its URL is malformed")
 	}
 	to.Fragment, to.RawFragment = "", ""
-	if to.Scheme == "http" && to.Host == w.from.url.Host {
-		to.Scheme = w.from.url.Scheme // a server behind a proxy that ends TLS doesn't know that it has any
+	if to.Scheme == "http" && to.Host == w.first.url.Host {
+		to.Scheme = w.first.url.Scheme // a server behind a proxy that ends TLS doesn't know that it has any
 	}
-	return &question{to, w.from.body}, nil
+	return &question{to, w.first.body}, nil
 }
 
 // page is the page that a token or a number leads to.
 func (w *way) page(token any, before *page) (*question, error) {
-	q := w.from
-	if w.spec.Body.holes != nil || w.spec.Query != nil {
-		var err error
-		if q, err = w.spec.question(q.url, asked{Cursor: before.Cursor, Next: token, Page: before.Page + 1, Time: w.began}); err != nil {
-			return nil, err
-		}
+	values := w.values // all pages are of the list since one cursor
+	values.Next, values.Page = token, before.Page+1
+	q, err := w.fillQuestion(values)
+	if err != nil {
+		return nil, err
 	}
 	if w.spec.Pagination.Param != "" {
 		q = w.spec.with(q, w.spec.Pagination.Param, token)

@@ -2,9 +2,9 @@ package httppoll
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -48,43 +48,71 @@ type page struct {
 	blank bool              // there is nothing in the body, or null: so some say that nothing is new
 	sum   [sha256.Size]byte // of the body as it came
 
-	original *resources.Original // nil: there is no JSON
+	source    *pull.Answer
+	original  *resources.Original // nil: there is no JSON
+	fallback  any                 // another reading of Data; see listXML
+	ids       []string            // of Items; nil unless emit is "items"
+	idProblem error
+	repeated  bool // the last poll ended with this page
 }
 
-// read takes an answer apart. An error is about what the server said.
-func (s *spec) read(a *pull.Answer, number int, cursor string) (*page, error) {
-	p := &page{body: bytes.TrimPrefix(a.Body, []byte("\xef\xbb\xbf")), sum: sha256.Sum256(a.Body)}
-	if s.Format != formatXML { // which may say it itself
-		p.body = inUTF8(p.body, a.Header.Get("Content-Type"))
+// newPage returns the page of a response, not yet parsed.
+func (s *spec) newPage(a *pull.Answer) *page {
+	contentType := a.Header.Get("Content-Type")
+	if s.Format == formatXML {
+		contentType = "" // a converted document would contradict its declaration
 	}
-	p.Status, p.Page, p.Cursor, p.Headers = a.Status, number, cursor, a.Headers()
-	inside := string(bytes.TrimSpace(p.body))
-	p.blank = inside == "" || inside == "null"
+	p := &page{source: a, body: decodeText(a.Body, contentType), sum: sha256.Sum256(a.Body)}
+	p.Status, p.Headers = a.Status, a.Headers()
+	inside := bytes.TrimSpace(p.body)
+	p.blank = len(inside) == 0 || string(inside) == "null"
+	return p
+}
+
+// read parses a response. It fails if the body is malformed, or if the expression "error" finds an error in it.
+func (s *spec) read(a *pull.Answer, number int, cursor string) (*page, error) {
+	p := s.newPage(a)
+	p.Page, p.Cursor = number, cursor
 	if !s.looksInside() && s.Format == formatJSON {
 		return p, nil
 	}
-	listed := s.Emit == emitItems || !s.Items.Empty()
-	if listed && s.Format != formatXML && !utf8.Valid(p.body) {
-		return nil, errors.New("read items: the body is not UTF-8, as JSON must be")
-	}
 	var err error
-	if p.Data, err = s.parse(a, p); err != nil {
-		p.Data = string(p.body)
+	if p.Data, err = s.parseBody(p); err != nil {
+		p.Data = resources.ParseData(p.body)
 	}
-	switch {
-	case !listed || p.blank:
-		return p, nil
-	case err != nil:
-		return nil, fmt.Errorf("read items: %w", err)
+	switch listed := s.Emit == emitItems || !s.Items.Empty(); {
+	case p.blank, !listed && s.Format == formatJSON: // the default format takes any body
+		err = nil
+	case s.Format != formatXML && !utf8.Valid(p.body):
+		err = errors.New("read JSON: the body is not UTF-8")
+	case listed && err == nil:
+		if p.Items, err = s.listItems(p); err != nil {
+			err = fmt.Errorf("read items: %w", err)
+		}
 	}
-	if p.Items, err = s.list(p.answer); err != nil {
-		return nil, fmt.Errorf("read items: %w", err)
+	if err = cmp.Or(s.refused(p), err); err == nil && s.Emit == emitItems {
+		err = s.identifyItems(p)
 	}
-	return p, nil
+	return p, err
 }
 
-// list returns the items of an answer.
-func (s *spec) list(a answer) ([]any, error) {
+// evaluate evaluates an expression about the page.
+func (p *page) evaluate(x resources.Expression[answer, any]) (any, error) {
+	value, err := x.Eval(p.answer)
+	if err != nil && p.fallback != nil {
+		other := p.answer
+		other.Data = p.fallback
+		return x.Eval(other)
+	}
+	return value, err
+}
+
+// listItems returns the items of a page.
+func (s *spec) listItems(p *page) ([]any, error) {
+	if s.Format == formatXML {
+		return s.listXML(p)
+	}
+	a := p.answer
 	pick := func() (any, error) {
 		if s.Items.Empty() {
 			return a.Data, nil
@@ -92,12 +120,6 @@ func (s *spec) list(a answer) ([]any, error) {
 		return s.Items.Eval(a)
 	}
 	found, err := pick()
-	if _, isList := resources.List(found); s.Format == formatXML && err == nil && !isList {
-		if found == nil {
-			return nil, nil // XML has no empty lists
-		}
-		return []any{found}, nil // nor lists of one
-	}
 	if err == nil && found == nil {
 		// An empty list may come as null, as Go writes one. What isn't there at all is null as well, and stays so.
 		a.Data = listsForNulls(a.Data)
@@ -160,65 +182,13 @@ func (p *page) nameless(data any) nameless {
 	return nameless{Data: data, Status: p.Status, Headers: p.Headers, Page: p.Page, Event: p.Event}
 }
 
-// idOf returns the id of an item: what the expression "id" gives, else a hash of the item.
-func (s *spec) idOf(p *page, item any) (string, error) {
-	if !s.ID.Empty() {
-		if v, err := s.ID.Eval(p.nameless(item)); err == nil {
-			if id, ok := text(v); ok && id != "" {
-				return id, nil
-			}
-		}
-	}
-	if len(s.HashIgnore) > 0 {
-		copied, err := resources.EncodeJSON(item)
-		if err == nil {
-			item, err = resources.ParseExact(copied)
-		}
-		if err != nil {
-			return "", err
-		}
-		for _, path := range s.HashIgnore {
-			path.cut(item)
-		}
-	}
-	encoded, err := resources.Canonical(item)
-	if err != nil {
-		return "", err
-	}
-	sum := sha256.Sum256(encoded)
-	return hex.EncodeToString(sum[:16]), nil
-}
-
-// print returns two hashes of a body: of its bytes, and of its meaning, which tells whether it has changed. Neither
-// covers what hash_ignore names.
-func (s *spec) print(p *page) (bytes, content string, err error) {
-	bytes = hex.EncodeToString(p.sum[:16])
-	value, err := resources.ParseExact(p.body)
-	if err != nil {
-		return bytes, bytes, nil // it is no JSON
-	}
-	for _, path := range s.HashIgnore {
-		path.cut(value)
-	}
-	said, err := resources.Canonical(value)
-	if err != nil {
-		return "", "", err
-	}
-	sum := sha256.Sum256(said)
-	content = hex.EncodeToString(sum[:16])
-	if len(s.HashIgnore) > 0 {
-		bytes = content
-	}
-	return bytes, content, nil
-}
-
 // refused returns the error that the spec's expression "error" finds in an answer, nil if it finds none.
 func (s *spec) refused(p *page) error {
 	if s.Error.Empty() {
 		return nil
 	}
-	said, err := s.Error.Eval(p.answer)
-	if err != nil || said == nil || said == false || said == "" {
+	said, err := p.evaluate(s.Error)
+	if err != nil || said == nil || s.isFalse(said) || said == "" {
 		return nil // most answers have no place where an error would be
 	}
 	if text, ok := text(said); ok {
@@ -226,6 +196,9 @@ func (s *spec) refused(p *page) error {
 	}
 	return fmt.Errorf("the answer says that it is an error%s", resources.Said(p.body))
 }
+
+// isFalse reports whether v is false, which XML can only write as text.
+func (s *spec) isFalse(v any) bool { return v == false || s.Format == formatXML && v == "false" }
 
 // brief is the hash by which an id is remembered.
 func brief(id string) uint64 {
@@ -246,7 +219,7 @@ func text(v any) (string, bool) {
 		return v.String(), true
 	case map[string]any: // an element of XML with attributes
 		said, ok := v["#text"].(string)
-		return said, ok
+		return said, ok || v["@nil"] == "true"
 	case float64:
 		return strconv.FormatFloat(v, 'f', -1, 64), true
 	}

@@ -19,11 +19,15 @@ type record struct {
 	pull.Last       // of short intervals, of some poll
 	Spec      int64 `json:"spec"` // when the spec was put that it went by
 	heard
+	progress
 	pull.Validators
 	Changes int64  `json:"changes,omitempty"` // how often it was another one
 	Cursor  string `json:"cursor,omitempty"`
 	EventID string `json:"event_id,omitempty"` // of the last event of a stream
 	Origin  string `json:"origin,omitempty"`   // of the cursor: by which fields of the spec it came about
+	Hashes  int    `json:"hashes,omitempty"`   // see hashVersion
+
+	idProblem error // of the last page with items: a 304 or an empty list does not clear it
 }
 
 // heard is what the last answer was to, and what it held.
@@ -42,9 +46,11 @@ const lazily = 10 * time.Minute
 // takeUp reads what the holder before has left.
 func (h *heldPoll) takeUp(records []state.Record) error {
 	h.window = newWindow(h.spec.Dedupe)
+	h.record = record{Hashes: hashVersion, progress: progress{Skipping: true}} // unless there was a poll before
 	for _, r := range records {
 		switch {
 		case r.Name == recordName:
+			h.record = record{}
 			if err := json.Unmarshal(r.Value, &h.record); err != nil {
 				return fmt.Errorf("read what was kept: %w; delete the key state/%s/%s, and what was delivered before may come again", err, h.claim.Key, recordName)
 			}
@@ -54,6 +60,7 @@ func (h *heldPoll) takeUp(records []state.Record) error {
 			}
 		}
 	}
+	h.record.Skipping = h.record.Skipping && h.spec.SkipExisting
 	if rev := h.claim.SpecRev; h.record.Spec != rev {
 		// Put again since: somebody wants to see what comes of it now, and headers or auth may be another's.
 		h.record.Spec, h.record.Last, h.record.Validators = rev, pull.Last{}, pull.Validators{}
@@ -81,7 +88,10 @@ func (r *record) about(s *spec, q question) {
 	}
 	if r.Asked != now {
 		if r.Subject != subject {
-			r.Print, r.Content, r.EventID = "", "", ""
+			r.EventID = ""
+		}
+		if r.Subject != subject && !s.SkipExisting {
+			r.Print, r.Content = "", ""
 		}
 		r.Validators = pull.Validators{}
 	}
@@ -109,6 +119,7 @@ func (h *heldPoll) keep(r record, seen []state.Change, now time.Time) error {
 	// Not every event of a busy stream is worth a write: after a crash, those of the last second come again.
 	moved := r.EventID != h.keptEvent && now.Sub(h.written) >= time.Second
 	urgent := len(seen) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
+	urgent = urgent || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping
 	worth := old.Validators != r.Validators || old.heard != r.heard
 	h.record = r
 	if !urgent && (!worth || now.Sub(h.written) < lazily) {

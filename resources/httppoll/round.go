@@ -15,9 +15,6 @@ import (
 // million, only these few are delivered again.
 const atOnce = 1000
 
-// maxCursor is the longest cursor, in bytes.
-const maxCursor = 64 << 10
-
 // round is one poll.
 type round struct {
 	*heldPoll
@@ -28,6 +25,7 @@ type round struct {
 	items    []uint64        // those that the messages are made of, to be remembered when the sink has taken them
 	again    []uint64        // to be remembered anew
 	listed   int             // items that are remembered, or to be
+	anchored bool            // a known item was listed, or none is expected
 	asked    time.Duration   // as of a pull.Answer
 	partial  error           // why not all that there was came through
 }
@@ -38,35 +36,21 @@ func (h *heldPoll) newRound(began time.Time) *round {
 	return r
 }
 
-// run asks for one page after the other. The error is a *pull.Trouble where polling again may help.
+// run makes the poll. The error is a *pull.Trouble where polling again may help.
 func (r *round) run() error {
-	address, err := r.loop.Address()
+	err := r.readPages()
+	if errors.Is(err, errCursorInvalid) && (r.record.Cursor != r.spec.Cursor.Initial || r.record.EventID != "") {
+		if err := r.resetCursor(err); err != nil {
+			return err
+		}
+		if why, ok := errors.AsType[*pull.Trouble](err); ok && why.Asked == 0 {
+			err = r.readPages()
+		}
+	}
 	if err != nil {
 		return err
 	}
-	first, err := r.spec.start(address, r.record.Cursor, r.began)
-	if err != nil {
-		return &pull.Trouble{State: resources.StateBackingOff, Err: err}
-	}
-	r.record.about(r.spec, first)
-	v := r.record.Validators
-	way := &way{spec: r.spec, from: first, began: r.began, visited: map[string]bool{first.place(): true}}
-	for number, to := 1, &first; to != nil; number++ {
-		a, err := r.loop.Ask(r.ctx, pull.Question{URL: to.url.String(), Body: to.body, Validators: v, Events: r.takeEvents, LastID: r.record.EventID})
-		if err != nil {
-			return err
-		}
-		r.asked = max(r.asked, a.Asked)
-		if a.Unchanged || a.Streamed {
-			break
-		}
-		if r.spec.Pagination.Type == pagesNone { // else the first page says nothing of those behind it
-			r.record.Validators = a.Validators
-		}
-		if to, err = r.page(a, number, way); err != nil {
-			return err
-		}
-	}
+	r.spoil(r.record.idProblem)
 	if r.listed > (r.spec.Dedupe.Max+1)/2 {
 		r.spoil(fmt.Errorf("it listed %d items; dedupe.max must be twice that, or some come again", r.listed))
 	}
@@ -85,114 +69,11 @@ func (r *round) run() error {
 	return nil
 }
 
-// page takes one page, and returns where the next one is, nil if this was the last. What it held is delivered, and on
-// record, before another page is asked for, or an error returned.
-func (r *round) page(a *pull.Answer, number int, w *way) (next *question, err error) {
-	p, err := r.spec.read(a, number, r.record.Cursor)
-	if err != nil {
-		return nil, unread(a, err)
-	}
-	if err := r.spec.refused(p); err != nil {
-		return nil, unread(a, err)
-	}
-	if err := r.take(p); err != nil {
-		return nil, err
-	}
-	if !r.spec.Cursor.Extract.Empty() {
-		value, failed := r.spec.Cursor.Extract.Eval(p.answer)
-		cursor, ok := text(value)
-		switch {
-		case failed != nil && p.blank: // it stays
-		case failed != nil:
-			err = unread(a, fmt.Errorf("evaluate cursor.extract: %w", failed))
-		case !ok:
-			err = unread(a, errors.New("evaluate cursor.extract: it is neither text nor a number"))
-		case len(cursor) > maxCursor:
-			err = unread(a, fmt.Errorf("evaluate cursor.extract: it has %d bytes; no url takes more than %d", len(cursor), maxCursor))
-		case cursor != "":
-			r.record.Cursor = cursor
-		}
-	}
-	if err == nil {
-		if next, err = w.next(a, p); err != nil {
-			err = unread(a, err)
-		}
-		r.spoil(w.cut)
-	}
-	if err == nil && next == nil {
-		return nil, nil
-	}
-	if err := r.flush(); err != nil {
-		return nil, err
-	}
-	return next, err
-}
-
-// unread is the trouble with an answer that makes no sense.
-func unread(a *pull.Answer, err error) error {
+// wrapTrouble returns the *pull.Trouble for a response that can't be used.
+func (s *spec) wrapTrouble(a *pull.Answer, err error) error {
 	return &pull.Trouble{
-		State: resources.StateBackingOff, Asked: a.Asked, Err: fmt.Errorf("poll %s: %w", resources.RedactURL(a.URL.String()), err),
+		State: resources.StateBackingOff, Asked: a.Asked, Err: fmt.Errorf("poll %s: %w", s.Secrets.RedactURL(a.URL.String()), err),
 	}
-}
-
-// take delivers what the spec wants of a page.
-func (r *round) take(p *page) error {
-	if p.blank && !r.spec.Cursor.Extract.Empty() {
-		return nil // nothing since the cursor
-	}
-	switch r.spec.Emit {
-	case emitItems:
-		return r.takeItems(p)
-	case emitChanged:
-		as, content, err := r.spec.print(p)
-		if err != nil {
-			return err
-		}
-		same := r.record.Content == content
-		if r.record.Content == "" { // written by an older drm, which goes by the bytes alone
-			same = r.record.Print == as
-		}
-		if r.record.Content = content; same {
-			return nil
-		}
-		r.record.Print = as
-		r.record.Changes++
-		r.message(p, p.Data, p.body, fmt.Sprintf("%d-%s", r.record.Changes, as))
-	case emitAlways:
-		r.message(p, p.Data, p.body, fmt.Sprintf("%d-%d", r.claim.Epoch, r.seq+1))
-	}
-	return nil
-}
-
-func (r *round) takeItems(p *page) error {
-	if r.known == nil {
-		r.known = r.window.known(r.began)
-	}
-	for _, item := range p.Items {
-		id, err := r.spec.idOf(p, item)
-		if err != nil {
-			return err
-		}
-		name := brief(id)
-		again, old := r.known[name]
-		switch {
-		case again:
-			r.again = append(r.again, name)
-		case old:
-		case r.message(p, item, nil, id):
-			r.items = append(r.items, name)
-		default:
-			continue // it may be wanted when it is listed again
-		}
-		r.known[name] = false
-		r.listed++
-		if len(r.items)+len(r.again) >= atOnce {
-			if err := r.flush(); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }
 
 // takeEvents delivers events of a stream, and puts on record where to go on.
@@ -260,6 +141,7 @@ func (r *round) spoil(why error) {
 func (r *round) flush() error {
 	so := r.heldPoll.record
 	so.heard, so.Changes, so.Validators = r.record.heard, r.record.Changes, pull.Validators{}
+	so.progress = r.record.progress
 	return r.deliverAndRecord(so)
 }
 

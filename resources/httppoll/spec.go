@@ -50,6 +50,9 @@ type spec struct {
 	Pagination pagesSpec                            `json:"pagination"`
 	Cursor     cursorSpec                           `json:"cursor"`
 	Sink       sink.Spec                            `json:"sink"`
+
+	SkipExisting bool `json:"skip_existing"` // the first poll delivers nothing
+	EmitGaps     bool `json:"emit_gaps"`
 }
 
 // dedupeSpec says what delivered items are remembered, by which a new one is told.
@@ -71,6 +74,8 @@ type cursorSpec struct {
 	Param   string                            `json:"param"`
 	Extract resources.Expression[answer, any] `json:"extract"` // gives the next one; "" or null: it stays
 	Initial string                            `json:"initial"`
+
+	InvalidWhen resources.Expression[response, bool] `json:"invalid_when"`
 }
 
 // body is a text, or JSON in its place.
@@ -108,6 +113,7 @@ func defaults() spec {
 		Spec:       pull.Defaults(),
 		Format:     formatJSON,
 		Emit:       emitChanged,
+		EmitGaps:   true,
 		Dedupe:     dedupeSpec{Max: 10_000, TTL: cluster.Duration(24 * time.Hour)},
 		Pagination: pagesSpec{Type: pagesNone, MaxPages: 100},
 	}
@@ -150,6 +156,8 @@ func (s *spec) check() error {
 	named := s.names("next") || s.names("page")
 	return errors.Join(
 		s.Sink.Check(),
+		resources.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != pagesNone), "skip_existing",
+			`is given, but emit "always" can't tell old from new without a cursor, or in pages; set emit to "items"`),
 		resources.WrongIf(!items && !s.ID.Empty(), "id", `is given, but emit is not "items"`),
 		resources.WrongIf(s.Emit == emitChanged && !s.Items.Empty(), "items",
 			`is given, but emit is "changed", which is about the whole body; set emit to "items"`),
@@ -182,23 +190,29 @@ func (p *path) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// cut removes what the path names from a JSON value.
-func (p path) cut(v any) {
+// cut removes the members that the path names from v. With loose, a list and a single element match the same paths,
+// with or without a * for the list.
+func (p path) cut(v any, loose bool) {
+	each := p[0] == "*" && len(p) > 1
 	switch v := v.(type) {
 	case map[string]any:
 		for name, member := range v {
 			switch {
 			case p[0] != "*" && p[0] != name:
-			case len(p) == 1:
+			case loose && each && p[1] == name && len(p) > 2:
+				p[2:].cut(member, loose)
+			case len(p) == 1, loose && each && p[1] == name:
 				delete(v, name)
 			default:
-				p[1:].cut(member)
+				p[1:].cut(member, loose)
 			}
 		}
 	case []any:
-		for i := range v {
-			if p[0] == "*" && len(p) > 1 {
-				p[1:].cut(v[i])
+		for _, element := range v {
+			if loose && (!each || len(v) == 1 && p[1] != "*") {
+				p.cut(element, loose)
+			} else if each {
+				p[1:].cut(element, loose)
 			}
 		}
 	}

@@ -122,6 +122,8 @@ type Trouble struct {
 	State string        // to report
 	Asked time.Duration // as of an Answer
 	Err   error
+
+	Answer *Answer // the response, if its status was refused
 }
 
 // Error tells why.
@@ -271,7 +273,9 @@ func (l *Loop) ask(ctx context.Context, q Question, heard func()) (answer *Answe
 		answer.Unchanged = true
 		return answer, result, nil
 	case same || !resources.HasStatus(l.spec.SuccessStatus, resp.Status):
-		said := resources.ReadRefusal(resp.Body)
+		limited := *l.spec
+		limited.MaxBody = 64 << 10
+		said, _ := limited.read(resp) // decompressed; the status counts even without a body
 		why := l.refused(answer, resp.Bare, said)
 		if resources.TooMany(resp.Status) {
 			l.set.o.Budgets.Rest(resources.HostOf(q.URL), why.Asked)
@@ -300,7 +304,8 @@ func (l *Loop) refused(a *Answer, bare bool, said []byte) *Trouble {
 		text += "; a redirect has led there, to another origin, where headers and auth are not sent: if it is to have them, make it the url"
 	}
 	why := trouble("poll %s: it answered %d %s", l.spec.Secrets.RedactURL(a.URL.String()), a.Status, text)
-	why.Asked = a.Asked
+	a.Body = said
+	why.Asked, why.Answer = a.Asked, a
 	switch {
 	case a.Status == http.StatusForbidden && a.Asked == 0 && bytes.Contains(bytes.ToLower(said), []byte("rate limit")):
 		why.State, why.Asked = StateThrottled, time.Minute // GitHub's, by some of its answers

@@ -11,13 +11,33 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A cursor moves on at the end of a poll that went well.", broken: "it does as soon as it is known",
-		edits: []edit{{"resources/httppoll/round.go", "r.record.Cursor = cursor\n", "r.record.Cursor, r.heldPoll.record.Cursor = cursor, cursor\n"}},
+		edits: []edit{{"resources/httppoll/pass.go", "more, err = w.advance(p)\n", "more, err = w.advance(p)\nr.heldPoll.record.Cursor = w.cursor\n"}},
 		in:    "resources/httppoll", test: "TestCursor", says: `step 2`,
 	},
 	{
 		rule: "A poll goes through each page once.", broken: "a link back is followed",
-		edits: []edit{{"resources/httppoll/next.go", "case w.visited[place], again:", "case again:"}},
+		edits: []edit{{"resources/httppoll/next.go", "case seenAt > 0 && seenAt <= p.Page, again:", "case again:"}},
 		in:    "resources/httppoll", test: "TestPages", says: `link in circles`,
+	},
+	{
+		rule: "A cursor never passes an unread page.", broken: "it moves at max_pages",
+		edits: []edit{{"resources/httppoll/pass.go", "case atLimit && hasCursor:", "case atLimit && hasCursor:\nr.record.Cursor, r.record.progress = w.cursor, progress{}"}},
+		in:    "resources/httppoll", test: "TestPagesBeyondTheLimit", says: `delivered`,
+	},
+	{
+		rule: "Only cursor.invalid_when drops a cursor.", broken: "every refusal does",
+		edits: []edit{{"resources/httppoll/cursor.go", "; !invalid {", "; !invalid && !failed {"}},
+		in:    "resources/httppoll", test: "TestInvalidCursor", says: `delivered`,
+	},
+	{
+		rule: "skip_existing skips no new item.", broken: "a resumed first pass skips everything",
+		edits: []edit{{"resources/httppoll/take.go", " && r.anchored && p.Page > r.record.PagesRead", ""}},
+		in:    "resources/httppoll", test: "TestSkipExistingPages", says: `delivered`,
+	},
+	{
+		rule: "Malformed XML is never cut short.", broken: "a stray end tag closes any element",
+		edits: []edit{{"resources/httppoll/xml.go", "if needsEnd {", "if needsEnd && depth == 0 {"}},
+		in:    "resources/httppoll", test: "TestXMLStructure", says: `<item>`,
 	},
 	{
 		rule: "A job runs once at each of its times, whoever holds it.", broken: "the record's whole seconds are taken as they are",

@@ -1,0 +1,198 @@
+package httppoll
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+)
+
+// maxDepth is the deepest nesting of XML elements.
+const maxDepth = 1000
+
+// Feeds have unescaped HTML in their texts. An element in optionalEnd needs no end tag if it contains only such markup;
+// otherwise it may have swallowed the items after it.
+var (
+	optionalEnd = strings.Fields("br hr img li p")
+	textMarkup  = append(strings.Fields("a b code div em font i ol span strong u ul"), optionalEnd...)
+)
+
+// xmlNode is an element, or an attribute with "@" as its mark.
+type xmlNode struct {
+	mark, prefix, name, namespace string
+	value                         any
+}
+
+// xmlReader converts XML into values for expressions. It matches tags itself: a decoder that is lenient about entities
+// also closes all open elements at a stray end tag, and so cuts the document short.
+type xmlReader struct {
+	decoder    *xml.Decoder
+	namespaces map[string]string // by prefix
+	unread     xml.Token         // an end tag that belongs to an outer element
+	group      func(nodes []xmlNode, namespace string) map[string]any
+}
+
+// readXML parses a document in UTF-8. An element that has only text becomes that text. Any other becomes the object
+// that group makes of its attributes and children, with its text as "#text".
+func readXML(doc []byte, group func([]xmlNode, string) map[string]any) (any, error) {
+	r := xmlReader{decoder: xml.NewDecoder(bytes.NewReader(bytes.TrimRight(doc, "\x00"))), namespaces: map[string]string{}, group: group}
+	r.decoder.Strict, r.decoder.Entity = false, xml.HTMLEntity
+	r.decoder.CharsetReader = func(_ string, in io.Reader) (io.Reader, error) { return in, nil }
+	var root xmlNode
+	for {
+		token, err := r.nextToken()
+		if errors.Is(err, io.EOF) && root.name != "" {
+			return map[string]any{root.name: root.value}, nil
+		}
+		switch token := token.(type) {
+		case xml.StartElement:
+			switch {
+			case root.name == "":
+				root, err = r.readElement(token, 0)
+			case token.Name.Local == "script": // appended by some hosting services
+				_, err = r.readElement(token, 0)
+			default:
+				err = r.syntaxError("<%.50s> follows the root element", token.Name.Local)
+			}
+		case xml.EndElement:
+			err = r.syntaxError("</%.50s> has no start tag", token.Name.Local)
+		}
+		if errors.Is(err, io.EOF) {
+			err = r.syntaxError("unexpected EOF")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read XML: %w", err)
+		}
+	}
+}
+
+func (r *xmlReader) syntaxError(format string, args ...any) error {
+	line, _ := r.decoder.InputPos()
+	return &xml.SyntaxError{Msg: fmt.Sprintf(format, args...), Line: line}
+}
+
+func (r *xmlReader) nextToken() (xml.Token, error) {
+	if token := r.unread; token != nil {
+		r.unread = nil
+		return token, nil
+	}
+	return r.decoder.RawToken()
+}
+
+// readElement reads the element that start opens, in the scope of its namespace declarations.
+func (r *xmlReader) readElement(start xml.StartElement, depth int) (element xmlNode, err error) {
+	if depth > maxDepth {
+		return element, r.syntaxError("elements are nested more than %d deep", maxDepth)
+	}
+	var nodes []xmlNode
+	for _, a := range start.Attr {
+		prefix := a.Name.Local
+		if prefix == "xmlns" {
+			prefix = ""
+		} else if a.Name.Space != "xmlns" {
+			nodes = append(nodes, xmlNode{mark: "@", prefix: a.Name.Space, name: a.Name.Local, namespace: a.Name.Space, value: a.Value})
+			continue
+		}
+		outer := r.namespaces[prefix]
+		defer func() { r.namespaces[prefix] = outer }()
+		r.namespaces[prefix] = a.Value
+	}
+	element = xmlNode{prefix: start.Name.Space, name: start.Name.Local, namespace: cmp.Or(r.namespaces[start.Name.Space], start.Name.Space)}
+	nodes, text, err := r.readContent(start.Name, nodes, depth)
+	element.value = text
+	if len(nodes) > 0 {
+		members := r.group(nodes, element.namespace)
+		if text != "" {
+			members["#text"] = text
+		}
+		element.value = members
+	}
+	return element, err
+}
+
+// readContent reads up to the end of the element name. It returns nodes with the children appended, and the text.
+func (r *xmlReader) readContent(name xml.Name, nodes []xmlNode, depth int) ([]xmlNode, string, error) {
+	var text strings.Builder
+	needsEnd := !slices.Contains(optionalEnd, strings.ToLower(name.Local))
+	for {
+		token, err := r.nextToken()
+		if err != nil {
+			return nil, "", err
+		}
+		switch token := token.(type) {
+		case xml.CharData:
+			text.Write(token)
+		case xml.StartElement:
+			child, err := r.readElement(token, depth+1)
+			if err != nil {
+				return nil, "", err
+			}
+			nodes = append(nodes, child)
+			needsEnd = needsEnd || !slices.Contains(textMarkup, strings.ToLower(child.name))
+		case xml.EndElement:
+			if token.Name != name {
+				if needsEnd {
+					return nil, "", r.syntaxError("<%.50s> is closed by </%.50s>", name.Local, token.Name.Local)
+				}
+				r.unread = token
+			}
+			return nodes, strings.TrimSpace(text.String()), nil
+		}
+	}
+}
+
+// groupByNamespace returns the members of an element whose namespace is parent. Where several namespaces use one name,
+// only the namespace with the highest rank keeps the bare name. The others get prefix:name, or {namespace}name.
+func groupByNamespace(nodes []xmlNode, parent string) map[string]any {
+	owners, shared := map[string]xmlNode{}, map[string]bool{}
+	for _, n := range nodes {
+		key := n.mark + n.name
+		owner, found := owners[key]
+		if found && owner.namespace != n.namespace {
+			shared[key] = true
+		}
+		if !found || n.rank(parent) > owner.rank(parent) {
+			owners[key] = n
+		}
+	}
+	members := map[string]any{}
+	for _, n := range nodes {
+		key := n.mark + n.name
+		switch owner := owners[key]; {
+		case !shared[key], owner.namespace == n.namespace && owner.rank(parent) > 0:
+		case n.prefix != "":
+			key = n.mark + n.prefix + ":" + n.name
+		default:
+			key = fmt.Sprintf("{%.200s}%s", n.namespace, n.name)
+		}
+		addMember(members, key, n.value)
+	}
+	return members
+}
+
+// rank orders the claims to a bare name: having no prefix counts most, then sharing the parent's namespace.
+func (n xmlNode) rank(parent string) (rank int) {
+	if n.prefix == "" {
+		rank = 2
+	}
+	if n.namespace == parent {
+		rank++
+	}
+	return rank
+}
+
+// addMember adds a value to an object. Several values of one name become a list.
+func addMember(members map[string]any, name string, value any) {
+	switch before := members[name].(type) {
+	case nil:
+		members[name] = value
+	case []any:
+		members[name] = append(before, value)
+	default:
+		members[name] = []any{before, value}
+	}
+}
