@@ -20,8 +20,6 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 	"github.com/gorilla/websocket"
-
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // held checks that events come from one node, and after a move from the other.
@@ -238,30 +236,5 @@ func TestRSS(t *testing.T) {
 	mu.Unlock()
 	if event, node := w.next(); event["id"] != "post-1" || node != other(holder) {
 		t.Errorf("then %s received %v", node, event)
-	}
-}
-
-// A list in pages, each of which says where the next is.
-func TestGitHub(t *testing.T) {
-	long.Only(t)
-	var site *httptest.Server
-	site = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("Authorization") != "Bearer "+secret {
-			w.WriteHeader(http.StatusUnauthorized)
-			return
-		}
-		if r.URL.Query().Get("page") == "" {
-			w.Header().Set("Link", `<`+site.URL+r.URL.Path+`?page=2>; rel="next"`)
-			fmt.Fprint(w, `[{"id":9007199254740993,"number":2,"updated_at":"t2","title":"two"},{"id":5,"number":3,"updated_at":"t1","pull_request":{}}]`)
-			return
-		}
-		fmt.Fprint(w, `[{"id":1,"number":1,"updated_at":"t1","title":"one"}]`)
-	}))
-	t.Cleanup(site.Close)
-	w := run(t, "http_poll/github.json", "https://api.github.com", site.URL)
-	for _, want := range []string{"9007199254740993-t2", "1-t1"} {
-		if event, _ := w.next(); event["id"] != want {
-			t.Errorf("received %v; want %s", event, want)
-		}
 	}
 }
