@@ -330,6 +330,7 @@ linters:
           files: ["${base-path}/resources/httppoll/**", "!$test"]
           allow:
             - $gostd
+            - github.com/drm-cluster/drm/internal/stream$
             - github.com/drm-cluster/drm/internal/tokens$
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/internal/rates$

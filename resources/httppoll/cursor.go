@@ -78,7 +78,6 @@ func (r *round) resetCursor(why error) error {
 	r.addGap(gap)
 	r.record.Cursor, r.record.EventID, r.record.Validators = r.spec.Cursor.Initial, "", pull.Validators{}
 	r.record.progress = progress{}
-	r.written = time.Time{} // the write must not be deferred
 	return r.deliverAndRecord(r.record)
 }
 

@@ -13,7 +13,8 @@ import (
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
 	spectest.ShowsDefaults(t, page, readSpec, `{"url": "https://api.example.com/releases", "tls": {"min_version": "1.2"}, "weight": 1}`)
-	page.States(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff, resources.StateSinkBlocked)
+	page.States(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff, resources.StateSinkBlocked,
+		resources.StateWaiting, resources.StateConnecting, resources.StateConnected, resources.StateSilent)
 }
 
 // The cursor that the page shows for lists that begin with the newest goes by that, and stays where it is when nothing

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
 )
 
 // Bodies are read as the spec says.
@@ -185,29 +184,4 @@ func TestURLs(t *testing.T) {
 	if c := rig.state("a"); c.Err == nil || strings.Contains(c.Err.Error(), "k/1") || strings.Contains(c.Err.Error(), "k%2F1") {
 		t.Errorf("it shows %v", c.Err)
 	}
-}
-
-// Server-sent events go on one by one as they come, and the next stream begins after the last that the sink has.
-func TestAStreamOfEvents(t *testing.T) {
-	rig := newRig(t)
-	var last []string
-	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		last = append(last, r.Header.Get("Last-Event-ID"))
-		w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")
-		n := 2 * len(last)
-		fmt.Fprintf(w, ": hello\n\nevent: trade\nid: %d\ndata: {\"n\":\ndata: %[1]d}\n\ndata\n\nid: %d\r\ndata: {\"n\":%[2]d}\r\n\r\ndata: cut off", n-1, n)
-	})
-	h := rig.hold("a", s.spec(t, `, "filter": "data != ''", "transform": "data.n"`))
-	for range 2 {
-		if err := once(h); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if got := strings.Join(rig.got(), " "); got != "1=1 2=2 3=3 4=4" {
-		t.Errorf("got %s (%v)", got, rig.state("a"))
-	}
-	if got := strings.Join(last, ","); got != ",2" {
-		t.Errorf("the streams began after %q", got)
-	}
-	rig.is("a", pull.StateReady, "")
 }

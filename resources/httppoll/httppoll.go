@@ -20,6 +20,8 @@
 //     intervals, and an ETag that changes though nothing else does, as often; and until when the server asks to be left
 //     alone, if that is ten minutes or more.
 //   - What was put again, changed or not, is polled within seconds, and for all that there is.
+//   - A response that is a stream is kept open and reconnected. Its position advances only when the sink has the events,
+//     and the sink gets a gap event where the server can't be expected to resume (stream.go).
 //
 // When to poll, and how to ask, is package pull's. The round (round.go, pass.go) is one poll, a page tells what an
 // answer holds (page.go), the window what was delivered (window.go), and the record what lies in the store (record.go).
@@ -31,6 +33,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/stream"
 	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -61,6 +64,11 @@ func (r *Runner) Check(raw json.RawMessage) error {
 	return err
 }
 
+// Opens implements cluster.Opener: a poll is open at once, and a stream when it is connected.
+func (r *Runner) Opens(state string) bool {
+	return state != resources.StateConnecting && state != resources.StateWaiting
+}
+
 // Run implements cluster.Runner: it polls until ctx ends. It returns a permanent error when the spec is wrong, and
 // others when what it has to keep can't be read or written; all trouble with the server or the sink it reports, and
 // tries again.
@@ -85,11 +93,11 @@ type heldPoll struct {
 	sink  sink.Sink
 	kept  *state.Page
 
-	record    record // as it lies in the store, but for what is not worth a write
-	written   time.Time
-	keptEvent string // as the store has it
-	window    *window
-	seq       uint64 // of the last message
+	record  record // as it lies in the store, but for what is not worth a write
+	written time.Time
+	stream  *stream.Stream
+	window  *window
+	seq     uint64 // of the last message
 }
 
 func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldPoll, error) {
@@ -106,7 +114,8 @@ func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldPoll, error) 
 	if err := h.takeUp(records); err != nil {
 		return nil, err
 	}
-	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, h.record.Last)
+	h.stream = h.newStream(c)
+	h.loop = r.o.Pulls.StreamLoop(ctx, &s.Spec, c, h.record.Last, h.stream)
 	h.sink = r.o.Sinks.Open(s.Sink, h.loop.SinkTrouble)
 	cache := tokens.NewCache(ctx, r.o.Book, c)
 	h.loop.UseTokens(cache)

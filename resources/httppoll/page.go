@@ -48,6 +48,7 @@ type page struct {
 	blank bool              // there is nothing in the body, or null: so some say that nothing is new
 	sum   [sha256.Size]byte // of the body as it came
 
+	eventID   string // the server's id of a server-sent event, which expressions see as id
 	source    *pull.Answer
 	original  *resources.Original // nil: there is no JSON
 	fallback  any                 // another reading of Data; see listXML

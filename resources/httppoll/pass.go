@@ -71,9 +71,7 @@ func (r *round) readPages() error {
 
 // fetchPage requests the current page of w. The page is nil if the response was a 304 or a stream.
 func (r *round) fetchPage(w *way) (*page, error) {
-	a, err := r.loop.Ask(r.ctx, pull.Question{
-		URL: w.current.url.String(), Body: w.current.body, Validators: r.record.Validators, Events: r.takeEvents, LastID: r.record.EventID,
-	})
+	a, err := r.request(w.current)
 	if err := r.spec.checkCursor(a, err); err != nil {
 		return nil, err
 	}

@@ -21,11 +21,12 @@ type record struct {
 	heard
 	progress
 	pull.Validators
-	Changes int64  `json:"changes,omitempty"` // how often it was another one
-	Cursor  string `json:"cursor,omitempty"`
-	EventID string `json:"event_id,omitempty"` // of the last event of a stream
-	Origin  string `json:"origin,omitempty"`   // of the cursor: by which fields of the spec it came about
-	Hashes  int    `json:"hashes,omitempty"`   // see hashVersion
+	Changes int64        `json:"changes,omitempty"` // how often it was another one
+	Cursor  string       `json:"cursor,omitempty"`
+	EventID string       `json:"event_id,omitempty"` // of the last event of a stream
+	Stream  streamRecord `json:"stream,omitzero"`
+	Origin  string       `json:"origin,omitempty"` // of the cursor: by which fields of the spec it came about
+	Hashes  int          `json:"hashes,omitempty"` // see hashVersion
 
 	idProblem error // of the last page with items: a 304 or an empty list does not clear it
 }
@@ -87,7 +88,7 @@ func (r *record) about(s *spec, q question) {
 		subject = s.asked(s.URL + unfilled.url.RawQuery)
 	}
 	if r.Asked != now {
-		if r.Subject != subject {
+		if r.Subject != subject && r.Stream.Request == "" { // otherwise newStream decides
 			r.EventID = ""
 		}
 		if r.Subject != subject && !s.SkipExisting {
@@ -116,8 +117,7 @@ func digest(parts ...string) string {
 func (h *heldPoll) keep(r record, seen []state.Change, now time.Time) error {
 	old := h.record
 	long := time.Duration(h.spec.Interval) >= pull.Long // then the next holder must know whether a poll was missed
-	// Not every event of a busy stream is worth a write: after a crash, those of the last second come again.
-	moved := r.EventID != h.keptEvent && now.Sub(h.written) >= time.Second
+	moved := old.EventID != r.EventID || old.Stream != r.Stream
 	urgent := len(seen) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
 	urgent = urgent || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping
 	worth := old.Validators != r.Validators || old.heard != r.heard
@@ -125,10 +125,15 @@ func (h *heldPoll) keep(r record, seen []state.Change, now time.Time) error {
 	if !urgent && (!worth || now.Sub(h.written) < lazily) {
 		return nil
 	}
-	value, err := resources.EncodeJSON(r)
+	return h.writeRecord(seen)
+}
+
+// writeRecord stores h.record, in one write with the changes of the window.
+func (h *heldPoll) writeRecord(seen []state.Change) error {
+	value, err := resources.EncodeJSON(h.record)
 	if err != nil {
 		return err
 	}
-	h.written, h.keptEvent = now, r.EventID
+	h.written = time.Now()
 	return h.kept.Write(h.claim.Held, append(seen, state.Change{Name: recordName, Value: value})...)
 }

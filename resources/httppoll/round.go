@@ -60,6 +60,11 @@ func (r *round) run() error {
 	if err := r.deliverAndRecord(r.record); err != nil || r.known == nil {
 		return err
 	}
+	return r.forgetOldItems()
+}
+
+// forgetOldItems deletes the segments of the window that are too old or too many.
+func (r *round) forgetOldItems() error {
 	now := time.Now()
 	for old := r.window.forget(now); len(old) > 0; old = r.window.forget(now) {
 		if err := r.kept.Write(r.claim.Held, old...); err != nil {
@@ -76,24 +81,6 @@ func (s *spec) wrapTrouble(a *pull.Answer, err error) error {
 	}
 }
 
-// takeEvents delivers events of a stream, and puts on record where to go on.
-func (r *round) takeEvents(events []pull.Event) error {
-	for _, e := range events {
-		id := e.ID
-		if id == "" {
-			id = fmt.Sprintf("%d-%d", r.claim.Epoch, r.seq+1)
-		}
-		p := &page{body: e.Data}
-		p.Data, p.Event, p.Page = resources.ParseData(e.Data), e.Name, 1
-		if resources.IsJSON(e.Data) {
-			p.original = &resources.Original{Raw: e.Data, Value: p.Data}
-		}
-		r.message(p, p.Data, e.Data, id)
-		r.record.EventID = e.ID
-	}
-	return r.deliverAndRecord(r.record)
-}
-
 // message adds a message for the sink, if the filter wants it and the expressions of the spec can be evaluated on it.
 // raw is its data if that is not data's JSON.
 func (r *round) message(p *page, data any, raw []byte, id string) bool {
@@ -104,6 +91,9 @@ func (r *round) message(p *page, data any, raw []byte, id string) bool {
 		m.Type, m.Data = "drm.http_poll.body", raw
 	}
 	terms := thing{p.nameless(data), id}
+	if raw != nil && p.eventID != "" {
+		terms.ID = p.eventID
+	}
 	wanted, err := r.spec.Wants(terms)
 	if !wanted && err == nil {
 		return false // and not counted: it may be listed for ever

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/stream"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/sink"
@@ -35,6 +36,7 @@ const (
 type spec struct {
 	cluster.Shared
 	pull.Spec
+	stream.Options
 
 	resources.Shape[thing]
 
@@ -111,6 +113,7 @@ type asked struct {
 func defaults() spec {
 	return spec{
 		Spec:       pull.Defaults(),
+		Options:    stream.Defaults(),
 		Format:     formatJSON,
 		Emit:       emitChanged,
 		EmitGaps:   true,
@@ -122,7 +125,7 @@ func defaults() spec {
 // readSpec reads a spec strictly.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	return &s, resources.Decode(raw, &s, s.readBody, s.Spec.Check, s.checkQuery, s.check)
+	return &s, resources.Decode(raw, &s, s.readBody, s.Spec.Check, s.checkQuery, s.checkStream, s.check)
 }
 
 // readBody looks at the body, of which package pull is told the text.

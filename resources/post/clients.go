@@ -40,6 +40,9 @@ const (
 	ExpectContinue = "expect_continue" // keep-alive, and the body waits for "100 Continue"
 )
 
+// modeFetch is the connection mode of Fetch.
+const modeFetch = "fetch"
+
 const (
 	// maxConns limits the concurrent requests to one host with the same settings.
 	maxConns = 256
@@ -75,7 +78,8 @@ type poolKey struct {
 
 // pool holds the transports for one settings. They are used without an http.Client, which would follow redirects.
 type pool struct {
-	fetches *http.Transport   // for Fetch, Ask and logins; event streams occupy its connections for long
+	fetches *http.Transport   // for Fetch; it has no connection limit, because a response may be a stream
+	calls   *http.Transport   // for Ask and logins
 	reused  *http.Transport   // for Reuse
 	http2   *http.Transport   // for Fresh and ExpectContinue, if the server chooses HTTP/2
 	single  *http.Transport   // for Fresh over HTTP/1.1
@@ -96,7 +100,7 @@ func (c *Clients) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range c.pools {
-		for _, t := range []*http.Transport{p.fetches, p.reused, p.http2, p.single, p.waiting} {
+		for _, t := range []*http.Transport{p.fetches, p.calls, p.reused, p.http2, p.single, p.waiting} {
 			t.CloseIdleConnections()
 		}
 	}
@@ -112,8 +116,13 @@ func (c *Clients) findPool(s settings) *pool {
 	}
 	d := &dialer{settings: s, guard: c.guard}
 	p := &pool{hosts: map[string]*crowd{}}
-	p.fetches, p.reused, p.http2, p.single, p.waiting = newTransport(d), newTransport(d), newTransport(d), newTransport(d), newTransport(d)
-	p.fetches.MaxConnsPerHost = maxConns
+	for _, t := range []**http.Transport{&p.fetches, &p.calls, &p.reused, &p.http2, &p.single, &p.waiting} {
+		*t = newTransport(d)
+	}
+	p.calls.MaxConnsPerHost = maxConns
+	p.fetches.ReadBufferSize, p.fetches.WriteBufferSize = 2<<10, 1<<10 // each idle stream keeps them
+	// Without pings, a silent stream would be reopened on the same dead connection.
+	p.fetches.HTTP2 = &http.HTTP2Config{SendPingTimeout: 20 * time.Second}
 	p.http2.DialTLSContext = d.dialHTTP2
 	p.single.DialTLSContext, p.single.DisableKeepAlives = takeHandoff, true
 	p.single.ReadBufferSize, p.single.WriteBufferSize = 1<<10, 1<<10 // allocated for each request, and used only for headers
@@ -147,7 +156,7 @@ func newTransport(d *dialer) *http.Transport {
 	return t
 }
 
-// roundTrip passes a request to the transport for a connection mode; the empty mode is for all but deliveries.
+// roundTrip passes a request to the transport for a connection mode; the empty mode is for Ask and logins.
 //
 // Only the TLS handshake shows whether a server speaks HTTP/2, where "Connection: close" would end a shared connection
 // and nginx never answers Expect. So the transports for HTTP/1.1 make no TLS connections themselves. If they have no
@@ -156,6 +165,8 @@ func (p *pool) roundTrip(mode string, req *http.Request) (*http.Response, error)
 	http1, req1 := p.single, req
 	switch mode {
 	case "":
+		return p.calls.RoundTrip(req)
+	case modeFetch:
 		return p.fetches.RoundTrip(req)
 	case Reuse:
 		return p.reused.RoundTrip(req)

@@ -77,7 +77,7 @@ func (p *Poster) fetch(ctx context.Context, r Request, to *url.URL, trusted bool
 	maps.Copy(header, more)
 	var resp *http.Response
 	var stop context.CancelFunc
-	send := request{method: r.Method, url: to.String(), header: header, body: r.Body}
+	send := request{method: r.Method, url: to.String(), header: header, body: r.Body, mode: modeFetch}
 	try := func() (int, http.Header, error) {
 		if resp != nil {
 			_ = resp.Body.Close()

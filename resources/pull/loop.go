@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/stream"
 	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
@@ -31,6 +32,9 @@ type Loop struct {
 	slow    int               // polls in a row that took longer than the interval
 	shows   cluster.Condition // but for trouble with the sink
 	blocked bool              // by the sink
+	polled  bool              // a condition has been reported since the initial one
+	stream  *stream.Stream
+	counted string // the stream's state in the connection metrics
 }
 
 // Outcome is how a poll went through.
@@ -41,18 +45,28 @@ type Outcome struct {
 
 // Loop returns the Loop of a run that begins now. It connects to nothing yet. The spec was checked.
 func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last) *Loop {
+	return s.StreamLoop(ctx, spec, c, last, stream.New(new(stream.Defaults()), cluster.Claim{}, ""))
+}
+
+// StreamLoop is like Loop, for a built-in kind that configures streams and stores their state.
+func (s *Set) StreamLoop(ctx context.Context, spec *Spec, c cluster.Claim, last Last, events *stream.Stream) *Loop {
 	now := time.Now()
 	l := &Loop{
 		set: s, ctx: ctx, claim: c, spec: spec, group: spec.group(), pace: newPace(spec, c, now), shows: cluster.Condition{State: StateReady},
+		stream: events,
 		poster: s.o.Clients.Open(&post.Target{Endpoint: spec.Endpoint}, spec.Network, 0),
 	}
 	l.claim.Spec, l.claim.Past = nil, nil // thousands of specs are not to be kept in memory twice
+	l.pace.prompt = l.isStreaming()
 	l.next = l.pace.first(now, last)
-	if c.Past != nil {
+	switch {
+	case l.isStreaming() && (c.Past == nil || c.Past.Attempts == 0):
+		l.shows.State = resources.StateConnecting
+	case c.Past != nil:
 		l.shows = *c.Past
-		l.shows.NextTry = l.next
+		l.shows.NextTry, l.shows.Complete = l.next, nil
 	}
-	l.claim.Report(l.shows)
+	l.report(l.shows)
 	return l
 }
 
@@ -62,6 +76,7 @@ func (l *Loop) UseTokens(cache *tokens.Cache) { l.poster.UseTokens(cache) }
 // Run polls at each time until the context ends, and returns its cause, or an error of poll that is no *Trouble. Each
 // poll is made on a goroutine of its own: idle ones are to keep small stacks.
 func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
+	defer l.closeStream()
 	for {
 		if err := resources.Wait(l.ctx, time.Until(l.next)); err != nil {
 			return err
@@ -81,23 +96,26 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	l.waited, l.served = 0, 0
 	o, err := poll(began)
 	now := time.Now()
-	var why *Trouble
+	why, failed := errors.AsType[*Trouble](err)
 	switch {
 	case l.ctx.Err() != nil:
 		return resources.Cause(l.ctx)
-	case errors.As(err, &why):
-		l.next = l.pace.failed(now, why.Asked)
-		l.show(cluster.Condition{State: why.State, Err: why, Attempts: l.pace.failures, NextTry: l.next})
-		return nil
-	case err != nil:
+	case err != nil && !failed:
 		return err
+	case l.isStreaming():
+		l.scheduleReconnect(why)
+		return nil
+	case failed:
+		l.next = l.pace.failed(now, why.Asked)
+		l.warn(cluster.Condition{State: why.State, Err: why, Attempts: l.pace.failures, NextTry: l.next})
+		return nil
 	}
 	l.next = l.pace.next(began, now, o.Asked)
 	shows := cluster.Condition{State: StatePartial, Err: o.Err}
 	if o.Err == nil {
 		shows = l.keepsUp(now.Sub(began) - l.served)
 	}
-	l.show(shows)
+	l.warn(shows)
 	return nil
 }
 
@@ -131,15 +149,26 @@ func (l *Loop) behind(why string) cluster.Condition {
 	return cluster.Condition{State: StateBehind, Err: fmt.Errorf("polls are made less often than every %s, since %s", time.Duration(l.spec.Interval), why)}
 }
 
-func (l *Loop) show(c cluster.Condition) {
+// warn shows a condition, and logs its error if that is new.
+func (l *Loop) warn(c cluster.Condition) {
 	if c.Err != nil && (c.Attempts > 0 || l.shows.Err == nil || l.shows.Err.Error() != c.Err.Error()) {
 		l.set.o.Log.Warn("poll", "kind", l.claim.Key.Kind, "resource", l.claim.Key.ID, "epoch", l.claim.Epoch, "url", resources.RedactURL(l.spec.URL),
 			"state", c.State, "next_in", time.Until(l.next).Round(time.Millisecond), "err", c.Err)
 	}
-	if c.Err == nil && l.shows.Err == nil {
+	l.show(c)
+}
+
+// show reports a condition unless nothing has changed.
+func (l *Loop) show(c cluster.Condition) {
+	if c.Err == nil && l.shows.Err == nil && c.State == l.shows.State && l.polled {
 		return
 	}
-	l.shows = c
+	l.shows, l.polled = c, true
+	l.report(c)
+}
+
+func (l *Loop) report(c cluster.Condition) {
+	l.countConnection(c.State)
 	l.claim.Report(c)
 }
 
@@ -148,9 +177,9 @@ func (l *Loop) show(c cluster.Condition) {
 func (l *Loop) SinkTrouble(err error) {
 	switch {
 	case err != nil:
-		l.claim.Report(cluster.Condition{State: resources.StateSinkBlocked, Err: err})
+		l.report(cluster.Condition{State: resources.StateSinkBlocked, Err: err})
 	case l.blocked:
-		l.claim.Report(l.shows)
+		l.report(l.shows)
 	}
 	l.blocked = err != nil
 }

@@ -32,6 +32,7 @@ type Last struct {
 type pace struct {
 	// failures is how many polls in a row were in vain.
 	failures int
+	prompt   bool // the first request is not spread: it opens a stream
 
 	spec  *Spec
 	phase time.Duration // within the interval, counted from the beginning of Unix time
@@ -73,7 +74,7 @@ func (p *pace) begin(now, last time.Time) time.Time {
 	switch {
 	case p.past != nil && p.past.NextTry.After(now) && p.past.NextTry.Before(now.Add(longest)):
 		return p.past.NextTry
-	case !p.spec.Align && !p.spec.Splay:
+	case p.prompt || !p.spec.Align && !p.spec.Splay:
 		return now
 	case last.IsZero() || interval >= Long && p.tick(last.Add(time.Second)).Before(now): // stored times have whole seconds
 		return now.Add(p.early)

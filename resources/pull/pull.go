@@ -11,6 +11,7 @@
 //     its own time.
 //   - One request at a time for each Loop, of all of a node at most host_limit.concurrency to a host, and of all of the
 //     cluster no more than host_limit.rate. A time that passes meanwhile is skipped, not caught up with.
+//   - A response that is a stream gives its turn at the host back, and is reconnected promptly when it ends (stream.go).
 //   - A server that asks to be left alone is, by Retry-After, X-RateLimit-Reset or X-Poll-Interval, for retry_after_max
 //     at the most. One that fails is asked less and less often.
 //   - A body is never larger in memory than max_body, compressed or not.
@@ -21,18 +22,15 @@ package pull
 import (
 	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/rates"
-	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -155,13 +153,13 @@ type Question struct {
 	URL  string // that of the spec, with its secrets filled in, or one that the server gave
 	Body []byte // of a POST
 	Validators
-	// Events is given what comes on an answer that is a stream of events, for as long as it lasts; nil: a stream is a
-	// body.
+	// Events is called with the events of a response that is a stream, for as long as it lasts; the list may be empty.
+	// If Events is nil, a stream is read as a body.
 	Events func([]Event) error
 	LastID string // of the last event that was taken
 }
 
-// Ask asks, once it is the turn of this resource at the host. It returns a *Trouble, or the cause when ctx ends.
+// Ask makes a request when the limits admit it. Its error is a *Trouble, an error of q.Events, or the cause of ctx.
 func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 	host := resources.HostOf(q.URL)
 	if d := l.set.o.Budgets.Resting(host); d > 0 {
@@ -169,34 +167,25 @@ func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 		why.State, why.Asked = StateThrottled, d
 		return nil, why
 	}
+	disconnect, err := l.enterConnectLimit(ctx, host)
+	if err != nil {
+		return nil, err
+	}
+	defer disconnect()
 	leave, err := l.enter(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
-	limit := time.Duration(l.spec.Timeout)
-	limited, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	late := time.AfterFunc(limit, func() { cancel(fmt.Errorf("no whole answer within %s (timeout)", limit)) })
-	defer late.Stop()
-	began := time.Now()
-	answer, result, err := l.ask(limited, q, func() { late.Reset(limit) })
-	l.set.o.Meter.Poll(l.claim.Key.Kind, result, time.Since(began))
+	x := &exchange{Loop: l, Question: q, leaveHost: sync.OnceFunc(leave)}
+	err = x.run(ctx)
 	if cause := resources.Cause(ctx); cause != nil {
 		return nil, cause
 	}
 	if err != nil {
 		l.set.o.Meter.Rates.Count(l.claim.Key, rates.Errors, 1)
-		var known *Trouble
-		if !errors.As(err, &known) {
-			known = trouble("%w", overdue(limited, err))
-		}
-		if errors.Is(err, tokens.ErrRefused) {
-			known.State = resources.StateAuthFailed
-		}
-		return nil, known
+		return nil, err
 	}
-	return answer, nil
+	return x.answer, nil
 }
 
 // enter waits for the turn of this resource at its host, and says so if that takes long.
@@ -204,8 +193,8 @@ func (l *Loop) enter(ctx context.Context) (leave func(), err error) {
 	began, told := time.Now(), make(chan struct{})
 	tell := time.AfterFunc(behindAfter*time.Duration(l.spec.Interval), func() {
 		defer close(told)
-		if l.shows.Err == nil {
-			l.show(l.crowded())
+		if l.shows.Err == nil && !l.isStreaming() {
+			l.warn(l.crowded())
 		}
 	})
 	defer func() {
@@ -219,78 +208,12 @@ func (l *Loop) enter(ctx context.Context) (leave func(), err error) {
 	if _, err := l.set.o.Budgets.Enter(ctx, "poll "+l.group, limit, func(error) {}); err != nil {
 		return nil, err
 	}
+	if l.isStreaming() {
+		return func() {}, nil // some servers send no headers before the first event
+	}
 	queued := time.Now()
 	defer func() { l.set.o.Meter.Throttle(time.Since(queued)) }()
 	return l.set.hosts.enter(ctx, l.group, l.spec.HostLimit.Concurrency)
-}
-
-// overdue puts the cause in the place of an error that says no more than that the context has ended.
-func overdue(ctx context.Context, err error) error {
-	if cause := resources.Cause(ctx); cause != nil && errors.Is(err, ctx.Err()) {
-		return fmt.Errorf("poll: %w", cause)
-	}
-	return err
-}
-
-// ask makes one request. heard is called for each sign of life on a stream.
-func (l *Loop) ask(ctx context.Context, q Question, heard func()) (answer *Answer, result string, err error) {
-	v := q.Validators
-	header := http.Header{}
-	header.Set("Accept-Encoding", "gzip")
-	if q.LastID != "" {
-		header.Set("Last-Event-ID", q.LastID)
-	}
-	header.Set(resources.FenceHeader, strconv.FormatInt(l.claim.Epoch, 10))
-	if !l.spec.Conditional || l.spec.Method != http.MethodGet { // RFC 9110, section 13.1.2: else a match would be a failure
-		v = Validators{}
-	}
-	if v.ETag != "" {
-		header.Set("If-None-Match", v.ETag)
-	}
-	if v.LastModified != "" {
-		header.Set("If-Modified-Since", v.LastModified)
-	}
-	usual := http.Header{"User-Agent": {l.set.o.Agent}}
-	if json.Valid(q.Body) {
-		usual.Set("Content-Type", "application/json")
-	}
-	asked := time.Now()
-	resp, err := l.poster.Fetch(ctx, post.Request{
-		Method: l.spec.Method, URL: q.URL, Header: header, Default: usual, Body: q.Body, Redirects: maxRedirects,
-	})
-	if err != nil {
-		return nil, resources.PollFailed, err
-	}
-	defer resp.Body.Close()
-	answer = &Answer{
-		URL: resp.URL, Status: resp.Status, Header: resp.Header, Validators: validators(resp.Header),
-		Asked: l.spec.asked(resp.Header, resp.Status, time.Now()),
-	}
-	result = resources.PollResult(resp.Status)
-	same := resp.Status == http.StatusNotModified
-	switch {
-	case same && v != Validators{}:
-		answer.Unchanged = true
-		return answer, result, nil
-	case same || !resources.HasStatus(l.spec.SuccessStatus, resp.Status):
-		limited := *l.spec
-		limited.MaxBody = 64 << 10
-		said, _ := limited.read(resp) // decompressed; the status counts even without a body
-		why := l.refused(answer, resp.Bare, said)
-		if resources.TooMany(resp.Status) {
-			l.set.o.Budgets.Rest(resources.HostOf(q.URL), why.Asked)
-		}
-		return nil, result, why
-	}
-	if q.Events != nil && isStream(resp.Header.Get("Content-Type")) {
-		defer func() { l.served += time.Since(asked) }()
-		return answer, result, l.follow(answer, resp, heard, q.Events)
-	}
-	l.served += time.Since(asked)
-	if answer.Body, err = l.spec.read(resp); err != nil {
-		return nil, resources.PollFailed, fmt.Errorf("read the answer of %s: %w", l.spec.Secrets.RedactURL(q.URL), overdue(ctx, err))
-	}
-	return answer, result, nil
 }
 
 // refused is the trouble of an answer with another status than hoped for. Credentials that bare says were not sent may

@@ -1,111 +1,121 @@
 package pull
 
 import (
-	"bufio"
-	"bytes"
+	"cmp"
+	"context"
 	"errors"
-	"fmt"
 	"io"
-	"mime"
-	"strconv"
-	"strings"
+	"net/http"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/stream"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
 )
 
-// Event is one of a stream of server-sent events (text/event-stream).
-type Event struct {
-	ID   string // the last that the server gave, with this event or before
-	Name string // "": it has none
-	Data []byte
-}
+// Event is a server-sent event, or one line of a stream of JSON Lines.
+type Event = stream.Event
 
-// isStream tells whether an answer is such a stream.
-func isStream(contentType string) bool {
-	kind, _, err := mime.ParseMediaType(contentType)
-	return err == nil && kind == "text/event-stream"
-}
+// isStreaming reports whether the responses are streams. The Loop then keeps a connection open and doesn't poll.
+func (l *Loop) isStreaming() bool { return l.stream.Framing != "" }
 
-// stream hands on events as they come, all at once that are there, until the server ends the stream. heard is called
-// for each sign of life. It returns after how long the server wants to be called again; 0: it doesn't say.
-func (s *Spec) stream(resp *post.Response, heard func(), take func([]Event) error) (again time.Duration, err error) {
-	lines := bufio.NewReaderSize(resp.Body, 16<<10)
-	var ready []Event
-	var event Event
-	var data [][]byte
-	size := 0
-	for first := true; ; first = false {
-		line, err := readLine(lines, int(s.MaxBody))
-		heard()
-		if first {
-			line = bytes.TrimPrefix(line, []byte("\xef\xbb\xbf"))
-		}
-		switch name, value := field(line); {
-		case err != nil: // an event without its end is none
-			if errors.Is(err, io.EOF) {
-				err = nil
-			}
-			return again, errors.Join(take(ready), err)
-		case len(line) == 0:
-			if data != nil {
-				event.Data = bytes.Join(data, []byte("\n"))
-				ready = append(ready, event)
-			}
-			event.Name, data, size = "", nil, 0
-		case name == "data":
-			if size += len(value); size > int(s.MaxBody) {
-				return again, errors.Join(take(ready), errors.New("an event has more than max_body"))
-			}
-			data = append(data, []byte(value))
-		case name == "event":
-			event.Name = value
-		case name == "id" && !strings.Contains(value, "\x00"):
-			event.ID = value
-		case name == "retry":
-			if ms, err := strconv.ParseUint(value, 10, 31); err == nil {
-				again = time.Duration(ms) * time.Millisecond
-			}
-		}
-		if len(ready) > 0 && (lines.Buffered() == 0 || len(ready) >= maxEvents) {
-			if err := take(ready); err != nil {
-				return again, err
-			}
-			ready = nil
-		}
+// enterConnectLimit waits until connect_limit admits a request that may open a stream. The caller must call release
+// when the request has ended.
+func (l *Loop) enterConnectLimit(ctx context.Context, host string) (release func(), err error) {
+	limit, before := l.stream.ConnectLimit, l.shows
+	trying := func(state string, reason error) {
+		l.show(cluster.Condition{State: state, Err: cmp.Or(reason, before.Err), Attempts: before.Attempts})
 	}
-}
-
-// maxEvents is how many events are handed on at once.
-const maxEvents = 1000
-
-// field takes a line apart; a comment has no name.
-func field(line []byte) (name, value string) {
-	name, value, _ = strings.Cut(string(line), ":")
-	return name, strings.TrimPrefix(value, " ")
-}
-
-// readLine returns a line without its end, which may be any of three.
-func readLine(r *bufio.Reader, most int) (line []byte, err error) {
-	for {
-		part, err := r.ReadSlice('\n')
-		if line = append(line, part...); len(line) > most {
-			return nil, errors.New("a line has more than max_body")
-		}
-		if errors.Is(err, bufio.ErrBufferFull) {
-			continue
-		}
-		return bytes.TrimRight(line, "\r\n"), err
+	release, err = l.set.o.Budgets.Enter(ctx, cmp.Or(limit.Group, host), limit, func(reason error) { trying(resources.StateWaiting, reason) })
+	if err == nil && l.isStreaming() {
+		trying(resources.StateConnecting, nil)
 	}
+	return release, err
 }
 
-// follow reads an answer that is a stream.
-func (l *Loop) follow(answer *Answer, resp *post.Response, heard func(), take func([]Event) error) error {
-	again, err := l.spec.stream(resp, heard, take)
-	answer.Streamed, answer.Asked = true, max(answer.Asked, again)
-	if err != nil {
-		return fmt.Errorf("read the events of %s: %w", resources.RedactURL(l.spec.URL), err)
+// deliveryError wraps an error of Question.Events, which Ask returns unchanged.
+type deliveryError struct{ error }
+
+// readStream passes the events of a response to q.Events until the stream ends. It returns nil if the server closed it.
+func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
+	l.stream.LastID, l.stream.Warning = q.LastID, nil
+	l.show(cluster.Condition{State: resources.StateConnected})
+	err := l.stream.Read(body, l.spec.limits(), abort, func(events []Event) error {
+		var err error
+		resources.Apart(func() { err = q.Events(events) }) // the reading goroutine keeps a small stack
+		if err != nil {
+			return deliveryError{err}
+		}
+		if (l.stream.Warning == nil) != (l.shows.Err == nil) {
+			l.warn(cluster.Condition{State: resources.StateConnected, Err: l.stream.Warning})
+		}
+		return nil
+	})
+	if failed, ok := errors.AsType[deliveryError](err); ok {
+		return failed.error
 	}
-	return nil
+	if errors.Is(err, stream.ErrClosed) {
+		return nil
+	}
+	why := trouble("read the stream of %s: %w", l.spec.Secrets.RedactURL(q.URL), err)
+	if errors.Is(err, stream.ErrSilent) {
+		why.State = resources.StateSilent
+	}
+	return why
+}
+
+// scheduleReconnect reports why a stream is not open, and sets the time of the next attempt. why is nil if the server
+// has closed the stream.
+func (l *Loop) scheduleReconnect(why *Trouble) {
+	routine := why == nil && l.stream.Routine
+	why = cmp.Or(why, trouble("%w", stream.ErrClosed))
+	delay, failures := l.stream.NextDelay(why.State == resources.StateAuthFailed, why.Asked, time.Duration(l.spec.RetryAfterMax))
+	l.next = time.Now().Add(delay)
+	if routine {
+		l.show(cluster.Condition{State: resources.StateWaiting, NextTry: l.next})
+		return
+	}
+	l.warn(cluster.Condition{State: why.State, Err: why, Attempts: failures, NextTry: l.next})
+}
+
+// acceptEvents adds the headers with which a browser's EventSource asks for server-sent events.
+func acceptEvents(header http.Header) {
+	header.Set("Accept", stream.MediaType)
+	header.Set("Cache-Control", "no-cache")
+}
+
+// connectResult returns the label under which an attempt to open a stream is counted.
+func connectResult(why *Trouble, pollResult string) string {
+	switch {
+	case resources.IsBlocked(why):
+		return resources.ConnectBlocked
+	case why.State == resources.StateAuthFailed:
+		return resources.ConnectAuth
+	case why.State == StateThrottled:
+		return resources.ConnectThrottled
+	case pollResult == resources.PollFailed:
+		return resources.ConnectFailed
+	}
+	return resources.ConnectRejected
+}
+
+// countConnection moves the stream to a state in the connection metrics. The empty state removes it.
+func (l *Loop) countConnection(state string) {
+	switch {
+	case !l.isStreaming():
+		state = ""
+	case state == StateThrottled:
+		state = resources.StateBackingOff
+	}
+	l.set.o.Meter.Connection(l.claim.Key.Kind, l.counted, state)
+	l.counted = state
+}
+
+// closeStream reports until when the stream's events were delivered, which is where the next run's gap begins.
+func (l *Loop) closeStream() {
+	if gap := l.stream.Gap; gap != nil {
+		l.shows.Complete = new(gap.From)
+		l.claim.Report(l.shows)
+	}
+	l.countConnection("")
 }

@@ -1,0 +1,97 @@
+package stream
+
+import (
+	"cmp"
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"strconv"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+const (
+	maxID     = 4 << 10 // bytes of an id that is stored and sent back
+	recentIDs = 16      // events that keep their message id if the server replays them unasked
+	watchIDs  = 512     // ids of one connection among which a repetition is detected
+)
+
+// IDs describes the ids that a server has sent, and is stored with the resource. The standard lets a server use id for
+// anything: a position, a device's name, or a counter that restarts with each connection.
+type IDs struct {
+	Highest     string            `json:"highest,omitempty"`     // by compareIDs
+	Recent      [recentIDs]uint32 `json:"recent,omitzero"`       // hashes of the last events that raised Highest
+	Consecutive bool              `json:"consecutive,omitempty"` // the last two ids were numbers one apart
+	Repeats     bool              `json:"repeats,omitempty"`     // one connection had an id twice, so ids are not positions
+	Trailing    bool              `json:"trailing,omitempty"`    // the last event had no id of its own
+}
+
+// UsableID returns id if it can be stored and sent as Last-Event-ID, and otherwise "".
+func UsableID(id string) string {
+	if len(id) > maxID || !resources.IsHeaderValue(id) {
+		return ""
+	}
+	return id
+}
+
+// Identifier gives the events of one connection their message ids.
+type Identifier struct {
+	ids  *IDs
+	last string   // the id of the previous event, at first the one that the connection resumes after
+	seen []uint64 // hashes of the last ids of this connection
+}
+
+// NewIdentifier returns an Identifier that updates ids, for a connection that was requested with lastID. It also
+// reports whether the server can be expected to send the events that were missed.
+func NewIdentifier(ids *IDs, lastID string) (i *Identifier, resumes bool) {
+	return &Identifier{ids: ids, last: lastID}, lastID != "" && !ids.Repeats && !ids.Trailing
+}
+
+// Identify returns a message id that differs for different events, and is the same for an event that is replayed. It
+// is the server's id if that is provably new, that id with a hash of the event if it is not, and "" if the server's id
+// doesn't identify the event. jumped reports evidence that the server has not resumed where it was asked to.
+func (i *Identifier) Identify(e Event) (id string, jumped bool) {
+	ids := i.ids
+	ids.Trailing = !e.ownID || UsableID(e.ID) == ""
+	if ids.Trailing || ids.Repeats {
+		return "", false
+	}
+	rising, name := compareIDs(e.ID, ids.Highest) > 0, hashEvent(Event{ID: e.ID})
+	if !rising && slices.Contains(i.seen, name) {
+		*ids = IDs{Repeats: true}
+		return "", true
+	}
+	content := hashEvent(e)
+	replayed := slices.Contains(ids.Recent[:], uint32(content))
+	step, numeric := subtractIDs(e.ID, i.last)
+	if i.seen == nil {
+		jumped = !replayed && (e.ID == i.last || numeric && (step < 1 || step > 1 && ids.Consecutive))
+	} else {
+		ids.Consecutive = numeric && step == 1
+	}
+	i.last, i.seen = e.ID, append(i.seen[len(i.seen)/watchIDs:], name)
+	switch {
+	case rising:
+		copy(ids.Recent[1:], ids.Recent[:])
+		ids.Highest, ids.Recent[0] = e.ID, uint32(content)
+	case !replayed:
+		return fmt.Sprintf("%s-%016x", e.ID, content), jumped
+	}
+	return e.ID, jumped
+}
+
+// compareIDs orders ids by length and then by text, which is the natural order of counters and timestamps.
+func compareIDs(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
+
+func subtractIDs(a, b string) (difference int64, numeric bool) {
+	x, errA := strconv.ParseInt(a, 10, 64)
+	y, errB := strconv.ParseInt(b, 10, 64)
+	return x - y, errA == nil && errB == nil
+}
+
+func hashEvent(e Event) uint64 {
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(e.ID + "\n" + e.Name + "\n")) // a hash never fails
+	_, _ = h.Write(e.Data)
+	return h.Sum64()
+}

@@ -1,0 +1,276 @@
+// Package stream reads HTTP responses that don't end: server-sent events and JSON Lines.
+//
+//	response ─▶ Stream.Detect ─▶ Stream.Read ─▶ events ─▶ Identifier: message ids
+//	   ▲                              │ closed, lost or silent
+//	   └──── Stream.NextDelay ◀───────┘
+//
+// Package pull makes the requests and reports the state. Package httppoll delivers the events and stores the position.
+package stream
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"mime"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// The values of Options.Mode. SSE and Lines are also the values of Stream.Framing.
+const (
+	Auto  = "auto"
+	SSE   = "sse"
+	Lines = "lines"
+	Never = "never"
+)
+
+// MediaType is the media type of server-sent events.
+const MediaType = "text/event-stream"
+
+const (
+	// probeTime is how long a response of JSON Lines must stay open to count as a stream.
+	probeTime = 3 * time.Second
+	// minRetry is the shortest reconnection time that a server can set.
+	minRetry = 100 * time.Millisecond
+	// A read that took longer than minWait has waited for the server, so no older data was buffered.
+	minWait = 200 * time.Microsecond
+	// The read buffer is small while a stream is idle, and grows while reads fill it.
+	minBuffer, maxBuffer = 512, 64 << 10
+)
+
+// Options are the fields of a spec that are about streams. Begin with Defaults.
+type Options struct {
+	Mode         string                 `json:"stream" oneof:"auto sse lines never"`
+	IdleTimeout  cluster.Duration       `json:"idle_timeout" min:"0s" max:"8760h"`
+	Reconnect    resources.Reconnect    `json:"reconnect"`
+	ConnectLimit resources.ConnectLimit `json:"connect_limit"`
+}
+
+// Defaults returns the values of the fields that a spec leaves out. They are those of a websocket.
+func Defaults() Options {
+	return Options{Mode: Auto, Reconnect: resources.DefaultReconnect(time.Second, time.Minute), ConnectLimit: resources.DefaultConnectLimit()}
+}
+
+// Limits bound a response.
+type Limits struct {
+	Timeout time.Duration // without a byte
+	MaxSize int           // of an event
+}
+
+// Stream is the state of one run's stream across its connections. It is not for concurrent use.
+type Stream struct {
+	*Options
+	Framing string // SSE or Lines; empty while the responses are ordinary ones
+	// JSONLines means that the spec expects JSON Lines, whatever the media type. Finite means that the last such
+	// response was complete, so that a slow one is not taken for a stream.
+	JSONLines, Finite bool
+
+	Gap     *resources.Gap // not yet delivered to the sink, and without its end; nil: there is none
+	LastID  string         // the id to resume after, once the events that Read has passed on are delivered
+	Routine bool           // the server has closed the last connection after a new id or a retry field, which is no failure
+	Warning error          // shown while the stream is connected
+
+	pauses resources.Pauses
+	probed bool          // Framing is a guess about the current response
+	unsure bool          // that response has ended in time for an ordinary one
+	start  uint64        // the hash of its first line
+	retry  time.Duration // the server's reconnection time
+	worked time.Duration // how long the last connection was open
+}
+
+// New returns the Stream of a run. framing is the Framing that the previous run has stored.
+func New(spec *Options, c cluster.Claim, framing string) *Stream {
+	s := &Stream{Options: spec, Framing: framing, Gap: resources.GapBefore(c), pauses: spec.Reconnect.Pauses(0)}
+	switch spec.Mode {
+	case SSE, Lines:
+		s.Framing = spec.Mode
+	case Never:
+		s.Framing = ""
+	}
+	if c.Past != nil {
+		s.pauses.Failures = c.Past.Attempts
+	}
+	return s
+}
+
+// Detect sets Framing from the headers of a successful response. It reports whether the response may be a stream of
+// lines, which only Probe can tell.
+func (s *Stream) Detect(header http.Header) (probe bool, err error) {
+	media, _, _ := mime.ParseMediaType(header.Get("Content-Type"))
+	s.probed = false
+	switch {
+	case s.Mode == Never:
+	case s.Framing != "" && media == "text/html":
+		return false, errors.New("it answered with an HTML page, not with a stream")
+	case s.Mode != Auto:
+	case media == MediaType:
+		s.Framing = SSE
+	case s.Framing == SSE:
+		return false, fmt.Errorf(`its type is %q, not %s as before; to poll it, set stream to "never"`, media, MediaType)
+	case s.unsure:
+		return true, nil
+	case s.Framing == "" && !s.Finite && header.Get("Content-Length") == "":
+		return s.JSONLines || strings.HasSuffix(media, "ndjson") || strings.Contains(media, "jsonl") || media == "application/stream+json", nil
+	}
+	return false, nil
+}
+
+// Probe sets Framing to Lines if a body is still open after a short time. A slow download looks the same, but ends, and
+// the next response begins with the same line; that sets Framing back. Probe returns a reader of the whole body. The
+// caller must call stop after it has cancelled the request.
+func (s *Stream) Probe(body io.Reader, limits Limits) (whole io.Reader, stop func()) {
+	from, to := net.Pipe() // unlike a response body, it can still be read after a deadline
+	end, done := &errorReader{}, make(chan struct{})
+	go func() {
+		defer close(done)
+		defer to.Close()
+		_, end.err = io.CopyBuffer(to, body, make([]byte, 4<<10))
+	}()
+	_ = from.SetReadDeadline(time.Now().Add(min(probeTime, limits.Timeout/2))) // it fails only after the body's end
+	head, err := io.ReadAll(io.LimitReader(from, int64(limits.MaxSize)+1))
+	_ = from.SetReadDeadline(time.Time{})
+	line, _, _ := bytes.Cut(head, []byte("\n"))
+	start := hashEvent(Event{Data: line})
+	s.Framing = ""
+	if errors.Is(err, os.ErrDeadlineExceeded) && (!s.unsure || start != s.start) {
+		s.Framing, s.probed = Lines, !s.unsure
+	}
+	s.unsure, s.start = false, start
+	return io.MultiReader(bytes.NewReader(head), from, end), func() {
+		_ = from.Close()
+		<-done
+	}
+}
+
+// errorReader returns err, or io.EOF if that is nil.
+type errorReader struct{ err error }
+
+func (r *errorReader) Read([]byte) (int, error) {
+	if r.err == nil {
+		return 0, io.EOF
+	}
+	return 0, r.err
+}
+
+// The reasons why Read ends a stream, beside the errors of the connection.
+var (
+	ErrClosed = errors.New("the server has closed the stream")
+	ErrSilent = errors.New("silent")
+)
+
+// Read passes the events of a body to deliver as they arrive, until the body ends. It calls deliver without events at
+// the start, and when only LastID has changed. It calls abort to interrupt a read that takes too long; the time spent
+// in deliver doesn't count. Read returns the reason for the end, and has opened a Gap.
+func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func([]Event) error) (err error) {
+	p := &parser{sse: s.Framing == SSE, limit: limits.MaxSize, lastID: s.LastID, retry: s.retry}
+	opened, firstID := time.Now(), s.LastID
+	complete := opened // all events that were sent before it are delivered
+	defer func() {
+		s.retry, s.worked = p.retry, time.Since(opened)
+		s.noteEnd(err, complete, limits, s.LastID != firstID)
+	}()
+	if err := deliver(nil); err != nil {
+		return err
+	}
+	in := timedReader{body: body, abort: abort, timeout: limits.Timeout, idleTimeout: time.Duration(s.IdleTimeout)}
+	for {
+		chunk, caughtUp, readErr := in.readChunk()
+		events, parseErr := p.feed(chunk)
+		if errors.Is(readErr, ErrClosed) && !p.sse && resources.IsJSON(p.line) {
+			events = p.parseLine(events, p.line) // the last line needs no line end
+		}
+		if len(events) > 0 {
+			in.idle = 0
+		}
+		if id := UsableID(p.lastID); len(events) > 0 || id != s.LastID {
+			s.LastID = id
+			if err := deliver(events); err != nil {
+				return err
+			}
+		}
+		if parseErr != nil {
+			return parseErr
+		}
+		if readErr != nil {
+			return readErr
+		}
+		if !caughtUp.IsZero() && p.line == nil && p.next.Data == nil {
+			complete = caughtUp
+		}
+	}
+}
+
+// noteEnd records the end of a connection.
+func (s *Stream) noteEnd(reason error, complete time.Time, limits Limits, advanced bool) {
+	closed := errors.Is(reason, ErrClosed)
+	s.unsure = closed && s.probed && s.worked < limits.Timeout
+	s.Routine = closed && (advanced || s.retry > 0)
+	if s.Routine {
+		s.pauses.Reset()
+	}
+	if s.Gap == nil {
+		s.Gap = &resources.Gap{From: complete, Reason: fmt.Sprint(reason)}
+	}
+}
+
+// NextDelay returns the time until the next connection, and the number of consecutive failures. asked is the delay that
+// the response headers ask for. maxRetry limits the server's reconnection time.
+func (s *Stream) NextDelay(authFailed bool, asked, maxRetry time.Duration) (delay time.Duration, failures int) {
+	delay, s.worked = s.pauses.Next(s.worked), 0
+	retry := min(s.retry, maxRetry)
+	switch {
+	case authFailed:
+		delay = s.pauses.Unauthorized()
+	case retry > 0 && s.pauses.Failures == 1:
+		delay = 0
+	}
+	asked = max(asked, retry)
+	return max(delay, resources.Jitter(asked, asked+asked/4)), s.pauses.Failures
+}
+
+// timedReader reads a body, and aborts the request when the server is silent.
+type timedReader struct {
+	body                 io.Reader
+	abort                func()
+	timeout, idleTimeout time.Duration
+
+	idle   time.Duration // spent in reads since the last event
+	buffer []byte
+	last   int // bytes that the last read returned
+}
+
+// readChunk returns the next bytes, which are valid until the next call. If it had to wait for them, caughtUp is the
+// time when they arrived.
+func (r *timedReader) readChunk() (chunk []byte, caughtUp time.Time, err error) {
+	if size := min(max(minBuffer, 4*r.last), maxBuffer); size > len(r.buffer) || size < len(r.buffer)/8 {
+		r.buffer = make([]byte, size)
+	}
+	limit := r.timeout
+	if r.idleTimeout > 0 {
+		limit = min(limit, r.idleTimeout-r.idle)
+	}
+	began, timer := time.Now(), time.AfterFunc(limit, r.abort)
+	r.last, err = r.body.Read(r.buffer)
+	now, expired := time.Now(), !timer.Stop()
+	r.idle += now.Sub(began)
+	switch {
+	case expired && limit < r.timeout:
+		err = fmt.Errorf("%w: no event for %s (idle_timeout)", ErrSilent, r.idleTimeout)
+	case expired:
+		err = fmt.Errorf("%w: no data for %s; set timeout above the server's keep-alive interval", ErrSilent, limit)
+	case errors.Is(err, io.EOF):
+		err = ErrClosed
+	case err != nil:
+		err = fmt.Errorf("connection lost: %w", err)
+	case now.Sub(began) > minWait:
+		caughtUp = now
+	}
+	return r.buffer[:r.last], caughtUp, err
+}

@@ -1,0 +1,270 @@
+package httppoll
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/stream"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/pull"
+)
+
+const (
+	// saveEvery limits the writes of a busy stream's position. After a crash, the events since the last write come again.
+	saveEvery = time.Second
+	// warnAfter is how long every event must have been dropped before the state shows it. It is usual that an expression
+	// fails on some events, which are of another type.
+	warnAfter = time.Minute
+)
+
+// streamRecord is the stored state of a stream, beside record.EventID.
+type streamRecord struct {
+	Request string     `json:"request"` // see hashRequest
+	Framing string     `json:"framing"`
+	IDs     stream.IDs `json:"ids,omitzero"`
+}
+
+// hashRequest identifies the stream that a spec requests. Edits of other fields keep the stream's position.
+func (s *spec) hashRequest() string {
+	query := ""
+	if q, err := s.question(&url.URL{}, asked{}); err == nil {
+		query = q.url.RawQuery
+	}
+	return digest(s.URL, query, s.Method, s.Body.text)
+}
+
+// checkStreamFields returns an error if the spec has fields that can't apply to a stream.
+func (s *spec) checkStreamFields() error {
+	return errors.Join(
+		resources.WrongIf(s.Pagination.Type != pagesNone, "pagination", "has no effect on a stream"),
+		resources.WrongIf(s.SkipExisting, "skip_existing", "has no effect on a stream"),
+		resources.WrongIf(len(s.HashIgnore) > 0 && s.Emit != emitItems, "hash_ignore", `has no effect on a stream unless emit is "items"`),
+	)
+}
+
+func (s *spec) checkStream() error {
+	if s.Mode == stream.SSE || s.Mode == stream.Lines {
+		return errors.Join(s.Reconnect.Check(), s.checkStreamFields())
+	}
+	return s.Reconnect.Check()
+}
+
+// newStream returns the stream state of a run whose record is loaded.
+func (h *heldPoll) newStream(c cluster.Claim) *stream.Stream {
+	if old := h.record.Stream.Request; old != "" && old != h.spec.hashRequest() {
+		h.record.Stream, h.record.EventID = streamRecord{}, ""
+	}
+	s := stream.New(&h.spec.Options, c, h.record.Stream.Framing)
+	s.JSONLines, s.Finite = h.spec.Format == formatLines, true
+	return s
+}
+
+// request makes a request. If the response is a stream, it delivers the events until the stream ends.
+func (r *round) request(q question) (*pull.Answer, error) {
+	sameRequest := r.record.Subject == r.heldPoll.record.Subject
+	r.stream.Finite = r.stream.Finite && sameRequest || r.spec.checkStreamFields() != nil
+	c := &connection{round: r, url: q.url}
+	a, err := r.loop.Ask(r.ctx, pull.Question{
+		URL: q.url.String(), Body: q.body, Validators: r.record.Validators, Events: c.deliverEvents, LastID: stream.UsableID(r.record.EventID),
+	})
+	if err == nil && !a.Streamed {
+		r.record.Stream, r.stream.Gap = streamRecord{}, nil
+	}
+	return a, cmp.Or(c.savePosition(), err)
+}
+
+// connection delivers the events of one response.
+type connection struct {
+	*round
+	url        *url.URL
+	identifier *stream.Identifier // nil until the stream is open
+	resumed    *resources.Gap     // that the server is expected to fill; it is delivered if the ids show otherwise
+	passed     int                // events of this batch that had no error
+	lastGood   time.Time          // when an event was last passed on or filtered without an error
+	unused     error              // see checkStreamFields
+
+	mu      sync.Mutex  // excludes the timer's write
+	timer   *time.Timer // calls savePosition; nil if the stored position is current
+	saveErr error
+}
+
+// deliverEvents is the callback pull.Question.Events. The position advances only when the sink has the events.
+func (c *connection) deliverEvents(events []pull.Event) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.identifier == nil {
+		return c.open()
+	}
+	c.record.EventID = c.stream.LastID
+	for _, e := range events {
+		if err := c.takeEvent(e); err != nil {
+			if _, ok := errors.AsType[*pull.Trouble](err); !ok {
+				return err
+			}
+			c.record.EventID = stream.UsableID(e.ID)
+			return cmp.Or(c.commit(), err)
+		}
+	}
+	return cmp.Or(c.saveErr, c.commit())
+}
+
+// open delivers the gap before the connection, unless the request has asked the server to resume.
+func (c *connection) open() error {
+	c.record.Stream.Request, c.record.Stream.Framing = c.spec.hashRequest(), c.stream.Framing
+	c.record.progress, c.unused = progress{}, c.spec.checkStreamFields()
+	c.stream.Warning = c.unused
+	var resumes bool
+	c.identifier, resumes = stream.NewIdentifier(&c.record.Stream.IDs, c.stream.LastID)
+	if gap := c.stream.Gap; gap != nil {
+		gap.To = time.Now()
+		if resumes {
+			c.resumed = gap
+		} else if c.record.Cursor == c.spec.Cursor.Initial {
+			c.addGap(*gap)
+		}
+	}
+	err := c.deliverAndRecord(c.record)
+	if err == nil {
+		c.stream.Gap = nil
+	}
+	return err
+}
+
+// takeEvent queues the messages for an event. It returns a *pull.Trouble if the event ends the stream.
+func (c *connection) takeEvent(e pull.Event) error {
+	id, jumped := c.identifier.Identify(e)
+	if jumped && c.resumed != nil {
+		c.addGap(*c.resumed)
+		c.resumed = nil
+		if err := c.flush(); err != nil {
+			return err
+		}
+	}
+	a := &pull.Answer{URL: c.url, Status: http.StatusOK, Body: e.Data}
+	if err := c.spec.checkCursor(a, nil); err != nil {
+		return err
+	}
+	p, value, err := c.parseEvent(a, e)
+	if refused := c.spec.refused(p); refused != nil {
+		return c.spec.wrapTrouble(a, refused)
+	}
+	c.partial = nil
+	switch {
+	case err != nil:
+		c.o.Meter.Drop(Kind, resources.DropExpression, 1)
+		c.spoil(fmt.Errorf("an event was dropped: %w", err))
+	case p.ids != nil:
+		if err := c.takeItems(p); err != nil {
+			return err
+		}
+	case id == "":
+		c.message(p, value, e.Data, fmt.Sprintf("%d-%d", c.claim.Epoch, c.seq+1))
+	default:
+		c.message(p, value, e.Data, id)
+	}
+	cursor, err := c.spec.extractCursor(p)
+	c.record.Cursor = cmp.Or(cursor, c.record.Cursor)
+	c.spoil(err)
+	if c.partial == nil {
+		c.passed++
+	}
+	return nil
+}
+
+// parseEvent returns an event as a page, and its parsed data. The page has ids if its items are to be deduplicated.
+func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value any, err error) {
+	s := c.spec
+	p = &page{source: a, body: e.Data, Event: e.Name, eventID: e.ID}
+	p.Status, p.Page, p.Cursor = a.Status, 1, c.record.Cursor
+	switch {
+	case !s.looksInside():
+		return p, nil, nil
+	case s.Format == formatXML:
+		value, err = s.parseBody(p)
+	default:
+		value = resources.ParseData(e.Data)
+	}
+	p.Data, p.Items = value, []any{value}
+	if resources.IsJSON(e.Data) {
+		p.original = &resources.Original{Raw: e.Data, Value: value}
+	}
+	if s.Format == formatLines { // as in a poll, data is the list of lines; an expression for one line works too
+		p.Data, p.fallback = p.Items, value
+	}
+	if err == nil && !s.Items.Empty() {
+		p.Items, err = s.listEventItems(p)
+	}
+	serverIDs := c.stream.Framing == stream.SSE && s.ID.Empty() && s.Items.Empty() && len(s.HashIgnore) == 0
+	if err == nil && s.Emit == emitItems && !serverIDs {
+		err = s.identifyItems(p)
+	}
+	return p, value, err
+}
+
+// listEventItems returns the items of an event. As with a websocket, a value that is not a list is one item.
+func (s *spec) listEventItems(p *page) ([]any, error) {
+	if s.Format == formatXML {
+		return s.listXML(p)
+	}
+	found, err := p.evaluate(s.Items)
+	if err != nil || found == nil {
+		return nil, fmt.Errorf("evaluate items: %w", cmp.Or(err, errors.New("it gives nothing")))
+	}
+	if list, ok := resources.List(found); ok {
+		return list, nil
+	}
+	return []any{found}, nil
+}
+
+// commit delivers the queued messages, and then stores the position or schedules that.
+func (c *connection) commit() error {
+	dropped := c.partial
+	c.partial = nil
+	defer func() { c.updateWarning(dropped, c.partial) }()
+	old := &c.heldPoll.record
+	was, is := old.Stream.IDs, c.record.Stream.IDs
+	// Without its first id on record, a successor could give that id to another event.
+	if len(c.items)+len(c.again) > 0 || (was.Highest == "") != (is.Highest == "") {
+		if err := c.deliverAndRecord(c.record); err != nil || c.listed < atOnce && time.Since(c.began) < c.window.ttl/4 {
+			return err
+		}
+		c.known, c.listed, c.began = nil, 0, time.Now()
+		return c.forgetOldItems()
+	}
+	if _, ended := c.send(); ended != nil {
+		return ended
+	}
+	if c.timer == nil && (was != is || old.EventID != c.record.EventID || old.Cursor != c.record.Cursor) {
+		c.timer = time.AfterFunc(saveEvery, func() { _ = c.savePosition() }) // the error stays in saveErr
+	}
+	*old = c.record
+	return nil
+}
+
+// updateWarning takes the error of a batch's last event, and that of the sink.
+func (c *connection) updateWarning(dropped, refused error) {
+	switch problem := cmp.Or(refused, dropped); {
+	case c.passed > 0 && refused == nil:
+		c.lastGood, c.stream.Warning = time.Now(), c.unused
+	case problem != nil && time.Since(c.lastGood) >= warnAfter:
+		c.stream.Warning = problem
+	}
+	c.passed, c.partial = 0, nil
+}
+
+// savePosition makes a scheduled write now.
+func (c *connection) savePosition() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.timer != nil {
+		c.timer.Stop()
+		c.timer, c.saveErr = nil, c.writeRecord(nil)
+	}
+	return c.saveErr
+}

@@ -1,0 +1,245 @@
+package httppoll
+
+import (
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/pull"
+)
+
+// sendEvents answers with a stream that ends after the text.
+func sendEvents(text string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")
+		fmt.Fprint(w, text)
+	}
+}
+
+// keepOpen keeps a response open until the client leaves.
+func keepOpen(answer http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		answer(w, r)
+		_ = http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	}
+}
+
+func (s *server) lastRequest() *http.Request {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.asked[len(s.asked)-1]
+}
+
+// startRun runs a claim until stop is called or the test ends.
+func (r *rig) startRun(c cluster.Claim) (stop func()) {
+	ctx, cancel := context.WithCancel(r.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { _ = r.Run(ctx, c) })
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	r.t.Cleanup(stop)
+	return stop
+}
+
+func (r *rig) awaitMatch(pattern string, read func() string) {
+	r.t.Helper()
+	again, late := time.Tick(2*time.Millisecond), time.After(within)
+	for got := read(); !regexp.MustCompile("^" + pattern + "$").MatchString(got); got = read() {
+		select {
+		case <-again:
+		case <-late:
+			r.t.Fatalf("got %s, want %s", got, pattern)
+		}
+	}
+}
+
+func (r *rig) awaitState(id, state string) {
+	r.t.Helper()
+	r.awaitMatch(state, func() string { return r.state(id).State })
+}
+
+func (r *rig) awaitOutput(pattern string) {
+	r.t.Helper()
+	var all []string
+	r.awaitMatch(pattern, func() string {
+		all = append(all, r.got()...)
+		return strings.Join(all, " ")
+	})
+}
+
+func TestStreamConnections(t *testing.T) {
+	const gap, generated = `gap-\S+={"from":[^}]*}`, `\d+-\d+`
+	rig := newRig(t)
+	for name, c := range map[string]struct {
+		fields, first, second string
+		want, resume, says    string // the output; the second request's Last-Event-ID and query; the last error
+	}{
+		"resumed": {first: "id: 1\ndata: 1\n\nid: 2\ndata: cut", second: "id: 2\ndata: 2\n\n", want: "1=1 2=2", resume: "1"},
+		"no-ids":  {first: "data: 1\n\n", second: "data: 1\n\n", want: generated + "=1 " + gap + " " + generated + "=1"},
+		"no-gaps": {fields: `, "emit_gaps": false`, first: ":\n", second: "id: 1\ndata: 1\n\n", want: "1=1"},
+		"jumped":  {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 9\ndata: 9\n\n", want: "1=1 2=2 " + gap + " 9=9", resume: "2"},
+		"only-id": {first: "id: 1\ndata: 1\n\nid: 5\n\n", want: "1=1", resume: "5"},
+		"device": {
+			fields: `, "transform": "event + id"`, first: "id: oven\nevent: a\ndata\n\nid: oven\nevent: b\ndata\n\n",
+			want: `oven="aoven" ` + generated + `="boven" ` + gap, resume: "oven",
+		},
+		"items": {
+			fields: `, "emit": "items", "items": "data.list", "id": "data", "filter": "data != 2"`, first: "id: a\ndata: {\"list\": [1, 2]}\n\n",
+			second: "id: b\ndata: hello\n\nid: c\ndata: {\"list\": [1, 3]}\n\n", want: "1=1 3=3", resume: "a",
+		},
+		"xml": {fields: `, "format": "xml", "transform": "data.a"`, first: "id: 1\ndata: <a>x</a>\n\n", want: `1="x"`, resume: "1"},
+		"cursor": {
+			fields: `, "stream": "lines", "format": "jsonl", "cursor": {"param": "since", "extract": "data.seq"}, "transform": "data.seq"`,
+			first:  "{\"seq\": 1}\r\n\r\n{\"seq\": 2}\n{\"seq\"", want: generated + "=1 " + generated + "=2", resume: "since=2",
+		},
+		"error": {
+			fields: `, "error": "data.error"`, first: "id: 1\ndata: 1\n\n", second: "id: 2\ndata: 2\n\ndata: {\"error\": \"overloaded\"}\n\ndata: 3\n\n",
+			want: "1=1 2=2", resume: "1", says: "overloaded",
+		},
+	} {
+		s := serve(t, nil)
+		h := rig.hold(name, s.spec(t, c.fields))
+		for _, text := range []string{c.first, c.second} {
+			s.now(sendEvents(text))
+			if err := once(h); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := strings.Join(rig.got(), " "); !regexp.MustCompile("^" + c.want + "$").MatchString(got) {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+		if last := s.lastRequest(); last.Header.Get("Last-Event-ID")+last.URL.RawQuery != c.resume {
+			t.Errorf("%s: resumed with %s %v", name, last.URL, last.Header)
+		}
+		if c.says == "" && strings.Contains(c.second, "id:") {
+			rig.is(name, resources.StateWaiting, "")
+		} else {
+			rig.is(name, resources.StateBackingOff, cmp.Or(c.says, "closed the stream"))
+		}
+		if next := time.Until(rig.state(name).NextTry); next > 2*time.Second {
+			t.Errorf("%s: reconnects in %s", name, next)
+		}
+	}
+}
+
+func TestStreamPositionSurvivesRefusalsAndEdits(t *testing.T) {
+	rig, s := newRig(t), serve(t, nil)
+	const fields = `, "cursor": {"invalid_when": "status == 410"}`
+	h := rig.hold("a", s.spec(t, fields))
+	connect := func(answer http.HandlerFunc, lastID, says string) {
+		t.Helper()
+		s.now(answer)
+		if err := once(h); err != nil || s.lastRequest().Header.Get("Last-Event-ID") != lastID {
+			t.Fatalf("%v; want Last-Event-ID %q in %v", err, lastID, s.lastRequest().Header)
+		}
+		if says != "" {
+			rig.is("a", resources.StateBackingOff, says)
+		}
+	}
+	connect(sendEvents("id: 1\ndata: 1\n\n"), "", "")
+	connect(status(http.StatusServiceUnavailable), "1", "503")
+	connect(says("<html>maintenance"), "1", "HTML")
+	connect(says("{}"), "1", "not text/event-stream")
+	connect(status(http.StatusNoContent), "1", "204")
+	connect(sendEvents("id: 2\ndata: 2\n\n"), "1", "")
+	h = rig.hold("a", s.spec(t, fields+`, "filter": "true"`))
+	rig.is("a", resources.StateConnecting, "")
+	connect(sendEvents(""), "2", "closed")
+	connect(status(http.StatusGone), "", "410")
+	rig.awaitOutput("1=1 2=2 gap-.*410.*")
+}
+
+func TestStreamPositionWaitsForTheSink(t *testing.T) {
+	rig, s, receiver := newRig(t), serve(t, sendEvents("id: 1\ndata: 1\n\n")), serve(t, status(http.StatusServiceUnavailable))
+	if err := once(rig.hold("a", s.spec(t, ""))); err != nil {
+		t.Fatal(err)
+	}
+	s.now(keepOpen(sendEvents("id: 2\ndata: 2\n\n")))
+	stop := rig.startRun(rig.claim("a", s.spec(t, fmt.Sprintf(`, "sink": {"type": "http", "url": %q}`, receiver.URL))))
+	rig.awaitState("a", resources.StateSinkBlocked)
+	blocked := time.Now()
+	stop()
+	if complete := rig.state("a").Complete; complete == nil || complete.After(blocked) {
+		t.Errorf("the next gap begins at %v, and the sink was blocked at %v", complete, blocked)
+	}
+	if id := rig.hold("a", s.spec(t, "")).record.EventID; id != "1" {
+		t.Errorf("the next holder resumes after %q", id)
+	}
+}
+
+// There are more streams than host_limit admits requests, and than a pool has connections.
+func TestStreamsHoldNoTurnAtTheirHost(t *testing.T) {
+	const streams = 260
+	rig, s := newRig(t), serve(t, keepOpen(sendEvents(":\n")))
+	for i := range streams {
+		rig.startRun(rig.claim(fmt.Sprint(i), s.spec(t, `, "splay": false, "timeout": "1h"`)))
+	}
+	for i := range streams {
+		rig.awaitState(fmt.Sprint(i), resources.StateConnected)
+	}
+	s.now(says("1"))
+	if err := once(rig.hold("poll", s.spec(t, ""))); err != nil {
+		t.Fatal(err)
+	}
+	rig.is("poll", pull.StateReady, "")
+}
+
+func TestStreamStates(t *testing.T) {
+	rig, s := newRig(t), serve(t, keepOpen(sendEvents("data: 1\n\n")))
+	start := func(id, fields string) func() {
+		return rig.startRun(rig.claim(id, s.spec(t, `, "stream": "sse", "timeout": "1h", `+fields)))
+	}
+	const limit = `"connect_limit": {"max_connections": 1}`
+	stop := start("first", limit)
+	rig.awaitState("first", resources.StateConnected)
+	start("second", limit)
+	rig.awaitState("second", resources.StateWaiting)
+	stop()
+	rig.awaitState("second", resources.StateConnected)
+	start("idle", `"idle_timeout": "10ms"`)
+	rig.awaitState("idle", resources.StateSilent)
+	start("misspelt", `"transform": "data.a.b"`)
+	rig.awaitMatch("(?s).*was dropped.*", func() string { return fmt.Sprint(rig.state("misspelt").Err) })
+	if err := rig.Check(json.RawMessage(s.spec(t, `, "stream": "sse", "hash_ignore": ["a"]`))); err == nil {
+		t.Error("hash_ignore is accepted for a stream")
+	}
+}
+
+// A complete event is delivered at once, although it is compressed and the start of the next one follows.
+func TestCompressedStreamThatRequiresAccept(t *testing.T) {
+	rig, s := newRig(t), serve(t, keepOpen(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Accept") != "text/event-stream" {
+			w.WriteHeader(http.StatusNotAcceptable)
+			return
+		}
+		w.Header().Set("Content-Type", "text/event-stream")
+		w.Header().Set("Content-Encoding", "gzip")
+		zipped := gzip.NewWriter(w)
+		_, _ = io.WriteString(zipped, "id: 1\rdata: 1\r\rdata")
+		_ = zipped.Flush()
+	}))
+	rig.startRun(rig.claim("a", s.spec(t, `, "splay": false, "timeout": "1h"`)))
+	rig.awaitOutput("1=1")
+}
+
+func TestEndlessJSONLinesAreAStream(t *testing.T) {
+	t.Parallel()
+	rig, s := newRig(t), serve(t, keepOpen(says("{\"id\":1}\n\n{\"id\":2}\n{\"id\":1}\n")))
+	rig.startRun(rig.claim("a", s.spec(t, `, "splay": false, "timeout": "1h", "format": "jsonl", "emit": "items", "id": "data.id"`)))
+	rig.awaitOutput(`1={"id":1} 2={"id":2}`)
+	rig.is("a", resources.StateConnected, "")
+}
