@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -87,10 +88,22 @@ func (q *queue) fill() error {
 	if taken+there == 0 {
 		defer context.AfterFunc(q.ctx, func() { _ = q.server.Close() })()
 		_, err := q.server.do("BLMOVE", q.key, q.processing, q.from, "RIGHT", time.Duration(q.spec.List.Block).Seconds())
+		if isOutOfMemory(err) {
+			return resources.Wait(q.ctx, fullPollInterval)
+		}
 		return err
 	}
-	_, err = q.all(moves(min(there, q.count()-taken), q.key, q.from, q.processing, "RIGHT")...)
-	return err
+	m := move{count: min(there, q.count()-taken), from: q.key, fromEnd: q.from, to: q.processing, toEnd: "RIGHT"}
+	if _, err = q.all(m.commands()...); !isOutOfMemory(err) {
+		return err
+	}
+	if err = q.moveByScript(m); !errors.Is(err, errFull) {
+		return err
+	}
+	if older, err := q.read(); err != nil || len(older) > 0 {
+		return err // elements in processing come first
+	}
+	return q.deliverInPlace()
 }
 
 // count is how many elements to have at once.
@@ -130,17 +143,25 @@ func (q *queue) passOn(elements [][]byte) error {
 		if err := q.buffer.Pass(q.ctx, gap, nil); err != nil {
 			return err
 		}
-		return q.change(moves(1, q.processing, "LEFT", aside, "RIGHT")...)
+		return q.moveWatched(move{count: 1, from: q.processing, fromEnd: "LEFT", to: aside, toEnd: "RIGHT", minSize: int(q.spec.MaxPayload) + 1})
 	}
+	if err := q.deliverElements(elements); err != nil {
+		return err
+	}
+	if err := q.change([]any{"LTRIM", q.processing, len(elements), -1}); !isOutOfMemory(err) {
+		return err
+	}
+	return q.removeByValue(q.processing, 1, elements)
+}
+
+// deliverElements returns when the sink has the elements.
+func (q *queue) deliverElements(elements [][]byte) error {
 	items := make([]item, len(elements))
 	for i, data := range elements {
 		q.countMessage(q.key, data)
 		items[i] = item{channel: q.key, data: data}
 	}
-	if err := q.buffer.Pass(q.ctx, nil, items); err != nil {
-		return err
-	}
-	return q.change([]any{"LTRIM", q.processing, len(elements), -1})
+	return q.buffer.Pass(q.ctx, nil, items)
 }
 
 // giveBack puts what the sink has not taken back to where it was taken from.
@@ -153,15 +174,26 @@ func (q *queue) giveBack() error {
 	if err != nil || n == 0 {
 		return err
 	}
-	return q.change(moves(n, q.processing, "RIGHT", q.key, q.from)...)
+	return q.moveWatched(move{count: n, from: q.processing, fromEnd: "RIGHT", to: q.key, toEnd: q.from})
 }
 
-// moves are the commands that move n elements from one end of a list to an end of another.
-func moves(n int, from, end, to, toEnd string) (commands [][]any) {
-	for range n {
-		commands = append(commands, []any{"LMOVE", from, to, end, toEnd})
+// move describes moving count elements from one end of a list to an end of another.
+type move struct {
+	from, fromEnd, to, toEnd string
+	count                    int
+	minSize                  int // the script, which WATCH doesn't protect, stops at a shorter element
+}
+
+func (m move) commands() [][]any {
+	return slices.Repeat([][]any{{"LMOVE", m.from, m.to, m.fromEnd, m.toEnd}}, max(m.count, 0))
+}
+
+// moveWatched executes m in a transaction, or by script if the server is full.
+func (q *queue) moveWatched(m move) error {
+	if err := q.change(m.commands()...); !isOutOfMemory(err) {
+		return err
 	}
-	return commands
+	return q.moveByScript(m)
 }
 
 // change does all of the commands, or none if somebody else has changed processing since it was read. Then what it
