@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
@@ -132,6 +133,9 @@ func standard(e *events.Event) ([]byte, error) {
 	b = scan.AppendText(append(b, `{"type":`...), e.Type)
 	if !e.Time.IsZero() {
 		b = appendTime(append(b, `,"timestamp":`...), e.Time.UTC())
+	}
+	if resource, ok := strings.CutPrefix(e.Source, "drm/"); ok && e.Extensions["drmepoch"] != "" { // published by a feed's sink
+		b = scan.AppendText(append(b, `,"resource":`...), resource)
 	}
 	if e.Data == nil {
 		return append(b, '}'), nil

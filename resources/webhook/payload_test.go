@@ -30,6 +30,9 @@ func TestPayloads(t *testing.T) {
 	bytes := events.Event{Topic: "t", ID: "e1", Type: "t", ContentType: "image/png", Data: []byte("\x89PNG")}
 	text := events.Event{Topic: "t", ID: "e1", Type: "t", Data: []byte("plain <text>")}
 	none := events.Event{Topic: "t", ID: "e1", Type: "t"}
+	own := events.Event{Type: "t", Source: "drm/websocket/account-7", Data: []byte("1")}
+	feed := own
+	feed.Extensions = map[string]string{"drmepoch": "9"}
 	typed := events.Event{
 		Topic: "t", ID: "evt_7", OwnID: "urn:7", Source: "/s", Type: "t",
 		Extensions: map[string]string{"n": "5", "on": "true", "text": "5"}, Bare: map[string]bool{"n": true, "on": true},
@@ -48,6 +51,8 @@ func TestPayloads(t *testing.T) {
 		"standard, bytes":     {"standard", bytes, "application/json\n" + `{"type":"t","data_base64":"iVBORw=="}`},
 		"standard, text":      {"standard", text, "application/json\n" + `{"type":"t","data":"plain <text>"}`},
 		"standard, nothing":   {"standard", none, "application/json\n" + `{"type":"t"}`},
+		"standard, feed":      {"standard", feed, "application/json\n" + `{"type":"t","resource":"websocket/account-7","data":1}`},
+		"standard, notice":    {"standard", own, "application/json\n" + `{"type":"t","data":1}`},
 		"raw":                 {"raw", full, "application/json\n" + string(full.Data)},
 		"raw, bytes":          {"raw", bytes, "image/png\n\x89PNG"},
 		"raw, text":           {"raw", text, "text/plain; charset=utf-8\nplain <text>"},
