@@ -55,3 +55,11 @@ func TestListedTwiceInOtherWords(t *testing.T) {
 	rig.hold("s", s.spec(t, "")).once(t)
 	rig.is("twice", "a=1", "s", "")
 }
+
+// The node stores the last good spec beside the source's records while the newest spec is invalid.
+func TestLastGoodSpecIsIgnored(t *testing.T) {
+	rig := newRig(t)
+	rig.put("state/source/s/spec", "{}")
+	rig.hold("s", serve(t, list("a=1")).spec(t, "")).once(t)
+	rig.is("beside a spec", "a=1", "s", "")
+}

@@ -72,7 +72,7 @@ func (h *heldSource) records() (r records, err error) {
 	for _, f := range found {
 		if f.Name == beforeName {
 			r.before, err = strconv.Atoi(string(f.Value))
-		} else {
+		} else if strings.HasPrefix(f.Name, ownedDir) { // the node stores the last good spec here too
 			err = r.take(f)
 		}
 		if err != nil {
@@ -84,10 +84,10 @@ func (h *heldSource) records() (r records, err error) {
 
 // take reads the record of a resource.
 func (r *records) take(f state.Record) error {
-	name, owned := strings.CutPrefix(f.Name, ownedDir)
+	name := strings.TrimPrefix(f.Name, ownedDir)
 	kind, id, ok := strings.Cut(name, "/")
 	sum, err := hex.DecodeString(string(f.Value))
-	if !owned || !ok || err != nil || len(sum) != len(digest{}) {
+	if !ok || err != nil || len(sum) != len(digest{}) {
 		return errors.New("it is malformed")
 	}
 	r.owned[cluster.Key{Kind: kind, ID: id}] = record{f.Rev, digest(sum)}
