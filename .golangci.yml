@@ -151,6 +151,16 @@ linters:
             - github.com/drm-cluster/drm/lease$
             - github.com/drm-cluster/drm/nearest$
             - github.com/drm-cluster/drm/state$
+        notice-links-no-kind:
+          list-mode: strict
+          files: ["${base-path}/internal/notice/**", "!$test"]
+          allow:
+            - $gostd
+            - github.com/drm-cluster/drm/cluster$
+            - github.com/drm-cluster/drm/events$
+            - github.com/drm-cluster/drm/internal/mask$
+            - github.com/drm-cluster/drm/resources$
+            - github.com/drm-cluster/drm/state$
         rates-count:
           list-mode: strict
           files: ["${base-path}/internal/rates/**", "!$test"]
@@ -332,6 +342,7 @@ linters:
             - $gostd
             - github.com/drm-cluster/drm/internal/stream$
             - github.com/drm-cluster/drm/internal/tokens$
+            - github.com/drm-cluster/drm/internal/notice$
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/internal/rates$
             - github.com/drm-cluster/drm/resources$
@@ -346,6 +357,7 @@ linters:
           allow:
             - $gostd
             - github.com/drm-cluster/drm/internal/tokens$
+            - github.com/drm-cluster/drm/internal/notice$
             - github.com/drm-cluster/drm/internal/callback$
             - github.com/drm-cluster/drm/internal/control$
             - github.com/drm-cluster/drm/internal/text$

@@ -161,7 +161,10 @@ func (o Options) newEquipment(env node.Env, meter resources.Meter, topicFull fun
 		origin: originOf(env.Etcd), agent: "drm/" + env.Version, store: env.Etcd, topics: env.Topics, book: env.Book, guard: guard,
 		budgets: resources.NewBudgets(func() int { return env.Stats().Working }, meter),
 		clients: post.NewClients(guard), dialer: redisconn.NewDialer(guard),
-		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), own: env.Runners, publish: env.Publish,
+		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), own: env.Runners,
+	}
+	if env.Etcd != nil {
+		e.publish = env.Publish
 	}
 	e.nats = natsconn.New(natsconn.Options{Guard: guard, Name: e.agent + " " + env.Node, Log: e.log})
 	e.pulls = pull.NewSet(pull.Options{Clients: e.clients, Budgets: e.budgets, Agent: e.agent, Meter: meter, Log: e.log})

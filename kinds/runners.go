@@ -18,6 +18,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/httppoll"
@@ -83,10 +84,11 @@ type equipment struct {
 
 // runners returns the runner of each kind.
 func runners(e equipment) map[string]cluster.Runner {
+	notices := &notice.Notifier{Book: e.book, Publish: e.publish, Log: e.log}
 	all := map[string]cluster.Runner{
-		httppoll.Kind: httppoll.New(httppoll.Options{Pulls: e.pulls, Sinks: e.sinks, Book: e.book, Meter: e.meter}),
+		httppoll.Kind: httppoll.New(httppoll.Options{Pulls: e.pulls, Sinks: e.sinks, Book: e.book, Meter: e.meter, Notices: notices}),
 		redis.Kind: redis.New(redis.Options{
-			Sinks: e.sinks, Book: e.book, Dialer: e.dialer, Budgets: e.budgets, Meter: e.meter, Log: e.log,
+			Sinks: e.sinks, Book: e.book, Dialer: e.dialer, Budgets: e.budgets, Meter: e.meter, Log: e.log, Notices: notices,
 		}),
 		trim.Kind: trim.New(trim.Options{Store: e.store, Book: e.book, Meter: e.meter, Logger: e.log}),
 		webhook.Kind: webhook.New(webhook.Options{
@@ -94,12 +96,13 @@ func runners(e equipment) map[string]cluster.Runner {
 			Budgets: e.budgets, Publish: e.publish,
 		}),
 		websocket.Kind: websocket.New(websocket.Options{
-			Sinks: e.sinks, Book: e.book, Clients: e.clients, Guard: e.guard, Budgets: e.budgets, Meter: e.meter, Log: e.log,
+			Sinks: e.sinks, Book: e.book, Clients: e.clients, Guard: e.guard, Budgets: e.budgets, Meter: e.meter, Log: e.log, Notices: notices,
 		}),
 	}
 	listable := slices.Sorted(maps.Keys(all)) // all but sources themselves
 	all[source.Kind] = source.New(source.Options{
 		Pulls: e.pulls, Book: e.book, Kinds: listable, Others: func() []string { return e.others(listable) }, Meter: e.meter,
+		Notices: notices,
 		Check: func(kind string, spec json.RawMessage) error {
 			if runner := all[kind]; runner != nil {
 				return checkSpec(runner, spec)

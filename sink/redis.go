@@ -99,6 +99,9 @@ func (t *toRedis) send(ctx context.Context, batch []Message) error {
 			wanted = commands
 		}
 		from, err := t.line.Value.do(ctx, t.spec, wanted)
+		if t.spec.Channel != "" && redisconn.Code(err) == "OOM" { // a full server refuses the transaction, but not PUBLISH
+			from, err = t.line.Value.do(ctx, t.spec, commands[2:len(commands)-1])
+		}
 		if err == nil {
 			t.known = t.site.addr
 			return nil

@@ -271,3 +271,15 @@ func TestRedisEndsWhileConnecting(t *testing.T) {
 		t.Error("it was sent")
 	}
 }
+
+func TestRedisChannelOfAFullServer(t *testing.T) {
+	server := redistest.Start(t, "--maxmemory", "1")
+	ctx, cancel := context.WithCancelCause(t.Context())
+	defer cancel(nil)
+	s := local(Options{}).Open(readSpec(t, `{"type": "redis", "channel": "c", "url": "`+server.URL()+`"}`), cancel)
+	defer s.Close()
+	_ = s.Send(ctx, sample(3))
+	if stats := fmt.Sprintf("%s", server.Do("INFO", "commandstats")); !strings.Contains(stats, "publish:calls=3,") {
+		t.Errorf("not published: %v", context.Cause(ctx))
+	}
+}

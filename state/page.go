@@ -183,3 +183,11 @@ func (p *Page) prepare(ask *Ask, changes []Change) *write {
 	}
 	return w
 }
+
+// replaceKey writes a key outside state/ under the page's epoch, if it has the given revision. It returns the new one.
+func (p *Page) replaceKey(ctx context.Context, key cluster.Guard, value []byte) (int64, error) {
+	began := time.Now()
+	rev, err := p.book.submit(ctx, &write{claim: p.claim, fence: key, ops: []cluster.Op{{Path: key.Path, Value: value}}, answered: make(chan verdict, 1)})
+	p.book.wrote(time.Since(began), err)
+	return rev, err
+}

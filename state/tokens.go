@@ -3,7 +3,6 @@ package state
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 )
@@ -38,17 +37,13 @@ func (p *Page) LoadTokens(ctx context.Context) ([]byte, error) {
 // That retry applies only if the record has not changed, so it never overwrites a later write of any holder.
 func (p *Page) SaveTokens(ctx context.Context, value []byte, irreplaceable bool) error {
 	unchanged := cluster.Guard{Path: TokensRoot + p.key.String(), Rev: p.tokensRev}
-	op := cluster.Op{Path: unchanged.Path, Value: value}
-	began := time.Now()
-	rev, err := p.book.submit(ctx, &write{claim: p.claim, fence: unchanged, ops: []cluster.Op{op}, answered: make(chan verdict, 1)})
-	p.book.wrote(time.Since(began), err)
+	rev, err := p.replaceKey(ctx, unchanged, value)
 	if err == nil {
 		p.tokensRev = rev
 		return nil
 	}
 	if irreplaceable {
-		op.If = []cluster.Guard{unchanged}
-		p.book.outbox.add(op)
+		p.book.outbox.add(cluster.Op{Path: unchanged.Path, Value: value, If: []cluster.Guard{unchanged}})
 	}
 	return fmt.Errorf("store tokens of %s: %w", p.key, err)
 }

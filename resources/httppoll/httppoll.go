@@ -33,6 +33,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/internal/stream"
 	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -50,6 +51,8 @@ type Options struct {
 	Sinks *sink.Set
 	Book  *state.Book
 	Meter resources.Meter
+
+	Notices *notice.Notifier // nil: notify has no effect
 }
 
 // Runner polls. It implements cluster.Runner.
@@ -80,7 +83,9 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 		return err
 	}
 	defer h.sink.Close()
-	return h.loop.Run(h.poll)
+	defer func() { h.notices.Close(err) }()
+	err = h.loop.Run(h.poll)
+	return err
 }
 
 // heldPoll is one resource for the time of one run. Its methods are called by one goroutine at a time.
@@ -98,6 +103,7 @@ type heldPoll struct {
 	stream  *stream.Stream
 	window  *window
 	seq     uint64 // of the last message
+	notices *notice.Watcher
 }
 
 func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldPoll, error) {
@@ -114,6 +120,7 @@ func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldPoll, error) 
 	if err := h.takeUp(records); err != nil {
 		return nil, err
 	}
+	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
 	h.stream = h.newStream(c)
 	h.loop = r.o.Pulls.StreamLoop(ctx, &s.Spec, c, h.record.Last, h.stream)
 	h.sink = r.o.Sinks.Open(s.Sink, h.loop.SinkTrouble)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/internal/stream"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -53,8 +54,9 @@ type spec struct {
 	Cursor     cursorSpec                           `json:"cursor"`
 	Sink       sink.Spec                            `json:"sink"`
 
-	SkipExisting bool `json:"skip_existing"` // the first poll delivers nothing
-	EmitGaps     bool `json:"emit_gaps"`
+	SkipExisting bool        `json:"skip_existing"` // the first poll delivers nothing
+	EmitGaps     bool        `json:"emit_gaps"`
+	Notify       notice.Spec `json:"notify"`
 }
 
 // dedupeSpec says what delivered items are remembered, by which a new one is told.
@@ -125,7 +127,7 @@ func defaults() spec {
 // readSpec reads a spec strictly.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	return &s, resources.Decode(raw, &s, s.readBody, s.Spec.Check, s.checkQuery, s.checkStream, s.check)
+	return &s, resources.Decode(raw, &s, s.readBody, s.Spec.Check, s.checkQuery, s.checkStream, s.Notify.Check, s.check)
 }
 
 // readBody looks at the body, of which package pull is told the text.

@@ -81,6 +81,14 @@ func TestFullServerTakesElementsBackAndAside(t *testing.T) {
 	holds(s, "{jobs}:drm:q:too_long", long)
 }
 
+func TestFullServerStreamIsRead(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.add("1-0", "a")
+	exhaustMemory(w.Server)
+	w.tail(`, "start": "0"`).entry("1-0", "a")
+}
+
 func TestFullServerNamesMissingPermissions(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)

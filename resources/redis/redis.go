@@ -37,6 +37,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/internal/pool"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
@@ -55,16 +56,19 @@ type Options struct {
 	Budgets *resources.Budgets // nil: those of a node that is alone
 	Meter   resources.Meter
 	Log     *slog.Logger // nil: none
+
+	Notices *notice.Notifier // nil: notify has no effect
 }
 
 // Runner holds redis resources. It implements cluster.Runner.
 type Runner struct {
-	sinks   *sink.Set
-	book    *state.Book
-	dialer  *redisconn.Dialer
-	budgets *resources.Budgets
-	meter   resources.Meter
-	log     *slog.Logger
+	sinks    *sink.Set
+	book     *state.Book
+	dialer   *redisconn.Dialer
+	budgets  *resources.Budgets
+	meter    resources.Meter
+	log      *slog.Logger
+	notifier *notice.Notifier
 
 	hubs pool.Pool[site, *hub]
 	// lastWords is how long the end of a run may wait for what servers have sent already.
@@ -84,7 +88,7 @@ func New(o Options) *Runner {
 	}
 	return &Runner{
 		sinks: o.Sinks, book: o.Book, dialer: o.Dialer, budgets: o.Budgets, meter: o.Meter, log: o.Log,
-		lastWords: 200 * time.Millisecond,
+		notifier: o.Notices, lastWords: 200 * time.Millisecond,
 	}
 }
 
@@ -104,6 +108,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	if err != nil {
 		return cluster.Permanent(err)
 	}
+	defer r.notifier.Watch(ctx, &h.claim, h.spec.Notify).Close(nil)
 	defer func() { h.buffer.Close(h.heard) }()
 	switch h.spec.Mode {
 	case modeStream:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
 	"github.com/drm-cluster/drm/sink"
@@ -45,6 +46,8 @@ type spec struct {
 	ConnectLimit    resources.ConnectLimit `json:"connect_limit"`
 	MaxPayload      resources.Size         `json:"max_payload" min:"1B" max:"512MiB"` // of a message, or of all fields of an entry
 	Buffer          sink.BufferSpec        `json:"buffer"`
+
+	Notify notice.Spec `json:"notify"`
 }
 
 type streamSpec struct {
@@ -87,7 +90,7 @@ func defaults() spec {
 // readSpec reads a spec strictly.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	return &s, resources.Decode(raw, &s, s.Target.Check, s.checkMode, s.check)
+	return &s, resources.Decode(raw, &s, s.Notify.Check, s.Target.Check, s.checkMode, s.check)
 }
 
 // checkMode says which fields don't fit the mode.

@@ -33,6 +33,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -42,7 +43,7 @@ import (
 // Kind is what resources of this package are called in keys.
 const Kind = "source"
 
-// Options say what the sources of a node share. All but Meter are required.
+// Options say what the sources of a node share. All but Meter and Notices are required.
 type Options struct {
 	Pulls *pull.Set
 	Book  *state.Book
@@ -52,6 +53,8 @@ type Options struct {
 	Others func() []string
 	Check  func(kind string, spec json.RawMessage) error
 	Meter  resources.Meter
+
+	Notices *notice.Notifier // nil: notify has no effect
 }
 
 // Runner holds sources. It implements cluster.Runner.
@@ -76,7 +79,9 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	if err != nil {
 		return err
 	}
-	return h.loop.Run(h.poll)
+	defer func() { h.notices.Close(err) }()
+	err = h.loop.Run(h.poll)
+	return err
 }
 
 // heldSource is one source for the time of one run. Its methods are called by one goroutine at a time.
@@ -87,6 +92,8 @@ type heldSource struct {
 	spec  *spec
 	loop  *pull.Loop
 	page  *state.Page
+
+	notices *notice.Watcher
 
 	// What was listed last, and what came of it. Nothing more would, before the list or the resources change, unless
 	// done is zero.
@@ -103,6 +110,7 @@ func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldSource, error
 	}
 	h := &heldSource{Runner: r, ctx: ctx, claim: c, spec: s, page: r.o.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // they are read
+	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
 	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, pull.Last{})
 	h.loop.UseTokens(tokens.NewCache(ctx, r.o.Book, c))
 	return h, nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 )
@@ -30,6 +31,7 @@ type spec struct {
 	ID         resources.Expression[element, any] `json:"id"`          // of an entry; empty: its member id
 	Template   resources.Expression[entry, any]   `json:"spec"`        // empty: all members but id
 	MaxRemoval float64                            `json:"max_removal"` // what part of its own it may remove at once
+	Notify     notice.Spec                        `json:"notify"`
 	Recheck    cluster.Duration                   `json:"recheck" min:"1s" max:"8760h"`
 }
 
@@ -57,7 +59,7 @@ func (r *Runner) readSpec(raw []byte) (*spec, error) {
 	if r.o.Others != nil {
 		kinds = slices.Concat(kinds, r.o.Others())
 	}
-	return &s, resources.Decode(raw, &s, s.Spec.Check, func() error { return s.check(kinds) })
+	return &s, resources.Decode(raw, &s, s.Notify.Check, s.Spec.Check, func() error { return s.check(kinds) })
 }
 
 // check says which fields are wrong in themselves or don't fit together; a source can list resources of some kinds.

@@ -22,7 +22,7 @@ type leftover struct {
 }
 
 // singleRoots are where a resource has at most one key.
-var singleRoots = []string{cluster.StatusRoot, control.ReportRoot, control.AppliedRoot, state.TokensRoot}
+var singleRoots = []string{cluster.StatusRoot, control.ReportRoot, control.AppliedRoot, state.TokensRoot, state.NoticesRoot}
 
 // maxLeft is how many resources that are not there are remembered at a time.
 const maxLeft = 10_000

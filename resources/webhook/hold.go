@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
@@ -63,7 +64,9 @@ type heldHook struct {
 	missed     error // why events were missed; set until the next delivery
 	fallen     int   // dead letters deleted because there were too many, while there are
 
+	notices              *notice.Outbox
 	toldFailing, toldOff bool // others were told so
+	unauthorized         bool // the last attempt was answered with 401 or 403, or its login was refused
 
 	places *post.Places // for what is under way
 	turns  turns        // by host_limit

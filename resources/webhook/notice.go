@@ -6,32 +6,14 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/notice"
+	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
-
-// The types of events that tell how a webhook fares, and of copies of dead letters.
-const (
-	noticeFailing   = "drm.webhook.failing"
-	noticeRecovered = "drm.webhook.recovered"
-	noticeDisabled  = "drm.webhook.disabled"
-	noticeDead      = "drm.webhook.dead_letter"
-)
-
-// news is the data of such an event.
-type news struct {
-	Resource string    `json:"resource"`
-	State    string    `json:"state"`
-	Since    time.Time `json:"since"` // nothing was taken, or the event was given up
-	Reason   string    `json:"reason,omitempty"`
-	Event    string    `json:"event,omitempty"` // that was given up: topic/id
-	Type     string    `json:"type,omitempty"`  // of that
-	Data     any       `json:"data,omitempty"`  // of that
-}
 
 // checkNotices says what is wrong with where notices go. A webhook must not deliver its own notices: failing to would
 // make more of them.
@@ -43,7 +25,7 @@ func (s *spec) checkNotices() error {
 		}
 		own := matchAny(s.Topics, topic)
 		wrong = append(wrong,
-			resources.WrongIf(events.CheckTopic(topic) != nil, field, "is not the name of a topic; it has letters, digits and . _ -"),
+			notice.CheckTopic(field, topic),
 			resources.WrongIf(own, field, "is one of this webhook's own topics; name another one"))
 	}
 	if s.DeadLetter.URL != "" {
@@ -55,35 +37,50 @@ func (s *spec) checkNotices() error {
 // turned logs that a webhook has begun to fail. It publishes that it is disabled, or delivers again after it had failed
 // for a while.
 func (h *heldHook) turned(failing bool, since time.Time, o outcome, now time.Time) {
+	h.unauthorized = o.status == http.StatusUnauthorized || o.status == http.StatusForbidden || errors.Is(o.err, tokens.ErrRefused)
 	switch {
 	case h.lane.off != nil:
 		if !h.toldOff {
 			h.toldOff = true
 			h.logged().Error("the webhook is disabled", "err", h.lane.off.Reason)
-			h.notify(noticeDisabled, news{State: stateDisabled, Since: h.lane.off.Since, Reason: h.lane.off.Reason})
+			h.notifyDisabled()
 		}
 	case h.lane.pace.failures > 0:
 		if !failing {
 			h.logged().Warn("the webhook delivers nothing for now", "err", o.err)
 		}
+	case o.verdict != delivered: // throttled, which is neither a failure nor a recovery
 	case h.toldFailing || !since.IsZero() && now.Sub(since) >= time.Duration(h.spec.Breaker.OpenFor): // by a holder before
 		h.toldFailing = false
 		h.logged().Info("the webhook delivers again", "since", since)
-		h.notify(noticeRecovered, news{State: stateReady, Since: since})
+		h.notices.Add(notice.Recovered, notice.Data{State: stateReady, Since: since})
+	default: // an earlier run may have published a failure
+		h.notices.Add(notice.Recovered, notice.Data{State: stateReady})
+	}
+}
+
+// notifyDisabled queues a notice if the webhook is disabled.
+func (h *heldHook) notifyDisabled() {
+	if off := h.lane.off; off != nil {
+		h.notices.Add(notice.Disabled, notice.Data{State: stateDisabled, Since: off.Since, Reason: off.Reason})
 	}
 }
 
 // tellFailing publishes that the webhook has failed for a while, and returns when to call it next; zero: never.
 func (h *heldHook) tellFailing(now time.Time) (at time.Time) {
 	p := &h.lane.pace
-	if p.failures == 0 || h.toldFailing || h.lane.off != nil {
+	if p.failures == 0 || h.lane.off != nil {
 		return time.Time{}
 	}
 	if at = p.since.Add(time.Duration(h.spec.Breaker.OpenFor)); !p.open() && now.Before(at) {
 		return at
 	}
 	h.toldFailing = true
-	h.notify(noticeFailing, news{State: stateFailing, Since: p.since, Reason: h.lane.trouble.Error()})
+	d := notice.Data{State: stateFailing, Since: p.since, Reason: h.lane.trouble.Error()}
+	h.notices.Add(notice.Failing, d)
+	if h.unauthorized {
+		h.notices.Add(notice.AuthFailed, d)
+	}
 	return time.Time{}
 }
 
@@ -103,56 +100,28 @@ func (h *heldHook) tellFallen() {
 	h.meter.Gap()
 }
 
-// notify publishes how the webhook fares, if somebody is to be told.
-func (h *heldHook) notify(kind string, n news) {
-	if h.spec.Notify.Topic == "" {
-		return
-	}
-	id := fmt.Sprintf("%s_%s_%d", h.claim.Key.ID, strings.TrimPrefix(kind, "drm.webhook."), n.Since.UnixMilli())
-	h.group.Go(func() { h.publish(h.notice(h.spec.Notify.Topic, kind, id, n)) })
-}
-
 // copyDead has a copy of a dead letter sent where the spec says. The letter itself stays on record.
 func (h *heldHook) copyDead(d *delivery) {
 	s := h.spec.DeadLetter
 	if s.Topic == "" && s.URL == "" {
 		return
 	}
-	n := news{State: string(Dead), Since: time.Now().UTC(), Reason: d.why, Event: nameOf(d.ref)}
+	n := notice.Data{State: string(Dead), Since: time.Now().UTC(), Reason: d.why, Event: nameOf(d.ref)}
 	ref := d.ref
 	h.group.Go(func() {
 		if e, err := h.source.Get(h.ctx, ref); err == nil {
 			n.Type, n.Data = e.Type, resources.ParseData(e.Data)
 		}
-		e := h.notice(s.Topic, noticeDead, h.claim.Key.ID+"_"+ref, n)
+		e := notice.NewEvent(h.claim.Key, s.Topic, notice.DeadLetter, h.claim.Key.ID+"_"+ref, n)
 		if s.Topic != "" {
-			h.publish(e)
+			if err := h.notifier.PublishEvent(h.ctx, e); err != nil && resources.Cause(h.ctx) == nil {
+				h.logged().Warn("a notice was not published", "topic", e.Topic, "type", e.Type, "err", err)
+			}
 		}
 		if s.URL != "" {
 			h.postCopy(e)
 		}
 	})
-}
-
-// notice makes an event of news.
-func (h *heldHook) notice(topic, kind, id string, n news) events.Event {
-	n.Resource = h.claim.Key.String()
-	return events.Event{
-		Topic: topic, ID: events.IDOf(id), Type: kind, Source: "drm/" + n.Resource, Time: n.Since, ContentType: "application/json", Data: encode(n),
-	}
-}
-
-// publish publishes a notice. An earlier holder may have published the same one; then there is nothing to do.
-func (h *heldHook) publish(e events.Event) {
-	if h.announce == nil {
-		h.logged().Warn("a notice can't be published: this program has no log of events", "topic", e.Topic)
-		return
-	}
-	for _, r := range h.announce(h.ctx, []events.Event{e}) {
-		if r.Err != nil && !errors.Is(r.Err, events.ErrConflict) && resources.Cause(h.ctx) == nil {
-			h.logged().Warn("a notice was not published", "topic", e.Topic, "type", e.Type, "err", r.Err)
-		}
-	}
 }
 
 // copyTarget is where copies of dead letters are posted. Headers and credentials are for the webhook's own receiver.

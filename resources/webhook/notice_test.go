@@ -12,6 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -22,7 +23,7 @@ func TestNotices(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	told := make(chan events.Event, 9)
-	r.runner.announce = func(_ context.Context, es []events.Event) []events.Receipt {
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
 		for _, e := range es {
 			told <- e
 		}
@@ -41,7 +42,7 @@ func TestNotices(t *testing.T) {
 		t.Helper()
 		select {
 		case e := <-told:
-			var n news
+			var n notice.Data
 			if err := json.Unmarshal(e.Data, &n); err != nil {
 				t.Fatal(err)
 			}
@@ -56,20 +57,20 @@ func TestNotices(t *testing.T) {
 	r.hold("w", rec.URL+"/hook", `, "concurrency": 1, "notify": {"topic": "ops"}, "breaker": {"failures": 1, "open_for": "100ms"},
 		"dead_letter": {"topic": "lost", "url": "`+rec.URL+`/lost"}, "retry": {"schedule": ["100ms"], "on_status": ["503"]}`)
 	answers <- http.StatusServiceUnavailable
-	expect("ops", noticeFailing, stateFailing, "")
+	expect("ops", "drm.webhook.failing", stateFailing, "")
 	answers <- http.StatusOK
-	expect("ops", noticeRecovered, stateReady, "")
+	expect("ops", "drm.webhook.recovered", stateReady, "")
 	answers <- http.StatusBadRequest
 	seen := map[string]bool{}
 	for range 2 { // the copy and the state, in any order
 		e := <-told
 		seen[e.Topic+" "+e.Type] = true
 	}
-	if !seen["lost "+noticeDead] || !seen["ops "+noticeFailing] {
+	if !seen["lost drm.webhook.dead_letter"] || !seen["ops drm.webhook.failing"] {
 		t.Errorf("told %v", seen)
 	}
 	answers <- http.StatusGone
-	expect("ops", noticeDisabled, stateDisabled, "")
+	expect("ops", "drm.webhook.disabled", stateDisabled, "")
 	select {
 	case <-copies:
 	case <-r.ctx.Done():
@@ -146,7 +147,7 @@ func TestOthersAreToldOfAQuietFailure(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	told := make(chan string, 9)
-	r.runner.announce = func(_ context.Context, es []events.Event) []events.Receipt {
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
 		told <- es[0].Type
 		return make([]events.Receipt, len(es))
 	}
@@ -155,7 +156,7 @@ func TestOthersAreToldOfAQuietFailure(t *testing.T) {
 	r.hold("w", rec.URL, `, "notify": {"topic": "ops"}, "breaker": {"failures": 0, "open_for": "100ms"}, "retry": {"schedule": ["1h"]}`)
 	select {
 	case kind := <-told:
-		if kind != noticeFailing || len(rec.counts()) != 1 {
+		if kind != "drm.webhook.failing" || len(rec.counts()) != 1 {
 			t.Errorf("told %s after %v", kind, rec.counts())
 		}
 	case <-r.ctx.Done():
@@ -191,4 +192,37 @@ func TestCopiesShowNoCredentials(t *testing.T) {
 			t.Fatal("no copy came")
 		}
 	}
+}
+
+// Refused credentials add auth_failed to failing, and the recovery is published after the spec was edited.
+func TestNoticesOfRefusedCredentials(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	published := make(chan string, 9)
+	var ids sync.Map
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
+		if _, duplicate := ids.LoadOrStore(es[0].ID, true); !duplicate {
+			published <- es[0].Type
+		}
+		return make([]events.Receipt, len(es))
+	}
+	expect := func(want string) {
+		t.Helper()
+		select {
+		case got := <-published:
+			if got != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		case <-r.ctx.Done():
+			t.Fatalf("no %s", want)
+		}
+	}
+	r.publish(0, 1)
+	h := r.hold("w", receive(t, status(http.StatusUnauthorized)).URL, `, "notify": {"topic": "ops"}`)
+	expect("drm.webhook.failing")
+	expect("drm.webhook.auth_failed")
+	h.let()
+	_ = h.end()
+	r.hold("w", receive(t, status(http.StatusOK)).URL, `, "notify": {"topic": "ops"}`)
+	expect("drm.webhook.recovered")
 }

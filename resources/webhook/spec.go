@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -73,7 +74,7 @@ type spec struct {
 	Breaker    breakerSpec    `json:"breaker"`
 	Disable    disableSpec    `json:"disable"`
 	DeadLetter deadLetterSpec `json:"dead_letter"`
-	Notify     notifySpec     `json:"notify"`
+	Notify     notice.Spec    `json:"notify"`
 
 	Network          resources.Network `json:"network"`
 	MaxPayload       resources.Size    `json:"max_payload" min:"1B" max:"16MiB"`
@@ -119,11 +120,6 @@ type deadLetterSpec struct {
 	Max       int              `json:"max" min:"0" max:"1000000"`
 	Topic     string           `json:"topic"`              // where a copy of each is published; empty: nowhere
 	URL       string           `json:"url" holes:"filled"` // where a copy of each is posted
-}
-
-// notifySpec says where others are told how the webhook fares.
-type notifySpec struct {
-	Topic string `json:"topic"` // empty: nowhere
 }
 
 func defaults() spec {

@@ -36,6 +36,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
@@ -76,7 +77,7 @@ type Runner struct {
 	budgets  *resources.Budgets // of the cluster
 	crowds   *resources.Budgets // of this node
 	gate     startGate
-	announce func(context.Context, []events.Event) []events.Receipt
+	notifier notice.Notifier
 }
 
 // New returns a Runner.
@@ -88,7 +89,10 @@ func New(o Options) *Runner {
 	if o.Budgets == nil {
 		o.Budgets = resources.NewBudgets(alone, o.Meter)
 	}
-	return &Runner{budgets: o.Budgets, crowds: resources.NewBudgets(alone, o.Meter), log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS, agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, announce: o.Publish}
+	return &Runner{
+		budgets: o.Budgets, crowds: resources.NewBudgets(alone, o.Meter), log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS,
+		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.Notifier{Book: o.Book, Publish: o.Publish, Log: o.Logger},
+	}
 }
 
 // Check implements cluster.Runner: it says what is wrong with a spec, without looking at files or the network.
@@ -130,6 +134,9 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	if err := h.resume(); err != nil {
 		return err
 	}
+	h.notices = r.notifier.Open(&c, s.Notify)
+	defer h.notices.Close(ctx)
+	h.notifyDisabled() // the last holder may have died before its notice
 	return h.run()
 }
 

@@ -21,7 +21,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	if u.err != nil {
 		return cluster.Permanent(u.err)
 	}
-	defer u.held.end()
+	defer u.end()
 	for u.err == nil {
 		u.wait()
 		u.aside.Call()
@@ -50,6 +50,11 @@ func (r *Runner) newRun(ctx context.Context, c cluster.Claim) *run {
 		u.lineUp()
 	}
 	return u
+}
+
+func (u *run) end() {
+	u.held.end()
+	u.held.notices.Close(u.err)
 }
 
 // wait waits for the turn, for the next byte, or for the end of the pause.

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/sink"
@@ -73,6 +74,8 @@ type spec struct {
 
 	CloseCodes      closeCodes `json:"close_codes"`
 	CloseOnHandover int        `json:"close_on_handover" min:"1000" max:"4999"`
+
+	Notify notice.Spec `json:"notify"`
 }
 
 type (

@@ -22,7 +22,7 @@ var ownHeaders = []string{
 // readSpec reads a spec strictly.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	return &s, resources.Decode(raw, &s, s.check)
+	return &s, resources.Decode(raw, &s, s.Notify.Check, s.check)
 }
 
 // check says which fields are wrong in themselves or don't fit together.

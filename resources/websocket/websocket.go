@@ -48,6 +48,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/notice"
 	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
@@ -67,6 +68,8 @@ type Options struct {
 	Budgets *resources.Budgets // nil: those of a node that is alone
 	Meter   resources.Meter
 	Log     *slog.Logger // nil: none
+
+	Notices *notice.Notifier // nil: notify has no effect
 }
 
 // Runner holds websockets. It implements cluster.Runner.
@@ -80,6 +83,7 @@ type Runner struct {
 	log     *slog.Logger
 
 	specs        alikeSpecs
+	notifier     *notice.Notifier
 	slots        *dialSlots
 	gapsTold     *rate.Limiter // at once
 	starters     sync.Pool     // of *starter
@@ -105,7 +109,8 @@ func New(o Options) *Runner {
 	}
 	r := &Runner{
 		sinks: o.Sinks, book: o.Book, clients: o.Clients, guard: o.Guard, budgets: o.Budgets, meter: o.Meter, log: o.Log,
-		slots: newDialSlots(), gapsTold: rate.NewLimiter(gapsAtOnce, gapsAtOnce), held: map[string]*heldSocket{},
+		notifier: o.Notices,
+		slots:    newDialSlots(), gapsTold: rate.NewLimiter(gapsAtOnce, gapsAtOnce), held: map[string]*heldSocket{},
 	}
 	r.starters.New = r.newStarter
 	return r
@@ -136,6 +141,7 @@ type heldSocket struct {
 	pauses    *resources.Pauses // nil: no connection has ended yet
 	callers   *callers          // nil: nobody is called before a connection
 	memory    *memory           // nil: nothing is resumed
+	notices   *notice.Watcher   // nil: the spec has no notify
 	pace      *sendPace         // nil: messages are sent at once
 	acks      *ackQueue         // nil: no reply waits for the sink
 	gap       *resources.Gap    // that the sink has not been told of; nil: none
@@ -155,6 +161,7 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldSocket, err
 		return nil, err
 	}
 	cache := tokens.NewCache(ctx, r.book, c)
+	notices := r.notifier.Watch(ctx, &c, spec.Notify)
 	h := &heldSocket{
 		Runner: r,
 		ctx:    ctx,
@@ -166,6 +173,7 @@ func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldSocket, err
 		report: c.Report,
 
 		callers: r.newCallers(spec, url, cache),
+		notices: notices,
 		gap:     resources.GapBefore(c),
 	}
 	h.memory = newMemory(spec.Resume, r.book, c, func(what string, err error) { h.logAt(slog.LevelWarn, what, "err", err) })

@@ -3,6 +3,11 @@ package mutants
 // Following channels and streams of a redis server: whom trouble reaches, and what is told of what was missed.
 var redisMutants = []mutant{
 	{
+		rule: "A full server loses no element of a list.", broken: "elements are removed by position",
+		edits: []edit{{"resources/redis/queue_full.go", `commands[i] = []any{"LREM", list, direction, element}`, `commands[i], _ = []any{"LPOP", list}, element`}},
+		in:    "resources/redis", test: "TestFullServerKeepsUndeliveredElements", says: `want 2`,
+	},
+	{
 		rule: "Nothing is put back into a list once trust is over by the clock.", broken: "trust is not asked about",
 		edits: []edit{{"resources/redis/queue.go", "if err := resources.Cause(q.claim.Held); err != nil {", "if err := error(nil); err != nil {"}},
 		in:    "resources/redis", test: "TestListAfterAnEnd", says: `a holder whose trust was over left`,
