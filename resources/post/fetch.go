@@ -47,6 +47,11 @@ func (p *Poster) Fetch(ctx context.Context, r Request) (*Response, error) {
 	for hops := 0; ; hops++ {
 		trusted = trusted && SameOrigin(to, home)
 		resp, err := p.fetch(ctx, r, to, trusted)
+		if err == nil && trusted && p.shouldRenewToken(resp.Status) {
+			_ = resp.Body.Close()
+			resp, err = p.fetch(ctx, r, to, trusted)
+			p.unauthorized.Store(err != nil || resp.Status == http.StatusUnauthorized)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -62,6 +67,13 @@ func (p *Poster) Fetch(ctx context.Context, r Request) (*Response, error) {
 			return nil, p.failed(resp.URL.String(), fmt.Errorf("follow redirect: %w", err), true)
 		}
 	}
+}
+
+// shouldRenewToken records a status, and reports whether the request is to be repeated with a new token. A first 401
+// usually means that the token has expired early, not that the credentials are wrong.
+func (p *Poster) shouldRenewToken(status int) bool {
+	refused := status == http.StatusUnauthorized
+	return !p.unauthorized.Swap(refused) && refused && p.target.Auth.needsToken()
 }
 
 // fetch makes one request of a Fetch.

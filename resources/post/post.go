@@ -108,7 +108,8 @@ type Poster struct {
 	tokens  *tokens.Cache // nil if auth needs no token
 	proofs  proofs
 
-	forbiddenAt atomic.Int64 // Unix time at which a token was last dropped because of a 403
+	forbiddenAt  atomic.Int64 // Unix time at which a token was last dropped because of a 403
+	unauthorized atomic.Bool  // the last response of Fetch was a 401
 }
 
 // Open returns a Poster. It connects to nothing yet.

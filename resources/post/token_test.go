@@ -192,3 +192,16 @@ func FuzzReplaceRefreshToken(f *testing.F) {
 		_, _ = explainFailure("auth.url", &request{body: []byte(text)}, &Answer{Status: 400, Body: []byte(text)}, []string{suffix})
 	})
 }
+
+func TestFetchRenewsTheTokenAfterAFirst401(t *testing.T) {
+	const token = `200 {"access_token": "a"}`
+	s := serveAnswers(t, token, "401", token, "200", "401", token, "401", token, "401", "500")
+	p := openLogin(t, s.URL, `"body": "user=u"`)
+	for i, want := range []int{200, 401, 401} {
+		resp, err := p.Fetch(t.Context(), Request{Method: http.MethodGet, URL: s.URL})
+		if err != nil || resp.Status != want {
+			t.Fatalf("fetch %d: %+v, %v; want %d", i, resp, err, want)
+		}
+		resp.Body.Close()
+	}
+}

@@ -85,6 +85,9 @@ func (h *heldSocket) refused(to address, header http.Header, resp *http.Response
 	}
 	if h.callers != nil && h.callers.auth != nil {
 		h.callers.auth.Answered(h.ctx, header, resp.StatusCode)
+		if why.status == http.StatusUnauthorized && !h.callers.renewed {
+			h.renewToken(to, header, why)
+		}
 	}
 	return why
 }

@@ -25,6 +25,7 @@ type callers struct {
 
 	keepalive *post.Poster                 // nil if keepalive_http is absent or shares the poster of url_from
 	used      map[*post.Poster]http.Header // the credentials that each poster last opened a connection with
+	renewed   bool                         // a token was renewed after a 401 since the last connection
 
 	answer  any    // to url_from, for what is sent on the connection
 	cookies string // that came with it, for the handshake

@@ -112,6 +112,9 @@ func (h *heldSocket) dial() (_ *websocket.Conn, _ *stream, why *ended) {
 		return nil, r, rejected(paceMax, "connect: the server speaks none of the subprotocols that were offered (it answered %q); see subprotocols", got)
 	}
 	r.link.opened(conn)
+	if h.callers != nil {
+		h.callers.renewed = false
+	}
 	return conn, r, nil
 }
 

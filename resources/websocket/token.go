@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/resources"
 )
 
 // tokenVerdict is what the end of a connection implies for the tokens that opened it, as the equivalent HTTP status.
@@ -47,5 +49,18 @@ func (h *heldSocket) discardTokens(v tokenVerdict) {
 	}
 	for poster, header := range h.callers.used {
 		poster.Answered(h.ctx, header, int(v))
+	}
+}
+
+// renewToken gets new credentials after a first 401, and updates why. With a new token, the 401 is no auth_failed: the
+// old one has expired early.
+func (h *heldSocket) renewToken(to address, refused http.Header, why *ended) {
+	h.callers.renewed = true
+	name := h.spec.Auth.Header()
+	switch header, err := h.header(to); {
+	case err != nil:
+		*why = *failedDial(err)
+	case header.Get(name) != refused.Get(name):
+		why.state, why.pace = resources.StateBackingOff, paceBackoff
 	}
 }
