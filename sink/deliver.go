@@ -3,6 +3,7 @@ package sink
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 func (b *Buffer[T]) deliver(ctx context.Context) {
 	var made []Message
 	for batch := b.next(ctx, nil); len(batch) > 0; batch = b.next(ctx, batch) {
-		made = b.messages(made[:0], batch)
+		made = b.messages(slices.Grow(made[:0], len(batch)), batch)
 		if err := b.send(ctx, made); err != nil {
 			b.abandon(batch)
 			return
@@ -45,8 +46,11 @@ func (b *Buffer[T]) send(ctx context.Context, made []Message) error {
 // messages appends what the sink is to get of a batch, numbered.
 func (b *Buffer[T]) messages(made []Message, batch []element[T]) []Message {
 	origin := b.owner.Origin()
+	id := append(strconv.AppendInt(make([]byte, 0, 48), origin.Epoch, 10), '-')
+	var m Message // it escapes, so it is declared once
 	for i := range batch {
-		e, m := &batch[i], origin
+		e := &batch[i]
+		m = origin
 		if e.gap != nil {
 			b.reportLost(b.seq+1, b.seq+e.gap.numbers)
 			b.seq += e.gap.numbers
@@ -61,7 +65,7 @@ func (b *Buffer[T]) messages(made []Message, batch []element[T]) []Message {
 			b.seq++
 			m.Seq = b.seq
 			if m.ID == "" {
-				m.ID = strconv.FormatInt(m.Epoch, 10) + "-" + strconv.FormatUint(m.Seq, 10)
+				m.ID = string(strconv.AppendUint(id, m.Seq, 10))
 			}
 			made = append(made, m)
 		}

@@ -257,11 +257,11 @@ func (c *http1Conn) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-var copyBuffers = sync.Pool{New: func() any { return new([32 << 10]byte) }}
+var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
 
 // ReadFrom implements io.ReaderFrom. Without it, net/http allocates a buffer for each body.
 func (c *http1Conn) ReadFrom(body io.Reader) (int64, error) {
-	b := copyBuffers.Get().(*[32 << 10]byte)
+	b := copyBuffers.Get().(*[64 << 10]byte)
 	defer copyBuffers.Put(b)
 	return io.CopyBuffer(struct{ io.Writer }{c}, body, b[:])
 }

@@ -161,8 +161,8 @@ func (h *heldSocket) dialer(r *stream) *websocket.Dialer {
 
 // isTimeout tells whether a deadline has passed. The library wraps os.ErrDeadlineExceeded so that it can't be found.
 func isTimeout(err error) bool {
-	var network net.Error
-	return errors.As(err, &network) && network.Timeout()
+	network, ok := errors.AsType[net.Error](err)
+	return ok && network.Timeout()
 }
 
 // failedDial is an attempt that got no answer.

@@ -31,7 +31,7 @@ func (s *session) pass(m received, values terms) (buffered, error) {
 	if m.alive {
 		return buffered{}, nil
 	}
-	all, failed := s.spec.shape(m, values)
+	all, failed := s.spec.appendItems(make([]item, 0, 1), m, values)
 	b := buffered{items: uint64(len(all)), incomplete: failed != nil}
 	if m.expectedBy != nil && b == (buffered{}) {
 		return b, nil
@@ -56,15 +56,15 @@ func (s *session) pass(m received, values terms) (buffered, error) {
 	return b, nil
 }
 
-// shape returns what a message hands on to the sink. An error says why something is missing from that.
-func (s *spec) shape(m received, values terms) (all []item, err error) {
+// appendItems appends the items of a message for the sink. An error is the reason why some are missing.
+func (s *spec) appendItems(all []item, m received, values terms) ([]item, error) {
 	from := &resources.Original{Raw: m.data, Value: values.Data}
 	if s.Items.Empty() && m.expectedBy == nil {
 		i := item{data: m.data}
 		if !m.text {
 			i.content = resources.ContentBytes
 		}
-		return s.appendShaped(nil, i, from, values)
+		return s.appendShaped(all, i, from, values)
 	}
 	list, err := s.listItems(m, values)
 	for _, one := range list {

@@ -85,7 +85,7 @@ func (s *session) readAll(r io.Reader) ([]byte, error) {
 		}
 		n, err := r.Read(data[len(data):cap(data)])
 		data = data[:len(data)+n]
-		s.heard = time.Now()
+		s.heard = s.link.came
 		switch {
 		case len(data) > limit && s.spec.Resume != nil:
 			return nil, s.leaveOut(r)

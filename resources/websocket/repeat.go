@@ -46,15 +46,16 @@ func (s *session) repeatLater(field string, said []byte) {
 
 // repeat sends the subscriptions when it is time, and clears the status when the server has accepted them.
 func (s *session) repeat() error {
-	r, now := s.repeats, time.Now()
+	r := s.repeats
 	switch {
-	case r.next().IsZero() || now.Before(r.next()):
+	case r.next().IsZero() || time.Now().Before(r.next()):
 		return nil
 	case r.due.IsZero():
 		r.calm = time.Time{}
 		s.buffer.Show(cluster.Condition{State: resources.StateConnected})
 		return nil
 	}
+	now := time.Now()
 	r.due, r.last = time.Time{}, now
 	r.calm = times.Later(now.Add(r.pauses.Ceiling()), now.Add(5*time.Second))
 	return s.subscribe()
