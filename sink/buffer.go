@@ -3,6 +3,7 @@ package sink
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -73,7 +74,6 @@ type Buffer[T any] struct {
 
 	mu      sync.Mutex
 	waiting []element[T]
-	offered T     // the argument of Owner.Size, which would otherwise be allocated for each push
 	bytes   int64 // of the messages that are held
 	held    int32 // messages, waiting or taken: gaps don't count
 	closed  bool
@@ -210,9 +210,9 @@ func (b *Buffer[T]) Close(heard *time.Time) {
 func (b *Buffer[T]) offer(ctx context.Context, e *element[T]) (room chan struct{}, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.offered = e.item
-	size := int64(b.owner.Size(&b.offered))
-	b.offered = *new(T)
+	b.waiting = slices.Grow(b.waiting, 1)
+	spare := append(b.waiting, *e) //nolint:gocritic // Size makes its argument escape, and this slot is on the heap already
+	size := int64(b.owner.Size(&spare[len(b.waiting)].item))
 	for !b.closed && !b.fits(size) && ctx.Err() == nil {
 		b.setFull(true)
 		switch {
