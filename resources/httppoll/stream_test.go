@@ -17,6 +17,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/test/statetest"
 )
 
 // sendEvents answers with a stream that ends after the text.
@@ -242,4 +243,15 @@ func TestEndlessJSONLinesAreAStream(t *testing.T) {
 	rig.startRun(rig.claim("a", s.spec(t, `, "splay": false, "timeout": "1h", "format": "jsonl", "emit": "items", "id": "data.id"`)))
 	rig.awaitOutput(`1={"id":1} 2={"id":2}`)
 	rig.is("a", resources.StateConnected, "")
+}
+
+// Earlier versions stored only event_id of a stream.
+func TestStreamResumesFromAnOlderRecord(t *testing.T) {
+	rig, s := newRig(t), serve(t, sendEvents("id: 8\ndata: 8\n\n"))
+	hash := digest(s.URL+"/l", "GET", "", "changed", "", "", "", "", "[]")
+	statetest.Put(t, rig.store, "state/http_poll/a/poll", fmt.Sprintf(`{"spec":0,"asked":%q,"subject":%[1]q,"event_id":"7"}`, hash))
+	if err := once(rig.hold("a", s.spec(t, ""))); err != nil || s.lastRequest().Header.Get("Last-Event-ID") != "7" {
+		t.Errorf("%v; the request had %v", err, s.lastRequest().Header)
+	}
+	rig.awaitOutput("8=8")
 }

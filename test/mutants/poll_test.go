@@ -3,6 +3,21 @@ package mutants
 // Polling, and resources that list others: what is on record, and whose it is.
 var pollMutants = []mutant{
 	{
+		rule: "A stream's position advances only when the sink has the events.", broken: "an interrupted delivery counts",
+		edits: []edit{{"resources/httppoll/stream.go", "c.send(); ended != nil {", "c.send(); ended != nil && false {"}},
+		in:    "resources/httppoll", test: "TestStreamPositionWaitsForTheSink", says: `resumes after`,
+	},
+	{
+		rule: "A stream that can't be resumed reports a gap.", broken: "every stream counts as resumed",
+		edits: []edit{{"resources/httppoll/stream.go", "if resumes {", "if resumes || true {"}},
+		in:    "resources/httppoll", test: "TestStreamConnections", says: `no-ids`,
+	},
+	{
+		rule: "Different events of a stream get different ids.", broken: "a repeated id passes for a replay",
+		edits: []edit{{"internal/stream/ids.go", "if !rising && slices", "if false && slices"}},
+		in:    "internal/stream", test: "TestMessageIDsAndGaps", says: `one device`,
+	},
+	{
 		rule: "What a poll found is on record only after the sink has taken it.", broken: "the record is written first",
 		edits: []edit{{
 			"resources/httppoll/round.go", "	done, ended := r.send()\n", "	done, ended := len(r.items), error(nil)\n	defer r.send()\n",
