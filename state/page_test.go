@@ -116,7 +116,8 @@ func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 	s := open(t, e.Endpoints(), func(c *lease.Config) { c.RequestTimeout = 300 * time.Millisecond })
 	repeated := make(chan struct{}, 1)
 	log := slog.New(slog.NewTextHandler(tells{repeated}, nil))
-	p := run(t, s, Options{Log: log}).Page(claim(t, s, "a"))
+	patient := open(t, e.Endpoints()) // for requests that are not retried
+	p := run(t, s, Options{Log: log}).Page(claim(t, patient, "a"))
 	for round := range 3 {
 		if err := p.Write(timeout(t), put("cursor", "before"), put("x", "")); err != nil {
 			t.Fatal(err)
@@ -142,7 +143,7 @@ func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 		if err := <-written; err != nil {
 			t.Fatal(err)
 		}
-		if found := kept(t, s, p.key); !maps.Equal(found, map[string]string{"cursor": fmt.Sprint(round)}) {
+		if found := kept(t, patient, p.key); !maps.Equal(found, map[string]string{"cursor": fmt.Sprint(round)}) {
 			t.Errorf("round %d: found %v", round, found)
 		}
 	}
