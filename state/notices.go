@@ -7,8 +7,9 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// NoticesRoot is the prefix of the keys that hold the last notice of each resource.
-const NoticesRoot = "notices/"
+// NoticesRoot is the prefix of the keys that hold the last notice of each resource. It sorts after resources/,
+// outside the range that nodes watch and in which they report unknown keys.
+const NoticesRoot = "status-notices/"
 
 // LoadNotice returns the resource's last notice. Value is nil if there is none, or if it is about a removed resource of
 // the same name.

@@ -5,7 +5,7 @@
 //	                       ├─▶ Outbox ─▶ store as pending ─▶ publish ─▶ store as published
 //	webhook attempts ──────┘
 //
-// The last notice is stored under the epoch, at notices/<kind>/<id>. The next holder therefore doesn't repeat a
+// The last notice is stored under the epoch, at status-notices/<kind>/<id>. The next holder doesn't repeat a
 // notice, and publishes a pending one under the same ID. A healthy resource costs one read for each run, and neither a
 // write nor an idle goroutine.
 package notice

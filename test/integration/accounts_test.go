@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"testing"
 
 	"github.com/gorilla/websocket"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/fleet"
@@ -34,8 +36,8 @@ type account struct {
 	epoch     string   // of the last connection
 	sent      int      // the number of the last message
 
-	received, lost, unreported int  // the last number; missing messages; those of them without a gap event
-	inGap                      bool // a gap event has come since the last message
+	received, unreported int  // the last number; messages that are missing without a gap event
+	inGap                bool // a gap event has come since the last loss
 }
 
 // cloud plays both a device cloud with single-use refresh tokens and no replay, and the platform that receives.
@@ -170,7 +172,7 @@ func (c *cloud) receiveMessage(w http.ResponseWriter, r *http.Request) {
 			a.unreported += missing
 		}
 		// A killed worker's last message may arrive after its successor's gap event, so only a loss ends the gap.
-		a.received, a.lost, a.inGap = event.Data.N, a.lost+missing, a.inGap && missing == 0
+		a.received, a.inGap = event.Data.N, a.inGap && missing == 0
 	}
 }
 
@@ -264,17 +266,22 @@ func (w *world) findHolder(k cluster.Key) (holder *fleet.Node) {
 }
 
 // Linked accounts survive token expiry, a crash and a drain: none is locked out, each loss has a gap event, and a
-// revoked account produces one notice. The test is not parallel, because it keeps two cores busy.
+// revoked account produces one notice. At full size the test keeps two cores busy.
 func TestLinkedAccounts(t *testing.T) {
 	long.Only(t)
-	const accounts, token = 2000, "0123456789abcdef"
+	const token = "0123456789abcdef"
+	accounts := 2000
+	if slices.Contains(buildFlags, "-race") { // .ci/run has a step for the full size
+		accounts = 100
+		t.Parallel()
+	}
 	access := filepath.Join(t.TempDir(), "access")
 	if err := os.WriteFile(access, []byte("anonymous read\nbackend put "+token), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	c := newCloud(t, accounts)
 	t.Cleanup(func() { c.forEachAccount((*account).disconnect) })
-	w := onEtcd(t, 3, 0, noExpiry, "--access-file", access)
+	w := onEtcd(t, 3, 0, noExpiry, "--access-file", access, "--log-level=info")
 	w.linkAccounts(c, token)
 	if t.Failed() {
 		return
@@ -308,9 +315,22 @@ func TestLinkedAccounts(t *testing.T) {
 	c.forEachAccount((*account).expireToken)
 	w.awaitAccounts(c, "token expiry", drained.ID, 2)
 
+	if malformed := w.ask(drained).Malformed; len(malformed) > 0 {
+		t.Errorf("nodes report a key of drm as malformed: %v", malformed[0])
+	}
+	// On a slow machine other accounts take so long to reconnect that they are rightly failing, but never auth_failed.
+	published, err := w.Client.Get(w.ctx, w.Prefix+"topics/accounts/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
+	w.must(err)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.notices) != 1 {
-		t.Errorf("%d notices, want 1: %.2000s", len(c.notices), fmt.Sprint(c.notices))
+	ids := slices.Collect(maps.Keys(c.notices))
+	for _, kv := range published.Kvs {
+		ids = append(ids, filepath.Base(string(kv.Key)))
+	}
+	ids = slices.DeleteFunc(ids, func(id string) bool {
+		return !strings.Contains(id, "account-0_") && !strings.Contains(id, "auth_failed")
+	})
+	if ids = slices.Compact(ids); len(ids) != 1 {
+		t.Errorf("%d notices of revocation, want 1: %.500s", len(ids), fmt.Sprint(ids))
 	}
 }
