@@ -157,7 +157,9 @@ func TestTokenRefresh(t *testing.T) {
 					t.Errorf("connected with %s, want %s", token, want)
 				}
 			}
-			h.until(resources.StateAuthFailed)
+			if status == http.StatusForbidden { // a first 401 is no auth_failed; TestLinkedAccounts checks that
+				h.until(resources.StateAuthFailed)
+			}
 		})
 	}
 }
