@@ -102,7 +102,8 @@ func specsWithSecrets(t *testing.T, here string) map[string]string {
 		specs[fmt.Sprintf("websocket/auth%d", i)] = string(raw)
 	}
 	for i, key := range slices.Sorted(maps.Keys(specs)) {
-		if i%long.Count(8, 1) > 0 {
+		// Notices are published to notify.topic, which makes that name part of keys and of delivery reports.
+		if i%long.Count(8, 1) > 0 || strings.Contains(key, ".notify.topic") {
 			delete(specs, key)
 		}
 	}
