@@ -50,7 +50,7 @@ var controlMutants = []mutant{
 	{
 		rule: "A process that is no node goes on after a restore.", broken: "not if it has called List",
 		edits: []edit{{"lease/pin.go", "	p.followers--\n", ""}},
-		in:    ".", test: "TestLockAfterARestore", says: `after the restore`,
+		in:    "test/library", test: "TestLockAfterARestore", says: `after the restore`,
 	},
 	{
 		rule: "A dead node is no holder.", broken: "its claim counts as newer than the view",

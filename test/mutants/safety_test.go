@@ -50,7 +50,7 @@ var lockMutants = []mutant{
 	{
 		rule: "A holder notices that its key was deleted.", broken: "it misses that in the watch",
 		edits: []edit{{"lockqueue.go", "case r.Path == q.path && (r.Deleted || r.Created != q.epoch):", "case false:"}},
-		test:  "TestALockWhoseKeyIsDeletedIsLost", says: `has not noticed`, in: ".",
+		test:  "TestALockWhoseKeyIsDeletedIsLost", says: `has not noticed`, in: "test/library",
 	},
 	{
 		rule: "A waiter lets a holder stop whose key was deleted by hand.", broken: "it enters at once",
@@ -85,7 +85,7 @@ var lockMutants = []mutant{
 	{
 		rule: "A process that is no node goes on after a restore.", broken: "only Follow accepts a restored etcd",
 		edits: []edit{{"lease/pin.go", "	if p.followers == 0 {", "	if false {"}},
-		test:  "TestLockAfterARestore", says: `after the restore`, in: ".",
+		test:  "TestLockAfterARestore", says: `after the restore`, in: "test/library",
 	},
 }
 
@@ -94,7 +94,7 @@ var containMutants = []mutant{
 	{
 		rule: "Nothing waits for the log.", broken: "a node logs synchronously",
 		edits: []edit{{"internal/node/node.go", "CountLogs(n.logQueue)", "CountLogs(cmp.Or(cfg.Log, slog.Default()).Handler())"}},
-		test:  "TestABlockedLogStopsNothing", says: `waits for its log`, in: ".",
+		test:  "TestABlockedLogStopsNothing", says: `waits for its log`, in: "test/library",
 	},
 	{
 		rule: "The log's queue is bounded.", broken: "it keeps every line",
@@ -227,7 +227,7 @@ var containMutants = []mutant{
 	{
 		rule: "A node that is closed exports no metrics.", broken: "it goes on",
 		edits: []edit{{"internal/metrics/export.go", "		e.from.Store(nil)\n", ""}},
-		test:  "TestNodesShareARegisterer", says: `nodes are gathered`, in: ".",
+		test:  "TestNodesShareARegisterer", says: `nodes are gathered`, in: "test/library",
 	},
 	{
 		rule: "A receive sink is placed only where there is a Receive.", broken: "it is placed anywhere",
