@@ -59,6 +59,7 @@ var conformance = []struct {
 	{"a value comes back as it was put", testValues},
 	{"a request holds MaxCommit ops and no more", testMaxCommit},
 	{"an op holds MaxParts guards, reads and writes and no more", testMaxParts},
+	{"a request holds 1.5 MiB and no more", testMaxBytes},
 	{"a path written twice is refused", testTwice},
 	{"calls end with their context", testContext},
 	{"eight clients counting together lose no count", testCount},

@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -51,6 +52,23 @@ func testMaxParts(t *testing.T, c Cluster) {
 		if _, err := s.Commit(within(t), []cluster.Op{op}); err == nil {
 			t.Errorf("an op with too many %s was taken", what)
 		}
+	}
+}
+
+func testMaxBytes(t *testing.T, c Cluster) {
+	s := c.Store("a")
+	done(t, s, cluster.Op{Path: path(0), Value: make([]byte, maxRequestBytes-512)})
+	for _, sizes := range [][]int{{maxRequestBytes}, {maxRequestBytes / 2, maxRequestBytes / 2}, {2 * maxRequestBytes}} {
+		var ops []cluster.Op
+		for i, size := range sizes {
+			ops = append(ops, cluster.Op{Path: path(i + 1), Value: make([]byte, size)})
+		}
+		if _, err := s.Commit(within(t), ops); !errors.Is(err, cluster.ErrRefused) {
+			t.Errorf("a request with values of %v bytes returned %v, want ErrRefused", sizes, err)
+		}
+	}
+	if !read(t, s, path(1))[0].Deleted {
+		t.Error("a refused request was written")
 	}
 }
 

@@ -47,7 +47,7 @@ func send[A any](c *Client, serve func(at cluster.Instant) (A, cluster.Instant))
 // depart draws what becomes of a request.
 func (f *flight[A]) depart(now cluster.Instant) {
 	n := &f.client.network
-	if n.CutRequests || f.client.chance(n.LoseRequests) {
+	if n.CutRequests || f.client.store.frozen == never || f.client.chance(n.LoseRequests) {
 		return
 	}
 	arrivals := 1

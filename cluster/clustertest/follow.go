@@ -150,7 +150,7 @@ func (f *follower) list(now cluster.Instant) {
 // pages lists the control range, in no order.
 func (f *follower) pages(asked cluster.Instant) []cluster.Batch {
 	c, m := f.client, f.client.store
-	records := m.state.list(controlled)
+	records := m.state.list(m.state.rev, controlled)
 	c.rng.Shuffle(len(records), func(i, j int) { records[i], records[j] = records[j], records[i] })
 	var pages []cluster.Batch
 	for size := max(1, m.settings.Page); len(records) > size; records = records[size:] {

@@ -108,7 +108,28 @@ func (m *Memory) commit(at cluster.Instant, ops []cluster.Op) (cluster.Answer, e
 	return m.state.commit(at, ops)
 }
 
+// maxRequestBytes is the default of etcd's --max-request-bytes.
+const maxRequestBytes = 1536 << 10
+
+// estimateSize returns about how many bytes ops take in a request to etcd.
+func estimateSize(ops []cluster.Op) (size int) {
+	const perKey = 20 // the default prefix, and the framing
+	for _, op := range ops {
+		size += perKey + len(op.Path) + len(op.Value)
+		for _, g := range op.If {
+			size += 2 * (perKey + len(g.Path)) // compared, and read if the comparison fails
+		}
+		for _, path := range op.Read {
+			size += perKey + len(path)
+		}
+	}
+	return size
+}
+
 func (m *Memory) refuse(ops []cluster.Op) error {
+	if size := estimateSize(ops); size > maxRequestBytes {
+		return fmt.Errorf("request is too large: it has %d bytes, and etcd's limit is %d", size, maxRequestBytes)
+	}
 	if len(ops) > cluster.MaxCommit {
 		return fmt.Errorf("%d ops are too many, the most is %d", len(ops), cluster.MaxCommit)
 	}

@@ -27,7 +27,7 @@ type Memory struct {
 	settings Settings
 	rng      *rand.Rand
 	agenda   agenda
-	frozen   cluster.Instant // nothing on the agenda is done before
+	frozen   cluster.Instant // nothing on the agenda is done before; never: the store is stopped
 	elected  cluster.Instant // when the leader was
 	deposed  cluster.Instant // until when the last one may go on to ack renewals
 	life     int             // counts restores
@@ -107,13 +107,28 @@ func (m *Memory) Stall(d time.Duration) {
 func (m *Memory) ChangeLeader(outage time.Duration) {
 	m.do(func(now cluster.Instant) {
 		m.frozen = max(m.frozen, now.Add(outage))
-		m.agenda.add(now, func(at cluster.Instant) {
-			for _, l := range m.state.leases {
-				m.refresh(l, at.Add(m.settings.Election))
-			}
-			m.elected, m.deposed = at, at.Add(2*m.settings.Election)
-		})
+		m.agenda.add(now, m.electLeader)
 	})
+}
+
+// Stop shuts the store down until restart is called. Meanwhile requests are lost and no lease expires. The restart
+// extends every lease as ChangeLeader does.
+func (m *Memory) Stop() (restart func()) {
+	m.do(func(cluster.Instant) { m.frozen = never })
+	return func() {
+		m.do(func(now cluster.Instant) {
+			m.frozen = now
+			m.electLeader(now)
+			m.broadcast()
+		})
+	}
+}
+
+func (m *Memory) electLeader(at cluster.Instant) {
+	for _, l := range m.state.leases {
+		m.refresh(l, at.Add(m.settings.Election))
+	}
+	m.elected, m.deposed = at, at.Add(2*m.settings.Election)
 }
 
 // do brings the store up to date and runs f as of now, with the lock held. Those who wait hear of a new revision,

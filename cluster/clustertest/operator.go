@@ -1,6 +1,8 @@
 package clustertest
 
 import (
+	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -37,10 +39,22 @@ func (m *Memory) Get(path string) (record cluster.Record, ok bool) {
 
 // List returns the records whose paths begin with prefix, by path. Their Values are not to be modified.
 func (m *Memory) List(prefix string) (records []cluster.Record) {
+	listing, _ := m.ListAt(prefix, 0) // the current revision always exists
+	return listing.Records
+}
+
+// ListAt is List as of a revision, or of the current one if rev is 0. It fails if rev is compacted or in the future.
+func (m *Memory) ListAt(prefix string, rev int64) (listing cluster.Batch, err error) {
 	m.do(func(cluster.Instant) {
-		records = m.state.list(func(path string) bool { return strings.HasPrefix(path, prefix) })
+		rev = cmp.Or(rev, m.state.rev)
+		if rev < m.state.compacted || rev > m.state.rev {
+			err = fmt.Errorf("list %s at revision %d: the store has revisions %d to %d", prefix, rev, m.state.compacted, m.state.rev)
+			return
+		}
+		records := m.state.list(rev, func(path string) bool { return strings.HasPrefix(path, prefix) })
+		listing = cluster.Batch{Records: records, Rev: rev, Listing: true, Complete: true}
 	})
-	return records
+	return listing, err
 }
 
 // Rev is the store's revision.

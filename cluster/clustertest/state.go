@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -21,6 +22,7 @@ type state struct {
 	compacted int64 // history up to here is gone
 
 	writing []cluster.Record // of the revision being made
+	undo    []cluster.Record // the records that writing replaces
 }
 
 // lease is a lease and the keys that end with it.
@@ -32,11 +34,12 @@ type lease struct {
 	paths   map[string]bool
 }
 
-// change is one revision, as far as it touched the control range.
+// change is one revision.
 type change struct {
 	rev     int64
 	at      cluster.Instant
-	records []cluster.Record
+	records []cluster.Record // written in the control range
+	undo    []cluster.Record // every written key as it was before
 }
 
 func newState() state {
@@ -122,6 +125,7 @@ func (s *state) put(path string, value []byte, on cluster.LeaseID) {
 	if before, ok := s.records[path]; ok {
 		r.Created = before.Created
 	}
+	s.undo = append(s.undo, s.read([]string{path})...)
 	s.records[path] = r
 	s.writing = append(s.writing, r)
 }
@@ -131,6 +135,7 @@ func (s *state) delete(path string) {
 		return // deleting what isn't there makes no revision
 	}
 	s.detach(path)
+	s.undo = append(s.undo, s.records[path])
 	delete(s.records, path)
 	s.writing = append(s.writing, cluster.Record{Path: path, Rev: s.rev + 1, Deleted: true})
 }
@@ -147,8 +152,8 @@ func (s *state) end(at cluster.Instant) {
 	}
 	s.rev++
 	records := slices.DeleteFunc(s.writing, func(r cluster.Record) bool { return !controlled(r.Path) })
-	s.history = append(s.history, change{rev: s.rev, at: at, records: records})
-	s.writing = nil
+	s.history = append(s.history, change{rev: s.rev, at: at, records: records, undo: s.undo})
+	s.writing, s.undo = nil, nil
 }
 
 // remove ends a lease and deletes its keys in one revision.
@@ -171,15 +176,21 @@ func (s *state) compact() {
 	s.history = nil
 }
 
-// list returns the records whose paths pass, by path.
-func (s *state) list(pass func(path string) bool) []cluster.Record {
-	var found []cluster.Record
-	for _, path := range slices.Sorted(maps.Keys(s.records)) {
+// list returns the records whose paths pass as they were at rev, by path. rev must not be compacted.
+func (s *state) list(rev int64, pass func(path string) bool) []cluster.Record {
+	records := map[string]cluster.Record{}
+	for path, r := range s.records {
 		if pass(path) {
-			found = append(found, s.records[path])
+			records[path] = r
 		}
 	}
-	return found
+	for _, c := range slices.Backward(s.since(rev)) {
+		for _, r := range c.undo {
+			records[r.Path] = r
+		}
+	}
+	maps.DeleteFunc(records, func(path string, r cluster.Record) bool { return r.Deleted || !pass(path) })
+	return slices.SortedFunc(maps.Values(records), func(a, b cluster.Record) int { return cmp.Compare(a.Path, b.Path) })
 }
 
 func controlled(path string) bool { return path >= cluster.ControlFirst && path < cluster.ControlEnd }
