@@ -512,7 +512,9 @@ linters:
             - github.com/drm-cluster/drm$
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/cluster/clustertest$
+            - github.com/drm-cluster/drm/internal/control$
             - github.com/drm-cluster/drm/internal/node$
+            - github.com/drm-cluster/drm/internal/times$
             - github.com/drm-cluster/drm/lease$ # how a range is said
         examples-use-the-library:
           list-mode: strict

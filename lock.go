@@ -24,13 +24,15 @@ func (n *Node) Lock(ctx context.Context, name string, f func(ctx context.Context
 	if err := cluster.CheckID(name); err != nil {
 		return fmt.Errorf("lock: name: %w", err)
 	}
+	sandbox := n.core().Sandbox()
+	defer sandbox.Checkpoint(ctx)
 	called := false
 	err := n.core().Locker().Lock(ctx, name, func(held context.Context, epoch int64) error {
 		called = true
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		defer context.AfterFunc(held, func() { cancel(ErrFenced) })()
-		switch err := f(lockContext{ctx, held, cancel}, epoch); {
+		switch err := sandbox.Call(lockContext{ctx, held, cancel}, func(ctx context.Context) error { return f(ctx, epoch) }); {
 		case held.Err() == nil:
 			return err
 		case err == nil, err == context.Canceled, err == ErrFenced: //nolint:errorlint // a wrapped one has more to say

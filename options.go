@@ -123,6 +123,10 @@ func (o *Options) etcd() (lease.Config, error) {
 	return cfg, err
 }
 
+func init() {
+	node.ConfigFromOptions = func(o any) (node.Config, error) { return new(o.(Options)).config() }
+}
+
 // config returns the configuration of the node.
 func (o *Options) config() (node.Config, error) {
 	etcd, err := o.etcd()

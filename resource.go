@@ -48,6 +48,7 @@ type Resource struct {
 // only what was heard from etcd, so that a process which was paused is told in its first instant. Ask it right before
 // each write to somebody else.
 func (r *Resource) Err() error {
+	defer r.node.Sandbox().Checkpoint(r.run)
 	if r.held == nil || r.held.Err() != nil {
 		return fmt.Errorf("%s/%s: %w", r.Kind, r.ID, ErrFenced)
 	}
@@ -61,6 +62,7 @@ func (r *Resource) Err() error {
 // Save returns when ctx ends, with one exception, so that a handler can save as it stops: once the ctx of Hold has
 // ended, only a deadline of ctx counts.
 func (r *Resource) Save(ctx context.Context, name string, value any) error {
+	defer r.node.Sandbox().Checkpoint(r.run)
 	text, err := asJSON(value)
 	if err != nil {
 		return fmt.Errorf("save %s of %s/%s: %w", name, r.Kind, r.ID, err)
@@ -146,6 +148,7 @@ func (r *Resource) loadAll(ctx context.Context) ([]state.Record, error) {
 // Load reads what a holder has saved under a name. If nothing was saved, into stays as it is and the error is nil.
 // Values that were saved before the resource was removed, by whatever means, are forgotten.
 func (r *Resource) Load(ctx context.Context, name string, into any) error {
+	defer r.node.Sandbox().Checkpoint(r.run)
 	if r.held == nil {
 		return fmt.Errorf("load: %w", r.Err())
 	}

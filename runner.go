@@ -31,6 +31,10 @@ func (r *runner) Check(spec json.RawMessage) error {
 
 // Run implements cluster.Runner.
 func (r *runner) Run(ctx context.Context, c cluster.Claim) error {
+	return r.node.Sandbox().Call(ctx, func(ctx context.Context) error { return r.callHandler(ctx, c) })
+}
+
+func (r *runner) callHandler(ctx context.Context, c cluster.Claim) error {
 	resource := &Resource{
 		Kind: c.Key.Kind, ID: c.Key.ID, Epoch: c.Epoch, Spec: c.Spec,
 		node: r.node, claim: c, run: ctx, held: c.Held, page: r.node.Book().Page(c), turn: make(chan struct{}, 1),

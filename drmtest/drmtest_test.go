@@ -126,8 +126,7 @@ func TestAPausedHolderIsFenced(t *testing.T) {
 // Callers of one process and of several exclude each other, in the order in which they came, and a panic lets go.
 func TestLock(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, cl *drmtest.Cluster) {
-		none := func(n *drm.Node) { n.HandleFunc("none", func(context.Context, *drm.Resource) error { return nil }) }
-		nodes := []*drmtest.Node{cl.Start("a", none), cl.Start("b", none)}
+		nodes := []*drmtest.Node{cl.Start("a", nil), cl.Start("b", func(*drm.Node) {})}
 		inside, last := 0, int64(0)
 		var callers sync.WaitGroup
 		for i := range 6 {

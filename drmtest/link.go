@@ -2,81 +2,154 @@ package drmtest
 
 import (
 	"context"
-	"testing"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/internal/times"
 	"github.com/drm-cluster/drm/lease"
 )
 
-// link is one node's way to the store, and its clock: both stand still while the node is paused.
+const (
+	// requestTimeout is the default of lease.Config.RequestTimeout.
+	requestTimeout = 5 * time.Second
+	// pollInterval is how soon a link notices that the store is reachable again, or that a followed range has changed.
+	pollInterval = 50 * time.Millisecond
+)
+
+// link is a node's connection to the store, and its clock. Both block while the node is paused.
 type link struct {
-	pausable
-	client *clustertest.Client
-	memory *clustertest.Memory
-	off    bool
+	cluster *Cluster
+	client  *clustertest.Client
+	process *process
+	cut     atomic.Bool
+	paused  atomic.Pointer[chan struct{}] // closed when the pause ends; nil: not paused
+	leases  sync.Map                      // the IDs of the leases requested or renewed since the last cut, pause or outage
 }
 
-// context is what a node runs under.
-func (l *link) context(t testing.TB) (context.Context, context.CancelFunc) {
-	return context.WithCancel(context.WithoutCancel(t.Context()))
+func (l *link) setCut(cut bool) {
+	l.leases.Clear()
+	l.client.Cut(cut)
+	l.cut.Store(cut)
+}
+
+func (l *link) isConnected() bool { return !l.cut.Load() && l.cluster.restartStore.Load() == nil }
+
+func (l *link) pause() { l.paused.CompareAndSwap(nil, new(make(chan struct{}))) }
+
+func (l *link) resume() {
+	if resumed := l.paused.Swap(nil); resumed != nil {
+		l.leases.Clear()
+		close(*resumed)
+	}
+}
+
+func (l *link) awaitResume() {
+	if resumed := l.paused.Load(); resumed != nil {
+		<-*resumed
+	}
 }
 
 func (l *link) clock() cluster.Instant {
-	l.pass()
+	l.awaitResume()
 	return l.client.Clock()
+}
+
+// sendRequest calls send once the store is reachable. Like a request to etcd, it fails after requestTimeout.
+func (l *link) sendRequest(ctx context.Context, send func(context.Context) error) error {
+	defer l.process.parkIfAbandoned(ctx)
+	defer l.awaitResume()
+	l.awaitResume()
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for ; !l.process.Killed(); l.awaitResume() {
+		if l.isConnected() {
+			return send(ctx)
+		}
+		if err := times.Pause(ctx, pollInterval); err != nil {
+			return fmt.Errorf("the store is unreachable: %w", err)
+		}
+	}
+	return lease.ErrClosed
 }
 
 // Follow implements cluster.Store.
 func (l *link) Follow(ctx context.Context, out chan<- cluster.Batch) error {
-	l.pass()
-	return l.client.Follow(ctx, out)
+	defer l.process.parkIfAbandoned(ctx)
+	l.awaitResume()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		select {
+		case <-l.process.killed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	if err := l.client.Follow(ctx, out); !l.process.Killed() {
+		return err
+	}
+	return lease.ErrClosed
 }
 
 // Grant implements cluster.Store.
-func (l *link) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duration) (time.Duration, error) {
-	l.pass()
-	return l.client.Grant(ctx, id, ttl)
+func (l *link) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duration) (granted time.Duration, err error) {
+	defer l.leases.Store(id, true)
+	err = l.sendRequest(ctx, func(ctx context.Context) error {
+		granted, err = l.client.Grant(ctx, id, ttl)
+		return err
+	})
+	return granted, err
 }
 
 // Renew implements cluster.Store.
 func (l *link) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
-	l.pass()
-	return l.client.Renew(ctx, ids, func(a cluster.Ack) {
-		l.pass()
-		ack(a)
+	for _, id := range ids {
+		l.leases.Store(id, true)
+	}
+	return l.sendRequest(ctx, func(ctx context.Context) error {
+		return l.client.Renew(ctx, ids, func(a cluster.Ack) {
+			l.awaitResume()
+			ack(a)
+		})
 	})
 }
 
 // Silence implements cluster.Store.
-func (l *link) Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Silence, error) {
-	l.pass()
-	silence, err := l.client.Silence(ctx, ids)
-	l.pass()
+func (l *link) Silence(ctx context.Context, ids []cluster.LeaseID) (silence cluster.Silence, err error) {
+	err = l.sendRequest(ctx, func(ctx context.Context) error {
+		silence, err = l.client.Silence(ctx, ids)
+		return err
+	})
 	return silence, err
 }
 
 // Revoke implements cluster.Store.
 func (l *link) Revoke(ctx context.Context, id cluster.LeaseID) error {
-	l.pass()
-	return l.client.Revoke(ctx, id)
+	if l.process.Killed() {
+		return nil // the lease stays; an error would only make the node retry before it closes
+	}
+	return l.sendRequest(ctx, func(ctx context.Context) error { return l.client.Revoke(ctx, id) })
 }
 
 // Commit implements cluster.Store.
-func (l *link) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
-	l.pass()
-	answer, err := l.client.Commit(ctx, ops)
-	l.pass()
+func (l *link) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, err error) {
+	err = l.sendRequest(ctx, func(ctx context.Context) error {
+		answer, err = l.client.Commit(ctx, ops)
+		return err
+	})
 	return answer, err
 }
 
 // Read implements state.Store.
 func (l *link) Read(ctx context.Context, paths ...string) ([]cluster.Record, error) {
 	var found []cluster.Record
-	for len(paths) > 0 {
-		some := paths[:min(len(paths), cluster.MaxParts)]
-		paths = paths[len(some):]
+	for some := range slices.Chunk(paths, cluster.MaxParts) {
 		answer, err := l.Commit(ctx, []cluster.Op{{Read: some}})
 		if err != nil {
 			return nil, err
@@ -88,47 +161,58 @@ func (l *link) Read(ctx context.Context, paths ...string) ([]cluster.Record, err
 
 // List implements state.Store.
 func (l *link) List(ctx context.Context, r lease.Range, each func(cluster.Batch) error) error {
-	if _, err := l.Read(ctx, r.Below); err != nil { // it takes the way that a request takes
+	if err := l.sendRequest(ctx, context.Cause); err != nil {
+		return fmt.Errorf("list %s: %w", r.Below, err)
+	}
+	listing, err := l.cluster.memory.ListAt(r.Below, r.At)
+	if err != nil {
 		return err
 	}
-	return each(cluster.Batch{Records: l.memory.List(r.Below), Rev: l.memory.Rev(), Listing: true, Complete: true})
+	for i := 0; r.KeysOnly && i < len(listing.Records); i++ {
+		listing.Records[i].Value = nil
+	}
+	return each(listing)
 }
 
-// followEvery is how soon a change is told to who follows a range.
-const followEvery = 50 * time.Millisecond
-
-// FollowRange implements state.Store.
+// FollowRange implements state.Store by polling. Like a watch on etcd, it outlasts an outage.
 func (l *link) FollowRange(ctx context.Context, r lease.Range, out chan<- cluster.Batch) error {
-	known, listed := map[string]int64{}, false
+	var last cluster.Batch
+	deliver := func(listing cluster.Batch) error {
+		b := cluster.Batch{Records: diffListings(last, listing), Rev: listing.Rev, Listing: last.Rev == 0, Complete: last.Rev == 0}
+		last, r = listing, lease.Range{Below: r.Below} // KeysOnly and At apply only to the first listing
+		if b.Listing || len(b.Records) > 0 {
+			select {
+			case out <- b:
+			case <-ctx.Done():
+			}
+		}
+		return nil
+	}
 	for {
-		var now cluster.Batch
-		if err := l.List(ctx, r, func(b cluster.Batch) error { now = b; return nil }); err != nil {
+		if l.cluster.memory.Rev() != last.Rev || l.process.Killed() {
+			if err := l.List(ctx, r, deliver); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+				return err
+			}
+		}
+		if err := times.Pause(ctx, pollInterval); err != nil {
 			return err
 		}
-		tell := cluster.Batch{Rev: now.Rev, Listing: !listed, Complete: !listed}
-		gone := known
-		known = make(map[string]int64, len(now.Records))
-		for _, record := range now.Records {
-			if known[record.Path] = record.Rev; gone[record.Path] != record.Rev {
-				tell.Records = append(tell.Records, record)
-			}
-			delete(gone, record.Path)
-		}
-		for path := range gone {
-			tell.Records = append(tell.Records, cluster.Record{Path: path, Rev: now.Rev, Deleted: true})
-		}
-		if len(tell.Records) > 0 || !listed {
-			select {
-			case out <- tell:
-			case <-ctx.Done():
-				return context.Cause(ctx)
-			}
-		}
-		listed = true
-		select {
-		case <-time.After(followEvery):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+	}
+}
+
+// diffListings returns the puts and deletions between two listings of a range.
+func diffListings(before, after cluster.Batch) (changes []cluster.Record) {
+	exists := make(map[string]bool, len(after.Records))
+	for _, r := range after.Records {
+		exists[r.Path] = true
+		if r.Rev > before.Rev {
+			changes = append(changes, r)
 		}
 	}
+	for _, r := range before.Records {
+		if !exists[r.Path] {
+			changes = append(changes, cluster.Record{Path: r.Path, Rev: after.Rev, Deleted: true})
+		}
+	}
+	return changes
 }

@@ -47,6 +47,8 @@ type Config struct {
 	// Memory is the store of a test, instead of Etcd, and Clock is its time.
 	Memory control.Backend
 	Clock  func() cluster.Instant
+	// Sandbox is set by drmtest.
+	Sandbox Sandbox
 
 	TTL, TakeoverSlack, DrainTimeout time.Duration
 
@@ -143,6 +145,9 @@ func (n *Node) assemble(ctx context.Context) (err error) {
 	if n.access, err = server.OpenAccess(n.cfg.Access); err != nil {
 		return err
 	}
+	if n.cfg.Sandbox != nil {
+		server.DisableCalls(n.access)
+	}
 	n.locker = n.newLocker()
 	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
 	n.history = history.New(n.store, n.access.Caller().WholeHistory)
@@ -157,7 +162,7 @@ func (n *Node) assemble(ctx context.Context) (err error) {
 		if err != nil {
 			return fmt.Errorf("register metrics: %w", err)
 		}
-		n.cleanup = append(n.cleanup, unregister)
+		n.cleanup = append(n.cleanup, sync.OnceFunc(unregister))
 	}
 	return nil
 }
@@ -250,6 +255,9 @@ const ExitFenced = 70
 // exit ends the process because a handler or a lock's function is still running when its lease can no longer be
 // trusted.
 func (n *Node) exit(err error) {
+	if n.Sandbox().Killed() {
+		return
+	}
 	n.log.Error("fenced; ending the process: a function doesn't return, and another process may hold its resource or lock by now", "err", err)
 	n.logQueue.FlushBeforeFencing()
 	if n.cfg.Memory != nil {

@@ -33,6 +33,8 @@ type Access struct {
 	AccessOptions
 	roster *fresh[roster]      // nil: there are no tokens
 	certs  *fresh[*tls.Config] // nil: plain HTTP
+
+	offline bool // set by DisableCalls
 }
 
 // OpenAccess reads the files. Errors name them, and hold nothing secret.

@@ -45,6 +45,9 @@ func (a *Access) Caller() *Caller {
 	return NewCaller(Caller{CAFile: a.ClientCAFile, CertFile: a.CertFile, KeyFile: a.KeyFile, node: a})
 }
 
+// DisableCalls makes the callers of a simulated node fail without connecting. A method would be public, through api.Access.
+func DisableCalls(a *Access) { a.offline = true }
+
 // Send asks the node that holds a websocket to send a message. sort is the message's content type, by the node that
 // passes it on, if one does. An error of net with the Op "dial" says that nothing was sent.
 func (c *Caller) Send(ctx context.Context, to cluster.ResourceInfo, sort string, message []byte, by string) (*http.Response, error) {
@@ -127,6 +130,9 @@ func (c *Caller) call(request *http.Request, node string) (*http.Response, error
 	}
 	if token != "" {
 		request.Header.Set("Authorization", "Bearer "+token)
+	}
+	if c.node != nil && c.node.offline {
+		return nil, errors.New("simulated nodes have no network")
 	}
 	return c.transport.RoundTrip(request)
 }
