@@ -1,7 +1,9 @@
 package drm
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -10,26 +12,93 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 )
 
-// Put has exactly one process hold a resource from now on, one that handles its kind; or, if it is held already, under
-// a new spec. A spec is encoded as a JSON object, nil as an empty one; json.RawMessage and []byte are taken as JSON.
-// Putting the spec that a resource has already changes nothing.
-// Some fields mean the same for every kind: "paused", "weight", "requires" and "prefers". Run need not go on here.
+// Put creates a resource or replaces its spec. One process that handles the kind will run it; a new spec restarts the
+// handler, and an identical one changes nothing. Put works without Run. If this node has a handler for the kind, the
+// handler validates the spec first.
+//
+// kind and id have 1 to 256 characters: letters, digits and . _ - ~ : @ + =. A string, []byte or json.RawMessage is
+// taken as JSON, nil is an empty object, and any other spec is encoded with encoding/json. The result must be an object
+// of at most 1 MiB.
+//
+// drm itself reads four top-level fields of every spec, and a change of the last three doesn't restart the handler.
+// Give your own fields other names, or nest them.
+//
+//	"paused":   true              the resource is stopped
+//	"weight":   5                 its load, from 1 to 1000
+//	"requires": {"disk": "ssd"}   Options.Labels that the holder must have
+//	"prefers":  {"disk": "ssd"}   Options.Labels that the holder should have
 func (n *Node) Put(ctx context.Context, kind, id string, spec any) error {
 	key, err := control.ParseKey(kind, id)
 	if err != nil {
 		return fmt.Errorf("put: %w", err)
 	}
-	if spec == nil {
-		spec = struct{}{}
-	}
-	text, err := asJSON(spec)
+	text, err := encodeSpec(spec)
 	if err != nil {
 		return fmt.Errorf("put %s: %w", key, err)
 	}
 	return n.core().Control().PutIfChanged(ctx, key, text)
 }
 
-// Remove has nobody hold a resource any more, and forgets its saved values. One that isn't there is no error.
+// Sync makes the resources of a kind exactly those in specs, which maps IDs to specs as [Node.Put] takes them. It
+// creates and updates resources in batches, and then removes all others of the kind, whoever created them. An empty map
+// removes them all, so don't call Sync if reading your list has failed. Sync works without Run.
+//
+// Unchanged resources are not written. A paused resource gets its new spec and stays paused, unless Sync itself paused
+// it with "paused": true.
+//
+// If an ID or spec is invalid, Sync writes nothing and the error names it. After any other error some batches may have
+// been written; call Sync again. Several processes may sync the same list at once. If their lists can differ, call Sync
+// from a [Node.Singleton], so that an old list can't overwrite a new one.
+func (n *Node) Sync(ctx context.Context, kind string, specs map[string]any) error {
+	encoded := make(map[string][]byte, len(specs))
+	for id, spec := range specs {
+		text, err := encodeSpec(spec)
+		if err != nil {
+			return fmt.Errorf("sync %s: nothing was written: %.300q: %w", kind, id, err)
+		}
+		encoded[id] = text
+	}
+	if err := n.core().Control().Sync(ctx, kind, encoded); err != nil {
+		return fmt.Errorf("sync %s: %w", kind, err)
+	}
+	return nil
+}
+
+// encodeSpec returns a spec as JSON, as Put describes.
+func encodeSpec(spec any) (text []byte, err error) {
+	switch spec := spec.(type) {
+	case string:
+		text = []byte(spec)
+	case []byte:
+		text = spec
+	default:
+		text, err = json.Marshal(spec)
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case !json.Valid(text):
+		return nil, fmt.Errorf("%.60q is not JSON", text)
+	case string(bytes.TrimSpace(text)) == "null":
+		return []byte("{}"), nil
+	}
+	return text, nil
+}
+
+// Retry makes the holder of a troubled resource try again now, as drm retry does. That ends a backoff, the delay of
+// [RetryAfter] and the effect of [Permanent]. Retry doesn't wait for the attempt, and has no effect on a resource that is
+// healthy, done or invalid. The error matches [ErrNotFound] if the resource doesn't exist. Retry works without Run.
+func (n *Node) Retry(ctx context.Context, kind, id string) error {
+	key, err := control.ParseKey(kind, id)
+	if err != nil {
+		return fmt.Errorf("retry: %w: %w", ErrNotFound, err)
+	}
+	_, err = n.core().Control().Retry(ctx, key)
+	return err
+}
+
+// Remove removes a resource and its saved values. It doesn't wait for the handler to stop. Removing a resource that
+// doesn't exist is not an error.
 func (n *Node) Remove(ctx context.Context, kind, id string) error {
 	key, err := control.ParseKey(kind, id)
 	if err != nil {
@@ -41,7 +110,8 @@ func (n *Node) Remove(ctx context.Context, kind, id string) error {
 	return nil
 }
 
-// Publish publishes events to topics, and returns how each fared: webhooks deliver them, of whatever process.
+// Publish publishes events to topics, for webhooks in any process to deliver. It returns a receipt for each event, and
+// the first error among them.
 //
 // With the built-in kinds, an event is refused with events.ErrFull while its topic's backlog exceeds
 // kinds.Options.MaxBacklog, or etcd is nearly full. Publish it again later.

@@ -1,6 +1,7 @@
 package drm
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,23 +16,19 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// ErrFenced says that this process may no longer act for a resource, or under a lock: another one has it, or may have
-// it by now.
+// ErrFenced means that this process has lost a resource or lock, and another process may already hold it.
 var ErrFenced = errors.New("fenced: another process may have it by now")
 
-// ErrUnknownOutcome says that Save got no answer from etcd: the next holder may or may not load the value. The error
+// ErrUnknownOutcome means that Save got no answer from etcd: the next holder may or may not load the value. The error
 // also matches ErrFenced if the resource was lost meanwhile.
 var ErrUnknownOutcome = state.ErrUnknownOutcome
 
-// Permanent marks an error that no process can get past until the spec changes. Permanent(nil) is nil.
-func Permanent(err error) error { return cluster.Permanent(err) }
-
-// Resource is what a Handler is given: one resource, and the right to hold it. Its methods may be called concurrently.
-// One that a program has made itself is nobody's, so that Err, Save and Load return ErrFenced: package drmtest gives
-// real ones to tests.
+// Resource is the resource that a Handler runs. Its methods may be called concurrently. On a Resource that a program
+// constructs itself, Err, Save and Load return ErrFenced; use package drmtest to test a handler.
 type Resource struct {
 	Kind, ID string
-	// Epoch grows with each holder, and each time that Hold is called. Pass it on to whoever can refuse an older one.
+	// Epoch is a fencing token: it increases with each call of Hold for this resource, in any process. Send it with
+	// writes to a system that can reject an epoch lower than the highest one it has seen.
 	Epoch int64
 	Spec  json.RawMessage
 
@@ -44,9 +41,8 @@ type Resource struct {
 	turn chan struct{} // holds a token while somebody uses the page
 }
 
-// Err returns ErrFenced as soon as this process may no longer act for the resource, else nil. It asks the clock, not
-// only what was heard from etcd, so that a process which was paused is told in its first instant. Ask it right before
-// each write to somebody else.
+// Err returns ErrFenced once this process may no longer act for the resource, and nil before. It checks the clock, so it
+// is correct immediately after the process was paused. Call it right before each write to another system.
 func (r *Resource) Err() error {
 	defer r.node.Sandbox().Checkpoint(r.run)
 	if r.held == nil || r.held.Err() != nil {
@@ -55,15 +51,15 @@ func (r *Resource) Err() error {
 	return nil
 }
 
-// Save stores a value as JSON under a name for the resource's next holder, and returns when etcd has it. A value may
-// have up to a megabyte. Save returns ErrFenced once the resource is another's; nothing was written then, unless the
-// error also matches ErrUnknownOutcome.
+// Save stores a value under a name for the resource's next holder, and returns when etcd has committed it. A []byte is
+// stored as it is, any other value as JSON; the limit is 1 MiB. Save returns ErrFenced once this process has lost the
+// resource. Nothing was written then, unless the error also matches ErrUnknownOutcome.
 //
 // Save returns when ctx ends, with one exception, so that a handler can save as it stops: once the ctx of Hold has
 // ended, only a deadline of ctx counts.
 func (r *Resource) Save(ctx context.Context, name string, value any) error {
 	defer r.node.Sandbox().Checkpoint(r.run)
-	text, err := asJSON(value)
+	text, err := encodeValue(value)
 	if err != nil {
 		return fmt.Errorf("save %s of %s/%s: %w", name, r.Kind, r.ID, err)
 	}
@@ -145,8 +141,8 @@ func (r *Resource) loadAll(ctx context.Context) ([]state.Record, error) {
 	return r.page.Load(ctx)
 }
 
-// Load reads what a holder has saved under a name. If nothing was saved, into stays as it is and the error is nil.
-// Values that were saved before the resource was removed, by whatever means, are forgotten.
+// Load reads the value that this or an earlier holder has saved under a name. into must be a pointer. If there is no
+// such value, Load leaves into unchanged and returns nil. Removing a resource deletes its values.
 func (r *Resource) Load(ctx context.Context, name string, into any) error {
 	defer r.node.Sandbox().Checkpoint(r.run)
 	if r.held == nil {
@@ -165,7 +161,7 @@ func (r *Resource) Load(ctx context.Context, name string, into any) error {
 		forgotten, err = r.node.Control().CreatedAfter(ctx, r.claim.Key, found[i].Rev)
 	}
 	if err == nil && !forgotten {
-		err = json.Unmarshal(found[i].Value, into)
+		err = decodeValue(found[i].Value, into)
 	}
 	if err != nil {
 		return fmt.Errorf("load %s of %s/%s: %w", name, r.Kind, r.ID, err)
@@ -173,9 +169,9 @@ func (r *Resource) Load(ctx context.Context, name string, into any) error {
 	return nil
 }
 
-// Report tells how the resource fares, in a word of the program's such as "connected", and what is wrong, if anything.
-// drm get, List, the API and the metrics show the word as the state, within about a second; an error makes the phase
-// troubled. Keep the words few: they are labels, and each change is written to etcd. Report doesn't block.
+// Report sets the resource's state, such as "connected", and its current error, if any. They appear in Status, drm get,
+// the API and the metrics within about a second, and an error makes the phase "troubled". Use few distinct states: each
+// is a metric label, and each change is written to etcd. Report doesn't block.
 func (r *Resource) Report(state string, err error) {
 	if r.node == nil {
 		return
@@ -188,14 +184,25 @@ func (r *Resource) Report(state string, err error) {
 	}
 }
 
-// asJSON encodes a value; json.RawMessage and []byte are JSON already.
-func asJSON(value any) ([]byte, error) {
-	text, ok := value.([]byte)
-	if !ok {
-		return json.Marshal(value)
+// bytesPrefix precedes a saved []byte. It is JSON whitespace that encoding/json never writes, so bytes that hold JSON can
+// be loaded into other types, also by older versions.
+const bytesPrefix = "\t \t "
+
+func encodeValue(value any) ([]byte, error) {
+	if raw, ok := value.([]byte); ok {
+		return append([]byte(bytesPrefix), raw...), nil
 	}
-	if !json.Valid(text) {
-		return nil, fmt.Errorf("%.60q is not JSON", text)
+	return json.Marshal(value)
+}
+
+func decodeValue(stored []byte, into any) error {
+	target, ok := into.(*[]byte)
+	if !ok || target == nil {
+		return json.Unmarshal(stored, into)
 	}
-	return text, nil
+	// Without the prefix, the value is base64 from encoding/json, or JSON that an older version saved as a []byte.
+	if raw, prefixed := bytes.CutPrefix(stored, []byte(bytesPrefix)); prefixed || json.Unmarshal(stored, target) != nil {
+		*target = bytes.Clone(raw)
+	}
+	return nil
 }

@@ -15,10 +15,18 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// runner is a Handler as package cluster has it.
+// runner adapts a Handler to cluster.Runner.
 type runner struct {
 	node    *node.Node
 	handler Handler
+}
+
+// newRunner returns the runner for h, or nil if h is nil.
+func (n *Node) newRunner(h Handler) cluster.Runner {
+	if f, ok := h.(HandlerFunc); h == nil || ok && f == nil {
+		return nil
+	}
+	return &runner{n.core(), h}
 }
 
 // Check implements cluster.Runner.
@@ -31,6 +39,7 @@ func (r *runner) Check(spec json.RawMessage) error {
 
 // Run implements cluster.Runner.
 func (r *runner) Run(ctx context.Context, c cluster.Claim) error {
+	r.node.Control().RequireRevision(c.Epoch)
 	return r.node.Sandbox().Call(ctx, func(ctx context.Context) error { return r.callHandler(ctx, c) })
 }
 

@@ -236,7 +236,7 @@ func ReadShared(spec []byte) (Shared, error) {
 	case err != nil:
 		return s, fmt.Errorf("read spec: %w", err)
 	case s.Weight < 1 || s.Weight > MaxWeight:
-		return s, fmt.Errorf("read spec: weight is %d; it must be from 1 to %d", s.Weight, MaxWeight)
+		return s, fmt.Errorf("read spec: weight is %d; it must be from 1 to %d%s", s.Weight, MaxWeight, reservedFields)
 	}
 	return s, nil
 }
@@ -256,16 +256,23 @@ func sharesNothing(spec []byte) bool {
 func (s *Shared) read(spec []byte) error {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(spec, &members); err != nil {
-		return typed("it", err)
+		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+			return fmt.Errorf("it is a %s; it must be a JSON object", strings.Replace(wrong.Value, "array", "list", 1))
+		}
+		return err
 	}
 	for _, field := range []struct {
 		name string
+		want string
 		into any
-	}{{"paused", &s.Paused}, {"weight", &s.Weight}, {"requires", &s.Requires}, {"prefers", &s.Prefers}} {
-		if raw := members[field.name]; raw != nil {
-			if err := json.Unmarshal(raw, field.into); err != nil {
-				return typed(field.name, err)
-			}
+	}{
+		{"paused", "true or false", &s.Paused},
+		{"weight", "a whole number", &s.Weight},
+		{"requires", "an object of strings", &s.Requires},
+		{"prefers", "an object of strings", &s.Prefers},
+	} {
+		if raw := members[field.name]; raw != nil && json.Unmarshal(raw, field.into) != nil {
+			return fmt.Errorf("%s must be %s%s", field.name, field.want, reservedFields)
 		}
 	}
 	var sink struct {
@@ -280,14 +287,8 @@ func (s *Shared) read(spec []byte) error {
 	return nil
 }
 
-// typed says in words what is of another type than it should be.
-func typed(what string, err error) error {
-	var wrong *json.UnmarshalTypeError
-	if errors.As(err, &wrong) {
-		return fmt.Errorf("%s is, or has in it, what it can't be: %s", what, strings.Replace(wrong.Value, "array", "a list", 1))
-	}
-	return err
-}
+// reservedFields ends the error about a shared field.
+const reservedFields = " (drm reserves paused, weight, requires and prefers in every spec; if this field is your own, rename it)"
 
 // Duration is a time.Duration that is a string such as "8s" in JSON.
 type Duration time.Duration

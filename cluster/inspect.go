@@ -205,6 +205,10 @@ type Status struct {
 	Tried []string `json:"tried,omitempty"`
 	// NotHere: these nodes can't run it, whatever they try, and another may.
 	NotHere bool `json:"not_here,omitempty"`
+
+	// Copies of the fields of trouble, at the holder.
+	delay   time.Duration
+	retryAt Instant
 }
 
 // Trouble is the error, or else the warning.

@@ -14,11 +14,14 @@ import (
 
 // A run that is done or has failed permanently has an outcome: the resource must not run again until its spec changes.
 // The next holder learns that from status/, so the outcome is written at once, before any hand-off, and before the
-// term's leases are revoked.
+// term's leases are revoked. So is a delay that a runner's error names.
 
 // outcomeUnrecorded reports whether the hold has an outcome that status/ doesn't show yet.
 func (h *hold) outcomeUnrecorded() bool {
 	r, shown := h.refused, h.note.shown
+	if t := h.trouble; t.delay > 0 && h.run == nil && (shown == nil || shown.retryAt != t.retryAt) {
+		return true
+	}
 	return (r.state == stateDone || r.state == stateQuarantined) && h.run == nil &&
 		(shown == nil || shown.State != r.state || shown.SpecRev != r.rev)
 }

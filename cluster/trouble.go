@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/callback"
 )
 
 const (
@@ -16,6 +19,9 @@ const (
 	restartMost  = time.Minute
 	// steadyAfter is how long all must have been well for what went wrong before to be forgotten.
 	steadyAfter = time.Minute
+	// minDelay and maxDelay bound the delay that a runner's error names. Each attempt is a write to the store.
+	minDelay = 100 * time.Millisecond
+	maxDelay = 365 * 24 * time.Hour
 	// gaveUp begins the error with which released versions quarantined a resource after 50 failures in a row. Such a
 	// resource is retried.
 	gaveUp = "given up after it failed "
@@ -23,11 +29,12 @@ const (
 
 // trouble is what is wrong with a hold, and what earlier holders have told of it. The zero value: nothing.
 type trouble struct {
-	failures int        // runs in a row that ended with an error
-	err      error      // of the last of them
-	retryAt  Instant    // no run before this
-	past     *Condition // how the run before fared, when it was in trouble
-	before   int        // attempts in vain that earlier holders made
+	failures int           // runs in a row that ended with an error
+	err      error         // of the last of them
+	retryAt  Instant       // no run before this
+	delay    time.Duration // that err names, and retryAt follows from; 0: the usual backoff
+	past     *Condition    // how the run before fared, when it was in trouble
+	before   int           // attempts in vain that earlier holders made
 	since    time.Time
 	well     Instant  // since when nothing has been wrong; 0: something is
 	tried    []string // nodes on which it went wrong again and again, in order
@@ -55,7 +62,8 @@ func (h *hold) adoptTrouble(rec Record, now Instant) {
 		return
 	}
 	var s Status
-	if json.Unmarshal(rec.Value, &s) != nil || s.State == "" {
+	stored := storedStatus{Status: &s}
+	if json.Unmarshal(rec.Value, &stored) != nil || s.State == "" {
 		return
 	}
 	h.note.shown = &s
@@ -86,14 +94,15 @@ func (h *hold) adoptTrouble(rec Record, now Instant) {
 		}
 		return
 	case stateFailed:
-		t.failures, t.err = s.Attempts, errors.New(s.Error)
+		t.failures, t.err, t.delay = s.Attempts, errors.New(s.Error), min(time.Duration(stored.Delay), maxDelay)
 	default:
 		if s.Error == "" { // there was only a warning
 			return
 		}
 		t.past = &Condition{State: s.State, Err: errors.New(s.Error), Attempts: s.Attempts, NextTry: s.NextTry}
 	}
-	t.retryAt = now.Add(min(max(time.Until(s.NextTry), 0), restartMost))
+	t.retryAt = now.Add(min(max(time.Until(s.NextTry), 0), max(restartMost, t.delay)))
+	s.retryAt = t.retryAt
 }
 
 // condition is how a hold fares: in the runner's words while it has any. What went wrong before counts until a runner
@@ -133,6 +142,9 @@ func (h *hold) failing() (attempts int, failing bool) {
 	if c.Err != nil && IsNotHere(c.Err) {
 		return tryAfter, true
 	}
+	if h.trouble.delay > 0 { // the server has answered, so another node would do no better
+		return 0, c.Err != nil
+	}
 	return c.Attempts - h.trouble.before, c.Err != nil
 }
 
@@ -147,7 +159,7 @@ func (h *hold) updateHealth(self string, now Instant) (ill bool) {
 	}
 	t := h.ownTrouble()
 	if h.run != nil && now.Sub(h.run.started) >= steadyAfter {
-		t.failures, t.err, t.past = 0, nil, nil
+		t.failures, t.err, t.past, t.delay = 0, nil, nil, 0
 	}
 	attempts, failing := h.failing()
 	ill = failing && attempts >= tryAfter
@@ -181,7 +193,8 @@ func (l *Loop) onRunEnded(h *hold, r *run, now Instant) {
 	t.failures++
 	t.err = r.err
 	l.tell(Event{Type: Failed, Key: h.key, Epoch: r.epoch, Err: r.err, Count: t.failures})
-	t.retryAt = now.Add(restartPause(t.failures))
+	t.delay = namedDelay(r.err)
+	t.retryAt = now.Add(cmp.Or(t.delay, restartPause(t.failures)))
 	l.markLater(h, t.retryAt)
 }
 
@@ -199,6 +212,16 @@ func restartPause(failures int) time.Duration {
 		bound = min(bound, restartFirst<<failures)
 	}
 	return rand.N(bound) + time.Millisecond
+}
+
+// namedDelay returns the delay that a runner's error names, plus jitter, or 0 if it names none.
+func namedDelay(err error) time.Duration {
+	delay := callback.Delay(err)
+	if delay <= 0 {
+		return 0
+	}
+	delay = min(max(delay, minDelay), maxDelay)
+	return delay + rand.N(min(delay/10, time.Second))
 }
 
 // lastGood is the name under which the holder keeps the last good spec while the newest one is invalid, so that the
@@ -326,11 +349,19 @@ func (l *Loop) writeStatus(h *hold, s *Status, now Instant) {
 	l.write(h, Op{Path: StatusPath(h.key), Value: statusText(s)}, func() { h.note.shown = s })
 }
 
+// storedStatus is the value of a status/ key.
+type storedStatus struct {
+	*Status
+	// Delay is trouble.delay. The next holder waits until NextTry for at most this long, in case the clocks differ.
+	Delay Duration `json:"retry_after,omitempty"`
+}
+
 func statusText(s *Status) []byte {
-	text, err := json.Marshal(s)
+	stored := storedStatus{s, Duration(s.delay)}
+	text, err := json.Marshal(stored)
 	if err != nil { // a runner has reported a time that JSON can't hold
 		s.NextTry = time.Time{}
-		text, _ = json.Marshal(s)
+		text, _ = json.Marshal(stored)
 	}
 	return text
 }
@@ -343,7 +374,7 @@ func (l *Loop) status(h *hold, c Condition, now Instant) *Status {
 	}
 	s := &Status{
 		Node: l.cfg.Self.ID, Epoch: h.epoch, State: c.State, Attempts: c.Attempts, NextTry: c.NextTry,
-		Since: t.since, SpecRev: h.specRev, Tried: t.tried, NotHere: IsNotHere(c.Err),
+		Since: t.since, SpecRev: h.specRev, Tried: t.tried, NotHere: IsNotHere(c.Err), delay: t.delay, retryAt: t.retryAt,
 	}
 	s.Error, s.Warning = noted(c.Err), noted(h.warning)
 	switch {

@@ -64,7 +64,7 @@ type Change struct {
 	Done     bool   `json:"-"` // Apply has carried it out
 
 	ops []cluster.Op
-	rev int64 // at which the spec was written
+	rev int64 // at which the spec was written or deleted
 }
 
 // addOp adds a write that happens only if the resource is still as in s.
@@ -88,27 +88,18 @@ var errRaced = errors.New("somebody has changed it just now, and it is left as i
 // Apply carries out a plan in order, and stops at the first error. So it prunes only after every write has succeeded.
 func (c *Client) Apply(ctx context.Context, p *Plan) error {
 	for rest := p.Changes; len(rest) > 0; {
-		n, ops := nextBatch(rest)
-		var answer cluster.Answer
-		var err error
-		if len(ops) > 0 {
-			if answer, err = c.cfg.Store.Commit(ctx, ops); err != nil {
-				return fmt.Errorf("apply stopped at %s; later changes may be missing: %w", rest[0].Key, err)
-			}
+		n, err := c.commitBatch(ctx, rest)
+		if err != nil {
+			return fmt.Errorf("apply %w", err)
 		}
 		var forgetting sync.WaitGroup
 		errs := make([]error, n)
-		for i := range n {
-			change := &rest[i]
-			change.Done = len(change.ops) == 0 || answer.Results[0].Done
-			answer.Results = answer.Results[len(change.ops):]
+		for i, change := range rest[:n] {
 			switch {
 			case !change.Done && change.Action != "": // nodes delete leftover marks too
 				errs[i] = fmt.Errorf("apply stopped at %s: %w", change.Key, errRaced)
-			case change.writesSpec():
-				change.rev = answer.Rev
 			case change.Action == Removed:
-				forgetting.Go(func() { errs[i] = c.Forget(ctx, change.Key, answer.Rev) })
+				forgetting.Go(func() { errs[i] = c.Forget(ctx, change.Key, change.rev) })
 			}
 		}
 		forgetting.Wait()
@@ -118,6 +109,26 @@ func (c *Client) Apply(ctx context.Context, p *Plan) error {
 		rest = rest[n:]
 	}
 	return nil
+}
+
+// commitBatch commits as many changes as fit into one transaction, records the result in each, and returns their number.
+func (c *Client) commitBatch(ctx context.Context, changes []Change) (n int, err error) {
+	n, ops := nextBatch(changes)
+	var answer cluster.Answer
+	if len(ops) > 0 {
+		if answer, err = c.cfg.Store.Commit(ctx, ops); err != nil {
+			return 0, fmt.Errorf("stopped at %s; later changes may be missing: %w", changes[0].Key, err)
+		}
+	}
+	for i := range n {
+		change := &changes[i]
+		change.Done = len(change.ops) == 0 || answer.Results[0].Done
+		answer.Results = answer.Results[len(change.ops):]
+		if change.Done && (change.writesSpec() || change.Action == Removed) {
+			change.rev = answer.Rev
+		}
+	}
+	return n, nil
 }
 
 // nextBatch returns how many changes fit into one transaction, and their ops. Removals never share one with writes,

@@ -4,9 +4,10 @@
 //	cmd/drm ─────────┐                       resource.go  the join of view, claim and status; phases
 //	internal/server ─┼─▶ Client ─▶ Store     filter.go    the words that select resources
 //	package drm ─────┘                       nodes.go     nodes, also those that are down
+//	                                         mirror.go    reports kept up to date by a watch
 //
-// Operations (spec.go, retry.go, apply.go, cordon.go, drain.go, publish.go) return values and print nothing. They need
-// only the store, so they work without a live node. The package links no built-in kind: see Kind.
+// Operations (spec.go, retry.go, apply.go, sync.go, cordon.go, drain.go, publish.go) return values and print nothing.
+// They need only the store, so they work without a live node. The package links no built-in kind: see Kind.
 package control
 
 import (
@@ -29,6 +30,8 @@ type Store interface {
 	Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Silence, error)
 	// Watch is cluster.Watch on this store.
 	Watch(ctx context.Context, see func(*cluster.Snapshot) (more bool)) error
+	// WatchRecords is Watch with the records that a Mirror needs.
+	WatchRecords(ctx context.Context, see func(Step) (more bool)) error
 }
 
 // Backend is etcd, or the memory of package drmtest.
@@ -71,7 +74,10 @@ type Config struct {
 }
 
 // Client operates one cluster. Its methods may be called concurrently.
-type Client struct{ cfg Config }
+type Client struct {
+	cfg   Config
+	cache *cache
+}
 
 // New returns a Client.
 func New(cfg Config) *Client {
@@ -81,7 +87,9 @@ func New(cfg Config) *Client {
 	if cfg.StoreError == nil {
 		cfg.StoreError = func() error { return nil }
 	}
-	return &Client{cfg}
+	cache := newCache()
+	cfg.Store = cachedStore{cfg.Store, cache}
+	return &Client{cfg, cache}
 }
 
 // Snapshot returns the cluster as it is now.
@@ -102,7 +110,7 @@ func (c *Client) Watch(ctx context.Context, see func(*cluster.Snapshot) (more bo
 func (c *Client) FailFast(check func() error) *Client {
 	cfg := c.cfg
 	cfg.Store = checkedStore{cfg.Store, check}
-	return &Client{cfg}
+	return &Client{cfg, c.cache}
 }
 
 type checkedStore struct {

@@ -13,6 +13,7 @@ import (
 const (
 	specRoot  = "resources/"
 	claimRoot = "claims/"
+	stateRoot = "state/"
 )
 
 // Status is what a holder has recorded about a resource's trouble. Its revisions are strings in JSON.

@@ -143,6 +143,12 @@ func (r *Resource) Reason() string {
 	return r.Error
 }
 
+// Differs reports whether a watcher that has seen r must be shown other, a later report of the same resource.
+func (r *Resource) Differs(other *Resource) bool {
+	return r.Holder != other.Holder || r.Epoch != other.Epoch || r.SpecRev != other.SpecRev ||
+		r.Phase != other.Phase || r.State != other.State || r.Reason() != other.Reason()
+}
+
 // RunningState returns State with running in place of held, which is how the HTTP API and the library were released.
 func (r *Resource) RunningState() string {
 	if r.State == StateHeld && r.Phase != Unknown {
@@ -191,8 +197,8 @@ func (c *Client) explainInvalid(ctx context.Context, reports []Resource) error {
 	var invalid []*cluster.PendingInfo
 	var paths []string
 	for _, r := range reports {
-		if p := r.Pending; p != nil && p.Reason == cluster.UnheldInvalid && c.cfg.Kind(r.Kind).Check != nil {
-			invalid, paths = append(invalid, p), append(paths, cluster.ResourcePath(r.Key))
+		if c.needsExplanation(&r) {
+			invalid, paths = append(invalid, r.Pending), append(paths, cluster.ResourcePath(r.Key))
 		}
 	}
 	specs, err := c.read(ctx, paths...)
@@ -200,11 +206,19 @@ func (c *Client) explainInvalid(ctx context.Context, reports []Resource) error {
 		return fmt.Errorf("read specs: %w", err)
 	}
 	for i, spec := range specs {
-		if err := c.checkKind(ctx, invalid[i].Kind, spec.Value); err != nil && !spec.Deleted {
-			invalid[i].Detail = err.Error()
-		}
+		c.explainSpec(ctx, invalid[i], spec)
 	}
 	return nil
+}
+
+func (c *Client) needsExplanation(r *Resource) bool {
+	return r.Pending != nil && r.Pending.Reason == cluster.UnheldInvalid && c.cfg.Kind(r.Kind).Check != nil
+}
+
+func (c *Client) explainSpec(ctx context.Context, p *cluster.PendingInfo, spec cluster.Record) {
+	if err := c.checkKind(ctx, p.Kind, spec.Value); err != nil && !spec.Deleted {
+		p.Detail = err.Error()
+	}
 }
 
 // Malformed returns the report of a key that can't be a resource.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/callback"
@@ -123,9 +124,16 @@ func (c *Client) Remove(ctx context.Context, key cluster.Key) error {
 // This only frees space, so a user without permission gets no error: Load ignores what remains (see CreatedAfter). The state
 // of built-in kinds is not touched; the resource trim/topics deletes it after its grace period.
 func (c *Client) Forget(ctx context.Context, key cluster.Key, rev int64) error {
+	return c.deleteSaved(ctx, cluster.StatePath(key, SavedDir), map[cluster.Key]int64{key: rev})
+}
+
+// deleteSaved deletes the saved values below a path that are older than the removal of their resource.
+func (c *Client) deleteSaved(ctx context.Context, below string, removedAt map[cluster.Key]int64) error {
 	var ops []cluster.Op
-	err := c.list(ctx, lease.Range{Below: cluster.StatePath(key, SavedDir), KeysOnly: true, Few: true}, func(r cluster.Record) {
-		if r.Rev <= rev {
+	err := c.list(ctx, lease.Range{Below: below, KeysOnly: true, Few: true}, func(r cluster.Record) {
+		_, key := splitPath(r.Path)
+		key.ID, _, _ = strings.Cut(key.ID, "/")
+		if strings.HasPrefix(r.Path, cluster.StatePath(key, SavedDir)) && r.Rev <= removedAt[key] {
 			ops = append(ops, cluster.Op{If: []cluster.Guard{{Path: r.Path, Rev: r.Rev}}, Path: r.Path, Delete: true})
 		}
 	})
@@ -135,7 +143,7 @@ func (c *Client) Forget(ctx context.Context, key cluster.Key, rev int64) error {
 		}
 	}
 	if err != nil && !errors.Is(err, cluster.ErrRefused) && !errors.Is(err, errors.ErrUnsupported) {
-		return fmt.Errorf("delete the saved values of %s: %w", key, err)
+		return fmt.Errorf("delete the saved values below %s: %w", below, err)
 	}
 	return nil
 }

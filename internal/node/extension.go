@@ -84,17 +84,22 @@ func (n *Node) Extend(build func(Env) Extension) {
 // Handle has the node run resources of a kind. It panics if the kind is invalid or has a runner already, if runner is
 // nil, or if Run was called.
 func (n *Node) Handle(kind string, runner cluster.Runner) {
-	switch err := cluster.CheckID(kind); {
-	case err != nil:
-		panic(fmt.Sprintf("drm: handle kind %q: %v", kind, err))
-	case n.runners[kind] != nil:
-		panic(fmt.Sprintf("drm: handle kind %q: it has a handler already", kind))
-	case runner == nil:
-		panic(fmt.Sprintf("drm: handle kind %q: the handler is nil", kind))
-	case n.running.Load():
-		panic(fmt.Sprintf("drm: handle kind %q: the node runs already", kind))
-	}
+	n.checkRegistration("handle kind", kind, n.runners, runner)
 	n.runners[kind] = runner
+}
+
+// checkRegistration panics unless runner may be added to registered under name.
+func (n *Node) checkRegistration(action, name string, registered map[string]cluster.Runner, runner cluster.Runner) {
+	switch err := cluster.CheckID(name); {
+	case err != nil:
+		panic(fmt.Sprintf("drm: %s %q: %v", action, name, err))
+	case registered[name] != nil:
+		panic(fmt.Sprintf("drm: %s %q: it has a handler already", action, name))
+	case runner == nil:
+		panic(fmt.Sprintf("drm: %s %q: the handler is nil", action, name))
+	case n.running.Load():
+		panic(fmt.Sprintf("drm: %s %q: the node runs already", action, name))
+	}
 }
 
 func (n *Node) kind(name string) control.Kind {

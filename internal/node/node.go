@@ -92,8 +92,9 @@ type Node struct {
 	history   *history.History
 	locker    *cluster.Locker
 
-	runners   map[string]cluster.Runner
-	extension Extension
+	runners    map[string]cluster.Runner
+	singletons singletons
+	extension  Extension
 
 	loop    atomic.Pointer[cluster.Loop]
 	running atomic.Bool

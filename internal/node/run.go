@@ -45,6 +45,7 @@ func (n *Node) Run(ctx context.Context) error {
 		return fmt.Errorf("run node: %w", err)
 	}
 	n.loop.Store(loop)
+	n.singletons.leaving = ctx.Done()
 	if n.extension.Close != nil {
 		defer n.extension.Close()
 	}
@@ -82,6 +83,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 	self.Life, self.Labels = life, map[string]string{}
 	maps.Copy(self.Labels, n.cfg.Self.Labels)
 	maps.Copy(self.Labels, n.extension.Labels)
+	n.singletons.addLabels(self.Labels)
 	n.access.Describe(&self)
 	perLease := 0
 	if n.etcd != nil {
@@ -102,7 +104,8 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 
 // services returns everything that runs beside the loop.
 func (n *Node) services(pending *pendingLogger) []func(context.Context) error {
-	all := append(slices.Clone(n.extension.Services), pending.run, n.history.Run, n.book.Run, n.reporter.Run)
+	all := append(slices.Clone(n.extension.Services), pending.run, n.history.Run, n.book.Run, n.reporter.Run,
+		n.control.RunCache, n.singletons.createMissing)
 	if n.etcd != nil {
 		all = append(all, n.topics.Run, n.pollSpace)
 	}

@@ -1,0 +1,153 @@
+package control
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// syncMark is written below AppliedRoot together with a spec that Sync pauses. While both keys have the same revision,
+// the pause is Sync's own, and Sync may lift it.
+const syncMark = `{"owner":"drm.Sync"}`
+
+// maxSyncErrors is how many invalid resources the error of Sync names.
+const maxSyncErrors = 10
+
+// Sync makes specs, by id, the only resources of a kind. It checks all of them before the first write, and removes
+// resources only after the last one. Each write is a compare-and-swap, so a concurrent pause is never overwritten.
+func (c *Client) Sync(ctx context.Context, kind string, specs map[string][]byte) error {
+	if err := c.checkSpecs(ctx, kind, specs); err != nil {
+		return err
+	}
+	for {
+		writes, removals, err := c.planSync(ctx, kind, specs)
+		if err != nil {
+			return err
+		}
+		conflict, err := c.commitChanges(ctx, writes)
+		if err == nil && !conflict && len(removals) > 0 {
+			if conflict, err = c.commitChanges(ctx, removals); err == nil {
+				err = c.forgetRemoved(ctx, kind, removals)
+			}
+		}
+		if err != nil || !conflict {
+			return err
+		}
+	}
+}
+
+// checkSpecs returns an error that names the invalid ids and specs.
+func (c *Client) checkSpecs(ctx context.Context, kind string, specs map[string][]byte) error {
+	if err := cluster.CheckID(kind); err != nil {
+		return fmt.Errorf("kind: %w", err)
+	}
+	var invalid []error
+	for _, id := range slices.Sorted(maps.Keys(specs)) {
+		err := cluster.CheckID(id)
+		if err == nil {
+			err = c.checkSpec(ctx, kind, specs[id])
+		}
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err != nil {
+			invalid = append(invalid, fmt.Errorf("%.300q: %w", id, err))
+		}
+	}
+	if len(invalid) == 0 {
+		return nil
+	}
+	return fmt.Errorf("nothing was written; %d of %d invalid: %w", len(invalid), len(specs), errors.Join(invalid[:min(len(invalid), maxSyncErrors)]...))
+}
+
+// planSync compares the store with specs.
+func (c *Client) planSync(ctx context.Context, kind string, specs map[string][]byte) (writes, removals []Change, err error) {
+	stored, err := c.listByID(ctx, specRoot, kind)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read specs: %w", err)
+	}
+	marks, err := c.listByID(ctx, AppliedRoot, kind)
+	if err != nil && !errors.Is(err, cluster.ErrRefused) { // a role may cover only specs
+		return nil, nil, fmt.Errorf("read pauses: %w", err)
+	}
+	for _, id := range slices.Sorted(maps.Keys(specs)) {
+		if change := planSyncChange(cluster.Key{Kind: kind, ID: id}, specs[id], stored[id], marks[id]); change.ops != nil {
+			writes = append(writes, change)
+		}
+		delete(stored, id)
+	}
+	for _, id := range slices.Sorted(maps.Keys(stored)) {
+		removals = append(removals, planSyncChange(cluster.Key{Kind: kind, ID: id}, nil, stored[id], marks[id]))
+	}
+	return writes, removals, nil
+}
+
+// listByID returns the records of a kind's resources below root. It skips keys that can't be resources.
+func (c *Client) listByID(ctx context.Context, root, kind string) (map[string]cluster.Record, error) {
+	records := map[string]cluster.Record{}
+	return records, c.list(ctx, lease.Range{Below: kindPrefix(root, kind), Few: true}, func(r cluster.Record) {
+		if _, key := splitPath(r.Path); cluster.CheckID(key.ID) == nil {
+			records[key.ID] = r
+		}
+	})
+}
+
+// planSyncChange returns the change from stored to spec, which is nil for a removal. Absent records are zero.
+func planSyncChange(key cluster.Key, spec []byte, stored, mark cluster.Record) Change {
+	change, marked := Change{Key: key, Action: Changed, New: spec}, string(mark.Value) == syncMark
+	pausedByHand := isPaused(stored.Value) && (!marked || mark.Rev != stored.Rev)
+	if spec == nil {
+		change.Action = Removed
+	} else if pausedByHand {
+		change.New = setPause(spec, true)
+	}
+	if spec != nil && stored.Lease == 0 && sameSpec(stored.Value, change.New) {
+		return change
+	}
+	guards := []cluster.Guard{{Path: cluster.ResourcePath(key), Rev: stored.Rev}}
+	change.ops = []cluster.Op{{If: guards, Path: cluster.ResourcePath(key), Value: change.New, Delete: spec == nil}}
+	if pauses := isPaused(spec) && !pausedByHand; pauses || marked {
+		change.ops = append(change.ops, cluster.Op{If: guards, Path: AppliedRoot + key.String(), Value: []byte(syncMark), Delete: !pauses})
+	}
+	return change
+}
+
+// sameSpec reports whether two specs differ only in whitespace, escapes and the order of members.
+func sameSpec(a, b []byte) bool {
+	decode := func(spec []byte) (value any) {
+		decoder := json.NewDecoder(bytes.NewReader(spec))
+		decoder.UseNumber()
+		_ = decoder.Decode(&value) // the spec is valid JSON
+		return value
+	}
+	return bytes.Equal(a, b) || json.Valid(a) && json.Valid(b) && reflect.DeepEqual(decode(a), decode(b))
+}
+
+// commitChanges commits all changes, and reports whether a concurrent write has prevented any.
+func (c *Client) commitChanges(ctx context.Context, changes []Change) (conflict bool, err error) {
+	for rest := changes; len(rest) > 0; {
+		n, err := c.commitBatch(ctx, rest)
+		if err != nil {
+			return false, err
+		}
+		rest = rest[n:]
+	}
+	return slices.ContainsFunc(changes, func(ch Change) bool { return !ch.Done }), nil
+}
+
+// forgetRemoved is Forget for many resources of a kind, with one listing.
+func (c *Client) forgetRemoved(ctx context.Context, kind string, removals []Change) error {
+	removedAt := map[cluster.Key]int64{}
+	for _, change := range removals {
+		removedAt[change.Key] = change.rev
+	}
+	return c.deleteSaved(ctx, kindPrefix(stateRoot, kind), removedAt)
+}
