@@ -152,6 +152,11 @@ func (o *getting) see(ctx context.Context, s *cluster.Snapshot) ([]held, error) 
 	if err != nil {
 		return nil, err
 	}
+	return o.selectRows(s, reports), nil
+}
+
+// selectRows returns the reports and malformed keys that the flags select.
+func (o *getting) selectRows(s *cluster.Snapshot, reports []control.Resource) []held {
 	all := []held{}
 	for _, r := range reports {
 		h := held{Resource: r}
@@ -165,7 +170,7 @@ func (o *getting) see(ctx context.Context, s *cluster.Snapshot) ([]held, error) 
 			all = append(all, h)
 		}
 	}
-	return all, nil
+	return all
 }
 
 // wants tells whether a resource is among those asked for.

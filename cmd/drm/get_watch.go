@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -14,11 +15,8 @@ import (
 // stateRemoved is that of a resource which was shown and is no more, or is none of those asked for any more.
 const stateRemoved = "removed"
 
-// lookEvery is how often it is looked at the most what has changed: each look lists claims and what holders have noted.
+// lookEvery is the least time between two comparisons of all rows.
 const lookEvery = 500 * time.Millisecond
-
-// silentAfter is how long etcd may be silent before a warning is printed. It reports progress every second.
-const silentAfter = 5 * time.Second
 
 // follow shows resources, then each that changes, until the process is asked to end.
 func (o *getting) follow(ctx context.Context, key cluster.Key) error {
@@ -32,17 +30,16 @@ func (o *getting) follow(ctx context.Context, key cluster.Key) error {
 		return err
 	}
 	w := &follower{getting: o, key: key, shown: map[string]held{}}
-	silent := time.AfterFunc(silentAfter, func() {
-		fmt.Fprintf(o.stderr, "drm: etcd has not answered for %v; the rows above may be out of date\n", silentAfter)
-	})
-	defer silent.Stop()
-	followed := o.control.Watch(ctx, func(s *cluster.Snapshot) bool {
-		if !silent.Stop() {
+	stale := false
+	followed := o.control.Follow(ctx, cmp.Or(key.Kind, o.kind), func(m *control.Mirror) bool {
+		if m.Stale && !stale {
+			fmt.Fprintf(o.stderr, "drm: etcd has not answered for %v; the rows above may be out of date\n", control.StaleAfter)
+		} else if stale && !m.Stale {
 			fmt.Fprintln(o.stderr, "drm: etcd answers again")
 		}
-		defer silent.Reset(silentAfter)
-		if time.Since(w.looked) >= lookEvery {
-			err = w.show(ctx, s)
+		stale = m.Stale
+		if !stale && time.Since(w.looked) >= lookEvery {
+			err = w.show(o.selectRows(m.Snapshot, m.Resources()))
 			w.looked = time.Now()
 		}
 		return err == nil
@@ -65,11 +62,7 @@ type follower struct {
 	grid   term.Grid
 }
 
-func (w *follower) show(ctx context.Context, s *cluster.Snapshot) error {
-	all, err := w.see(ctx, s)
-	if err != nil {
-		return err
-	}
+func (w *follower) show(all []held) error {
 	if w.looked.IsZero() {
 		w.warn(w.filter.Warnings()...)
 	}
@@ -80,7 +73,7 @@ func (w *follower) show(ctx context.Context, s *cluster.Snapshot) error {
 			continue
 		}
 		there[h.name()] = true
-		if before, known := w.shown[h.name()]; !known || before.differs(h) {
+		if before, known := w.shown[h.name()]; !known || before.Differs(&h.Resource) {
 			changed = append(changed, h)
 		}
 		w.shown[h.name()] = h
@@ -115,9 +108,4 @@ func (w *follower) print(changed []held) error {
 	}
 	_, err := w.stdout.Write(w.grid.Lay(rows, term.Width(w.stdout)))
 	return err
-}
-
-// differs tells whether there is anything new to say of a resource.
-func (h *held) differs(now held) bool {
-	return h.State != now.State || h.Epoch != now.Epoch || h.SpecRev != now.SpecRev || h.Phase != now.Phase || h.Reason() != now.Reason()
 }
