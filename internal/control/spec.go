@@ -105,18 +105,18 @@ func (c *Client) Replace(ctx context.Context, old cluster.Record, spec []byte) (
 
 // Remove removes a resource and deletes its saved values. It returns cluster.ErrNoResource if there was no spec.
 func (c *Client) Remove(ctx context.Context, key cluster.Key) error {
-	_, missing := c.Spec(ctx, key)
-	switch {
-	case errors.Is(missing, cluster.ErrRefused): // a user may be allowed only to write
-		missing = nil
-	case missing != nil && !errors.Is(missing, cluster.ErrNoResource):
-		return fmt.Errorf("remove: %w", missing)
+	switch found, err := c.read(ctx, cluster.ResourcePath(key)); {
+	case errors.Is(err, cluster.ErrRefused): // a user may be allowed only to write
+	case err != nil:
+		return fmt.Errorf("remove: read %s: %w", key, err)
+	case found[0].Deleted: // Get would wait in vain for the event of an empty deletion
+		return cmp.Or(c.Forget(ctx, key, found[0].Rev), notFound(key))
 	}
 	answer, err := c.cfg.Store.Commit(ctx, []cluster.Op{{Path: cluster.ResourcePath(key), Delete: true}})
 	if err != nil {
 		return fmt.Errorf("remove %s: %w", key, err)
 	}
-	return cmp.Or(c.Forget(ctx, key, answer.Rev), missing)
+	return c.Forget(ctx, key, answer.Rev)
 }
 
 // Forget deletes the values that were saved for a removed resource up to revision rev.
