@@ -1,24 +1,36 @@
-// Package drm has exactly one of a program's processes do a thing: hold a connection, poll an API, run a job, for as
-// long as it is to be held and wherever a process lives that can.
+// Package drm runs each piece of work in exactly one of a program's processes, and fails over when that process dies.
+// The processes coordinate through etcd leases, without a leader.
 //
 //	node, err := drm.Open(ctx, drm.Options{})
 //	node.HandleFunc("ticker", func(ctx context.Context, r *drm.Resource) error { … })
-//	err = node.Run(ctx)                       // in each process
+//	err = node.Put(ctx, "ticker", "btc", spec) // in any process
+//	err = node.Run(ctx)                        // in each process
 //
-//	err = node.Put(ctx, "ticker", "btc", spec) // from any
+// A resource is one piece of work, such as a connection or a poller. It has a kind, an ID and a JSON spec. Each process
+// is a [Node], and the node that runs the [Handler] for a resource is its holder. Resources are balanced across the nodes
+// that handle their kind, also when a node joins or leaves.
 //
-// Each resource that was put is held by one process: its Hold function runs there, and nowhere else. When that process
-// dies, another one takes over; when one joins, it gets its part. All lies in etcd, and there is no leader.
+// # Which call for which job
 //
-// # What is promised
+//   - One connection per tenant, account or device: [Node.Handle] with [Typed]. Define the resources with [Node.Sync],
+//     or with [Node.Put] and [Node.Remove]. Keep a cursor with [Resource.Save] and [Resource.Load].
+//   - One background worker, in place of leader election: [Node.Singleton].
+//   - Find the process that holds a resource, or show its health: [Node.Get], [Node.List] and [Node.Watch].
+//   - A job on a schedule: [Node.Cron].
+//   - A critical section, such as a migration: [Node.Lock] and [Node.TryLock].
+//   - Control retries: [RetryAfter], [Permanent] and [Node.Retry].
 //
-//   - At most one Hold of a resource runs at a time, in all processes that live and are not paused.
-//   - A process that was paused, and whose resources others have taken meanwhile, is told before it can do harm:
-//     [Resource.Err] and [Resource.Save] refuse from its first instant on. What can't be checked here, such as a write
-//     that was on its way, the other side can refuse by [Resource.Epoch], which grows with every holder.
-//   - Nobody else gets a resource before Hold has returned. If it is still there when the process has lost its right to
-//     the resource, a second after ctx has ended for that, the process is ended: two holders would be worse.
+// # Guarantees
 //
-// Package kinds adds the built-in kinds, package drmtest runs a whole cluster in a test, and docs/library.md is the
-// manual.
+//   - At most one handler runs for a resource at a time, among all processes that are not suspended. The same holds for
+//     the function of a lock, singleton or schedule.
+//   - The next holder starts only after the handler has returned. A process that loses its lease cancels its handlers,
+//     and exits with code 70 if one is still running after Options.StopTimeout.
+//   - In a process that was suspended past its lease, [Resource.Err] and [Resource.Save] fail from the moment it resumes.
+//     A request that was already sent may still arrive; the receiver can reject it by [Resource.Epoch], a fencing token.
+//   - While etcd is unreachable, all handlers stop within seconds. They start again when etcd is back.
+//
+// Package [github.com/drm-cluster/drm/drmtest] simulates a cluster in a test, and package
+// [github.com/drm-cluster/drm/kinds] adds websockets, webhooks and the other built-in kinds. The repository has a guide in
+// docs/library.md and complete programs in examples/.
 package drm

@@ -1,0 +1,93 @@
+package drm_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+
+	"github.com/drm-cluster/drm"
+)
+
+type Account struct {
+	Token string `json:"token"`
+}
+
+func (a Account) Validate() error {
+	if a.Token == "" {
+		return errors.New("token is missing")
+	}
+	return nil
+}
+
+func ExampleTyped() {
+	node := open("typed")
+	defer node.Close()
+	node.Handle("account", drm.Typed(func(ctx context.Context, r *drm.Resource, account Account) error {
+		log.Printf("connecting %s with a token of %d bytes", r.ID, len(account.Token))
+		<-ctx.Done()
+		return nil
+	}))
+	fmt.Println(node.Put(context.Background(), "account", "acme", Account{}))
+	// Output: put account/acme: token is missing
+}
+
+func ExampleNode_Singleton() {
+	ctx, stop := context.WithCancel(context.Background())
+	node := open("worker")
+	defer node.Close()
+	node.Singleton("sweeper", func(ctx context.Context, r *drm.Resource) error {
+		fmt.Printf("running %s/%s\n", r.Kind, r.ID)
+		stop() // ends the example
+		<-ctx.Done()
+		return nil
+	})
+	if err := node.Run(ctx); err != nil {
+		log.Fatal(err)
+	}
+	// Output: running singleton/sweeper
+}
+
+func ExampleNode_Sync() {
+	ctx := context.Background()
+	node := open("syncer")
+	defer node.Close()
+	for _, accounts := range []map[string]any{
+		{"acme": Account{"t1"}, "globex": Account{"t2"}},
+		{"acme": Account{"t1"}},
+	} {
+		if err := node.Sync(ctx, "account", accounts); err != nil {
+			log.Fatal(err)
+		}
+		_, err := node.Get(ctx, "account", "globex")
+		fmt.Println("globex is removed:", errors.Is(err, drm.ErrNotFound))
+	}
+	// Output:
+	// globex is removed: false
+	// globex is removed: true
+}
+
+func ExampleNode_Watch() {
+	ctx := context.Background()
+	node := open("watcher")
+	defer node.Close()
+	if err := node.Put(ctx, "device", "lamp", `{"paused": true}`); err != nil {
+		log.Fatal(err)
+	}
+	for status, err := range node.Watch(ctx, "device") {
+		if err != nil {
+			log.Fatal(err)
+		}
+		if status.Removed {
+			fmt.Println(status.ID, "was removed")
+			break
+		}
+		fmt.Println(status.ID, "is", status.Phase)
+		if err := node.Remove(ctx, "device", status.ID); err != nil {
+			log.Fatal(err)
+		}
+	}
+	// Output:
+	// lamp is paused
+	// lamp was removed
+}
