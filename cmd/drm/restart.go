@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/term"
 )
 
@@ -18,22 +19,14 @@ func newRestart(p process) *cobra.Command {
 			"The command returns when the old run has ended; drm get shows whether the new one connects.",
 		Example: "  drm restart websocket/trades",
 		Args:    cobra.MinimumNArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			keys, err := o.parseKeys(args)
+		RunE: o.eachKey(func(ctx context.Context, key cluster.Key) error {
+			next, err := o.control.Restart(ctx, key)
 			if err != nil {
-				return err
+				return o.suggestIfMissing(ctx, key, err)
 			}
-			return o.do(func(ctx context.Context) error {
-				for _, key := range keys {
-					next, err := o.control.Restart(ctx, key)
-					if err != nil {
-						return o.suggestIfMissing(ctx, key, err)
-					}
-					fmt.Fprintf(o.stdout, "%s is restarted on %s under epoch %d\n", key, term.Plain(next.Node), next.Epoch)
-				}
-				return nil
-			})
-		},
+			_, err = fmt.Fprintf(o.stdout, "%s is restarted on %s under epoch %d\n", key, term.Plain(next.Node), next.Epoch)
+			return err
+		}),
 	}
 	o.define(cmd.Flags())
 	return cmd
