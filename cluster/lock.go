@@ -22,9 +22,10 @@ type LockerConfig struct {
 	// control range.
 	Follow func(ctx context.Context, below string, out chan<- Batch) error
 
-	// Clock, TTL, Slack, Exit and OutliveNaps are as in Config.
+	// Clock, TTL, Slack, StopBudget, Exit and OutliveNaps are as in Config.
 	Clock       func() Instant
 	TTL, Slack  time.Duration
+	StopBudget  time.Duration
 	Exit        func(error)
 	OutliveNaps bool
 	// NewGuard returns a Config.Guard that nobody else uses, or nil if there is no supervisor. It may be nil itself.
@@ -70,7 +71,10 @@ type lockTerm struct {
 func NewLocker(cfg LockerConfig) *Locker {
 	k := &Locker{cfg: cfg, opening: make(chan struct{}, 1)}
 	c := &k.termConfig
-	*c = Config{Store: cfg.Store, Clock: cfg.Clock, TTL: cfg.TTL, Slack: cfg.Slack, Exit: cfg.Exit, OutliveNaps: cfg.OutliveNaps}
+	*c = Config{
+		Store: cfg.Store, Clock: cfg.Clock, TTL: cfg.TTL, Slack: cfg.Slack, StopBudget: cfg.StopBudget,
+		Exit: cfg.Exit, OutliveNaps: cfg.OutliveNaps,
+	}
 	c.setDefaults()
 	// A lock falls free when its lease expires, so the TTL must cover the slack.
 	c.TTL = max(c.TTL, shortestTTL(func(t timing) bool { return t.silence(c.Slack) <= t.ttl }))
