@@ -6,29 +6,58 @@ import (
 	"fmt"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
-// Lock runs f while no other process, and no other caller in this one, runs one under the same name, and returns the
-// error of f. It waits for its turn until ctx ends, also through an outage of etcd; callers are served in the order in
-// which they queued. Run need not go on.
+// ErrLocked means that a lock is already held. Test for it with [errors.Is]; the error's text names the holder.
+var ErrLocked = cluster.ErrLocked
+
+// Lock acquires the cluster-wide lock name, calls f, and returns the error of f. The lock is released after f has
+// returned or panicked. It excludes other goroutines of this process too. Lock does not need [Node.Run].
 //
-// epoch grows from holder to holder: use it as a fencing token. The ctx of f also ends when the lock is lost:
-// when etcd can't be reached for too long, the lock's key is deleted, or the node is closed. Its own Err,
-// though not that of a context derived from it, asks the clock, so that a process which was paused notices at once.
-// Lock then returns ErrFenced. f has a second to return; if it is still running when another process may get the lock,
-// this process is ended with code 70.
+// Callers get the lock in the order in which they queued. Lock waits until ctx ends, also through an etcd outage, and
+// then returns an error that matches the cause of ctx. If the holder is known, the error names it and also matches
+// [ErrLocked].
 //
-// The lock is released after f has returned or panicked. f must not ask for the same lock again: it would wait for
-// itself.
+// epoch increases from holder to holder: use it as a fencing token.
+//
+// The context of f ends with ctx, and when the lock is lost: etcd is unreachable for too long, the lock's key is
+// deleted, or the node is closed. After a loss, f must return within [Options.StopTimeout], and Lock returns
+// [ErrFenced]. If f is still running when another process may get the lock, this process exits with code 70. The
+// context's Err method checks the clock, so a process that was paused notices a loss at once. Derived contexts end a
+// moment later.
+//
+// Locks are not reentrant. While f runs, Lock, TryLock and Cron fail at once with [ErrLocked] if they are called on the
+// same Node, with the same name, and with a context derived from that of f.
 func (n *Node) Lock(ctx context.Context, name string, f func(ctx context.Context, epoch int64) error) error {
+	return n.runLocked(ctx, n.core().Locker().Lock, name, f)
+}
+
+// TryLock is like [Node.Lock], but does not wait for a holder: it returns [ErrLocked] at once, without calling f. The
+// error names the holder. A process that crashes remains the holder until its lease ends.
+//
+// If etcd is unreachable, TryLock returns a different error within five seconds.
+func (n *Node) TryLock(ctx context.Context, name string, f func(ctx context.Context, epoch int64) error) error {
+	return n.runLocked(ctx, n.core().Locker().TryLock, name, f)
+}
+
+type lockedFunc = func(ctx context.Context, epoch int64) error
+
+// runLocked calls f under the lock name. acquire is the Lock or TryLock method of the node's Locker.
+func (n *Node) runLocked(ctx context.Context, acquire func(context.Context, string, lockedFunc) error, name string, f lockedFunc) error {
 	if err := cluster.CheckID(name); err != nil {
 		return fmt.Errorf("lock: name: %w", err)
 	}
 	sandbox := n.core().Sandbox()
 	defer sandbox.Checkpoint(ctx)
+	if n.core().Control().EnclosingLock(ctx, name) != nil {
+		return fmt.Errorf("lock %s: already %w by this caller on %s; nested locks need different names", name, ErrLocked, n.ID())
+	}
 	called := false
-	err := n.core().Locker().Lock(ctx, name, func(held context.Context, epoch int64) error {
+	err := acquire(ctx, name, func(held context.Context, epoch int64) error {
 		called = true
+		ctx, unmark := n.core().Control().MarkLocked(ctx, name, &control.HeldLock{Held: held, Epoch: epoch})
+		defer unmark()
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		defer context.AfterFunc(held, func() { cancel(ErrFenced) })()
@@ -57,7 +86,7 @@ type lockContext struct {
 	cancel context.CancelCauseFunc
 }
 
-// Err asks the clock whether the lock is still held.
+// Err checks the lock's lease against the clock.
 func (c lockContext) Err() error {
 	if c.Context.Err() == nil && c.held.Err() != nil {
 		c.cancel(ErrFenced)

@@ -3,6 +3,8 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -37,10 +39,21 @@ type LockerConfig struct {
 // ErrLockerClosed is returned by Lock once Close was called.
 var ErrLockerClosed = errors.New("the locker is closed")
 
-var errBackingOff = errors.New("backing off, because the store was slow or unreachable")
+// ErrLocked means that another caller holds the lock. The error that wraps it names the holder.
+var ErrLocked = errors.New("locked")
 
-// releaseGrace is how long Lock waits for its release once its context has ended. The release goes on after that.
-const releaseGrace = 100 * time.Millisecond
+var (
+	errBackingOff = errors.New("backing off, because the store was slow or unreachable")
+	errTryTimeout = fmt.Errorf("no result from etcd within %v", tryTimeout)
+)
+
+const (
+	// Lock waits releaseWait for its release, or releaseGrace once its context has ended. The release goes on after that.
+	releaseWait  = time.Second
+	releaseGrace = 100 * time.Millisecond
+	// tryTimeout bounds TryLock until it calls its function. It outlasts an election in etcd.
+	tryTimeout = 4 * time.Second
+)
 
 // Locker takes named locks for one process, which need not be a node. Its methods may be called concurrently.
 type Locker struct {
@@ -55,8 +68,9 @@ type Locker struct {
 	releases  sync.WaitGroup
 	opening   chan struct{} // a semaphore: one caller at a time begins a term
 
-	mu          sync.Mutex // also guards the leases of all terms
-	current     *lockTerm  // that new attempts use; nil: they begin one
+	mu          sync.Mutex       // also guards the leases of all terms
+	current     *lockTerm        // that new attempts use; nil: they begin one
+	revoking    map[LeaseID]bool // leases whose release is under way
 	spareGuards []func(Guarded)
 	backoff     backoff // while current is nil, it belongs to the holder of opening
 }
@@ -69,7 +83,7 @@ type lockTerm struct {
 
 // NewLocker returns a Locker. It makes no request before the first Lock. Close must be called.
 func NewLocker(cfg LockerConfig) *Locker {
-	k := &Locker{cfg: cfg, opening: make(chan struct{}, 1)}
+	k := &Locker{cfg: cfg, opening: make(chan struct{}, 1), revoking: map[LeaseID]bool{}}
 	c := &k.termConfig
 	*c = Config{
 		Store: cfg.Store, Clock: cfg.Clock, TTL: cfg.TTL, Slack: cfg.Slack, StopBudget: cfg.StopBudget,
@@ -85,11 +99,37 @@ func NewLocker(cfg LockerConfig) *Locker {
 
 // Lock waits for its turn at the lock name, calls f, releases the lock, and returns the error of f. A waiter that
 // loses its place, as in an outage of the store, queues again. Lock returns without calling f only when ctx ends, the
-// Locker is closed, or the store refuses the request.
+// Locker is closed, or the store refuses the request. If ctx ends behind a known holder, the error also matches
+// ErrLocked.
 //
 // held ends with the right to the lock, and its Err asks the clock, like that of Claim.Held. f must then return within
 // the stop budget, or the process is ended. epoch grows from holder to holder.
 func (k *Locker) Lock(ctx context.Context, name string, f func(held context.Context, epoch int64) error) error {
+	return k.runLocked(ctx, lockRequest{name: name, f: f})
+}
+
+// TryLock is like Lock, but returns ErrLocked instead of waiting for a holder. It returns another error after a few
+// seconds if the store doesn't answer.
+func (k *Locker) TryLock(ctx context.Context, name string, f func(held context.Context, epoch int64) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(tryTimeout, func() { cancel(errTryTimeout) })
+	defer timeout.Stop()
+	return k.runLocked(ctx, lockRequest{name: name, try: true, f: func(held context.Context, epoch int64) error {
+		timeout.Stop() // it would cut the wait for the release short
+		return f(held, epoch)
+	}})
+}
+
+// lockRequest is one call of Lock or TryLock.
+type lockRequest struct {
+	name string
+	try  bool
+	f    func(held context.Context, epoch int64) error
+}
+
+// runLocked repeats attempts until one has a result.
+func (k *Locker) runLocked(ctx context.Context, req lockRequest) error {
 	if err := k.enterCall(); err != nil {
 		return err
 	}
@@ -98,12 +138,12 @@ func (k *Locker) Lock(ctx context.Context, name string, f func(held context.Cont
 	defer cancel(nil)
 	defer context.AfterFunc(k.closing, func() { cancel(ErrLockerClosed) })()
 	for failures := 0; ctx.Err() == nil; failures++ {
-		called, err := k.attempt(ctx, name, f)
-		if called || errors.Is(err, ErrRefused) {
+		called, err := k.attempt(ctx, req)
+		if called || errors.Is(err, ErrRefused) || errors.Is(err, ErrLocked) {
 			return err
 		}
-		if failures == 0 && k.cfg.Retrying != nil && ctx.Err() == nil && k.closing.Err() == nil {
-			k.cfg.Retrying(name, err)
+		if failures == 0 && !req.try && k.cfg.Retrying != nil && ctx.Err() == nil && k.closing.Err() == nil {
+			k.cfg.Retrying(req.name, err)
 		}
 		_ = times.Pause(ctx, retryDelay(min(failures, maxFailureLevel))/4) // the loop looks at ctx
 	}
@@ -120,15 +160,20 @@ func (k *Locker) enterCall() error {
 	return nil
 }
 
-// attempt queues once, on a new lease, and calls f if its turn comes.
-func (k *Locker) attempt(ctx context.Context, name string, f func(context.Context, int64) error) (called bool, err error) {
+// attempt queues once, on a new lease, and calls req.f if its turn comes.
+func (k *Locker) attempt(ctx context.Context, req lockRequest) (called bool, err error) {
 	t, l, err := k.grantLease(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer k.release(ctx, t, l)
 	defer context.AfterFunc(k.closing, func() { l.lose(ErrLockerClosed) })()
-	q := newLockQueue(&k.cfg, t.term, l, name)
+	q := newLockQueue(&k.cfg, t.term, l, req.name)
+	if req.try {
+		k.mu.Lock()
+		q.try, q.revoking = true, maps.Clone(k.revoking)
+		k.mu.Unlock()
+	}
 	defer q.stopFollowing()
 	if err := q.awaitTurn(ctx); err != nil {
 		return false, err
@@ -145,7 +190,7 @@ func (k *Locker) attempt(ctx context.Context, name string, f func(context.Contex
 	if ctx.Err() != nil {
 		return false, context.Cause(ctx)
 	}
-	return true, f(&r.held, q.epoch)
+	return true, req.f(&r.held, q.epoch)
 }
 
 // grantLease returns a new lease that is being renewed, and its term. The caller must release it.
@@ -262,14 +307,17 @@ func (k *Locker) takeGuard() (guard func(Guarded)) {
 	return guard
 }
 
-// release stops renewing a lease on which nothing runs any more, and revokes it. It waits for that for up to the stop
-// budget, or for releaseGrace once ctx has ended; the revocation then goes on in the background.
+// release stops renewing a lease on which nothing runs any more, and revokes it. It waits for that for up to
+// releaseWait, or for releaseGrace once ctx has ended; the revocation then goes on in the background.
 func (k *Locker) release(ctx context.Context, t *lockTerm, l *lease) {
 	l.lose(errRetired)
 	t.tellSupervisor()
 	if errors.Is(context.Cause(l.ctx), ErrTrustEnded) {
 		k.failTerm(t)
 	}
+	k.mu.Lock()
+	k.revoking[l.id] = true
+	k.mu.Unlock()
 	released := make(chan struct{})
 	k.releases.Go(func() {
 		defer close(released)
@@ -280,7 +328,7 @@ func (k *Locker) release(ctx context.Context, t *lockTerm, l *lease) {
 		}
 		k.endAttempt(t, l)
 	})
-	waiting, cancel := context.WithTimeout(ctx, t.timing.stop)
+	waiting, cancel := context.WithTimeout(ctx, releaseWait)
 	defer cancel()
 	select {
 	case <-released:
@@ -304,6 +352,7 @@ func (k *Locker) endAttempt(t *lockTerm, l *lease) {
 	k.mu.Lock()
 	if l != nil {
 		t.remove(l)
+		delete(k.revoking, l.id)
 	}
 	t.attempts--
 	unused := t.attempts == 0 && k.current != t
@@ -323,14 +372,14 @@ func (k *Locker) endTerm(t *lockTerm) {
 	k.spareGuards = append(k.spareGuards, t.cfg.Guard)
 }
 
-// Close ends the right to every lock, waits until all calls of Lock have returned, and then waits for up to the stop
-// budget for their releases. A lock is never released while its function runs.
+// Close ends the right to every lock, waits until all calls of Lock have returned, and then waits for up to a
+// second for their releases. A lock is never released while its function runs.
 func (k *Locker) Close() {
 	k.mu.Lock()
 	k.close(ErrLockerClosed)
 	k.mu.Unlock()
 	k.calls.Wait()
-	defer time.AfterFunc(k.termConfig.StopBudget, k.abandon).Stop()
+	defer time.AfterFunc(releaseWait, k.abandon).Stop()
 	k.releases.Wait()
 	k.abandon()
 	k.mu.Lock()

@@ -1,11 +1,14 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,6 +27,14 @@ type LockValue struct {
 	Asked time.Time `json:"asked,omitzero"`
 }
 
+// queuedValue is a LockValue with the fields that only the queue reads.
+type queuedValue struct {
+	LockValue
+	// Tentative marks the key of a TryLock that has not won yet. Such a key is about to be confirmed or removed, and
+	// another TryLock waits to see which. Otherwise the losers' keys would make a free lock look held.
+	Tentative bool `json:"tentative,omitempty"`
+}
+
 var errLockKeyDeleted = errors.New("the lock's key is gone")
 
 // lockQueue is one attempt's place in the queue of a lock.
@@ -34,11 +45,14 @@ type lockQueue struct {
 	below, path string
 	epoch       int64 // the revision at which the key was created
 
+	try      bool             // give up behind a holder
+	revoking map[LeaseID]bool // with try: the leases of this Locker's finished calls, which are no holders
+
 	following sync.WaitGroup
 	unfollow  context.CancelFunc
-	first     chan struct{} // closed when no key is ahead
+	decided   chan error // receives once: nil when no key is ahead, or ErrLocked with try
 
-	// Owned by the goroutine that follows the queue, until first is closed.
+	// Owned by the goroutine that follows the queue, until decided receives nil or stopFollowing returns.
 	ahead    map[string]Record // the older keys
 	previous Record            // the last key that has left the head of the queue
 	listed   map[string]bool   // by the listing under way; nil: there is none
@@ -50,51 +64,84 @@ func newLockQueue(cfg *LockerConfig, t *term, l *lease, name string) *lockQueue 
 	below := LocksRoot + name + "/"
 	return &lockQueue{
 		cfg: cfg, term: t, lease: l, below: below, path: below + rand.Text(),
-		unfollow: func() {}, first: make(chan struct{}), ahead: map[string]Record{},
+		unfollow: func() {}, decided: make(chan error, 1), ahead: map[string]Record{},
 	}
 }
 
 // awaitTurn joins the queue and returns when the lock is this attempt's. The queue is followed until stopFollowing, so
 // that a holder loses its lease when its key is deleted.
-func (q *lockQueue) awaitTurn(ctx context.Context) error {
-	ctx, cancel := context.WithCancelCause(ctx)
+func (q *lockQueue) awaitTurn(caller context.Context) (err error) {
+	ctx, cancel := context.WithCancelCause(caller)
 	defer cancel(nil)
 	defer context.AfterFunc(q.lease.ctx, func() { cancel(context.Cause(q.lease.ctx)) })()
-	if err := q.putKey(ctx); err != nil {
+	value := LockValue{Node: q.cfg.Node, Asked: wallClock()}
+	if q.epoch, err = q.putKey(ctx, queuedValue{value, q.try}); err != nil {
 		return err
 	}
 	q.follow()
 	select {
-	case <-q.first:
+	case err = <-q.decided:
+		if err == nil && q.try {
+			_, err = q.putKey(ctx, queuedValue{LockValue: value})
+		}
+		if err != nil {
+			return err
+		}
 		return q.awaitPreviousHolder(ctx)
 	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
+	q.stopFollowing()
+	if caller.Err() != nil && q.complete && len(q.ahead) > 0 {
+		if holder, settled := q.readHead(); settled || !q.try {
+			return fmt.Errorf("%w by %s: %w", ErrLocked, holder, context.Cause(caller))
+		}
+	}
+	return context.Cause(ctx)
 }
 
-// putKey creates the key. It repeats a request whose outcome is unknown.
-func (q *lockQueue) putKey(ctx context.Context) error {
-	value, err := json.Marshal(LockValue{Node: q.cfg.Node, Asked: wallClock()})
-	if err != nil {
-		return fmt.Errorf("encode lock key: %w", err)
+// readHead returns the node of the oldest key ahead, which must exist. settled is false if that key is tentative or is
+// being released.
+func (q *lockQueue) readHead() (node string, settled bool) {
+	head := slices.MinFunc(slices.Collect(maps.Values(q.ahead)), func(a, b Record) int { return cmp.Compare(a.Created, b.Created) })
+	var value queuedValue
+	_ = json.Unmarshal(head.Value, &value) // a key with any value has its place in the queue
+	return cmp.Or(value.Node, head.Path), !value.Tentative && !q.revoking[head.Lease]
+}
+
+// decideTurn reports whether the wait is over, and returns ErrLocked if the attempt has lost.
+func (q *lockQueue) decideTurn() (over bool, err error) {
+	if q.complete && q.try && len(q.ahead) > 0 {
+		if holder, settled := q.readHead(); settled {
+			return true, fmt.Errorf("%w by %s", ErrLocked, holder)
+		}
 	}
-	ops := []Op{{If: []Guard{{q.path, 0}}, Path: q.path, Value: value, Lease: q.lease.id}}
+	return q.complete && len(q.ahead) == 0, nil
+}
+
+// putKey creates the key, or replaces its first value, and returns the revision of the write. It repeats a request whose
+// outcome is unknown.
+func (q *lockQueue) putKey(ctx context.Context, v queuedValue) (int64, error) {
+	value, err := json.Marshal(v)
+	if err != nil {
+		return 0, fmt.Errorf("encode lock key: %w", err)
+	}
+	ops := []Op{{If: []Guard{{q.path, q.epoch}}, Path: q.path, Value: value, Lease: q.lease.id}}
 	for {
 		request, cancel := context.WithTimeout(ctx, q.term.timing.ttl/4)
 		answer, err := q.cfg.Store.Commit(request, ops)
 		cancel()
 		switch {
 		case err == nil && answer.Results[0].Done:
-			q.epoch = answer.Rev
-			return nil
-		case err == nil: // an earlier request has created it
-			q.epoch = answer.Results[0].Read[0].Rev
-			return nil
+			return answer.Rev, nil
+		case err == nil && answer.Results[0].Read[0].Deleted:
+			return 0, errLockKeyDeleted
+		case err == nil: // an earlier request has written it
+			return answer.Results[0].Read[0].Rev, nil
 		case errors.Is(err, ErrLeaseNotFound), errors.Is(err, ErrRefused), errors.Is(err, ErrRestored):
-			return err
+			return 0, err
 		}
 		if err := times.Pause(ctx, retryPause); err != nil {
-			return err
+			return 0, err
 		}
 	}
 }
@@ -114,9 +161,9 @@ func (q *lockQueue) follow() {
 		waiting := true
 		for b := range batches {
 			q.fold(b)
-			if waiting && q.complete && len(q.ahead) == 0 {
+			if over, err := q.decideTurn(); waiting && over {
 				waiting = false
-				close(q.first)
+				q.decided <- err
 			}
 		}
 	})
@@ -141,7 +188,7 @@ func (q *lockQueue) fold(b Batch) {
 			q.lease.lose(errLockKeyDeleted)
 		case r.Deleted || r.Created >= q.epoch:
 			q.removeAhead(r.Path)
-		case !q.complete: // no older key can appear later
+		case !q.complete, q.ahead[r.Path].Created == r.Created: // an older key can change later, but not appear
 			q.ahead[r.Path] = r
 		}
 	}

@@ -8,11 +8,38 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 )
+
+// HeldLock is a lock whose function is running in this process.
+type HeldLock struct {
+	Held  context.Context // ends when the lock is lost, but not with the caller's context
+	Epoch int64
+}
+
+type heldLockKey struct {
+	client *Client
+	name   string
+}
+
+// MarkLocked returns a context in which EnclosingLock finds lock until unmark is called.
+func (c *Client) MarkLocked(ctx context.Context, name string, lock *HeldLock) (marked context.Context, unmark func()) {
+	mark := new(atomic.Pointer[HeldLock])
+	mark.Store(lock)
+	return context.WithValue(ctx, heldLockKey{c, name}, mark), func() { mark.Store(nil) }
+}
+
+// EnclosingLock returns the lock name if ctx derives from the context of its running function, or else nil.
+func (c *Client) EnclosingLock(ctx context.Context, name string) *HeldLock {
+	if mark, ok := ctx.Value(heldLockKey{c, name}).(*atomic.Pointer[HeldLock]); ok {
+		return mark.Load()
+	}
+	return nil
+}
 
 // Lock is a lock that is held.
 type Lock struct {
