@@ -39,7 +39,8 @@ func newGet(p process) *cobra.Command {
 			"Keys that can't be resources, such as resources/websocket/a/b, are shown in full, as malformed. What nodes put for\n" +
 			"themselves, trim/topics, is shown when it is asked for or not well.\n\n" +
 			"LAST-MESSAGE comes from the holder's HTTP port: none if this run has had no message, unknown if the holder doesn't answer.\n\n" +
-			"Locks that are held follow in a second table, with holder and waiters; drm get locks and drm get lock/NAME show only them.",
+			"Locks that are held follow in a second table, with holder and waiters, and then schedules with their last run.\n" +
+			"drm get locks and drm get lock/NAME show only them.",
 		Example: "  drm get websocket --label zone=eu-1\n  drm get --state troubled -w\n  drm get -o json | jq '.[] | select(.phase != \"running\")'",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {

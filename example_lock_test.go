@@ -1,0 +1,47 @@
+package drm_test
+
+import (
+	"context"
+	"errors"
+	"log"
+	"os"
+	"os/signal"
+	"time"
+
+	"github.com/drm-cluster/drm"
+)
+
+func ExampleNode_TryLock() {
+	ctx := context.Background()
+	node, err := drm.Open(ctx, drm.Options{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer node.Close()
+	err = node.TryLock(ctx, "reindex", func(ctx context.Context, epoch int64) error {
+		return rebuildIndex(ctx)
+	})
+	if errors.Is(err, drm.ErrLocked) {
+		log.Print("skipped: ", err) // lock reindex: locked by web-2
+	} else if err != nil {
+		log.Print("failed: ", err)
+	}
+}
+
+func ExampleNode_Cron() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	node, err := drm.Open(ctx, drm.Options{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer node.Close()
+	err = node.Cron(ctx, "reindex", "CRON_TZ=Europe/Berlin 30 2 * * *", func(ctx context.Context, due time.Time) error {
+		return rebuildIndex(ctx)
+	})
+	if err != nil {
+		log.Print(err)
+	}
+}
+
+func rebuildIndex(ctx context.Context) error { return ctx.Err() }

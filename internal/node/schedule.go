@@ -1,0 +1,18 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/schedule"
+)
+
+// RunSchedule sets the fields of job that describe the node, and runs the job.
+func (n *Node) RunSchedule(ctx context.Context, job schedule.Job) error {
+	job.Node, job.Control, job.Log, job.Closed, job.Now = n.ID(), n.control, n.log.With("schedule", job.Name), n.closed, time.Now
+	if n.etcd != nil {
+		job.Prefix = n.etcd.Prefix()
+	}
+	defer n.logQueue.Flush()
+	return job.Run(ctx)
+}

@@ -1,0 +1,145 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// rig runs one process's jobs on a store in memory, with a clock that can be set. It starts at midnight. Package drmtest
+// has the tests with several processes and real locks.
+type rig struct {
+	control.Store
+	t        *testing.T
+	memory   *clustertest.Memory
+	skew     atomic.Int64
+	log      strings.Builder
+	stop     context.CancelFunc
+	onRecord func(commit func()) error // replaces the next write that begins a run
+}
+
+func playJob(t *testing.T, f func(*rig)) {
+	synctest.Test(t, func(t *testing.T) { f(&rig{t: t, memory: clustertest.NewMemory(1)}) })
+}
+
+func (r *rig) List(_ context.Context, keys lease.Range, each func(cluster.Batch) error) error {
+	return each(cluster.Batch{Records: r.memory.List(keys.Below)})
+}
+
+func (r *rig) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, err error) {
+	commit := func() { answer, err = r.memory.Client("a").Commit(ctx, ops) }
+	if hook := r.onRecord; hook != nil && strings.Contains(string(ops[0].Value), "running") {
+		r.onRecord = nil
+		injected := hook(commit)
+		return answer, errors.Join(err, injected)
+	}
+	commit()
+	return answer, err
+}
+
+const lockKey, recordKey = "turns/x/key", "schedules/x"
+
+// expectRuns runs a job for d, and compares its due times with want.
+func (r *rig) expectRuns(expression string, d time.Duration, want string) {
+	r.t.Helper()
+	var runs []string
+	client := control.New(control.Config{Store: r})
+	job := Job{
+		Name: "x", Expression: mustParse(r.t, expression), Prefix: "/drm/", Control: client, Log: slog.New(slog.NewTextHandler(&r.log, nil)),
+		Now: func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) },
+		Func: func(_ context.Context, due time.Time) error {
+			if _, held := r.memory.Get(lockKey); !held {
+				r.t.Error("a run began without the lock")
+			}
+			runs = append(runs, due.Format("15:04"))
+			return nil
+		},
+		Lock: func(ctx context.Context, name string, f func(context.Context, int64) error) error {
+			r.memory.Put(lockKey, "{}")
+			defer r.memory.Delete(lockKey)
+			ctx, unmark := client.MarkLocked(ctx, name, &control.HeldLock{Held: r.t.Context()})
+			defer unmark()
+			return f(ctx, r.memory.Rev())
+		},
+	}
+	ctx, cancel := context.WithTimeout(r.t.Context(), d)
+	defer cancel()
+	r.stop = cancel
+	if err := job.Run(ctx); err != nil || strings.Join(runs, " ") != want {
+		r.t.Errorf("ran %v, want [%s]; error: %v", runs, want, err)
+	}
+}
+
+func (r *rig) expectLoggedOnce(text string) {
+	r.t.Helper()
+	if n := strings.Count(r.log.String(), text); n != 1 {
+		r.t.Errorf("%q was logged %d times:\n%s", text, n, &r.log)
+	}
+}
+
+func TestRestarts(t *testing.T) {
+	playJob(t, func(r *rig) {
+		r.expectRuns("@hourly", 90*time.Minute, "01:00")
+		r.expectRuns("@hourly", time.Second, "")
+		if r.log.Len() > 0 {
+			r.t.Errorf("logged while all was well:\n%s", &r.log)
+		}
+		time.Sleep(4 * time.Hour)
+		r.expectRuns("@hourly", time.Second, "05:00")
+		r.expectLoggedOnce("missed=3 ")
+		r.expectRuns("0 * * * *", 2*time.Hour, "06:00 07:00")
+		r.expectLoggedOnce("recorded=@hourly")
+		r.memory.Put(recordKey, "garbage")
+		r.expectRuns("@hourly", time.Hour, "08:00")
+		r.expectLoggedOnce("unreadable")
+		r.memory.Put(recordKey, `{"due":"1600-01-01T00:00:00Z"}`)
+		r.expectRuns("* * * * *", time.Second, "08:30")
+		r.expectLoggedOnce("missed=100000+")
+	})
+}
+
+func TestClockJumps(t *testing.T) {
+	playJob(t, func(r *rig) {
+		time.AfterFunc(time.Minute, func() { r.skew.Store(int64(10 * time.Hour)) })
+		time.AfterFunc(time.Minute+2*time.Second, func() { r.skew.Store(0) })
+		time.AfterFunc(90*time.Minute, func() { r.memory.Delete(recordKey) })
+		r.expectRuns("@hourly", 150*time.Minute, "10:00 02:00")
+		r.expectLoggedOnce("delete the key /drm/schedules/x")
+	})
+}
+
+func TestFaultsWhileRecording(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault              func(r *rig, commit func()) error
+		runs, afterRestart string
+	}{
+		"request lost": {func(*rig, func()) error { return errors.New("no answer") }, "00:01", ""},
+		"answer lost":  {func(_ *rig, commit func()) error { commit(); return errors.New("no answer") }, "00:01", ""},
+		"lock lost":    {func(r *rig, commit func()) error { r.memory.Delete(lockKey); commit(); return nil }, "00:01", ""},
+		"refused":      {func(*rig, func()) error { return cluster.ErrRefused }, "00:01", ""},
+		"shutdown":     {func(r *rig, commit func()) error { r.stop(); commit(); return nil }, "", "00:01"},
+		"overtaken": {func(r *rig, commit func()) error {
+			r.memory.Put(recordKey, `{"due":"2000-01-01T00:01:00Z"}`)
+			commit()
+			return nil
+		}, "", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			playJob(t, func(r *rig) {
+				r.onRecord = func(commit func()) error { return c.fault(r, commit) }
+				r.expectRuns("* * * * *", 90*time.Second, c.runs)
+				r.expectRuns("* * * * *", time.Second, c.afterRestart)
+			})
+		})
+	}
+}
