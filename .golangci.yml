@@ -454,6 +454,15 @@ linters:
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/internal/callback$
             - google.golang.org/grpc/grpclog$
+        schedule-parses-cron:
+          list-mode: strict
+          files: ["${base-path}/internal/schedule/**", "!$test"]
+          allow:
+            - $gostd
+            - github.com/drm-cluster/drm/cluster$
+            - github.com/drm-cluster/drm/internal
+            - github.com/drm-cluster/drm/lease$
+            - github.com/netresearch/go-cron$
         node-links-no-kind:
           list-mode: strict
           files: ["${base-path}/internal/node/**", "!$test"]

@@ -69,12 +69,12 @@ var lockMutants = []mutant{
 	},
 	{
 		rule: "A waiter that loses its place queues again.", broken: "a waiter gives up",
-		edits: []edit{{"lock.go", "if called || errors.Is(err, ErrRefused) {", "if called || err != nil {"}},
+		edits: []edit{{"lock.go", "if called || ", "if called || err != nil || "}},
 		test:  "TestLockWaiterQueuesAgain", says: `x is held by ""`,
 	},
 	{
 		rule: "Lock returns when its context ends.", broken: "it waits for its release",
-		edits: []edit{{"lock.go", "context.WithTimeout(ctx, t.timing.stop)", "context.WithTimeout(k.releasing, t.timing.stop)"}},
+		edits: []edit{{"lock.go", "context.WithTimeout(ctx, releaseWait)", "context.WithTimeout(k.releasing, releaseWait)"}},
 		test:  "TestLockReturnsWithItsContext", says: `Lock took`,
 	},
 	{
