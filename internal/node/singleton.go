@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
@@ -81,10 +82,11 @@ func (s *singletons) createMissing(ctx context.Context) error {
 			}
 			spec := fmt.Appendf(nil, `{"requires":{%q:"true"}}`, singletonLabel+name)
 			_, err := s.node.control.Replace(ctx, cluster.Record{Path: cluster.ResourcePath(key)}, spec)
-			if err != nil && !warned && ctx.Err() == nil {
+			refused := errors.Is(err, cluster.ErrRefused) // the node logs an outage
+			if refused && !warned {
 				s.node.log.Warn("a singleton can't be created; retrying", "kind", singletonKind, "resource", name, "err", err)
 			}
-			warned = err != nil
+			warned = refused
 		}
 		_ = times.Pause(ctx, time.Second) // the loop checks ctx
 	}
