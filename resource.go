@@ -52,7 +52,7 @@ func (r *Resource) Err() error {
 }
 
 // Save stores a value under a name for the resource's next holder, and returns when etcd has committed it. A []byte is
-// stored as it is, any other value as JSON; the limit is 1 MiB. Save returns ErrFenced once this process has lost the
+// stored as it is, any other value as JSON; keep it below 1 MiB. Save returns ErrFenced once this process has lost the
 // resource. Nothing was written then, unless the error also matches ErrUnknownOutcome.
 //
 // Save returns when ctx ends, with one exception, so that a handler can save as it stops: once the ctx of Hold has
