@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/server/v3/embed"
-
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -171,7 +169,7 @@ func TestPublishingOutlivesAFrozenStore(t *testing.T) {
 
 func TestWhatEtcdRefusesHarmsNothingElse(t *testing.T) {
 	t.Parallel()
-	s := open(t, etcdtest.Start(t, func(c *embed.Config) { c.MaxRequestBytes = 100 << 10 }).Endpoints())
+	s := open(t, etcdtest.Start(t, fmt.Sprint("--max-request-bytes=", 100<<10)).Endpoints())
 	big := Event{Topic: "orders", Data: []byte(`"` + strings.Repeat("x", 200<<10) + `"`)}
 	for i, r := range NewPublisher(s).Publish(timeout(t), []Event{{Topic: "orders"}, big, {Topic: "orders"}}) {
 		if refused := errors.Is(r.Err, cluster.ErrRefused); refused != (i == 1) || !refused && r.Err != nil {
@@ -214,7 +212,7 @@ func TestWhatCantBePublishedHarmsNothingElse(t *testing.T) {
 
 func TestAFullStoreSaysSo(t *testing.T) {
 	t.Parallel()
-	e := etcdtest.Start(t, func(c *embed.Config) { c.QuotaBackendBytes = 2 << 20 })
+	e := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 2<<20))
 	p := NewPublisher(open(t, e.Endpoints()))
 	for range 100 { // etcd looks at its size now and then
 		r := p.Publish(timeout(t), []Event{{Topic: "orders", Data: []byte(`"` + strings.Repeat("x", 500_000) + `"`)}})[0]

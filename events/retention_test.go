@@ -4,14 +4,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
-	"go.uber.org/zap"
-	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -92,15 +90,16 @@ func TestALeaseThatEndedIsReplaced(t *testing.T) {
 // Commands that publish an event each share leases without a word in etcd's log, where people look for trouble.
 func TestPublishingLeavesNoWarningInEtcdsLog(t *testing.T) {
 	t.Parallel()
-	core, said := observer.New(zap.WarnLevel)
-	e := etcdtest.Start(t, func(c *embed.Config) { c.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(core)) })
+	e := etcdtest.Start(t, "--log-level=warn")
 	for i := range 3 * shared { // so that leases are met again
 		p := NewPublisher(open(t, e.Endpoints()))
 		if r := p.Publish(timeout(t), []Event{{Topic: "orders", Data: fmt.Append(nil, i)}})[0]; r.Err != nil {
 			t.Fatal(r.Err)
 		}
 	}
-	for _, warning := range said.FilterMessage("failed to apply request").All() {
-		t.Error(warning.ContextMap()["request"], warning.ContextMap()["error"])
+	for line := range strings.Lines(e.StopAndReadLog()) {
+		if strings.Contains(line, "failed to apply request") {
+			t.Error(line)
+		}
 	}
 }

@@ -18,7 +18,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
 	long.Together(8)
 	os.Exit(m.Run())
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -17,10 +16,9 @@ import (
 )
 
 // guarded starts an etcd with authentication on, where user drm may use /drm/ only.
-func guarded(t *testing.T, configure ...func(*embed.Config)) *etcdtest.Server {
+func guarded(t *testing.T, flags ...string) *etcdtest.Server {
 	t.Helper()
-	cheap := func(c *embed.Config) { c.BcryptCost = 4 }
-	e := etcdtest.Start(t, append(configure, cheap)...)
+	e := etcdtest.Start(t, append(flags, "--bcrypt-cost=4")...)
 	c, ctx := etcdtest.Client(t, e.Endpoints()), timeout(t)
 	steps := []func() error{
 		func() error { _, err := c.UserAdd(ctx, "root", "secret"); return err },
@@ -96,7 +94,7 @@ func TestTroubleWithUsersSaysWhatToDo(t *testing.T) {
 func TestAnExpiredTokenIsReplaced(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	e := guarded(t, func(c *embed.Config) { c.AuthTokenTTL = 1 })
+	e := guarded(t, "--auth-token-ttl=1")
 	var logins atomic.Int32
 	s := open(t, e.Endpoints(), as("drm", "pass"), func(c *Config) {
 		c.FreshEvery = time.Hour // Its reads would keep the token alive.
@@ -128,7 +126,7 @@ func TestAnExpiredTokenIsReplaced(t *testing.T) {
 }
 
 func TestAFullStoreRefusesAndCheckNamesIt(t *testing.T) {
-	e := etcdtest.Start(t, func(c *embed.Config) { c.QuotaBackendBytes = 1 << 20 })
+	e := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 1<<20))
 	s := open(t, e.Endpoints())
 	grant(t, s, 1<<16, 60*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), within)

@@ -13,12 +13,10 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/times"
-	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
 
 func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
 	long.Together(16)
 	os.Exit(m.Run())
 }

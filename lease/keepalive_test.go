@@ -3,14 +3,13 @@ package lease
 import (
 	"context"
 	"errors"
-	"slices"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
-	"go.etcd.io/etcd/pkg/v3/traceutil"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -151,18 +150,19 @@ func TestASlowAnswerCounts(t *testing.T) {
 	}
 }
 
-// Of the rounds that wait for a silent store the newest alone asks again, or each would add to what keeps it busy. It
-// doesn't run beside others, whose renewals would count.
+// Of the rounds that wait for a silent store the newest alone asks again, or each would add to what keeps it busy.
 func TestTheNewestRoundAsksForAll(t *testing.T) {
 	long.Only(t)
-	p := newProxy(t, etcdtest.Start(t).Endpoint)
+	t.Parallel()
+	e := etcdtest.Start(t)
+	p := newProxy(t, e.Endpoint)
 	s := open(t, []string{p.Endpoint})
 	grant(t, s, 1<<16, 60*time.Second)
 	if _, err := renew(t, s, within, 1<<16); err != nil {
 		t.Fatal(err)
 	}
 	p.deaf.Store(true)
-	before := renewalsHeard(t)
+	before := countRenewals(t, e)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 	defer cancel()
 	var rounds sync.WaitGroup
@@ -171,29 +171,29 @@ func TestTheNewestRoundAsksForAll(t *testing.T) {
 		wait(t, "the next round", 50*time.Millisecond)
 	}
 	rounds.Wait()
-	if n := renewalsHeard(t) - before; n == 0 || n > 15 {
+	if n := countRenewals(t, e) - before; n == 0 || n > 15 {
 		t.Errorf("%v renewals for six rounds", n)
 	}
 }
 
-// renewalsHeard returns how many renewals the servers of this process have been asked for.
-func renewalsHeard(t *testing.T) (sum float64) {
+// countRenewals returns the number of renewal requests that e has received, according to its metrics.
+func countRenewals(t *testing.T, e *etcdtest.Server) (n int) {
 	t.Helper()
-	families, err := prometheus.DefaultGatherer.Gather()
+	response, err := http.Get(e.Endpoint + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range families {
-		if f.GetName() != "grpc_server_msg_received_total" {
-			continue
-		}
-		for _, m := range f.GetMetric() {
-			if slices.ContainsFunc(m.GetLabel(), func(l *dto.LabelPair) bool { return l.GetValue() == "LeaseKeepAlive" }) {
-				sum += m.GetCounter().GetValue()
-			}
-		}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		t.Fatal(err)
 	}
-	return sum
+	_, series, _ := strings.Cut(string(body), `grpc_server_msg_received_total{grpc_method="LeaseKeepAlive"`)
+	_, value, _ := strings.Cut(series, "} ")
+	if _, err := fmt.Sscan(value, &n); err != nil {
+		t.Fatalf("read the renewal counter: %v", err)
+	}
+	return n
 }
 
 // stall grants a lease and lets it expire while etcd can't finish the revoke, so that a renewal of it holds up its
@@ -202,15 +202,7 @@ func stall(t *testing.T, e *etcdtest.Server, s *Store, id cluster.LeaseID) func(
 	t.Helper()
 	grant(t, s, id, time.Second)
 	s.minTTL.Store(int64(8 * time.Second)) // It would make rounds hasty.
-	write := e.Etcd.Server.KV().Write(traceutil.TODO())
-	held := true
-	resume := func() {
-		if held {
-			held = false
-			write.End()
-		}
-	}
-	t.Cleanup(resume)
+	resume := e.BlockWrites(t)
 	wait(t, "the lease to be due", 1500*time.Millisecond)
 	return resume
 }

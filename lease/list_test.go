@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/server/v3/embed"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -17,19 +15,11 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// withoutStream makes an etcd that can't stream a range, as those before 3.7.
-func withoutStream(c *embed.Config) {
-	refuse := func(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
-		if info.FullMethod == "/etcdserverpb.KV/RangeStream" {
-			return status.Error(codes.Unimplemented, "unknown method RangeStream")
-		}
-		return handle(server, stream)
-	}
-	c.GRPCAdditionalServerOptions = append(c.GRPCAdditionalServerOptions, grpc.ChainStreamInterceptor(refuse))
-}
-
 func TestFollowListsInPagesOfOneRevision(t *testing.T) {
-	s := open(t, etcdtest.Start(t, withoutStream).Endpoints(), func(c *Config) { c.PageSize = 3 })
+	endpoints := interceptCalls(t, etcdtest.Start(t), "/etcdserverpb.KV/RangeStream", func() error {
+		return status.Error(codes.Unimplemented, "unknown method RangeStream") // as etcd before 3.7
+	})
+	s := open(t, endpoints, func(c *Config) { c.PageSize = 3 })
 	listsOneRevision(t, s, 4)
 }
 

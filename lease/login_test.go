@@ -10,11 +10,8 @@ import (
 	"testing"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
-	"google.golang.org/grpc"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -83,19 +80,14 @@ func TestALoginOutlivesWhoAskedForIt(t *testing.T) {
 	t.Parallel()
 	var logins atomic.Int32
 	asked, hashed := make(chan struct{}), make(chan struct{})
-	behind := func(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-		if r, ok := request.(*pb.AuthenticateRequest); ok && r.Name == "drm" {
-			if logins.Add(1) == 1 {
-				close(asked)
-			}
-			<-hashed
+	endpoints := interceptCalls(t, guarded(t), "/etcdserverpb.Auth/Authenticate", func() error {
+		if logins.Add(1) == 1 {
+			close(asked)
 		}
-		return handle(ctx, request)
-	}
-	e := guarded(t, func(c *embed.Config) {
-		c.GRPCAdditionalServerOptions = append(c.GRPCAdditionalServerOptions, grpc.ChainUnaryInterceptor(behind))
+		<-hashed
+		return nil
 	})
-	s := open(t, e.Endpoints(), as("drm", "pass"))
+	s := open(t, endpoints, as("drm", "pass"))
 	ctx, giveUp := context.WithCancel(t.Context())
 	go func() { <-asked; giveUp() }()
 	if _, err := s.Revision(ctx); err == nil {

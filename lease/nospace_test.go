@@ -50,20 +50,13 @@ func TestAnAlarmIsToldUntilItIsOver(t *testing.T) {
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints(), tending)
 	for _, alarm := range []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT} {
-		set := func(action pb.AlarmRequest_AlarmAction) {
-			t.Helper()
-			request := &pb.AlarmRequest{Action: action, Alarm: alarm, MemberID: uint64(e.Etcd.Server.MemberID())}
-			if _, err := e.Etcd.Server.Alarm(timeout(t), request); err != nil {
-				t.Fatal(err)
-			}
-		}
-		set(pb.AlarmRequest_ACTIVATE)
+		e.SetAlarm(t, pb.AlarmRequest_ACTIVATE, alarm)
 		eventually(t, "the alarm to be known", func() bool { return s.Trouble() != nil })
 		says(t, s.Trouble(), alarm.String(), "stays held")
 		if _, err := s.Commit(timeout(t), []cluster.Op{put("claims/a/1")}); !errors.Is(err, ErrAlarm) || !errors.Is(err, cluster.ErrRefused) {
 			t.Errorf("%v: commit: %v; want it refused for the alarm", alarm, err)
 		}
-		set(pb.AlarmRequest_DEACTIVATE)
+		e.SetAlarm(t, pb.AlarmRequest_DEACTIVATE, alarm)
 		eventually(t, "the alarm to be over", func() bool { return s.Trouble() == nil })
 		commit(t, s, put("claims/a/1"))
 	}

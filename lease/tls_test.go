@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/server/v3/embed"
-
 	"github.com/drm-cluster/drm/test/certtest"
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
@@ -14,16 +12,13 @@ import (
 // secured starts an etcd that wants client certificates of the authority.
 func secured(t *testing.T, a *certtest.Authority) *etcdtest.Server {
 	a.Leaf("server")
-	return etcdtest.Start(t, func(c *embed.Config) {
-		c.ClientTLSInfo.CertFile, c.ClientTLSInfo.KeyFile = a.Cert("server"), a.Key("server")
-		c.ClientTLSInfo.TrustedCAFile, c.ClientTLSInfo.ClientCertAuth = a.Cert("ca"), true
-	})
+	return etcdtest.Start(t, "--cert-file="+a.Cert("server"), "--key-file="+a.Key("server"),
+		"--trusted-ca-file="+a.Cert("ca"), "--client-cert-auth")
 }
 
 func with(a *certtest.Authority, name string) func(*Config) {
 	return func(c *Config) {
 		c.CACert, c.Cert, c.Key = a.Cert("ca"), a.Cert(name), a.Key(name)
-		c.RequestTimeout = 5 * time.Second
 	}
 }
 

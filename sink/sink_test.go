@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/leaktest"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -26,7 +25,6 @@ var patience = long.Patience()
 
 // TestMain runs the tests and then expects the goroutines of this package to have ended.
 func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
 	long.Together(8)
 	os.Exit(leaktest.Run(m, "sink"))
 }

@@ -9,12 +9,10 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
 
 func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
 	long.Together(8)
 	os.Exit(m.Run())
 }

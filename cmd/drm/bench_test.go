@@ -11,7 +11,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/drm-cluster/drm/internal/diagnose"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -133,10 +132,7 @@ func TestBenchRefuses(t *testing.T) {
 	t.Parallel()
 	endpoint, client := somebodysEtcd(t)
 	full := etcdtest.Start(t)
-	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: uint64(full.Etcd.Server.MemberID())}
-	if _, err := full.Etcd.Server.Alarm(t.Context(), alarm); err != nil {
-		t.Fatal(err)
-	}
+	full.SetAlarm(t, pb.AlarmRequest_ACTIVATE, pb.AlarmType_NOSPACE)
 	guarded := readOnly(t)
 	for _, test := range []struct {
 		name, args string
@@ -173,7 +169,7 @@ func TestBenchRefuses(t *testing.T) {
 // readOnly starts an etcd with authentication, where user reader may read all of /drm/ and no more.
 func readOnly(t *testing.T) (endpoint string) {
 	t.Helper()
-	e := etcdtest.Start(t, func(c *embed.Config) { c.BcryptCost = 4 })
+	e := etcdtest.Start(t, "--bcrypt-cost=4")
 	c, ctx := etcdtest.Client(t, e.Endpoints()), t.Context()
 	for i, step := range []func() error{
 		func() error { _, err := c.UserAdd(ctx, "root", "secret"); return err },

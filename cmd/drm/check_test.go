@@ -41,10 +41,7 @@ func TestUnusableEtcd(t *testing.T) {
 	t.Cleanup(func() { old.Stop(); serving.Wait() })
 
 	full := etcdtest.Start(t)
-	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: uint64(full.Etcd.Server.MemberID())}
-	if _, err := full.Etcd.Server.Alarm(t.Context(), alarm); err != nil {
-		t.Fatal(err)
-	}
+	full.SetAlarm(t, pb.AlarmRequest_ACTIVATE, pb.AlarmType_NOSPACE)
 
 	for _, test := range []struct {
 		name, endpoint string

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
 	"golang.org/x/sys/unix"
 
 	"github.com/drm-cluster/drm/internal/diagnose"
@@ -189,9 +188,7 @@ func (l later) Write(b []byte) (int, error) {
 func TestDoctorOfQuota(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	etcd := etcdtest.Start(t, func(c *embed.Config) {
-		c.QuotaBackendBytes, c.BackendBatchLimit = 64<<20, 1 // it knows its size after each write
-	})
+	etcd := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 64<<20), "--backend-batch-limit=1") // it knows its size after each write
 	client, env := etcdtest.Client(t, etcd.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + etcd.Endpoint}
 	_, of := examined(t, env)
 	seen := []diagnose.Health{of("quota").State}
@@ -212,7 +209,7 @@ func TestDoctorOfQuota(t *testing.T) {
 // An etcd that can't be used, or not for long, is told by what is wrong with it.
 func TestDoctorOfEtcd(t *testing.T) {
 	t.Parallel()
-	full := etcdtest.Start(t, func(c *embed.Config) { c.QuotaBackendBytes = 10 << 20 })
+	full := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 10<<20))
 	filler := etcdtest.Client(t, full.Endpoints())
 	for i := 0; ; i++ {
 		if _, err := filler.Put(t.Context(), fmt.Sprint("/other/", i), strings.Repeat("x", 1<<20)); err != nil {
@@ -222,7 +219,7 @@ func TestDoctorOfEtcd(t *testing.T) {
 	_, of := examined(t, []string{"ETCDCTL_ENDPOINTS=" + full.Endpoint})
 	expect(t, of("alarm"), diagnose.Critical, "")
 
-	small := etcdtest.Start(t, func(c *embed.Config) { c.BcryptCost = 4 })
+	small := etcdtest.Start(t, "--bcrypt-cost=4")
 	client, env := etcdtest.Client(t, small.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + small.Endpoint}
 	_, of = examined(t, env, "--endpoints", small.Endpoint+",http://127.0.0.1:1")
 	if f := of("etcd"); f.State != diagnose.Warning || !strings.Contains(f.Says, "127.0.0.1:1") {

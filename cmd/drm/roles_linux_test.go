@@ -12,7 +12,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
@@ -28,7 +27,7 @@ type authEtcd struct {
 
 func newAuthEtcd(t *testing.T) *authEtcd {
 	t.Helper()
-	server := etcdtest.Start(t, func(c *embed.Config) { c.BcryptCost = 4 })
+	server := etcdtest.Start(t, "--bcrypt-cost=4")
 	e := &authEtcd{t, server.Endpoint, etcdtest.Client(t, server.Endpoints())}
 	e.addRole("root")
 	e.must(e.root.AuthEnable(t.Context()))

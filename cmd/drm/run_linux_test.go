@@ -12,7 +12,6 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/drm-cluster/drm/internal/supervise"
 	"github.com/drm-cluster/drm/test/certtest"
@@ -118,10 +117,8 @@ func TestReloadLogLevel(t *testing.T) {
 func secureEtcd(t *testing.T, a *certtest.Authority) *etcdtest.Server {
 	t.Helper()
 	a.Leaf("etcd")
-	return etcdtest.Start(t, func(c *embed.Config) {
-		c.ClientTLSInfo.CertFile, c.ClientTLSInfo.KeyFile = a.Cert("etcd"), a.Key("etcd")
-		c.ClientTLSInfo.TrustedCAFile, c.ClientTLSInfo.ClientCertAuth = a.Cert("ca"), true
-	})
+	return etcdtest.Start(t, "--cert-file="+a.Cert("etcd"), "--key-file="+a.Key("etcd"),
+		"--trusted-ca-file="+a.Cert("ca"), "--client-cert-auth")
 }
 
 // SIGHUP tells whether the certificates in the files can be used, and a node whose files can't goes on.

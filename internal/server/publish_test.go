@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/server/v3/embed"
-
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
@@ -27,9 +25,9 @@ type desk struct {
 	store *lease.Store
 }
 
-func newDesk(t *testing.T, configure ...func(*embed.Config)) (*desk, *etcdtest.Server) {
+func newDesk(t *testing.T, flags ...string) (*desk, *etcdtest.Server) {
 	t.Helper()
-	e := etcdtest.Start(t, configure...)
+	e := etcdtest.Start(t, flags...)
 	store, err := lease.Open(lease.Config{Endpoints: e.Endpoints()})
 	if err != nil {
 		t.Fatal(err)
@@ -178,7 +176,7 @@ func TestAFullOrAbsentStoreIsNoFaultOfThePublisher(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
 	// etcd knows its size as of its last batch, and a quick machine makes all these requests within one.
-	d, e := newDesk(t, func(c *embed.Config) { c.QuotaBackendBytes, c.BackendBatchLimit = 2<<20, 1 })
+	d, e := newDesk(t, fmt.Sprint("--quota-backend-bytes=", 2<<20), "--backend-batch-limit=1")
 	big := `"` + strings.Repeat("x", 900_000) + `"`
 	for i := 0; ; i++ {
 		status, answer := d.post("orders", big, asJSON)

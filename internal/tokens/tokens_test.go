@@ -5,7 +5,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -19,11 +18,6 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/statetest"
 )
-
-func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
-	os.Exit(m.Run())
-}
 
 // account is a resource and its issuer, which accepts each refresh token once.
 type account struct {

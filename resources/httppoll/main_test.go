@@ -24,7 +24,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
 	long.Together(8)
 	os.Exit(m.Run())
 }

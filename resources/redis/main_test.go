@@ -17,7 +17,6 @@ import (
 	"github.com/drm-cluster/drm/resources/redisconn"
 	"github.com/drm-cluster/drm/sink"
 	"github.com/drm-cluster/drm/state"
-	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/leaktest"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -27,7 +26,6 @@ var patience = long.Patience()
 
 // TestMain runs the tests and then expects every goroutine of this package to end.
 func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
 	long.Together(8)
 	os.Exit(leaktest.Run(m, "resources/redis"))
 }

@@ -23,11 +23,6 @@ import (
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
-func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
-	os.Exit(m.Run())
-}
-
 // rig is a node's part of what sources need, on a real etcd.
 type rig struct {
 	*Runner

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
@@ -116,7 +115,7 @@ func TestATopicIsFullWhileNoWebhookKeepsUp(t *testing.T) {
 // Whoever publishes waits before etcd is full, for then it would take no claims either; and goes on when there is room.
 func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 	const quota = 64 << 20
-	r := newRig(t, func(c *embed.Config) { c.QuotaBackendBytes = quota })
+	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", quota))
 	g, _ := r.gate(1000, r.publish("a", 0, 1))
 	fresh := func() error {
 		g.room.Store(&room{})

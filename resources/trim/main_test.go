@@ -5,13 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
@@ -20,11 +17,6 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/statetest"
 )
-
-func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
-	os.Exit(m.Run())
-}
 
 // rig is a real etcd and what a node has on it, with a clock that the test sets.
 type rig struct {
@@ -38,10 +30,10 @@ type rig struct {
 	log     *strings.Builder
 }
 
-func newRig(t *testing.T, configure ...func(*embed.Config)) *rig {
+func newRig(t *testing.T, flags ...string) *rig {
 	t.Helper()
 	t.Parallel()
-	r := &rig{t: t, e: etcdtest.Start(t, configure...), trimmed: map[string]int{}, log: &strings.Builder{}, now: 1}
+	r := &rig{t: t, e: etcdtest.Start(t, flags...), trimmed: map[string]int{}, log: &strings.Builder{}, now: 1}
 	store, book := statetest.Open(t, lease.Config{Endpoints: r.e.Endpoints(), RequestTimeout: 30 * time.Second})
 	ctx, cancel := context.WithTimeout(context.Background(), long.Patience())
 	t.Cleanup(cancel)

@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/server/v3/embed"
-
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
@@ -89,7 +87,7 @@ func TestItIsProvidedOnce(t *testing.T) {
 
 // A store that is full takes nothing but deletions, which it needs.
 func TestAFullStoreIsTrimmed(t *testing.T) {
-	r := newRig(t, func(c *embed.Config) { c.QuotaBackendBytes = 2 << 20 })
+	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", 2<<20))
 	h := r.hold(`{"retention":"1h","max_events":2}`)
 	full := false
 	for i := 0; !full; i++ {

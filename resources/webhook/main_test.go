@@ -15,14 +15,12 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/leaktest"
 	"github.com/drm-cluster/drm/test/long"
 )
 
 // TestMain runs the tests and then expects every goroutine of this package and of post to end.
 func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
 	long.Together(8)
 	os.Exit(leaktest.Run(m, "resources/webhook", "resources/post"))
 }

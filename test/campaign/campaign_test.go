@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -41,7 +40,6 @@ var oneHand = settings{
 }
 
 func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
 	if code, ran := ownNetwork(); ran {
 		os.Exit(code)
 	}

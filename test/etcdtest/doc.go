@@ -1,16 +1,15 @@
-// Package etcdtest starts real etcd for tests.
+// Package etcdtest starts real etcd servers for tests.
 //
-// [Start] runs one member inside the test process: about 0.1 s, and what most tests want. Its clock is ten
-// times as fast as etcd's own (heartbeat 10 ms, election 100 ms), so that a lease of 1 s is granted as asked.
+// [Start] runs one member, which takes about 0.1 s and suits most tests. Its election timeout is 500 ms, half of
+// etcd's default, so that a lease of 1 s is granted as requested.
 //
-// [Processes] runs members as processes of their own, so that they can be killed, stopped, continued and
-// restarted on the same ports and data. No etcd binary is needed: the test binary runs itself again as etcd,
-// so a package that uses Processes has
+// [Processes] runs a cluster whose members can be killed, frozen and restarted on the same ports and data. With
+// DRM_TEST_ETCD=/path/to/etcd, these members run that version of etcd.
 //
-//	func TestMain(m *testing.M) { etcdtest.MaybeRun(); os.Exit(m.Run()) }
+// No etcd needs to be installed: each member is a child process of the command in ./etcd, which [Build] compiles on first
+// use. This package must not import the server itself. go mod tidy records the test dependencies of every imported
+// package, so the server's modules would end up in the go.sum of each program that uses drm.
 //
-// With DRM_TEST_ETCD=/path/to/etcd members run that one, and with them every test of Processes.
-//
-// Everything listens on 127.0.0.1, lives in t.TempDir and ends with the test; a member also ends when the
-// process that started it does, however that ends.
+// Members listen on 127.0.0.1, keep their data in t.TempDir and end with the test, or with the test process if that
+// crashes.
 package etcdtest

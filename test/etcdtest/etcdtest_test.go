@@ -2,18 +2,12 @@ package etcdtest_test
 
 import (
 	"context"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
-
-func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
-	os.Exit(m.Run())
-}
 
 func get(t *testing.T, endpoints []string, within time.Duration) (string, error) {
 	t.Helper()

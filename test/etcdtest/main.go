@@ -1,34 +1,29 @@
 package etcdtest
 
 import (
-	"fmt"
-	"net/url"
 	"os"
 	"testing"
 
-	"go.etcd.io/etcd/server/v3/embed"
-	"go.uber.org/zap"
+	"github.com/drm-cluster/drm/test/ports"
 )
 
-// Main runs the tests of a package beside an etcd, which its examples find as every program does: by etcdctl's
-// variables.
+// Main runs the tests of a package beside an etcd member, which examples find through ETCDCTL_ENDPOINTS.
 func Main(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "drm-examples-")
 	if err != nil {
 		panic(err)
 	}
 	defer os.RemoveAll(dir)
-	cfg, free := embed.NewConfig(), url.URL{Scheme: "http", Host: "127.0.0.1:0"}
-	cfg.Dir, cfg.UnsafeNoFsync, cfg.TickMs, cfg.ElectionMs = dir, true, 10, 100
-	cfg.EnableGRPCGateway = false // it reads os.Stderr as it starts, which "go test -json" and examples replace
-	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
-	cfg.ListenPeerUrls, cfg.ListenClientUrls = []url.URL{free}, []url.URL{free}
-	etcd, err := embed.StartEtcd(cfg)
+	address, release, err := ports.Reserve("127.0.0.1")
 	if err != nil {
-		panic(fmt.Sprintf("start etcd: %v", err))
+		panic(err)
 	}
-	defer etcd.Close()
-	<-etcd.Server.ReadyNotify()
-	os.Setenv("ETCDCTL_ENDPOINTS", etcd.Clients[0].Addr().String())
+	defer release()
+	s := &Server{Endpoint: "http://" + address, Dir: dir}
+	if err := s.startProcess("127.0.0.1:0"); err != nil {
+		panic(err)
+	}
+	defer s.kill()
+	os.Setenv("ETCDCTL_ENDPOINTS", address)
 	return m.Run()
 }

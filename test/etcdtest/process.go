@@ -14,30 +14,13 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/etcdmain"
 
 	"github.com/drm-cluster/drm/test/ports"
 )
 
-const runVariable = "ETCDTEST_RUN_ETCD"
-
 // Other is the etcd, by its path, that members run in place of the one in this module: to test with other versions. It
 // comes from DRM_TEST_ETCD, and is "" when that is not set. Such a member outlives a test process that is killed.
 func Other() string { return os.Getenv("DRM_TEST_ETCD") }
-
-// MaybeRun turns this process into etcd and doesn't return, when Processes has started it for that; call it
-// first in TestMain. etcd ends when its standard input does, which is when the starting process has ended.
-func MaybeRun() {
-	if os.Getenv(runVariable) == "" {
-		return
-	}
-	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin)
-		os.Exit(1)
-	}()
-	etcdmain.Main(append([]string{"etcd"}, os.Args[1:]...))
-	os.Exit(0)
-}
 
 // Cluster is etcd as processes.
 type Cluster struct {
@@ -56,7 +39,7 @@ type Member struct {
 }
 
 // Processes runs n members as processes until the test ends, and returns when they have a leader and answer.
-// args are added to etcd's command line, such as --election-timeout=500. TestMain must call MaybeRun.
+// args are added to etcd's command line, such as --election-timeout=500.
 func Processes(t testing.TB, n int, args ...string) *Cluster {
 	t.Helper()
 	return ProcessesOn(t, "127.0.0.1", n, args...)
@@ -127,15 +110,11 @@ func (c *Cluster) Leader() int {
 // Restart starts a killed member again, on the data and the ports that it had. It doesn't wait for it.
 func (m *Member) Restart() {
 	m.t.Helper()
-	m.cmd = exec.Command(cmp.Or(Other(), os.Args[0]), m.args...)
-	for _, v := range os.Environ() {
-		// etcd refuses to start when a variable and a flag both set an option.
-		if !strings.HasPrefix(v, "ETCD_") {
-			m.cmd.Env = append(m.cmd.Env, v)
-		}
+	program, err := Build()
+	if err != nil {
+		m.t.Fatal(err)
 	}
-	m.cmd.Env = append(m.cmd.Env, runVariable+"=1")
-	var err error
+	m.cmd = newCommand(cmp.Or(Other(), program), m.args)
 	if m.stdin, err = m.cmd.StdinPipe(); err == nil {
 		err = m.cmd.Start()
 	}

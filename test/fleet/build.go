@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
+	"github.com/drm-cluster/drm/test/builddir"
 )
 
 // Build builds the command drm into a directory and returns its path. It is to be called inside the repository;
@@ -41,7 +41,7 @@ func BuildOf(commit, dir string, flags ...string) (string, error) {
 	if exec.Command("git", "-C", root, "cat-file", "-e", commit+"^{commit}").Run() != nil {
 		return "", fmt.Errorf("build drm of %s: %w", commit, ErrNoHistory)
 	}
-	sources, unlock, err := workshop("drm-" + commit)
+	sources, unlock, err := builddir.Lock("drm-" + commit)
 	if err != nil {
 		return "", err
 	}
@@ -61,7 +61,7 @@ func build(root, dir string, flags []string) (string, error) {
 	if slices.ContainsFunc(flags, func(f string) bool { return strings.HasPrefix(f, "-overlay") }) {
 		return program, compile(root, program, flags) // nobody else wants that one
 	}
-	kept, unlock, err := workshop(fmt.Sprintf("drm-%.8x", sha256.Sum256([]byte(root+"\x00"+strings.Join(flags, "\x00")))))
+	kept, unlock, err := builddir.Lock(fmt.Sprintf("drm-%.8x", sha256.Sum256([]byte(root+"\x00"+strings.Join(flags, "\x00")))))
 	if err != nil {
 		return "", err
 	}
@@ -93,29 +93,6 @@ func compile(root, program string, flags []string) error {
 		return fmt.Errorf("build drm: %w\n%s", err, out)
 	}
 	return nil
-}
-
-// workshop returns a directory that lasts longer than the tests, and nobody else has until unlock is called.
-func workshop(name string) (dir string, unlock func(), err error) {
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		cache = os.TempDir()
-	}
-	dir = filepath.Join(cache, "drm-tests", name)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", nil, fmt.Errorf("build drm: %w", err)
-	}
-	lock, err := os.Create(dir + ".lock")
-	if err != nil {
-		return "", nil, fmt.Errorf("build drm: %w", err)
-	}
-	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
-		err = unix.Flock(int(lock.Fd()), unix.LOCK_EX)
-	}
-	if err != nil {
-		return "", nil, errors.Join(fmt.Errorf("build drm: %w", err), lock.Close())
-	}
-	return dir, func() { _ = lock.Close() }, nil
 }
 
 // dependOnSources makes "go test" run the tests again after any change to the module. It remembers good results, and

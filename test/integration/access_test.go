@@ -14,7 +14,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
@@ -28,7 +27,7 @@ const nobody = 65534
 // prefix /drm/, and nothing else. It returns a client that may do all.
 func guarded(t *testing.T) (*etcdtest.Server, *clientv3.Client) {
 	t.Helper()
-	e := etcdtest.Start(t, func(c *embed.Config) { c.BcryptCost = 4 })
+	e := etcdtest.Start(t, "--bcrypt-cost=4")
 	ctx, c := t.Context(), etcdtest.Client(t, e.Endpoints())
 	for i, step := range []func() error{
 		func() error { _, err := c.RoleAdd(ctx, "drm"); return err },

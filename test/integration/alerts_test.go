@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"go.etcd.io/etcd/server/v3/embed"
-
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
@@ -64,7 +62,7 @@ func TestAlertsFireAndEnd(t *testing.T) {
 func TestHowFullEtcdIs(t *testing.T) {
 	t.Parallel()
 	const quota = 1 << 30
-	w := newWorld(t, etcdtest.Start(t, func(c *embed.Config) { c.QuotaBackendBytes = quota }).Endpoints())
+	w := newWorld(t, etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", quota)).Endpoints())
 	n := w.start("n1")
 	w.eventually("the node has asked etcd", func() (bool, string) {
 		figures, err := n.Metrics(w.ctx)

@@ -35,7 +35,6 @@ var atOnce = long.Count(16, 4)
 var program string // drm, built once
 
 func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
 	os.Exit(run(m))
 }
 
@@ -54,7 +53,7 @@ func run(m *testing.M) int {
 		os.Setenv(name, value)
 	}
 	long.Together(atOnce)
-	// The etcds and recorders of all tests are in this process. The kernel shares time by threads: with two of them
+	// The recorders of all tests are in this process. The kernel shares time by threads: with two of them
 	// against those of fifty nodes, a busy machine would leave them next to none.
 	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), atOnce/2))
 	code := m.Run()
@@ -100,7 +99,7 @@ func newWorld(t *testing.T, endpoints []string, flags ...string) *world {
 	return w
 }
 
-// onEtcd returns a world on an etcd of its own, inside this process, with nodes n1, n2, … and resources r0, r1, …, all
+// onEtcd returns a world on an etcd of its own, with nodes n1, n2, … and resources r0, r1, …, all
 // held.
 func onEtcd(t *testing.T, nodes, resources int, flags ...string) *world {
 	t.Helper()

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -81,7 +80,7 @@ func TestRequires(t *testing.T) {
 func TestHugeValue(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	etcd := etcdtest.Start(t, func(c *embed.Config) { c.MaxRequestBytes = 8 << 20 })
+	etcd := etcdtest.Start(t, fmt.Sprint("--max-request-bytes=", 8<<20))
 	w := newWorld(t, etcd.Endpoints())
 	w.Client = etcdtest.Client(t, etcd.Endpoints(), func(c *clientv3.Config) { c.MaxCallSendMsgSize = 8 << 20 })
 	w.populate(2, 5)

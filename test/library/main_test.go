@@ -1,5 +1,5 @@
-// Package library_test tests package drm against etcd. The tests are not beside that package, because go mod tidy would
-// then add the modules of the etcd server to the go.sum of every program that imports it.
+// Package library_test tests package drm against etcd. Unlike the tests beside that package, these may import any module
+// without adding it to users' go.sum.
 package library_test
 
 import (

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
 
@@ -167,6 +168,10 @@ func run(t *testing.T, program string, m mutant) (output []byte, failed bool) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = filepath.Join(root(t), m.folder())
 	cmd.Env = append(os.Environ(), "LONG_TESTS=1", long.Impatient+"=1") // a mutant may survive a short form
+	// The tests of a mutant have neither the time nor the network to build etcd.
+	if _, err := etcdtest.Build(); err != nil {
+		t.Fatal(err)
+	}
 	if !confine(cmd) && m.opensTheNetwork() {
 		t.Skip("it breaks what keeps specs from the network, and nothing else here would; run it on Linux, with ip installed")
 	}

@@ -41,7 +41,6 @@ const (
 )
 
 func TestMain(m *testing.M) {
-	etcdtest.MaybeRun()
 	flag.Parse()
 	os.Exit(m.Run())
 }

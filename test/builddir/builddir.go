@@ -1,0 +1,35 @@
+// Package builddir provides directories in which test packages share the programs that they build.
+package builddir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// Lock returns the named directory, which outlasts the test run. Other callers, in any process, wait until unlock is
+// called.
+func Lock(name string) (dir string, unlock func(), err error) {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		cache = os.TempDir()
+	}
+	dir = filepath.Join(cache, "drm-tests", name)
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return "", nil, fmt.Errorf("create build directory: %w", err)
+	}
+	lock, err := os.Create(dir + ".lock")
+	if err != nil {
+		return "", nil, fmt.Errorf("lock build directory: %w", err)
+	}
+	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
+		err = unix.Flock(int(lock.Fd()), unix.LOCK_EX)
+	}
+	if err != nil {
+		return "", nil, errors.Join(fmt.Errorf("lock build directory: %w", err), lock.Close())
+	}
+	return dir, func() { _ = lock.Close() }, nil
+}

@@ -1,0 +1,56 @@
+package etcdtest
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+
+	"github.com/drm-cluster/drm/test/long"
+)
+
+// Client returns a client of the endpoints for the test's own look at etcd, closed when the test ends.
+func Client(t testing.TB, endpoints []string, configure ...func(*clientv3.Config)) *clientv3.Client {
+	t.Helper()
+	cfg := clientv3.Config{
+		Endpoints: endpoints, DialTimeout: long.Patience(), Logger: zap.NewNop(),
+		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(insist)},
+	}
+	for _, c := range configure {
+		c(&cfg)
+	}
+	client, err := clientv3.New(cfg)
+	if err != nil {
+		t.Fatalf("open etcd client: %v", err)
+	}
+	t.Cleanup(func() { client.Close() })
+	return client
+}
+
+// insist repeats what etcd has given up because the machine is busy: that is no trouble of the test's.
+func insist(ctx context.Context, method string, req, reply any, c *grpc.ClientConn, call grpc.UnaryInvoker, options ...grpc.CallOption) error {
+	for end := time.Now().Add(long.Patience()); ; {
+		err := call(ctx, method, req, reply, c, options...)
+		if !strings.HasPrefix(status.Convert(err).Message(), "etcdserver: request timed out") || ctx.Err() != nil || time.Now().After(end) {
+			return err
+		}
+	}
+}
+
+// Until returns a context that is over once a key that begins with a prefix has been put.
+func Until(t testing.TB, endpoints []string, prefix string) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	changes := Client(t, endpoints).Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithFilterDelete(), clientv3.WithCreatedNotify())
+	<-changes // the watch has begun
+	go func() {
+		<-changes
+		cancel()
+	}()
+	return ctx
+}
