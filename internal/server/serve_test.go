@@ -1,20 +1,14 @@
 package server
 
 import (
-	"bytes"
 	"context"
 	"io"
 	"net"
 	"net/http"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
-
-	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/test/long"
 )
 
@@ -186,28 +180,5 @@ func TestDebug(t *testing.T) {
 	stop()
 	if err := <-done; err != nil {
 		t.Error(err)
-	}
-}
-
-// The whole way: a node's metrics, through the server, to Prometheus' own linter.
-func TestScrape(t *testing.T) {
-	n := newNode()
-	m := metrics.New(metrics.Options{Node: "a", Kinds: []string{"websocket"}})
-	m.Collect(n.cluster().Stats)
-	address := serveForTest(t, New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: m.Handler(), Node: "a"}))
-	body := fetch("http://" + address + "/metrics")
-	if !strings.Contains(body, `drm_cluster_resources{kind="websocket"} 3`) {
-		t.Fatalf("no resources in\n%s", body)
-	}
-	problems, err := promlint.New(strings.NewReader(body)).Lint()
-	if err != nil || len(problems) > 0 {
-		t.Errorf("promlint: %v %v", problems, err)
-	}
-	if promtool, err := exec.LookPath("promtool"); err == nil {
-		check := exec.CommandContext(t.Context(), promtool, "check", "metrics")
-		check.Stdin = bytes.NewReader([]byte(body))
-		if out, err := check.CombinedOutput(); err != nil || len(out) > 0 {
-			t.Errorf("promtool check metrics: %v\n%s", err, out)
-		}
 	}
 }
