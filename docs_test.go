@@ -13,13 +13,15 @@ var goBlock = regexp.MustCompile("(?ms)^```go\n(.*?)^```")
 // Whatever Go the manual shows is part of an example, so it compiles and was run.
 func TestWhatTheManualShowsRuns(t *testing.T) {
 	var code strings.Builder
-	for _, pattern := range []string{"example_test.go", "*/example_test.go", "examples/*/main.go"} {
+	for _, pattern := range []string{"example*_test.go", "*/example_test.go", "examples/*/*.go"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s: %v, %v", pattern, files, err)
 		}
 		for _, file := range files {
-			code.WriteString(plain(t, file))
+			if !strings.HasPrefix(pattern, "examples/") || !strings.HasSuffix(file, "_test.go") {
+				code.WriteString(plain(t, file))
+			}
 		}
 	}
 	for _, page := range []string{"README.md", "docs/library.md", "docs/from-distributed-resource-manager.md"} {
