@@ -17,7 +17,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	long.Together(16)
+	long.Together(8)
 	os.Exit(m.Run())
 }
 
