@@ -198,7 +198,7 @@ func New(cfg Config) (*Loop, error) {
 
 // Run takes part in the cluster until ctx ends. It then hands off what it holds, for up to DrainTimeout or until Abort
 // is closed, revokes its leases and returns nil. While ctx lives it comes back after every loss of a term, and returns
-// only ErrDuplicate. All runners have returned when it does.
+// only ErrDuplicate. All runners have returned when it does. Their contexts carry the values of ctx.
 func (l *Loop) Run(ctx context.Context) error {
 	for {
 		over := l.serve(ctx)
@@ -246,6 +246,7 @@ func (l *Loop) serve(ctx context.Context) ending {
 		moves: moves{waiting: map[*peer][]*move{}}, out: outbox{queues: map[LeaseID][]request{}},
 		failures: failures{own: map[signature]failureSpan{}},
 	}
+	l.term.values = context.WithoutCancel(ctx)
 	batches := make(chan Batch, 16)
 	in := batches
 	following, unfollow := context.WithCancel(context.Background())

@@ -187,7 +187,10 @@ func (c *heldContext) Value(key any) any {
 	if key == (fenceKey{}) {
 		return &c.run.held
 	}
-	return c.Context.Value(key)
+	if value := c.Context.Value(key); value != nil || c.run.term.values == nil {
+		return value
+	}
+	return c.run.term.values.Value(key)
 }
 
 // Fence returns why nobody may act for a resource any more under the context of its run, or under one derived from it

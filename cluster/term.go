@@ -29,6 +29,9 @@ type term struct {
 	timing timing
 	ctx    context.Context // ends with the term; every lease's and so every runner's context derives from it
 	cancel context.CancelCauseFunc
+	// values has the values of Loop.Run's context, for runners; nil in a Locker. It is not the parent of ctx, because
+	// gRPC would send its metadata to the store.
+	values context.Context
 	// ofLocks marks the term of a Locker. It has no loop, view or node key, and a lease without a runner is a waiter's.
 	ofLocks bool
 
