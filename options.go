@@ -19,39 +19,47 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Options say how a process takes part. The zero value works: etcd is where etcdctl's variables say, else on this
-// machine.
+// Options configure a Node. The zero value works: it finds etcd through etcdctl's environment variables
+// (ETCDCTL_ENDPOINTS and so on), or else at 127.0.0.1:2379.
 type Options struct {
-	// Endpoints are etcd's members: host:port, or URLs.
+	// Endpoints are etcd's members, as host:port or URLs.
 	Endpoints []string
-	// Etcd is for TLS, users and dial options, as programs with an etcd client have them already. Its Endpoints count
-	// if there are any. What only concerns that client's balancer and log is passed over.
+	// Etcd sets TLS, credentials and dial options. Its Endpoints, if any, take precedence. The fields for clientv3's
+	// balancer and logger are ignored.
 	Etcd clientv3.Config
-	// Prefix is what all keys of the cluster begin with; default /drm/. Clusters with different ones don't see each
-	// other.
+	// Prefix is the prefix of all the cluster's keys; default /drm/. Clusters with different prefixes are independent.
 	Prefix string
 
-	// ID is this process's name among the others. One that stays the same over restarts lets a new process take over
-	// from the last at once. Default: the host's name, or if a live process here has that, host-2, host-3 and so on.
+	// ID is this process's unique name in the cluster. An ID that is stable across restarts lets a new process take over
+	// from the previous one at once. Default: the host name, or host-2, host-3 and so on if a local process uses it.
 	ID     string
-	Zone   string            // where it runs, for people to see
-	Labels map[string]string // what a spec may ask for: "requires": {"disk": "ssd"}
-	// Capacity is the most that it holds, as a sum of the specs' "weight", 1 each by default; nil: no limit.
+	Zone   string            // the availability zone
+	Labels map[string]string // matched by a spec's "requires" and "prefers", such as {"disk": "ssd"}
+	// Capacity limits the total "weight" of the resources that this process runs, 1 each by default; nil: no limit.
 	Capacity *int64
-	Weight   int64 // its part of the load, relative to the others'; 1 to 1000, default 100
+	Weight   int64 // this process's relative share of the load; 1 to 1000, default 100
 	// NoBalance keeps this process from handing resources off to even out the load. Set it in all processes to turn
 	// balancing off. Failover, drains and placement by labels go on.
 	NoBalance bool
 
-	// TTL is how long etcd keeps what a lost machine held. Others take over after about two thirds of it, by when its
-	// functions must have returned. Default 8 s. It is raised if etcd's election timeout is above 1 s.
+	// TTL is the time to live of this process's etcd leases; default 8 s. Failover from a lost machine takes about two
+	// thirds of it. It is raised if StopTimeout or etcd's election timeout is above 1 s.
 	TTL time.Duration
-	// TakeoverSlack is what is left between that moment and the start of the next holder's functions; default 0.3 s. It
-	// has to cover for how long the clock of a virtual machine stands still when that is paused, as for a snapshot or
-	// to be moved. More than 3.9 s needs a longer TTL, which the error of Open names. Less than 0: others wait until
-	// etcd has deleted what the machine held, some 4 s longer.
+	// StopTimeout is how long a handler, or the function of a lock, may take to return after its context ends. If it
+	// takes longer and the lease has run out, as in an etcd outage, the process exits with code 70. Other processes wait
+	// for this one's StopTimeout, whatever their own is. The default and minimum is 1 s. Open refuses a negative value
+	// and one above an hour.
+	//
+	// Each extra second adds about two to the TTL, so that the process tolerates equally long etcd outages. It delays
+	// failover from a lost machine by about one second for resources, and two for locks.
+	StopTimeout time.Duration
+	// TakeoverSlack is the margin between the deadline for this process's handlers and their start in another process;
+	// default 0.3 s. It must cover the time for which a virtual machine's clock stops, as during a snapshot or a live
+	// migration. More than 3.9 s needs a longer TTL, which the error of Open names. If it is negative, other processes
+	// wait until the leases expire, about 4 s longer.
 	TakeoverSlack time.Duration
-	// DrainTimeout is how long handing everything over may take when Run ends; default 20 s.
+	// DrainTimeout limits the hand-over of resources when the context of Run ends; default 19 s plus StopTimeout.
+	// Handlers that remain after it still have StopTimeout to return, but can no longer Save.
 	DrainTimeout time.Duration
 
 	// Log receives the node's log lines; default: slog.Default(). Its handler is called from a separate goroutine, so a
@@ -62,13 +70,13 @@ type Options struct {
 	Registerer prometheus.Registerer
 	// Address is where others reach the HTTP server that serves Handler, as host:port; empty: it isn't served.
 	Address string
-	// Hosts are the names under which Handler may be called, beside IP addresses, localhost and ID: what a browser is
-	// made to believe is none of them.
+	// Hosts are the host names that Handler accepts besides IP addresses, localhost and ID. It refuses others, to prevent
+	// DNS rebinding.
 	Hosts []string
 	// Access decides who may do what over HTTP; by default everybody has every permission but put.
 	Access  Access
-	Version string // of the program; default: what its build says
-	// Environment is what the page that Handler serves says at its top, as a name or with a colour: production=red.
+	Version string // of the program; default: from its build information
+	// Environment is the banner of the web page that Handler serves: a name, optionally with a colour: production=red.
 	Environment string
 }
 
@@ -139,6 +147,7 @@ func (o *Options) config() (node.Config, error) {
 			NoBalance: o.NoBalance, Address: o.Address,
 		},
 		Etcd: etcd, TTL: o.TTL, TakeoverSlack: o.TakeoverSlack, DrainTimeout: o.DrainTimeout,
+		StopTimeout: o.StopTimeout, FencedHint: "return sooner when the context ends, or raise Options.StopTimeout",
 		Log: o.Log, Registerer: o.Registerer, Hosts: o.Hosts, Environment: o.Environment,
 		Access: server.AccessOptions{RightsFile: a.File, CertFile: a.CertFile, KeyFile: a.KeyFile, ClientCAFile: a.ClientCAFile, ReadOnly: a.ReadOnly},
 	}

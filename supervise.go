@@ -7,18 +7,18 @@ import (
 	"github.com/drm-cluster/drm/internal/logs"
 )
 
-// Supervise makes a crash of the program cost the others milliseconds instead of the TTL. Call it first in main;
-// without it all is as safe, and slower.
+// Supervise cuts the failover after a crash of the program from seconds to milliseconds. Call it first in main. It is
+// optional.
 //
-// It starts the program again, with the same arguments, environment, descriptors, terminal and process name: that
-// process, the worker, returns from Supervise and is the program. This one never returns: it watches the worker, passes
-// signals on to it, ends it if it is stuck past the end of its leases, gives them back when it is gone, and exits as it
-// did. It restarts nothing. Package initialisation runs in both processes; whatever must not happen twice belongs behind
-// Supervise. A second call does nothing.
+// Supervise starts the program again as a child process, the worker, with the same arguments, environment, descriptors,
+// terminal and process name. It returns only in the worker. The parent forwards signals, kills a worker that outlives
+// its leases, releases the leases when the worker has ended, and exits with the worker's status. It doesn't restart the
+// worker. Package initialisation runs in both processes, so put code that must run once after Supervise. A second call
+// does nothing.
 //
 // Ctrl-C reaches the worker once. A signal that a program sends to both processes, as pkill does, reaches it twice.
 //
-// Under go test, under a debugger and on systems other than Linux it does nothing, and says so.
+// Under go test, under a debugger and on systems other than Linux it only logs that there is no supervisor.
 func Supervise() {
 	superviseOnce.Do(func() {
 		if why := superviseThis(); why != "" {

@@ -99,6 +99,8 @@ type Node struct {
 	// Silence is for how long the store must not have heard of this node for others to take what it holds; 0: they wait
 	// until its leases have expired.
 	Silence Duration `json:"silence,omitempty"`
+	// StopBudget is the node's Config.StopBudget, or 0 for the default. It is for diagnosis: TTL and Silence cover it.
+	StopBudget Duration `json:"stop_budget,omitempty"`
 	// Over is what others write here once this term runs nothing any more. The node is gone then, though its key
 	// stands.
 	Over *Over `json:"over,omitempty"`

@@ -82,7 +82,7 @@ func (c *Config) setDefaults() {
 	}
 	orDefault(&c.TTL, 8*time.Second)
 	orDefault(&c.ElectionTimeout, standardElection)
-	orDefault(&c.StopBudget, time.Second)
+	orDefault(&c.StopBudget, standardStop)
 	orDefault(&c.Slack, standardSlack)
 	orDefault(&c.DrainTimeout, 20*time.Second)
 	if c.Observe == nil {

@@ -168,11 +168,12 @@ func TTLForSlack(slack time.Duration) time.Duration {
 	return shortestTTL(func(t timing) bool { return t.silence(slack) <= t.claimTTL })
 }
 
-// shortestTTL returns the shortest TTL, in whole seconds, whose timing is enough under etcd's default election timeout.
+// shortestTTL returns the shortest TTL, in whole seconds, whose timing is enough under etcd's default election timeout
+// and the default stop budget. A longer stop budget never lengthens the window, so it needs no longer TTL for a slack.
 func shortestTTL(enough func(timing) bool) time.Duration {
 	const most = 1 << 24 // seconds; the arithmetic of a longer TTL overflows
 	return time.Second * time.Duration(sort.Search(most, func(seconds int) bool {
-		return enough(newTiming(time.Duration(seconds)*time.Second, standardElection, time.Second))
+		return enough(newTiming(time.Duration(seconds)*time.Second, standardElection, standardStop))
 	}))
 }
 

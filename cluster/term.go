@@ -449,6 +449,9 @@ func (l *Loop) createKey(intake *lease, err error) {
 	if l.cfg.Slack >= 0 {
 		self.Silence = Duration(l.term.timing.silence(l.cfg.Slack))
 	}
+	if l.cfg.StopBudget != standardStop {
+		self.StopBudget = Duration(l.cfg.StopBudget)
+	}
 	self.Planners = planners
 	self.Reads = append([]string{FormArrival, FormOver, FormRuns}, l.cfg.Reads...)
 	self.Intake = Intake{Lease: intake.id, Quota: l.cfg.ClaimsPerLease}

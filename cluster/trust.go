@@ -28,6 +28,7 @@ const (
 	leastTrust   = 500 * time.Millisecond // least time between a renewal sent and runners cancelled
 	watchEvery   = 50 * time.Millisecond  // the watchdog looks as often at least
 
+	standardStop     = time.Second // the default stop budget
 	standardElection = time.Second // etcd's default election timeout
 	// aroundElection is the trust that an election costs beside its own time: the last renewal before it is up to half
 	// a second old, and the next one has to find the new leader.

@@ -2,6 +2,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -173,7 +174,7 @@ func (o *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
 	for _, n := range nodes {
 		ttl := time.Duration(n.TTL)
 		need := reserve * (slowest + cluster.RenewEvery(ttl))
-		if window := cluster.TrustWindow(ttl, assumedElection, stopBudget); window < need {
+		if window := cluster.TrustWindow(ttl, assumedElection, cmp.Or(time.Duration(n.StopBudget), stopBudget)); window < need {
 			o.find("ttl", Warning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (drm bench says more)", shortestTTL(need, assumedElection)),
 				"node %s has a TTL of %v, which leaves it %v without an answer, and a renewal took %v", n.ID, ttl, pretty(max(window, 0)), pretty(slowest))
 			return

@@ -50,7 +50,9 @@ type Config struct {
 	// Sandbox is set by drmtest.
 	Sandbox Sandbox
 
-	TTL, TakeoverSlack, DrainTimeout time.Duration
+	TTL, TakeoverSlack, DrainTimeout, StopTimeout time.Duration
+	// FencedHint is added to the log line before exit code 70.
+	FencedHint string
 
 	Log         *slog.Logger
 	Registerer  prometheus.Registerer
@@ -111,9 +113,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	program := build.This()
-	cfg.Self.Version, cfg.TTL = cmp.Or(cfg.Self.Version, program.Version), cmp.Or(cfg.TTL, DefaultTTL)
-	if need := cluster.TTLForSlack(cfg.TakeoverSlack); need > max(cfg.TTL, 0) {
-		return nil, fmt.Errorf("Options.TakeoverSlack of %v needs an Options.TTL of %v or more", cfg.TakeoverSlack, need)
+	cfg.Self.Version = cmp.Or(cfg.Self.Version, program.Version)
+	if err := cfg.resolveTiming(); err != nil {
+		return nil, err
 	}
 	n := &Node{
 		cfg: cfg, environment: environment, openedAt: time.Now().UTC().Truncate(time.Millisecond),
@@ -232,7 +234,7 @@ func withOpenTimeout(ctx context.Context) (context.Context, context.CancelFunc) 
 
 func (n *Node) newLocker() *cluster.Locker {
 	return cluster.NewLocker(cluster.LockerConfig{
-		Node: n.ID(), Store: n.store, Clock: n.clock, TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack,
+		Node: n.ID(), Store: n.store, Clock: n.clock, TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, StopBudget: n.cfg.StopTimeout,
 		Exit: n.exit, OutliveNaps: n.cfg.NewGuard == nil, NewGuard: n.newGuard,
 		Follow: func(ctx context.Context, below string, out chan<- cluster.Batch) error {
 			return n.store.FollowRange(ctx, lease.Range{Below: below, Few: true}, out)
@@ -258,6 +260,9 @@ const ExitFenced = 70
 func (n *Node) exit(err error) {
 	if n.Sandbox().Killed() {
 		return
+	}
+	if n.cfg.FencedHint != "" {
+		err = fmt.Errorf("%w; %s", err, n.cfg.FencedHint)
 	}
 	n.log.Error("fenced; ending the process: a function doesn't return, and another process may hold its resource or lock by now", "err", err)
 	n.logQueue.FlushBeforeFencing()

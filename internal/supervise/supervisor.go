@@ -158,7 +158,11 @@ func (s *supervisor) look() time.Duration {
 	s.worker.Signal(syscall.SIGKILL) // before a word is said of it: whoever reads the log may have stopped too
 	if !s.fenced {
 		s.fenced = true
-		s.Log.Error("worker did not renew its leases in time; killed it", "worker", s.worker.PID, "late", -left)
+		log := s.Log
+		if s.together { // a library program
+			log = log.With("hint", "it was paused, or a function took longer than Options.StopTimeout to return")
+		}
+		log.Error("worker did not renew its leases in time; killed it", "worker", s.worker.PID, "late", -left)
 	}
 	return lookEvery
 }
