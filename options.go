@@ -29,6 +29,13 @@ type Options struct {
 	Etcd clientv3.Config
 	// Prefix is the prefix of all the cluster's keys; default /drm/. Clusters with different prefixes are independent.
 	Prefix string
+	// WaitForEtcd lets the program start before etcd. Open then returns without a connection, and Handler and Probes can
+	// be served. Until etcd first answers, Run, Lock, Put and all other methods that need etcd wait for it, or until
+	// their context ends or the node is closed. If etcd answers but can't be used, as with a wrong password or
+	// certificate, they return the error that Open would have returned.
+	//
+	// Set ID if drm run uses the same host name: without etcd, Open can't find out that the name is taken.
+	WaitForEtcd bool
 
 	// ID is this process's unique name in the cluster. An ID that is stable across restarts lets a new process take over
 	// from the previous one at once. Default: the host name, or host-2, host-3 and so on if a local process uses it.
@@ -150,6 +157,9 @@ func (o *Options) config() (node.Config, error) {
 		StopTimeout: o.StopTimeout, FencedHint: "return sooner when the context ends, or raise Options.StopTimeout",
 		Log: o.Log, Registerer: o.Registerer, Hosts: o.Hosts, Environment: o.Environment,
 		Access: server.AccessOptions{RightsFile: a.File, CertFile: a.CertFile, KeyFile: a.KeyFile, ClientCAFile: a.ClientCAFile, ReadOnly: a.ReadOnly},
+	}
+	if o.WaitForEtcd {
+		cfg.WaitForEtcd = node.WaitWhileUnreachable(etcd.Endpoints)
 	}
 	if supervised() {
 		cfg.NewGuard = func(log *slog.Logger) func(cluster.Guarded) { return supervisor(etcd, seen.seen(), log) }

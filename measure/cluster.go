@@ -70,7 +70,7 @@ func (c *Cluster) start(self cluster.Node, kind string) error {
 	n.leave = leave
 	n.Node, err = node.Open(ctx, node.Config{
 		Self: cluster.Node{ID: self.ID, Zone: self.Zone, Labels: self.Labels, Capacity: self.Capacity, Weight: self.Weight},
-		Etcd: cfg, AwaitEtcd: node.SkipCheck, TTL: c.TTL, DrainTimeout: time.Minute, Log: slog.New(slog.DiscardHandler),
+		Etcd: cfg, SkipCheck: true, TTL: c.TTL, DrainTimeout: time.Minute, Log: slog.New(slog.DiscardHandler),
 		NewGuard: func(*slog.Logger) func(cluster.Guarded) { return n.guarded }, Observe: c.observe,
 	})
 	if err != nil {

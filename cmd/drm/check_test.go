@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
@@ -71,6 +72,8 @@ type logged struct {
 	tell func(line string)
 }
 
+func (l logged) WithAttrs([]slog.Attr) slog.Handler { return l }
+
 func (l logged) Handle(_ context.Context, r slog.Record) error { l.tell(r.Message); return nil }
 
 // Where a node and its etcd start together, the node waits instead of ending.
@@ -78,24 +81,30 @@ func TestNodeWaitsForEtcd(t *testing.T) {
 	e := etcdtest.Start(t)
 	e.Stop()
 	cfg := lease.Config{Endpoints: e.Endpoints(), Prefix: "/drm/"}
-	store, err := lease.Open(cfg)
-	if err != nil {
-		t.Fatal(err)
+	open := func(log slog.Handler, patience waitLimit) *node.Node {
+		n, err := node.Open(t.Context(), node.Config{Etcd: cfg, Log: slog.New(log), WaitForEtcd: newWaitPolicy(cfg, patience)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = n.Close() })
+		return n
 	}
-	defer store.Close()
-	check := func(ctx context.Context) error { _, err := store.Check(ctx); return err }
 	var code *codedError
-	if err := awaitEtcd(t.Context(), check, cfg, slog.New(slog.DiscardHandler), 0); !errors.As(err, &code) || code.code != exitUnreachable {
+	if err := open(slog.DiscardHandler, 0).AwaitEtcd(t.Context()); !errors.As(err, &code) || code.code != exitUnreachable {
 		t.Errorf("without patience: %v", err)
 	}
-	waited := false
-	log := logged{slog.NewTextHandler(io.Discard, nil), func(line string) {
-		if line == "waiting for etcd" && !waited {
-			waited = true
-			e.Start(t)
+	waiting, logs := context.WithCancel(t.Context())
+	defer logs()
+	n := open(logged{slog.NewTextHandler(io.Discard, nil), func(line string) {
+		if line == "waiting for etcd" {
+			logs()
 		}
-	}}
-	if err := awaitEtcd(t.Context(), check, cfg, slog.New(log), waitLimit(long.Patience())); err != nil || !waited {
-		t.Errorf("waited: %t; %v", waited, err)
+	}}, waitLimit(long.Patience()))
+	if err := n.AwaitEtcd(waiting); !errors.Is(err, context.Canceled) {
+		t.Fatalf("before etcd has started: %v", err)
+	}
+	e.Start(t)
+	if err := n.AwaitEtcd(t.Context()); err != nil {
+		t.Error(err)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"os/exec"
 	"strings"
@@ -14,8 +13,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/footprint"
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/supervise"
-	"github.com/drm-cluster/drm/internal/times"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -81,21 +80,15 @@ func runSupervisor(p process, s *settings) error {
 	return nil
 }
 
-// awaitEtcd asks etcd, before the node joins, whether a node can work with it. While nobody answers it asks again, for
-// as long as patience lasts. With endless patience it also waits for an operator to fix whatever else is wrong.
-func awaitEtcd(ctx context.Context, check func(context.Context) error, cfg lease.Config, log *slog.Logger, patience waitLimit) error {
-	for began := time.Now(); ; {
-		err := reached(ctx, check(ctx), cfg)
+// newWaitPolicy implements --wait-for-etcd: the node waits for an unreachable etcd for as long as patience lasts. With
+// endless patience it also waits for an operator to fix any other error.
+func newWaitPolicy(cfg lease.Config, patience waitLimit) node.WaitPolicy {
+	began := time.Now()
+	return func(err error) (bool, error) {
+		err = reached(context.Background(), err, cfg)
 		exit := new(codedError)
-		if !errors.As(err, &exit) || ctx.Err() != nil {
-			return err
-		}
-		unreachable := exit.code == exitUnreachable && !errors.Is(err, lease.ErrAlarm)
-		if patience != forever && (!unreachable || time.Since(began) >= time.Duration(patience)) {
-			return err
-		}
-		log.Warn("waiting for etcd", "err", err)
-		_ = times.Pause(ctx, time.Second) // the next check looks at ctx
+		unreachable := errors.As(err, &exit) && exit.code == exitUnreachable && !errors.Is(err, lease.ErrAlarm)
+		return patience == forever || unreachable && time.Since(began) < time.Duration(patience), err
 	}
 }
 

@@ -108,10 +108,7 @@ func (w *worker) open(guard *supervise.Pipe) error {
 		Self: cluster.Node{
 			ID: w.node, Zone: w.zone, Labels: w.labels, Capacity: w.capacity, Weight: w.weight, NoBalance: w.balance == "off", Address: w.address(),
 		},
-		Etcd: cfg,
-		AwaitEtcd: func(ctx context.Context, check func(context.Context) error) error {
-			return awaitEtcd(ctx, check, cfg, w.log, w.etcdPatience)
-		},
+		Etcd: cfg, WaitForEtcd: newWaitPolicy(cfg, w.etcdPatience),
 		TTL: w.ttl, TakeoverSlack: w.slack(), DrainTimeout: w.drainTimeout,
 		Log: slog.New(w.handler), Hosts: w.hosts, Environment: w.environment, Access: w.AccessOptions, Dev: w.dev,
 		Routes:   []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, w.AccessOptions, etcdExpiry)},

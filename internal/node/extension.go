@@ -86,6 +86,7 @@ func (n *Node) Extend(build func(Env) Extension) {
 func (n *Node) Handle(kind string, runner cluster.Runner) {
 	n.checkRegistration("handle kind", kind, n.runners, runner)
 	n.runners[kind] = runner
+	n.handles.Store(true)
 }
 
 // checkRegistration panics unless runner may be added to registered under name.

@@ -47,7 +47,7 @@ func (n *Node) serverOptions() server.Options {
 				return found, rev, err
 			},
 		},
-		Control: n.control, History: n.history, Metrics: n.metrics.Handler(),
+		Control: n.api, History: n.history, Metrics: n.metrics.Handler(),
 		More: slices.Concat(n.extension.Routes, n.cfg.Routes), Send: n.extension.Send, Rates: n.extension.Rates,
 		Node: n.ID(), Version: n.cfg.Self.Version, Prefix: n.cfg.Etcd.Prefix, Environment: n.environment, Dev: n.cfg.Dev,
 		AllowedHosts: n.cfg.Hosts, Access: n.access, Log: n.log,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"os"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
@@ -52,12 +53,22 @@ func (n *Node) chooseID(ctx context.Context) error {
 	}
 }
 
+// briefLookup bounds the lookup of an ID when Open must not wait for etcd.
+const briefLookup = 400 * time.Millisecond
+
 // lives tells whether a process of this machine runs under an id, by what it says of itself in the store.
 func (n *Node) lives(ctx context.Context, id string) (bool, error) {
 	ctx, cancel := withOpenTimeout(ctx)
 	defer cancel()
+	if n.cfg.WaitForEtcd != nil {
+		ctx, cancel = context.WithTimeout(ctx, briefLookup)
+		defer cancel()
+	}
 	found, err := n.store.Read(ctx, cluster.NodePath(id))
-	if err != nil {
+	switch {
+	case err != nil && n.cfg.WaitForEtcd != nil:
+		return false, nil // the lock on the name still keeps default IDs apart
+	case err != nil:
 		return false, fmt.Errorf("look who is there: %w", err)
 	}
 	var other cluster.Node

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,9 +40,10 @@ type Config struct {
 
 	// Etcd is how to reach etcd.
 	Etcd lease.Config
-	// AwaitEtcd replaces the check of etcd in Open. Run calls it before the node joins, while the HTTP handlers already
-	// answer, and returns its error. check asks etcd once whether a node can work with it.
-	AwaitEtcd func(ctx context.Context, check func(context.Context) error) error
+	// WaitForEtcd, if set, moves the check of etcd from Open to the background: see Node.AwaitEtcd.
+	WaitForEtcd WaitPolicy
+	// SkipCheck omits the check in Open, for benchmarks.
+	SkipCheck bool
 	// Memory is the store of a test, instead of Etcd, and Clock is its time.
 	Memory control.Backend
 	Clock  func() cluster.Instant
@@ -90,6 +90,7 @@ type Node struct {
 	publisher *events.Publisher // nil in memory
 	book      *state.Book
 	control   *control.Client
+	api       *control.Client // for HTTP requests, which don't wait for etcd
 	reporter  *control.Reporter
 	history   *history.History
 	locker    *cluster.Locker
@@ -97,6 +98,10 @@ type Node struct {
 	runners    map[string]cluster.Runner
 	singletons singletons
 	extension  Extension
+
+	checked  chan struct{} // closed when the check of etcd at the start is over
+	checkErr error         // its result
+	handles  atomic.Bool   // Handle was called
 
 	loop    atomic.Pointer[cluster.Loop]
 	running atomic.Bool
@@ -120,7 +125,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n := &Node{
 		cfg: cfg, environment: environment, openedAt: time.Now().UTC().Truncate(time.Millisecond),
 		logQueue: logs.NewQueue(cmp.Or(cfg.Log, slog.Default()).Handler()),
-		closed:   make(chan struct{}), runners: map[string]cluster.Runner{},
+		closed:   make(chan struct{}), checked: make(chan struct{}), runners: map[string]cluster.Runner{},
 	}
 	defer n.logQueue.Flush()
 	n.metrics = metrics.New(metrics.Options{
@@ -130,6 +135,11 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.log = slog.New(n.metrics.CountLogs(n.logQueue))
 	if err := n.assemble(ctx); err != nil {
 		return nil, errors.Join(err, n.release())
+	}
+	if cfg.WaitForEtcd != nil {
+		n.startWaiting()
+	} else {
+		close(n.checked)
 	}
 	return n, nil
 }
@@ -159,7 +169,7 @@ func (n *Node) assemble(ctx context.Context) (err error) {
 		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log}), events.NewPublisher(n.etcd)
 		operations.StoreError = n.etcd.Trouble
 	}
-	n.control, n.reporter = control.New(operations), control.NewReporter(operations.Store)
+	n.control, n.api, n.reporter = n.newWaitingClient(operations), control.New(operations), control.NewReporter(operations.Store)
 	if n.cfg.Registerer != nil {
 		unregister, err := n.metrics.Export(n.cfg.Registerer)
 		if err != nil {
@@ -191,28 +201,13 @@ func (n *Node) connect(ctx context.Context) (err error) {
 		return err
 	}
 	n.store, n.clock = n.etcd, lease.Boottime
-	if n.cfg.AwaitEtcd != nil {
+	if n.cfg.WaitForEtcd != nil || n.cfg.SkipCheck {
 		return nil
 	}
-	return n.checkEtcd(ctx)
-}
-
-// checkEtcd returns an error, with what to do, unless a node can work with etcd.
-func (n *Node) checkEtcd(ctx context.Context) error {
 	ctx, cancel := withOpenTimeout(ctx)
 	defer cancel()
-	err := n.checkOnce(ctx)
-	if err == nil || errors.Is(err, lease.ErrUnfit) || errors.Is(err, lease.ErrAlarm) || errors.Is(err, cluster.ErrRefused) {
-		return err
-	}
-	return fmt.Errorf("etcd can't be reached at %s; start it, or name its members in Options.Endpoints or ETCDCTL_ENDPOINTS: %w",
-		strings.Join(n.cfg.Etcd.Endpoints, ","), err)
-}
-
-func (n *Node) checkOnce(ctx context.Context) error {
-	warnings, err := n.etcd.Check(ctx)
-	for _, w := range warnings {
-		n.log.Warn(w)
+	if err = n.checkEtcd(ctx); err != nil {
+		_, err = WaitWhileUnreachable(cfg.Endpoints)(err)
 	}
 	return err
 }
@@ -223,9 +218,6 @@ func (n *Node) certificateExpiry() time.Time {
 	}
 	return n.etcd.CertificateExpiry()
 }
-
-// SkipCheck is a Config.AwaitEtcd for benchmarks, whose figures are not to include the check.
-func SkipCheck(context.Context, func(context.Context) error) error { return nil }
 
 // withOpenTimeout bounds one step of Open.
 func withOpenTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -320,9 +312,11 @@ func (n *Node) release() error {
 	return n.etcd.Close()
 }
 
-func (n *Node) isClosed() bool {
+func (n *Node) isClosed() bool { return isDone(n.closed) }
+
+func isDone(c <-chan struct{}) bool {
 	select {
-	case <-n.closed:
+	case <-c:
 		return true
 	default:
 		return false

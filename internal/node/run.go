@@ -28,13 +28,11 @@ func (n *Node) Run(ctx context.Context) error {
 	defer n.logQueue.Flush()
 	n.metrics.Know(slices.Collect(maps.Keys(n.runners)), nil)
 	n.metrics.Collect(n.stats)
-	if n.cfg.AwaitEtcd != nil {
-		switch err := n.cfg.AwaitEtcd(ctx, n.checkOnce); {
-		case ctx.Err() != nil:
-			return nil // the node holds nothing, so it has left in order
-		case err != nil:
-			return err
-		}
+	switch err := n.AwaitEtcd(ctx); {
+	case err != nil && (ctx.Err() != nil || n.isClosed()):
+		return nil // the node holds nothing, so it has left in order
+	case err != nil:
+		return err
 	}
 	lines := logs.NewEvents(n.log)
 	lines.Asked = n.cfg.TTL
@@ -156,4 +154,6 @@ func (n *Node) stats() cluster.Stats {
 }
 
 // isJoining reports whether a node without a loop is about to have one.
-func (n *Node) isJoining() bool { return n.running.Load() || n.cfg.AwaitEtcd != nil }
+func (n *Node) isJoining() bool {
+	return n.running.Load() || n.cfg.WaitForEtcd != nil && n.handles.Load()
+}

@@ -1,0 +1,146 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// WaitPolicy is called with the error of each failed check of etcd at a node's start. It reports whether to check
+// again, and returns the error with advice for the user.
+type WaitPolicy func(err error) (retry bool, explained error)
+
+// WaitWhileUnreachable is the WaitPolicy of the library: it gives up on an etcd that answers but can't be used.
+func WaitWhileUnreachable(endpoints []string) WaitPolicy {
+	return func(err error) (bool, error) {
+		if errors.Is(err, lease.ErrUnfit) || errors.Is(err, lease.ErrAlarm) || errors.Is(err, cluster.ErrRefused) {
+			return false, err
+		}
+		badTLS := strings.Contains(err.Error(), ": tls: ") // gRPC keeps only the text of a handshake error
+		return !badTLS, fmt.Errorf("etcd can't be reached at %s; start it, or name its members in Options.Endpoints or ETCDCTL_ENDPOINTS: %w",
+			strings.Join(endpoints, ","), err)
+	}
+}
+
+// checkEtcd returns an error unless a node can work with etcd.
+func (n *Node) checkEtcd(ctx context.Context) error {
+	if n.etcd == nil {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err := n.store.Read(ctx, cluster.UsedPath)
+		return err
+	}
+	warnings, err := n.etcd.Check(ctx)
+	for _, w := range warnings {
+		n.log.Warn(w)
+	}
+	return err
+}
+
+// startWaiting checks etcd in the background until AwaitEtcd has a result, or the node is closed.
+func (n *Node) startWaiting() {
+	ctx, cancel := context.WithCancel(context.Background())
+	n.cleanup = append(n.cleanup, func() { cancel(); <-n.checked })
+	go func() {
+		defer close(n.checked)
+		n.checkErr = n.repeatCheck(ctx)
+	}()
+}
+
+// repeatCheck checks etcd every second for as long as Config.WaitForEtcd allows. It logs each distinct error once.
+func (n *Node) repeatCheck(ctx context.Context) error {
+	logged, digits := map[string]bool{}, regexp.MustCompile(`\d+`)
+	for {
+		err := n.checkEtcd(ctx)
+		if ctx.Err() != nil {
+			return lease.ErrClosed
+		}
+		if err == nil {
+			if len(logged) > 0 {
+				n.log.Info("etcd is reachable", "waited", time.Since(n.openedAt).Round(time.Millisecond))
+			}
+			return nil
+		}
+		retry, err := n.cfg.WaitForEtcd(err)
+		if !retry {
+			return err
+		}
+		log := n.log.Debug
+		if text := digits.ReplaceAllString(err.Error(), ""); !logged[text] { // local ports differ between attempts
+			logged[text], log = true, n.log.Warn
+		}
+		log("waiting for etcd", "err", err)
+		_ = times.Pause(ctx, time.Second) // the next check looks at ctx
+	}
+}
+
+// AwaitEtcd returns nil once etcd has passed the check at the node's start, or the error with which Config.WaitForEtcd
+// gave up. It also returns when ctx ends or the node is closed.
+func (n *Node) AwaitEtcd(ctx context.Context) error {
+	if isDone(n.checked) {
+		return n.checkErr
+	}
+	select {
+	case <-n.checked:
+		return n.checkErr
+	case <-n.closed:
+		return lease.ErrClosed
+	case <-ctx.Done():
+		return fmt.Errorf("wait for etcd at %s: %w", strings.Join(n.cfg.Etcd.Endpoints, ","), context.Cause(ctx))
+	}
+}
+
+// newWaitingClient returns a client whose requests call AwaitEtcd first.
+func (n *Node) newWaitingClient(cfg control.Config) *control.Client {
+	cfg.Store = waitingStore{cfg.Store, n}
+	cfg.Publish = func(ctx context.Context, all []events.Event) []events.Receipt {
+		if err := n.AwaitEtcd(ctx); err != nil {
+			return slices.Repeat([]events.Receipt{{Err: err}}, len(all))
+		}
+		return n.publish(ctx, all)
+	}
+	cfg.TopicFull = func(ctx context.Context, topic string) error {
+		if err := n.AwaitEtcd(ctx); err != nil {
+			return err
+		}
+		return n.topicFull(ctx, topic)
+	}
+	return control.New(cfg)
+}
+
+// waitingStore calls AwaitEtcd before each request with which an operation can begin.
+type waitingStore struct {
+	control.Store
+	node *Node
+}
+
+func (s waitingStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	if err := s.node.AwaitEtcd(ctx); err != nil {
+		return cluster.Answer{}, err
+	}
+	return s.Store.Commit(ctx, ops)
+}
+
+func (s waitingStore) List(ctx context.Context, r lease.Range, each func(cluster.Batch) error) error {
+	if err := s.node.AwaitEtcd(ctx); err != nil {
+		return err
+	}
+	return s.Store.List(ctx, r, each)
+}
+
+func (s waitingStore) Watch(ctx context.Context, see func(*cluster.Snapshot) bool) error {
+	if err := s.node.AwaitEtcd(ctx); err != nil {
+		return err
+	}
+	return s.Store.Watch(ctx, see)
+}
