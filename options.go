@@ -31,7 +31,7 @@ type Options struct {
 	Prefix string
 	// WaitForEtcd lets the program start before etcd. Open then returns without a connection, and Handler and Probes can
 	// be served. Until etcd first answers, Run, Lock, Put and all other methods that need etcd wait for it, or until
-	// their context ends or the node is closed. If etcd answers but can't be used, as with a wrong password or
+	// their context ends or the node is closed. If the configuration is at fault, as with a wrong password or
 	// certificate, they return the error that Open would have returned.
 	//
 	// Set ID if drm run uses the same host name: without etcd, Open can't find out that the name is taken.
@@ -155,6 +155,8 @@ func (o *Options) config() (node.Config, error) {
 		},
 		Etcd: etcd, TTL: o.TTL, TakeoverSlack: o.TakeoverSlack, DrainTimeout: o.DrainTimeout,
 		StopTimeout: o.StopTimeout, FencedHint: "return sooner when the context ends, or raise Options.StopTimeout",
+		OutageErrors: []error{ErrFenced, ErrUnknownOutcome},
+
 		Log: o.Log, Registerer: o.Registerer, Hosts: o.Hosts, Environment: o.Environment,
 		Access: server.AccessOptions{RightsFile: a.File, CertFile: a.CertFile, KeyFile: a.KeyFile, ClientCAFile: a.ClientCAFile, ReadOnly: a.ReadOnly},
 	}

@@ -75,6 +75,9 @@ func (s *Store) follow(ctx context.Context, era *era, keys keys, out chan<- clus
 		if s.account.trouble() != nil || f.rev == 0 && errors.Is(err, rpctypes.ErrPermissionDenied) {
 			level = slog.LevelDebug // a refused login has been logged, and a denied listing is returned below
 		}
+		if elsewhere(err) {
+			level = slog.LevelDebug // another member takes over, or the node logs the outage once
+		}
 		s.cfg.Log.Log(ctx, level, "following etcd starts over", "keys", keys.name, "reason", reason, "revision", f.rev, "err", err)
 		if f.rev > before {
 			wait, refusals, f.silence = minPause, 0, minSilence

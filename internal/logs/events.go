@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,6 +21,12 @@ const linesPerSecond = 100
 type Events struct {
 	log   *slog.Logger
 	Asked time.Duration // the TTL that was asked for; set before the first event
+	// Outage, if set, logs outages of etcd in place of the events that they cause.
+	Outage *Outage
+	// OutageErrors are the errors that every runner may return in an outage. They are logged at level info.
+	OutageErrors []error
+
+	staleInOutage bool // the last ViewStale was logged as an outage; only the loop uses it
 
 	mu      sync.Mutex
 	lines   int                       // about single resources, in this second
@@ -38,7 +45,7 @@ func (l *Events) Close() { l.summarize() }
 // Observe logs one event, at level debug when there were too many like it in this second. It may be called
 // concurrently, but not after Close.
 func (l *Events) Observe(e cluster.Event) {
-	level := eventLevel(e)
+	level := min(eventLevel(e), l.trackOutage(e))
 	if e.Key != (cluster.Key{}) && level > slog.LevelDebug && level < slog.LevelError && !l.allowLine(e.Type) {
 		level = slog.LevelDebug
 	}
@@ -55,6 +62,39 @@ func (l *Events) Observe(e cluster.Event) {
 	if l.log.Enabled(context.Background(), level) {
 		l.log.LogAttrs(context.Background(), level, string(e.Type), append(eventAttrs(e), hint...)...)
 	}
+}
+
+// trackOutage passes an event on to l.Outage, and returns the highest level for the event: the effects of an outage are
+// not warnings of their own.
+func (l *Events) trackOutage(e cluster.Event) slog.Level {
+	if l.Outage == nil {
+		return slog.LevelError
+	}
+	quiet, level := false, slog.LevelDebug
+	switch e.Type {
+	case cluster.ViewStale:
+		if e.Reason != "paused" {
+			l.Outage.RecordFailure(e.Err)
+		}
+		l.staleInOutage = l.Outage.Active()
+		quiet = l.staleInOutage
+	case cluster.ViewFresh:
+		l.Outage.RecordAnswer()
+		quiet = l.staleInOutage
+	case cluster.Stuck, cluster.LostLease: // they may precede ViewStale
+		quiet = e.Key == (cluster.Key{}) && l.Outage.Silent()
+	case cluster.TermEnded:
+		quiet = l.Outage.Active()
+		if e.Reason != "error" { // that one repeats with each attempt to join
+			level = slog.LevelInfo
+		}
+	case cluster.Stopped, cluster.Failed:
+		quiet, level = slices.ContainsFunc(l.OutageErrors, func(target error) bool { return errors.Is(e.Err, target) }), slog.LevelInfo
+	}
+	if quiet {
+		return level
+	}
+	return slog.LevelError
 }
 
 // allowLine counts a line about a single resource, and reports whether this second's limit allows it.

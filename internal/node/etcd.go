@@ -12,6 +12,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/logs"
 	"github.com/drm-cluster/drm/internal/times"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -20,11 +21,12 @@ import (
 // again, and returns the error with advice for the user.
 type WaitPolicy func(err error) (retry bool, explained error)
 
-// WaitWhileUnreachable is the WaitPolicy of the library: it gives up on an etcd that answers but can't be used.
+// WaitWhileUnreachable is the WaitPolicy of the library: it waits out outages and alarms, and gives up on errors of
+// configuration.
 func WaitWhileUnreachable(endpoints []string) WaitPolicy {
 	return func(err error) (bool, error) {
 		if errors.Is(err, lease.ErrUnfit) || errors.Is(err, lease.ErrAlarm) || errors.Is(err, cluster.ErrRefused) {
-			return false, err
+			return errors.Is(err, lease.ErrAlarm), err
 		}
 		badTLS := strings.Contains(err.Error(), ": tls: ") // gRPC keeps only the text of a handshake error
 		return !badTLS, fmt.Errorf("etcd can't be reached at %s; start it, or name its members in Options.Endpoints or ETCDCTL_ENDPOINTS: %w",
@@ -143,4 +145,20 @@ func (s waitingStore) Watch(ctx context.Context, see func(*cluster.Snapshot) boo
 		return err
 	}
 	return s.Store.Watch(ctx, see)
+}
+
+// trackOutage passes the result of a request to etcd on to n.outage, once the node has started.
+func (n *Node) trackOutage(took time.Duration, err error) {
+	switch {
+	case !isDone(n.checked):
+	case err == nil, n.isLoginRefused(): // package lease logs a refused login
+		n.outage.RecordAnswer()
+	case took >= logs.OutageAfter && errors.Is(err, context.DeadlineExceeded):
+		n.outage.RecordFailure(err)
+	}
+}
+
+func (n *Node) isLoginRefused() bool {
+	err := n.etcd.Trouble()
+	return err != nil && !errors.Is(err, lease.ErrAlarm)
 }

@@ -53,6 +53,8 @@ type Config struct {
 	TTL, TakeoverSlack, DrainTimeout, StopTimeout time.Duration
 	// FencedHint is added to the log line before exit code 70.
 	FencedHint string
+	// OutageErrors is that of logs.Events.
+	OutageErrors []error
 
 	Log         *slog.Logger
 	Registerer  prometheus.Registerer
@@ -80,6 +82,7 @@ type Node struct {
 
 	log      *slog.Logger
 	logQueue logs.Queue // under log
+	outage   *logs.Outage
 	metrics  *metrics.Metrics
 	access   *server.Access
 
@@ -153,6 +156,7 @@ func (n *Node) assemble(ctx context.Context) (err error) {
 		return err
 	}
 	n.log = n.log.With("node", n.ID())
+	n.outage = logs.NewOutage(n.log)
 	n.metrics.Name(n.ID())
 	n.cfg.Access.Log = n.log
 	if n.access, err = server.OpenAccess(n.cfg.Access); err != nil {
@@ -193,6 +197,7 @@ func (n *Node) connect(ctx context.Context) (err error) {
 	}
 	cfg.Observe = func(op string, took time.Duration, err error) {
 		n.metrics.Request(op, took, err)
+		n.trackOutage(took, err)
 		if n.cfg.Etcd.Observe != nil {
 			n.cfg.Etcd.Observe(op, took, err)
 		}
@@ -232,7 +237,11 @@ func (n *Node) newLocker() *cluster.Locker {
 			return n.store.FollowRange(ctx, lease.Range{Below: below, Few: true}, out)
 		},
 		Retrying: func(name string, err error) {
-			n.log.Warn("waiting for a lock was interrupted; queueing again", "lock", name, "err", err)
+			log := n.log.Warn
+			if n.outage.Active() || errors.Is(err, cluster.ErrTrustEnded) {
+				log = n.log.Debug
+			}
+			log("waiting for a lock was interrupted; queueing again", "lock", name, "err", err)
 		},
 	})
 }

@@ -35,7 +35,7 @@ func (n *Node) Run(ctx context.Context) error {
 		return err
 	}
 	lines := logs.NewEvents(n.log)
-	lines.Asked = n.cfg.TTL
+	lines.Asked, lines.Outage, lines.OutageErrors = n.cfg.TTL, n.outage, n.cfg.OutageErrors
 	defer lines.Close()
 	pending := &pendingLogger{node: n, paused: map[cluster.Key]int{}}
 	loop, err := n.newLoop(lines.Observe, pending.observe)
