@@ -522,7 +522,9 @@ func (l *Loop) revokeDeadTerm(p *peer) {
 				l.joinFailed(err)
 				return
 			}
-			l.tell(Event{Type: TermWaiting, Node: p.id, Err: errBuried})
+			if _, own := l.past[term]; !own { // TermEnded has reported an own term
+				l.tell(Event{Type: TermWaiting, Node: p.id, Err: errBuried})
+			}
 		}
 	})
 }
