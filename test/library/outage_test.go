@@ -1,0 +1,149 @@
+package library_test
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
+)
+
+// openLogged opens a node with a readable log, and closes it when the test ends.
+func openLogged(t *testing.T, o drm.Options) (*drm.Node, *page) {
+	t.Helper()
+	log := &page{}
+	o.Log = slog.New(slog.NewTextHandler(log, nil))
+	node, err := drm.Open(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = node.Close() })
+	return node, log
+}
+
+// startEtcdCalls starts calls that need etcd, and returns a function that expects the same error of all.
+func startEtcdCalls(ctx context.Context, t *testing.T, node *drm.Node) (expect func(error)) {
+	results := make(chan error, 3)
+	go func() { results <- node.Put(ctx, "job", "x", nil) }()
+	go func() { _, err := node.List(ctx, ""); results <- err }()
+	go func() { results <- node.Lock(ctx, "x", func(context.Context, int64) error { return nil }) }()
+	return func(want error) {
+		t.Helper()
+		for range cap(results) {
+			if err := <-results; !errors.Is(err, want) {
+				t.Errorf("a call returns %v, want %v", err, want)
+			}
+		}
+	}
+}
+
+func TestWaitForEtcd(t *testing.T) {
+	etcd := etcdtest.Start(t)
+	etcd.Stop()
+	o := drm.Options{Endpoints: etcd.Endpoints(), Prefix: "/waits/", WaitForEtcd: true}
+	handle := func(n *drm.Node) { n.HandleFunc("job", wait) }
+	node, log := run(t, o, handle)
+	expect := startEtcdCalls(patient(t), t, node)
+	log.until(t, "waiting for etcd")
+	probe := httptest.NewRecorder()
+	node.Probes().ServeHTTP(probe, httptest.NewRequest(http.MethodGet, "http://localhost/livez", nil))
+	if probe.Code != http.StatusOK {
+		t.Errorf("/livez answers %d", probe.Code)
+	}
+
+	other, _ := openLogged(t, o)
+	if other.ID() == node.ID() {
+		t.Errorf("two nodes are named %s", node.ID())
+	}
+	expectOfOther := startEtcdCalls(patient(t), t, other)
+	brief, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+	defer cancel()
+	if err := other.Put(brief, "job", "x", nil); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "wait for etcd") {
+		t.Errorf("Put has not waited: %v", err)
+	}
+	_ = other.Close()
+	expectOfOther(drm.ErrClosed)
+
+	etcd.Start(t)
+	expect(nil)
+	log.until(t, "msg=started", "resource=x")
+}
+
+func TestWaitForEtcdReportsWrongCredentials(t *testing.T) {
+	etcd, ctx := etcdtest.Start(t), patient(t)
+	admin := etcdtest.Client(t, etcd.Endpoints())
+	_, errUser := admin.UserAdd(ctx, "root", "right")
+	_, errRole := admin.UserGrantRole(ctx, "root", "root")
+	if _, err := admin.AuthEnable(ctx); err != nil {
+		t.Fatal(errUser, errRole, err)
+	}
+	node, _ := openLogged(t, drm.Options{WaitForEtcd: true, Etcd: clientv3.Config{Endpoints: etcd.Endpoints(), Username: "root", Password: "wrong"}})
+	startEtcdCalls(ctx, t, node)(cluster.ErrRefused)
+
+	untrusted := httptest.NewTLSServer(nil)
+	defer untrusted.Close()
+	node, _ = openLogged(t, drm.Options{ID: "a", WaitForEtcd: true, Etcd: clientv3.Config{Endpoints: []string{untrusted.URL}, TLS: &tls.Config{}}})
+	node.HandleFunc("job", wait)
+	if err := node.Run(ctx); err == nil || !strings.Contains(err.Error(), "tls:") {
+		t.Errorf("Run returns %v, want a TLS error", err)
+	}
+}
+
+func TestHandlersGetTheValuesOfRun(t *testing.T) {
+	type key struct{}
+	node, _ := openLogged(t, drm.Options{Endpoints: etcdtest.Start(t).Endpoints(), TTL: time.Minute})
+	ctx, leave := context.WithCancel(context.WithValue(patient(t), key{}, "value"))
+	defer leave()
+	var got context.Context
+	node.HandleFunc("job", func(ctx context.Context, r *drm.Resource) error {
+		got = ctx
+		leave()
+		return wait(ctx, r)
+	})
+	if err := errors.Join(node.Put(ctx, "job", "x", nil), node.Run(ctx)); err != nil || got == nil {
+		t.Fatalf("the handler has not run: %v", err)
+	}
+	if _, has := got.Deadline(); has || got.Value(key{}) != "value" || !errors.Is(context.Cause(got), cluster.ErrLeaving) {
+		t.Errorf("deadline: %t, value: %v, cause: %v", has, got.Value(key{}), context.Cause(got))
+	}
+}
+
+func TestAnOutageIsLoggedOnce(t *testing.T) {
+	long.Only(t)
+	etcd := etcdtest.Start(t)
+	node, log := openLogged(t, drm.Options{ID: "a", Endpoints: etcd.Endpoints()})
+	_, idleLog := openLogged(t, drm.Options{ID: "idle", Endpoints: etcd.Endpoints()})
+	node.HandleFunc("job", func(ctx context.Context, r *drm.Resource) (err error) {
+		for tick := time.Tick(50 * time.Millisecond); err == nil; <-tick {
+			err = r.Save(ctx, "cursor", 1)
+		}
+		return err
+	})
+	go func() { _ = node.Run(context.Background()) }()
+	startEtcdCalls(patient(t), t, node)(nil)
+	log.until(t, "msg=started")
+	etcd.Stop()
+	log.until(t, "term ended")
+	idleLog.until(t, "etcd is unreachable")
+	etcd.Start(t)
+	for _, log := range []*page{log, idleLog} {
+		log.until(t, "etcd is back")
+		log.mu.Lock()
+		text, _, _ := strings.Cut(log.text.String(), "etcd is back")
+		log.mu.Unlock()
+		if strings.Count(text, "level=WARN")+strings.Count(text, "level=ERROR") != 1 {
+			t.Errorf("want one warning:\n%s", text)
+		}
+	}
+}
