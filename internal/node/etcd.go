@@ -98,7 +98,7 @@ func (n *Node) AwaitEtcd(ctx context.Context) error {
 	case <-n.closed:
 		return lease.ErrClosed
 	case <-ctx.Done():
-		return fmt.Errorf("wait for etcd at %s: %w", strings.Join(n.cfg.Etcd.Endpoints, ","), context.Cause(ctx))
+		return fmt.Errorf("wait for etcd: %w", context.Cause(ctx))
 	}
 }
 
