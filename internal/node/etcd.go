@@ -147,6 +147,13 @@ func (s waitingStore) Watch(ctx context.Context, see func(*cluster.Snapshot) boo
 	return s.Store.Watch(ctx, see)
 }
 
+func (s waitingStore) WatchRecords(ctx context.Context, see func(control.Step) bool) error {
+	if err := s.node.AwaitEtcd(ctx); err != nil {
+		return err
+	}
+	return s.Store.WatchRecords(ctx, see)
+}
+
 // trackOutage passes the result of a request to etcd on to n.outage, once the node has started.
 func (n *Node) trackOutage(took time.Duration, err error) {
 	switch {
