@@ -52,7 +52,7 @@ type freshness struct {
 
 // updateStale brings l.stale up to date, and reports whether it has changed.
 func (l *Loop) updateStale(now Instant) (changed bool) {
-	if now.Sub(l.turnedAt) > pausedAfter {
+	if l.turnedAt != 0 && now.Sub(l.turnedAt) > pausedAfter {
 		l.wokeAt = now
 	}
 	l.turnedAt = now
