@@ -53,6 +53,9 @@ func (n *Node) runLocked(ctx context.Context, acquire func(context.Context, stri
 	if n.core().Control().EnclosingLock(ctx, name) != nil {
 		return fmt.Errorf("lock %s: already %w by this caller on %s; nested locks need different names", name, ErrLocked, n.ID())
 	}
+	if err := n.core().AwaitEtcd(ctx); err != nil {
+		return fmt.Errorf("lock %s: %w", name, err)
+	}
 	called := false
 	err := acquire(ctx, name, func(held context.Context, epoch int64) error {
 		called = true

@@ -127,7 +127,7 @@ func (b *Book) sendUntilAnswered(ctx context.Context, group []*write) {
 			break
 		}
 		if failed != nil {
-			b.o.Log.Warn("writing state: the outcome is unknown; trying again", "resources", len(left), "err", failed)
+			b.o.Log.Debug("writing state: the outcome is unknown; trying again", "resources", len(left), "err", failed)
 			_ = times.Pause(ctx, wait)
 		}
 	}

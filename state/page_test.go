@@ -115,7 +115,7 @@ func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 	e := etcdtest.Processes(t, 1)
 	s := open(t, e.Endpoints(), func(c *lease.Config) { c.RequestTimeout = 300 * time.Millisecond })
 	repeated := make(chan struct{}, 1)
-	log := slog.New(slog.NewTextHandler(tells{repeated}, nil))
+	log := slog.New(slog.NewTextHandler(tells{repeated}, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	patient := open(t, e.Endpoints()) // for requests that are not retried
 	p := run(t, s, Options{Log: log}).Page(claim(t, patient, "a"))
 	for round := range 3 {
