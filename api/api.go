@@ -92,6 +92,10 @@ func (s store) Watch(ctx context.Context, see func(*cluster.Snapshot) bool) erro
 	return err
 }
 
+func (store) WatchRecords(context.Context, func(control.Step) bool) error {
+	return errors.ErrUnsupported
+}
+
 func (store) Silence(context.Context, []cluster.LeaseID) (cluster.Silence, error) {
 	return cluster.Silence{}, errors.ErrUnsupported
 }

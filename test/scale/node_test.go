@@ -65,7 +65,7 @@ func (c *crew) start(id string) *member {
 	var err error
 	m.Node, err = node.Open(ctx, node.Config{
 		Self: cluster.Node{ID: id}, Etcd: lease.Config{Endpoints: c.s.etcd.Endpoints(), Prefix: prefix, Observe: c.asked},
-		AwaitEtcd: node.SkipCheck, TTL: *ttl, Log: slog.New(slog.DiscardHandler), Observe: c.observe,
+		SkipCheck: true, TTL: *ttl, Log: slog.New(slog.DiscardHandler), Observe: c.observe,
 	})
 	c.s.must(err)
 	m.Handle("nothing", nothing{c, id})
