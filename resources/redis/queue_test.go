@@ -44,8 +44,8 @@ func TestList(t *testing.T) {
 	h.data("6")
 	holds(s, "{jobs}:drm:q")
 	h.end()
-	s.Do("LPUSH", "jobs", "7", "8")
-	h = queued(n, s, `"key": "jobs", "from": "right"`, "")
+	s.Do("LPUSH", "more", "7", "8") // redis may not have dropped the first run's blocked pop on jobs yet
+	h = queued(n, s, `"key": "more", "from": "right"`, "")
 	h.data("7")
 	h.data("8")
 }
