@@ -2,6 +2,9 @@ package drmtest_test
 
 import (
 	"context"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -68,4 +71,16 @@ func TestStopTimeoutCoversSlowFunctions(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestStopTimeoutDoesNotInflateTheTrustMetric(t *testing.T) {
+	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+		n := c.StartWith(drm.Options{StopTimeout: 30 * time.Second}, func(n *drm.Node) { n.HandleFunc("job", rest) })
+		time.Sleep(5 * time.Second)
+		answer := httptest.NewRecorder()
+		n.Probes().ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/metrics", nil))
+		if got := regexp.MustCompile(`\ndrm_lease_trust_seconds\S* (\d+)`).FindStringSubmatch(answer.Body.String()); got == nil || got[1] != "4" && got[1] != "5" {
+			t.Errorf("got %q, want about 5 s as with the default", got)
+		}
+	})
 }

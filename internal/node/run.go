@@ -145,7 +145,10 @@ func (n *Node) restartResource(ctx context.Context, key cluster.Key, rev int64) 
 // stats returns the node's gauges. While it waits for etcd at its start, they say only that it has no view.
 func (n *Node) stats() cluster.Stats {
 	if loop := n.loop.Load(); loop != nil {
-		return loop.Stats()
+		stats := loop.Stats()
+		// Readiness and the alert on low trust assume that handlers are cancelled one second before trust ends.
+		stats.Trust = max(stats.Trust-(n.cfg.StopTimeout-defaultStopTimeout), 0)
+		return stats
 	}
 	if !n.isJoining() {
 		return cluster.Stats{}
