@@ -36,7 +36,8 @@ func (n *Node) Lock(ctx context.Context, name string, f func(ctx context.Context
 // TryLock is like [Node.Lock], but does not wait for a holder: it returns [ErrLocked] at once, without calling f. The
 // error names the holder. A process that crashes remains the holder until its lease ends.
 //
-// If etcd is unreachable, TryLock returns a different error within five seconds.
+// If etcd is unreachable, TryLock returns a different error within five seconds, except while
+// [Options.WaitForEtcd] has it wait for the first answer.
 func (n *Node) TryLock(ctx context.Context, name string, f func(ctx context.Context, epoch int64) error) error {
 	return n.runLocked(ctx, n.core().Locker().TryLock, name, f)
 }
