@@ -267,6 +267,9 @@ func (v *view) unheldDetail(s *slot, reason string, now Instant) string {
 	case UnheldRequires:
 		return fmt.Sprintf("no ready node that runs kind %s has the labels required:%s", s.key.Kind, labelText(" ", s.class.requires))
 	}
+	if s.target == nil {
+		return "a node is about to claim it"
+	}
 	if s.holder != nil {
 		return fmt.Sprintf("node %s is gone; when its lease %s ends, %s claims it", s.holder.id, s.lease, s.target.id)
 	}
@@ -456,6 +459,9 @@ func (v *view) pendingInfo(s *slot, now Instant, wall time.Time) *PendingInfo {
 	reason := v.unheldReason(s)
 	if reason == "" {
 		return nil
+	}
+	if reason == UnheldCapacity && slices.ContainsFunc(s.class.candidates, func(p *peer) bool { return v.eligible(s, p) }) {
+		reason = UnheldWaiting // the plan is about to be made again, as after a join
 	}
 	return &PendingInfo{
 		Key: s.key, Reason: reason, Detail: v.unheldDetail(s, reason, now), Since: wall.Add(s.since.Sub(now)),

@@ -26,7 +26,7 @@ func watchStatuses(t *testing.T, n *drmtest.Node, kind string, bodyTakes time.Du
 	watching.Go(func() {
 		for s, err := range n.Watch(t.Context(), kind) {
 			mu.Lock()
-			if old, known := seen[s.ID]; err != nil || s.Kind != kind || s.Removed && !known {
+			if old, known := seen[s.ID]; err != nil || s.Kind != kind || s.Removed && !known || strings.Contains(s.Reason, "full") {
 				t.Errorf("Watch yielded %+v, %v after %+v", s, err, old)
 			}
 			seen[s.ID] = s
