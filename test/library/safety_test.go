@@ -47,15 +47,26 @@ func TestALockWhoseKeyIsDeletedIsLost(t *testing.T) {
 	}
 }
 
-func TestLockAfterARestore(t *testing.T) {
-	t.Parallel()
-	e := etcdtest.Start(t)
+// startWithBackup starts an etcd, and returns a function that restores it to its empty state.
+func startWithBackup(t *testing.T) (e *etcdtest.Server, restore func()) {
+	t.Helper()
+	e = etcdtest.Start(t)
 	e.Stop()
 	backup := t.TempDir()
 	if err := os.CopyFS(backup, os.DirFS(e.Dir)); err != nil {
 		t.Fatal(err)
 	}
 	e.Start(t)
+	return e, func() {
+		e.Stop()
+		e.Dir = backup
+		e.Start(t)
+	}
+}
+
+func TestLockAfterARestore(t *testing.T) {
+	t.Parallel()
+	e, restore := startWithBackup(t)
 	node := openNode(t, drm.Options{Endpoints: e.Endpoints()})
 	for i := range 10 {
 		if err := node.Put(patient(t), "job", "x", map[string]int{"n": i}); err != nil {
@@ -66,9 +77,7 @@ func TestLockAfterARestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := node.Lock(patient(t), "x", func(ctx context.Context, _ int64) error {
-		e.Stop()
-		e.Dir = backup
-		e.Start(t)
+		restore()
 		<-ctx.Done()
 		return nil
 	})

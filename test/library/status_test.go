@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"os"
 	"testing"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
 func TestGetSeesTheNodesOwnWrites(t *testing.T) {
@@ -44,13 +42,7 @@ func TestGetSeesTheNodesOwnWrites(t *testing.T) {
 
 func TestWatchAcrossARestoreAndClose(t *testing.T) {
 	t.Parallel()
-	e := etcdtest.Start(t)
-	e.Stop()
-	backup := t.TempDir()
-	if err := os.CopyFS(backup, os.DirFS(e.Dir)); err != nil {
-		t.Fatal(err)
-	}
-	e.Start(t)
+	e, restore := startWithBackup(t)
 	node := openNode(t, drm.Options{Endpoints: e.Endpoints()})
 	next, stop := iter.Pull2(node.Watch(patient(t), "job"))
 	defer stop()
@@ -66,9 +58,7 @@ func TestWatchAcrossARestoreAndClose(t *testing.T) {
 	for i := range 10 {
 		putAndWatch(fmt.Sprintf(`{"n":%d}`, i))
 	}
-	e.Stop()
-	e.Dir = backup
-	e.Start(t)
+	restore()
 	if s, err, _ := next(); err != nil || !s.Removed || s.ID != "x" {
 		t.Fatalf("after the restore: %+v, %v", s, err)
 	}
