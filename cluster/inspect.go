@@ -288,6 +288,8 @@ func (v *view) pendingReason(c *class) string {
 		}
 	}
 	switch {
+	case v.targetsStale && slices.ContainsFunc(c.candidates, func(p *peer) bool { return p.load < p.Room() }):
+		return UnheldWaiting // the plan is about to be made again, as after a join
 	case len(c.candidates) > 0:
 		return UnheldCapacity
 	case takers == 0:
@@ -459,9 +461,6 @@ func (v *view) pendingInfo(s *slot, now Instant, wall time.Time) *PendingInfo {
 	reason := v.unheldReason(s)
 	if reason == "" {
 		return nil
-	}
-	if reason == UnheldCapacity && slices.ContainsFunc(s.class.candidates, func(p *peer) bool { return v.eligible(s, p) }) {
-		reason = UnheldWaiting // the plan is about to be made again, as after a join
 	}
 	return &PendingInfo{
 		Key: s.key, Reason: reason, Detail: v.unheldDetail(s, reason, now), Since: wall.Add(s.since.Sub(now)),
