@@ -121,3 +121,19 @@ func TestGetAndWatchReportAnOutage(t *testing.T) {
 		wantPhase(time.Minute, "running")
 	})
 }
+
+func TestWatchEndsWithItsNode(t *testing.T) {
+	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		a := c.Start("a", nil)
+		c.Put("job", "x", `{}`)
+		var last error
+		for _, last = range a.Watch(ctx, "") {
+			mustSucceed(t, a.Close())
+		}
+		if !errors.Is(last, drm.ErrClosed) {
+			t.Errorf("Watch ended with %v", last)
+		}
+	})
+}

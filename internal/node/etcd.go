@@ -151,7 +151,14 @@ func (s waitingStore) WatchRecords(ctx context.Context, see func(control.Step) b
 	if err := s.node.AwaitEtcd(ctx); err != nil {
 		return err
 	}
-	return s.Store.WatchRecords(ctx, see)
+	var closed error // the store of drmtest outlives its node
+	err := s.Store.WatchRecords(ctx, func(step control.Step) bool {
+		if s.node.isClosed() {
+			closed = lease.ErrClosed
+		}
+		return closed == nil && see(step)
+	})
+	return errors.Join(closed, err)
 }
 
 // trackOutage passes the result of a request to etcd on to n.outage, once the node has started.
