@@ -66,6 +66,8 @@ func Run(t *testing.T, f func(t *testing.T, c *Cluster)) {
 func New(t testing.TB) *Cluster {
 	c := &Cluster{t: t, memory: clustertest.NewMemory(1), nodes: map[string]*Node{}}
 	t.Cleanup(func() {
+		// The bubble's clock stops after this clean-up. Calls on the test's own goroutines first need time to return.
+		defer time.Sleep(time.Second)
 		for _, n := range c.started {
 			if !n.link.process.awaitExit(exitTimeout) {
 				t.Errorf("drmtest: a function on node %s still runs after the test; it must return when its context ends", n.ID())

@@ -34,3 +34,19 @@ func TestKillRunsNoCleanupOfCron(t *testing.T) {
 		}
 	})
 }
+
+// A call that is still blocked when the bubble ends makes it panic.
+func TestPendingCallsEndWithTheTest(t *testing.T) {
+	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+		killed, cut := c.Start("killed", nil), c.Start("cut", nil)
+		killed.Kill()
+		cut.Cut()
+		results := make(chan error, 2)
+		go func() { results <- killed.Lock(t.Context(), "x", func(context.Context, int64) error { return nil }) }()
+		go func() { results <- cut.Put(context.Background(), "job", "x", nil) }()
+		time.Sleep(time.Millisecond)
+		if len(results) > 0 {
+			t.Errorf("a call is not pending: %v", <-results)
+		}
+	})
+}
