@@ -206,3 +206,18 @@ func stall(t *testing.T, e *etcdtest.Server, s *Store, id cluster.LeaseID) func(
 	wait(t, "the lease to be due", 1500*time.Millisecond)
 	return resume
 }
+
+// Cancelling a stream makes its receiver fail too. That error must not replace the reason for the cancellation.
+func TestStreamKeepsItsFirstError(t *testing.T) {
+	st := &stream{}
+	st.cancel = func() {
+		st.cancel = func() {}
+		st.fail(context.Canceled) // a receiver that is scheduled immediately
+	}
+	r := newRound([]cluster.LeaseID{1})
+	st.request(r, r.order)
+	st.fail(errAbandoned)
+	if !errors.Is(r.last(), errAbandoned) {
+		t.Errorf("the round failed with %v, want %v", r.last(), errAbandoned)
+	}
+}

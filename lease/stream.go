@@ -156,9 +156,9 @@ func (st *stream) behind(now cluster.Instant) time.Duration {
 	return now.Sub(oldest)
 }
 
-// fail ends the stream, for the first reason given, and tells the rounds that wait for it.
+// fail ends the stream and passes err to the waiting rounds. Only the first error counts.
 func (st *stream) fail(err error) {
-	st.cancel()
+	defer st.cancel() // after err is recorded, because the receiver then fails with a cancellation error
 	st.mu.Lock()
 	if err == nil || st.err != nil {
 		st.mu.Unlock()
