@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -29,18 +30,21 @@ func newCache() *cache { return &cache{used: make(chan struct{}, 1), updated: ma
 // RunCache lets Get answer from memory until ctx ends, and returns nil. It makes no request before the first Get.
 func (c *Client) RunCache(ctx context.Context) error {
 	k := c.cache
-	for ctx.Err() == nil {
+	for {
 		k.update(func() { k.entries, k.rev, k.stale = map[cluster.Key]*Entry{}, 0, false })
 		select {
 		case <-k.used:
-			k.required.Store(0)                  // the listing includes all earlier writes
-			_ = c.Follow(ctx, "", k.copyChanges) // Get then reads the store, and returns the error itself
+			k.required.Store(0) // the listing includes all earlier writes
+			if err := c.newMirror("").followStore(ctx, k.copyChanges); errors.Is(err, cluster.ErrRestored) {
+				continue // the entries and their revision are obsolete, so Get must wait for a new listing
+			}
 		case <-ctx.Done():
 		}
-		k.update(func() { k.entries = nil })
-		_ = times.Pause(ctx, StaleAfter) // the loop checks ctx
+		k.update(func() { k.entries = nil }) // Get now reads the store, and returns any error itself
+		if times.Pause(ctx, StaleAfter) != nil {
+			return nil
+		}
 	}
-	return nil
 }
 
 func (k *cache) update(change func()) {

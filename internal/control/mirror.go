@@ -51,22 +51,29 @@ var errStale = errors.New("etcd doesn't answer, so the current state is unknown"
 // after each change and several times a second, until see returns false or ctx ends. It continues through outages,
 // compactions and restores of the store. The Mirror is valid only during the call.
 func (c *Client) Follow(ctx context.Context, kind string, see func(*Mirror) (more bool)) error {
-	m := &Mirror{client: c, kind: kind, entries: map[cluster.Key]*Entry{}, dirty: map[cluster.Key]bool{}}
+	m := c.newMirror(kind)
 	for {
-		m.tables = map[string]*table{}
-		for _, root := range feedRoots {
-			m.tables[root] = &table{}
-		}
-		m.markAll()
-		err := c.cfg.Store.WatchRecords(ctx, func(step Step) bool { return !m.update(ctx, step) || see(m) })
-		if !errors.Is(err, cluster.ErrRestored) {
+		if err := m.followStore(ctx, see); !errors.Is(err, cluster.ErrRestored) {
 			return err
 		}
-		c.cache.required.Store(0) // revisions have gone back
 		if err := times.Pause(ctx, feedTick); err != nil {
 			return err
 		}
 	}
+}
+
+func (c *Client) newMirror(kind string) *Mirror {
+	return &Mirror{client: c, kind: kind, entries: map[cluster.Key]*Entry{}, dirty: map[cluster.Key]bool{}}
+}
+
+// followStore lists and watches the store as Client.Follow describes, but returns cluster.ErrRestored at a restore.
+func (m *Mirror) followStore(ctx context.Context, see func(*Mirror) (more bool)) error {
+	m.tables = map[string]*table{}
+	for _, root := range feedRoots {
+		m.tables[root] = &table{}
+	}
+	m.markAll()
+	return m.client.cfg.Store.WatchRecords(ctx, func(step Step) bool { return !m.update(ctx, step) || see(m) })
 }
 
 // Resources returns all reports, ordered by key.
