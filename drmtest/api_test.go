@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -127,6 +129,30 @@ func TestExplainOverHTTP(t *testing.T) {
 		}
 		if status := call(t, a, "GET", "/v1/resources/job/none/explain", "", &got); status != http.StatusNotFound {
 			t.Errorf("of what isn't there it says %d", status)
+		}
+	})
+}
+
+func TestGetReflectsWritesOverHTTP(t *testing.T) {
+	token, file := strings.Repeat("t", 32), filepath.Join(t.TempDir(), "access")
+	if err := os.WriteFile(file, []byte("backend read,put "+token), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+		n := c.StartWith(drm.Options{ID: "a", Access: drm.Access{File: file}}, func(n *drm.Node) { n.HandleFunc("job", rest) })
+		c.Put("job", "x", `{}`)
+		c.Await("job", "x")
+		handler := n.Handler()
+		for i := range 200 {
+			spec, response := fmt.Sprintf(`{"v":%d}`, i), httptest.NewRecorder()
+			request := httptest.NewRequestWithContext(t.Context(), http.MethodPut, "http://localhost/v1/resources/job/x", strings.NewReader(spec))
+			request.Header.Set("Authorization", "Bearer "+token)
+			if handler.ServeHTTP(response, request); response.Code >= http.StatusMultipleChoices {
+				t.Fatalf("PUT: %d %s", response.Code, response.Body)
+			}
+			if got, err := n.Get(t.Context(), "job", "x"); err != nil || string(got.Spec) != spec {
+				t.Fatalf("Get returned %s, %v; want %s", got.Spec, err, spec)
+			}
 		}
 	})
 }

@@ -45,3 +45,38 @@ func TestEachWaitForTheStoreLogsOneWarning(t *testing.T) {
 		}
 	})
 }
+
+func TestGetWatchAndCronWaitForTheStore(t *testing.T) {
+	for name, call := range map[string]func(context.Context, *drmtest.Node) error{
+		"Get": func(ctx context.Context, n *drmtest.Node) error {
+			_, err := n.Get(ctx, "job", "x")
+			return err
+		},
+		"Watch": func(ctx context.Context, n *drmtest.Node) error {
+			for _, err := range n.Watch(ctx, "job") {
+				return err
+			}
+			return ctx.Err()
+		},
+		"Cron": func(ctx context.Context, n *drmtest.Node) error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			return n.Cron(ctx, "tick", "@every 1s", func(context.Context, time.Time) error { cancel(); return nil })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+				c.Put("job", "x", `{}`)
+				c.StopStore()
+				n := c.StartWith(drm.Options{ID: "a", WaitForEtcd: true}, func(*drm.Node) {})
+				began := time.Now()
+				time.AfterFunc(time.Minute, c.StartStore)
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+				defer cancel()
+				if err := call(ctx, n); err != nil || ctx.Err() != nil || time.Since(began) < time.Minute {
+					t.Errorf("returned %v after %v; the store started after a minute", err, time.Since(began))
+				}
+			})
+		})
+	}
+}

@@ -106,37 +106,50 @@ func (c *Client) Watch(ctx context.Context, see func(*cluster.Snapshot) (more bo
 	return c.cfg.Store.Watch(ctx, see)
 }
 
-// FailFast returns a Client whose requests to the store fail at once while check returns an error.
-func (c *Client) FailFast(check func() error) *Client {
+// WithConfig returns a Client whose Config is modified by change, which may wrap the Store but not replace it. Get on
+// either Client reflects the writes of both.
+func (c *Client) WithConfig(change func(*Config)) *Client {
 	cfg := c.cfg
-	cfg.Store = checkedStore{cfg.Store, check}
+	change(&cfg)
 	return &Client{cfg, c.cache}
+}
+
+// WithCheck returns a Client that calls check before each read, write or watch of the store, and fails with its error.
+func (c *Client) WithCheck(check func(context.Context) error) *Client {
+	return c.WithConfig(func(cfg *Config) { cfg.Store = checkedStore{cfg.Store, check} })
 }
 
 type checkedStore struct {
 	Store
-	check func() error
+	check func(context.Context) error
 }
 
 func (s checkedStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
-	if err := s.check(); err != nil {
+	if err := s.check(ctx); err != nil {
 		return cluster.Answer{}, err
 	}
 	return s.Store.Commit(ctx, ops)
 }
 
 func (s checkedStore) List(ctx context.Context, r lease.Range, each func(cluster.Batch) error) error {
-	if err := s.check(); err != nil {
+	if err := s.check(ctx); err != nil {
 		return err
 	}
 	return s.Store.List(ctx, r, each)
 }
 
 func (s checkedStore) Watch(ctx context.Context, see func(*cluster.Snapshot) bool) error {
-	if err := s.check(); err != nil {
+	if err := s.check(ctx); err != nil {
 		return err
 	}
 	return s.Store.Watch(ctx, see)
+}
+
+func (s checkedStore) WatchRecords(ctx context.Context, see func(Step) bool) error {
+	if err := s.check(ctx); err != nil {
+		return err
+	}
+	return s.Store.WatchRecords(ctx, see)
 }
 
 // read returns the record of each path, in order. It takes any number of paths.

@@ -102,9 +102,9 @@ func (n *Node) AwaitEtcd(ctx context.Context) error {
 	}
 }
 
-// newWaitingClient returns a client whose requests call AwaitEtcd first.
-func (n *Node) newWaitingClient(cfg control.Config) *control.Client {
-	cfg.Store = waitingStore{cfg.Store, n}
+// configureLibraryClient makes a client wait for etcd before it publishes, and end its watches when the node is closed.
+func (n *Node) configureLibraryClient(cfg *control.Config) {
+	cfg.Store = closableStore{cfg.Store, n}
 	cfg.Publish = func(ctx context.Context, all []events.Event) []events.Receipt {
 		if err := n.AwaitEtcd(ctx); err != nil {
 			return slices.Repeat([]events.Receipt{{Err: err}}, len(all))
@@ -117,41 +117,16 @@ func (n *Node) newWaitingClient(cfg control.Config) *control.Client {
 		}
 		return n.topicFull(ctx, topic)
 	}
-	return control.New(cfg)
 }
 
-// waitingStore calls AwaitEtcd before each request with which an operation can begin.
-type waitingStore struct {
+// closableStore ends WatchRecords when the node is closed, because the store of drmtest outlives its node.
+type closableStore struct {
 	control.Store
 	node *Node
 }
 
-func (s waitingStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
-	if err := s.node.AwaitEtcd(ctx); err != nil {
-		return cluster.Answer{}, err
-	}
-	return s.Store.Commit(ctx, ops)
-}
-
-func (s waitingStore) List(ctx context.Context, r lease.Range, each func(cluster.Batch) error) error {
-	if err := s.node.AwaitEtcd(ctx); err != nil {
-		return err
-	}
-	return s.Store.List(ctx, r, each)
-}
-
-func (s waitingStore) Watch(ctx context.Context, see func(*cluster.Snapshot) bool) error {
-	if err := s.node.AwaitEtcd(ctx); err != nil {
-		return err
-	}
-	return s.Store.Watch(ctx, see)
-}
-
-func (s waitingStore) WatchRecords(ctx context.Context, see func(control.Step) bool) error {
-	if err := s.node.AwaitEtcd(ctx); err != nil {
-		return err
-	}
-	var closed error // the store of drmtest outlives its node
+func (s closableStore) WatchRecords(ctx context.Context, see func(control.Step) bool) error {
+	var closed error
 	err := s.Store.WatchRecords(ctx, func(step control.Step) bool {
 		if s.node.isClosed() {
 			closed = lease.ErrClosed

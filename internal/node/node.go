@@ -173,7 +173,8 @@ func (n *Node) assemble(ctx context.Context) (err error) {
 		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log}), events.NewPublisher(n.etcd)
 		operations.StoreError = n.etcd.Trouble
 	}
-	n.control, n.api, n.reporter = n.newWaitingClient(operations), control.New(operations), control.NewReporter(operations.Store)
+	n.api, n.reporter = control.New(operations), control.NewReporter(operations.Store)
+	n.control = n.api.WithCheck(n.AwaitEtcd).WithConfig(n.configureLibraryClient)
 	if n.cfg.Registerer != nil {
 		unregister, err := n.metrics.Export(n.cfg.Registerer)
 		if err != nil {

@@ -110,7 +110,7 @@ func newServer(o Options) *server {
 		s.Prefix = "/drm/"
 	}
 	// A request to a store that doesn't answer would wait for its timeout, and keep others from the loop meanwhile.
-	s.Control = o.Control.FailFast(func() error {
+	s.Control = o.Control.WithCheck(func(context.Context) error {
 		if stale := s.stale(); stale != nil {
 			return stale
 		}
