@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/internal/times"
 )
 
 // process is the node.Sandbox of one node. Go can't kill a goroutine, so a killed process abandons the user's
@@ -25,19 +26,10 @@ type process struct {
 	goroutines atomic.Int64 // started by spawn, and still running
 }
 
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // Killed implements node.Sandbox.
-func (p *process) Killed() bool { return isClosed(p.killed) }
+func (p *process) Killed() bool { return times.IsClosed(p.killed) }
 
-func (p *process) isFrozen() bool { return p.Killed() && !isClosed(p.testEnded) }
+func (p *process) isFrozen() bool { return p.Killed() && !times.IsClosed(p.testEnded) }
 
 // spawn runs f on a goroutine that awaitExit waits for.
 func (p *process) spawn(f func()) {
@@ -118,7 +110,7 @@ func (p *process) newContext(parent context.Context) context.Context {
 
 // Done implements context.Context.
 func (c *functionContext) Done() <-chan struct{} {
-	ended := isClosed(c.Context.Done())
+	ended := times.IsClosed(c.Context.Done())
 	if c.process.parkIfAbandoned(c); ended && !c.process.isFrozen() {
 		c.end()
 	}
@@ -128,7 +120,7 @@ func (c *functionContext) Done() <-chan struct{} {
 // Err implements context.Context.
 func (c *functionContext) Err() error {
 	_ = c.Context.Err() // checks the lease against the clock, which may end the parent
-	if !isClosed(c.Done()) {
+	if !times.IsClosed(c.Done()) {
 		return nil
 	}
 	return c.Context.Err()

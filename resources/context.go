@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/times"
 )
 
 // Cause tells why nothing may be done under ctx any more; nil: it may. Other than context.Cause, it looks at the clock:
@@ -22,14 +23,7 @@ func Cause(ctx context.Context) error {
 }
 
 // Ended tells whether ctx was ended. It asks no clock: that is for Cause.
-func Ended(ctx context.Context) bool {
-	select {
-	case <-ctx.Done():
-		return true
-	default:
-		return false
-	}
-}
+func Ended(ctx context.Context) bool { return times.IsClosed(ctx.Done()) }
 
 // Wait returns after d, or with the cause when ctx ends first.
 func Wait(ctx context.Context, d time.Duration) error {

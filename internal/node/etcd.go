@@ -89,7 +89,7 @@ func (n *Node) repeatCheck(ctx context.Context) error {
 // AwaitEtcd returns nil once etcd has passed the check at the node's start, or the error with which Config.WaitForEtcd
 // gave up. It also returns when ctx ends or the node is closed.
 func (n *Node) AwaitEtcd(ctx context.Context) error {
-	if isDone(n.checked) {
+	if times.IsClosed(n.checked) {
 		return n.checkErr
 	}
 	select {
@@ -139,7 +139,7 @@ func (s closableStore) WatchRecords(ctx context.Context, see func(control.Step) 
 // trackOutage passes the result of a request to etcd on to n.outage, once the node has started.
 func (n *Node) trackOutage(took time.Duration, err error) {
 	switch {
-	case !isDone(n.checked):
+	case !times.IsClosed(n.checked):
 	case err == nil, n.isLoginRefused(): // package lease logs a refused login
 		n.outage.RecordAnswer()
 	case took >= logs.OutageAfter && errors.Is(err, context.DeadlineExceeded):

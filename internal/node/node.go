@@ -26,6 +26,7 @@ import (
 	"github.com/drm-cluster/drm/internal/metrics"
 	"github.com/drm-cluster/drm/internal/page"
 	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/times"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
 )
@@ -322,13 +323,4 @@ func (n *Node) release() error {
 	return n.etcd.Close()
 }
 
-func (n *Node) isClosed() bool { return isDone(n.closed) }
-
-func isDone(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
+func (n *Node) isClosed() bool { return times.IsClosed(n.closed) }

@@ -60,7 +60,7 @@ func (j *Job) Run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case j.isClosed():
+		case times.IsClosed(j.Closed):
 			return lease.ErrClosed
 		case err == nil:
 			started, pause = true, retryPause
@@ -74,15 +74,6 @@ func (j *Job) Run(ctx context.Context) error {
 			j.sleep(ctx, pause)
 			pause = min(2*pause, maxTurnPause)
 		}
-	}
-}
-
-func (j *Job) isClosed() bool {
-	select {
-	case <-j.Closed:
-		return true
-	default:
-		return false
 	}
 }
 

@@ -21,6 +21,16 @@ func Pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
+// IsClosed reports whether c is closed, without waiting. Nothing may be sent on c.
+func IsClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
 // Later returns the later of two times.
 func Later(a, b time.Time) time.Time {
 	if a.After(b) {
