@@ -126,17 +126,20 @@ func TestDoctorOfTTL(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	client := etcdtest.Client(t, etcd.Endpoints())
-	node := func(ttl string) {
-		value := `{"kinds":["websocket"],"weight":100,"planners":[1],"term":1,"address":"127.0.0.1:1","ttl":"` + ttl + `"}`
+	node := func(timing string) {
+		value := `{"kinds":["websocket"],"weight":100,"planners":[1],"term":1,"address":"127.0.0.1:1",` + timing + `}`
 		if _, err := client.Put(t.Context(), "/drm/nodes/a", value); err != nil {
 			t.Fatal(err)
 		}
 	}
 	slow := []string{"ETCDCTL_ENDPOINTS=" + slowed(t, etcd.Endpoint, 200*time.Millisecond)}
-	node("5s") // is enough for answers within 160 ms
+	node(`"ttl":"5s"`) // is enough for answers within 160 ms
 	_, of := examined(t, slow)
 	expect(t, of("ttl"), diagnose.Warning, "node a has a TTL of 5s")
-	node("2m")
+	node(`"ttl":"2m","stop_budget":"58s"`)
+	_, of = examined(t, slow)
+	expect(t, of("ttl"), diagnose.Warning, "node a has a TTL of 2m")
+	node(`"ttl":"2m"`)
 	_, of = examined(t, slow)
 	expect(t, of("ttl"), diagnose.OK, "")
 }

@@ -174,7 +174,8 @@ func TestLastMessageAndRestart(t *testing.T) {
 		t.Errorf("the new connection has epoch %d; the API answered %d %s", epoch, status, answer)
 	}
 	w.deleted("asks/" + feed + "/restart")
-	w.says(1, "did you mean "+feed, "restart", "websocket/r00")
+	w.says(1, "did you mean "+feed, "restart", "websocket/r00", feed)
+	awaitConnections(4) // the first argument's failure doesn't skip the second
 	w.says(0, "paused", "pause", feed)
 	w.deleted("claims/" + feed)
 	if status, answer := w.post(w.node(0), "/v1/resources/"+feed+"/restart", ""); status != http.StatusConflict {
