@@ -2,6 +2,7 @@ package kinds_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -63,7 +64,7 @@ func TestReceiveThatPanicsOrRefuses(t *testing.T) {
 	defer done()
 	calls := make(chan string, 1000)
 	panicked := false
-	node := runNode(t, drm.Options{Prefix: "/receive/"}, kinds.Options{Receive: func(_ context.Context, m kinds.Message) error {
+	node := runNode(t, drm.Options{Prefix: "/receive/" + rand.Text() + "/"}, kinds.Options{Receive: func(_ context.Context, m kinds.Message) error {
 		calls <- string(m.Data)
 		switch {
 		case string(m.Data) == "poison":

@@ -3,6 +3,7 @@ package library_test
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"log/slog"
@@ -125,7 +126,8 @@ func TestTheLogSaysWhatIsNotHeld(t *testing.T) {
 func TestWhatWasRemovedIsForgotten(t *testing.T) {
 	t.Parallel()
 	found := make(chan int)
-	node, _ := run(t, drm.Options{ID: "a", Prefix: "/forget/"}, func(n *drm.Node) {
+	prefix := "/forget/" + rand.Text() + "/"
+	node, _ := run(t, drm.Options{ID: "a", Prefix: prefix}, func(n *drm.Node) {
 		n.HandleFunc("job", func(ctx context.Context, r *drm.Resource) error {
 			saved := 0
 			if err := r.Load(ctx, "n", &saved); err != nil {
@@ -156,7 +158,7 @@ func TestWhatWasRemovedIsForgotten(t *testing.T) {
 	etcd := client(t)
 	// Until it is let go of, what is put under its name is the same resource.
 	for late := time.Now().Add(long.Patience()); ; {
-		claim, err := etcd.Get(t.Context(), "/forget/claims/job/x")
+		claim, err := etcd.Get(t.Context(), prefix+"claims/job/x")
 		must(err)
 		if len(claim.Kvs) == 0 {
 			break
