@@ -87,7 +87,7 @@ func (a *auditor) node(id string, r cluster.Record) {
 	switch {
 	case there && was.Term != now.Term && was.Over == nil:
 		a.ledger.report("nodes/%s was overwritten: term %x by term %x", id, was.Term, now.Term)
-	case r.Lease != now.Term.Lease(0):
+	case r.Lease.Term() != now.Term || r.Lease == now.Intake.Lease || a.loads[r.Lease] > 0:
 		a.ledger.report("nodes/%s is on lease %s, which is not its node lease", id, r.Lease)
 	}
 	a.nodes[id], a.names[now.Term] = now, id

@@ -49,7 +49,7 @@ type TermID uint64
 // that whose lease it is, and of which term, is arithmetic.
 type LeaseID int64
 
-// Lease returns the id of the term's n-th lease; n = 0 is the node lease.
+// Lease returns the id of the term's n-th lease; n = 0 is its first node lease.
 func (t TermID) Lease(n int) LeaseID { return LeaseID(uint64(t)<<16 | uint64(n)&0xffff) }
 
 // Term returns the term that a lease belongs to.
@@ -75,6 +75,7 @@ func (l *LeaseID) UnmarshalText(b []byte) error {
 // new intake lease or, once a minute, finds itself ailing, because its mod revision guards every hand-off to it.
 type Node struct {
 	ID       string            `json:"-"`
+	Lease    LeaseID           `json:"-"` // the node lease, on which the key was read
 	Term     TermID            `json:"term"`
 	Version  string            `json:"version,omitempty"`
 	Planners []int             `json:"planners"`

@@ -41,6 +41,7 @@
 //	stale.go     when the view is reported as out of date
 //	outcome.go   how "done" and permanent failures are recorded
 //	lock.go      named locks, on the same leases and trust; lockqueue.go has their queue
+//	election.go  why keys move to new leases after an election; lockleases.go does that for locks
 //	inspect.go   what a node tells: events, gauges, answers
 //	snapshot.go  the same view for programs that take no part
 //

@@ -107,7 +107,7 @@ func (l *Loop) publishFailures(now Instant) {
 	value, _ := json.Marshal(publishedFailures{all[:min(len(all), failuresMost)]}) // numbers always encode
 	f.changed, f.writing = false, true
 	l.post(request{
-		op: Op{Path: failuresPath(l.cfg.Self.ID), Value: value, Lease: l.term.id.Lease(0)},
+		op: Op{Path: failuresPath(l.cfg.Self.ID), Value: value, Lease: l.nodeLease().id},
 		then: func(res Result, _ Answer, _ error) {
 			f.changed, f.writing = f.changed || !res.Done, false
 		},

@@ -469,7 +469,7 @@ func (v *view) foldNode(id string, r Record, st foldContext) bool {
 }
 
 func readNode(id string, r Record) (Node, error) {
-	n := Node{ID: strings.Clone(id)} // a part of the path would keep all of it
+	n := Node{ID: strings.Clone(id), Lease: r.Lease} // a part of the path would keep all of it
 	if r.Deleted {
 		return n, nil
 	}

@@ -166,31 +166,33 @@ func (k *Locker) attempt(ctx context.Context, req lockRequest) (called bool, err
 	if err != nil {
 		return false, err
 	}
-	defer k.release(ctx, t, l)
-	defer context.AfterFunc(k.closing, func() { l.lose(ErrLockerClosed) })()
-	q := newLockQueue(&k.cfg, t.term, l, req.name)
+	held := newLockLeases(t, l)
+	defer k.release(ctx, held)
+	defer context.AfterFunc(k.closing, func() { held.lose(ErrLockerClosed) })()
+	waiting, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(held, func() { cancel(context.Cause(held)) })()
+	q := newLockQueue(&k.cfg, held, req.name)
 	if req.try {
 		k.mu.Lock()
 		q.try, q.revoking = true, maps.Clone(k.revoking)
 		k.mu.Unlock()
 	}
 	defer q.stopFollowing()
-	if err := q.awaitTurn(ctx); err != nil {
+	if err := q.awaitTurn(waiting, ctx); err != nil {
 		return false, err
 	}
-	r := &run{term: t.term, lease: l}
-	r.held = heldContext{l.ctx, r}
-	// From here on the watchdog and the supervisor end the process if f outlives the lease's trust.
-	l.runners.Add(1)
-	defer l.runners.Add(-1)
-	t.tellSupervisor()
-	if r.held.Err() != nil { // the process was paused since its turn came
-		return false, context.Cause(l.ctx)
+	held.newest().enforceDeadline()
+	defer held.liftDeadlines()
+	_ = k.replaceInheritedLease(waiting, q) // replaceLeases retries; a full store must not block the queue
+	defer k.replaceLeases(q)()
+	if held.Err() != nil { // the process was paused since its turn came
+		return false, context.Cause(held)
 	}
 	if ctx.Err() != nil {
 		return false, context.Cause(ctx)
 	}
-	return true, req.f(&r.held, q.epoch)
+	return true, req.f(held, q.epoch)
 }
 
 // grantLease returns a new lease that is being renewed, and its term. The caller must release it.
@@ -212,7 +214,7 @@ func (k *Locker) grantLease(ctx context.Context) (*lockTerm, *lease, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl/2)
 	defer cancel()
 	began := time.Now()
-	l, err := t.grant(ctx, id)
+	l, err := t.grant(ctx, id, t.timing.ttl)
 	if err != nil {
 		if suggestsOverload(began) {
 			k.failTerm(t)
@@ -282,7 +284,6 @@ func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
 		k.endAttempt(t, nil)
 		return nil, nil, err
 	}
-	timing.claimTTL = timing.ttl // no node key has to expire first
 	t.begin(l, timing)
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -307,9 +308,9 @@ func (k *Locker) takeGuard() (guard func(Guarded)) {
 	return guard
 }
 
-// release stops renewing a lease on which nothing runs any more, and revokes it. It waits for that for up to
-// releaseWait, or for releaseGrace once ctx has ended; the revocation then goes on in the background.
-func (k *Locker) release(ctx context.Context, t *lockTerm, l *lease) {
+// startRelease stops renewing a lease on which nothing runs any more, and revokes it in the background. It returns a
+// channel that is closed when that is over.
+func (k *Locker) startRelease(t *lockTerm, l *lease) <-chan struct{} {
 	l.lose(errRetired)
 	t.tellSupervisor()
 	if errors.Is(context.Cause(l.ctx), ErrTrustEnded) {
@@ -328,16 +329,29 @@ func (k *Locker) release(ctx context.Context, t *lockTerm, l *lease) {
 		}
 		k.endAttempt(t, l)
 	})
+	return released
+}
+
+// release releases the leases of an attempt. It waits for that for up to releaseWait, or for releaseGrace once ctx has
+// ended.
+func (k *Locker) release(ctx context.Context, held *lockLeases) {
+	held.lose(errRetired)
+	var pending []<-chan struct{}
+	for _, l := range held.all() {
+		pending = append(pending, k.startRelease(l.term, l.lease))
+	}
 	waiting, cancel := context.WithTimeout(ctx, releaseWait)
 	defer cancel()
-	select {
-	case <-released:
-		return
-	case <-waiting.Done():
-	}
-	select {
-	case <-released:
-	case <-time.After(releaseGrace):
+	for _, released := range pending {
+		select {
+		case <-released:
+		case <-waiting.Done():
+		}
+		select {
+		case <-released:
+		case <-time.After(releaseGrace):
+			return
+		}
 	}
 }
 

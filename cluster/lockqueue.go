@@ -40,10 +40,12 @@ var errLockKeyDeleted = errors.New("the lock's key is gone")
 // lockQueue is one attempt's place in the queue of a lock.
 type lockQueue struct {
 	cfg         *LockerConfig
-	term        *term
-	lease       *lease
+	held        *lockLeases
+	timeout     time.Duration // of one request
+	value       LockValue
 	below, path string
 	epoch       int64 // the revision at which the key was created
+	rev         int64 // the revision at which it was last written
 
 	try      bool             // give up behind a holder
 	revoking map[LeaseID]bool // with try: the leases of this Locker's finished calls, which are no holders
@@ -60,29 +62,27 @@ type lockQueue struct {
 	complete bool // a listing has been
 }
 
-func newLockQueue(cfg *LockerConfig, t *term, l *lease, name string) *lockQueue {
+func newLockQueue(cfg *LockerConfig, held *lockLeases, name string) *lockQueue {
 	below := LocksRoot + name + "/"
 	return &lockQueue{
-		cfg: cfg, term: t, lease: l, below: below, path: below + rand.Text(),
+		cfg: cfg, held: held, timeout: held.newest().term.timing.ttl / 4,
+		value: LockValue{Node: cfg.Node, Asked: wallClock()}, below: below, path: below + rand.Text(),
 		unfollow: func() {}, decided: make(chan error, 1), ahead: map[string]Record{},
 	}
 }
 
 // awaitTurn joins the queue and returns when the lock is this attempt's. The queue is followed until stopFollowing, so
-// that a holder loses its lease when its key is deleted.
-func (q *lockQueue) awaitTurn(caller context.Context) (err error) {
-	ctx, cancel := context.WithCancelCause(caller)
-	defer cancel(nil)
-	defer context.AfterFunc(q.lease.ctx, func() { cancel(context.Cause(q.lease.ctx)) })()
-	value := LockValue{Node: q.cfg.Node, Asked: wallClock()}
-	if q.epoch, err = q.putKey(ctx, queuedValue{value, q.try}); err != nil {
+// that a holder loses its lease when its key is deleted. ctx ends with caller, or when the lease is lost.
+func (q *lockQueue) awaitTurn(ctx, caller context.Context) (err error) {
+	if err := q.putKey(ctx, q.try); err != nil {
 		return err
 	}
+	q.epoch = q.rev
 	q.follow()
 	select {
 	case err = <-q.decided:
 		if err == nil && q.try {
-			_, err = q.putKey(ctx, queuedValue{LockValue: value})
+			err = q.putKey(ctx, false)
 		}
 		if err != nil {
 			return err
@@ -118,43 +118,44 @@ func (q *lockQueue) decideTurn() (over bool, err error) {
 	return q.complete && len(q.ahead) == 0, nil
 }
 
-// putKey creates the key, or replaces its first value, and returns the revision of the write. It repeats a request whose
-// outcome is unknown.
-func (q *lockQueue) putKey(ctx context.Context, v queuedValue) (int64, error) {
-	value, err := json.Marshal(v)
+// putKey creates or rewrites the key on the newest lease. It repeats a request whose outcome is unknown.
+func (q *lockQueue) putKey(ctx context.Context, tentative bool) error {
+	value, err := json.Marshal(queuedValue{q.value, tentative})
 	if err != nil {
-		return 0, fmt.Errorf("encode lock key: %w", err)
+		return fmt.Errorf("encode lock key: %w", err)
 	}
-	ops := []Op{{If: []Guard{{q.path, q.epoch}}, Path: q.path, Value: value, Lease: q.lease.id}}
+	op := Op{If: []Guard{{q.path, q.rev}}, Path: q.path, Value: value, Lease: q.held.newest().id}
 	for {
-		request, cancel := context.WithTimeout(ctx, q.term.timing.ttl/4)
-		answer, err := q.cfg.Store.Commit(request, ops)
+		request, cancel := context.WithTimeout(ctx, q.timeout)
+		answer, err := q.cfg.Store.Commit(request, []Op{op})
 		cancel()
 		switch {
 		case err == nil && answer.Results[0].Done:
-			return answer.Rev, nil
-		case err == nil && answer.Results[0].Read[0].Deleted:
-			return 0, errLockKeyDeleted
+			q.rev = answer.Rev
+			return nil
+		case err == nil && answer.Results[0].Read[0].Lease != op.Lease: // deleted, or overwritten by an operator
+			return errLockKeyDeleted
 		case err == nil: // an earlier request has written it
-			return answer.Results[0].Read[0].Rev, nil
+			q.rev = answer.Results[0].Read[0].Rev
+			return nil
 		case errors.Is(err, ErrLeaseNotFound), errors.Is(err, ErrRefused), errors.Is(err, ErrRestored):
-			return 0, err
+			return err
 		}
 		if err := times.Pause(ctx, retryPause); err != nil {
-			return 0, err
+			return err
 		}
 	}
 }
 
 // follow starts to follow the queue. The lease is lost when that fails, or shows that the key is gone.
 func (q *lockQueue) follow() {
-	ctx, cancel := context.WithCancel(q.lease.ctx)
+	ctx, cancel := context.WithCancel(q.held)
 	q.unfollow = cancel
 	batches := make(chan Batch)
 	q.following.Go(func() {
 		defer close(batches)
 		if err := q.cfg.Follow(ctx, q.below, batches); ctx.Err() == nil {
-			q.lease.lose(fmt.Errorf("follow the lock's queue: %w", err))
+			q.held.lose(fmt.Errorf("follow the lock's queue: %w", err))
 		}
 	})
 	q.following.Go(func() {
@@ -185,7 +186,7 @@ func (q *lockQueue) fold(b Batch) {
 		}
 		switch {
 		case r.Path == q.path && (r.Deleted || r.Created != q.epoch):
-			q.lease.lose(errLockKeyDeleted)
+			q.held.lose(errLockKeyDeleted)
 		case r.Deleted || r.Created >= q.epoch:
 			q.removeAhead(r.Path)
 		case !q.complete, q.ahead[r.Path].Created == r.Created: // an older key can change later, but not appear
@@ -196,7 +197,7 @@ func (q *lockQueue) fold(b Batch) {
 		return
 	}
 	if !q.listed[q.path] {
-		q.lease.lose(errLockKeyDeleted)
+		q.held.lose(errLockKeyDeleted)
 	}
 	for path := range q.ahead {
 		if !q.listed[path] {
@@ -229,7 +230,7 @@ func (q *lockQueue) awaitPreviousHolder(ctx context.Context) error {
 		return nil // there was none, or it is of a version whose locks share one lease
 	}
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, retryPause) {
-		request, cancel := context.WithTimeout(ctx, q.term.timing.ttl/4)
+		request, cancel := context.WithTimeout(ctx, q.timeout)
 		silence, err := q.cfg.Store.Silence(request, []LeaseID{q.previous.Lease})
 		cancel()
 		if err == nil && silence.Leases[0] < 0 || errors.Is(err, ErrRefused) {

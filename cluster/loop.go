@@ -160,6 +160,7 @@ type termState struct {
 	slowest    *hold  // of those on the intake lease that were yet to be started, the one found last
 	open       *lease // the lease that own bids go on at present
 	granting   int
+	leaseMove  nodeLeaseMove
 
 	moves     moves
 	orphaned  []Key   // removed while nobody held them: what was noted of them is to be deleted
@@ -360,6 +361,7 @@ func (l *Loop) turn(now Instant, calm bool) {
 	if l.leaving {
 		l.leave(now)
 	}
+	l.replaceNodeLease(now)
 	l.renewIntake(now)
 	l.acknowledgeDrain()
 	l.lookAfterWard(now)
@@ -376,9 +378,8 @@ func (l *Loop) turn(now Instant, calm bool) {
 // checkTerm ends the term when the node lease or the node's key is lost.
 func (l *Loop) checkTerm() {
 	p := l.view.peer(l.cfg.Self.ID)
-	switch {
-	case l.term.all()[0].lost.Load():
-		cause := context.Cause(l.term.all()[0].ctx)
+	switch cause := l.nodeLeaseLoss(); {
+	case cause != nil:
 		reason := endFenced
 		if errors.Is(cause, errLeaseGone) {
 			reason = endLost

@@ -657,7 +657,7 @@ func (l *Loop) probe() {
 	l.post(request{
 		op: Op{
 			If:   []Guard{{NodePath(self), l.view.peer(self).rev}},
-			Path: StatePath(Key{"node", self}, "probe"), Value: claimText(ClaimValue{Node: l.cfg.Self.ID}), Lease: l.term.id.Lease(0),
+			Path: StatePath(Key{"node", self}, "probe"), Value: claimText(ClaimValue{Node: l.cfg.Self.ID}), Lease: l.nodeLease().id,
 		},
 		then: func(Result, Answer, error) {
 			l.probing = false

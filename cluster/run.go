@@ -448,7 +448,7 @@ func (l *Loop) tellOpened(now Instant) {
 	}
 	l.telling, l.opened = true, l.opened[len(some):]
 	l.post(request{
-		op: Op{Path: RunsPath(l.cfg.Self.ID), Value: text, Lease: l.term.id.Lease(0)},
+		op: Op{Path: RunsPath(l.cfg.Self.ID), Value: text, Lease: l.nodeLease().id},
 		then: func(res Result, _ Answer, err error) {
 			if l.telling = false; !res.Done && !errors.Is(err, ErrRefused) { // else the claims have told nearly as much
 				l.opened = slices.Concat(some, l.opened)

@@ -65,6 +65,9 @@ type Ack struct {
 	Lease  LeaseID
 	SentAt Instant
 	TTL    time.Duration
+	// Elected is when the caller's Store last noticed a change of leader, or 0 if it has noticed none. A deposed leader
+	// may know, and revoke, any lease that was requested before then.
+	Elected Instant
 }
 
 // Silence is what the store has not heard.

@@ -202,7 +202,7 @@ func (l *Loop) lookAfterWard(now Instant) {
 	if now < w.again {
 		return
 	}
-	leases := []LeaseID{p.Term.Lease(0)}
+	leases := []LeaseID{p.Lease}
 	if w.late {
 		leases = append(leases, p.Intake.Lease)
 		leases = append(leases, l.view.leasesOf(p.Term)...)

@@ -94,6 +94,15 @@ func (t *term) add(l *lease) {
 	t.tellSupervisor()
 }
 
+// promote makes one of the term's leases the node lease.
+func (t *term) promote(node *lease) {
+	next := slices.Clone(t.all())
+	i := slices.Index(next, node)
+	next[0], next[i] = node, next[0]
+	t.leases.Store(&next)
+	t.tellSupervisor()
+}
+
 func (t *term) remove(gone *lease) {
 	next := make([]*lease, 0, len(t.all()))
 	for _, l := range t.all() {
@@ -106,9 +115,9 @@ func (t *term) remove(gone *lease) {
 }
 
 // grant asks for a lease. Trust counts from before the first request, so that retries inside Grant are covered.
-func (t *term) grant(ctx context.Context, id LeaseID) (*lease, error) {
+func (t *term) grant(ctx context.Context, id LeaseID, ttl time.Duration) (*lease, error) {
 	sentAt := t.cfg.Clock()
-	if _, err := t.cfg.Store.Grant(ctx, id, t.timing.claimTTL); err != nil {
+	if _, err := t.cfg.Store.Grant(ctx, id, ttl); err != nil {
 		return nil, fmt.Errorf("grant lease %s: %w", id, err)
 	}
 	return t.usable(id, sentAt, t.timing)
@@ -174,6 +183,9 @@ func (t *term) electionTimeout(ctx context.Context) (time.Duration, error) {
 func (t *term) remaining(now Instant) time.Duration {
 	least := time.Duration(0)
 	for i, l := range t.all() {
+		if errors.Is(context.Cause(l.ctx), errReplaced) {
+			continue
+		}
 		left := max(l.deadline().Sub(now), 0)
 		if l.lost.Load() {
 			left = 0
@@ -252,7 +264,7 @@ func (l *Loop) leaseWithRoom(now Instant) *lease {
 
 // roomOn returns how many more of this node's own bids a lease takes.
 func (l *Loop) roomOn(c *lease, now Instant) int {
-	if c.intake || c.retired || !c.trusted(now, l.term.timing.stop) {
+	if c.intake || c.retired || c == l.leaseMove.next || !c.trusted(now, l.term.timing.stop) {
 		return 0
 	}
 	return l.cfg.ClaimsPerLease - c.claims - c.reserved
@@ -277,7 +289,10 @@ func (l *Loop) grantAhead(n int, now Instant) {
 }
 
 // grant asks for one more claim lease and calls then, on the loop, once it is usable or refused.
-func (l *Loop) grant(then func(*lease, error)) {
+func (l *Loop) grant(then func(*lease, error)) { l.grantFor(l.term.timing.claimTTL, then) }
+
+// grantFor is grant with a given TTL.
+func (l *Loop) grantFor(ttl time.Duration, then func(*lease, error)) {
 	term := l.term
 	id, ok := term.reserveID()
 	if !ok {
@@ -287,7 +302,7 @@ func (l *Loop) grant(then func(*lease, error)) {
 	}
 	ctx, cancel := context.WithTimeout(term.ctx, term.timing.ttl/2)
 	l.work.Go(func() {
-		c, err := term.grant(ctx, id)
+		c, err := term.grant(ctx, id, ttl)
 		cancel()
 		l.results <- func() {
 			if err == nil {
@@ -313,8 +328,8 @@ func (l *Loop) pauseAsking() { l.askPause = l.cfg.Clock().Add(retryPause) }
 // nothing has been on for a while. Revoked with its claims, a lease would look like a deletion by hand.
 func (l *Loop) retireLeases(now Instant) {
 	for i, c := range l.term.all() {
-		if i == 0 {
-			continue // the node lease ends with the term
+		if i == 0 || c == l.leaseMove.next {
+			continue // a node lease ends with the term, or in replaceNodeLease
 		}
 		empty := c.claims == 0 && c.reserved == 0 && c.runners.Load() == 0
 		if empty && !c.retired && !c.intake && now.Sub(c.emptySince) > time.Minute && l.freeRoom(now) > 2*standardOnLease {
@@ -458,7 +473,7 @@ func (l *Loop) createKey(intake *lease, err error) {
 	self.Kinds = slices.Sorted(maps.Keys(l.cfg.Runners))
 	path := NodePath(self.ID)
 	l.post(request{
-		op: Op{If: []Guard{{path, l.view.over.keys[self.ID]}}, Path: path, Value: nodeText(self), Lease: l.term.id.Lease(0), Read: []string{UsedPath}},
+		op: Op{If: []Guard{{path, l.view.over.keys[self.ID]}}, Path: path, Value: nodeText(self), Lease: l.nodeLease().id, Read: []string{UsedPath}},
 		then: func(res Result, _ Answer, err error) {
 			l.registering = false
 			if err != nil || !res.Done {
@@ -509,7 +524,7 @@ func (p *peer) at() string {
 // revokeDeadTerm revokes the leases of a term whose process has ended, node lease first.
 func (l *Loop) revokeDeadTerm(p *peer) {
 	l.registering = true
-	ids := append([]LeaseID{p.Term.Lease(0), p.Intake.Lease}, l.view.leasesOf(p.Term)...)
+	ids := append([]LeaseID{p.Lease, p.Intake.Lease}, l.view.leasesOf(p.Term)...)
 	ctx, cancel := context.WithTimeout(l.term.ctx, l.term.timing.ttl)
 	term, end := p.Term, l.past[p.Term]
 	l.work.Go(func() {
@@ -543,7 +558,7 @@ func (l *Loop) publish(change func(*Node)) {
 	l.post(request{
 		op: Op{
 			If:   []Guard{{NodePath(p.id), p.rev}},
-			Path: NodePath(p.id), Value: nodeText(next), Lease: l.term.id.Lease(0),
+			Path: NodePath(p.id), Value: nodeText(next), Lease: l.nodeLease().id,
 		},
 		then: func(res Result, ans Answer, _ error) {
 			l.publishing = false

@@ -93,6 +93,10 @@ type lease struct {
 	ctx    context.Context // ends, with a cause, one stop budget before trust does
 	cancel context.CancelCauseFunc
 
+	askedAt       Instant       // when the grant was sent
+	inherited     chan struct{} // closed once the store has another leader than it had then
+	markInherited func()
+
 	until   atomic.Int64 // Instant at which trust ends
 	lost    atomic.Bool
 	runners atomic.Int32 // runners on it that have not returned
@@ -110,7 +114,8 @@ type lease struct {
 }
 
 func newLease(parent context.Context, id LeaseID, sentAt Instant, window time.Duration) *lease {
-	l := &lease{id: id}
+	l := &lease{id: id, askedAt: sentAt, inherited: make(chan struct{})}
+	l.markInherited = sync.OnceFunc(func() { close(l.inherited) })
 	l.ctx, l.cancel = context.WithCancelCause(parent)
 	l.until.Store(int64(sentAt.Add(window)))
 	return l
@@ -126,6 +131,9 @@ func (l *lease) trusted(now Instant, stop time.Duration) bool {
 
 // renewed takes the answer to a renewal in. An answer that comes after trust has ended counts for nothing.
 func (l *lease) renewed(a Ack, now Instant, t timing) {
+	if a.Elected > l.askedAt {
+		l.markInherited()
+	}
 	switch {
 	case a.TTL <= 0:
 		l.lose(errLeaseGone)
@@ -261,7 +269,7 @@ func (t *term) wakeLoop() {
 type Guarded struct {
 	Term     TermID
 	Named    int     // leases have been asked for by the ids Term.Lease(0) … Term.Lease(Named-1), and no others
-	Live     []Span  // of those, the ones that may hold something, in order, with a few that hold nothing
+	Live     []Span  // of those, the ones that may hold something, the node lease first, with a few that hold nothing
 	Deadline Instant // when trust of the first lease ends; 0: nothing is held
 	Renewed  Instant // when the last answered renewal of the node lease was sent; 0: there is no such lease
 	Node     string  // whose key is to say that the term is over (EndTerm); "": its leases are to be revoked
@@ -314,7 +322,10 @@ func (t *term) tellSupervisor() {
 	}
 	g.Renewed = t.renewedAt()
 	if !t.revoked {
-		g.Live = spans(numbers, maxSpans)
+		if len(numbers) > 0 && numbers[0] != slices.Min(numbers) { // the node lease was replaced
+			g.Live, numbers = []Span{{numbers[0], numbers[0]}}, numbers[1:]
+		}
+		g.Live = append(g.Live, spans(numbers, maxSpans-len(g.Live))...)
 	}
 	t.cfg.Guard(g)
 }

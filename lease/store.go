@@ -18,13 +18,14 @@ import (
 
 // Store is a cluster.Store on etcd. All methods may be called concurrently.
 type Store struct {
-	cfg     Config
-	tls     *reloading // nil without TLS
-	account *account
-	pin     *pin
-	alarm   alarm
-	reign   reign
-	joint   jointReads
+	cfg       Config
+	tls       *reloading // nil without TLS
+	account   *account
+	pin       *pin
+	alarm     alarm
+	reign     reign
+	elections elections
+	joint     jointReads
 
 	reconnects reconnects
 
@@ -131,6 +132,9 @@ func (s *Store) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duration
 		})
 		if errors.Is(err, rpctypes.ErrLeaseExist) && sent.Load() > 1 {
 			return grantedBefore(ctx, m, id)
+		}
+		if err == nil {
+			s.elections.observeGrant(answer.GetHeader().GetRaftTerm())
 		}
 		return answer.GetTTL(), err
 	})

@@ -16,9 +16,10 @@ import (
 // expired is answered only when its revoke is done, and holds up everything behind it; so does a member that is
 // frozen. Such a stream is abandoned, and what it might still say is never heard.
 type stream struct {
-	from   *member
-	conn   *connection // of from.keepalives, when the stream was opened
-	cancel context.CancelFunc
+	from      *member
+	conn      *connection // of from.keepalives, when the stream was opened
+	cancel    context.CancelFunc
+	elections *elections
 
 	mu    sync.Mutex
 	queue []request // to be sent; the sender takes all of it
@@ -38,7 +39,8 @@ type request struct {
 func (s *Store) openStream(m *member) *stream {
 	ctx, cancel := context.WithCancel(s.ctx)
 	st := &stream{
-		from: m, conn: m.keepalives.current(), cancel: cancel, wake: make(chan struct{}, 1), sent: map[cluster.LeaseID][]request{},
+		from: m, conn: m.keepalives.current(), cancel: cancel, elections: &s.elections,
+		wake: make(chan struct{}, 1), sent: map[cluster.LeaseID][]request{},
 	}
 	s.work.Go(func() {
 		limited, cancel := context.WithTimeout(s.ctx, s.cfg.DialTimeout)
@@ -120,7 +122,10 @@ func (st *stream) receive(remote pb.Lease_LeaseKeepAliveClient) error {
 			delete(st.sent, id)
 		}
 		st.mu.Unlock()
-		r.round.answered(st.from, cluster.Ack{Lease: id, SentAt: r.sentAt, TTL: time.Duration(answer.TTL) * time.Second})
+		r.round.answered(st.from, cluster.Ack{
+			Lease: id, SentAt: r.sentAt, TTL: time.Duration(answer.TTL) * time.Second,
+			Elected: st.elections.observeRenewal(answer.GetHeader().GetRaftTerm()),
+		})
 	}
 }
 

@@ -19,6 +19,10 @@ type Client struct {
 	network Network
 	clock   clock
 	life    int // of the store, as far as this client has accepted it
+
+	elected cluster.Instant // the last Memory.elected that this client has noticed
+	noticed cluster.Instant // when it did, by its own clock
+	granted bool            // it has had a lease
 }
 
 var _ cluster.Store = (*Client)(nil)
@@ -59,7 +63,19 @@ func (c *Client) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duratio
 	if err != nil {
 		return 0, fmt.Errorf("grant lease %s: %w", id, err)
 	}
+	c.noticeElection()
 	return granted, nil
+}
+
+// noticeElection returns the value for cluster.Ack.Elected.
+func (c *Client) noticeElection() cluster.Instant {
+	c.store.mu.Lock()
+	defer c.store.mu.Unlock()
+	if c.granted && c.elected != c.store.elected {
+		c.noticed = c.clock.at(c.store.Now())
+	}
+	c.elected, c.granted = c.store.elected, true
+	return c.noticed
 }
 
 // Renew is as cluster.Store says. The renewals travel apart: each may be lost, late or overtaken by another.
@@ -73,7 +89,7 @@ func (c *Client) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clus
 		flights[i] = send(c, func(at cluster.Instant) (time.Duration, cluster.Instant) { return c.store.renew(at, id) })
 	}
 	err := await(ctx, c, flights, func(i int, ttl time.Duration) {
-		ack(cluster.Ack{Lease: ids[i], SentAt: sentAt, TTL: ttl})
+		ack(cluster.Ack{Lease: ids[i], SentAt: sentAt, TTL: ttl, Elected: c.noticeElection()})
 	})
 	if err != nil {
 		return fmt.Errorf("renew %d leases: %w", len(ids), err)

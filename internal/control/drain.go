@@ -108,7 +108,7 @@ func (c *Client) silentNodes(ctx context.Context, s *cluster.Snapshot, nodes []s
 	leases := make([]cluster.LeaseID, len(nodes))
 	for i, id := range nodes {
 		node, _ := s.Node(id)
-		leases[i] = node.Term.Lease(0)
+		leases[i] = node.Lease
 	}
 	answer, err := c.cfg.Store.Silence(ctx, leases)
 	if errors.Is(err, cluster.ErrRefused) {

@@ -74,12 +74,13 @@ var ErrScheduleConflict = errors.New("the schedule's lock or record has changed"
 // ScheduleWriter updates the record of a schedule for one holder of the lock with the same name.
 type ScheduleWriter struct {
 	store        Store
+	epoch        int64
 	lock, record cluster.Guard
 }
 
 // OpenSchedule returns the record of a schedule, and a writer that is fenced by the lock with the given epoch.
 func (c *Client) OpenSchedule(ctx context.Context, name string, epoch int64) (Schedule, *ScheduleWriter, error) {
-	w := &ScheduleWriter{store: c.cfg.Store}
+	w := &ScheduleWriter{store: c.cfg.Store, epoch: epoch}
 	err := c.list(ctx, lease.Range{Below: cluster.LocksRoot + name + "/", Few: true}, func(r cluster.Record) {
 		if r.Created == epoch {
 			w.lock = cluster.Guard{Path: r.Path, Rev: r.Rev}
@@ -112,6 +113,9 @@ func (w *ScheduleWriter) Write(ctx context.Context, s Schedule) error {
 		w.record.Rev = answer.Rev
 	case bytes.Equal(result.Read[0].Value, value) && !result.Read[1].Deleted: // an earlier request has written it
 		w.record.Rev = result.Read[0].Rev
+	case !result.Read[1].Deleted && result.Read[1].Created == w.epoch && result.Read[1].Rev != w.lock.Rev:
+		w.lock.Rev = result.Read[1].Rev // the lock's key has moved to a new lease
+		return w.Write(ctx, s)
 	default:
 		return ErrScheduleConflict
 	}

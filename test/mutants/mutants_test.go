@@ -54,7 +54,8 @@ const enough = 10 * time.Minute
 
 func mutants() []mutant {
 	return slices.Concat(applyMutants, trustMutants, startMutants, stopMutants, writeMutants, limboMutants, planMutants, sendMutants, tokenMutants, deliverMutants, operateMutants, controlMutants, trimMutants, pollMutants, socketMutants, redisMutants, securityMutants, inputMutants,
-		lockMutants, containMutants, outageMutants, stopTimeoutMutants, monitorMutants, noticeMutants, drmtestMutants, libraryMutants, scheduleMutants)
+		lockMutants, containMutants, outageMutants, stopTimeoutMutants, monitorMutants, noticeMutants, drmtestMutants, libraryMutants, scheduleMutants,
+		electionMutants)
 }
 
 // Whoever breaks a rule is told by the test named in the table.

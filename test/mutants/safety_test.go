@@ -14,17 +14,17 @@ var lockMutants = []mutant{
 	},
 	{
 		rule: "Stop first, then release: also at Close.", broken: "Close revokes a lock at once",
-		edits: []edit{{"lock.go", "func() { l.lose(ErrLockerClosed) }", "func() { l.lose(ErrLockerClosed); _ = k.revoke(k.releasing, t, l) }"}},
+		edits: []edit{{"lock.go", "func() { held.lose(ErrLockerClosed) }", "func() { held.lose(ErrLockerClosed); _ = k.revoke(k.releasing, t, l) }"}},
 		test:  "TestLockHasOneHolder", says: `two holders`,
 	},
 	{
 		rule: "A lock's function that outlives its trust ends the process.", broken: "the watchdog doesn't know of a lock's function",
-		edits: []edit{{"lock.go", "	l.runners.Add(1)\n	defer l.runners.Add(-1)\n", ""}},
+		edits: []edit{{"lockleases.go", "	l.runners.Store(1)\n", ""}},
 		test:  "TestLockThatIsOverstayed", says: `the process has not ended`,
 	},
 	{
 		rule: "The supervisor knows a lock's deadline before the function is called.", broken: "it hears of a lock with the next renewal",
-		edits: []edit{{"lock.go", "	t.tellSupervisor()\n	if r.held.Err()", "	if r.held.Err()"}},
+		edits: []edit{{"lockleases.go", "	l.term.tellSupervisor()\n", ""}},
 		test:  "TestLockDeadline", says: `has no deadline`,
 	},
 	{
@@ -34,7 +34,7 @@ var lockMutants = []mutant{
 	},
 	{
 		rule: "A lock request that arrives late fails.", broken: "a caller that gives up keeps its lease",
-		edits: []edit{{"lock.go", "	defer k.release(ctx, t, l)\n", "	defer func() {\n		if called {\n			k.release(ctx, t, l)\n		}\n	}()\n"}},
+		edits: []edit{{"lock.go", "	defer k.release(ctx, held)\n", "	defer func() {\n		if called {\n			k.release(ctx, held)\n		}\n	}()\n"}},
 		test:  "TestLockRequestThatArrivesLate", says: `x is held by ""`,
 	},
 	{

@@ -1,0 +1,231 @@
+package cluster_test
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cluster/clustertest"
+)
+
+// pauseLeader has the store elect a new leader. resume does what etcd's old leader does after a long pause: it revokes
+// all leases that it knows.
+func pauseLeader(memory *clustertest.Memory) (resume func()) {
+	known := memory.Leases()
+	memory.ChangeLeader(time.Second)
+	return func() {
+		for _, id := range known {
+			memory.RevokeLease(id)
+		}
+	}
+}
+
+// writesKey reports whether op writes a node's key or a lock's key.
+func writesKey(op cluster.Op) bool { return op.Path != "" && !isBid(op) }
+
+// moveFaults disturb the first attempt to move a key to a new lease. heal is called two seconds after the election.
+var moveFaults = map[string]func(w *tamper) (heal func()){
+	"no fault": func(*tamper) func() { return func() {} },
+	"grant refused": func(w *tamper) func() {
+		w.set(func() { w.grant = func(cluster.LeaseID) error { return cluster.ErrRefused } })
+		return func() { w.set(func() { w.grant = nil }) }
+	},
+	"grant slow": func(w *tamper) func() {
+		w.set(func() { w.grant = func(cluster.LeaseID) error { time.Sleep(3800 * time.Millisecond); return nil } })
+		return func() { w.set(func() { w.grant = nil }) }
+	},
+	"put refused": func(w *tamper) func() {
+		w.set(func() {
+			w.commit = func(context.Context, []cluster.Op) (cluster.Answer, error) {
+				return cluster.Answer{}, cluster.ErrRefused
+			}
+		})
+		return func() { w.set(func() { w.commit = nil }) }
+	},
+	"put late": func(w *tamper) func() {
+		_, deliver := w.catch(writesKey)
+		return deliver
+	},
+	"answer lost": loseAnswers,
+}
+
+// loseAnswers lets commits take effect, but reports their outcome as unknown.
+func loseAnswers(w *tamper) (heal func()) {
+	w.set(func() {
+		w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+			_, _ = w.Store.Commit(ctx, ops)
+			return cluster.Answer{}, errUnknown
+		}
+	})
+	return func() { w.set(func() { w.commit = nil }) }
+}
+
+// electTwice has two leaders in a row pause and resume, with a fault after each election.
+func electTwice(memory *clustertest.Memory, fault func() (heal func()), resumed func(resume func())) {
+	for range 2 {
+		heal, resume := fault(), pauseLeader(memory)
+		time.Sleep(3 * time.Second)
+		heal()
+		time.Sleep(5 * time.Second)
+		resumed(resume)
+	}
+}
+
+func tamperedLocks(w *tamper) func(*cluster.LockerConfig) {
+	return func(cfg *cluster.LockerConfig) { w.Store, cfg.Store = cfg.Store, w }
+}
+
+func TestResumedLeaderRunsNothingTwice(t *testing.T) {
+	t.Parallel()
+	for name, fault := range moveFaults {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(s *sim) {
+				var w tamper
+				s.putAll(10)
+				a := s.start("a", tampered(&w))
+				s.start("b")
+				time.Sleep(10 * time.Second)
+				electTwice(s.memory, func() func() { return fault(&w) }, func(resume func()) {
+					a.client.Cut(true) // so that its runners go on
+					s.ledger.meddle(func() []cluster.Key {
+						resume()
+						return slices.Collect(maps.Keys(s.specs))
+					})
+					time.Sleep(2500 * time.Millisecond)
+					s.require(len(s.memory.List("claims/")) == 0, "resources were claimed while their holder may run them")
+					a.client.Cut(false)
+					time.Sleep(time.Minute)
+					s.settle(time.Second)
+				})
+			})
+		})
+	}
+}
+
+// An election restarts no runner, leaves no lease behind, and delays no later failover.
+func TestFailoverAfterAnElection(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		end    func(*sim)
+		within time.Duration
+	}{
+		"machine lost":  {func(s *sim) { s.crash("a", false) }, 5500 * time.Millisecond},
+		"worker killed": {func(s *sim) { s.crash("a", true) }, time.Second},
+		"worker killed beside an old node": {func(s *sim) {
+			s.joinOld()
+			time.Sleep(time.Second)
+			s.crash("a", true)
+		}, time.Second},
+		"restarted": {func(s *sim) {
+			s.crash("a", false)
+			s.start("a", func(cfg *cluster.Config) { cfg.Judge = func(cluster.Life) cluster.Verdict { return cluster.Dead } })
+		}, 2 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(s *sim) {
+				s.putAll(10)
+				s.start("a")
+				s.start("b")
+				time.Sleep(10 * time.Second)
+				epochs, leases := s.ledger.epochs(), len(s.memory.Leases())
+				pauseLeader(s.memory)
+				time.Sleep(15 * time.Second)
+				s.require(maps.Equal(epochs, s.ledger.epochs()), "the election has restarted runners")
+				s.require(len(s.memory.Leases()) == leases, "%d leases have become %d", leases, len(s.memory.Leases()))
+				s.require(len(s.events("", cluster.LostLease)) == 0, "a replaced lease was reported as lost")
+				c.end(s)
+				s.settle(c.within)
+			})
+		})
+	}
+}
+
+func TestResumedLeaderTakesNoLock(t *testing.T) {
+	t.Parallel()
+	for name, fault := range moveFaults {
+		t.Run(name, func(t *testing.T) {
+			playLocks(t, func(r *lockRig) {
+				var w tamper
+				ctx, release := context.WithCancel(r.t.Context())
+				r.hold(ctx, r.start("a", tamperedLocks(&w)), "x", stopping)
+				r.hold(r.t.Context(), r.start("b"), "x", 0)
+				electTwice(r.memory, func() func() { return fault(&w) }, func(resume func()) {
+					resume()
+					r.requireHolder(20*time.Second, "x", "a")
+				})
+				release()
+				r.requireHolder(2*time.Second, "x", "b")
+				if left := r.memory.Leases(); len(left) != 1 {
+					r.t.Errorf("leases left: %v", left)
+				}
+			})
+		})
+	}
+}
+
+func TestLockWaiterReplacesItsLeaseBeforeItRuns(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		ctx, cancel := context.WithTimeout(r.t.Context(), 20*time.Second)
+		defer cancel()
+		r.hold(ctx, r.start("a"), "x", 0)
+		b := r.start("b")
+		b.Adjust(func(n *clustertest.Network) { n.Request = clustertest.Span{Min: time.Millisecond} })
+		resume := make(chan func(), 1)
+		time.AfterFunc(time.Second, func() { resume <- pauseLeader(r.memory) })
+		err := b.Lock(r.t.Context(), "x", func(held context.Context, _ int64) error {
+			(<-resume)()
+			time.Sleep(10 * time.Second)
+			return context.Cause(held)
+		})
+		if err != nil {
+			r.t.Errorf("the lock was lost: %v", err)
+		}
+	})
+}
+
+// While the outcome of the move is unknown, the key may be on the new lease.
+func TestLockNeedsBothLeasesWhileItMoves(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		var w tamper
+		a := r.start("a", tamperedLocks(&w), func(cfg *cluster.LockerConfig) {
+			follow := cfg.Follow
+			cfg.Follow = func(ctx context.Context, below string, out chan<- cluster.Batch) error {
+				briefly, cancel := context.WithTimeout(ctx, time.Second)
+				defer cancel()
+				err := follow(briefly, below, out)
+				<-ctx.Done() // a stalled watch
+				return err
+			}
+		})
+		r.hold(r.t.Context(), a, "x", stopping)
+		r.hold(r.t.Context(), r.start("b"), "x", 0)
+		loseAnswers(&w)
+		pauseLeader(r.memory)
+		time.Sleep(3 * time.Second)
+		w.set(func() { w.renew = func(id cluster.LeaseID) bool { return number(id) == 0 } })
+		r.requireHolder(15*time.Second, "x", "b")
+		if a.exited.Load() != nil {
+			r.t.Error("a had to exit, though its function returns in time")
+		}
+	})
+}
+
+func TestLockKeepsItsDeadlineAfterAnElection(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		a := r.start("a")
+		r.hold(r.t.Context(), a, "x", time.Minute)
+		pauseLeader(r.memory)
+		time.Sleep(20 * time.Second)
+		if cluster.Instant(a.deadline.Load()) <= a.Clock() || a.exited.Load() != nil {
+			r.t.Error("the deadline is not that of the new lease")
+		}
+		a.Cut(true)
+		time.Sleep(5 * time.Second)
+		if a.exited.Load() == nil {
+			r.t.Error("the process has not ended in time")
+		}
+	})
+}

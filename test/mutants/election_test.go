@@ -1,0 +1,55 @@
+package mutants
+
+// A deposed leader of etcd may revoke the leases that it knows.
+var electionMutants = []mutant{
+	{
+		rule: "A node's key moves to a new lease after an election.", broken: "the node lease is never replaced",
+		edits: []edit{{"loop.go", "	l.replaceNodeLease(now)\n", ""}},
+		test:  "TestResumedLeaderRunsNothingTwice", says: `while their holder may run them`,
+	},
+	{
+		rule: "A held lock's key moves to a new lease after an election.", broken: "a holder's lease is never replaced",
+		edits: []edit{{"lock.go", "	defer k.replaceLeases(q)()\n", ""}},
+		test:  "TestResumedLeaderTakesNoLock", says: `two holders`,
+	},
+	{
+		rule: "A held lock's key moves to a new lease after an election.", broken: "a waiter's lease is replaced too late",
+		edits: []edit{{"lock.go", "_ = k.replaceInheritedLease(waiting, q)", ""}},
+		test:  "TestLockWaiterReplacesItsLease", says: `the lock was lost`,
+	},
+	{
+		rule: "A slow grant ends no lock.", broken: "a lock depends on a lease whose trust is nearly over",
+		edits: []edit{{"lockleases.go", "l.deadline() < old.deadline()", "false"}},
+		test:  "TestResumedLeaderTakesNoLock", says: `FAIL.*grant_slow`,
+	},
+	{
+		rule: "A key that moves needs both leases.", broken: "a lock outlives the lease that replaces its own",
+		edits: []edit{{"lockleases.go", "		held.add(t, l)\n", "		held.add(t, l)\n		held.newest().unwatch()\n"}},
+		test:  "TestLockNeedsBothLeases", says: `two holders`,
+	},
+	{
+		rule: "A lock's function that outlives its trust ends the process.", broken: "a replaced lease takes the deadline with it",
+		edits: []edit{{"lockleases.go", "		held.newest().enforceDeadline()\n", ""}},
+		test:  "TestLockKeepsItsDeadline", says: `has not ended in time`,
+	},
+	{
+		rule: "An election delays no later failover.", broken: "others watch a node lease that was replaced",
+		edits: []edit{{"takeover.go", "[]LeaseID{p.Lease}", "[]LeaseID{p.Term.Lease(0)}"}},
+		test:  "TestFailoverAfterAnElection", says: `FAIL.*machine_lost`,
+	},
+	{
+		rule: "An election delays no later failover.", broken: "a replaced node lease is revoked last",
+		edits: []edit{{"trust.go", "numbers[0] != slices.Min(numbers)", "false"}},
+		test:  "TestFailoverAfterAnElection", says: `FAIL.*beside_an_old_node`,
+	},
+	{
+		rule: "A schedule's record is fenced by its lock.", broken: "a replaced lease counts as a lost lock",
+		edits: []edit{{"internal/control/schedules.go", "		return w.Write(ctx, s)\n", "		return ErrScheduleConflict\n"}},
+		in:    "test/library", test: "TestKeysMoveToNewLeases", says: `was recorded as`,
+	},
+	{
+		rule: "Only an election replaces leases.", broken: "a member that lags has leases replaced",
+		edits: []edit{{"lease/election.go", "max(term, e.term)", "term"}},
+		in:    "lease", test: "TestElectionsAreNoticed", says: `a member that lags`,
+	},
+}
