@@ -32,6 +32,8 @@ type fault struct {
 	// starts: nodes start by it, or begin a new term. rests: claims vanish under living holders, which is safe only if
 	// no node starts within the next TTL; see what README.md says is not promised.
 	starts, rests bool
+	// endsFirst: claims may vanish when the fault ends, so it ends before the other faults, whose ends start nodes.
+	endsFirst bool
 	// make makes it and returns what ends it, nil if it is over by itself.
 	make func(c *campaign, card card, chance *rand.Rand) (heal func() error, err error)
 }

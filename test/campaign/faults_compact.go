@@ -5,10 +5,7 @@ package campaign
 import (
 	"context"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net/http"
-	"strings"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -31,19 +28,9 @@ func compact(c *campaign, _ card, chance *rand.Rand) (func() error, error) {
 // watched returns the member with the most watches on it, as the members say.
 func (c *campaign) watched() (most int, err error) {
 	counts := make([]int, memberCount)
-	for i, m := range c.etcd.Members {
-		response, err := http.Get(m.Endpoint + "/metrics")
-		if err != nil {
-			return 0, fmt.Errorf("ask member %d: %w", i, err)
-		}
-		text, err := io.ReadAll(response.Body)
-		response.Body.Close()
-		if err != nil {
-			return 0, fmt.Errorf("ask member %d: %w", i, err)
-		}
-		_, rest, _ := strings.Cut(string(text), "\netcd_debugging_mvcc_watcher_total ")
-		if _, err := fmt.Sscan(rest, &counts[i]); err != nil {
-			return 0, fmt.Errorf("read metrics of member %d: %w", i, err)
+	for i := range counts {
+		if counts[i], err = c.readMemberMetric(i, "etcd_debugging_mvcc_watcher_total"); err != nil {
+			return 0, err
 		}
 		if counts[i] > counts[most] {
 			most = i

@@ -6,7 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"net/http"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -19,8 +22,9 @@ func etcdFaults() []fault {
 			hits: hitsEtcd, bound: atOnce, least: ttl + time.Second, make: freezeFollower,
 		},
 		{
-			name: "etcd leader frozen", does: "SIGSTOP to the leader, for longer than the TTL; it wakes up believing that it still leads",
-			hits: hitsEtcd, starts: true, bound: expired, least: ttl + time.Second, make: freezeLeader,
+			name: "etcd leader frozen", does: "SIGSTOP to the leader, for longer than the TTL; it wakes up believing that it still leads, " +
+				"and often revokes live leases. No node starts until that is over",
+			hits: hitsEtcd, starts: true, endsFirst: true, bound: expired, least: ttl + time.Second, make: freezeLeader,
 		},
 		{
 			name: "etcd leader killed", does: "SIGKILL to the leader, which is started again at the end",
@@ -54,7 +58,48 @@ func freezeLeader(c *campaign, _ card, _ *rand.Rand) (func() error, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.freezeMember(leader), nil
+	const expiries = "etcd_debugging_server_lease_expired_total"
+	before, err := c.readMemberMetric(leader, expiries)
+	thaw := c.freezeMember(leader)
+	return func() error {
+		if err := errors.Join(thaw(), c.awaitProposals(leader)); err != nil {
+			return err
+		}
+		after, err := c.readMemberMetric(leader, expiries)
+		c.say("the old leader has revoked %d leases", after-before)
+		_ = c.untilCalm("the old leader resumed", time.Now(), 0, rested) // it records a violation itself
+		return err
+	}, err
+}
+
+// awaitProposals returns when a member has no write under way. A resumed leader's first revocations may hang for 7 s,
+// and the rest follow then.
+func (c *campaign) awaitProposals(member int) error {
+	for c.ctx.Err() == nil {
+		c.tick()
+		if pending, err := c.readMemberMetric(member, "etcd_server_proposals_pending"); err != nil || pending == 0 {
+			return err
+		}
+	}
+	return c.ctx.Err()
+}
+
+// readMemberMetric returns a metric without labels from a member of etcd.
+func (c *campaign) readMemberMetric(member int, name string) (value int, err error) {
+	response, err := http.Get(c.etcd.Members[member].Endpoint + "/metrics")
+	if err != nil {
+		return 0, fmt.Errorf("ask member %d: %w", member, err)
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err == nil {
+		_, rest, _ := strings.Cut(string(text), "\n"+name+" ")
+		_, err = fmt.Sscan(rest, &value)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read %s of member %d: %w", name, member, err)
+	}
+	return value, nil
 }
 
 func (c *campaign) freezeMember(i int) (thaw func() error) {

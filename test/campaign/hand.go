@@ -113,7 +113,11 @@ func (c *campaign) inject(cards []card) (heals []func() error, err error) {
 		c.rest(time.Now(), card.after)
 		c.say("  %s", card)
 		heal, err := card.make(c, card, rand.New(rand.NewPCG(card.seed, 0)))
-		if heal != nil {
+		switch {
+		case heal == nil:
+		case card.endsFirst:
+			heals = slices.Insert(heals, 0, heal)
+		default:
 			heals = append(heals, heal)
 		}
 		if err != nil {
