@@ -36,7 +36,12 @@ func TestKeysMoveToNewLeasesAfterAnElection(t *testing.T) {
 	awaitPut("nodes/", "was created", func(*mvccpb.KeyValue) bool { return true })
 	ctx, stop := context.WithCancel(t.Context())
 	finish, ended := make(chan struct{}), make(chan error, 1)
-	defer func() { stop(); <-ended }()
+	defer func() {
+		stop()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	}()
 	go func() {
 		ended <- node.Cron(ctx, "report", "@every 1s", func(ctx context.Context, _ time.Time) error {
 			select {
