@@ -254,7 +254,11 @@ func TestCauses(t *testing.T) {
 		"one is changed": {func(r *rig) { r.operator("resources/x/r1", `{"a":1}`) }, []string{"put changed: r1 b"}},
 		"one is paused":  {func(r *rig) { r.operator("resources/x/r1", `{"paused":true}`, `{}`) }, []string{"put paused: r1 b>", "put resumed: r1 >b"}},
 		"one is removed": {func(r *rig) { r.operator("resources/x/r1", "") }, []string{"removed: r1 b>"}},
-		"one fails": {func(r *rig) { r.operator("resources/x/r1", `{"fail":1}`, `{}`) }, []string{
+		"one fails": {func(r *rig) {
+			r.operator("resources/x/r1", `{"fail":1}`)
+			r.settle() // the move follows four random backoffs, which alone can take 2+4+8+16 s
+			r.operator("resources/x/r1", `{}`)
+		}, []string{
 			"put changed: r1 b", "trouble its r1 is refused: r1 b", "balanced they failed where they were: r1 b>a",
 			"put changed: r1 a", "recovered its r1 is refused: r1 a",
 		}},
