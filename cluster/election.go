@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/drm-cluster/drm/internal/times"
 )
@@ -24,6 +25,13 @@ type nodeLeaseMove struct {
 }
 
 var errReplaced = errors.New("the lease was replaced")
+
+// leaseMoveDelay returns the delay after a failed attempt to move a key. The old leader may resume a TTL after it was
+// paused, so the delay stays below a second at first. It grows only during a lasting fault, such as a full store.
+func leaseMoveDelay(failures int) time.Duration {
+	const attemptsPerLevel = 30
+	return retryDelay(min(failures/attemptsPerLevel, maxBacklogLevel))
+}
 
 // nodeLease returns the lease on which this node puts its own keys.
 func (l *Loop) nodeLease() *lease {
@@ -62,7 +70,7 @@ func (l *Loop) grantNextNodeLease() {
 	m.granting = true
 	l.grantFor(l.term.timing.ttl, func(next *lease, _ error) {
 		m.next, m.granting = next, false
-		m.retryAt = l.cfg.Clock().Add(retryDelay(min(m.attempts, maxBacklogLevel)))
+		m.retryAt = l.cfg.Clock().Add(leaseMoveDelay(m.attempts))
 		m.attempts++
 	})
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/internal/times"
 )
 
 // pauseLeader has the store elect a new leader. resume does what etcd's old leader does after a long pause: it revokes
@@ -26,7 +28,7 @@ func pauseLeader(memory *clustertest.Memory) (resume func()) {
 // writesKey reports whether op writes a node's key or a lock's key.
 func writesKey(op cluster.Op) bool { return op.Path != "" && !isBid(op) }
 
-// moveFaults disturb the first attempt to move a key to a new lease. heal is called two seconds after the election.
+// moveFaults disturb the attempts to move a key to a new lease, until heal is called.
 var moveFaults = map[string]func(w *tamper) (heal func()){
 	"no fault": func(*tamper) func() { return func() {} },
 	"grant refused": func(w *tamper) func() {
@@ -34,8 +36,14 @@ var moveFaults = map[string]func(w *tamper) (heal func()){
 		return func() { w.set(func() { w.grant = nil }) }
 	},
 	"grant slow": func(w *tamper) func() {
-		w.set(func() { w.grant = func(cluster.LeaseID) error { time.Sleep(3800 * time.Millisecond); return nil } })
-		return func() { w.set(func() { w.grant = nil }) }
+		slow, heal := context.WithCancel(context.Background())
+		w.set(func() {
+			w.grant = func(cluster.LeaseID) error {
+				_ = times.Pause(slow, 3800*time.Millisecond)
+				return nil
+			}
+		})
+		return heal
 	},
 	"put refused": func(w *tamper) func() {
 		w.set(func() {
@@ -63,13 +71,14 @@ func loseAnswers(w *tamper) (heal func()) {
 	return func() { w.set(func() { w.commit = nil }) }
 }
 
-// electTwice has two leaders in a row pause and resume, with a fault after each election.
+// electTwice has two leaders in a row pause and resume, with a fault after each election. The fault ends
+// shortly before the leader resumes, so the move succeeds only if it is retried promptly.
 func electTwice(memory *clustertest.Memory, fault func() (heal func()), resumed func(resume func())) {
 	for range 2 {
 		heal, resume := fault(), pauseLeader(memory)
-		time.Sleep(3 * time.Second)
+		time.Sleep(6 * time.Second)
 		heal()
-		time.Sleep(5 * time.Second)
+		time.Sleep(2 * time.Second)
 		resumed(resume)
 	}
 }
@@ -164,6 +173,22 @@ func TestResumedLeaderTakesNoLock(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLeaseMoveBacksOffDuringALastingFault(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		var w tamper
+		var grants atomic.Int64
+		r.hold(r.t.Context(), r.start("a", tamperedLocks(&w)), "x", stopping)
+		w.set(func() { w.grant = func(cluster.LeaseID) error { grants.Add(1); return cluster.ErrRefused } })
+		pauseLeader(r.memory)
+		time.Sleep(8 * time.Minute)
+		grants.Store(0)
+		r.requireHolder(time.Minute, "x", "a")
+		if n := grants.Load(); n < 3 || n > 19 {
+			r.t.Errorf("%d grants in a minute; want one every 3.2 to 16 s", n)
+		}
+	})
 }
 
 func TestLockWaiterReplacesItsLeaseBeforeItRuns(t *testing.T) {

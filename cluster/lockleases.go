@@ -96,7 +96,7 @@ func (k *Locker) replaceLeases(q *lockQueue) (stop func()) {
 			case <-ctx.Done():
 			}
 			for failures := 0; ctx.Err() == nil && k.replaceInheritedLease(ctx, q) != nil; failures++ {
-				_ = times.Pause(ctx, retryDelay(min(failures, maxBacklogLevel))) // the loop looks at ctx
+				_ = times.Pause(ctx, leaseMoveDelay(failures)) // the loop looks at ctx
 			}
 		}
 	})

@@ -18,6 +18,11 @@ var electionMutants = []mutant{
 		test:  "TestLockWaiterReplacesItsLease", says: `the lock was lost`,
 	},
 	{
+		rule: "A key moves soon after a fault has ended.", broken: "a failed lease move is retried late",
+		edits: []edit{{"election.go", "min(failures/attemptsPerLevel, maxBacklogLevel)", "maxBacklogLevel + 2"}},
+		test:  "TestResumedLeaderTakesNoLock", says: `two holders`,
+	},
+	{
 		rule: "A slow grant ends no lock.", broken: "a lock depends on a lease whose trust is nearly over",
 		edits: []edit{{"lockleases.go", "l.deadline() < old.deadline()", "false"}},
 		test:  "TestResumedLeaderTakesNoLock", says: `FAIL.*grant_slow`,
