@@ -28,6 +28,9 @@ type Config struct {
 	// TTLForSlack. Less than 0: what this node holds is taken over only when its leases have expired.
 	Slack        time.Duration
 	DrainTimeout time.Duration // how long to hand off when leaving; default 20 s
+	// StopGrace is how much longer than usual a runner may take over a planned stop, while Claim.Held lasts. Until then
+	// the runner is not reported as stuck, and a leaving node keeps renewing its leases, also after DrainTimeout.
+	StopGrace time.Duration
 
 	// ClaimsPerLease is how many claims one lease carries; default 1,000. Fewer cost more renewals, and may cost a
 	// store less that looks at all of a lease for each claim put on it.

@@ -43,6 +43,7 @@ type term struct {
 	overRead atomic.Bool              // every live node reads FormOver
 
 	conditions plainConditions // of its runs
+	guarding   sync.Mutex      // orders the calls of Config.Guard, so that an old deadline never replaces a newer one
 
 	wake    chan struct{} // nudges the loop; holds one
 	renewal chan struct{} // closed to stop renewing
@@ -587,16 +588,18 @@ func (l *Loop) leavingSeen() bool {
 }
 
 // leave says that this node is leaving, and ends the term when all that can be handed off has been, and what nobody
-// takes over has finished what it was at: the end of the term would cut that short.
+// takes over has finished what it was at: the end of the term would cut that short. After DrainTimeout all
+// runners are stopped, and have StopGrace to return.
 func (l *Loop) leave(now Instant) {
+	draining := now < l.leaveBy
 	switch {
-	case !l.registered || now >= l.leaveBy:
+	case !l.registered || now >= l.leaveBy.Add(l.cfg.StopGrace):
 		l.endTerm(endLeaving, nil)
-	case !l.leavingSeen():
+	case draining && !l.leavingSeen():
 		l.publish(func(n *Node) { n.Leaving = true })
 	default:
 		for _, h := range l.holds {
-			if h.slot.target != nil || h.moving() {
+			if draining && (h.slot.target != nil || h.moving()) {
 				return
 			}
 		}

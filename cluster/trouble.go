@@ -305,7 +305,7 @@ func (l *Loop) checkHolds(now Instant) {
 // reportStuckRunner tells of a runner that was told to stop and hasn't returned, while its lease is trusted: the
 // resource can be neither run nor moved. Its move is given up, so that others need not wait for it.
 func (l *Loop) reportStuckRunner(h *hold, now Instant) {
-	patience := 5 * l.term.timing.stop
+	patience := 5*l.term.timing.stop + l.cfg.StopGrace
 	if h.run == nil || h.run.stopping == nil || h.run.reportedStuck || now.Sub(h.run.stopAt) < patience {
 		return
 	}

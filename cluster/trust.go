@@ -309,6 +309,8 @@ func (g Guarded) After(earlier Guarded) Guarded {
 // have no runner left don't count for that: nothing can overrun there. One that is granted but not told of yet holds
 // nothing.
 func (t *term) tellSupervisor() {
+	t.guarding.Lock()
+	defer t.guarding.Unlock()
 	g := Guarded{Term: t.id, Named: int(t.reserved.Load())}
 	if t.overRead.Load() {
 		g.Node = t.cfg.Self.ID
