@@ -3,6 +3,7 @@ package drm
 import (
 	"bytes"
 	"crypto/x509"
+	"errors"
 	"flag"
 	"log/slog"
 	"os"
@@ -21,7 +22,7 @@ var guard *supervise.Pipe
 func superviseThis() (why string) {
 	pipe, gone, err := supervise.OpenWorker()
 	switch {
-	case err != nil:
+	case err != nil && !errors.Is(err, supervise.ErrNotChild):
 		return err.Error()
 	case pipe != nil:
 		guard = pipe
@@ -63,13 +64,5 @@ func traced() bool {
 
 // supervisor tells this process's supervisor how etcd is reached, and returns what is to be told of leases.
 func supervisor(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
-	mine := guard.Next()
-	way, err := supervise.ReachOf(cfg, roots)
-	if err == nil {
-		err = mine.Reach(way)
-	}
-	if err != nil {
-		log.Warn("a crash will cost the others the TTL: the supervisor can't reach etcd as this program does", "err", err)
-	}
-	return mine.Tell
+	return guard.NewGuard(cfg, roots, log)
 }

@@ -19,10 +19,11 @@ type Family struct {
 	sigchld chan os.Signal
 	stop    chan struct{}
 	stopped chan struct{}
+	reaped  func() // called under mu after each round of reaping
 
 	mu       sync.Mutex
 	children map[int]*Child // by pid; those still running
-	groups   []int          // process groups of all that were ever started
+	groups   groupList
 }
 
 // Child is a process that a family started.
@@ -30,11 +31,15 @@ type Child struct {
 	PID    int
 	Exited chan syscall.WaitStatus // gets one value, once the process has ended
 	handle *os.Process             // never the bare pid, which the system may give to another process
+
+	suspended chan syscall.Signal // holds the signal that has suspended the process, until it is received
 }
 
 // NewFamily makes this process the parent of its orphaned descendants and begins to reap. A process has one
 // family at most, since it takes every child's exit status.
-func NewFamily() (*Family, error) {
+func NewFamily() (*Family, error) { return newFamily(func() {}) }
+
+func newFamily(reaped func()) (*Family, error) {
 	if err := adoptOrphans(); err != nil {
 		return nil, fmt.Errorf("become the parent of orphaned processes: %w", err)
 	}
@@ -42,6 +47,7 @@ func NewFamily() (*Family, error) {
 		sigchld:  make(chan os.Signal, 1),
 		stop:     make(chan struct{}),
 		stopped:  make(chan struct{}),
+		reaped:   reaped,
 		children: map[int]*Child{},
 	}
 	signal.Notify(f.sigchld, syscall.SIGCHLD)
@@ -55,15 +61,20 @@ func (f *Family) Start(cmd *exec.Cmd) (*Child, error) { return f.start(cmd, true
 
 func (f *Family) start(cmd *exec.Cmd, apart bool) (*Child, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: apart}
-	f.mu.Lock() // a child that ends at once must be known before it is reaped
+	f.mu.Lock()
 	defer f.mu.Unlock()
+	return f.startLocked(cmd)
+}
+
+// startLocked starts cmd. The caller holds f.mu, so that a child that ends at once is known before it is reaped.
+func (f *Family) startLocked(cmd *exec.Cmd) (*Child, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
 	}
-	c := &Child{PID: cmd.Process.Pid, Exited: make(chan syscall.WaitStatus, 1), handle: cmd.Process}
+	c := &Child{PID: cmd.Process.Pid, Exited: make(chan syscall.WaitStatus, 1), handle: cmd.Process, suspended: make(chan syscall.Signal, 1)}
 	f.children[c.PID] = c
-	if apart {
-		f.groups = append(f.groups, c.PID)
+	if cmd.SysProcAttr.Setpgid {
+		f.groups.add(c.PID)
 	}
 	return c, nil
 }
@@ -84,22 +95,35 @@ func (f *Family) reap() {
 	}
 }
 
-func (f *Family) collect() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for {
-		pid, status, err := wait(syscall.WNOHANG)
-		if err != nil || pid == 0 {
-			return
-		}
-		f.bury(pid, status)
+// wake requests a round of reaping.
+func (f *Family) wake() {
+	select {
+	case f.sigchld <- syscall.SIGCHLD:
+	default:
 	}
 }
 
-func (f *Family) bury(pid int, status syscall.WaitStatus) {
-	if c := f.children[pid]; c != nil {
+func (f *Family) collect() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	defer f.reaped()
+	for {
+		pid, status, err := wait(syscall.WNOHANG | syscall.WUNTRACED)
+		if err != nil || pid == 0 {
+			return
+		}
+		f.deliverStatus(pid, status)
+	}
+}
+
+func (f *Family) deliverStatus(pid int, status syscall.WaitStatus) {
+	switch c := f.children[pid]; {
+	case c == nil:
+	case status.Exited() || status.Signaled():
 		delete(f.children, pid)
 		c.Exited <- status
+	case len(c.suspended) == 0:
+		c.suspended <- status.StopSignal()
 	}
 }
 
@@ -123,7 +147,7 @@ func (f *Family) End() int {
 		if errors.Is(err, syscall.ECHILD) {
 			return ended
 		}
-		f.bury(pid, status)
+		f.deliverStatus(pid, status)
 	}
 }
 

@@ -1,7 +1,8 @@
 package supervise
 
 import (
-	"bytes"
+	"errors"
+	"fmt"
 	"os"
 	"strconv"
 	"syscall"
@@ -13,47 +14,46 @@ import (
 // it was started, so that "no child is left" means that no descendant is.
 func adoptOrphans() error { return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
+// groupList is empty on Linux, which finds descendants as children.
+type groupList struct{}
+
+func (groupList) add(int) {}
+
 // killChildren sends SIGKILL to each child. Only children, never their children: nobody but us can reap a child,
 // so its pid can't belong to another process by now. Theirs become ours as they die.
 func (f *Family) killChildren() {
-	for _, pid := range childrenOf(os.Getpid()) {
+	for _, c := range f.children {
+		c.Signal(syscall.SIGKILL)
+	}
+	orphans, _ := f.listOrphans() // without /proc, End can only wait for them
+	for _, pid := range orphans {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
 }
 
-// childrenOf lists the running children of a process.
-func childrenOf(parent int) []int {
-	entries, err := os.ReadDir("/proc")
+// listOrphans returns the children that this process has adopted, zombies included. The caller holds f.mu, so nothing
+// is reaped meanwhile: a process that forks and exits during the listing is still found.
+func (f *Family) listOrphans() ([]int, error) {
+	if !hasChild(unix.P_ALL, 0) {
+		return nil, nil
+	}
+	proc, err := os.Open("/proc")
 	if err != nil {
-		return nil
+		return nil, fmt.Errorf("list processes: %w", err)
 	}
-	var children []int
-	for _, entry := range entries {
-		pid, err := strconv.Atoi(entry.Name())
-		if err != nil {
-			continue
-		}
-		stat, err := os.ReadFile("/proc/" + entry.Name() + "/stat")
-		if err != nil {
-			continue // it has ended
-		}
-		if state, ppid := parseStat(stat); ppid == parent && state != 'Z' {
-			children = append(children, pid)
+	defer proc.Close()
+	names, err := proc.Readdirnames(0)
+	var orphans []int
+	for _, name := range names {
+		if pid, _ := strconv.Atoi(name); pid > 0 && f.children[pid] == nil && hasChild(unix.P_PID, pid) {
+			orphans = append(orphans, pid)
 		}
 	}
-	return children
+	return orphans, err
 }
 
-// parseStat reads the state and the parent from /proc/PID/stat. The name before them is in parentheses and may
-// hold spaces and parentheses itself.
-func parseStat(stat []byte) (state byte, ppid int) {
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-	if len(fields) < 2 {
-		return 0, 0
-	}
-	ppid, err := strconv.Atoi(string(fields[1]))
-	if err != nil {
-		return 0, 0
-	}
-	return fields[0][0], ppid
+// hasChild reports whether a child that is not reaped yet matches the arguments of waitid.
+func hasChild(idType, id int) bool {
+	var info unix.Siginfo
+	return !errors.Is(unix.Waitid(idType, id, &info, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil), unix.ECHILD)
 }

@@ -2,13 +2,16 @@ package supervise
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"runtime"
 	"strconv"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -26,21 +29,47 @@ func Program(log *slog.Logger) (err error) {
 }
 
 func superviseProgram(log *slog.Logger) error {
-	inherited := inheritedDescriptors()
 	signals := catchSignals()
-	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Args[0] = os.Args[0]
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	s, err := startWorker(cmd, Options{Log: log, Signals: signals.forward, together: true}, passUnderOwnNumbers)
+	s, err := startSelf(Options{Log: log, Signals: signals.forward, together: true})
 	if err != nil {
 		signals.stop()
 		return err
 	}
 	signals.catchIgnored()
-	releaseDescriptors(inherited)
 	go func() { exitLike(s.watch()) }()
 	signals.receive()
 	select {}
+}
+
+// Wrap is Program for drm exec. It logs nothing, and returns the exit code and the worker's status. The worker has its
+// own process group, so that it outlives a signal to the caller's group and can end the command.
+//
+// Wrap forwards the signals that are already in signals, and all WrapperSignals. The worker starts with those in ignored
+// ignored.
+func Wrap(signals chan os.Signal, ignored []os.Signal, warn func(string)) (code int, status syscall.WaitStatus, err error) {
+	signal.Notify(signals, WrapperSignals()...)
+	restore := IgnoreDuringStart(signals, ignored)
+	s, err := startSelf(Options{Log: slog.New(slog.DiscardHandler), Signals: signals, warn: warn})
+	restore()
+	if err != nil {
+		return 0, 0, err
+	}
+	code, status = s.watch()
+	return code, status, nil
+}
+
+// startSelf starts this program again as a worker, and hands the inherited descriptors over to it.
+func startSelf(o Options) (*supervisor, error) {
+	inherited := inheritedDescriptors()
+	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
+	cmd.Args[0] = os.Args[0]
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	o.transparent = true
+	s, err := startWorker(cmd, o, passUnderOwnNumbers)
+	if err == nil {
+		releaseDescriptors(inherited)
+	}
+	return s, err
 }
 
 // passUnderOwnNumbers lets the worker inherit its pipes under the numbers that they have here. Fixed numbers would
@@ -99,14 +128,21 @@ func runOnMainThread(f func(), attempts int) {
 	<-done
 }
 
-// OpenWorker returns the guard pipe of a process that Program has started, and a channel that is closed when the
+// ErrNotChild means that this process has the environment of a worker, but its parent is not the supervisor. Either the
+// supervisor is gone already, or a worker has started this process before it called OpenWorker.
+var ErrNotChild = errors.New("the supervisor is gone")
+
+// OpenWorker returns the guard pipe of a process that Program or Wrap has started, and a channel that is closed when the
 // supervisor is gone. In any other process it returns a nil pipe.
 func OpenWorker() (guard *Pipe, gone <-chan struct{}, err error) {
 	value := os.Getenv(workerVariable)
 	_ = os.Unsetenv(workerVariable)
 	var supervisor, guardFD, lifelineFD int
-	if n, _ := fmt.Sscan(value, &supervisor, &guardFD, &lifelineFD); n != 3 || supervisor != os.Getppid() {
+	if n, _ := fmt.Sscan(value, &supervisor, &guardFD, &lifelineFD); n != 3 {
 		return nil, nil, nil
+	}
+	if supervisor != os.Getppid() {
+		return nil, nil, ErrNotChild
 	}
 	adoptIdentity(supervisor)
 	if gone, _, err = OpenLifeline(lifelineFD); err != nil {

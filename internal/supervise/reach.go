@@ -8,7 +8,9 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"log/slog"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -22,6 +24,19 @@ type Reach struct {
 	User, Password                        string
 	// Of a program that has its TLS configuration in memory: PEM.
 	Roots, Chain, Secret []byte
+}
+
+// NewGuard sends the supervisor how cfg reaches etcd, and returns a new cluster.Config.Guard. roots are as for ReachOf.
+func (w *Pipe) NewGuard(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
+	channel := w.Next()
+	reach, err := ReachOf(cfg, roots)
+	if err == nil {
+		err = channel.Reach(reach)
+	}
+	if err != nil {
+		log.Warn("a crash will cost the others the TTL: the supervisor can't reach etcd as this program does", "err", err)
+	}
+	return channel.Tell
 }
 
 // ReachOf returns how a configuration reaches etcd. roots are the authorities that have signed the members'

@@ -17,6 +17,31 @@ var forwardedSignals = []syscall.Signal{
 	unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGABRT, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM, unix.SIGTERM, unix.SIGWINCH,
 }
 
+// WrapperSignals returns the signals that both processes of drm exec catch.
+func WrapperSignals() []os.Signal {
+	all := []os.Signal{unix.SIGTSTP}
+	for _, s := range forwardedSignals {
+		all = append(all, s)
+	}
+	return all
+}
+
+// IgnoreDuringStart prepares the start of a child, which inherits an ignored signal and gets the default action for a
+// caught one. Until restore is called, the signals in ignored are ignored. Afterwards they go to signals again, and
+// SIGTTOU is ignored, so that this process can use the terminal from the background.
+func IgnoreDuringStart(signals chan<- os.Signal, ignored []os.Signal) (restore func()) {
+	signal.Notify(make(chan os.Signal, 1), unix.SIGTTOU)
+	for _, s := range ignored {
+		signal.Ignore(s)
+	}
+	return func() {
+		signal.Ignore(unix.SIGTTOU)
+		for _, s := range ignored {
+			signal.Notify(signals, s)
+		}
+	}
+}
+
 // sentByKernel is SI_KERNEL, the si_code of the signals that a terminal sends.
 const sentByKernel = 0x80
 

@@ -7,6 +7,8 @@
 //	     ▲                          │
 //	     └── guard pipe: which leases there are, until when they are trusted, how etcd is reached
 //	     lifeline: a pipe that ends with the supervisor, however that ends
+//
+// A worker starts and ends foreign programs with Commands.
 package supervise
 
 import (
@@ -41,9 +43,12 @@ type Options struct {
 	// Lifeline is closed when whoever started this process is gone; nil: nobody minds.
 	Lifeline <-chan struct{}
 
-	// together leaves the worker in this process's group, so that it has the terminal too, and leaves it to the worker
-	// what each signal means.
+	// together leaves the worker in this process's group, so that it has the terminal too.
 	together bool
+	// transparent leaves it to the worker what each signal means.
+	transparent bool
+	// warn reports a problem that must be seen even without a log; default: Log.Error.
+	warn func(string)
 }
 
 // Run starts a worker, and returns its exit code once it has ended, nothing that it started is left and its leases are
@@ -64,6 +69,9 @@ func Run(cmd *exec.Cmd, o Options) (code int, err error) {
 func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, guard, lifeline *os.File) error) (_ *supervisor, err error) {
 	s := &supervisor{Options: o, clock: lease.Boottime, logQueue: logs.NewQueue(o.Log.Handler())}
 	s.Log = slog.New(s.logQueue)
+	if s.warn == nil {
+		s.warn = func(problem string) { s.Log.Error(problem) }
+	}
 	if s.Reload == nil {
 		s.Reload = func() {}
 	}

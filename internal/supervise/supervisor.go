@@ -27,6 +27,8 @@ const (
 	revokeTimeout = 3 * time.Second
 	// missedRenewal is how old a worker's last renewal must be at its end for the worker to count as frozen since.
 	missedRenewal = time.Second
+	// survivorPatience is how long after SIGKILL a remaining process is reported.
+	survivorPatience = 3 * time.Second
 )
 
 // Lines of the supervisor's log that "drm dev" reads.
@@ -59,10 +61,17 @@ func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	status = s.untilExit()
 	began := time.Now()
 	code = ExitCode(status)
-	if s.fenced {
-		code = Fenced
+	if status.Signal() == syscall.SIGKILL {
+		s.look() // the worker's killTimer may have been quicker than this process
+		if s.fenced {
+			code = Fenced
+		}
 	}
+	survived := time.AfterFunc(survivorPatience, func() {
+		s.warn("a process that the worker left behind can't be killed; other machines take over when the lease expires")
+	})
 	left := s.family.End()
+	survived.Stop()
 	level := slog.LevelInfo
 	if code != 0 {
 		level = slog.LevelWarn
@@ -116,7 +125,7 @@ func (s *supervisor) untilExit() syscall.WaitStatus {
 // pass gives a signal to the worker; from the second request to end on, it has a few seconds. A process that has
 // only just begun would die of any signal, so they wait until the worker has said its first word.
 func (s *supervisor) pass(sig os.Signal, tooLong <-chan time.Time) <-chan time.Time {
-	if s.together {
+	if s.transparent {
 		s.worker.Signal(sig)
 		return nil
 	}

@@ -1,0 +1,278 @@
+package supervise
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/drm-cluster/drm/cluster"
+)
+
+const (
+	// shortGrace is the time from SIGTERM to SIGKILL once a command's lock or claim is lost: half of the stop budget.
+	shortGrace = 500 * time.Millisecond
+	// sweepEvery bounds how late an orphan is found that was adopted without a SIGCHLD.
+	sweepEvery = 100 * time.Millisecond
+	// slowStop is how long a stop takes before it is reported to the caller of Wait.
+	slowStop = time.Second
+)
+
+// Commands starts and ends the foreign programs of a worker. A process has at most one, for its whole life, and starts
+// no other children.
+//
+// A command is over when no child of this process can belong to it. This process is a subreaper, so that covers all
+// descendants.
+type Commands struct {
+	grace  time.Duration
+	log    *slog.Logger
+	family *Family
+	timer  *killTimer
+
+	graceCut chan struct{}
+	// CutGrace limits the grace period of every stop, present or future, to half a second.
+	CutGrace func()
+
+	live   map[int]*Command // by process group; guarded by family.mu
+	shared map[int]bool     // the process groups of this process and of its parent, which are never signalled
+}
+
+// NewCommands returns the Commands of this process. grace is the time from SIGTERM to SIGKILL in a planned stop. log
+// must not block.
+func NewCommands(grace time.Duration, log *slog.Logger) (_ *Commands, err error) {
+	parentGroup, _ := unix.Getpgid(os.Getppid()) // a parent that is gone needs no protection
+	c := &Commands{
+		grace: grace, log: log, graceCut: make(chan struct{}),
+		live: map[int]*Command{}, shared: map[int]bool{unix.Getpgrp(): true, parentGroup: true},
+	}
+	c.CutGrace = sync.OnceFunc(func() { close(c.graceCut) })
+	if c.timer, err = newKillTimer(); err != nil {
+		return nil, err
+	}
+	c.family, err = newFamily(c.sweep)
+	return c, err
+}
+
+// Guard returns a cluster.Config.Guard that passes each deadline to the kernel, and then calls next. Every lease under
+// which a command runs must report to such a guard.
+func (c *Commands) Guard(next func(cluster.Guarded)) func(cluster.Guarded) {
+	setDeadline := c.timer.addDeadline()
+	return func(g cluster.Guarded) {
+		setDeadline(g.Deadline)
+		next(g)
+	}
+}
+
+// Command is a process in a group of its own, and all of its descendants.
+type Command struct {
+	commands *Commands
+	right    context.Context
+	tag      string
+	leader   *Child
+	pipe     killPipe
+	over     chan struct{} // closed when nothing is left
+
+	// Guarded by family.mu.
+	stopSignal syscall.Signal // 0 until the stop begins, then SIGTERM, then SIGKILL
+	terminated map[int]bool   // the targets of kill(2) that have had their SIGTERM
+}
+
+// Start starts cmd, whose streams must be files. right ends with the lock or claim. tag is an entry of cmd.Env that no
+// other running command has, and identifies descendants that leave the group. The caller must call Wait.
+func (c *Commands) Start(right context.Context, cmd *exec.Cmd, tag string) (_ *Command, err error) {
+	c.family.mu.Lock()
+	defer c.family.mu.Unlock()
+	if right.Err() != nil {
+		return nil, context.Cause(right)
+	}
+	r := &Command{commands: c, right: right, tag: tag, over: make(chan struct{}), terminated: map[int]bool{}}
+	if r.pipe, err = newKillPipe(); err != nil {
+		return nil, err
+	}
+	if cmd.SysProcAttr == nil {
+		cmd.SysProcAttr = new(syscall.SysProcAttr)
+	}
+	// Pdeathsig covers the instant before the pipe is armed. It follows the calling thread, so no goroutine of this
+	// process may exit while it is locked to its thread.
+	cmd.SysProcAttr.Setpgid, cmd.SysProcAttr.Pdeathsig = true, syscall.SIGKILL
+	if err = c.timer.setArmed(true); err == nil {
+		r.leader, err = c.family.startLocked(cmd)
+	}
+	if err == nil {
+		if err = r.pipe.arm(r.leader.PID); err != nil {
+			_ = unix.Kill(-r.leader.PID, unix.SIGKILL)
+		}
+		_ = cmd.Process.Release() // signals go to the group
+	}
+	if err != nil {
+		r.release()
+		return nil, err
+	}
+	c.live[r.leader.PID] = r
+	return r, nil
+}
+
+// release frees what the kernel holds for a command that is not in Commands.live.
+func (r *Command) release() {
+	r.pipe.close()
+	_ = r.commands.timer.setArmed(len(r.commands.live) > 0) // a timer that stays armed is safe
+}
+
+// Group returns the command's process group.
+func (r *Command) Group() int { return r.leader.PID }
+
+// Suspended receives the signal each time the command's first process is suspended.
+func (r *Command) Suspended() <-chan syscall.Signal { return r.leader.suspended }
+
+// Signal sends s to the command's process group, if that still exists.
+func (r *Command) Signal(s syscall.Signal) {
+	r.commands.family.mu.Lock()
+	defer r.commands.family.mu.Unlock()
+	if r.commands.live[r.Group()] == r && hasChild(unix.P_PGID, r.Group()) {
+		_ = unix.Kill(-r.Group(), s)
+	}
+}
+
+// Wait returns the status of the command's first process, once nothing of the command is left. It stops the command
+// when ctx ends, the right ends, or the first process exits. onSlowStop, if set, is called when that has taken a second.
+func (r *Command) Wait(ctx context.Context, onSlowStop func()) syscall.WaitStatus {
+	select {
+	case status := <-r.leader.Exited:
+		r.stop(onSlowStop)
+		return status
+	case <-ctx.Done():
+	case <-r.right.Done():
+	}
+	r.stop(onSlowStop)
+	return <-r.leader.Exited
+}
+
+// stop sends SIGTERM, and SIGKILL after the grace period. It returns when nothing is left, however long that takes.
+func (r *Command) stop(onSlowStop func()) {
+	c := r.commands
+	r.setStopSignal(unix.SIGTERM)
+	killAt := time.Now().Add(c.grace)
+	kill, slow, sweep := time.After(c.grace), time.After(slowStop), time.Tick(sweepEvery)
+	lost, cut := r.right.Done(), c.graceCut
+	shorten := func() {
+		lost, cut = nil, nil
+		kill = time.After(min(time.Until(killAt), shortGrace))
+	}
+	var survived <-chan time.Time
+	for {
+		select {
+		case <-r.over:
+			return
+		case <-lost:
+			shorten()
+		case <-cut:
+			shorten()
+		case <-kill:
+			r.setStopSignal(unix.SIGKILL)
+			survived = time.After(survivorPatience)
+		case <-sweep:
+			c.family.wake()
+		case <-slow:
+			if onSlowStop != nil {
+				onSlowStop()
+			}
+		case <-survived:
+			c.log.Error("a process of the command can't be killed; its lock or claim is kept until it exits",
+				"command", r.tag, "group", r.Group(), "hint", "it may run as another user, or hang in the kernel")
+		}
+	}
+}
+
+func (r *Command) setStopSignal(s syscall.Signal) {
+	f := r.commands.family
+	f.mu.Lock()
+	r.stopSignal = s
+	f.mu.Unlock()
+	f.wake()
+}
+
+// sweep signals the processes of the commands that are stopping, and finishes each that has none left. The family calls
+// it after reaping, under its lock: a child's pid and group can't be reused meanwhile.
+func (c *Commands) sweep() {
+	stopping := map[*Command][]int{} // with the children that may belong to each
+	for group, r := range c.live {
+		switch {
+		case r.stopSignal == 0:
+		case c.family.children[group] == r.leader:
+			stopping[r] = []int{group}
+		default:
+			stopping[r] = nil
+		}
+	}
+	if len(stopping) == 0 {
+		return
+	}
+	orphans, err := c.family.listOrphans()
+	for _, pid := range orphans {
+		owner := c.findOwner(pid)
+		for r := range stopping {
+			if owner == nil || owner == r {
+				stopping[r] = append(stopping[r], pid)
+			}
+		}
+	}
+	for r, children := range stopping {
+		for _, pid := range children {
+			r.signalTarget(c.chooseTarget(pid))
+		}
+		switch { // /proc may be unreadable, or hide the processes of other users
+		case len(children) > 0:
+		case hasChild(unix.P_PGID, r.Group()):
+			r.signalTarget(-r.Group())
+		case err == nil && (len(c.live) > 1 || !hasChild(unix.P_ALL, 0)):
+			delete(c.live, r.Group())
+			r.release()
+			close(r.over)
+		}
+	}
+}
+
+// findOwner returns the command that an orphan belongs to, by its process group or its environment. It returns nil if
+// the orphan may belong to any command.
+func (c *Commands) findOwner(pid int) *Command {
+	if group, _ := unix.Getpgid(pid); c.live[group] != nil || len(c.live) == 1 {
+		return c.live[group]
+	}
+	environment, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // if unreadable, the owner is unknown
+	entries := map[string]bool{}
+	for entry := range bytes.SplitSeq(environment, []byte{0}) {
+		entries[string(entry)] = true
+	}
+	for _, r := range c.live {
+		if entries[r.tag] {
+			return r
+		}
+	}
+	return nil
+}
+
+// chooseTarget returns the argument of kill(2) for a child: its whole process group, unless drm is in that group.
+func (c *Commands) chooseTarget(pid int) int {
+	if group, _ := unix.Getpgid(pid); group > 1 && !c.shared[group] {
+		return -group
+	}
+	return pid
+}
+
+// signalTarget sends SIGTERM once, or SIGKILL each time. Failures show as processes that remain.
+func (r *Command) signalTarget(target int) {
+	switch {
+	case r.stopSignal == unix.SIGKILL:
+		_ = unix.Kill(target, unix.SIGKILL)
+	case !r.terminated[target]:
+		r.terminated[target] = true
+		_, _ = unix.Kill(target, unix.SIGTERM), unix.Kill(target, unix.SIGCONT)
+	}
+}
