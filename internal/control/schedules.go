@@ -28,6 +28,8 @@ const (
 	RunSucceeded   RunResult = "succeeded"
 	RunFailed      RunResult = "failed"
 	RunInterrupted RunResult = "interrupted" // cancelled, or the lock was lost before the result was recorded
+	RunSkipped     RunResult = "skipped"     // it would have begun too late
+	RunClaimed     RunResult = "claimed"     // by MarkOnce, which records no result
 )
 
 // Schedule is the stored record of a schedule and its last run.
@@ -134,12 +136,18 @@ type LockReport struct {
 // LockReports returns all held locks and all schedules, sorted by name. prefix is the cluster's, for warnings.
 func (c *Client) LockReports(ctx context.Context, prefix string) ([]LockReport, error) {
 	byName := map[string]LockReport{}
-	err := c.list(ctx, lease.Range{Below: schedulesRoot, Few: true}, func(r cluster.Record) {
-		name, s := strings.TrimPrefix(r.Path, schedulesRoot), decodeSchedule(r)
-		byName[name] = LockReport{Name: name, Waiters: []Contender{}, Schedule: &s, Warning: s.Warning(prefix, name, time.Now())}
-	})
-	if err != nil && !errors.Is(err, cluster.ErrRefused) { // a role may cover locks only
-		return nil, fmt.Errorf("read schedules: %w", err)
+	for _, root := range []string{onceRoot, schedulesRoot} {
+		err := c.list(ctx, lease.Range{Below: root, Few: true}, func(r cluster.Record) {
+			name, s := strings.TrimPrefix(r.Path, root), decodeSchedule(r)
+			report := LockReport{Name: name, Waiters: []Contender{}, Schedule: &s}
+			if root == schedulesRoot {
+				report.Warning = s.Warning(prefix, name, time.Now())
+			}
+			byName[name] = report
+		})
+		if err != nil && !errors.Is(err, cluster.ErrRefused) { // a role may cover locks only
+			return nil, fmt.Errorf("read schedules: %w", err)
+		}
 	}
 	locks, err := c.Locks(ctx)
 	if err != nil {

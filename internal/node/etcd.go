@@ -42,6 +42,10 @@ func (n *Node) checkEtcd(ctx context.Context) error {
 		_, err := n.store.Read(ctx, cluster.UsedPath)
 		return err
 	}
+	if n.cfg.SkipCheck {
+		_, err := n.etcd.Read(ctx, cluster.UsedPath)
+		return err
+	}
 	warnings, err := n.etcd.Check(ctx)
 	for _, w := range warnings {
 		n.log.Warn(w)

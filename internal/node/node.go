@@ -43,7 +43,7 @@ type Config struct {
 	Etcd lease.Config
 	// WaitForEtcd, if set, moves the check of etcd from Open to the background: see Node.AwaitEtcd.
 	WaitForEtcd WaitPolicy
-	// SkipCheck omits the check in Open, for benchmarks.
+	// SkipCheck omits the check of etcd, which waits for every member. With WaitForEtcd, one read takes its place.
 	SkipCheck bool
 	// Memory is the store of a test, instead of Etcd, and Clock is its time.
 	Memory control.Backend
@@ -52,6 +52,8 @@ type Config struct {
 	Sandbox Sandbox
 
 	TTL, TakeoverSlack, DrainTimeout, StopTimeout time.Duration
+	// StopGrace is that of cluster.Config.
+	StopGrace time.Duration
 	// FencedHint is added to the log line before exit code 70.
 	FencedHint string
 	// OutageErrors is that of logs.Events.

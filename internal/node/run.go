@@ -91,6 +91,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 		Self: self, Store: n.history.Watching(n.store), Runners: n.runners, Clock: n.clock, Reads: []string{events.Form, control.FormRestart},
 		TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: judge,
 		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newGuard(), Exit: n.exit, Begin: n.extension.BeforeRun,
+		StopGrace:   n.cfg.StopGrace,
 		OutliveNaps: n.cfg.NewGuard == nil, // a supervisor ends a process that was paused for too long
 		Observe: func(e cluster.Event) {
 			for _, observe := range observers {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/schedule"
 )
 
@@ -18,4 +19,9 @@ func (n *Node) RunSchedule(ctx context.Context, job schedule.Job) error {
 	}
 	defer n.logQueue.Flush()
 	return job.Run(ctx)
+}
+
+// MarkOnce is control.MarkOnce for this node.
+func (n *Node) MarkOnce(ctx context.Context, name string, period time.Duration) (first bool, err error) {
+	return control.MarkOnce(ctx, n.store, name, n.ID(), period)
 }

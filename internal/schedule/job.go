@@ -35,6 +35,8 @@ const (
 type Job struct {
 	Name       string
 	Expression *Expression
+	// MaxDelay, if positive, is how late a run may begin. A later one is skipped.
+	MaxDelay time.Duration
 	// Func is called for each run. Control.EnclosingLock finds the run's lock and epoch in ctx.
 	Func func(ctx context.Context, due time.Time) error
 	// Lock is drm.Node.Lock, of the node that the fields below describe.
@@ -131,6 +133,11 @@ func (j *Job) takeTurn(ctx context.Context, epoch int64) error {
 	}
 	due, missed := j.Expression.findNewest(last.Due, j.checked)
 	run := control.Schedule{Expression: j.Expression.text, Due: due.UTC(), Node: j.Node, Epoch: epoch, Result: control.RunRunning}
+	if late := j.Now().Sub(due).Round(time.Millisecond); j.MaxDelay > 0 && late > j.MaxDelay {
+		j.Log.Warn("a scheduled run is too late and is skipped", "due", due, "late", late, "missed", missed+1)
+		run.Result, run.Error = control.RunSkipped, late.String()+" late"
+		return write(run)
+	}
 	if err := write(run); err != nil {
 		return err
 	}
