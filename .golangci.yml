@@ -454,6 +454,15 @@ linters:
             - github.com/drm-cluster/drm/cluster$
             - github.com/drm-cluster/drm/internal/callback$
             - google.golang.org/grpc/grpclog$
+        command-runs-programs:
+          list-mode: strict
+          files: ["${base-path}/internal/command/**", "!$test"]
+          allow:
+            - $gostd
+            - github.com/drm-cluster/drm$
+            - github.com/drm-cluster/drm/cluster$
+            - github.com/drm-cluster/drm/internal
+            - golang.org/x/sys/unix$
         schedule-parses-cron:
           list-mode: strict
           files: ["${base-path}/internal/schedule/**", "!$test"]

@@ -18,7 +18,7 @@ import (
 func startDev(t *testing.T, args ...string) (r *running, banner []string) {
 	t.Helper()
 	args = append([]string{"dev", "--demo", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0"}, args...)
-	r = start(t, command([]string{"TMPDIR=" + t.TempDir()}, args...))
+	r = start(t, newDRMCmd([]string{"TMPDIR=" + t.TempDir()}, args...))
 	for {
 		line := r.line(t)
 		banner = append(banner, line)

@@ -9,14 +9,17 @@ import (
 	"github.com/drm-cluster/drm/internal/node"
 )
 
-// The exit codes. 69, 70 and 78 are those of sysexits.h.
+// The exit codes. 69 to 78 are those of sysexits.h, 126 and 127 those of a shell.
 const (
 	exitOK          = 0
 	exitError       = 1
 	exitUsage       = 2
 	exitUnreachable = 69
 	exitFenced      = node.ExitFenced
+	exitNotStarted  = 75
 	exitConfig      = 78
+	exitCannotRun   = 126
+	exitNotFound    = 127
 )
 
 // usageCode marks commands with another code for a command line that was not understood.
@@ -31,8 +34,11 @@ var exitCodes = []struct {
 	{exitError, "Something went wrong while drm ran, or what was asked for was refused or not done in time. Restarting a node may help."},
 	{exitUsage, "The command line or a DRM_ variable was not understood. Restarting won't help."},
 	{exitUnreachable, "etcd could not be reached at start, or takes no writes: an alarm, such as no space left. Restart after a while."},
-	{exitFenced, "Fenced: the node's trust in its leases ended and not everything stopped in time, so the process ended. Restart."},
+	{exitFenced, "Fenced: the node's trust in its leases ended and not everything stopped in time, so the process ended; or drm exec lost its lock. Restart."},
+	{exitNotStarted, "drm exec did not start the command: --wait is over."},
 	{exitConfig, "The configuration can't work: a value is out of range, a file can't be read, etcd refuses the user or is too old. Restarting won't help."},
+	{exitCannotRun, "The command of drm exec can't be run."},
+	{exitNotFound, "The command of drm exec was not found."},
 }
 
 // killedMeaning says what the codes above 128 mean.
@@ -68,7 +74,7 @@ func helpTopics() []*cobra.Command {
 	for _, e := range exitCodes {
 		fmt.Fprintf(codes, "%5d  %s\n", e.code, e.meaning)
 	}
-	fmt.Fprintf(codes, "128+n  %s\n\nFor systemd: Restart=on-failure and RestartPreventExitStatus=2 78.", killedMeaning)
+	fmt.Fprintf(codes, "128+n  %s\n\nOnce its command has run, drm exec ends with the code of the command.\nFor systemd: Restart=on-failure and RestartPreventExitStatus=2 78.", killedMeaning)
 	return []*cobra.Command{
 		{Use: "exit-codes", Short: "What each exit code means", Long: codes.String()},
 		{Use: "environment", Short: "How flags, variables and files are read", Long: environmentHelp},
@@ -81,7 +87,8 @@ the flag, the variable, the line of the --env-file, for etcd's own settings the 
 (ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ...), the default. An empty variable counts as not set.
 
 A variable that starts with DRM_ and belongs to no flag is an error, because it is probably misspelt. Those which
-Kubernetes sets for a Service named drm (DRM_SERVICE_HOST, DRM_PORT, ...) are passed over.
+Kubernetes sets for a Service named drm (DRM_SERVICE_HOST, DRM_PORT, ...) are ignored, and so are DRM_EPOCH,
+DRM_RESOURCE, DRM_SAVE and DRM_SCHEDULED, which drm exec and drm work set for a command.
 
 An --env-file has lines of the form DRM_NAME=value, or with etcdctl's variables. They may have export, quotes and comments.
 What systemd, Docker and shells read differently is refused: a # without quotes, a \ at the end of a value, ${…}.`

@@ -15,7 +15,7 @@ import (
 // The feed sends, tells who comes and goes and with which epoch, and leaves in order though somebody is connected.
 func TestFeedCommand(t *testing.T) {
 	t.Parallel()
-	feed := start(t, command(nil, "feed", "--listen", "127.0.0.1:0"))
+	feed := start(t, newDRMCmd(nil, "feed", "--listen", "127.0.0.1:0"))
 	url := strings.TrimSuffix(feed.until(t, `^serving (ws://127\.0\.0\.1:\d+/NAME)$`)[1], "NAME")
 	dial := func(id, epoch string) *websocket.Conn {
 		t.Helper()

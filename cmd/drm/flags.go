@@ -76,10 +76,14 @@ func bindable(f *pflag.Flag) bool {
 var kubernetesVariable = regexp.MustCompile(
 	`^DRM_([A-Z0-9_]+_)?(SERVICE_HOST|SERVICE_PORT(_[A-Z0-9_]+)?|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)
 
+// commandVariables are set by drm exec and drm work for a command, which may call drm. No flag may have their names.
+var commandVariables = []string{"DRM_EPOCH", "DRM_RESOURCE", "DRM_SAVE", "DRM_SCHEDULED"}
+
 // checkVariables refuses variables that look like drm's and aren't.
 func checkVariables(vars map[string]string, known []string, what string) error {
 	for _, name := range slices.Sorted(maps.Keys(vars)) {
-		if !strings.HasPrefix(name, envPrefix) || slices.Contains(known, name) || kubernetesVariable.MatchString(name) {
+		if !strings.HasPrefix(name, envPrefix) || slices.Contains(known, name) || slices.Contains(commandVariables, name) ||
+			kubernetesVariable.MatchString(name) {
 			continue
 		}
 		return fmt.Errorf("unknown %s %s%s", what, name, didYouMean(name, known))

@@ -24,8 +24,8 @@ import (
 )
 
 func main() {
-	signals := catchSignals()
-	os.Exit(run(process{env: os.Environ(), stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, signals: signals}, os.Args[1:]))
+	signals, ignored := catchSignals()
+	os.Exit(run(process{env: os.Environ(), stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, signals: signals, ignored: ignored}, os.Args[1:]))
 }
 
 // process is what a command may use of the process that it runs in; tests bring their own.
@@ -33,7 +33,8 @@ type process struct {
 	env            []string
 	stdin          io.Reader
 	stdout, stderr io.Writer
-	signals        <-chan os.Signal
+	signals        chan os.Signal
+	ignored        []os.Signal // the signals that the process was started to ignore
 }
 
 // await says what is read from the standard input where it is a terminal, which shows nothing by itself.
@@ -46,11 +47,16 @@ func (p process) await(what string) {
 // catchSignals is the first thing that main does: a SIGHUP that arrives while drm is still starting must not
 // kill it. SIGPIPE is caught rather than ignored, so that a reader of our output that goes away ends
 // nothing, and a command that drm starts still gets the system's default.
-func catchSignals() <-chan os.Signal {
-	signals := make(chan os.Signal, 16)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+func catchSignals() (signals chan os.Signal, ignored []os.Signal) {
+	signals = make(chan os.Signal, 16)
+	for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM} {
+		if signal.Ignored(s) {
+			ignored = append(ignored, s)
+		}
+		signal.Notify(signals, s)
+	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	return signals
+	return signals, ignored
 }
 
 // run executes one command line and returns the exit code of the process.
@@ -84,14 +90,19 @@ const daemon = "daemon"
 
 // printError prints the error with which cmd ends. A daemon waits a second at most for the write.
 func (p process) printError(cmd *cobra.Command, err error) {
-	ctx := context.Background()
 	if cmd.Annotations[daemon] != "" {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Second)
-		defer cancel()
+		p.printLine(err.Error())
+		return
 	}
+	fmt.Fprintf(p.stderr, "drm: %s\n", err)
+}
+
+// printLine prints a line to standard error, and waits a second at most for the write.
+func (p process) printLine(line string) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
 	_ = callback.Await(ctx, "standard error", func() error {
-		_, err := fmt.Fprintf(p.stderr, "drm: %s\n", err)
+		_, err := fmt.Fprintf(p.stderr, "drm: %s\n", line)
 		return err
 	})
 }
@@ -119,6 +130,7 @@ func newRoot(p process) *cobra.Command {
 	root.SetFlagErrorFunc(suggestFlag)
 	group(root, "To try things on:", newDev(p), newValidate(p), newSchema(p), newReceive(p))
 	group(root, "To run nodes:", newRun(p), newHealthcheck(p), newDoctor(p), newBench(p))
+	group(root, "To run your own commands:", newExec(p), newWork(p))
 	group(root, "Resources, and who holds them:", newGet(p), newExplain(p), newDescribe(p), newHistory(p), newTop(p), newTail(p),
 		newApply(p), newPut(p), newEdit(p), newRemove(p), newPause(p), newResume(p), newRetry(p), newRestart(p), newSend(p))
 	group(root, "Nodes:", newNodes(p), newCordon(p), newUncordon(p), newDrain(p), newRebalance(p))

@@ -27,8 +27,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// command is drm with arguments, as a process to be started.
-func command(env []string, args ...string) *exec.Cmd {
+// newDRMCmd returns a command that runs drm with args.
+func newDRMCmd(env []string, args ...string) *exec.Cmd {
 	cmd := exec.Command(os.Args[0], args...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, envPrefix) || strings.HasPrefix(v, "ETCDCTL_") })
 	cmd.Env = append(append(cmd.Env, beDRM+"=1"), env...)
@@ -44,7 +44,7 @@ func reaching(endpoint string) []string {
 func call(env []string, args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
 	if len(args) > 0 && args[0] == "run" {
-		cmd := command(env, args...)
+		cmd := newDRMCmd(env, args...)
 		cmd.Stdout, cmd.Stderr = &out, &errs
 		if err := cmd.Run(); cmd.ProcessState == nil {
 			return -1, "", err.Error()

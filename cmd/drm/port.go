@@ -30,14 +30,16 @@ func (s *portSettings) define(f *pflag.FlagSet) {
 
 // port is where a node is reached over HTTP.
 type port struct {
-	listener      net.Listener
+	listener      net.Listener // nil: there is none
 	probeListener net.Listener // nil: there is none
 }
 
 // openPort begins to listen.
 func (w *worker) openPort() (err error) {
-	if w.listener, err = net.Listen("tcp", w.listen); err != nil {
-		return exits(exitError, fmt.Errorf("serve HTTP: %w; choose another address with --listen", err))
+	if w.listens() {
+		if w.listener, err = net.Listen("tcp", w.listen); err != nil {
+			return exits(exitError, fmt.Errorf("serve HTTP: %w; choose another address with --listen", err))
+		}
 	}
 	if w.probeListen != "" {
 		if w.probeListener, err = net.Listen("tcp", w.probeListen); err != nil {
@@ -49,7 +51,9 @@ func (w *worker) openPort() (err error) {
 }
 
 func (w *worker) closePort() {
-	w.listener.Close()
+	if w.listener != nil {
+		w.listener.Close()
+	}
 	if w.probeListener != nil {
 		w.probeListener.Close()
 	}
@@ -57,6 +61,9 @@ func (w *worker) closePort() {
 
 // address is where others reach this node's HTTP server: where the operator says, else as far as can be told from here.
 func (w *worker) address() string {
+	if w.listener == nil {
+		return ""
+	}
 	host, port, err := net.SplitHostPort(w.listener.Addr().String())
 	if err != nil {
 		return w.listen

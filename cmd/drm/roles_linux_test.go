@@ -89,7 +89,7 @@ func TestRolesOfTheManual(t *testing.T) {
 	}))
 	t.Cleanup(receiver.Close)
 	node := e.as("drm")
-	start(t, command(node.env, "run", "--node=a", "--listen=127.0.0.1:0", "--egress-allow-loopback", "--ttl=60s"))
+	start(t, newDRMCmd(node.env, "run", "--node=a", "--listen=127.0.0.1:0", "--egress-allow-loopback", "--ttl=60s"))
 	node.put("resources/custom/kept", "{}")
 	node.put("resources/webhook/shop", `{"url":"`+receiver.URL+`","topics":["orders"]}`)
 	e.await("/drm/state/webhook/shop/")

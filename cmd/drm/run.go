@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
@@ -59,15 +60,10 @@ func runSupervisor(p process, s *settings) error {
 		return exits(exitError, err)
 	}
 	defer release()
-	program, err := os.Executable()
+	cmd, err := s.newWorkerCmd()
 	if err != nil {
-		return exits(exitError, fmt.Errorf("find this program: %w", err))
+		return exits(exitError, err)
 	}
-	cmd := exec.Command(program, append([]string{"worker"}, s.arguments()...)...)
-	cmd.Args = append(cmd.Args, fmt.Sprintf("--%s=%d", guardFlag, supervise.GuardFD), fmt.Sprintf("--%s=%d", lifelineFlag, supervise.LifelineFD),
-		fmt.Sprintf("--%s=%t", devFlag, s.dev))
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.Env = footprint.WorkerEnv(os.Environ(), s.debugListen != "")
 	code, err := supervise.Run(cmd, supervise.Options{
 		Log: n.log, Signals: p.signals, Store: store, Reload: func() { n.reload(store) }, Lifeline: gone,
 	})
@@ -78,6 +74,25 @@ func runSupervisor(p process, s *settings) error {
 		return &codedError{code: code}
 	}
 	return nil
+}
+
+// newWorkerCmd returns the command that starts the node's worker.
+func (s *settings) newWorkerCmd() (*exec.Cmd, error) {
+	program, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("find this program: %w", err)
+	}
+	flags := append(s.arguments(), fmt.Sprintf("--%s=%d", guardFlag, supervise.GuardFD),
+		fmt.Sprintf("--%s=%d", lifelineFlag, supervise.LifelineFD), fmt.Sprintf("--%s=%t", devFlag, s.dev))
+	cmd := exec.Command(program)
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	if s.command != nil { // its commands inherit the environment, so that stays as it is
+		cmd.Args = slices.Concat(cmd.Args, []string{"work", s.command.name}, flags, []string{"--"}, s.command.argv)
+	} else {
+		cmd.Args = slices.Concat(cmd.Args, []string{"worker"}, flags)
+		cmd.Env = footprint.WorkerEnv(os.Environ(), s.debugListen != "")
+	}
+	return cmd, nil
 }
 
 // newWaitPolicy implements --wait-for-etcd: the node waits for an unreachable etcd for as long as patience lasts. With

@@ -46,7 +46,7 @@ func follow(t *testing.T, cmd *exec.Cmd, f func(line map[string]any)) {
 }
 
 func runNode(etcd *etcdtest.Server, args ...string) *exec.Cmd {
-	return command(nil, append([]string{
+	return newDRMCmd(nil, append([]string{
 		"run", "--endpoints", etcd.Endpoint, "--node", "a", "--listen", "127.0.0.1:0", "--log-format", "json",
 	}, args...)...)
 }

@@ -28,15 +28,18 @@ const (
 	devFlag      = "dev"
 	logLevelFlag = "log-level"
 
+	waitForEtcdUsage = "how long to wait at start for an etcd that doesn't answer, before ending with code 69; forever also waits out an alarm or a refusal"
+
 	drainTimeoutFlag = "drain-timeout"
 	// dockerDrain leaves time to stop in order what could not be handed off: "docker stop" kills after 10 s.
 	dockerDrain = 7 * time.Second
 )
 
-// settings are what "drm run" is told by its flags; supervisor and worker get the same.
+// settings are the flags of drm run and drm work; supervisor and worker get the same.
 type settings struct {
 	etcdSettings
 	portSettings
+	command             *commandSettings // nil in drm run
 	etcdPatience        waitLimit
 	node, zone          string
 	labels              pairs
@@ -78,7 +81,7 @@ func (s *settings) slack() time.Duration {
 func (s *settings) define(f *pflag.FlagSet) {
 	s.etcdSettings.define(f)
 	s.logFormat, s.logLevel = "text", "info"
-	f.Var(&s.etcdPatience, "wait-for-etcd", "how long to wait at start for an etcd that doesn't answer, before ending with code 69; forever also waits out an alarm or a refusal")
+	f.Var(&s.etcdPatience, "wait-for-etcd", waitForEtcdUsage)
 	f.StringVar(&s.node, "node", "", "this node's id, the same after a restart (default: the host name)")
 	f.StringVar(&s.zone, "zone", "", "where this node is, for people to see")
 	f.Var(&s.labels, labelFlag, "what resources may require of a node: key=value, repeated or with commas between")
@@ -116,23 +119,41 @@ func (s *settings) define(f *pflag.FlagSet) {
 	}
 }
 
-// complete fills in what depends on the machine and says what can't work.
-func (s *settings) complete() error {
-	if s.node == "" {
-		name, err := os.Hostname()
+// resolveNodeID validates the value of --node, whose default is the host name followed by suffix.
+func resolveNodeID(id, suffix string) (string, error) {
+	if id == "" {
+		host, err := os.Hostname()
 		if err != nil {
-			return fmt.Errorf("read the host name: %w; give --node", err)
+			return "", fmt.Errorf("read the host name: %w; give --node", err)
 		}
-		s.node = name
+		id = host + suffix
 	}
-	if err := cluster.CheckID(s.node); err != nil {
-		return fmt.Errorf("--node: %w", err)
+	if err := cluster.CheckID(id); err != nil {
+		return "", fmt.Errorf("--node: %w", err)
+	}
+	return id, nil
+}
+
+func checkTTL(ttl time.Duration) error {
+	if ttl < 0 || ttl > time.Hour {
+		return fmt.Errorf("--ttl is %v; it must be positive and at most 1h", ttl)
+	}
+	return nil
+}
+
+// listens reports whether the node serves the API. That is optional in drm work only.
+func (s *settings) listens() bool { return s.listen != "" || s.command == nil }
+
+// complete fills in what depends on the machine and says what can't work.
+func (s *settings) complete() (err error) {
+	if s.node, err = resolveNodeID(s.node, ""); err != nil {
+		return err
 	}
 	if s.takeoverSlack <= 0 || s.takeoverSlack > time.Hour {
 		return fmt.Errorf("--takeover-slack is %v; it must be more than 0 and at most 1h", s.takeoverSlack)
 	}
-	if s.ttl < 0 || s.ttl > time.Hour {
-		return fmt.Errorf("--ttl is %v; it must be positive and at most 1h", s.ttl)
+	if err := checkTTL(s.ttl); err != nil {
+		return err
 	}
 	if need := cluster.TTLForSlack(s.slack()); need > cmp.Or(s.ttl, node.DefaultTTL) {
 		return fmt.Errorf("--takeover-slack %v needs --ttl %v or more: with less, etcd frees a lost machine's resources before the slack is over",
@@ -156,7 +177,7 @@ func (s *settings) complete() error {
 	if _, err := page.ParseEnvironment(s.environment); err != nil {
 		return fmt.Errorf("--%w", err)
 	}
-	if _, _, err := net.SplitHostPort(s.listen); err != nil {
+	if _, _, err := net.SplitHostPort(s.listen); err != nil && s.listens() {
 		return fmt.Errorf("--listen: %w; write host:port, such as %s", err, defaultListen)
 	}
 	return nil
@@ -223,7 +244,7 @@ func inDocker() bool {
 var apart = map[string]bool{
 	"node": true, "zone": true, labelFlag: true, "capacity": true, "weight": true, "listen": true, "advertise": true, "metrics-listen": true,
 	"debug-listen": true, "allow-host": true, "endpoints": true, "user": true, "password": true, "cacert": true, "cert": true, "key": true, "log-level": true, "log-format": true,
-	envFileFlag: true, "listen-cert": true, "listen-key": true, "access-file": true, "prefix": true,
+	envFileFlag: true, "listen-cert": true, "listen-key": true, "access-file": true, "prefix": true, "grace": true,
 }
 
 // sharedFlags returns the values of the flags that should be alike on all nodes.

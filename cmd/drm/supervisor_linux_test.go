@@ -69,7 +69,7 @@ func deleted(t *testing.T, deletions clientv3.WatchChan) []string {
 func startStandIn(t *testing.T, etcd *etcdtest.Server, trust time.Duration, env ...string) (r *running, pids []int) {
 	t.Helper()
 	env = append(env, fmt.Sprintf("%s=%d %d %s", standIn, testTerm, testLeases, trust))
-	r = start(t, command(env, "run", "--endpoints", etcd.Endpoint, "--node", "a"))
+	r = start(t, newDRMCmd(env, "run", "--endpoints", etcd.Endpoint, "--node", "a"))
 	return r, r.pids(t)
 }
 
@@ -184,7 +184,7 @@ func TestLifeline(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer end.Close()
-	cmd := command([]string{fmt.Sprintf("%s=%d %d 1h", standIn, testTerm, testLeases)},
+	cmd := newDRMCmd([]string{fmt.Sprintf("%s=%d %d 1h", standIn, testTerm, testLeases)},
 		"run", "--endpoints", etcd.Endpoint, "--node", "a", "--lifeline", "3")
 	cmd.ExtraFiles = []*os.File{end}
 	r := start(t, cmd)

@@ -20,7 +20,7 @@ import (
 func TestTourOfWebhooks(t *testing.T) {
 	t.Parallel()
 	const events = 2000
-	dev := start(t, command([]string{"TMPDIR=" + t.TempDir()}, "dev", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0"))
+	dev := start(t, newDRMCmd([]string{"TMPDIR=" + t.TempDir()}, "dev", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0"))
 	etcd, workers := "", map[string]int{}
 	for line := ""; line != "Ctrl-C ends everything."; line = dev.line(t) {
 		if found := regexp.MustCompile(`^  etcd +http://(\S+)`).FindStringSubmatch(line); found != nil {
@@ -31,7 +31,7 @@ func TestTourOfWebhooks(t *testing.T) {
 		}
 	}
 	client := etcdtest.Client(t, []string{etcd})
-	receiver := start(t, command(nil, "receive", "--listen", "127.0.0.1:0"))
+	receiver := start(t, newDRMCmd(nil, "receive", "--listen", "127.0.0.1:0"))
 	put := receiver.until(t, `^  .+ put (\S+) '(.*)'$`)
 	if _, err := client.Put(t.Context(), "/drm/resources/"+put[1], put[2]); err != nil {
 		t.Fatal(err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"sync"
@@ -38,23 +39,28 @@ func newWorker(p process) *cobra.Command {
 			if s.guardFD == 0 {
 				return exits(exitUsage, errors.New("drm worker is started by drm run only"))
 			}
-			return work(p, s)
+			return runWorker(p, s, func(w *worker) error { return w.openForKinds(term.Raw(p.stdout)) })
 		},
 	}
 	s.define(cmd.Flags())
 	return cmd
 }
 
-// worker is the process that holds resources: a node with the built-in kinds.
+// worker is the process that holds resources.
 type worker struct {
 	*nodeProcess
 	member *node.Node
 	gc     *footprint.GCTuner
+	guard  *supervise.Pipe
 	port
+
+	leaving    context.Context // ends when the node is to leave
+	onOrphaned func()          // called when the supervisor is gone
 }
 
-// work runs the worker until it is asked to end, by a signal or by the end of its supervisor.
-func work(p process, s *settings) (err error) {
+// runWorker runs the worker until it is asked to end, by a signal or by the end of its supervisor. open opens the node
+// and adds its handlers.
+func runWorker(p process, s *settings, open func(*worker) error) (err error) {
 	n, err := openNode(p, s)
 	if err != nil {
 		return err
@@ -71,32 +77,42 @@ func work(p process, s *settings) (err error) {
 		return exits(exitError, err)
 	}
 	guard.Tell(cluster.Guarded{}) // from now on signals do what they should, and the supervisor may pass them on
-	w := &worker{nodeProcess: n, gc: footprint.NewGCTuner()}
+	leaving, drain := context.WithCancel(context.Background())
+	defer drain()
+	w := &worker{nodeProcess: n, gc: footprint.NewGCTuner(), guard: guard, leaving: leaving, onOrphaned: func() {}}
 	if err := w.openPort(); err != nil {
 		return err
 	}
 	defer w.closePort()
-	if err := w.open(guard); err != nil {
+	if err := open(w); err != nil {
 		return exits(exitConfig, err)
 	}
 	defer w.member.Close()
-	resources.KeepFiles(w.envFile)
-	if len(w.secretDir) == 0 {
-		w.log.Info("specs may name any file that this node can read, but for its own; --secret-dir sets bounds to that")
-	}
-	kinds.Add((*drm.Node)(w.member), kinds.Options{
-		Stdout: term.Raw(p.stdout), AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback,
-		SinkDir: w.sinkDir, SecretDirs: w.secretDir, MaxBacklog: w.maxBacklog, ResourceMetrics: w.resourceMetrics,
-	})
-	err = w.serve(p.signals, gone)
+	err = w.serve(p.signals, gone, drain)
 	if coded := new(codedError); errors.As(err, &coded) {
 		return exits(coded.code, err)
 	}
 	return exits(exitError, err)
 }
 
-// open opens the node as the flags say.
-func (w *worker) open(guard *supervise.Pipe) error {
+// openForKinds opens the node of drm run, with the built-in kinds.
+func (w *worker) openForKinds(stdout io.Writer) error {
+	if err := w.open(func(*slog.Logger) func(cluster.Guarded) { return w.guard.Next().Tell }, 0); err != nil {
+		return err
+	}
+	resources.KeepFiles(w.envFile)
+	if len(w.secretDir) == 0 {
+		w.log.Info("specs may name any file that this node can read, but for its own; --secret-dir sets bounds to that")
+	}
+	kinds.Add((*drm.Node)(w.member), kinds.Options{
+		Stdout: stdout, AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback,
+		SinkDir: w.sinkDir, SecretDirs: w.secretDir, MaxBacklog: w.maxBacklog, ResourceMetrics: w.resourceMetrics,
+	})
+	return nil
+}
+
+// open opens the node as the flags say. The arguments are those of node.Config.
+func (w *worker) open(newGuard func(*slog.Logger) func(cluster.Guarded), stopGrace time.Duration) error {
 	cfg, err := w.etcd(w.log)
 	if err != nil {
 		return err
@@ -109,10 +125,10 @@ func (w *worker) open(guard *supervise.Pipe) error {
 			ID: w.node, Zone: w.zone, Labels: w.labels, Capacity: w.capacity, Weight: w.weight, NoBalance: w.balance == "off", Address: w.address(),
 		},
 		Etcd: cfg, WaitForEtcd: newWaitPolicy(cfg, w.etcdPatience),
-		TTL: w.ttl, TakeoverSlack: w.slack(), DrainTimeout: w.drainTimeout,
+		TTL: w.ttl, TakeoverSlack: w.slack(), DrainTimeout: w.drainTimeout, StopGrace: stopGrace,
 		Log: slog.New(w.handler), Hosts: w.hosts, Environment: w.environment, Access: w.AccessOptions, Dev: w.dev,
 		Routes:   []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, w.AccessOptions, etcdExpiry)},
-		NewGuard: func(*slog.Logger) func(cluster.Guarded) { return guard.Next().Tell },
+		NewGuard: newGuard,
 		Observe:  w.gc.Observe,
 	})
 	if err == nil {
@@ -121,18 +137,18 @@ func (w *worker) open(guard *supervise.Pipe) error {
 	return err
 }
 
-// serve runs the node and the HTTP servers until the node has left.
-func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}) error {
-	leave, drain := context.WithCancel(context.Background())
-	defer drain()
+// serve runs the node and the HTTP servers until the node has left. drain ends w.leaving.
+func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}, drain func()) error {
 	serving, shut := context.WithCancel(context.Background())
 	var servers sync.WaitGroup
 	defer servers.Wait()
 	defer shut()
 	failed := make(chan error, 3)
 	servers.Go(func() { w.gc.Run(serving) })
-	files, _ := descriptors.Read() // the kinds tell when there is no limit to go by
-	servers.Go(func() { failed <- w.member.Serve(serving, files.Listener(w.listener)) })
+	if w.listener != nil {
+		files, _ := descriptors.Read() // the kinds tell when there is no limit to go by
+		servers.Go(func() { failed <- w.member.Serve(serving, files.Listener(w.listener)) })
+	}
 	if w.probeListener != nil {
 		servers.Go(func() { failed <- server.Serve(serving, w.probeListener, w.member.Probes()) })
 	}
@@ -140,7 +156,7 @@ func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}) error {
 		servers.Go(func() { failed <- server.Debug(serving, w.debugListen) })
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- w.member.Run(leave) }()
+	go func() { ended <- w.member.Run(w.leaving) }()
 	var broken error
 	for asked := 0; ; {
 		select {
@@ -156,6 +172,7 @@ func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}) error {
 		case <-gone:
 			gone = nil
 			w.log.Warn("the supervisor is gone; leaving")
+			w.onOrphaned()
 			drain()
 		case sig := <-signals:
 			if sig == syscall.SIGHUP {

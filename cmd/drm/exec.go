@@ -1,0 +1,133 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+	_ "time/tzdata" // for CRON_TZ in an image without a time zone database
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/schedule"
+)
+
+const (
+	defaultGrace = 30 * time.Second
+	maxGrace     = 30 * 24 * time.Hour
+	// scheduledTTL lets a scheduled run outlast 15 s without etcd. Such a run is not repeated, and nobody waits to take
+	// it over.
+	scheduledTTL = 30 * time.Second
+)
+
+// commandSettings are what drm exec and drm work have in common.
+type commandSettings struct {
+	name  string // of the lock or the kind
+	argv  []string
+	grace time.Duration
+}
+
+func (s *commandSettings) define(f *pflag.FlagSet) {
+	f.DurationVar(&s.grace, "grace", defaultGrace, "time from SIGTERM to SIGKILL in a planned stop; it may exceed --ttl")
+}
+
+// parseArgs reads NAME -- COMMAND [ARG...].
+func (s *commandSettings) parseArgs(cmd *cobra.Command, args []string) error {
+	if cmd.ArgsLenAtDash() != 1 || len(args) < 2 {
+		return errors.New("give one name, then --, then the command")
+	}
+	s.name, s.argv = args[0], args[1:]
+	return cluster.CheckID(s.name)
+}
+
+func (s *commandSettings) checkGrace() error {
+	if s.grace < 0 || s.grace > maxGrace {
+		return fmt.Errorf("--grace is %v; it must be from 0 to %v", s.grace, maxGrace)
+	}
+	return nil
+}
+
+// execSettings are the flags and arguments of drm exec.
+type execSettings struct {
+	etcdSettings
+	commandSettings
+	node               string
+	ttl, onceIn        time.Duration
+	wait, etcdPatience waitLimit
+	cron               string
+	schedule           *schedule.Expression
+}
+
+const execHelp = `Run a command while this machine alone holds the lock NAME. The lock is released when the command and all
+of its descendants have ended. If the lock is lost, or drm is killed or frozen, the command is ended before
+another machine can start it. Linux only.
+
+Arguments, environment, streams, terminal and signals pass through, and there is no shell. DRM_EPOCH is a
+fencing token. SIGTERM begins the grace period, and a second SIGTERM ends it.
+
+With --once-in, only the first caller in a period runs the command; the others exit with 0.
+With --cron, drm stays and runs the command once for each scheduled time, which is in DRM_SCHEDULED.
+
+The exit code is the command's, or 128+n after signal n, except:
+   69  etcd can't be reached
+   70  the lock was lost, whatever the command returned
+   75  not started: --wait is over
+  126  the command can't be run
+  127  the command was not found`
+
+func newExec(p process) *cobra.Command {
+	s := &execSettings{etcdSettings: etcdSettings{env: variables(p.env)}, wait: forever}
+	cmd := &cobra.Command{
+		Use:   "exec NAME [flags] -- COMMAND [ARG...]",
+		Short: "Run a command on one machine at a time, or once for each scheduled time",
+		Long:  execHelp,
+		Example: "  drm exec migrate -- ./migrate.sh                    # wait for the lock, then run\n" +
+			"  drm exec backup --once-in 5m -- ./backup.sh         # in the crontab of every machine\n" +
+			"  drm exec report --cron '0 9 * * 1' -- ./report.py   # without a cron daemon",
+		Args:        s.parseArgs,
+		Annotations: map[string]string{daemon: "true"},
+		RunE: func(*cobra.Command, []string) error {
+			if err := s.complete(); err != nil {
+				return exits(exitUsage, err)
+			}
+			return runExec(p, s)
+		},
+	}
+	f := cmd.Flags()
+	s.etcdSettings.define(f)
+	s.commandSettings.define(f)
+	f.Var(&s.wait, "wait", "how long to wait for the lock; 0 tries once, and is the default with --once-in; with --cron, how late a run may begin")
+	f.DurationVar(&s.onceIn, "once-in", 0, "run only if no machine has started NAME within this period: more than clocks differ, less than half the interval")
+	f.StringVar(&s.cron, "cron", "", "five crontab fields, @daily or @every 90s; in UTC unless it begins with CRON_TZ=ZONE")
+	f.StringVar(&s.node, "node", "", "the holder's name in drm get and in errors (default: the host name)")
+	f.DurationVar(&s.ttl, "ttl", 0, "how long a lost machine keeps the lock; the command outlasts half of that without etcd (default 8s; 30s with --cron or --once-in)")
+	f.Var(&s.etcdPatience, "wait-for-etcd", waitForEtcdUsage)
+	f.StringVar(&s.envFile, envFileFlag, "", "file of DRM_ and ETCDCTL_ variables, which the command does not inherit")
+	return cmd
+}
+
+// complete validates the flags and fills in their defaults.
+func (s *execSettings) complete() (err error) {
+	once, cron := s.flags.Changed("once-in"), s.flags.Changed("cron")
+	switch {
+	case once && cron:
+		return errors.New("give --once-in or --cron, not both")
+	case once && s.onceIn < time.Second:
+		return fmt.Errorf("--once-in is %v; it must be at least 1s", s.onceIn)
+	case s.wait < 0:
+		return fmt.Errorf("--wait is %v; it must not be negative", &s.wait)
+	case once && !s.flags.Changed("wait"):
+		s.wait = 0
+	case cron:
+		if s.schedule, err = schedule.Parse(s.cron); err != nil {
+			return fmt.Errorf("--cron: %w", err)
+		}
+	}
+	if once || cron {
+		s.ttl = cmp.Or(s.ttl, scheduledTTL)
+	}
+	s.node, err = resolveNodeID(s.node, "")
+	return cmp.Or(err, checkTTL(s.ttl), s.checkGrace())
+}

@@ -1,0 +1,11 @@
+//go:build !linux
+
+package main
+
+import "errors"
+
+var errLinuxOnly = exits(exitConfig, errors.New("drm exec and drm work need Linux, whose kernel ends a command when drm is killed or frozen"))
+
+func runExec(process, *execSettings) error { return errLinuxOnly }
+
+func runWork(process, *settings) error { return errLinuxOnly }

@@ -1,0 +1,204 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/node"
+	"github.com/drm-cluster/drm/internal/schedule"
+	"github.com/drm-cluster/drm/internal/supervise"
+)
+
+// ErrWaitOver means that Exec.Wait has passed and the command was not started.
+var ErrWaitOver = errors.New("--wait is over")
+
+// SignalError means that a signal has ended the wait, and the command was not started.
+type SignalError syscall.Signal
+
+func (e SignalError) Error() string { return syscall.Signal(e).String() }
+
+// endingSignals end the wait for the lock, and a schedule.
+var endingSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
+
+// Exec is the worker of drm exec. It takes over the signals of the process.
+type Exec struct {
+	Name string
+	Argv []string
+	// Wait bounds the wait for the lock, or with Schedule how late a run may begin.
+	Wait time.Duration
+	// At most one of OnceIn and Schedule is set.
+	OnceIn   time.Duration
+	Schedule *schedule.Expression
+
+	Commands *supervise.Commands
+	// Ignored are the signals that drm was started to ignore, as by nohup. The command inherits that.
+	Ignored []os.Signal
+	// Warn prints a line for the user at the terminal.
+	Warn func(string)
+
+	node     *node.Node
+	terminal Terminal
+	signals  chan os.Signal
+	waiting  context.Context // ends when no further command may start
+	stopping context.Context // ends when the grace period begins
+
+	mu      sync.Mutex // orders signals and starts
+	running *supervise.Command
+}
+
+// CatchSignals handles signals for the rest of the process's life, beginning with those already in the channel. It must
+// precede Run. The closing of supervisorGone counts as two SIGTERMs: whoever killed that process meant the command.
+func (e *Exec) CatchSignals(signals chan os.Signal, supervisorGone <-chan struct{}) {
+	e.terminal, e.signals = OpenTerminal(os.Getppid()), signals
+	signal.Notify(e.signals, supervise.WrapperSignals()...)
+	signal.Ignore(syscall.SIGTTOU)
+	waiting, endWait := context.WithCancelCause(context.Background())
+	stopping, stop := context.WithCancel(context.Background())
+	e.waiting, e.stopping = waiting, stopping
+	go func() {
+		for signals := MergeTerms(e.signals); ; {
+			select {
+			case s := <-signals:
+				e.handleSignal(s.(syscall.Signal), endWait, stop)
+			case <-supervisorGone:
+				supervisorGone = nil
+				e.Commands.CutGrace()
+				e.handleSignal(syscall.SIGTERM, endWait, stop)
+			}
+		}
+	}()
+}
+
+func (e *Exec) handleSignal(s syscall.Signal, endWait context.CancelCauseFunc, stop func()) {
+	if s == syscall.SIGTSTP {
+		if e.terminal.job > 1 {
+			_ = syscall.Kill(-e.terminal.job, syscall.SIGCONT) // the rest of a pipeline
+		}
+		e.Warn(suspendRefusal)
+		return
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if slices.Contains(endingSignals, os.Signal(s)) && !slices.Contains(e.Ignored, os.Signal(s)) {
+		endWait(SignalError(s))
+	}
+	if s == syscall.SIGTERM {
+		if e.stopping.Err() == nil {
+			stop() // Command.Wait sends the signal
+			return
+		}
+		e.Commands.CutGrace()
+	}
+	if e.running != nil {
+		e.running.Signal(s)
+	}
+}
+
+// Run runs the command under the lock of n. The error matches drm.ErrFenced if the lock was lost. Otherwise it may be
+// an ExitError, *StartError, SignalError, drm.ErrLocked, ErrWaitOver, or an error of etcd.
+func (e *Exec) Run(n *node.Node) error {
+	e.node = n
+	if e.Schedule != nil {
+		return n.RunSchedule(e.waiting, schedule.Job{
+			Name: e.Name, Expression: e.Schedule, MaxDelay: cmp.Or(e.Wait, time.Second), Func: e.runScheduled, Lock: (*drm.Node)(n).Lock,
+		})
+	}
+	if err := n.AwaitEtcd(e.waiting); err != nil {
+		return err
+	}
+	if e.OnceIn > 0 {
+		if first, err := n.MarkOnce(e.waiting, e.Name, e.OnceIn); !first {
+			return cmp.Or(context.Cause(e.waiting), err)
+		}
+	}
+	return e.runLocked()
+}
+
+// runLocked waits for the lock and runs the command once.
+func (e *Exec) runLocked() error {
+	locks := (*drm.Node)(e.node)
+	run := func(ctx context.Context, _ int64) error { return e.runCommand(ctx) }
+	if e.Wait > 0 {
+		ctx, cancel := context.WithTimeoutCause(e.waiting, e.Wait, ErrWaitOver)
+		defer cancel()
+		// A wait that was too short for etcd to answer must not be worse than no wait.
+		if err := locks.Lock(ctx, e.Name, run); e.Wait >= time.Second || !errors.Is(err, ErrWaitOver) || errors.Is(err, drm.ErrLocked) {
+			return err
+		}
+	}
+	return locks.TryLock(e.waiting, e.Name, run)
+}
+
+func (e *Exec) runScheduled(ctx context.Context, due time.Time) error {
+	err := e.runCommand(ctx, "DRM_SCHEDULED="+due.Format(time.RFC3339))
+	if err != nil && e.waiting.Err() != nil {
+		return ctx.Err() // recorded as interrupted
+	}
+	return err
+}
+
+// runCommand runs the command until nothing of it is left. ctx only carries the lock.
+func (e *Exec) runCommand(ctx context.Context, variables ...string) error {
+	lock := e.node.Control().EnclosingLock(ctx, e.Name)
+	epoch := fmt.Sprint("DRM_EPOCH=", lock.Epoch)
+	cmd := newCmd(e.Argv, append(variables, epoch)...)
+	if e.Schedule == nil && e.terminal.lendAtStart(cmd) { // Ctrl-C must end a schedule, not only one run
+		defer e.terminal.Reclaim()
+	}
+	var status syscall.WaitStatus
+	c, err := e.start(lock.Held, cmd, epoch)
+	if err == nil {
+		var watcher sync.WaitGroup
+		watching, unwatch := context.WithCancel(context.Background())
+		watcher.Go(func() { e.terminal.keepRunning(watching, c, e.Warn) })
+		status = c.Wait(e.stopping, nil)
+		unwatch()
+		watcher.Wait()
+	}
+	switch {
+	case lock.Held.Err() != nil:
+		return &LostError{e.Name, context.Cause(lock.Held)}
+	case status != 0:
+		return ExitError(status)
+	}
+	return err
+}
+
+// start starts cmd unless a signal has come.
+func (e *Exec) start(held context.Context, cmd *exec.Cmd, tag string) (_ *supervise.Command, err error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.waiting.Err() != nil {
+		return nil, context.Cause(e.waiting)
+	}
+	defer supervise.IgnoreDuringStart(e.signals, e.Ignored)()
+	if e.running, err = e.Commands.Start(held, cmd, tag); err != nil {
+		return nil, &StartError{e.Argv[0], err}
+	}
+	return e.running, nil
+}
+
+// LostError means that the command was ended because its lock was lost.
+type LostError struct {
+	Name  string
+	Cause error
+}
+
+func (e *LostError) Error() string {
+	reason := e.Cause.Error()
+	if errors.Is(e.Cause, cluster.ErrTrustEnded) {
+		reason = "its lease was not renewed in time; etcd was unreachable, or drm was paused"
+	}
+	return fmt.Sprintf("lost the lock %s in etcd, and ended the command: %s", e.Name, reason)
+}

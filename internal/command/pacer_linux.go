@@ -1,0 +1,69 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/times"
+)
+
+const (
+	// startsPerCPU is how many more runnable threads a burst of starts may add for each processor without a delay.
+	startsPerCPU = 4
+	// Each runnable thread beyond that delays the next start by delayPerThread, up to maxStartDelay.
+	delayPerThread = 10 * time.Millisecond
+	maxStartDelay  = 250 * time.Millisecond
+	loadPoll       = 4 * time.Millisecond
+	// burstGap is the time without a start after which a new burst begins.
+	burstGap = time.Second
+)
+
+// pacer starts few processes at a time. Hundreds of interpreters that start together would leave the worker no
+// processor time to renew its leases. Commands don't report that they are ready, so the pacer goes by the length of the
+// kernel's run queue. The zero value is ready for use.
+type pacer struct {
+	once sync.Once
+	turn chan struct{} // a semaphore, which guards the fields below
+
+	lastStart time.Time
+	baseline  int // the shortest run queue since the burst began
+}
+
+// admit calls start when it is the caller's turn and the machine has room, unless ctx ends first.
+func (p *pacer) admit(ctx context.Context, start func() error) error {
+	p.once.Do(func() { p.turn = make(chan struct{}, 1) })
+	select {
+	case p.turn <- struct{}{}:
+		defer func() { <-p.turn }()
+	case <-ctx.Done():
+	}
+	for ctx.Err() == nil {
+		if p.hasRoom(countRunnable()) {
+			p.lastStart = time.Now()
+			return start()
+		}
+		_ = times.Pause(ctx, loadPoll) // the loop looks at ctx
+	}
+	return ctx.Err()
+}
+
+func (p *pacer) hasRoom(runnable int) bool {
+	waited := time.Since(p.lastStart)
+	if waited >= burstGap || runnable < p.baseline {
+		p.baseline = runnable
+	}
+	excess := runnable - p.baseline - startsPerCPU*runtime.GOMAXPROCS(0)
+	return waited >= min(time.Duration(excess)*delayPerThread, maxStartDelay)
+}
+
+// countRunnable returns the number of threads that run or wait for a processor, or 0 if that is unknown.
+func countRunnable() (n int) {
+	var average float64
+	line, _ := os.ReadFile("/proc/loadavg")
+	_, _ = fmt.Sscanf(string(line), "%f %f %f %d/", &average, &average, &average, &n)
+	return n
+}

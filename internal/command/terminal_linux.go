@@ -1,0 +1,110 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"os/exec"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/drm-cluster/drm/internal/supervise"
+)
+
+const (
+	// foregroundPoll is how often a command that waits for the terminal looks whether drm has got the foreground.
+	foregroundPoll = 200 * time.Millisecond
+
+	suspendRefusal = "drm exec can't be suspended, because every other machine would wait for it; Ctrl-C ends the command"
+)
+
+// Terminal lends the foreground of the controlling terminal to a command. The process must ignore SIGTTOU.
+type Terminal struct {
+	fd  int // -1 if there is no terminal, so that every request fails
+	job int // the process group that the shell knows: the supervisor's
+}
+
+// OpenTerminal returns the terminal of the drm exec whose supervisor has the given pid. It stays open.
+func OpenTerminal(supervisor int) Terminal {
+	fd, _ := unix.Open("/dev/tty", unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	job, _ := unix.Getpgid(supervisor) // -1, which no terminal has in the foreground, if the supervisor is gone
+	return Terminal{fd, job}
+}
+
+// foregroundOf returns the foreground process group of fd, or 0 if fd is not the controlling terminal.
+func foregroundOf(fd int) int {
+	group, _ := unix.IoctlGetUint32(fd, unix.TIOCGPGRP)
+	return int(group)
+}
+
+// InForeground reports whether drm has the foreground.
+func (t Terminal) InForeground() bool { return t.job > 0 && foregroundOf(t.fd) == t.job }
+
+func (t Terminal) setForeground(group int) {
+	_ = unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, group) // fails if the group or the terminal is gone
+}
+
+// Reclaim gives the foreground back to drm if the group that has it no longer exists.
+func (t Terminal) Reclaim() {
+	if group := foregroundOf(t.fd); group > 1 && errors.Is(unix.Kill(-group, 0), unix.ESRCH) {
+		t.setForeground(t.job)
+	}
+}
+
+// lendAtStart makes cmd start in the foreground, and reports true, if drm has the foreground and is not in a pipeline.
+func (t Terminal) lendAtStart(cmd *exec.Cmd) bool {
+	lend := t.InForeground() && foregroundOf(unix.Stdin) == t.job && foregroundOf(unix.Stdout) == t.job
+	cmd.SysProcAttr = &syscall.SysProcAttr{Foreground: lend, Ctty: t.fd}
+	return lend
+}
+
+// keepRunning continues c whenever the terminal suspends it, until ctx ends. A command that needs the foreground gets
+// it as soon as drm has it.
+func (t Terminal) keepRunning(ctx context.Context, c *supervise.Command, warn func(string)) {
+	for lent := false; ; c.Signal(unix.SIGCONT) {
+		s, ok := t.awaitSuspension(ctx, c)
+		if ok && s != unix.SIGTTIN && s != unix.SIGTTOU {
+			warn(suspendRefusal)
+			continue
+		}
+		if !ok || !t.awaitForeground(ctx, c, warn) {
+			if lent {
+				t.Reclaim()
+			}
+			return
+		}
+		t.setForeground(c.Group())
+		lent = true
+	}
+}
+
+// awaitSuspension returns the signal with which the terminal has suspended c. SIGSTOP counts only in the foreground,
+// where editors raise it after Ctrl-Z; otherwise it is an operator's.
+func (t Terminal) awaitSuspension(ctx context.Context, c *supervise.Command) (syscall.Signal, bool) {
+	for {
+		select {
+		case s := <-c.Suspended():
+			if s != unix.SIGSTOP || foregroundOf(t.fd) == c.Group() {
+				return s, true
+			}
+		case <-ctx.Done():
+			return 0, false
+		}
+	}
+}
+
+// awaitForeground waits until drm or c has the foreground. It returns false if ctx ends first.
+func (t Terminal) awaitForeground(ctx context.Context, c *supervise.Command, warn func(string)) bool {
+	for i := 0; !t.InForeground() && foregroundOf(t.fd) != c.Group(); i++ {
+		if i == 0 {
+			warn("the command holds its lock and waits for the terminal; bring it to the foreground with fg")
+		}
+		select {
+		case <-time.After(foregroundPoll):
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}

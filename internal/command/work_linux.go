@@ -1,0 +1,144 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/node"
+	"github.com/drm-cluster/drm/internal/supervise"
+	"github.com/drm-cluster/drm/internal/text"
+)
+
+// exitPermanent is the exit code of a command that is not to be retried: EX_CONFIG of sysexits.h.
+const exitPermanent = 78
+
+// Work is the handler of drm work: it runs one process for each resource.
+type Work struct {
+	Argv     []string
+	Node     *node.Node
+	Commands *supervise.Commands
+	// Leaving is closed when the node has been asked to leave.
+	Leaving <-chan struct{}
+
+	pacer pacer
+}
+
+// input is the JSON object on a command's standard input.
+type input struct {
+	ID    string          `json:"id"`
+	Epoch int64           `json:"epoch,string"`
+	Spec  json.RawMessage `json:"spec"`
+	Saved json.RawMessage `json:"saved"`
+}
+
+// Hold implements drm.Handler.
+func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
+	in := input{ID: r.ID, Epoch: r.Epoch, Spec: text.OrBytes(r.Spec)}
+	if err := r.Load(ctx, cursorName, &in.Saved); err != nil {
+		return err
+	}
+	var p *process
+	if err := w.pacer.admit(ctx, func() (err error) { p, err = w.start(ctx, r, in); return err }); err != nil {
+		return err
+	}
+	defer p.saves.close()
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	saved := make(chan error, 1)
+	go func() { saved <- saveCursors(cluster.RightOf(ctx), r, p.saves, stop) }()
+	stderr := relayStderr(p.stderr, os.Stderr)
+
+	status := p.Wait(running, func() { w.Node.Reporter().Set(cluster.Key{Kind: r.Kind, ID: r.ID}, r.Epoch, "stopping") })
+	p.saves.finish()
+	p.stderr.finish()
+	lastLine, saveErr := stderr.awaitLastLine(cluster.RightOf(ctx)), <-saved
+	if errors.Is(saveErr, io.ErrUnexpectedEOF) && (status != 0 || ctx.Err() != nil) {
+		saveErr = nil // the command was ended in the middle of a write
+	}
+	return cmp.Or(saveErr, w.classifyExit(ctx, status, lastLine))
+}
+
+// process is a running command with the pipes that it writes to.
+type process struct {
+	*supervise.Command
+	saves, stderr *pipe
+}
+
+func (w *Work) start(ctx context.Context, r *drm.Resource, in input) (_ *process, err error) {
+	stdin, err := openInput(in)
+	if err != nil {
+		return nil, fmt.Errorf("prepare standard input: %w", err)
+	}
+	defer stdin.Close()
+	p := new(process)
+	if p.saves, err = openPipe(); err != nil {
+		return nil, err
+	}
+	if p.stderr, err = openPipe(); err != nil {
+		p.saves.close()
+		return nil, err
+	}
+	defer p.stderr.writer.Close()
+	tag := "DRM_RESOURCE=" + r.Kind + "/" + r.ID
+	cmd := newCmd(w.Argv, tag, fmt.Sprint("DRM_EPOCH=", r.Epoch), "DRM_SAVE="+p.saves.path())
+	cmd.Stdin, cmd.Stderr = stdin, p.stderr.writer
+	if p.Command, err = w.Commands.Start(cluster.RightOf(ctx), cmd, tag); err != nil {
+		p.saves.close()
+		p.stderr.close()
+		return nil, cmp.Or[error](ctx.Err(), &StartError{w.Argv[0], err})
+	}
+	return p, nil
+}
+
+// openInput returns a file in memory with in as its only line. Unlike a pipe, it needs no reader.
+func openInput(in input) (*os.File, error) {
+	fd, err := unix.MemfdCreate("drm-resource", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, err
+	}
+	file := os.NewFile(uintptr(fd), "standard input")
+	encoder := json.NewEncoder(io.NewOffsetWriter(file, 0))
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(in); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// classifyExit turns the status of a command into the result of Hold.
+func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, lastLine string) error {
+	if status == 0 || status.Signal() == unix.SIGTERM {
+		// A system that shuts down sends SIGTERM to drm and the command together. The work is neither done nor failed.
+		select {
+		case <-w.Leaving:
+			<-ctx.Done()
+		case <-ctx.Done():
+		case <-time.After(mergeWindow):
+		}
+		if status == 0 || ctx.Err() != nil {
+			return ctx.Err()
+		}
+	}
+	var err error = ExitError(status)
+	if ctx.Err() != nil && status.Signal() == unix.SIGKILL {
+		return errors.New("the command did not exit in time after SIGTERM, and was killed")
+	}
+	if lastLine != "" {
+		err = fmt.Errorf("%w: %s", err, lastLine)
+	}
+	if status.ExitStatus() == exitPermanent {
+		return drm.Permanent(err)
+	}
+	return err
+}
