@@ -106,7 +106,7 @@ func (s *sim) observe(n *simNode, e cluster.Event) {
 func (n *simNode) guard(g cluster.Guarded) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.guarded = g.After(n.guarded)
+	n.guarded = g
 }
 
 // block makes the node's loop hang at the next event that it tells, until unblocked.

@@ -295,8 +295,10 @@ func (g *Guarded) Leases() []LeaseID {
 	return ids
 }
 
-// After returns what is known when g was said after an earlier word, or before it: two goroutines speak, and their
-// words may change places. What was named since the one that knew less is taken for live.
+// After merges g with a report that arrived before it but may be newer. Leases that only the other report has named
+// count as live.
+//
+// Deprecated: reports arrive in order, so use the last one.
 func (g Guarded) After(earlier Guarded) Guarded {
 	if g.Term == earlier.Term && g.Named < earlier.Named {
 		g.Live = append(slices.Clone(g.Live), Span{g.Named, earlier.Named - 1})

@@ -90,7 +90,7 @@ func (n *member) guarded(g cluster.Guarded) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if g.Named > 0 { // a node whose store was closed may begin a term in which it gets nowhere
-		n.guard = g.After(n.guard)
+		n.guard = g
 	}
 }
 

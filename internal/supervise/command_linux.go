@@ -1,9 +1,7 @@
 package supervise
 
 import (
-	"bytes"
 	"context"
-	"fmt"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -40,8 +38,11 @@ type Commands struct {
 	// CutGrace limits the grace period of every stop, present or future, to half a second.
 	CutGrace func()
 
-	live   map[int]*Command // by process group; guarded by family.mu
-	shared map[int]bool     // the process groups of this process and of its parent, which are never signalled
+	shared map[int]bool // the process groups of this process and of its parent, which are never signalled
+
+	// Guarded by family.mu.
+	live   map[*Command]bool
+	groups map[int]*Command // the newest live command for each group: an empty group's number may be reused
 }
 
 // NewCommands returns the Commands of this process. grace is the time from SIGTERM to SIGKILL in a planned stop. log
@@ -50,7 +51,7 @@ func NewCommands(grace time.Duration, log *slog.Logger) (_ *Commands, err error)
 	parentGroup, _ := unix.Getpgid(os.Getppid()) // a parent that is gone needs no protection
 	c := &Commands{
 		grace: grace, log: log, graceCut: make(chan struct{}),
-		live: map[int]*Command{}, shared: map[int]bool{unix.Getpgrp(): true, parentGroup: true},
+		live: map[*Command]bool{}, groups: map[int]*Command{}, shared: map[int]bool{unix.Getpgrp(): true, parentGroup: true},
 	}
 	c.CutGrace = sync.OnceFunc(func() { close(c.graceCut) })
 	if c.timer, err = newKillTimer(); err != nil {
@@ -115,7 +116,7 @@ func (c *Commands) Start(right context.Context, cmd *exec.Cmd, tag string) (_ *C
 		r.release()
 		return nil, err
 	}
-	c.live[r.leader.PID] = r
+	c.live[r], c.groups[r.Group()] = true, r
 	return r, nil
 }
 
@@ -135,9 +136,14 @@ func (r *Command) Suspended() <-chan syscall.Signal { return r.leader.suspended 
 func (r *Command) Signal(s syscall.Signal) {
 	r.commands.family.mu.Lock()
 	defer r.commands.family.mu.Unlock()
-	if r.commands.live[r.Group()] == r && hasChild(unix.P_PGID, r.Group()) {
+	if r.hasGroup() {
 		_ = unix.Kill(-r.Group(), s)
 	}
+}
+
+// hasGroup reports whether a child is left in the command's group. The caller holds family.mu.
+func (r *Command) hasGroup() bool {
+	return r.commands.groups[r.Group()] == r && hasChild(unix.P_PGID, r.Group())
 }
 
 // Wait returns the status of the command's first process, once nothing of the command is left. It stops the command
@@ -196,83 +202,4 @@ func (r *Command) setStopSignal(s syscall.Signal) {
 	r.stopSignal = s
 	f.mu.Unlock()
 	f.wake()
-}
-
-// sweep signals the processes of the commands that are stopping, and finishes each that has none left. The family calls
-// it after reaping, under its lock: a child's pid and group can't be reused meanwhile.
-func (c *Commands) sweep() {
-	stopping := map[*Command][]int{} // with the children that may belong to each
-	for group, r := range c.live {
-		switch {
-		case r.stopSignal == 0:
-		case c.family.children[group] == r.leader:
-			stopping[r] = []int{group}
-		default:
-			stopping[r] = nil
-		}
-	}
-	if len(stopping) == 0 {
-		return
-	}
-	orphans, err := c.family.listOrphans()
-	for _, pid := range orphans {
-		owner := c.findOwner(pid)
-		for r := range stopping {
-			if owner == nil || owner == r {
-				stopping[r] = append(stopping[r], pid)
-			}
-		}
-	}
-	for r, children := range stopping {
-		for _, pid := range children {
-			r.signalTarget(c.chooseTarget(pid))
-		}
-		switch { // /proc may be unreadable, or hide the processes of other users
-		case len(children) > 0:
-		case hasChild(unix.P_PGID, r.Group()):
-			r.signalTarget(-r.Group())
-		case err == nil && (len(c.live) > 1 || !hasChild(unix.P_ALL, 0)):
-			delete(c.live, r.Group())
-			r.release()
-			close(r.over)
-		}
-	}
-}
-
-// findOwner returns the command that an orphan belongs to, by its process group or its environment. It returns nil if
-// the orphan may belong to any command.
-func (c *Commands) findOwner(pid int) *Command {
-	if group, _ := unix.Getpgid(pid); c.live[group] != nil || len(c.live) == 1 {
-		return c.live[group]
-	}
-	environment, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // if unreadable, the owner is unknown
-	entries := map[string]bool{}
-	for entry := range bytes.SplitSeq(environment, []byte{0}) {
-		entries[string(entry)] = true
-	}
-	for _, r := range c.live {
-		if entries[r.tag] {
-			return r
-		}
-	}
-	return nil
-}
-
-// chooseTarget returns the argument of kill(2) for a child: its whole process group, unless drm is in that group.
-func (c *Commands) chooseTarget(pid int) int {
-	if group, _ := unix.Getpgid(pid); group > 1 && !c.shared[group] {
-		return -group
-	}
-	return pid
-}
-
-// signalTarget sends SIGTERM once, or SIGKILL each time. Failures show as processes that remain.
-func (r *Command) signalTarget(target int) {
-	switch {
-	case r.stopSignal == unix.SIGKILL:
-		_ = unix.Kill(target, unix.SIGKILL)
-	case !r.terminated[target]:
-		r.terminated[target] = true
-		_, _ = unix.Kill(target, unix.SIGTERM), unix.Kill(target, unix.SIGCONT)
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"sync"
 	"syscall"
 )
@@ -24,6 +25,9 @@ type Family struct {
 	mu       sync.Mutex
 	children map[int]*Child // by pid; those still running
 	groups   groupList
+	// inherited are the children that the process had before it became this program, such as tee in "drm > >(tee log)".
+	// They are reaped, but neither killed nor awaited.
+	inherited []int
 }
 
 // Child is a process that a family started.
@@ -50,6 +54,7 @@ func newFamily(reaped func()) (*Family, error) {
 		reaped:   reaped,
 		children: map[int]*Child{},
 	}
+	f.inherited, _ = f.listOrphans() // without /proc, End waits for them
 	signal.Notify(f.sigchld, syscall.SIGCHLD)
 	go f.reap()
 	return f, nil
@@ -117,9 +122,11 @@ func (f *Family) collect() {
 }
 
 func (f *Family) deliverStatus(pid int, status syscall.WaitStatus) {
+	ended := status.Exited() || status.Signaled()
 	switch c := f.children[pid]; {
 	case c == nil:
-	case status.Exited() || status.Signaled():
+		f.inherited = slices.DeleteFunc(f.inherited, func(other int) bool { return ended && other == pid })
+	case ended:
 		delete(f.children, pid)
 		c.Exited <- status
 	case len(c.suspended) == 0:
@@ -141,7 +148,9 @@ func (f *Family) End() int {
 	for ended := 0; ; ended++ {
 		pid, status, err := wait(syscall.WNOHANG)
 		if err == nil && pid == 0 {
-			f.killChildren()
+			if !f.killChildren() && len(f.inherited) > 0 {
+				return ended
+			}
 			pid, status, err = wait(0)
 		}
 		if errors.Is(err, syscall.ECHILD) {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"syscall"
 
@@ -20,15 +21,17 @@ type groupList struct{}
 func (groupList) add(int) {}
 
 // killChildren sends SIGKILL to each child. Only children, never their children: nobody but us can reap a child,
-// so its pid can't belong to another process by now. Theirs become ours as they die.
-func (f *Family) killChildren() {
+// so its pid can't belong to another process by now. Theirs become ours as they die. It reports whether there may
+// have been any.
+func (f *Family) killChildren() bool {
 	for _, c := range f.children {
 		c.Signal(syscall.SIGKILL)
 	}
-	orphans, _ := f.listOrphans() // without /proc, End can only wait for them
+	orphans, err := f.listOrphans()
 	for _, pid := range orphans {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
+	return len(f.children)+len(orphans) > 0 || err != nil
 }
 
 // listOrphans returns the children that this process has adopted, zombies included. The caller holds f.mu, so nothing
@@ -45,7 +48,7 @@ func (f *Family) listOrphans() ([]int, error) {
 	names, err := proc.Readdirnames(0)
 	var orphans []int
 	for _, name := range names {
-		if pid, _ := strconv.Atoi(name); pid > 0 && f.children[pid] == nil && hasChild(unix.P_PID, pid) {
+		if pid, _ := strconv.Atoi(name); pid > 0 && f.children[pid] == nil && !slices.Contains(f.inherited, pid) && hasChild(unix.P_PID, pid) {
 			orphans = append(orphans, pid)
 		}
 	}

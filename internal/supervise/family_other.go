@@ -14,8 +14,11 @@ func (l *groupList) add(group int) { *l = append(*l, group) }
 
 // killChildren sends SIGKILL to the process groups of all that was started. A descendant that has moved to a group of
 // its own is not found: run nodes whose resources start commands on Linux.
-func (f *Family) killChildren() {
+func (f *Family) killChildren() bool {
 	for _, group := range f.groups {
 		_ = syscall.Kill(-group, syscall.SIGKILL)
 	}
+	return true
 }
+
+func (f *Family) listOrphans() ([]int, error) { return nil, nil }

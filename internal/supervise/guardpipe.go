@@ -169,5 +169,5 @@ func (r *guardReader) hear(line []byte) {
 		node.reach, node.whole = append(node.reach, way.Reach...), !way.More
 		return
 	}
-	node.Guarded = cluster.Guarded{Term: g.Term, Named: g.Named, Live: g.Live, Deadline: g.Deadline, Renewed: g.Renewed, Node: g.Node}.After(node.Guarded)
+	node.Guarded = cluster.Guarded{Term: g.Term, Named: g.Named, Live: g.Live, Deadline: g.Deadline, Renewed: g.Renewed, Node: g.Node}
 }

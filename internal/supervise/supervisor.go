@@ -106,6 +106,10 @@ func (s *supervisor) untilExit() syscall.WaitStatus {
 				s.Reload()
 			}
 			tooLong = s.pass(sig, tooLong)
+		case sig := <-s.worker.suspended:
+			if sig == syscall.SIGTSTP && !s.together { // forwarded before the worker could catch it
+				s.worker.Signal(syscall.SIGCONT)
+			}
 		case <-lifeline:
 			lifeline = nil
 			s.Log.Warn("the process that started this one is gone; ending")
