@@ -23,6 +23,7 @@ type rig struct {
 	t        *testing.T
 	memory   *clustertest.Memory
 	skew     atomic.Int64
+	maxDelay time.Duration
 	log      strings.Builder
 	stop     context.CancelFunc
 	onRecord func(commit func()) error // replaces the next write that begins a run
@@ -56,7 +57,8 @@ func (r *rig) expectRuns(expression string, d time.Duration, want string) {
 	client := control.New(control.Config{Store: r})
 	job := Job{
 		Name: "x", Expression: mustParse(r.t, expression), Prefix: "/drm/", Control: client, Log: slog.New(slog.NewTextHandler(&r.log, nil)),
-		Now: func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) },
+		MaxDelay: r.maxDelay,
+		Now:      func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) },
 		Func: func(_ context.Context, due time.Time) error {
 			if _, held := r.memory.Get(lockKey); !held {
 				r.t.Error("a run began without the lock")
@@ -106,6 +108,38 @@ func TestRestarts(t *testing.T) {
 		r.expectRuns("* * * * *", time.Second, "08:30")
 		r.expectLoggedOnce("missed=100000+")
 	})
+}
+
+func TestLateRunsAreSkipped(t *testing.T) {
+	playJob(t, func(r *rig) {
+		r.maxDelay = 10 * time.Minute
+		r.expectRuns("@hourly", time.Minute, "")
+		time.Sleep(68 * time.Minute)
+		r.expectRuns("@hourly", time.Minute, "01:00")
+		time.Sleep(61 * time.Minute)
+		r.expectRuns("@hourly", time.Minute, "")
+		r.expectRuns("@hourly", time.Hour, "03:00")
+		r.expectLoggedOnce("is skipped")
+	})
+}
+
+// A daily job runs once in the night of each daylight-saving change, even if its time is skipped or repeated.
+func TestDaylightSavingNights(t *testing.T) {
+	for _, c := range []struct{ expression, from, want string }{
+		{"Europe/Berlin 30 2 * * *", "2026-03-28T23:00:00Z", "03:00"},
+		{"Europe/Berlin 30 2 * * *", "2026-10-24T23:00:00Z", "02:30"},
+		{"Europe/Berlin 30 * * * *", "2026-10-24T23:00:00Z", "01:30 02:30 02:30 03:30"},
+		{"Australia/Lord_Howe 15 2 * * *", "2026-10-03T13:00:00Z", "02:30"},
+		{"Australia/Lord_Howe 45 1 * * *", "2026-04-04T13:00:00Z", "01:45"},
+		{"America/Santiago 0 0 * * *", "2026-09-06T02:00:00Z", "01:00"},
+		{"America/Santiago 30 23 * * *", "2026-04-05T01:00:00Z", "23:30"},
+	} {
+		playJob(t, func(r *rig) {
+			from, _ := time.Parse(time.RFC3339, c.from)
+			r.skew.Store(int64(time.Until(from)))
+			r.expectRuns("CRON_TZ="+c.expression, 4*time.Hour, c.want)
+		})
+	}
 }
 
 func TestClockJumps(t *testing.T) {
