@@ -17,6 +17,7 @@ import (
 	"github.com/drm-cluster/drm/internal/history"
 	"github.com/drm-cluster/drm/internal/rates"
 	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/kinds"
 )
 
 func newDescribe(p process) *cobra.Command {
@@ -107,14 +108,14 @@ func (o *sender) askNodes(ctx context.Context, s *cluster.Snapshot, d *described
 	}
 	ctx, cancel := context.WithTimeout(ctx, server.CallTimeout)
 	defer cancel()
-	nodes := control.LiveNodes(s)
+	nodes := slices.DeleteFunc(control.LiveNodes(s), func(n cluster.Node) bool { return n.Address == "" })
 	if len(nodes) == 0 {
-		d.Unknown = append(d.Unknown, "no node is there to tell what has happened")
+		d.Unknown = append(d.Unknown, errNoHistory.Error())
 		return nil
 	}
 	holder := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.ID == d.Holder })
 	asked := nodes[max(holder, 0)]
-	if holder >= 0 {
+	if holder >= 0 && slices.Contains(kinds.Names(), d.Key.Kind) { // only built-in kinds have rates
 		told, err := caller.Rates(ctx, asked, d.Key, "")
 		if err != nil {
 			d.Unknown = append(d.Unknown, err.Error())

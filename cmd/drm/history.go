@@ -82,13 +82,15 @@ func newHistory(p process) *cobra.Command {
 	return cmd
 }
 
+var errNoHistory = errors.New("no node is there that serves HTTP, and the history is in the memory of nodes; start one with --listen")
+
 // ask asks one node after the other until one answers.
 func (o *historian) ask(ctx context.Context, what func(context.Context, cluster.Node) error) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
-	err = errors.New("no node is there that could tell; each remembers by itself what has happened")
+	err = errNoHistory
 	for _, n := range control.LiveNodes(s) {
 		if n.Address == "" {
 			continue

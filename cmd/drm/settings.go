@@ -251,7 +251,7 @@ var apart = map[string]bool{
 func (s *settings) sharedFlags() map[string]string {
 	values := map[string]string{}
 	s.flags.VisitAll(func(f *pflag.Flag) {
-		if bindable(f) && !apart[f.Name] {
+		if bindable(f) && !f.Hidden && !apart[f.Name] {
 			values[f.Name] = f.Value.String()
 		}
 	})

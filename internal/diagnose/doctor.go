@@ -215,7 +215,13 @@ func (o *doctor) checkNodes(ctx context.Context) {
 		o.find("versions", OK, "", "all nodes have the same")
 	}
 	o.checkTTL(ctx, nodes)
-	o.checkConditions(ctx, nodes, s.Rev())
+	listening := slices.DeleteFunc(slices.Clone(nodes), func(n cluster.Node) bool { return n.Address == "" })
+	if others := len(nodes) - len(listening); others > 0 {
+		o.find("port", OK, "", "%s without an HTTP port: not asked about open files, flags and crashes", term.Count(others, "node"))
+	}
+	if len(listening) > 0 {
+		o.checkConditions(ctx, listening, s.Rev())
+	}
 }
 
 // checkAlike finds fault with nodes that differ in something.
