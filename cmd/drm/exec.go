@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 	_ "time/tzdata" // for CRON_TZ in an image without a time zone database
 
@@ -35,11 +36,15 @@ func (s *commandSettings) define(f *pflag.FlagSet) {
 
 // parseArgs reads NAME -- COMMAND [ARG...].
 func (s *commandSettings) parseArgs(cmd *cobra.Command, args []string) error {
+	placeholder := strings.Fields(cmd.Use)[1]
 	if cmd.ArgsLenAtDash() != 1 || len(args) < 2 {
-		return errors.New("give one name, then --, then the command")
+		return fmt.Errorf("give one %s, then --, then the command", placeholder)
 	}
 	s.name, s.argv = args[0], args[1:]
-	return cluster.CheckID(s.name)
+	if err := cluster.CheckID(s.name); err != nil {
+		return fmt.Errorf("%s: %w", placeholder, err)
+	}
+	return nil
 }
 
 func (s *commandSettings) checkGrace() error {
@@ -124,6 +129,9 @@ func (s *execSettings) complete() (err error) {
 		if s.schedule, err = schedule.Parse(s.cron); err != nil {
 			return fmt.Errorf("--cron: %w", err)
 		}
+	}
+	if !cron && s.flags.Changed("wait") && !s.flags.Changed("wait-for-etcd") {
+		s.etcdPatience = s.wait
 	}
 	if once || cron {
 		s.ttl = cmp.Or(s.ttl, scheduledTTL)

@@ -2,8 +2,12 @@ package main
 
 import (
 	"cmp"
+	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
+
+	"github.com/drm-cluster/drm/kinds"
 )
 
 // workCapacity is the default of --capacity: an idle Python or Node process takes about 8 MiB.
@@ -31,6 +35,9 @@ func newWork(p process) *cobra.Command {
 		Args:        s.command.parseArgs,
 		Annotations: map[string]string{daemon: "true"},
 		RunE: func(*cobra.Command, []string) (err error) {
+			if kind := s.command.name; slices.Contains(kinds.Names(), kind) || kind == "singleton" {
+				return exits(exitUsage, fmt.Errorf("the kind %s is built in; choose another name", kind))
+			}
 			s.capacity = cmp.Or(s.capacity, new(int64(workCapacity)))
 			s.node, err = resolveNodeID(s.node, "-"+s.command.name)
 			if err := cmp.Or(err, s.command.checkGrace()); err != nil {

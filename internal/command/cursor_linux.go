@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm"
@@ -54,17 +55,16 @@ func saveCursors(right context.Context, r *drm.Resource, from io.Reader, stop fu
 	}()
 	w := cursorWriter{resource: r}
 	for value := range newest {
-		for w.save(right, value); ; w.save(right, value) {
-			pause := max(minSavePause, time.Duration(len(value))*time.Second/saveBytesPerSecond)
-			if times.Pause(reading, pause) != nil || w.err == nil || len(newest) > 0 {
-				break
-			}
+		pause := max(minSavePause, time.Duration(len(value))*time.Second/saveBytesPerSecond)
+		w.save(right, value)
+		for times.Pause(reading, pause) == nil && w.err != nil && len(newest) == 0 {
+			w.save(right, value)
 		}
 	}
 	if right.Err() != nil {
 		return nil // the next holder loads an older value, as after a crash
 	}
-	return cmp.Or(readErr, w.err)
+	return cmp.Or(w.err, readErr)
 }
 
 // cursorWriter saves values, and shows a failure in the resource's status while the command keeps running.
@@ -111,6 +111,9 @@ func readCursors(from io.Reader, each func(json.RawMessage)) error {
 	}
 }
 
+// pausedReaders counts the pacedReaders that are pausing. They share readBytesPerSecond.
+var pausedReaders atomic.Int64
+
 // pacedReader limits the rate of reading until ctx ends. A faster writer blocks on the full pipe.
 type pacedReader struct {
 	ctx  context.Context
@@ -120,7 +123,9 @@ type pacedReader struct {
 func (r pacedReader) Read(b []byte) (int, error) {
 	n, err := r.from.Read(b)
 	if n > 0 {
-		_ = times.Pause(r.ctx, max(minReadPause, time.Duration(n)*time.Second/readBytesPerSecond))
+		rate := time.Duration(readBytesPerSecond / pausedReaders.Add(1))
+		defer pausedReaders.Add(-1)
+		_ = times.Pause(r.ctx, max(minReadPause, time.Duration(n)*time.Second/rate))
 	}
 	return n, err
 }

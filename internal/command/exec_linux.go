@@ -114,6 +114,7 @@ func (e *Exec) Run(n *node.Node) error {
 			Name: e.Name, Expression: e.Schedule, MaxDelay: cmp.Or(e.Wait, time.Second), Func: e.runScheduled, Lock: (*drm.Node)(n).Lock,
 		})
 	}
+	began := time.Now()
 	if err := n.AwaitEtcd(e.waiting); err != nil {
 		return err
 	}
@@ -122,18 +123,18 @@ func (e *Exec) Run(n *node.Node) error {
 			return cmp.Or(context.Cause(e.waiting), err)
 		}
 	}
-	return e.runLocked()
+	return e.runLocked(e.Wait - time.Since(began))
 }
 
 // runLocked waits for the lock and runs the command once.
-func (e *Exec) runLocked() error {
+func (e *Exec) runLocked(wait time.Duration) error {
 	locks := (*drm.Node)(e.node)
 	run := func(ctx context.Context, _ int64) error { return e.runCommand(ctx) }
-	if e.Wait > 0 {
-		ctx, cancel := context.WithTimeoutCause(e.waiting, e.Wait, ErrWaitOver)
+	if wait > 0 {
+		ctx, cancel := context.WithTimeoutCause(e.waiting, wait, ErrWaitOver)
 		defer cancel()
 		// A wait that was too short for etcd to answer must not be worse than no wait.
-		if err := locks.Lock(ctx, e.Name, run); e.Wait >= time.Second || !errors.Is(err, ErrWaitOver) || errors.Is(err, drm.ErrLocked) {
+		if err := locks.Lock(ctx, e.Name, run); wait >= time.Second || !errors.Is(err, ErrWaitOver) || errors.Is(err, drm.ErrLocked) {
 			return err
 		}
 	}

@@ -4,18 +4,27 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/mask"
+	"github.com/drm-cluster/drm/internal/term"
 )
 
 const (
 	// maxLineBytes is how much of a line is kept. It is the beginning, which masking needs to recognise a secret.
 	maxLineBytes = 4096
+	// shownLineLength is how much of the masked line goes into the status.
+	shownLineLength = 300
 	// stderrPatience is how long the end of a run waits for a standard error that blocks.
 	stderrPatience = time.Second
+)
+
+var (
+	colourCode = regexp.MustCompile("\x1b\\[[0-9;]*[A-Za-z]")
+	anyURL     = regexp.MustCompile(`[A-Za-z][\w+.-]*://[^\s"]*[^\s"'),.:]`)
 )
 
 // stderrRelay copies a command's standard error and keeps the last line that is not blank.
@@ -25,6 +34,7 @@ type stderrRelay struct {
 
 	mu            sync.Mutex
 	last, partial []byte
+	exception     []byte // the last line that begins with a name such as TypeError
 }
 
 // relayStderr copies from in the background, and closes it at its end.
@@ -47,6 +57,9 @@ func (r *stderrRelay) Write(b []byte) (int, error) {
 			r.last = append(r.last[:0], r.partial...)
 		}
 		if line[len(line)-1] == '\n' {
+			if name, _, _ := bytes.Cut(r.partial, []byte(" ")); bytes.Contains(name, []byte("Error")) {
+				r.exception = append(r.exception[:0], r.partial...)
+			}
 			r.partial = r.partial[:0]
 		}
 	}
@@ -64,5 +77,10 @@ func (r *stderrRelay) awaitLastLine(ctx context.Context) string {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return mask.Text(strings.ToValidUTF8(string(bytes.TrimSpace(r.last)), ""))
+	line := string(r.last)
+	if strings.HasPrefix(line, "Node.js v") && r.exception != nil { // Node prints that after every uncaught exception
+		line = string(r.exception)
+	}
+	line = colourCode.ReplaceAllString(strings.ToValidUTF8(line, ""), "")
+	return term.Cut(strings.TrimSpace(mask.Text(anyURL.ReplaceAllStringFunc(line, mask.URL))), shownLineLength)
 }

@@ -118,7 +118,7 @@ func openInput(in input) (*os.File, error) {
 
 // classifyExit turns the status of a command into the result of Hold.
 func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, lastLine string) error {
-	if status == 0 || status.Signal() == unix.SIGTERM {
+	if status == 0 || supervise.ExitCode(status) == 128+int(unix.SIGTERM) {
 		// A system that shuts down sends SIGTERM to drm and the command together. The work is neither done nor failed.
 		select {
 		case <-w.Leaving:

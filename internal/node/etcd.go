@@ -36,15 +36,12 @@ func WaitWhileUnreachable(endpoints []string) WaitPolicy {
 
 // checkEtcd returns an error unless a node can work with etcd.
 func (n *Node) checkEtcd(ctx context.Context) error {
-	if n.etcd == nil {
+	if n.etcd == nil || n.cfg.SkipCheck {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		_, err := n.store.Read(ctx, cluster.UsedPath)
-		return err
-	}
-	if n.cfg.SkipCheck {
-		_, err := n.etcd.Read(ctx, cluster.UsedPath)
-		return err
+		if _, err := n.store.Read(ctx, cluster.UsedPath); err == nil || n.etcd == nil {
+			return err
+		}
 	}
 	warnings, err := n.etcd.Check(ctx)
 	for _, w := range warnings {

@@ -43,7 +43,7 @@ type Config struct {
 	Etcd lease.Config
 	// WaitForEtcd, if set, moves the check of etcd from Open to the background: see Node.AwaitEtcd.
 	WaitForEtcd WaitPolicy
-	// SkipCheck omits the check of etcd, which waits for every member. With WaitForEtcd, one read takes its place.
+	// SkipCheck omits the check of etcd, which waits for every member. With WaitForEtcd it does so only if a read succeeds.
 	SkipCheck bool
 	// Memory is the store of a test, instead of Etcd, and Clock is its time.
 	Memory control.Backend
