@@ -9,7 +9,6 @@ import (
 	_ "time/tzdata" // for CRON_TZ in an image without a time zone database
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/schedule"
@@ -30,8 +29,15 @@ type commandSettings struct {
 	grace time.Duration
 }
 
-func (s *commandSettings) define(f *pflag.FlagSet) {
-	f.DurationVar(&s.grace, "grace", defaultGrace, "time from SIGTERM to SIGKILL in a planned stop; it may exceed --ttl")
+func (s *commandSettings) define(cmd *cobra.Command) {
+	cmd.Args = s.parseArgs
+	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if args := cmd.Flags().Args(); len(args) > 1 { // the flag is the command's, and -- is missing
+			return cmp.Or(s.parseArgs(cmd, args), err)
+		}
+		return suggestFlag(cmd, err)
+	})
+	cmd.Flags().DurationVar(&s.grace, "grace", defaultGrace, "time from SIGTERM to SIGKILL in a planned stop; it may exceed --ttl")
 }
 
 // parseArgs reads NAME -- COMMAND [ARG...].
@@ -91,7 +97,6 @@ func newExec(p process) *cobra.Command {
 		Example: "  drm exec migrate -- ./migrate.sh                    # wait for the lock, then run\n" +
 			"  drm exec backup --once-in 5m -- ./backup.sh         # in the crontab of every machine\n" +
 			"  drm exec report --cron '0 9 * * 1' -- ./report.py   # without a cron daemon",
-		Args:        s.parseArgs,
 		Annotations: map[string]string{daemon: "true"},
 		RunE: func(*cobra.Command, []string) error {
 			if err := s.complete(); err != nil {
@@ -102,7 +107,7 @@ func newExec(p process) *cobra.Command {
 	}
 	f := cmd.Flags()
 	s.etcdSettings.define(f)
-	s.commandSettings.define(f)
+	s.commandSettings.define(cmd)
 	f.Var(&s.wait, "wait", "how long to wait for the lock; 0 tries once, and is the default with --once-in; with --cron, how late a run may begin")
 	f.DurationVar(&s.onceIn, "once-in", 0, "run only if no machine has started NAME within this period: more than clocks differ, less than half the interval")
 	f.StringVar(&s.cron, "cron", "", "five crontab fields, @daily or @every 90s; in UTC unless it begins with CRON_TZ=ZONE")
@@ -110,6 +115,9 @@ func newExec(p process) *cobra.Command {
 	f.DurationVar(&s.ttl, "ttl", 0, "how long a lost machine keeps the lock; the command outlasts half of that without etcd (default 8s; 30s with --cron or --once-in)")
 	f.Var(&s.etcdPatience, "wait-for-etcd", waitForEtcdUsage)
 	f.StringVar(&s.envFile, envFileFlag, "", "file of DRM_ and ETCDCTL_ variables, which the command does not inherit")
+	for _, name := range []string{"once-in", "cron"} {
+		_ = f.SetAnnotation(name, unboundFlag, []string{"a drm exec inside the command would inherit the variable"})
+	}
 	return cmd
 }
 

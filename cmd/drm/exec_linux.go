@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/signal"
 	"syscall"
 	"time"
 
@@ -31,11 +32,16 @@ func runExec(p process, s *execSettings) error {
 	if err := command.Check(s.argv[0]); err != nil {
 		return classifyExecError(err, lease.Config{})
 	}
-	terminal := command.OpenTerminal(os.Getpid())
-	if terminal.InForeground() {
-		defer terminal.Reclaim() // a worker that was killed could not
-	}
+	terminal, interrupts := command.OpenTerminal(os.Getpid()), make(chan os.Signal, 1)
+	signal.Notify(interrupts, syscall.SIGINT)
+	foreground := terminal.InForeground()
 	code, status, err := supervise.Wrap(p.signals, p.ignored, p.printLine)
+	if foreground {
+		terminal.Reclaim() // a worker that was killed could not
+	}
+	if code == 128+int(syscall.SIGINT) && len(interrupts) > 0 && terminal.SharedWithParent() {
+		supervise.DieOf(syscall.SIGINT) // after Ctrl-C, a shell continues its script or loop unless the child has died of it
+	}
 	switch {
 	case err != nil:
 		return exits(exitError, err)

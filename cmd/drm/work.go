@@ -32,7 +32,6 @@ func newWork(p process) *cobra.Command {
 		Long:  workHelp,
 		Example: "  drm work feed -- python3 worker.py        # on every machine\n" +
 			"  drm put feed/btc '{\"symbol\":\"BTC\"}'      # one of them starts worker.py for it",
-		Args:        s.command.parseArgs,
 		Annotations: map[string]string{daemon: "true"},
 		RunE: func(*cobra.Command, []string) (err error) {
 			if kind := s.command.name; slices.Contains(kinds.Names(), kind) || kind == "singleton" {
@@ -48,7 +47,7 @@ func newWork(p process) *cobra.Command {
 	}
 	f := cmd.Flags()
 	s.define(f)
-	s.command.define(f)
+	s.command.define(cmd)
 	s.listen, f.Lookup("listen").DefValue = "", ""
 	f.Lookup("listen").Usage += " (default: nowhere)"
 	f.Lookup("node").Usage = "this node's id, the same after a restart (default: HOST-KIND)"

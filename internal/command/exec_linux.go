@@ -51,7 +51,9 @@ type Exec struct {
 	terminal Terminal
 	signals  chan os.Signal
 	waiting  context.Context // ends when no further command may start
+	endWait  context.CancelCauseFunc
 	stopping context.Context // ends when the grace period begins
+	stop     context.CancelFunc
 
 	mu      sync.Mutex // orders signals and starts
 	running *supervise.Command
@@ -63,24 +65,23 @@ func (e *Exec) CatchSignals(signals chan os.Signal, supervisorGone <-chan struct
 	e.terminal, e.signals = OpenTerminal(os.Getppid()), signals
 	signal.Notify(e.signals, supervise.WrapperSignals()...)
 	signal.Ignore(syscall.SIGTTOU)
-	waiting, endWait := context.WithCancelCause(context.Background())
-	stopping, stop := context.WithCancel(context.Background())
-	e.waiting, e.stopping = waiting, stopping
+	e.waiting, e.endWait = context.WithCancelCause(context.Background())
+	e.stopping, e.stop = context.WithCancel(context.Background())
 	go func() {
 		for signals := MergeTerms(e.signals); ; {
 			select {
 			case s := <-signals:
-				e.handleSignal(s.(syscall.Signal), endWait, stop)
+				e.handleSignal(s.(syscall.Signal))
 			case <-supervisorGone:
 				supervisorGone = nil
 				e.Commands.CutGrace()
-				e.handleSignal(syscall.SIGTERM, endWait, stop)
+				e.handleSignal(syscall.SIGTERM)
 			}
 		}
 	}()
 }
 
-func (e *Exec) handleSignal(s syscall.Signal, endWait context.CancelCauseFunc, stop func()) {
+func (e *Exec) handleSignal(s syscall.Signal) {
 	if s == syscall.SIGTSTP {
 		if e.terminal.job > 1 {
 			_ = syscall.Kill(-e.terminal.job, syscall.SIGCONT) // the rest of a pipeline
@@ -91,11 +92,11 @@ func (e *Exec) handleSignal(s syscall.Signal, endWait context.CancelCauseFunc, s
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if slices.Contains(endingSignals, os.Signal(s)) && !slices.Contains(e.Ignored, os.Signal(s)) {
-		endWait(SignalError(s))
+		e.endWait(SignalError(s))
 	}
 	if s == syscall.SIGTERM {
 		if e.stopping.Err() == nil {
-			stop() // Command.Wait sends the signal
+			e.stop() // Command.Wait sends the signal
 			return
 		}
 		e.Commands.CutGrace()
@@ -143,6 +144,9 @@ func (e *Exec) runLocked(wait time.Duration) error {
 
 func (e *Exec) runScheduled(ctx context.Context, due time.Time) error {
 	err := e.runCommand(ctx, "DRM_SCHEDULED="+due.Format(time.RFC3339))
+	if errors.Is(err, ExitError(syscall.SIGINT)) && e.terminal.InForeground() { // Ctrl-C, while the run had the terminal
+		e.endWait(SignalError(syscall.SIGINT))
+	}
 	if err != nil && e.waiting.Err() != nil {
 		return ctx.Err() // recorded as interrupted
 	}

@@ -41,6 +41,12 @@ func foregroundOf(fd int) int {
 // InForeground reports whether drm has the foreground.
 func (t Terminal) InForeground() bool { return t.job > 0 && foregroundOf(t.fd) == t.job }
 
+// SharedWithParent reports whether drm has the foreground of a terminal that its parent process is on too.
+func (t Terminal) SharedWithParent() bool {
+	session, _ := unix.Getsid(0)
+	return t.InForeground() && session != unix.Getpid()
+}
+
 func (t Terminal) setForeground(group int) {
 	_ = unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, group) // fails if the group or the terminal is gone
 }

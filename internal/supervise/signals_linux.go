@@ -109,9 +109,14 @@ func reachesGroup(s syscall.Signal) bool {
 // the same signal: shells and systemd treat that differently from an exit code.
 func exitLike(code int, status syscall.WaitStatus) {
 	if s := status.Signal(); slices.Contains([]syscall.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGTERM}, s) {
-		signal.Reset(s)
-		runtime.LockOSThread()
-		_ = unix.Tgkill(os.Getpid(), unix.Gettid(), s) // to this thread, because the main thread would swallow it
+		DieOf(s)
 	}
 	os.Exit(code)
+}
+
+// DieOf ends this process by the signal s. It returns if the process was started to ignore s.
+func DieOf(s syscall.Signal) {
+	signal.Reset(s)
+	runtime.LockOSThread()
+	_ = unix.Tgkill(os.Getpid(), unix.Gettid(), s) // to this thread, because the main thread would swallow it
 }
