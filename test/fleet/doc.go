@@ -1,7 +1,7 @@
 //go:build linux
 
 // Package fleet runs drm nodes as the processes that operators run, for the integration tests and the benchmark: it
-// starts "drm run", finds the worker under each supervisor, kills, stops and continues either, and puts
+// starts "drm run" or "drm work", finds the worker under each supervisor, kills, stops and continues either, and puts
 // into etcd what an operator would put there.
 //
 // Everything that a Fleet starts ends with it: Close kills what is left, and every node holds a pipe of ours, so

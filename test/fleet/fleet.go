@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -62,7 +63,7 @@ func (f *Fleet) Close() {
 // Nodes returns the nodes in the order in which they were started; a node started twice is there twice.
 func (f *Fleet) Nodes() []*Node { return f.nodes }
 
-// Node is one "drm run": a supervisor, which is our child, and its worker.
+// Node is one "drm run" or "drm work": a supervisor, which is our child, and its worker.
 type Node struct {
 	ID         string
 	Address    string // of its HTTP listener, once Ready has returned
@@ -77,17 +78,28 @@ type Node struct {
 
 // Launch starts a node and doesn't wait for it.
 func (f *Fleet) Launch(id string, flags ...string) (*Node, error) {
+	return f.launchCommand(id, []string{"run", "--listen=127.0.0.1:0", "--egress-allow-loopback"}, flags)
+}
+
+// LaunchWork starts a "drm work" node that runs argv for each resource of kind, and doesn't wait for it. The node has
+// an Address only if flags include --listen.
+func (f *Fleet) LaunchWork(id, kind string, argv []string, flags ...string) (*Node, error) {
+	return f.launchCommand(id, []string{"work", kind}, slices.Concat(flags, []string{"--"}, argv))
+}
+
+// launchCommand starts drm with the fleet's flags between the arguments in first and last.
+func (f *Fleet) launchCommand(id string, first, last []string) (*Node, error) {
 	n := &Node{ID: id, fleet: f, log: filepath.Join(f.Dir, fmt.Sprintf("%02d-%s.log", len(f.nodes), id))}
 	log, err := os.OpenFile(n.log, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("start node %s: %w", id, err)
 	}
 	defer log.Close()
-	args := append([]string{
-		"run", "--node=" + id, "--listen=127.0.0.1:0", "--lifeline=3", "--egress-allow-loopback", "--log-level=debug",
+	args := slices.Concat(first, []string{
+		"--node=" + id, "--lifeline=3", "--log-level=debug",
 		"--endpoints=" + strings.Join(f.endpoints(), ","), "--prefix=" + f.Prefix,
-	}, f.Flags...)
-	cmd := exec.Command(f.Program, append(args, flags...)...)
+	}, f.Flags, last)
+	cmd := exec.Command(f.Program, args...)
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = log, log, []*os.File{f.lifeline[0]}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	for _, v := range os.Environ() {
@@ -198,6 +210,11 @@ func (n *Node) Lose() {
 	n.Worker.Signal(syscall.SIGKILL)
 	n.Supervisor.Kill()
 	<-n.Worker.Ended()
+}
+
+// Freeze stops the supervisor and the worker with SIGSTOP. The commands of "drm work" keep running.
+func (n *Node) Freeze(ctx context.Context) error {
+	return errors.Join(n.Supervisor.Stop(ctx), n.Worker.Stop(ctx))
 }
 
 // kill ends what is left of the node, both processes at once: either alone would see to an orderly end, which takes its
