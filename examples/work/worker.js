@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 // Counts once a second, and continues on another machine after a move.
-//   drm work count -- node worker.js    # on every machine
-//   drm put count/a '{}'
+//   drm work ticker -- node worker.js    # on every machine
+//   drm put ticker/a '{}'
 const fs = require("node:fs");
 const { setTimeout: sleep } = require("node:timers/promises");
 

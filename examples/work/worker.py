@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # Counts once a second, and continues on another machine after a move.
-#   drm work count -- python3 worker.py    # on every machine
-#   drm put count/a '{}'
+#   drm work ticker -- python3 worker.py    # on every machine
+#   drm put ticker/a '{}'
 import json, os, signal, sys, time
 
 stopping = False

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Counts once a second, and continues on another machine after a move.
-#   drm work count -- bash worker.sh    # on every machine
-#   drm put count/a '{}'
+#   drm work ticker -- bash worker.sh    # on every machine
+#   drm put ticker/a '{}'
 set -eu
 
 # Finish the current step on SIGTERM, so that a planned move repeats nothing.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/supervise"
 	"github.com/drm-cluster/drm/internal/text"
@@ -59,7 +60,8 @@ func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
 	go func() { saved <- saveCursors(cluster.RightOf(ctx), r, p.saves, stop) }()
 	stderr := relayStderr(p.stderr, os.Stderr)
 
-	status := p.Wait(running, func() { w.Node.Reporter().Set(cluster.Key{Kind: r.Kind, ID: r.ID}, r.Epoch, "stopping") })
+	key := cluster.Key{Kind: r.Kind, ID: r.ID}
+	status := p.Wait(running, func() { w.Node.Reporter().Set(key, r.Epoch, control.StateStopping) })
 	p.saves.finish()
 	p.stderr.finish()
 	lastLine, saveErr := stderr.awaitLastLine(cluster.RightOf(ctx)), <-saved

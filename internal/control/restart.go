@@ -16,8 +16,11 @@ import (
 const FormRestart = "restart/1"
 
 const (
-	// restartTimeout is how long a run may take to stop. It is below the HTTP server's write timeout.
-	restartTimeout = 25 * time.Second
+	// RestartTimeout is how long a run may take to stop, unless it reports StateStopping. It is below the HTTP server's
+	// write timeout.
+	RestartTimeout = 25 * time.Second
+	// StateStopping is the reported state of a command in its grace period.
+	StateStopping = "stopping"
 	// restartPoll is the interval at which Restart reads the claim.
 	restartPoll = 100 * time.Millisecond
 	// restartResend is the interval at which Restart repeats its request, which a holder ignores until the run has started.
@@ -36,8 +39,10 @@ type Restart struct {
 // Restart stops a resource gracefully, as a changed spec does, and returns when it is claimed under a new epoch. The
 // error may be cluster.ErrNoResource or ErrNotRestartable.
 func (c *Client) Restart(ctx context.Context, key cluster.Key) (Restart, error) {
-	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(RestartTimeout, func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
 	r, _, err := c.Detail(ctx, key, nil, 0)
 	if err == nil {
 		err = c.checkRestartable(ctx, &r)
@@ -48,7 +53,7 @@ func (c *Client) Restart(ctx context.Context, key cluster.Key) (Restart, error) 
 	if err != nil {
 		return Restart{}, err
 	}
-	next, err := c.requestRestart(ctx, key, r.Epoch)
+	next, err := c.requestRestart(ctx, key, r.Epoch, timeout)
 	if err != nil && ctx.Err() != nil {
 		err = fmt.Errorf("node %s has not confirmed the restart, which may still happen; see drm describe %s", r.Holder, key)
 	}
@@ -81,7 +86,7 @@ func (c *Client) checkRestartable(ctx context.Context, r *Resource) error {
 
 // requestRestart writes a restart request and waits until the claim is newer than epoch. The request affects only a run
 // that is older than itself, so it is harmless if it can't be deleted afterwards.
-func (c *Client) requestRestart(ctx context.Context, key cluster.Key, epoch int64) (Restart, error) {
+func (c *Client) requestRestart(ctx context.Context, key cluster.Key, epoch int64, timeout *time.Timer) (Restart, error) {
 	claimPath, path := cluster.ClaimPath(key), cluster.AskPath(key, "restart")
 	defer func() {
 		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
@@ -99,8 +104,12 @@ func (c *Client) requestRestart(ctx context.Context, key cluster.Key, epoch int6
 		if err := times.Pause(ctx, restartPoll); err != nil {
 			return Restart{}, err
 		}
-		if r, _, err := c.Detail(ctx, key, nil, 0); err != nil || r.Epoch > epoch {
+		r, _, err := c.Detail(ctx, key, nil, 0)
+		if err != nil || r.Epoch > epoch {
 			return Restart{r.Holder, r.Epoch}, err
+		}
+		if r.State == StateStopping {
+			timeout.Reset(RestartTimeout)
 		}
 	}
 }

@@ -2,9 +2,11 @@ package control
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 )
@@ -35,4 +37,18 @@ func TestRestartThatDoesNotHappen(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRestartWaitsOutAGracePeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newMemoryStore()
+		store.memory.Put(cluster.ResourcePath(keyA), `{}`)
+		store.memory.Put(cluster.NodePath("b"), `{"reads":["`+FormRestart+`"]}`)
+		claim := func() int64 { return store.memory.Put(cluster.ClaimPath(keyA), `{"node":"b"}`) }
+		store.memory.Put(ReportRoot+keyA.String(), fmt.Sprintf(`{"epoch":%d,"state":%q}`, claim(), StateStopping))
+		defer time.AfterFunc(2*RestartTimeout, func() { claim() }).Stop()
+		if _, err := New(Config{Store: store}).Restart(t.Context(), keyA); err != nil {
+			t.Error(err)
+		}
+	})
 }

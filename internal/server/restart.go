@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"net/http"
 
@@ -13,7 +14,9 @@ func (s *server) restartResource(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	next, err := s.Control.Restart(r.Context(), key)
+	ctx, cancel := context.WithTimeout(r.Context(), control.RestartTimeout)
+	defer cancel()
+	next, err := s.Control.Restart(ctx, key)
 	if errors.Is(err, control.ErrNotRestartable) {
 		err = problem{http.StatusConflict, err.Error()}
 	}

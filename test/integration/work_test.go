@@ -214,7 +214,14 @@ func TestWorkOperatorCommands(t *testing.T) {
 	w := newWorkWorld(t)
 	first := w.startNode("n1")
 	w.runScript("a", "idle")
+	w.says(2, "built in", "work", "trim", "--", "true")
+	w.says(1, "--listen", "history")
 	second := w.startNode("n2", "--listen=127.0.0.1:0")
+	for text, args := range map[string][]string{"1 node without an HTTP port": {"doctor"}, "SPEC": {"describe", "job/a"}} {
+		if output, _ := w.operate(args...); !strings.Contains(output, text) || strings.Contains(output, "no HTTP address") {
+			t.Errorf("drm %s, with a node that has no port:\n%s", args[0], output)
+		}
+	}
 	first.Supervisor.Signal(syscall.SIGTERM)
 	w.left(first, 0)
 	w.awaitEvent("a", "n2", "ready")
