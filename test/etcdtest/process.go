@@ -225,6 +225,12 @@ func (m *Member) says(ctx context.Context, client *clientv3.Client) bool {
 // Proxy runs etcd's grpc-proxy in front of members until the test ends, and returns its endpoint once it answers.
 func Proxy(t testing.TB, endpoints []string) string {
 	t.Helper()
+	return StartProxy(t, endpoints).Endpoint
+}
+
+// StartProxy is like Proxy, but returns the process. Freezing it cuts its clients off from etcd.
+func StartProxy(t testing.TB, endpoints []string) *Member {
+	t.Helper()
 	address := ports.Take(t, "127.0.0.1")
 	m := &Member{t: t, Endpoint: "http://" + address, log: os.DevNull}
 	m.args = []string{
@@ -234,5 +240,5 @@ func Proxy(t testing.TB, endpoints []string) string {
 	m.Restart()
 	t.Cleanup(m.Kill)
 	m.WaitReady()
-	return m.Endpoint
+	return m
 }

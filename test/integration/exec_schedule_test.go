@@ -1,0 +1,172 @@
+//go:build linux
+
+package integration
+
+import (
+	"syscall"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+const execOnceMark = "schedules-once/job"
+
+// readGrantedTTL returns the TTL of the lease of the first key that begins with path.
+func (w execWorld) readGrantedTTL(path string) time.Duration {
+	w.t.Helper()
+	keys, err := w.Client.Get(w.ctx, w.Prefix+path, clientv3.WithPrefix())
+	if err != nil || keys.Count == 0 {
+		w.t.Fatalf("no key at %s: %v", path, err)
+	}
+	lease, err := w.Client.TimeToLive(w.ctx, clientv3.LeaseID(keys.Kvs[0].Lease))
+	w.must(err)
+	return time.Duration(lease.GrantedTTL) * time.Second
+}
+
+func TestExecOnceIn(t *testing.T) {
+	t.Parallel()
+	w := newExecWorld(t)
+	w.runCase("concurrent callers", func(w execWorld) {
+		w.startScript(`call() { drm exec job --once-in 2h --node web -- echo ran || echo code $?; }
+			call & call & call & call & wait; call`).expectExit(0, "ran", "")
+		if got := w.readGrantedTTL(execOnceMark); got != 2*time.Hour {
+			w.t.Errorf("the mark lasts %v, want 2h", got)
+		}
+		w.awaitListing(`job +once in 2h.* web`)
+		if malformed := w.ask(w.start("n1")).Malformed; len(malformed) > 0 {
+			w.t.Errorf("a node reports malformed keys: %v", malformed)
+		}
+	})
+	w.runCase("failed run", func(w execWorld) {
+		w.startExec("--once-in 1h -- ./missing").expectExit(127, "", "drm: .*") // leaves the run to another machine
+		w.startExec("--once-in 1h -- false").expectExit(1, "", "")
+		w.startExec("--once-in 1h -- echo ran").expectExit(0, "", "")
+	})
+}
+
+func testExecRunOutlastsThePeriod(w execWorld) {
+	holder := w.startHolder("--node first --once-in " + ttl.String())
+	w.deleted(execOnceMark)
+	w.startExec("--once-in 1h -- echo ran").expectExit(75, "", "drm: not started.* first")
+	w.startExec("--once-in 1h -- echo ran").expectExit(0, "", "")
+	w.must(w.Delete(w.ctx, execOnceMark))
+	waiter := w.startExec("--once-in 1h --wait 1h -- probe ready")
+	w.awaitContenders(2)
+	holder.finishCommand()
+	waiter.expectTurn()
+}
+
+func TestExecCronRunsEachTimeOnce(t *testing.T) {
+	t.Parallel()
+	w := newExecWorld(t)
+	machines := w.startScript(`for zone in UTC Asia/Kathmandu America/Lima; do
+			TZ=$zone drm exec job --cron '@every 1s' -- sh -c 'probe; drm version >/dev/null && echo due $DRM_SCHEDULED' &
+		done; wait`)
+	var previous time.Time
+	for range 4 {
+		due, err := time.Parse("2006-01-02T15:04:05Z", machines.expect("due"))
+		w.must(err)
+		if !due.After(previous) || due.After(time.Now()) {
+			t.Errorf("%v ran at %v, after %v", due, time.Now(), previous)
+		}
+		previous = due
+	}
+	w.must(syscall.Kill(-machines.Process.Pid, syscall.SIGTERM))
+	machines.drainOutput()
+}
+
+// execRareCron is due every 10,000 days from 1970: last at execRareDue, and next in 2052.
+const (
+	execRareCron = "--node web --cron '@every 240000h' "
+	execRareDue  = "2024-10-04T00:00:00Z"
+)
+
+// recordDueRun stores a record after which execRareCron was due once.
+func (w execWorld) recordDueRun() {
+	w.t.Helper()
+	w.must(w.Put(w.ctx, "schedules/job", `{"due":"2000-01-01T00:00:00Z"}`))
+}
+
+func TestExecCronObeysTheRecord(t *testing.T) {
+	t.Parallel()
+	w := newExecWorld(t)
+	const old = `{"due":"1990-01-01T00:00:00Z"}`
+	for name, c := range map[string]struct{ record, flags, listing, stdout, stderr string }{
+		"first start":   {listing: `job +@every 240000h`},
+		"one time due":  {`{"due":"2000-01-01T00:00:00Z"}`, "--wait 240000h", execRareDue + " +web +succeeded", execRareDue, ""},
+		"two times due": {old, "", execRareDue + " +web +succeeded", execRareDue, `.* missed=1 .*`},
+		"too late":      {old, "--wait 10m", execRareDue + " +web +skipped", "", `.*too late.*`},
+		"record ahead":  {`{"due":"2999-01-01T00:00:00Z"}`, "", `ahead.*schedules/job`, "", `.*ahead.*delete.*schedules/job.*`},
+		"other expression": {
+			`{"due":"` + execRareDue + `","expression":"@daily"}`, "", `job +@daily`, "", `.*expression differs.*@daily.*`,
+		},
+	} {
+		w.runCase(name, func(w execWorld) {
+			if c.record != "" {
+				w.must(w.Put(w.ctx, "schedules/job", c.record))
+			}
+			machine := w.startExec(execRareCron + c.flags + " -- printenv DRM_SCHEDULED")
+			machine.awaitStderr(c.stderr)
+			w.awaitListing(c.listing)
+			w.awaitContenders(0)
+			machine.sendSignal(syscall.SIGTERM)
+			machine.expectExit(0, c.stdout, c.stderr)
+		})
+	}
+}
+
+func TestExecCronAfterABadRun(t *testing.T) {
+	t.Parallel()
+	w := newExecWorld(t)
+	w.runCase("failed", func(w execWorld) {
+		machine := w.startExec(`--cron '@every 1s' -- sh -c 'echo due $DRM_SCHEDULED; exit 3'`)
+		if first, second := machine.expect("due"), machine.expect("due"); second <= first {
+			w.t.Errorf("%s ran after %s", second, first)
+		}
+		machine.sendSignal(syscall.SIGINT)
+		machine.expectExit(0, `(due .*\n?)*`, `(?s).*run failed.*exit code 3.*`)
+	})
+	w.runCase("failure is recorded", func(w execWorld) {
+		w.recordDueRun()
+		machine := w.startExec(execRareCron + "-- false")
+		w.awaitListing("web +failed: exit code 1")
+		machine.sendSignal(syscall.SIGTERM)
+		machine.expectExit(0, "", ".*run failed.*")
+	})
+	w.runCase("stopped", func(w execWorld) {
+		w.recordDueRun()
+		machine := w.startHolder(execRareCron + "--grace 0")
+		w.awaitListing(execRareDue + " +web +running")
+		machine.sendSignal(syscall.SIGTERM)
+		machine.expectExit(0, "(terminated)?", "")
+		w.awaitListing("web +interrupted")
+	})
+	w.runCase("crashed", func(w execWorld) {
+		w.recordDueRun()
+		machine, worker := w.startTree(execRareCron, "")
+		w.must(worker.Kill())
+		machine.expectExit(137, "", "drm: .*killed.*")
+		next := w.startExec(execRareCron + "-- echo repeated")
+		next.awaitStderr("interrupted")
+		w.awaitContenders(0)
+		next.sendSignal(syscall.SIGTERM)
+		next.expectExit(0, "", ".*not repeated.*")
+	})
+}
+
+func TestExecScheduledRunsDefaultToALongerTTL(t *testing.T) {
+	t.Parallel()
+	w := newExecWorld(t)
+	w.recordDueRun()
+	for _, flags := range []string{"--once-in 1h ", execRareCron} {
+		holder := w.startScript("unset DRM_TTL; exec drm exec job " + flags + "-- probe ready read")
+		holder.expectProcess("ready")
+		if got := w.readGrantedTTL("turns/job/"); got != 30*time.Second {
+			t.Errorf("%s: the TTL is %v, want 30s", flags, got)
+		}
+		holder.sendSignal(syscall.SIGTERM)
+		holder.expect("terminated")
+		holder.finishCommand()
+	}
+}
