@@ -28,6 +28,10 @@ type SignalError syscall.Signal
 
 func (e SignalError) Error() string { return syscall.Signal(e).String() }
 
+// maxTries is how often the lock is tried while etcd gives no result. With --once-in, no other machine would make up for
+// the run.
+const maxTries = 3
+
 // endingSignals end the wait for the lock, and a schedule.
 var endingSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
 
@@ -128,18 +132,29 @@ func (e *Exec) Run(n *node.Node) error {
 }
 
 // runLocked waits for the lock and runs the command once.
-func (e *Exec) runLocked(wait time.Duration) error {
-	locks := (*drm.Node)(e.node)
-	run := func(ctx context.Context, _ int64) error { return e.runCommand(ctx) }
+func (e *Exec) runLocked(wait time.Duration) (err error) {
+	locks, called := (*drm.Node)(e.node), false
+	run := func(ctx context.Context, _ int64) error {
+		called = true
+		return e.runCommand(ctx)
+	}
+	decided := func() bool {
+		return called || e.waiting.Err() != nil || errors.Is(err, drm.ErrLocked) || errors.Is(err, cluster.ErrRefused)
+	}
 	if wait > 0 {
 		ctx, cancel := context.WithTimeoutCause(e.waiting, wait, ErrWaitOver)
 		defer cancel()
 		// A wait that was too short for etcd to answer must not be worse than no wait.
-		if err := locks.Lock(ctx, e.Name, run); wait >= time.Second || !errors.Is(err, ErrWaitOver) || errors.Is(err, drm.ErrLocked) {
+		if err = locks.Lock(ctx, e.Name, run); decided() || wait >= time.Second {
 			return err
 		}
 	}
-	return locks.TryLock(e.waiting, e.Name, run)
+	for range maxTries {
+		if err = locks.TryLock(e.waiting, e.Name, run); decided() {
+			break
+		}
+	}
+	return err
 }
 
 func (e *Exec) runScheduled(ctx context.Context, due time.Time) error {

@@ -33,6 +33,7 @@ func (w execWorld) deleteLock() {
 
 // A busy machine can miss the half second between SIGTERM and SIGKILL, or the stop budget, so each case may be repeated.
 func TestExecLosesDeletedLock(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	for name, c := range map[string]struct {
@@ -60,6 +61,7 @@ func TestExecLosesDeletedLock(t *testing.T) {
 
 // The surviving process ends even a daemon, and releases the lock without waiting for the TTL or the grace period.
 func TestExecWithOneProcessKilled(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	w.runCase("supervisor", func(w execWorld) {

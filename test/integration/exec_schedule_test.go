@@ -8,6 +8,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/drm-cluster/drm/test/long"
 )
 
 const execOnceMark = "schedules-once/job"
@@ -58,6 +60,7 @@ func testExecRunOutlastsThePeriod(w execWorld) {
 }
 
 func TestExecCronRunsEachTimeOnce(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	machines := w.startScript(`for zone in UTC Asia/Kathmandu America/Lima; do
@@ -89,6 +92,7 @@ func (w execWorld) recordDueRun() {
 }
 
 func TestExecCronObeysTheRecord(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	const old = `{"due":"1990-01-01T00:00:00Z"}`
@@ -117,6 +121,7 @@ func TestExecCronObeysTheRecord(t *testing.T) {
 }
 
 func TestExecCronAfterABadRun(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	w.runCase("failed", func(w execWorld) {
@@ -156,6 +161,7 @@ func TestExecCronAfterABadRun(t *testing.T) {
 }
 
 func TestExecScheduledRunsDefaultToALongerTTL(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	w.recordDueRun()

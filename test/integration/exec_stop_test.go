@@ -14,6 +14,7 @@ import (
 )
 
 func TestExecForwardsSignalsToTheGroup(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	holder := w.startExec(`-- sh -c 'trap : INT HUP QUIT USR1 USR2 TERM; probe ready read; exit 7'`)
@@ -32,6 +33,7 @@ func TestExecForwardsSignalsToTheGroup(t *testing.T) {
 }
 
 func TestExecKeepsIgnoredSignalsIgnored(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	holder := w.startHolder("")
@@ -44,6 +46,7 @@ func TestExecKeepsIgnoredSignalsIgnored(t *testing.T) {
 }
 
 func TestExecPlannedStop(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	w.runCase("grace expires", func(w execWorld) {
@@ -100,6 +103,7 @@ func (w execWorld) awaitSuspension(p *os.Process) {
 }
 
 func TestExecStopsLeftovers(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	for name, leftover := range map[string]string{

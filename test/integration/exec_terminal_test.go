@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"syscall"
 	"testing"
+
+	"github.com/drm-cluster/drm/test/long"
 )
 
 const (
@@ -48,6 +50,7 @@ func TestExecLendsTheForeground(t *testing.T) {
 }
 
 func TestExecHandlesTerminalKeys(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	for name, redirection := range map[string]string{"command in the foreground": "", "drm in the foreground": " >/dev/null"} {
@@ -69,6 +72,7 @@ func TestExecHandlesTerminalKeys(t *testing.T) {
 }
 
 func TestExecEndsOnCtrlC(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	for name, c := range map[string]struct {
@@ -93,6 +97,7 @@ func TestExecEndsOnCtrlC(t *testing.T) {
 }
 
 func TestExecInTheBackgroundWaitsForTheTerminal(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	shell := w.startOnTerminal(`exec 4>&2 2>&0; set -m

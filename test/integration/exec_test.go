@@ -54,6 +54,7 @@ func TestExecBehavesLikeTheCommand(t *testing.T) {
 }
 
 func TestExecRejectsBadUsage(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	for args, want := range map[string]string{
@@ -79,6 +80,7 @@ func TestExecRejectsBadUsage(t *testing.T) {
 }
 
 func TestExecRunsCallersInTurn(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	var callers []*execScript
@@ -101,6 +103,7 @@ func TestExecRunsCallersInTurn(t *testing.T) {
 }
 
 func TestExecStopsWaiting(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	holder := w.startHolder("--node first --wait 1ms") // --wait does not limit the run

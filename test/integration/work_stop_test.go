@@ -47,6 +47,7 @@ func TestWorkPlannedStop(t *testing.T) {
 // A shutdown sends SIGTERM to every process, and the command may exit with 0 before drm gets its signal. drm allows
 // 250 ms for that, which a busy machine may miss.
 func TestWorkShutdownIsNotDone(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	long.Once(t, func() error {
 		w := newWorkWorld(t)
@@ -68,6 +69,7 @@ func TestWorkShutdownIsNotDone(t *testing.T) {
 }
 
 func TestWorkKillsAfterGrace(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorkWorld(t, "--grace=1s")
 	w.startNode("n1")
@@ -85,6 +87,7 @@ func TestWorkKillsAfterGrace(t *testing.T) {
 }
 
 func TestWorkOrphans(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	servertest.FindProgram(t, "setsid", "util-linux")
 	w := newWorkWorld(t)
@@ -105,6 +108,7 @@ func TestWorkOrphans(t *testing.T) {
 
 // The survivor of drm's two processes ends the command, including a child outside its group, and releases the claim.
 func TestWorkOneProcessKilled(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	first := w.startNode("n1")
@@ -118,6 +122,7 @@ func TestWorkOneProcessKilled(t *testing.T) {
 }
 
 func TestWorkBothProcessesKilled(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	n := w.startNode("n1")
@@ -130,6 +135,7 @@ func TestWorkBothProcessesKilled(t *testing.T) {
 
 // The command has half a second for SIGTERM, and the worker another to kill it. A busy machine may miss either.
 func TestWorkLostClaimCutsGrace(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	long.Once(t, func() error {
 		w := newWorkWorld(t)

@@ -20,6 +20,7 @@ import (
 )
 
 func TestWorkInputAndNewSpec(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	w.startNode("n1")
@@ -77,6 +78,7 @@ func TestWorkSpecIsData(t *testing.T) {
 }
 
 func TestWorkExitCodes(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	w.startNode("n1")
@@ -119,6 +121,7 @@ func TestWorkMissingCommand(t *testing.T) {
 }
 
 func TestWorkBadCommandsHoldNobodyUp(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	w.startNode("n1")
@@ -155,6 +158,7 @@ func TestWorkBadCommandsHoldNobodyUp(t *testing.T) {
 }
 
 func TestWorkSavesTheNewestCursor(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	w.startNode("n1")
@@ -169,6 +173,7 @@ func TestWorkSavesTheNewestCursor(t *testing.T) {
 }
 
 func TestWorkDefaults(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	host, err := os.Hostname()
@@ -210,6 +215,7 @@ func (w *workWorld) hasListener(n *fleet.Node) bool {
 }
 
 func TestWorkOperatorCommands(t *testing.T) {
+	long.Only(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	first := w.startNode("n1")

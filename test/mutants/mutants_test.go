@@ -55,7 +55,7 @@ const enough = 10 * time.Minute
 func mutants() []mutant {
 	return slices.Concat(applyMutants, trustMutants, startMutants, stopMutants, writeMutants, limboMutants, planMutants, sendMutants, tokenMutants, deliverMutants, operateMutants, controlMutants, trimMutants, pollMutants, socketMutants, redisMutants, securityMutants, inputMutants,
 		lockMutants, containMutants, outageMutants, stopTimeoutMutants, monitorMutants, noticeMutants, drmtestMutants, libraryMutants, scheduleMutants,
-		electionMutants)
+		electionMutants, commandMutants)
 }
 
 // Whoever breaks a rule is told by the test named in the table.
@@ -71,7 +71,7 @@ func TestMutantsAreCaught(t *testing.T) {
 			}
 			t.Parallel()
 			program := build(t, overlay, m)
-			output, failed := run(t, program, m)
+			output, failed := run(t, program, overlay, m)
 			switch {
 			case !failed:
 				t.Errorf("%s\nsurvived: %s\nthough %s passed:\n%s", m.rule, m.broken, m.test, output)
@@ -156,7 +156,7 @@ func build(t *testing.T, overlay string, m mutant) (program string) {
 }
 
 // run runs the tests that must fail.
-func run(t *testing.T, program string, m mutant) (output []byte, failed bool) {
+func run(t *testing.T, program, overlay string, m mutant) (output []byte, failed bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), enough)
 	defer cancel()
@@ -169,6 +169,7 @@ func run(t *testing.T, program string, m mutant) (output []byte, failed bool) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = filepath.Join(root(t), m.folder())
 	cmd.Env = append(os.Environ(), "LONG_TESTS=1", long.Impatient+"=1") // a mutant may survive a short form
+	cmd.Env = append(cmd.Env, "GOFLAGS=-overlay="+overlay)              // for tests that build drm
 	// The tests of a mutant have neither the time nor the network to build etcd.
 	if _, err := etcdtest.Build(); err != nil {
 		t.Fatal(err)
