@@ -30,9 +30,9 @@ func hasConnectionField(ctx context.Context, program string) bool {
 }
 
 // compare measures a part, right after the earlier build if there is one. Nodes inside this process are always of this
-// build.
+// build, and an earlier build that lacks the part's subcommand is skipped.
 func (b *bench) compare(ctx context.Context, p part, n int) ([]row, error) {
-	if b.earlier == "" || p.inside != nil {
+	if b.earlier == "" || p.inside != nil || p.command != "" && exec.CommandContext(ctx, b.earlier, p.command, "--help").Run() != nil {
 		return b.measure(ctx, p, n)
 	}
 	own := b.program

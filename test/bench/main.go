@@ -15,6 +15,8 @@
 // measure): these are about claims, plans and etcd. etcd is a process of its own each time, with all syncs that it
 // makes.
 //
+// The parts on drm exec and drm work need flock and python3. They use the etcdctl on PATH, or else build one.
+//
 // All of it shares one machine's cores: only ratios within one run mean something, and a shortage of cores shows as
 // time.
 package main

@@ -12,8 +12,9 @@ import (
 // part is one thing to measure, with nodes of one sort.
 type part struct {
 	name, about string
-	sizes       []int // numbers of resources
-	rounds      int   // how often it is measured, where once says little; each row is the median
+	sizes       []int  // numbers of resources
+	rounds      int    // how often it is measured, where once says little; each row is the median
+	command     string // the subcommand of drm that it needs, if earlier builds may lack it
 
 	fleet   func(context.Context, *stage) ([]row, error)  // "drm run" processes and websockets
 	inside  func(context.Context, *inside) ([]row, error) // nodes in this process that only hold
@@ -62,6 +63,13 @@ var parts = []part{
 	{name: "resume", about: "kill -9 of the holder of webhooks with 10,000 undelivered events", sizes: []int{1, 1_000}, hooks: resume},
 	{name: "polls", about: "resources with one interval are polled evenly over it, also after a worker was killed", sizes: []int{10_000}, fleet: polls},
 	{name: "stall", about: "a put while leases are revoked: all claims on one lease, beside a thousand on each", sizes: []int{100_000}, inside: stall},
+	{name: "overlap", about: "how long two copies of a command overlap after a fault: drm exec, etcdctl lock, flock", sizes: []int{1}, fleet: measureOverlaps, command: "exec"},
+	{name: "exec", about: "drm exec NAME -- true, beside etcdctl lock", sizes: []int{1}, fleet: measureExec, command: "exec"},
+	{
+		name: "work", about: "kill -9 of drm work's worker: its Python processes run elsewhere, beside plainly starting them", sizes: []int{500},
+		fleet: measurePythonWork, command: "work",
+	},
+	{name: "work-sh", about: "the same with sh, which costs little to start", sizes: []int{500}, rounds: 3, fleet: measureShellWork, command: "work"},
 }
 
 func names() []string {

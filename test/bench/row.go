@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 )
@@ -27,6 +29,9 @@ type row struct {
 	// Sense is how the goal is to be reached: ≤, ≥ or =; without it there is no goal.
 	Sense string  `json:"sense,omitempty"`
 	Goal  float64 `json:"goal"`
+	// Column, if set, puts the figure into a table of its own, where Cell is its text and What names its line.
+	Column string `json:"column,omitempty"`
+	Cell   string `json:"cell,omitempty"`
 }
 
 func seconds(what string, n int, d time.Duration) row {
@@ -80,6 +85,13 @@ func (r row) MarshalJSON() ([]byte, error) {
 
 // table prints the rows for people, as Markdown does.
 func table(out io.Writer, rows []row) error {
+	if _, err := io.WriteString(out, formatCells(rows)); err != nil {
+		return err
+	}
+	rows = slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return r.Column != "" })
+	if len(rows) == 0 {
+		return nil
+	}
 	w := tabwriter.NewWriter(out, 0, 0, 1, ' ', 0)
 	fmt.Fprintln(w, "| what\t| resources\t| measured\t| goal, or drm beside it\t|")
 	fmt.Fprintln(w, "| ---\t| ---\t| ---\t| ---\t|")
@@ -87,6 +99,28 @@ func table(out io.Writer, rows []row) error {
 		fmt.Fprintf(w, "| %s\t| %d\t| %s\t| %s\t|\n", r.What, r.Resources, r.measured(), r.verdict())
 	}
 	return w.Flush()
+}
+
+// formatCells returns the rows that have a Column as a Markdown table. They must be ordered line by line.
+func formatCells(rows []row) string {
+	var columns []string
+	var body strings.Builder
+	for _, r := range rows {
+		if r.Column == "" {
+			continue
+		}
+		if !slices.Contains(columns, r.Column) {
+			columns = append(columns, r.Column)
+		}
+		if r.Column == columns[0] {
+			fmt.Fprintf(&body, "\n| %s |", r.What)
+		}
+		fmt.Fprintf(&body, " %s |", r.Cell)
+	}
+	if columns == nil {
+		return ""
+	}
+	return fmt.Sprintf("| event | %s |\n| --- |%s%s\n\n", strings.Join(columns, " | "), strings.Repeat(" --- |", len(columns)), &body)
 }
 
 func (r row) measured() string {
