@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"sync"
 	"unicode"
 )
 
@@ -16,14 +17,14 @@ const Sign = "xxxxx"
 
 // harmless are parts of a path such as v1, stream, getUpdates, btcusdt@trade and page-2, and none such as T024BE7LD or
 // bot110201543:AAHdqTcvCH1vGWJxfSeofSAs0K5PALDsaw.
-var harmless = regexp.MustCompile(`^(v?\d{1,3}|` +
+var harmless = compileLazily(`^(v?\d{1,3}|` +
 	`[a-z]{1,14}([A-Z][a-z]{1,13}){0,3}([._@-][a-z]{1,14}){0,3}([._-]\d{1,3})?)$`)
 
 // Path returns the path of a url without what may be a key: many services take it there.
 func Path(path string) string {
 	parts := strings.Split(path, "/")
 	for i, part := range parts {
-		if part != "" && !harmless.MatchString(part) {
+		if part != "" && !harmless().MatchString(part) {
 			parts[i] = Sign
 		}
 	}
@@ -41,16 +42,16 @@ func URL(raw string) string {
 
 var (
 	// token is what may be one: letters and digits without a space for longer than words are.
-	token = regexp.MustCompile(`[A-Za-z0-9_+/=-]{16,}`)
+	token = compileLazily(`[A-Za-z0-9_+/=-]{16,}`)
 	// names are such as oauth2_client_credentials and FEED_API_KEY_2.
-	names = regexp.MustCompile(`^([A-Z]?[a-z]+|[A-Z]+)\d{0,2}([_+/=-](([A-Z]?[a-z]+|[A-Z]+)\d{0,2}|\d{1,2}))*$`)
+	names = compileLazily(`^([A-Z]?[a-z]+|[A-Z]+)\d{0,2}([_+/=-](([A-Z]?[a-z]+|[A-Z]+)\d{0,2}|\d{1,2}))*$`)
 )
 
 // Text returns a text without what looks like a token.
 func Text(text string) string {
-	return token.ReplaceAllStringFunc(text, func(word string) string {
+	return token().ReplaceAllStringFunc(text, func(word string) string {
 		mixed := strings.ContainsFunc(word, unicode.IsDigit) && strings.ContainsFunc(word, unicode.IsLetter)
-		if mixed && !names.MatchString(word) {
+		if mixed && !names().MatchString(word) {
 			return Sign
 		}
 		return word
@@ -64,4 +65,9 @@ func File(path string) string {
 		parts[i] = Text(part)
 	}
 	return strings.Join(parts, "/")
+}
+
+// compileLazily compiles a pattern on first use, which keeps the cost out of every program's start-up.
+func compileLazily(pattern string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -16,7 +15,7 @@ const Problem = "contains " + Sign + ", the mask that drm shows in place of a po
 	`(drm get -o yaml exports it). If you do mean these letters, write \u0078xxxx in JSON`
 
 // masked matches Sign where masking leaves it: in place of a whole token, or of a part of a URL.
-var masked = regexp.MustCompile(`(^|[^\w+/=-])` + Sign + `($|[^\w+/=-])|[/=]` + Sign + `($|[/@&?#"])`)
+var masked = compileLazily(`(^|[^\w+/=-])` + Sign + `($|[^\w+/=-])|[/=]` + Sign + `($|[/@&?#"])`)
 
 // Find returns the first field of a JSON spec whose value contains a mask, such as "url" or "subscribe[0].key", or ""
 // if there is none.
@@ -34,7 +33,7 @@ func Find(spec []byte) (field string) {
 func findMask(value any) (path string, found bool) {
 	switch value := value.(type) {
 	case string:
-		return "", masked.MatchString(value)
+		return "", masked().MatchString(value)
 	case []any:
 		for i, element := range value {
 			if path, found := findMask(element); found {
@@ -55,8 +54,8 @@ const wordPattern = `(\d{0,4}([a-z]{1,14}|[A-Z]{1,10})|[a-z]{0,14}([A-Z][a-z]{2,
 
 var (
 	// words matches symbols and settings, such as BTC-USD, btcusdt@depth20@100ms and 10.
-	words           = regexp.MustCompile(`^!?` + wordPattern + `([._@,:/-]` + wordPattern + `)*$`)
-	secretParameter = regexp.MustCompile(`(?i)key|tok|secret|pass|pw|auth|sig|code|cred|sess|ticket|jwt|access|appid|^(.|sid|pin|otp)$`)
+	words           = compileLazily(`^!?` + wordPattern + `([._@,:/-]` + wordPattern + `)*$`)
+	secretParameter = compileLazily(`(?i)key|tok|secret|pass|pw|auth|sig|code|cred|sess|ticket|jwt|access|appid|^(.|sid|pin|otp)$`)
 )
 
 // SpecURL masks the credentials, the fragment, the query values and the possible keys in the path of a URL. With
@@ -71,7 +70,7 @@ func SpecURL(raw string, showWords bool) string {
 	}
 	segments := strings.Split(u.Path, "/")
 	for i, segment := range segments {
-		if !showWords || !words.MatchString(segment) {
+		if !showWords || !words().MatchString(segment) {
 			segments[i] = Path(segment)
 		}
 	}
@@ -82,7 +81,7 @@ func SpecURL(raw string, showWords bool) string {
 		plain, _ := url.QueryUnescape(value) // "" after an error, which is not a word
 		if value == "" {
 			pairs[i] = Text(pair)
-		} else if !showWords || secretParameter.MatchString(name) || !words.MatchString(plain) {
+		} else if !showWords || secretParameter().MatchString(name) || !words().MatchString(plain) {
 			pairs[i] = name + "=" + Sign
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"path"
 	"strings"
+	"sync"
 
 	"github.com/drm-cluster/drm/cluster"
 )
@@ -63,13 +64,13 @@ func (v View) Ill() (n int) {
 	return n
 }
 
-var index = template.Must(template.ParseFS(files, "index.html"))
+var index = sync.OnceValue(func() *template.Template { return template.Must(template.ParseFS(files, "index.html")) })
 
 // Write answers with index.html. The page may go on at the other nodes when this one has gone: it may ask them whether
 // they are there, and nothing else.
 func Write(w http.ResponseWriter, v View) error {
 	var body bytes.Buffer
-	if err := index.Execute(&body, v); err != nil {
+	if err := index().Execute(&body, v); err != nil {
 		return fmt.Errorf("write page: %w", err)
 	}
 	w.Header().Set("Content-Security-Policy", policy(v.Nodes))

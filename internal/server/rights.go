@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/drm-cluster/drm/internal/text"
 )
@@ -70,13 +71,15 @@ const minToken = 16
 
 // placeholder matches a token that a shell, a template or a person should have replaced. Most forms must span the whole
 // token, so that generated passwords with punctuation stay valid.
-var placeholder = regexp.MustCompile(strings.Join([]string{
-	`\$\{[\w.:/-]{3}.*\}|\$\{\w+\}|\$\([\w./ -]+\)|\{\{.*\}\}`,       // anywhere: ${X}, $(cmd), {{ x }}
-	`\$[A-Z][A-Z_]{4}|%[A-Z][A-Z_]{3,}%|<([a-z_-]{5,}|[A-Z_-]{5,})>`, // anywhere: $TOKEN, %TOKEN%, <token>
-	`^["']?(\$+(env:)?[A-Za-z_]\w*|\$+[{(].*[})]|\x60.*\x60|<.*>|[#%]?\{.*\}#?|\(\(.*\)\)|\[.*\]|%\(\w+\)s|%+[\w.-]+%+|@+[\w.-]+@+|__[A-Z0-9_]+__)["']?$`,
-	`^["']?(ENC\[|op://|vault:|ref\+\w+://)`, // unresolved references of secret managers
-	`(?i:(change|replace)[_-]?me|replace[_-]with|token[_-](goes[_-])?here)`,
-}, "|"))
+var placeholder = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(strings.Join([]string{
+		`\$\{[\w.:/-]{3}.*\}|\$\{\w+\}|\$\([\w./ -]+\)|\{\{.*\}\}`,       // anywhere: ${X}, $(cmd), {{ x }}
+		`\$[A-Z][A-Z_]{4}|%[A-Z][A-Z_]{3,}%|<([a-z_-]{5,}|[A-Z_-]{5,})>`, // anywhere: $TOKEN, %TOKEN%, <token>
+		`^["']?(\$+(env:)?[A-Za-z_]\w*|\$+[{(].*[})]|\x60.*\x60|<.*>|[#%]?\{.*\}#?|\(\(.*\)\)|\[.*\]|%\(\w+\)s|%+[\w.-]+%+|@+[\w.-]+@+|__[A-Z0-9_]+__)["']?$`,
+		`^["']?(ENC\[|op://|vault:|ref\+\w+://)`, // unresolved references of secret managers
+		`(?i:(change|replace)[_-]?me|replace[_-]with|token[_-](goes[_-])?here)`,
+	}, "|"))
+})
 
 // roster is who may do what.
 type roster []entry
@@ -111,7 +114,7 @@ func readRoster(path string) (roster, error) {
 
 // readEntry reads the words of a line. Errors repeat none of them: a token may be in any place.
 func readEntry(words []string) (e entry, err error) {
-	if len(words) > 2 && placeholder.MatchString(strings.Join(words[2:], " ")) {
+	if len(words) > 2 && placeholder().MatchString(strings.Join(words[2:], " ")) {
 		return e, errors.New("its token is an unfilled placeholder, and nothing is expanded in this file; write the token itself: openssl rand -base64 24 makes one")
 	}
 	if len(words) < 2 || len(words) > 3 {

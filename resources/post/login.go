@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -68,11 +69,13 @@ func (l *login) check(n *resources.Network) error {
 const refreshPattern = `refresh(?:[_-]?token)?`
 
 // refreshField matches a refresh token in a form or a query (group 1), or in JSON (group 2).
-var refreshField = regexp.MustCompile(`(?i)(?:^|[?&])refresh[_-]?token=([^&\s"]+)|"` + refreshPattern + `"\s*:\s*("(?:[^"\\]|\\.)+")`)
+var refreshField = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?i)(?:^|[?&])refresh[_-]?token=([^&\s"]+)|"` + refreshPattern + `"\s*:\s*("(?:[^"\\]|\\.)+")`)
+})
 
 // replaceRefreshToken returns the refresh token in a URL or a body, if any, and the text with current in its place.
 func replaceRefreshToken(text, current string) (found, replaced string) {
-	for _, at := range refreshField.FindAllStringSubmatchIndex(text, -1) {
+	for _, at := range refreshField().FindAllStringSubmatchIndex(text, -1) {
 		start, end, encoded := max(at[2], at[4]), at[1], []byte(url.QueryEscape(current))
 		found, err := url.QueryUnescape(text[start:end])
 		if at[4] >= 0 {

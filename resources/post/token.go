@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/mask"
@@ -28,11 +29,15 @@ const (
 )
 
 var (
-	refreshName   = regexp.MustCompile(`(?i)^` + refreshPattern + `$`)
-	expiresName   = regexp.MustCompile(`(?i)^expires_?in$`)
-	secretName    = regexp.MustCompile(`(?i)pass|pwd|secret|token|key|assertion`)
-	refusalCode   = regexp.MustCompile(`(?i)(invalid|bad|incorrect|unauthorized)[_ ](grant|client|refresh|auth|code|credentials)|revoked|token_expired`)
-	temporaryCode = regexp.MustCompile(`(?i)temporarily_unavailable|server_error|slow_down|rate.?limit|too.?many.?requests`)
+	refreshName = regexp.MustCompile(`(?i)^` + refreshPattern + `$`)
+	expiresName = regexp.MustCompile(`(?i)^expires_?in$`)
+	secretName  = regexp.MustCompile(`(?i)pass|pwd|secret|token|key|assertion`)
+	refusalCode = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)(invalid|bad|incorrect|unauthorized)[_ ](grant|client|refresh|auth|code|credentials)|revoked|token_expired`)
+	})
+	temporaryCode = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)temporarily_unavailable|server_error|slow_down|rate.?limit|too.?many.?requests`)
+	})
 )
 
 // UseTokens makes the Poster share the tokens of a resource's run, and returns the Poster. Call it before the first
@@ -180,8 +185,8 @@ func explainFailure(field string, r *request, a *Answer, secrets []string) (retr
 	err = fmt.Errorf("%s answered %d %s%s", field, a.Status, http.StatusText(a.Status), words)
 	retryAfter = resources.RetryAfter(a.Header, time.Now(), time.Hour)
 	switch {
-	case a.Status == http.StatusTooManyRequests, a.Status >= http.StatusInternalServerError, retryAfter > 0, temporaryCode.MatchString(words):
-	case a.Status == http.StatusBadRequest, a.Status == http.StatusUnauthorized, a.Status == http.StatusForbidden, refusalCode.MatchString(words):
+	case a.Status == http.StatusTooManyRequests, a.Status >= http.StatusInternalServerError, retryAfter > 0, temporaryCode().MatchString(words):
+	case a.Status == http.StatusBadRequest, a.Status == http.StatusUnauthorized, a.Status == http.StatusForbidden, refusalCode().MatchString(words):
 		err = fmt.Errorf("%w: %w; renew or correct them in auth", tokens.ErrRefused, err)
 	}
 	return retryAfter, err
