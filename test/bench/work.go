@@ -38,8 +38,8 @@ func measurePythonWork(ctx context.Context, s *stage) ([]row, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find python3: %w", err)
 	}
-	// -E ignores PYTHONUNBUFFERED, which would split a line into several writes.
-	return s.measureWork(ctx, "Python", strings.TrimSpace(string(python)), "-E", "-c", pythonWorker)
+	// So would the start-up hooks of installed packages, which -S skips. -I ignores variables such as PYTHONUNBUFFERED.
+	return s.measureWork(ctx, "Python", strings.TrimSpace(string(python)), "-I", "-S", "-c", pythonWorker)
 }
 
 func measureShellWork(ctx context.Context, s *stage) ([]row, error) {
@@ -109,8 +109,12 @@ func (s *stage) timeWorkFailover(ctx context.Context, command []string) (time.Du
 
 // startWorkNode starts a drm work that has room for all resources and hands none off.
 func (s *stage) startWorkNode(ctx context.Context, id string, stdout *os.File, command []string) (*fleet.Node, error) {
-	s.Prepare = func(_ string, cmd *exec.Cmd) { cmd.Args[1], cmd.Stdout = "work", stdout }
-	return s.Start(ctx, id, append([]string{"job", "--balance=off", fmt.Sprintf("--capacity=%d", s.n), "--"}, command...)...)
+	s.Prepare = func(_ string, cmd *exec.Cmd) { cmd.Stdout = stdout }
+	node, err := s.LaunchWork(id, "job", command, "--listen=127.0.0.1:0", "--balance=off", fmt.Sprintf("--capacity=%d", s.n))
+	if err != nil {
+		return nil, err
+	}
+	return node, node.Ready(ctx)
 }
 
 // timePlainProcesses starts n workers without waiting for any, and kills them once all run. They save to /dev/null.
