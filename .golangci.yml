@@ -558,7 +558,7 @@ linters:
             - github.com/spf13/cobra$
             - github.com/spf13/cobra/doc$ # manual pages
             - github.com/spf13/pflag$
-            - golang.org/x/crypto/x509roots/fallback$
+            - golang.org/x/crypto/x509roots/fallback/bundle$
             - golang.org/x/sys/unix$
         a-new-folder-gets-a-row:
           list-mode: strict

@@ -29,6 +29,7 @@ var named = []struct {
 
 // complete has shells complete what commands are about, and the values of flags.
 func complete(root *cobra.Command, p process) {
+	flagValues := map[string][]string{"kind": kinds.Names(), "state": control.StateWords()}
 	for _, cmd := range root.Commands() {
 		for _, n := range named {
 			if slices.Contains(n.commands, cmd.Name()) {
@@ -39,10 +40,7 @@ func complete(root *cobra.Command, p process) {
 			cmd.ValidArgsFunction = choices(kinds.Names())
 		}
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			values := map[string][]string{
-				"kind":  kinds.Names(),
-				"state": control.StateWords(),
-			}[f.Name]
+			values := flagValues[f.Name]
 			if c, ok := f.Value.(*choice); ok {
 				values = c.words
 			}

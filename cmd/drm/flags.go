@@ -56,15 +56,15 @@ func envName(flag string) string {
 
 // knownVariables are those of the flags of all commands: a shell set up for one command may run another.
 func knownVariables(root *cobra.Command) []string {
-	known := map[string]bool{}
+	known := map[string]string{} // by flag
 	for _, cmd := range root.Commands() {
-		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			if bindable(f) {
-				known[envName(f.Name)] = true
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			if known[f.Name] == "" && bindable(f) {
+				known[f.Name] = envName(f.Name)
 			}
 		})
 	}
-	return slices.Sorted(maps.Keys(known))
+	return slices.Sorted(maps.Values(known))
 }
 
 func bindable(f *pflag.Flag) bool {

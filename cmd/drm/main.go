@@ -20,10 +20,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/footprint"
 	"github.com/drm-cluster/drm/internal/term"
 )
 
 func main() {
+	if len(os.Args) > 1 && os.Args[1] == "exec" {
+		footprint.PostponeGC()
+	}
 	signals, ignored := catchSignals()
 	os.Exit(run(process{env: os.Environ(), stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, signals: signals, ignored: ignored}, os.Args[1:]))
 }

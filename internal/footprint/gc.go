@@ -118,3 +118,10 @@ func WorkerEnv(env []string, profiled bool) []string {
 	}
 	return append(env, "GODEBUG="+debug+os.Getenv("GODEBUG")) // the last word counts, in both
 }
+
+// PostponeGC turns garbage collection off for a quarter of a second, so that a short run needs none. Nothing else may
+// set the GC percentage meanwhile.
+func PostponeGC() {
+	percent := debug.SetGCPercent(-1)
+	time.AfterFunc(250*time.Millisecond, func() { debug.SetGCPercent(percent) })
+}

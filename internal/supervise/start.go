@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/footprint"
@@ -94,7 +95,7 @@ func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, guard, 
 		s.family.stopReaping() // the program goes on unsupervised, and waits for its own children
 		return nil, err
 	}
-	footprint.Wait()
+	time.AfterFunc(time.Second, footprint.Wait) // it triggers a garbage collection, which would slow the worker's start
 	s.Log.Info(WorkerStarted, "worker", s.worker.PID, "supervisor", os.Getpid())
 	return s, nil
 }
