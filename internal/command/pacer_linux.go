@@ -1,10 +1,12 @@
 package command
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
 	"runtime"
+	"strconv"
 	"sync"
 	"time"
 
@@ -20,6 +22,9 @@ const (
 	loadPoll       = 4 * time.Millisecond
 	// burstGap is the time without a start after which a new burst begins.
 	burstGap = time.Second
+	// A start that is delayed for recountAfter makes the pacer count the commands' own threads, which is expensive. That
+	// happens at most once in burstGap.
+	recountAfter = 50 * time.Millisecond
 )
 
 // pacer starts few processes at a time. Hundreds of interpreters that start together would leave the worker no
@@ -30,11 +35,13 @@ type pacer struct {
 	turn chan struct{} // a semaphore, which guards the fields below
 
 	lastStart time.Time
-	baseline  int // the shortest run queue since the burst began
+	lastCount time.Time
+	baseline  int // the runnable threads that are not due to this burst
 }
 
-// admit calls start when it is the caller's turn and the machine has room, unless ctx ends first.
-func (p *pacer) admit(ctx context.Context, start func() error) error {
+// admit calls start when it is the caller's turn and the machine has room, unless ctx ends first. isOwn reports
+// whether a process belongs to a command.
+func (p *pacer) admit(ctx context.Context, isOwn func(pid int) bool, start func() error) error {
 	p.once.Do(func() { p.turn = make(chan struct{}, 1) })
 	select {
 	case p.turn <- struct{}{}:
@@ -42,7 +49,7 @@ func (p *pacer) admit(ctx context.Context, start func() error) error {
 	case <-ctx.Done():
 	}
 	for ctx.Err() == nil {
-		if p.hasRoom(countRunnable()) {
+		if p.hasRoom(countRunnable(), func() int { return countRunnableOf(isOwn) }) {
 			p.lastStart = time.Now()
 			return start()
 		}
@@ -51,10 +58,12 @@ func (p *pacer) admit(ctx context.Context, start func() error) error {
 	return ctx.Err()
 }
 
-func (p *pacer) hasRoom(runnable int) bool {
+func (p *pacer) hasRoom(runnable int, countOwn func() int) bool {
 	waited := time.Since(p.lastStart)
 	if waited >= burstGap || runnable < p.baseline {
 		p.baseline = runnable
+	} else if waited >= recountAfter && time.Since(p.lastCount) >= burstGap { // other programs may have become busy
+		p.baseline, p.lastCount = max(p.baseline, runnable-countOwn()), time.Now()
 	}
 	excess := runnable - p.baseline - startsPerCPU*runtime.GOMAXPROCS(0)
 	return waited >= min(time.Duration(excess)*delayPerThread, maxStartDelay)
@@ -65,5 +74,22 @@ func countRunnable() (n int) {
 	var average float64
 	line, _ := os.ReadFile("/proc/loadavg")
 	_, _ = fmt.Sscanf(string(line), "%f %f %f %d/", &average, &average, &average, &n)
+	return n
+}
+
+// countRunnableOf is countRunnable for the processes that match.
+func countRunnableOf(matches func(pid int) bool) (n int) {
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		if pid, _ := strconv.Atoi(entry.Name()); pid == 0 || !matches(pid) {
+			continue
+		}
+		threads, _ := os.ReadDir("/proc/" + entry.Name() + "/task")
+		for _, thread := range threads {
+			if stat, _ := os.ReadFile("/proc/" + entry.Name() + "/task/" + thread.Name() + "/stat"); bytes.Contains(stat, []byte(") R ")) {
+				n++
+			}
+		}
+	}
 	return n
 }

@@ -13,11 +13,18 @@ func TestPacerDelaysStartsByTheLoadThatTheyAdd(t *testing.T) {
 		room := busy + startsPerCPU*runtime.GOMAXPROCS(0)
 		var p pacer
 		for _, c := range []struct {
-			runnable int
-			delay    time.Duration
-		}{{busy, 0}, {room, 0}, {room + 3, 3 * delayPerThread}, {room + 1000, maxStartDelay}} {
+			runnable, foreign int
+			delay             time.Duration
+		}{
+			{busy, busy, 0},
+			{room, busy, 0},
+			{room + 3, busy, 3 * delayPerThread},
+			{room + 50, busy + 50, recountAfter},
+			{room + 50, busy + 50, 0},
+			{room + 1000, busy, maxStartDelay},
+		} {
 			began := time.Now()
-			for !p.hasRoom(c.runnable) {
+			for !p.hasRoom(c.runnable, func() int { return c.runnable - c.foreign }) {
 				time.Sleep(time.Millisecond)
 			}
 			p.lastStart = time.Now()

@@ -50,7 +50,8 @@ func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
 		return err
 	}
 	var p *process
-	if err := w.pacer.admit(ctx, func() (err error) { p, err = w.start(ctx, r, in); return err }); err != nil {
+	start := func() (err error) { p, err = w.start(ctx, r, in); return err }
+	if err := w.pacer.admit(ctx, w.Commands.Contains, start); err != nil {
 		return err
 	}
 	defer p.saves.close()

@@ -71,6 +71,14 @@ func (c *Commands) Guard(next func(cluster.Guarded)) func(cluster.Guarded) {
 	}
 }
 
+// Contains reports whether a process is in the group of a running command.
+func (c *Commands) Contains(pid int) bool {
+	group, _ := unix.Getpgid(pid) // -1 if it has exited
+	c.family.mu.Lock()
+	defer c.family.mu.Unlock()
+	return c.groups[group] != nil
+}
+
 // Command is a process in a group of its own, and all of its descendants.
 type Command struct {
 	commands *Commands
