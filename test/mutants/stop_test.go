@@ -49,7 +49,7 @@ var stopMutants = []mutant{
 	},
 	{
 		rule: "A leaver hands everything off before it revokes.", broken: "a leaver ends before its view has passed the mark",
-		edits: []edit{{"term.go", "	case !l.leavingSeen():\n		l.publish(func(n *Node) { n.Leaving = true })\n	default:", "	default:"}},
+		edits: []edit{{"term.go", "	case draining && !l.leavingSeen():\n		l.publish(func(n *Node) { n.Leaving = true })\n	default:", "	default:"}},
 		test:  "TestLeavingHandsEverythingOff", says: `were handed off`,
 	},
 	{
