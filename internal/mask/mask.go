@@ -43,9 +43,11 @@ func URL(raw string) string {
 var (
 	// token is what may be one: letters and digits without a space for longer than words are.
 	token = compileLazily(`[A-Za-z0-9_+/=-]{16,}`)
-	// names are such as oauth2_client_credentials and FEED_API_KEY_2.
-	names = compileLazily(`^([A-Z]?[a-z]+|[A-Z]+)\d{0,2}([_+/=-](([A-Z]?[a-z]+|[A-Z]+)\d{0,2}|\d{1,2}))*$`)
+	// names are such as oauth2_client_credentials, FEED_API_KEY_2 and /usr/lib/python3/.
+	names = compileLazily(`^/?` + nameWord + `([_+/=-]` + nameWord + `)*/?$`)
 )
+
+const nameWord = `(([A-Z]?[a-z]+|[A-Z]+)\d{0,2}|\d{1,2})`
 
 // Text returns a text without what looks like a token.
 func Text(text string) string {

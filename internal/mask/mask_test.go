@@ -22,11 +22,14 @@ func TestURL(t *testing.T) {
 
 func TestText(t *testing.T) {
 	for text, want := range map[string]string{
-		"Bearer sk_live_4eC39HqLyjWDarjtT1zdp7dc, please":         "Bearer xxxxx, please",
-		`type startsWith "order." && data.amount > 100`:           `type startsWith "order." && data.amount > 100`,
-		"FEED_API_KEY_2 or AKIAIOSFODNN7EXAMPLE":                  "FEED_API_KEY_2 or xxxxx",
-		"api_key, oauth2_client_credentials and 0123456789abcdef": "api_key, oauth2_client_credentials and xxxxx",
-		"application/json internationalization":                   "application/json internationalization",
+		"Bearer sk_live_4eC39HqLyjWDarjtT1zdp7dc, please":            "Bearer xxxxx, please",
+		`type startsWith "order." && data.amount > 100`:              `type startsWith "order." && data.amount > 100`,
+		"FEED_API_KEY_2 or AKIAIOSFODNN7EXAMPLE":                     "FEED_API_KEY_2 or xxxxx",
+		"api_key, oauth2_client_credentials and 0123456789abcdef":    "api_key, oauth2_client_credentials and xxxxx",
+		"open /opt/app/v2/worker.py: no such file":                   "open /opt/app/v2/worker.py: no such file",
+		"/usr/local/lib/python3.11/site-packages/feed/.env":          "/usr/local/lib/python3.11/site-packages/feed/.env",
+		"key /JalrXUtnFEMI/K7MDENG/bPxRfiCY/ or 12-4eC39HqLyjWDarjt": "key xxxxx or xxxxx",
+		"application/json internationalization":                      "application/json internationalization",
 	} {
 		if got := Text(text); got != want {
 			t.Errorf("%s is shown as %s, want %s", text, got, want)
