@@ -204,7 +204,7 @@ func (e *Exec) start(held context.Context, cmd *exec.Cmd, tag string) (_ *superv
 	}
 	defer supervise.IgnoreDuringStart(e.signals, e.Ignored)()
 	if e.running, err = e.Commands.Start(held, cmd, tag); err != nil {
-		return nil, &StartError{e.Argv[0], err}
+		return nil, newStartError(e.Argv[0], err)
 	}
 	return e.running, nil
 }

@@ -1,12 +1,17 @@
 package command
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
+	"regexp"
+	"strings"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // newCmd returns a command with the streams and environment of this process, plus the given variables.
@@ -20,12 +25,49 @@ func newCmd(argv []string, variables ...string) *exec.Cmd {
 	return cmd
 }
 
-// Check returns a *StartError if program is missing or not executable.
+// Check returns a *StartError if program, or the interpreter in its #! line, is missing or not executable.
 func Check(program string) error {
-	if _, err := exec.LookPath(program); err != nil && !errors.Is(err, exec.ErrDot) {
+	path, err := exec.LookPath(program)
+	if err != nil && !errors.Is(err, exec.ErrDot) {
 		return &StartError{program, err}
 	}
-	return nil
+	interpreter := readInterpreter(path)
+	if interpreter == "" {
+		return nil
+	}
+	err = unix.Faccessat(unix.AT_FDCWD, interpreter, unix.X_OK, unix.AT_EACCESS)
+	switch {
+	case err == nil:
+		return nil
+	case strings.HasSuffix(interpreter, "\r"):
+		err = fmt.Errorf("%w; convert the script's line endings from CRLF to LF", err)
+	}
+	return &StartError{program, fmt.Errorf("interpreter %q: %w", interpreter, err)}
+}
+
+// shebang matches the interpreter of a script as the kernel reads it, within the first maxShebang bytes.
+var shebang = regexp.MustCompile(`^#![ \t]*([^ \t\n\x00]+)[ \t\n\x00]`)
+
+const maxShebang = 256
+
+// readInterpreter returns the interpreter in the #! line of a file, or "" if there is none or the file is unreadable.
+func readInterpreter(path string) string {
+	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // it may be a FIFO
+	if err != nil {
+		return ""
+	}
+	defer file.Close()
+	head := make([]byte, maxShebang) // padded with NUL, as in the kernel
+	_, _ = file.ReadAt(head, 0)      // a short file is no error
+	if match := shebang.FindSubmatch(head); match != nil {
+		return string(match[1])
+	}
+	return ""
+}
+
+// newStartError explains why program did not start. For a script, the kernel's error doesn't name the interpreter.
+func newStartError(program string, cause error) error {
+	return cmp.Or[error](Check(program), &StartError{program, cause})
 }
 
 // StartError means that a command could not be started.

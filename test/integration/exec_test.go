@@ -44,7 +44,12 @@ func TestExecBehavesLikeTheCommand(t *testing.T) {
 		"not in PATH":    {`drm exec job -- no-such-command`, 127, "", `drm: .*no-such-command.*not found.*`},
 		"no such file":   {`drm exec job -- ./script`, 127, "", `drm: .*script.*no such file.*`},
 		"not executable": {`: >script; drm exec job -- ./script`, 126, "", `drm: .*script.*permission denied`},
-		"no shell":       {`echo 'echo ran' >script; chmod +x script; drm exec job -- ./script`, 126, "", `drm: .*script.*#!.*`},
+		"no interpreter": { // and the period of --once-in is left to another machine
+			`echo '#! /no/python -u' >script; chmod +x script; drm exec job --once-in 1h -- ./script; echo $?; drm exec job --once-in 1h -- echo ran`,
+			0, "127\nran", `drm: run ./script: interpreter "/no/python": no such file or directory`,
+		},
+		"CRLF":     {`printf '#!/bin/sh\r\n' >script; chmod +x script; drm exec job -- ./script`, 127, "", `drm: .*"/bin/sh\\r".*CRLF.*`},
+		"no shell": {`echo 'echo ran' >script; chmod +x script; drm exec job -- ./script`, 126, "", `drm: .*script.*#!.*`},
 	} {
 		w.runCase(name, func(w execWorld) {
 			w.startScript(c.script).expectExit(c.code, c.stdout, c.stderr)
