@@ -20,7 +20,7 @@ const workHelp = `Run a node that starts one process for each resource of KIND t
   Output   goes to the standard output and standard error of drm
   Stop     SIGTERM, then SIGKILL after --grace; a new spec is a stop and a start
   Exit     0: done until the spec changes; 78: the spec is wrong; any other code: retry with backoff
-  Cursor   each JSON object written to the file $DRM_SAVE replaces "saved" for the next run
+  Cursor   each JSON object written to the pipe $DRM_SAVE replaces "saved" for the next run
 
 A spec never reaches the command line or the environment. The node opens a port only with --listen.`
 

@@ -34,8 +34,9 @@ var (
 )
 
 // saveCursors saves the objects that arrive on from, one write at a time and always the newest. It returns when from is
-// finished and the last object is saved, or the right has ended. After invalid input it calls stop.
-func saveCursors(right context.Context, r *drm.Resource, from io.Reader, stop func()) error {
+// finished and the last object is saved, or the right has ended. It calls onSave with the result of each write, and stop
+// after invalid input.
+func saveCursors(right context.Context, r *drm.Resource, from io.Reader, onSave func(error), stop func()) error {
 	newest := make(chan json.RawMessage, 1)
 	reading, endReading := context.WithCancel(right)
 	var readErr error
@@ -53,7 +54,7 @@ func saveCursors(right context.Context, r *drm.Resource, from io.Reader, stop fu
 			stop()
 		}
 	}()
-	w := cursorWriter{resource: r}
+	w := cursorWriter{resource: r, onSave: onSave}
 	for value := range newest {
 		pause := max(minSavePause, time.Duration(len(value))*time.Second/saveBytesPerSecond)
 		w.save(right, value)
@@ -67,9 +68,10 @@ func saveCursors(right context.Context, r *drm.Resource, from io.Reader, stop fu
 	return cmp.Or(w.err, readErr)
 }
 
-// cursorWriter saves values, and shows a failure in the resource's status while the command keeps running.
+// cursorWriter saves values, and skips one that is saved already.
 type cursorWriter struct {
 	resource *drm.Resource
+	onSave   func(error)
 	value    json.RawMessage // of the last attempt
 	err      error
 }
@@ -81,8 +83,8 @@ func (w *cursorWriter) save(ctx context.Context, value json.RawMessage) {
 	ctx, cancel := context.WithTimeout(ctx, saveTimeout)
 	defer cancel()
 	err := w.resource.Save(ctx, cursorName, value)
-	if (err != nil || w.err != nil) && !errors.Is(err, drm.ErrFenced) {
-		w.resource.Report("running", err)
+	if !errors.Is(err, drm.ErrFenced) {
+		w.onSave(err)
 	}
 	w.value, w.err = value, err
 }

@@ -26,6 +26,12 @@ func openPipe() (*pipe, error) {
 // its descriptors; unlike a FIFO, it needs no writable directory and no cleanup.
 func (p *pipe) path() string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), p.writer.Fd()) }
 
+// isFull reports whether a write would block.
+func (p *pipe) isFull() bool {
+	ready, err := unix.Poll([]unix.PollFd{{Fd: int32(p.writer.Fd()), Events: unix.POLLOUT}}, 0)
+	return ready == 0 && err == nil
+}
+
 // finish makes Read return io.EOF as soon as the pipe is empty.
 func (p *pipe) finish() {
 	_ = p.reader.SetReadDeadline(time.Unix(1, 0)) // fails only after close

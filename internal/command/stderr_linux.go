@@ -68,8 +68,9 @@ func (r *stderrRelay) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// awaitLastLine waits briefly for the end of the output, and returns its last line without secrets.
-func (r *stderrRelay) awaitLastLine(ctx context.Context) string {
+// awaitLastLine waits briefly for the end of the output, and returns its last line without secrets. savePath is the value
+// of $DRM_SAVE, which would otherwise be masked.
+func (r *stderrRelay) awaitLastLine(ctx context.Context, savePath string) string {
 	select {
 	case <-r.done:
 	case <-ctx.Done():
@@ -82,5 +83,6 @@ func (r *stderrRelay) awaitLastLine(ctx context.Context) string {
 		line = string(r.exception)
 	}
 	line = colourCode.ReplaceAllString(strings.ToValidUTF8(line, ""), "")
+	line = strings.ReplaceAll(line, savePath, "$DRM_SAVE")
 	return term.Cut(strings.TrimSpace(mask.Text(anyURL.ReplaceAllStringFunc(line, mask.URL))), shownLineLength)
 }

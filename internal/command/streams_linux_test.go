@@ -74,7 +74,7 @@ func TestRelayKeepsTheLastLine(t *testing.T) {
 		var copied strings.Builder
 		relay := relayStderr(p, &copied)
 		<-relay.done
-		got := relay.awaitLastLine(t.Context())
+		got := relay.awaitLastLine(t.Context(), "/proc/1/fd/9")
 		if !strings.Contains(got, want) || strings.Contains(got, "first") || strings.Contains(got, "hunter2") || len(got) > maxLineBytes {
 			t.Errorf("the last line of %.50q is %.50q", output, got)
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"sync"
 	"syscall"
 	"time"
 
@@ -57,15 +58,20 @@ func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
 	defer p.saves.close()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
+	m := &monitor{process: p, report: r.Report}
+	var monitoring sync.WaitGroup
+	monitoring.Go(func() { m.run(running) })
 	saved := make(chan error, 1)
-	go func() { saved <- saveCursors(cluster.RightOf(ctx), r, p.saves, stop) }()
+	go func() { saved <- saveCursors(cluster.RightOf(ctx), r, p.saves, m.recordSave, stop) }()
 	stderr := relayStderr(p.stderr, os.Stderr)
 
 	key := cluster.Key{Kind: r.Kind, ID: r.ID}
 	status := p.Wait(running, func() { w.Node.Reporter().Set(key, r.Epoch, control.StateStopping) })
+	stop()
+	monitoring.Wait()
 	p.saves.finish()
 	p.stderr.finish()
-	lastLine, saveErr := stderr.awaitLastLine(cluster.RightOf(ctx)), <-saved
+	lastLine, saveErr := stderr.awaitLastLine(cluster.RightOf(ctx), p.saves.path()), <-saved
 	if errors.Is(saveErr, io.ErrUnexpectedEOF) && (status != 0 || ctx.Err() != nil) {
 		saveErr = nil // the command was ended in the middle of a write
 	}
@@ -99,7 +105,7 @@ func (w *Work) start(ctx context.Context, r *drm.Resource, in input) (_ *process
 	if p.Command, err = w.Commands.Start(cluster.RightOf(ctx), cmd, tag); err != nil {
 		p.saves.close()
 		p.stderr.close()
-		return nil, cmp.Or[error](ctx.Err(), &StartError{w.Argv[0], err})
+		return nil, cmp.Or(ctx.Err(), newStartError(w.Argv[0], err))
 	}
 	return p, nil
 }

@@ -140,6 +140,13 @@ func (r *Command) Group() int { return r.leader.PID }
 // Suspended receives the signal each time the command's first process is suspended.
 func (r *Command) Suspended() <-chan syscall.Signal { return r.leader.suspended }
 
+// WasContinued reports whether the command's first process was continued, or has exited, since it was last suspended.
+func (r *Command) WasContinued() bool {
+	var info unix.Siginfo
+	err := unix.Waitid(unix.P_PID, r.leader.PID, &info, unix.WCONTINUED|unix.WNOHANG|unix.WNOWAIT, nil)
+	return err != nil || info.Signo != 0
+}
+
 // Signal sends s to the command's process group, if that still exists.
 func (r *Command) Signal(s syscall.Signal) {
 	r.commands.family.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -87,12 +88,14 @@ func TestWorkExitCodes(t *testing.T) {
 	w.addScript("config", `printf 'first\nkey a1b2c3d4e5f6g7h8i9 refused by db://me:hunter2@host\n\n' >&2; exit 78`)
 	w.addScript("loop", `printf 'no newline' >&2; exit 3`)
 	w.addScript("killed", `kill -KILL $$`)
+	w.addScript("rename", `echo {} >$DRM_SAVE.tmp`)
 	w.runScript("healthy", "idle")
 
 	w.awaitCount("loop", "start", 2)
 	w.awaitCount("killed", "start", 2)
 	w.awaitRow("loop", "exit code 3: no newline")
 	w.awaitRow("killed", "signal 9")
+	w.awaitRow("rename", "$DRM_SAVE.tmp: No such file")
 	w.awaitRow("zero", "done")
 	w.awaitCursor("zero", `{"n":1}`)
 	if row := w.awaitRow("config", "quarantined"); !strings.Contains(row, "exit code 78: key xxxxx refused") || strings.Contains(row, "hunter2") {
@@ -147,7 +150,8 @@ func TestWorkBadCommandsHoldNobodyUp(t *testing.T) {
 	w.awaitEvent("unread", "n1", "ready")
 	w.addScript("flood", `exec yes '{"n":1}{"n":2}' >$DRM_SAVE`)
 	w.awaitCursor("flood", `{"n":`)
-	w.says(0, "running", "get", "job/flood")
+	w.awaitRow("flood", "writes to $DRM_SAVE faster than drm reads")
+	w.says(0, "throttled", "get", "job/flood")
 
 	w.checkCount("healthy", "start", 1)
 	w.putSpec("healthy", `{"version":2}`)
@@ -155,6 +159,25 @@ func TestWorkBadCommandsHoldNobodyUp(t *testing.T) {
 	w.removeResource("flood")
 	w.removeResource("unread")
 	w.checkCount("stubborn", "start", 1)
+}
+
+func TestWorkReportsASuspendedCommand(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	w := newWorkWorld(t)
+	w.startNode("n1")
+	w.addScript("prompt", `kill -TTIN $$; idle`)
+	w.addScript("a", `record pid $$; kill -STOP $$; idle`)
+	w.awaitRow("prompt", "waits for the terminal")
+	pid, err := strconv.Atoi(strings.TrimPrefix(w.awaitEvent("a", "n1", "pid").text, "pid "))
+	w.must(err)
+	w.awaitRow("a", fmt.Sprintf("kill -CONT -%d", pid))
+	w.says(0, "suspended", "get", "job/a")
+
+	w.must(syscall.Kill(-pid, syscall.SIGCONT))
+	w.deleted(cluster.StatusPath(workKey("a")))
+	w.checkCount("a", "start", 1)
+	w.removeResource("prompt")
 }
 
 func TestWorkSavesTheNewestCursor(t *testing.T) {
