@@ -119,6 +119,7 @@ func TestItems(t *testing.T) {
 func TestMillionItems(t *testing.T) {
 	long.Only(t)
 	rig := newRig(t)
+	manyItems := long.ForRace(6_000, 1_000_000)
 	body := "[" + strings.Repeat("1,", manyItems-1) + "2]"
 	s := serve(t, says(body))
 	h := rig.hold("million", s.spec(t, `, "emit": "items"`))

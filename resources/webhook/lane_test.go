@@ -15,7 +15,7 @@ func TestLaneKeepsItsPromises(t *testing.T) {
 		for _, policy := range []string{doubtHold, doubtDrop, doubtProbe} {
 			for _, order := range []string{orderNone, orderKey, orderStrict} {
 				t.Run(fmt.Sprintf("%s/%s/%s", mode, policy, order), func(t *testing.T) {
-					for seed := range uint64(long.Count(min(laneSeeds, 4), laneSeeds)) {
+					for seed := range uint64(long.Count(4, long.ForRace(12, 60))) {
 						w := newWorld(t, seed, func(s *spec) { s.Delivery, s.InDoubt, s.Ordering = mode, policy, order })
 						for range 500 {
 							w.step()

@@ -33,7 +33,7 @@ var (
 const shortSeed = 2
 
 // oneHand are a few faults of different sorts, all over at once, for who has no time for more. They need no clock that
-// can be stepped, for which all of drm and its libraries would have to be compiled anew.
+// can be stepped, for which a C compiler is needed.
 var oneHand = settings{
 	seed: shortSeed, only: []string{"worker killed", "etcd leader killed"},
 	ttl: 20 * time.Second, stretch: 10,
@@ -164,7 +164,7 @@ func buildAndStart(t *testing.T, s settings, replaced []replacement) *campaign {
 	if err != nil {
 		t.Fatal(err)
 	}
-	flags := append(slices.Clone(buildFlags), overlayFlag)
+	flags := append(long.RaceFlags(), overlayFlag)
 	began := time.Now()
 	if s.program, err = fleet.Build(s.dir, flags...); err != nil {
 		t.Fatal(err)

@@ -7,70 +7,32 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"time"
+
+	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// A wall clock can't be set for one process: the kernel has one for the whole machine, and namespaces only for the
-// others. So the nodes are built with a package time whose Now adds what a file says. It is all there is to a wall
-// clock that was stepped: the reading of the monotonic clock, which timers, deadlines and durations are made of, comes
-// from elsewhere and goes on as it was, as it does when somebody sets the date.
+// The kernel has one wall clock for the whole machine, and time namespaces only for the other clocks. So nodes are built
+// with testdata/steppedclock, which adds the offset in a file to each reading. The monotonic clock, which timers and
+// deadlines use, is unaffected, as when somebody sets the date.
 
 const clockVariable = "CAMPAIGN_CLOCK"
 
-// steppable is a file added to package time.
-const steppable = `package time
-
-import (
-	"sync/atomic"
-	"syscall"
-	"unsafe"
-)
-
-var campaignClock = openCampaignClock()
-
-func openCampaignClock() *int64 {
-	path, ok := syscall.Getenv("` + clockVariable + `")
-	if !ok {
-		return new(int64)
-	}
-	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
-	if err != nil {
-		panic("open " + path + ": " + err.Error())
-	}
-	page, err := syscall.Mmap(fd, 0, 8, syscall.PROT_READ, syscall.MAP_SHARED)
-	if err != nil {
-		panic("map " + path + ": " + err.Error())
-	}
-	_ = syscall.Close(fd)
-	return (*int64)(unsafe.Pointer(&page[0]))
-}
-
-func campaignStep() int64 { return atomic.LoadInt64(campaignClock) }
-`
-
-// replacement is a file of the sources that another one stands in for when a program is built.
+// replacement is a source file that a build replaces or adds.
 type replacement struct{ path, text string }
 
-// steppableClock returns what is to be replaced in Go's own package time.
+// steppableClock returns the files that link testdata/steppedclock into drm and the lock contender. It needs cgo.
 func steppableClock() ([]replacement, error) {
-	out, err := exec.Command("go", "env", "GOROOT").Output()
+	root, err := fleet.Root()
 	if err != nil {
-		return nil, fmt.Errorf("find Go's sources: %w", err)
+		return nil, err
 	}
-	dir := filepath.Join(strings.TrimSpace(string(out)), "src", "time")
-	text, err := os.ReadFile(filepath.Join(dir, "time.go"))
-	if err != nil {
-		return nil, fmt.Errorf("read Go's package time: %w", err)
-	}
-	const reading = "func Now() Time {\n\tsec, nsec, mono := runtimeNow()\n"
-	if strings.Count(string(text), reading) != 1 {
-		return nil, fmt.Errorf("change Go's package time: %s doesn't read the clock as expected; adapt test/campaign/clock.go", dir)
-	}
-	now := strings.Replace(string(text), reading, reading+"\tsec += campaignStep()\n", 1)
-	return []replacement{{filepath.Join(dir, "time.go"), now}, {filepath.Join(dir, "campaign.go"), steppable}}, nil
+	const text = "package main\n\nimport _ \"github.com/drm-cluster/drm/test/campaign/testdata/steppedclock\"\n"
+	return []replacement{
+		{filepath.Join(root, "cmd/drm/steppedclock.go"), text},
+		{filepath.Join(root, "test/campaign/testdata/contender/steppedclock.go"), text},
+	}, nil
 }
 
 // overlay writes the files that stand in for others below a directory, and returns the flag for "go build".

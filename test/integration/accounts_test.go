@@ -271,7 +271,7 @@ func TestLinkedAccounts(t *testing.T) {
 	long.Only(t)
 	const token = "0123456789abcdef"
 	accounts := 2000
-	if slices.Contains(buildFlags, "-race") { // .ci/run has a step for the full size
+	if long.Race() { // .ci/run has a step for the full size
 		accounts = 100
 		t.Parallel()
 	}

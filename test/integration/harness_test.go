@@ -45,13 +45,12 @@ func run(m *testing.M) int {
 		return 1
 	}
 	defer os.RemoveAll(dir)
-	if program, err = fleet.Build(dir, buildFlags...); err != nil {
+	if program, err = fleet.Build(dir, long.RaceFlags()...); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	for name, value := range environment {
-		os.Setenv(name, value)
-	}
+	// The race detector delays each exit by a second, so supervisor and worker would look like a node that ends slowly.
+	os.Setenv("GORACE", "atexit_sleep_ms=0")
 	long.Together(atOnce)
 	// The recorders of all tests are in this process. The kernel shares time by threads: with two of them
 	// against those of fifty nodes, a busy machine would leave them next to none.

@@ -42,7 +42,7 @@ func TestRoll(t *testing.T) {
 
 // rollCluster starts a cluster of release, replaces its nodes one by one with this version, and then rolls them back.
 func rollCluster(t *testing.T, release string) {
-	before, err := fleet.BuildOf(release, t.TempDir(), buildFlags...)
+	before, err := fleet.BuildOf(release, t.TempDir(), long.RaceFlags()...)
 	if errors.Is(err, fleet.ErrNoHistory) {
 		t.Skip(err)
 	}

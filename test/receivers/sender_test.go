@@ -29,7 +29,7 @@ type sender struct {
 
 func startSender(t *testing.T) *sender {
 	t.Helper()
-	program, err := fleet.Build(t.TempDir(), buildFlags...)
+	program, err := fleet.Build(t.TempDir(), long.RaceFlags()...)
 	if err != nil {
 		t.Fatal(err)
 	}

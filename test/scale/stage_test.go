@@ -19,15 +19,17 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
+// All nodes run in this process. Under the race detector they keep up with only a tenth of the resources.
 var (
-	resources = flag.Int("resources", 2_000/slowness, "resources in the cluster")
+	resources = flag.Int("resources", long.ForRace(200, 2_000), "resources in the cluster")
 	nodes     = flag.Int("nodes", 0, "nodes in TestManyNodes, which is skipped without them")
 	ttl       = flag.Duration("ttl", 20*time.Second, "the nodes' TTL; the default is for machines that do other things as well")
 	rolled    = flag.Int("rolled", 1, "nodes that TestManyNodes restarts in turn")
 	rest      = flag.Duration("rest", time.Second, "how long is looked on while nothing happens")
-	dead      = flag.Int("dead", 2_000/slowness, "resources of the node that dies in TestDeathOfALargeNode")
+	dead      = flag.Int("dead", long.ForRace(200, 2_000), "resources of the node that dies in TestDeathOfALargeNode")
 	revoked   = flag.Bool("revoked", false, "its leases are revoked, so that etcd deletes its claims before others take them")
 	quota     = flag.Int("quota", 2<<30, "etcd's --quota-backend-bytes")
 )

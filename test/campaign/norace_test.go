@@ -1,5 +1,0 @@
-//go:build linux && !race
-
-package campaign
-
-var buildFlags []string

@@ -1,8 +1,0 @@
-//go:build linux && !race
-
-package integration
-
-var (
-	buildFlags  []string
-	environment map[string]string
-)
