@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/test/builddir"
 	"github.com/drm-cluster/drm/test/long"
 )
 
@@ -25,7 +26,7 @@ func TestAPositionIndependentProgramGoesOn(t *testing.T) {
 	long.Only(t) // the standard library is compiled once more for it
 	program := filepath.Join(t.TempDir(), "test")
 	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-buildmode=pie", "-o", program, ".")
-	build.Env = append(os.Environ(), "GOFLAGS=") // not once more for the race detector
+	build.Env = builddir.EnvWithoutRace()
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

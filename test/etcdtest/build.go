@@ -19,7 +19,7 @@ const sourceDir = "./test/etcdtest/etcd"
 // Recorded at start-up, because tests may change both before the first call of Build.
 var (
 	initialDir, _ = os.Getwd()
-	initialEnv    = os.Environ()
+	initialEnv    = builddir.EnvWithoutRace()
 )
 
 // Build returns the path of the command in ./etcd. All test packages share one executable in the user's cache directory,
@@ -51,7 +51,7 @@ var buildOnce = sync.OnceValues(func() (string, error) {
 	if _, err := os.Stat(program); err == nil {
 		return program, nil
 	}
-	cmd := exec.Command("go", "build", "-race=false", "-buildvcs=false", "-ldflags=-s -w", "-o", program+".new", sourceDir)
+	cmd := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", program+".new", sourceDir)
 	cmd.Dir, cmd.Env = root, initialEnv
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("%w\n%s", err, out)

@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/drm-cluster/drm/test/builddir"
 )
 
 // checker tells whether packages of the tree can be compiled with some of their files changed, without doing so.
@@ -31,7 +33,7 @@ func newChecker(t *testing.T, folders []string) *checker {
 		args = append(args, "./"+folder)
 	}
 	cmd := exec.CommandContext(t.Context(), "go", args...)
-	cmd.Dir, cmd.Env = root(t), append(os.Environ(), "GOFLAGS=", "CGO_ENABLED=0")
+	cmd.Dir, cmd.Env = root(t), builddir.EnvWithoutRace()
 	list, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("list packages: %v", err)

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/test/builddir"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -148,7 +149,7 @@ func build(t *testing.T, overlay string, m mutant) (program string) {
 	program = filepath.Join(filepath.Dir(overlay), "mutant.test")
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-overlay", overlay, "-o", program, "./"+m.folder())
 	cmd.Dir = root(t)
-	cmd.Env = append(os.Environ(), "GOFLAGS=")
+	cmd.Env = builddir.EnvWithoutRace()
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("compile the mutant: %v\n%s", err, output)
 	}
@@ -168,8 +169,8 @@ func run(t *testing.T, program, overlay string, m mutant) (output []byte, failed
 	}
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = filepath.Join(root(t), m.folder())
-	cmd.Env = append(os.Environ(), "LONG_TESTS=1", long.Impatient+"=1") // a mutant may survive a short form
-	cmd.Env = append(cmd.Env, "GOFLAGS=-overlay="+overlay)              // for tests that build drm
+	cmd.Env = builddir.EnvWithoutRace("-overlay=" + overlay)       // for tests that build drm
+	cmd.Env = append(cmd.Env, "LONG_TESTS=1", long.Impatient+"=1") // a mutant may survive a short form
 	// The tests of a mutant have neither the time nor the network to build etcd.
 	if _, err := etcdtest.Build(); err != nil {
 		t.Fatal(err)
