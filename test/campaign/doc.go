@@ -35,5 +35,5 @@
 //	go test ./test/campaign -v -timeout 0 -args -campaign.broken            one fault in each build: must be noticed
 //
 // Networks, slow disks and builds of their own take root, ip, nft, nsenter and cgroups; what is missing is left out,
-// loudly.
+// loudly. Stepping a clock needs cgo, so all of the commands above need a C compiler.
 package campaign
