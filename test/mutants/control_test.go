@@ -1,36 +1,21 @@
 package mutants
 
-// One control layer: the command line, the HTTP API and the library agree.
+// controlMutants break the rules of internal/control.
 var controlMutants = []mutant{
 	{
-		rule: "A restart request affects only a run that is older than the request.", broken: "a repeated request restarts the next run",
-		edits: []edit{{"run.go", " && h.run.epoch < rev {", " {"}},
-		in:    "cluster", test: "TestRestartIsGracefulAndHappensOnce", says: `2 runs were stopped`,
+		rule: "Nothing is pruned while the files name a kind that no node runs.", broken: "the prune goes ahead",
+		edits: []edit{{"internal/control/apply_plan.go", "case len(p.unserved) > 0:", "case len(p.unserved) > 9:"}},
+		in:    "cmd/drm", test: "TestApplyPrunesNothingInDoubt", says: `websocket/a removed`,
 	},
 	{
-		rule: "A tail is bounded.", broken: "a tap keeps any number of bytes",
-		edits: []edit{{"internal/rates/tap.go", " || t.bytes >= maxTapBytes", ""}},
-		in:    "internal/rates", test: "TestTapIsBounded", says: `want 8 kept`,
+		rule: "Apply prunes only after every write has succeeded.", broken: "removals share a transaction with writes",
+		edits: []edit{{"internal/control/apply.go", " || (change.New == nil) != (changes[0].New == nil)", ""}},
+		in:    "internal/control", test: "TestApplyLosesNobodysChange", says: `pruned after a failed write`,
 	},
 	{
-		rule: "A removed resource's saved values are forgotten.", broken: "Load returns what was saved before the removal",
-		edits: []edit{{"./resource.go", "if err == nil && !forgotten {", "if _ = forgotten; err == nil {"}},
-		in:    "test/integration", test: "TestInterfacesRemoveAlike", says: `want again-1`,
-	},
-	{
-		rule: "A removed resource's saved values are forgotten.", broken: "what a handler saves as it stops is kept",
-		edits: []edit{{"./runner.go", "; !removed {", "; !removed || err == nil {"}},
-		in:    "drmtest", test: "TestWhatIsSavedAfterARemovalIsForgotten", says: `loaded`,
-	},
-	{
-		rule: "A removed resource's saved values are forgotten.", broken: "its run goes on if it is put again at once",
-		edits: []edit{{"hold.go", "h.changed || h.run == run }", "h.changed && h.run == run }"}},
-		in:    "drmtest", test: "TestWhatIsSavedAfterARemovalIsForgotten", says: `loaded`,
-	},
-	{
-		rule: "Only a removal forgets saved values.", broken: "a run under the last good spec takes itself for removed",
-		edits: []edit{{"./runner.go", "max(r.claim.Epoch, r.claim.SpecRev)", "r.claim.SpecRev"}},
-		in:    "drmtest", test: "TestSavedValuesSurviveAnInvalidSpec", says: `loaded`,
+		rule: "A period of --once-in has one run.", broken: "a command is skipped after a lost answer",
+		edits: []edit{{"internal/control/once.go", " || answer.Results[0].Read[0].Lease == op.Lease", ""}},
+		test:  "TestMarkOnceHasOneWinnerPerPeriod", says: `first is false`, in: "internal/control",
 	},
 	{
 		rule: "A handler's report is visible everywhere.", broken: "a report of an earlier run counts",
@@ -48,23 +33,68 @@ var controlMutants = []mutant{
 		in:    "internal/control", test: "TestPhases", says: `without records`,
 	},
 	{
-		rule: "A process that is no node goes on after a restore.", broken: "not if it has called List",
-		edits: []edit{{"lease/pin.go", "	p.followers--\n", ""}},
-		in:    "test/library", test: "TestLockAfterARestore", says: `after the restore`,
-	},
-	{
 		rule: "A dead node is no holder.", broken: "its claim counts as newer than the view",
 		edits: []edit{{"internal/control/resource.go", "if read[1].Rev > viewRev {", "if viewRev > 0 {"}},
 		in:    "internal/control", test: "TestDetailIgnoresTheClaimOfADeadNode", says: `the holder is`,
 	},
 	{
-		rule: "Every interface retries alike.", broken: "a node doesn't retry waiting events",
-		edits: []edit{{"internal/node/extension.go", "control.Kind{Retry: n.extension.RetryEvents[name]}", "control.Kind{}"}},
-		in:    "test/integration", test: "TestInterfacesRetryAlike", says: `HTTP doesn't retry`,
-	},
-	{
 		rule: "Every interface of a node honours its backlog limit.", broken: "Publish doesn't",
 		edits: []edit{{"internal/control/publish.go", "= c.CheckTopicRoom(ctx, e.Topic)", "= nil"}},
 		in:    "test/integration", test: "TestInterfacesPublishAlike", says: `HTTP refuses`,
+	},
+	{
+		rule: "A schedule's record is fenced by its lock.", broken: "a replaced lease counts as a lost lock",
+		edits: []edit{{"internal/control/schedules.go", "		return w.Write(ctx, s)\n", "		return ErrScheduleConflict\n"}},
+		in:    "test/library", test: "TestKeysMoveToNewLeases", says: `was recorded as`,
+	},
+	{
+		rule: "Sync never overwrites a pause.", broken: "Sync writes without guards",
+		edits: []edit{{"internal/control/sync.go", "{{Path: cluster.ResourcePath(key), Rev: stored.Rev}}", "{}"}},
+		in:    "test/library", test: "TestSyncKeepsPauses", says: `etcd has`,
+	},
+	{
+		rule: "Sync checks everything before it writes.", broken: "Sync ignores invalid specs",
+		edits: []edit{{"internal/control/sync.go", "len(invalid) == 0", "len(invalid) <= 1"}},
+		in:    "test/library", test: "TestInvalidSyncWritesNothing", says: `Sync with`,
+	},
+	{
+		rule: "Sync deletes only the values of removed resources.", broken: "Sync deletes all saved values",
+		edits: []edit{{"internal/control/spec.go", " && r.Rev <= removedAt[key]", ""}},
+		in:    "test/library", test: "TestSyncRemovesOnlyItsKind", says: `etcd has`,
+	},
+	{
+		rule: "Get reflects the node's own writes.", broken: "Get doesn't wait for the watch",
+		edits: []edit{{"internal/control/cache.go", "required := max(k.required.Load(), 1)", "required := int64(1)"}},
+		in:    "test/library", test: "TestGetSeesTheNodesOwnWrites", says: `lags behind|no such resource`,
+	},
+	{
+		rule: "A stale status is unknown.", broken: "Watch never becomes stale",
+		edits: []edit{{"internal/control/feed.go", "silence += feedTick", ""}},
+		in:    "drmtest", test: "TestGetAndWatchReportAnOutage", says: `want the phase unknown`,
+	},
+	{
+		rule: "Watch and List agree.", broken: "Watch ignores changes of nodes",
+		edits: []edit{{"internal/control/mirror.go", "\tm.markUnheld()\n", ""}},
+		in:    "drmtest", test: "TestGetAndWatchAgreeWithList", says: `List has`,
+	},
+	{
+		rule: "Watch continues after a restore.", broken: "Watch ends at a restore",
+		edits: []edit{{"internal/control/mirror.go", "!errors.Is(err, cluster.ErrRestored)", "true"}},
+		in:    "test/library", test: "TestWatchAcrossARestoreAndClose", says: `after the restore`,
+	},
+	{
+		rule: "Put of the same spec writes nothing.", broken: "Put always writes",
+		edits: []edit{{"internal/control/spec.go", "case old.Lease == 0 &&", "case false &&"}},
+		test:  "TestPutOfTheSameSpec", says: `it was run 3 times`, in: "drmtest",
+	},
+	{
+		rule: "A schedule's record is fenced by its lock.", broken: "a former holder records a run",
+		edits: []edit{{"internal/control/schedules.go", "{w.record, w.lock}", "{w.record, w.record}"}},
+		in:    "internal/schedule", test: "TestFaultsWhileRecording", says: `without the lock`,
+	},
+	{
+		rule: "A precondition holds at the moment of the write.", broken: "the write has no guard",
+		edits: []edit{{"internal/control/conditional.go", "op.If = []cluster.Guard{{Path: op.Path, Rev: old.Rev}}", "op.If = nil"}},
+		in:    "internal/server", test: "TestPreconditionIsAtomic", says: `overwrote`,
 	},
 }

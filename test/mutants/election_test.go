@@ -47,14 +47,4 @@ var electionMutants = []mutant{
 		edits: []edit{{"trust.go", "numbers[0] != slices.Min(numbers)", "false"}},
 		test:  "TestFailoverAfterAnElection", says: `FAIL.*beside_an_old_node`,
 	},
-	{
-		rule: "A schedule's record is fenced by its lock.", broken: "a replaced lease counts as a lost lock",
-		edits: []edit{{"internal/control/schedules.go", "		return w.Write(ctx, s)\n", "		return ErrScheduleConflict\n"}},
-		in:    "test/library", test: "TestKeysMoveToNewLeases", says: `was recorded as`,
-	},
-	{
-		rule: "Only an election replaces leases.", broken: "a member that lags has leases replaced",
-		edits: []edit{{"lease/election.go", "max(term, e.term)", "term"}},
-		in:    "lease", test: "TestElectionsAreNoticed", says: `a member that lags`,
-	},
 }

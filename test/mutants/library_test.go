@@ -1,41 +1,36 @@
 package mutants
 
-// The library: Sync, Get, Watch, Singleton and RetryAfter.
+// libraryMutants break the rules of drmtest, internal/node and the root package.
 var libraryMutants = []mutant{
 	{
-		rule: "Sync never overwrites a pause.", broken: "Sync writes without guards",
-		edits: []edit{{"internal/control/sync.go", "{{Path: cluster.ResourcePath(key), Rev: stored.Rev}}", "{}"}},
-		in:    "test/library", test: "TestSyncKeepsPauses", says: `etcd has`,
+		rule: "A removed resource's saved values are forgotten.", broken: "Load returns what was saved before the removal",
+		edits: []edit{{"./resource.go", "if err == nil && !forgotten {", "if _ = forgotten; err == nil {"}},
+		in:    "test/integration", test: "TestInterfacesRemoveAlike", says: `want again-1`,
 	},
 	{
-		rule: "Sync checks everything before it writes.", broken: "Sync ignores invalid specs",
-		edits: []edit{{"internal/control/sync.go", "len(invalid) == 0", "len(invalid) <= 1"}},
-		in:    "test/library", test: "TestInvalidSyncWritesNothing", says: `Sync with`,
+		rule: "A removed resource's saved values are forgotten.", broken: "what a handler saves as it stops is kept",
+		edits: []edit{{"./runner.go", "; !removed {", "; !removed || err == nil {"}},
+		in:    "drmtest", test: "TestWhatIsSavedAfterARemovalIsForgotten", says: `loaded`,
 	},
 	{
-		rule: "Sync deletes only the values of removed resources.", broken: "Sync deletes all saved values",
-		edits: []edit{{"internal/control/spec.go", " && r.Rev <= removedAt[key]", ""}},
-		in:    "test/library", test: "TestSyncRemovesOnlyItsKind", says: `etcd has`,
+		rule: "Only a removal forgets saved values.", broken: "a run under the last good spec takes itself for removed",
+		edits: []edit{{"./runner.go", "max(r.claim.Epoch, r.claim.SpecRev)", "r.claim.SpecRev"}},
+		in:    "drmtest", test: "TestSavedValuesSurviveAnInvalidSpec", says: `loaded`,
 	},
 	{
-		rule: "Get reflects the node's own writes.", broken: "Get doesn't wait for the watch",
-		edits: []edit{{"internal/control/cache.go", "required := max(k.required.Load(), 1)", "required := int64(1)"}},
-		in:    "test/library", test: "TestGetSeesTheNodesOwnWrites", says: `lags behind|no such resource`,
+		rule: "Every interface retries alike.", broken: "a node doesn't retry waiting events",
+		edits: []edit{{"internal/node/extension.go", "control.Kind{Retry: n.extension.RetryEvents[name]}", "control.Kind{}"}},
+		in:    "test/integration", test: "TestInterfacesRetryAlike", says: `HTTP doesn't retry`,
 	},
 	{
-		rule: "A stale status is unknown.", broken: "Watch never becomes stale",
-		edits: []edit{{"internal/control/feed.go", "silence += feedTick", ""}},
-		in:    "drmtest", test: "TestGetAndWatchReportAnOutage", says: `want the phase unknown`,
+		rule: "A killed node runs no clean-up.", broken: "Kill cancels the contexts",
+		edits: []edit{{"drmtest/process.go", "\t\tp.parkIfAbandoned(c)\n", ""}},
+		in:    "drmtest", test: "TestKillRunsNoCleanup", says: `the handler ran after Kill`,
 	},
 	{
-		rule: "Watch and List agree.", broken: "Watch ignores changes of nodes",
-		edits: []edit{{"internal/control/mirror.go", "\tm.markUnheld()\n", ""}},
-		in:    "drmtest", test: "TestGetAndWatchAgreeWithList", says: `List has`,
-	},
-	{
-		rule: "Watch continues after a restore.", broken: "Watch ends at a restore",
-		edits: []edit{{"internal/control/mirror.go", "!errors.Is(err, cluster.ErrRestored)", "true"}},
-		in:    "test/library", test: "TestWatchAcrossARestoreAndClose", says: `after the restore`,
+		rule: "A killed node releases no lock.", broken: "Kill revokes the leases",
+		edits: []edit{{"drmtest/link.go", "return nil // the lease stays", "return l.client.Revoke(ctx, id) //"}},
+		in:    "drmtest", test: "TestFaultsOfANodeThatOnlyLocks", says: `the next Lock returned`,
 	},
 	{
 		rule: "A singleton is placed only where it is declared.", broken: "Singleton only prefers its label",
@@ -48,8 +43,33 @@ var libraryMutants = []mutant{
 		in:    "test/library", test: "TestASingletonThatStopsWithItsProgramIsNotDone", says: `has left a status`,
 	},
 	{
-		rule: "A named delay survives a move.", broken: "RetryAfter is recorded late",
-		edits: []edit{{"cluster/outcome.go", "t.delay > 0 &&", "false &&"}},
-		in:    "drmtest", test: "TestRetryAfterSurvivesMoves", says: `came after`,
+		rule: "Nothing waits for the log.", broken: "a node logs synchronously",
+		edits: []edit{{"internal/node/node.go", "CountLogs(n.logQueue)", "CountLogs(cmp.Or(cfg.Log, slog.Default()).Handler())"}},
+		test:  "TestABlockedLogStopsNothing", says: `waits for its log`, in: "test/library",
+	},
+	{
+		rule: "A Save without an answer has an unknown outcome.", broken: "it is only fenced",
+		edits: []edit{{"./resource.go", "	case errors.Is(err, ErrUnknownOutcome):", "	case false:"}},
+		test:  "TestSaveOfUnknownOutcome", says: `without an answer`, in: "drmtest",
+	},
+	{
+		rule: "Save returns when its context ends.", broken: "it waits for an earlier write",
+		edits: []edit{{"./resource.go", "	err := r.lockPage(ctx)\n	if err == nil {", "	err := r.lockPage(r.held)\n	if err == nil {"}},
+		test:  "TestCallsReturnWithTheirContext", says: `call 0 took`, in: "drmtest",
+	},
+	{
+		rule: "A handler that is told to stop can still save.", broken: "Save gives up with Hold's context",
+		edits: []edit{{"./resource.go", "if r.run.Err() == nil {", "if true {"}},
+		test:  "TestSaveWhileStopping", says: `Save returned`, in: "drmtest",
+	},
+	{
+		rule: "A stop timeout doesn't shorten the tolerated outage.", broken: "the TTL ignores the stop budget",
+		edits: []edit{{"internal/node/timing.go", "DefaultTTL), c.StopTimeout)", "DefaultTTL), time.Second)"}},
+		in:    "drmtest", test: "TestStopTimeoutCoversSlowFunctions", says: `a short outage has stopped`,
+	},
+	{
+		rule: "A lock's function has the stop timeout to return.", broken: "locks keep the default stop budget",
+		edits: []edit{{"internal/node/node.go", " StopBudget: n.cfg.StopTimeout,", ""}},
+		in:    "drmtest", test: "TestStopTimeoutCoversSlowFunctions", says: `stop budget of 1s|starts of the job`,
 	},
 }

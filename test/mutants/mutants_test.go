@@ -54,9 +54,14 @@ const overlap = `though its claim in the store|runs on .* and on`
 const enough = 10 * time.Minute
 
 func mutants() []mutant {
-	return slices.Concat(applyMutants, trustMutants, startMutants, stopMutants, writeMutants, limboMutants, planMutants, sendMutants, tokenMutants, deliverMutants, operateMutants, controlMutants, trimMutants, pollMutants, socketMutants, redisMutants, securityMutants, inputMutants,
-		lockMutants, containMutants, outageMutants, stopTimeoutMutants, monitorMutants, noticeMutants, drmtestMutants, libraryMutants, scheduleMutants,
-		electionMutants, commandMutants)
+	return slices.Concat(
+		electionMutants, limboMutants, outageMutants, planMutants, lockMutants, containMutants,
+		startMutants, stopMutants, trustMutants, writeMutants,
+		controlMutants, engineMutants, eventsMutants, helpersMutants, historyMutants, leaseMutants,
+		libraryMutants, metricsMutants, pollMutants, postMutants, redisMutants, resourcesMutants,
+		serverMutants, sinkMutants, stateMutants, superviseMutants, trimMutants, webhookMutants,
+		websocketMutants,
+	)
 }
 
 // Whoever breaks a rule is told by the test named in the table.

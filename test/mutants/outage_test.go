@@ -38,54 +38,14 @@ var outageMutants = []mutant{
 		test:  "TestGapAfterAPauseBeginsWhenTheRunWasComplete", says: `was complete until`,
 	},
 	{
-		rule: "A gap covers the time without a runner.", broken: "a frozen worker ran until it was killed",
-		edits: []edit{{"internal/supervise/supervisor.go", "\t\treturn silent\n", "\t\treturn ago\n"}},
-		test:  "TestAFrozenWorkerLastRanAtItsLastRenewal", says: `last ran`, in: "internal/supervise",
-	},
-	{
 		rule: "A stale view is reported.", broken: "a stale view counts its holders",
 		edits: []edit{{"inspect.go", "info.markUnknown(l.stale)", "_ = info"}},
 		test:  "TestAStaleViewSaysSo", says: `the cluster is`,
 	},
 	{
-		rule: "A stale view is reported.", broken: "the etcd check passes without contact",
-		edits: []edit{{"internal/server/health.go", "etcd = stats.Stale", "_ = stats"}},
-		test:  "TestEveryAnswerSaysThatTheViewIsStale", says: `/readyz`, in: "internal/server",
-	},
-	{
-		rule: "A stale view is reported.", broken: "the stream reports an outage as another event",
-		edits: []edit{{"internal/server/changes.go", "s.event(\"stale\", stale)", "s.event(\"node\", stale)"}},
-		test:  "TestTheStreamSaysThatTheViewIsStale", says: `want stale`, in: "internal/server",
-	},
-	{
-		rule: "A stale view is reported.", broken: "a stale node exports cluster gauges",
-		edits: []edit{{"internal/metrics/stats.go", "if s.Stale != nil { //", "if false { //"}},
-		test:  "TestGaugesOfAStaleView", says: `is exported`, in: "metrics",
-	},
-	{
-		rule: "The history names the real cause.", broken: "nodes are blamed for an outage",
-		edits: []edit{{"internal/history/fold.go", "case p.outage.explains(was, now.Over, p.now):", "case false:"}},
-		test:  "TestAnOutageIsOneEntry", says: `lost`, in: "internal/history",
-	},
-	{
-		rule: "The history names the real cause.", broken: "an outage is told only when it begins",
-		edits: []edit{{"internal/history/tell.go", "goesOn := e.what == Outage && e.until.IsZero()", "goesOn := false"}},
-		test:  "TestAnOutageIsToldWhileItLasts", says: `want`, in: "internal/history",
-	},
-	{
-		rule: "The history names the real cause.", broken: "an outage is never closed",
-		edits: []edit{{"internal/history/follow.go", "defer p.settleOutage()", "_ = p"}},
-		test:  "TestANodeThatDoesNotComeBackIsLost|TestOneNodeIsCutOff", says: `tells`, in: "internal/history",
-	},
-	{
 		rule: "The history names the real cause.", broken: "a pause is taken for an outage",
 		edits: []edit{{"stale.go", "if l.wokeAt > contact {", "if false {"}},
 		test:  "TestAPausedNodeHasSeenNoOutage", says: `etcd_outage`, in: "internal/history",
-	},
-	{
-		rule: "The history names the real cause.", broken: "an unknown gap is told as none",
-		edits: []edit{{"internal/history/fold.go", "case c.GapUnknown || skipped:", "case skipped:"}},
-		test:  "TestAnUnknownGapIsNoShortOne", says: `the last entry`, in: "internal/history",
 	},
 	{
 		rule: "A fenced node resumes by itself.", broken: "its supervisor is told only after the store has answered",
@@ -101,21 +61,6 @@ var outageMutants = []mutant{
 		rule: "Ordinary events close nothing.", broken: "leases are renewed once a second",
 		edits: []edit{{"trust.go", "min(max(ttl/16, 100*time.Millisecond), 500*time.Millisecond)", "time.Second"}},
 		test:  "TestAShortStallCostsNothing", says: `was run`,
-	},
-	{
-		rule: "Ordinary events close nothing.", broken: "a silent connection is kept",
-		edits: []edit{{"lease/channel.go", "\t\t\tc.use(working)\n", "\t\t\t_ = working.Close()\n"}},
-		test:  "TestSilentConnectionsAreReplaced", says: `renew 1 of 1`, in: "lease",
-	},
-	{
-		rule: "Ordinary events close nothing.", broken: "a replaced connection is closed under its calls",
-		edits: []edit{{"lease/channel.go", "if conn.users == 0 {", "if conn != c.conn && conn.users == 1 {"}},
-		test:  "TestAReplacedConnectionFinishesItsCalls", says: `closing`, in: "lease",
-	},
-	{
-		rule: "Ordinary events close nothing.", broken: "a waiting call is checked only once",
-		edits: []edit{{"lease/channel.go", "\t\t\ttime.AfterFunc(lateAfter, repeat)\n", ""}},
-		test:  "TestAWaitingCallIsCheckedRepeatedly", says: `1 pings`, in: "lease",
 	},
 	{
 		rule: "Healthy resources are left alone.", broken: "every imbalance is evened out",

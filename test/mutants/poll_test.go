@@ -1,6 +1,6 @@
 package mutants
 
-// Polling, and resources that list others: what is on record, and whose it is.
+// pollMutants break the rules of internal/stream, resources/httppoll, resources/pull and resources/source.
 var pollMutants = []mutant{
 	{
 		rule: "A stream's position advances only when the sink has the events.", broken: "an interrupted delivery counts",
@@ -68,21 +68,6 @@ var pollMutants = []mutant{
 		rule: "When to poll goes by the name of the resource.", broken: "it goes by when the run began",
 		edits: []edit{{"resources/pull/pace.go", "p.phase = time.Duration(name % uint64(interval))", "p.phase = time.Duration(now.UnixNano()) % interval"}},
 		in:    "resources/pull", test: "TestPhaseIsSpreadAndStays", says: `after it moved|χ²`, short: true,
-	},
-	{
-		rule: "A redirect to another origin gets no credentials.", broken: "it gets them",
-		edits: []edit{{"resources/post/fetch.go", "trusted = trusted && SameOrigin(to, home)", "trusted = trusted || SameOrigin(to, home)"}},
-		in:    "resources/post", test: "TestFetchFollowsRedirects", says: `another origin got`,
-	},
-	{
-		rule: "A resource and its record are written together.", broken: "the record has no guard on the resource",
-		edits: []edit{{"state/edit.go", "			If: guards, Path: cluster.StatePath", "			If: guards[:1], Path: cluster.StatePath"}},
-		in:    "state", test: "TestEditsAreMadeWhole", says: `true true true|kept`,
-	},
-	{
-		rule: "Only the holder edits.", broken: "edits have no fence",
-		edits: []edit{{"state/edit.go", "{p.claim, {Path: path, Rev: e.Rev}}", "{{Path: path, Rev: e.Rev}, {Path: path, Rev: e.Rev}}"}},
-		in:    "state", test: "TestEditIsFenced", says: `kept`,
 	},
 	{
 		rule: "What is not its own a source never touches.", broken: "what somebody has changed counts as its own",

@@ -1,6 +1,6 @@
 package mutants
 
-// Following channels and streams of a redis server: whom trouble reaches, and what is told of what was missed.
+// redisMutants break the rules of resources/redis and resources/redisconn.
 var redisMutants = []mutant{
 	{
 		rule: "A full server loses no element of a list.", broken: "elements are removed by position",
@@ -18,11 +18,6 @@ var redisMutants = []mutant{
 		in:    "resources/redis", test: "TestOneChannelIsForbidden", says: `connections were made, want 1`,
 	},
 	{
-		rule: "A slow sink holds up nobody else on a shared connection.", broken: "the connection waits for room",
-		edits: []edit{{"sink/buffer.go", "case b.spec.OnFull == FullBlock:", "case true:"}},
-		in:    "resources/redis", test: "TestSlowSinkDrops", says: `test timed out|has not come to that`,
-	},
-	{
 		rule: "A channel stays subscribed to while anybody follows it.", broken: "whoever goes first unsubscribes",
 		edits: []edit{{"resources/redis/hub.go", "; len(left) > 0 {", "; len(left) > 99 {"}},
 		in:    "resources/redis", test: "TestSharedChannel", says: `no event`,
@@ -31,16 +26,6 @@ var redisMutants = []mutant{
 		rule: "Who subscribes is live by its own confirmation.", broken: "that of the one before counts",
 		edits: []edit{{"resources/redis/push.go", "if l.ending[c.topic] == 0 && len(subs) > 0 {", "if len(subs) > 0 {"}},
 		in:    "resources/redis", test: "TestConfirmationOutOfDate", says: `after answer 1 it is live: true`, short: true,
-	},
-	{
-		rule: "A gap has no beginning that nobody knows.", broken: "trouble of the run before is not looked at",
-		edits: []edit{{"resources/gap.go", "if c.Past != nil &&", "if c.Past != nil && c.Past.State == \"\" &&"}},
-		in:    "resources/redis", test: "TestGapOverAMove", says: `which nobody knows`,
-	},
-	{
-		rule: "What is lost as a run ends is within the gap that the next one tells.", broken: "the gap begins at the end",
-		edits: []edit{{"sink/buffer.go", "heard = b.lost", "_ = b.lost"}},
-		in:    "sink", test: "TestWhatIsDroppedAtTheEndIsTold", says: `complete until`,
 	},
 	{
 		rule: "A silent server is noticed.", broken: "reading waits for ever",

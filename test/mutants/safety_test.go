@@ -82,40 +82,10 @@ var lockMutants = []mutant{
 		edits: []edit{{"lock.go", "return t.silence(c.Slack) <= t.ttl", "return true"}},
 		test:  "TestLockIsFreeOnlyAfterTheSlack", says: `x is held by "b"`,
 	},
-	{
-		rule: "A process that is no node goes on after a restore.", broken: "only Follow accepts a restored etcd",
-		edits: []edit{{"lease/pin.go", "	if p.followers == 0 {", "	if false {"}},
-		test:  "TestLockAfterARestore", says: `after the restore`, in: "test/library",
-	},
 }
 
 // Containment: diagnostics and users' code can fail only themselves, and only proof counts as proof.
 var containMutants = []mutant{
-	{
-		rule: "Nothing waits for the log.", broken: "a node logs synchronously",
-		edits: []edit{{"internal/node/node.go", "CountLogs(n.logQueue)", "CountLogs(cmp.Or(cfg.Log, slog.Default()).Handler())"}},
-		test:  "TestABlockedLogStopsNothing", says: `waits for its log`, in: "test/library",
-	},
-	{
-		rule: "The log's queue is bounded.", broken: "it keeps every line",
-		edits: []edit{{"internal/logs/queue.go", "len(q.waiting) >= queueLength {", "false {"}},
-		test:  "TestQueueDrops", says: `0 records were dropped`, in: "internal/logs",
-	},
-	{
-		rule: "Another boot id proves nothing.", broken: "it proves a reboot",
-		edits: []edit{{"lease/life.go", "while it still runs.\n		return cluster.Unknown", "while it still runs.\n		return cluster.Dead"}},
-		test:  "TestJudge", says: `perhaps a clone`, in: "lease",
-	},
-	{
-		rule: "A Save without an answer has an unknown outcome.", broken: "it is only fenced",
-		edits: []edit{{"./resource.go", "	case errors.Is(err, ErrUnknownOutcome):", "	case false:"}},
-		test:  "TestSaveOfUnknownOutcome", says: `without an answer`, in: "drmtest",
-	},
-	{
-		rule: "A write that is fenced when it is repeated may have been made before.", broken: "the first request is forgotten",
-		edits: []edit{{"state/write.go", "return w.failure(ErrFenced), true", "return verdict{err: ErrFenced}, true"}},
-		test:  "TestAWriteThatIsFencedWhenRepeated", says: `was made`, in: "state",
-	},
 	{
 		rule: "A slack that the TTL can't give is refused.", broken: "every TTL will do",
 		edits: []edit{{"takeover.go", "t.silence(slack) <= t.claimTTL", "t.silence(slack) <= 2*t.claimTTL"}},
@@ -148,16 +118,6 @@ var containMutants = []mutant{
 		rule: "Verdicts are applied in the order of the specs.", broken: "a fast verdict overtakes a slow one",
 		edits: []edit{{"check.go", "append(l.checks.pending[key], c)", "append([]*specCheck{c}, l.checks.pending[key]...)"}},
 		test:  "TestVerdictsAreAppliedInOrder", says: `it runs by`,
-	},
-	{
-		rule: "A panic in a callback is an error.", broken: "Receive may panic",
-		edits: []edit{{"sink/receive.go", `callback.Call("Receive", func() error { return f(ctx, m) })`, `errors.Join(f(ctx, m), callback.Call("", func() error { return nil }))`}},
-		test:  "TestReceiveThatPanicsOrRefuses", says: `panic: a bug`, in: "kinds",
-	},
-	{
-		rule: "A permanent error of Receive refuses the message.", broken: "the message comes again",
-		edits: []edit{{"sink/receive.go", "if cluster.IsPermanent(err) {", "if false {"}},
-		test:  "TestReceiveThatPanicsOrRefuses", says: `poison poison`, in: "kinds",
 	},
 	{
 		rule: "Permanent(nil) is nil.", broken: "it is an error",
@@ -205,29 +165,9 @@ var containMutants = []mutant{
 		test:  "TestTheSameSpecLeavesAJobDone", says: `an invalid spec put`,
 	},
 	{
-		rule: "Put of the same spec writes nothing.", broken: "Put always writes",
-		edits: []edit{{"internal/control/spec.go", "case old.Lease == 0 &&", "case false &&"}},
-		test:  "TestPutOfTheSameSpec", says: `it was run 3 times`, in: "drmtest",
-	},
-	{
 		rule: "Specs are compared exactly.", broken: "numbers are rounded",
 		edits: []edit{{"outcome.go", "			_ = json.Compact(&work, fields[name])", "			var value any\n			_ = json.Unmarshal(fields[name], &value)\n			fmt.Fprint(&work, value)"}},
 		test:  "TestSpecsAreComparedExactly", says: `789.* it was run 1 times`,
-	},
-	{
-		rule: "Save returns when its context ends.", broken: "it waits for an earlier write",
-		edits: []edit{{"./resource.go", "	err := r.lockPage(ctx)\n	if err == nil {", "	err := r.lockPage(r.held)\n	if err == nil {"}},
-		test:  "TestCallsReturnWithTheirContext", says: `call 0 took`, in: "drmtest",
-	},
-	{
-		rule: "A handler that is told to stop can still save.", broken: "Save gives up with Hold's context",
-		edits: []edit{{"./resource.go", "if r.run.Err() == nil {", "if true {"}},
-		test:  "TestSaveWhileStopping", says: `Save returned`, in: "drmtest",
-	},
-	{
-		rule: "A node that is closed exports no metrics.", broken: "it goes on",
-		edits: []edit{{"internal/metrics/export.go", "		e.from.Store(nil)\n", ""}},
-		test:  "TestNodesShareARegisterer", says: `nodes are gathered`, in: "test/library",
 	},
 	{
 		rule: "A receive sink is placed only where there is a Receive.", broken: "it is placed anywhere",

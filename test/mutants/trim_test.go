@@ -1,26 +1,16 @@
 package mutants
 
-// Trimming: what may be deleted, by whom and when.
+// trimMutants break the rules of resources/trim.
 var trimMutants = []mutant{
+	{
+		rule: "A webhook that falls behind waits on its own.", broken: "publishers wait for the slowest",
+		edits: []edit{{"resources/trim/readers.go", "return all.quickest, all.taken", "return all.slowest, true"}},
+		in:    "resources/trim", test: "TestATopicIsFullWhileNoWebhookKeepsUp", says: `no webhook keeps up|what it should be`,
+	},
 	{
 		rule: "What a webhook has not passed stays.", broken: "topics named by globs count for nothing",
 		edits: []edit{{"resources/trim/readers.go", "for glob, other := range r.globs {", "for glob, other := range map[string]span(nil) {"}},
 		in:    "resources/trim", test: "TestWhatEverybodyHasPassedGoesAfterItsRetention", says: `there are the events`,
-	},
-	{
-		rule: "What a webhook has not passed stays: also when it was never held.", broken: "it begins at the end of the log",
-		edits: []edit{{"resources/webhook/need.go", "case says.Start == startOldest:\n		n.After = events.Position{}", "case says.Start == startOldest:"}},
-		in:    "resources/trim", test: "TestWhatAWebhookMayStillWantStays", says: `there are the events`,
-	},
-	{
-		rule: "What a webhook has not passed stays: also while its spec has an error.", broken: "the topics of the last good spec are forgotten",
-		edits: []edit{{"resources/webhook/need.go", "return []Need{n, *cursor}", "return []Need{n}"}},
-		in:    "resources/trim", test: "TestWhatAWebhookMayStillWantStays", says: `there are the events`,
-	},
-	{
-		rule: "What a ledger names stays.", broken: "what is on its way is forgotten",
-		edits: []edit{{"resources/webhook/need.go", "e.Refs = append(e.Refs, f.Event)", "_ = f"}},
-		in:    "resources/trim", test: "TestWhatALedgerNamesStaysUntilMaxRetention", says: `there are the events`,
 	},
 	{
 		rule: "No wall clock makes an event older.", broken: "marks have the time of the wall clock",

@@ -72,26 +72,6 @@ var writeMutants = []mutant{
 		test:  "TestNewFormsWaitForOldNodes", says: `may write what`,
 	},
 	{
-		rule: "Who shares a request gets the keys that they asked for.", broken: "joint reads all get the first answer",
-		edits: []edit{{"lease/joint.go", "Responses[from:]", "Responses[0:]"}},
-		in:    "lease", test: "TestReadsThatWaitShareARequest", says: `is read as`,
-	},
-	{
-		rule: "No read fails because another was given up.", broken: "joint reads fail together",
-		edits: []edit{{"lease/joint.go", "return s.readAlone(ctx, ranges)", "return nil, context.Canceled"}},
-		in:    "lease", test: "TestAReadOutlivesTheOneItJoined", says: `is read as`,
-	},
-	{
-		rule: "An op is done only if its guards held, also among many.", broken: "many ops count as done together",
-		edits: []edit{{"lease/commit.go", "if err != nil || !response.Succeeded {", "if err != nil {"}},
-		in:    "lease", test: "TestOneOfManyOpsFailsAlone", says: `is done: true`,
-	},
-	{
-		rule: "A new holder finds the trouble of the last, however many have some.", broken: "only the first statuses are read",
-		edits: []edit{{"lease/lookup.go", "if !there.More {", "if true {"}},
-		in:    "lease", test: "TestStatusesAreFoundAmongMany", says: `is read as`,
-	},
-	{
 		rule: "A runner starts with a spec that is no older than its claim.", broken: "a kept spec counts while the watch is behind",
 		edits: []edit{{"hold.go", "case l.view.rev >= h.epoch || h.specRev != 0:", "default:"}},
 		test:  "TestAKeptSpecMayBeStale", says: `what was removed ran 1 times`,

@@ -1,8 +1,7 @@
 package mutants
 
-// Delivering: events are read from a log that may be compacted, each is sent as its mode says, and what becomes of it
-// is written down under the epoch.
-var deliverMutants = []mutant{
+// webhookMutants break the rules of internal/notice and resources/webhook.
+var webhookMutants = []mutant{
 	{
 		rule: "Before a byte of an event is sent, the intent is on record.", broken: "what is begun is sent before it is written down",
 		edits: []edit{{"resources/webhook/hold.go", "		h.begun = append(h.begun, d)\n", "		h.send(d)\n"}},
@@ -157,61 +156,6 @@ var deliverMutants = []mutant{
 		in:    "resources/webhook", test: "TestLeaveIsAskedFor", says: `came OPTIONS POST|it shows`,
 	},
 	{
-		rule: "State is written under the epoch of its claim.", broken: "a write is not guarded by it",
-		edits: []edit{{"state/write.go", "append([]cluster.Guard{w.claim, w.fence}, op.If...)", "append([]cluster.Guard{w.fence, w.fence}, op.If...)"}},
-		in:    "state", test: "TestOnlyTheHolderWrites", says: `a write of the holder before`,
-	},
-	{
-		rule: "A copy of a write that was given up on can't undo a later one.", broken: "a write that is repeated leaves the fence as it is",
-		edits: []edit{{"state/write.go", "	if w.repeated {\n		ops = append(ops,", "	if w.repeated && w.fence.Rev < 0 {\n		ops = append(ops,"}},
-		in:    "state", test: "TestALateCopyOfAWriteFails", says: `the late copy was taken`,
-	},
-	{
-		rule: "What is lost of a request is sent again.", broken: "a write that had no answer is given up",
-		edits: []edit{{"state/desk.go", "if group = left; ctx.Err() != nil {", "if group = left; failed != nil || ctx.Err() != nil {"}},
-		in:    "state", test: "TestAWriteOutlivesAFrozenStore", says: `book is closed`,
-	},
-	{
-		rule: "What was deleted before it was read is told as a gap.", broken: "it is passed over",
-		edits: []edit{{"events/feed.go", "if e.gone <= f.born || e.gone == 0 {", "if e.gone >= f.born || e.gone == 0 {"}},
-		in:    "events", test: "TestWhatWasDeletedBeforeItWasReadIsAGap", says: `want a gap from`,
-	},
-	{
-		rule: "A compaction loses nothing: the keys are listed again.", broken: "what was deleted meanwhile stays in the index",
-		edits: []edit{{"events/index.go", "			if !there[path] {", "			if path == \"\" {"}},
-		in:    "events", test: "TestACompactionLosesNothing", says: `want a gap at`,
-	},
-	{
-		rule: "A compaction loses nothing: the keys are listed again.", broken: "what was published meanwhile is left out",
-		edits: []edit{{"events/index.go", "	for _, r := range listed {\n		l.put(r)\n", "	for _, r := range listed {\n		if l.rev == 0 {\n			l.put(r)\n		}\n"}},
-		in:    "events", test: "TestACompactionLosesNothing", says: `after \d+ events|timed out`,
-	},
-	{
-		rule: "A key that is overwritten is another event.", broken: "it keeps its id",
-		edits: []edit{{"events/event.go", "	if created == rev {", "	if created <= rev {"}},
-		in:    "events", test: "TestAnOverwrittenKeyIsAnotherEvent", says: `the second event is`,
-	},
-	{
-		rule: "An event is published once under its id.", broken: "it overwrites the one before",
-		edits: []edit{{"events/draft.go", "If: d.guards(), Path: d.path, Value: d.value", "Path: d.path, Value: d.value"}},
-		in:    "events", test: "TestAnEventIsPublishedOnce", says: `another event|want`,
-	},
-	{
-		rule: "No two events have one ID.", broken: "another topic's event has it too",
-		edits: []edit{{"events/draft.go", "	case string(found[2].Value) == d.topic:", "	case true:"}},
-		in:    "events", test: "TestNoTwoEventsHaveOneID", says: `event 2`,
-	},
-	{
-		rule: "All of an event arrives.", broken: "a row with a member called data is opened",
-		edits: []edit{{"events/decode.go", "		if !slices.Contains(loose, name) ||", "		if slices.Contains([]string(nil), name) ||"}},
-		in:    "events", test: "TestAnyValueIsAnEvent", says: `customer`,
-	},
-	{
-		rule: "A webhook that falls behind waits on its own.", broken: "publishers wait for the slowest",
-		edits: []edit{{"resources/trim/readers.go", "return all.quickest, all.taken", "return all.slowest, true"}},
-		in:    "resources/trim", test: "TestATopicIsFullWhileNoWebhookKeepsUp", says: `no webhook keeps up|what it should be`,
-	},
-	{
 		rule: "Each webhook begins before any catches up.", broken: "places are shared before they were used",
 		edits: []edit{{"resources/webhook/together.go", "l := h.lane\n", "l := h.lane\nh.places.Share(0)\n"}},
 		in:    "resources/webhook", test: "TestEachWebhookBeginsBeforeAnyCatchesUp", says: `begins 0 deliveries`,
@@ -222,8 +166,68 @@ var deliverMutants = []mutant{
 		in:    "resources/webhook", test: "TestStartingWebhooksGoFirst", says: `while another webhook starts`,
 	},
 	{
-		rule: "Who has had a turn gets another.", broken: "places always go to newcomers",
-		edits: []edit{{"resources/post/places.go", "> c.fresh[0].lead {", "> time.Hour {"}},
-		in:    "resources/post", test: "TestNobodyWaitsForEver", says: `has gone first`,
+		rule: "An outage has one notice, whichever node holds the resource.", broken: "the stored notice is ignored",
+		edits: []edit{{"internal/notice/outbox.go", "r.isNews(o.stored)", "r.isNews(nil)"}},
+		in:    "internal/notice", test: "TestNotices", says: `published "auth_failed auth_failed`,
+	},
+	{
+		rule: "A notice survives the crash of its node.", broken: "the next holder takes it as published",
+		edits: []edit{{"internal/notice/outbox.go", "o.stored = r\n", "o.stored, r.Pending = r, false\n"}},
+		in:    "internal/notice", test: "TestNotices", says: `published "", want`,
+	},
+	{
+		rule: "Only a success is a recovery.", broken: "the state before the first poll counts",
+		edits: []edit{{"internal/notice/watcher.go", "!w.started || ", ""}},
+		in:    "internal/notice", test: "TestNotices", says: `published "auth_failed recovered`,
+	},
+	{
+		rule: "What an operator asks is done once.", broken: "the holder that follows does it again",
+		edits: []edit{{"resources/webhook/commands.go", "return a.Rev == ask.Rev })", "return a.Rev < 0 })"}},
+		in:    "resources/webhook", test: "TestAsksAreAnsweredOnce", says: `the next holder did it again`, short: true,
+	},
+	{
+		rule: "A spec that is put again enables a webhook that was disabled.", broken: "it stays disabled",
+		edits: []edit{{"resources/webhook/record.go", "c.Disabled.Spec >= l.specRev", "c.Disabled.Spec <= l.specRev"}},
+		in:    "resources/webhook", test: "TestDisabledWebhookKeepsEverything", says: `after the spec was put again`,
+	},
+	{
+		rule: "What an attempt says of an event's time, all others say.", broken: "a holder that follows gives it another time",
+		edits: []edit{{"resources/webhook/record.go", "Key: d.key, First: d.first}", "Key: d.key}"}},
+		in:    "resources/webhook", test: "TestTimeOfAnEventStaysTheSame", says: `after a crash`,
+	},
+	{
+		rule: "A replay sends what was delivered, and skips nothing that was not.", broken: "the log is taken up further on",
+		edits: []edit{{"resources/webhook/commands.go", "if after.Compare(taken) > 0 {", "if after.Rev < 0 {"}},
+		in:    "resources/webhook", test: "TestOperatorsDecide$", says: `was done`,
+	},
+	{
+		rule: "What must not overtake another is not replayed before it.", broken: "all that waits is sent at once",
+		edits: []edit{{"resources/webhook/commands.go", "l.active[d.ref] == nil && l.first(d)", "l.active[d.ref] == nil"}},
+		in:    "resources/webhook", test: "TestOperatorsDecideAboutAllThatWaits", says: `want the first of each`,
+	},
+	{
+		rule: "An event can't choose the host.", broken: "the spec is not checked for that",
+		edits: []edit{{"resources/webhook/template.go", "!strings.ContainsAny(rest, \"/?\") {", "rest == \"-\" {"}},
+		in:    "resources/webhook", test: "TestTemplatesAreChecked", says: `choose the host`,
+	},
+	{
+		rule: "A gateway's time-out is in doubt.", broken: "it is a refusal like others",
+		edits: []edit{{"resources/webhook/sender.go", "timedOut(a.Status) ||", "timedOut(-a.Status) ||"}},
+		in:    "resources/webhook", test: "TestVerdicts", says: `504`,
+	},
+	{
+		rule: "What a webhook has not passed stays: also when it was never held.", broken: "it begins at the end of the log",
+		edits: []edit{{"resources/webhook/need.go", "case says.Start == startOldest:\n		n.After = events.Position{}", "case says.Start == startOldest:"}},
+		in:    "resources/trim", test: "TestWhatAWebhookMayStillWantStays", says: `there are the events`,
+	},
+	{
+		rule: "What a webhook has not passed stays: also while its spec has an error.", broken: "the topics of the last good spec are forgotten",
+		edits: []edit{{"resources/webhook/need.go", "return []Need{n, *cursor}", "return []Need{n}"}},
+		in:    "resources/trim", test: "TestWhatAWebhookMayStillWantStays", says: `there are the events`,
+	},
+	{
+		rule: "What a ledger names stays.", broken: "what is on its way is forgotten",
+		edits: []edit{{"resources/webhook/need.go", "e.Refs = append(e.Refs, f.Event)", "_ = f"}},
+		in:    "resources/trim", test: "TestWhatALedgerNamesStaysUntilMaxRetention", says: `there are the events`,
 	},
 }

@@ -1,21 +1,16 @@
 package mutants
 
-// Websockets: how fast a cluster may connect, and what is passed on with a session.
-var socketMutants = []mutant{
+// websocketMutants break the rules of resources/websocket.
+var websocketMutants = []mutant{
 	{
-		rule: "A connect limit is the whole cluster's: the rate is divided.", broken: "each node takes all of it",
-		edits: []edit{{"resources/budget.go", "limit.Rate.PerSecond()/nodes, float64", "limit.Rate.PerSecond(), float64"}},
-		in:    "resources", test: "TestConnectLimit$", says: `connections in .* are allowed`, short: true,
+		rule: "Each spec is judged, however like a good one it is.", broken: "the url of an alike spec is not checked",
+		edits: []edit{{"resources/websocket/spec_alike.go", "p.spec.checkOwnURL(url) == nil", "true"}},
+		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
 	},
 	{
-		rule: "A connect limit is the whole cluster's: the burst is divided.", broken: "each node takes all of it",
-		edits: []edit{{"resources/budget.go", "float64(limit.Burst)/nodes", "float64(limit.Burst)"}},
-		in:    "resources", test: "TestConnectLimitOfATakeover", says: `connections in .* are allowed`,
-	},
-	{
-		rule: "A process that follows another gives out no burst again.", broken: "a new bucket is full",
-		edits: []edit{{"resources/budget.go", "&budget{at: b.began}", "&budget{at: b.began.Add(-time.Hour)}"}},
-		in:    "resources", test: "TestConnectLimitOfARestart", says: `connections in .* are allowed`,
+		rule: "Each spec is judged, however like a good one it is.", broken: "every url on the same server is taken for good",
+		edits: []edit{{"resources/websocket/spec_alike.go", " && len(bytes.TrimLeft(path, plainInURL)) == 0", " && path != nil"}},
+		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
 	},
 	{
 		rule: "A session is resumed as of the last message that the sink has.", broken: "it is kept as it is read",
@@ -43,11 +38,6 @@ var socketMutants = []mutant{
 		in:    "resources/websocket", test: "TestAckWaitsForAllItems", says: `got 1, want pong`,
 	},
 	{
-		rule: "A dropped message is not acknowledged.", broken: "losses are ignored",
-		edits: []edit{{"sink/buffer.go", "tracker.Lost(first, last)", "_ = tracker"}},
-		in:    "resources/websocket", test: "TestNoAckForLostMessages", says: `got 1, want`,
-	},
-	{
 		rule: "No acknowledgement is written without the claim.", broken: "a planned stop does not check the claim",
 		edits: []edit{{"resources/websocket/link.go", ", l.grace != nil && l.grace.held.Err() != nil:", ":"}},
 		in:    "resources/websocket", test: "TestGraceEndsWithTheClaim", says: `written without the claim`,
@@ -58,28 +48,13 @@ var socketMutants = []mutant{
 		in:    "resources/websocket", test: "TestCursorAfterRefusals", says: `connected with cursor ""`,
 	},
 	{
-		rule: "What a server sends stays in the string that it fills.", broken: "it is not escaped",
-		edits: []edit{{"resources/template.go", "return string(raw[1 : len(raw)-1])", "return text + string(raw[:0])"}},
-		in:    "resources/websocket", test: "TestTemplates", says: `"admin":true,"y":""`,
-	},
-	{
 		rule: "What comes on the old connection until the new one is greeted is handed on.", broken: "a greeting that came with the handshake is waited for",
 		edits: []edit{{"resources/websocket/move.go", "s.stream.frames.begun || ", ""}},
 		in:    "resources/websocket", test: "TestTheNextConnectionIsMadeFirst", says: `want event 2`,
 	},
 	{
-		rule: "A message that was passed on once goes no further.", broken: "who has passed it on is not asked",
-		edits: []edit{{"internal/server/send.go", `&& by == "":`, ":"}},
-		in:    "internal/server", test: "TestSend", says: `as much as it can`,
-	},
-	{
 		rule: "Nothing of a process that was killed reaches the server later.", broken: "the kernel sends what is left",
 		edits: []edit{{"resources/websocket/link.go", "	l.setLinger(dropUnsent)\n", ""}},
 		in:    "resources/websocket", test: "TestUnsentBytes", says: `killed: `,
-	},
-	{
-		rule: "A gap that waits is told before its run ends.", broken: "closing forgets a gap that waits",
-		edits: []edit{{"sink/buffer.go", "	b.start()\n	b.closed = true", "	b.closed = true"}},
-		in:    "sink", test: "TestAGapThatMayWait", says: `after the end the sink has \[\]`,
 	},
 }

@@ -1,7 +1,17 @@
 package mutants
 
-// Sending: what may leave a node on behalf of a resource, and what may be said of it.
-var sendMutants = []mutant{
+// postMutants break the rules of resources/post.
+var postMutants = []mutant{
+	{
+		rule: "Who has had a turn gets another.", broken: "places always go to newcomers",
+		edits: []edit{{"resources/post/places.go", "> c.fresh[0].lead {", "> time.Hour {"}},
+		in:    "resources/post", test: "TestNobodyWaitsForEver", says: `has gone first`,
+	},
+	{
+		rule: "A redirect to another origin gets no credentials.", broken: "it gets them",
+		edits: []edit{{"resources/post/fetch.go", "trusted = trusted && SameOrigin(to, home)", "trusted = trusted || SameOrigin(to, home)"}},
+		in:    "resources/post", test: "TestFetchFollowsRedirects", says: `another origin got`,
+	},
 	{
 		rule: "A request leaves once at the most.", broken: "one that had no answer is sent again on another connection",
 		edits: []edit{{"resources/post/send.go", "if sent || !unprocessed && !state.reused ||", "if !unprocessed && !state.reused ||"}},
@@ -83,29 +93,9 @@ var sendMutants = []mutant{
 		in:    "resources/post", test: "TestUnauthorizedWithNewCredentials", says: `once:true`,
 	},
 	{
-		rule: "An event can't leave its place in the url.", broken: "values in the path are not escaped",
-		edits: []edit{{"resources/template_http.go", "return url.PathEscape(value),", "return value,"}},
-		in:    "resources/webhook", test: "FuzzEventStaysInItsPlace", says: `gives https`,
-	},
-	{
-		rule: "An event can't leave its place in the url.", broken: "a value may be ..",
-		edits: []edit{{"resources/template_http.go", " && value != \"..\"", ""}},
-		in:    "resources/webhook", test: "TestEventThatDoesNotFitTheRequest", says: `want 4`,
-	},
-	{
-		rule: "An event can't choose the host.", broken: "the spec is not checked for that",
-		edits: []edit{{"resources/webhook/template.go", "!strings.ContainsAny(rest, \"/?\") {", "rest == \"-\" {"}},
-		in:    "resources/webhook", test: "TestTemplatesAreChecked", says: `choose the host`,
-	},
-	{
 		rule: "A redirect is a refusal.", broken: "it counts as taken",
 		edits: []edit{{"resources/post/post.go", "ok := a.Status/100 == 2", "ok := a.Status/100 <= 3"}},
 		in:    "resources/webhook", test: "TestRedirects", says: `verdict 1, .* want 2`,
-	},
-	{
-		rule: "A gateway's time-out is in doubt.", broken: "it is a refusal like others",
-		edits: []edit{{"resources/webhook/sender.go", "timedOut(a.Status) ||", "timedOut(-a.Status) ||"}},
-		in:    "resources/webhook", test: "TestVerdicts", says: `504`,
 	},
 	{
 		rule: "Nothing is sent once trust is over by the clock.", broken: "the body does not ask the clock",
@@ -113,28 +103,8 @@ var sendMutants = []mutant{
 		in:    "resources/webhook", test: "TestTrustEndsByTheClock", says: `the body .* arrived`,
 	},
 	{
-		rule: "Nothing is sent once trust is over by the clock.", broken: "a batch for NATS is sent to its end",
-		edits: []edit{{"sink/nats.go", "if results[i] = resources.Cause(ctx); results[i] != nil {", "if results[i] = nil; results[i] != nil {"}},
-		in:    "sink", test: "TestNATSTrustEndsAmidABatch", says: `messages were published`,
-	},
-	{
-		rule: "A time limit takes nothing from trust.", broken: "a limited context asks its own clock alone",
-		edits: []edit{{"resources/context.go", "cmp.Or(a.parent.Err(), a.Context.Err())", "a.Context.Err()"}},
-		in:    "resources/webhook", test: "TestTrustEndsByTheClock", says: `the body .* arrived`,
-	},
-	{
-		rule: "The guard judges each address at each dial.", broken: "the dialer does not ask it",
-		edits: []edit{{"resources/guard.go", "if err := g.control(network, address, &n); err != nil {", "if err := error(nil); err != nil {"}},
-		in:    "resources/webhook", test: "TestGuard", says: `verdict \d, .* want 0, excluded`,
-	},
-	{
 		rule: "A signature is of this attempt: it covers the time.", broken: "the timestamp is left out of what is signed",
 		edits: []edit{{"resources/post/sign.go", `[]byte(id+"."+timestamp+".")`, `[]byte(id+".")`}},
 		in:    "resources/post", test: "TestSignatures|TestReferenceVerifies", says: `no matching signature|headers map`,
-	},
-	{
-		rule: "An expression always ends.", broken: "loops cost nothing",
-		edits: []edit{{"resources/expression_cost.go", "pay(&n.Node, func(any) int { return round * element })", "_ = round"}},
-		in:    "resources", test: "TestExpressionsEnd", says: `test timed out`,
 	},
 }

@@ -1,6 +1,7 @@
 package mutants
 
-var commandMutants = []mutant{
+// superviseMutants break the rules of internal/supervise.
+var superviseMutants = []mutant{
 	{
 		rule: "The kernel ends a command at the deadline.", broken: "a command has no kill timer",
 		edits: []edit{{"internal/supervise/command_linux.go", "c.timer.setArmed(true)", "c.timer.setArmed(false)"}},
@@ -17,13 +18,8 @@ var commandMutants = []mutant{
 		test:  "TestWorkOrphans", says: `anonymous has the events`, in: "test/integration",
 	},
 	{
-		rule: "A planned stop gets its grace period.", broken: "a command loses its grace at the drain timeout",
-		edits: []edit{{"term.go", "l.leaveBy.Add(l.cfg.StopGrace)", "l.leaveBy"}},
-		test:  "TestALeavingNodeGivesEveryRunnerItsGrace", says: ` 0 had their grace`,
-	},
-	{
-		rule: "A period of --once-in has one run.", broken: "a command is skipped after a lost answer",
-		edits: []edit{{"internal/control/once.go", " || answer.Results[0].Read[0].Lease == op.Lease", ""}},
-		test:  "TestMarkOnceHasOneWinnerPerPeriod", says: `first is false`, in: "internal/control",
+		rule: "A gap covers the time without a runner.", broken: "a frozen worker ran until it was killed",
+		edits: []edit{{"internal/supervise/supervisor.go", "\t\treturn silent\n", "\t\treturn ago\n"}},
+		test:  "TestAFrozenWorkerLastRanAtItsLastRenewal", says: `last ran`, in: "internal/supervise",
 	},
 }

@@ -1,0 +1,55 @@
+package mutants
+
+// engineMutants break the rules of cluster and cluster/clustertest that no other table covers.
+var engineMutants = []mutant{
+	{
+		rule: "A planned stop gets its grace period.", broken: "a command loses its grace at the drain timeout",
+		edits: []edit{{"term.go", "l.leaveBy.Add(l.cfg.StopGrace)", "l.leaveBy"}},
+		test:  "TestALeavingNodeGivesEveryRunnerItsGrace", says: ` 0 had their grace`,
+	},
+	{
+		rule: "A restart request affects only a run that is older than the request.", broken: "a repeated request restarts the next run",
+		edits: []edit{{"run.go", " && h.run.epoch < rev {", " {"}},
+		in:    "cluster", test: "TestRestartIsGracefulAndHappensOnce", says: `2 runs were stopped`,
+	},
+	{
+		rule: "A removed resource's saved values are forgotten.", broken: "its run goes on if it is put again at once",
+		edits: []edit{{"hold.go", "h.changed || h.run == run }", "h.changed && h.run == run }"}},
+		in:    "drmtest", test: "TestWhatIsSavedAfterARemovalIsForgotten", says: `loaded`,
+	},
+	{
+		rule: "What ran before a version that refuses more runs on.", broken: "it is refused like what is put now",
+		edits: []edit{{"hold.go", "!(IsOverlooked(err) && l.hasRun(h, rev))", "true"}},
+		test:  "TestWhatRanRunsOnWithAWarning", says: `of the old one is noted`,
+	},
+	{
+		rule: "What earlier versions let pass is refused when it is put.", broken: "it is run with a warning, too",
+		edits: []edit{{"hold.go", "return rev <= l.begun || h.specRev == 0 && h.arrival() != ChangeNew", "return rev > 0"}},
+		test:  "TestWhatRanRunsOnWithAWarning", says: `of the new one is noted`,
+	},
+	{
+		rule: "The reason told is that of the newest spec.", broken: "the second mistake is taken for one in place of a good spec",
+		edits: []edit{{"hold.go", "case h.spec == nil || h.blocked():", "case h.specRev == 0:"}},
+		test:  "TestAMistakePutTwice", says: `after "wrong`,
+	},
+	{
+		rule: "A named delay survives a move.", broken: "RetryAfter is recorded late",
+		edits: []edit{{"cluster/outcome.go", "t.delay > 0 &&", "false &&"}},
+		in:    "drmtest", test: "TestRetryAfterSurvivesMoves", says: `came after`,
+	},
+	{
+		rule: "TryLock gets a free lock.", broken: "a loser counts as a holder",
+		edits: []edit{{"lockqueue.go", "!value.Tentative && ", ""}},
+		test:  "TestTryLockWaitsOutLeftoverKeys", says: `was refused a free lock`,
+	},
+	{
+		rule: "Peers wait for the holder's stop budget.", broken: "a peer goes by its own stop budget",
+		edits: []edit{{"takeover.go", ">= time.Duration(p.Silence)", ">= l.term.timing.silence(l.cfg.Slack)"}},
+		test:  "TestPeersHonourALongerStopBudget", says: overlap,
+	},
+	{
+		rule: "A restart of the store extends every lease.", broken: "leases expire in a simulated outage",
+		edits: []edit{{"cluster/clustertest/memory.go", "m.electLeader(now)", ""}},
+		in:    "drmtest", test: "TestStoreOutage", says: `didn't extend`,
+	},
+}

@@ -1,0 +1,70 @@
+package mutants
+
+// leaseMutants break the rules of lease.
+var leaseMutants = []mutant{
+	{
+		rule: "A process that is no node goes on after a restore.", broken: "not if it has called List",
+		edits: []edit{{"lease/pin.go", "	p.followers--\n", ""}},
+		in:    "test/library", test: "TestLockAfterARestore", says: `after the restore`,
+	},
+	{
+		rule: "Only an election replaces leases.", broken: "a member that lags has leases replaced",
+		edits: []edit{{"lease/election.go", "max(term, e.term)", "term"}},
+		in:    "lease", test: "TestElectionsAreNoticed", says: `a member that lags`,
+	},
+	{
+		rule: "A probe for a permission changes nothing.", broken: "its deletions are executed",
+		edits: []edit{{"lease/permission.go", "{Failure: ops}", "{Success: ops}"}},
+		in:    "lease", test: "TestPermissionProbesChangeNothing", says: `the key is gone`,
+	},
+	{
+		rule: "The reported expiry is that of the next connection's certificate.", broken: "a renewal goes unnoticed",
+		edits: []edit{{"lease/expiry.go", "if err != nil {", "if _ = err; true {"}},
+		in:    "lease", test: "TestCertificateExpiryFollowsTheFiles", says: `renewed in place`,
+	},
+	{
+		rule: "Ordinary events close nothing.", broken: "a silent connection is kept",
+		edits: []edit{{"lease/channel.go", "\t\t\tc.use(working)\n", "\t\t\t_ = working.Close()\n"}},
+		test:  "TestSilentConnectionsAreReplaced", says: `renew 1 of 1`, in: "lease",
+	},
+	{
+		rule: "Ordinary events close nothing.", broken: "a replaced connection is closed under its calls",
+		edits: []edit{{"lease/channel.go", "if conn.users == 0 {", "if conn != c.conn && conn.users == 1 {"}},
+		test:  "TestAReplacedConnectionFinishesItsCalls", says: `closing`, in: "lease",
+	},
+	{
+		rule: "Ordinary events close nothing.", broken: "a waiting call is checked only once",
+		edits: []edit{{"lease/channel.go", "\t\t\ttime.AfterFunc(lateAfter, repeat)\n", ""}},
+		test:  "TestAWaitingCallIsCheckedRepeatedly", says: `1 pings`, in: "lease",
+	},
+	{
+		rule: "A process that is no node goes on after a restore.", broken: "only Follow accepts a restored etcd",
+		edits: []edit{{"lease/pin.go", "	if p.followers == 0 {", "	if false {"}},
+		test:  "TestLockAfterARestore", says: `after the restore`, in: "test/library",
+	},
+	{
+		rule: "Another boot id proves nothing.", broken: "it proves a reboot",
+		edits: []edit{{"lease/life.go", "while it still runs.\n		return cluster.Unknown", "while it still runs.\n		return cluster.Dead"}},
+		test:  "TestJudge", says: `perhaps a clone`, in: "lease",
+	},
+	{
+		rule: "Who shares a request gets the keys that they asked for.", broken: "joint reads all get the first answer",
+		edits: []edit{{"lease/joint.go", "Responses[from:]", "Responses[0:]"}},
+		in:    "lease", test: "TestReadsThatWaitShareARequest", says: `is read as`,
+	},
+	{
+		rule: "No read fails because another was given up.", broken: "joint reads fail together",
+		edits: []edit{{"lease/joint.go", "return s.readAlone(ctx, ranges)", "return nil, context.Canceled"}},
+		in:    "lease", test: "TestAReadOutlivesTheOneItJoined", says: `is read as`,
+	},
+	{
+		rule: "An op is done only if its guards held, also among many.", broken: "many ops count as done together",
+		edits: []edit{{"lease/commit.go", "if err != nil || !response.Succeeded {", "if err != nil {"}},
+		in:    "lease", test: "TestOneOfManyOpsFailsAlone", says: `is done: true`,
+	},
+	{
+		rule: "A new holder finds the trouble of the last, however many have some.", broken: "only the first statuses are read",
+		edits: []edit{{"lease/lookup.go", "if !there.More {", "if true {"}},
+		in:    "lease", test: "TestStatusesAreFoundAmongMany", says: `is read as`,
+	},
+}

@@ -1,0 +1,73 @@
+package mutants
+
+// resourcesMutants break the rules of resources.
+var resourcesMutants = []mutant{
+	{
+		rule: "A gap has no beginning that nobody knows.", broken: "trouble of the run before is not looked at",
+		edits: []edit{{"resources/gap.go", "if c.Past != nil &&", "if c.Past != nil && c.Past.State == \"\" &&"}},
+		in:    "resources/redis", test: "TestGapOverAMove", says: `which nobody knows`,
+	},
+	{
+		rule: "No spec reads the node's own files.", broken: "a file is known by its name alone",
+		edits: []edit{{"resources/files.go", "os.SameFile(kept, info)", "kept != nil && own == path"}},
+		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", says: `as a secret: "DRM_PASSWORD=hush"`, short: true,
+	},
+	{
+		rule: "No spec reads what the system says of the node.", broken: "links are not followed before a name is judged",
+		edits: []edit{{"resources/files.go", "if err := checkFile(place); err != nil {", "if err := checkFile(path); err != nil {"}, {"resources/files.go", " || onPseudo(f)", ""}},
+		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", says: `as a secret`,
+	},
+	{
+		rule: "Files of specs lie below the directories that the operator names.", broken: "a link there may lead out",
+		edits: []edit{
+			{"resources/files.go", "place, err := filepath.EvalSymlinks(path)", "place, err := path, error(nil)"},
+			{"resources/files.go", "os.O_RDONLY|careful", "os.O_RDONLY"},
+		},
+		in: "resources", test: "TestFilesLieInTheSecretDir", says: `secrets/out`,
+	},
+	{
+		rule: "An event can't leave its place in the url.", broken: "values in the path are not escaped",
+		edits: []edit{{"resources/template_http.go", "return url.PathEscape(value),", "return value,"}},
+		in:    "resources/webhook", test: "FuzzEventStaysInItsPlace", says: `gives https`,
+	},
+	{
+		rule: "An event can't leave its place in the url.", broken: "a value may be ..",
+		edits: []edit{{"resources/template_http.go", " && value != \"..\"", ""}},
+		in:    "resources/webhook", test: "TestEventThatDoesNotFitTheRequest", says: `want 4`,
+	},
+	{
+		rule: "A time limit takes nothing from trust.", broken: "a limited context asks its own clock alone",
+		edits: []edit{{"resources/context.go", "cmp.Or(a.parent.Err(), a.Context.Err())", "a.Context.Err()"}},
+		in:    "resources/webhook", test: "TestTrustEndsByTheClock", says: `the body .* arrived`,
+	},
+	{
+		rule: "The guard judges each address at each dial.", broken: "the dialer does not ask it",
+		edits: []edit{{"resources/guard.go", "if err := g.control(network, address, &n); err != nil {", "if err := error(nil); err != nil {"}},
+		in:    "resources/webhook", test: "TestGuard", says: `verdict \d, .* want 0, excluded`,
+	},
+	{
+		rule: "An expression always ends.", broken: "loops cost nothing",
+		edits: []edit{{"resources/expression_cost.go", "pay(&n.Node, func(any) int { return round * element })", "_ = round"}},
+		in:    "resources", test: "TestExpressionsEnd", says: `test timed out`,
+	},
+	{
+		rule: "A connect limit is the whole cluster's: the rate is divided.", broken: "each node takes all of it",
+		edits: []edit{{"resources/budget.go", "limit.Rate.PerSecond()/nodes, float64", "limit.Rate.PerSecond(), float64"}},
+		in:    "resources", test: "TestConnectLimit$", says: `connections in .* are allowed`, short: true,
+	},
+	{
+		rule: "A connect limit is the whole cluster's: the burst is divided.", broken: "each node takes all of it",
+		edits: []edit{{"resources/budget.go", "float64(limit.Burst)/nodes", "float64(limit.Burst)"}},
+		in:    "resources", test: "TestConnectLimitOfATakeover", says: `connections in .* are allowed`,
+	},
+	{
+		rule: "A process that follows another gives out no burst again.", broken: "a new bucket is full",
+		edits: []edit{{"resources/budget.go", "&budget{at: b.began}", "&budget{at: b.began.Add(-time.Hour)}"}},
+		in:    "resources", test: "TestConnectLimitOfARestart", says: `connections in .* are allowed`,
+	},
+	{
+		rule: "What a server sends stays in the string that it fills.", broken: "it is not escaped",
+		edits: []edit{{"resources/template.go", "return string(raw[1 : len(raw)-1])", "return text + string(raw[:0])"}},
+		in:    "resources/websocket", test: "TestTemplates", says: `"admin":true,"y":""`,
+	},
+}

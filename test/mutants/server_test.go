@@ -1,0 +1,45 @@
+package mutants
+
+// serverMutants break the rules of internal/certs and internal/server.
+var serverMutants = []mutant{
+	{
+		rule: "No certificate of a file is lost silently.", broken: "reading stops at a damaged block",
+		edits: []edit{{"internal/certs/certs.go", "if block == nil {", "if block == nil {\nbreak\n} else if false {"}},
+		in:    "internal/certs", test: "TestDamagedFiles", says: `got <nil>`,
+	},
+	{
+		rule: "A stale view is reported.", broken: "the etcd check passes without contact",
+		edits: []edit{{"internal/server/health.go", "etcd = stats.Stale", "_ = stats"}},
+		test:  "TestEveryAnswerSaysThatTheViewIsStale", says: `/readyz`, in: "internal/server",
+	},
+	{
+		rule: "A stale view is reported.", broken: "the stream reports an outage as another event",
+		edits: []edit{{"internal/server/changes.go", "s.event(\"stale\", stale)", "s.event(\"node\", stale)"}},
+		test:  "TestTheStreamSaysThatTheViewIsStale", says: `want stale`, in: "internal/server",
+	},
+	{
+		rule: "Nobody has the permission put without an access file.", broken: "put is among the default permissions",
+		edits: []edit{{"internal/server/rights.go", "toRead | toPublish | toOperate", "toRead | toPublish | toOperate | toPut"}},
+		in:    "internal/server", test: "TestPutPermission", says: `no access file: PUT`,
+	},
+	{
+		rule: "Who has one right over HTTP has no other.", broken: "whoever is known may do everything",
+		edits: []edit{{"internal/server/admit.go", "	case who.may&route.needs == 0:\n", "	case who.may == 0:\n"}},
+		in:    "internal/server", test: "TestWhoMayDoWhat", says: `who may "read": POST`, short: true,
+	},
+	{
+		rule: "A node's word is taken without credentials only where it has none.", broken: "whoever names a node is taken for it",
+		edits: []edit{{"internal/server/admit.go", "!from.Identified && comesFrom(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
+		in:    "internal/server", test: "TestNodesOfAnOldVersion", says: `a node with credentials: 200`,
+	},
+	{
+		rule: "What comes unsecured to a port with TLS is not admitted.", broken: "a token in clear is taken",
+		edits: []edit{{"internal/server/admit.go", "s.Access.Secure() && r.TLS == nil", "s.Access == nil"}},
+		in:    "internal/server", test: "TestNodesOfAnOldVersion", says: `a token in clear`,
+	},
+	{
+		rule: "A message that was passed on once goes no further.", broken: "who has passed it on is not asked",
+		edits: []edit{{"internal/server/send.go", `&& by == "":`, ":"}},
+		in:    "internal/server", test: "TestSend", says: `as much as it can`,
+	},
+}

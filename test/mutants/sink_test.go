@@ -1,0 +1,40 @@
+package mutants
+
+// sinkMutants break the rules of sink.
+var sinkMutants = []mutant{
+	{
+		rule: "A slow sink holds up nobody else on a shared connection.", broken: "the connection waits for room",
+		edits: []edit{{"sink/buffer.go", "case b.spec.OnFull == FullBlock:", "case true:"}},
+		in:    "resources/redis", test: "TestSlowSinkDrops", says: `test timed out|has not come to that`,
+	},
+	{
+		rule: "What is lost as a run ends is within the gap that the next one tells.", broken: "the gap begins at the end",
+		edits: []edit{{"sink/buffer.go", "heard = b.lost", "_ = b.lost"}},
+		in:    "sink", test: "TestWhatIsDroppedAtTheEndIsTold", says: `complete until`,
+	},
+	{
+		rule: "A panic in a callback is an error.", broken: "Receive may panic",
+		edits: []edit{{"sink/receive.go", `callback.Call("Receive", func() error { return f(ctx, m) })`, `errors.Join(f(ctx, m), callback.Call("", func() error { return nil }))`}},
+		test:  "TestReceiveThatPanicsOrRefuses", says: `panic: a bug`, in: "kinds",
+	},
+	{
+		rule: "A permanent error of Receive refuses the message.", broken: "the message comes again",
+		edits: []edit{{"sink/receive.go", "if cluster.IsPermanent(err) {", "if false {"}},
+		test:  "TestReceiveThatPanicsOrRefuses", says: `poison poison`, in: "kinds",
+	},
+	{
+		rule: "Nothing is sent once trust is over by the clock.", broken: "a batch for NATS is sent to its end",
+		edits: []edit{{"sink/nats.go", "if results[i] = resources.Cause(ctx); results[i] != nil {", "if results[i] = nil; results[i] != nil {"}},
+		in:    "sink", test: "TestNATSTrustEndsAmidABatch", says: `messages were published`,
+	},
+	{
+		rule: "A dropped message is not acknowledged.", broken: "losses are ignored",
+		edits: []edit{{"sink/buffer.go", "tracker.Lost(first, last)", "_ = tracker"}},
+		in:    "resources/websocket", test: "TestNoAckForLostMessages", says: `got 1, want`,
+	},
+	{
+		rule: "A gap that waits is told before its run ends.", broken: "closing forgets a gap that waits",
+		edits: []edit{{"sink/buffer.go", "	b.start()\n	b.closed = true", "	b.closed = true"}},
+		in:    "sink", test: "TestAGapThatMayWait", says: `after the end the sink has \[\]`,
+	},
+}

@@ -1,0 +1,55 @@
+package mutants
+
+// stateMutants break the rules of internal/tokens and state.
+var stateMutants = []mutant{
+	{
+		rule: "State is written under the epoch of its claim.", broken: "a write is not guarded by it",
+		edits: []edit{{"state/write.go", "append([]cluster.Guard{w.claim, w.fence}, op.If...)", "append([]cluster.Guard{w.fence, w.fence}, op.If...)"}},
+		in:    "state", test: "TestOnlyTheHolderWrites", says: `a write of the holder before`,
+	},
+	{
+		rule: "A copy of a write that was given up on can't undo a later one.", broken: "a write that is repeated leaves the fence as it is",
+		edits: []edit{{"state/write.go", "	if w.repeated {\n		ops = append(ops,", "	if w.repeated && w.fence.Rev < 0 {\n		ops = append(ops,"}},
+		in:    "state", test: "TestALateCopyOfAWriteFails", says: `the late copy was taken`,
+	},
+	{
+		rule: "What is lost of a request is sent again.", broken: "a write that had no answer is given up",
+		edits: []edit{{"state/desk.go", "if group = left; ctx.Err() != nil {", "if group = left; failed != nil || ctx.Err() != nil {"}},
+		in:    "state", test: "TestAWriteOutlivesAFrozenStore", says: `book is closed`,
+	},
+	{
+		rule: "A resource and its record are written together.", broken: "the record has no guard on the resource",
+		edits: []edit{{"state/edit.go", "			If: guards, Path: cluster.StatePath", "			If: guards[:1], Path: cluster.StatePath"}},
+		in:    "state", test: "TestEditsAreMadeWhole", says: `true true true|kept`,
+	},
+	{
+		rule: "Only the holder edits.", broken: "edits have no fence",
+		edits: []edit{{"state/edit.go", "{p.claim, {Path: path, Rev: e.Rev}}", "{{Path: path, Rev: e.Rev}, {Path: path, Rev: e.Rev}}"}},
+		in:    "state", test: "TestEditIsFenced", says: `kept`,
+	},
+	{
+		rule: "A write that is fenced when it is repeated may have been made before.", broken: "the first request is forgotten",
+		edits: []edit{{"state/write.go", "return w.failure(ErrFenced), true", "return verdict{err: ErrFenced}, true"}},
+		test:  "TestAWriteThatIsFencedWhenRepeated", says: `was made`, in: "state",
+	},
+	{
+		rule: "A rotated refresh token is stored before its access token is used.", broken: "a failed write is ignored",
+		edits: []edit{{"internal/tokens/tokens.go", "err != nil && rotated {", "err != nil && false {"}},
+		in:    "internal/tokens", test: "TestRotationSurvivesFailedWrite", says: `got token "access-1"`,
+	},
+	{
+		rule: "A rotated refresh token survives a failed write.", broken: "the write is not retried",
+		edits: []edit{{"state/tokens.go", "if irreplaceable {", "if false {"}},
+		in:    "internal/tokens", test: "TestRotationSurvivesLostClaim", says: `refresh-0 is spent`,
+	},
+	{
+		rule: "A former holder never overwrites its successor's tokens.", broken: "the retry ignores the record's revision",
+		edits: []edit{{"state/tokens.go", "[]cluster.Guard{unchanged}", `[]cluster.Guard{{Path: "absent"}}`}},
+		in:    "internal/tokens", test: "TestRotationSurvivesLostClaim", says: `overwrote its successor`,
+	},
+	{
+		rule: "A refresh that was sent outlives the stop of the run.", broken: "it ends with its caller",
+		edits: []edit{{"internal/tokens/tokens.go", "context.WithCancelCause(c.held)", "context.WithCancelCause(caller)"}},
+		in:    "resources/post", test: "TestStopFinishesRefreshAndStartsNone", says: `the refresh was cut off`,
+	},
+}
