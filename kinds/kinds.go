@@ -14,6 +14,8 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm"
@@ -25,6 +27,7 @@ import (
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/rates"
 	"github.com/drm-cluster/drm/internal/server/deliveries"
+	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/httppoll"
@@ -173,4 +176,98 @@ func (o Options) newEquipment(env node.Env, meter resources.Meter, topicFull fun
 		Publish: env.Publish, Full: topicFull, Meter: meter,
 	})
 	return e
+}
+
+// receiveCheck runs on a node with a Receive callback, and warns of each node that runs the built-in kinds without one:
+// that node writes its share of the feeds without a sink to its own standard output.
+type receiveCheck struct {
+	env    node.Env
+	joined chan struct{}
+}
+
+func newReceiveCheck(env node.Env) receiveCheck { return receiveCheck{env, make(chan struct{}, 1)} }
+
+func (c receiveCheck) observe(e cluster.Event) {
+	if e.Type == cluster.NodeJoined || e.Type == cluster.TermStarted {
+		select {
+		case c.joined <- struct{}{}:
+		default:
+		}
+	}
+}
+
+func (c receiveCheck) run(ctx context.Context) error {
+	warned := map[string]bool{}
+	for {
+		select {
+		case <-c.joined:
+			warned = warnOfNodesWithoutReceive(ctx, c.env, warned)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// warnOfNodesWithoutReceive logs each such node that is not in warned, and returns all of them.
+func warnOfNodesWithoutReceive(ctx context.Context, env node.Env, warned map[string]bool) map[string]bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	info, err := env.Cluster(ctx)
+	if err != nil {
+		return warned
+	}
+	without := map[string]bool{}
+	for _, n := range info.Nodes {
+		if n.Labels[cluster.ReceiveLabel] != "" || !slices.Contains(n.Kinds, websocket.Kind) {
+			continue
+		}
+		without[n.ID] = true
+		if !warned[n.ID] {
+			env.Log.Warn("another node has no Receive callback: feeds without a sink that it holds go to its standard output",
+				"peer", n.ID, "hint", `give those specs "sink": {"type": "receive"}`)
+		}
+	}
+	return without
+}
+
+// tidier puts the resource that deletes what nobody needs any more, as soon as this node keeps something of a resource
+// or publishes an event: a cluster in which nothing is ever kept need not know of it.
+type tidier struct {
+	store  *lease.Store
+	log    *slog.Logger
+	first  sync.Once
+	needed chan struct{}
+}
+
+// againPause is how long to wait before the resource is put again that etcd did not take.
+const againPause = 10 * time.Second
+
+func newTidier(store *lease.Store, log *slog.Logger) *tidier {
+	return &tidier{store: store, log: log, needed: make(chan struct{})}
+}
+
+// need says that there is, or is about to be, something to delete one day.
+func (t *tidier) need() { t.first.Do(func() { close(t.needed) }) }
+
+// run puts the resource when it is needed, unless it is there, and goes on trying until ctx ends.
+func (t *tidier) run(ctx context.Context) {
+	select {
+	case <-t.needed:
+	case <-ctx.Done():
+		return
+	}
+	again := time.NewTicker(againPause)
+	defer again.Stop()
+	for {
+		err := trim.Provide(ctx, t.store)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		t.log.Warn("the resource that deletes old events is missing; trying again", "err", err)
+		select {
+		case <-again.C:
+		case <-ctx.Done():
+			return
+		}
+	}
 }

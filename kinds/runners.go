@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
-	"io"
 	"log/slog"
 	"maps"
 	"net"
@@ -34,33 +32,6 @@ import (
 	"github.com/drm-cluster/drm/sink"
 	"github.com/drm-cluster/drm/state"
 )
-
-// offline are runners without a node. They can say what is wrong with a spec, for which they need neither etcd nor
-// network.
-var offline = runners(equipment{sinks: sink.NewSet(sink.Options{Stdout: io.Discard})})
-
-// Names returns the built-in kinds, in order.
-func Names() []string { return slices.Sorted(maps.Keys(offline)) }
-
-// Check says what is wrong with a spec of a built-in kind. It needs neither etcd nor network.
-func Check(kind string, spec json.RawMessage) error {
-	runner := offline[kind]
-	if runner == nil {
-		return fmt.Errorf("there is no kind %q; there are %s", kind, strings.Join(Names(), ", "))
-	}
-	return checkSpec(runner, spec)
-}
-
-// Schema returns the JSON Schema of the specs of a built-in kind, with what each field means.
-func Schema(kind string) (map[string]any, error) {
-	schema, err := resources.Schema(func(spec json.RawMessage) error { return Check(kind, spec) })
-	if err != nil {
-		return nil, fmt.Errorf("schema of %s: %w", kind, err)
-	}
-	schema["title"] = kind
-	describe(schema, meaningsOf(kind))
-	return schema, nil
-}
 
 // equipment is what runners have of their node.
 type equipment struct {

@@ -4,7 +4,7 @@ package mutants
 var controlMutants = []mutant{
 	{
 		rule: "Nothing is pruned while the files name a kind that no node runs.", broken: "the prune goes ahead",
-		edits: []edit{{"internal/control/apply_plan.go", "case len(p.unserved) > 0:", "case len(p.unserved) > 9:"}},
+		edits: []edit{{"internal/control/apply.go", "case len(p.unserved) > 0:", "case len(p.unserved) > 9:"}},
 		in:    "cmd/drm", test: "TestApplyPrunesNothingInDoubt", says: `websocket/a removed`,
 	},
 	{
@@ -14,7 +14,7 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "A period of --once-in has one run.", broken: "a command is skipped after a lost answer",
-		edits: []edit{{"internal/control/once.go", " || answer.Results[0].Read[0].Lease == op.Lease", ""}},
+		edits: []edit{{"internal/control/locks.go", " || answer.Results[0].Read[0].Lease == op.Lease", ""}},
 		test:  "TestMarkOnceHasOneWinnerPerPeriod", says: `first is false`, in: "internal/control",
 	},
 	{
@@ -44,7 +44,7 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "A schedule's record is fenced by its lock.", broken: "a replaced lease counts as a lost lock",
-		edits: []edit{{"internal/control/schedules.go", "		return w.Write(ctx, s)\n", "		return ErrScheduleConflict\n"}},
+		edits: []edit{{"internal/control/locks.go", "		return w.Write(ctx, s)\n", "		return ErrScheduleConflict\n"}},
 		in:    "test/library", test: "TestKeysMoveToNewLeases", says: `was recorded as`,
 	},
 	{
@@ -64,12 +64,12 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "Get reflects the node's own writes.", broken: "Get doesn't wait for the watch",
-		edits: []edit{{"internal/control/cache.go", "required := max(k.required.Load(), 1)", "required := int64(1)"}},
+		edits: []edit{{"internal/control/mirror.go", "required := max(k.required.Load(), 1)", "required := int64(1)"}},
 		in:    "test/library", test: "TestGetSeesTheNodesOwnWrites", says: `lags behind|no such resource`,
 	},
 	{
 		rule: "A stale status is unknown.", broken: "Watch never becomes stale",
-		edits: []edit{{"internal/control/feed.go", "silence += feedTick", ""}},
+		edits: []edit{{"internal/control/mirror.go", "silence += feedTick", ""}},
 		in:    "drmtest", test: "TestGetAndWatchReportAnOutage", says: `want the phase unknown`,
 	},
 	{
@@ -89,12 +89,12 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "A schedule's record is fenced by its lock.", broken: "a former holder records a run",
-		edits: []edit{{"internal/control/schedules.go", "{w.record, w.lock}", "{w.record, w.record}"}},
+		edits: []edit{{"internal/control/locks.go", "{w.record, w.lock}", "{w.record, w.record}"}},
 		in:    "internal/schedule", test: "TestFaultsWhileRecording", says: `without the lock`,
 	},
 	{
 		rule: "A precondition holds at the moment of the write.", broken: "the write has no guard",
-		edits: []edit{{"internal/control/conditional.go", "op.If = []cluster.Guard{{Path: op.Path, Rev: old.Rev}}", "op.If = nil"}},
+		edits: []edit{{"internal/control/spec.go", "op.If = []cluster.Guard{{Path: op.Path, Rev: old.Rev}}", "op.If = nil"}},
 		in:    "internal/server", test: "TestPreconditionIsAtomic", says: `overwrote`,
 	},
 }

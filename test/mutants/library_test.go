@@ -9,12 +9,12 @@ var libraryMutants = []mutant{
 	},
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "what a handler saves as it stops is kept",
-		edits: []edit{{"./runner.go", "; !removed {", "; !removed || err == nil {"}},
+		edits: []edit{{"./handler.go", "; !removed {", "; !removed || err == nil {"}},
 		in:    "drmtest", test: "TestWhatIsSavedAfterARemovalIsForgotten", says: `loaded`,
 	},
 	{
 		rule: "Only a removal forgets saved values.", broken: "a run under the last good spec takes itself for removed",
-		edits: []edit{{"./runner.go", "max(r.claim.Epoch, r.claim.SpecRev)", "r.claim.SpecRev"}},
+		edits: []edit{{"./handler.go", "max(r.claim.Epoch, r.claim.SpecRev)", "r.claim.SpecRev"}},
 		in:    "drmtest", test: "TestSavedValuesSurviveAnInvalidSpec", says: `loaded`,
 	},
 	{
@@ -34,12 +34,12 @@ var libraryMutants = []mutant{
 	},
 	{
 		rule: "A singleton is placed only where it is declared.", broken: "Singleton only prefers its label",
-		edits: []edit{{"internal/node/singleton.go", `"requires"`, `"prefers"`}},
+		edits: []edit{{"internal/node/extension.go", `"requires"`, `"prefers"`}},
 		in:    "drmtest", test: "TestSingletonRunsOnlyWhereItIsDeclared", says: `without a declaration`,
 	},
 	{
 		rule: "A shutdown doesn't finish a singleton.", broken: "Singleton is done when it stops with the program",
-		edits: []edit{{"internal/node/singleton.go", "\t\t<-ctx.Done()\n", ""}},
+		edits: []edit{{"internal/node/extension.go", "\t\t<-ctx.Done()\n", ""}},
 		in:    "test/library", test: "TestASingletonThatStopsWithItsProgramIsNotDone", says: `has left a status`,
 	},
 	{
@@ -64,7 +64,7 @@ var libraryMutants = []mutant{
 	},
 	{
 		rule: "A stop timeout doesn't shorten the tolerated outage.", broken: "the TTL ignores the stop budget",
-		edits: []edit{{"internal/node/timing.go", "DefaultTTL), c.StopTimeout)", "DefaultTTL), time.Second)"}},
+		edits: []edit{{"internal/node/node.go", "DefaultTTL), c.StopTimeout)", "DefaultTTL), time.Second)"}},
 		in:    "drmtest", test: "TestStopTimeoutCoversSlowFunctions", says: `a short outage has stopped`,
 	},
 	{
