@@ -1,9 +1,15 @@
 package measure
 
 import (
+	"context"
+	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/lease"
 )
 
 // Latencies gathers how long something took, each time. It may be used concurrently; its zero value is ready.
@@ -42,4 +48,26 @@ func SpreadOf(all []time.Duration) Spread {
 		return sorted[min(int(share*float64(len(sorted))), len(sorted)-1)]
 	}
 	return Spread{Count: len(all), P50: at(0.5), P99: at(0.99), Max: at(1)}
+}
+
+// Renewals renews a lease of its own again and again, as nodes do, and returns how long each took.
+func Renewals(ctx context.Context, store *lease.Store, n int) (Spread, error) {
+	ids := []cluster.LeaseID{cluster.TermID(rand.Uint64N(1<<47-1) + 1).Lease(0)}
+	if _, err := store.Grant(ctx, ids[0], time.Minute); err != nil {
+		return Spread{}, err
+	}
+	var each Latencies
+	for range n {
+		at := time.Now()
+		var ttl time.Duration
+		err := store.Renew(ctx, ids, func(a cluster.Ack) { ttl = a.TTL })
+		if err == nil && ttl <= 0 {
+			err = cluster.ErrLeaseNotFound
+		}
+		if err != nil {
+			return Spread{}, fmt.Errorf("renew lease: %w", err)
+		}
+		each.Add(time.Since(at))
+	}
+	return each.Spread(), store.Revoke(ctx, ids[0])
 }

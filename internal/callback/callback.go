@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"time"
 )
 
 // Call runs f and returns its error. A panic in f becomes an error that holds name and the stack.
@@ -42,4 +43,20 @@ func Await(ctx context.Context, name string, f func() error) error {
 	case <-ctx.Done():
 		return fmt.Errorf("wait for %s: %w", name, context.Cause(ctx))
 	}
+}
+
+type delayedError struct {
+	error
+	delay time.Duration
+}
+
+func (e delayedError) Unwrap() error { return e.error }
+
+// WithDelay returns err with the time to wait before the next call.
+func WithDelay(err error, delay time.Duration) error { return delayedError{err, delay} }
+
+// Delay returns the delay of an error that wraps one from WithDelay, else 0.
+func Delay(err error) time.Duration {
+	delayed, _ := errors.AsType[delayedError](err)
+	return delayed.delay
 }

@@ -13,9 +13,14 @@ package control
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
@@ -205,4 +210,125 @@ func kindPrefix(root, kind string) string {
 		return root
 	}
 	return root + kind + "/"
+}
+
+// Etcd is a Client with its own connection to etcd, for commands that run no node.
+type Etcd struct {
+	*Client
+	store *lease.Store
+	alarm func() error
+}
+
+// EtcdOptions are the optional settings of Dial.
+type EtcdOptions struct {
+	// Kind is Config.Kind; it gets the connection too.
+	Kind func(store *lease.Store, name string) Kind
+	// OnAlarm is called once if etcd is found to have raised an alarm.
+	OnAlarm func(error)
+}
+
+// Dial opens a connection to etcd without waiting for it; see Ping.
+func Dial(cfg lease.Config, o EtcdOptions) (*Etcd, error) {
+	store, err := lease.Open(cfg)
+	if err != nil {
+		return nil, err
+	}
+	e := &Etcd{store: store, alarm: sync.OnceValue(func() error {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		alarm := store.Alarm(ctx)
+		if alarm != nil && o.OnAlarm != nil {
+			o.OnAlarm(alarm)
+		}
+		return alarm
+	})}
+	client := Config{Store: NewStore(store, lease.Boottime), StoreError: e.alarm, Publish: events.NewPublisher(store).Publish}
+	if o.Kind != nil {
+		client.Kind = func(name string) Kind { return o.Kind(store, name) }
+	}
+	e.Client = New(client)
+	return e, nil
+}
+
+// Close closes the connection.
+func (e *Etcd) Close() error { return e.store.Close() }
+
+// Store returns the connection, for operations that belong to a kind.
+func (e *Etcd) Store() *lease.Store { return e.store }
+
+// Ping returns an error unless etcd answers. It needs a valid login, but no permission.
+func (e *Etcd) Ping(ctx context.Context) error {
+	_, err := e.read(ctx, cluster.ControlFirst)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	return err
+}
+
+// Snapshot returns the cluster as it is now, and checks for an alarm.
+func (e *Etcd) Snapshot(ctx context.Context) (*cluster.Snapshot, error) {
+	s, err := e.Client.Snapshot(ctx)
+	if err == nil {
+		_ = e.alarm() // it goes to OnAlarm
+	}
+	return s, err
+}
+
+// Events returns a part of a topic, as events.Look does.
+func (e *Etcd) Events(ctx context.Context, topic string, after *events.Position, limit int) (events.Excerpt, error) {
+	return events.Look(ctx, e.store, topic, after, limit)
+}
+
+// HasKind reports whether any resource is of the kind.
+func (e *Etcd) HasKind(ctx context.Context, kind string) (bool, error) {
+	n, _, err := e.store.Count(ctx, lease.Range{Below: kindPrefix(specRoot, kind)})
+	return n > 0, err
+}
+
+// ResourceKeys returns the keys of all resources, in order. It reads no values.
+func (c *Client) ResourceKeys(ctx context.Context) (keys []cluster.Key, err error) {
+	err = c.list(ctx, lease.Range{Below: specRoot, KeysOnly: true}, func(r cluster.Record) {
+		if place, err := cluster.ParsePath(r.Path); err == nil {
+			keys = append(keys, place.Key)
+		}
+	})
+	return keys, err
+}
+
+// NodeIDs returns the ids of the nodes that are registered or cordoned, in order.
+func (c *Client) NodeIDs(ctx context.Context) ([]string, error) {
+	return c.listNames(ctx, cluster.NodePath(""), cluster.CordonPath(""))
+}
+
+// Topics returns the topics that have events, in order.
+func (c *Client) Topics(ctx context.Context) ([]string, error) { return c.listNames(ctx, events.Root) }
+
+// listNames returns the distinct path elements that follow the roots.
+func (c *Client) listNames(ctx context.Context, roots ...string) ([]string, error) {
+	names := map[string]bool{}
+	for _, root := range roots {
+		err := c.list(ctx, lease.Range{Below: root, KeysOnly: true}, func(r cluster.Record) {
+			name, _, _ := strings.Cut(strings.TrimPrefix(r.Path, root), "/")
+			names[name] = true
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return slices.Sorted(maps.Keys(names)), nil
+}
+
+// StoredKeys returns the records of everything that is stored for a resource. The spec, if there is one, is first.
+func (c *Client) StoredKeys(ctx context.Context, key cluster.Key) ([]cluster.Record, error) {
+	records, err := c.read(ctx, cluster.ResourcePath(key), cluster.ClaimPath(key), cluster.StatusPath(key))
+	records = slices.DeleteFunc(records, func(r cluster.Record) bool { return r.Deleted })
+	for _, below := range []string{cluster.StatePath(key, ""), cluster.AskPath(key, "")} {
+		if err == nil {
+			err = c.list(ctx, lease.Range{Below: below, Few: true}, func(r cluster.Record) { records = append(records, r) })
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", key, err)
+	}
+	return records, nil
 }

@@ -3,12 +3,17 @@ package control
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/lease"
 )
 
 // Entry is the report of a resource together with its spec. It is never modified.
@@ -206,4 +211,251 @@ func (m *Mirror) decodeRecords(key cluster.Key) *Records {
 	records.add(m.tables[cluster.StatusRoot].records[cluster.StatusPath(key)])
 	records.add(m.tables[ReportRoot].records[ReportRoot+key.String()])
 	return records
+}
+
+const (
+	// StaleAfter is how long the store may be silent before a Mirror is stale. It reports progress every second.
+	StaleAfter = 4 * time.Second
+	feedTick   = 250 * time.Millisecond
+
+	// controlRange stands for the range of cluster.Store.Follow where a root is expected.
+	controlRange = ""
+)
+
+// feedRoots are the ranges that reports are made of.
+var feedRoots = []string{controlRange, cluster.StatusRoot, ReportRoot}
+
+// Step is one call of the callback of Store.WatchRecords.
+type Step struct {
+	snapshot *cluster.Snapshot
+	batches  []rootBatch // since the previous step; those of the control range are in snapshot
+	stale    bool
+}
+
+type rootBatch struct {
+	root string
+	cluster.Batch
+	wasStale bool // the feed was stale until this batch
+}
+
+// feed is a Backend whose Follow also follows the other feedRoots, and queues the batches of all of them. A Snapshot
+// keeps no values, so cluster.Watch alone doesn't suffice for a report.
+type feed struct {
+	Backend
+
+	mu    sync.Mutex
+	queue []rootBatch
+	stale bool
+}
+
+func (s backendStore) WatchRecords(ctx context.Context, see func(Step) bool) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // see may panic
+	f := &feed{Backend: s.Backend}
+	return cluster.Watch(ctx, f, s.clock, func(snapshot *cluster.Snapshot) bool { return see(f.nextStep(snapshot)) })
+}
+
+// Follow implements cluster.Store. For a batch of another range and for each tick, it sends an empty batch, so that
+// cluster.Watch calls its callback.
+func (f *feed) Follow(ctx context.Context, out chan<- cluster.Batch) error {
+	var followers sync.WaitGroup
+	defer followers.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	control, statuses, reports := make(chan cluster.Batch), make(chan cluster.Batch), make(chan cluster.Batch)
+	followers.Go(func() { cancel(f.Backend.Follow(ctx, control)) })
+	// The other ranges start after the first batch, because after a restore they fail until Follow has begun.
+	followOthers := sync.OnceFunc(func() {
+		followers.Go(func() { cancel(f.FollowRange(ctx, lease.Range{Below: cluster.StatusRoot, Few: true}, statuses)) })
+		followers.Go(func() {
+			if err := f.FollowRange(ctx, lease.Range{Below: ReportRoot, Few: true}, reports); !errors.Is(err, cluster.ErrRefused) {
+				cancel(err)
+				return
+			}
+			f.enqueue(ReportRoot, cluster.Batch{Listing: true, Complete: true}) // see loadRoots
+		})
+	})
+	ticker := time.NewTicker(feedTick)
+	defer ticker.Stop()
+	// Silence is counted in ticks, so that time spent waiting for a slow callback doesn't count.
+	for silence := time.Duration(0); ctx.Err() == nil; {
+		var next cluster.Batch
+		select {
+		case next = <-control:
+			silence = 0
+			f.enqueue(controlRange, next)
+			followOthers()
+		case b := <-statuses:
+			f.enqueue(cluster.StatusRoot, b)
+		case b := <-reports:
+			f.enqueue(ReportRoot, b)
+		case <-ticker.C:
+			silence += feedTick
+		case <-ctx.Done():
+		}
+		f.mu.Lock()
+		f.stale = silence >= StaleAfter || f.stale && next.Fresh == 0
+		f.mu.Unlock()
+		select {
+		case out <- next:
+		case <-ctx.Done():
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (f *feed) enqueue(root string, b cluster.Batch) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.queue = append(f.queue, rootBatch{root, b, f.stale})
+}
+
+// nextStep takes the queued batches up to the first one that snapshot doesn't include yet.
+func (f *feed) nextStep(snapshot *cluster.Snapshot) Step {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	n := slices.IndexFunc(f.queue, func(b rootBatch) bool {
+		return b.root == controlRange && b.Rev > snapshot.Rev() && b.Listing == b.Complete
+	})
+	step := Step{snapshot, f.queue, f.stale}
+	if n < 0 {
+		f.queue = nil
+	} else {
+		step.batches, step.stale, f.queue = f.queue[:n], f.queue[n].wasStale, f.queue[n:]
+	}
+	return step
+}
+
+// cache has the entries of a Mirror of all resources, for concurrent calls of Get.
+type cache struct {
+	used     chan struct{} // holds a token once Get was called
+	required atomic.Int64  // Get waits until the cache has reached this revision
+
+	mu      sync.RWMutex
+	entries map[cluster.Key]*Entry // nil: RunCache isn't following the store
+	rev     int64                  // 0: not listed yet
+	stale   bool
+	updated chan struct{} // closed and replaced by each update
+}
+
+func newCache() *cache { return &cache{used: make(chan struct{}, 1), updated: make(chan struct{})} }
+
+// RunCache lets Get answer from memory until ctx ends, and returns nil. It makes no request before the first Get.
+func (c *Client) RunCache(ctx context.Context) error {
+	k := c.cache
+	for {
+		k.update(func() { k.entries, k.rev, k.stale = map[cluster.Key]*Entry{}, 0, false })
+		select {
+		case <-k.used:
+			k.required.Store(0) // the listing includes all earlier writes
+			if err := c.newMirror("").followStore(ctx, k.copyChanges); errors.Is(err, cluster.ErrRestored) {
+				continue // the entries and their revision are obsolete, so Get must wait for a new listing
+			}
+		case <-ctx.Done():
+		}
+		k.update(func() { k.entries = nil }) // Get now reads the store, and returns any error itself
+		if times.Pause(ctx, StaleAfter) != nil {
+			return nil
+		}
+	}
+}
+
+func (k *cache) update(change func()) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	change()
+	close(k.updated)
+	k.updated = make(chan struct{})
+}
+
+func (k *cache) copyChanges(m *Mirror) bool {
+	k.update(func() {
+		k.rev, k.stale = m.tables[controlRange].rev, m.Stale
+		for _, e := range m.Changed {
+			if e.Removed {
+				delete(k.entries, e.Key)
+			} else {
+				k.entries[e.Key] = e
+			}
+		}
+	})
+	return true
+}
+
+// RequireRevision makes later calls of Get reflect the write of a spec or claim at revision rev.
+func (c *Client) RequireRevision(rev int64) { c.cache.require(rev) }
+
+func (k *cache) require(rev int64) {
+	for old := k.required.Load(); old < rev && !k.required.CompareAndSwap(old, rev); {
+		old = k.required.Load()
+	}
+}
+
+// cachedStore is a Store whose writes of specs are visible to the next Get.
+type cachedStore struct {
+	Store
+	cache *cache
+}
+
+func (s cachedStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	answer, err := s.Store.Commit(ctx, ops)
+	for i, result := range answer.Results {
+		if result.Done && strings.HasPrefix(ops[i].Path, specRoot) {
+			s.cache.require(answer.Rev)
+		}
+	}
+	return answer, err
+}
+
+// Get returns the entry of a resource, or cluster.ErrNoResource. It reads the store unless RunCache is running.
+func (c *Client) Get(ctx context.Context, key cluster.Key) (*Entry, error) {
+	k := c.cache
+	required := max(k.required.Load(), 1)
+	for {
+		k.mu.RLock()
+		e, running, rev, stale, updated := k.entries[key], k.entries != nil, k.rev, k.stale, k.updated
+		k.mu.RUnlock()
+		switch {
+		case !running:
+			return c.readEntry(ctx, key)
+		case stale && (e == nil || rev < required):
+			return nil, fmt.Errorf("%s: %w", key, errStale)
+		case rev >= required && e == nil:
+			return nil, notFound(key)
+		case rev >= required:
+			return e, nil
+		}
+		select {
+		case k.used <- struct{}{}:
+		case <-updated:
+			required = max(min(required, k.required.Load()), 1) // a restore resets it
+		case <-time.After(StaleAfter): // the first listing is slow, or etcd is down
+			if _, err := c.Spec(ctx, key); err != nil {
+				return nil, err
+			}
+		case <-ctx.Done():
+			return nil, fmt.Errorf("%s: %w", key, context.Cause(ctx))
+		}
+	}
+}
+
+// readEntry reads the entry of a resource from the store.
+func (c *Client) readEntry(ctx context.Context, key cluster.Key) (*Entry, error) {
+	if _, err := c.Spec(ctx, key); err != nil { // far cheaper than a snapshot
+		return nil, err
+	}
+	snapshot, err := c.Snapshot(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", key, err)
+	}
+	info, known := snapshot.Resource(key)
+	if !known {
+		return nil, notFound(key)
+	}
+	reports, err := c.Reports(ctx, info)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", key, err)
+	}
+	spec, err := c.Spec(ctx, key)
+	return &Entry{Resource: reports[0], Spec: spec}, err
 }

@@ -2,12 +2,15 @@ package control
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/times"
 )
 
 // retryEventsTimeout is how long the holder may take to accept the retry of waiting events.
@@ -68,4 +71,106 @@ func (c *Client) RetryAll(ctx context.Context, kind string) (retried []Retry, er
 		}
 	}
 	return retried, nil
+}
+
+// FormRestart is in the key of each node that carries out restart requests.
+const FormRestart = "restart/1"
+
+const (
+	// RestartTimeout is how long a run may take to stop, unless it reports StateStopping. It is below the HTTP server's
+	// write timeout.
+	RestartTimeout = 25 * time.Second
+	// StateStopping is the reported state of a command in its grace period.
+	StateStopping = "stopping"
+	// restartPoll is the interval at which Restart reads the claim.
+	restartPoll = 100 * time.Millisecond
+	// restartResend is the interval at which Restart repeats its request, which a holder ignores until the run has started.
+	restartResend = 2 * time.Second
+)
+
+// ErrNotRestartable means that a resource has no run that could be restarted.
+var ErrNotRestartable = errors.New("can't be restarted")
+
+// Restart identifies the run that follows a restart.
+type Restart struct {
+	Node  string `json:"node"`
+	Epoch int64  `json:"epoch,string"`
+}
+
+// Restart stops a resource gracefully, as a changed spec does, and returns when it is claimed under a new epoch. The
+// error may be cluster.ErrNoResource or ErrNotRestartable.
+func (c *Client) Restart(ctx context.Context, key cluster.Key) (Restart, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(RestartTimeout, func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
+	r, _, err := c.Detail(ctx, key, nil, 0)
+	if err == nil {
+		err = c.checkRestartable(ctx, &r)
+	}
+	if err == nil && r.Phase == Troubled { // it may have no run: this ends its backoff or quarantine
+		_, err = cluster.Retry(ctx, c.cfg.Store.Commit, key)
+	}
+	if err != nil {
+		return Restart{}, err
+	}
+	next, err := c.requestRestart(ctx, key, r.Epoch, timeout)
+	if err != nil && ctx.Err() != nil {
+		err = fmt.Errorf("node %s has not confirmed the restart, which may still happen; see drm describe %s", r.Holder, key)
+	}
+	if err != nil {
+		return Restart{}, fmt.Errorf("restart %s: %w", key, err)
+	}
+	return next, nil
+}
+
+func (c *Client) checkRestartable(ctx context.Context, r *Resource) error {
+	refuse := func(reason string) error { return fmt.Errorf("%s %w: %s", r.Key, ErrNotRestartable, reason) }
+	switch {
+	case r.Holder == "":
+		return refuse("no node holds it; see drm explain " + r.Key.String())
+	case r.Phase == Done:
+		return refuse("it is done; to run it again, change its spec")
+	case r.RecordedState == stateInvalid:
+		return refuse("its newest spec is invalid: " + r.Error)
+	}
+	found, err := c.read(ctx, cluster.NodePath(r.Holder))
+	if err != nil {
+		return fmt.Errorf("read node %s: %w", r.Holder, err)
+	}
+	var holder cluster.Node
+	if json.Unmarshal(found[0].Value, &holder) == nil && !slices.Contains(holder.Reads, FormRestart) {
+		return refuse("node " + r.Holder + " runs an older version; use drm pause and drm resume")
+	}
+	return nil
+}
+
+// requestRestart writes a restart request and waits until the claim is newer than epoch. The request affects only a run
+// that is older than itself, so it is harmless if it can't be deleted afterwards.
+func (c *Client) requestRestart(ctx context.Context, key cluster.Key, epoch int64, timeout *time.Timer) (Restart, error) {
+	claimPath, path := cluster.ClaimPath(key), cluster.AskPath(key, "restart")
+	defer func() {
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		_, _ = c.cfg.Store.Commit(cleanup, []cluster.Op{{Path: path, Delete: true}})
+	}()
+	for sent := (time.Time{}); ; {
+		if time.Since(sent) >= restartResend {
+			request := cluster.Op{If: []cluster.Guard{{Path: claimPath, Rev: epoch}}, Path: path, Value: []byte(`{"do":"restart"}`)}
+			if _, err := c.cfg.Store.Commit(ctx, []cluster.Op{request}); err != nil {
+				return Restart{}, err
+			}
+			sent = time.Now()
+		}
+		if err := times.Pause(ctx, restartPoll); err != nil {
+			return Restart{}, err
+		}
+		r, _, err := c.Detail(ctx, key, nil, 0)
+		if err != nil || r.Epoch > epoch {
+			return Restart{r.Holder, r.Epoch}, err
+		}
+		if r.State == StateStopping {
+			timeout.Reset(RestartTimeout)
+		}
+	}
 }

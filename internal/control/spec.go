@@ -4,13 +4,17 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/mask"
+	"github.com/drm-cluster/drm/internal/text"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -156,4 +160,252 @@ func (c *Client) CreatedAfter(ctx context.Context, key cluster.Key, rev int64) (
 		return true, nil
 	}
 	return spec.Created > rev, err
+}
+
+// MaxSpec is the size limit of a spec, in bytes.
+const MaxSpec = maxSpec
+
+// Precondition returns an error if a resource must not be changed. rev is the revision of its spec, or 0 if the
+// resource doesn't exist.
+type Precondition func(rev int64) error
+
+// PutResult is the result of PutIf.
+type PutResult struct {
+	cluster.Key
+	Action   Action   `json:"action"` // Added, Changed or Unchanged
+	Rev      int64    `json:"spec_revision,string"`
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// PutIf is PutIfChanged with a precondition, which holds at the moment of the write. It returns the error of the
+// precondition, or an *InvalidSpecError, without writing.
+func (c *Client) PutIf(ctx context.Context, key cluster.Key, spec []byte, precondition Precondition) (PutResult, error) {
+	result := PutResult{Key: key}
+	if c.cfg.Kind(key.Kind).Check == nil {
+		result.Warnings = []string{"this node doesn't run the kind " + key.Kind + ", so the spec was not checked for that kind"}
+	}
+	spec, invalid := c.checkSubmitted(ctx, key, spec)
+	var err error
+	result.Rev, err = c.updateSpec(ctx, key, func(old cluster.Record) (*cluster.Op, error) {
+		switch err := precondition(old.Rev); {
+		case err != nil:
+			return nil, err
+		case invalid != nil:
+			return nil, invalid
+		case old.Rev == 0:
+			result.Action = Added
+		case bytes.Equal(old.Value, spec) && old.Lease == 0:
+			result.Action = Unchanged
+			return nil, nil
+		default:
+			result.Action = Changed
+		}
+		return &cluster.Op{Value: spec}, nil
+	})
+	return result, err
+}
+
+// checkSubmitted checks a spec that comes from outside this program, and returns it in UTF-8.
+func (c *Client) checkSubmitted(ctx context.Context, key cluster.Key, spec []byte) ([]byte, *InvalidSpecError) {
+	spec, err := text.UTF8(spec)
+	if err != nil {
+		return nil, newInvalidSpecError(fmt.Errorf("the spec %w", err))
+	}
+	if !bytes.HasPrefix(bytes.TrimSpace(spec), []byte("{")) {
+		return nil, newInvalidSpecError(errors.New(`the spec must be a JSON object, such as {"url": …}`))
+	}
+	if field := mask.Find(spec); field != "" {
+		return nil, &InvalidSpecError{[]Mistake{{Field: field, Message: field + " " + mask.Problem}}}
+	}
+	if err := c.checkSpec(ctx, key.Kind, spec); err != nil {
+		return nil, newInvalidSpecError(err)
+	}
+	return spec, nil
+}
+
+// RemoveIf is Remove with a precondition, which is evaluated only if the resource exists.
+func (c *Client) RemoveIf(ctx context.Context, key cluster.Key, precondition Precondition) error {
+	rev, err := c.updateSpec(ctx, key, func(old cluster.Record) (*cluster.Op, error) {
+		if old.Rev == 0 {
+			return nil, notFound(key)
+		}
+		return &cluster.Op{Delete: true}, precondition(old.Rev)
+	})
+	if err != nil {
+		return err
+	}
+	return c.Forget(ctx, key, rev)
+}
+
+// updateSpec commits the write that decide returns for the stored spec, if any, and returns the resulting revision. It
+// starts over if the spec changes in between. A missing spec is the zero Record.
+func (c *Client) updateSpec(ctx context.Context, key cluster.Key, decide func(old cluster.Record) (*cluster.Op, error)) (int64, error) {
+	for {
+		old, err := c.Spec(ctx, key)
+		if err != nil && !errors.Is(err, cluster.ErrNoResource) {
+			return 0, err
+		}
+		op, err := decide(old)
+		if op == nil || err != nil {
+			return old.Rev, err
+		}
+		op.Path = cluster.ResourcePath(key)
+		op.If = []cluster.Guard{{Path: op.Path, Rev: old.Rev}}
+		switch answer, err := c.cfg.Store.Commit(ctx, []cluster.Op{*op}); {
+		case errors.Is(err, cluster.ErrRefused):
+			return 0, fmt.Errorf("write %s: %w", key, err)
+		case err != nil:
+			return 0, fmt.Errorf("write %s: %w; the write may still have taken effect", key, err)
+		case answer.Results[0].Done:
+			return answer.Rev, nil
+		}
+	}
+}
+
+// InvalidSpecError lists the mistakes in a spec. There is at least one.
+type InvalidSpecError struct{ Mistakes []Mistake }
+
+// Mistake is one error in a spec. Its place is empty if the check doesn't report one.
+type Mistake struct {
+	Field   string `json:"field,omitempty"`
+	Line    int    `json:"line,omitempty"`
+	Column  int    `json:"column,omitempty"`
+	Message string `json:"message"`
+}
+
+// Error returns the messages of all mistakes.
+func (e *InvalidSpecError) Error() string {
+	var messages []string
+	for _, m := range e.Mistakes {
+		messages = append(messages, m.Message)
+	}
+	return "invalid spec: " + strings.Join(messages, "; ")
+}
+
+// specError is a *resources.SpecError, which this package can't import. Its JSON has the place of the mistake.
+type specError interface {
+	error
+	Says() string
+}
+
+// sharedField matches the field that an error of cluster.ReadShared begins with.
+var sharedField = regexp.MustCompile(`^(paused|weight|requires|prefers)\b`)
+
+func newInvalidSpecError(err error) *InvalidSpecError {
+	all, invalid := []error{err}, &InvalidSpecError{}
+	var joined interface{ Unwrap() []error }
+	if errors.As(err, &joined) && len(joined.Unwrap()) > 0 {
+		all = joined.Unwrap()
+	}
+	for _, err := range all {
+		m := Mistake{Message: strings.TrimPrefix(err.Error(), "read spec: ")}
+		m.Field = sharedField.FindString(m.Message)
+		if located, ok := errors.AsType[specError](err); ok {
+			place, _ := json.Marshal(located) // strings and numbers always encode
+			_ = json.Unmarshal(place, &m)     // and decode
+			m.Message = located.Says()
+		}
+		invalid.Mistakes = append(invalid.Mistakes, m)
+	}
+	return invalid
+}
+
+// SetPaused pauses or resumes a resource, and reports whether that changed it. The rest of the spec stays as it is
+// written, also if somebody edits it at the same time.
+func (c *Client) SetPaused(ctx context.Context, key cluster.Key, paused bool) (changed bool, err error) {
+	for !changed {
+		old, err := c.Spec(ctx, key)
+		if err != nil {
+			return false, err
+		}
+		shared, err := cluster.ReadShared(old.Value)
+		if err == nil && shared.Paused == paused {
+			return false, nil
+		}
+		var spec []byte
+		if err == nil {
+			spec, err = withPaused(old.Value, paused)
+		}
+		if err != nil {
+			return false, fmt.Errorf("%s can't be %s: %w", key, map[bool]string{true: "paused", false: "resumed"}[paused], err)
+		}
+		if changed, err = c.Replace(ctx, old, spec); err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// withPaused returns a spec that is paused, or isn't, and otherwise the same to the byte. Who pauses and resumes a spec
+// that had no such member has what was there before.
+func withPaused(spec []byte, paused bool) ([]byte, error) {
+	spec, err := text.UTF8(spec)
+	if err != nil {
+		return nil, fmt.Errorf("the spec %w", err)
+	}
+	first, at, end := true, 0, 0 // of the member, with its name
+	dec := json.NewDecoder(bytes.NewReader(spec))
+	if _, err := dec.Token(); err != nil {
+		return nil, err
+	}
+	begin := int(dec.InputOffset())
+	for dec.More() {
+		from := int(dec.InputOffset())
+		name, err := dec.Token()
+		if err != nil {
+			return nil, err
+		}
+		var value json.RawMessage
+		if err := dec.Decode(&value); err != nil {
+			return nil, err
+		}
+		if name == "paused" {
+			first, at, end = from == begin, from+bytes.IndexByte(spec[from:], '"'), int(dec.InputOffset())
+			if paused {
+				return splice(spec, end-len(value), end, "true"), nil
+			}
+			break
+		}
+	}
+	if paused {
+		member := `"paused":true`
+		if bytes.TrimLeft(spec[begin:], " \t\r\n")[0] != '}' {
+			member += ","
+		}
+		return splice(spec, begin, begin, member), nil
+	}
+	if end == 0 {
+		return spec, nil
+	}
+	return withoutMember(spec, at, end, first), nil
+}
+
+// setPause is withPaused for any stored value: one that is not a JSON object is returned as it is.
+func setPause(spec []byte, paused bool) []byte {
+	if clean, err := text.UTF8(spec); err == nil && json.Valid(clean) && bytes.TrimSpace(clean)[0] == '{' {
+		spec, _ = withPaused(clean, paused) // it fails only for invalid JSON
+	}
+	return spec
+}
+
+func isPaused(spec []byte) bool {
+	shared, err := cluster.ReadShared(spec)
+	return err == nil && shared.Paused
+}
+
+// withoutMember cuts a member out, with the comma behind it, or else the one before it, and the space that set it off.
+func withoutMember(spec []byte, at, end int, first bool) []byte {
+	head := bytes.TrimRight(spec[:at], " \t\r\n")
+	space := spec[len(head):at]
+	if rest := bytes.TrimLeft(spec[end:], " \t\r\n"); rest[0] == ',' {
+		return append(bytes.Clone(spec[:at]), bytes.TrimPrefix(rest[1:], space)...)
+	}
+	if !first {
+		head = head[:len(head)-1]
+	}
+	return append(bytes.Clone(head), spec[end:]...)
+}
+
+func splice(spec []byte, from, to int, with string) []byte {
+	return append(append(bytes.Clone(spec[:from]), with...), spec[to:]...)
 }

@@ -1,8 +1,10 @@
+// Package footprint keeps small what a process takes of its machine's memory while it has little to do.
 package footprint
 
 import (
 	"context"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"strconv"
@@ -11,6 +13,24 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 )
+
+// littleGarbage is how much may gather in a process that only waits, in percent of what is in use.
+const littleGarbage = 20
+
+// Wait says that from now on this process does little but wait: it pays with processor time for memory, and keeps no
+// profile of it.
+func Wait() {
+	runtime.MemProfileRate = 0
+	debug.SetGCPercent(littleGarbage)
+}
+
+// Shrink gives back to the system what this process doesn't need at the moment: garbage, and the pages of the program
+// that only its start or a burst has touched. It takes as long as two garbage collections, beside everything else.
+func Shrink() {
+	runtime.GC() // what pools keep outlives one collection
+	debug.FreeOSMemory()
+	unmapProgram()
+}
 
 // A worker collects garbage at half of what is in use, so that it stays small. One that makes much of it, as when it
 // delivers thousands of events a second, would spend a quarter of its time on that: it may let some gather. One that
@@ -124,4 +144,46 @@ func WorkerEnv(env []string, profiled bool) []string {
 func PostponeGC() {
 	percent := debug.SetGCPercent(-1)
 	time.AfterFunc(250*time.Millisecond, func() { debug.SetGCPercent(percent) })
+}
+
+// calmAfter is how long no resource must have started, connected or stopped before a burst counts as over.
+const calmAfter = 5 * time.Second
+
+// Burst notices when many resources have started, connected or stopped, and gives the memory that this took back to the
+// system once it is over. Go keeps it for later use, for minutes; but a node that has taken over thousands of
+// connections and now only holds them needs a fraction of what opening them took, and what runs beside it on the
+// machine may need the rest.
+type Burst struct {
+	changes atomic.Int64 // resources started, connected or stopped
+}
+
+// Observe takes a cluster event. It doesn't block and may be called concurrently.
+func (b *Burst) Observe(e cluster.Event) {
+	if e.Type == cluster.Started || e.Type == cluster.Stopped {
+		b.changes.Add(1)
+	}
+}
+
+// Count counts one more change, such as an attempt to connect.
+func (b *Burst) Count() { b.changes.Add(1) }
+
+// Run gives memory back after each burst until ctx ends, then returns nil.
+func (b *Burst) Run(ctx context.Context) error {
+	const many = 100
+	ticker := time.NewTicker(calmAfter)
+	defer ticker.Stop()
+	returned, last := int64(-many), int64(0) // changes when memory was last given back, and at the last look; the start is a burst, too
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker.C:
+		}
+		now := b.changes.Load()
+		if now == last && now-returned >= many {
+			Shrink()
+			returned = now
+		}
+		last = now
+	}
 }

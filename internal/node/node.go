@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -326,3 +327,71 @@ func (n *Node) release() error {
 }
 
 func (n *Node) isClosed() bool { return times.IsClosed(n.closed) }
+
+const (
+	// defaultStopTimeout is also the minimum: the stop timeout is part of the safety margin of a lease.
+	defaultStopTimeout  = time.Second
+	maxStopTimeout      = time.Hour
+	defaultDrainTimeout = 20 * time.Second
+)
+
+// resolveTiming validates the durations of c, fills in their defaults and fits them to StopTimeout.
+func (c *Config) resolveTiming() error {
+	if c.StopTimeout < 0 || c.StopTimeout > maxStopTimeout {
+		return fmt.Errorf("Options.StopTimeout is %v; it must be from 0 to %v", c.StopTimeout, maxStopTimeout)
+	}
+	c.StopTimeout = max(c.StopTimeout, defaultStopTimeout)
+	c.TTL = fitTTL(cmp.Or(c.TTL, DefaultTTL), c.StopTimeout)
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, defaultDrainTimeout+c.StopTimeout-defaultStopTimeout)
+	// TTLForSlack assumes the default stop timeout. Under the same TTL, a longer one leaves at least as much slack.
+	if need := cluster.TTLForSlack(c.TakeoverSlack); need > max(c.TTL, 0) {
+		return fmt.Errorf("Options.TakeoverSlack of %v needs an Options.TTL of %v or more", c.TakeoverSlack, need)
+	}
+	return nil
+}
+
+// fitTTL raises ttl by whole seconds until a node with the given stop timeout tolerates as long an etcd outage as it
+// would under ttl with the default stop timeout. Each extra second of stop costs about two.
+func fitTTL(ttl, stop time.Duration) time.Duration {
+	const election = time.Second // etcd's default; package cluster raises the TTL further for a longer one
+	want := cluster.TrustWindow(ttl, election, defaultStopTimeout)
+	ttl = max(ttl, 0) + 2*(stop-defaultStopTimeout).Truncate(time.Second)
+	return ttl + time.Second*time.Duration(sort.Search(int(maxStopTimeout.Seconds()), func(extra int) bool {
+		return cluster.TrustWindow(ttl+time.Duration(extra)*time.Second, election, stop) >= want
+	}))
+}
+
+// ConfigFromOptions converts a drm.Options. Package drm sets it, so that drmtest shares the conversion although it is
+// not exported.
+var ConfigFromOptions func(options any) (Config, error)
+
+// Sandbox runs the user's functions of a node in drmtest, which has to kill the node without ending the process.
+type Sandbox interface {
+	// Call calls f with a context like ctx. If the node is killed, Call returns at once and abandons f.
+	Call(ctx context.Context, f func(context.Context) error) error
+	// Checkpoint blocks if ctx belongs to an abandoned function.
+	Checkpoint(ctx context.Context)
+	// Killed reports whether the node was killed.
+	Killed() bool
+}
+
+// noSandbox is the Sandbox of a real process.
+type noSandbox struct{}
+
+func (noSandbox) Call(ctx context.Context, f func(context.Context) error) error { return f(ctx) }
+func (noSandbox) Checkpoint(context.Context)                                    {}
+func (noSandbox) Killed() bool                                                  { return false }
+
+// Sandbox returns the node's Sandbox. Outside drmtest, and for a nil node, it only calls the functions.
+func (n *Node) Sandbox() Sandbox {
+	if n == nil || n.cfg.Sandbox == nil {
+		return noSandbox{}
+	}
+	return n.cfg.Sandbox
+}
+
+// HasHandlers reports whether Run has anything to run.
+func (n *Node) HasHandlers() bool { return len(n.runners) > 0 }
+
+// Abandon unregisters the metrics of a killed node at once. Its Close may block on an abandoned function.
+func (n *Node) Abandon() { _ = n.release() } // only closing etcd can fail

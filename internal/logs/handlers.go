@@ -2,10 +2,56 @@ package logs
 
 import (
 	"context"
+	"io"
 	"log/slog"
+	"os"
+	"strings"
 	"sync"
 	"time"
+
+	"google.golang.org/grpc/grpclog"
 )
+
+// New returns a logger with the level that can be changed, text or JSON. In both, durations are written
+// as people write them ("1.5s"): a reader of the log is not to guess the unit.
+func New(w io.Writer, format string, level slog.Leveler) slog.Handler {
+	options := &slog.HandlerOptions{Level: level, ReplaceAttr: write}
+	if format == "json" {
+		return slog.NewJSONHandler(w, options)
+	}
+	return slog.NewTextHandler(w, options)
+}
+
+// mostValue is how many bytes of a value are logged: what is said of specs and keys may repeat a million of theirs.
+const mostValue = 4 << 10
+
+func write(_ []string, a slog.Attr) slog.Attr {
+	switch a.Value.Kind() {
+	case slog.KindDuration:
+		a.Value = slog.StringValue(a.Value.Duration().Round(time.Microsecond).String())
+	case slog.KindString:
+		a.Value = slog.StringValue(cut(a.Value.String()))
+	case slog.KindAny:
+		if err, ok := a.Value.Any().(error); ok && len(err.Error()) > mostValue {
+			a.Value = slog.StringValue(cut(err.Error()))
+		}
+	}
+	return a
+}
+
+func cut(s string) string {
+	if len(s) <= mostValue {
+		return s
+	}
+	return strings.ToValidUTF8(s[:mostValue], "") + "…"
+}
+
+// Level is the level named by --log-level; the flag takes no other words.
+func Level(name string) slog.Level {
+	var level slog.Level
+	_ = level.UnmarshalText([]byte(name))
+	return level
+}
 
 // logLimit lets only so many lines a second through, and then says how many were left out: when ten thousand
 // connections are refused again and again, nobody reads a line about each. At level debug nothing is left out. Handlers
@@ -70,4 +116,13 @@ func (l logLimit) WithAttrs(attrs []slog.Attr) slog.Handler {
 // WithGroup implements slog.Handler.
 func (l logLimit) WithGroup(name string) slog.Handler {
 	return logLimit{l.Handler.WithGroup(name), l.logBudget}
+}
+
+// CaptureLibraries sends to h the lines that net/http and gRPC would write to standard error, where they could block a
+// connection. It changes process-wide settings: call it from a main package, before the first connection is made.
+func CaptureLibraries(h slog.Handler) {
+	slog.SetDefault(slog.New(h)) // also redirects package log, which net/http uses
+	if os.Getenv("GRPC_GO_LOG_SEVERITY_LEVEL") == "" {
+		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, slog.NewLogLogger(h, slog.LevelError).Writer()))
+	}
 }
