@@ -13,8 +13,8 @@ import (
 	"github.com/drm-cluster/drm"
 )
 
-// open opens a node whose log stays out of the way.
-func open(id string) *drm.Node {
+// openNodes opens a node whose log stays out of the way.
+func openNodes(id string) *drm.Node {
 	node, err := drm.Open(context.Background(), drm.Options{ID: id, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		log.Fatal(err)
@@ -51,7 +51,7 @@ func Example() {
 // Resources are added, listed and removed from any process, whether it holds some or not.
 func ExampleNode_List() {
 	ctx := context.Background()
-	node := open("lister")
+	node := openNodes("lister")
 	defer node.Close()
 	for _, id := range []string{"btc", "eth"} {
 		if err := node.Put(ctx, "quote", id, []byte(`{"every": "1s"}`)); err != nil {
@@ -74,7 +74,7 @@ func ExampleNode_List() {
 // A cursor is guarded: who no longer holds the resource can't put it back, and the next holder goes on from there.
 func ExampleResource_Save() {
 	ctx, stop := context.WithCancel(context.Background())
-	node := open("reader")
+	node := openNodes("reader")
 	defer node.Close()
 	node.HandleFunc("feed", func(ctx context.Context, r *drm.Resource) error {
 		cursor := 0
@@ -107,7 +107,7 @@ func ExampleResource_Save() {
 
 // Exactly one caller at a time, in all processes. Run isn't needed for it.
 func ExampleNode_Lock() {
-	node := open("locker")
+	node := openNodes("locker")
 	defer node.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // to wait, and to work
 	defer cancel()
@@ -127,7 +127,7 @@ func migrate(ctx context.Context, table string) error {
 
 // Who is asked to end hands everything over first.
 func ExampleNode_Run() {
-	node := open("polite")
+	node := openNodes("polite")
 	defer node.Close()
 	node.HandleFunc("visit", func(ctx context.Context, _ *drm.Resource) error {
 		interrupt() // as somebody else would

@@ -161,22 +161,22 @@ func (r *runner) Run(ctx context.Context, c cluster.Claim) error {
 func (r *runner) callHandler(ctx context.Context, c cluster.Claim) error {
 	resource := &Resource{
 		Kind: c.Key.Kind, ID: c.Key.ID, Epoch: c.Epoch, Spec: c.Spec,
-		node: r.node, claim: c, run: ctx, held: c.Held, page: r.node.Book().Page(c), turn: make(chan struct{}, 1),
+		node: r.node, claim: c, run: ctx, held: c.Held, page: r.node.Book().Page(c), pageLock: make(chan struct{}, 1),
 	}
 	defer resource.page.Close()
 	defer r.node.Reporter().Set(c.Key, c.Epoch, "")
 	err := callback.Call("Hold", func() error { return r.handler.Hold(ctx, resource) })
 	if cause := context.Cause(ctx); errors.Is(cause, cluster.ErrUnwanted) || errors.Is(cause, cluster.ErrChanged) {
-		if err := resource.forgetIfRemoved(); err != nil {
+		if err := resource.deleteSavedIfRemoved(); err != nil {
 			r.node.Log().Warn("what was saved of a removed resource may still be there", "kind", c.Key.Kind, "resource", c.Key.ID, "err", err)
 		}
 	}
 	return err
 }
 
-// forgetIfRemoved deletes the saved values if the resource was removed during this run, even if it was put again. The
+// deleteSavedIfRemoved deletes the saved values if the resource was removed during this run, even if it was put again. The
 // handler may have saved some as it stopped, which whoever removed the resource could not delete.
-func (r *Resource) forgetIfRemoved() error {
+func (r *Resource) deleteSavedIfRemoved() error {
 	ctx, cancel := context.WithTimeout(r.held, 500*time.Millisecond)
 	defer cancel()
 	began := max(r.claim.Epoch, r.claim.SpecRev) // SpecRev alone is too old if the run has the last good spec
@@ -192,7 +192,7 @@ func (r *Resource) forgetIfRemoved() error {
 	}
 	for batch := range slices.Chunk(deletions, state.MaxChanges) {
 		if err == nil {
-			err = r.write(ctx, "forget", batch...)
+			err = r.writeState(ctx, "forget", batch...)
 		}
 	}
 	return err

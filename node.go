@@ -24,7 +24,7 @@ var ErrClosed = lease.ErrClosed
 // Open connects to etcd. Unless Options.WaitForEtcd is set, it fails within seconds if etcd is unreachable or denies
 // access. ctx applies only to this call. Close the node when it is no longer needed.
 func Open(ctx context.Context, o Options) (*Node, error) {
-	cfg, err := o.config()
+	cfg, err := o.nodeConfig()
 	if err != nil {
 		return nil, fmt.Errorf("open drm: %w", err)
 	}
@@ -33,7 +33,7 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 		return nil, fmt.Errorf("open drm: %w", err)
 	}
 	n := (*Node)(core)
-	n.opened()
+	n.register()
 	return n, nil
 }
 
@@ -55,7 +55,7 @@ func (n *Node) Run(ctx context.Context) error {
 // locks, and disconnects from etcd. Those functions must therefore not call Close. For a graceful shutdown, cancel the
 // context of Run and wait for Run to return first.
 func (n *Node) Close() error {
-	defer n.forgotten()
+	defer n.unregister()
 	return n.core().Close()
 }
 

@@ -103,13 +103,13 @@ type Access struct {
 }
 
 const (
-	standardEndpoint = "127.0.0.1:2379"
-	// tendEvery is how often etcd's list of members and its alarms are looked at.
-	tendEvery = 3 * time.Second
+	defaultEndpoint = "127.0.0.1:2379"
+	// etcdRefreshInterval is how often etcd's list of members and its alarms are looked at.
+	etcdRefreshInterval = 3 * time.Second
 )
 
-// etcd is how to reach etcd.
-func (o *Options) etcd() (lease.Config, error) {
+// etcdConfig is how to reach etcd.
+func (o *Options) etcdConfig() (lease.Config, error) {
 	cfg, err := lease.FromEnv(os.LookupEnv)
 	e := o.Etcd
 	if len(e.Endpoints) > 0 || e.TLS != nil || e.Username != "" || len(e.DialOptions) > 0 {
@@ -125,7 +125,7 @@ func (o *Options) etcd() (lease.Config, error) {
 	case len(o.Endpoints) > 0:
 		cfg.Endpoints = o.Endpoints
 	case len(cfg.Endpoints) == 0:
-		cfg.Endpoints = []string{standardEndpoint}
+		cfg.Endpoints = []string{defaultEndpoint}
 	}
 	if e.TLS != nil {
 		cfg.TLS = e.TLS
@@ -134,19 +134,19 @@ func (o *Options) etcd() (lease.Config, error) {
 	cfg.DialTimeout = cmp.Or(e.DialTimeout, cfg.DialTimeout)
 	cfg.PingEvery, cfg.PingTimeout = cmp.Or(e.DialKeepAliveTime, cfg.PingEvery), cmp.Or(e.DialKeepAliveTimeout, cfg.PingTimeout)
 	cfg.DialOptions = e.DialOptions
-	cfg.Prefix, cfg.TendEvery = o.Prefix, tendEvery
+	cfg.Prefix, cfg.TendEvery = o.Prefix, etcdRefreshInterval
 	return cfg, err
 }
 
 func init() {
-	node.ConfigFromOptions = func(o any) (node.Config, error) { return new(o.(Options)).config() }
+	node.ConfigFromOptions = func(o any) (node.Config, error) { return new(o.(Options)).nodeConfig() }
 }
 
-// config returns the configuration of the node.
-func (o *Options) config() (node.Config, error) {
-	etcd, err := o.etcd()
-	seen := &authorities{}
-	etcd.TLS = seen.watch(etcd.TLS)
+// nodeConfig returns the configuration of the node.
+func (o *Options) nodeConfig() (node.Config, error) {
+	etcd, err := o.etcdConfig()
+	cas := &caRecorder{}
+	etcd.TLS = cas.wrap(etcd.TLS)
 	a := o.Access
 	cfg := node.Config{
 		Self: cluster.Node{
@@ -163,21 +163,21 @@ func (o *Options) config() (node.Config, error) {
 	if o.WaitForEtcd {
 		cfg.WaitForEtcd = node.WaitWhileUnreachable(etcd.Endpoints)
 	}
-	if supervised() {
-		cfg.NewGuard = func(log *slog.Logger) func(cluster.Guarded) { return supervisor(etcd, seen.seen(), log) }
+	if isSupervised() {
+		cfg.NewGuard = func(log *slog.Logger) func(cluster.Guarded) { return newLeaseReporter(etcd, cas.certificates(), log) }
 	}
 	return cfg, err
 }
 
-// authorities remembers who has signed the certificates that etcd's members showed: a pool of authorities can't be
+// caRecorder remembers who has signed the certificates that etcd's members showed: a pool of authorities can't be
 // read, and a supervisor needs them.
-type authorities struct {
-	mu  sync.Mutex
-	all []*x509.Certificate
+type caRecorder struct {
+	mu    sync.Mutex
+	roots []*x509.Certificate
 }
 
-// watch returns a configuration whose handshakes are remembered.
-func (a *authorities) watch(t *tls.Config) *tls.Config {
+// wrap returns a configuration whose handshakes are remembered.
+func (a *caRecorder) wrap(t *tls.Config) *tls.Config {
 	if t == nil {
 		return nil
 	}
@@ -186,7 +186,7 @@ func (a *authorities) watch(t *tls.Config) *tls.Config {
 	t.VerifyConnection = func(s tls.ConnectionState) error {
 		a.mu.Lock()
 		for _, chain := range s.VerifiedChains {
-			a.all = append(a.all[:min(len(a.all), 15)], chain[len(chain)-1])
+			a.roots = append(a.roots[:min(len(a.roots), 15)], chain[len(chain)-1])
 		}
 		a.mu.Unlock()
 		if verify != nil {
@@ -197,8 +197,8 @@ func (a *authorities) watch(t *tls.Config) *tls.Config {
 	return t
 }
 
-func (a *authorities) seen() []*x509.Certificate {
+func (a *caRecorder) certificates() []*x509.Certificate {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.all
+	return a.roots
 }

@@ -37,8 +37,8 @@ type Resource struct {
 	node  *node.Node
 	claim cluster.Claim
 
-	page *state.Page
-	turn chan struct{} // holds a token while somebody uses the page
+	page     *state.Page
+	pageLock chan struct{} // holds a token while somebody uses the page
 }
 
 // Err returns ErrFenced once this process may no longer act for the resource, and nil before. It checks the clock, so it
@@ -63,15 +63,15 @@ func (r *Resource) Save(ctx context.Context, name string, value any) error {
 	if err != nil {
 		return fmt.Errorf("save %s of %s/%s: %w", name, r.Kind, r.ID, err)
 	}
-	return r.write(ctx, "save", state.Change{Name: control.SavedDir + name, Value: text})
+	return r.writeState(ctx, "save", state.Change{Name: control.SavedDir + name, Value: text})
 }
 
 // saveGrace is how long Save still waits for etcd when its context was cancelled while Hold goes on.
 const saveGrace = 100 * time.Millisecond
 
-func (r *Resource) write(ctx context.Context, what string, changes ...state.Change) error {
+func (r *Resource) writeState(ctx context.Context, action string, changes ...state.Change) error {
 	if err := r.Err(); err != nil {
-		return fmt.Errorf("%s: %w", what, err)
+		return fmt.Errorf("%s: %w", action, err)
 	}
 	ctx, cancel := r.writeContext(ctx)
 	defer cancel()
@@ -98,7 +98,7 @@ func (r *Resource) write(ctx context.Context, what string, changes ...state.Chan
 	default:
 		err = ErrFenced
 	}
-	return fmt.Errorf("%s: %s/%s: %w", what, r.Kind, r.ID, err)
+	return fmt.Errorf("%s: %s/%s: %w", action, r.Kind, r.ID, err)
 }
 
 // writeContext returns a context that ends when a caller with ctx stops waiting for a write, as Save describes.
@@ -123,14 +123,14 @@ func (r *Resource) writeContext(ctx context.Context) (context.Context, context.C
 // lockPage waits until nobody else uses the page, or until ctx ends.
 func (r *Resource) lockPage(ctx context.Context) error {
 	select {
-	case r.turn <- struct{}{}:
+	case r.pageLock <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-func (r *Resource) unlockPage() { <-r.turn }
+func (r *Resource) unlockPage() { <-r.pageLock }
 
 // loadAll reads everything that is stored for the resource.
 func (r *Resource) loadAll(ctx context.Context) ([]state.Record, error) {

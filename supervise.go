@@ -21,9 +21,9 @@ import (
 // Under go test, under a debugger and on systems other than Linux it only logs that there is no supervisor.
 func Supervise() {
 	superviseOnce.Do(func() {
-		if why := superviseThis(); why != "" {
+		if reason := startSupervisor(); reason != "" {
 			queue := logs.NewQueue(slog.Default().Handler())
-			slog.New(queue).Info("drm: without a supervisor: a crash will cost the others the TTL", "reason", why)
+			slog.New(queue).Info("drm: without a supervisor: a crash will cost the others the TTL", "reason", reason)
 			queue.Flush()
 		}
 	})
@@ -31,35 +31,35 @@ func Supervise() {
 
 var superviseOnce sync.Once
 
-// open are the nodes of this process.
-var open struct {
+// openNodes are the nodes of this process.
+var openNodes struct {
 	mu    sync.Mutex
 	nodes map[*Node]bool
 }
 
-func (n *Node) opened() {
-	open.mu.Lock()
-	defer open.mu.Unlock()
-	if open.nodes == nil {
-		open.nodes = map[*Node]bool{}
+func (n *Node) register() {
+	openNodes.mu.Lock()
+	defer openNodes.mu.Unlock()
+	if openNodes.nodes == nil {
+		openNodes.nodes = map[*Node]bool{}
 	}
-	open.nodes[n] = true
+	openNodes.nodes[n] = true
 }
 
-func (n *Node) forgotten() {
-	open.mu.Lock()
-	defer open.mu.Unlock()
-	delete(open.nodes, n)
+func (n *Node) unregister() {
+	openNodes.mu.Lock()
+	defer openNodes.mu.Unlock()
+	delete(openNodes.nodes, n)
 }
 
-// closeAll lets go of everything, at once.
-func closeAll() {
-	open.mu.Lock()
-	nodes := make([]*Node, 0, len(open.nodes))
-	for n := range open.nodes {
+// closeOpenNodes lets go of everything, at once.
+func closeOpenNodes() {
+	openNodes.mu.Lock()
+	nodes := make([]*Node, 0, len(openNodes.nodes))
+	for n := range openNodes.nodes {
 		nodes = append(nodes, n)
 	}
-	open.mu.Unlock()
+	openNodes.mu.Unlock()
 	var closing sync.WaitGroup
 	for _, n := range nodes {
 		closing.Go(func() { _ = n.Close() })

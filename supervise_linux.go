@@ -15,43 +15,43 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// guard is the pipe to the supervisor, if this process is a worker.
-var guard *supervise.Pipe
+// supervisorPipe is the pipe to the supervisor, if this process is a worker.
+var supervisorPipe *supervise.Pipe
 
-// superviseThis does what Supervise says, and returns why it doesn't.
-func superviseThis() (why string) {
+// startSupervisor does what Supervise says, and returns why it doesn't.
+func startSupervisor() (reason string) {
 	pipe, gone, err := supervise.OpenWorker()
 	switch {
 	case err != nil && !errors.Is(err, supervise.ErrNotChild):
 		return err.Error()
 	case pipe != nil:
-		guard = pipe
-		guard.Tell(cluster.Guarded{})
-		go endWithSupervisor(gone)
+		supervisorPipe = pipe
+		supervisorPipe.Tell(cluster.Guarded{})
+		go exitWithSupervisor(gone)
 		return ""
 	case flag.Lookup("test.v") != nil:
 		return "this is a test"
-	case traced():
+	case isTraced():
 		return "a debugger is attached"
 	}
 	return supervise.Program(slog.Default()).Error()
 }
 
-// endWithSupervisor ends the program when its supervisor is gone: whoever killed that process meant the program.
-func endWithSupervisor(gone <-chan struct{}) {
+// exitWithSupervisor ends the program when its supervisor is gone: whoever killed that process meant the program.
+func exitWithSupervisor(gone <-chan struct{}) {
 	<-gone
 	queue := logs.NewQueue(slog.Default().Handler())
 	slog.New(queue).Warn("drm: the supervisor is gone; ending")
-	closeAll()
+	closeOpenNodes()
 	queue.Flush()
 	_ = syscall.Kill(os.Getpid(), syscall.SIGTERM)
 }
 
-// supervised tells whether this process is a worker.
-func supervised() bool { return guard != nil }
+// isSupervised tells whether this process is a worker.
+func isSupervised() bool { return supervisorPipe != nil }
 
-// traced tells whether a debugger is attached.
-func traced() bool {
+// isTraced tells whether a debugger is attached.
+func isTraced() bool {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {
 		return false
@@ -62,7 +62,7 @@ func traced() bool {
 	return pid != "" && pid != "0"
 }
 
-// supervisor tells this process's supervisor how etcd is reached, and returns what is to be told of leases.
-func supervisor(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
-	return guard.NewGuard(cfg, roots, log)
+// newLeaseReporter tells this process's supervisor how etcd is reached, and returns what is to be told of leases.
+func newLeaseReporter(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
+	return supervisorPipe.NewGuard(cfg, roots, log)
 }

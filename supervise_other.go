@@ -10,10 +10,12 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// superviseThis says why there is no supervisor: only Linux lets a process adopt what its children leave behind, so
+// startSupervisor says why there is no supervisor: only Linux lets a process adopt what its children leave behind, so
 // that leases can be given back when nothing is left.
-func superviseThis() (why string) { return "only Linux has what it takes" }
+func startSupervisor() (reason string) { return "only Linux has what it takes" }
 
-func supervisor(lease.Config, []*x509.Certificate, *slog.Logger) func(cluster.Guarded) { return nil }
+func newLeaseReporter(lease.Config, []*x509.Certificate, *slog.Logger) func(cluster.Guarded) {
+	return nil
+}
 
-func supervised() bool { return false }
+func isSupervised() bool { return false }

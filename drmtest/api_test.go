@@ -16,8 +16,8 @@ import (
 	"github.com/drm-cluster/drm/drmtest"
 )
 
-// call asks a node over HTTP, without a network, and reads the answer into a value.
-func call(t *testing.T, n *drmtest.Node, method, path, body string, into any) (status int) {
+// callAPI asks a node over HTTP, without a network, and reads the answer into a value.
+func callAPI(t *testing.T, n *drmtest.Node, method, path, body string, into any) (status int) {
 	t.Helper()
 	answer := httptest.NewRecorder()
 	n.Handler().ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), method, "http://localhost"+path, strings.NewReader(body)))
@@ -32,7 +32,7 @@ func rest(ctx context.Context, _ *drm.Resource) error {
 	return nil
 }
 
-type stand struct {
+type drainResponse struct {
 	Node   string
 	Cordon *struct {
 		Reason string
@@ -56,13 +56,13 @@ func TestOperateOverHTTP(t *testing.T) {
 			c.Await("job", fmt.Sprint(i))
 		}
 		time.Sleep(time.Minute) // of the bubble: the load is even
-		var got stand
-		status := call(t, b, "POST", "/v1/nodes/a/drain", `{"dry_run": true}`, &got)
+		var got drainResponse
+		status := callAPI(t, b, "POST", "/v1/nodes/a/drain", `{"dry_run": true}`, &got)
 		if status != http.StatusOK || got.Held != 2 || got.To["b"] != 2 || got.Bound == nil || len(got.Bound) != 0 || got.Cordon != nil {
 			t.Errorf("the rehearsal says %d, %+v; want that 2 would go to b", status, got)
 		}
-		got = stand{}
-		if status := call(t, b, "POST", "/v1/nodes/a/drain", `{"reason": "new <b>kernel</b>"}`, &got); status != http.StatusOK || got.Cordon == nil || !got.Cordon.Drain {
+		got = drainResponse{}
+		if status := callAPI(t, b, "POST", "/v1/nodes/a/drain", `{"reason": "new <b>kernel</b>"}`, &got); status != http.StatusOK || got.Cordon == nil || !got.Cordon.Drain {
 			t.Errorf("draining says %d, %+v", status, got)
 		}
 		time.Sleep(time.Minute)
@@ -73,31 +73,31 @@ func TestOperateOverHTTP(t *testing.T) {
 				Cordon    *struct{ Reason string }
 			}
 		}
-		call(t, a, "GET", "/v1/cluster", "", &seen)
+		callAPI(t, a, "GET", "/v1/cluster", "", &seen)
 		if n := seen.Nodes[0]; n.State != "draining" || n.Held != 0 || n.Cordon.Reason != "new <b>kernel</b>" {
 			t.Errorf("after the drain a is %+v", n)
 		}
 
 		// Nobody is left who could take what b holds.
-		got = stand{}
-		if status := call(t, a, "POST", "/v1/nodes/b/drain", `{}`, &got); status != http.StatusConflict || !strings.Contains(got.Error, "4 of the resources") {
+		got = drainResponse{}
+		if status := callAPI(t, a, "POST", "/v1/nodes/b/drain", `{}`, &got); status != http.StatusConflict || !strings.Contains(got.Error, "4 of the resources") {
 			t.Errorf("draining the last node says %d, %+v", status, got)
 		}
-		got = stand{}
-		if call(t, a, "POST", "/v1/nodes/a/uncordon", ``, &got); got.Cordon != nil || got.Error != "" {
+		got = drainResponse{}
+		if callAPI(t, a, "POST", "/v1/nodes/a/uncordon", ``, &got); got.Cordon != nil || got.Error != "" {
 			t.Errorf("uncordoning says %+v", got)
 		}
 		time.Sleep(time.Minute)
-		call(t, a, "GET", "/v1/cluster", "", &seen)
+		callAPI(t, a, "GET", "/v1/cluster", "", &seen)
 		if n := seen.Nodes[0]; n.State != "ready" || n.Held != 2 {
 			t.Errorf("after that a is %+v; want its part of 2 again", n)
 		}
-		got = stand{}
-		if call(t, a, "POST", "/v1/nodes/b/cordon", `{"reason": "look"}`, &got); got.Cordon == nil || got.Cordon.Drain || got.Cordon.Reason != "look" {
+		got = drainResponse{}
+		if callAPI(t, a, "POST", "/v1/nodes/b/cordon", `{"reason": "look"}`, &got); got.Cordon == nil || got.Cordon.Drain || got.Cordon.Reason != "look" {
 			t.Errorf("cordoning says %+v", got)
 		}
-		got = stand{}
-		if status := call(t, a, "POST", "/v1/nodes/c/cordon", `{}`, &got); status != http.StatusNotFound {
+		got = drainResponse{}
+		if status := callAPI(t, a, "POST", "/v1/nodes/c/cordon", `{}`, &got); status != http.StatusNotFound {
 			t.Errorf("cordoning nobody says %d, %+v", status, got)
 		}
 	})
@@ -119,15 +119,15 @@ func TestExplainOverHTTP(t *testing.T) {
 				Against     []string
 			}
 		}
-		call(t, a, "GET", "/v1/resources/job/here/explain", "", &got)
+		callAPI(t, a, "GET", "/v1/resources/job/here/explain", "", &got)
 		if got.Holder != "a" || got.Epoch == "" || len(got.Nodes) != 1 || !got.Nodes[0].Holds || !strings.HasPrefix(got.Why, "a holds it") {
 			t.Errorf("of what is held it says %+v", got)
 		}
-		call(t, a, "GET", "/v1/resources/job/nowhere/explain", "", &got)
+		callAPI(t, a, "GET", "/v1/resources/job/nowhere/explain", "", &got)
 		if len(got.Nodes[0].Against) != 1 || got.Nodes[0].Against[0] != "it has no label disk, which must be ssd" || !strings.Contains(got.Why, "disk=ssd") {
 			t.Errorf("of what is nowhere it says %+v", got)
 		}
-		if status := call(t, a, "GET", "/v1/resources/job/none/explain", "", &got); status != http.StatusNotFound {
+		if status := callAPI(t, a, "GET", "/v1/resources/job/none/explain", "", &got); status != http.StatusNotFound {
 			t.Errorf("of what isn't there it says %d", status)
 		}
 	})

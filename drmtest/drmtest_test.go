@@ -13,8 +13,8 @@ import (
 	"github.com/drm-cluster/drm/drmtest"
 )
 
-// passes runs a test as go test would, but quietly: an example is judged by what it prints.
-func passes(test func(*testing.T)) bool {
+// runQuietly runs a test as go test would, but quietly: an example is judged by what it prints.
+func runQuietly(test func(*testing.T)) bool {
 	verbose := flag.Lookup("test.v").Value
 	before := verbose.String()
 	defer func() { _ = verbose.Set(before) }()

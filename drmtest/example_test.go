@@ -32,6 +32,6 @@ func hold(ctx context.Context, _ *drm.Resource) error {
 
 // TestTakeover, of this file, is a test as users write them.
 func Example() {
-	fmt.Println(passes(TestTakeover))
+	fmt.Println(runQuietly(TestTakeover))
 	// Output: true
 }

@@ -240,17 +240,17 @@ func TestWhatIsSavedAfterARemovalIsForgotten(t *testing.T) {
 	})
 }
 
-// picky refuses specs that say "wrong", and loads and saves a counter.
-type picky struct{ loaded *[]int }
+// strictHandler refuses specs that say "wrong", and loads and saves a counter.
+type strictHandler struct{ loaded *[]int }
 
-func (picky) Check(spec json.RawMessage) error {
+func (strictHandler) Check(spec json.RawMessage) error {
 	if bytes.Contains(spec, []byte("wrong")) {
 		return errors.New("it is wrong")
 	}
 	return nil
 }
 
-func (p picky) Hold(ctx context.Context, r *drm.Resource) error {
+func (p strictHandler) Hold(ctx context.Context, r *drm.Resource) error {
 	var runs int
 	err := errors.Join(r.Load(ctx, "runs", &runs), r.Save(ctx, "runs", runs+1))
 	*p.loaded = append(*p.loaded, runs)
@@ -262,7 +262,7 @@ func (p picky) Hold(ctx context.Context, r *drm.Resource) error {
 func TestSavedValuesSurviveAnInvalidSpec(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
 		var loaded []int
-		handle := func(n *drm.Node) { n.Handle("job", picky{&loaded}) }
+		handle := func(n *drm.Node) { n.Handle("job", strictHandler{&loaded}) }
 		first := c.Start("a", handle)
 		for _, spec := range []string{`{}`, `{"wrong":true}`} {
 			c.Put("job", "daily", spec)

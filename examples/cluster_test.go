@@ -23,8 +23,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// patience is how long a test waits for what should happen at once.
-var patience = long.Patience()
+// waitTimeout is how long a test waits for what should happen at once.
+var waitTimeout = long.Patience()
 
 // secret is what every service takes for a good token.
 const secret = "hush"
@@ -40,8 +40,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// world is a cluster inside this process, on an etcd of its own, that holds one resource.
-type world struct {
+// testCluster is a cluster inside this process, on an etcd of its own, that holds one resource.
+type testCluster struct {
 	t      *testing.T
 	etcd   *etcdtest.Server
 	store  *lease.Store
@@ -55,8 +55,8 @@ type node struct {
 	ended chan struct{}
 }
 
-// run has a cluster of two nodes hold the spec of a file, after edits of its text: old and new in turn.
-func run(t *testing.T, file string, edits ...string) *world {
+// startCluster has a cluster of two nodes hold the spec of a file, after edits of its text: old and new in turn.
+func startCluster(t *testing.T, file string, edits ...string) *testCluster {
 	t.Helper()
 	t.Parallel()
 	raw, err := os.ReadFile(file)
@@ -69,10 +69,10 @@ func run(t *testing.T, file string, edits ...string) *world {
 		}
 	}
 	spec := strings.NewReplacer(edits...).Replace(string(raw))
-	w := &world{t: t, etcd: etcdtest.Start(t), events: make(chan map[string]any, 1000), nodes: map[string]*node{}}
+	w := &testCluster{t: t, etcd: etcdtest.Start(t), events: make(chan map[string]any, 1000), nodes: map[string]*node{}}
 	w.store = w.open()
-	w.start("a")
-	w.start("b")
+	w.startNode("a")
+	w.startNode("b")
 	path := cluster.ResourcePath(cluster.Key{Kind: filepath.Dir(file), ID: "example"})
 	if _, err := w.store.Commit(t.Context(), []cluster.Op{{Path: path, Value: []byte(spec)}}); err != nil {
 		t.Fatal(err)
@@ -80,7 +80,7 @@ func run(t *testing.T, file string, edits ...string) *world {
 	return w
 }
 
-func (w *world) open() *lease.Store {
+func (w *testCluster) open() *lease.Store {
 	w.t.Helper()
 	store, err := lease.Open(lease.Config{Endpoints: w.etcd.Endpoints()})
 	if err != nil {
@@ -90,12 +90,12 @@ func (w *world) open() *lease.Store {
 	return store
 }
 
-// start starts a node, which ends with the test.
-func (w *world) start(id string) {
+// startNode starts a node, which ends with the test.
+func (w *testCluster) startNode(id string) {
 	w.t.Helper()
 	ctx, leave := context.WithCancel(context.Background())
 	opened, err := drm.Open(ctx, drm.Options{
-		Endpoints: w.etcd.Endpoints(), ID: id, DrainTimeout: patience, Log: slog.New(slog.DiscardHandler), TTL: time.Minute,
+		Endpoints: w.etcd.Endpoints(), ID: id, DrainTimeout: waitTimeout, Log: slog.New(slog.DiscardHandler), TTL: time.Minute,
 	})
 	if err != nil {
 		w.t.Fatal(err)
@@ -113,7 +113,7 @@ func (w *world) start(id string) {
 }
 
 // Write takes what the nodes write to their standard output.
-func (w *world) Write(b []byte) (int, error) {
+func (w *testCluster) Write(b []byte) (int, error) {
 	for line := range bytes.Lines(b) {
 		var event map[string]any
 		if err := json.Unmarshal(line, &event); err != nil {
@@ -124,15 +124,15 @@ func (w *world) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// next returns the next event, and the node that received it.
-func (w *world) next() (event map[string]any, node string) {
+// nextEvent returns the next event, and the node that received it.
+func (w *testCluster) nextEvent() (event map[string]any, node string) {
 	w.t.Helper()
 	event = receive(w.t, w.events, "no event")
 	return event, fmt.Sprint(event["drmnode"])
 }
 
-// move has a node leave, which hands off what it holds.
-func (w *world) move(from string) {
+// drainNode has a node leave, which hands off what it holds.
+func (w *testCluster) drainNode(from string) {
 	w.t.Helper()
 	w.nodes[from].leave()
 	receive(w.t, w.nodes[from].ended, "node "+from+" did not leave")
@@ -144,7 +144,7 @@ func receive[T any](t *testing.T, from <-chan T, otherwise string) T {
 	select {
 	case v := <-from:
 		return v
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal(otherwise)
 		panic("unreachable")
 	}

@@ -49,10 +49,10 @@ func TestGitHub(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(issues)
 	}))
 	t.Cleanup(site.Close)
-	w := run(t, "http_poll/github.json", "https://api.github.com", site.URL, `"1m"`, `"1s"`)
+	w := startCluster(t, "http_poll/github.json", "https://api.github.com", site.URL, `"1m"`, `"1s"`)
 	expect := func(n int64) {
 		want := fmt.Sprintf("%d-%s", 1<<53+n, time.Unix(min(n, existing), 0).UTC().Format(time.RFC3339))
-		if event, _ := w.next(); event["id"] != want {
+		if event, _ := w.nextEvent(); event["id"] != want {
 			t.Fatalf("received %v; want %s", event, want)
 		}
 	}

@@ -42,7 +42,8 @@ func buildProgram(t *testing.T, name string) *program {
 		t.Fatalf("build %s: %v\n%s", name, err, out)
 	}
 	p.etcd, p.stdout = etcdtest.Start(t).Endpoints()[0], createAppendFile(t)
-	if p.client, err = drm.Open(t.Context(), drm.Options{ID: "test", Endpoints: []string{p.etcd}}); err != nil {
+	p.client, err = drm.Open(t.Context(), drm.Options{ID: "test", Endpoints: []string{p.etcd}})
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = p.client.Close() })
@@ -94,7 +95,7 @@ func (p *program) readEventIDs(tenant string) (ids []int) {
 
 func awaitCondition(t *testing.T, name string, holds func() bool) {
 	t.Helper()
-	for tick, end := time.Tick(20*time.Millisecond), time.Now().Add(patience); !holds(); <-tick {
+	for tick, end := time.Tick(20*time.Millisecond), time.Now().Add(waitTimeout); !holds(); <-tick {
 		if time.Now().After(end) {
 			t.Fatalf("timed out waiting for %s", name)
 		}

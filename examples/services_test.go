@@ -24,20 +24,20 @@ type service struct {
 	cuts  chan int // codes with which to close
 
 	running  sync.WaitGroup
-	seat     chan struct{} // taken by those who are connected
+	slots    chan struct{} // taken by those who are connected
 	overlaps atomic.Int32  // clients that came while another was, and stayed
 }
 
-// serve has talk speak to each client that refuse does not refuse: by returning a status.
-func serve(t *testing.T, refuse func(*http.Request) int, talk func(*service, *line)) *service {
+// startService has talk speak to each client that refuse does not refuse: by returning a status.
+func startService(t *testing.T, refuse func(*http.Request) int, talk func(*service, *serviceConn)) *service {
 	t.Helper()
-	return serveSeats(t, 1, refuse, talk)
+	return startServiceWithLimit(t, 1, refuse, talk)
 }
 
-// serveSeats does so for clients that may be connected so many times at once.
-func serveSeats(t *testing.T, seats int, refuse func(*http.Request) int, talk func(*service, *line)) *service {
+// startServiceWithLimit does so for clients that may be connected so many times at once.
+func startServiceWithLimit(t *testing.T, seats int, refuse func(*http.Request) int, talk func(*service, *serviceConn)) *service {
 	t.Helper()
-	s := &service{t: t, heard: make(chan map[string]any, 1000), ends: make(chan int, 100), cuts: make(chan int), seat: make(chan struct{}, seats)}
+	s := &service{t: t, heard: make(chan map[string]any, 1000), ends: make(chan int, 100), cuts: make(chan int), slots: make(chan struct{}, seats)}
 	upgrader := websocket.Upgrader{Subprotocols: []string{"graphql-transport-ws"}}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if status := refuse(r); status != 0 {
@@ -52,12 +52,12 @@ func serveSeats(t *testing.T, seats int, refuse func(*http.Request) int, talk fu
 			return
 		}
 		defer conn.Close()
-		s.sit()
-		l := &line{conn: conn, heard: make(chan map[string]any, 1000), gone: make(chan struct{})}
+		s.acquireSlot()
+		l := &serviceConn{conn: conn, heard: make(chan map[string]any, 1000), gone: make(chan struct{})}
 		var reading sync.WaitGroup
 		reading.Go(func() {
 			s.ends <- l.read()
-			<-s.seat
+			<-s.slots
 		})
 		defer reading.Wait()
 		defer conn.Close()
@@ -68,18 +68,18 @@ func serveSeats(t *testing.T, seats int, refuse func(*http.Request) int, talk fu
 	return s
 }
 
-// sit gives the seat to a client. The one before may have left without our having seen it yet.
-func (s *service) sit() {
+// acquireSlot gives the seat to a client. The one before may have left without our having seen it yet.
+func (s *service) acquireSlot() {
 	select {
-	case s.seat <- struct{}{}:
-	case <-time.After(patience):
+	case s.slots <- struct{}{}:
+	case <-time.After(waitTimeout):
 		s.overlaps.Add(1)
-		s.seat <- struct{}{}
+		s.slots <- struct{}{}
 	}
 }
 
-// line is one connection, as the service has it.
-type line struct {
+// serviceConn is one connection, as the service has it.
+type serviceConn struct {
 	conn  *websocket.Conn
 	write sync.Mutex
 	heard chan map[string]any
@@ -87,7 +87,7 @@ type line struct {
 }
 
 // read passes on what the client says, and returns the code with which it left.
-func (l *line) read() (code int) {
+func (l *serviceConn) read() (code int) {
 	defer close(l.gone)
 	for {
 		_, data, err := l.conn.ReadMessage()
@@ -105,8 +105,8 @@ func (l *line) read() (code int) {
 	}
 }
 
-// hear returns what the client says next, nil when it has gone.
-func (l *line) hear() map[string]any {
+// nextMessage returns what the client says next, nil when it has gone.
+func (l *serviceConn) nextMessage() map[string]any {
 	select {
 	case m := <-l.heard:
 		return m
@@ -115,20 +115,20 @@ func (l *line) hear() map[string]any {
 	}
 }
 
-func (l *line) say(format string, args ...any) {
+func (l *serviceConn) send(format string, args ...any) {
 	l.write.Lock()
 	defer l.write.Unlock()
 	_ = l.conn.WriteMessage(websocket.TextMessage, fmt.Appendf(nil, format, args...))
 }
 
-// cut closes the connection as a server does.
-func (l *line) cut(code int) {
+// closeWith closes the connection as a server does.
+func (l *serviceConn) closeWith(code int) {
 	_ = l.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(time.Second))
 	<-l.gone
 }
 
 // stream says something again and again until the client has gone or is to be cut off.
-func (s *service) stream(l *line, say func(n int)) {
+func (s *service) stream(l *serviceConn, say func(n int)) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for n := 0; ; n++ {
@@ -136,7 +136,7 @@ func (s *service) stream(l *line, say func(n int)) {
 		case <-tick.C:
 			say(n)
 		case code := <-s.cuts:
-			l.cut(code)
+			l.closeWith(code)
 			return
 		case <-l.gone:
 			return
@@ -144,11 +144,11 @@ func (s *service) stream(l *line, say func(n int)) {
 	}
 }
 
-// none refuses nobody.
-func none(*http.Request) int { return 0 }
+// acceptAll refuses nobody.
+func acceptAll(*http.Request) int { return 0 }
 
-// alone fails if two clients were connected at once.
-func (s *service) alone() {
+// requireNoOverlap fails if two clients were connected at once.
+func (s *service) requireNoOverlap() {
 	s.t.Helper()
 	if n := s.overlaps.Load(); n > 0 {
 		s.t.Errorf("%d times two clients were connected at once", n)

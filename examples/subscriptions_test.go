@@ -22,12 +22,12 @@ import (
 	"github.com/gorilla/websocket"
 )
 
-// held checks that events come from one node, and after a move from the other.
-func (w *world) held(so func(map[string]any) bool) {
+// requireHandOff checks that events come from one node, and after a move from the other.
+func (w *testCluster) requireHandOff(matches func(map[string]any) bool) {
 	w.t.Helper()
-	_, holder := w.until("event", so)
-	w.move(holder)
-	w.until("event of the other node", func(e map[string]any) bool { return e["drmnode"] == other(holder) && so(e) })
+	_, holder := w.awaitEvent("event", matches)
+	w.drainNode(holder)
+	w.awaitEvent("event of the other node", func(e map[string]any) bool { return e["drmnode"] == otherNode(holder) && matches(e) })
 }
 
 func says(text string) func(map[string]any) bool {
@@ -39,14 +39,14 @@ func says(text string) func(map[string]any) bool {
 func TestTwitch(t *testing.T) {
 	var mu sync.Mutex
 	subscribed, asked := map[string]int{}, 0
-	s := serveSeats(t, 2, func(r *http.Request) int {
+	s := startServiceWithLimit(t, 2, func(r *http.Request) int {
 		mu.Lock()
 		defer mu.Unlock()
 		if strings.HasSuffix(r.URL.Path, "/moved") && asked != 1 {
 			return http.StatusBadRequest // it is good for once
 		}
 		return 0
-	}, func(s *service, l *line) {
+	}, func(s *service, l *serviceConn) {
 		mu.Lock()
 		moved := asked == 1
 		session := fmt.Sprint("session-", len(subscribed))
@@ -54,7 +54,7 @@ func TestTwitch(t *testing.T) {
 			session, asked = "session-0", 2
 		}
 		mu.Unlock()
-		l.say(`{"metadata":{"message_type":"session_welcome"},"payload":{"session":{"id":%q,"reconnect_url":null}}}`, session)
+		l.send(`{"metadata":{"message_type":"session_welcome"},"payload":{"session":{"id":%q,"reconnect_url":null}}}`, session)
 		s.stream(l, func(n int) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -64,9 +64,9 @@ func TestTwitch(t *testing.T) {
 				_ = l.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(4004, "reconnect grace time expired"), time.Now().Add(time.Second))
 			case n > 10 && asked == 0:
 				asked = 1
-				l.say(`{"metadata":{"message_type":"session_reconnect"},"payload":{"session":{"id":%q,"reconnect_url":"%s/moved"}}}`, session, s.url)
+				l.send(`{"metadata":{"message_type":"session_reconnect"},"payload":{"session":{"id":%q,"reconnect_url":"%s/moved"}}}`, session, s.url)
 			default:
-				l.say(`{"metadata":{"message_type":"notification","message_id":"%s-%d"},"payload":{"event":{"stream":"live"}}}`, session, n)
+				l.send(`{"metadata":{"message_type":"notification","message_id":"%s-%d"},"payload":{"event":{"stream":"live"}}}`, session, n)
 			}
 		})
 	})
@@ -85,9 +85,9 @@ func TestTwitch(t *testing.T) {
 		w.WriteHeader(http.StatusAccepted)
 	}))
 	t.Cleanup(api.Close)
-	w := run(t, "websocket/twitch.json", "wss://eventsub.wss.twitch.tv", s.url, "https://api.twitch.tv", api.URL)
-	w.until("event", says("live"))
-	w.until("event of the connection that it was asked to make", func(map[string]any) bool {
+	w := startCluster(t, "websocket/twitch.json", "wss://eventsub.wss.twitch.tv", s.url, "https://api.twitch.tv", api.URL)
+	w.awaitEvent("event", says("live"))
+	w.awaitEvent("event of the connection that it was asked to make", func(map[string]any) bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return asked == 2
@@ -97,33 +97,33 @@ func TestTwitch(t *testing.T) {
 		t.Errorf("subscribed to %v", subscribed)
 	}
 	mu.Unlock()
-	w.held(says("live"))
+	w.requireHandOff(says("live"))
 }
 
 // An exchange that wants a signed login before anything is subscribed to.
 func TestOKX(t *testing.T) {
-	s := serve(t, none, func(s *service, l *line) {
-		args, _ := l.hear()["args"].([]any)
+	s := startService(t, acceptAll, func(s *service, l *serviceConn) {
+		args, _ := l.nextMessage()["args"].([]any)
 		login, _ := args[0].(map[string]any)
 		mac := hmac.New(sha256.New, []byte(secret))
 		fmt.Fprintf(mac, "%vGET/users/self/verify", login["timestamp"])
 		if login["apiKey"] != secret || login["passphrase"] != secret || login["sign"] != base64.StdEncoding.EncodeToString(mac.Sum(nil)) {
-			l.say(`{"event":"error","code":"60007","msg":"Invalid sign"}`)
+			l.send(`{"event":"error","code":"60007","msg":"Invalid sign"}`)
 			return
 		}
-		l.say(`{"event":"login","code":"0","msg":""}`)
-		if m := l.hear(); m["op"] != "subscribe" {
+		l.send(`{"event":"login","code":"0","msg":""}`)
+		if m := l.nextMessage(); m["op"] != "subscribe" {
 			t.Errorf("subscribed with %v", m)
 		}
-		l.say(`{"event":"subscribe","arg":{"channel":"orders"}}`)
+		l.send(`{"event":"subscribe","arg":{"channel":"orders"}}`)
 		s.stream(l, func(n int) {
-			l.say(`{"arg":{"channel":"orders"},"data":[{"ordId":"%d","px":"1.50"},{"ordId":"last"}]}`, n)
+			l.send(`{"arg":{"channel":"orders"},"data":[{"ordId":"%d","px":"1.50"},{"ordId":"last"}]}`, n)
 		})
 	})
-	w := run(t, "websocket/okx.json", "wss://ws.okx.com", s.url)
-	w.until("order", says("px:1.50"))
-	w.held(says("ordId:last"))
-	s.alone()
+	w := startCluster(t, "websocket/okx.json", "wss://ws.okx.com", s.url)
+	w.awaitEvent("order", says("px:1.50"))
+	w.requireHandOff(says("ordId:last"))
+	s.requireNoOverlap()
 }
 
 // An exchange that wants each subscription with a token that its customer has signed for it.
@@ -138,12 +138,12 @@ func TestCoinbase(t *testing.T) {
 	}
 	var mu sync.Mutex
 	nonces := map[any]bool{}
-	s := serve(t, none, func(s *service, l *line) {
+	s := startService(t, acceptAll, func(s *service, l *serviceConn) {
 		for range 2 {
-			text, _ := l.hear()["jwt"].(string)
+			text, _ := l.nextMessage()["jwt"].(string)
 			token, err := jwt.Parse(text, func(*jwt.Token) (any, error) { return public, nil }, jwt.WithValidMethods([]string{"EdDSA"}), jwt.WithExpirationRequired())
 			if err != nil || token.Header["kid"] != secret {
-				l.say(`{"type":"error","message":"authentication failure"}`)
+				l.send(`{"type":"error","message":"authentication failure"}`)
 				t.Errorf("%q: %v", text, err)
 				return
 			}
@@ -155,26 +155,26 @@ func TestCoinbase(t *testing.T) {
 			mu.Unlock()
 		}
 		s.stream(l, func(int) {
-			l.say(`{"channel":"heartbeats","events":[]}`)
-			l.say(`{"channel":"user","events":[{"type":"update","orders":[{"avg_price":"50000.10"}]}]}`)
+			l.send(`{"channel":"heartbeats","events":[]}`)
+			l.send(`{"channel":"user","events":[{"type":"update","orders":[{"avg_price":"50000.10"}]}]}`)
 		})
 	})
-	w := run(t, "websocket/coinbase.json", "wss://advanced-trade-ws-user.coinbase.com", s.url, "/run/secrets/coinbase.pem", file)
-	w.held(says("avg_price:50000.10"))
-	s.alone()
+	w := startCluster(t, "websocket/coinbase.json", "wss://advanced-trade-ws-user.coinbase.com", s.url, "/run/secrets/coinbase.pem", file)
+	w.requireHandOff(says("avg_price:50000.10"))
+	s.requireNoOverlap()
 }
 
 // A server of GraphQL, by the protocol that its libraries agree on.
 func TestGraphQL(t *testing.T) {
-	s := serve(t, none, func(s *service, l *line) {
-		if m := l.hear(); l.conn.Subprotocol() != "graphql-transport-ws" || m["type"] != "connection_init" || !strings.Contains(fmt.Sprint(m), "Bearer "+secret) {
+	s := startService(t, acceptAll, func(s *service, l *serviceConn) {
+		if m := l.nextMessage(); l.conn.Subprotocol() != "graphql-transport-ws" || m["type"] != "connection_init" || !strings.Contains(fmt.Sprint(m), "Bearer "+secret) {
 			t.Errorf("%s began with %v", l.conn.Subprotocol(), m)
-			l.cut(4403)
+			l.closeWith(4403)
 			return
 		}
-		l.say(`{"type":"connection_ack"}`)
-		l.say(`{"type":"ping"}`)
-		ask, pong := l.hear(), l.hear()
+		l.send(`{"type":"connection_ack"}`)
+		l.send(`{"type":"ping"}`)
+		ask, pong := l.nextMessage(), l.nextMessage()
 		if pong["type"] == "subscribe" {
 			ask, pong = pong, ask
 		}
@@ -182,28 +182,28 @@ func TestGraphQL(t *testing.T) {
 			t.Errorf("heard %v and %v", ask, pong)
 		}
 		s.stream(l, func(n int) {
-			l.say(`{"id":%q,"type":"next","payload":{"data":{"orderCreated":{"id":%d}}}}`, ask["id"], n)
+			l.send(`{"id":%q,"type":"next","payload":{"data":{"orderCreated":{"id":%d}}}}`, ask["id"], n)
 		})
 	})
-	w := run(t, "websocket/graphql.json", "wss://api.example.com", s.url)
-	w.held(says("map[id:"))
-	s.alone()
+	w := startCluster(t, "websocket/graphql.json", "wss://api.example.com", s.url)
+	w.requireHandOff(says("map[id:"))
+	s.requireNoOverlap()
 }
 
 // A channel of Phoenix: messages are lists, and a key is in the url alone.
 func TestPhoenix(t *testing.T) {
-	s := serve(t, func(r *http.Request) int {
+	s := startService(t, func(r *http.Request) int {
 		if r.URL.Query().Get("token") != secret {
 			return http.StatusForbidden
 		}
 		return 0
-	}, func(s *service, l *line) {
-		l.say(`["1","1","room:lobby","phx_reply",{"status":"ok","response":{}}]`)
-		s.stream(l, func(n int) { l.say(`["1",null,"room:lobby","new_msg",{"body":"hi %d"}]`, n) })
+	}, func(s *service, l *serviceConn) {
+		l.send(`["1","1","room:lobby","phx_reply",{"status":"ok","response":{}}]`)
+		s.stream(l, func(n int) { l.send(`["1",null,"room:lobby","new_msg",{"body":"hi %d"}]`, n) })
 	})
-	w := run(t, "websocket/phoenix.json", "wss://app.example.com", s.url)
-	w.held(says("payload:map[body:hi"))
-	s.alone()
+	w := startCluster(t, "websocket/phoenix.json", "wss://app.example.com", s.url)
+	w.requireHandOff(says("payload:map[body:hi"))
+	s.requireNoOverlap()
 }
 
 // A feed is read item by item, at whichever node.
@@ -224,17 +224,17 @@ func TestRSS(t *testing.T) {
 		_, _ = io.WriteString(w, `</channel></rss>`)
 	}))
 	t.Cleanup(site.Close)
-	w := run(t, "http_poll/rss.json", "https://blog.example.com/feed.xml", site.URL, `"15m"`, `"1s"`)
-	event, holder := w.next()
+	w := startCluster(t, "http_poll/rss.json", "https://blog.example.com/feed.xml", site.URL, `"15m"`, `"1s"`)
+	event, holder := w.nextEvent()
 	if event["id"] != "post-0" || !strings.Contains(fmt.Sprint(event["data"]), "title:Café 0") {
 		t.Errorf("received %v", event)
 	}
 	receive(t, polled, "no second poll") // until the first is over, its item may come again after a move
-	w.move(holder)
+	w.drainNode(holder)
 	mu.Lock()
 	items = 2
 	mu.Unlock()
-	if event, node := w.next(); event["id"] != "post-1" || node != other(holder) {
+	if event, node := w.nextEvent(); event["id"] != "post-1" || node != otherNode(holder) {
 		t.Errorf("then %s received %v", node, event)
 	}
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// until returns the first event that is as it should be, and the node that received it.
-func (w *world) until(what string, so func(map[string]any) bool) (event map[string]any, node string) {
+// awaitEvent returns the first event that is as it should be, and the node that received it.
+func (w *testCluster) awaitEvent(what string, matches func(map[string]any) bool) (event map[string]any, node string) {
 	w.t.Helper()
 	for range 1000 {
-		if event, node = w.next(); so(event) {
+		if event, node = w.nextEvent(); matches(event) {
 			return event, node
 		}
 	}
@@ -28,8 +28,8 @@ func (w *world) until(what string, so func(map[string]any) bool) (event map[stri
 
 func isGap(event map[string]any) bool { return event["type"] == "drm.websocket.gap" }
 
-// other is the other node of the two.
-func other(node string) string { return map[string]string{"a": "b", "b": "a"}[node] }
+// otherNode is the other node of the two.
+func otherNode(node string) string { return map[string]string{"a": "b", "b": "a"}[node] }
 
 // A feed that pings with a payload, limits connections, and cuts each of them after a day. It is held on, at the other
 // node too; the cut and the move are told as gaps.
@@ -37,26 +37,26 @@ func TestBinance(t *testing.T) {
 	long.Only(t)
 	var dials atomic.Int32
 	pongs := make(chan string, 1000)
-	s := serve(t, func(*http.Request) int {
+	s := startService(t, func(*http.Request) int {
 		if dials.Add(1) == 2 {
 			return http.StatusTooManyRequests // the limit of connections
 		}
 		return 0
-	}, func(s *service, l *line) {
+	}, func(s *service, l *serviceConn) {
 		l.conn.SetPongHandler(func(payload string) error { pongs <- payload; return nil })
-		s.heard <- l.hear()
-		l.say(`{"result":null,"id":1}`)
+		s.heard <- l.nextMessage()
+		l.send(`{"result":null,"id":1}`)
 		_ = l.conn.WriteControl(9, []byte("1764000000000"), time.Now().Add(time.Second))
 		s.stream(l, func(n int) {
 			if n == 10 && dials.Load() == 1 {
-				l.say(`{"e":"serverShutdown","E":1764000000000}`)
+				l.send(`{"e":"serverShutdown","E":1764000000000}`)
 				return
 			}
-			l.say(`{"e":"trade","s":"BTCUSDT","t":%d,"p":"1.0"}`, n)
+			l.send(`{"e":"trade","s":"BTCUSDT","t":%d,"p":"1.0"}`, n)
 		})
 	})
-	w := run(t, "websocket/binance.json", "wss://stream.binance.com:9443", s.url, `"280/5m"`, `"6000/5m"`)
-	event, holder := w.next()
+	w := startCluster(t, "websocket/binance.json", "wss://stream.binance.com:9443", s.url, `"280/5m"`, `"6000/5m"`)
+	event, holder := w.nextEvent()
 	if event["id"] != "BTCUSDT-0" {
 		t.Errorf("the first event is %v", event)
 	}
@@ -66,23 +66,23 @@ func TestBinance(t *testing.T) {
 	if got := receive(t, pongs, "no pong"); got != "1764000000000" {
 		t.Errorf("answered a ping with %q", got)
 	}
-	gap, _ := w.until("gap", isGap) // after the shutdown that was announced, and a refusal for too many connections
+	gap, _ := w.awaitEvent("gap", isGap) // after the shutdown that was announced, and a refusal for too many connections
 	if !strings.Contains(fmt.Sprint(gap["data"]), "control[0]") {
 		t.Errorf("told %v", gap)
 	}
 	s.cuts <- 1001 // the day is over
-	w.until("gap", isGap)
-	w.move(holder)
-	_, holder = w.until("event of the other node", func(e map[string]any) bool { return e["drmnode"] == other(holder) && !isGap(e) })
+	w.awaitEvent("gap", isGap)
+	w.drainNode(holder)
+	_, holder = w.awaitEvent("event of the other node", func(e map[string]any) bool { return e["drmnode"] == otherNode(holder) && !isGap(e) })
 	t.Logf("held by %s after %d dials", holder, dials.Load())
-	s.alone()
+	s.requireNoOverlap()
 }
 
 // A user data stream sends events only while its listen key is extended by HTTP. An expired key is replaced.
 func TestBinanceAccount(t *testing.T) {
 	var key, extended atomic.Int32
-	s := serve(t, none, func(s *service, l *line) {
-		s.stream(l, func(int) { l.say(`{"e":"ACCOUNT_UPDATE","extended":%d}`, extended.Load()) })
+	s := startService(t, acceptAll, func(s *service, l *serviceConn) {
+		s.stream(l, func(int) { l.send(`{"e":"ACCOUNT_UPDATE","extended":%d}`, extended.Load()) })
 	})
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch current := key.Load(); {
@@ -98,15 +98,15 @@ func TestBinanceAccount(t *testing.T) {
 	}))
 	t.Cleanup(api.Close)
 	key.Store(1)
-	w := run(t, "websocket/binance-account.json", "https://fapi.binance.com", api.URL, "wss://fstream.binance.com", s.url,
+	w := startCluster(t, "websocket/binance-account.json", "https://fapi.binance.com", api.URL, "wss://fstream.binance.com", s.url,
 		`"30m"`, `"100ms"`, `{"from_env": "BINANCE_KEY"}`, `"`+secret+`"`)
-	w.until("extension", says("extended:1"))
+	w.awaitEvent("extension", says("extended:1"))
 	key.Store(2)
-	w.until("gap", func(e map[string]any) bool {
+	w.awaitEvent("gap", func(e map[string]any) bool {
 		return isGap(e) && strings.Contains(fmt.Sprint(e["data"]), "does not exist")
 	})
-	w.held(says("extended:2"))
-	s.alone()
+	w.requireHandOff(says("extended:2"))
+	s.requireNoOverlap()
 }
 
 // discord is a gateway: sessions, each with its events, which can be resumed.
@@ -116,9 +116,9 @@ type discord struct {
 	seq      int // of the only session
 }
 
-func (d *discord) talk(s *service, l *line) {
-	l.say(`{"op":10,"d":{"heartbeat_interval":41250}}`)
-	ask := l.hear()
+func (d *discord) talk(s *service, l *serviceConn) {
+	l.send(`{"op":10,"d":{"heartbeat_interval":41250}}`)
+	ask := l.nextMessage()
 	if ask == nil {
 		return
 	}
@@ -130,19 +130,19 @@ func (d *discord) talk(s *service, l *line) {
 	switch {
 	case data["token"] != secret:
 		d.mu.Unlock()
-		l.cut(4004)
+		l.closeWith(4004)
 		return
 	case ask["op"] == 6.0 && data["session_id"] == session:
 		from = int(data["seq"].(float64))
 	case ask["op"] == 6.0:
 		d.mu.Unlock()
-		l.say(`{"op":9,"d":false}`)
+		l.send(`{"op":9,"d":false}`)
 		<-l.gone
 		return
 	default:
 		d.sessions++
 		session, d.seq = fmt.Sprint("session-", d.sessions), 1
-		l.say(`{"op":0,"t":"READY","s":1,"d":{"session_id":%q,"resume_gateway_url":%q}}`, session, s.url)
+		l.send(`{"op":0,"t":"READY","s":1,"d":{"session_id":%q,"resume_gateway_url":%q}}`, session, s.url)
 		from = 1
 	}
 	d.mu.Unlock()
@@ -150,7 +150,7 @@ func (d *discord) talk(s *service, l *line) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		for d.seq++; from < d.seq; from++ {
-			l.say(`{"op":0,"t":"MESSAGE_CREATE","s":%d,"d":{"content":"hi"}}`, from+1)
+			l.send(`{"op":0,"t":"MESSAGE_CREATE","s":%d,"d":{"content":"hi"}}`, from+1)
 		}
 	})
 }
@@ -159,8 +159,8 @@ func (d *discord) talk(s *service, l *line) {
 // told. A session that is void begins anew, which is a gap.
 func TestDiscord(t *testing.T) {
 	d := &discord{}
-	s := serve(t, none, func(s *service, l *line) { d.talk(s, l) })
-	w := run(t, "websocket/discord.json", "wss://gateway.discord.gg", s.url, `"1/5s"`, `"10/s"`, `"initial": "5s"`, `"initial": "100ms"`)
+	s := startService(t, acceptAll, func(s *service, l *serviceConn) { d.talk(s, l) })
+	w := startCluster(t, "websocket/discord.json", "wss://gateway.discord.gg", s.url, `"1/5s"`, `"10/s"`, `"initial": "5s"`, `"initial": "100ms"`)
 	if ask := receive(t, s.heard, "nothing asked"); ask["op"] != 2.0 {
 		t.Errorf("asked for %v", ask)
 	}
@@ -169,7 +169,7 @@ func TestDiscord(t *testing.T) {
 		t.Helper()
 		for last < to {
 			var event map[string]any
-			event, node = w.next()
+			event, node = w.nextEvent()
 			data, _ := event["data"].(map[string]any)
 			seq, _ := data["seq"].(float64)
 			if isGap(event) || seq > last+1 {
@@ -188,7 +188,7 @@ func TestDiscord(t *testing.T) {
 	for len(s.ends) > 0 {
 		<-s.ends
 	}
-	w.move(holder)
+	w.drainNode(holder)
 	if code := receive(t, s.ends, "still open"); code != 4000 {
 		t.Errorf("moved with close code %d, which ends the session", code)
 	}
@@ -202,28 +202,28 @@ func TestDiscord(t *testing.T) {
 	d.sessions++ // nobody knows the session any more
 	d.mu.Unlock()
 	s.cuts <- 4000
-	w.until("gap", isGap)
-	w.until("new session", func(e map[string]any) bool { return strings.Contains(fmt.Sprint(e["data"]), "READY") })
-	s.alone()
+	w.awaitEvent("gap", isGap)
+	w.awaitEvent("new session", func(e map[string]any) bool { return strings.Contains(fmt.Sprint(e["data"]), "READY") })
+	s.requireNoOverlap()
 }
 
 // A service that gives out a url for each connection, wants each envelope acknowledged, and warns before it
 // disconnects.
 func TestSlack(t *testing.T) {
 	var tickets, acked atomic.Int32
-	s := serve(t, func(r *http.Request) int {
+	s := startService(t, func(r *http.Request) int {
 		if r.URL.Query().Get("ticket") != fmt.Sprint(tickets.Load()) {
 			return http.StatusForbidden // each is for one connection
 		}
 		return 0
-	}, func(s *service, l *line) {
-		l.say(`{"type":"hello","num_connections":1}`)
+	}, func(s *service, l *serviceConn) {
+		l.send(`{"type":"hello","num_connections":1}`)
 		tick := time.NewTicker(10 * time.Millisecond) // as a service says something now and then
 		defer tick.Stop()
 		for n := 0; ; n++ {
 			id := fmt.Sprintf("%d-%d", tickets.Load(), n)
-			l.say(`{"envelope_id":%q,"type":"events_api","payload":{"event":{"text":"hi"}}}`, id)
-			m := l.hear()
+			l.send(`{"envelope_id":%q,"type":"events_api","payload":{"event":{"text":"hi"}}}`, id)
+			m := l.nextMessage()
 			if m == nil {
 				return
 			}
@@ -232,7 +232,7 @@ func TestSlack(t *testing.T) {
 			}
 			acked.Add(1)
 			if n == 5 && tickets.Load() == 1 {
-				l.say(`{"type":"disconnect","reason":"warning"}`)
+				l.send(`{"type":"disconnect","reason":"warning"}`)
 			}
 			<-tick.C
 		}
@@ -246,50 +246,50 @@ func TestSlack(t *testing.T) {
 	}))
 	t.Cleanup(api.Close)
 	port := func(url string) string { return url[strings.LastIndex(url, ":")+1:] }
-	w := run(t, "websocket/slack.json", "https://slack.com", api.URL,
+	w := startCluster(t, "websocket/slack.json", "https://slack.com", api.URL,
 		`"handshake"`, fmt.Sprintf(`"network": {"allow_http": true, "ports": [%s, %s]}, "handshake"`, port(api.URL), port(s.url)))
-	event, holder := w.next()
+	event, holder := w.nextEvent()
 	if event["id"] != "1-0" || fmt.Sprint(event["data"]) != "map[event:map[text:hi]]" {
 		t.Errorf("received %v", event)
 	}
 	// The sink may have an envelope before the service has its acknowledgement, but the next one comes only then.
-	w.until("second event on another connection", func(e map[string]any) bool { return e["id"] == "2-1" })
-	w.move(holder)
-	w.until("second event on the other node", func(e map[string]any) bool { return e["drmnode"] == other(holder) && e["id"] == "3-1" })
+	w.awaitEvent("second event on another connection", func(e map[string]any) bool { return e["id"] == "2-1" })
+	w.drainNode(holder)
+	w.awaitEvent("second event on the other node", func(e map[string]any) bool { return e["drmnode"] == otherNode(holder) && e["id"] == "3-1" })
 	if acked.Load() < 6+1+1 {
 		t.Errorf("%d envelopes were acknowledged", acked.Load())
 	}
-	s.alone()
+	s.requireNoOverlap()
 }
 
 // A hub that asks who one is before it says anything.
 func TestHomeAssistant(t *testing.T) {
-	s := serve(t, none, func(s *service, l *line) {
-		l.say(`{"type":"auth_required","ha_version":"2026.11"}`)
-		if m := l.hear(); m["type"] != "auth" || m["access_token"] != secret {
-			l.say(`{"type":"auth_invalid","message":"Invalid access token"}`)
+	s := startService(t, acceptAll, func(s *service, l *serviceConn) {
+		l.send(`{"type":"auth_required","ha_version":"2026.11"}`)
+		if m := l.nextMessage(); m["type"] != "auth" || m["access_token"] != secret {
+			l.send(`{"type":"auth_invalid","message":"Invalid access token"}`)
 			return
 		}
-		l.say(`{"type":"auth_ok"}`)
-		s.heard <- l.hear()
-		l.say(`{"id":1,"type":"result","success":true}`)
-		s.stream(l, func(n int) { l.say(`{"id":1,"type":"event","event":{"data":{"entity_id":"light.%d"}}}`, n) })
+		l.send(`{"type":"auth_ok"}`)
+		s.heard <- l.nextMessage()
+		l.send(`{"id":1,"type":"result","success":true}`)
+		s.stream(l, func(n int) { l.send(`{"id":1,"type":"event","event":{"data":{"entity_id":"light.%d"}}}`, n) })
 	})
-	w := run(t, "websocket/homeassistant.json", "ws://homeassistant:8123", s.url)
-	event, holder := w.next()
+	w := startCluster(t, "websocket/homeassistant.json", "ws://homeassistant:8123", s.url)
+	event, holder := w.nextEvent()
 	if fmt.Sprint(event["data"]) != "map[entity_id:light.0]" {
 		t.Errorf("received %v", event)
 	}
 	if m := receive(t, s.heard, "no subscription"); m["type"] != "subscribe_events" {
 		t.Errorf("subscribed with %v", m)
 	}
-	w.move(holder)
-	gap, _ := w.until("gap", isGap)
+	w.drainNode(holder)
+	gap, _ := w.awaitEvent("gap", isGap)
 	if told, _ := gap["data"].(map[string]any); told["from"] == nil || !strings.Contains(fmt.Sprint(told["reason"]), "moved here") {
 		t.Errorf("told %v", gap)
 	}
-	if event, node := w.next(); node != other(holder) || fmt.Sprint(event["data"]) != "map[entity_id:light.0]" {
+	if event, node := w.nextEvent(); node != otherNode(holder) || fmt.Sprint(event["data"]) != "map[entity_id:light.0]" {
 		t.Errorf("then %s received %v", node, event)
 	}
-	s.alone()
+	s.requireNoOverlap()
 }

@@ -95,7 +95,7 @@ func TestALogTellsOfFiles(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
 	defer cancel()
 	running, leave := context.WithCancel(ctx)
-	log := seeker{text: "a spec has this node read files", found: leave}
+	log := logWatcher{text: "a spec has this node read files", found: leave}
 	node, err := drm.Open(ctx, drm.Options{Prefix: "/files/", Log: slog.New(log)})
 	if err != nil {
 		t.Fatal(err)
@@ -114,18 +114,18 @@ func TestALogTellsOfFiles(t *testing.T) {
 	}
 }
 
-// seeker is a log that calls a function when a line comes.
-type seeker struct {
+// logWatcher is a log that calls a function when a line comes.
+type logWatcher struct {
 	slog.Handler
 	text  string
 	found func()
 }
 
-func (seeker) Enabled(context.Context, slog.Level) bool { return true }
-func (s seeker) WithAttrs([]slog.Attr) slog.Handler     { return s }
-func (s seeker) WithGroup(string) slog.Handler          { return s }
+func (logWatcher) Enabled(context.Context, slog.Level) bool { return true }
+func (s logWatcher) WithAttrs([]slog.Attr) slog.Handler     { return s }
+func (s logWatcher) WithGroup(string) slog.Handler          { return s }
 
-func (s seeker) Handle(_ context.Context, r slog.Record) error {
+func (s logWatcher) Handle(_ context.Context, r slog.Record) error {
 	if strings.Contains(r.Message, s.text) {
 		s.found()
 	}

@@ -82,11 +82,11 @@ func Add(n *drm.Node, o Options) {
 	if o.Stdout == nil {
 		o.Stdout = os.Stdout
 	}
-	(*node.Node)(n).Extend(o.extension)
+	(*node.Node)(n).Extend(o.newExtension)
 }
 
-// extension creates the runner of each kind, and what the node serves, counts and closes for them.
-func (o Options) extension(env node.Env) node.Extension {
+// newExtension creates the runner of each kind, and what the node serves, counts and closes for them.
+func (o Options) newExtension(env node.Env) node.Extension {
 	resources.KeepFiles(env.OwnFiles...)
 	if len(o.SecretDirs) > 0 {
 		resources.AllowFiles(o.SecretDirs...)
@@ -95,7 +95,7 @@ func (o Options) extension(env node.Env) node.Extension {
 	var backlogs func() map[string]int
 	counted, burst := metrics.Add(env.Metrics, Names()), &footprint.Burst{}
 	if env.Etcd != nil {
-		ext, backlogs = o.topicExtension(env), env.Topics.Backlogs
+		ext, backlogs = o.newTopicExtension(env), env.Topics.Backlogs
 		counted.CollectBacklog(env.Topics.Unread)
 	}
 	ext.Rates = rates.New(env.Node, backlogs)
@@ -110,8 +110,8 @@ func (o Options) extension(env node.Env) node.Extension {
 		countConnect(kind, result)
 		burst.Count()
 	}
-	e := o.newEquipment(env, meter, ext.TopicFull)
-	all := runners(e)
+	e := o.newDependencies(env, meter, ext.TopicFull)
+	all := newRunners(e)
 	ext.Runners, ext.Send = all, all[websocket.Kind].(*websocket.Runner).Send
 	ext.Observers = append(ext.Observers, ext.Rates.Observe, burst.Observe)
 	ext.Services = append(ext.Services, ext.Rates.Run, burst.Run)
@@ -136,20 +136,20 @@ func (o Options) extension(env node.Env) node.Extension {
 	return ext
 }
 
-// topicExtension returns the part of the extension that needs topics, which only etcd has.
-func (o Options) topicExtension(env node.Env) node.Extension {
-	webhooks, tidier := webhook.NewOperator(env.Etcd), newTidier(env.Etcd, env.Log)
+// newTopicExtension returns the part of the extension that needs topics, which only etcd has.
+func (o Options) newTopicExtension(env node.Env) node.Extension {
+	webhooks, trimmer := webhook.NewOperator(env.Etcd), newTrimCreator(env.Etcd, env.Log)
 	return node.Extension{
 		RetryEvents: map[string]func(context.Context, string) (int, error){webhook.Kind: webhooks.Retry},
 		Routes:      deliveries.Routes(webhooks),
-		Services:    []func(context.Context) error{func(ctx context.Context) error { tidier.run(ctx); return nil }},
-		EnsureTrim:  tidier.need,
+		Services:    []func(context.Context) error{func(ctx context.Context) error { trimmer.run(ctx); return nil }},
+		EnsureTrim:  trimmer.request,
 		TopicFull:   trim.NewGate(env.Topics, env.Etcd, o.MaxBacklog, env.Log).Full,
 	}
 }
 
-// newEquipment creates what the runners share.
-func (o Options) newEquipment(env node.Env, meter resources.Meter, topicFull func(context.Context, string) error) equipment {
+// newDependencies creates what the runners share.
+func (o Options) newDependencies(env node.Env, meter resources.Meter, topicFull func(context.Context, string) error) dependencies {
 	files, err := descriptors.Read()
 	if err != nil {
 		env.Log.Warn("resources may open as many connections as there is room for", "err", err)
@@ -157,20 +157,20 @@ func (o Options) newEquipment(env node.Env, meter resources.Meter, topicFull fun
 		env.Log.Info("the limit of open files leaves room for connections of resources", "connections", files.Resources, "limit", files.Limit)
 	}
 	guard := &resources.Guard{
-		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, StoreNow: (&etcdAddresses{store: env.Etcd, log: env.Log}).now,
+		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, StoreNow: (&etcdAddresses{store: env.Etcd, log: env.Log}).current,
 		Descriptors: files.Resources, Meter: meter,
 	}
-	e := equipment{
-		origin: originOf(env.Etcd), agent: "drm/" + env.Version, store: env.Etcd, topics: env.Topics, book: env.Book, guard: guard,
+	e := dependencies{
+		origin: webhookOrigin(env.Etcd), userAgent: "drm/" + env.Version, store: env.Etcd, topics: env.Topics, book: env.Book, guard: guard,
 		budgets: resources.NewBudgets(func() int { return env.Stats().Working }, meter),
 		clients: post.NewClients(guard), dialer: redisconn.NewDialer(guard),
-		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), own: env.Runners,
+		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), allRunners: env.Runners,
 	}
 	if env.Etcd != nil {
 		e.publish = env.Publish
 	}
-	e.nats = natsconn.New(natsconn.Options{Guard: guard, Name: e.agent + " " + env.Node, Log: e.log})
-	e.pulls = pull.NewSet(pull.Options{Clients: e.clients, Budgets: e.budgets, Agent: e.agent, Meter: meter, Log: e.log})
+	e.nats = natsconn.New(natsconn.Options{Guard: guard, Name: e.userAgent + " " + env.Node, Log: e.log})
+	e.pulls = pull.NewSet(pull.Options{Clients: e.clients, Budgets: e.budgets, Agent: e.userAgent, Meter: meter, Log: e.log})
 	e.sinks = sink.NewSet(sink.Options{
 		Stdout: o.Stdout, Receive: o.Receive, Clients: e.clients, NATS: e.nats, Redis: e.dialer, Dir: o.SinkDir,
 		Publish: env.Publish, Full: topicFull, Meter: meter,
@@ -230,34 +230,34 @@ func warnOfNodesWithoutReceive(ctx context.Context, env node.Env, warned map[str
 	return without
 }
 
-// tidier puts the resource that deletes what nobody needs any more, as soon as this node keeps something of a resource
+// trimCreator puts the resource that deletes what nobody needs any more, as soon as this node keeps something of a resource
 // or publishes an event: a cluster in which nothing is ever kept need not know of it.
-type tidier struct {
-	store  *lease.Store
-	log    *slog.Logger
-	first  sync.Once
-	needed chan struct{}
+type trimCreator struct {
+	store     *lease.Store
+	log       *slog.Logger
+	once      sync.Once
+	requested chan struct{}
 }
 
-// againPause is how long to wait before the resource is put again that etcd did not take.
-const againPause = 10 * time.Second
+// trimRetryInterval is how long to wait before the resource is put again that etcd did not take.
+const trimRetryInterval = 10 * time.Second
 
-func newTidier(store *lease.Store, log *slog.Logger) *tidier {
-	return &tidier{store: store, log: log, needed: make(chan struct{})}
+func newTrimCreator(store *lease.Store, log *slog.Logger) *trimCreator {
+	return &trimCreator{store: store, log: log, requested: make(chan struct{})}
 }
 
-// need says that there is, or is about to be, something to delete one day.
-func (t *tidier) need() { t.first.Do(func() { close(t.needed) }) }
+// request says that there is, or is about to be, something to delete one day.
+func (t *trimCreator) request() { t.once.Do(func() { close(t.requested) }) }
 
 // run puts the resource when it is needed, unless it is there, and goes on trying until ctx ends.
-func (t *tidier) run(ctx context.Context) {
+func (t *trimCreator) run(ctx context.Context) {
 	select {
-	case <-t.needed:
+	case <-t.requested:
 	case <-ctx.Done():
 		return
 	}
-	again := time.NewTicker(againPause)
-	defer again.Stop()
+	retry := time.NewTicker(trimRetryInterval)
+	defer retry.Stop()
 	for {
 		err := trim.Provide(ctx, t.store)
 		if err == nil || ctx.Err() != nil {
@@ -265,7 +265,7 @@ func (t *tidier) run(ctx context.Context) {
 		}
 		t.log.Warn("the resource that deletes old events is missing; trying again", "err", err)
 		select {
-		case <-again.C:
+		case <-retry.C:
 		case <-ctx.Done():
 			return
 		}

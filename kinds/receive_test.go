@@ -98,7 +98,7 @@ func TestReceiveBesideANodeWithout(t *testing.T) {
 	const feeds = 8
 	sources := make(chan string, 1000)
 	runNode(t, drm.Options{ID: "sidecar", Prefix: "/beside/"}, kinds.Options{})
-	node := runNode(t, drm.Options{ID: "program", Prefix: "/beside/", Log: slog.New(seeker{text: "has no Receive callback", found: warn})},
+	node := runNode(t, drm.Options{ID: "program", Prefix: "/beside/", Log: slog.New(logWatcher{text: "has no Receive callback", found: warn})},
 		kinds.Options{Receive: func(_ context.Context, m kinds.Message) error { sources <- m.Source; return nil }})
 	select {
 	case <-warned.Done():

@@ -33,28 +33,28 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// equipment is what runners have of their node.
-type equipment struct {
-	origin  string // for whom receivers are asked for leave
-	agent   string // what requests call themselves
-	store   *lease.Store
-	topics  *events.Log
-	book    *state.Book
-	guard   *resources.Guard
-	budgets *resources.Budgets
-	clients *post.Clients
-	nats    *natsconn.Conns
-	dialer  *redisconn.Dialer
-	pulls   *pull.Set
-	sinks   *sink.Set
-	publish func(context.Context, []events.Event) []events.Receipt
-	meter   resources.Meter
-	log     *slog.Logger
-	own     func() map[string]cluster.Runner // all that the node runs, those of the program among them
+// dependencies is what runners have of their node.
+type dependencies struct {
+	origin     string // for whom receivers are asked for leave
+	userAgent  string // what requests call themselves
+	store      *lease.Store
+	topics     *events.Log
+	book       *state.Book
+	guard      *resources.Guard
+	budgets    *resources.Budgets
+	clients    *post.Clients
+	nats       *natsconn.Conns
+	dialer     *redisconn.Dialer
+	pulls      *pull.Set
+	sinks      *sink.Set
+	publish    func(context.Context, []events.Event) []events.Receipt
+	meter      resources.Meter
+	log        *slog.Logger
+	allRunners func() map[string]cluster.Runner // all that the node runs, those of the program among them
 }
 
-// runners returns the runner of each kind.
-func runners(e equipment) map[string]cluster.Runner {
+// newRunners returns the runner of each kind.
+func newRunners(e dependencies) map[string]cluster.Runner {
 	notices := &notice.Notifier{Book: e.book, Publish: e.publish, Log: e.log}
 	all := map[string]cluster.Runner{
 		httppoll.Kind: httppoll.New(httppoll.Options{Pulls: e.pulls, Sinks: e.sinks, Book: e.book, Meter: e.meter, Notices: notices}),
@@ -63,7 +63,7 @@ func runners(e equipment) map[string]cluster.Runner {
 		}),
 		trim.Kind: trim.New(trim.Options{Store: e.store, Book: e.book, Meter: e.meter, Logger: e.log}),
 		webhook.Kind: webhook.New(webhook.Options{
-			Log: e.topics, Book: e.book, Clients: e.clients, NATS: e.nats, Agent: e.agent, Host: e.origin, Meter: e.meter, Logger: e.log,
+			Log: e.topics, Book: e.book, Clients: e.clients, NATS: e.nats, Agent: e.userAgent, Host: e.origin, Meter: e.meter, Logger: e.log,
 			Budgets: e.budgets, Publish: e.publish,
 		}),
 		websocket.Kind: websocket.New(websocket.Options{
@@ -72,24 +72,24 @@ func runners(e equipment) map[string]cluster.Runner {
 	}
 	listable := slices.Sorted(maps.Keys(all)) // all but sources themselves
 	all[source.Kind] = source.New(source.Options{
-		Pulls: e.pulls, Book: e.book, Kinds: listable, Others: func() []string { return e.others(listable) }, Meter: e.meter,
+		Pulls: e.pulls, Book: e.book, Kinds: listable, Others: func() []string { return e.customKinds(listable) }, Meter: e.meter,
 		Notices: notices,
 		Check: func(kind string, spec json.RawMessage) error {
 			if runner := all[kind]; runner != nil {
 				return checkSpec(runner, spec)
 			}
-			return checkSpec(e.own()[kind], spec)
+			return checkSpec(e.allRunners()[kind], spec)
 		},
 	})
 	return all
 }
 
-// others are the kinds of the program itself, which a source may list too.
-func (e equipment) others(builtin []string) (kinds []string) {
-	if e.own == nil {
+// customKinds are the kinds of the program itself, which a source may list too.
+func (e dependencies) customKinds(builtin []string) (kinds []string) {
+	if e.allRunners == nil {
 		return nil
 	}
-	for kind := range e.own() {
+	for kind := range e.allRunners() {
 		if kind != source.Kind && !slices.Contains(builtin, kind) {
 			kinds = append(kinds, kind)
 		}
@@ -104,9 +104,9 @@ func checkSpec(r cluster.Runner, spec json.RawMessage) error {
 	return cmp.Or(r.Check(spec), err)
 }
 
-// originOf names a cluster for receivers that admit senders by name: the same whichever node sends, in the form of a
+// webhookOrigin names a cluster for receivers that admit senders by name: the same whichever node sends, in the form of a
 // host name.
-func originOf(store *lease.Store) string {
+func webhookOrigin(store *lease.Store) string {
 	if store == nil {
 		return "drm"
 	}
@@ -120,10 +120,10 @@ type etcdAddresses struct {
 
 	mu        sync.Mutex
 	endpoints []string // that were looked up last
-	found     []netip.AddrPort
+	resolved  []netip.AddrPort
 }
 
-func (a *etcdAddresses) now() []netip.AddrPort {
+func (a *etcdAddresses) current() []netip.AddrPort {
 	if a.store == nil {
 		return nil
 	}
@@ -131,12 +131,12 @@ func (a *etcdAddresses) now() []netip.AddrPort {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !slices.Equal(endpoints, a.endpoints) {
-		a.endpoints, a.found = endpoints, addresses(endpoints, a.log)
+		a.endpoints, a.resolved = endpoints, resolveEndpoints(endpoints, a.log)
 	}
-	return a.found
+	return a.resolved
 }
 
-func addresses(endpoints []string, log *slog.Logger) []netip.AddrPort {
+func resolveEndpoints(endpoints []string, log *slog.Logger) []netip.AddrPort {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	var all []netip.AddrPort

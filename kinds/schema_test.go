@@ -12,7 +12,7 @@ import (
 func TestEveryFieldHasAMeaning(t *testing.T) {
 	unused := map[string]string{} // entry → its file
 	for _, kind := range Names() {
-		for i, file := range meaningsOf(kind) {
+		for i, file := range loadDescriptions(kind) {
 			for name := range file {
 				unused[name] = []string{kind, "common"}[i]
 			}
@@ -23,12 +23,12 @@ func TestEveryFieldHasAMeaning(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		files := meaningsOf(kind)
+		files := loadDescriptions(kind)
 		resources.EachField(schema, func(path string, _ map[string]any) {
-			if meaning(path, files) == "" {
+			if findDescription(path, files) == "" {
 				t.Errorf("nothing says what %s of a %s means", path, kind)
 			}
-			for _, end := range ends(path) {
+			for _, end := range pathSuffixes(path) {
 				if files[0][end] != "" || files[1][end] != "" {
 					delete(unused, end)
 					break

@@ -34,39 +34,39 @@ type Cluster struct {
 
 	nodes []*member
 
-	mu        sync.Mutex
-	bid       time.Time            // when a bid was first sent
-	bids      int                  // lost ones
-	gone      map[string]time.Time // when another node first saw that one is gone
-	term      cluster.Event        // the first term's beginning
-	terms     int                  // that have begun: a node lists everything first
-	lostTerms int                  // terms that ended otherwise than by leaving
+	mu         sync.Mutex
+	firstBidAt time.Time            // when a bid was first sent
+	lostBids   int                  // lost ones
+	goneAt     map[string]time.Time // when another node first saw that one is gone
+	firstTerm  cluster.Event        // the first term's beginning
+	terms      int                  // that have begun: a node lists everything first
+	lostTerms  int                  // terms that ended otherwise than by leaving
 }
 
 // NewCluster returns a cluster without nodes.
 func NewCluster(etcd lease.Config, ttl time.Duration) *Cluster {
-	return &Cluster{Ledger: NewLedger(), Etcd: etcd, TTL: ttl, gone: map[string]time.Time{}}
+	return &Cluster{Ledger: NewLedger(), Etcd: etcd, TTL: ttl, goneAt: map[string]time.Time{}}
 }
 
 // member is one of them.
 type member struct {
 	*node.Node
-	id    string
-	store *lease.Store // as a supervisor has one, by which what it left is given back
-	leave context.CancelFunc
-	ended chan struct{}
+	id      string
+	store   *lease.Store // as a supervisor has one, by which what it left is given back
+	stopRun context.CancelFunc
+	ended   chan struct{}
 
-	mu    sync.Mutex
-	guard cluster.Guarded
+	mu     sync.Mutex
+	leases cluster.Guarded
 }
 
 // Start starts a node that holds resources of kind Kind, and doesn't wait for it. Only its id need be given.
-func (c *Cluster) Start(self cluster.Node) error { return c.start(self, Kind) }
+func (c *Cluster) Start(self cluster.Node) error { return c.startNode(self, Kind) }
 
 // Watch starts a node that sees everything and holds nothing, since it runs another kind.
-func (c *Cluster) Watch(id string) error { return c.start(cluster.Node{ID: id}, "other") }
+func (c *Cluster) Watch(id string) error { return c.startNode(cluster.Node{ID: id}, "other") }
 
-func (c *Cluster) start(self cluster.Node, kind string) error {
+func (c *Cluster) startNode(self cluster.Node, kind string) error {
 	cfg := c.Etcd
 	cfg.Observe = func(op string, took time.Duration, err error) {
 		if op == "renew" {
@@ -78,18 +78,18 @@ func (c *Cluster) start(self cluster.Node, kind string) error {
 		return err
 	}
 	n := &member{id: self.ID, store: store, ended: make(chan struct{})}
-	ctx, leave := context.WithCancel(context.Background())
-	n.leave = leave
+	ctx, stopRun := context.WithCancel(context.Background())
+	n.stopRun = stopRun
 	n.Node, err = node.Open(ctx, node.Config{
 		Self: cluster.Node{ID: self.ID, Zone: self.Zone, Labels: self.Labels, Capacity: self.Capacity, Weight: self.Weight},
 		Etcd: cfg, SkipCheck: true, TTL: c.TTL, DrainTimeout: time.Minute, Log: slog.New(slog.DiscardHandler),
-		NewGuard: func(*slog.Logger) func(cluster.Guarded) { return n.guarded }, Observe: c.observe,
+		NewGuard: func(*slog.Logger) func(cluster.Guarded) { return n.recordLeases }, Observe: c.observe,
 	})
 	if err != nil {
-		leave()
+		stopRun()
 		return errors.Join(err, store.Close())
 	}
-	n.Handle(kind, waiter{c.Ledger})
+	n.Handle(kind, idleRunner{c.Ledger})
 	c.nodes = append(c.nodes, n)
 	go func() {
 		defer close(n.ended)
@@ -98,11 +98,11 @@ func (c *Cluster) start(self cluster.Node, kind string) error {
 	return nil
 }
 
-func (n *member) guarded(g cluster.Guarded) {
+func (n *member) recordLeases(g cluster.Guarded) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if g.Named > 0 { // a node whose store was closed may begin a term in which it gets nowhere
-		n.guard = g
+		n.leases = g
 	}
 }
 
@@ -111,18 +111,18 @@ func (c *Cluster) observe(e cluster.Event) {
 	defer c.mu.Unlock()
 	switch e.Type {
 	case cluster.BidsSent:
-		if c.bid.IsZero() {
-			c.bid = e.Time
+		if c.firstBidAt.IsZero() {
+			c.firstBidAt = e.Time
 		}
 	case cluster.BidLost:
-		c.bids++
+		c.lostBids++
 	case cluster.NodeGone:
-		if c.gone[e.Node].IsZero() {
-			c.gone[e.Node] = e.Time
+		if c.goneAt[e.Node].IsZero() {
+			c.goneAt[e.Node] = e.Time
 		}
 	case cluster.TermStarted:
-		if c.term.Type == "" {
-			c.term = e
+		if c.firstTerm.Type == "" {
+			c.firstTerm = e
 		}
 		c.terms++
 	case cluster.TermEnded:
@@ -143,7 +143,7 @@ func (c *Cluster) Terms() int {
 func (c *Cluster) Lost() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.bids
+	return c.lostBids
 }
 
 // TermsLost returns how many terms ended though their nodes were not to leave.
@@ -157,7 +157,7 @@ func (c *Cluster) TermsLost() int {
 func (c *Cluster) Term() (ttl, margin time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.term.TTL, c.term.Margin
+	return c.firstTerm.TTL, c.firstTerm.Margin
 }
 
 // Filled starts nodes where so many resources wait for them, and returns once all are held: with how long that took
@@ -173,14 +173,14 @@ func (c *Cluster) Filled(ctx context.Context, resources int, nodes ...cluster.No
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return newest(c.Since(0)).Sub(c.bid), nil
+	return latestStart(c.Since(0)).Sub(c.firstBidAt), nil
 }
 
 // Crash ends a node as a crash of its worker does: nothing is handed off, and its key is made to say that it is over.
 // It returns once others hold all that it held: how much that was, and how long it took from when the first of them saw
 // that it is gone.
 func (c *Cluster) Crash(ctx context.Context, id string) (held int, took time.Duration, err error) {
-	n := c.take(id)
+	n := c.detachNode(id)
 	held, before := c.Held(id), c.Ever()
 	running := 0
 	for _, other := range c.nodes {
@@ -195,7 +195,7 @@ func (c *Cluster) Crash(ctx context.Context, id string) (held int, took time.Dur
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return held, newest(c.Since(before)).Sub(c.gone[id]), nil
+	return held, latestStart(c.Since(before)).Sub(c.goneAt[id]), nil
 }
 
 // Fullest returns the node that holds the most.
@@ -210,12 +210,12 @@ func (c *Cluster) Fullest() (id string) {
 }
 
 // Leave has a node hand everything off, and returns when it has left; the others may be about to start what came last.
-func (c *Cluster) Leave(ctx context.Context, id string) error { return c.take(id).close(ctx) }
+func (c *Cluster) Leave(ctx context.Context, id string) error { return c.detachNode(id).close(ctx) }
 
 // Close ends all nodes, without handing anything off, and returns when their runners have.
 func (c *Cluster) Close(ctx context.Context) error {
 	var errs []error
-	abort(c.nodes...)
+	abortNodes(c.nodes...)
 	for _, n := range c.nodes {
 		errs = append(errs, n.close(ctx))
 	}
@@ -223,8 +223,8 @@ func (c *Cluster) Close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// abort has nodes stop everything at once.
-func abort(nodes ...*member) {
+// abortNodes has nodes stop everything at once.
+func abortNodes(nodes ...*member) {
 	var closing sync.WaitGroup
 	defer closing.Wait()
 	for _, n := range nodes {
@@ -232,8 +232,8 @@ func abort(nodes ...*member) {
 	}
 }
 
-// take returns a node, which is none of the cluster's any more. Its name must be right.
-func (c *Cluster) take(id string) *member {
+// detachNode returns a node, which is none of the cluster's any more. Its name must be right.
+func (c *Cluster) detachNode(id string) *member {
 	for i, n := range c.nodes {
 		if n.id == id {
 			c.nodes = append(c.nodes[:i:i], c.nodes[i+1:]...)
@@ -248,24 +248,24 @@ func (n *member) crash(ctx context.Context) error {
 	if err := n.Etcd().Close(); err != nil { // or it would revoke its leases, which no dead process does
 		return err
 	}
-	n.leave()
-	abort(n)
-	return cluster.EndTerm(ctx, n.store, n.lastWord(), "it was ended for a measurement", 0)
+	n.stopRun()
+	abortNodes(n)
+	return cluster.EndTerm(ctx, n.store, n.lastLeases(), "it was ended for a measurement", 0)
 }
 
-// lastWord is what a supervisor would know of the node.
-func (n *member) lastWord() cluster.Guarded {
+// lastLeases is what a supervisor would know of the node.
+func (n *member) lastLeases() cluster.Guarded {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.guard
+	return n.leases
 }
 
 // close tells the node to leave, waits until it has, and revokes what it may have had no time to, as a supervisor does.
 // That is every lease that it ever named: one whose grant was cut off by the end holds nothing, but would be left.
 func (n *member) close(ctx context.Context) error {
-	n.leave()
+	n.stopRun()
 	<-n.ended
-	g := n.lastWord()
+	g := n.lastLeases()
 	ids := make([]cluster.LeaseID, g.Named)
 	for i := range ids {
 		ids[i] = g.Term.Lease(i)
@@ -273,7 +273,7 @@ func (n *member) close(ctx context.Context) error {
 	return errors.Join(cluster.RevokeTerm(ctx, n.store, ids), n.Node.Close(), n.store.Close())
 }
 
-func newest(runs []Run) (at time.Time) {
+func latestStart(runs []Run) (at time.Time) {
 	for _, r := range runs {
 		if r.Began.After(at) {
 			at = r.Began
@@ -302,7 +302,7 @@ type Ledger struct {
 	held     map[string]int      // by node
 	running  int
 	overlaps int
-	waiting  map[*wait]bool
+	waiting  map[*ledgerWaiter]bool
 }
 
 // Now is how things stand.
@@ -311,15 +311,15 @@ type Now struct {
 	Held          map[string]int // runners by node; not to be kept
 }
 
-// wait is somebody who waits for something.
-type wait struct {
-	what func(Now) bool
-	done chan struct{}
+// ledgerWaiter is somebody who waits for something.
+type ledgerWaiter struct {
+	condition func(Now) bool
+	done      chan struct{}
 }
 
 // NewLedger returns an empty ledger.
 func NewLedger() *Ledger {
-	return &Ledger{last: map[cluster.Key]int{}, held: map[string]int{}, waiting: map[*wait]bool{}}
+	return &Ledger{last: map[cluster.Key]int{}, held: map[string]int{}, waiting: map[*ledgerWaiter]bool{}}
 }
 
 // Held returns the runners of one node.
@@ -367,11 +367,11 @@ func (l *Ledger) Gaps(run int) []time.Duration {
 }
 
 // Wait returns once what holds; it is asked after every change, and must not block.
-func (l *Ledger) Wait(ctx context.Context, what func(Now) bool) error {
-	w := &wait{what, make(chan struct{})}
+func (l *Ledger) Wait(ctx context.Context, condition func(Now) bool) error {
+	w := &ledgerWaiter{condition, make(chan struct{})}
 	l.mu.Lock()
 	l.waiting[w] = true
-	l.tell()
+	l.wakeWaiters()
 	l.mu.Unlock()
 	select {
 	case <-w.done:
@@ -384,17 +384,17 @@ func (l *Ledger) Wait(ctx context.Context, what func(Now) bool) error {
 	}
 }
 
-func (l *Ledger) tell() {
+func (l *Ledger) wakeWaiters() {
 	for w := range l.waiting {
-		if w.what(Now{l.running, len(l.runs), l.held}) {
+		if w.condition(Now{l.running, len(l.runs), l.held}) {
 			delete(l.waiting, w)
 			close(w.done)
 		}
 	}
 }
 
-// began notes a run and returns its index.
-func (l *Ledger) began(c cluster.Claim) int {
+// recordStart notes a run and returns its index.
+func (l *Ledger) recordStart(c cluster.Claim) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if i, ok := l.last[c.Key]; ok && l.runs[i].Ended.IsZero() {
@@ -404,28 +404,28 @@ func (l *Ledger) began(c cluster.Claim) int {
 	l.last[c.Key] = len(l.runs) - 1
 	l.held[c.Node]++
 	l.running++
-	l.tell()
+	l.wakeWaiters()
 	return len(l.runs) - 1
 }
 
-func (l *Ledger) ended(run int) {
+func (l *Ledger) recordEnd(run int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r := &l.runs[run]
 	r.Ended = time.Now()
 	l.held[r.Node]--
 	l.running--
-	l.tell()
+	l.wakeWaiters()
 }
 
-// waiter is the kind whose runners do nothing but note in the ledger that they run.
-type waiter struct{ ledger *Ledger }
+// idleRunner is the kind whose runners do nothing but note in the ledger that they run.
+type idleRunner struct{ ledger *Ledger }
 
-func (waiter) Check(json.RawMessage) error { return nil }
+func (idleRunner) Check(json.RawMessage) error { return nil }
 
-func (w waiter) Run(ctx context.Context, c cluster.Claim) error {
-	run := w.ledger.began(c)
-	defer w.ledger.ended(run)
+func (w idleRunner) Run(ctx context.Context, c cluster.Claim) error {
+	run := w.ledger.recordStart(c)
+	defer w.ledger.recordEnd(run)
 	<-ctx.Done()
 	return nil
 }

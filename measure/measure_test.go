@@ -65,11 +65,11 @@ func TestClusterOnEtcd(t *testing.T) {
 	if err := scratch.Clean(ctx); err != nil {
 		t.Error(err)
 	}
-	empty(ctx, t, client)
+	requireEmpty(ctx, t, client)
 }
 
-// empty requires that etcd has neither keys nor leases.
-func empty(ctx context.Context, t *testing.T, client *clientv3.Client) {
+// requireEmpty requires that etcd has neither keys nor leases.
+func requireEmpty(ctx context.Context, t *testing.T, client *clientv3.Client) {
 	t.Helper()
 	keys, err := client.Get(ctx, "", clientv3.WithPrefix())
 	if err != nil {
@@ -89,11 +89,11 @@ func TestTheLedgerCountsOverlaps(t *testing.T) {
 	l := NewLedger()
 	one := cluster.Claim{Key: cluster.Key{Kind: Kind, ID: "r"}, Node: "a", Epoch: 1}
 	two := cluster.Claim{Key: one.Key, Node: "b", Epoch: 2}
-	first := l.began(one)
-	second := l.began(two)
-	l.ended(first)
-	l.ended(second)
-	l.ended(l.began(one))
+	first := l.recordStart(one)
+	second := l.recordStart(two)
+	l.recordEnd(first)
+	l.recordEnd(second)
+	l.recordEnd(l.recordStart(one))
 	if l.Overlaps() != 1 || l.Ever() != 3 || l.Held("a") != 0 || len(l.Gaps(0)) != 2 {
 		t.Errorf("%d overlaps of %d runs, a holds %d, %d gaps; want 1, 3, 0 and 2", l.Overlaps(), l.Ever(), l.Held("a"), len(l.Gaps(0)))
 	}

@@ -17,9 +17,9 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// standardPerLease is how many keys are put on one lease unless a Scratch says otherwise: etcd deletes them in one step
+// defaultKeysPerLease is how many keys are put on one lease unless a Scratch says otherwise: etcd deletes them in one step
 // that stops all else.
-const standardPerLease = 1000
+const defaultKeysPerLease = 1000
 
 // Client returns etcd's own client for the etcd that drm is told of.
 func Client(cfg lease.Config) (*clientv3.Client, error) {
@@ -58,10 +58,10 @@ type Scratch struct {
 	leases []clientv3.LeaseID
 }
 
-func (s *Scratch) perLease() int { return cmp.Or(s.PerLease, standardPerLease) }
+func (s *Scratch) perLease() int { return cmp.Or(s.PerLease, defaultKeysPerLease) }
 
-// reserve grants leases for so many keys.
-func (s *Scratch) reserve(ctx context.Context, keys int) ([]clientv3.LeaseID, error) {
+// grantLeases grants leases for so many keys.
+func (s *Scratch) grantLeases(ctx context.Context, keys int) ([]clientv3.LeaseID, error) {
 	var leases []clientv3.LeaseID
 	for len(leases)*s.perLease() < keys {
 		granted, err := s.Client.Grant(ctx, int64(s.TTL/time.Second))
@@ -76,7 +76,7 @@ func (s *Scratch) reserve(ctx context.Context, keys int) ([]clientv3.LeaseID, er
 
 // Resources puts so many resources of kind Kind, as fast as etcd takes them.
 func (s *Scratch) Resources(ctx context.Context, n int) error {
-	leases, err := s.reserve(ctx, n)
+	leases, err := s.grantLeases(ctx, n)
 	if err != nil {
 		return err
 	}
@@ -99,8 +99,8 @@ func (s *Scratch) Resources(ctx context.Context, n int) error {
 
 // Puts has etcd's own client put keys the size of claims, each on a lease as claims are, so many at a time over one
 // connection; nobody watches them. It returns how long all took, and each.
-func (s *Scratch) Puts(ctx context.Context, name string, n, atOnce int) (time.Duration, Spread, error) {
-	leases, err := s.reserve(ctx, n)
+func (s *Scratch) Puts(ctx context.Context, name string, n, concurrency int) (time.Duration, Spread, error) {
+	leases, err := s.grantLeases(ctx, n)
 	if err != nil {
 		return 0, Spread{}, err
 	}
@@ -110,7 +110,7 @@ func (s *Scratch) Puts(ctx context.Context, name string, n, atOnce int) (time.Du
 	var each Latencies
 	var group sync.WaitGroup
 	began := time.Now()
-	for range atOnce {
+	for range concurrency {
 		group.Go(func() {
 			for i := int(next.Add(1)) - 1; i < n && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
 				at := time.Now()
@@ -188,8 +188,8 @@ func Protect(ctx context.Context, client *clientv3.Client, user, password, prefi
 	for _, step := range []func() error{
 		func() error { _, err := client.RoleAdd(ctx, user); return err },
 		func() error {
-			end, may := clientv3.GetPrefixRangeEnd(prefix), clientv3.PermissionType(clientv3.PermReadWrite)
-			_, err := client.RoleGrantPermission(ctx, user, prefix, end, may)
+			end, permission := clientv3.GetPrefixRangeEnd(prefix), clientv3.PermissionType(clientv3.PermReadWrite)
+			_, err := client.RoleGrantPermission(ctx, user, prefix, end, permission)
 			return err
 		},
 		func() error { _, err := client.UserAdd(ctx, user, password); return err },

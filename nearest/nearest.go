@@ -12,17 +12,17 @@ func Name(word string, known []string) string {
 		if abs(len(word)-len(name)) >= least { // no need to look: the difference alone is that many changes
 			continue
 		}
-		if d := distance(strings.ToLower(word), strings.ToLower(name)); d < least {
+		if d := editDistance(strings.ToLower(word), strings.ToLower(name)); d < least {
 			meant, least = name, d
 		}
 	}
 	return meant
 }
 
-// distance is how many letters to insert, delete, replace or swap with their neighbour to make b of a (Damerau, 1964;
+// editDistance is how many letters to insert, delete, replace or swap with their neighbour to make b of a (Damerau, 1964;
 // the form that changes no letter twice, optimal string alignment). Swapped letters are the commonest slip of all. It
 // compares bytes: the names are ASCII.
-func distance(a, b string) int {
+func editDistance(a, b string) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range last {
 		last[j] = j

@@ -50,7 +50,7 @@ func TestDistance(t *testing.T) {
 		{"abcd", "badc", 2},
 		{"ca", "abc", 3}, // 2 if a letter might change twice
 	} {
-		if got := [2]int{distance(test.a, test.b), distance(test.b, test.a)}; got != [2]int{test.want, test.want} {
+		if got := [2]int{editDistance(test.a, test.b), editDistance(test.b, test.a)}; got != [2]int{test.want, test.want} {
 			t.Errorf("%q and %q: %v, want %d", test.a, test.b, got, test.want)
 		}
 	}

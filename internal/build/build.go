@@ -23,13 +23,13 @@ func This() Build {
 	if !ok {
 		info = &debug.BuildInfo{}
 	}
-	return of(info)
+	return fromBuildInfo(info)
 }
 
-// commit is what a version ends in that the Go tool made of a commit without a tag: its time and its hash.
-var commit = regexp.MustCompile(`-(?:0\.)?\d{14}-([0-9a-f]{12})$`)
+// pseudoVersion is what a version ends in that the Go tool made of a commit without a tag: its time and its hash.
+var pseudoVersion = regexp.MustCompile(`-(?:0\.)?\d{14}-([0-9a-f]{12})$`)
 
-func of(info *debug.BuildInfo) Build {
+func fromBuildInfo(info *debug.BuildInfo) Build {
 	b := Build{Version: "devel", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	if v := info.Main.Version; v != "" && v != "(devel)" {
 		b.Version = v
@@ -44,7 +44,7 @@ func of(info *debug.BuildInfo) Build {
 	}
 	// What go install fetched has no repository beside it, but its version names the commit.
 	version, _, _ := strings.Cut(b.Version, "+")
-	if named := commit.FindStringSubmatch(version); named != nil && b.Revision == "" {
+	if named := pseudoVersion.FindStringSubmatch(version); named != nil && b.Revision == "" {
 		b.Revision = named[1]
 	}
 	return b

@@ -19,7 +19,7 @@ func TestSource(t *testing.T) {
 		{"v1.2.3", nil, "that of the tag v1.2.3"},
 		{"v0.0.0-20261219003459-4f6052f2a1b3+dirty", vcs, "4f6052f2, modified"},
 	} {
-		if got := of(&debug.BuildInfo{Main: debug.Module{Version: c.version}, Settings: c.settings}).Source(); got != c.want {
+		if got := fromBuildInfo(&debug.BuildInfo{Main: debug.Module{Version: c.version}, Settings: c.settings}).Source(); got != c.want {
 			t.Errorf("%s: revision %q, want %q", c.version, got, c.want)
 		}
 	}

@@ -73,15 +73,15 @@ type Change struct {
 }
 
 // addOp adds a write that happens only if the resource is still as in s.
-func (c *Change) addOp(s applied, op cluster.Op) {
-	op.If = []cluster.Guard{unchanged(s.spec), unchanged(s.mark)}
+func (c *Change) addOp(s appliedState, op cluster.Op) {
+	op.If = []cluster.Guard{guardUnchanged(s.spec), guardUnchanged(s.mark)}
 	c.ops = append(c.ops, op)
 }
 
 func (c *Change) writesSpec() bool { return c.Action == Added || c.Action == Changed }
 
-// unchanged returns a guard that holds while a key is as in r.
-func unchanged(r cluster.Record) cluster.Guard {
+// guardUnchanged returns a guard that holds while a key is as in r.
+func guardUnchanged(r cluster.Record) cluster.Guard {
 	if r.Deleted {
 		return cluster.Guard{Path: r.Path}
 	}
@@ -154,9 +154,9 @@ func nextBatch(changes []Change) (n int, ops []cluster.Op) {
 	return len(changes), ops
 }
 
-// acceptedAfter is how long a resource must run without trouble for its spec to count as accepted: a holder records
+// acceptDelay is how long a resource must run without trouble for its spec to count as accepted: a holder records
 // failures once a second, and starts a new run, under a new epoch, within two.
-const acceptedAfter = 3 * time.Second
+const acceptDelay = 3 * time.Second
 
 // Wait selects the resources that AwaitApplied waits for.
 type Wait struct {
@@ -216,7 +216,7 @@ func (c *Client) AwaitApplied(ctx context.Context, p *Plan, w Wait) error {
 	}
 	var nextCheck time.Time
 	var problems []error
-	began, wellSince := time.Now(), time.Time{}
+	began, healthySince := time.Now(), time.Time{}
 	epochs := make([]int64, len(changes))
 	err := c.Watch(ctx, func(s *cluster.Snapshot) bool {
 		if time.Now().Before(nextCheck) || slices.ContainsFunc(changes, func(ch Change) bool { return ch.rev > s.Rev() }) {
@@ -236,7 +236,7 @@ func (c *Client) AwaitApplied(ctx context.Context, p *Plan, w Wait) error {
 		pending := false
 		for i, r := range reports {
 			if epochs[i] != r.Epoch {
-				epochs[i], wellSince = r.Epoch, time.Time{}
+				epochs[i], healthySince = r.Epoch, time.Time{}
 			}
 			ofOldSpec := r.Pending == nil && r.Status != nil && r.Status.SpecRev != 0 && r.Status.SpecRev < changes[i].rev
 			if r.Reason() != "" && !r.Paused && r.Phase != Done && !ofOldSpec {
@@ -245,13 +245,13 @@ func (c *Client) AwaitApplied(ctx context.Context, p *Plan, w Wait) error {
 			}
 		}
 		if len(problems) > 0 {
-			wellSince = time.Time{}
-		} else if wellSince.IsZero() {
-			wellSince = time.Now()
+			healthySince = time.Time{}
+		} else if healthySince.IsZero() {
+			healthySince = time.Now()
 		}
-		decided := len(problems) > 0 && !pending || !wellSince.IsZero() && time.Since(wellSince) >= acceptedAfter
+		decided := len(problems) > 0 && !pending || !healthySince.IsZero() && time.Since(healthySince) >= acceptDelay
 		if w.Healthy && problems == nil { // a short timeout must not pass a resource that had no time to fail
-			return !decided && time.Since(began) < w.Timeout+acceptedAfter
+			return !decided && time.Since(began) < w.Timeout+acceptDelay
 		}
 		return !decided && time.Since(began) < w.Timeout
 	})
@@ -276,8 +276,8 @@ type planner struct {
 	sources map[cluster.Key]string
 }
 
-// applied is a resource as it is in the store.
-type applied struct {
+// appliedState is a resource as it is in the store.
+type appliedState struct {
 	spec, mark   cluster.Record
 	appliedMark       // zero if there is none, or if the resource was created again since
 	ours         bool // the spec is as the owner applied it, apart from "paused"
@@ -299,25 +299,26 @@ func (c *Client) PlanApply(ctx context.Context, wanted []Wanted, o ApplyOptions)
 	if err != nil {
 		return &p.Plan, err
 	}
-	if slices.ContainsFunc(stored, func(s applied) bool { return !s.spec.Deleted && !s.ours }) {
-		if p.sources, err = c.SourceOwners(ctx); err != nil && !errors.Is(err, cluster.ErrRefused) {
+	if slices.ContainsFunc(stored, func(s appliedState) bool { return !s.spec.Deleted && !s.ours }) {
+		p.sources, err = c.SourceOwners(ctx)
+		if err != nil && !errors.Is(err, cluster.ErrRefused) {
 			return &p.Plan, err
 		}
 	}
-	var wrong []error
+	var errs []error
 	for i, w := range wanted {
 		change, err := p.planWrite(w, stored[i])
-		p.Changes, wrong = append(p.Changes, change), append(wrong, err)
+		p.Changes, errs = append(p.Changes, change), append(errs, err)
 	}
 	if o.Prune {
-		wrong = append(wrong, p.planPrune(ctx, keys))
+		errs = append(errs, p.planPrune(ctx, keys))
 	}
-	return &p.Plan, errors.Join(wrong...)
+	return &p.Plan, errors.Join(errs...)
 }
 
 // checkKinds records the custom kinds that no node runs. It refuses one that is only the name of a directory, unless
 // resources from such a directory exist: then its nodes are merely down.
-func (p *planner) checkKinds(ctx context.Context, wanted []Wanted, stored []applied) error {
+func (p *planner) checkKinds(ctx context.Context, wanted []Wanted, stored []appliedState) error {
 	exists := map[string]bool{} // by custom kind
 	for i, w := range wanted {
 		if p.cfg.Kind(w.Kind).Check == nil {
@@ -333,32 +334,32 @@ func (p *planner) checkKinds(ctx context.Context, wanted []Wanted, stored []appl
 	} else if err != nil {
 		return err
 	}
-	var wrong []error
+	var errs []error
 	for _, w := range wanted {
 		switch known, custom := exists[w.Kind]; {
 		case !custom || served[w.Kind]:
 		case !known && w.KindFromDir:
-			wrong = append(wrong, fmt.Errorf("%s: no node runs a kind %q; put the file directly into the directory of its kind, "+
+			errs = append(errs, fmt.Errorf("%s: no node runs a kind %q; put the file directly into the directory of its kind, "+
 				"or pass --custom-kinds %[2]s if that is the kind", w.File, w.Kind))
 		case !slices.Contains(p.unserved, w.Kind):
 			p.unserved = append(p.unserved, w.Kind)
 			p.Warnings = append(p.Warnings, fmt.Sprintf("%s: no node runs the kind %q; nothing is pruned until one does", w.File, w.Kind))
 		}
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
 // readApplied reads the specs and marks of keys, and adds those that the owner has to p.Owned.
-func (p *planner) readApplied(ctx context.Context, keys []cluster.Key) ([]applied, error) {
+func (p *planner) readApplied(ctx context.Context, keys []cluster.Key) ([]appliedState, error) {
 	var paths []string
 	for _, k := range keys {
 		paths = append(paths, cluster.ResourcePath(k), AppliedRoot+k.String())
 	}
-	found, err := p.read(ctx, paths...)
+	found, err := p.readPaths(ctx, paths...)
 	if err != nil {
 		return nil, fmt.Errorf("read resources: %w", err)
 	}
-	all := make([]applied, len(keys))
+	all := make([]appliedState, len(keys))
 	for i := range all {
 		s := &all[i]
 		s.spec, s.mark = found[2*i], found[2*i+1]
@@ -391,7 +392,7 @@ func (p *planner) matchesButForPause(spec []byte, digest string) bool {
 		digest == p.digest(bytes.Replace(paused, []byte("true"), []byte("false"), 1))
 }
 
-func (p *planner) planWrite(w Wanted, s applied) (Change, error) {
+func (p *planner) planWrite(w Wanted, s appliedState) (Change, error) {
 	change := Change{Key: w.Key, Action: Unchanged, New: w.Spec}
 	if s.pausedByHand && !isPaused(w.Spec) {
 		change.New, change.Note = setPause(w.Spec, true), "it stays paused until drm resume"
@@ -424,7 +425,7 @@ func (p *planner) planWrite(w Wanted, s applied) (Change, error) {
 }
 
 // otherOwner describes who else manages a resource, or returns "".
-func (p *planner) otherOwner(key cluster.Key, s applied) string {
+func (p *planner) otherOwner(key cluster.Key, s appliedState) string {
 	switch {
 	case s.Digest != "" && s.Owner != p.Owner:
 		return fmt.Sprintf("the owner %q", s.Owner)
@@ -438,7 +439,7 @@ func (p *planner) otherOwner(key cluster.Key, s applied) string {
 func (p *planner) planPrune(ctx context.Context, wanted []cluster.Key) error {
 	slices.SortFunc(wanted, cluster.Key.Compare)
 	var keys []cluster.Key
-	err := p.list(ctx, lease.Range{Below: AppliedRoot}, func(r cluster.Record) {
+	err := p.listRange(ctx, lease.Range{Below: AppliedRoot}, func(r cluster.Record) {
 		var mark appliedMark
 		_, key := splitPath(r.Path)
 		_, isWanted := slices.BinarySearchFunc(wanted, key, cluster.Key.Compare)
@@ -450,7 +451,7 @@ func (p *planner) planPrune(ctx context.Context, wanted []cluster.Key) error {
 		return fmt.Errorf("read what was applied: %w", err)
 	}
 	stored, err := p.readApplied(ctx, keys)
-	wrong := []error{err}
+	errs := []error{err}
 	for i, s := range stored {
 		change := Change{Key: keys[i], Action: Kept}
 		change.addOp(s, cluster.Op{Path: s.mark.Path, Delete: true})
@@ -464,7 +465,7 @@ func (p *planner) planPrune(ctx context.Context, wanted []cluster.Key) error {
 		case len(p.unserved) > 0:
 			change.Note, change.ops = fmt.Sprintf("not pruned while no node runs the kind %q", p.unserved[0]), nil
 		case file != "":
-			wrong = append(wrong, fmt.Errorf("%s would be removed because %s is skipped; rename or delete the file, or use drm remove", change.Key, file))
+			errs = append(errs, fmt.Errorf("%s would be removed because %s is skipped; rename or delete the file, or use drm remove", change.Key, file))
 		default:
 			change.Action = Removed
 			change.addOp(s, cluster.Op{Path: s.spec.Path, Delete: true})
@@ -473,10 +474,10 @@ func (p *planner) planPrune(ctx context.Context, wanted []cluster.Key) error {
 		p.Changes = append(p.Changes, change)
 	}
 	if ExceedsMaxRemoval(p.Removals, p.Owned, p.MaxRemoval) {
-		wrong = append(wrong, fmt.Errorf("the prune would remove %d of %d resources, more than --max-removal %g allows; "+
+		errs = append(errs, fmt.Errorf("the prune would remove %d of %d resources, more than --max-removal %g allows; "+
 			"list them with --dry-run --max-removal 1", p.Removals, p.Owned, p.MaxRemoval))
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
 // ExceedsMaxRemoval reports whether removals is more than the fraction limit of the resources owned before the change.
@@ -494,7 +495,7 @@ func (c *Client) SourceOwners(ctx context.Context) (map[cluster.Key]string, erro
 	for source := range sources {
 		dir := cluster.StatePath(source, SourceOwnedDir)
 		if err == nil {
-			err = c.list(ctx, lease.Range{Below: dir, KeysOnly: true}, func(r cluster.Record) {
+			err = c.listRange(ctx, lease.Range{Below: dir, KeysOnly: true}, func(r cluster.Record) {
 				_, key := splitPath(r.Path[len(dir)-1:])
 				owners[key] = source.String()
 			})

@@ -53,8 +53,8 @@ type backendStore struct {
 	clock func() cluster.Instant
 }
 
-func (s backendStore) Watch(ctx context.Context, see func(*cluster.Snapshot) bool) error {
-	return cluster.Watch(ctx, s.Backend, s.clock, see)
+func (s backendStore) Watch(ctx context.Context, callback func(*cluster.Snapshot) bool) error {
+	return cluster.Watch(ctx, s.Backend, s.clock, callback)
 }
 
 // Kind is what a kind of resource adds to the operations. Each field may be nil.
@@ -107,8 +107,8 @@ func (c *Client) Snapshot(ctx context.Context) (snapshot *cluster.Snapshot, err 
 }
 
 // Watch calls see with the cluster, and again after each change, until see returns false or ctx ends.
-func (c *Client) Watch(ctx context.Context, see func(*cluster.Snapshot) (more bool)) error {
-	return c.cfg.Store.Watch(ctx, see)
+func (c *Client) Watch(ctx context.Context, callback func(*cluster.Snapshot) (more bool)) error {
+	return c.cfg.Store.Watch(ctx, callback)
 }
 
 // WithConfig returns a Client whose Config is modified by change, which may wrap the Store but not replace it. Get on
@@ -143,22 +143,22 @@ func (s checkedStore) List(ctx context.Context, r lease.Range, each func(cluster
 	return s.Store.List(ctx, r, each)
 }
 
-func (s checkedStore) Watch(ctx context.Context, see func(*cluster.Snapshot) bool) error {
+func (s checkedStore) Watch(ctx context.Context, callback func(*cluster.Snapshot) bool) error {
 	if err := s.check(ctx); err != nil {
 		return err
 	}
-	return s.Store.Watch(ctx, see)
+	return s.Store.Watch(ctx, callback)
 }
 
-func (s checkedStore) WatchRecords(ctx context.Context, see func(Step) bool) error {
+func (s checkedStore) WatchRecords(ctx context.Context, callback func(Step) bool) error {
 	if err := s.check(ctx); err != nil {
 		return err
 	}
-	return s.Store.WatchRecords(ctx, see)
+	return s.Store.WatchRecords(ctx, callback)
 }
 
-// read returns the record of each path, in order. It takes any number of paths.
-func (c *Client) read(ctx context.Context, paths ...string) ([]cluster.Record, error) {
+// readPaths returns the record of each path, in order. It takes any number of paths.
+func (c *Client) readPaths(ctx context.Context, paths ...string) ([]cluster.Record, error) {
 	records := make([]cluster.Record, 0, len(paths))
 	for batch := range slices.Chunk(paths, cluster.MaxCommit*cluster.MaxParts) {
 		var ops []cluster.Op
@@ -179,8 +179,8 @@ func (c *Client) read(ctx context.Context, paths ...string) ([]cluster.Record, e
 	return records, nil
 }
 
-// list calls each for every record in a range.
-func (c *Client) list(ctx context.Context, r lease.Range, each func(cluster.Record)) error {
+// listRange calls each for every record in a range.
+func (c *Client) listRange(ctx context.Context, r lease.Range, each func(cluster.Record)) error {
 	return c.cfg.Store.List(ctx, r, func(b cluster.Batch) error {
 		for _, record := range b.Records {
 			each(record)
@@ -258,7 +258,7 @@ func (e *Etcd) Store() *lease.Store { return e.store }
 
 // Ping returns an error unless etcd answers. It needs a valid login, but no permission.
 func (e *Etcd) Ping(ctx context.Context) error {
-	_, err := e.read(ctx, cluster.ControlFirst)
+	_, err := e.readPaths(ctx, cluster.ControlFirst)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil
 	}
@@ -287,7 +287,7 @@ func (e *Etcd) HasKind(ctx context.Context, kind string) (bool, error) {
 
 // ResourceKeys returns the keys of all resources, in order. It reads no values.
 func (c *Client) ResourceKeys(ctx context.Context) (keys []cluster.Key, err error) {
-	err = c.list(ctx, lease.Range{Below: specRoot, KeysOnly: true}, func(r cluster.Record) {
+	err = c.listRange(ctx, lease.Range{Below: specRoot, KeysOnly: true}, func(r cluster.Record) {
 		if place, err := cluster.ParsePath(r.Path); err == nil {
 			keys = append(keys, place.Key)
 		}
@@ -307,7 +307,7 @@ func (c *Client) Topics(ctx context.Context) ([]string, error) { return c.listNa
 func (c *Client) listNames(ctx context.Context, roots ...string) ([]string, error) {
 	names := map[string]bool{}
 	for _, root := range roots {
-		err := c.list(ctx, lease.Range{Below: root, KeysOnly: true}, func(r cluster.Record) {
+		err := c.listRange(ctx, lease.Range{Below: root, KeysOnly: true}, func(r cluster.Record) {
 			name, _, _ := strings.Cut(strings.TrimPrefix(r.Path, root), "/")
 			names[name] = true
 		})
@@ -320,11 +320,11 @@ func (c *Client) listNames(ctx context.Context, roots ...string) ([]string, erro
 
 // StoredKeys returns the records of everything that is stored for a resource. The spec, if there is one, is first.
 func (c *Client) StoredKeys(ctx context.Context, key cluster.Key) ([]cluster.Record, error) {
-	records, err := c.read(ctx, cluster.ResourcePath(key), cluster.ClaimPath(key), cluster.StatusPath(key))
+	records, err := c.readPaths(ctx, cluster.ResourcePath(key), cluster.ClaimPath(key), cluster.StatusPath(key))
 	records = slices.DeleteFunc(records, func(r cluster.Record) bool { return r.Deleted })
 	for _, below := range []string{cluster.StatePath(key, ""), cluster.AskPath(key, "")} {
 		if err == nil {
-			err = c.list(ctx, lease.Range{Below: below, Few: true}, func(r cluster.Record) { records = append(records, r) })
+			err = c.listRange(ctx, lease.Range{Below: below, Few: true}, func(r cluster.Record) { records = append(records, r) })
 		}
 	}
 	if err != nil {

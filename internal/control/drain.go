@@ -42,12 +42,12 @@ type Cordon struct {
 
 // findCordon returns how a node stands. A node that is not there is an error, unless force is set.
 func findCordon(s *cluster.Snapshot, node string, force bool) (Cordon, error) {
-	info, there := s.Node(node)
+	info, exists := s.Node(node)
 	result := Cordon{Node: node, Held: info.Held}
 	if before, cordoned := s.Cordons()[node]; cordoned {
 		result.Before, result.Cordon = &before, &before
 	}
-	if there || force {
+	if exists || force {
 		return result, nil
 	}
 	unknown := &UnknownNodeError{Node: node}
@@ -133,7 +133,8 @@ func (c *Client) Drain(ctx context.Context, node string, o DrainOptions) (*Drain
 		return d, ErrBound
 	}
 	d.progress.trackHeld(s)
-	if d.progress.before, err = c.Statuses(ctx, s.Held(node)); err != nil {
+	d.progress.before, err = c.Statuses(ctx, s.Held(node))
+	if err != nil {
 		return nil, err
 	}
 	d.rev, err = c.putCordon(ctx, &d.Cordon, o.Reason, true)
@@ -155,13 +156,13 @@ func (c *Client) AwaitDrain(ctx context.Context, d *Drain, show func(*DrainProgr
 		}
 		now := time.Now()
 		here := p.trackHeld(s)
-		if now.Sub(p.surveyed) < surveyInterval && (here > 0 || !p.settled.IsZero()) {
+		if now.Sub(p.updatedAt) < progressInterval && (here > 0 || !p.settledAt.IsZero()) {
 			return true
 		}
-		p.survey(s, now)
+		p.update(s, now)
 		done := false
-		if !p.settled.IsZero() && now.Sub(p.checked) >= time.Second {
-			p.checked = now
+		if !p.settledAt.IsZero() && now.Sub(p.checkedAt) >= time.Second {
+			p.checkedAt = now
 			if done, failed = c.checkNewHolders(ctx, s, p); failed != nil {
 				return false
 			}
@@ -174,14 +175,15 @@ func (c *Client) AwaitDrain(ctx context.Context, d *Drain, show func(*DrainProgr
 
 // checkNewHolders reports whether the new holders have renewed their leases, and recorded no new trouble, for
 // settleTime. A claim alone proves nothing: a lost machine is handed resources until its loss is noticed.
-func (c *Client) checkNewHolders(ctx context.Context, s *cluster.Snapshot, p *DrainProgress) (well bool, err error) {
-	if p.silent, err = c.silentNodes(ctx, s, slices.Sorted(maps.Keys(p.on))); err != nil {
+func (c *Client) checkNewHolders(ctx context.Context, s *cluster.Snapshot, p *DrainProgress) (healthy bool, err error) {
+	p.silent, err = c.silentNodes(ctx, s, slices.Sorted(maps.Keys(p.byNode)))
+	if err != nil {
 		return false, err
 	}
 	if len(p.silent) > 0 {
-		p.settled = p.checked
+		p.settledAt = p.checkedAt
 	}
-	if len(p.held) > 0 && p.checked.Sub(p.settled) < settleTime {
+	if len(p.held) > 0 && p.checkedAt.Sub(p.settledAt) < settleTime {
 		return false, nil
 	}
 	statuses, err := c.Statuses(ctx, slices.Collect(maps.Keys(p.held)))
@@ -208,8 +210,8 @@ func (c *Client) silentNodes(ctx context.Context, s *cluster.Snapshot, nodes []s
 }
 
 const (
-	// surveyInterval is how often a drain's progress is worked out and shown at most.
-	surveyInterval = 250 * time.Millisecond
+	// progressInterval is how often a drain's progress is worked out and shown at most.
+	progressInterval = 250 * time.Millisecond
 	// settleTime is for how long new holders must have noted no trouble. They look once a second.
 	settleTime = 2 * time.Second
 )
@@ -220,19 +222,19 @@ type DrainProgress struct {
 	held   map[cluster.Key]bool    // what the node has held since it began
 	before map[cluster.Key]*Status // of it, what was in trouble then
 
-	Left     map[cluster.Key]string // what is not done, and why
-	here     int                    // of it, what the node still holds
-	bound    int                    // of that, what can go nowhere
-	waiting  int                    // of what is left, what nobody holds
-	on       map[string]int         // what others hold, by node
-	ended    int                    // what nobody is to hold any more
-	heard    bool                   // the node has said that nothing more comes to it
-	sick     map[cluster.Key]string // with what new holders have had trouble that the node had not, when last asked
-	Ill      int                    // with how much they have, as the node had
-	silent   []string               // new holders that had not renewed their leases, when last asked
-	surveyed time.Time
-	settled  time.Time // since when everything has been elsewhere; zero: it is not
-	checked  time.Time // when troubles were last read
+	Left        map[cluster.Key]string // what is not done, and why
+	remaining   int                    // of it, what the node still holds
+	bound       int                    // of that, what can go nowhere
+	waiting     int                    // of what is left, what nobody holds
+	byNode      map[string]int         // what others hold, by node
+	ended       int                    // what nobody is to hold any more
+	confirmed   bool                   // the node has said that nothing more comes to it
+	newTroubles map[cluster.Key]string // with what new holders have had trouble that the node had not, when last asked
+	Ill         int                    // with how much they have, as the node had
+	silent      []string               // new holders that had not renewed their leases, when last asked
+	updatedAt   time.Time
+	settledAt   time.Time // since when everything has been elsewhere; zero: it is not
+	checkedAt   time.Time // when troubles were last read
 }
 
 // trackHeld remembers what the node holds and returns how much that is.
@@ -244,21 +246,21 @@ func (p *DrainProgress) trackHeld(s *cluster.Snapshot) int {
 	return len(keys)
 }
 
-// survey works out where everything is that the node has held.
-func (p *DrainProgress) survey(s *cluster.Snapshot, now time.Time) {
+// update works out where everything is that the node has held.
+func (p *DrainProgress) update(s *cluster.Snapshot, now time.Time) {
 	node := p.node
 	bound := map[cluster.Key]string{}
 	for _, b := range s.Bound(node) {
 		bound[b.Key] = b.Reason + ": " + b.Detail
 	}
-	p.surveyed, p.heard = now, s.Drained(node)
-	p.here, p.bound, p.waiting, p.ended = 0, 0, 0, 0
-	p.on, p.Left = map[string]int{}, map[cluster.Key]string{}
+	p.updatedAt, p.confirmed = now, s.Drained(node)
+	p.remaining, p.bound, p.waiting, p.ended = 0, 0, 0, 0
+	p.byNode, p.Left = map[string]int{}, map[cluster.Key]string{}
 	for k := range p.held {
 		info, known := s.Resource(k)
 		switch {
 		case info.Holder == node:
-			p.here++
+			p.remaining++
 			p.Left[k] = "still on " + node
 			if why := bound[k]; why != "" {
 				p.bound++
@@ -270,39 +272,39 @@ func (p *DrainProgress) survey(s *cluster.Snapshot, now time.Time) {
 			p.waiting++
 			p.Left[k] = info.Pending.Reason + ": " + info.Pending.Detail
 		default:
-			p.on[info.Holder]++
+			p.byNode[info.Holder]++
 		}
 	}
 	switch {
-	case !p.heard || len(p.Left) > 0:
-		p.settled = time.Time{}
+	case !p.confirmed || len(p.Left) > 0:
+		p.settledAt = time.Time{}
 		return
-	case p.settled.IsZero():
-		p.settled, p.sick, p.silent = now, nil, nil
+	case p.settledAt.IsZero():
+		p.settledAt, p.newTroubles, p.silent = now, nil, nil
 	}
-	maps.Copy(p.Left, p.sick)
+	maps.Copy(p.Left, p.newTroubles)
 }
 
 // compareStatuses takes in the statuses of the moved resources, and reports whether all is well that was so before.
 func (p *DrainProgress) compareStatuses(troubles map[cluster.Key]*Status) bool {
-	p.Ill, p.sick = 0, map[cluster.Key]string{}
+	p.Ill, p.newTroubles = 0, map[cluster.Key]string{}
 	for k, t := range troubles {
 		switch _, before := p.before[k]; {
 		case t.State == stateDone:
 		case before:
 			p.Ill++
 		default:
-			p.sick[k] = fmt.Sprintf("in trouble on %s: %s: %s", t.Node, t.State, t.Error)
+			p.newTroubles[k] = fmt.Sprintf("in trouble on %s: %s: %s", t.Node, t.State, t.Error)
 		}
 	}
-	return len(p.sick) == 0
+	return len(p.newTroubles) == 0
 }
 
 // Elsewhere says where what has moved is.
 func (p *DrainProgress) Elsewhere() string {
 	var parts []string
-	for _, node := range slices.Sorted(maps.Keys(p.on)) {
-		parts = append(parts, fmt.Sprintf("%d on %s", p.on[node], node))
+	for _, node := range slices.Sorted(maps.Keys(p.byNode)) {
+		parts = append(parts, fmt.Sprintf("%d on %s", p.byNode[node], node))
 	}
 	if p.ended > 0 {
 		parts = append(parts, fmt.Sprintf("%d removed or paused", p.ended))
@@ -313,7 +315,7 @@ func (p *DrainProgress) Elsewhere() string {
 // String says how far the drain has come, in a line.
 func (p *DrainProgress) String() string {
 	node := p.node
-	parts := []string{fmt.Sprintf("%s: %d of %d still here", node, p.here, len(p.held))}
+	parts := []string{fmt.Sprintf("%s: %d of %d still here", node, p.remaining, len(p.held))}
 	if len(p.held) == 0 {
 		parts[0] = node + ": it holds nothing"
 	}
@@ -327,14 +329,14 @@ func (p *DrainProgress) String() string {
 		parts = append(parts, e)
 	}
 	switch {
-	case p.here == 0 && !p.heard:
+	case p.remaining == 0 && !p.confirmed:
 		parts = append(parts, "waiting for the node to say that nothing more comes to it")
-	case !p.settled.IsZero() && len(p.silent) > 0:
+	case !p.settledAt.IsZero() && len(p.silent) > 0:
 		parts = append(parts, "no recent lease renewal from "+strings.Join(p.silent, ", "))
-	case !p.settled.IsZero() && len(p.Left) > 0:
+	case !p.settledAt.IsZero() && len(p.Left) > 0:
 		some := slices.MinFunc(slices.Collect(maps.Keys(p.Left)), cluster.Key.Compare)
 		parts = append(parts, fmt.Sprintf("%d in trouble there, such as %s: %s", len(p.Left), some, p.Left[some]))
-	case !p.settled.IsZero() && len(p.held) > 0:
+	case !p.settledAt.IsZero() && len(p.held) > 0:
 		parts = append(parts, "looking whether they run")
 	}
 	return strings.Join(parts, ", ")

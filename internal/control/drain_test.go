@@ -13,7 +13,7 @@ func TestDrainWaitsForWhatWasWell(t *testing.T) {
 	was, now := cluster.Key{Kind: "websocket", ID: "was"}, cluster.Key{Kind: "websocket", ID: "now"}
 	p := DrainProgress{
 		node: "a", held: map[cluster.Key]bool{was: true, now: true}, before: map[cluster.Key]*Status{was: {}},
-		on: map[string]int{"b": 2}, Left: map[cluster.Key]string{}, heard: true, settled: time.Unix(1, 0),
+		byNode: map[string]int{"b": 2}, Left: map[cluster.Key]string{}, confirmed: true, settledAt: time.Unix(1, 0),
 	}
 	if got := p.String(); got != "a: 0 of 2 still here, 2 on b, looking whether they run" {
 		t.Error(got)
@@ -22,7 +22,7 @@ func TestDrainWaitsForWhatWasWell(t *testing.T) {
 	if p.compareStatuses(map[cluster.Key]*Status{was: trouble, now: trouble}) || p.Ill != 1 {
 		t.Errorf("a new trouble is passed over: %+v", p)
 	}
-	p.Left = p.sick
+	p.Left = p.newTroubles
 	if got := p.String(); !strings.HasSuffix(got, "1 in trouble there, such as websocket/now: in trouble on b: backing_off: refused") {
 		t.Errorf("%q", got)
 	}

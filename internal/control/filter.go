@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/nearest"
 )
 
-// justMoved is how long after a move the word moving selects a resource.
-const justMoved = 30 * time.Second
+// recentMoveWindow is how long after a move the word moving selects a resource.
+const recentMoveWindow = 30 * time.Second
 
 // stateGroups are the filter words that select by more than State: the phases, and the words that earlier releases had
 // in drm get and on the page. internal/page/page.js has the same table, and a test compares the two.
@@ -32,7 +32,9 @@ var stateGroups = map[string]func(*Resource) bool{
 	"well":    inPhase(Running),
 	"trouble": func(r *Resource) bool { return r.Phase == Troubled && r.Holder != "" },
 	"nobody":  func(r *Resource) bool { return r.Pending != nil && r.Phase != Paused },
-	"moving":  func(r *Resource) bool { return r.Phase == Running && r.From != "" && time.Since(r.Since) < justMoved },
+	"moving": func(r *Resource) bool {
+		return r.Phase == Running && r.From != "" && time.Since(r.Since) < recentMoveWindow
+	},
 	"over": func(r *Resource) bool { // not retried until somebody acts
 		return slices.Contains([]string{stateQuarantined, stateInvalid, "disabled", "auth_failed"}, r.RecordedState)
 	},

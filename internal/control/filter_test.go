@@ -8,8 +8,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// examples returns reports of resources in different situations, by name.
-func examples() map[string]*Resource {
+// exampleResources returns reports of resources in different situations, by name.
+func exampleResources() map[string]*Resource {
 	held := func(name, holder, state string) cluster.ResourceInfo {
 		_, key := splitPath(specRoot + name)
 		return cluster.ResourceInfo{Key: key, SpecRev: 1, Holder: holder, Epoch: 2, State: state}
@@ -75,7 +75,7 @@ func TestSearch(t *testing.T) {
 	} {
 		search := NewSearch(query, nodes)
 		var found []string
-		for name, r := range examples() {
+		for name, r := range exampleResources() {
 			if search.Match(r) {
 				found = append(found, name)
 			}

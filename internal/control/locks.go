@@ -62,7 +62,7 @@ type Contender struct {
 // Locks returns all locks that are held, in the order of their names.
 func (c *Client) Locks(ctx context.Context) ([]Lock, error) {
 	queues := map[string][]Contender{}
-	err := c.list(ctx, lease.Range{Below: cluster.LocksRoot, Few: true}, func(r cluster.Record) {
+	err := c.listRange(ctx, lease.Range{Below: cluster.LocksRoot, Few: true}, func(r cluster.Record) {
 		var value cluster.LockValue
 		_ = json.Unmarshal(r.Value, &value) // a key with any value has its place in the queue
 		if name, _, ok := strings.Cut(strings.TrimPrefix(r.Path, cluster.LocksRoot), "/"); ok {
@@ -185,7 +185,7 @@ type ScheduleWriter struct {
 // OpenSchedule returns the record of a schedule, and a writer that is fenced by the lock with the given epoch.
 func (c *Client) OpenSchedule(ctx context.Context, name string, epoch int64) (Schedule, *ScheduleWriter, error) {
 	w := &ScheduleWriter{store: c.cfg.Store, epoch: epoch}
-	err := c.list(ctx, lease.Range{Below: cluster.LocksRoot + name + "/", Few: true}, func(r cluster.Record) {
+	err := c.listRange(ctx, lease.Range{Below: cluster.LocksRoot + name + "/", Few: true}, func(r cluster.Record) {
 		if r.Created == epoch {
 			w.lock = cluster.Guard{Path: r.Path, Rev: r.Rev}
 		}
@@ -193,7 +193,7 @@ func (c *Client) OpenSchedule(ctx context.Context, name string, epoch int64) (Sc
 	if err != nil || w.lock.Path == "" {
 		return Schedule{}, nil, fmt.Errorf("read lock %s: %w", name, cmp.Or(err, ErrScheduleConflict))
 	}
-	records, err := c.read(ctx, schedulesRoot+name)
+	records, err := c.readPaths(ctx, schedulesRoot+name)
 	if err != nil {
 		return Schedule{}, nil, fmt.Errorf("read schedule %s: %w", name, err)
 	}
@@ -239,7 +239,7 @@ type LockReport struct {
 func (c *Client) LockReports(ctx context.Context, prefix string) ([]LockReport, error) {
 	byName := map[string]LockReport{}
 	for _, root := range []string{onceRoot, schedulesRoot} {
-		err := c.list(ctx, lease.Range{Below: root, Few: true}, func(r cluster.Record) {
+		err := c.listRange(ctx, lease.Range{Below: root, Few: true}, func(r cluster.Record) {
 			name, s := strings.TrimPrefix(r.Path, root), decodeSchedule(r)
 			report := LockReport{Name: name, Waiters: []Contender{}, Schedule: &s}
 			if root == schedulesRoot {
@@ -264,7 +264,7 @@ func (c *Client) LockReports(ctx context.Context, prefix string) ([]LockReport, 
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		r := byName[name]
 		if s := r.Schedule; s != nil && s.Result == RunRunning && (r.Holder == nil || r.Holder.Epoch != s.Epoch) {
-			again, err := c.read(ctx, schedulesRoot+name) // the run may have ended between the two listings
+			again, err := c.readPaths(ctx, schedulesRoot+name) // the run may have ended between the two listings
 			if err != nil {
 				return nil, fmt.Errorf("read schedule %s: %w", name, err)
 			}

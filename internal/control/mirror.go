@@ -55,10 +55,10 @@ var errStale = errors.New("etcd doesn't answer, so the current state is unknown"
 // Follow mirrors the resources of a kind, or of all kinds if kind is empty. It calls see once they are listed, then
 // after each change and several times a second, until see returns false or ctx ends. It continues through outages,
 // compactions and restores of the store. The Mirror is valid only during the call.
-func (c *Client) Follow(ctx context.Context, kind string, see func(*Mirror) (more bool)) error {
+func (c *Client) Follow(ctx context.Context, kind string, callback func(*Mirror) (more bool)) error {
 	m := c.newMirror(kind)
 	for {
-		if err := m.followStore(ctx, see); !errors.Is(err, cluster.ErrRestored) {
+		if err := m.followStore(ctx, callback); !errors.Is(err, cluster.ErrRestored) {
 			return err
 		}
 		if err := times.Pause(ctx, feedTick); err != nil {
@@ -72,13 +72,13 @@ func (c *Client) newMirror(kind string) *Mirror {
 }
 
 // followStore lists and watches the store as Client.Follow describes, but returns cluster.ErrRestored at a restore.
-func (m *Mirror) followStore(ctx context.Context, see func(*Mirror) (more bool)) error {
+func (m *Mirror) followStore(ctx context.Context, callback func(*Mirror) (more bool)) error {
 	m.tables = map[string]*table{}
 	for _, root := range feedRoots {
 		m.tables[root] = &table{}
 	}
 	m.markAll()
-	return m.client.cfg.Store.WatchRecords(ctx, func(step Step) bool { return !m.update(ctx, step) || see(m) })
+	return m.client.cfg.Store.WatchRecords(ctx, func(step Step) bool { return !m.update(ctx, step) || callback(m) })
 }
 
 // Resources returns all reports, ordered by key.
@@ -93,7 +93,7 @@ func (m *Mirror) Resources() []Resource {
 // update applies a step, and reports whether all ranges are listed.
 func (m *Mirror) update(ctx context.Context, step Step) (listed bool) {
 	for _, b := range step.batches {
-		m.fold(m.tables[b.root], b.Batch)
+		m.applyBatch(m.tables[b.root], b.Batch)
 	}
 	if slices.ContainsFunc(feedRoots, func(root string) bool { return m.tables[root].records == nil }) {
 		return false
@@ -110,8 +110,8 @@ func (m *Mirror) update(ctx context.Context, step Step) (listed bool) {
 	return true
 }
 
-// fold applies a batch to a table, and marks the resources that it concerns.
-func (m *Mirror) fold(t *table, b cluster.Batch) {
+// applyBatch applies a batch to a table, and marks the resources that it concerns.
+func (m *Mirror) applyBatch(t *table, b cluster.Batch) {
 	if b.Listing && (t.listing == nil || t.listRev != b.Rev) {
 		t.listing, t.listRev = map[string]cluster.Record{}, b.Rev
 	}
@@ -248,11 +248,11 @@ type feed struct {
 	stale bool
 }
 
-func (s backendStore) WatchRecords(ctx context.Context, see func(Step) bool) error {
+func (s backendStore) WatchRecords(ctx context.Context, callback func(Step) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // see may panic
 	f := &feed{Backend: s.Backend}
-	return cluster.Watch(ctx, f, s.clock, func(snapshot *cluster.Snapshot) bool { return see(f.nextStep(snapshot)) })
+	return cluster.Watch(ctx, f, s.clock, func(snapshot *cluster.Snapshot) bool { return callback(f.nextStep(snapshot)) })
 }
 
 // Follow implements cluster.Store. For a batch of another range and for each tick, it sends an empty batch, so that

@@ -22,8 +22,8 @@ const (
 	nodeGone   = "gone"   // it has ended, and its leases have not yet
 )
 
-// downFor is how long a node that died is reported, if the time of its death is known.
-const downFor = time.Hour
+// downRetention is how long a node that died is reported, if the time of its death is known.
+const downRetention = time.Hour
 
 // Node is the report of one node.
 type Node struct {
@@ -92,7 +92,7 @@ func (c *Client) DownNodes(ctx context.Context, s *cluster.Snapshot) ([]Node, er
 		if n.Leaving {
 			state = nodeLeft
 		}
-		if n.Leaving && !empty || !n.Since.IsZero() && time.Since(n.Since) > downFor {
+		if n.Leaving && !empty || !n.Since.IsZero() && time.Since(n.Since) > downRetention {
 			continue
 		}
 		f := &Fate{Since: n.Since, Held: len(n.Held), With: map[string]int{}}
@@ -127,17 +127,17 @@ type departedNode struct {
 }
 
 const (
-	// furthest is how many revisions are looked back. That is some hours of a busy cluster; most etcds keep less.
-	furthest = 1 << 20
-	// mostHeld is for how many nodes Held is found out: each takes a listing of all claims.
-	mostHeld = 20
+	// maxLookback is how many revisions are looked back. That is some hours of a busy cluster; most etcds keep less.
+	maxLookback = 1 << 20
+	// maxNodesWithHeld is for how many nodes Held is found out: each takes a listing of all claims.
+	maxNodesWithHeld = 20
 )
 
 // findDeparted returns the nodes that are not in a snapshot and were there lately, by id. Those at the end, if there are very
 // many, come without what they held.
 func (c *Client) findDeparted(ctx context.Context, now *cluster.Snapshot) ([]departedNode, error) {
 	var found []departedNode
-	for after, back := now.Rev(), int64(1); back <= furthest && back < now.Rev(); back *= 2 {
+	for after, back := now.Rev(), int64(1); back <= maxLookback && back < now.Rev(); back *= 2 {
 		at := now.Rev() - back
 		nodes, err := c.nodesAt(ctx, at)
 		if errors.Is(err, lease.ErrForgotten) {
@@ -151,7 +151,7 @@ func (c *Client) findDeparted(ctx context.Context, now *cluster.Snapshot) ([]dep
 			if present || slices.ContainsFunc(found, func(f departedNode) bool { return f.ID == n.ID }) {
 				continue
 			}
-			if n, err = c.lastSeen(ctx, n, after); err == nil {
+			if n, err = c.findLastVersion(ctx, n, after); err == nil {
 				found = append(found, n)
 			} else if !errors.Is(err, lease.ErrForgotten) { // meanwhile
 				return nil, err
@@ -160,7 +160,7 @@ func (c *Client) findDeparted(ctx context.Context, now *cluster.Snapshot) ([]dep
 		after = at
 	}
 	slices.SortFunc(found, func(a, b departedNode) int { return strings.Compare(a.ID, b.ID) })
-	for i := range found[:min(len(found), mostHeld)] {
+	for i := range found[:min(len(found), maxNodesWithHeld)] {
 		if err := c.findHeld(ctx, &found[i]); err != nil && !errors.Is(err, lease.ErrForgotten) {
 			return nil, err
 		}
@@ -170,7 +170,7 @@ func (c *Client) findDeparted(ctx context.Context, now *cluster.Snapshot) ([]dep
 
 // nodesAt returns the nodes that were there at a revision.
 func (c *Client) nodesAt(ctx context.Context, at int64) (nodes []departedNode, err error) {
-	err = c.list(ctx, lease.Range{Below: cluster.NodePath(""), At: at}, func(r cluster.Record) {
+	err = c.listRange(ctx, lease.Range{Below: cluster.NodePath(""), At: at}, func(r cluster.Record) {
 		n := departedNode{Rev: at, modRev: r.Rev}
 		if json.Unmarshal(r.Value, &n.Node) == nil {
 			n.ID = strings.TrimPrefix(r.Path, cluster.NodePath(""))
@@ -180,8 +180,8 @@ func (c *Client) nodesAt(ctx context.Context, at int64) (nodes []departedNode, e
 	return nodes, err
 }
 
-// lastSeen returns a node as it was at the last revision that has it. At gone it isn't there any more.
-func (c *Client) lastSeen(ctx context.Context, n departedNode, gone int64) (departedNode, error) {
+// findLastVersion returns a node as it was at the last revision that has it. At gone it isn't there any more.
+func (c *Client) findLastVersion(ctx context.Context, n departedNode, gone int64) (departedNode, error) {
 	for n.Rev+1 < gone {
 		at := n.Rev + (gone-n.Rev)/2
 		nodes, err := c.nodesAt(ctx, at)
@@ -200,7 +200,7 @@ func (c *Client) lastSeen(ctx context.Context, n departedNode, gone int64) (depa
 // findHeld finds out what the node held in the end. The lease of its own key ends first, so all its claims were still there
 // before that.
 func (c *Client) findHeld(ctx context.Context, n *departedNode) error {
-	err := c.list(ctx, lease.Range{Below: claimRoot, At: n.Rev}, func(r cluster.Record) {
+	err := c.listRange(ctx, lease.Range{Below: claimRoot, At: n.Rev}, func(r cluster.Record) {
 		if place, err := cluster.ParsePath(r.Path); err == nil && r.Lease.Term() == n.Term {
 			n.Held = append(n.Held, place.Key)
 		}
@@ -221,7 +221,7 @@ func (c *Client) findTakeover(ctx context.Context, n *departedNode) error {
 	if paths == nil {
 		return nil
 	}
-	claims, err := c.read(ctx, paths...)
+	claims, err := c.readPaths(ctx, paths...)
 	if err != nil {
 		return fmt.Errorf("find out who has what node %s held: %w", n.ID, err)
 	}
@@ -275,14 +275,14 @@ func (c *Client) PastCrashes(ctx context.Context, node cluster.Node, rev int64, 
 
 // findKeyVersion returns the last version of a node's key up to rev, or lease.ErrForgotten if it finds none.
 func (c *Client) findKeyVersion(ctx context.Context, id string, rev int64) (departedNode, error) {
-	for gone, back := rev+1, int64(1); back <= min(rev, furthest); back *= 2 {
+	for gone, back := rev+1, int64(1); back <= min(rev, maxLookback); back *= 2 {
 		at := rev + 1 - back
 		nodes, err := c.nodesAt(ctx, at)
 		if err != nil {
 			return departedNode{}, err
 		}
 		if i := slices.IndexFunc(nodes, func(n departedNode) bool { return n.ID == id }); i >= 0 {
-			return c.lastSeen(ctx, nodes[i], gone)
+			return c.findLastVersion(ctx, nodes[i], gone)
 		}
 		gone = at
 	}

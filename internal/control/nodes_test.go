@@ -14,14 +14,14 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// site is an etcd with keys as nodes write them.
-type site struct {
+// testEtcd is an etcd with keys as nodes write them.
+type testEtcd struct {
 	*testing.T
 	*lease.Store
 }
 
 // put puts a key on the n-th lease of a term.
-func (s site) put(path string, value any, term cluster.TermID, n int) {
+func (s testEtcd) put(path string, value any, term cluster.TermID, n int) {
 	s.Helper()
 	text, err := json.Marshal(value)
 	if err == nil {
@@ -32,8 +32,8 @@ func (s site) put(path string, value any, term cluster.TermID, n int) {
 	}
 }
 
-// join puts a node, with claims on leases of its own.
-func (s site) join(id string, term cluster.TermID, leaving bool, claims ...string) {
+// addNode puts a node, with claims on leases of its own.
+func (s testEtcd) addNode(id string, term cluster.TermID, leaving bool, claims ...string) {
 	s.Helper()
 	for n := range 2 {
 		if _, err := s.Grant(s.Context(), term.Lease(n), time.Hour); err != nil {
@@ -46,7 +46,7 @@ func (s site) join(id string, term cluster.TermID, leaving bool, claims ...strin
 	}
 }
 
-func (s site) find() []departedNode {
+func (s testEtcd) findDeparted() []departedNode {
 	s.Helper()
 	now, err := cluster.Look(s.Context(), s.Store, lease.Boottime)
 	if err != nil {
@@ -68,11 +68,11 @@ func TestWhoWasThere(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { store.Close() })
-	s := site{t, store}
+	s := testEtcd{t, store}
 	const dead, left, alive = cluster.TermID(7), cluster.TermID(8), cluster.TermID(9)
-	s.join("dead", dead, false, "claims/websocket/x", "claims/websocket/y")
-	s.join("left", left, true)
-	s.join("alive", alive, false, "claims/websocket/z")
+	s.addNode("dead", dead, false, "claims/websocket/x", "claims/websocket/y")
+	s.addNode("left", left, true)
+	s.addNode("alive", alive, false, "claims/websocket/z")
 	for i := range 300 {
 		s.put(fmt.Sprintf("state/websocket/z/%d", i), i, alive, 1)
 	}
@@ -83,7 +83,7 @@ func TestWhoWasThere(t *testing.T) {
 	}
 	since := time.Date(2026, 12, 24, 3, 0, 0, 0, time.UTC)
 	s.put("claims/websocket/x", cluster.ClaimValue{Node: "alive", Arrival: cluster.Arrival{Since: since, Lost: "dead"}}, alive, 1)
-	found := s.find()
+	found := s.findDeparted()
 	if len(found) != 2 || found[0].ID != "dead" || found[1].ID != "left" || !found[1].Leaving || found[0].Leaving {
 		t.Fatalf("found %+v; want dead and left", found)
 	}
@@ -98,7 +98,7 @@ func TestWhoWasThere(t *testing.T) {
 	if _, err := etcdtest.Client(t, etcd.Endpoints()).Compact(t.Context(), rev, clientv3.WithCompactPhysical()); err != nil {
 		t.Fatal(err)
 	}
-	if found := s.find(); len(found) != 0 {
+	if found := s.findDeparted(); len(found) != 0 {
 		t.Errorf("found %+v in a history that etcd has compacted", found)
 	}
 }

@@ -203,7 +203,7 @@ func (c *Client) explainInvalid(ctx context.Context, reports []Resource) error {
 			invalid, paths = append(invalid, r.Pending), append(paths, cluster.ResourcePath(r.Key))
 		}
 	}
-	specs, err := c.read(ctx, paths...)
+	specs, err := c.readPaths(ctx, paths...)
 	if err != nil {
 		return fmt.Errorf("read specs: %w", err)
 	}
@@ -231,7 +231,7 @@ func Malformed(m cluster.MalformedInfo) Resource {
 // Detail returns the report of one resource and the record of its spec. view is what a node's view had of the resource
 // at revision viewRev, nil if nothing. A view lags, so a newer spec or claim in the store takes precedence.
 func (c *Client) Detail(ctx context.Context, key cluster.Key, view *cluster.ResourceInfo, viewRev int64) (Resource, cluster.Record, error) {
-	read, err := c.read(ctx, cluster.ResourcePath(key), cluster.ClaimPath(key))
+	read, err := c.readPaths(ctx, cluster.ResourcePath(key), cluster.ClaimPath(key))
 	if err != nil {
 		return Resource{}, cluster.Record{}, fmt.Errorf("read %s: %w", key, err)
 	}
@@ -358,7 +358,7 @@ func (w *Records) add(r cluster.Record) {
 func (c *Client) ListRecords(ctx context.Context, kind string, withClaims bool) (*Records, error) {
 	w := newRecords()
 	return w, loadRoots(withClaims, func(root string) error {
-		return c.list(ctx, lease.Range{Below: kindPrefix(root, kind), Few: true}, w.add)
+		return c.listRange(ctx, lease.Range{Below: kindPrefix(root, kind), Few: true}, w.add)
 	})
 }
 
@@ -392,7 +392,7 @@ func (c *Client) readRoot(ctx context.Context, root string, keys []cluster.Key, 
 	for i, key := range keys {
 		paths[i] = root + key.String()
 	}
-	records, err := c.read(ctx, paths...)
+	records, err := c.readPaths(ctx, paths...)
 	for _, r := range records {
 		into.add(r)
 	}

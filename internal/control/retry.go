@@ -43,7 +43,7 @@ func (c *Client) retryEvents(ctx context.Context, key cluster.Key) (int, error) 
 	if retry == nil {
 		return 0, nil
 	}
-	if claim, err := c.read(ctx, cluster.ClaimPath(key)); err != nil || claim[0].Deleted {
+	if claim, err := c.readPaths(ctx, cluster.ClaimPath(key)); err != nil || claim[0].Deleted {
 		return 0, err // only a holder can retry
 	}
 	ctx, cancel := context.WithTimeout(ctx, retryEventsTimeout)
@@ -134,7 +134,7 @@ func (c *Client) checkRestartable(ctx context.Context, r *Resource) error {
 	case r.RecordedState == stateInvalid:
 		return refuse("its newest spec is invalid: " + r.Error)
 	}
-	found, err := c.read(ctx, cluster.NodePath(r.Holder))
+	found, err := c.readPaths(ctx, cluster.NodePath(r.Holder))
 	if err != nil {
 		return fmt.Errorf("read node %s: %w", r.Holder, err)
 	}

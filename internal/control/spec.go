@@ -26,15 +26,15 @@ const SavedDir = "saved/"
 
 // Put creates a resource or replaces its spec. As with etcdctl, an identical spec retries a resource in trouble.
 func (c *Client) Put(ctx context.Context, key cluster.Key, spec []byte) error {
-	return c.put(ctx, key, spec, false)
+	return c.putSpec(ctx, key, spec, false)
 }
 
 // PutIfChanged is Put, but writes nothing if the resource has this spec already.
 func (c *Client) PutIfChanged(ctx context.Context, key cluster.Key, spec []byte) error {
-	return c.put(ctx, key, spec, true)
+	return c.putSpec(ctx, key, spec, true)
 }
 
-func (c *Client) put(ctx context.Context, key cluster.Key, spec []byte, ifChanged bool) error {
+func (c *Client) putSpec(ctx context.Context, key cluster.Key, spec []byte, ifChanged bool) error {
 	if err := c.checkSpec(ctx, key.Kind, spec); err != nil {
 		return fmt.Errorf("put %s: %w", key, err)
 	}
@@ -75,7 +75,7 @@ func (c *Client) checkKind(ctx context.Context, kind string, spec []byte) error 
 
 // Spec returns the record of a resource's spec, or cluster.ErrNoResource.
 func (c *Client) Spec(ctx context.Context, key cluster.Key) (cluster.Record, error) {
-	found, err := c.read(ctx, cluster.ResourcePath(key))
+	found, err := c.readPaths(ctx, cluster.ResourcePath(key))
 	switch {
 	case err != nil:
 		return cluster.Record{}, fmt.Errorf("read %s: %w", key, err)
@@ -88,7 +88,7 @@ func (c *Client) Spec(ctx context.Context, key cluster.Key) (cluster.Record, err
 // Specs returns the specs of all resources of a kind, or of all kinds if kind is empty.
 func (c *Client) Specs(ctx context.Context, kind string) (map[cluster.Key][]byte, error) {
 	specs := map[cluster.Key][]byte{}
-	err := c.list(ctx, lease.Range{Below: kindPrefix(specRoot, kind)}, func(r cluster.Record) {
+	err := c.listRange(ctx, lease.Range{Below: kindPrefix(specRoot, kind)}, func(r cluster.Record) {
 		_, key := splitPath(r.Path)
 		specs[key] = r.Value
 	})
@@ -109,7 +109,7 @@ func (c *Client) Replace(ctx context.Context, old cluster.Record, spec []byte) (
 
 // Remove removes a resource and deletes its saved values. It returns cluster.ErrNoResource if there was no spec.
 func (c *Client) Remove(ctx context.Context, key cluster.Key) error {
-	switch found, err := c.read(ctx, cluster.ResourcePath(key)); {
+	switch found, err := c.readPaths(ctx, cluster.ResourcePath(key)); {
 	case errors.Is(err, cluster.ErrRefused): // a user may be allowed only to write
 	case err != nil:
 		return fmt.Errorf("remove: read %s: %w", key, err)
@@ -134,7 +134,7 @@ func (c *Client) Forget(ctx context.Context, key cluster.Key, rev int64) error {
 // deleteSaved deletes the saved values below a path that are older than the removal of their resource.
 func (c *Client) deleteSaved(ctx context.Context, below string, removedAt map[cluster.Key]int64) error {
 	var ops []cluster.Op
-	err := c.list(ctx, lease.Range{Below: below, KeysOnly: true, Few: true}, func(r cluster.Record) {
+	err := c.listRange(ctx, lease.Range{Below: below, KeysOnly: true, Few: true}, func(r cluster.Record) {
 		_, key := splitPath(r.Path)
 		key.ID, _, _ = strings.Cut(key.ID, "/")
 		if strings.HasPrefix(r.Path, cluster.StatePath(key, SavedDir)) && r.Rev <= removedAt[key] {
@@ -362,7 +362,7 @@ func withPaused(spec []byte, paused bool) ([]byte, error) {
 		if name == "paused" {
 			first, at, end = from == begin, from+bytes.IndexByte(spec[from:], '"'), int(dec.InputOffset())
 			if paused {
-				return splice(spec, end-len(value), end, "true"), nil
+				return replaceRange(spec, end-len(value), end, "true"), nil
 			}
 			break
 		}
@@ -372,7 +372,7 @@ func withPaused(spec []byte, paused bool) ([]byte, error) {
 		if bytes.TrimLeft(spec[begin:], " \t\r\n")[0] != '}' {
 			member += ","
 		}
-		return splice(spec, begin, begin, member), nil
+		return replaceRange(spec, begin, begin, member), nil
 	}
 	if end == 0 {
 		return spec, nil
@@ -406,6 +406,6 @@ func withoutMember(spec []byte, at, end int, first bool) []byte {
 	return append(bytes.Clone(head), spec[end:]...)
 }
 
-func splice(spec []byte, from, to int, with string) []byte {
+func replaceRange(spec []byte, from, to int, with string) []byte {
 	return append(append(bytes.Clone(spec[:from]), with...), spec[to:]...)
 }

@@ -93,7 +93,7 @@ func (c *Client) planSync(ctx context.Context, kind string, specs map[string][]b
 // listByID returns the records of a kind's resources below root. It skips keys that can't be resources.
 func (c *Client) listByID(ctx context.Context, root, kind string) (map[string]cluster.Record, error) {
 	records := map[string]cluster.Record{}
-	return records, c.list(ctx, lease.Range{Below: kindPrefix(root, kind)}, func(r cluster.Record) {
+	return records, c.listRange(ctx, lease.Range{Below: kindPrefix(root, kind)}, func(r cluster.Record) {
 		if _, key := splitPath(r.Path); cluster.CheckID(key.ID) == nil {
 			records[key.ID] = r
 		}

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// mostKept is how many files are kept from resources, at most.
-const mostKept = 128
+// maxReserved is how many files are kept from resources, at most.
+const maxReserved = 128
 
 // Shares says up to how many open files something new may be opened. Resources stop first, then requests to the node's
 // port; the last files are for etcd. 0 stands for any number.
@@ -16,37 +16,37 @@ type Shares struct{ Limit, Resources, Requests int }
 
 // Read returns the shares of this process's limit.
 func Read() (Shares, error) {
-	limit, err := limit()
-	return divide(limit), err
+	limit, err := readLimit()
+	return divideLimit(limit), err
 }
 
-func divide(limit int) Shares {
-	kept := min(limit/4, mostKept)
-	return Shares{Limit: limit, Resources: limit - kept, Requests: limit - kept/2}
+func divideLimit(limit int) Shares {
+	reserved := min(limit/4, maxReserved)
+	return Shares{Limit: limit, Resources: limit - reserved, Requests: limit - reserved/2}
 }
 
 // Listener returns a listener that hangs up on callers while no more files are left than etcd may need.
-func (s Shares) Listener(l net.Listener) net.Listener { return sparing{l, s.Requests} }
+func (s Shares) Listener(l net.Listener) net.Listener { return limitedListener{l, s.Requests} }
 
-type sparing struct {
+type limitedListener struct {
 	net.Listener
-	most int // in use; 0: any number
+	maxOpen int // in use; 0: any number
 }
 
 // Accept waits for the next caller that is to be answered.
-func (l sparing) Accept() (net.Conn, error) {
+func (l limitedListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
-		if err != nil || l.most == 0 || number(conn) < l.most {
+		if err != nil || l.maxOpen == 0 || descriptorNumber(conn) < l.maxOpen {
 			return conn, err
 		}
 		conn.Close()
 	}
 }
 
-// number returns the descriptor of a connection. A system gives the lowest that is free, so it is as high as many were
+// descriptorNumber returns the descriptor of a connection. A system gives the lowest that is free, so it is as high as many were
 // in use.
-func number(conn net.Conn) (fd int) {
+func descriptorNumber(conn net.Conn) (fd int) {
 	if c, ok := conn.(syscall.Conn); ok {
 		if raw, err := c.SyscallConn(); err == nil {
 			_ = raw.Control(func(n uintptr) { fd = int(n) }) // one that is closed already has none

@@ -9,7 +9,7 @@ func TestDivide(t *testing.T) {
 	for limit, want := range map[int]Shares{
 		0: {}, 300: {300, 225, 263}, 1024: {1024, 896, 960}, 1 << 20: {1 << 20, 1<<20 - 128, 1<<20 - 64},
 	} {
-		if got := divide(limit); got != want {
+		if got := divideLimit(limit); got != want {
 			t.Errorf("of %d: %+v, want %+v", limit, got, want)
 		}
 	}
@@ -31,7 +31,7 @@ func TestThePortLeavesDescriptorsToEtcd(t *testing.T) {
 		return c
 	}
 	refused := call()
-	go func() { _, _ = sparing{l, 1}.Accept() }()
+	go func() { _, _ = limitedListener{l, 1}.Accept() }()
 	if _, err := refused.Read(make([]byte, 1)); err == nil {
 		t.Error("a caller was served with a descriptor that is kept for etcd")
 	}
@@ -41,7 +41,7 @@ func TestThePortLeavesDescriptorsToEtcd(t *testing.T) {
 	}
 	defer l2.Close()
 	go func() { _, _ = net.Dial("tcp", l2.Addr().String()) }()
-	if _, err := (sparing{l2, 1 << 20}).Accept(); err != nil {
+	if _, err := (limitedListener{l2, 1 << 20}).Accept(); err != nil {
 		t.Error(err)
 	}
 }

@@ -2,5 +2,5 @@
 
 package descriptors
 
-// limit is 0: there is none that is known.
-func limit() (int, error) { return 0, nil }
+// readLimit is 0: there is none that is known.
+func readLimit() (int, error) { return 0, nil }

@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-func limit() (int, error) {
+func readLimit() (int, error) {
 	var l syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l); err != nil {
 		return 0, fmt.Errorf("read the limit of open files: %w", err)

@@ -14,14 +14,14 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// littleGarbage is how much may gather in a process that only waits, in percent of what is in use.
-const littleGarbage = 20
+// idleGCPercent is how much may gather in a process that only waits, in percent of what is in use.
+const idleGCPercent = 20
 
 // Wait says that from now on this process does little but wait: it pays with processor time for memory, and keeps no
 // profile of it.
 func Wait() {
 	runtime.MemProfileRate = 0
-	debug.SetGCPercent(littleGarbage)
+	debug.SetGCPercent(idleGCPercent)
 }
 
 // Shrink gives back to the system what this process doesn't need at the moment: garbage, and the pages of the program
@@ -37,26 +37,26 @@ func Shrink() {
 // opens thousands of new websockets collects sooner, since the holes that garbage leaves between them stay for as long
 // as they do (docs/internals/decisions.md).
 const (
-	calmPercent  = 50       // of what is in use
-	densePercent = 20       // the same, while many new websockets are opened
-	busyPercent  = 400      // the same at the most, while much is made
-	busyRoom     = 64 << 20 // bytes that may gather meanwhile
+	normalGCPercent = 50       // of what is in use
+	denseGCPercent  = 20       // the same, while many new websockets are opened
+	maxGCPercent    = 400      // the same at the most, while much is made
+	busyHeadroom    = 64 << 20 // bytes that may gather meanwhile
 
-	garbageEvery = 250 * time.Millisecond
-	calmMost     = 1 << 20           // bytes made in that time that are not much
-	manyNew      = 100               // websockets started in that time that are many
-	openedWithin = 20 * garbageEvery // after their start
+	tuneInterval   = 250 * time.Millisecond
+	lowAllocation  = 1 << 20           // bytes made in that time that are not much
+	denseThreshold = 100               // websockets started in that time that are many
+	densePeriod    = 20 * tuneInterval // after their start
 )
 
 // GCTuner adjusts the GC percentage of a worker to what the worker does.
 type GCTuner struct {
-	rush    chan struct{} // gets a value when what another node held is about to come here
-	started atomic.Int64  // new websockets, since the last look
-	denseTo time.Time
+	failover   chan struct{} // gets a value when what another node held is about to come here
+	started    atomic.Int64  // new websockets, since the last look
+	denseUntil time.Time
 }
 
 // NewGCTuner returns a GCTuner, which acts while Run goes on.
-func NewGCTuner() *GCTuner { return &GCTuner{rush: make(chan struct{}, 1)} }
+func NewGCTuner() *GCTuner { return &GCTuner{failover: make(chan struct{}, 1)} }
 
 // Observe takes a cluster event, without blocking.
 func (g *GCTuner) Observe(e cluster.Event) {
@@ -65,7 +65,7 @@ func (g *GCTuner) Observe(e cluster.Event) {
 		g.started.Add(1)
 	case e.Type == cluster.NodeGone, e.Type == cluster.NodeLeaving:
 		select {
-		case g.rush <- struct{}{}:
+		case g.failover <- struct{}{}:
 		default:
 		}
 	}
@@ -73,24 +73,24 @@ func (g *GCTuner) Observe(e cluster.Event) {
 
 // Run adjusts the GC percentage until ctx ends. It does nothing if the operator has set GOGC; see WorkerEnv.
 func (g *GCTuner) Run(ctx context.Context) {
-	if os.Getenv("GOGC") != strconv.Itoa(calmPercent) {
+	if os.Getenv("GOGC") != strconv.Itoa(normalGCPercent) {
 		return
 	}
 	read := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	metrics.Read(read)
-	before, percent := read[0].Value.Uint64(), calmPercent
+	before, percent := read[0].Value.Uint64(), normalGCPercent
 	for {
-		rushed := false
+		failingOver := false
 		select {
 		case <-ctx.Done():
 			return
-		case <-g.rush:
-			rushed = true
-		case <-time.After(garbageEvery):
+		case <-g.failover:
+			failingOver = true
+		case <-time.After(tuneInterval):
 		}
 		metrics.Read(read)
 		now := read[0].Value.Uint64()
-		if next := g.percent(rushed, now-before, read[1].Value.Uint64()); next != percent {
+		if next := g.nextPercent(failingOver, now-before, read[1].Value.Uint64()); next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
@@ -98,27 +98,27 @@ func (g *GCTuner) Run(ctx context.Context) {
 	}
 }
 
-// percent is how much may gather until the next look, of what is in use.
-func (g *GCTuner) percent(rushed bool, made, live uint64) int {
-	if g.started.Swap(0) >= manyNew {
-		g.denseTo = time.Now().Add(openedWithin)
+// nextPercent is how much may gather until the next look, of what is in use.
+func (g *GCTuner) nextPercent(failingOver bool, allocated, live uint64) int {
+	if g.started.Swap(0) >= denseThreshold {
+		g.denseUntil = time.Now().Add(densePeriod)
 	}
 	switch {
-	case rushed: // a takeover would be half over before it showed in what was made
-		g.denseTo = time.Time{}
-		return garbagePercent(busyRoom, live)
-	case time.Now().Before(g.denseTo):
-		return densePercent
+	case failingOver: // a takeover would be half over before it showed in what was made
+		g.denseUntil = time.Time{}
+		return gcPercentFor(busyHeadroom, live)
+	case time.Now().Before(g.denseUntil):
+		return denseGCPercent
 	}
-	return garbagePercent(made, live)
+	return gcPercentFor(allocated, live)
 }
 
-// garbagePercent is how much may gather, of what is in use, when so many bytes were made since the last look.
-func garbagePercent(made, live uint64) int {
-	if made <= calmMost {
-		return calmPercent
+// gcPercentFor is how much may gather, of what is in use, when so many bytes were made since the last look.
+func gcPercentFor(allocated, live uint64) int {
+	if allocated <= lowAllocation {
+		return normalGCPercent
 	}
-	return int(min(max(busyRoom*100/max(live, 1), calmPercent), busyPercent))
+	return int(min(max(busyHeadroom*100/max(live, 1), normalGCPercent), maxGCPercent))
 }
 
 // WorkerEnv returns an environment in which Go's runtime takes less memory than usual, where the operator hasn't said
@@ -130,7 +130,7 @@ func garbagePercent(made, live uint64) int {
 // the size for thousands that only wait. What a profile of memory needs is kept only where somebody can ask for it.
 func WorkerEnv(env []string, profiled bool) []string {
 	if _, set := os.LookupEnv("GOGC"); !set {
-		env = append(env, "GOGC="+strconv.Itoa(calmPercent))
+		env = append(env, "GOGC="+strconv.Itoa(normalGCPercent))
 	}
 	debug := "adaptivestackstart=0,"
 	if !profiled {
@@ -146,8 +146,8 @@ func PostponeGC() {
 	time.AfterFunc(250*time.Millisecond, func() { debug.SetGCPercent(percent) })
 }
 
-// calmAfter is how long no resource must have started, connected or stopped before a burst counts as over.
-const calmAfter = 5 * time.Second
+// burstQuietPeriod is how long no resource must have started, connected or stopped before a burst counts as over.
+const burstQuietPeriod = 5 * time.Second
 
 // Burst notices when many resources have started, connected or stopped, and gives the memory that this took back to the
 // system once it is over. Go keeps it for later use, for minutes; but a node that has taken over thousands of
@@ -169,10 +169,10 @@ func (b *Burst) Count() { b.changes.Add(1) }
 
 // Run gives memory back after each burst until ctx ends, then returns nil.
 func (b *Burst) Run(ctx context.Context) error {
-	const many = 100
-	ticker := time.NewTicker(calmAfter)
+	const minChanges = 100
+	ticker := time.NewTicker(burstQuietPeriod)
 	defer ticker.Stop()
-	returned, last := int64(-many), int64(0) // changes when memory was last given back, and at the last look; the start is a burst, too
+	returned, last := int64(-minChanges), int64(0) // changes when memory was last given back, and at the last look; the start is a burst, too
 	for {
 		select {
 		case <-ctx.Done():
@@ -180,7 +180,7 @@ func (b *Burst) Run(ctx context.Context) error {
 		case <-ticker.C:
 		}
 		now := b.changes.Load()
-		if now == last && now-returned >= many {
+		if now == last && now-returned >= minChanges {
 			Shrink()
 			returned = now
 		}

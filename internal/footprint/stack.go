@@ -9,9 +9,9 @@ import (
 // Aside calls a function on a stack that goes away, for a goroutine that is to keep the smallest of stacks. Call takes
 // no memory: Go's allocator goes deep about one time in a hundred, and a stack that has grown once stays so.
 type Aside struct {
-	run    func()
-	done   sync.WaitGroup
-	failed error
+	run      func()
+	done     sync.WaitGroup
+	panicked error
 }
 
 // Set says what is to be called.
@@ -20,7 +20,7 @@ func (a *Aside) Set(f func()) {
 		defer a.done.Done()
 		defer func() {
 			if p := recover(); p != nil {
-				a.failed = fmt.Errorf("%v\n%s", p, debug.Stack()) // the caller's would not tell where
+				a.panicked = fmt.Errorf("%v\n%s", p, debug.Stack()) // the caller's would not tell where
 			}
 		}()
 		GrowStack()
@@ -33,8 +33,8 @@ func (a *Aside) Call() {
 	a.done.Add(1)
 	go a.run()
 	a.done.Wait()
-	if a.failed != nil {
-		panic(a.failed)
+	if a.panicked != nil {
+		panic(a.panicked)
 	}
 }
 
@@ -44,8 +44,8 @@ func (a *Aside) Call() {
 //go:noinline
 func GrowStack() {
 	var room [5 << 10]byte // makes it 8 KiB
-	use(room[:])
+	keepAlive(room[:])
 }
 
 //go:noinline
-func use([]byte) {}
+func keepAlive([]byte) {}

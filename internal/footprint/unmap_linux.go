@@ -23,10 +23,10 @@ func unmapProgram() {
 	var begin, end uintptr // of the part that the lines are about; nothing of what can be written to
 	for line := range strings.Lines(string(maps)) {
 		var from, to uintptr
-		var rights string
-		if _, err := fmt.Sscanf(line, "%x-%x %s", &from, &to, &rights); err == nil {
+		var perms string
+		if _, err := fmt.Sscanf(line, "%x-%x %s", &from, &to, &perms); err == nil {
 			begin, end = 0, 0
-			if rights[1] == '-' && strings.HasSuffix(line, " "+program+"\n") {
+			if perms[1] == '-' && strings.HasSuffix(line, " "+program+"\n") {
 				begin, end = from, to
 			}
 			continue

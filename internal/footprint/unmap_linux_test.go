@@ -14,9 +14,9 @@ import (
 
 // What has been given back of the program isn't this process's any more, and what the process needs of it comes back.
 func TestAProgramGivesPagesBack(t *testing.T) {
-	before := ofFiles(t)
+	before := mappedFileKiB(t)
 	Shrink()
-	if after := ofFiles(t); after >= before {
+	if after := mappedFileKiB(t); after >= before {
 		t.Errorf("%d KiB of files are mapped, as many as before: %d", after, before)
 	}
 }
@@ -35,8 +35,8 @@ func TestAPositionIndependentProgramGoesOn(t *testing.T) {
 	}
 }
 
-// ofFiles is how many KiB of files this process has mapped.
-func ofFiles(t *testing.T) int {
+// mappedFileKiB is how many KiB of files this process has mapped.
+func mappedFileKiB(t *testing.T) int {
 	t.Helper()
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {

@@ -28,19 +28,19 @@ type Events struct {
 
 	staleInOutage bool // the last ViewStale was logged as an outage; only the loop uses it
 
-	mu      sync.Mutex
-	lines   int                       // about single resources, in this second
-	more    map[cluster.EventType]int // left out in this second
-	summary *time.Timer               // ends this second; nil before its first line
+	mu         sync.Mutex
+	lines      int                       // about single resources, in this second
+	suppressed map[cluster.EventType]int // left out in this second
+	summary    *time.Timer               // ends this second; nil before its first line
 }
 
 // NewEvents returns an Events that writes to log. Close must be called.
 func NewEvents(log *slog.Logger) *Events {
-	return &Events{log: log, more: map[cluster.EventType]int{}}
+	return &Events{log: log, suppressed: map[cluster.EventType]int{}}
 }
 
 // Close logs the summary of the lines that were left out last.
-func (l *Events) Close() { l.summarize() }
+func (l *Events) Close() { l.logSummary() }
 
 // Observe logs one event, at level debug when there were too many like it in this second. It may be called
 // concurrently, but not after Close.
@@ -52,12 +52,12 @@ func (l *Events) Observe(e cluster.Event) {
 	var hint []slog.Attr
 	if e.Type == cluster.TermStarted && e.TTL > l.Asked {
 		level = slog.LevelWarn
-		why := "a shorter TTL leaves no trust after the margin, or etcd grants none so short"
+		hintText := "a shorter TTL leaves no trust after the margin, or etcd grants none so short"
 		if e.Election > time.Second {
-			why = fmt.Sprintf("the TTL was raised to outlast a leader election, since etcd's election timeout is about %v; "+
+			hintText = fmt.Sprintf("the TTL was raised to outlast a leader election, since etcd's election timeout is about %v; "+
 				"failover from a lost machine takes longer", e.Election.Truncate(time.Second))
 		}
-		hint = append(hint, slog.Duration("asked", l.Asked), slog.String("hint", why))
+		hint = append(hint, slog.Duration("asked", l.Asked), slog.String("hint", hintText))
 	}
 	if l.log.Enabled(context.Background(), level) {
 		l.log.LogAttrs(context.Background(), level, string(e.Type), append(eventAttrs(e), hint...)...)
@@ -102,26 +102,26 @@ func (l *Events) allowLine(event cluster.EventType) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.summary == nil {
-		l.summary = time.AfterFunc(time.Second, l.summarize)
+		l.summary = time.AfterFunc(time.Second, l.logSummary)
 	}
 	l.lines++
 	if l.lines > linesPerSecond {
-		l.more[event]++
+		l.suppressed[event]++
 	}
 	return l.lines <= linesPerSecond
 }
 
-func (l *Events) summarize() {
+func (l *Events) logSummary() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.summary != nil {
 		l.summary.Stop()
 		l.summary = nil
 	}
-	for event, count := range l.more {
+	for event, count := range l.suppressed {
 		l.log.Info(string(event)+", and more", "count", count, "hint", "level debug shows each")
 	}
-	clear(l.more)
+	clear(l.suppressed)
 	l.lines = 0
 }
 

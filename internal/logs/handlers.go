@@ -15,35 +15,35 @@ import (
 // New returns a logger with the level that can be changed, text or JSON. In both, durations are written
 // as people write them ("1.5s"): a reader of the log is not to guess the unit.
 func New(w io.Writer, format string, level slog.Leveler) slog.Handler {
-	options := &slog.HandlerOptions{Level: level, ReplaceAttr: write}
+	options := &slog.HandlerOptions{Level: level, ReplaceAttr: formatAttr}
 	if format == "json" {
 		return slog.NewJSONHandler(w, options)
 	}
 	return slog.NewTextHandler(w, options)
 }
 
-// mostValue is how many bytes of a value are logged: what is said of specs and keys may repeat a million of theirs.
-const mostValue = 4 << 10
+// maxValueBytes is how many bytes of a value are logged: what is said of specs and keys may repeat a million of theirs.
+const maxValueBytes = 4 << 10
 
-func write(_ []string, a slog.Attr) slog.Attr {
+func formatAttr(_ []string, a slog.Attr) slog.Attr {
 	switch a.Value.Kind() {
 	case slog.KindDuration:
 		a.Value = slog.StringValue(a.Value.Duration().Round(time.Microsecond).String())
 	case slog.KindString:
-		a.Value = slog.StringValue(cut(a.Value.String()))
+		a.Value = slog.StringValue(truncate(a.Value.String()))
 	case slog.KindAny:
-		if err, ok := a.Value.Any().(error); ok && len(err.Error()) > mostValue {
-			a.Value = slog.StringValue(cut(err.Error()))
+		if err, ok := a.Value.Any().(error); ok && len(err.Error()) > maxValueBytes {
+			a.Value = slog.StringValue(truncate(err.Error()))
 		}
 	}
 	return a
 }
 
-func cut(s string) string {
-	if len(s) <= mostValue {
+func truncate(s string) string {
+	if len(s) <= maxValueBytes {
 		return s
 	}
-	return strings.ToValidUTF8(s[:mostValue], "") + "…"
+	return strings.ToValidUTF8(s[:maxValueBytes], "") + "…"
 }
 
 // Level is the level named by --log-level; the flag takes no other words.
@@ -53,69 +53,69 @@ func Level(name string) slog.Level {
 	return level
 }
 
-// logLimit lets only so many lines a second through, and then says how many were left out: when ten thousand
+// limitHandler lets only so many lines a second through, and then says how many were left out: when ten thousand
 // connections are refused again and again, nobody reads a line about each. At level debug nothing is left out. Handlers
 // made by WithAttrs and WithGroup share the limit.
-type logLimit struct {
+type limitHandler struct {
 	slog.Handler
-	*logBudget
+	*lineBudget
 }
 
-// logBudget is what is left of the lines of a second.
-type logBudget struct {
-	said slog.Handler // says how many were left out
+// lineBudget is what is left of the lines of a second.
+type lineBudget struct {
+	root slog.Handler // says how many were left out
 
-	mu     sync.Mutex // protects the rest
-	second time.Time  // when it began
-	lines  int
-	more   int // left out in it
+	mu          sync.Mutex // protects the rest
+	windowStart time.Time  // when it began
+	lines       int
+	suppressed  int // left out in it
 }
 
 // Limit returns a handler that lets so many lines through to another.
-func Limit(to slog.Handler) slog.Handler { return logLimit{to, &logBudget{said: to}} }
+func Limit(to slog.Handler) slog.Handler { return limitHandler{to, &lineBudget{root: to}} }
 
 // Handle implements slog.Handler.
-func (l logLimit) Handle(ctx context.Context, r slog.Record) error {
+func (l limitHandler) Handle(ctx context.Context, r slog.Record) error {
 	if l.Enabled(ctx, slog.LevelDebug) || r.Level >= slog.LevelError {
 		return l.Handler.Handle(ctx, r)
 	}
-	through, more := l.spend(r.Time)
-	if more > 0 {
+	allowed, suppressed := l.allowLine(r.Time)
+	if suppressed > 0 {
 		sum := slog.NewRecord(r.Time, slog.LevelWarn, "lines about single resources were left out", 0)
-		sum.AddAttrs(slog.Int("count", more), slog.String("hint", "level debug shows each"))
-		if err := l.said.Handle(ctx, sum); err != nil {
+		sum.AddAttrs(slog.Int("count", suppressed), slog.String("hint", "level debug shows each"))
+		if err := l.root.Handle(ctx, sum); err != nil {
 			return err
 		}
 	}
-	if !through {
+	if !allowed {
 		return nil
 	}
 	return l.Handler.Handle(ctx, r)
 }
 
-// spend uses up one line of the budget, if any is left. more is how many lines the last second left out, told once.
-func (b *logBudget) spend(now time.Time) (through bool, more int) {
+// allowLine uses up one line of the budget, if any is left. more is how many lines the last second left out, told once.
+func (b *lineBudget) allowLine(now time.Time) (allowed bool, suppressed int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if now.Sub(b.second) >= time.Second {
-		more, b.second, b.lines, b.more = b.more, now, 0, 0
+	if now.Sub(b.windowStart) >= time.Second {
+		suppressed, b.windowStart, b.lines, b.suppressed = b.suppressed, now, 0, 0
 	}
 	if b.lines == linesPerSecond {
-		b.more++
-		return false, more
+		b.suppressed++
+		return false, suppressed
 	}
 	b.lines++
-	return true, more
+	return true, suppressed
 }
 
 // WithAttrs implements slog.Handler.
-func (l logLimit) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return logLimit{l.Handler.WithAttrs(attrs), l.logBudget}
+func (l limitHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return limitHandler{l.Handler.WithAttrs(attrs), l.lineBudget}
 }
 
 // WithGroup implements slog.Handler.
-func (l logLimit) WithGroup(name string) slog.Handler {
-	return logLimit{l.Handler.WithGroup(name), l.logBudget}
+func (l limitHandler) WithGroup(name string) slog.Handler {
+	return limitHandler{l.Handler.WithGroup(name), l.lineBudget}
 }
 
 // CaptureLibraries sends to h the lines that net/http and gRPC would write to standard error, where they could block a

@@ -20,16 +20,16 @@ import (
 // Sign stands where something was taken out; it is what net/url shows for a password.
 const Sign = "xxxxx"
 
-// harmless are parts of a path such as v1, stream, getUpdates, btcusdt@trade and page-2, and none such as T024BE7LD or
+// harmlessSegment are parts of a path such as v1, stream, getUpdates, btcusdt@trade and page-2, and none such as T024BE7LD or
 // bot110201543:AAHdqTcvCH1vGWJxfSeofSAs0K5PALDsaw.
-var harmless = compileLazily(`^(v?\d{1,3}|` +
+var harmlessSegment = compileLazily(`^(v?\d{1,3}|` +
 	`[a-z]{1,14}([A-Z][a-z]{1,13}){0,3}([._@-][a-z]{1,14}){0,3}([._-]\d{1,3})?)$`)
 
 // Path returns the path of a url without what may be a key: many services take it there.
 func Path(path string) string {
 	parts := strings.Split(path, "/")
 	for i, part := range parts {
-		if part != "" && !harmless().MatchString(part) {
+		if part != "" && !harmlessSegment().MatchString(part) {
 			parts[i] = Sign
 		}
 	}
@@ -46,19 +46,19 @@ func URL(raw string) string {
 }
 
 var (
-	// token is what may be one: letters and digits without a space for longer than words are.
-	token = compileLazily(`[A-Za-z0-9_+/=-]{16,}`)
-	// names are such as oauth2_client_credentials, FEED_API_KEY_2 and /usr/lib/python3/.
-	names = compileLazily(`^/?` + nameWord + `([_+/=-]` + nameWord + `)*/?$`)
+	// tokenPattern is what may be one: letters and digits without a space for longer than words are.
+	tokenPattern = compileLazily(`[A-Za-z0-9_+/=-]{16,}`)
+	// namePattern are such as oauth2_client_credentials, FEED_API_KEY_2 and /usr/lib/python3/.
+	namePattern = compileLazily(`^/?` + nameWord + `([_+/=-]` + nameWord + `)*/?$`)
 )
 
 const nameWord = `(([A-Z]?[a-z]+|[A-Z]+)\d{0,2}|\d{1,2})`
 
 // Text returns a text without what looks like a token.
 func Text(text string) string {
-	return token().ReplaceAllStringFunc(text, func(word string) string {
+	return tokenPattern().ReplaceAllStringFunc(text, func(word string) string {
 		mixed := strings.ContainsFunc(word, unicode.IsDigit) && strings.ContainsFunc(word, unicode.IsLetter)
-		if mixed && !names().MatchString(word) {
+		if mixed && !namePattern().MatchString(word) {
 			return Sign
 		}
 		return word

@@ -110,7 +110,7 @@ func (n *Node) configureLibraryClient(cfg *control.Config) {
 		if err := n.AwaitEtcd(ctx); err != nil {
 			return slices.Repeat([]events.Receipt{{Err: err}}, len(all))
 		}
-		return n.publish(ctx, all)
+		return n.publishEvents(ctx, all)
 	}
 	cfg.TopicFull = func(ctx context.Context, topic string) error {
 		if err := n.AwaitEtcd(ctx); err != nil {
@@ -153,13 +153,13 @@ func (n *Node) isLoginRefused() bool {
 	return err != nil && !errors.Is(err, lease.ErrAlarm)
 }
 
-// spaceEvery is how often a node asks how full etcd is. It fills up over minutes at the fastest.
-const spaceEvery = 15 * time.Second
+// spacePollInterval is how often a node asks how full etcd is. It fills up over minutes at the fastest.
+const spacePollInterval = 15 * time.Second
 
 // pollSpace keeps in the metrics how full etcd is, until ctx ends. A full one takes no claims, and all stands still.
 func (n *Node) pollSpace(ctx context.Context) error {
-	ask := time.NewTicker(spaceEvery)
-	defer ask.Stop()
+	ticker := time.NewTicker(spacePollInterval)
+	defer ticker.Stop()
 	for {
 		// What fails is counted, as every request to etcd is, and the last answer stands.
 		if space, err := n.etcd.Space(ctx); err == nil {
@@ -168,7 +168,7 @@ func (n *Node) pollSpace(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-ask.C:
+		case <-ticker.C:
 		}
 	}
 }

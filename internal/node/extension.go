@@ -76,7 +76,7 @@ func (n *Node) Extend(build func(Env) Extension) {
 	extension := build(Env{
 		Node: n.ID(), Version: n.cfg.Self.Version, Etcd: n.etcd, Topics: n.topics, Book: n.book, Metrics: n.metrics, Log: n.log,
 		OwnFiles: []string{etcd.Cert, etcd.Key, access.RightsFile, access.CertFile, access.KeyFile},
-		Stats:    n.stats, Cluster: n.clusterInfo, Runners: func() map[string]cluster.Runner { return n.runners }, Publish: n.publish,
+		Stats:    n.stats, Cluster: n.clusterInfo, Runners: func() map[string]cluster.Runner { return n.runners }, Publish: n.publishEvents,
 	})
 	for _, kind := range slices.Sorted(maps.Keys(extension.Runners)) {
 		n.Handle(kind, extension.Runners[kind])
@@ -106,7 +106,7 @@ func (n *Node) checkRegistration(action, name string, registered map[string]clus
 	}
 }
 
-func (n *Node) kind(name string) control.Kind {
+func (n *Node) controlKind(name string) control.Kind {
 	kind := control.Kind{Retry: n.extension.RetryEvents[name]}
 	if runner := n.runners[name]; runner != nil {
 		kind.Check = runner.Check
@@ -127,7 +127,7 @@ func (n *Node) topicFull(ctx context.Context, topic string) error {
 	return n.extension.TopicFull(ctx, topic)
 }
 
-func (n *Node) publish(ctx context.Context, all []events.Event) []events.Receipt {
+func (n *Node) publishEvents(ctx context.Context, all []events.Event) []events.Receipt {
 	if n.publisher == nil {
 		return slices.Repeat([]events.Receipt{{Err: errors.New("there are no topics in memory")}}, len(all))
 	}

@@ -37,7 +37,7 @@ func (n *Node) chooseID(ctx context.Context) error {
 		if !free {
 			continue
 		}
-		alive, err := n.lives(ctx, id)
+		alive, err := n.isIDInUse(ctx, id)
 		if err != nil || alive {
 			release()
 			if err != nil {
@@ -53,15 +53,15 @@ func (n *Node) chooseID(ctx context.Context) error {
 	}
 }
 
-// briefLookup bounds the lookup of an ID when Open must not wait for etcd.
-const briefLookup = 400 * time.Millisecond
+// idLookupTimeout bounds the lookup of an ID when Open must not wait for etcd.
+const idLookupTimeout = 400 * time.Millisecond
 
-// lives tells whether a process of this machine runs under an id, by what it says of itself in the store.
-func (n *Node) lives(ctx context.Context, id string) (bool, error) {
+// isIDInUse tells whether a process of this machine runs under an id, by what it says of itself in the store.
+func (n *Node) isIDInUse(ctx context.Context, id string) (bool, error) {
 	ctx, cancel := withOpenTimeout(ctx)
 	defer cancel()
 	if n.cfg.WaitForEtcd != nil {
-		ctx, cancel = context.WithTimeout(ctx, briefLookup)
+		ctx, cancel = context.WithTimeout(ctx, idLookupTimeout)
 		defer cancel()
 	}
 	found, err := n.store.Read(ctx, cluster.NodePath(id))

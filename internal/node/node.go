@@ -140,8 +140,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		CertificateExpiry: n.certificateExpiry, RecentCrashes: func() map[string]int { return n.history.RecentCrashes() },
 	})
 	n.log = slog.New(n.metrics.CountLogs(n.logQueue))
-	if err := n.assemble(ctx); err != nil {
-		return nil, errors.Join(err, n.release())
+	if err := n.assembleParts(ctx); err != nil {
+		return nil, errors.Join(err, n.releaseAll())
 	}
 	if cfg.WaitForEtcd != nil {
 		n.startWaiting()
@@ -151,9 +151,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// assemble creates the node's parts. After an error, release frees those that exist.
-func (n *Node) assemble(ctx context.Context) (err error) {
-	if err := n.connect(ctx); err != nil {
+// assembleParts creates the node's parts. After an error, release frees those that exist.
+func (n *Node) assembleParts(ctx context.Context) (err error) {
+	if err := n.openStore(ctx); err != nil {
 		return err
 	}
 	if err := n.chooseID(ctx); err != nil {
@@ -163,7 +163,8 @@ func (n *Node) assemble(ctx context.Context) (err error) {
 	n.outage = logs.NewOutage(n.log)
 	n.metrics.Name(n.ID())
 	n.cfg.Access.Log = n.log
-	if n.access, err = server.OpenAccess(n.cfg.Access); err != nil {
+	n.access, err = server.OpenAccess(n.cfg.Access)
+	if err != nil {
 		return err
 	}
 	if n.cfg.Sandbox != nil {
@@ -172,7 +173,7 @@ func (n *Node) assemble(ctx context.Context) (err error) {
 	n.locker = n.newLocker()
 	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
 	n.history = history.New(n.store, n.access.Caller().WholeHistory)
-	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.kind, Publish: n.publish, TopicFull: n.topicFull}
+	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.controlKind, Publish: n.publishEvents, TopicFull: n.topicFull}
 	if n.etcd != nil {
 		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log}), events.NewPublisher(n.etcd)
 		operations.StoreError = n.etcd.Trouble
@@ -189,8 +190,8 @@ func (n *Node) assemble(ctx context.Context) (err error) {
 	return nil
 }
 
-// connect opens the store.
-func (n *Node) connect(ctx context.Context) (err error) {
+// openStore opens the store.
+func (n *Node) openStore(ctx context.Context) (err error) {
 	if n.cfg.Memory != nil {
 		n.store, n.clock = n.cfg.Memory, n.cfg.Clock
 		return nil
@@ -207,7 +208,8 @@ func (n *Node) connect(ctx context.Context) (err error) {
 			n.cfg.Etcd.Observe(op, took, err)
 		}
 	}
-	if n.etcd, err = lease.Open(cfg); err != nil {
+	n.etcd, err = lease.Open(cfg)
+	if err != nil {
 		return err
 	}
 	n.store, n.clock = n.etcd, lease.Boottime
@@ -237,7 +239,7 @@ func withOpenTimeout(ctx context.Context) (context.Context, context.CancelFunc) 
 func (n *Node) newLocker() *cluster.Locker {
 	return cluster.NewLocker(cluster.LockerConfig{
 		Node: n.ID(), Store: n.store, Clock: n.clock, TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, StopBudget: n.cfg.StopTimeout,
-		Exit: n.exit, OutliveNaps: n.cfg.NewGuard == nil, NewGuard: n.newGuard,
+		Exit: n.exitFenced, OutliveNaps: n.cfg.NewGuard == nil, NewGuard: n.newGuard,
 		Follow: func(ctx context.Context, below string, out chan<- cluster.Batch) error {
 			return n.store.FollowRange(ctx, lease.Range{Below: below, Few: true}, out)
 		},
@@ -261,9 +263,9 @@ func (n *Node) newGuard() func(cluster.Guarded) {
 // ExitFenced is the exit code of a process that is ended because it can't stop what it runs in time.
 const ExitFenced = 70
 
-// exit ends the process because a handler or a lock's function is still running when its lease can no longer be
+// exitFenced ends the process because a handler or a lock's function is still running when its lease can no longer be
 // trusted.
-func (n *Node) exit(err error) {
+func (n *Node) exitFenced(err error) {
 	if n.Sandbox().Killed() {
 		return
 	}
@@ -313,10 +315,10 @@ func (n *Node) Close() error {
 		return nil
 	}
 	defer n.logQueue.Flush()
-	return n.release()
+	return n.releaseAll()
 }
 
-func (n *Node) release() error {
+func (n *Node) releaseAll() error {
 	for _, f := range n.cleanup {
 		f()
 	}
@@ -394,4 +396,4 @@ func (n *Node) Sandbox() Sandbox {
 func (n *Node) HasHandlers() bool { return len(n.runners) > 0 }
 
 // Abandon unregisters the metrics of a killed node at once. Its Close may block on an abandoned function.
-func (n *Node) Abandon() { _ = n.release() } // only closing etcd can fail
+func (n *Node) Abandon() { _ = n.releaseAll() } // only closing etcd can fail

@@ -23,7 +23,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if len(n.runners) == 0 {
 		return errors.New("run node: it has no handler; call Handle first, or kinds.Add")
 	}
-	if err := n.begin(); err != nil {
+	if err := n.markRunning(); err != nil {
 		return fmt.Errorf("run node: %w", err)
 	}
 	defer n.runDone.Done()
@@ -39,7 +39,7 @@ func (n *Node) Run(ctx context.Context) error {
 	lines := logs.NewEvents(n.log)
 	lines.Asked, lines.Outage, lines.OutageErrors = n.cfg.TTL, n.outage, n.cfg.OutageErrors
 	defer lines.Close()
-	pending := &pendingLogger{node: n, paused: map[cluster.Key]int{}}
+	pending := &pendingLogger{node: n, notStarted: map[cluster.Key]int{}}
 	loop, err := n.newLoop(lines.Observe, pending.observe)
 	if err != nil {
 		return fmt.Errorf("run node: %w", err)
@@ -52,8 +52,8 @@ func (n *Node) Run(ctx context.Context) error {
 	return n.runWithServices(ctx, loop, n.services(pending))
 }
 
-// begin notes that Run goes on, unless it must not.
-func (n *Node) begin() error {
+// markRunning notes that Run goes on, unless it must not.
+func (n *Node) markRunning() error {
 	n.closing.Lock()
 	defer n.closing.Unlock()
 	if n.isClosed() {
@@ -68,10 +68,10 @@ func (n *Node) begin() error {
 
 // newLoop creates the loop. Its events go to the given observers too.
 func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) {
-	life, judge := cluster.Life{}, lease.Judge
+	life, checkLiveness := cluster.Life{}, lease.Judge
 	var err error
 	if n.cfg.Memory != nil {
-		judge = nil // its nodes are all one process
+		checkLiveness = nil // its nodes are all one process
 	} else if life, err = lease.Self(); err != nil {
 		n.log.Warn("a crash of this process can't be proven to the next one", "err", err)
 	}
@@ -91,8 +91,8 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 	}
 	return cluster.New(cluster.Config{
 		Self: self, Store: n.history.Watching(n.store), Runners: n.runners, Clock: n.clock, Reads: []string{events.Form, control.FormRestart},
-		TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: judge,
-		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newGuard(), Exit: n.exit, Begin: n.extension.BeforeRun,
+		TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: checkLiveness,
+		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newGuard(), Exit: n.exitFenced, Begin: n.extension.BeforeRun,
 		StopGrace:   n.cfg.StopGrace,
 		OutliveNaps: n.cfg.NewGuard == nil, // a supervisor ends a process that was paused for too long
 		Observe: func(e cluster.Event) {
@@ -115,12 +115,12 @@ func (n *Node) services(pending *pendingLogger) []func(context.Context) error {
 
 // runWithServices runs the loop, and the services until the loop has returned. A service's error makes the node leave.
 func (n *Node) runWithServices(ctx context.Context, loop *cluster.Loop, services []func(context.Context) error) error {
-	leave, drain := context.WithCancel(ctx)
+	loopCtx, drain := context.WithCancel(ctx)
 	defer drain()
-	serving, shut := context.WithCancel(context.WithoutCancel(ctx))
+	serving, stopServices := context.WithCancel(context.WithoutCancel(ctx))
 	var group sync.WaitGroup
 	defer group.Wait()
-	defer shut()
+	defer stopServices()
 	failed := make(chan error, len(services))
 	for _, f := range services {
 		group.Go(func() {
@@ -131,10 +131,10 @@ func (n *Node) runWithServices(ctx context.Context, loop *cluster.Loop, services
 			}
 		})
 	}
-	err := loop.Run(leave)
+	err := loop.Run(loopCtx)
 	select {
-	case broken := <-failed:
-		return errors.Join(broken, err)
+	case serviceErr := <-failed:
+		return errors.Join(serviceErr, err)
 	default:
 		return err
 	}
@@ -169,16 +169,16 @@ func (n *Node) isJoining() bool {
 type pendingLogger struct {
 	node *Node
 
-	mu     sync.Mutex
-	paused map[cluster.Key]int // claimed and not started yet, by how often that was seen
+	mu         sync.Mutex
+	notStarted map[cluster.Key]int // claimed and not started yet, by how often that was seen
 
-	told map[cluster.Key]string // why nobody holds a resource, as it was said
+	logged map[cluster.Key]string // why nobody holds a resource, as it was said
 }
 
 const (
-	lookEvery = time.Second
-	// tellMost is how many resources are named at a time: thousands wait for the same reason.
-	tellMost = 10
+	pendingCheckInterval = time.Second
+	// maxPendingLogged is how many resources are named at a time: thousands wait for the same reason.
+	maxPendingLogged = 10
 )
 
 // observe notes what was claimed and does not run yet.
@@ -187,41 +187,42 @@ func (l *pendingLogger) observe(e cluster.Event) {
 	defer l.mu.Unlock()
 	switch e.Type {
 	case cluster.Claimed:
-		l.paused[e.Key] = 0
+		l.notStarted[e.Key] = 0
 	case cluster.Started, cluster.Released, cluster.HandedOff, cluster.LostClaim, cluster.Quarantined, cluster.Invalid:
-		delete(l.paused, e.Key)
+		delete(l.notStarted, e.Key)
 	case cluster.TermEnded:
-		clear(l.paused)
+		clear(l.notStarted)
 	}
 }
 
 // run looks until ctx ends.
 func (l *pendingLogger) run(ctx context.Context) error {
-	l.told = map[cluster.Key]string{}
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
+	l.logged = map[cluster.Key]string{}
+	ticker := time.NewTicker(pendingCheckInterval)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-look.C:
+		case <-ticker.C:
 		}
-		l.pauses(ctx)
-		l.unheld(ctx)
+		l.logBackoffs(ctx)
+		l.logUnheld(ctx)
 	}
 }
 
-// pauses tells of resources that this process has, and leaves alone for a while since they failed before.
-func (l *pendingLogger) pauses(ctx context.Context) {
+// logBackoffs tells of resources that this process has, and leaves alone for a while since they failed before.
+func (l *pendingLogger) logBackoffs(ctx context.Context) {
 	var waiting []cluster.Key
 	l.mu.Lock()
-	for key, seen := range l.paused {
-		if l.paused[key]++; seen == 1 {
+	for key, seen := range l.notStarted {
+		l.notStarted[key]++
+		if seen == 1 {
 			waiting = append(waiting, key)
 		}
 	}
 	l.mu.Unlock()
-	statuses, _ := l.node.control.Statuses(ctx, waiting[:min(len(waiting), tellMost)]) // without etcd there is nothing to add
+	statuses, _ := l.node.control.Statuses(ctx, waiting[:min(len(waiting), maxPendingLogged)]) // without etcd there is nothing to add
 	for key, s := range statuses {
 		if s.NextTry.IsZero() {
 			continue
@@ -231,8 +232,8 @@ func (l *pendingLogger) pauses(ctx context.Context) {
 	}
 }
 
-// unheld tells of resources that no node can hold, once for each and each reason.
-func (l *pendingLogger) unheld(ctx context.Context) {
+// logUnheld tells of resources that no node can hold, once for each and each reason.
+func (l *pendingLogger) logUnheld(ctx context.Context) {
 	loop := l.node.loop.Load()
 	stats := loop.Stats()
 	lasting := 0
@@ -240,7 +241,7 @@ func (l *pendingLogger) unheld(ctx context.Context) {
 		lasting += stats.Unheld[reason].Count
 	}
 	if lasting == 0 {
-		clear(l.told)
+		clear(l.logged)
 		return
 	}
 	if !stats.Planned {
@@ -250,21 +251,21 @@ func (l *pendingLogger) unheld(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	now, said := map[cluster.Key]string{}, 0
+	current, count := map[cluster.Key]string{}, 0
 	for _, p := range info.Examples {
 		if p.Reason == cluster.UnheldWaiting || p.Reason == cluster.UnheldPaused || p.Reason == cluster.UnheldDeleted {
 			continue
 		}
-		if l.told[p.Key] != p.Reason {
-			if said == tellMost {
+		if l.logged[p.Key] != p.Reason {
+			if count == maxPendingLogged {
 				continue // the next time
 			}
-			said++
+			count++
 			l.node.log.Warn("no node can hold a resource", "kind", p.Kind, "resource", p.ID, "reason", p.Reason, "why", p.Detail, "in_all", lasting)
 		}
-		now[p.Key] = p.Reason
+		current[p.Key] = p.Reason
 	}
-	l.told = now
+	l.logged = current
 }
 
 // RunSchedule sets the fields of job that describe the node, and runs the job.

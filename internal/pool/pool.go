@@ -19,7 +19,7 @@ type Share[K, V comparable] struct {
 }
 
 // Open returns the share of a key, whose value begin makes if nobody uses it. Each call is to be followed by a Close.
-func (p *Pool[K, V]) Open(key K, begin func() V) *Share[K, V] {
+func (p *Pool[K, V]) Open(key K, create func() V) *Share[K, V] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.used[key]
@@ -27,7 +27,7 @@ func (p *Pool[K, V]) Open(key K, begin func() V) *Share[K, V] {
 		if p.used == nil {
 			p.used = map[K]*Share[K, V]{}
 		}
-		s = &Share[K, V]{Value: begin(), key: key}
+		s = &Share[K, V]{Value: create(), key: key}
 		p.used[key] = s
 	}
 	s.users++
@@ -35,16 +35,17 @@ func (p *Pool[K, V]) Open(key K, begin func() V) *Share[K, V] {
 }
 
 // Close gives up one use, and tells whether it was the last. Then it has called end, while nobody could open the key.
-func (p *Pool[K, V]) Close(s *Share[K, V], end func(V)) (last bool) {
+func (p *Pool[K, V]) Close(s *Share[K, V], destroy func(V)) (last bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s.users--; s.users > 0 {
+	s.users--
+	if s.users > 0 {
 		return false
 	}
 	if p.used[s.key] == s {
 		delete(p.used, s.key)
 	}
-	end(s.Value)
+	destroy(s.Value)
 	return true
 }
 

@@ -15,47 +15,47 @@ import (
 // Valid does as json.Valid.
 func Valid(b []byte) bool {
 	s := scanner{b: b}
-	end := s.value(s.space(0))
+	end := s.skipValue(s.skipSpace(0))
 	if end == tooDeep {
 		return json.Valid(b)
 	}
-	return end >= 0 && s.space(end) == len(b)
+	return end >= 0 && s.skipSpace(end) == len(b)
 }
 
 // Dense tells whether b is JSON without white space between its parts, which json.Compact leaves as it is. Of what is
 // nested deeply it says no.
 func Dense(b []byte) bool {
 	s := scanner{b: b}
-	return s.value(0) == len(b) && !s.spaced
+	return s.skipValue(0) == len(b) && !s.sawSpace
 }
 
 // Members does as json.Unmarshal with an object, but the values are parts of b. ok is false when b is none, or when
 // json.Unmarshal has to say what is in it.
 func Members(b []byte) (members map[string]json.RawMessage, ok bool) {
 	s := scanner{b: b}
-	i := s.space(0)
+	i := s.skipSpace(0)
 	if i == len(b) || b[i] != '{' {
 		return nil, false
 	}
 	members = make(map[string]json.RawMessage, 8)
-	if i = s.space(i + 1); i < len(b) && b[i] == '}' {
-		return members, s.space(i+1) == len(b)
+	if i = s.skipSpace(i + 1); i < len(b) && b[i] == '}' {
+		return members, s.skipSpace(i+1) == len(b)
 	}
 	for {
-		begun := s.name(i)
-		if begun < 0 {
+		start := s.skipName(i)
+		if start < 0 {
 			return nil, false
 		}
-		name, plain := Text(b[i:s.text(i+1)])
-		end := s.value(begun)
+		name, plain := Text(b[i:s.skipString(i+1)])
+		end := s.skipValue(start)
 		if !plain || end < 0 {
 			return nil, false
 		}
-		members[name] = b[begun:end:end]
-		if i = s.space(end); i == len(b) || b[i] != ',' {
-			return members, i < len(b) && b[i] == '}' && s.space(i+1) == len(b)
+		members[name] = b[start:end:end]
+		if i = s.skipSpace(end); i == len(b) || b[i] != ',' {
+			return members, i < len(b) && b[i] == '}' && s.skipSpace(i+1) == len(b)
 		}
-		i = s.space(i + 1)
+		i = s.skipSpace(i + 1)
 	}
 }
 
@@ -83,26 +83,26 @@ func AppendText(b []byte, s string) []byte {
 
 // AfterSpace returns where white space ends that may begin at i. It and the next two are for who goes through valid
 // JSON by hand.
-func AfterSpace(b []byte, i int) int { return (&scanner{b: b}).space(i) }
+func AfterSpace(b []byte, i int) int { return (&scanner{b: b}).skipSpace(i) }
 
 // AfterText returns where a string ends whose first quote is before i.
-func AfterText(b []byte, i int) int { return (&scanner{b: b}).text(i) }
+func AfterText(b []byte, i int) int { return (&scanner{b: b}).skipString(i) }
 
 // AfterName returns where the value begins of the member whose name begins at i.
-func AfterName(b []byte, i int) int { return (&scanner{b: b}).name(i) }
+func AfterName(b []byte, i int) int { return (&scanner{b: b}).skipName(i) }
 
 // scanner goes through b. Each of its methods returns where that ends which begins at i, or a negative number if it
 // doesn't begin there.
 type scanner struct {
-	b      []byte
-	spaced bool // there was white space
+	b        []byte
+	sawSpace bool // there was white space
 }
 
 // tooDeep is where a value ends that is nested so deeply that nobody has looked.
 const tooDeep = -2
 
-func (s *scanner) value(i int) int {
-	const deepest = 64
+func (s *scanner) skipValue(i int) int {
+	const maxDepth = 64
 	b, levels := s.b, 0
 	var objects uint64 // which of the levels are objects and not lists; the innermost is the lowest bit
 	for {
@@ -111,7 +111,7 @@ func (s *scanner) value(i int) int {
 		}
 		switch c := b[i]; c { // a value begins here
 		case '{', '[':
-			if levels == deepest {
+			if levels == maxDepth {
 				return tooDeep
 			}
 			levels++
@@ -119,34 +119,34 @@ func (s *scanner) value(i int) int {
 			if c == '{' {
 				objects |= 1
 			}
-			if i = s.space(i + 1); i == len(b) || b[i] != c+2 { // its end
+			if i = s.skipSpace(i + 1); i == len(b) || b[i] != c+2 { // its end
 				if c == '{' {
-					i = s.name(i)
+					i = s.skipName(i)
 				}
 				continue
 			}
 		case '"':
-			i = s.text(i + 1)
+			i = s.skipString(i + 1)
 		case 't':
-			i = s.word(i, "true")
+			i = s.skipLiteral(i, "true")
 		case 'f':
-			i = s.word(i, "false")
+			i = s.skipLiteral(i, "false")
 		case 'n':
-			i = s.word(i, "null")
+			i = s.skipLiteral(i, "null")
 		default:
-			i = s.number(i)
+			i = s.skipNumber(i)
 		}
 		for { // and has ended here
 			if i < 0 || levels == 0 {
 				return i
 			}
-			if i = s.space(i); i == len(b) {
+			if i = s.skipSpace(i); i == len(b) {
 				return -1
 			}
 			object := objects&1 == 1
 			if b[i] == ',' {
-				if i = s.space(i + 1); object {
-					i = s.name(i)
+				if i = s.skipSpace(i + 1); object {
+					i = s.skipName(i)
 				}
 				break
 			}
@@ -160,31 +160,31 @@ func (s *scanner) value(i int) int {
 	}
 }
 
-func (s *scanner) space(i int) int {
+func (s *scanner) skipSpace(i int) int {
 	b := s.b
 	for i < len(b) && (b[i] == ' ' || b[i] == '\n' || b[i] == '\t' || b[i] == '\r') {
 		i++
-		s.spaced = true
+		s.sawSpace = true
 	}
 	return i
 }
 
-// name is for the name of a member, with its colon.
-func (s *scanner) name(i int) int {
+// skipName is for the name of a member, with its colon.
+func (s *scanner) skipName(i int) int {
 	if i == len(s.b) || s.b[i] != '"' {
 		return -1
 	}
-	if i = s.text(i + 1); i < 0 {
+	if i = s.skipString(i + 1); i < 0 {
 		return -1
 	}
-	if i = s.space(i); i == len(s.b) || s.b[i] != ':' {
+	if i = s.skipSpace(i); i == len(s.b) || s.b[i] != ':' {
 		return -1
 	}
-	return s.space(i + 1)
+	return s.skipSpace(i + 1)
 }
 
-// text is for what follows the first quote.
-func (s *scanner) text(i int) int {
+// skipString is for what follows the first quote.
+func (s *scanner) skipString(i int) int {
 	for b := s.b; ; i++ {
 		for i+8 <= len(b) && isPlain(binary.LittleEndian.Uint64(b[i:])) {
 			i += 8
@@ -220,24 +220,24 @@ func isPlain(word uint64) bool {
 	return found&highest == 0
 }
 
-func (s *scanner) word(i int, word string) int {
+func (s *scanner) skipLiteral(i int, word string) int {
 	if !bytes.HasPrefix(s.b[i:], []byte(word)) {
 		return -1
 	}
 	return i + len(word)
 }
 
-func (s *scanner) number(i int) int {
+func (s *scanner) skipNumber(i int) int {
 	b := s.b
 	if b[i] == '-' {
 		i++
 	}
-	begun := i
-	if i = s.digits(i); i < 0 || b[begun] == '0' && i > begun+1 {
+	start := i
+	if i = s.skipDigits(i); i < 0 || b[start] == '0' && i > start+1 {
 		return -1
 	}
 	if i < len(b) && b[i] == '.' {
-		if i = s.digits(i + 1); i < 0 {
+		if i = s.skipDigits(i + 1); i < 0 {
 			return -1
 		}
 	}
@@ -245,17 +245,17 @@ func (s *scanner) number(i int) int {
 		if i++; i < len(b) && (b[i] == '+' || b[i] == '-') {
 			i++
 		}
-		return s.digits(i)
+		return s.skipDigits(i)
 	}
 	return i
 }
 
-func (s *scanner) digits(i int) int {
-	begun := i
+func (s *scanner) skipDigits(i int) int {
+	start := i
 	for i < len(s.b) && s.b[i] >= '0' && s.b[i] <= '9' {
 		i++
 	}
-	if i == begun {
+	if i == start {
 		return -1
 	}
 	return i

@@ -22,11 +22,11 @@ import (
 
 // The marks with which files begin.
 var (
-	mark8       = []byte("\xef\xbb\xbf")
-	mark16      = []byte("\xff\xfe")
-	mark16Big   = []byte("\xfe\xff")
-	mark32      = []byte("\xff\xfe\x00\x00")
-	mark32Big   = []byte("\x00\x00\xfe\xff")
+	bomUTF8     = []byte("\xef\xbb\xbf")
+	bomUTF16LE  = []byte("\xff\xfe")
+	bomUTF16BE  = []byte("\xfe\xff")
+	bomUTF32LE  = []byte("\xff\xfe\x00\x00")
+	bomUTF32BE  = []byte("\x00\x00\xfe\xff")
 	replacement = []byte("\ufffd")
 )
 
@@ -41,12 +41,12 @@ func (e *Error) Error() string { return e.Problem }
 // UTF8 returns text as UTF-8 without a byte order mark: b itself, or a part of it, if it is that. An error is an
 // *Error.
 func UTF8(b []byte) ([]byte, error) {
-	if from := marked(b); from != nil {
-		return decode(b, from)
+	if from := encodingFromBOM(b); from != nil {
+		return decodeUTF16(b, from)
 	}
-	b = bytes.TrimPrefix(b, mark8)
+	b = bytes.TrimPrefix(b, bomUTF8)
 	switch zero := bytes.IndexByte(b, 0); {
-	case bytes.HasPrefix(b, mark32), bytes.HasPrefix(b, mark32Big):
+	case bytes.HasPrefix(b, bomUTF32LE), bytes.HasPrefix(b, bomUTF32BE):
 		return nil, &Error{0, "is in UTF-32; save it as UTF-8"}
 	case zero >= 0 && zero < 4 && bytes.Count(b, []byte{0}) >= len(b)/3:
 		return nil, &Error{0, "seems to be in UTF-16 without a byte order mark; save it as UTF-8"}
@@ -66,32 +66,32 @@ func OrBytes(b []byte) []byte {
 }
 
 // IsUTF16 tells whether text says of itself that it is in UTF-16.
-func IsUTF16(b []byte) bool { return marked(b) != nil }
+func IsUTF16(b []byte) bool { return encodingFromBOM(b) != nil }
 
-// marked returns the encoding that the beginning of a text names, nil for UTF-8 and whatever names none.
-func marked(b []byte) encoding.Encoding {
+// encodingFromBOM returns the encoding that the beginning of a text names, nil for UTF-8 and whatever names none.
+func encodingFromBOM(b []byte) encoding.Encoding {
 	switch {
-	case bytes.HasPrefix(b, mark32):
+	case bytes.HasPrefix(b, bomUTF32LE):
 		return nil
-	case bytes.HasPrefix(b, mark16):
+	case bytes.HasPrefix(b, bomUTF16LE):
 		return utf.UTF16(utf.LittleEndian, utf.ExpectBOM)
-	case bytes.HasPrefix(b, mark16Big):
+	case bytes.HasPrefix(b, bomUTF16BE):
 		return utf.UTF16(utf.BigEndian, utf.ExpectBOM)
 	}
 	return nil
 }
 
-// decode reads what begins with a mark of UTF-16, as other files may by chance: what comes of those is no text.
-func decode(b []byte, from encoding.Encoding) ([]byte, error) {
+// decodeUTF16 reads what begins with a mark of UTF-16, as other files may by chance: what comes of those is no text.
+func decodeUTF16(b []byte, from encoding.Encoding) ([]byte, error) {
 	clean, err := from.NewDecoder().Bytes(b)
-	if err != nil || len(b)%2 != 0 || bytes.Contains(clean, replacement) || bytes.ContainsFunc(clean, odd) {
+	if err != nil || len(b)%2 != 0 || bytes.Contains(clean, replacement) || bytes.ContainsFunc(clean, isNonText) {
 		return nil, &Error{0, "begins as a file in UTF-16 does, and is not valid UTF-16; save it as UTF-8"}
 	}
 	return clean, nil
 }
 
-// odd tells of a character that no text has: a control character, or one that Unicode has not assigned.
-func odd(r rune) bool {
+// isNonText tells of a character that no text has: a control character, or one that Unicode has not assigned.
+func isNonText(r rune) bool {
 	return !unicode.IsGraphic(r) && !unicode.IsSpace(r) && !unicode.Is(unicode.Cf, r)
 }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// save writes a text as a program does that puts a mark before it.
-func save(t *testing.T, s string, as interface{ String(string) (string, error) }) []byte {
+// encodeWithBOM writes a text as a program does that puts a mark before it.
+func encodeWithBOM(t *testing.T, s string, as interface{ String(string) (string, error) }) []byte {
 	t.Helper()
 	saved, err := as.String(s)
 	if err != nil {
@@ -35,9 +35,9 @@ func TestAsSaved(t *testing.T) {
 	const said = "{\"name\": \"Bücher 👩‍🚀\"}\r\n"
 	for name, b := range map[string][]byte{
 		"UTF-8":                            []byte(said),
-		"UTF-8 with a mark":                save(t, said, unicode.UTF8BOM.NewEncoder()),
-		"UTF-16 little endian, as Windows": save(t, said, little.NewEncoder()),
-		"UTF-16 big endian":                save(t, said, big.NewEncoder()),
+		"UTF-8 with a mark":                encodeWithBOM(t, said, unicode.UTF8BOM.NewEncoder()),
+		"UTF-16 little endian, as Windows": encodeWithBOM(t, said, little.NewEncoder()),
+		"UTF-16 big endian":                encodeWithBOM(t, said, big.NewEncoder()),
 	} {
 		if got, err := text.UTF8(b); err != nil || string(got) != said {
 			t.Errorf("%s: read as %q, %v", name, got, err)
@@ -47,11 +47,11 @@ func TestAsSaved(t *testing.T) {
 
 // What is no text, or doesn't say how it is to be read, is refused with what it seems to be.
 func TestRefused(t *testing.T) {
-	unmarked := save(t, `{"a": 1}`, little.NewEncoder())[2:]
+	unmarked := encodeWithBOM(t, `{"a": 1}`, little.NewEncoder())[2:]
 	for want, b := range map[string][]byte{
 		"is not valid UTF-8: byte 2 is 0xfc, as in files of a Windows code page": []byte("M\xfcnchen"),
 		"seems to be in UTF-16 without a byte order mark":                        unmarked,
-		"is in UTF-32": save(t, "abc", utf32.UTF32(utf32.LittleEndian, utf32.UseBOM).NewEncoder()),
+		"is in UTF-32": encodeWithBOM(t, "abc", utf32.UTF32(utf32.LittleEndian, utf32.UseBOM).NewEncoder()),
 		"begins as a file in UTF-16 does, and is not valid UTF-16": []byte("\xff\xfea\x00\x00\xd8b\x00"), // half a character
 	} {
 		var is *text.Error
@@ -64,9 +64,9 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-func read(t *testing.T, in io.Reader, most int) (all []string) {
+func read(t *testing.T, in io.Reader, limit int) (all []string) {
 	t.Helper()
-	for l := range text.Lines(in, most) {
+	for l := range text.Lines(in, limit) {
 		if l.Err != nil {
 			all = append(all, "ERROR "+l.Err.Error())
 			continue
@@ -82,9 +82,9 @@ func TestLines(t *testing.T) {
 	want := "a1||ERROR line 3 has more than 6 bytes|ü|six666|last"
 	for name, b := range map[string][]byte{
 		"UTF-8":             []byte(said),
-		"UTF-8 with a mark": save(t, said, unicode.UTF8BOM.NewEncoder()),
-		"UTF-16":            save(t, said, little.NewEncoder()),
-		"UTF-16 big endian": save(t, said, big.NewEncoder()),
+		"UTF-8 with a mark": encodeWithBOM(t, said, unicode.UTF8BOM.NewEncoder()),
+		"UTF-16":            encodeWithBOM(t, said, little.NewEncoder()),
+		"UTF-16 big endian": encodeWithBOM(t, said, big.NewEncoder()),
 	} {
 		if got := strings.Join(read(t, bytes.NewReader(b), 6), "|"); got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
@@ -104,10 +104,10 @@ func TestLines(t *testing.T) {
 
 // A line much longer than allowed is not kept.
 func TestLongLineTakesNoMemory(t *testing.T) {
-	long := io.MultiReader(io.LimitReader(zeros{}, 1<<28), strings.NewReader("\nb"))
+	tooLong := io.MultiReader(io.LimitReader(zeros{}, 1<<28), strings.NewReader("\nb"))
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	got := read(t, long, 1<<10)
+	got := read(t, tooLong, 1<<10)
 	runtime.ReadMemStats(&after)
 	if taken := after.TotalAlloc - before.TotalAlloc; len(got) != 2 || got[1] != "b" || taken > 1<<20 {
 		t.Errorf("after a line of 256 MiB came %q, and %d bytes were taken", got, taken)
