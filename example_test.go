@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm"
 )
 
-// openNodes opens a node whose log stays out of the way.
+// open opens a node that doesn't log.
 func openNodes(id string) *drm.Node {
 	node, err := drm.Open(context.Background(), drm.Options{ID: id, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -22,7 +22,7 @@ func openNodes(id string) *drm.Node {
 	return node
 }
 
-// A first kind: each resource that anybody puts is held by one process of those that run this.
+// Each resource of the kind runs in exactly one of the processes that run this program.
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	node, err := drm.Open(ctx, drm.Options{Log: slog.New(slog.DiscardHandler)})
@@ -48,7 +48,7 @@ func Example() {
 	// letting go
 }
 
-// Resources are added, listed and removed from any process, whether it holds some or not.
+// Any process can add, list and remove resources, even one that runs none.
 func ExampleNode_List() {
 	ctx := context.Background()
 	node := openNodes("lister")
@@ -71,7 +71,7 @@ func ExampleNode_List() {
 	// Output: btc pending
 }
 
-// A cursor is guarded: who no longer holds the resource can't put it back, and the next holder goes on from there.
+// Saved values are fenced: a former holder can't overwrite the cursor, and the next holder resumes from it.
 func ExampleResource_Save() {
 	ctx, stop := context.WithCancel(context.Background())
 	node := openNodes("reader")
@@ -82,7 +82,7 @@ func ExampleResource_Save() {
 			return err
 		}
 		for ; cursor < 3; cursor++ {
-			if err := r.Err(); err != nil { // ask before each write to somebody else
+			if err := r.Err(); err != nil { // check before each write to another system
 				return err
 			}
 			fmt.Println("entry", cursor)
@@ -105,11 +105,11 @@ func ExampleResource_Save() {
 	// entry 2
 }
 
-// Exactly one caller at a time, in all processes. Run isn't needed for it.
+// Lock admits one caller at a time, across all processes. It doesn't need Run.
 func ExampleNode_Lock() {
 	node := openNodes("locker")
 	defer node.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // to wait, and to work
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // covers waiting and working
 	defer cancel()
 	err := node.Lock(ctx, "migrate", func(ctx context.Context, epoch int64) error {
 		return migrate(ctx, "users")
@@ -125,12 +125,12 @@ func migrate(ctx context.Context, table string) error {
 	return ctx.Err()
 }
 
-// Who is asked to end hands everything over first.
+// On a signal, Run hands all resources over before it returns.
 func ExampleNode_Run() {
 	node := openNodes("polite")
 	defer node.Close()
 	node.HandleFunc("visit", func(ctx context.Context, _ *drm.Resource) error {
-		interrupt() // as somebody else would
+		interrupt() // simulates Ctrl-C
 		<-ctx.Done()
 		fmt.Println("ending:", context.Cause(ctx))
 		return nil

@@ -24,13 +24,13 @@ import (
 // log, the metrics and the resource's status, and the last valid spec keeps running. A spec is also invalid if Check
 // panics or takes over five seconds.
 type Handler interface {
-	// Hold runs one resource until ctx ends. ctx has the values of the context passed to Run, and context.Cause(ctx) says
-	// why it ended, such as cluster.ErrUnwanted if the resource was removed or paused.
+	// Hold runs one resource until ctx ends. ctx has the values of the context passed to Run, and context.Cause(ctx) is
+	// the reason why it ended, such as cluster.ErrUnwanted if the resource was removed or paused.
 	//
 	// After ctx has ended, Hold must return within Options.StopTimeout. The next holder waits for that. If this process
 	// has lost its lease and Hold is late, the process exits with code 70.
 	//
-	// If Hold returns earlier, the result decides what happens next:
+	// If Hold returns earlier, its result decides the next step:
 	//   - nil: the resource is done until its spec changes.
 	//   - an error from Permanent: the resource is not retried until its spec changes or Retry is called.
 	//   - an error from RetryAfter: the resource is retried after that delay.
@@ -103,7 +103,7 @@ func Permanent(err error) error { return cluster.Permanent(err) }
 // If d is not positive, the usual backoff applies. The result is an error even if err is nil.
 func RetryAfter(d time.Duration, err error) error {
 	if err == nil {
-		err = errors.New("the handler has asked to be retried later")
+		err = errors.New("the handler requested a retry after a delay")
 	}
 	return callback.WithDelay(err, d)
 }
@@ -158,6 +158,7 @@ func (r *runner) Run(ctx context.Context, c cluster.Claim) error {
 	return r.node.Sandbox().Call(ctx, func(ctx context.Context) error { return r.callHandler(ctx, c) })
 }
 
+// callHandler calls Hold with a new Resource for the claim, and cleans up when Hold has returned.
 func (r *runner) callHandler(ctx context.Context, c cluster.Claim) error {
 	resource := &Resource{
 		Kind: c.Key.Kind, ID: c.Key.ID, Epoch: c.Epoch, Spec: c.Spec,
@@ -168,14 +169,14 @@ func (r *runner) callHandler(ctx context.Context, c cluster.Claim) error {
 	err := callback.Call("Hold", func() error { return r.handler.Hold(ctx, resource) })
 	if cause := context.Cause(ctx); errors.Is(cause, cluster.ErrUnwanted) || errors.Is(cause, cluster.ErrChanged) {
 		if err := resource.deleteSavedIfRemoved(); err != nil {
-			r.node.Log().Warn("what was saved of a removed resource may still be there", "kind", c.Key.Kind, "resource", c.Key.ID, "err", err)
+			r.node.Log().Warn("the saved values of a removed resource could not be deleted", "kind", c.Key.Kind, "resource", c.Key.ID, "err", err)
 		}
 	}
 	return err
 }
 
-// deleteSavedIfRemoved deletes the saved values if the resource was removed during this run, even if it was put again. The
-// handler may have saved some as it stopped, which whoever removed the resource could not delete.
+// deleteSavedIfRemoved deletes the saved values if the resource was removed during this run, even if it was created
+// again. The handler may have saved values while it stopped, which the removing client could not delete.
 func (r *Resource) deleteSavedIfRemoved() error {
 	ctx, cancel := context.WithTimeout(r.held, 500*time.Millisecond)
 	defer cancel()

@@ -49,7 +49,7 @@ func (n *Node) Put(ctx context.Context, kind, id string, spec any) error {
 // it with "paused": true.
 //
 // If an ID or spec is invalid, Sync writes nothing and the error names it. After any other error some batches may have
-// been written; call Sync again. Several processes may sync the same list at once. If their lists can differ, call Sync
+// been written; call Sync again. Several processes may sync the same list concurrently. If their lists can differ, call Sync
 // from a [Node.Singleton], so that an old list can't overwrite a new one.
 func (n *Node) Sync(ctx context.Context, kind string, specs map[string]any) error {
 	encoded := make(map[string][]byte, len(specs))
@@ -155,7 +155,7 @@ type Status struct {
 // call loads all resources of the cluster, and a watch keeps them up to date. Get always reflects this node's own Put,
 // Sync and Remove; changes by other processes arrive moments later. Without Run, each call lists the cluster in etcd.
 //
-// The resource may move at any time, so use the result for routing and display. Only [Resource.Err] says whether this
+// The resource may move at any time, so use the result for routing and display. Only [Resource.Err] reports whether this
 // process may act for a resource.
 func (n *Node) Get(ctx context.Context, kind, id string) (Status, error) {
 	key, err := control.ParseKey(kind, id)
@@ -222,6 +222,7 @@ func (n *Node) Watch(ctx context.Context, kind string) iter.Seq2[Status, error] 
 	}
 }
 
+// newStatus converts the control layer's report of a resource to a Status.
 func newStatus(r control.Resource, spec []byte) Status {
 	s := Status{
 		Kind: r.Kind, ID: r.ID, Spec: bytes.Clone(spec), Holder: r.Holder, Address: r.Address, Since: r.Since, Epoch: r.Epoch,

@@ -46,7 +46,7 @@ func (n *Node) ID() string { return n.core().ID() }
 func (n *Node) Run(ctx context.Context) error {
 	err := n.core().Run(ctx)
 	if errors.Is(err, cluster.ErrDuplicate) {
-		return fmt.Errorf("run node: %w; set Options.ID to a name that only this one has, or leave it empty", err)
+		return fmt.Errorf("run node: %w; set Options.ID to a unique name, or leave it empty", err)
 	}
 	return err
 }

@@ -38,15 +38,15 @@ type Options struct {
 	WaitForEtcd bool
 
 	// ID is this process's unique name in the cluster. An ID that is stable across restarts lets a new process take over
-	// from the previous one at once. Default: the host name, or host-2, host-3 and so on if a local process uses it.
+	// from the previous one immediately. Default: the host name, or host-2, host-3 and so on if a local process uses it.
 	ID     string
 	Zone   string            // the availability zone
 	Labels map[string]string // matched by a spec's "requires" and "prefers", such as {"disk": "ssd"}
 	// Capacity limits the total "weight" of the resources that this process runs, 1 each by default; nil: no limit.
 	Capacity *int64
 	Weight   int64 // this process's relative share of the load; 1 to 1000, default 100
-	// NoBalance keeps this process from handing resources off to even out the load. Set it in all processes to turn
-	// balancing off. Failover, drains and placement by labels go on.
+	// NoBalance keeps this process from handing resources off to rebalance the load. Set it in all processes to turn
+	// rebalancing off. Failover, drains and placement by labels still work.
 	NoBalance bool
 
 	// TTL is the time to live of this process's etcd leases; default 8 s. Failover from a lost machine takes about two
@@ -72,17 +72,19 @@ type Options struct {
 	// Log receives the node's log lines; default: slog.Default(). Its handler is called from a separate goroutine, so a
 	// blocked log delays nothing: lines are dropped and counted instead.
 	Log *slog.Logger
-	// Registerer gets the node's metrics until Close, beside the /metrics of Handler; nil: none does. Open refuses a
-	// second open node on the same Registerer: give each a label with prometheus.WrapRegistererWith.
+	// Registerer, if set, gets the node's metrics until Close, in addition to the /metrics route of Handler. Open
+	// refuses a second open node on the same Registerer: give each node a label with prometheus.WrapRegistererWith.
 	Registerer prometheus.Registerer
-	// Address is where others reach the HTTP server that serves Handler, as host:port; empty: it isn't served.
+	// Address is the host:port at which other nodes reach the HTTP server that serves Handler. Leave it empty if
+	// Handler isn't served.
 	Address string
 	// Hosts are the host names that Handler accepts besides IP addresses, localhost and ID. It refuses others, to prevent
 	// DNS rebinding.
 	Hosts []string
-	// Access decides who may do what over HTTP; by default everybody has every permission but put.
+	// Access configures authentication and permissions for HTTP. By default every client has every permission except
+	// put.
 	Access  Access
-	Version string // of the program; default: from its build information
+	Version string // the program's version; default: from its build information
 	// Environment is the banner of the web page that Handler serves: a name, optionally with a colour: production=red.
 	Environment string
 }
@@ -90,8 +92,8 @@ type Options struct {
 // Access is the access control of a node's HTTP API, as docs/api.md describes it for the flags of drm run. The files are
 // read again when they change, and no spec may read them.
 type Access struct {
-	// File has lines of NAME RIGHTS TOKEN, with the permissions read, publish, operate and put (--access-file). Without
-	// it, nobody has put.
+	// File has lines of NAME PERMISSIONS TOKEN, with the permissions read, publish, operate and put (--access-file).
+	// Without the file, no client has put.
 	File string
 	// CertFile and KeyFile are the node's certificate (--listen-cert, --listen-key). Serve then speaks TLS, and Handler
 	// refuses requests without TLS, except for health.
@@ -104,16 +106,17 @@ type Access struct {
 
 const (
 	defaultEndpoint = "127.0.0.1:2379"
-	// etcdRefreshInterval is how often etcd's list of members and its alarms are looked at.
+	// etcdRefreshInterval is how often etcd's member list and alarms are read.
 	etcdRefreshInterval = 3 * time.Second
 )
 
-// etcdConfig is how to reach etcd.
+// etcdConfig returns the connection settings for etcd, from the options or else from etcdctl's environment variables.
 func (o *Options) etcdConfig() (lease.Config, error) {
 	cfg, err := lease.FromEnv(os.LookupEnv)
 	e := o.Etcd
 	if len(e.Endpoints) > 0 || e.TLS != nil || e.Username != "" || len(e.DialOptions) > 0 {
-		// What is said in the program counts alone: half of it from variables would be neither's.
+		// Settings in the program replace all variables except the endpoints, so that credentials never mix the two
+		// sources.
 		cfg, err = lease.Config{Endpoints: cfg.Endpoints}, nil
 	}
 	if e.Token != "" {
@@ -142,7 +145,7 @@ func init() {
 	node.ConfigFromOptions = func(o any) (node.Config, error) { return new(o.(Options)).nodeConfig() }
 }
 
-// nodeConfig returns the configuration of the node.
+// nodeConfig converts the options to the configuration of an internal node.
 func (o *Options) nodeConfig() (node.Config, error) {
 	etcd, err := o.etcdConfig()
 	cas := &caRecorder{}
@@ -169,14 +172,14 @@ func (o *Options) nodeConfig() (node.Config, error) {
 	return cfg, err
 }
 
-// caRecorder remembers who has signed the certificates that etcd's members showed: a pool of authorities can't be
-// read, and a supervisor needs them.
+// caRecorder records the root CAs that have verified etcd's members. The supervisor process needs them to connect to
+// etcd, and the certificates of an x509.CertPool can't be listed.
 type caRecorder struct {
 	mu    sync.Mutex
 	roots []*x509.Certificate
 }
 
-// wrap returns a configuration whose handshakes are remembered.
+// wrap returns a copy of t that records the root CA of each verified handshake, up to 16 of them.
 func (a *caRecorder) wrap(t *tls.Config) *tls.Config {
 	if t == nil {
 		return nil
@@ -197,6 +200,7 @@ func (a *caRecorder) wrap(t *tls.Config) *tls.Config {
 	return t
 }
 
+// certificates returns the recorded CAs.
 func (a *caRecorder) certificates() []*x509.Certificate {
 	a.mu.Lock()
 	defer a.mu.Unlock()

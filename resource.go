@@ -19,7 +19,7 @@ import (
 // ErrFenced means that this process has lost a resource or lock, and another process may already hold it.
 var ErrFenced = errors.New("fenced: another process may have it by now")
 
-// ErrUnknownOutcome means that Save got no answer from etcd: the next holder may or may not load the value. The error
+// ErrUnknownOutcome means that Save got no response from etcd: the next holder may or may not load the value. The error
 // also matches ErrFenced if the resource was lost meanwhile.
 var ErrUnknownOutcome = state.ErrUnknownOutcome
 
@@ -32,13 +32,13 @@ type Resource struct {
 	Epoch int64
 	Spec  json.RawMessage
 
-	run   context.Context // the ctx of Hold
-	held  context.Context // ends with the right to hold
+	run   context.Context // the context of Hold
+	held  context.Context // ends when this process may no longer act for the resource
 	node  *node.Node
 	claim cluster.Claim
 
 	page     *state.Page
-	pageLock chan struct{} // holds a token while somebody uses the page
+	pageLock chan struct{} // a semaphore that guards page
 }
 
 // Err returns ErrFenced once this process may no longer act for the resource, and nil before. It checks the clock, so it
@@ -66,9 +66,12 @@ func (r *Resource) Save(ctx context.Context, name string, value any) error {
 	return r.writeState(ctx, "save", state.Change{Name: control.SavedDir + name, Value: text})
 }
 
-// saveGrace is how long Save still waits for etcd when its context was cancelled while Hold goes on.
+// saveGrace is how long Save keeps waiting for etcd after its context was cancelled, while Hold's context is still
+// live.
 const saveGrace = 100 * time.Millisecond
 
+// writeState commits changes to the resource's stored state, and maps a lost claim to ErrFenced. action names the
+// operation in errors.
 func (r *Resource) writeState(ctx context.Context, action string, changes ...state.Change) error {
 	if err := r.Err(); err != nil {
 		return fmt.Errorf("%s: %w", action, err)
@@ -80,7 +83,7 @@ func (r *Resource) writeState(ctx context.Context, action string, changes ...sta
 		written := make(chan error, 1)
 		go func() {
 			defer r.unlockPage()
-			// Not ctx: a write that was abandoned may still commit, so the page would refuse all later ones.
+			// Use r.held, not ctx: an abandoned write may still commit, so the page would refuse all later writes.
 			written <- r.page.Write(r.held, changes...)
 		}()
 		select {
@@ -120,7 +123,7 @@ func (r *Resource) writeContext(ctx context.Context) (context.Context, context.C
 	return bounded, func() { stop(); release(); cancel(nil) }
 }
 
-// lockPage waits until nobody else uses the page, or until ctx ends.
+// lockPage acquires the lock on r.page. It returns an error if ctx ends first.
 func (r *Resource) lockPage(ctx context.Context) error {
 	select {
 	case r.pageLock <- struct{}{}:
@@ -132,7 +135,7 @@ func (r *Resource) lockPage(ctx context.Context) error {
 
 func (r *Resource) unlockPage() { <-r.pageLock }
 
-// loadAll reads everything that is stored for the resource.
+// loadAll reads all records that are stored for the resource.
 func (r *Resource) loadAll(ctx context.Context) ([]state.Record, error) {
 	if err := r.lockPage(ctx); err != nil {
 		return nil, fmt.Errorf("load state of %s/%s: %w", r.Kind, r.ID, err)
@@ -157,7 +160,7 @@ func (r *Resource) Load(ctx context.Context, name string, into any) error {
 		return nil
 	}
 	forgotten := false
-	if found[i].Rev < r.claim.SpecRev { // the resource may have been deleted with etcdctl while nobody held it
+	if found[i].Rev < r.claim.SpecRev { // the resource may have been deleted with etcdctl while it had no holder
 		forgotten, err = r.node.Control().CreatedAfter(ctx, r.claim.Key, found[i].Rev)
 	}
 	if err == nil && !forgotten {
@@ -188,6 +191,7 @@ func (r *Resource) Report(state string, err error) {
 // be loaded into other types, also by older versions.
 const bytesPrefix = "\t \t "
 
+// encodeValue returns the stored form of a saved value: bytesPrefix and the bytes for a []byte, otherwise JSON.
 func encodeValue(value any) ([]byte, error) {
 	if raw, ok := value.([]byte); ok {
 		return append([]byte(bytesPrefix), raw...), nil
@@ -195,6 +199,7 @@ func encodeValue(value any) ([]byte, error) {
 	return json.Marshal(value)
 }
 
+// decodeValue is the inverse of encodeValue. It also reads the byte slices that older versions saved.
 func decodeValue(stored []byte, into any) error {
 	target, ok := into.(*[]byte)
 	if !ok || target == nil {

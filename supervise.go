@@ -23,7 +23,7 @@ func Supervise() {
 	superviseOnce.Do(func() {
 		if reason := startSupervisor(); reason != "" {
 			queue := logs.NewQueue(slog.Default().Handler())
-			slog.New(queue).Info("drm: without a supervisor: a crash will cost the others the TTL", "reason", reason)
+			slog.New(queue).Info("drm: running without a supervisor: failover after a crash takes seconds instead of milliseconds", "reason", reason)
 			queue.Flush()
 		}
 	})
@@ -31,12 +31,13 @@ func Supervise() {
 
 var superviseOnce sync.Once
 
-// openNodes are the nodes of this process.
+// openNodes has the open nodes of this process, so that they can be closed when the supervisor dies.
 var openNodes struct {
 	mu    sync.Mutex
 	nodes map[*Node]bool
 }
 
+// register adds the node to openNodes.
 func (n *Node) register() {
 	openNodes.mu.Lock()
 	defer openNodes.mu.Unlock()
@@ -46,13 +47,14 @@ func (n *Node) register() {
 	openNodes.nodes[n] = true
 }
 
+// unregister removes the node from openNodes.
 func (n *Node) unregister() {
 	openNodes.mu.Lock()
 	defer openNodes.mu.Unlock()
 	delete(openNodes.nodes, n)
 }
 
-// closeOpenNodes lets go of everything, at once.
+// closeOpenNodes closes all open nodes concurrently, which releases their resources and locks.
 func closeOpenNodes() {
 	openNodes.mu.Lock()
 	nodes := make([]*Node, 0, len(openNodes.nodes))

@@ -15,10 +15,11 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// supervisorPipe is the pipe to the supervisor, if this process is a worker.
+// supervisorPipe is the pipe to the supervisor. It is nil unless this process is a worker.
 var supervisorPipe *supervise.Pipe
 
-// startSupervisor does what Supervise says, and returns why it doesn't.
+// startSupervisor implements Supervise. It returns "" in the worker, never returns in the supervisor, and otherwise
+// returns the reason why there is no supervisor.
 func startSupervisor() (reason string) {
 	pipe, gone, err := supervise.OpenWorker()
 	switch {
@@ -37,20 +38,21 @@ func startSupervisor() (reason string) {
 	return supervise.Program(slog.Default()).Error()
 }
 
-// exitWithSupervisor ends the program when its supervisor is gone: whoever killed that process meant the program.
+// exitWithSupervisor terminates the program when its supervisor is gone. Users see the supervisor's PID as the
+// program's, so killing it must stop the worker too.
 func exitWithSupervisor(gone <-chan struct{}) {
 	<-gone
 	queue := logs.NewQueue(slog.Default().Handler())
-	slog.New(queue).Warn("drm: the supervisor is gone; ending")
+	slog.New(queue).Warn("drm: the supervisor is gone; exiting")
 	closeOpenNodes()
 	queue.Flush()
 	_ = syscall.Kill(os.Getpid(), syscall.SIGTERM)
 }
 
-// isSupervised tells whether this process is a worker.
+// isSupervised reports whether this process is the worker of a supervisor.
 func isSupervised() bool { return supervisorPipe != nil }
 
-// isTraced tells whether a debugger is attached.
+// isTraced reports whether a debugger is attached.
 func isTraced() bool {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {
@@ -62,7 +64,8 @@ func isTraced() bool {
 	return pid != "" && pid != "0"
 }
 
-// newLeaseReporter tells this process's supervisor how etcd is reached, and returns what is to be told of leases.
+// newLeaseReporter sends etcd's connection settings to the supervisor, and returns a callback that reports lease
+// deadlines to it.
 func newLeaseReporter(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
 	return supervisorPipe.NewGuard(cfg, roots, log)
 }

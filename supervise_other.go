@@ -10,9 +10,9 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// startSupervisor says why there is no supervisor: only Linux lets a process adopt what its children leave behind, so
-// that leases can be given back when nothing is left.
-func startSupervisor() (reason string) { return "only Linux has what it takes" }
+// startSupervisor returns the reason why there is no supervisor. Only Linux lets a process adopt orphaned descendants,
+// which the supervisor needs to release the leases only after all of them have exited.
+func startSupervisor() (reason string) { return "the supervisor needs Linux" }
 
 func newLeaseReporter(lease.Config, []*x509.Certificate, *slog.Logger) func(cluster.Guarded) {
 	return nil

@@ -16,7 +16,7 @@ import (
 	"github.com/drm-cluster/drm/drmtest"
 )
 
-// callAPI asks a node over HTTP, without a network, and reads the answer into a value.
+// callAPI sends a request to a node's HTTP handler, without a network, and decodes the response into a value.
 func callAPI(t *testing.T, n *drmtest.Node, method, path, body string, into any) (status int) {
 	t.Helper()
 	answer := httptest.NewRecorder()
@@ -44,7 +44,7 @@ type drainResponse struct {
 	Error string
 }
 
-// What operators do over HTTP is what drm cordon, drain and uncordon do.
+// The HTTP routes behave as drm cordon, drain and uncordon do.
 func TestOperateOverHTTP(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
 		handle := func(n *drm.Node) { n.HandleFunc("job", rest) }
@@ -55,7 +55,7 @@ func TestOperateOverHTTP(t *testing.T) {
 		for i := range 4 {
 			c.Await("job", fmt.Sprint(i))
 		}
-		time.Sleep(time.Minute) // of the bubble: the load is even
+		time.Sleep(time.Minute) // simulated time, until the load is balanced
 		var got drainResponse
 		status := callAPI(t, b, "POST", "/v1/nodes/a/drain", `{"dry_run": true}`, &got)
 		if status != http.StatusOK || got.Held != 2 || got.To["b"] != 2 || got.Bound == nil || len(got.Bound) != 0 || got.Cordon != nil {
@@ -78,7 +78,7 @@ func TestOperateOverHTTP(t *testing.T) {
 			t.Errorf("after the drain a is %+v", n)
 		}
 
-		// Nobody is left who could take what b holds.
+		// No node remains that could take b's resources.
 		got = drainResponse{}
 		if status := callAPI(t, a, "POST", "/v1/nodes/b/drain", `{}`, &got); status != http.StatusConflict || !strings.Contains(got.Error, "4 of the resources") {
 			t.Errorf("draining the last node says %d, %+v", status, got)

@@ -100,7 +100,7 @@ func (c *Cluster) Start(id string, handle func(*drm.Node)) *Node {
 //
 // ID defaults to node-1, node-2 and so on, and Log to the test's output. Endpoints, Etcd, Prefix and the ETCDCTL_
 // variables are ignored. Address is published, but nodes don't connect to each other. While the store is stopped,
-// StartWith returns at once, with or without WaitForEtcd, and the node joins when the store is back.
+// StartWith returns immediately, with or without WaitForEtcd, and the node joins when the store is back.
 func (c *Cluster) StartWith(o drm.Options, handle func(*drm.Node)) *Node {
 	c.t.Helper()
 	name := fmt.Sprint("node-", len(c.started)+1)
@@ -208,6 +208,7 @@ func (c *Cluster) Holder(kind, id string) *Node {
 	return n
 }
 
+// readClaim returns the node that a resource's claim names, or nil if it is unclaimed, and the claim's record.
 func (c *Cluster) readClaim(kind, id string) (*Node, cluster.Record) {
 	record, ok := c.memory.Get(cluster.ClaimPath(cluster.Key{Kind: kind, ID: id}))
 	var claim cluster.ClaimValue

@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/drmtest"
 )
 
-// runQuietly runs a test as go test would, but quietly: an example is judged by what it prints.
+// runQuietly runs a test without output, which would fail an example, and reports whether the test passed.
 func runQuietly(test func(*testing.T)) bool {
 	verbose := flag.Lookup("test.v").Value
 	before := verbose.String()
@@ -23,7 +23,7 @@ func runQuietly(test func(*testing.T)) bool {
 	return testing.RunTests(all, []testing.InternalTest{{Name: "TestExample", F: test}})
 }
 
-// counter counts under a guarded name, a step a second, and notes who did.
+// counter increments a saved value once a second, and records which node did so.
 type counter struct {
 	mu    sync.Mutex
 	steps []string
@@ -57,7 +57,7 @@ func (c *counter) start(cl *drmtest.Cluster, id string) *drmtest.Node {
 	return cl.Start(id, func(n *drm.Node) { n.HandleFunc("count", c.hold(id)) })
 }
 
-// Whatever happens to whoever holds it, a resource is held by one, and what was saved goes on where it was.
+// After each kind of fault, the resource has exactly one holder, which resumes from the saved value.
 func TestHoldersComeAndGo(t *testing.T) {
 	for name, harm := range map[string]func(*drmtest.Node){
 		"killed":  (*drmtest.Node).Kill,
@@ -92,7 +92,7 @@ func TestHoldersComeAndGo(t *testing.T) {
 	}
 }
 
-// A process that was paused is refused from its first instant on, wherever it asks.
+// A process that was paused past its lease is fenced in every call from the moment it resumes.
 func TestAPausedHolderIsFenced(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, cl *drmtest.Cluster) {
 		refused := make(chan []error, 1)
@@ -123,7 +123,7 @@ func TestAPausedHolderIsFenced(t *testing.T) {
 	})
 }
 
-// Callers of one process and of several exclude each other, in the order in which they came, and a panic lets go.
+// Callers in one process and in several exclude each other, get the lock in FIFO order, and a panic releases it.
 func TestLock(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, cl *drmtest.Cluster) {
 		nodes := []*drmtest.Node{cl.Start("a", nil), cl.Start("b", func(*drm.Node) {})}

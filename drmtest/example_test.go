@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/drmtest"
 )
 
-// What one node held when it died, the other one holds.
+// When a node dies, the other node takes over its resource.
 func TestTakeover(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
 		handle := func(n *drm.Node) { n.HandleFunc("job", hold) }
@@ -24,13 +24,13 @@ func TestTakeover(t *testing.T) {
 	})
 }
 
-// hold is what the program does with a job.
+// hold is the program's handler for jobs.
 func hold(ctx context.Context, _ *drm.Resource) error {
 	<-ctx.Done()
 	return nil
 }
 
-// TestTakeover, of this file, is a test as users write them.
+// The example runs TestTakeover, a typical test of a user's program.
 func Example() {
 	fmt.Println(runQuietly(TestTakeover))
 	// Output: true

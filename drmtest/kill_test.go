@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/drmtest"
 )
 
-// Whatever a handler is doing when its node is killed, it doesn't return while the test goes on.
+// A handler whose node is killed doesn't return before the test ends, no matter which call it is in.
 func TestKillRunsNoCleanup(t *testing.T) {
 	type env struct {
 		own, derived context.Context

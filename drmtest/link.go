@@ -32,6 +32,7 @@ type link struct {
 	leases  sync.Map                      // the IDs of the leases requested or renewed since the last cut, pause or outage
 }
 
+// setCut disconnects the link from the store, or reconnects it.
 func (l *link) setCut(cut bool) {
 	l.leases.Clear()
 	l.client.Cut(cut)
@@ -55,6 +56,7 @@ func (l *link) awaitResume() {
 	}
 }
 
+// clock returns the node's current time. It blocks while the node is paused.
 func (l *link) clock() cluster.Instant {
 	l.awaitResume()
 	return l.client.Clock()

@@ -29,6 +29,7 @@ type process struct {
 // Killed implements node.Sandbox.
 func (p *process) Killed() bool { return times.IsClosed(p.killed) }
 
+// isFrozen reports whether the process was killed and the test is still running.
 func (p *process) isFrozen() bool { return p.Killed() && !times.IsClosed(p.testEnded) }
 
 // spawn runs f on a goroutine that awaitExit waits for.
@@ -98,6 +99,7 @@ type functionContext struct {
 	end     func() // closes done
 }
 
+// newContext returns a functionContext that ends with parent.
 func (p *process) newContext(parent context.Context) context.Context {
 	c := &functionContext{Context: parent, process: p, done: make(chan struct{})}
 	c.end = sync.OnceFunc(func() { close(c.done) })

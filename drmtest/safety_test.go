@@ -24,7 +24,7 @@ func handleNothing(n *drm.Node) {
 	n.HandleFunc("none", func(context.Context, *drm.Resource) error { return nil })
 }
 
-// Close releases a lock only after its function has returned, and Lock then says that the lock was lost.
+// Close releases a lock only after its function has returned, and Lock then reports that the lock was lost.
 func TestCloseWaitsForALocksFunction(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, cl *drmtest.Cluster) {
 		a, b := cl.Start("a", handleNothing), cl.Start("b", handleNothing)
@@ -54,7 +54,7 @@ func TestCloseWaitsForALocksFunction(t *testing.T) {
 	})
 }
 
-// Whatever a handler returns or does, the node lives on and reports that resource alone.
+// No result or behaviour of a handler stops the node, which reports only that resource as troubled.
 func TestOddHandlersAreContained(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, cl *drmtest.Cluster) {
 		var none *fs.PathError
@@ -97,7 +97,7 @@ func TestPutSurvivesACheckThatPanics(t *testing.T) {
 	})
 }
 
-// A program that puts its specs at each start doesn't retry what has failed permanently.
+// A program that puts its specs at each start doesn't retry resources that have failed permanently.
 func TestPutOfTheSameSpecChangesNothing(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, cl *drmtest.Cluster) {
 		var runs atomic.Int32
@@ -240,7 +240,7 @@ func TestWhatIsSavedAfterARemovalIsForgotten(t *testing.T) {
 	})
 }
 
-// strictHandler refuses specs that say "wrong", and loads and saves a counter.
+// strictHandler refuses specs that contain "wrong", and loads and saves a counter.
 type strictHandler struct{ loaded *[]int }
 
 func (strictHandler) Check(spec json.RawMessage) error {

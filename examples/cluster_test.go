@@ -1,5 +1,5 @@
-// Package examples_test runs the specs in this folder as they are, against servers that behave as the services do that
-// they are for, and moves each to another node.
+// Package examples_test runs the specs in this directory against servers that imitate the real services, and moves each
+// resource to another node.
 package examples_test
 
 import (
@@ -23,10 +23,10 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// waitTimeout is how long a test waits for what should happen at once.
+// waitTimeout is how long a test waits for an expected event.
 var waitTimeout = long.Patience()
 
-// secret is what every service takes for a good token.
+// secret is the token that every service accepts.
 const secret = "hush"
 
 func TestMain(m *testing.M) {
@@ -40,22 +40,22 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// testCluster is a cluster inside this process, on an etcd of its own, that holds one resource.
+// testCluster is an in-process cluster with its own etcd and one resource.
 type testCluster struct {
 	t      *testing.T
 	etcd   *etcdtest.Server
 	store  *lease.Store
-	events chan map[string]any // what came out of all nodes
+	events chan map[string]any // the messages that the nodes have printed
 	nodes  map[string]*node
 }
 
-// node is one node of it.
+// node is one node of a testCluster.
 type node struct {
 	leave context.CancelFunc
 	ended chan struct{}
 }
 
-// startCluster has a cluster of two nodes hold the spec of a file, after edits of its text: old and new in turn.
+// startCluster starts two nodes that run the spec in file. edits are pairs of old and new text to replace in the spec.
 func startCluster(t *testing.T, file string, edits ...string) *testCluster {
 	t.Helper()
 	t.Parallel()
@@ -112,7 +112,7 @@ func (w *testCluster) startNode(id string) {
 	w.t.Cleanup(func() { leave(); <-n.ended })
 }
 
-// Write takes what the nodes write to their standard output.
+// Write receives the nodes' standard output.
 func (w *testCluster) Write(b []byte) (int, error) {
 	for line := range bytes.Lines(b) {
 		var event map[string]any
@@ -131,7 +131,7 @@ func (w *testCluster) nextEvent() (event map[string]any, node string) {
 	return event, fmt.Sprint(event["drmnode"])
 }
 
-// drainNode has a node leave, which hands off what it holds.
+// drainNode shuts a node down gracefully, so that it hands off its resource.
 func (w *testCluster) drainNode(from string) {
 	w.t.Helper()
 	w.nodes[from].leave()

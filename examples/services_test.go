@@ -15,7 +15,7 @@ import (
 	"github.com/gorilla/websocket"
 )
 
-// service is a server of websockets that remembers what the clients said and how they left.
+// service is a websocket server that records its clients' messages and close codes.
 type service struct {
 	t     *testing.T
 	url   string // ws://host:port
@@ -24,17 +24,17 @@ type service struct {
 	cuts  chan int // codes with which to close
 
 	running  sync.WaitGroup
-	slots    chan struct{} // taken by those who are connected
-	overlaps atomic.Int32  // clients that came while another was, and stayed
+	slots    chan struct{} // a semaphore with a slot for each connected client
+	overlaps atomic.Int32  // clients that were connected beyond the number of slots
 }
 
-// startService has talk speak to each client that refuse does not refuse: by returning a status.
+// startService starts a service that calls talk for each client, unless refuse returns an HTTP status for it.
 func startService(t *testing.T, refuse func(*http.Request) int, talk func(*service, *serviceConn)) *service {
 	t.Helper()
 	return startServiceWithLimit(t, 1, refuse, talk)
 }
 
-// startServiceWithLimit does so for clients that may be connected so many times at once.
+// startServiceWithLimit is startService with the number of concurrent connections that don't count as an overlap.
 func startServiceWithLimit(t *testing.T, seats int, refuse func(*http.Request) int, talk func(*service, *serviceConn)) *service {
 	t.Helper()
 	s := &service{t: t, heard: make(chan map[string]any, 1000), ends: make(chan int, 100), cuts: make(chan int), slots: make(chan struct{}, seats)}
@@ -68,7 +68,7 @@ func startServiceWithLimit(t *testing.T, seats int, refuse func(*http.Request) i
 	return s
 }
 
-// acquireSlot gives the seat to a client. The one before may have left without our having seen it yet.
+// acquireSlot takes a slot for a new client. It waits briefly, because the previous client's close may not be seen yet.
 func (s *service) acquireSlot() {
 	select {
 	case s.slots <- struct{}{}:
@@ -78,7 +78,7 @@ func (s *service) acquireSlot() {
 	}
 }
 
-// serviceConn is one connection, as the service has it.
+// serviceConn is the server's side of one connection.
 type serviceConn struct {
 	conn  *websocket.Conn
 	write sync.Mutex
@@ -86,7 +86,7 @@ type serviceConn struct {
 	gone  chan struct{}
 }
 
-// read passes on what the client says, and returns the code with which it left.
+// read forwards the client's messages, and returns its close code.
 func (l *serviceConn) read() (code int) {
 	defer close(l.gone)
 	for {
@@ -105,7 +105,7 @@ func (l *serviceConn) read() (code int) {
 	}
 }
 
-// nextMessage returns what the client says next, nil when it has gone.
+// nextMessage returns the client's next message, or nil if the client has disconnected.
 func (l *serviceConn) nextMessage() map[string]any {
 	select {
 	case m := <-l.heard:
@@ -121,13 +121,13 @@ func (l *serviceConn) send(format string, args ...any) {
 	_ = l.conn.WriteMessage(websocket.TextMessage, fmt.Appendf(nil, format, args...))
 }
 
-// closeWith closes the connection as a server does.
+// closeWith closes the connection with a close code.
 func (l *serviceConn) closeWith(code int) {
 	_ = l.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(time.Second))
 	<-l.gone
 }
 
-// stream says something again and again until the client has gone or is to be cut off.
+// stream calls say repeatedly until the client disconnects or the test closes the connection.
 func (s *service) stream(l *serviceConn, say func(n int)) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -144,10 +144,10 @@ func (s *service) stream(l *serviceConn, say func(n int)) {
 	}
 }
 
-// acceptAll refuses nobody.
+// acceptAll refuses no request.
 func acceptAll(*http.Request) int { return 0 }
 
-// requireNoOverlap fails if two clients were connected at once.
+// requireNoOverlap fails the test if two clients were connected at the same time.
 func (s *service) requireNoOverlap() {
 	s.t.Helper()
 	if n := s.overlaps.Load(); n > 0 {

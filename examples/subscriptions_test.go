@@ -22,7 +22,7 @@ import (
 	"github.com/gorilla/websocket"
 )
 
-// requireHandOff checks that events come from one node, and after a move from the other.
+// requireHandOff checks that matching events come from one node, and from the other after a hand-off.
 func (w *testCluster) requireHandOff(matches func(map[string]any) bool) {
 	w.t.Helper()
 	_, holder := w.awaitEvent("event", matches)
@@ -30,12 +30,12 @@ func (w *testCluster) requireHandOff(matches func(map[string]any) bool) {
 	w.awaitEvent("event of the other node", func(e map[string]any) bool { return e["drmnode"] == otherNode(holder) && matches(e) })
 }
 
-func says(text string) func(map[string]any) bool {
+func dataContains(text string) func(map[string]any) bool {
 	return func(e map[string]any) bool { return !isGap(e) && strings.Contains(fmt.Sprint(e["data"]), text) }
 }
 
-// A service that greets with a session, takes subscriptions to it by HTTP, and asks to connect elsewhere: the old
-// connection is kept until the new one is greeted, and nothing has to be subscribed to again.
+// Twitch greets with a session, takes subscriptions for it over HTTP, and may request a reconnect to another URL. The
+// old connection stays open until the new one is greeted, and the subscriptions are not repeated.
 func TestTwitch(t *testing.T) {
 	var mu sync.Mutex
 	subscribed, asked := map[string]int{}, 0
@@ -43,7 +43,7 @@ func TestTwitch(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if strings.HasSuffix(r.URL.Path, "/moved") && asked != 1 {
-			return http.StatusBadRequest // it is good for once
+			return http.StatusBadRequest // the URL is valid once
 		}
 		return 0
 	}, func(s *service, l *serviceConn) {
@@ -86,7 +86,7 @@ func TestTwitch(t *testing.T) {
 	}))
 	t.Cleanup(api.Close)
 	w := startCluster(t, "websocket/twitch.json", "wss://eventsub.wss.twitch.tv", s.url, "https://api.twitch.tv", api.URL)
-	w.awaitEvent("event", says("live"))
+	w.awaitEvent("event", dataContains("live"))
 	w.awaitEvent("event of the connection that it was asked to make", func(map[string]any) bool {
 		mu.Lock()
 		defer mu.Unlock()
@@ -97,10 +97,10 @@ func TestTwitch(t *testing.T) {
 		t.Errorf("subscribed to %v", subscribed)
 	}
 	mu.Unlock()
-	w.requireHandOff(says("live"))
+	w.requireHandOff(dataContains("live"))
 }
 
-// An exchange that wants a signed login before anything is subscribed to.
+// OKX requires a signed login before any subscription.
 func TestOKX(t *testing.T) {
 	s := startService(t, acceptAll, func(s *service, l *serviceConn) {
 		args, _ := l.nextMessage()["args"].([]any)
@@ -121,12 +121,12 @@ func TestOKX(t *testing.T) {
 		})
 	})
 	w := startCluster(t, "websocket/okx.json", "wss://ws.okx.com", s.url)
-	w.awaitEvent("order", says("px:1.50"))
-	w.requireHandOff(says("ordId:last"))
+	w.awaitEvent("order", dataContains("px:1.50"))
+	w.requireHandOff(dataContains("ordId:last"))
 	s.requireNoOverlap()
 }
 
-// An exchange that wants each subscription with a token that its customer has signed for it.
+// Coinbase requires a JWT, signed by the customer, in each subscription.
 func TestCoinbase(t *testing.T) {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -160,11 +160,11 @@ func TestCoinbase(t *testing.T) {
 		})
 	})
 	w := startCluster(t, "websocket/coinbase.json", "wss://advanced-trade-ws-user.coinbase.com", s.url, "/run/secrets/coinbase.pem", file)
-	w.requireHandOff(says("avg_price:50000.10"))
+	w.requireHandOff(dataContains("avg_price:50000.10"))
 	s.requireNoOverlap()
 }
 
-// A server of GraphQL, by the protocol that its libraries agree on.
+// The server speaks the graphql-transport-ws protocol.
 func TestGraphQL(t *testing.T) {
 	s := startService(t, acceptAll, func(s *service, l *serviceConn) {
 		if m := l.nextMessage(); l.conn.Subprotocol() != "graphql-transport-ws" || m["type"] != "connection_init" || !strings.Contains(fmt.Sprint(m), "Bearer "+secret) {
@@ -186,11 +186,11 @@ func TestGraphQL(t *testing.T) {
 		})
 	})
 	w := startCluster(t, "websocket/graphql.json", "wss://api.example.com", s.url)
-	w.requireHandOff(says("map[id:"))
+	w.requireHandOff(dataContains("map[id:"))
 	s.requireNoOverlap()
 }
 
-// A channel of Phoenix: messages are lists, and a key is in the url alone.
+// In a Phoenix channel, messages are arrays, and the key is only in the URL.
 func TestPhoenix(t *testing.T) {
 	s := startService(t, func(r *http.Request) int {
 		if r.URL.Query().Get("token") != secret {
@@ -202,11 +202,11 @@ func TestPhoenix(t *testing.T) {
 		s.stream(l, func(n int) { l.send(`["1",null,"room:lobby","new_msg",{"body":"hi %d"}]`, n) })
 	})
 	w := startCluster(t, "websocket/phoenix.json", "wss://app.example.com", s.url)
-	w.requireHandOff(says("payload:map[body:hi"))
+	w.requireHandOff(dataContains("payload:map[body:hi"))
 	s.requireNoOverlap()
 }
 
-// A feed is read item by item, at whichever node.
+// Each item of a feed is delivered, also across a hand-off.
 func TestRSS(t *testing.T) {
 	var mu sync.Mutex
 	items, polled := 1, make(chan struct{})

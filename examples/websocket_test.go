@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// awaitEvent returns the first event that is as it should be, and the node that received it.
+// awaitEvent returns the first event that matches, and the node that received it.
 func (w *testCluster) awaitEvent(what string, matches func(map[string]any) bool) (event map[string]any, node string) {
 	w.t.Helper()
 	for range 1000 {
@@ -28,11 +28,11 @@ func (w *testCluster) awaitEvent(what string, matches func(map[string]any) bool)
 
 func isGap(event map[string]any) bool { return event["type"] == "drm.websocket.gap" }
 
-// otherNode is the other node of the two.
+// otherNode returns the ID of the other of the two nodes.
 func otherNode(node string) string { return map[string]string{"a": "b", "b": "a"}[node] }
 
-// A feed that pings with a payload, limits connections, and cuts each of them after a day. It is held on, at the other
-// node too; the cut and the move are told as gaps.
+// Binance pings with a payload, limits connections, and closes each after a day. The feed continues after that and
+// after a hand-off, and both are reported as gaps.
 func TestBinance(t *testing.T) {
 	long.Only(t)
 	var dials atomic.Int32
@@ -100,12 +100,12 @@ func TestBinanceAccount(t *testing.T) {
 	key.Store(1)
 	w := startCluster(t, "websocket/binance-account.json", "https://fapi.binance.com", api.URL, "wss://fstream.binance.com", s.url,
 		`"30m"`, `"100ms"`, `{"from_env": "BINANCE_KEY"}`, `"`+secret+`"`)
-	w.awaitEvent("extension", says("extended:1"))
+	w.awaitEvent("extension", dataContains("extended:1"))
 	key.Store(2)
 	w.awaitEvent("gap", func(e map[string]any) bool {
 		return isGap(e) && strings.Contains(fmt.Sprint(e["data"]), "does not exist")
 	})
-	w.requireHandOff(says("extended:2"))
+	w.requireHandOff(dataContains("extended:2"))
 	s.requireNoOverlap()
 }
 
@@ -155,8 +155,8 @@ func (d *discord) talk(s *service, l *serviceConn) {
 	})
 }
 
-// A gateway whose sessions are resumed, by the same node and by the next one: not an event is missed, and no gap is
-// told. A session that is void begins anew, which is a gap.
+// Discord's sessions are resumed by the same node and by the next holder, without a missed event or a gap. An invalid
+// session starts again, which is reported as a gap.
 func TestDiscord(t *testing.T) {
 	d := &discord{}
 	s := startService(t, acceptAll, func(s *service, l *serviceConn) { d.talk(s, l) })
@@ -175,7 +175,7 @@ func TestDiscord(t *testing.T) {
 			if isGap(event) || seq > last+1 {
 				t.Fatalf("after event %v came %v", last, event)
 			}
-			last = max(last, seq) // what comes twice is the same
+			last = max(last, seq) // a repeated event is identical
 		}
 		return node
 	}
@@ -199,7 +199,7 @@ func TestDiscord(t *testing.T) {
 		t.Errorf("still held by %s", now)
 	}
 	d.mu.Lock()
-	d.sessions++ // nobody knows the session any more
+	d.sessions++ // the server has forgotten the session
 	d.mu.Unlock()
 	s.cuts <- 4000
 	w.awaitEvent("gap", isGap)
@@ -207,7 +207,7 @@ func TestDiscord(t *testing.T) {
 	s.requireNoOverlap()
 }
 
-// A service that gives out a url for each connection, wants each envelope acknowledged, and warns before it
+// Slack issues a URL for each connection, requires an acknowledgement for each envelope, and warns before it
 // disconnects.
 func TestSlack(t *testing.T) {
 	var tickets, acked atomic.Int32
@@ -218,7 +218,7 @@ func TestSlack(t *testing.T) {
 		return 0
 	}, func(s *service, l *serviceConn) {
 		l.send(`{"type":"hello","num_connections":1}`)
-		tick := time.NewTicker(10 * time.Millisecond) // as a service says something now and then
+		tick := time.NewTicker(10 * time.Millisecond) // the real service also sends messages periodically
 		defer tick.Stop()
 		for n := 0; ; n++ {
 			id := fmt.Sprintf("%d-%d", tickets.Load(), n)
@@ -262,7 +262,7 @@ func TestSlack(t *testing.T) {
 	s.requireNoOverlap()
 }
 
-// A hub that asks who one is before it says anything.
+// Home Assistant requires authentication before it sends events.
 func TestHomeAssistant(t *testing.T) {
 	s := startService(t, acceptAll, func(s *service, l *serviceConn) {
 		l.send(`{"type":"auth_required","ha_version":"2026.11"}`)

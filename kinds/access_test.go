@@ -22,7 +22,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// A program can set what drm run can: who may use the API, over TLS, and which files specs may name.
+// A program has the same access settings as drm run: API permissions, TLS, and the directories for secret files.
 func TestAccessAndSecretDirs(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
 	defer cancel()
@@ -40,7 +40,7 @@ func TestAccessAndSecretDirs(t *testing.T) {
 		t.Fatal(err)
 	}
 	kinds.Add(node, kinds.Options{AllowLoopback: true, SecretDirs: []string{dir}})
-	defer resources.AllowFiles() // the limit is the process's
+	defer resources.AllowFiles() // the restriction is process-wide
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +90,7 @@ func TestAccessAndSecretDirs(t *testing.T) {
 	}
 }
 
-// Before a resource runs, the log tells which files its spec has the node read.
+// Before a resource runs, the node logs which files its spec reads.
 func TestALogTellsOfFiles(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
 	defer cancel()
@@ -114,7 +114,7 @@ func TestALogTellsOfFiles(t *testing.T) {
 	}
 }
 
-// logWatcher is a log that calls a function when a line comes.
+// logWatcher is a log handler that calls found when a given message is logged.
 type logWatcher struct {
 	slog.Handler
 	text  string

@@ -17,7 +17,7 @@ import (
 	"github.com/drm-cluster/drm/kinds"
 )
 
-// What a websocket receives is given to a function. An error makes the message come again.
+// Receive gets the messages of a websocket. After an error, the message is delivered again.
 func ExampleAdd() {
 	feed := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn, err := new(websocket.Upgrader).Upgrade(w, r, nil)
@@ -56,8 +56,8 @@ func ExampleAdd() {
 	// Output: drm/websocket/trades: {"price": 42}, try 2
 }
 
-// What becomes of a program that was written for distributed-resource-manager, the library for Node.js:
-// docs/from-distributed-resource-manager.md explains it.
+// This is a program for the Node.js library distributed-resource-manager, ported to drm. See
+// docs/from-distributed-resource-manager.md.
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	go func() { <-reading; stop() }() // an example must end
@@ -83,7 +83,7 @@ func Example() {
 func hold(ctx context.Context, r *drm.Resource) error {
 	conn, err := dial(ctx, r.Spec) // handleResource
 	if err != nil {
-		return err // handleFailedResource: it is tried again by itself
+		return err // handleFailedResource: drm retries it
 	}
 	defer conn.Close() // terminateResource
 	return conn.Read(ctx)
@@ -91,7 +91,7 @@ func hold(ctx context.Context, r *drm.Resource) error {
 
 var reading = make(chan struct{})
 
-// connection stands for one to somebody else's system.
+// connection is a stand-in for a connection to an external system.
 type connection struct{ spec json.RawMessage }
 
 func dial(_ context.Context, spec json.RawMessage) (*connection, error) {

@@ -1,12 +1,12 @@
-// Package kinds has the built-in kinds of resource for programs that hold kinds of their own with package drm: feeds
-// over websockets and redis, polls, webhooks, and the sources that list them.
+// Package kinds adds drm's built-in resource kinds to a program that uses package drm: websocket and redis feeds, HTTP
+// polls, webhooks, and sources that create resources from a list.
 //
 //	node, err := drm.Open(ctx, drm.Options{})
 //	kinds.Add(node, kinds.Options{Receive: func(ctx context.Context, m kinds.Message) error { … }})
 //	err = node.Run(ctx)
 //
-// "drm run" is a program written with it. Importing this package links what the kinds speak: websockets, redis, NATS
-// and expressions. Package drm alone links none of that.
+// "drm run" is built on this package. Importing it links the websocket, redis and NATS clients and the expression
+// language; package drm alone links none of them.
 package kinds
 
 import (
@@ -42,39 +42,39 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// Message is one thing that a resource received.
+// Message is one message that a resource has received.
 type Message = sink.Message
 
-// Options says what the kinds of a node may do and where what they receive goes. The zero value holds everything, with
-// standard output as the sink of specs that name none, and connects to public addresses only.
+// Options configures the built-in kinds of a node. With the zero value, the node runs all built-in kinds, writes
+// messages to standard output unless a spec names a sink, and connects to public addresses only.
 type Options struct {
-	// Receive takes the messages of resources whose sink has the type "receive", which run only on nodes that have a
-	// Receive, and of those without a sink that happen to run here. Messages of one resource come one at a time and in
-	// order. After an error or a panic the same message comes again, with backoff. An error made by drm.Permanent
-	// refuses the message: it is counted and dropped, or goes to the sink's dead_letter topic.
+	// Receive is called with the messages of resources whose sink has the type "receive", which run only on nodes that
+	// set Receive, and of resources without a sink that run on this node. Messages of one resource arrive one at a time
+	// and in order. After an error or a panic, the message is retried with backoff. An error from drm.Permanent rejects
+	// the message: it is counted and dropped, or goes to the sink's dead_letter topic.
 	//
-	// A message may have come before: Message.ID tells, and Message.Epoch, which grows with each holder. ctx ends with
-	// the right to hold the resource.
+	// Delivery is at least once: deduplicate by Message.ID. Message.Epoch is a fencing token that increases with each
+	// holder. ctx ends when this node may no longer act for the resource.
 	Receive func(ctx context.Context, m Message) error
-	// Stdout is written to by sinks of type stdout; default os.Stdout. With Receive there are none.
+	// Stdout is the output of sinks of type stdout; default os.Stdout. It is not used if Receive is set.
 	Stdout io.Writer
 
-	// AllowPrivate and AllowLoopback let resources connect to private networks, and to this machine.
+	// AllowPrivate lets resources connect to private networks, and AllowLoopback to this machine.
 	AllowPrivate, AllowLoopback bool
-	// SinkDir is the directory below which sinks of type file may write; empty: nowhere.
+	// SinkDir is the directory below which sinks of type file may write. If it is empty, file sinks are refused.
 	SinkDir string
-	// SecretDirs are the directories below which the secrets, certificates and keys that specs name must lie; none:
-	// anywhere. What a process can read is the same for all its nodes, so the limit applies to all of them.
+	// SecretDirs restricts the secret, certificate and key files that specs may name to these directories. If it is
+	// empty, there is no restriction. The setting is process-wide: it applies to all nodes of the process.
 	SecretDirs []string
-	// MaxBacklog is how many events of a topic may wait for the quickest of its webhooks. Beyond that, Node.Publish, the
-	// HTTP API and topic sinks take no more. 0: any number.
+	// MaxBacklog is how many events of a topic may wait for its fastest webhook. Beyond that, Node.Publish, the HTTP
+	// API and topic sinks apply backpressure and accept no more events. 0 means no limit.
 	MaxBacklog int
 	// ResourceMetrics selects the resources that get series of their own, at most 1,000 per node. Each entry is KIND/ID,
 	// with the wildcards of path.Match. Add panics if one is malformed.
 	ResourceMetrics []string
 }
 
-// Add has a node hold all built-in kinds. Call it before the node runs, once.
+// Add registers all built-in kinds with a node. Call it once, before Run.
 func Add(n *drm.Node, o Options) {
 	if err := nodemetrics.CheckResourcePatterns(o.ResourceMetrics); err != nil {
 		panic("drm: add kinds: ResourceMetrics: " + err.Error())
@@ -85,7 +85,7 @@ func Add(n *drm.Node, o Options) {
 	(*node.Node)(n).Extend(o.newExtension)
 }
 
-// newExtension creates the runner of each kind, and what the node serves, counts and closes for them.
+// newExtension creates the runner of each kind, with the routes, metrics, services and clean-up that the runners need.
 func (o Options) newExtension(env node.Env) node.Extension {
 	resources.KeepFiles(env.OwnFiles...)
 	if len(o.SecretDirs) > 0 {
@@ -106,7 +106,7 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	meter := counted.Meter()
 	countConnect := meter.Connects
 	meter.Rates = ext.Rates
-	meter.Connects = func(kind, result string) { // on a busy machine they come seconds after their resources started
+	meter.Connects = func(kind, result string) { // on a busy machine, connects follow the starts by seconds
 		countConnect(kind, result)
 		burst.Count()
 	}
@@ -136,7 +136,7 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	return ext
 }
 
-// newTopicExtension returns the part of the extension that needs topics, which only etcd has.
+// newTopicExtension returns the part of the extension that needs topics, which the in-memory store lacks.
 func (o Options) newTopicExtension(env node.Env) node.Extension {
 	webhooks, trimmer := webhook.NewOperator(env.Etcd), newTrimCreator(env.Etcd, env.Log)
 	return node.Extension{
@@ -148,13 +148,13 @@ func (o Options) newTopicExtension(env node.Env) node.Extension {
 	}
 }
 
-// newDependencies creates what the runners share.
+// newDependencies creates the clients, egress guard, rate limits and sinks that all runners share.
 func (o Options) newDependencies(env node.Env, meter resources.Meter, topicFull func(context.Context, string) error) dependencies {
 	files, err := descriptors.Read()
 	if err != nil {
-		env.Log.Warn("resources may open as many connections as there is room for", "err", err)
+		env.Log.Warn("the open file limit is unknown, so no files are reserved for etcd", "err", err)
 	} else if files.Limit > 0 {
-		env.Log.Info("the limit of open files leaves room for connections of resources", "connections", files.Resources, "limit", files.Limit)
+		env.Log.Info("the open file limit bounds the connections of resources", "connections", files.Resources, "limit", files.Limit)
 	}
 	guard := &resources.Guard{
 		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, StoreNow: (&etcdAddresses{store: env.Etcd, log: env.Log}).current,
@@ -178,8 +178,8 @@ func (o Options) newDependencies(env node.Env, meter resources.Meter, topicFull 
 	return e
 }
 
-// receiveCheck runs on a node with a Receive callback, and warns of each node that runs the built-in kinds without one:
-// that node writes its share of the feeds without a sink to its own standard output.
+// receiveCheck runs on a node with a Receive callback, and warns about each node that runs the built-in kinds without
+// one. Such a node writes the messages of feeds without a sink to its own standard output.
 type receiveCheck struct {
 	env    node.Env
 	joined chan struct{}
@@ -187,6 +187,7 @@ type receiveCheck struct {
 
 func newReceiveCheck(env node.Env) receiveCheck { return receiveCheck{env, make(chan struct{}, 1)} }
 
+// observe triggers a check when this or another node joins. It doesn't block.
 func (c receiveCheck) observe(e cluster.Event) {
 	if e.Type == cluster.NodeJoined || e.Type == cluster.TermStarted {
 		select {
@@ -196,6 +197,7 @@ func (c receiveCheck) observe(e cluster.Event) {
 	}
 }
 
+// run checks the cluster after each join, until ctx ends.
 func (c receiveCheck) run(ctx context.Context) error {
 	warned := map[string]bool{}
 	for {
@@ -208,7 +210,8 @@ func (c receiveCheck) run(ctx context.Context) error {
 	}
 }
 
-// warnOfNodesWithoutReceive logs each such node that is not in warned, and returns all of them.
+// warnOfNodesWithoutReceive logs each node without a Receive callback that is not in warned, and returns the set of all
+// such nodes.
 func warnOfNodesWithoutReceive(ctx context.Context, env node.Env, warned map[string]bool) map[string]bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -230,8 +233,8 @@ func warnOfNodesWithoutReceive(ctx context.Context, env node.Env, warned map[str
 	return without
 }
 
-// trimCreator puts the resource that deletes what nobody needs any more, as soon as this node keeps something of a resource
-// or publishes an event: a cluster in which nothing is ever kept need not know of it.
+// trimCreator creates the resource trim/topics, which deletes old events and state. It waits until this node first
+// stores state or publishes an event, so a cluster that does neither never has that resource.
 type trimCreator struct {
 	store     *lease.Store
 	log       *slog.Logger
@@ -239,17 +242,17 @@ type trimCreator struct {
 	requested chan struct{}
 }
 
-// trimRetryInterval is how long to wait before the resource is put again that etcd did not take.
+// trimRetryInterval is the delay between attempts to create the trim resource.
 const trimRetryInterval = 10 * time.Second
 
 func newTrimCreator(store *lease.Store, log *slog.Logger) *trimCreator {
 	return &trimCreator{store: store, log: log, requested: make(chan struct{})}
 }
 
-// request says that there is, or is about to be, something to delete one day.
+// request makes run create the trim resource. It doesn't block, and may be called any number of times.
 func (t *trimCreator) request() { t.once.Do(func() { close(t.requested) }) }
 
-// run puts the resource when it is needed, unless it is there, and goes on trying until ctx ends.
+// run waits for request, and then creates the trim resource unless it exists. It retries until ctx ends.
 func (t *trimCreator) run(ctx context.Context) {
 	select {
 	case <-t.requested:
@@ -263,7 +266,7 @@ func (t *trimCreator) run(ctx context.Context) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		t.log.Warn("the resource that deletes old events is missing; trying again", "err", err)
+		t.log.Warn("the trim resource, which deletes old events, can't be created; retrying", "err", err)
 		select {
 		case <-retry.C:
 		case <-ctx.Done():

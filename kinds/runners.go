@@ -33,10 +33,10 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// dependencies is what runners have of their node.
+// dependencies are the parts of a node that its runners share.
 type dependencies struct {
-	origin     string // for whom receivers are asked for leave
-	userAgent  string // what requests call themselves
+	origin     string // sent as WebHook-Request-Origin in the validation handshake
+	userAgent  string // the User-Agent header
 	store      *lease.Store
 	topics     *events.Log
 	book       *state.Book
@@ -50,10 +50,10 @@ type dependencies struct {
 	publish    func(context.Context, []events.Event) []events.Receipt
 	meter      resources.Meter
 	log        *slog.Logger
-	allRunners func() map[string]cluster.Runner // all that the node runs, those of the program among them
+	allRunners func() map[string]cluster.Runner // returns all runners of the node, including custom kinds
 }
 
-// newRunners returns the runner of each kind.
+// newRunners returns the runner of each built-in kind.
 func newRunners(e dependencies) map[string]cluster.Runner {
 	notices := &notice.Notifier{Book: e.book, Publish: e.publish, Log: e.log}
 	all := map[string]cluster.Runner{
@@ -70,7 +70,7 @@ func newRunners(e dependencies) map[string]cluster.Runner {
 			Sinks: e.sinks, Book: e.book, Clients: e.clients, Guard: e.guard, Budgets: e.budgets, Meter: e.meter, Log: e.log, Notices: notices,
 		}),
 	}
-	listable := slices.Sorted(maps.Keys(all)) // all but sources themselves
+	listable := slices.Sorted(maps.Keys(all)) // a source can create any kind except sources
 	all[source.Kind] = source.New(source.Options{
 		Pulls: e.pulls, Book: e.book, Kinds: listable, Others: func() []string { return e.customKinds(listable) }, Meter: e.meter,
 		Notices: notices,
@@ -84,7 +84,7 @@ func newRunners(e dependencies) map[string]cluster.Runner {
 	return all
 }
 
-// customKinds are the kinds of the program itself, which a source may list too.
+// customKinds returns the kinds that the program has registered itself, sorted. A source may create these too.
 func (e dependencies) customKinds(builtin []string) (kinds []string) {
 	if e.allRunners == nil {
 		return nil
@@ -98,14 +98,14 @@ func (e dependencies) customKinds(builtin []string) (kinds []string) {
 	return kinds
 }
 
-// checkSpec says what is wrong with a spec: with what all kinds share, or with the rest.
+// checkSpec validates both the kind's fields of a spec and the fields that all kinds share.
 func checkSpec(r cluster.Runner, spec json.RawMessage) error {
 	_, err := cluster.ReadShared(spec)
 	return cmp.Or(r.Check(spec), err)
 }
 
-// webhookOrigin names a cluster for receivers that admit senders by name: the same whichever node sends, in the form of a
-// host name.
+// webhookOrigin returns the cluster's name for receivers that allow senders by origin. It is derived from the key
+// prefix, so it is the same on every node, and has the form of a host name.
 func webhookOrigin(store *lease.Store) string {
 	if store == nil {
 		return "drm"
@@ -113,16 +113,17 @@ func webhookOrigin(store *lease.Store) string {
 	return cmp.Or(strings.ReplaceAll(strings.Trim(store.Prefix(), "/"), "/", "."), "drm")
 }
 
-// etcdAddresses are those of etcd's members, which no resource may connect to, as members come and go.
+// etcdAddresses caches the IP addresses of etcd's members, which the egress guard blocks.
 type etcdAddresses struct {
-	store *lease.Store // nil: there is none
+	store *lease.Store // nil with the in-memory store
 	log   *slog.Logger
 
 	mu        sync.Mutex
-	endpoints []string // that were looked up last
+	endpoints []string // the endpoints that resolved belongs to
 	resolved  []netip.AddrPort
 }
 
+// current returns the members' addresses. It resolves them again when the endpoints have changed.
 func (a *etcdAddresses) current() []netip.AddrPort {
 	if a.store == nil {
 		return nil
@@ -136,6 +137,7 @@ func (a *etcdAddresses) current() []netip.AddrPort {
 	return a.resolved
 }
 
+// resolveEndpoints looks up the addresses of etcd endpoints. It logs names that don't resolve, and skips them.
 func resolveEndpoints(endpoints []string, log *slog.Logger) []netip.AddrPort {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
@@ -154,7 +156,7 @@ func resolveEndpoints(endpoints []string, log *slog.Logger) []netip.AddrPort {
 		}
 		ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", u.Hostname())
 		if err != nil {
-			log.Warn("the egress guard does not know etcd by this name", "endpoint", u.Host, "err", err)
+			log.Warn("the egress guard can't resolve an etcd endpoint, so it doesn't block that address", "endpoint", u.Host, "err", err)
 		}
 		for _, ip := range ips {
 			all = append(all, netip.AddrPortFrom(ip, uint16(port)))

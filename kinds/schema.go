@@ -13,23 +13,22 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// offlineRunners are runners without a node. They can say what is wrong with a spec, for which they need neither etcd nor
-// network.
+// offlineRunners are runners without a node. They only validate specs, which needs neither etcd nor a network.
 var offlineRunners = newRunners(dependencies{sinks: sink.NewSet(sink.Options{Stdout: io.Discard})})
 
-// Names returns the built-in kinds, in order.
+// Names returns the names of the built-in kinds, sorted.
 func Names() []string { return slices.Sorted(maps.Keys(offlineRunners)) }
 
-// Check says what is wrong with a spec of a built-in kind. It needs neither etcd nor network.
+// Check validates a spec of a built-in kind. It needs neither etcd nor a network.
 func Check(kind string, spec json.RawMessage) error {
 	runner := offlineRunners[kind]
 	if runner == nil {
-		return fmt.Errorf("there is no kind %q; there are %s", kind, strings.Join(Names(), ", "))
+		return fmt.Errorf("unknown kind %q; the built-in kinds are %s", kind, strings.Join(Names(), ", "))
 	}
 	return checkSpec(runner, spec)
 }
 
-// Schema returns the JSON Schema of the specs of a built-in kind, with what each field means.
+// Schema returns the JSON Schema of a built-in kind's specs, with a description of each field.
 func Schema(kind string) (map[string]any, error) {
 	schema, err := resources.Schema(func(spec json.RawMessage) error { return Check(kind, spec) })
 	if err != nil {
@@ -40,26 +39,25 @@ func Schema(kind string) (map[string]any, error) {
 	return schema, nil
 }
 
-// fieldFiles say what each field of a spec means, for editors and for "drm schema": a file for each kind, and one for
-// what several have. A line "name, name: text" begins an entry, indented ones continue it.
+// fieldFiles has the descriptions of spec fields, for editors and for "drm schema": one file for each kind, and one for
+// the fields that several kinds share. A line "name, name: text" begins an entry, and indented lines continue it.
 //
 //go:embed fields/*.txt
 var fieldFiles embed.FS
 
-// loadDescriptions returns what the fields of a kind mean, by their paths: first what the kind itself says, then what is
-// common.
+// loadDescriptions returns the descriptions of a kind's fields by path: first the kind's own, then the common ones.
 func loadDescriptions(kind string) (all []map[string]string) {
 	for _, name := range []string{kind, "common"} {
 		text, err := fieldFiles.ReadFile("fields/" + name + ".txt")
 		if err != nil {
-			panic(err) // a mistake in our own source
+			panic(err) // the files are embedded, so this is a bug
 		}
 		all = append(all, parseDescriptions(string(text)))
 	}
 	return all
 }
 
-// parseDescriptions reads a file of meanings.
+// parseDescriptions parses a file of fieldFiles into a map from field path to description.
 func parseDescriptions(text string) map[string]string {
 	all := map[string]string{}
 	var names []string
@@ -79,8 +77,8 @@ func parseDescriptions(text string) map[string]string {
 	return all
 }
 
-// addDescriptions puts into a schema what its fields mean. A path that nothing is said of means what its end does:
-// sink.tls.ca_file is tls.ca_file.
+// addDescriptions sets the description of each field in a JSON Schema. A path without an entry uses the entry of its
+// longest suffix: sink.tls.ca_file falls back to tls.ca_file.
 func addDescriptions(schema map[string]any, descriptions []map[string]string) {
 	resources.EachField(schema, func(path string, field map[string]any) {
 		text := findDescription(path, descriptions)
@@ -93,7 +91,7 @@ func addDescriptions(schema map[string]any, descriptions []map[string]string) {
 	})
 }
 
-// findDescription finds the entry for a path, or for the longest end of it that has one.
+// findDescription returns the entry for a path, or for its longest suffix that has one, or "".
 func findDescription(path string, descriptions []map[string]string) string {
 	for _, suffix := range pathSuffixes(path) {
 		for _, byPath := range descriptions {
@@ -105,7 +103,7 @@ func findDescription(path string, descriptions []map[string]string) string {
 	return ""
 }
 
-// pathSuffixes are a path, and what is left of it without its first names: a.b.c, b.c, c.
+// pathSuffixes returns a dotted path and its suffixes, longest first: a.b.c, b.c, c.
 func pathSuffixes(path string) []string {
 	all := []string{path}
 	for _, rest, more := strings.Cut(path, "."); more; _, rest, more = strings.Cut(rest, ".") {

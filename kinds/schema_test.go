@@ -8,7 +8,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Each field of each kind says what it means, and nothing is said of fields that there are not.
+// Each field of each kind has a description, and each description belongs to a field.
 func TestEveryFieldHasAMeaning(t *testing.T) {
 	unused := map[string]string{} // entry → its file
 	for _, kind := range Names() {

@@ -1,14 +1,14 @@
-// Package measure is what the benchmark (test/bench) and "drm bench" share: nodes inside this process on a real etcd,
-// whose runners only wait, and a ledger that the runners themselves keep of who ran what, and when.
+// Package measure has the code that test/bench and "drm bench" share: in-process nodes on a real etcd, whose runners
+// are idle, and a ledger in which the runners record their starts and stops.
 //
 //	Scratch ──keys on leases──▶ etcd ◀── Cluster (nodes: cluster.Loop on lease.Store)
 //	   │                                    │ runners
 //	   └─ Puts: etcd's own client           └─▶ Ledger: claims a second, takeovers, gaps, moves
 //
-// What is measured is drm itself: no connection is dialled, and nothing is done with what is held. All nodes share this
-// process and its clock, so that a figure here is about claims, plans and etcd, not about machines.
+// The package measures only drm's coordination: runners open no connections. All nodes share one process and one clock,
+// so the figures reflect claims, plans and etcd, not the network between machines.
 //
-// Every key that is put is on a lease, as claims are: whatever ends this process, etcd is left as it was.
+// Every key is written on a lease, so etcd is left clean however this process exits.
 package measure
 
 import (
@@ -25,22 +25,22 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Cluster is nodes inside this process. Its methods are for one goroutine; Close must be called.
+// Cluster is a set of nodes inside this process. It is not safe for concurrent use. Call Close when done.
 type Cluster struct {
 	*Ledger
 	Etcd    lease.Config
-	TTL     time.Duration // of the nodes; 0 for drm's default
+	TTL     time.Duration // the nodes' TTL; 0 means drm's default
 	Renewed Latencies     // how long each round of renewals took
 
 	nodes []*member
 
 	mu         sync.Mutex
-	firstBidAt time.Time            // when a bid was first sent
-	lostBids   int                  // lost ones
-	goneAt     map[string]time.Time // when another node first saw that one is gone
-	firstTerm  cluster.Event        // the first term's beginning
-	terms      int                  // that have begun: a node lists everything first
-	lostTerms  int                  // terms that ended otherwise than by leaving
+	firstBidAt time.Time
+	lostBids   int
+	goneAt     map[string]time.Time // when each node's death was first seen by another node
+	firstTerm  cluster.Event        // the first TermStarted event
+	terms      int                  // terms started so far
+	lostTerms  int                  // terms that ended other than by a graceful shutdown
 }
 
 // NewCluster returns a cluster without nodes.
@@ -48,11 +48,11 @@ func NewCluster(etcd lease.Config, ttl time.Duration) *Cluster {
 	return &Cluster{Ledger: NewLedger(), Etcd: etcd, TTL: ttl, goneAt: map[string]time.Time{}}
 }
 
-// member is one of them.
+// member is one node of a Cluster.
 type member struct {
 	*node.Node
 	id      string
-	store   *lease.Store // as a supervisor has one, by which what it left is given back
+	store   *lease.Store // a second connection, on which the node's leases are revoked as a supervisor would
 	stopRun context.CancelFunc
 	ended   chan struct{}
 
@@ -60,12 +60,13 @@ type member struct {
 	leases cluster.Guarded
 }
 
-// Start starts a node that holds resources of kind Kind, and doesn't wait for it. Only its id need be given.
+// Start starts a node that runs resources of kind Kind, and doesn't wait for it to join. Only self.ID is required.
 func (c *Cluster) Start(self cluster.Node) error { return c.startNode(self, Kind) }
 
-// Watch starts a node that sees everything and holds nothing, since it runs another kind.
+// Watch starts a node that watches the whole cluster but holds nothing, because it runs another kind.
 func (c *Cluster) Watch(id string) error { return c.startNode(cluster.Node{ID: id}, "other") }
 
+// startNode opens a node with an idle runner for kind, and runs it in the background.
 func (c *Cluster) startNode(self cluster.Node, kind string) error {
 	cfg := c.Etcd
 	cfg.Observe = func(op string, took time.Duration, err error) {
@@ -93,19 +94,21 @@ func (c *Cluster) startNode(self cluster.Node, kind string) error {
 	c.nodes = append(c.nodes, n)
 	go func() {
 		defer close(n.ended)
-		_ = n.Run(ctx) // it ends when told to; that it was refused shows by its holding nothing
+		_ = n.Run(ctx) // a node that fails to join shows as one that holds nothing
 	}()
 	return nil
 }
 
+// recordLeases stores the node's latest report of its leases, in place of a supervisor.
 func (n *member) recordLeases(g cluster.Guarded) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if g.Named > 0 { // a node whose store was closed may begin a term in which it gets nowhere
+	if g.Named > 0 { // after its store was closed, a node may begin a term without any lease
 		n.leases = g
 	}
 }
 
+// observe records the cluster events that the measurements use.
 func (c *Cluster) observe(e cluster.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -126,42 +129,42 @@ func (c *Cluster) observe(e cluster.Event) {
 		}
 		c.terms++
 	case cluster.TermEnded:
-		if e.Reason != "leaving" && !errors.Is(e.Err, lease.ErrClosed) { // or by Crash
+		if e.Reason != "leaving" && !errors.Is(e.Err, lease.ErrClosed) { // Crash causes ErrClosed
 			c.lostTerms++
 		}
 	}
 }
 
-// Terms returns how many terms have begun: a node begins its own once it has listed everything.
+// Terms returns how many terms have started. A node starts its term once it has listed the cluster.
 func (c *Cluster) Terms() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.terms
 }
 
-// Lost returns the bids lost so far.
+// Lost returns the number of bids lost so far.
 func (c *Cluster) Lost() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.lostBids
 }
 
-// TermsLost returns how many terms ended though their nodes were not to leave.
+// TermsLost returns how many terms ended unexpectedly.
 func (c *Cluster) TermsLost() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.lostTerms
 }
 
-// Term returns the TTL that etcd granted, and how much of it is never used.
+// Term returns the TTL that etcd granted, and the safety margin that nodes subtract from it.
 func (c *Cluster) Term() (ttl, margin time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.firstTerm.TTL, c.firstTerm.Margin
 }
 
-// Filled starts nodes where so many resources wait for them, and returns once all are held: with how long that took
-// from the first bid on.
+// Filled starts nodes and waits until they run the given number of resources. It returns the time from the first bid to
+// the last start.
 func (c *Cluster) Filled(ctx context.Context, resources int, nodes ...cluster.Node) (time.Duration, error) {
 	for _, self := range nodes {
 		if err := c.Start(self); err != nil {
@@ -176,9 +179,9 @@ func (c *Cluster) Filled(ctx context.Context, resources int, nodes ...cluster.No
 	return latestStart(c.Since(0)).Sub(c.firstBidAt), nil
 }
 
-// Crash ends a node as a crash of its worker does: nothing is handed off, and its key is made to say that it is over.
-// It returns once others hold all that it held: how much that was, and how long it took from when the first of them saw
-// that it is gone.
+// Crash simulates the crash of a node's worker: nothing is handed off, and the node's term is marked as ended, as its
+// supervisor would. Crash waits for the failover. It returns the number of resources that the node held, and the time
+// from when another node first saw the crash to the last start.
 func (c *Cluster) Crash(ctx context.Context, id string) (held int, took time.Duration, err error) {
 	n := c.detachNode(id)
 	held, before := c.Held(id), c.Ever()
@@ -198,7 +201,7 @@ func (c *Cluster) Crash(ctx context.Context, id string) (held int, took time.Dur
 	return held, latestStart(c.Since(before)).Sub(c.goneAt[id]), nil
 }
 
-// Fullest returns the node that holds the most.
+// Fullest returns the ID of the node that holds the most resources.
 func (c *Cluster) Fullest() (id string) {
 	most := -1
 	for _, n := range c.nodes {
@@ -209,10 +212,11 @@ func (c *Cluster) Fullest() (id string) {
 	return id
 }
 
-// Leave has a node hand everything off, and returns when it has left; the others may be about to start what came last.
+// Leave shuts a node down gracefully, and returns when it has left. The last resources may not have started elsewhere
+// yet.
 func (c *Cluster) Leave(ctx context.Context, id string) error { return c.detachNode(id).close(ctx) }
 
-// Close ends all nodes, without handing anything off, and returns when their runners have.
+// Close stops all nodes without hand-offs, and waits for their runners to return.
 func (c *Cluster) Close(ctx context.Context) error {
 	var errs []error
 	abortNodes(c.nodes...)
@@ -223,16 +227,16 @@ func (c *Cluster) Close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// abortNodes has nodes stop everything at once.
+// abortNodes closes nodes concurrently, without hand-offs.
 func abortNodes(nodes ...*member) {
 	var closing sync.WaitGroup
 	defer closing.Wait()
 	for _, n := range nodes {
-		closing.Go(func() { _ = n.Node.Close() }) // what it could not revoke is revoked by close
+		closing.Go(func() { _ = n.Node.Close() }) // member.close revokes any leases that remain
 	}
 }
 
-// detachNode returns a node, which is none of the cluster's any more. Its name must be right.
+// detachNode removes a node from the cluster's list and returns it. It panics if id is unknown.
 func (c *Cluster) detachNode(id string) *member {
 	for i, n := range c.nodes {
 		if n.id == id {
@@ -243,9 +247,9 @@ func (c *Cluster) detachNode(id string) *member {
 	panic(fmt.Sprintf("end node %s: there is no such node", id))
 }
 
-// crash stops the node's runners, and then does what its supervisor would.
+// crash stops the node's runners, and then ends its term as its supervisor would.
 func (n *member) crash(ctx context.Context) error {
-	if err := n.Etcd().Close(); err != nil { // or it would revoke its leases, which no dead process does
+	if err := n.Etcd().Close(); err != nil { // so that the node can't revoke its leases, as a dead process can't
 		return err
 	}
 	n.stopRun()
@@ -253,15 +257,15 @@ func (n *member) crash(ctx context.Context) error {
 	return cluster.EndTerm(ctx, n.store, n.lastLeases(), "it was ended for a measurement", 0)
 }
 
-// lastLeases is what a supervisor would know of the node.
+// lastLeases returns the node's latest report of its leases.
 func (n *member) lastLeases() cluster.Guarded {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.leases
 }
 
-// close tells the node to leave, waits until it has, and revokes what it may have had no time to, as a supervisor does.
-// That is every lease that it ever named: one whose grant was cut off by the end holds nothing, but would be left.
+// close shuts the node down, waits for it, and then revokes every lease that it ever reported, as a supervisor does.
+// That includes a lease whose grant was interrupted, which would otherwise remain until it expires.
 func (n *member) close(ctx context.Context) error {
 	n.stopRun()
 	<-n.ended
@@ -282,10 +286,10 @@ func latestStart(runs []Run) (at time.Time) {
 	return at
 }
 
-// Kind is the kind of the resources that nodes hold here.
+// Kind is the kind of the benchmark's resources.
 const Kind = "bench"
 
-// Run is one life of a runner, as the runner itself saw it.
+// Run is one execution of a runner, as the runner recorded it.
 type Run struct {
 	Key   cluster.Key
 	Node  string
@@ -294,7 +298,7 @@ type Run struct {
 	Ended time.Time // zero while it runs
 }
 
-// Ledger is what the runners of a cluster say of themselves. It may be used concurrently.
+// Ledger records the runs of a cluster's runners. It is safe for concurrent use.
 type Ledger struct {
 	mu       sync.Mutex
 	runs     []Run
@@ -305,13 +309,13 @@ type Ledger struct {
 	waiting  map[*ledgerWaiter]bool
 }
 
-// Now is how things stand.
+// Now is the current state of a Ledger.
 type Now struct {
-	Running, Ever int            // runners now, and runs that there have been
-	Held          map[string]int // runners by node; not to be kept
+	Running, Ever int            // current runs, and all runs so far
+	Held          map[string]int // current runs by node; valid only during the callback
 }
 
-// ledgerWaiter is somebody who waits for something.
+// ledgerWaiter is a pending call of Ledger.Wait.
 type ledgerWaiter struct {
 	condition func(Now) bool
 	done      chan struct{}
@@ -322,7 +326,7 @@ func NewLedger() *Ledger {
 	return &Ledger{last: map[cluster.Key]int{}, held: map[string]int{}, waiting: map[*ledgerWaiter]bool{}}
 }
 
-// Held returns the runners of one node.
+// Held returns the number of current runs on a node.
 func (l *Ledger) Held(node string) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -343,15 +347,15 @@ func (l *Ledger) Overlaps() int {
 	return l.overlaps
 }
 
-// Since returns the runs from the one given on, in the order in which they began: Since(Ever()) will be those yet to
-// come.
+// Since returns the runs from the given index on, in start order. Pass an earlier result of Ever to get the runs that
+// have started since.
 func (l *Ledger) Since(run int) []Run {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return append([]Run{}, l.runs[run:]...)
 }
 
-// Gaps returns for how long nobody ran each resource before the runs from the one given on; first runs have none.
+// Gaps returns the downtime before each run from the given index on. A resource's first run has no gap.
 func (l *Ledger) Gaps(run int) []time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -366,7 +370,8 @@ func (l *Ledger) Gaps(run int) []time.Duration {
 	return gaps
 }
 
-// Wait returns once what holds; it is asked after every change, and must not block.
+// Wait returns once condition is true, or with an error when ctx ends. condition is called after every change, and must
+// not block.
 func (l *Ledger) Wait(ctx context.Context, condition func(Now) bool) error {
 	w := &ledgerWaiter{condition, make(chan struct{})}
 	l.mu.Lock()
@@ -384,6 +389,7 @@ func (l *Ledger) Wait(ctx context.Context, condition func(Now) bool) error {
 	}
 }
 
+// wakeWaiters releases the waiters whose condition is true. The caller holds l.mu.
 func (l *Ledger) wakeWaiters() {
 	for w := range l.waiting {
 		if w.condition(Now{l.running, len(l.runs), l.held}) {
@@ -393,7 +399,7 @@ func (l *Ledger) wakeWaiters() {
 	}
 }
 
-// recordStart notes a run and returns its index.
+// recordStart records a new run, counts an overlap if the previous run has not ended, and returns the run's index.
 func (l *Ledger) recordStart(c cluster.Claim) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -408,6 +414,7 @@ func (l *Ledger) recordStart(c cluster.Claim) int {
 	return len(l.runs) - 1
 }
 
+// recordEnd records the end of the run with the given index.
 func (l *Ledger) recordEnd(run int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -418,7 +425,7 @@ func (l *Ledger) recordEnd(run int) {
 	l.wakeWaiters()
 }
 
-// idleRunner is the kind whose runners do nothing but note in the ledger that they run.
+// idleRunner is a runner that only records its runs in the ledger.
 type idleRunner struct{ ledger *Ledger }
 
 func (idleRunner) Check(json.RawMessage) error { return nil }

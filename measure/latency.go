@@ -12,33 +12,33 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Latencies gathers how long something took, each time. It may be used concurrently; its zero value is ready.
+// Latencies collects durations. It is safe for concurrent use, and its zero value is ready.
 type Latencies struct {
 	mu  sync.Mutex
 	all []time.Duration
 }
 
-// Add notes one.
+// Add records one duration.
 func (l *Latencies) Add(took time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.all = append(l.all, took)
 }
 
-// Spread sums up what was added so far.
+// Spread summarises the durations added so far.
 func (l *Latencies) Spread() Spread {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return SpreadOf(l.all)
 }
 
-// Spread is how long something took: as a rule, at worst but for one in a hundred, and at worst.
+// Spread summarises durations by their count, median, 99th percentile and maximum.
 type Spread struct {
 	Count         int
 	P50, P99, Max time.Duration
 }
 
-// SpreadOf sums up durations, in any order.
+// SpreadOf summarises durations, which need not be sorted.
 func SpreadOf(all []time.Duration) Spread {
 	sorted := slices.Sorted(slices.Values(all))
 	at := func(share float64) time.Duration {
@@ -50,7 +50,7 @@ func SpreadOf(all []time.Duration) Spread {
 	return Spread{Count: len(all), P50: at(0.5), P99: at(0.99), Max: at(1)}
 }
 
-// Renewals renews a lease of its own again and again, as nodes do, and returns how long each took.
+// Renewals grants a lease, renews it n times, and returns the latencies of the renewals.
 func Renewals(ctx context.Context, store *lease.Store, n int) (Spread, error) {
 	ids := []cluster.LeaseID{cluster.TermID(rand.Uint64N(1<<47-1) + 1).Lease(0)}
 	if _, err := store.Grant(ctx, ids[0], time.Minute); err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// Nodes claim, take over and hand off, the ledger says so, and etcd is left as it was.
+// Nodes claim, take over and hand off, the ledger records each run, and etcd is left clean.
 func TestClusterOnEtcd(t *testing.T) {
 	const n = 120
 	e := etcdtest.Start(t)
@@ -68,7 +68,7 @@ func TestClusterOnEtcd(t *testing.T) {
 	requireEmpty(ctx, t, client)
 }
 
-// requireEmpty requires that etcd has neither keys nor leases.
+// requireEmpty fails the test unless etcd has neither keys nor leases.
 func requireEmpty(ctx context.Context, t *testing.T, client *clientv3.Client) {
 	t.Helper()
 	keys, err := client.Get(ctx, "", clientv3.WithPrefix())
@@ -84,7 +84,7 @@ func requireEmpty(ctx context.Context, t *testing.T, client *clientv3.Client) {
 	}
 }
 
-// Two runners of one resource at once are counted.
+// Two concurrent runs of one resource count as an overlap.
 func TestTheLedgerCountsOverlaps(t *testing.T) {
 	l := NewLedger()
 	one := cluster.Claim{Key: cluster.Key{Kind: Kind, ID: "r"}, Node: "a", Epoch: 1}

@@ -17,14 +17,14 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// defaultKeysPerLease is how many keys are put on one lease unless a Scratch says otherwise: etcd deletes them in one step
-// that stops all else.
+// defaultKeysPerLease is the default of Scratch.PerLease. etcd deletes all keys of a lease in one blocking step.
 const defaultKeysPerLease = 1000
 
-// Client returns etcd's own client for the etcd that drm is told of.
+// Client returns an etcd clientv3 client with the connection settings in cfg.
 func Client(cfg lease.Config) (*clientv3.Client, error) {
 	spec := &clientv3.ConfigSpec{
-		Endpoints: cfg.Endpoints, DialTimeout: max(cfg.DialTimeout, 15*time.Second), // a login alone takes etcd a while, and it may be busy
+		// a login is slow, and etcd may be busy
+		Endpoints: cfg.Endpoints, DialTimeout: max(cfg.DialTimeout, 15*time.Second),
 		Secure: &clientv3.SecureConfig{
 			Cert: cfg.Cert, Key: cfg.Key, Cacert: cfg.CACert, ServerName: cfg.ServerName,
 			InsecureTransport:  cfg.CACert == "" && cfg.Cert == "" && !cfg.InsecureSkipVerify,
@@ -46,13 +46,13 @@ func Client(cfg lease.Config) (*clientv3.Client, error) {
 	return client, nil
 }
 
-// Scratch puts keys below a prefix of its own, all of them on leases that nobody renews: whatever happens to this
-// process, they are gone after the TTL. Its methods are for one goroutine.
+// Scratch writes temporary keys below a prefix. All keys are on leases that are never renewed, so they expire after TTL
+// even if this process dies. Scratch is not safe for concurrent use.
 type Scratch struct {
 	Client *clientv3.Client
 	Prefix string
-	TTL    time.Duration // enough for all that is to be done
-	// PerLease is how many keys are put on one lease: as many as nodes do there. 0: 1,000.
+	TTL    time.Duration // must outlast the measurement
+	// PerLease is the number of keys on one lease, which should match the nodes' claims per lease. 0 means 1,000.
 	PerLease int
 
 	leases []clientv3.LeaseID
@@ -60,7 +60,7 @@ type Scratch struct {
 
 func (s *Scratch) perLease() int { return cmp.Or(s.PerLease, defaultKeysPerLease) }
 
-// grantLeases grants leases for so many keys.
+// grantLeases grants enough leases for the given number of keys.
 func (s *Scratch) grantLeases(ctx context.Context, keys int) ([]clientv3.LeaseID, error) {
 	var leases []clientv3.LeaseID
 	for len(leases)*s.perLease() < keys {
@@ -74,13 +74,13 @@ func (s *Scratch) grantLeases(ctx context.Context, keys int) ([]clientv3.LeaseID
 	return leases, nil
 }
 
-// Resources puts so many resources of kind Kind, as fast as etcd takes them.
+// Resources creates n resources of kind Kind, in batches.
 func (s *Scratch) Resources(ctx context.Context, n int) error {
 	leases, err := s.grantLeases(ctx, n)
 	if err != nil {
 		return err
 	}
-	const batch = 100 // etcd takes 128 at once
+	const batch = 100 // etcd allows 128 operations in a transaction
 	for from := 0; from < n; from += batch {
 		var ops []clientv3.Op
 		for i := from; i < min(from+batch, n); i++ {
@@ -97,8 +97,8 @@ func (s *Scratch) Resources(ctx context.Context, n int) error {
 	return nil
 }
 
-// Puts has etcd's own client put keys the size of claims, each on a lease as claims are, so many at a time over one
-// connection; nobody watches them. It returns how long all took, and each.
+// Puts measures the baseline for claims: etcd's own client writes n leased keys of the size of claims, which no client
+// watches, with the given concurrency on one connection. It returns the total time and the latencies.
 func (s *Scratch) Puts(ctx context.Context, name string, n, concurrency int) (time.Duration, Spread, error) {
 	leases, err := s.grantLeases(ctx, n)
 	if err != nil {
@@ -130,7 +130,7 @@ func (s *Scratch) Puts(ctx context.Context, name string, n, concurrency int) (ti
 	return time.Since(began), each.Spread(), nil
 }
 
-// Reads has etcd's own client read one key, linearizably, again and again, and returns how long each took.
+// Reads makes n linearizable reads of one key with etcd's own client, and returns their latencies.
 func (s *Scratch) Reads(ctx context.Context, n int) (Spread, error) {
 	var each Latencies
 	for range n {
@@ -143,8 +143,7 @@ func (s *Scratch) Reads(ctx context.Context, n int) (Spread, error) {
 	return each.Spread(), nil
 }
 
-// LeastTTL returns the shortest TTL that etcd grants, in whole seconds: three halves of its election timeout, rounded
-// up.
+// LeastTTL returns the shortest TTL that etcd grants: 1.5 times its election timeout, rounded up to whole seconds.
 func (s *Scratch) LeastTTL(ctx context.Context) (time.Duration, error) {
 	granted, err := s.Client.Grant(ctx, 1)
 	if err != nil {
@@ -154,7 +153,7 @@ func (s *Scratch) LeastTTL(ctx context.Context) (time.Duration, error) {
 	return time.Duration(granted.TTL) * time.Second, nil
 }
 
-// Keys counts what is below the prefix.
+// Keys returns the number of keys below the prefix.
 func (s *Scratch) Keys(ctx context.Context) (int64, error) {
 	answer, err := s.Client.Get(ctx, s.Prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
@@ -168,7 +167,7 @@ func (s *Scratch) Clean(ctx context.Context) error {
 	var errs []error
 	for _, id := range s.leases { // with their keys, a thousand at a time
 		if ctx.Err() != nil {
-			break // one error says it for all
+			break // the remaining revocations would fail with the same error
 		}
 		if _, err := s.Client.Revoke(ctx, id); err != nil && !errors.Is(err, rpctypes.ErrLeaseNotFound) {
 			errs = append(errs, fmt.Errorf("revoke lease: %w", err))
@@ -176,13 +175,13 @@ func (s *Scratch) Clean(ctx context.Context) error {
 	}
 	s.leases = nil
 	if _, err := s.Client.Delete(ctx, s.Prefix, clientv3.WithPrefix()); err != nil {
-		errs = append(errs, fmt.Errorf("delete what is below %s: %w", s.Prefix, err))
+		errs = append(errs, fmt.Errorf("delete keys below %s: %w", s.Prefix, err))
 	}
 	return errors.Join(errs...)
 }
 
-// Protect turns authentication on in an etcd that has none, with a user who has a role on the prefix alone, as nodes
-// are to have. The user root gets the same password.
+// Protect enables authentication in an etcd that has none. It creates a user whose role covers only prefix, as
+// recommended for nodes, and a root user with the same password.
 func Protect(ctx context.Context, client *clientv3.Client, user, password, prefix string) error {
 	const root = "root"
 	for _, step := range []func() error{

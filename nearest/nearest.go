@@ -1,15 +1,14 @@
-// Package nearest finds the name that somebody who misspelt it meant: a field of a spec, a flag, a variable.
+// Package nearest suggests the intended name for a misspelt spec field, flag or variable.
 package nearest
 
 import "strings"
 
-// Name returns the known name that is most like word, "" when none is. Capitals count as small letters; of names
-// that are alike it returns the first. A name is not alike when more than a third of the word's letters, and one, would
-// have to change, or all of them.
+// Name returns the known name with the smallest edit distance to word, ignoring case; the first one wins a tie. It
+// returns "" if every name needs more than len(word)/3+1 edits, or as many edits as word has letters.
 func Name(word string, known []string) string {
 	meant, least := "", min(len(word)/3+2, len(word))
 	for _, name := range known {
-		if abs(len(word)-len(name)) >= least { // no need to look: the difference alone is that many changes
+		if abs(len(word)-len(name)) >= least { // the distance is at least the difference in length
 			continue
 		}
 		if d := editDistance(strings.ToLower(word), strings.ToLower(name)); d < least {
@@ -19,9 +18,9 @@ func Name(word string, known []string) string {
 	return meant
 }
 
-// editDistance is how many letters to insert, delete, replace or swap with their neighbour to make b of a (Damerau, 1964;
-// the form that changes no letter twice, optimal string alignment). Swapped letters are the commonest slip of all. It
-// compares bytes: the names are ASCII.
+// editDistance returns the Damerau-Levenshtein distance between a and b, in its optimal string alignment variant: the
+// number of insertions, deletions, substitutions and swaps of adjacent letters, the most common typo. It compares
+// bytes, because the names are ASCII.
 func editDistance(a, b string) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range last {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// What people type is told what they meant, and nothing when it can't be told.
+// A typo gets the intended name, and a word that resembles no name gets none.
 func TestName(t *testing.T) {
 	known := []string{"k", "on", "run", "tls", "url", "timeout", "mode", "node", "DRM_TTL", "from_env"}
 	for word, want := range map[string]string{
@@ -26,7 +26,7 @@ func TestName(t *testing.T) {
 		"a":                         "", // all of it would have to change
 		"":                          "",
 		"ü":                         "",
-		strings.Repeat("x", 10<<20): "", // not even looked at
+		strings.Repeat("x", 10<<20): "", // skipped by its length
 	} {
 		if got := Name(word, known); got != want {
 			t.Errorf("%.20q is taken for %q, want %q", word, got, want)
@@ -37,7 +37,7 @@ func TestName(t *testing.T) {
 	}
 }
 
-// The distance is that of the books, in both directions.
+// The distance has the textbook values, and is symmetric.
 func TestDistance(t *testing.T) {
 	for _, test := range []struct {
 		a, b string

@@ -1,4 +1,4 @@
-// Package build says which program this is.
+// Package build reports the version and revision of the running program.
 package build
 
 import (
@@ -8,16 +8,16 @@ import (
 	"strings"
 )
 
-// Build is what the Go tool wrote into the program.
+// Build is the build information that the Go toolchain embeds in a program.
 type Build struct {
 	Version  string `json:"version"`
-	Revision string `json:"revision,omitempty"` // of the source, as much of it as is known
-	Modified bool   `json:"modified,omitempty"` // the source differed from that revision
+	Revision string `json:"revision,omitempty"` // the commit hash, possibly abbreviated
+	Modified bool   `json:"modified,omitempty"` // the source had uncommitted changes
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
 }
 
-// This is the program's own.
+// This returns the build information of the running program.
 func This() Build {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -26,9 +26,10 @@ func This() Build {
 	return fromBuildInfo(info)
 }
 
-// pseudoVersion is what a version ends in that the Go tool made of a commit without a tag: its time and its hash.
+// pseudoVersion matches the end of a Go pseudo-version, and captures its commit hash.
 var pseudoVersion = regexp.MustCompile(`-(?:0\.)?\d{14}-([0-9a-f]{12})$`)
 
+// fromBuildInfo extracts the version and revision from the toolchain's build information.
 func fromBuildInfo(info *debug.BuildInfo) Build {
 	b := Build{Version: "devel", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	if v := info.Main.Version; v != "" && v != "(devel)" {
@@ -42,7 +43,7 @@ func fromBuildInfo(info *debug.BuildInfo) Build {
 			b.Modified = s.Value == "true"
 		}
 	}
-	// What go install fetched has no repository beside it, but its version names the commit.
+	// A module that go install fetched has no VCS information, but its pseudo-version names the commit.
 	version, _, _ := strings.Cut(b.Version, "+")
 	if named := pseudoVersion.FindStringSubmatch(version); named != nil && b.Revision == "" {
 		b.Revision = named[1]
@@ -50,7 +51,7 @@ func fromBuildInfo(info *debug.BuildInfo) Build {
 	return b
 }
 
-// Source names the revision for people.
+// Source describes the revision for display.
 func (b Build) Source() string {
 	switch {
 	case b.Revision == "" && b.Version != "devel":

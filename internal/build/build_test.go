@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// However the program was built, the revision is told as far as it can be known.
+// The revision is reported for every kind of build that records one.
 func TestSource(t *testing.T) {
 	vcs := []debug.BuildSetting{{Key: "vcs.revision", Value: "4f6052f2"}, {Key: "vcs.modified", Value: "true"}}
 	for _, c := range []struct {

@@ -16,7 +16,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// AppliedRoot is where Apply records, for each resource, who applied which spec. Nodes don't read it.
+// AppliedRoot is the prefix under which Apply records the owner and spec digest of each resource. Nodes don't read it.
 const AppliedRoot = "applied/"
 
 // appliedMark is the value of a key below AppliedRoot.
@@ -30,7 +30,7 @@ type Wanted struct {
 	cluster.Key
 	Spec        []byte
 	File        string
-	KindFromDir bool // only the name of the file's directory says that there is such a kind
+	KindFromDir bool // the kind was inferred from the name of the file's directory
 }
 
 // ApplyOptions are the options of PlanApply.
@@ -38,7 +38,7 @@ type ApplyOptions struct {
 	Owner      string
 	Prune      bool                   // remove resources that Owner applied before and that are no longer wanted
 	MaxRemoval float64                // see ExceedsMaxRemoval
-	Force      bool                   // also take over resources that somebody else has put or changed
+	Force      bool                   // also take over resources that another client has created or changed
 	Skipped    map[cluster.Key]string // unread files that are named after a resource, which must not be pruned
 	// Canonical returns the same bytes for all ways to write a spec. Stored digests depend on it.
 	Canonical func(spec []byte) []byte
@@ -46,7 +46,7 @@ type ApplyOptions struct {
 	Same func(kind string, stored, wanted []byte) bool
 }
 
-// Action is what Apply does to one resource.
+// Action is the effect of Apply on one resource.
 type Action string
 
 // The actions.
@@ -56,20 +56,20 @@ const (
 	Removed   Action = "removed"
 	Unchanged Action = "unchanged"
 	Adopted   Action = "adopted" // the spec is the same, and now belongs to the owner
-	Differs   Action = "differs" // somebody else's spec is in the way
+	Differs   Action = "differs" // another client's spec conflicts with the wanted one
 	Kept      Action = "kept"    // it is no longer wanted, but is not pruned
 )
 
 // Change is the part of a Plan for one resource.
 type Change struct {
 	cluster.Key
-	Action   Action `json:"action"` // "" if only the mark of a removed resource is deleted
+	Action   Action `json:"action"` // "" if only the marker of a removed resource is deleted
 	Note     string `json:"note,omitempty"`
 	Old, New []byte `json:"-"` // the specs; Old is set only if they differ
 	Done     bool   `json:"-"` // Apply has carried it out
 
 	ops []cluster.Op
-	rev int64 // at which the spec was written or deleted
+	rev int64 // the revision at which the spec was written or deleted
 }
 
 // addOp adds a write that happens only if the resource is still as in s.
@@ -80,7 +80,7 @@ func (c *Change) addOp(s appliedState, op cluster.Op) {
 
 func (c *Change) writesSpec() bool { return c.Action == Added || c.Action == Changed }
 
-// guardUnchanged returns a guard that holds while a key is as in r.
+// guardUnchanged returns a transaction condition that holds while a key is as in r.
 func guardUnchanged(r cluster.Record) cluster.Guard {
 	if r.Deleted {
 		return cluster.Guard{Path: r.Path}
@@ -88,9 +88,9 @@ func guardUnchanged(r cluster.Record) cluster.Guard {
 	return cluster.Guard{Path: r.Path, Rev: r.Rev}
 }
 
-var errRaced = errors.New("somebody has changed it just now, and it is left as it is; look, and apply again")
+var errRaced = errors.New("another client changed it during the apply, so it was left unchanged; check it and apply again")
 
-// Apply carries out a plan in order, and stops at the first error. So it prunes only after every write has succeeded.
+// Apply carries out a plan in order, and stops at the first error, so it prunes only after every write has succeeded.
 func (c *Client) Apply(ctx context.Context, p *Plan) error {
 	for rest := p.Changes; len(rest) > 0; {
 		n, err := c.commitBatch(ctx, rest)
@@ -101,7 +101,7 @@ func (c *Client) Apply(ctx context.Context, p *Plan) error {
 		errs := make([]error, n)
 		for i, change := range rest[:n] {
 			switch {
-			case !change.Done && change.Action != "": // nodes delete leftover marks too
+			case !change.Done && change.Action != "": // nodes delete leftover markers too
 				errs[i] = fmt.Errorf("apply stopped at %s: %w", change.Key, errRaced)
 			case change.Action == Removed:
 				forgetting.Go(func() { errs[i] = c.Forget(ctx, change.Key, change.rev) })
@@ -154,8 +154,8 @@ func nextBatch(changes []Change) (n int, ops []cluster.Op) {
 	return len(changes), ops
 }
 
-// acceptDelay is how long a resource must run without trouble for its spec to count as accepted: a holder records
-// failures once a second, and starts a new run, under a new epoch, within two.
+// acceptDelay is how long a resource must run without trouble for its spec to count as accepted. A holder records
+// failures once a second, and starts a new run, under a new epoch, within two seconds.
 const acceptDelay = 3 * time.Second
 
 // Wait selects the resources that AwaitApplied waits for.
@@ -170,6 +170,7 @@ func (c *Client) isUnchecked(ch Change) bool {
 	return ch.writesSpec() && c.cfg.Kind(ch.Kind).Check == nil
 }
 
+// selectAwaited returns the changes of a plan that AwaitApplied waits for.
 func (c *Client) selectAwaited(p *Plan, w Wait) []Change {
 	return slices.DeleteFunc(slices.Clone(p.Changes), func(ch Change) bool {
 		return w.Timeout <= 0 || ch.New == nil || isPaused(ch.New) || !w.Healthy && !c.isUnchecked(ch)
@@ -240,7 +241,7 @@ func (c *Client) AwaitApplied(ctx context.Context, p *Plan, w Wait) error {
 			}
 			ofOldSpec := r.Pending == nil && r.Status != nil && r.Status.SpecRev != 0 && r.Status.SpecRev < changes[i].rev
 			if r.Reason() != "" && !r.Paused && r.Phase != Done && !ofOldSpec {
-				problems = append(problems, fmt.Errorf("%s: it is put, and %s: %s", r.Key, r.State, r.Reason()))
+				problems = append(problems, fmt.Errorf("%s: it was applied, but is %s: %s", r.Key, r.State, r.Reason()))
 				pending = pending || r.Pending != nil || !c.isUnchecked(changes[i])
 			}
 		}
@@ -268,7 +269,7 @@ type Plan struct {
 	unserved []string // the wanted custom kinds that no node runs
 }
 
-// planner is one call of PlanApply.
+// planner has the state of one call of PlanApply.
 type planner struct {
 	*Client
 	ApplyOptions
@@ -276,10 +277,10 @@ type planner struct {
 	sources map[cluster.Key]string
 }
 
-// appliedState is a resource as it is in the store.
+// appliedState is the stored spec of a resource together with its ownership marker.
 type appliedState struct {
 	spec, mark   cluster.Record
-	appliedMark       // zero if there is none, or if the resource was created again since
+	appliedMark       // zero if there is no marker, or if the resource was created again since
 	ours         bool // the spec is as the owner applied it, apart from "paused"
 	pausedByHand bool
 }
@@ -349,7 +350,7 @@ func (p *planner) checkKinds(ctx context.Context, wanted []Wanted, stored []appl
 	return errors.Join(errs...)
 }
 
-// readApplied reads the specs and marks of keys, and adds those that the owner has to p.Owned.
+// readApplied reads the specs and markers of keys, and counts those that belong to the owner in p.Owned.
 func (p *planner) readApplied(ctx context.Context, keys []cluster.Key) ([]appliedState, error) {
 	var paths []string
 	for _, k := range keys {
@@ -367,7 +368,7 @@ func (p *planner) readApplied(ctx context.Context, keys []cluster.Key) ([]applie
 			continue
 		}
 		if s.spec.Created <= s.mark.Rev {
-			_ = json.Unmarshal(s.mark.Value, &s.appliedMark) // an unreadable mark counts as none
+			_ = json.Unmarshal(s.mark.Value, &s.appliedMark) // an unreadable marker counts as none
 		}
 		exact := s.Digest == p.digest(s.spec.Value)
 		s.pausedByHand = !exact && isPaused(s.spec.Value)
@@ -379,6 +380,7 @@ func (p *planner) readApplied(ctx context.Context, keys []cluster.Key) ([]applie
 	return all, nil
 }
 
+// digest returns the hash of a spec's canonical form, as stored in its marker.
 func (p *planner) digest(spec []byte) string {
 	sum := sha256.Sum256(p.Canonical(spec))
 	return hex.EncodeToString(sum[:16])
@@ -392,6 +394,8 @@ func (p *planner) matchesButForPause(spec []byte, digest string) bool {
 		digest == p.digest(bytes.Replace(paused, []byte("true"), []byte("false"), 1))
 }
 
+// planWrite returns the change that turns the stored resource s into w. It returns an error if another client has
+// changed the resource and Force is not set.
 func (p *planner) planWrite(w Wanted, s appliedState) (Change, error) {
 	change := Change{Key: w.Key, Action: Unchanged, New: w.Spec}
 	if s.pausedByHand && !isPaused(w.Spec) {
@@ -405,7 +409,7 @@ func (p *planner) planWrite(w Wanted, s appliedState) (Change, error) {
 		change.Action = Added
 	case !same && !mayChange:
 		change.Action, change.Old = Differs, s.spec.Value
-		return change, fmt.Errorf("%s: somebody else has put or changed it; update the file, or overwrite the resource with --force", w.Key)
+		return change, fmt.Errorf("%s: another client has created or changed it; update the file, or overwrite the resource with --force", w.Key)
 	case !same:
 		change.Action, change.Old = Changed, s.spec.Value
 	case !mayChange && other != "":
@@ -424,7 +428,7 @@ func (p *planner) planWrite(w Wanted, s appliedState) (Change, error) {
 	return change, nil
 }
 
-// otherOwner describes who else manages a resource, or returns "".
+// otherOwner describes the other manager of a resource (an apply owner, a lease holder or a source), or returns "".
 func (p *planner) otherOwner(key cluster.Key, s appliedState) string {
 	switch {
 	case s.Digest != "" && s.Owner != p.Owner:
@@ -448,7 +452,7 @@ func (p *planner) planPrune(ctx context.Context, wanted []cluster.Key) error {
 		}
 	})
 	if err != nil {
-		return fmt.Errorf("read what was applied: %w", err)
+		return fmt.Errorf("read ownership markers: %w", err)
 	}
 	stored, err := p.readApplied(ctx, keys)
 	errs := []error{err}
@@ -459,7 +463,7 @@ func (p *planner) planPrune(ctx context.Context, wanted []cluster.Key) error {
 		case s.spec.Deleted:
 			change.Action = ""
 		case !s.ours:
-			change.Note = "the files have it no more, but somebody else has changed it since"
+			change.Note = "it is no longer in the files, but another client has changed it since the last apply"
 		case s.pausedByHand:
 			change.Note, change.ops = "not pruned while it is paused by hand; drm remove removes it", nil
 		case len(p.unserved) > 0:

@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// A change between the plan and the write is kept, and stops the prune.
+// A concurrent change between the plan and the write is kept, and stops the prune.
 func TestApplyLosesNobodysChange(t *testing.T) {
 	for _, before := range []string{"", `{"n":0}`} {
 		store := newMemoryStore()

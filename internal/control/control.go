@@ -2,11 +2,11 @@
 // HTTP server and the library call it and only format the results, so they can't disagree.
 //
 //	cmd/drm ─────────┐                       resource.go  the join of view, claim and status; phases
-//	internal/server ─┼─▶ Client ─▶ Store     filter.go    the words that select resources
-//	package drm ─────┘                       nodes.go     nodes, also those that are down
+//	internal/server ─┼─▶ Client ─▶ Store     filter.go    state filters and search
+//	package drm ─────┘                       nodes.go     nodes, including those that are down
 //	                                         mirror.go    reports kept up to date by a watch
 //
-// Operations (spec.go, retry.go, apply.go, sync.go, cordon.go, drain.go, publish.go) return values and print nothing.
+// Operations (spec.go, retry.go, apply.go, sync.go, drain.go, locks.go, publish.go) return values and print nothing.
 // They need only the store, so they work without a live node. The package links no built-in kind: see Kind.
 package control
 
@@ -34,9 +34,9 @@ type Store interface {
 	List(ctx context.Context, r lease.Range, each func(cluster.Batch) error) error
 	Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Silence, error)
 	// Watch is cluster.Watch on this store.
-	Watch(ctx context.Context, see func(*cluster.Snapshot) (more bool)) error
+	Watch(ctx context.Context, callback func(*cluster.Snapshot) (more bool)) error
 	// WatchRecords is Watch with the records that a Mirror needs.
-	WatchRecords(ctx context.Context, see func(Step) (more bool)) error
+	WatchRecords(ctx context.Context, callback func(Step) (more bool)) error
 }
 
 // Backend is etcd, or the memory of package drmtest.
@@ -57,11 +57,11 @@ func (s backendStore) Watch(ctx context.Context, callback func(*cluster.Snapshot
 	return cluster.Watch(ctx, s.Backend, s.clock, callback)
 }
 
-// Kind is what a kind of resource adds to the operations. Each field may be nil.
+// Kind has the hooks that a kind of resource adds to the operations. Each field may be nil.
 type Kind struct {
-	// Check returns what is wrong with a spec.
+	// Check validates a spec.
 	Check func(spec json.RawMessage) error
-	// Retry has a resource that is not in trouble retry its waiting events, and returns how many there were.
+	// Retry makes a resource that is not in trouble retry its waiting events, and returns their number.
 	Retry func(ctx context.Context, id string) (events int, err error)
 }
 
@@ -72,7 +72,7 @@ type Config struct {
 	Kind func(name string) Kind
 	// StoreError returns why the store refuses writes although it answers, such as an alarm.
 	StoreError func() error
-	// Publish is that of an *events.Publisher.
+	// Publish is the Publish method of an *events.Publisher.
 	Publish func(context.Context, []events.Event) []events.Receipt
 	// TopicFull returns an error while a topic takes no more events.
 	TopicFull func(ctx context.Context, topic string) error
@@ -106,7 +106,8 @@ func (c *Client) Snapshot(ctx context.Context) (snapshot *cluster.Snapshot, err 
 	return snapshot, err
 }
 
-// Watch calls see with the cluster, and again after each change, until see returns false or ctx ends.
+// Watch calls callback with a snapshot of the cluster, and again after each change, until callback returns false or ctx
+// ends.
 func (c *Client) Watch(ctx context.Context, callback func(*cluster.Snapshot) (more bool)) error {
 	return c.cfg.Store.Watch(ctx, callback)
 }
@@ -189,7 +190,7 @@ func (c *Client) listRange(ctx context.Context, r lease.Range, each func(cluster
 	})
 }
 
-// ParseKey returns the key of a resource, or what is wrong with its kind or id.
+// ParseKey validates a kind and an ID, and returns them as a resource key.
 func ParseKey(kind, id string) (cluster.Key, error) {
 	if err := cluster.CheckID(kind); err != nil {
 		return cluster.Key{}, fmt.Errorf("kind: %w", err)
@@ -256,7 +257,7 @@ func (e *Etcd) Close() error { return e.store.Close() }
 // Store returns the connection, for operations that belong to a kind.
 func (e *Etcd) Store() *lease.Store { return e.store }
 
-// Ping returns an error unless etcd answers. It needs a valid login, but no permission.
+// Ping returns an error unless etcd responds. It needs a valid login, but no permission.
 func (e *Etcd) Ping(ctx context.Context) error {
 	_, err := e.readPaths(ctx, cluster.ControlFirst)
 	if errors.Is(err, fs.ErrPermission) {
@@ -269,7 +270,7 @@ func (e *Etcd) Ping(ctx context.Context) error {
 func (e *Etcd) Snapshot(ctx context.Context) (*cluster.Snapshot, error) {
 	s, err := e.Client.Snapshot(ctx)
 	if err == nil {
-		_ = e.alarm() // it goes to OnAlarm
+		_ = e.alarm() // an alarm is reported through OnAlarm
 	}
 	return s, err
 }

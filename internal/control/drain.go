@@ -15,10 +15,10 @@ import (
 	"github.com/drm-cluster/drm/nearest"
 )
 
-// UnknownNodeError is the error of an operation on a node that is not there.
+// UnknownNodeError is the error of an operation on a node that is not in the cluster.
 type UnknownNodeError struct {
 	Node  string
-	Nodes []string // those that are there
+	Nodes []string // the live nodes
 }
 
 func (e *UnknownNodeError) Error() string {
@@ -36,11 +36,11 @@ func (e *UnknownNodeError) Error() string {
 type Cordon struct {
 	Node   string          `json:"node"`
 	Cordon *cluster.Cordon `json:"cordon"` // nil: the node is not cordoned
-	Held   int             `json:"held"`   // how many resources it holds
+	Held   int             `json:"held"`   // the number of resources that the node holds
 	Before *cluster.Cordon `json:"-"`      // the cordon before the operation
 }
 
-// findCordon returns how a node stands. A node that is not there is an error, unless force is set.
+// findCordon returns a node's current cordon and resource count. An unknown node is an error unless force is set.
 func findCordon(s *cluster.Snapshot, node string, force bool) (Cordon, error) {
 	info, exists := s.Node(node)
 	result := Cordon{Node: node, Held: info.Held}
@@ -57,7 +57,7 @@ func findCordon(s *cluster.Snapshot, node string, force bool) (Cordon, error) {
 	return result, unknown
 }
 
-// Cordon keeps new resources off a node, and ends its drain. With force the node need not be there.
+// Cordon stops new resources from being placed on a node, and ends its drain. With force, the node need not be running.
 func (c *Client) Cordon(ctx context.Context, node, reason string, force bool) (Cordon, error) {
 	s, err := c.Snapshot(ctx)
 	if err != nil {
@@ -81,7 +81,7 @@ func (c *Client) putCordon(ctx context.Context, result *Cordon, reason string, d
 	return answer.Rev, err
 }
 
-// Uncordon ends a node's cordon or drain. A node that is cordoned need not be there.
+// Uncordon ends a node's cordon or drain. A cordoned node need not be running.
 func (c *Client) Uncordon(ctx context.Context, node string) (Cordon, error) {
 	s, err := c.Snapshot(ctx)
 	if err != nil {
@@ -99,8 +99,8 @@ func (c *Client) Uncordon(ctx context.Context, node string) (Cordon, error) {
 // DrainOptions are the options of Drain.
 type DrainOptions struct {
 	Reason string
-	Force  bool // also if the node is not there, or some of its resources can go nowhere else
-	DryRun bool // only work out where the resources would go
+	Force  bool // also if the node is unknown, or no other node can take some resources
+	DryRun bool // only compute where the resources would go
 }
 
 // Drain is a drain that has begun.
@@ -108,14 +108,14 @@ type Drain struct {
 	Cordon
 	cluster.Rehearsal
 
-	rev      int64 // of the cordon
+	rev      int64 // the revision of the cordon
 	progress DrainProgress
 }
 
-// ErrBound is the error of Drain if some resources can go nowhere else; Drain.Bound lists them.
+// ErrBound is the error of Drain if no other node can take some resources; Drain.Bound lists them.
 var ErrBound = errors.New("some resources can go nowhere else")
 
-// Drain has a node hand all its resources to others. It returns at once; see AwaitDrain.
+// Drain makes a node hand all its resources off to other nodes. It doesn't wait for that; see AwaitDrain.
 func (c *Client) Drain(ctx context.Context, node string, o DrainOptions) (*Drain, error) {
 	s, err := c.Snapshot(ctx)
 	if err != nil {
@@ -142,7 +142,7 @@ func (c *Client) Drain(ctx context.Context, node string, o DrainOptions) (*Drain
 }
 
 // AwaitDrain waits until the node holds nothing, and the new holders have renewed their leases and recorded no new
-// trouble for settleTime. It calls show as the drain goes on, and returns the last progress, also with an error.
+// trouble for settleTime. It calls show with each update, and returns the last progress, also with an error.
 func (c *Client) AwaitDrain(ctx context.Context, d *Drain, show func(*DrainProgress)) (*DrainProgress, error) {
 	p := &d.progress
 	var failed error
@@ -151,7 +151,7 @@ func (c *Client) AwaitDrain(ctx context.Context, d *Drain, show func(*DrainProgr
 		case s.Rev() < d.rev:
 			return true
 		case !s.Cordons()[d.Node].Drain:
-			failed = fmt.Errorf("drain %s: somebody has ended the drain; %s", d.Node, p)
+			failed = fmt.Errorf("drain %s: another client has ended the drain; %s", d.Node, p)
 			return false
 		}
 		now := time.Now()
@@ -210,34 +210,34 @@ func (c *Client) silentNodes(ctx context.Context, s *cluster.Snapshot, nodes []s
 }
 
 const (
-	// progressInterval is how often a drain's progress is worked out and shown at most.
+	// progressInterval is the minimum time between updates of a drain's progress.
 	progressInterval = 250 * time.Millisecond
-	// settleTime is for how long new holders must have noted no trouble. They look once a second.
+	// settleTime is how long the new holders must report no trouble. They record trouble once a second.
 	settleTime = 2 * time.Second
 )
 
-// DrainProgress is how far a drain has come.
+// DrainProgress tracks where the resources of a draining node are.
 type DrainProgress struct {
 	node   string
-	held   map[cluster.Key]bool    // what the node has held since it began
-	before map[cluster.Key]*Status // of it, what was in trouble then
+	held   map[cluster.Key]bool    // every resource that the node has held since the drain began
+	before map[cluster.Key]*Status // the statuses of those that were in trouble before the drain
 
-	Left        map[cluster.Key]string // what is not done, and why
-	remaining   int                    // of it, what the node still holds
-	bound       int                    // of that, what can go nowhere
-	waiting     int                    // of what is left, what nobody holds
-	byNode      map[string]int         // what others hold, by node
-	ended       int                    // what nobody is to hold any more
-	confirmed   bool                   // the node has said that nothing more comes to it
-	newTroubles map[cluster.Key]string // with what new holders have had trouble that the node had not, when last asked
-	Ill         int                    // with how much they have, as the node had
-	silent      []string               // new holders that had not renewed their leases, when last asked
+	Left        map[cluster.Key]string // the resources that have not finished moving, with the reason
+	remaining   int                    // how many the node still holds
+	bound       int                    // how many of remaining no other node can take
+	waiting     int                    // how many have no holder
+	byNode      map[string]int         // how many each other node holds
+	ended       int                    // how many were removed, paused or made invalid
+	confirmed   bool                   // the node has confirmed that it accepts no more resources
+	newTroubles map[cluster.Key]string // resources that began to fail on their new holder, at the last check
+	Ill         int                    // how many were in trouble before the drain and still are
+	silent      []string               // new holders that had not renewed their leases, at the last check
 	updatedAt   time.Time
-	settledAt   time.Time // since when everything has been elsewhere; zero: it is not
-	checkedAt   time.Time // when troubles were last read
+	settledAt   time.Time // when the last resource got its new holder; zero until then
+	checkedAt   time.Time // when the statuses were last read
 }
 
-// trackHeld remembers what the node holds and returns how much that is.
+// trackHeld adds the resources that the node holds in s to p.held, and returns their number.
 func (p *DrainProgress) trackHeld(s *cluster.Snapshot) int {
 	keys := s.Held(p.node)
 	for _, k := range keys {
@@ -246,7 +246,7 @@ func (p *DrainProgress) trackHeld(s *cluster.Snapshot) int {
 	return len(keys)
 }
 
-// update works out where everything is that the node has held.
+// update recomputes from s where each resource in p.held is now.
 func (p *DrainProgress) update(s *cluster.Snapshot, now time.Time) {
 	node := p.node
 	bound := map[cluster.Key]string{}
@@ -285,7 +285,8 @@ func (p *DrainProgress) update(s *cluster.Snapshot, now time.Time) {
 	maps.Copy(p.Left, p.newTroubles)
 }
 
-// compareStatuses takes in the statuses of the moved resources, and reports whether all is well that was so before.
+// compareStatuses records the statuses of the moved resources, and reports whether all that were healthy before the
+// drain still are.
 func (p *DrainProgress) compareStatuses(troubles map[cluster.Key]*Status) bool {
 	p.Ill, p.newTroubles = 0, map[cluster.Key]string{}
 	for k, t := range troubles {
@@ -300,7 +301,7 @@ func (p *DrainProgress) compareStatuses(troubles map[cluster.Key]*Status) bool {
 	return len(p.newTroubles) == 0
 }
 
-// Elsewhere says where what has moved is.
+// Elsewhere describes where the moved resources are, such as "3 on a, 2 on b".
 func (p *DrainProgress) Elsewhere() string {
 	var parts []string
 	for _, node := range slices.Sorted(maps.Keys(p.byNode)) {
@@ -312,7 +313,7 @@ func (p *DrainProgress) Elsewhere() string {
 	return strings.Join(parts, ", ")
 }
 
-// String says how far the drain has come, in a line.
+// String describes the progress in one line.
 func (p *DrainProgress) String() string {
 	node := p.node
 	parts := []string{fmt.Sprintf("%s: %d of %d still here", node, p.remaining, len(p.held))}
@@ -330,14 +331,14 @@ func (p *DrainProgress) String() string {
 	}
 	switch {
 	case p.remaining == 0 && !p.confirmed:
-		parts = append(parts, "waiting for the node to say that nothing more comes to it")
+		parts = append(parts, "waiting for the node to confirm the drain")
 	case !p.settledAt.IsZero() && len(p.silent) > 0:
 		parts = append(parts, "no recent lease renewal from "+strings.Join(p.silent, ", "))
 	case !p.settledAt.IsZero() && len(p.Left) > 0:
 		some := slices.MinFunc(slices.Collect(maps.Keys(p.Left)), cluster.Key.Compare)
 		parts = append(parts, fmt.Sprintf("%d in trouble there, such as %s: %s", len(p.Left), some, p.Left[some]))
 	case !p.settledAt.IsZero() && len(p.held) > 0:
-		parts = append(parts, "looking whether they run")
+		parts = append(parts, "checking that they run")
 	}
 	return strings.Join(parts, ", ")
 }

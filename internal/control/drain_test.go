@@ -8,14 +8,15 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// What was well before must be well where it is now; what was in trouble before is not waited for.
+// A resource that was healthy before the drain must be healthy on its new node. The drain doesn't wait for one that was
+// already in trouble.
 func TestDrainWaitsForWhatWasWell(t *testing.T) {
 	was, now := cluster.Key{Kind: "websocket", ID: "was"}, cluster.Key{Kind: "websocket", ID: "now"}
 	p := DrainProgress{
 		node: "a", held: map[cluster.Key]bool{was: true, now: true}, before: map[cluster.Key]*Status{was: {}},
 		byNode: map[string]int{"b": 2}, Left: map[cluster.Key]string{}, confirmed: true, settledAt: time.Unix(1, 0),
 	}
-	if got := p.String(); got != "a: 0 of 2 still here, 2 on b, looking whether they run" {
+	if got := p.String(); got != "a: 0 of 2 still here, 2 on b, checking that they run" {
 		t.Error(got)
 	}
 	trouble := newStatus(cluster.Status{Node: "b", State: "backing_off", Error: "refused"})

@@ -12,11 +12,11 @@ import (
 	"github.com/drm-cluster/drm/nearest"
 )
 
-// recentMoveWindow is how long after a move the word moving selects a resource.
+// recentMoveWindow is how long after a move the filter word "moving" selects a resource.
 const recentMoveWindow = 30 * time.Second
 
 // stateGroups are the filter words that select by more than State: the phases, and the words that earlier releases had
-// in drm get and on the page. internal/page/page.js has the same table, and a test compares the two.
+// in drm get and on the page. The page's script has the same table, and a test compares the two.
 var stateGroups = map[string]func(*Resource) bool{
 	"pending": inPhase(Pending),
 	"paused":  inPhase(Paused),
@@ -35,7 +35,7 @@ var stateGroups = map[string]func(*Resource) bool{
 	"moving": func(r *Resource) bool {
 		return r.Phase == Running && r.From != "" && time.Since(r.Since) < recentMoveWindow
 	},
-	"over": func(r *Resource) bool { // not retried until somebody acts
+	"over": func(r *Resource) bool { // not retried until an operator acts
 		return slices.Contains([]string{stateQuarantined, stateInvalid, "disabled", "auth_failed"}, r.RecordedState)
 	},
 }
@@ -135,6 +135,7 @@ func (s Search) Warnings() (warnings []string) {
 	return warnings
 }
 
+// matchWord reports whether r matches one word of the search.
 func (s Search) matchWord(r *Resource, word string) bool {
 	holder, detail := strings.ToLower(cmp.Or(r.Holder, "nobody")), r.Error
 	if r.Pending != nil {

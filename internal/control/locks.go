@@ -82,15 +82,15 @@ func (c *Client) Locks(ctx context.Context) ([]Lock, error) {
 }
 
 const (
-	// onceRoot is the prefix of the marks of drm exec --once-in. Each holds a Schedule. The prefix sorts after the range
-	// that nodes watch, where they would report a mark as malformed.
+	// onceRoot is the prefix of the markers of drm exec --once-in. Each holds a Schedule. The prefix sorts after the
+	// range that nodes watch, where they would report a marker as malformed.
 	onceRoot = "schedules-once/"
 	// onceTimeout bounds MarkOnce. It outlasts an election in etcd.
 	onceTimeout = 10 * time.Second
 )
 
-// MarkOnce creates the mark for name, and reports whether this call was the first. The mark is on a lease that is never
-// renewed, so only etcd's clock decides when the period is over.
+// MarkOnce creates the marker for name, and reports whether this call was the first. The marker is on a lease that is
+// never renewed, so only etcd's clock decides when the period is over.
 func MarkOnce(ctx context.Context, store cluster.Store, name, node string, period time.Duration) (first bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, onceTimeout)
 	defer cancel()
@@ -106,7 +106,7 @@ func MarkOnce(ctx context.Context, store cluster.Store, name, node string, perio
 		answer, err = store.Commit(ctx, []cluster.Op{op})
 		switch {
 		case errors.Is(err, cluster.ErrRefused), errors.Is(err, cluster.ErrLeaseNotFound):
-		case err != nil: // the outcome is unknown; the mark's lease will tell
+		case err != nil: // the outcome is unknown; a retry recognises its own marker by the lease
 			err = times.Pause(ctx, 250*time.Millisecond)
 		case answer.Results[0].Done || answer.Results[0].Read[0].Lease == op.Lease:
 			return true, nil
@@ -149,6 +149,7 @@ type Schedule struct {
 	rev int64 // 0 if the record is missing
 }
 
+// decodeSchedule decodes a schedule's record. A missing or unreadable record yields a zero Due.
 func decodeSchedule(r cluster.Record) (s Schedule) {
 	if json.Unmarshal(r.Value, &s) != nil {
 		s = Schedule{}
@@ -172,7 +173,7 @@ func (s Schedule) Warning(prefix, name string, now time.Time) string {
 	return ""
 }
 
-// ErrScheduleConflict means that a ScheduleWriter has lost its lock, or that somebody else has changed its record.
+// ErrScheduleConflict means that a ScheduleWriter has lost its lock, or that another client has changed its record.
 var ErrScheduleConflict = errors.New("the schedule's lock or record has changed")
 
 // ScheduleWriter updates the record of a schedule for one holder of the lock with the same name.

@@ -52,9 +52,9 @@ type table struct {
 
 var errStale = errors.New("etcd doesn't answer, so the current state is unknown")
 
-// Follow mirrors the resources of a kind, or of all kinds if kind is empty. It calls see once they are listed, then
-// after each change and several times a second, until see returns false or ctx ends. It continues through outages,
-// compactions and restores of the store. The Mirror is valid only during the call.
+// Follow mirrors the resources of a kind, or of all kinds if kind is empty. It calls callback once they are listed,
+// then after each change and several times a second, until callback returns false or ctx ends. It continues through
+// outages, compactions and restores of the store. The Mirror is valid only during the call.
 func (c *Client) Follow(ctx context.Context, kind string, callback func(*Mirror) (more bool)) error {
 	m := c.newMirror(kind)
 	for {
@@ -110,7 +110,7 @@ func (m *Mirror) update(ctx context.Context, step Step) (listed bool) {
 	return true
 }
 
-// applyBatch applies a batch to a table, and marks the resources that it concerns.
+// applyBatch applies a batch to a table, and marks the affected resources as dirty.
 func (m *Mirror) applyBatch(t *table, b cluster.Batch) {
 	if b.Listing && (t.listing == nil || t.listRev != b.Rev) {
 		t.listing, t.listRev = map[string]cluster.Record{}, b.Rev
@@ -250,7 +250,7 @@ type feed struct {
 
 func (s backendStore) WatchRecords(ctx context.Context, callback func(Step) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // see may panic
+	defer cancel() // callback may panic
 	f := &feed{Backend: s.Backend}
 	return cluster.Watch(ctx, f, s.clock, func(snapshot *cluster.Snapshot) bool { return callback(f.nextStep(snapshot)) })
 }
@@ -304,6 +304,7 @@ func (f *feed) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 	return context.Cause(ctx)
 }
 
+// enqueue queues a batch of the range root for the next step.
 func (f *feed) enqueue(root string, b cluster.Batch) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -360,6 +361,7 @@ func (c *Client) RunCache(ctx context.Context) error {
 	}
 }
 
+// update calls change under the lock, and wakes all waiting calls of Get.
 func (k *cache) update(change func()) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -368,6 +370,7 @@ func (k *cache) update(change func()) {
 	k.updated = make(chan struct{})
 }
 
+// copyChanges is the Mirror's callback: it copies the changed entries into the cache.
 func (k *cache) copyChanges(m *Mirror) bool {
 	k.update(func() {
 		k.rev, k.stale = m.tables[controlRange].rev, m.Stale
@@ -385,6 +388,7 @@ func (k *cache) copyChanges(m *Mirror) bool {
 // RequireRevision makes later calls of Get reflect the write of a spec or claim at revision rev.
 func (c *Client) RequireRevision(rev int64) { c.cache.require(rev) }
 
+// require raises the revision that Get waits for to rev.
 func (k *cache) require(rev int64) {
 	for old := k.required.Load(); old < rev && !k.required.CompareAndSwap(old, rev); {
 		old = k.required.Load()

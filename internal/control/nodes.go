@@ -14,12 +14,12 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// The states of nodes that a view doesn't have, and one that it has.
+// The reported states of nodes that are not live. Only nodeGone comes from the view.
 const (
-	nodeDown   = "down"   // it died and is not back
-	nodeLeft   = "left"   // it left in order; reported only if no node remains
-	nodeAbsent = "absent" // it is cordoned and not there
-	nodeGone   = "gone"   // it has ended, and its leases have not yet
+	nodeDown   = "down"   // the node died and has not rejoined
+	nodeLeft   = "left"   // the node shut down gracefully; reported only if no node remains
+	nodeAbsent = "absent" // the node is cordoned and not running
+	nodeGone   = "gone"   // the process has ended, but its leases have not expired yet
 )
 
 // downRetention is how long a node that died is reported, if the time of its death is known.
@@ -31,19 +31,19 @@ type Node struct {
 	Down *Fate `json:"down,omitempty"`
 }
 
-// Fate is what became of the resources of a node that is down.
+// Fate describes where the resources of a down node are now.
 type Fate struct {
-	Since   time.Time      `json:"since,omitzero"` // when others began to take over; zero: nobody has, or it is unknown
+	Since   time.Time      `json:"since,omitzero"` // when the failover began; zero if it hasn't, or is unknown
 	Held    int            `json:"held"`
 	With    map[string]int `json:"with,omitempty"`    // how many of them each node holds now
-	Nowhere int            `json:"nowhere,omitempty"` // how many nobody holds
+	Nowhere int            `json:"nowhere,omitempty"` // how many have no holder
 	Removed int            `json:"removed,omitempty"` // how many were removed
 }
 
-// IsLive reports whether a node of a view is there, and not only its leases.
+// IsLive reports whether a node of a view is running, as opposed to dead with unexpired leases.
 func IsLive(n cluster.NodeInfo) bool { return n.State != nodeGone }
 
-// LiveNodes returns the nodes that are there, ordered by id.
+// LiveNodes returns the running nodes, sorted by ID.
 func LiveNodes(s *cluster.Snapshot) (nodes []cluster.Node) {
 	for _, n := range s.Cluster().Nodes {
 		if IsLive(n) {
@@ -78,12 +78,12 @@ func (c *Client) Nodes(ctx context.Context, s *cluster.Snapshot) ([]Node, error)
 	return nodes, nil
 }
 
-// DownNodes returns the nodes that died recently. If no node remains, it includes those that left in order, which
-// explains why nothing runs.
+// DownNodes returns the nodes that died recently. If no node remains, it includes those that shut down gracefully,
+// which explains why nothing runs.
 func (c *Client) DownNodes(ctx context.Context, s *cluster.Snapshot) ([]Node, error) {
 	departed, err := c.findDeparted(ctx, s)
 	if err != nil {
-		return nil, fmt.Errorf("look for nodes that are down: %w", err)
+		return nil, fmt.Errorf("find nodes that are down: %w", err)
 	}
 	empty := len(LiveNodes(s)) == 0
 	var nodes []Node
@@ -111,30 +111,31 @@ func (c *Client) DownNodes(ctx context.Context, s *cluster.Snapshot) ([]Node, er
 	return nodes, nil
 }
 
-// Nodes that were there until recently are found in etcd's history, so nothing is stored for that and no node need be
-// alive. A dead node's keys vanish with its leases, but etcd serves any revision since its last compaction. The nodes at
-// the last revision, at the one 2 before it, 4, 8 and so on are compared with those of now. That takes a few small
-// requests, and finds each node that was there for longer than it has been gone.
+// Recently departed nodes are found in etcd's history, so this needs no stored record and no live node. A dead node's
+// keys vanish with its leases, but etcd serves any revision since its last compaction. The current nodes are compared
+// with those 1, 2, 4, 8 and so on revisions ago. That takes a few small requests, and finds each node that was
+// registered for more revisions than it has been gone.
 
-// departedNode is a node that is not there any more.
+// departedNode is a node that is no longer registered.
 type departedNode struct {
-	cluster.Node               // its key as it last was; with Leaving, it left in order
-	Rev          int64         // the last revision at which it was there
-	Held         []cluster.Key // then
+	cluster.Node               // its last registration; Leaving means a graceful shutdown
+	Rev          int64         // the last revision at which it was registered
+	Held         []cluster.Key // the resources that it held at Rev
 	modRev       int64         // the revision at which its key was written
-	// Since is when another node took the first of them, by that node's clock; zero: none has, or it isn't known.
+	// Since is when another node first took over one of Held, by that node's clock. It is zero if none has, or if the
+	// time is unknown.
 	Since time.Time
 }
 
 const (
-	// maxLookback is how many revisions are looked back. That is some hours of a busy cluster; most etcds keep less.
+	// maxLookback is how many revisions of history are searched. That is hours of a busy cluster; most etcds keep less.
 	maxLookback = 1 << 20
-	// maxNodesWithHeld is for how many nodes Held is found out: each takes a listing of all claims.
+	// maxNodesWithHeld limits the nodes for which Held is filled in, because each needs a listing of all claims.
 	maxNodesWithHeld = 20
 )
 
-// findDeparted returns the nodes that are not in a snapshot and were there lately, by id. Those at the end, if there are very
-// many, come without what they held.
+// findDeparted returns the nodes that were registered recently but are not in the snapshot, sorted by ID. Only the
+// first maxNodesWithHeld have Held set.
 func (c *Client) findDeparted(ctx context.Context, now *cluster.Snapshot) ([]departedNode, error) {
 	var found []departedNode
 	for after, back := now.Rev(), int64(1); back <= maxLookback && back < now.Rev(); back *= 2 {
@@ -153,7 +154,7 @@ func (c *Client) findDeparted(ctx context.Context, now *cluster.Snapshot) ([]dep
 			}
 			if n, err = c.findLastVersion(ctx, n, after); err == nil {
 				found = append(found, n)
-			} else if !errors.Is(err, lease.ErrForgotten) { // meanwhile
+			} else if !errors.Is(err, lease.ErrForgotten) { // compacted meanwhile
 				return nil, err
 			}
 		}
@@ -168,7 +169,7 @@ func (c *Client) findDeparted(ctx context.Context, now *cluster.Snapshot) ([]dep
 	return found, nil
 }
 
-// nodesAt returns the nodes that were there at a revision.
+// nodesAt returns the nodes that were registered at a revision.
 func (c *Client) nodesAt(ctx context.Context, at int64) (nodes []departedNode, err error) {
 	err = c.listRange(ctx, lease.Range{Below: cluster.NodePath(""), At: at}, func(r cluster.Record) {
 		n := departedNode{Rev: at, modRev: r.Rev}
@@ -180,7 +181,8 @@ func (c *Client) nodesAt(ctx context.Context, at int64) (nodes []departedNode, e
 	return nodes, err
 }
 
-// findLastVersion returns a node as it was at the last revision that has it. At gone it isn't there any more.
+// findLastVersion bisects etcd's history for the last revision at which n was registered, and returns n as it was then.
+// gone is a later revision at which n is known to be absent.
 func (c *Client) findLastVersion(ctx context.Context, n departedNode, gone int64) (departedNode, error) {
 	for n.Rev+1 < gone {
 		at := n.Rev + (gone-n.Rev)/2
@@ -197,8 +199,7 @@ func (c *Client) findLastVersion(ctx context.Context, n departedNode, gone int64
 	return n, nil
 }
 
-// findHeld finds out what the node held in the end. The lease of its own key ends first, so all its claims were still there
-// before that.
+// findHeld sets n.Held and n.Since. The lease of a node's own key ends first, so all its claims still exist at n.Rev.
 func (c *Client) findHeld(ctx context.Context, n *departedNode) error {
 	err := c.listRange(ctx, lease.Range{Below: claimRoot, At: n.Rev}, func(r cluster.Record) {
 		if place, err := cluster.ParsePath(r.Path); err == nil && r.Lease.Term() == n.Term {
@@ -206,12 +207,12 @@ func (c *Client) findHeld(ctx context.Context, n *departedNode) error {
 		}
 	})
 	if err != nil {
-		return fmt.Errorf("find out what node %s held: %w", n.ID, err)
+		return fmt.Errorf("read the former claims of node %s: %w", n.ID, err)
 	}
 	return c.findTakeover(ctx, n)
 }
 
-// findTakeover finds out when others began to take over, from the first of what they have by now.
+// findTakeover sets n.Since to the earliest takeover among the first 100 resources of n.Held.
 func (c *Client) findTakeover(ctx context.Context, n *departedNode) error {
 	const few = 100
 	var paths []string
@@ -223,7 +224,7 @@ func (c *Client) findTakeover(ctx context.Context, n *departedNode) error {
 	}
 	claims, err := c.readPaths(ctx, paths...)
 	if err != nil {
-		return fmt.Errorf("find out who has what node %s held: %w", n.ID, err)
+		return fmt.Errorf("read the new holders of the resources of node %s: %w", n.ID, err)
 	}
 	for _, r := range claims {
 		var claim cluster.ClaimValue

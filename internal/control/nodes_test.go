@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// testEtcd is an etcd with keys as nodes write them.
+// testEtcd is an etcd into which a test writes keys as nodes do.
 type testEtcd struct {
 	*testing.T
 	*lease.Store
@@ -59,7 +59,7 @@ func (s testEtcd) findDeparted() []departedNode {
 	return found
 }
 
-// Whoever was there is found with what it held and since when others have it, as long as etcd remembers.
+// A departed node is found, with its resources and the time of their failover, until etcd's history is compacted.
 func TestWhoWasThere(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)

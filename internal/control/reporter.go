@@ -11,8 +11,8 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// ReportRoot is where the states lie that handlers have reported, one key for each resource. They are not in status/,
-// because older versions take every key there for trouble.
+// ReportRoot is the prefix of the states that handlers have reported, one key for each resource. They are not in
+// status/, because older versions treat every key there as trouble.
 const ReportRoot = "status-reports/"
 
 // report is the value of a key below ReportRoot. It counts only while the claim is at Epoch.
@@ -44,7 +44,7 @@ type reportEntry struct {
 	rev            int64  // of the stored key
 }
 
-// NewReporter returns a Reporter, which writes while Run goes on.
+// NewReporter returns a Reporter. It writes only while Run is running.
 func NewReporter(store Store) *Reporter {
 	return &Reporter{store: store, wake: make(chan struct{}, 1), entries: map[cluster.Key]*reportEntry{}}
 }
@@ -93,7 +93,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 	return nil
 }
 
-// flush sends one request, and reports whether another should follow at once.
+// flush sends one request, and reports whether another should follow immediately.
 func (r *Reporter) flush(ctx context.Context) (more bool) {
 	ops, sent := r.nextOps()
 	if len(ops) == 0 {

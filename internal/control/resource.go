@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Phase summarises a resource in one word. It is derived only from what is in the store, so every interface and every
-// node reports the same.
+// Phase summarises a resource in one word. It is derived only from the store, so every interface and every node reports
+// the same phase.
 type Phase string
 
 // The phases.
@@ -47,7 +47,7 @@ type Resource struct {
 	Phase   Phase     `json:"phase,omitempty"`
 	SpecRev int64     `json:"spec_revision,string"`
 	Epoch   int64     `json:"epoch,string,omitempty"`
-	Since   time.Time `json:"since,omitzero"` // when it came to its holder
+	Since   time.Time `json:"since,omitzero"` // when the holder got the resource
 	From    string    `json:"from,omitempty"` // the node that held it before
 
 	Claim  *cluster.ClaimValue `json:"-"` // nil: there is none, or it was not read
@@ -104,6 +104,7 @@ func (r *Resource) markUnheld(storeError func() error) {
 	}
 }
 
+// applyClaim sets Claim, Since and From from the resource's current claim.
 func (r *Resource) applyClaim(claim cluster.ClaimValue) {
 	r.Claim, r.Since, r.From = &claim, claim.Since, cmp.Or(claim.From, claim.Lost)
 	if r.Since.IsZero() && claim.Stopped != nil { // an older version wrote the claim
@@ -124,6 +125,7 @@ func (r *Resource) statusApplies() bool {
 	}
 }
 
+// applyStatus sets the phase, state and error from the resource's stored status.
 func (r *Resource) applyStatus() {
 	r.Phase, r.RecordedState = Troubled, r.Status.State
 	if r.Status.State == stateDone {
@@ -228,8 +230,8 @@ func Malformed(m cluster.MalformedInfo) Resource {
 	return Resource{ResourceInfo: cluster.ResourceInfo{State: StateMalformed, Error: m.Error}, Phase: Troubled, RecordedState: StateMalformed}
 }
 
-// Detail returns the report of one resource and the record of its spec. view is what a node's view had of the resource
-// at revision viewRev, nil if nothing. A view lags, so a newer spec or claim in the store takes precedence.
+// Detail returns the report of one resource and the record of its spec. view is the resource in a node's view at
+// revision viewRev, or nil if the view lacks it. A view lags, so a newer spec or claim in the store takes precedence.
 func (c *Client) Detail(ctx context.Context, key cluster.Key, view *cluster.ResourceInfo, viewRev int64) (Resource, cluster.Record, error) {
 	read, err := c.readPaths(ctx, cluster.ResourcePath(key), cluster.ClaimPath(key))
 	if err != nil {
@@ -268,7 +270,7 @@ func applyNewerClaim(info *cluster.ResourceInfo, claim cluster.Record) {
 	}
 }
 
-// Explanation says why a resource is where it is, or why it is nowhere.
+// Explanation describes why a resource is on its node, or why it has no holder.
 type Explanation struct {
 	Resource
 	Requires map[string]string   `json:"requires,omitempty"`
@@ -305,7 +307,7 @@ const (
 	stateRoot = "state/"
 )
 
-// Status is what a holder has recorded about a resource's trouble. Its revisions are strings in JSON.
+// Status is a holder's record of a resource's trouble. Its revisions are strings in JSON.
 type Status struct {
 	cluster.Status
 	Epoch   int64 `json:"epoch,string"`
@@ -381,7 +383,7 @@ func loadRoots(withClaims bool, load func(root string) error) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("read what holders have recorded: %w", err)
+		return fmt.Errorf("read statuses and claims: %w", err)
 	}
 	return nil
 }

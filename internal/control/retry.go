@@ -24,8 +24,8 @@ type Retry struct {
 	Events  int         `json:"events,omitempty"` // waiting events that are sent now
 }
 
-// Retry has a resource that is in trouble tried again now. One that is not in trouble retries its waiting events, if
-// its kind has such. The error may be cluster.ErrNoResource.
+// Retry makes a troubled resource try again now. A resource that is not in trouble retries its waiting events, if its
+// kind has any. The error may be cluster.ErrNoResource.
 func (c *Client) Retry(ctx context.Context, key cluster.Key) (Retry, error) {
 	status, err := cluster.Retry(ctx, c.cfg.Store.Commit, key)
 	if err != nil {
@@ -38,6 +38,7 @@ func (c *Client) Retry(ctx context.Context, key cluster.Key) (Retry, error) {
 	return Retry{Key: key, Retried: events > 0, Events: events}, err
 }
 
+// retryEvents calls the kind's Retry hook if the resource has a holder, and returns the number of retried events.
 func (c *Client) retryEvents(ctx context.Context, key cluster.Key) (int, error) {
 	retry := c.cfg.Kind(key.Kind).Retry
 	if retry == nil {
@@ -73,7 +74,7 @@ func (c *Client) RetryAll(ctx context.Context, kind string) (retried []Retry, er
 	return retried, nil
 }
 
-// FormRestart is in the key of each node that carries out restart requests.
+// FormRestart is the format name by which a node announces that it supports restart requests.
 const FormRestart = "restart/1"
 
 const (
@@ -124,6 +125,7 @@ func (c *Client) Restart(ctx context.Context, key cluster.Key) (Restart, error) 
 	return next, nil
 }
 
+// checkRestartable returns ErrNotRestartable, with the reason, unless r has a run and a holder that supports restarts.
 func (c *Client) checkRestartable(ctx context.Context, r *Resource) error {
 	refuse := func(reason string) error { return fmt.Errorf("%s %w: %s", r.Key, ErrNotRestartable, reason) }
 	switch {

@@ -18,7 +18,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// maxSpec is how many bytes a spec may have: etcd takes 1.5 MiB in a request.
+// maxSpec is the size limit of a spec, in bytes. etcd's limit for a request is 1.5 MiB.
 const maxSpec = 1 << 20
 
 // SavedDir is the directory, below a resource's state, of the values that a handler saves.
@@ -34,6 +34,7 @@ func (c *Client) PutIfChanged(ctx context.Context, key cluster.Key, spec []byte)
 	return c.putSpec(ctx, key, spec, true)
 }
 
+// putSpec validates and writes a spec. With ifChanged, it skips the write if the stored spec is identical.
 func (c *Client) putSpec(ctx context.Context, key cluster.Key, spec []byte, ifChanged bool) error {
 	if err := c.checkSpec(ctx, key.Kind, spec); err != nil {
 		return fmt.Errorf("put %s: %w", key, err)
@@ -53,10 +54,10 @@ func (c *Client) putSpec(ctx context.Context, key cluster.Key, spec []byte, ifCh
 	return nil
 }
 
-// checkSpec returns what is wrong with a spec, as far as this program knows its kind.
+// checkSpec validates a spec: its size, the shared fields, and the kind's own fields if this program has the kind.
 func (c *Client) checkSpec(ctx context.Context, kind string, spec []byte) error {
 	if len(spec) > maxSpec {
-		return fmt.Errorf("its spec has %d bytes; %d is the most", len(spec), maxSpec)
+		return fmt.Errorf("its spec has %d bytes; the limit is %d", len(spec), maxSpec)
 	}
 	if _, err := cluster.ReadShared(spec); err != nil {
 		return err
@@ -113,7 +114,7 @@ func (c *Client) Remove(ctx context.Context, key cluster.Key) error {
 	case errors.Is(err, cluster.ErrRefused): // a user may be allowed only to write
 	case err != nil:
 		return fmt.Errorf("remove: read %s: %w", key, err)
-	case found[0].Deleted: // Get would wait in vain for the event of an empty deletion
+	case found[0].Deleted: // deleting a missing key makes no event, which Get would wait for
 		return cmp.Or(c.Forget(ctx, key, found[0].Rev), notFound(key))
 	}
 	answer, err := c.cfg.Store.Commit(ctx, []cluster.Op{{Path: cluster.ResourcePath(key), Delete: true}})
@@ -152,8 +153,8 @@ func (c *Client) deleteSaved(ctx context.Context, below string, removedAt map[cl
 	return nil
 }
 
-// CreatedAfter reports whether the resource, as it exists now, was created after revision rev, or doesn't exist. What
-// was written for it at rev then belongs to a resource that was removed, by whatever means.
+// CreatedAfter reports whether the resource, as it exists now, was created after revision rev, or doesn't exist. In
+// both cases, values written at rev belong to a resource that has since been removed.
 func (c *Client) CreatedAfter(ctx context.Context, key cluster.Key, rev int64) (bool, error) {
 	spec, err := c.Spec(ctx, key)
 	if errors.Is(err, cluster.ErrNoResource) {
@@ -265,7 +266,7 @@ func (c *Client) updateSpec(ctx context.Context, key cluster.Key, decide func(ol
 // InvalidSpecError lists the mistakes in a spec. There is at least one.
 type InvalidSpecError struct{ Mistakes []Mistake }
 
-// Mistake is one error in a spec. Its place is empty if the check doesn't report one.
+// Mistake is one error in a spec. Its position is empty if the check doesn't report one.
 type Mistake struct {
 	Field   string `json:"field,omitempty"`
 	Line    int    `json:"line,omitempty"`
@@ -291,6 +292,7 @@ type specError interface {
 // sharedField matches the field that an error of cluster.ReadShared begins with.
 var sharedField = regexp.MustCompile(`^(paused|weight|requires|prefers)\b`)
 
+// newInvalidSpecError converts a validation error, which may join several, to a list of mistakes with their positions.
 func newInvalidSpecError(err error) *InvalidSpecError {
 	all, invalid := []error{err}, &InvalidSpecError{}
 	var joined interface{ Unwrap() []error }
@@ -310,8 +312,8 @@ func newInvalidSpecError(err error) *InvalidSpecError {
 	return invalid
 }
 
-// SetPaused pauses or resumes a resource, and reports whether that changed it. The rest of the spec stays as it is
-// written, also if somebody edits it at the same time.
+// SetPaused pauses or resumes a resource, and reports whether that changed it. The rest of the spec stays as written,
+// even if another client edits it concurrently.
 func (c *Client) SetPaused(ctx context.Context, key cluster.Key, paused bool) (changed bool, err error) {
 	for !changed {
 		old, err := c.Spec(ctx, key)
@@ -336,14 +338,14 @@ func (c *Client) SetPaused(ctx context.Context, key cluster.Key, paused bool) (c
 	return true, nil
 }
 
-// withPaused returns a spec that is paused, or isn't, and otherwise the same to the byte. Who pauses and resumes a spec
-// that had no such member has what was there before.
+// withPaused sets or removes the "paused" member of a spec and leaves all other bytes unchanged. Pausing and then
+// resuming a spec without that member restores the original bytes.
 func withPaused(spec []byte, paused bool) ([]byte, error) {
 	spec, err := text.UTF8(spec)
 	if err != nil {
 		return nil, fmt.Errorf("the spec %w", err)
 	}
-	first, at, end := true, 0, 0 // of the member, with its name
+	first, at, end := true, 0, 0 // the range of the member, including its name
 	dec := json.NewDecoder(bytes.NewReader(spec))
 	if _, err := dec.Token(); err != nil {
 		return nil, err
@@ -393,7 +395,8 @@ func isPaused(spec []byte) bool {
 	return err == nil && shared.Paused
 }
 
-// withoutMember cuts a member out, with the comma behind it, or else the one before it, and the space that set it off.
+// withoutMember removes the member in spec[at:end], with its whitespace and the comma after it, or else the comma
+// before it.
 func withoutMember(spec []byte, at, end int, first bool) []byte {
 	head := bytes.TrimRight(spec[:at], " \t\r\n")
 	space := spec[len(head):at]

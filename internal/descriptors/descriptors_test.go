@@ -15,7 +15,7 @@ func TestDivide(t *testing.T) {
 	}
 }
 
-// Callers are hung up on when the last descriptors would go to them, and served again when there are more.
+// The listener refuses connections that would use the reserved descriptors, and accepts again when some are free.
 func TestThePortLeavesDescriptorsToEtcd(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

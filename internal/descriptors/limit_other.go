@@ -2,5 +2,5 @@
 
 package descriptors
 
-// readLimit is 0: there is none that is known.
+// readLimit returns 0, because this system has no known limit.
 func readLimit() (int, error) { return 0, nil }

@@ -1,4 +1,5 @@
-// Package footprint keeps small what a process takes of its machine's memory while it has little to do.
+// Package footprint has drm's whole policy for garbage collection and memory: the GC percentage of each kind of
+// process, returning memory to the operating system, and keeping goroutine stacks small.
 package footprint
 
 import (
@@ -14,51 +15,51 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// idleGCPercent is how much may gather in a process that only waits, in percent of what is in use.
+// idleGCPercent is the GC percentage (GOGC) of a process that only waits.
 const idleGCPercent = 20
 
-// Wait says that from now on this process does little but wait: it pays with processor time for memory, and keeps no
-// profile of it.
+// Wait configures the runtime for a process that mostly waits, such as a supervisor. It lowers the GC percentage, which
+// trades CPU time for memory, and turns memory profiling off.
 func Wait() {
 	runtime.MemProfileRate = 0
 	debug.SetGCPercent(idleGCPercent)
 }
 
-// Shrink gives back to the system what this process doesn't need at the moment: garbage, and the pages of the program
-// that only its start or a burst has touched. It takes as long as two garbage collections, beside everything else.
+// Shrink returns unused memory to the operating system: garbage, and the pages of the executable that only startup or a
+// burst has touched. It takes two garbage collections, which run concurrently with the program.
 func Shrink() {
-	runtime.GC() // what pools keep outlives one collection
+	runtime.GC() // objects in a sync.Pool survive one collection
 	debug.FreeOSMemory()
 	unmapProgram()
 }
 
-// A worker collects garbage at half of what is in use, so that it stays small. One that makes much of it, as when it
-// delivers thousands of events a second, would spend a quarter of its time on that: it may let some gather. One that
-// opens thousands of new websockets collects sooner, since the holes that garbage leaves between them stay for as long
-// as they do (docs/internals/decisions.md).
+// A worker normally runs with a GC percentage of 50, so that it stays small. At a high allocation rate, as when it
+// delivers thousands of events a second, GC would then take a quarter of its time, so the percentage is raised. While
+// it opens thousands of websockets, the percentage is lowered: garbage between long-lived connections fragments the
+// heap for as long as they stay open.
 const (
-	normalGCPercent = 50       // of what is in use
-	denseGCPercent  = 20       // the same, while many new websockets are opened
-	maxGCPercent    = 400      // the same at the most, while much is made
-	busyHeadroom    = 64 << 20 // bytes that may gather meanwhile
+	normalGCPercent = 50
+	denseGCPercent  = 20       // while many new websockets are being opened
+	maxGCPercent    = 400      // the maximum at a high allocation rate
+	busyHeadroom    = 64 << 20 // the garbage, in bytes, to allow at a high allocation rate
 
 	tuneInterval   = 250 * time.Millisecond
-	lowAllocation  = 1 << 20           // bytes made in that time that are not much
-	denseThreshold = 100               // websockets started in that time that are many
-	densePeriod    = 20 * tuneInterval // after their start
+	lowAllocation  = 1 << 20           // bytes per tuneInterval up to which the allocation rate is low
+	denseThreshold = 100               // websockets started per tuneInterval that trigger denseGCPercent
+	densePeriod    = 20 * tuneInterval // how long denseGCPercent then applies
 )
 
-// GCTuner adjusts the GC percentage of a worker to what the worker does.
+// GCTuner adjusts the GC percentage of a worker to its workload.
 type GCTuner struct {
-	failover   chan struct{} // gets a value when what another node held is about to come here
-	started    atomic.Int64  // new websockets, since the last look
+	failover   chan struct{} // signalled when this node is about to get another node's resources
+	started    atomic.Int64  // new websockets since the last adjustment
 	denseUntil time.Time
 }
 
-// NewGCTuner returns a GCTuner, which acts while Run goes on.
+// NewGCTuner returns a GCTuner. It acts only while Run is running.
 func NewGCTuner() *GCTuner { return &GCTuner{failover: make(chan struct{}, 1)} }
 
-// Observe takes a cluster event, without blocking.
+// Observe counts new websockets, and signals Run when a failover begins. It doesn't block.
 func (g *GCTuner) Observe(e cluster.Event) {
 	switch {
 	case e.Type == cluster.Started && e.Reason == cluster.ChangeNew && e.Key.Kind == "websocket":
@@ -98,13 +99,14 @@ func (g *GCTuner) Run(ctx context.Context) {
 	}
 }
 
-// nextPercent is how much may gather until the next look, of what is in use.
+// nextPercent returns the GC percentage for the next interval. allocated is the number of bytes allocated in the last
+// interval, and live is the size of the live heap.
 func (g *GCTuner) nextPercent(failingOver bool, allocated, live uint64) int {
 	if g.started.Swap(0) >= denseThreshold {
 		g.denseUntil = time.Now().Add(densePeriod)
 	}
 	switch {
-	case failingOver: // a takeover would be half over before it showed in what was made
+	case failingOver: // a failover would be half over before the allocation rate showed it
 		g.denseUntil = time.Time{}
 		return gcPercentFor(busyHeadroom, live)
 	case time.Now().Before(g.denseUntil):
@@ -113,7 +115,8 @@ func (g *GCTuner) nextPercent(failingOver bool, allocated, live uint64) int {
 	return gcPercentFor(allocated, live)
 }
 
-// gcPercentFor is how much may gather, of what is in use, when so many bytes were made since the last look.
+// gcPercentFor returns normalGCPercent at a low allocation rate. At a high rate it returns the percentage that allows
+// busyHeadroom bytes of garbage, between normalGCPercent and maxGCPercent.
 func gcPercentFor(allocated, live uint64) int {
 	if allocated <= lowAllocation {
 		return normalGCPercent
@@ -121,13 +124,11 @@ func gcPercentFor(allocated, live uint64) int {
 	return int(min(max(busyHeadroom*100/max(live, 1), normalGCPercent), maxGCPercent))
 }
 
-// WorkerEnv returns an environment in which Go's runtime takes less memory than usual, where the operator hasn't said
-// otherwise.
+// WorkerEnv adds the runtime settings of a worker process to env. Settings of the operator take precedence.
 //
-// A node keeps what it knows and the connections that it holds, and makes little garbage beside them, so it pays with
-// memory for what would spare it little time: garbage may come to half of what is in use, instead of as much. And
-// goroutines begin with the smallest of stacks, not with one as large as others have needed lately: that would be twice
-// the size for thousands that only wait. What a profile of memory needs is kept only where somebody can ask for it.
+// A node holds long-lived state and allocates little, so GOGC=50 saves memory at little cost in CPU.
+// adaptivestackstart=0 starts goroutines with the smallest stack instead of the recent average, which would double the
+// stacks of thousands of idle goroutines. Memory profiling is off unless profiled is set.
 func WorkerEnv(env []string, profiled bool) []string {
 	if _, set := os.LookupEnv("GOGC"); !set {
 		env = append(env, "GOGC="+strconv.Itoa(normalGCPercent))
@@ -136,7 +137,7 @@ func WorkerEnv(env []string, profiled bool) []string {
 	if !profiled {
 		debug += "memprofilerate=0,"
 	}
-	return append(env, "GODEBUG="+debug+os.Getenv("GODEBUG")) // the last word counts, in both
+	return append(env, "GODEBUG="+debug+os.Getenv("GODEBUG")) // the last setting wins, in env and in GODEBUG
 }
 
 // PostponeGC turns garbage collection off for a quarter of a second, so that a short run needs none. Nothing else may
@@ -146,18 +147,17 @@ func PostponeGC() {
 	time.AfterFunc(250*time.Millisecond, func() { debug.SetGCPercent(percent) })
 }
 
-// burstQuietPeriod is how long no resource must have started, connected or stopped before a burst counts as over.
+// burstQuietPeriod is how long no resource must start, connect or stop for a burst to count as over.
 const burstQuietPeriod = 5 * time.Second
 
-// Burst notices when many resources have started, connected or stopped, and gives the memory that this took back to the
-// system once it is over. Go keeps it for later use, for minutes; but a node that has taken over thousands of
-// connections and now only holds them needs a fraction of what opening them took, and what runs beside it on the
-// machine may need the rest.
+// Burst returns memory to the operating system after many resources have started, connected or stopped. Go would keep
+// that memory for minutes, although holding thousands of connections needs only a fraction of the memory that opening
+// them does.
 type Burst struct {
 	changes atomic.Int64 // resources started, connected or stopped
 }
 
-// Observe takes a cluster event. It doesn't block and may be called concurrently.
+// Observe counts the starts and stops among cluster events. It doesn't block and may be called concurrently.
 func (b *Burst) Observe(e cluster.Event) {
 	if e.Type == cluster.Started || e.Type == cluster.Stopped {
 		b.changes.Add(1)
@@ -167,12 +167,13 @@ func (b *Burst) Observe(e cluster.Event) {
 // Count counts one more change, such as an attempt to connect.
 func (b *Burst) Count() { b.changes.Add(1) }
 
-// Run gives memory back after each burst until ctx ends, then returns nil.
+// Run calls Shrink after each burst until ctx ends, then returns nil.
 func (b *Burst) Run(ctx context.Context) error {
 	const minChanges = 100
 	ticker := time.NewTicker(burstQuietPeriod)
 	defer ticker.Stop()
-	returned, last := int64(-minChanges), int64(0) // changes when memory was last given back, and at the last look; the start is a burst, too
+	// The counts at the last Shrink and at the last tick. Startup counts as a burst.
+	returned, last := int64(-minChanges), int64(0)
 	for {
 		select {
 		case <-ctx.Done():

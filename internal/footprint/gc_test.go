@@ -8,7 +8,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Garbage may gather while much of it is made, and only as much as is small beside a machine's memory.
+// The GC percentage rises with the allocation rate, but allows only a bounded amount of garbage.
 func TestGarbageGathersWhileMuchIsMade(t *testing.T) {
 	for _, test := range []struct {
 		allocated, live uint64
@@ -25,7 +25,7 @@ func TestGarbageGathersWhileMuchIsMade(t *testing.T) {
 	}
 }
 
-// New websockets are packed densely for a while, but never at the cost of a takeover.
+// Many new websockets lower the GC percentage for a while, except during a failover.
 func TestGarbageGivesWayToATakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := NewGCTuner()

@@ -6,21 +6,21 @@ import (
 	"sync"
 )
 
-// Aside calls a function on a stack that goes away, for a goroutine that is to keep the smallest of stacks. Call takes
-// no memory: Go's allocator goes deep about one time in a hundred, and a stack that has grown once stays so.
+// Aside calls a function on a temporary goroutine, so that the caller's stack stays at the minimum size. Call doesn't
+// allocate: about one allocation in a hundred takes a deep call path, and a stack that has grown stays large.
 type Aside struct {
 	run      func()
 	done     sync.WaitGroup
 	panicked error
 }
 
-// Set says what is to be called.
+// Set sets the function that Call runs.
 func (a *Aside) Set(f func()) {
 	a.run = func() {
 		defer a.done.Done()
 		defer func() {
 			if p := recover(); p != nil {
-				a.panicked = fmt.Errorf("%v\n%s", p, debug.Stack()) // the caller's would not tell where
+				a.panicked = fmt.Errorf("%v\n%s", p, debug.Stack()) // the caller's stack would not show the origin
 			}
 		}()
 		GrowStack()
@@ -28,7 +28,7 @@ func (a *Aside) Set(f func()) {
 	}
 }
 
-// Call calls it and waits for it. Its panic becomes one of the caller.
+// Call runs the function on a new goroutine and waits for it. A panic in the function is repeated in the caller.
 func (a *Aside) Call() {
 	a.done.Add(1)
 	go a.run()
@@ -38,12 +38,12 @@ func (a *Aside) Call() {
 	}
 }
 
-// GrowStack is for the beginning of a goroutine that is known to go deep. Go doubles a stack each time it is full, and
-// then has to adjust every call on it; an empty one grows in one step, for a tenth of that.
+// GrowStack grows the goroutine's stack to 8 KiB in one step. Call it first in a goroutine that is known to need a deep
+// stack: Go doubles a full stack and adjusts every frame on it, which costs ten times as much as growing an empty one.
 //
 //go:noinline
 func GrowStack() {
-	var room [5 << 10]byte // makes it 8 KiB
+	var room [5 << 10]byte // forces a stack of 8 KiB
 	keepAlive(room[:])
 }
 

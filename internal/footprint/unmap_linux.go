@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unmapProgram takes the pages of the program's code and constants from this process. Whatever it needs of them comes
-// back from the system's cache when it is next touched. The packages that drm is linked with initialise themselves in
-// both processes of a node, and so each had nearly all of its 30 MB mapped.
+// unmapProgram drops the executable's code and read-only data from this process's resident set. Pages that are needed
+// again are faulted in from the page cache. Package initialisation touches nearly all 30 MB of the executable, in both
+// the supervisor and the worker.
 func unmapProgram() {
 	program, err := os.Readlink("/proc/self/exe")
 	if err != nil {
@@ -20,7 +20,7 @@ func unmapProgram() {
 	if err != nil {
 		return
 	}
-	var begin, end uintptr // of the part that the lines are about; nothing of what can be written to
+	var begin, end uintptr // the current mapping, if it is a read-only part of the executable
 	for line := range strings.Lines(string(maps)) {
 		var from, to uintptr
 		var perms string
@@ -31,8 +31,8 @@ func unmapProgram() {
 			}
 			continue
 		}
-		// A part that was changed before it was protected, as a position-independent program's constants are when it is
-		// loaded, could not come back from the file.
+		// A mapping with anonymous pages was modified before it became read-only, as by the relocations of a
+		// position-independent executable. It can't be reloaded from the file.
 		if rest, ok := strings.CutPrefix(line, "Anonymous:"); ok && end > 0 && strings.TrimSpace(rest) == "0 kB" {
 			_, _, _ = unix.Syscall(unix.SYS_MADVISE, begin, end-begin, unix.MADV_DONTNEED)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// What has been given back of the program isn't this process's any more, and what the process needs of it comes back.
+// Unmapped pages of the executable leave the resident set, and are faulted in again when needed.
 func TestAProgramGivesPagesBack(t *testing.T) {
 	before := mappedFileKiB(t)
 	Shrink()
@@ -21,7 +21,7 @@ func TestAProgramGivesPagesBack(t *testing.T) {
 	}
 }
 
-// Distributions build programs that can be loaded anywhere: their constants are changed when they are loaded.
+// Distributions build position-independent executables, whose read-only data is relocated at load time.
 func TestAPositionIndependentProgramGoesOn(t *testing.T) {
 	long.Only(t) // the standard library is compiled once more for it
 	program := filepath.Join(t.TempDir(), "test")
@@ -35,7 +35,7 @@ func TestAPositionIndependentProgramGoesOn(t *testing.T) {
 	}
 }
 
-// mappedFileKiB is how many KiB of files this process has mapped.
+// mappedFileKiB returns the resident size of this process's file mappings, in KiB.
 func mappedFileKiB(t *testing.T) int {
 	t.Helper()
 	status, err := os.ReadFile("/proc/self/status")

@@ -2,5 +2,5 @@
 
 package footprint
 
-// unmapProgram does nothing: only Linux tells where a program lies.
+// unmapProgram does nothing, because it needs Linux's /proc/self/smaps.
 func unmapProgram() {}

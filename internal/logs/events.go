@@ -1,4 +1,4 @@
-// Package logs writes what happens on a node for people.
+// Package logs has drm's log handlers, and turns cluster events into log lines.
 package logs
 
 import (
@@ -13,14 +13,14 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// linesPerSecond is how many lines about single resources are written at their own level; a node that takes over
-// thousands sums up the rest in one line, and logs each at level debug.
+// linesPerSecond is the rate limit for log lines about single resources. A node that takes over thousands of resources
+// logs the rest at level debug, and summarises them in one line.
 const linesPerSecond = 100
 
 // Events writes a line for each cluster event. The node's loop calls it, so its log must go through a Queue.
 type Events struct {
 	log   *slog.Logger
-	Asked time.Duration // the TTL that was asked for; set before the first event
+	Asked time.Duration // the configured TTL; set it before the first event
 	// Outage, if set, logs outages of etcd in place of the events that they cause.
 	Outage *Outage
 	// OutageErrors are the errors that every runner may return in an outage. They are logged at level info.
@@ -29,8 +29,8 @@ type Events struct {
 	staleInOutage bool // the last ViewStale was logged as an outage; only the loop uses it
 
 	mu         sync.Mutex
-	lines      int                       // about single resources, in this second
-	suppressed map[cluster.EventType]int // left out in this second
+	lines      int                       // lines about single resources in this second
+	suppressed map[cluster.EventType]int // lines over the limit in this second
 	summary    *time.Timer               // ends this second; nil before its first line
 }
 
@@ -39,11 +39,11 @@ func NewEvents(log *slog.Logger) *Events {
 	return &Events{log: log, suppressed: map[cluster.EventType]int{}}
 }
 
-// Close logs the summary of the lines that were left out last.
+// Close logs the pending summary of suppressed lines.
 func (l *Events) Close() { l.logSummary() }
 
-// Observe logs one event, at level debug when there were too many like it in this second. It may be called
-// concurrently, but not after Close.
+// Observe logs one event, at level debug if the rate limit is exceeded. It may be called concurrently, but not after
+// Close.
 func (l *Events) Observe(e cluster.Event) {
 	level := min(eventLevel(e), l.trackOutage(e))
 	if e.Key != (cluster.Key{}) && level > slog.LevelDebug && level < slog.LevelError && !l.allowLine(e.Type) {
@@ -52,7 +52,7 @@ func (l *Events) Observe(e cluster.Event) {
 	var hint []slog.Attr
 	if e.Type == cluster.TermStarted && e.TTL > l.Asked {
 		level = slog.LevelWarn
-		hintText := "a shorter TTL leaves no trust after the margin, or etcd grants none so short"
+		hintText := "the TTL was raised: the configured one is below etcd's minimum, or too short for the safety margin"
 		if e.Election > time.Second {
 			hintText = fmt.Sprintf("the TTL was raised to outlast a leader election, since etcd's election timeout is about %v; "+
 				"failover from a lost machine takes longer", e.Election.Truncate(time.Second))
@@ -111,6 +111,7 @@ func (l *Events) allowLine(event cluster.EventType) bool {
 	return l.lines <= linesPerSecond
 }
 
+// logSummary logs how many lines of each event type were suppressed, and starts a new second.
 func (l *Events) logSummary() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -125,7 +126,7 @@ func (l *Events) logSummary() {
 	l.lines = 0
 }
 
-// eventLevel is how much an event matters to an operator.
+// eventLevel returns the log level of an event.
 func eventLevel(e cluster.Event) slog.Level {
 	switch e.Type {
 	case cluster.Stuck:
@@ -150,7 +151,7 @@ func eventLevel(e cluster.Event) slog.Level {
 	return slog.LevelDebug
 }
 
-// eventAttrs are the fields of an event that are set, under the keys that all of drm's log lines use.
+// eventAttrs returns the fields of an event that are set, under the keys that all of drm's log lines use.
 func eventAttrs(e cluster.Event) []slog.Attr {
 	var attrs []slog.Attr
 	add := func(set bool, a slog.Attr) {
@@ -183,14 +184,14 @@ type Outage struct {
 	log *slog.Logger
 
 	mu       sync.Mutex
-	answered time.Time // when etcd last answered
+	answered time.Time // when etcd last responded
 	active   bool
 }
 
 // NewOutage returns an Outage that writes to log, which must not block.
 func NewOutage(log *slog.Logger) *Outage { return &Outage{log: log, answered: time.Now()} }
 
-// RecordFailure begins an outage, unless etcd has recently answered another request.
+// RecordFailure begins an outage, unless etcd has recently responded to another request.
 func (o *Outage) RecordFailure(err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -29,7 +29,7 @@ func TestEventLog(t *testing.T) {
 	for _, want := range []string{
 		`level=INFO msg=started kind=websocket resource=a epoch=7 reason=takeover gap=143.21ms`,
 		`level=INFO msg="term started" term=1 ttl=8s`,
-		`level=WARN msg="term started" term=2 ttl=15s asked=8s hint="a shorter TTL leaves no trust after the margin, or etcd grants none so short"`,
+		`level=WARN msg="term started" term=2 ttl=15s asked=8s hint="the TTL was raised: the configured one is below etcd's minimum, or too short for the safety margin"`,
 		`level=WARN msg="lost lease" reason=revoked lease=1f`,
 		`level=WARN msg="term ended" reason=fenced term=ab err="no answer"`,
 	} {

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/grpclog"
 )
 
-// New returns a logger with the level that can be changed, text or JSON. In both, durations are written
-// as people write them ("1.5s"): a reader of the log is not to guess the unit.
+// New returns a handler that writes JSON if format is "json", and text otherwise. Both formats write durations with
+// their unit ("1.5s"), and truncate long values.
 func New(w io.Writer, format string, level slog.Leveler) slog.Handler {
 	options := &slog.HandlerOptions{Level: level, ReplaceAttr: formatAttr}
 	if format == "json" {
@@ -22,9 +22,10 @@ func New(w io.Writer, format string, level slog.Leveler) slog.Handler {
 	return slog.NewTextHandler(w, options)
 }
 
-// maxValueBytes is how many bytes of a value are logged: what is said of specs and keys may repeat a million of theirs.
+// maxValueBytes limits the length of a logged value. An error about a spec or key may quote a megabyte of it.
 const maxValueBytes = 4 << 10
 
+// formatAttr is the ReplaceAttr hook of New: it formats durations and truncates long strings and errors.
 func formatAttr(_ []string, a slog.Attr) slog.Attr {
 	switch a.Value.Kind() {
 	case slog.KindDuration:
@@ -46,32 +47,31 @@ func truncate(s string) string {
 	return strings.ToValidUTF8(s[:maxValueBytes], "") + "…"
 }
 
-// Level is the level named by --log-level; the flag takes no other words.
+// Level returns the level for a value of --log-level, which the flag has validated.
 func Level(name string) slog.Level {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(name))
 	return level
 }
 
-// limitHandler lets only so many lines a second through, and then says how many were left out: when ten thousand
-// connections are refused again and again, nobody reads a line about each. At level debug nothing is left out. Handlers
-// made by WithAttrs and WithGroup share the limit.
+// limitHandler is a slog.Handler with a rate limit of linesPerSecond. It logs how many lines it has suppressed. Errors
+// are never suppressed, and there is no limit at level debug. Handlers made by WithAttrs and WithGroup share the limit.
 type limitHandler struct {
 	slog.Handler
 	*lineBudget
 }
 
-// lineBudget is what is left of the lines of a second.
+// lineBudget counts the lines of the current second.
 type lineBudget struct {
-	root slog.Handler // says how many were left out
+	root slog.Handler // receives the count of suppressed lines
 
-	mu          sync.Mutex // protects the rest
-	windowStart time.Time  // when it began
+	mu          sync.Mutex // guards the fields below
+	windowStart time.Time
 	lines       int
-	suppressed  int // left out in it
+	suppressed  int
 }
 
-// Limit returns a handler that lets so many lines through to another.
+// Limit returns a handler that passes at most linesPerSecond lines below level error on to another handler.
 func Limit(to slog.Handler) slog.Handler { return limitHandler{to, &lineBudget{root: to}} }
 
 // Handle implements slog.Handler.
@@ -81,7 +81,7 @@ func (l limitHandler) Handle(ctx context.Context, r slog.Record) error {
 	}
 	allowed, suppressed := l.allowLine(r.Time)
 	if suppressed > 0 {
-		sum := slog.NewRecord(r.Time, slog.LevelWarn, "lines about single resources were left out", 0)
+		sum := slog.NewRecord(r.Time, slog.LevelWarn, "log lines about single resources were suppressed by the rate limit", 0)
 		sum.AddAttrs(slog.Int("count", suppressed), slog.String("hint", "level debug shows each"))
 		if err := l.root.Handle(ctx, sum); err != nil {
 			return err
@@ -93,7 +93,8 @@ func (l limitHandler) Handle(ctx context.Context, r slog.Record) error {
 	return l.Handler.Handle(ctx, r)
 }
 
-// allowLine uses up one line of the budget, if any is left. more is how many lines the last second left out, told once.
+// allowLine counts a line, and reports whether the limit allows it. The first call in a new second also returns how
+// many lines the previous second suppressed.
 func (b *lineBudget) allowLine(now time.Time) (allowed bool, suppressed int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

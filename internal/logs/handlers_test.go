@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// A line stays short whatever it tells of, and says that it was cut.
+// A long value is truncated, and marked as such.
 func TestValuesAreCut(t *testing.T) {
 	long := strings.Repeat("ü", maxValueBytes)
 	for _, format := range []string{"text", "json"} {
@@ -23,8 +23,8 @@ func TestValuesAreCut(t *testing.T) {
 	}
 }
 
-// What runners log about thousands of resources is bounded, however their loggers were made, and how much was left out
-// is said.
+// The lines that runners log about thousands of resources are rate-limited across derived loggers, and the number of
+// suppressed lines is logged.
 func TestLogLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer

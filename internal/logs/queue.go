@@ -86,6 +86,7 @@ func (q Queue) Handle(ctx context.Context, r slog.Record) error {
 	return nil
 }
 
+// writeAll passes the queued records to their handlers until the queue is empty.
 func (b *backlog) writeAll() {
 	for e, ok := b.pop(); ok; e, ok = b.pop() {
 		if callback.Call("log handler", func() error { return e.handler.Handle(e.ctx, e.record) }) != nil {
@@ -119,12 +120,13 @@ func (b *backlog) pop() (e entry, ok bool) {
 func (b *backlog) Dropped() int64 { return b.dropped.Load() }
 
 // Flush waits until all records are written, for up to a second. The time for which the current write has already
-// blocked counts against that second, so repeated calls on a blocked log return at once.
+// blocked counts against that second, so repeated calls on a blocked log return immediately.
 func (b *backlog) Flush() { b.flush(flushTimeout) }
 
 // FlushBeforeFencing is a much shorter Flush, for a process that must exit because its leases are no longer trusted.
 func (b *backlog) FlushBeforeFencing() { b.flush(exitTimeout) }
 
+// flush waits until the queue is empty, or until the current write has blocked for timeout.
 func (b *backlog) flush(timeout time.Duration) {
 	b.mu.Lock()
 	idle, blocked := b.idle, time.Since(b.writingSince)

@@ -1,7 +1,7 @@
-// Package mask hides what may be secret in what people are shown: log, answers, the command line.
+// Package mask redacts possible secrets in logs, API responses and command output.
 //
-// Nobody can tell a secret by looking at it. So a url is shown only as far as it is made of words, and a text without
-// what no word looks like. Who needs it all reads the spec in etcd.
+// A secret can't be recognised reliably, so the package shows only text that looks harmless: the parts of a URL that
+// consist of short words, and text without long runs of letters and digits. The unmasked spec is in etcd.
 package mask
 
 import (
@@ -17,15 +17,15 @@ import (
 	"unicode"
 )
 
-// Sign stands where something was taken out; it is what net/url shows for a password.
+// Sign replaces redacted text. net/url uses the same for a password.
 const Sign = "xxxxx"
 
-// harmlessSegment are parts of a path such as v1, stream, getUpdates, btcusdt@trade and page-2, and none such as T024BE7LD or
+// harmlessSegment matches path segments such as v1, stream, getUpdates, btcusdt@trade and page-2, but not T024BE7LD or
 // bot110201543:AAHdqTcvCH1vGWJxfSeofSAs0K5PALDsaw.
 var harmlessSegment = compileLazily(`^(v?\d{1,3}|` +
 	`[a-z]{1,14}([A-Z][a-z]{1,13}){0,3}([._@-][a-z]{1,14}){0,3}([._-]\d{1,3})?)$`)
 
-// Path returns the path of a url without what may be a key: many services take it there.
+// Path masks the segments of a URL path that may be keys. Many services take the key in the path.
 func Path(path string) string {
 	parts := strings.Split(path, "/")
 	for i, part := range parts {
@@ -36,7 +36,7 @@ func Path(path string) string {
 	return strings.Join(parts, "/")
 }
 
-// URL returns a url without credentials, query and fragment, and its path as Path has it.
+// URL returns a URL without credentials, query and fragment, and with its path masked by Path.
 func URL(raw string) string {
 	u, err := url.Parse(raw)
 	if err != nil {
@@ -46,15 +46,15 @@ func URL(raw string) string {
 }
 
 var (
-	// tokenPattern is what may be one: letters and digits without a space for longer than words are.
+	// tokenPattern matches a possible token: a run of letters and digits that is longer than a word.
 	tokenPattern = compileLazily(`[A-Za-z0-9_+/=-]{16,}`)
-	// namePattern are such as oauth2_client_credentials, FEED_API_KEY_2 and /usr/lib/python3/.
+	// namePattern matches harmless names such as oauth2_client_credentials, FEED_API_KEY_2 and /usr/lib/python3/.
 	namePattern = compileLazily(`^/?` + nameWord + `([_+/=-]` + nameWord + `)*/?$`)
 )
 
 const nameWord = `(([A-Z]?[a-z]+|[A-Z]+)\d{0,2}|\d{1,2})`
 
-// Text returns a text without what looks like a token.
+// Text masks the words of a text that look like tokens.
 func Text(text string) string {
 	return tokenPattern().ReplaceAllStringFunc(text, func(word string) string {
 		mixed := strings.ContainsFunc(word, unicode.IsDigit) && strings.ContainsFunc(word, unicode.IsLetter)
@@ -65,7 +65,7 @@ func Text(text string) string {
 	})
 }
 
-// File returns the name of a file without what looks like a token: secrets are pasted where their file is to be named.
+// File masks the elements of a file path that look like tokens, because users paste a secret in place of its file name.
 func File(path string) string {
 	parts := strings.Split(path, "/")
 	for i, part := range parts {
@@ -99,6 +99,7 @@ func Find(spec []byte) (field string) {
 	return strings.TrimPrefix(field, ".")
 }
 
+// findMask returns the path of the first string in a decoded JSON value that contains a mask.
 func findMask(value any) (path string, found bool) {
 	switch value := value.(type) {
 	case string:

@@ -1,5 +1,5 @@
-// Package memo spares decoding the same JSON again and again. The claims of one request all have the same value, and
-// every node reads each of them.
+// Package memo avoids decoding the same JSON repeatedly. All claims of one transaction have the same value, and every
+// node decodes each of them.
 package memo
 
 import (
@@ -7,14 +7,15 @@ import (
 	"encoding/json"
 )
 
-// JSON remembers what it has decoded last. The zero value is ready, for one goroutine.
+// JSON caches the last decoded value. The zero value is ready to use. It is not safe for concurrent use.
 type JSON[T any] struct {
 	text  []byte
 	value *T
 	err   error
 }
 
-// Decode does as json.Unmarshal. The value is never nil, and must not be changed: other callers get it too.
+// Decode is like json.Unmarshal. The result is never nil, and must not be modified, because later calls may return it
+// too.
 func (m *JSON[T]) Decode(text []byte) (*T, error) {
 	if m.value == nil || !bytes.Equal(text, m.text) {
 		m.text, m.value = append(m.text[:0], text...), new(T)

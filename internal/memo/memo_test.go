@@ -9,7 +9,7 @@ func TestTheSameTextIsDecodedOnce(t *testing.T) {
 	if again, _ := m.Decode([]byte("1")); again != first {
 		t.Error("it was decoded twice")
 	}
-	text[0] = '2' // callers use their memory again
+	text[0] = '2' // callers reuse their buffers
 	if next, err := m.Decode(text); err != nil || *next != 2 || *first != 1 {
 		t.Errorf("1 and 2 are read as %d and %d: %v", *first, *next, err)
 	}

@@ -21,8 +21,8 @@ import (
 // again, and returns the error with advice for the user.
 type WaitPolicy func(err error) (retry bool, explained error)
 
-// WaitWhileUnreachable is the WaitPolicy of the library: it waits out outages and alarms, and gives up on errors of
-// configuration.
+// WaitWhileUnreachable is the WaitPolicy of the library: it waits through outages and alarms, and fails on
+// configuration errors.
 func WaitWhileUnreachable(endpoints []string) WaitPolicy {
 	return func(err error) (bool, error) {
 		if errors.Is(err, lease.ErrUnfit) || errors.Is(err, lease.ErrAlarm) || errors.Is(err, cluster.ErrRefused) {
@@ -83,12 +83,12 @@ func (n *Node) repeatCheck(ctx context.Context) error {
 			logged[text], log = true, n.log.Warn
 		}
 		log("waiting for etcd", "err", err)
-		_ = times.Pause(ctx, time.Second) // the next check looks at ctx
+		_ = times.Pause(ctx, time.Second) // the next check notices if ctx has ended
 	}
 }
 
-// AwaitEtcd returns nil once etcd has passed the check at the node's start, or the error with which Config.WaitForEtcd
-// gave up. It also returns when ctx ends or the node is closed.
+// AwaitEtcd returns nil once etcd has passed the startup check, or the error that Config.WaitForEtcd did not retry. It
+// also returns when ctx ends or the node is closed.
 func (n *Node) AwaitEtcd(ctx context.Context) error {
 	if times.IsClosed(n.checked) {
 		return n.checkErr
@@ -148,20 +148,21 @@ func (n *Node) trackOutage(took time.Duration, err error) {
 	}
 }
 
+// isLoginRefused reports whether etcd is reachable but refuses the node's credentials.
 func (n *Node) isLoginRefused() bool {
 	err := n.etcd.Trouble()
 	return err != nil && !errors.Is(err, lease.ErrAlarm)
 }
 
-// spacePollInterval is how often a node asks how full etcd is. It fills up over minutes at the fastest.
+// spacePollInterval is how often a node reads etcd's database size. The database takes minutes to fill at the fastest.
 const spacePollInterval = 15 * time.Second
 
-// pollSpace keeps in the metrics how full etcd is, until ctx ends. A full one takes no claims, and all stands still.
+// pollSpace exports etcd's database size and quota as metrics until ctx ends. A full etcd accepts no claims.
 func (n *Node) pollSpace(ctx context.Context) error {
 	ticker := time.NewTicker(spacePollInterval)
 	defer ticker.Stop()
 	for {
-		// What fails is counted, as every request to etcd is, and the last answer stands.
+		// A failed request is counted like any other, and the metrics keep their last values.
 		if space, err := n.etcd.Space(ctx); err == nil {
 			n.metrics.Space(space.Used, space.File, space.Quota)
 		}

@@ -21,7 +21,7 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// Env is what an Extension may use of its node.
+// Env has the parts of a node that an Extension may use.
 type Env struct {
 	Node, Version string
 	Etcd          *lease.Store // nil in memory
@@ -40,7 +40,7 @@ type Env struct {
 	Publish func(context.Context, []events.Event) []events.Receipt
 }
 
-// Extension is what a set of kinds adds to a node. Each field may be empty.
+// Extension has the runners, routes and services that a set of kinds adds to a node. Each field may be empty.
 type Extension struct {
 	Runners map[string]cluster.Runner
 	// RetryEvents is control.Kind.Retry, by kind.
@@ -51,14 +51,15 @@ type Extension struct {
 
 	// Observers receive every cluster event, and must not block.
 	Observers []func(cluster.Event)
-	// Services run until the node has left; an error makes it leave.
+	// Services run until the node has left the cluster. An error from one makes the node leave.
 	Services []func(context.Context) error
 	// BeforeRun is cluster.Config.Begin.
 	BeforeRun func(cluster.Claim)
 	// Close is called when the node has left and no runner remains.
 	Close func()
 
-	// EnsureTrim is called before events or state are stored, which must be deleted one day. It must not block.
+	// EnsureTrim makes sure that the resource trim/topics exists. It is called before events or state are stored, and
+	// must not block.
 	EnsureTrim func()
 	// TopicFull is control.Config.TopicFull.
 	TopicFull func(ctx context.Context, topic string) error
@@ -84,8 +85,8 @@ func (n *Node) Extend(build func(Env) Extension) {
 	n.extension = extension
 }
 
-// Handle has the node run resources of a kind. It panics if the kind is invalid or has a runner already, if runner is
-// nil, or if Run was called.
+// Handle registers the runner for a kind. It panics if the kind is invalid or already has a runner, if runner is nil,
+// or if Run was called.
 func (n *Node) Handle(kind string, runner cluster.Runner) {
 	n.checkRegistration("handle kind", kind, n.runners, runner)
 	n.runners[kind] = runner
@@ -106,6 +107,7 @@ func (n *Node) checkRegistration(action, name string, registered map[string]clus
 	}
 }
 
+// controlKind returns the validation and retry hooks of a kind, for the control layer.
 func (n *Node) controlKind(name string) control.Kind {
 	kind := control.Kind{Retry: n.extension.RetryEvents[name]}
 	if runner := n.runners[name]; runner != nil {
@@ -127,9 +129,10 @@ func (n *Node) topicFull(ctx context.Context, topic string) error {
 	return n.extension.TopicFull(ctx, topic)
 }
 
+// publishEvents publishes events without checking the topics' backlogs, and returns a receipt for each.
 func (n *Node) publishEvents(ctx context.Context, all []events.Event) []events.Receipt {
 	if n.publisher == nil {
-		return slices.Repeat([]events.Receipt{{Err: errors.New("there are no topics in memory")}}, len(all))
+		return slices.Repeat([]events.Receipt{{Err: errors.New("the in-memory store has no topics")}}, len(all))
 	}
 	n.ensureTrim()
 	return n.publisher.Publish(ctx, all)
@@ -187,7 +190,7 @@ func (s *singletons) Run(ctx context.Context, c cluster.Claim) error {
 	}
 	select {
 	case <-ctx.Done():
-	case <-s.leaving: // it has stopped with the program, and must run on elsewhere
+	case <-s.leaving: // the singleton stopped with the program, and must continue on another node
 		<-ctx.Done()
 	default:
 		s.node.log.Warn("a singleton has returned nil, so it is done and no process will run it again",

@@ -26,9 +26,10 @@ func (n *Node) Serve(ctx context.Context, ln net.Listener) error {
 	return server.Serve(ctx, n.access.Listen(ln), n.Handler())
 }
 
-// AccessWarnings returns what an operator may have overlooked about serving the API at an address.
+// AccessWarnings returns warnings about insecure settings for serving the API at an address.
 func (n *Node) AccessWarnings(at net.Addr) []string { return n.access.Warnings(at) }
 
+// serverOptions connects the HTTP server to this node's loop, control client, history and metrics.
 func (n *Node) serverOptions() server.Options {
 	o := server.Options{
 		Cluster: server.Cluster{
@@ -61,20 +62,21 @@ func (n *Node) serverOptions() server.Options {
 	return o
 }
 
+// clusterInfo returns the loop's view of the cluster, or an empty, stale one while the node waits for etcd.
 func (n *Node) clusterInfo(ctx context.Context) (cluster.ClusterInfo, error) {
 	info := cluster.ClusterInfo{Self: n.ID(), Stale: n.stats().Stale}
 	err := n.queryLoop(func(l *cluster.Loop) (err error) { info, err = l.Cluster(ctx); return err })
 	return info, err
 }
 
-// queryLoop calls f with the loop. A node that waits for etcd at its start knows of nothing, and its answers are marked
-// as stale.
+// queryLoop calls f with the loop. While the node waits for etcd at startup, it returns nil without calling f, so
+// responses are empty and marked as stale.
 func (n *Node) queryLoop(f func(*cluster.Loop) error) error {
 	if loop := n.loop.Load(); loop != nil {
 		return f(loop)
 	}
 	if !n.isJoining() {
-		return errors.New("the node doesn't run yet")
+		return errors.New("the node isn't running yet")
 	}
 	return nil
 }

@@ -12,9 +12,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// chooseID finds a name that no live process has, if the program gives none: the host's, or that with a number.
-// Processes of one host that start together each get their own, since a name is locked on this machine for as long as
-// its process lives.
+// chooseID validates the configured ID, or picks the first free one of host, host-2, host-3 and so on. Processes that
+// start together on one host get different IDs, because each holds a host-wide lock on its ID until it exits.
 func (n *Node) chooseID(ctx context.Context) error {
 	if n.ID() != "" {
 		if err := cluster.CheckID(n.ID()); err != nil {
@@ -47,7 +46,7 @@ func (n *Node) chooseID(ctx context.Context) error {
 		}
 		n.cfg.Self.ID, n.cleanup = id, append(n.cleanup, release)
 		if i > 1 {
-			n.log.Info("another process of this host has its name; this one has a number too", "node", id)
+			n.log.Info("another process on this host uses the host name as its ID; this node's ID has a number appended", "node", id)
 		}
 		return nil
 	}
@@ -56,7 +55,7 @@ func (n *Node) chooseID(ctx context.Context) error {
 // idLookupTimeout bounds the lookup of an ID when Open must not wait for etcd.
 const idLookupTimeout = 400 * time.Millisecond
 
-// isIDInUse tells whether a process of this machine runs under an id, by what it says of itself in the store.
+// isIDInUse reports whether the node registered in etcd under id is a live process on this machine.
 func (n *Node) isIDInUse(ctx context.Context, id string) (bool, error) {
 	ctx, cancel := withOpenTimeout(ctx)
 	defer cancel()
@@ -67,15 +66,15 @@ func (n *Node) isIDInUse(ctx context.Context, id string) (bool, error) {
 	found, err := n.store.Read(ctx, cluster.NodePath(id))
 	switch {
 	case err != nil && n.cfg.WaitForEtcd != nil:
-		return false, nil // the lock on the name still keeps default IDs apart
+		return false, nil // the host-wide lock still keeps default IDs unique
 	case err != nil:
-		return false, fmt.Errorf("look who is there: %w", err)
+		return false, fmt.Errorf("check whether the node ID is in use: %w", err)
 	}
 	var other cluster.Node
 	return !found[0].Deleted && json.Unmarshal(found[0].Value, &other) == nil && lease.Judge(other.Life) == cluster.Alive, nil
 }
 
-// hostName is the host's name, as far as it can be an ID.
+// hostName returns the host name, or an error if it is not a valid ID.
 func hostName() (string, error) {
 	name, err := os.Hostname()
 	if err == nil {

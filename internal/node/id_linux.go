@@ -2,8 +2,8 @@ package node
 
 import "net"
 
-// lockName takes a name that only one process of this machine can have, and that is free again when it is gone, however
-// it ends: a socket without a file.
+// lockName acquires a host-wide lock on name, and reports whether it was free. The lock is an abstract Unix socket,
+// which the kernel releases however the process exits.
 func lockName(name string) (release func(), free bool) {
 	socket, err := net.Listen("unix", "@"+name)
 	if err != nil {

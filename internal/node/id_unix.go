@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// lockName takes a name that only one process of this machine can have, and that is free again when it is gone, however
-// it ends: a locked file. Where there is no place for one, every name is free.
+// lockName acquires a host-wide lock on name, and reports whether it was free. The lock is a flock on a temporary file,
+// which the kernel releases however the process exits. If the file can't be created, every name counts as free.
 func lockName(name string) (release func(), free bool) {
 	file, err := os.OpenFile(filepath.Join(os.TempDir(), name+".lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

@@ -37,27 +37,27 @@ const DefaultTTL = 8 * time.Second
 
 // Config configures a node. Fields without a comment are those of drm.Options.
 type Config struct {
-	// Self is what the node publishes about itself. Without an ID it gets the host's name.
+	// Self is the registration that the node publishes in etcd. Without an ID, the node uses the host name.
 	Self cluster.Node
 
-	// Etcd is how to reach etcd.
+	// Etcd has the connection settings for etcd.
 	Etcd lease.Config
 	// WaitForEtcd, if set, moves the check of etcd from Open to the background: see Node.AwaitEtcd.
 	WaitForEtcd WaitPolicy
 	// SkipCheck omits the check of etcd, which waits for every member. With WaitForEtcd it does so only if a read succeeds.
 	SkipCheck bool
-	// Memory is the store of a test, instead of Etcd, and Clock is its time.
+	// Memory is an in-memory store that a test uses instead of Etcd, and Clock is that store's clock.
 	Memory control.Backend
 	Clock  func() cluster.Instant
 	// Sandbox is set by drmtest.
 	Sandbox Sandbox
 
 	TTL, TakeoverSlack, DrainTimeout, StopTimeout time.Duration
-	// StopGrace is that of cluster.Config.
+	// StopGrace is passed on as cluster.Config.StopGrace.
 	StopGrace time.Duration
 	// FencedHint is added to the log line before exit code 70.
 	FencedHint string
-	// OutageErrors is that of logs.Events.
+	// OutageErrors is passed on as logs.Events.OutageErrors.
 	OutageErrors []error
 
 	Log         *slog.Logger
@@ -65,9 +65,9 @@ type Config struct {
 	Hosts       []string
 	Environment string
 	Access      server.AccessOptions
-	// Dev makes it a node of drm dev, whose page can have a worker killed.
+	// Dev marks a node of drm dev, whose page has a button that kills a worker.
 	Dev bool
-	// Routes are served beside the node's own.
+	// Routes are served in addition to the node's own.
 	Routes []server.Route
 
 	// NewGuard returns a callback that reports lease deadlines to the supervisor, a separate one each time. It is nil if
@@ -85,7 +85,7 @@ type Node struct {
 	openedAt    time.Time
 
 	log      *slog.Logger
-	logQueue logs.Queue // under log
+	logQueue logs.Queue // the handler behind log
 	outage   *logs.Outage
 	metrics  *metrics.Metrics
 	access   *server.Access
@@ -106,8 +106,8 @@ type Node struct {
 	singletons singletons
 	extension  Extension
 
-	checked  chan struct{} // closed when the check of etcd at the start is over
-	checkErr error         // its result
+	checked  chan struct{} // closed when the startup check of etcd has finished
+	checkErr error         // the result of that check
 	handles  atomic.Bool   // Handle was called
 
 	loop    atomic.Pointer[cluster.Loop]
@@ -151,7 +151,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// assembleParts creates the node's parts. After an error, release frees those that exist.
+// assembleParts creates the node's store, locks, history and control clients. After an error, releaseAll frees the
+// parts that exist.
 func (n *Node) assembleParts(ctx context.Context) (err error) {
 	if err := n.openStore(ctx); err != nil {
 		return err
@@ -190,7 +191,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	return nil
 }
 
-// openStore opens the store.
+// openStore opens the store, and checks etcd unless the configuration defers or skips that.
 func (n *Node) openStore(ctx context.Context) (err error) {
 	if n.cfg.Memory != nil {
 		n.store, n.clock = n.cfg.Memory, n.cfg.Clock
@@ -236,6 +237,7 @@ func withOpenTimeout(ctx context.Context) (context.Context, context.CancelFunc) 
 	return context.WithTimeoutCause(ctx, 8*time.Second, errors.New("no answer within 8s"))
 }
 
+// newLocker creates the Locker for Lock, TryLock and Cron, on the node's store and with the node's timing.
 func (n *Node) newLocker() *cluster.Locker {
 	return cluster.NewLocker(cluster.LockerConfig{
 		Node: n.ID(), Store: n.store, Clock: n.clock, TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, StopBudget: n.cfg.StopTimeout,
@@ -253,6 +255,7 @@ func (n *Node) newLocker() *cluster.Locker {
 	})
 }
 
+// newGuard returns a callback that reports lease deadlines to the supervisor, or nil if there is no supervisor.
 func (n *Node) newGuard() func(cluster.Guarded) {
 	if n.cfg.NewGuard == nil {
 		return nil
@@ -260,11 +263,11 @@ func (n *Node) newGuard() func(cluster.Guarded) {
 	return n.cfg.NewGuard(n.log)
 }
 
-// ExitFenced is the exit code of a process that is ended because it can't stop what it runs in time.
+// ExitFenced is the exit code of a process whose handlers didn't stop before its lease ran out.
 const ExitFenced = 70
 
-// exitFenced ends the process because a handler or a lock's function is still running when its lease can no longer be
-// trusted.
+// exitFenced terminates the process because a handler or a lock's function is still running when its lease can no
+// longer be trusted.
 func (n *Node) exitFenced(err error) {
 	if n.Sandbox().Killed() {
 		return
@@ -280,10 +283,10 @@ func (n *Node) exitFenced(err error) {
 	os.Exit(ExitFenced)
 }
 
-// ID returns the node's name among the others.
+// ID returns the node's unique name in the cluster.
 func (n *Node) ID() string { return n.cfg.Self.ID }
 
-// Log returns the node's log, whose lines the metrics count.
+// Log returns the node's logger. The metrics count its lines.
 func (n *Node) Log() *slog.Logger { return n.log }
 
 // Control returns the client for operations on the node's cluster.
@@ -301,7 +304,7 @@ func (n *Node) Locker() *cluster.Locker { return n.locker }
 // Etcd returns the connection to etcd, nil in memory.
 func (n *Node) Etcd() *lease.Store { return n.etcd }
 
-// Close stops all runners and locks at once, waits for them and for Run, and closes the store.
+// Close cancels all runners and locks without a hand-off, waits for them and for Run, and closes the store.
 func (n *Node) Close() error {
 	n.closing.Lock()
 	first := !n.isClosed()
@@ -318,6 +321,7 @@ func (n *Node) Close() error {
 	return n.releaseAll()
 }
 
+// releaseAll runs the clean-up functions and closes the connection to etcd.
 func (n *Node) releaseAll() error {
 	for _, f := range n.cleanup {
 		f()
@@ -369,7 +373,7 @@ var ConfigFromOptions func(options any) (Config, error)
 
 // Sandbox runs the user's functions of a node in drmtest, which has to kill the node without ending the process.
 type Sandbox interface {
-	// Call calls f with a context like ctx. If the node is killed, Call returns at once and abandons f.
+	// Call calls f with a context like ctx. If the node is killed, Call returns immediately and abandons f.
 	Call(ctx context.Context, f func(context.Context) error) error
 	// Checkpoint blocks if ctx belongs to an abandoned function.
 	Checkpoint(ctx context.Context)
@@ -395,5 +399,5 @@ func (n *Node) Sandbox() Sandbox {
 // HasHandlers reports whether Run has anything to run.
 func (n *Node) HasHandlers() bool { return len(n.runners) > 0 }
 
-// Abandon unregisters the metrics of a killed node at once. Its Close may block on an abandoned function.
+// Abandon unregisters the metrics of a killed node immediately. Its Close may block on an abandoned function.
 func (n *Node) Abandon() { _ = n.releaseAll() } // only closing etcd can fail

@@ -17,8 +17,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Run takes part until ctx ends, then hands over what this process holds and returns nil. It also returns when another
-// live process has this node's ID. Call it once.
+// Run joins the cluster and runs resources until ctx ends, then hands them over and returns nil. It returns an error if
+// another live process has this node's ID. Call it once.
 func (n *Node) Run(ctx context.Context) error {
 	if len(n.runners) == 0 {
 		return errors.New("run node: it has no handler; call Handle first, or kinds.Add")
@@ -32,7 +32,7 @@ func (n *Node) Run(ctx context.Context) error {
 	n.metrics.Collect(n.stats)
 	switch err := n.AwaitEtcd(ctx); {
 	case err != nil && (ctx.Err() != nil || n.isClosed()):
-		return nil // the node holds nothing, so it has left in order
+		return nil // the node holds nothing, so this is a clean shutdown
 	case err != nil:
 		return err
 	}
@@ -52,7 +52,7 @@ func (n *Node) Run(ctx context.Context) error {
 	return n.runWithServices(ctx, loop, n.services(pending))
 }
 
-// markRunning notes that Run goes on, unless it must not.
+// markRunning records that Run has begun. It returns an error if the node is closed or Run was called before.
 func (n *Node) markRunning() error {
 	n.closing.Lock()
 	defer n.closing.Unlock()
@@ -60,18 +60,18 @@ func (n *Node) markRunning() error {
 		return lease.ErrClosed
 	}
 	if n.running.Swap(true) {
-		return errors.New("it runs already, or has run; open another one")
+		return errors.New("Run was already called; open a new node")
 	}
 	n.runDone.Add(1)
 	return nil
 }
 
-// newLoop creates the loop. Its events go to the given observers too.
+// newLoop creates the node's event loop. The loop's events also go to the given observers.
 func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) {
 	life, checkLiveness := cluster.Life{}, lease.Judge
 	var err error
 	if n.cfg.Memory != nil {
-		checkLiveness = nil // its nodes are all one process
+		checkLiveness = nil // all in-memory nodes share one process
 	} else if life, err = lease.Self(); err != nil {
 		n.log.Warn("a crash of this process can't be proven to the next one", "err", err)
 	}
@@ -94,7 +94,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 		TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: checkLiveness,
 		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newGuard(), Exit: n.exitFenced, Begin: n.extension.BeforeRun,
 		StopGrace:   n.cfg.StopGrace,
-		OutliveNaps: n.cfg.NewGuard == nil, // a supervisor ends a process that was paused for too long
+		OutliveNaps: n.cfg.NewGuard == nil, // a supervisor kills a process that was paused for too long
 		Observe: func(e cluster.Event) {
 			for _, observe := range observers {
 				observe(e)
@@ -103,7 +103,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 	})
 }
 
-// services returns everything that runs beside the loop.
+// services returns the background tasks that run beside the loop.
 func (n *Node) services(pending *pendingLogger) []func(context.Context) error {
 	all := append(slices.Clone(n.extension.Services), pending.run, n.history.Run, n.book.Run, n.reporter.Run,
 		n.control.RunCache, n.singletons.createMissing)
@@ -125,7 +125,7 @@ func (n *Node) runWithServices(ctx context.Context, loop *cluster.Loop, services
 	for _, f := range services {
 		group.Go(func() {
 			if err := f(serving); err != nil && serving.Err() == nil {
-				n.log.Error("a part of the node ended; leaving", "err", err)
+				n.log.Error("a background task of the node failed; leaving the cluster", "err", err)
 				failed <- err
 				drain()
 			}
@@ -145,7 +145,7 @@ func (n *Node) restartResource(ctx context.Context, key cluster.Key, rev int64) 
 	_ = n.loop.Load().Restart(ctx, key, rev) // it fails only when the node has left
 }
 
-// stats returns the node's gauges. While it waits for etcd at its start, they say only that it has no view.
+// stats returns the node's gauges. While the node waits for etcd at startup, they show only a stale view.
 func (n *Node) stats() cluster.Stats {
 	if loop := n.loop.Load(); loop != nil {
 		stats := loop.Stats()
@@ -159,29 +159,29 @@ func (n *Node) stats() cluster.Stats {
 	return cluster.Stats{Stale: &cluster.Stale{Node: n.ID(), Since: n.openedAt, Stopped: true}}
 }
 
-// isJoining reports whether a node without a loop is about to have one.
+// isJoining reports whether a node that has no loop yet is about to start one.
 func (n *Node) isJoining() bool {
 	return n.running.Load() || n.cfg.WaitForEtcd != nil && n.handles.Load()
 }
 
-// pendingLogger logs what would otherwise be silence: resources that no node can hold, and those that wait since
-// they failed under an earlier process.
+// pendingLogger logs why resources are not running when no event would: no node can hold them, or they are still in the
+// backoff from a failure under an earlier holder.
 type pendingLogger struct {
 	node *Node
 
 	mu         sync.Mutex
-	notStarted map[cluster.Key]int // claimed and not started yet, by how often that was seen
+	notStarted map[cluster.Key]int // claimed but not started, with the number of checks that found them so
 
-	logged map[cluster.Key]string // why nobody holds a resource, as it was said
+	logged map[cluster.Key]string // the reason last logged for each resource without a holder
 }
 
 const (
 	pendingCheckInterval = time.Second
-	// maxPendingLogged is how many resources are named at a time: thousands wait for the same reason.
+	// maxPendingLogged is how many resources one check logs, because thousands may wait for the same reason.
 	maxPendingLogged = 10
 )
 
-// observe notes what was claimed and does not run yet.
+// observe tracks the resources that are claimed but have not started.
 func (l *pendingLogger) observe(e cluster.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -195,7 +195,7 @@ func (l *pendingLogger) observe(e cluster.Event) {
 	}
 }
 
-// run looks until ctx ends.
+// run checks for pending resources every second until ctx ends.
 func (l *pendingLogger) run(ctx context.Context) error {
 	l.logged = map[cluster.Key]string{}
 	ticker := time.NewTicker(pendingCheckInterval)
@@ -211,7 +211,8 @@ func (l *pendingLogger) run(ctx context.Context) error {
 	}
 }
 
-// logBackoffs tells of resources that this process has, and leaves alone for a while since they failed before.
+// logBackoffs logs, once for each, the resources that this node has claimed but not started because of an earlier
+// failure.
 func (l *pendingLogger) logBackoffs(ctx context.Context) {
 	var waiting []cluster.Key
 	l.mu.Lock()
@@ -222,17 +223,18 @@ func (l *pendingLogger) logBackoffs(ctx context.Context) {
 		}
 	}
 	l.mu.Unlock()
-	statuses, _ := l.node.control.Statuses(ctx, waiting[:min(len(waiting), maxPendingLogged)]) // without etcd there is nothing to add
+	// an outage is logged elsewhere
+	statuses, _ := l.node.control.Statuses(ctx, waiting[:min(len(waiting), maxPendingLogged)])
 	for key, s := range statuses {
 		if s.NextTry.IsZero() {
 			continue
 		}
-		l.node.log.Warn("not started yet: it failed before, and its pause between attempts goes on", "kind", key.Kind, "resource", key.ID,
-			"attempts", s.Attempts, "next", s.NextTry, "err", s.Error, "hint", "drm retry tries it at once")
+		l.node.log.Warn("resource not started yet: it failed before and is still in its backoff", "kind", key.Kind, "resource", key.ID,
+			"attempts", s.Attempts, "next", s.NextTry, "err", s.Error, "hint", "drm retry starts it now")
 	}
 }
 
-// logUnheld tells of resources that no node can hold, once for each and each reason.
+// logUnheld logs the resources that no node can hold, once for each resource and reason.
 func (l *pendingLogger) logUnheld(ctx context.Context) {
 	loop := l.node.loop.Load()
 	stats := loop.Stats()
@@ -258,7 +260,7 @@ func (l *pendingLogger) logUnheld(ctx context.Context) {
 		}
 		if l.logged[p.Key] != p.Reason {
 			if count == maxPendingLogged {
-				continue // the next time
+				continue // left for the next check
 			}
 			count++
 			l.node.log.Warn("no node can hold a resource", "kind", p.Kind, "resource", p.ID, "reason", p.Reason, "why", p.Detail, "in_all", lasting)
@@ -281,7 +283,7 @@ func (n *Node) RunSchedule(ctx context.Context, job schedule.Job) error {
 	return job.Run(ctx)
 }
 
-// MarkOnce is control.MarkOnce for this node.
+// MarkOnce calls control.MarkOnce with this node's store and ID.
 func (n *Node) MarkOnce(ctx context.Context, name string, period time.Duration) (first bool, err error) {
 	return control.MarkOnce(ctx, n.store, name, n.ID(), period)
 }

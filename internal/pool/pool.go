@@ -1,16 +1,16 @@
-// Package pool shares what is expensive to have: connections to one server, a file that several write to.
+// Package pool shares expensive values by reference counting, such as the connection to a server or an open file.
 package pool
 
 import "sync"
 
-// Pool keeps one value for all users of a key: the first makes it and the last ends it. The zero Pool is empty. It may
-// be used concurrently.
+// Pool keeps one value for all users of a key: the first user creates it and the last destroys it. The zero Pool is
+// empty. It is safe for concurrent use.
 type Pool[K, V comparable] struct {
 	mu   sync.Mutex
 	used map[K]*Share[K, V]
 }
 
-// Share is a value with those who use it.
+// Share is a pooled value with its reference count.
 type Share[K, V comparable] struct {
 	Value V
 
@@ -18,7 +18,7 @@ type Share[K, V comparable] struct {
 	users int
 }
 
-// Open returns the share of a key, whose value begin makes if nobody uses it. Each call is to be followed by a Close.
+// Open adds a reference to the value for key, and calls create if there is none. Match each Open with a Close.
 func (p *Pool[K, V]) Open(key K, create func() V) *Share[K, V] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -34,7 +34,8 @@ func (p *Pool[K, V]) Open(key K, create func() V) *Share[K, V] {
 	return s
 }
 
-// Close gives up one use, and tells whether it was the last. Then it has called end, while nobody could open the key.
+// Close drops a reference, and reports whether it was the last. In that case it calls destroy under the pool's lock, so
+// that no Open of the key overlaps with it.
 func (p *Pool[K, V]) Close(s *Share[K, V], destroy func(V)) (last bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -49,14 +50,14 @@ func (p *Pool[K, V]) Close(s *Share[K, V], destroy func(V)) (last bool) {
 	return true
 }
 
-// Len is how many keys somebody uses.
+// Len returns the number of keys in use.
 func (p *Pool[K, V]) Len() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.used)
 }
 
-// Retire has whoever opens the key next make a new value; those who have this one keep it.
+// Retire makes the next Open of key create a new value, if value is the current one. Current users keep the old value.
 func (p *Pool[K, V]) Retire(key K, value V) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The first makes a value and the last ends it; one that is retired serves those who have it, and nobody else.
+// The first user creates a value and the last destroys it. A retired value serves only its current users.
 func TestAValueLastsAsLongAsItsUsers(t *testing.T) {
 	var p Pool[string, int]
 	made, ended := 0, []int(nil)

@@ -1,8 +1,7 @@
-// Package scan goes through JSON once. encoding/json reads each value twice, copies what it finds, and takes one byte
-// at a time: for messages and events, of which a node passes on thousands a second, that was a sixth of its processor
-// time.
+// Package scan validates and splits JSON in a single pass, without copying. encoding/json reads each value twice, one
+// byte at a time, which took a sixth of the CPU time of a node that forwards thousands of messages a second.
 //
-// Whatever is unusual (names with escapes, deep nesting) is left to encoding/json, with which the results agree.
+// Unusual input (names with escapes, deep nesting) is left to encoding/json, and all results agree with that package.
 package scan
 
 import (
@@ -12,7 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-// Valid does as json.Valid.
+// Valid is a faster json.Valid.
 func Valid(b []byte) bool {
 	s := scanner{b: b}
 	end := s.skipValue(s.skipSpace(0))
@@ -22,15 +21,15 @@ func Valid(b []byte) bool {
 	return end >= 0 && s.skipSpace(end) == len(b)
 }
 
-// Dense tells whether b is JSON without white space between its parts, which json.Compact leaves as it is. Of what is
-// nested deeply it says no.
+// Dense reports whether b is valid JSON that json.Compact would leave unchanged. It returns false for deeply nested
+// input.
 func Dense(b []byte) bool {
 	s := scanner{b: b}
 	return s.skipValue(0) == len(b) && !s.sawSpace
 }
 
-// Members does as json.Unmarshal with an object, but the values are parts of b. ok is false when b is none, or when
-// json.Unmarshal has to say what is in it.
+// Members splits a JSON object into its members, whose values are slices of b. ok is false if b is not an object, or if
+// the caller must fall back to json.Unmarshal.
 func Members(b []byte) (members map[string]json.RawMessage, ok bool) {
 	s := scanner{b: b}
 	i := s.skipSpace(0)
@@ -59,7 +58,8 @@ func Members(b []byte) (members map[string]json.RawMessage, ok bool) {
 	}
 }
 
-// Text returns what a string in JSON says; ok is false when it is none, or when json.Unmarshal has to say that.
+// Text decodes a JSON string without escapes. ok is false if raw is not a string, or if the caller must fall back to
+// json.Unmarshal.
 func Text(raw []byte) (text string, ok bool) {
 	if n := len(raw); n < 2 || raw[0] != '"' || raw[n-1] != '"' || bytes.IndexByte(raw, '\\') >= 0 || !utf8.Valid(raw) {
 		return "", false
@@ -67,7 +67,7 @@ func Text(raw []byte) (text string, ok bool) {
 	return string(raw[1 : len(raw)-1]), true
 }
 
-// AppendText appends a string to JSON, its text as it came (no escapes for HTML).
+// AppendText appends s to b as a JSON string, without escaping HTML characters.
 func AppendText(b []byte, s string) []byte {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
@@ -81,30 +81,31 @@ func AppendText(b []byte, s string) []byte {
 	return append(append(append(b, '"'), s...), '"')
 }
 
-// AfterSpace returns where white space ends that may begin at i. It and the next two are for who goes through valid
-// JSON by hand.
+// AfterSpace returns the offset of the first byte at or after i that is not whitespace. AfterSpace, AfterText and
+// AfterName are for callers that walk valid JSON themselves.
 func AfterSpace(b []byte, i int) int { return (&scanner{b: b}).skipSpace(i) }
 
-// AfterText returns where a string ends whose first quote is before i.
+// AfterText returns the offset after the closing quote of the string whose content begins at i.
 func AfterText(b []byte, i int) int { return (&scanner{b: b}).skipString(i) }
 
-// AfterName returns where the value begins of the member whose name begins at i.
+// AfterName returns the offset of the value of the member whose name begins at i.
 func AfterName(b []byte, i int) int { return (&scanner{b: b}).skipName(i) }
 
-// scanner goes through b. Each of its methods returns where that ends which begins at i, or a negative number if it
-// doesn't begin there.
+// scanner walks the JSON in b. Each skip method returns the offset after the token that begins at i, or a negative
+// number if no such token begins there.
 type scanner struct {
 	b        []byte
-	sawSpace bool // there was white space
+	sawSpace bool // whitespace was skipped
 }
 
-// tooDeep is where a value ends that is nested so deeply that nobody has looked.
+// tooDeep is the result of skipValue for a value that is nested too deeply to scan.
 const tooDeep = -2
 
+// skipValue skips any JSON value. It tracks up to 64 levels of nesting in a bit stack instead of recursing.
 func (s *scanner) skipValue(i int) int {
 	const maxDepth = 64
 	b, levels := s.b, 0
-	var objects uint64 // which of the levels are objects and not lists; the innermost is the lowest bit
+	var objects uint64 // a bit for each level, set for an object; the innermost is the lowest
 	for {
 		if i < 0 || i == len(b) {
 			return -1
@@ -119,7 +120,7 @@ func (s *scanner) skipValue(i int) int {
 			if c == '{' {
 				objects |= 1
 			}
-			if i = s.skipSpace(i + 1); i == len(b) || b[i] != c+2 { // its end
+			if i = s.skipSpace(i + 1); i == len(b) || b[i] != c+2 { // c+2 is the closing bracket
 				if c == '{' {
 					i = s.skipName(i)
 				}
@@ -136,7 +137,7 @@ func (s *scanner) skipValue(i int) int {
 		default:
 			i = s.skipNumber(i)
 		}
-		for { // and has ended here
+		for { // a value has ended: close containers until the next value begins
 			if i < 0 || levels == 0 {
 				return i
 			}
@@ -169,7 +170,7 @@ func (s *scanner) skipSpace(i int) int {
 	return i
 }
 
-// skipName is for the name of a member, with its colon.
+// skipName skips a member's name, its colon and the whitespace around the colon.
 func (s *scanner) skipName(i int) int {
 	if i == len(s.b) || s.b[i] != '"' {
 		return -1
@@ -183,7 +184,7 @@ func (s *scanner) skipName(i int) int {
 	return s.skipSpace(i + 1)
 }
 
-// skipString is for what follows the first quote.
+// skipString skips the rest of a string; i is the offset after its opening quote.
 func (s *scanner) skipString(i int) int {
 	for b := s.b; ; i++ {
 		for i+8 <= len(b) && isPlain(binary.LittleEndian.Uint64(b[i:])) {
@@ -211,8 +212,8 @@ func (s *scanner) skipString(i int) int {
 	}
 }
 
-// isPlain tells whether none of eight bytes is a quote, a backslash or a control character: all at once, by what is
-// borrowed when something is taken from a byte that is smaller.
+// isPlain reports whether none of the eight bytes in word is a quote, a backslash or a control character. It tests all
+// eight in parallel: subtracting from a smaller byte borrows, which sets that byte's high bit.
 func isPlain(word uint64) bool {
 	const ones, highest = 0x0101010101010101, 0x8080808080808080
 	quotes, slashes := word^ones*'"', word^ones*'\\'
@@ -227,6 +228,7 @@ func (s *scanner) skipLiteral(i int, word string) int {
 	return i + len(word)
 }
 
+// skipNumber skips a JSON number.
 func (s *scanner) skipNumber(i int) int {
 	b := s.b
 	if b[i] == '-' {

@@ -15,7 +15,7 @@ var someJSON = []string{
 	strings.Repeat("[", 64) + strings.Repeat("]", 64), strings.Repeat(`{"a":`, 65) + "1" + strings.Repeat("}", 65), strings.Repeat("[", 20_000) + strings.Repeat("]", 20_000),
 }
 
-// FuzzValid: all of it is always of one mind with encoding/json.
+// FuzzValid checks that every function agrees with encoding/json.
 func FuzzValid(f *testing.F) {
 	for _, text := range someJSON {
 		f.Add([]byte(text))
@@ -44,7 +44,7 @@ func FuzzValid(f *testing.F) {
 	})
 }
 
-// What is usual is taken here, and not left to encoding/json.
+// Ordinary input takes the fast path, without a fallback to encoding/json.
 func TestUsual(t *testing.T) {
 	event := []byte(`{"specversion":"1.0", "data":{"a":[1,"\u00fc\"}"]},"n":1.5e3,"time" : "2026-11-24T08:30:00Z" }`)
 	members, ok := Members(event)

@@ -43,6 +43,7 @@ func Parse(text string) (*Expression, error) {
 	return e, nil
 }
 
+// parseWords sets the time zone, and the interval or the cron fields, from the words of an expression.
 func (e *Expression) parseWords(words []string) (err error) {
 	if strings.HasPrefix(e.text, "CRON_TZ=") || strings.HasPrefix(e.text, "TZ=") {
 		_, name, _ := strings.Cut(words[0], "=")
@@ -83,6 +84,7 @@ func (e *Expression) parseWords(words []string) (err error) {
 	return e.parseFields(words, options)
 }
 
+// parseFields parses cron fields or a descriptor such as @daily into e.fields.
 func (e *Expression) parseFields(words []string, options cron.ParseOption) error {
 	parsed, err := cron.MustNewParser(options).WithMaxSearchYears(searchYears).Parse("TZ=UTC " + strings.Join(words, " "))
 	if err != nil {

@@ -44,7 +44,7 @@ func TestNext(t *testing.T) {
 		at, _ := time.Parse(layout, series[0])
 		for _, want := range series[1:] {
 			next, _ := time.Parse(layout, want)
-			// Processes must agree, whenever each of them looks.
+			// Processes must compute the same next time, regardless of when each of them asks.
 			for step := next.Sub(at) / 100; at.Before(next); at = at.Add(step) {
 				if got := e.Next(at).Format(layout); got != want {
 					t.Fatalf("%q after %v: got %s, want %s", c[0], at, got, want)

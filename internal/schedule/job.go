@@ -189,7 +189,7 @@ func (j *Job) callFunc(ctx context.Context, due time.Time) (control.RunResult, s
 }
 
 // writeRecord repeats a write until its outcome is known. It makes one attempt even if ctx has ended, so that a shutdown
-// is recorded. It returns at once when held ends, because a function that outlives its lock ends the process.
+// is recorded. It returns immediately when held ends, because a function that outlives its lock ends the process.
 func writeRecord(ctx, held context.Context, w *control.ScheduleWriter, s control.Schedule) error {
 	for held.Err() == nil {
 		request, cancel := context.WithTimeout(held, requestTimeout)

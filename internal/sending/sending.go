@@ -1,9 +1,10 @@
-// Package sending says why a message can't be sent on a websocket now: what the kind and the HTTP side both know.
+// Package sending has the errors of sending a message on a websocket, which the websocket kind and the HTTP server
+// share.
 package sending
 
 import "errors"
 
-// Why nothing was sent.
+// The reasons why a message was not sent.
 var (
 	ErrNotHeld      = errors.New("the resource is not held here")
 	ErrNotConnected = errors.New("the websocket is not connected")

@@ -1,3 +1,3 @@
-// Package tcp asks the kernel about a connection. Whoever judges whether two were open at once needs that: the reader
-// of the older one may not have had its turn yet when the newer one comes.
+// Package tcp reads a connection's state from the kernel. A test server that detects overlapping connections needs
+// that, because the reader of the old connection may not have seen its close yet when the new one arrives.
 package tcp

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Established tells whether both sides still have the connection open. Unread bytes don't matter.
+// Established reports whether both sides still have the connection open, regardless of unread data.
 func Established(conn *net.TCPConn) bool {
 	raw, err := conn.SyscallConn()
 	if err != nil {

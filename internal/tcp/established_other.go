@@ -4,5 +4,5 @@ package tcp
 
 import "net"
 
-// Established is true: the kernel isn't asked here, so a connection counts as open until its reader finds the end.
+// Established always returns true on this system, so a connection counts as open until its reader sees EOF.
 func Established(*net.TCPConn) bool { return true }

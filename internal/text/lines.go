@@ -13,15 +13,15 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// Line is one line of a text, without its end.
+// Line is one line of a text, without its line ending.
 type Line struct {
 	Number int // from 1
 	Text   []byte
-	Err    error // why it could not be read; it names the line
+	Err    error // why the line could not be read; includes the line number
 }
 
-// Lines yields the lines of a text as they come, which may take for ever. One that has more than most bytes, or is not
-// text, stops only itself: its Err says so, and no more of it than most is kept in memory. An error of r comes last.
+// Lines yields the lines of r as they arrive. A line that is longer than limit bytes, or is not valid text, has Err set
+// and doesn't affect later lines; at most limit bytes of it are buffered. A read error is yielded as the last line.
 func Lines(r io.Reader, limit int) iter.Seq[Line] {
 	return func(yield func(Line) bool) {
 		in, isUTF16 := newUTF8Reader(r)
@@ -51,11 +51,11 @@ func Lines(r io.Reader, limit int) iter.Seq[Line] {
 	}
 }
 
-// newUTF8Reader skips the mark of a text and sees to it that UTF-8 comes out; wide says that it was UTF-16. It waits for no
-// more than any line has.
+// newUTF8Reader returns a reader of r as UTF-8 without a byte order mark, and reports whether r is in UTF-16. It never
+// waits for input beyond the first line.
 func newUTF8Reader(r io.Reader) (in *bufio.Reader, isUTF16 bool) {
 	in = bufio.NewReader(r)
-	prefix, _ := in.Peek(2) // an error comes again
+	prefix, _ := in.Peek(2) // the next read repeats an error
 	switch from := encodingFromBOM(prefix); {
 	case from != nil:
 		return bufio.NewReader(transform.NewReader(in, from.NewDecoder())), true
@@ -67,7 +67,8 @@ func newUTF8Reader(r io.Reader) (in *bufio.Reader, isUTF16 bool) {
 	return in, false
 }
 
-// readLine returns a line without its end, or that it is longer than most; nothing and io.EOF after the last.
+// readLine returns the next line without its line ending, and reports whether it is longer than limit. It returns
+// io.EOF after the last line.
 func readLine(in *bufio.Reader, limit int) (line []byte, tooLong bool, err error) {
 	for {
 		part, err := in.ReadSlice('\n')
@@ -80,7 +81,7 @@ func readLine(in *bufio.Reader, limit int) (line []byte, tooLong bool, err error
 			continue
 		}
 		if len(line) > 0 || tooLong {
-			err = nil // it comes again
+			err = nil // the next read repeats the error
 		}
 		line = bytes.TrimSuffix(bytes.TrimSuffix(line, []byte("\n")), []byte("\r"))
 		return line, tooLong || len(line) > limit, err
@@ -136,6 +137,7 @@ func (r *recordReader) addLine(line Line) {
 	r.joined = append(append(r.joined, bytes.TrimSpace(line.Text)...), '\n')
 }
 
+// Read implements io.Reader for the JSON decoder. It reads another line only when the decoder needs one.
 func (r *recordReader) Read(p []byte) (int, error) {
 	if r.offset == len(r.joined) {
 		line, ok := r.nextLine()

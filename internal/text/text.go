@@ -1,11 +1,10 @@
-// Package text reads text as people save it. What users write comes in by it: specs, events, lines to publish, env
-// files, secrets, certificates.
+// Package text decodes text files in the encodings that editors save. All user input goes through it: specs, events,
+// lines to publish, env files, secrets and certificates.
 //
-//	UTF-8, with a byte order mark or without           ─┐
-//	UTF-16 with one, as PowerShell and Notepad write it ─┴─▶ UTF-8 without
+//	UTF-8, with or without a byte order mark (BOM)     ─┐
+//	UTF-16 with a BOM, as PowerShell and Notepad write ─┴─▶ UTF-8 without a BOM
 //
-// Nothing is guessed. What says by its mark how it is to be read is read so; what doesn't, and is not UTF-8, is refused
-// with what it seems to be.
+// The package never guesses. Text without a BOM must be valid UTF-8; otherwise the error names the likely encoding.
 package text
 
 import (
@@ -20,7 +19,7 @@ import (
 	utf "golang.org/x/text/encoding/unicode"
 )
 
-// The marks with which files begin.
+// The byte order marks, and the replacement character that a decoder emits for invalid input.
 var (
 	bomUTF8     = []byte("\xef\xbb\xbf")
 	bomUTF16LE  = []byte("\xff\xfe")
@@ -30,16 +29,17 @@ var (
 	replacement = []byte("\ufffd")
 )
 
-// Error says why something is not taken for text. It completes a sentence about what was read: "the spec is …".
+// Error describes why input is not valid text. Its message is the predicate of a sentence, such as "is in UTF-32", and
+// the caller adds the subject.
 type Error struct {
-	At      int // in bytes, where that begins which can't be read
+	At      int // the byte offset of the invalid input
 	Problem string
 }
 
 func (e *Error) Error() string { return e.Problem }
 
-// UTF8 returns text as UTF-8 without a byte order mark: b itself, or a part of it, if it is that. An error is an
-// *Error.
+// UTF8 returns b as UTF-8 without a byte order mark. If b is UTF-8 already, the result shares its memory. An error is
+// an *Error.
 func UTF8(b []byte) ([]byte, error) {
 	if from := encodingFromBOM(b); from != nil {
 		return decodeUTF16(b, from)
@@ -57,7 +57,7 @@ func UTF8(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// OrBytes is UTF8 for what may be something else than text, which it returns as it is.
+// OrBytes is like UTF8, but returns input that is not valid text unchanged.
 func OrBytes(b []byte) []byte {
 	if clean, err := UTF8(b); err == nil {
 		return clean
@@ -65,10 +65,10 @@ func OrBytes(b []byte) []byte {
 	return b
 }
 
-// IsUTF16 tells whether text says of itself that it is in UTF-16.
+// IsUTF16 reports whether b begins with a UTF-16 byte order mark.
 func IsUTF16(b []byte) bool { return encodingFromBOM(b) != nil }
 
-// encodingFromBOM returns the encoding that the beginning of a text names, nil for UTF-8 and whatever names none.
+// encodingFromBOM returns the UTF-16 encoding that b's byte order mark names, or nil for any other input.
 func encodingFromBOM(b []byte) encoding.Encoding {
 	switch {
 	case bytes.HasPrefix(b, bomUTF32LE):
@@ -81,21 +81,22 @@ func encodingFromBOM(b []byte) encoding.Encoding {
 	return nil
 }
 
-// decodeUTF16 reads what begins with a mark of UTF-16, as other files may by chance: what comes of those is no text.
+// decodeUTF16 converts b to UTF-8. It rejects a result that is not text, because a binary file may begin with the bytes
+// of a UTF-16 BOM by chance.
 func decodeUTF16(b []byte, from encoding.Encoding) ([]byte, error) {
 	clean, err := from.NewDecoder().Bytes(b)
 	if err != nil || len(b)%2 != 0 || bytes.Contains(clean, replacement) || bytes.ContainsFunc(clean, isNonText) {
-		return nil, &Error{0, "begins as a file in UTF-16 does, and is not valid UTF-16; save it as UTF-8"}
+		return nil, &Error{0, "begins with a UTF-16 byte order mark, but is not valid UTF-16; save it as UTF-8"}
 	}
 	return clean, nil
 }
 
-// isNonText tells of a character that no text has: a control character, or one that Unicode has not assigned.
+// isNonText reports whether r is a control character or is unassigned in Unicode.
 func isNonText(r rune) bool {
 	return !unicode.IsGraphic(r) && !unicode.IsSpace(r) && !unicode.Is(unicode.Cf, r)
 }
 
-// invalidAt is the offset of the first byte that is not part of a valid UTF-8 sequence.
+// invalidAt returns the offset of the first byte that is not part of a valid UTF-8 sequence.
 func invalidAt(b []byte) int {
 	for i := 0; i < len(b); {
 		r, n := utf8.DecodeRune(b[i:])
@@ -117,9 +118,9 @@ func SplitList(s string) (items []string) {
 	return items
 }
 
-// Visible returns a text with an escape, as JSON has them, in the place of each character that would do something to a
-// terminal or can't be seen: line breaks, colours, changes of direction. Those in keep stay. In JSON, where such
-// characters are only in strings, it changes nothing but how they are written. Invalid UTF-8 becomes U+FFFD.
+// Visible replaces each non-printable character of s, except those in keep, with a JSON escape, so that line breaks,
+// colour codes and bidirectional overrides can't affect a terminal. JSON input stays equivalent, if such characters are
+// only in its strings. Invalid UTF-8 becomes U+FFFD.
 func Visible(s string, keep ...rune) string {
 	hidden := func(r rune) bool {
 		for _, k := range keep {

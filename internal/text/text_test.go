@@ -15,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// encodeWithBOM writes a text as a program does that puts a mark before it.
+// encodeWithBOM encodes s as an editor does that writes a byte order mark.
 func encodeWithBOM(t *testing.T, s string, as interface{ String(string) (string, error) }) []byte {
 	t.Helper()
 	saved, err := as.String(s)
@@ -30,7 +30,7 @@ var (
 	big    = unicode.UTF16(unicode.BigEndian, unicode.UseBOM)
 )
 
-// However it was saved, a text is the same.
+// Every supported encoding decodes to the same text.
 func TestAsSaved(t *testing.T) {
 	const said = "{\"name\": \"Bücher 👩‍🚀\"}\r\n"
 	for name, b := range map[string][]byte{
@@ -45,14 +45,14 @@ func TestAsSaved(t *testing.T) {
 	}
 }
 
-// What is no text, or doesn't say how it is to be read, is refused with what it seems to be.
+// Binary input and text in an unmarked encoding are refused, and the error names the likely encoding.
 func TestRefused(t *testing.T) {
 	unmarked := encodeWithBOM(t, `{"a": 1}`, little.NewEncoder())[2:]
 	for want, b := range map[string][]byte{
 		"is not valid UTF-8: byte 2 is 0xfc, as in files of a Windows code page": []byte("M\xfcnchen"),
 		"seems to be in UTF-16 without a byte order mark":                        unmarked,
 		"is in UTF-32": encodeWithBOM(t, "abc", utf32.UTF32(utf32.LittleEndian, utf32.UseBOM).NewEncoder()),
-		"begins as a file in UTF-16 does, and is not valid UTF-16": []byte("\xff\xfea\x00\x00\xd8b\x00"), // half a character
+		"begins with a UTF-16 byte order mark, but is not valid UTF-16": []byte("\xff\xfea\x00\x00\xd8b\x00"), // half a character
 	} {
 		var is *text.Error
 		if got, err := text.UTF8(b); !errors.As(err, &is) || !strings.HasPrefix(err.Error(), want) {
@@ -76,7 +76,7 @@ func read(t *testing.T, in io.Reader, limit int) (all []string) {
 	return all
 }
 
-// Lines are the same however they were saved and however they arrive; one that is no good stops only itself.
+// Lines don't depend on the encoding or on how reads split the input, and an invalid line affects only itself.
 func TestLines(t *testing.T) {
 	const said = "a1\r\n\r\n" + "toolong\nü\nsix666\r\nlast"
 	want := "a1||ERROR line 3 has more than 6 bytes|ü|six666|last"
@@ -124,7 +124,7 @@ func (zeros) Read(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Whatever comes in, what is taken for text is text, and reading it again changes nothing.
+// For any input, an accepted result is valid text, and decoding it again changes nothing.
 func FuzzUTF8(f *testing.F) {
 	f.Add([]byte("\xff\xfe{\x00}\x00"))
 	f.Add([]byte("\xef\xbb\xbfa\r\n"))

@@ -1,4 +1,4 @@
-// Package times has what every package needs of points and spans of time, and the standard library lacks.
+// Package times has small helpers for times, durations and waiting that the standard library lacks.
 package times
 
 import (
@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Pause waits for d, or until ctx ends; then it returns the cause. Without a time to wait it looks at ctx alone.
+// Pause sleeps for d and returns nil, or returns the cause of ctx if ctx ends first. If d is not positive, it only
+// checks ctx.
 func Pause(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return context.Cause(ctx)
@@ -47,7 +48,7 @@ func Earlier(a, b time.Time) time.Time {
 	return b
 }
 
-// Read reads a time as people write it: as it is in RFC 3339, or how long ago it was.
+// Read parses an RFC 3339 time, or a duration such as 5m, which means that long ago.
 func Read(text string) (time.Time, bool) {
 	if ago, err := time.ParseDuration(text); err == nil {
 		return time.Now().Add(-ago), true
