@@ -1,0 +1,75 @@
+// Package limit provides the FIFO queue of waiters on which drm's rate and concurrency limiters are built. Each limiter
+// has its own policy for when the waiter at the front may proceed.
+package limit
+
+import "slices"
+
+// Queue is a FIFO queue of waiters. The zero value is an empty queue.
+//
+// A limiter adds a waiter with Push, inspects the oldest one with Front, and admits it with Grant. A caller that stops
+// waiting calls Remove, which also resolves the race between cancellation and a grant.
+//
+// A Queue has no lock of its own. The mutex that guards the limiter's capacity must guard the queue too.
+type Queue[T any] struct{ waiters []*Waiter[T] }
+
+// Waiter is an entry of a Queue. It needs no goroutine, and may be pushed again after it has left the queue.
+type Waiter[T any] struct {
+	Value T // describes the request to the limiter, such as the number of slots wanted
+	ready chan struct{}
+}
+
+// NewWaiter returns a waiter that is not in any queue.
+func NewWaiter[T any](value T) *Waiter[T] {
+	return &Waiter[T]{Value: value, ready: make(chan struct{}, 1)}
+}
+
+// Ready returns the channel on which w is notified. Receiving from it does not require the limiter's mutex.
+func (w *Waiter[T]) Ready() <-chan struct{} { return w.ready }
+
+// Notify wakes w without removing it from its queue. It never blocks: pending notifications are coalesced into one.
+func (w *Waiter[T]) Notify() {
+	select {
+	case w.ready <- struct{}{}:
+	default:
+	}
+}
+
+// Push adds w at the back of the queue.
+func (q *Queue[T]) Push(w *Waiter[T]) { q.waiters = append(q.waiters, w) }
+
+// Len returns the number of waiters.
+func (q *Queue[T]) Len() int { return len(q.waiters) }
+
+// Front returns the oldest waiter, or nil if the queue is empty.
+func (q *Queue[T]) Front() *Waiter[T] {
+	if len(q.waiters) == 0 {
+		return nil
+	}
+	return q.waiters[0]
+}
+
+// Grant removes the oldest waiter and notifies it. The queue must not be empty.
+func (q *Queue[T]) Grant() {
+	w := q.Front()
+	q.Remove(w)
+	w.Notify()
+}
+
+// Remove takes w out of the queue, discards its pending notification, and reports whether w was in the queue. If a
+// canceled waiter was no longer queued, it has been granted, and the caller must release the capacity that it received.
+func (q *Queue[T]) Remove(w *Waiter[T]) bool {
+	select {
+	case <-w.ready:
+	default:
+	}
+	switch i := slices.Index(q.waiters, w); {
+	case i < 0:
+		return false
+	case i == 0: // the common case must take constant time: a queue can have thousands of waiters
+		q.waiters[0] = nil
+		q.waiters = q.waiters[1:]
+	default:
+		q.waiters = slices.Delete(q.waiters, i, i+1)
+	}
+	return true
+}
