@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/turns"
+	"github.com/drm-cluster/drm/internal/limit"
 )
 
 // ConnectLimit is the "connect_limit" field of a spec: how fast, and how many, connections of a group may be made by
@@ -59,7 +59,7 @@ type budget struct {
 	at    time.Time // as of when, and
 	each  float64   // what is added in a second, and
 	full  float64   // the most that adds up; both by the last limit seen
-	line  turns.Line[ask]
+	line  limit.Queue[ask]
 	eased bool // the present backlog has had its random delay
 	open  int  // of those that were granted with a MaxConnections
 }
@@ -70,7 +70,7 @@ type ask struct {
 	limit ConnectLimit
 }
 
-type turn = turns.Turn[ask]
+type turn = limit.Waiter[ask]
 
 // lookAgain is how long at the most the first in a line sleeps: the number of nodes may have changed.
 const lookAgain = time.Second
@@ -89,18 +89,18 @@ var errLongWait = errors.New("it waits for its turn to connect: connect_limit le
 // Enter returns when one more connection of a group may be made, or with the cause when ctx ends before that. If it has
 // to wait it first calls waits with nil, and if that takes long, once more, with the reason. leave must be called when
 // the connection is over, or was not made.
-func (b *Budgets) Enter(ctx context.Context, group string, limit ConnectLimit, waits func(why error)) (leave func(), err error) {
-	if limit.None() {
+func (b *Budgets) Enter(ctx context.Context, group string, lim ConnectLimit, waits func(why error)) (leave func(), err error) {
+	if lim.None() {
 		return func() {}, nil
 	}
-	t := b.join(group, limit)
+	t := b.join(group, lim)
 	if wait := b.advance(t); wait > 0 {
 		waits(nil)
 		if err := b.await(ctx, t, wait, waits); err != nil {
 			return nil, err
 		}
 	}
-	if limit.MaxConnections == 0 {
+	if lim.MaxConnections == 0 {
 		return func() {}, nil
 	}
 	return sync.OnceFunc(func() { b.leave(t) }), nil
@@ -115,7 +115,7 @@ func (b *Budgets) await(ctx context.Context, t *turn, wait time.Duration, waits 
 		var err error
 		select {
 		case <-timer.C:
-		case <-t.Called:
+		case <-t.Ready():
 		case <-late.C:
 			waits(errLongWait)
 		case <-ctx.Done():
@@ -133,7 +133,7 @@ func (b *Budgets) await(ctx context.Context, t *turn, wait time.Duration, waits 
 }
 
 // join puts a new turn at the end of its group's line.
-func (b *Budgets) join(group string, limit ConnectLimit) *turn {
+func (b *Budgets) join(group string, lim ConnectLimit) *turn {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -145,9 +145,10 @@ func (b *Budgets) join(group string, limit ConnectLimit) *turn {
 	}
 	if g.line.Len() == 0 {
 		g.eased = false
-		g.fill(now, limit, float64(b.count()), false)
+		g.fill(now, lim, float64(b.count()), false)
 	}
-	t := g.line.Join(ask{group, limit})
+	t := limit.NewWaiter(ask{group, lim})
+	g.line.Push(t)
 	if g.line.Len() > 1 && !g.eased {
 		g.eased = true
 		g.level -= rand.Float64()
@@ -159,22 +160,22 @@ func (b *Budgets) join(group string, limit ConnectLimit) *turn {
 func (b *Budgets) advance(t *turn) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	g := b.groups[t.Wants.group]
-	if g.line.First() != t {
+	g := b.groups[t.Value.group]
+	if g.line.Front() != t {
 		return time.Hour // the one before wakes it
 	}
 	nodes := b.count()
-	if most := t.Wants.limit.MaxConnections; most > 0 && g.open >= max(1, most/nodes) {
+	if most := t.Value.limit.MaxConnections; most > 0 && g.open >= max(1, most/nodes) {
 		return lookAgain
 	}
-	if t.Wants.limit.Rate != (Rate{}) {
-		g.fill(time.Now(), t.Wants.limit, float64(nodes), true)
+	if t.Value.limit.Rate != (Rate{}) {
+		g.fill(time.Now(), t.Value.limit, float64(nodes), true)
 		if missing := 1 - g.level; missing > tiny {
 			return min(lookAgain, time.Duration(missing/g.each*float64(time.Second))+1)
 		}
 		g.level--
 	}
-	if t.Wants.limit.MaxConnections > 0 {
+	if t.Value.limit.MaxConnections > 0 {
 		g.open++
 	}
 	g.remove(t)
@@ -185,8 +186,8 @@ func (b *Budgets) advance(t *turn) time.Duration {
 const tiny = 1e-9
 
 // fill adds the credit since the last look, by the limit of whoever is next in line.
-func (g *budget) fill(now time.Time, limit ConnectLimit, nodes float64, awaited bool) {
-	g.each, g.full = limit.Rate.PerSecond()/nodes, float64(limit.Burst)/nodes
+func (g *budget) fill(now time.Time, lim ConnectLimit, nodes float64, awaited bool) {
+	g.each, g.full = lim.Rate.PerSecond()/nodes, float64(lim.Burst)/nodes
 	if awaited {
 		g.full = max(g.full, 1)
 	}
@@ -199,27 +200,27 @@ func (g *budget) levelAt(now time.Time) float64 {
 
 // remove takes a turn out of the line.
 func (g *budget) remove(t *turn) {
-	g.line.Leave(t)
+	g.line.Remove(t)
 	g.callFirst()
 }
 
 // callFirst lets the first in the line look.
 func (g *budget) callFirst() {
-	if t := g.line.First(); t != nil {
-		t.Call()
+	if t := g.line.Front(); t != nil {
+		t.Notify()
 	}
 }
 
 func (b *Budgets) withdraw(t *turn) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.groups[t.Wants.group].remove(t)
+	b.groups[t.Value.group].remove(t)
 }
 
 func (b *Budgets) leave(t *turn) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	g := b.groups[t.Wants.group]
+	g := b.groups[t.Value.group]
 	g.open--
 	g.callFirst()
 }

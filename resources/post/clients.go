@@ -78,13 +78,13 @@ type poolKey struct {
 
 // pool holds the transports for one settings. They are used without an http.Client, which would follow redirects.
 type pool struct {
-	fetches *http.Transport   // for Fetch; it has no connection limit, because a response may be a stream
-	calls   *http.Transport   // for Ask and logins
-	reused  *http.Transport   // for Reuse
-	http2   *http.Transport   // for Fresh and ExpectContinue, if the server chooses HTTP/2
-	single  *http.Transport   // for Fresh over HTTP/1.1
-	waiting *http.Transport   // for ExpectContinue over HTTP/1.1
-	hosts   map[string]*crowd // by host:port; guarded by Clients.mu
+	fetches *http.Transport         // for Fetch; it has no connection limit, because a response may be a stream
+	calls   *http.Transport         // for Ask and logins
+	reused  *http.Transport         // for Reuse
+	http2   *http.Transport         // for Fresh and ExpectContinue, if the server chooses HTTP/2
+	single  *http.Transport         // for Fresh over HTTP/1.1
+	waiting *http.Transport         // for ExpectContinue over HTTP/1.1
+	hosts   map[string]*connLimiter // by host:port; guarded by Clients.mu
 }
 
 // NewClients returns Clients whose connections the guard judges; nil is the strictest. Close it after use.
@@ -115,7 +115,7 @@ func (c *Clients) findPool(s settings) *pool {
 		return p
 	}
 	d := &dialer{settings: s, guard: c.guard}
-	p := &pool{hosts: map[string]*crowd{}}
+	p := &pool{hosts: map[string]*connLimiter{}}
 	for _, t := range []**http.Transport{&p.fetches, &p.calls, &p.reused, &p.http2, &p.single, &p.waiting} {
 		*t = newTransport(d)
 	}
@@ -132,11 +132,11 @@ func (c *Clients) findPool(s settings) *pool {
 }
 
 // findLimiter returns the limiter of concurrent requests to a host.
-func (c *Clients) findLimiter(p *pool, host string) *crowd {
+func (c *Clients) findLimiter(p *pool, host string) *connLimiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p.hosts[host] == nil {
-		p.hosts[host] = &crowd{}
+		p.hosts[host] = &connLimiter{}
 	}
 	return p.hosts[host]
 }

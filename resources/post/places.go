@@ -2,152 +2,157 @@ package post
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/limit"
 	"github.com/drm-cluster/drm/resources"
 )
 
 const (
-	// maxTogether is how many places one caller gets at once.
-	maxTogether = 16
-	// stint is how long a caller may go on using its places while others wait who have had theirs.
-	stint = 250 * time.Millisecond
-	// A caller that asks for its first places goes before busy ones that have waited for less than firstLead. One that
-	// was idle has idleLead, which is short because it is what a busy caller's events may be delayed by.
+	// maxSlotsPerGrant is the most slots that one request is granted.
+	maxSlotsPerGrant = 16
+	// timeSlice is how long a caller may keep using its slots while other busy callers wait.
+	timeSlice = 250 * time.Millisecond
+	// A caller's first request overtakes busy callers that have waited for less than firstLead. A caller that was idle
+	// gets idleLead, which is short because a busy caller's events may be delayed by that much.
 	firstLead = time.Second
 	idleLead  = 50 * time.Millisecond
 )
 
-// crowd shares what may be under way to one host among those who call it. Who waits longest comes next, and gets all
-// that it asks for at once: what is begun together can be written down together.
-type crowd struct {
-	mu    sync.Mutex
-	used  int
-	fresh []*wait
-	spent []*wait // of callers who have had their turn
+// connLimiter shares the maxConns connection slots of one host among its callers. The caller that has waited longest is
+// served next and gets all the slots that it requested together, so that the outcomes can be written in one batch.
+type connLimiter struct {
+	mu       sync.Mutex
+	used     int
+	priority limit.Queue[slotRequest] // new and previously idle callers
+	regular  limit.Queue[slotRequest] // busy callers, which have recently had slots
 }
 
-// wait is for places; come receives once when they are there.
-type wait struct {
-	n     int
-	come  chan struct{}
-	lead  time.Duration // over callers that have had their turn; 0 for those
-	since time.Time
+// slotRequest is a request for n connection slots.
+type slotRequest struct {
+	n        int
+	lead     time.Duration // head start over the regular queue; 0 for a request in that queue
+	queuedAt time.Time
 }
 
-// ask asks for places.
-func (c *crowd) ask(w *wait) {
+type slotWaiter = limit.Waiter[slotRequest]
+
+// queueFor returns the queue in which w waits.
+func (c *connLimiter) queueFor(w *slotWaiter) *limit.Queue[slotRequest] {
+	if w.Value.lead == 0 {
+		return &c.regular
+	}
+	return &c.priority
+}
+
+// enqueue queues a request for slots. w is notified when they are granted, which may be before enqueue returns.
+func (c *connLimiter) enqueue(w *slotWaiter) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w.since = time.Now()
-	if w.lead == 0 {
-		c.spent = append(c.spent, w)
-	} else {
-		c.fresh = append(c.fresh, w)
-	}
-	c.admit()
+	w.Value.queuedAt = time.Now()
+	c.queueFor(w).Push(w)
+	c.grantSlots()
 }
 
-// withdraw ends a wait, and gives back what came meanwhile.
-func (c *crowd) withdraw(w *wait) {
+// cancel withdraws the request of w, and releases its slots if they have already been granted.
+func (c *connLimiter) cancel(w *slotWaiter) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	select {
-	case <-w.come:
-		c.used -= w.n
-	default:
-		is := func(other *wait) bool { return other == w }
-		c.fresh, c.spent = slices.DeleteFunc(c.fresh, is), slices.DeleteFunc(c.spent, is)
+	if !c.queueFor(w).Remove(w) {
+		c.used -= w.Value.n
 	}
-	c.admit()
+	c.grantSlots()
 }
 
-// leave gives places back.
-func (c *crowd) leave(n int) {
+// release frees n slots.
+func (c *connLimiter) release(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.used -= n
-	c.admit()
+	c.grantSlots()
 }
 
-// admit gives places to those who come next.
-func (c *crowd) admit() {
-	for from := c.next(); len(*from) > 0; from = c.next() {
-		w := (*from)[0]
-		if c.used+w.n > maxConns {
+// grantSlots grants requests in order until one does not fit. The caller must hold c.mu.
+func (c *connLimiter) grantSlots() {
+	for q := c.nextQueue(); q.Len() > 0; q = c.nextQueue() {
+		n := q.Front().Value.n
+		if c.used+n > maxConns {
 			return
 		}
-		c.used += w.n
-		(*from)[0] = nil
-		*from = (*from)[1:]
-		w.come <- struct{}{}
+		c.used += n
+		q.Grant()
 	}
 }
 
-// next returns the queue whose first comes next.
-func (c *crowd) next() *[]*wait {
-	if len(c.fresh) == 0 || len(c.spent) > 0 && c.fresh[0].since.Sub(c.spent[0].since) > c.fresh[0].lead {
-		return &c.spent
+// nextQueue returns the queue to serve next: the priority queue, unless the oldest regular request is older than the
+// oldest priority request by more than that request's lead.
+func (c *connLimiter) nextQueue() *limit.Queue[slotRequest] {
+	p, r := c.priority.Front(), c.regular.Front()
+	if p == nil || r != nil && p.Value.queuedAt.Sub(r.Value.queuedAt) > p.Value.lead {
+		return &c.regular
 	}
-	return &c.fresh
+	return &c.priority
 }
 
-// enter returns once there is a place.
-func (c *crowd) enter(ctx context.Context) error {
-	w := &wait{n: 1, come: make(chan struct{}, 1), lead: firstLead}
-	c.ask(w)
+// acquire blocks until one slot is granted. If ctx ends first, it returns the cause.
+func (c *connLimiter) acquire(ctx context.Context) error {
+	w := limit.NewWaiter(slotRequest{n: 1, lead: firstLead})
+	c.enqueue(w)
 	select {
-	case <-w.come:
+	case <-w.Ready():
 		return nil
 	case <-ctx.Done():
-		c.withdraw(w)
+		c.cancel(w)
 		return resources.Cause(ctx)
 	}
 }
 
-// pressed tells whether a caller that has had its places since then is to let others have them.
-func (c *crowd) pressed(since time.Time) bool {
+// shouldYield reports whether a caller that got its slots at grantedAt should release them to waiting callers.
+func (c *connLimiter) shouldYield(grantedAt time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.fresh) > 0 || len(c.spent) > 0 && time.Since(since) > stint
+	return c.priority.Len() > 0 || c.regular.Len() > 0 && time.Since(grantedAt) > timeSlice
 }
 
-// Places are what one caller has of the connections to its target, for requests that it prepares only when they can be
-// made. They belong to one goroutine.
+// Places holds the connection slots that one caller has reserved for its target. It lets the caller prepare a request
+// only when the request can be sent. A Places must be used by one goroutine only.
 type Places struct {
-	crowd  *crowd
-	n      int
-	since  time.Time // when the last ones came
-	shared time.Time // when others were let go first
-	wait   *wait     // nil: none is asked for
-	come   chan struct{}
+	limiter   *connLimiter
+	n         int
+	grantedAt time.Time   // when slots were last granted
+	yieldedAt time.Time   // when slots were last yielded to other callers
+	waiter    *slotWaiter // reused for every request
+	pending   bool        // a request has been made and its slots have not been counted
 }
 
-// Places returns places of which there are none yet. Close them when no request is under way any more.
-func (p *Poster) Places() *Places {
-	return &Places{crowd: p.limiter(), come: make(chan struct{}, 1)}
+// Places returns an empty set of connection slots. Close it when no request is in flight any more.
+func (p *Poster) Places() *Places { return newPlaces(p.limiter()) }
+
+func newPlaces(c *connLimiter) *Places {
+	return &Places{limiter: c, waiter: limit.NewWaiter(slotRequest{})}
 }
 
-// Count is how many there are.
+// Count returns the number of slots held.
 func (p *Places) Count() int { return p.n }
 
-// Ask asks for more, unless that was done, and tells whether some are there at once. Else Come receives when they are.
+// Ask requests n more slots, 16 at most, and reports whether they were granted immediately. Otherwise the channel of
+// Come receives when they are. Ask does nothing and returns false while an earlier request is pending.
 func (p *Places) Ask(n int) bool {
-	if p.wait != nil {
+	if p.pending {
 		return false
 	}
-	p.wait = &wait{n: min(n, maxTogether), come: p.come}
+	req := slotRequest{n: min(n, maxSlotsPerGrant)}
 	switch {
-	case p.since.IsZero():
-		p.wait.lead = firstLead
-	case p.n == 0 && time.Since(p.shared) >= stint:
-		p.wait.lead = idleLead
+	case p.grantedAt.IsZero():
+		req.lead = firstLead
+	case p.n == 0 && time.Since(p.yieldedAt) >= timeSlice:
+		req.lead = idleLead
 	}
-	p.crowd.ask(p.wait)
+	p.waiter.Value, p.pending = req, true
+	p.limiter.enqueue(p.waiter)
 	select {
-	case <-p.come:
+	case <-p.waiter.Ready():
 		p.Came()
 		return true
 	default:
@@ -155,42 +160,43 @@ func (p *Places) Ask(n int) bool {
 	}
 }
 
-// Come receives when there are more. Then Came is to be called.
-func (p *Places) Come() <-chan struct{} { return p.come }
+// Come returns a channel that receives when the pending request is granted. The caller must then call Came.
+func (p *Places) Come() <-chan struct{} { return p.waiter.Ready() }
 
-// Came counts what has come.
+// Came adds the slots of the granted request to those held.
 func (p *Places) Came() {
-	p.n += p.wait.n
-	p.wait, p.since = nil, time.Now()
+	p.n += p.waiter.Value.n
+	p.pending, p.grantedAt = false, time.Now()
 }
 
-// Keep gives back all but so many.
+// Keep releases all but n slots.
 func (p *Places) Keep(n int) {
 	if p.n <= n {
 		return
 	}
-	p.crowd.leave(p.n - n)
+	p.limiter.release(p.n - n)
 	p.n = n
 }
 
-// Share does as Keep if others wait, and it is their turn. Call it when a request has ended.
+// Share releases all but n slots if other callers are waiting and are due to be served. Call it after each request.
 func (p *Places) Share(n int) {
-	if p.n > n && p.crowd.pressed(p.since) {
-		p.withdraw() // so that all are asked for together next time
+	if p.n > n && p.limiter.shouldYield(p.grantedAt) {
+		p.cancelRequest() // so that the next Ask requests all slots together
 		p.Keep(n)
-		p.shared = time.Now()
+		p.yieldedAt = time.Now()
 	}
 }
 
-// Close gives all back, and asks for no more.
+// Close cancels the pending request and releases all slots.
 func (p *Places) Close() {
-	p.withdraw()
+	p.cancelRequest()
 	p.Keep(0)
 }
 
-func (p *Places) withdraw() {
-	if p.wait != nil {
-		p.crowd.withdraw(p.wait)
+// cancelRequest withdraws the pending request for slots, if there is one.
+func (p *Places) cancelRequest() {
+	if p.pending {
+		p.limiter.cancel(p.waiter)
 	}
-	p.wait = nil
+	p.pending = false
 }

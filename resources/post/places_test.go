@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-func callers(c *crowd, n int) []*Places {
+func callers(c *connLimiter, n int) []*Places {
 	all := make([]*Places, n)
 	for i := range all {
-		all[i] = &Places{crowd: c, come: make(chan struct{}, 1)}
+		all[i] = newPlaces(c)
 	}
 	return all
 }
@@ -27,17 +27,17 @@ func (p *Places) came() bool {
 
 // Who asks for several places gets them together, though one who came later wants fewer.
 func TestPlacesComeTogether(t *testing.T) {
-	c := &crowd{used: maxConns}
+	c := &connLimiter{used: maxConns}
 	p := callers(c, 2)
 	if p[0].Ask(4) || p[1].Ask(1) {
 		t.Fatal("there is more room than connections")
 	}
 	for range 3 {
-		if c.leave(1); p[0].came() || p[1].came() {
+		if c.release(1); p[0].came() || p[1].came() {
 			t.Fatalf("%d and %d came before there were four", p[0].Count(), p[1].Count())
 		}
 	}
-	if c.leave(1); !p[0].came() || p[0].Count() != 4 || p[1].came() {
+	if c.release(1); !p[0].came() || p[0].Count() != 4 || p[1].came() {
 		t.Errorf("%d and %d came of four; want all for the first", p[0].Count(), p[1].Count())
 	}
 	if p[0].Keep(3); !p[1].came() {
@@ -48,7 +48,7 @@ func TestPlacesComeTogether(t *testing.T) {
 // Who has many requests to make keeps its places for a while, but never from one who has had none.
 func TestPlacesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &crowd{used: maxConns - 1}
+		c := &connLimiter{used: maxConns - 1}
 		p := callers(c, 3)
 		if !p[0].Ask(1) || p[1].Ask(1) {
 			t.Fatal("want one place for the first")
@@ -57,15 +57,15 @@ func TestPlacesAreShared(t *testing.T) {
 			t.Fatal("the first did not let the second have its turn")
 		}
 		if p[1].Share(0); p[1].Count() != 1 {
-			t.Error("the second has let the first go again before its stint was over")
+			t.Error("the second has let the first go again before its time slice was over")
 		}
 		p[2].Ask(1)
 		if p[1].Share(0); !p[2].came() || p[0].came() {
 			t.Error("the third, who has had no place, did not come before the first")
 		}
-		time.Sleep(stint + 1)
+		time.Sleep(timeSlice + 1)
 		if p[2].Share(0); !p[0].came() {
-			t.Error("the third keeps its place from the first for more than a stint")
+			t.Error("the third keeps its place from the first for more than a time slice")
 		}
 	})
 }
@@ -73,7 +73,7 @@ func TestPlacesAreShared(t *testing.T) {
 // Who has had its turn gets another, though new callers keep coming.
 func TestNobodyWaitsForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &crowd{used: maxConns - 1}
+		c := &connLimiter{used: maxConns - 1}
 		p := callers(c, 3)
 		p[0].Ask(1)
 		p[1].Ask(1)
@@ -81,7 +81,7 @@ func TestNobodyWaitsForEver(t *testing.T) {
 		p[0].Ask(1)
 		time.Sleep(firstLead + 1)
 		p[2].Ask(1)
-		if c.leave(1); !p[0].came() || p[2].came() {
+		if c.release(1); !p[0].came() || p[2].came() {
 			t.Error("who came much later has gone first")
 		}
 	})
@@ -89,15 +89,15 @@ func TestNobodyWaitsForEver(t *testing.T) {
 
 // Whoever ends takes no place along, not even one that has come without its knowing.
 func TestPlacesAreGivenBack(t *testing.T) {
-	c := &crowd{used: maxConns}
+	c := &connLimiter{used: maxConns}
 	p := callers(c, 2)
 	p[0].Ask(1)
 	p[1].Ask(1)
-	c.leave(1)
+	c.release(1)
 	for _, each := range p {
 		each.Close()
 	}
-	if c.used != maxConns-1 || len(c.fresh)+len(c.spent) > 0 {
-		t.Errorf("%d places are in use, and %d wait; want %d and none", c.used, len(c.fresh)+len(c.spent), maxConns-1)
+	if c.used != maxConns-1 || c.priority.Len()+c.regular.Len() > 0 {
+		t.Errorf("%d places are in use, and %d wait; want %d and none", c.used, c.priority.Len()+c.regular.Len(), maxConns-1)
 	}
 }

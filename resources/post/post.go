@@ -103,9 +103,9 @@ type Poster struct {
 	target  *Target
 	network resources.Network
 	pool    *pool
-	limiter func() *crowd // of the target's host
-	next    chan struct{} // has room for the one request that waits for the limiter
-	tokens  *tokens.Cache // nil if auth needs no token
+	limiter func() *connLimiter // of the target's host
+	next    chan struct{}       // has room for the one request that waits for the limiter
+	tokens  *tokens.Cache       // nil if auth needs no token
 	proofs  proofs
 
 	forbiddenAt  atomic.Int64 // Unix time at which a token was last dropped because of a 403
@@ -117,7 +117,7 @@ func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Durat
 	pool := c.findPool(settings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout})
 	p := &Poster{
 		target: t, network: n, pool: pool, next: make(chan struct{}, 1),
-		limiter: sync.OnceValue(func() *crowd { return c.findLimiter(pool, resources.HostOf(t.URL)) }),
+		limiter: sync.OnceValue(func() *connLimiter { return c.findLimiter(pool, resources.HostOf(t.URL)) }),
 	}
 	return p.UseTokens(tokens.NewCache(context.Background(), nil, cluster.Claim{}))
 }
@@ -140,7 +140,7 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 		if err := p.enter(ctx); err != nil {
 			return nil, p.failed(p.target.URL, err, false)
 		}
-		defer p.limiter().leave(1)
+		defer p.limiter().release(1)
 	}
 	header, err := p.header(ctx, m.Header)
 	if err != nil {
@@ -193,7 +193,7 @@ func (p *Poster) enter(ctx context.Context) error {
 		return resources.Cause(ctx)
 	}
 	defer func() { <-p.next }()
-	return p.limiter().enter(ctx)
+	return p.limiter().acquire(ctx)
 }
 
 // Ask makes one request without a body to another URL of the same spec, with the target's headers and credentials.

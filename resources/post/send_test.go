@@ -18,6 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/limit"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -59,9 +60,9 @@ func TestBodyIsTheCallersAgain(t *testing.T) {
 // Who has many requests to make to a host that takes no more for now doesn't keep others from their first.
 func TestOneOfManyWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &crowd{}
-		limiter := func() *crowd { return c }
-		c.ask(&wait{n: maxConns, come: make(chan struct{}, 1)})
+		c := &connLimiter{}
+		limiter := func() *connLimiter { return c }
+		c.enqueue(limit.NewWaiter(slotRequest{n: maxConns}))
 		var order []string
 		enter := func(name string, p *Poster, ctx context.Context) {
 			go func() {
@@ -80,7 +81,7 @@ func TestOneOfManyWaits(t *testing.T) {
 		}
 		enter("one", one, t.Context())
 		for range 4 {
-			c.leave(1)
+			c.release(1)
 			synctest.Wait()
 		}
 		if got := strings.Join(order, " "); got != "many one many many" {

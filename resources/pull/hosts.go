@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/drm-cluster/drm/internal/turns"
+	"github.com/drm-cluster/drm/internal/limit"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -18,24 +18,25 @@ type hosts struct {
 // what a turn wants.
 type host struct {
 	busy int
-	line turns.Line[int]
+	line limit.Queue[int]
 }
 
 // enter returns when it is the caller's turn, or with the cause when ctx ends before that. leave must be called in the
 // end.
-func (h *hosts) enter(ctx context.Context, group string, limit int) (leave func(), err error) {
+func (h *hosts) enter(ctx context.Context, group string, capacity int) (leave func(), err error) {
 	h.mu.Lock()
 	g := h.groups[group]
 	if g == nil {
 		g = &host{}
 		h.groups[group] = g
 	}
-	t := g.line.Join(limit)
+	t := limit.NewWaiter(capacity)
+	g.line.Push(t)
 	h.advance(group, g)
 	h.mu.Unlock()
 	leave = func() { h.leave(group) }
 	select {
-	case <-t.Called:
+	case <-t.Ready():
 		return leave, nil
 	case <-ctx.Done():
 	}
@@ -47,9 +48,8 @@ func (h *hosts) enter(ctx context.Context, group string, limit int) (leave func(
 
 // advance lets those at the head of the line go for whom there is room. The caller has the lock.
 func (h *hosts) advance(group string, g *host) {
-	for t := g.line.First(); t != nil && g.busy < t.Wants; t = g.line.First() {
-		g.line.Leave(t)
-		t.Call()
+	for t := g.line.Front(); t != nil && g.busy < t.Value; t = g.line.Front() {
+		g.line.Grant()
 		g.busy++
 	}
 	if g.busy == 0 && g.line.Len() == 0 {
@@ -66,11 +66,11 @@ func (h *hosts) leave(group string) {
 }
 
 // withdraw takes a turn out of the line; false if it isn't in it any more.
-func (h *hosts) withdraw(group string, t *turns.Turn[int]) bool {
+func (h *hosts) withdraw(group string, t *limit.Waiter[int]) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	g := h.groups[group]
-	if g == nil || !g.line.Leave(t) {
+	if g == nil || !g.line.Remove(t) {
 		return false
 	}
 	h.advance(group, g)

@@ -4,7 +4,7 @@ package mutants
 var postMutants = []mutant{
 	{
 		rule: "Who has had a turn gets another.", broken: "places always go to newcomers",
-		edits: []edit{{"resources/post/places.go", "> c.fresh[0].lead {", "> time.Hour {"}},
+		edits: []edit{{"resources/post/places.go", "> p.Value.lead {", "> time.Hour {"}},
 		in:    "resources/post", test: "TestNobodyWaitsForEver", says: `has gone first`,
 	},
 	{

@@ -52,12 +52,12 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "A connect limit is the whole cluster's: the rate is divided.", broken: "each node takes all of it",
-		edits: []edit{{"resources/budget.go", "limit.Rate.PerSecond()/nodes, float64", "limit.Rate.PerSecond(), float64"}},
+		edits: []edit{{"resources/budget.go", "lim.Rate.PerSecond()/nodes, float64", "lim.Rate.PerSecond(), float64"}},
 		in:    "resources", test: "TestConnectLimit$", says: `connections in .* are allowed`, short: true,
 	},
 	{
 		rule: "A connect limit is the whole cluster's: the burst is divided.", broken: "each node takes all of it",
-		edits: []edit{{"resources/budget.go", "float64(limit.Burst)/nodes", "float64(limit.Burst)"}},
+		edits: []edit{{"resources/budget.go", "float64(lim.Burst)/nodes", "float64(lim.Burst)"}},
 		in:    "resources", test: "TestConnectLimitOfATakeover", says: `connections in .* are allowed`,
 	},
 	{
