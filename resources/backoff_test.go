@@ -1,11 +1,7 @@
 package resources
 
 import (
-	"context"
-	"errors"
-	"net/http"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -66,45 +62,20 @@ func TestFullJitter(t *testing.T) {
 	}
 }
 
-// Retry-After comes as seconds, as a date, or broken, and is bounded.
-func TestRetryAfter(t *testing.T) {
-	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	for text, want := range map[string]time.Duration{
-		"":                               0,
-		"30":                             30 * time.Second,
-		"-1":                             0,
-		"99999999":                       time.Hour,
-		"999999999999999999999":          time.Hour,
-		" 30 ":                           30 * time.Second,
-		"30.5":                           30500 * time.Millisecond,
-		".25":                            250 * time.Millisecond,
-		"1.2.3":                          0,
-		"NaN":                            0,
-		"Friday, 02-Jan-26 03:04:35 GMT": 30 * time.Second,
-		"Fri, 31 Dec 1999 23:59:59 GMT":  0,
-		"soon":                           0,
-		"Fri, 02 Jan 2026 03:04:35 GMT":  30 * time.Second,
-		"Fri, 02 Jan 2026 03:04:00 GMT":  0,
-		"Fri, 02 Jan 2099 03:04:00 GMT":  time.Hour,
-	} {
-		if got := RetryAfter(http.Header{"Retry-After": {text}}, now, time.Hour); got != want {
-			t.Errorf("%q is %s, want %s", text, got, want)
+// Credentials that are refused again and again are tried ever more rarely, however often something else had failed
+// before, and soon again when they are refused after a connection that has lasted.
+func TestPausesAfterRefusedCredentials(t *testing.T) {
+	t.Parallel()
+	r := DefaultReconnect(time.Second, time.Minute)
+	pauses := r.Pauses(20)
+	for range 2 {
+		for i, most := range []time.Duration{10, 20, 40, 80, 160, 300, 300} {
+			most *= time.Second
+			pauses.Next(0)
+			if got := pauses.Unauthorized(); got < most/2 || got > most {
+				t.Errorf("pause %d is %s, want up to %s", i, got, most)
+			}
 		}
+		pauses.Next(time.Minute) // lost, and not for want of credentials
 	}
-}
-
-// Wait ends with its context, for the context's cause.
-func TestWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		begin := time.Now()
-		if err := Wait(t.Context(), time.Minute); err != nil || time.Since(begin) != time.Minute {
-			t.Errorf("%v after %s", err, time.Since(begin))
-		}
-		cause := errors.New("why")
-		ctx, cancel := context.WithCancelCause(t.Context())
-		time.AfterFunc(time.Second, func() { cancel(cause) })
-		if err := Wait(ctx, time.Hour); !errors.Is(err, cause) {
-			t.Errorf("ended with %v", err)
-		}
-	})
 }

@@ -214,21 +214,3 @@ func TestGroupsAreForgotten(t *testing.T) {
 		}
 	})
 }
-
-// Rates are read as people write them.
-func TestRate(t *testing.T) {
-	for text, want := range map[string]Rate{"": {}, "5/s": {5, time.Second}, "300/5m": {300, 5 * time.Minute}, "1000/24h": {1000, 24 * time.Hour}} {
-		var got Rate
-		if err := got.UnmarshalText([]byte(text)); err != nil || got != want {
-			t.Errorf("%q gave %v, %v", text, got, err)
-		}
-	}
-	for _, text := range []string{"5", "/s", "5/", "0/s", "-1/s", "5/0s", "5/-1s", "5/d", "x/s", "5/s/s", "99999999/s"} {
-		if err := new(Rate).UnmarshalText([]byte(text)); err == nil {
-			t.Errorf("%q was taken", text)
-		}
-	}
-	if got := (Rate{300, 5 * time.Minute}).PerSecond(); got != 1 {
-		t.Errorf("300/5m is %v a second", got)
-	}
-}

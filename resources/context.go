@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/footprint"
 	"github.com/drm-cluster/drm/internal/times"
 )
 
@@ -57,3 +58,13 @@ type asking struct {
 
 // Err implements context.Context.
 func (a *asking) Err() error { return cmp.Or(a.parent.Err(), a.Context.Err()) }
+
+// Apart runs f on a goroutine of its own and waits for it. A goroutine keeps the largest stack that it ever needed (the
+// runtime halves one only while three quarters of it are unused). So what thousands of idle goroutines rarely do, and
+// what needs much stack, is better done on stacks that go away. A panic of f becomes one of the caller, who may be
+// guarded against it.
+func Apart(f func()) {
+	var aside footprint.Aside
+	aside.Set(f)
+	aside.Call()
+}

@@ -48,3 +48,19 @@ func TestApartPassesAPanicOn(t *testing.T) {
 	}()
 	Apart(func() { panic("flaky") })
 }
+
+// Wait ends with its context, for the context's cause.
+func TestWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		begin := time.Now()
+		if err := Wait(t.Context(), time.Minute); err != nil || time.Since(begin) != time.Minute {
+			t.Errorf("%v after %s", err, time.Since(begin))
+		}
+		cause := errors.New("why")
+		ctx, cancel := context.WithCancelCause(t.Context())
+		time.AfterFunc(time.Second, func() { cancel(cause) })
+		if err := Wait(ctx, time.Hour); !errors.Is(err, cause) {
+			t.Errorf("ended with %v", err)
+		}
+	})
+}

@@ -1,14 +1,24 @@
 package resources
 
 import (
+	"bufio"
+	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
 	"net/netip"
+	"net/url"
 	"slices"
+	"strconv"
 	"syscall"
+	"time"
 
 	"code.dny.dev/ssrf"
+
+	"github.com/drm-cluster/drm/cluster"
 )
 
 // Guard decides which addresses a node may connect to on behalf of resources. It judges at the moment of
@@ -193,4 +203,140 @@ func unless(allowed bool, reason string) string {
 func IsBlocked(err error) bool {
 	var blocked *BlockedError
 	return errors.As(err, &blocked)
+}
+
+// Network is the "network" field of a spec, the same for every kind and sink: what of the network it wants to reach. It
+// only ever narrows what the operator of the node allows by the Guard.
+type Network struct {
+	// AllowHTTP lets a server that is called by https lead to an http URL. The URLs of the spec may have either.
+	AllowHTTP  bool           `json:"allow_http"`
+	AllowCIDRs []netip.Prefix `json:"allow_cidrs"` // only these addresses; empty: any
+	DenyCIDRs  []netip.Prefix `json:"deny_cidrs"`  // never these
+	Ports      []int          `json:"ports"`       // only these; empty: any
+	// Proxy is http://host:port, or with a user before the host, and is asked (CONNECT) for each connection.
+	Proxy         string `json:"proxy"`
+	ProxyPassword Secret `json:"proxy_password"`
+}
+
+// Check says what is wrong with the settings as such.
+func (n *Network) Check() error {
+	var wrong []error
+	for i, port := range n.Ports {
+		wrong = append(wrong, WrongIf(port < 1 || port > 65535, fmt.Sprintf("network.ports[%d]", i), "is out of range; it must be from 1 to 65535"))
+	}
+	return errors.Join(append(wrong, n.checkProxy(), WrongIf(n.Proxy != "" && len(n.AllowCIDRs)+len(n.DenyCIDRs) > 0, "network.proxy",
+		"is given with allow_cidrs or deny_cidrs, which a proxy that looks up names itself makes void; leave one of them out"))...)
+}
+
+func (n *Network) checkProxy() error {
+	u, err := url.Parse(n.Proxy)
+	if err != nil {
+		return CheckURL("network.proxy", n.Proxy, "http") // says what is wrong, and not what it is
+	}
+	password, here := n.ProxyPassword.Written()
+	_, shown := u.User.Password()
+	switch {
+	case shown:
+		return Wrong("network.proxy", `holds a password, which logs would show; put it into proxy_password, such as {"from_env": "NAME"}`)
+	case (u.User == nil) != (here && password == ""):
+		return Wrong("network.proxy_password", "goes with a user in proxy, as in http://user@host:port; give both or neither")
+	case n.Proxy == "":
+		return nil
+	}
+	u.User = nil
+	return CheckURL("network.proxy", u.String(), "http")
+}
+
+// CheckURL does as the function CheckURL for a URL of the spec that is to be called by HTTP, and refuses what the
+// settings exclude. A nil Network excludes nothing.
+func (n *Network) CheckURL(field, raw string) error {
+	overlooked := CheckURL(field, raw, "https", "http")
+	if n == nil || overlooked != nil && !cluster.IsOverlooked(overlooked) {
+		return overlooked
+	}
+	u, err := url.Parse(raw)
+	if err != nil {
+		return Wrong(field, "is malformed")
+	}
+	port := u.Port()
+	if port == "" {
+		port = map[string]string{"http": "80", "https": "443"}[u.Scheme]
+	}
+	return errors.Join(n.CheckPort(field, port), overlooked)
+}
+
+// CheckPort refuses a port that the settings exclude.
+func (n *Network) CheckPort(field, port string) error {
+	named := len(n.Ports) == 0 || slices.ContainsFunc(n.Ports, func(p int) bool { return strconv.Itoa(p) == port })
+	return WrongIf(!named, field, fmt.Sprintf("has port %s, which is not among network.ports %v; add it there", port, n.Ports))
+}
+
+// excludes tells whether an address is one that the spec itself does not want to reach.
+func (n *Network) excludes(addr netip.Addr) bool {
+	return within(addr, n.DenyCIDRs) || len(n.AllowCIDRs) > 0 && !within(addr, n.AllowCIDRs)
+}
+
+// maxProxyHeader is how much a proxy's answer may hold.
+const maxProxyHeader = 64 << 10
+
+// Connect makes a TCP connection to an address, host:port, which the guard and the spec judge, through the spec's proxy
+// if it has one: then they judge the proxy. It ends with ctx.
+func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (net.Conn, error) {
+	addr = ASCIIAddress(addr)
+	if n.Proxy == "" {
+		return g.DialerWithin(n).DialContext(ctx, network, addr)
+	}
+	u, err := url.Parse(n.Proxy)
+	if err != nil {
+		return nil, errors.New("read network.proxy: it is malformed") // Check refuses such a one
+	}
+	port := u.Port()
+	if port == "" {
+		port = "80"
+	}
+	conn, err := g.DialerWithin(n).DialContext(ctx, network, ASCIIAddress(net.JoinHostPort(u.Hostname(), port)))
+	if err != nil {
+		return nil, fmt.Errorf("connect to network.proxy: %w", err)
+	}
+	if err := tunnel(ctx, conn, u.User, n.ProxyPassword, addr); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+// tunnel asks the proxy at the other end of a connection to pass on bytes to an address (RFC 9110, section 9.3.6), on
+// behalf of a user unless that is nil.
+func tunnel(ctx context.Context, conn net.Conn, user *url.Userinfo, password Secret, addr string) error {
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
+	defer stop()
+	ask := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: addr}, Host: addr, Header: http.Header{}}
+	if user != nil {
+		word, err := password.Read()
+		if err != nil {
+			return fmt.Errorf("ask network.proxy: %w", err)
+		}
+		ask.Header.Set("Proxy-Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(user.Username()+":"+word)))
+	}
+	if err := ask.Write(conn); err != nil {
+		return fmt.Errorf("ask network.proxy: %w", err)
+	}
+	// The other side speaks only after we did: what follows the answer's head would be the proxy's own doing.
+	reader := bufio.NewReaderSize(io.LimitReader(conn, maxProxyHeader), 4<<10)
+	answer, err := http.ReadResponse(reader, ask)
+	if err != nil {
+		return fmt.Errorf("ask network.proxy: %w", err)
+	}
+	_ = answer.Body.Close()
+	switch {
+	case answer.StatusCode == http.StatusProxyAuthRequired:
+		return errors.New("ask network.proxy: it answered 407; see the user in network.proxy, and proxy_password")
+	case answer.StatusCode != http.StatusOK:
+		return fmt.Errorf("ask network.proxy: it answered %d %s", answer.StatusCode, http.StatusText(answer.StatusCode))
+	case reader.Buffered() > 0:
+		return errors.New("ask network.proxy: it sent more than an answer")
+	case !stop():
+		return Cause(ctx)
+	}
+	return nil
 }

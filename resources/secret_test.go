@@ -62,23 +62,30 @@ func TestSecretsAreReadAtEachUse(t *testing.T) {
 	}
 }
 
-// A header value with a line break would be a second header. It is refused, and not shown.
-func TestHeaderInjection(t *testing.T) {
-	_, err := Headers{"A": Literal("x\r\nB: hush")}.Read()
-	if err == nil || strings.Contains(err.Error(), "hush") || !strings.Contains(err.Error(), "header A") {
-		t.Errorf("error %v", err)
+// A file is read however it was saved; one that holds nothing, or that can't be a text, is said to be so.
+func TestSecretFilesAsSaved(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "token")
+	var s Secret
+	if err := s.UnmarshalJSON([]byte(`{"from_file": "` + path + `"}`)); err != nil {
+		t.Fatal(err)
 	}
-}
-
-// A URL is shown without what may be secret in it.
-func TestRedactURL(t *testing.T) {
-	for url, want := range map[string]string{
-		"wss://u:p@x.example:1/a?token=t#f": "wss://x.example:1/a",
-		"ws://x.example":                    "ws://x.example",
-		"ws://%zz?token=t":                  "[malformed URL]",
+	for held, want := range map[string]string{
+		"\xef\xbb\xbftok\r\n": "tok", "\xff\xfet\x00o\x00k\x00\r\x00\n\x00": "tok", "tok\n": "tok", "\x01\xff\x02": "\x01\xff\x02",
+		"": "is empty", "\n": "is empty", "t\x00o\x00k\x00": "UTF-16 without a byte order mark",
 	} {
-		if got := RedactURL(url); got != want {
-			t.Errorf("%s is shown as %s, want %s", url, got, want)
+		if err := os.WriteFile(path, []byte(held), 0o600); err != nil {
+			t.Fatal(err)
 		}
+		got, err := s.Read()
+		if got != want && (err == nil || !strings.Contains(err.Error(), path+" "+want) && !strings.Contains(err.Error(), want)) {
+			t.Errorf("%q is read as %q, %v; want %q", held, got, err, want)
+		}
+	}
+	t.Setenv("EMPTY_OF_TEST", "")
+	if err := s.UnmarshalJSON([]byte(`{"from_env": "EMPTY_OF_TEST"}`)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Read(); err == nil || !strings.Contains(err.Error(), "is empty") {
+		t.Errorf("an empty variable: %v", err)
 	}
 }

@@ -4,7 +4,7 @@ package mutants
 var resourcesMutants = []mutant{
 	{
 		rule: "A gap has no beginning that nobody knows.", broken: "trouble of the run before is not looked at",
-		edits: []edit{{"resources/gap.go", "if c.Past != nil &&", "if c.Past != nil && c.Past.State == \"\" &&"}},
+		edits: []edit{{"resources/event.go", "if c.Past != nil &&", "if c.Past != nil && c.Past.State == \"\" &&"}},
 		in:    "resources/redis", test: "TestGapOverAMove", says: `which nobody knows`,
 	},
 	{
@@ -27,12 +27,12 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "An event can't leave its place in the url.", broken: "values in the path are not escaped",
-		edits: []edit{{"resources/template_http.go", "return url.PathEscape(value),", "return value,"}},
+		edits: []edit{{"resources/template.go", "return url.PathEscape(value),", "return value,"}},
 		in:    "resources/webhook", test: "FuzzEventStaysInItsPlace", says: `gives https`,
 	},
 	{
 		rule: "An event can't leave its place in the url.", broken: "a value may be ..",
-		edits: []edit{{"resources/template_http.go", " && value != \"..\"", ""}},
+		edits: []edit{{"resources/template.go", " && value != \"..\"", ""}},
 		in:    "resources/webhook", test: "TestEventThatDoesNotFitTheRequest", says: `want 4`,
 	},
 	{

@@ -3,13 +3,113 @@ package resources
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
 	"maps"
 	"reflect"
 	"slices"
+	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/internal/scan"
 )
+
+// ParseJSON reads one JSON value. Its numbers are int or float64; those that neither holds, such as an id above 2^63,
+// are a json.Number with all its digits.
+func ParseJSON(data []byte) (any, error) {
+	v, err := ParseExact(data)
+	return plainNumbers(v), err
+}
+
+// ParseExact reads one JSON value for expressions. Its whole numbers are int, as far as they fit. Every other number is
+// a json.Number, whose digits are still there when the value is passed on; where an expression computes or compares, it
+// is a float64.
+func ParseExact(data []byte) (any, error) {
+	dec := json.NewDecoder(bytes.NewReader(data))
+	dec.UseNumber()
+	var v any
+	if err := dec.Decode(&v); err != nil {
+		return nil, fmt.Errorf("read JSON: %w", err)
+	}
+	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
+		return nil, errors.New("read JSON: something follows the value")
+	}
+	return numbers(v), nil
+}
+
+// ParseData returns what expressions call data: what its JSON says, or its text if it is none.
+func ParseData(data []byte) any {
+	v, err := ParseExact(data)
+	if err != nil {
+		return string(data)
+	}
+	return v
+}
+
+// numbers makes an int of every whole number that fits into one.
+func numbers(v any) any {
+	switch v := v.(type) {
+	case json.Number:
+		if n, err := strconv.Atoi(v.String()); err == nil {
+			return n
+		}
+	case []any:
+		for i := range v {
+			v[i] = numbers(v[i])
+		}
+	case map[string]any:
+		for k := range v {
+			v[k] = numbers(v[k])
+		}
+	}
+	return v
+}
+
+// Canonical writes a value from ParseExact so that equal values give equal bytes, however they were written: members in
+// order, numbers as a float64 prints them unless that would lose digits.
+func Canonical(v any) ([]byte, error) { return EncodeJSON(shortNumbers(v)) }
+
+func shortNumbers(v any) any {
+	switch v := v.(type) {
+	case json.Number:
+		if f, ok := plainNumber(v).(float64); ok && sameNumber(string(v), strconv.FormatFloat(f, 'e', -1, 64)) {
+			return f
+		}
+	case []any:
+		list := make([]any, len(v))
+		for i := range v {
+			list[i] = shortNumbers(v[i])
+		}
+		return list
+	case map[string]any:
+		members := make(map[string]any, len(v))
+		for name := range v {
+			members[name] = shortNumbers(v[name])
+		}
+		return members
+	}
+	return v
+}
+
+// sameNumber tells whether two numbers of JSON are equal to the last digit.
+func sameNumber(a, b string) bool {
+	digitsA, exponentA := scientific(a)
+	digitsB, exponentB := scientific(b)
+	return digitsA == digitsB && (digitsA == "" || exponentA == exponentB && a[0] == '-' == (b[0] == '-'))
+}
+
+// scientific returns the digits of a number from the first to the last that is not zero, and the power of ten of the
+// first.
+func scientific(number string) (digits string, exponent int) {
+	mantissa, power, _ := strings.Cut(strings.ToLower(strings.TrimPrefix(number, "-")), "e")
+	whole, fraction, _ := strings.Cut(mantissa, ".")
+	exponent, _ = strconv.Atoi(power) // one that is out of range belongs to no float64
+	digits = strings.TrimLeft(whole+fraction, "0")
+	exponent += len(digits) - len(fraction)
+	return strings.TrimRight(digits, "0"), exponent
+}
 
 // Original is JSON as it came, with the value that expressions see of it. What they pass on of it is written as it
 // came, but for white space: members keep their order, numbers their digits, and text its escapes.
@@ -163,3 +263,17 @@ func endsScalar(c byte) bool {
 	}
 	return false
 }
+
+// EncodeJSON encodes a value in one line of JSON, its text as it came (no escapes for HTML).
+func EncodeJSON(v any) ([]byte, error) {
+	var b bytes.Buffer
+	encoder := json.NewEncoder(&b)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(v); err != nil {
+		return nil, fmt.Errorf("encode JSON: %w", err)
+	}
+	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
+}
+
+// IsJSON does as json.Valid in a fraction of the time.
+func IsJSON(b []byte) bool { return scan.Valid(b) }

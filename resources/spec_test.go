@@ -1,11 +1,13 @@
 package resources
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 )
@@ -172,5 +174,39 @@ func TestSize(t *testing.T) {
 		if got, err := s.MarshalText(); err != nil || string(got) != text {
 			t.Errorf("%s became %s", text, got)
 		}
+	}
+}
+
+// Of a spec that has only what earlier versions let pass, all is read, so that it can run on.
+func TestOverlookedSpecsAreRead(t *testing.T) {
+	var s sample
+	spec := `{"url": "x ${A}", "key": "Bearer ${B}", "labels": {"c": "${C}"}}`
+	err := Decode([]byte(spec), &s, func() error { return Overlooked("url", "is odd") })
+	if key, _ := s.Key.Written(); !cluster.IsOverlooked(err) || s.URL != "x ${A}" || key != "Bearer ${B}" || s.Labels["c"] != "${C}" {
+		t.Errorf("read as %+v, %v", s, err)
+	}
+	if told, _ := json.Marshal(err); strings.Count(string(told), "passed_before") != 3 {
+		t.Errorf("told as %s", told)
+	}
+	if err := Decode([]byte(spec), &s, func() error { return Wrong("url", "is wrong") }); cluster.IsOverlooked(err) {
+		t.Errorf("one that is wrong besides is overlooked: %v", err)
+	}
+}
+
+// Rates are read as people write them.
+func TestRate(t *testing.T) {
+	for text, want := range map[string]Rate{"": {}, "5/s": {5, time.Second}, "300/5m": {300, 5 * time.Minute}, "1000/24h": {1000, 24 * time.Hour}} {
+		var got Rate
+		if err := got.UnmarshalText([]byte(text)); err != nil || got != want {
+			t.Errorf("%q gave %v, %v", text, got, err)
+		}
+	}
+	for _, text := range []string{"5", "/s", "5/", "0/s", "-1/s", "5/0s", "5/-1s", "5/d", "x/s", "5/s/s", "99999999/s"} {
+		if err := new(Rate).UnmarshalText([]byte(text)); err == nil {
+			t.Errorf("%q was taken", text)
+		}
+	}
+	if got := (Rate{300, 5 * time.Minute}).PerSecond(); got != 1 {
+		t.Errorf("300/5m is %v a second", got)
 	}
 }
