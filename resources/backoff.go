@@ -53,12 +53,12 @@ func (b *Backoff) Reset() { b.Failures = 0 }
 
 // Ceiling is the longest that Next would wait now.
 func (b *Backoff) Ceiling() time.Duration {
-	ceiling, times := float64(b.Initial), cmp.Or(b.Multiplier, 2)
+	ceiling, multiplier := float64(b.Initial), cmp.Or(b.Multiplier, 2)
 	for range b.Failures {
-		if ceiling *= times; ceiling >= float64(b.Max) {
+		if ceiling *= multiplier; ceiling >= float64(b.Max) {
 			return b.Max
 		}
-		if times == 1 {
+		if multiplier == 1 {
 			break
 		}
 	}
@@ -107,7 +107,7 @@ type Pauses struct {
 	Backoff // the usual ones
 
 	onAuthFailure time.Duration
-	refused       int // how often in a row credentials or rights were
+	authFailures  int // how often in a row credentials or rights were
 }
 
 // Pauses returns those that follow so many failures in a row.
@@ -124,7 +124,7 @@ func (r *Reconnect) Pauses(failures int) Pauses {
 // Next does as that of the Backoff. It is called after every failure, also when another pause than the usual follows.
 func (p *Pauses) Next(worked time.Duration) time.Duration {
 	if worked >= p.StableAfter {
-		p.refused = 0
+		p.authFailures = 0
 	}
 	return p.Backoff.Next(worked)
 }
@@ -132,13 +132,13 @@ func (p *Pauses) Next(worked time.Duration) time.Duration {
 // Long is the pause when trying again will hardly help.
 func (p *Pauses) Long() time.Duration { return Jitter(p.Max/2, p.Max) }
 
-// firstRefused is about how long the first pause after refused credentials is. They may be about to be replaced, at the
+// initialAuthDelay is about how long the first pause after refused credentials is. They may be about to be replaced, at the
 // server or in the file where the node finds them, and often are within a minute.
-const firstRefused = 10 * time.Second
+const initialAuthDelay = 10 * time.Second
 
 // Unauthorized is the pause after credentials or rights were refused: the more often in a row, the longer.
 func (p *Pauses) Unauthorized() time.Duration {
-	b := Backoff{Initial: firstRefused, Max: p.onAuthFailure, Jitter: JitterEqual, Failures: p.refused}
-	p.refused++
+	b := Backoff{Initial: initialAuthDelay, Max: p.onAuthFailure, Jitter: JitterEqual, Failures: p.authFailures}
+	p.authFailures++
 	return b.Next(0)
 }

@@ -43,88 +43,88 @@ func (l ConnectLimit) None() bool { return l.Rate == Rate{} && l.MaxConnections 
 //
 // All methods may be called concurrently.
 type Budgets struct {
-	nodes func() int
-	meter Meter
-	began time.Time
+	nodes     func() int
+	meter     Meter
+	startedAt time.Time
 
-	mu      sync.Mutex
-	groups  map[string]*budget
-	rests   map[string]time.Time // until when a host wants to be left alone
-	sweepAt int                  // with so many groups, unused ones are forgotten
+	mu             sync.Mutex
+	groups         map[string]*tokenBucket
+	cooldowns      map[string]time.Time // until when a host wants to be left alone
+	sweepThreshold int                  // with so many groups, unused ones are forgotten
 }
 
-// budget is what is known of one group.
-type budget struct {
-	level float64   // how many connections may be made now; below 0, how many too many
-	at    time.Time // as of when, and
-	each  float64   // what is added in a second, and
-	full  float64   // the most that adds up; both by the last limit seen
-	line  limit.Queue[ask]
-	eased bool // the present backlog has had its random delay
-	open  int  // of those that were granted with a MaxConnections
+// tokenBucket is what is known of one group.
+type tokenBucket struct {
+	tokens    float64   // how many connections may be made now; below 0, how many too many
+	updatedAt time.Time // as of when, and
+	perSecond float64   // what is added in a second, and
+	capacity  float64   // the most that adds up; both by the last limit seen
+	queue     limit.Queue[connectRequest]
+	jittered  bool // the present backlog has had its random delay
+	open      int  // of those that were granted with a MaxConnections
 }
 
-// ask is what somebody waits for. It is called when the one before has gone.
-type ask struct {
+// connectRequest is what somebody waits for. It is called when the one before has gone.
+type connectRequest struct {
 	group string
 	limit ConnectLimit
 }
 
-type turn = limit.Waiter[ask]
+type connectWaiter = limit.Waiter[connectRequest]
 
-// lookAgain is how long at the most the first in a line sleeps: the number of nodes may have changed.
-const lookAgain = time.Second
+// recheckInterval is how long at the most the first in a line sleeps: the number of nodes may have changed.
+const recheckInterval = time.Second
 
 // NewBudgets returns the budgets of a node that has just started. nodes returns how many nodes there are, as this one
 // sees it; it must not block.
 func NewBudgets(nodes func() int, m Meter) *Budgets {
-	return &Budgets{nodes: nodes, meter: m, began: time.Now(), groups: map[string]*budget{}, rests: map[string]time.Time{}, sweepAt: 64}
+	return &Budgets{nodes: nodes, meter: m, startedAt: time.Now(), groups: map[string]*tokenBucket{}, cooldowns: map[string]time.Time{}, sweepThreshold: 64}
 }
 
-// longWait is how long one waits for its turn before people are told why.
-const longWait = 10 * time.Second
+// longWaitThreshold is how long one waits for its turn before people are told why.
+const longWaitThreshold = 10 * time.Second
 
 var errLongWait = errors.New("it waits for its turn to connect: connect_limit lets no more of its group connect at present; raise it if that takes too long")
 
 // Enter returns when one more connection of a group may be made, or with the cause when ctx ends before that. If it has
 // to wait it first calls waits with nil, and if that takes long, once more, with the reason. leave must be called when
 // the connection is over, or was not made.
-func (b *Budgets) Enter(ctx context.Context, group string, lim ConnectLimit, waits func(why error)) (leave func(), err error) {
+func (b *Budgets) Enter(ctx context.Context, group string, lim ConnectLimit, onWait func(reason error)) (release func(), err error) {
 	if lim.None() {
 		return func() {}, nil
 	}
-	t := b.join(group, lim)
-	if wait := b.advance(t); wait > 0 {
-		waits(nil)
-		if err := b.await(ctx, t, wait, waits); err != nil {
+	w := b.enqueue(group, lim)
+	if wait := b.tryGrant(w); wait > 0 {
+		onWait(nil)
+		if err := b.awaitGrant(ctx, w, wait, onWait); err != nil {
 			return nil, err
 		}
 	}
 	if lim.MaxConnections == 0 {
 		return func() {}, nil
 	}
-	return sync.OnceFunc(func() { b.leave(t) }), nil
+	return sync.OnceFunc(func() { b.release(w) }), nil
 }
 
-// await returns when it is the turn of t, which is to be asked about again after a wait.
-func (b *Budgets) await(ctx context.Context, t *turn, wait time.Duration, waits func(why error)) error {
-	late := time.NewTimer(longWait)
-	defer late.Stop()
-	for began := time.Now(); wait > 0; wait = b.advance(t) {
+// awaitGrant returns when it is the turn of t, which is to be asked about again after a wait.
+func (b *Budgets) awaitGrant(ctx context.Context, w *connectWaiter, wait time.Duration, onWait func(reason error)) error {
+	longWaitTimer := time.NewTimer(longWaitThreshold)
+	defer longWaitTimer.Stop()
+	for startedAt := time.Now(); wait > 0; wait = b.tryGrant(w) {
 		timer := time.NewTimer(wait)
 		var err error
 		select {
 		case <-timer.C:
-		case <-t.Ready():
-		case <-late.C:
-			waits(errLongWait)
+		case <-w.Ready():
+		case <-longWaitTimer.C:
+			onWait(errLongWait)
 		case <-ctx.Done():
-			b.withdraw(t)
+			b.cancel(w)
 			err = Cause(ctx)
 		}
 		timer.Stop()
-		b.meter.Throttle(time.Since(began))
-		began = time.Now()
+		b.meter.Throttle(time.Since(startedAt))
+		startedAt = time.Now()
 		if err != nil {
 			return err
 		}
@@ -132,110 +132,110 @@ func (b *Budgets) await(ctx context.Context, t *turn, wait time.Duration, waits 
 	return nil
 }
 
-// join puts a new turn at the end of its group's line.
-func (b *Budgets) join(group string, lim ConnectLimit) *turn {
+// enqueue puts a new turn at the end of its group's line.
+func (b *Budgets) enqueue(group string, lim ConnectLimit) *connectWaiter {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
 	g := b.groups[group]
 	if g == nil {
-		b.sweep(now)
-		g = &budget{at: b.began}
+		b.sweepIdleGroups(now)
+		g = &tokenBucket{updatedAt: b.startedAt}
 		b.groups[group] = g
 	}
-	if g.line.Len() == 0 {
-		g.eased = false
-		g.fill(now, lim, float64(b.count()), false)
+	if g.queue.Len() == 0 {
+		g.jittered = false
+		g.refill(now, lim, float64(b.nodeCount()), false)
 	}
-	t := limit.NewWaiter(ask{group, lim})
-	g.line.Push(t)
-	if g.line.Len() > 1 && !g.eased {
-		g.eased = true
-		g.level -= rand.Float64()
+	w := limit.NewWaiter(connectRequest{group, lim})
+	g.queue.Push(w)
+	if g.queue.Len() > 1 && !g.jittered {
+		g.jittered = true
+		g.tokens -= rand.Float64()
 	}
-	return t
+	return w
 }
 
-// advance returns 0 if it is the turn of t, who is in the line no more then; else how long to wait before asking again.
-func (b *Budgets) advance(t *turn) time.Duration {
+// tryGrant returns 0 if it is the turn of t, who is in the line no more then; else how long to wait before asking again.
+func (b *Budgets) tryGrant(w *connectWaiter) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	g := b.groups[t.Value.group]
-	if g.line.Front() != t {
+	g := b.groups[w.Value.group]
+	if g.queue.Front() != w {
 		return time.Hour // the one before wakes it
 	}
-	nodes := b.count()
-	if most := t.Value.limit.MaxConnections; most > 0 && g.open >= max(1, most/nodes) {
-		return lookAgain
+	nodes := b.nodeCount()
+	if maxOpen := w.Value.limit.MaxConnections; maxOpen > 0 && g.open >= max(1, maxOpen/nodes) {
+		return recheckInterval
 	}
-	if t.Value.limit.Rate != (Rate{}) {
-		g.fill(time.Now(), t.Value.limit, float64(nodes), true)
-		if missing := 1 - g.level; missing > tiny {
-			return min(lookAgain, time.Duration(missing/g.each*float64(time.Second))+1)
+	if w.Value.limit.Rate != (Rate{}) {
+		g.refill(time.Now(), w.Value.limit, float64(nodes), true)
+		if missing := 1 - g.tokens; missing > tokenEpsilon {
+			return min(recheckInterval, time.Duration(missing/g.perSecond*float64(time.Second))+1)
 		}
-		g.level--
+		g.tokens--
 	}
-	if t.Value.limit.MaxConnections > 0 {
+	if w.Value.limit.MaxConnections > 0 {
 		g.open++
 	}
-	g.remove(t)
+	g.remove(w)
 	return 0
 }
 
-// tiny is what rounding may leave of a connection.
-const tiny = 1e-9
+// tokenEpsilon is what rounding may leave of a connection.
+const tokenEpsilon = 1e-9
 
-// fill adds the credit since the last look, by the limit of whoever is next in line.
-func (g *budget) fill(now time.Time, lim ConnectLimit, nodes float64, awaited bool) {
-	g.each, g.full = lim.Rate.PerSecond()/nodes, float64(lim.Burst)/nodes
-	if awaited {
-		g.full = max(g.full, 1)
+// refill adds the credit since the last look, by the limit of whoever is next in line.
+func (g *tokenBucket) refill(now time.Time, lim ConnectLimit, nodes float64, hasWaiter bool) {
+	g.perSecond, g.capacity = lim.Rate.PerSecond()/nodes, float64(lim.Burst)/nodes
+	if hasWaiter {
+		g.capacity = max(g.capacity, 1)
 	}
-	g.level, g.at = g.levelAt(now), now
+	g.tokens, g.updatedAt = g.tokensAt(now), now
 }
 
-func (g *budget) levelAt(now time.Time) float64 {
-	return min(g.level+now.Sub(g.at).Seconds()*g.each, g.full)
+func (g *tokenBucket) tokensAt(now time.Time) float64 {
+	return min(g.tokens+now.Sub(g.updatedAt).Seconds()*g.perSecond, g.capacity)
 }
 
 // remove takes a turn out of the line.
-func (g *budget) remove(t *turn) {
-	g.line.Remove(t)
-	g.callFirst()
+func (g *tokenBucket) remove(w *connectWaiter) {
+	g.queue.Remove(w)
+	g.notifyFront()
 }
 
-// callFirst lets the first in the line look.
-func (g *budget) callFirst() {
-	if t := g.line.Front(); t != nil {
-		t.Notify()
+// notifyFront lets the first in the line look.
+func (g *tokenBucket) notifyFront() {
+	if w := g.queue.Front(); w != nil {
+		w.Notify()
 	}
 }
 
-func (b *Budgets) withdraw(t *turn) {
+func (b *Budgets) cancel(w *connectWaiter) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.groups[t.Value.group].remove(t)
+	b.groups[w.Value.group].remove(w)
 }
 
-func (b *Budgets) leave(t *turn) {
+func (b *Budgets) release(w *connectWaiter) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	g := b.groups[t.Value.group]
+	g := b.groups[w.Value.group]
 	g.open--
-	g.callFirst()
+	g.notifyFront()
 }
 
-// sweep forgets, now and then, the groups of which there is nothing to remember.
-func (b *Budgets) sweep(now time.Time) {
-	if len(b.groups) < b.sweepAt {
+// sweepIdleGroups forgets, now and then, the groups of which there is nothing to remember.
+func (b *Budgets) sweepIdleGroups(now time.Time) {
+	if len(b.groups) < b.sweepThreshold {
 		return
 	}
 	for name, g := range b.groups {
-		if g.line.Len() == 0 && g.open == 0 && g.levelAt(now) >= g.full {
+		if g.queue.Len() == 0 && g.open == 0 && g.tokensAt(now) >= g.capacity {
 			delete(b.groups, name)
 		}
 	}
-	b.sweepAt = max(64, 2*len(b.groups))
+	b.sweepThreshold = max(64, 2*len(b.groups))
 }
 
 // Rest makes this node leave a host alone for a time, because the host has told one of its resources that there are too
@@ -244,9 +244,9 @@ func (b *Budgets) Rest(host string, d time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	maps.DeleteFunc(b.rests, func(_ string, until time.Time) bool { return until.Before(now) })
-	if until := now.Add(d); d > 0 && until.After(b.rests[host]) {
-		b.rests[host] = until
+	maps.DeleteFunc(b.cooldowns, func(_ string, until time.Time) bool { return until.Before(now) })
+	if until := now.Add(d); d > 0 && until.After(b.cooldowns[host]) {
+		b.cooldowns[host] = until
 	}
 }
 
@@ -254,7 +254,7 @@ func (b *Budgets) Rest(host string, d time.Duration) {
 func (b *Budgets) Resting(host string) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return max(0, time.Until(b.rests[host]))
+	return max(0, time.Until(b.cooldowns[host]))
 }
 
-func (b *Budgets) count() int { return max(1, b.nodes()) }
+func (b *Budgets) nodeCount() int { return max(1, b.nodes()) }

@@ -12,20 +12,20 @@ import (
 	"time"
 )
 
-// town is a cluster that only connects.
-type town struct {
+// fakeCluster is a cluster that only connects.
+type fakeCluster struct {
 	nodes   atomic.Int64 // that there are, as all see it
 	mu      sync.Mutex
 	granted []time.Time
 	running sync.WaitGroup
 }
 
-func (w *town) node() *Budgets {
+func (w *fakeCluster) newNode() *Budgets {
 	return NewBudgets(func() int { return int(w.nodes.Load()) }, Meter{})
 }
 
 // connect has n resources of a node ask for their turn.
-func (w *town) connect(ctx context.Context, b *Budgets, n int, limit ConnectLimit) {
+func (w *fakeCluster) connect(ctx context.Context, b *Budgets, n int, limit ConnectLimit) {
 	for range n {
 		w.running.Go(func() {
 			if _, err := b.Enter(ctx, "g", limit, func(error) {}); err == nil {
@@ -37,8 +37,8 @@ func (w *town) connect(ctx context.Context, b *Budgets, n int, limit ConnectLimi
 	}
 }
 
-// within fails unless every span of time has at most burst connections and the rate's.
-func (w *town) within(t *testing.T, burst, perSecond float64) {
+// assertWithinLimit fails unless every span of time has at most burst connections and the rate's.
+func (w *fakeCluster) assertWithinLimit(t *testing.T, burst, perSecond float64) {
 	t.Helper()
 	slices.SortFunc(w.granted, time.Time.Compare)
 	for i, from := range w.granted {
@@ -59,15 +59,15 @@ func TestConnectLimit(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(test), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := &town{}
+				w := &fakeCluster{}
 				w.nodes.Store(int64(test.nodes))
 				limit := ConnectLimit{Rate: Rate{10, time.Second}, Burst: test.burst}
 				began := time.Now()
 				for range test.nodes {
-					w.connect(t.Context(), w.node(), test.each, limit) // as they start, all together
+					w.connect(t.Context(), w.newNode(), test.each, limit) // as they start, all together
 				}
 				w.running.Wait()
-				w.within(t, float64(max(test.burst, test.nodes)), 10)
+				w.assertWithinLimit(t, float64(max(test.burst, test.nodes)), 10)
 				n := test.nodes * test.each
 				if took, ideal := time.Since(began), time.Duration(n)*time.Second/10; took > ideal+2*time.Duration(test.nodes)*time.Second/10 {
 					t.Errorf("%d connections took %s; the limit alone asks for %s", n, took, ideal)
@@ -81,9 +81,9 @@ func TestConnectLimit(t *testing.T) {
 // they now share as two; and they don't connect in step.
 func TestConnectLimitOfATakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &town{}
+		w := &fakeCluster{}
 		w.nodes.Store(3)
-		a, b := w.node(), w.node()
+		a, b := w.newNode(), w.newNode()
 		time.Sleep(time.Hour)
 		limit := ConnectLimit{Rate: Rate{600, time.Minute}, Burst: 6}
 		began := time.Now()
@@ -92,7 +92,7 @@ func TestConnectLimitOfATakeover(t *testing.T) {
 		synctest.Wait()
 		w.nodes.Store(2)
 		w.running.Wait()
-		w.within(t, 6, 10)
+		w.assertWithinLimit(t, 6, 10)
 		if took := time.Since(began); took > 102*time.Second {
 			t.Errorf("it took %s; the limit asks for 99.4 s", took)
 		}
@@ -111,15 +111,15 @@ func TestConnectLimitOfATakeover(t *testing.T) {
 // A process that follows another on a node does not give out again what that has given out.
 func TestConnectLimitOfARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &town{}
+		w := &fakeCluster{}
 		limit := ConnectLimit{Rate: Rate{10, time.Second}, Burst: 5}
-		before := w.node()
+		before := w.newNode()
 		time.Sleep(time.Hour)
 		w.connect(t.Context(), before, 5, limit)
 		w.running.Wait()
-		w.connect(t.Context(), w.node(), 50, limit)
+		w.connect(t.Context(), w.newNode(), 50, limit)
 		w.running.Wait()
-		w.within(t, 5, 10)
+		w.assertWithinLimit(t, 5, 10)
 	})
 }
 
@@ -167,9 +167,9 @@ func TestTurns(t *testing.T) {
 // next.
 func TestMaxConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &town{}
+		w := &fakeCluster{}
 		w.nodes.Store(3)
-		b := w.node()
+		b := w.newNode()
 		limit := ConnectLimit{MaxConnections: 10}
 		var leaves []func()
 		for range 3 {

@@ -42,22 +42,22 @@ func Wait(ctx context.Context, d time.Duration) error {
 // derived in the usual way only knows what ctx has told it.
 func WithTimeout(ctx context.Context, d time.Duration, cause error) (context.Context, context.CancelFunc) {
 	limited, cancel := context.WithTimeoutCause(ctx, d, cause)
-	return &asking{limited, ctx}, cancel
+	return &parentCheckingContext{limited, ctx}, cancel
 }
 
 // WithCancel does as context.WithCancel, with an Err as that of WithTimeout.
 func WithCancel(ctx context.Context) (context.Context, context.CancelFunc) {
 	limited, cancel := context.WithCancel(ctx)
-	return &asking{limited, ctx}, cancel
+	return &parentCheckingContext{limited, ctx}, cancel
 }
 
-type asking struct {
+type parentCheckingContext struct {
 	context.Context
 	parent context.Context
 }
 
 // Err implements context.Context.
-func (a *asking) Err() error { return cmp.Or(a.parent.Err(), a.Context.Err()) }
+func (a *parentCheckingContext) Err() error { return cmp.Or(a.parent.Err(), a.Context.Err()) }
 
 // Apart runs f on a goroutine of its own and waits for it. A goroutine keeps the largest stack that it ever needed (the
 // runtime halves one only while three quarters of it are unused). So what thousands of idle goroutines rarely do, and

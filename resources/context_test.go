@@ -10,18 +10,18 @@ import (
 	"time"
 )
 
-// clocked is a context whose Err knows that it is over before its Done does.
-type clocked struct {
+// expiredContext is a context whose Err knows that it is over before its Done does.
+type expiredContext struct {
 	context.Context
 	err error
 }
 
-func (c *clocked) Err() error { return c.err }
+func (c *expiredContext) Err() error { return c.err }
 
 // A limit in time takes nothing from what the parent knows.
 func TestWithTimeoutAsksTheParent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		parent, late := &clocked{Context: t.Context()}, errors.New("late")
+		parent, late := &expiredContext{Context: t.Context()}, errors.New("late")
 		ctx, cancel := WithTimeout(parent, time.Minute, late)
 		defer cancel()
 		if err := Cause(ctx); err != nil {

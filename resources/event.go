@@ -22,11 +22,11 @@ type CloudEvent struct {
 
 type attribute struct {
 	name, value string
-	bare        bool // value is JSON as it is
+	isRaw       bool // value is JSON as it is
 }
 
-// usualAttributes is how many most events have at the most.
-const usualAttributes = 12
+// typicalAttributes is how many most events have at the most.
+const typicalAttributes = 12
 
 // Set adds an attribute, such as id or an extension; they are written in the order of their setting. An empty value is
 // left out, as CloudEvents asks.
@@ -40,7 +40,7 @@ func (e *CloudEvent) add(a attribute) {
 		return
 	}
 	if e.attributes == nil {
-		e.attributes = make([]attribute, 0, usualAttributes)
+		e.attributes = make([]attribute, 0, typicalAttributes)
 	}
 	e.attributes = append(e.attributes, a)
 }
@@ -60,7 +60,7 @@ func (e CloudEvent) MarshalJSON() ([]byte, error) {
 func (e CloudEvent) AppendJSON(b []byte) ([]byte, error) {
 	b = append(b, `{"specversion":"1.0"`...)
 	for _, a := range e.attributes {
-		if a.bare {
+		if a.isRaw {
 			b = append(append(append(append(b, `,"`...), a.name...), `":`...), a.value...)
 		} else {
 			b = appendMember(b, a.name, a.value)

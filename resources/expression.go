@@ -19,8 +19,8 @@ import (
 	"github.com/drm-cluster/drm/nearest"
 )
 
-// maxExpression is how many bytes an expression may have.
-const maxExpression = 4 << 10
+// maxExpressionBytes is how many bytes an expression may have.
+const maxExpressionBytes = 4 << 10
 
 // Expression is a field of a spec in the language of expr-lang.org, which may name the fields of E (by their tag
 // "expr") and gives an R. It is compiled when the spec is read, so that what is misspelt or of another type is an error
@@ -37,30 +37,31 @@ func (x *Expression[E, R]) UnmarshalText(b []byte) error {
 	switch {
 	case len(b) == 0:
 		return nil
-	case len(b) > maxExpression:
-		return fmt.Errorf("it has %d bytes; an expression may have %d", len(b), maxExpression)
+	case len(b) > maxExpressionBytes:
+		return fmt.Errorf("it has %d bytes; an expression may have %d", len(b), maxExpressionBytes)
 	}
 	var env E
 	config := conf.New(env)
-	addHashes(config)
-	addTokens(config)
+	addHashFuncs(config)
+	addJWTFunc(config)
 	config.Optimize = false // the optimizer would not know what counter has rewritten
 	if kind := reflect.TypeFor[R]().Kind(); kind != reflect.Interface {
 		config.Expect, config.ExpectAny = kind, true
 	}
 	tree, err := checker.ParseCheck(x.text, config)
 	if err != nil {
-		return explained[E](err, x.text, tree)
+		return explainCompileError[E](err, x.text, tree)
 	}
-	var counts counter
+	var counts costRewriter
 	ast.Walk(&tree.Node, &counts)
 	if counts.err != nil {
-		return placed(counts.err.Bind(tree.Source))
+		return withPosition(counts.err.Bind(tree.Source))
 	}
-	if x.program, err = compiler.Compile(tree, config); err != nil {
-		return placed(err)
+	x.program, err = compiler.Compile(tree, config)
+	if err != nil {
+		return withPosition(err)
 	}
-	countSteps(x.program)
+	patchMeteredCalls(x.program)
 	return nil
 }
 
@@ -75,7 +76,7 @@ func (x Expression[E, R]) Members(field string) []string {
 	if x.Empty() {
 		return nil
 	}
-	m := memberNames{of: field}
+	m := memberCollector{field: field}
 	node := x.program.Node()
 	ast.Walk(&node, &m)
 	return m.names
@@ -86,7 +87,7 @@ func (x Expression[E, R]) Uses(field string) bool {
 	if x.Empty() {
 		return false
 	}
-	f := fieldName{name: field}
+	f := fieldFinder{name: field}
 	node := x.program.Node()
 	ast.Walk(&node, &f)
 	return f.found
@@ -100,14 +101,14 @@ func (x Expression[E, R]) Eval(values E) (R, error) {
 	env := any(values)
 	value, err := machine.Run(x.program, env)
 	if err != nil {
-		return result, failed(err, x.text)
+		return result, redactEvalError(err, x.text)
 	}
 	if reflect.TypeFor[R]().Kind() == reflect.Interface {
 		if value == nil {
 			return result, nil
 		}
-		if tooHeavy(value, env) {
-			return result, errTooMuch
+		if isResultTooLarge(value, env) {
+			return result, errTooManySteps
 		}
 	}
 	result, ok := value.(R)
@@ -133,8 +134,8 @@ func List(value any) ([]any, bool) {
 	return list, true
 }
 
-// placed brings an error of the expression language, which draws an arrow under the text, onto one line.
-func placed(err error) error {
+// withPosition brings an error of the expression language, which draws an arrow under the text, onto one line.
+func withPosition(err error) error {
 	var at *file.Error
 	if errors.As(err, &at) {
 		at.Message = strings.Replace(at.Message, "unexpected token EOF", "it ends too early", 1)
@@ -143,15 +144,15 @@ func placed(err error) error {
 	return err
 }
 
-// failed does as placed for an error during evaluation. It names the kind of failure and no values: they may be secret,
+// redactEvalError does as placed for an error during evaluation. It names the kind of failure and no values: they may be secret,
 // and errors go to logs.
-func failed(err error, text string) error {
+func redactEvalError(err error, text string) error {
 	var at *file.Error
 	if !errors.As(err, &at) {
 		return err
 	}
-	if at.Message == "memory budget exceeded" || errors.Is(err, errTooMuch) {
-		return errTooMuch
+	if at.Message == "memory budget exceeded" || errors.Is(err, errTooManySteps) {
+		return errTooManySteps
 	}
 	if name, ok := strings.CutPrefix(at.Message, "cannot fetch "); ok {
 		from := max(0, strings.LastIndex(name, " from "))
@@ -162,12 +163,12 @@ func failed(err error, text string) error {
 	if strings.HasPrefix(at.Message, "index out of range") {
 		at.Message = "index out of range"
 	}
-	return placed(at)
+	return withPosition(at)
 }
 
-// explained adds to what is wrong with a name what may be meant instead: people who are new to it write type for
+// explainCompileError adds to what is wrong with a name what may be meant instead: people who are new to it write type for
 // data.type.
-func explained[E any](err error, text string, tree *parser.Tree) error {
+func explainCompileError[E any](err error, text string, tree *parser.Tree) error {
 	var names []string
 	var root string // the field that holds what came in
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[E]()) {
@@ -182,7 +183,7 @@ func explained[E any](err error, text string, tree *parser.Tree) error {
 	}
 	name, unknown := strings.CutPrefix(at.Message, "unknown name ")
 	if !unknown {
-		var f functionName
+		var f builtinFinder
 		if strings.Contains(at.Message, "func(") {
 			ast.Walk(&tree.Node, &f)
 		}
@@ -199,45 +200,45 @@ func explained[E any](err error, text string, tree *parser.Tree) error {
 	case root != "":
 		at.Message += fmt.Sprintf("; did you mean %s.%s?", root, name)
 	}
-	return placed(err)
+	return withPosition(err)
 }
 
-// functionName is the first function that an expression names without calling it.
-type functionName string
+// builtinFinder is the first function that an expression names without calling it.
+type builtinFinder string
 
 // Visit implements ast.Visitor.
-func (f *functionName) Visit(node *ast.Node) {
+func (f *builtinFinder) Visit(node *ast.Node) {
 	if n, ok := (*node).(*ast.IdentifierNode); ok && *f == "" && slices.Contains(builtin.Names, n.Value) {
-		*f = functionName(n.Value)
+		*f = builtinFinder(n.Value)
 	}
 }
 
-type fieldName struct {
+type fieldFinder struct {
 	name  string
 	found bool
 }
 
 // Visit implements ast.Visitor.
-func (f *fieldName) Visit(node *ast.Node) {
+func (f *fieldFinder) Visit(node *ast.Node) {
 	if n, ok := (*node).(*ast.IdentifierNode); ok && n.Value == f.name {
 		f.found = true
 	}
 }
 
-type memberNames struct {
-	of    string
+type memberCollector struct {
+	field string
 	names []string
 }
 
 // Visit implements ast.Visitor.
-func (m *memberNames) Visit(node *ast.Node) {
+func (m *memberCollector) Visit(node *ast.Node) {
 	member, _ := (*node).(*ast.MemberNode)
 	if member == nil {
 		return
 	}
 	of, isField := member.Node.(*ast.IdentifierNode)
 	name, isName := member.Property.(*ast.StringNode)
-	if isField && isName && of.Value == m.of {
+	if isField && isName && of.Value == m.field {
 		m.names = append(m.names, name.Value)
 	}
 }

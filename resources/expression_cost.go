@@ -18,48 +18,48 @@ import (
 
 // Bounds of one evaluation. A step takes some 100 ns, and 64 bytes of memory, at the most.
 const (
-	maxSteps   = 1_000_000
-	maxPattern = 10_000 // instructions of all compiled regular expressions of an expression
+	maxSteps      = 1_000_000
+	maxRegexpSize = 10_000 // instructions of all compiled regular expressions of an expression
 
-	element = 64       // what one element of a list or map weighs, in bytes
-	zone    = 64 << 10 // the price of reading a time zone, or of comparing two
-	making  = 4        // text is made at a quarter of the speed at which it is read
+	elementCost  = 64       // what one element of a list or map weighs, in bytes
+	timeZoneCost = 64 << 10 // the price of reading a time zone, or of comparing two
+	writeFactor  = 4        // text is made at a quarter of the speed at which it is read
 )
 
-var errTooMuch = fmt.Errorf("it takes more than %d steps", maxSteps)
+var errTooManySteps = fmt.Errorf("it takes more than %d steps", maxSteps)
 
-// counted is a function of the language that tells how many steps it took. The virtual machine adds them up.
-type counted = func(args ...any) (any, uint, error)
+// meteredFunc is a function of the language that tells how many steps it took. The virtual machine adds them up.
+type meteredFunc = func(args ...any) (any, uint, error)
 
-// counter rewrites a checked expression so that it counts its steps. The language itself counts only the elements of
+// costRewriter rewrites a checked expression so that it counts its steps. The language itself counts only the elements of
 // new lists. It doesn't count rounds of loops or text, nor notice that a list which holds the same list twice, thirty
 // levels deep, takes for ever to compare or to write. So whatever may take long is charged before it begins, by the
 // size of its input.
-type counter struct {
-	pattern int // instructions of its regular expressions so far
-	err     *file.Error
+type costRewriter struct {
+	regexpSize int // instructions of its regular expressions so far
+	err        *file.Error
 }
 
 // Visit implements ast.Visitor; it comes to a node after those below it.
-func (c *counter) Visit(node *ast.Node) {
+func (c *costRewriter) Visit(node *ast.Node) {
 	switch n := (*node).(type) {
 	case *ast.IdentifierNode:
 		if n.Value == "$env" {
-			c.refuse(n, "unknown name $env")
+			c.reject(n, "unknown name $env")
 		}
 	case *ast.PredicateNode:
-		round := size(n.Node)
-		pay(&n.Node, func(any) int { return round * element })
+		round := countNodes(n.Node)
+		charge(&n.Node, func(any) int { return round * elementCost })
 	case *ast.BinaryNode:
-		c.operator(n)
+		c.chargeOperator(n)
 	case *ast.UnaryNode:
 		if n.Operator == "-" || n.Operator == "+" {
-			compute(&n.Node)
+			coerceNumber(&n.Node)
 		}
 	case *ast.MemberNode:
-		payUnlessLight(&n.Property, weight)
+		chargeUnlessConstant(&n.Property, deepCost)
 	case *ast.PairNode:
-		payUnlessLight(&n.Key, weight)
+		chargeUnlessConstant(&n.Key, deepCost)
 	case *ast.SliceNode:
 		from, to := n.From, n.To
 		if from == nil {
@@ -68,102 +68,103 @@ func (c *counter) Visit(node *ast.Node) {
 		if to == nil {
 			to = &ast.NilNode{}
 		}
-		call(node, function("slice", slice), n.Node, from, to)
+		replaceWithCall(node, meterFunc("slice", sliceValue), n.Node, from, to)
 	case *ast.CallNode: // of a method, such as time.Format
 		for i := range n.Arguments {
-			pay(&n.Arguments[i], func(v any) int { return making * weight(v) })
+			charge(&n.Arguments[i], func(v any) int { return writeFactor * deepCost(v) })
 		}
 	case *ast.BuiltinNode:
-		builtIn(node, n)
+		chargeBuiltin(node, n)
 	}
 }
 
-func (c *counter) refuse(n ast.Node, why string) {
+func (c *costRewriter) reject(n ast.Node, why string) {
 	if c.err == nil {
 		c.err = &file.Error{Location: n.Location(), Message: why}
 	}
 }
 
-// operator charges for an operator. Where one side is a constant, that bounds the work, and nothing is charged.
-func (c *counter) operator(n *ast.BinaryNode) {
+// chargeOperator charges for an operator. Where one side is a constant, that bounds the work, and nothing is charged.
+func (c *costRewriter) chargeOperator(n *ast.BinaryNode) {
 	switch n.Operator {
 	case "startsWith", "endsWith":
-		if !light(n.Left) && !light(n.Right) {
-			pay(&n.Left, weight)
-			pay(&n.Right, weight)
+		if !isConstant(n.Left) && !isConstant(n.Right) {
+			charge(&n.Left, deepCost)
+			charge(&n.Right, deepCost)
 		}
 	case "==", "!=", "<", "<=", ">", ">=":
 		switch {
-		case !light(n.Left) && !light(n.Right):
-			compare(&n.Left, weight)
-			compare(&n.Right, weight)
-		case number(n.Left) || number(n.Right):
-			compute(&n.Left)
-			compute(&n.Right)
-		case isList(n.Left):
-			compare(&n.Right, weight)
-		case isList(n.Right):
-			compare(&n.Left, weight)
+		case !isConstant(n.Left) && !isConstant(n.Right):
+			chargeComparison(&n.Left, deepCost)
+			chargeComparison(&n.Right, deepCost)
+		case isNumberLiteral(n.Left) || isNumberLiteral(n.Right):
+			coerceNumber(&n.Left)
+			coerceNumber(&n.Right)
+		case isListLiteral(n.Left):
+			chargeComparison(&n.Right, deepCost)
+		case isListLiteral(n.Right):
+			chargeComparison(&n.Left, deepCost)
 		}
 	case "-", "*", "/", "%", "**", "^":
-		compute(&n.Left)
-		compute(&n.Right)
+		coerceNumber(&n.Left)
+		coerceNumber(&n.Right)
 	case "in":
-		if !light(n.Left) {
-			compare(&n.Left, weight)
+		if !isConstant(n.Left) {
+			chargeComparison(&n.Left, deepCost)
 		}
-		if !light(n.Right) {
-			compare(&n.Right, searched)
+		if !isConstant(n.Right) {
+			chargeComparison(&n.Right, searchCost)
 		}
 	case "contains":
-		payUnlessLight(&n.Left, letters)
-		payUnlessLight(&n.Right, letters)
+		chargeUnlessConstant(&n.Left, textCost)
+		chargeUnlessConstant(&n.Right, textCost)
 	case "+":
-		if !number(n.Left) && !number(n.Right) {
-			pay(&n.Left, func(v any) int { return making * letters(v) })
-			pay(&n.Right, func(v any) int { return making * letters(v) })
+		if !isNumberLiteral(n.Left) && !isNumberLiteral(n.Right) {
+			charge(&n.Left, func(v any) int { return writeFactor * textCost(v) })
+			charge(&n.Right, func(v any) int { return writeFactor * textCost(v) })
 		}
-		compute(&n.Left)
-		compute(&n.Right)
+		coerceNumber(&n.Left)
+		coerceNumber(&n.Right)
 	case "matches":
 		pattern, ok := n.Right.(*ast.StringNode)
 		if !ok {
-			c.refuse(n, "matches needs its pattern in quotes")
+			c.reject(n, "matches needs its pattern in quotes")
 			return
 		}
-		each := instructions(pattern.Value)
-		if c.pattern += each; c.pattern > maxPattern {
-			c.refuse(n, "the pattern is too large; repeat less in it")
+		each := regexpInstructions(pattern.Value)
+		c.regexpSize += each
+		if c.regexpSize > maxRegexpSize {
+			c.reject(n, "the pattern is too large; repeat less in it")
 		}
-		pay(&n.Left, func(v any) int { return making * each * letters(v) })
+		charge(&n.Left, func(v any) int { return writeFactor * each * textCost(v) })
 	}
 }
 
-// builtIn charges for a function of the language.
-func builtIn(node *ast.Node, n *ast.BuiltinNode) {
+// chargeBuiltin charges for a function of the language.
+func chargeBuiltin(node *ast.Node, n *ast.BuiltinNode) {
 	f := builtin.Builtins[builtin.Index[n.Name]]
 	switch {
 	case !f.Predicate:
-		call(node, function(n.Name, exact(n.Name, plain(f))), n.Arguments...)
+		replaceWithCall(node, meterFunc(n.Name, withExactNumbers(n.Name, builtinFunc(f))), n.Arguments...)
 	case len(n.Arguments) == 1: // sum and count have a loop even without a body
-		pay(&n.Arguments[0], length)
+		charge(&n.Arguments[0], shallowCost)
 		if n.Name == "sum" {
-			compare(&n.Arguments[0], weight)
+			chargeComparison(&n.Arguments[0], deepCost)
 		}
 	case n.Name == "sortBy" || n.Name == "groupBy":
 		if body, ok := n.Arguments[1].(*ast.PredicateNode); ok {
-			compare(&body.Node, func(v any) int { return 16 * weight(v) })
+			chargeComparison(&body.Node, func(v any) int { return 16 * deepCost(v) })
 		}
 	case n.Name == "sum":
 		if body, ok := n.Arguments[1].(*ast.PredicateNode); ok {
-			compute(&body.Node)
+			coerceNumber(&body.Node)
 		}
 	}
 }
 
-// call replaces a node by a call. The compiler can only call constants whose type is that of functions without steps,
+// replaceWithCall replaces a node by a call. The compiler can only call constants whose type is that of functions without steps,
 // so it is told that type, and countSteps corrects the instruction afterwards.
-func call(node *ast.Node, f counted, args ...ast.Node) {
+func replaceWithCall(node *ast.Node, f meteredFunc, args ...ast.Node) {
 	callee := &ast.ConstantNode{Value: f}
 	callee.SetType(reflect.TypeFor[func(...any) any]())
 	n := &ast.CallNode{Callee: callee, Arguments: args}
@@ -172,7 +173,7 @@ func call(node *ast.Node, f counted, args ...ast.Node) {
 	*node = n
 }
 
-func countSteps(p *vm.Program) {
+func patchMeteredCalls(p *vm.Program) {
 	for i, op := range p.Bytecode {
 		if op == vm.OpCallFast {
 			p.Bytecode[i] = vm.OpCallSafe
@@ -180,83 +181,83 @@ func countSteps(p *vm.Program) {
 	}
 }
 
-// pay charges for the value of a node what cost returns for it, in bytes.
-func pay(node *ast.Node, cost func(any) int) {
-	call(node, func(args ...any) (any, uint, error) { return args[0], steps(cost(args[0])), nil }, *node)
+// charge charges for the value of a node what cost returns for it, in bytes.
+func charge(node *ast.Node, cost func(any) int) {
+	replaceWithCall(node, func(args ...any) (any, uint, error) { return args[0], stepsFor(cost(args[0])), nil }, *node)
 }
 
-// compute turns the value of a node into one that can be computed with.
-func compute(node *ast.Node) {
-	if !light(*node) {
-		call(node, func(args ...any) (any, uint, error) { return plainNumber(args[0]), 1, nil }, *node)
+// coerceNumber turns the value of a node into one that can be computed with.
+func coerceNumber(node *ast.Node) {
+	if !isConstant(*node) {
+		replaceWithCall(node, func(args ...any) (any, uint, error) { return toFloat(args[0]), 1, nil }, *node)
 	}
 }
 
-// compare turns the value of a node, with all that it holds, into one that can be compared, and charges what cost
+// chargeComparison turns the value of a node, with all that it holds, into one that can be compared, and charges what cost
 // returns.
-func compare(node *ast.Node, cost func(any) int) {
-	call(node, func(args ...any) (any, uint, error) {
+func chargeComparison(node *ast.Node, cost func(any) int) {
+	replaceWithCall(node, func(args ...any) (any, uint, error) {
 		bytes := cost(args[0])
-		switch took := steps(bytes); {
+		switch took := stepsFor(bytes); {
 		case bytes == 0: // nothing of it is looked at
 			return args[0], took, nil
 		case took > maxSteps:
-			return nil, took, errTooMuch
+			return nil, took, errTooManySteps
 		default:
-			return plainNumbers(args[0]), took, nil
+			return toFloats(args[0]), took, nil
 		}
 	}, *node)
 }
 
-func payUnlessLight(node *ast.Node, cost func(any) int) {
-	if !light(*node) {
-		pay(node, cost)
+func chargeUnlessConstant(node *ast.Node, cost func(any) int) {
+	if !isConstant(*node) {
+		charge(node, cost)
 	}
 }
 
-func steps(bytes int) uint { return uint(1 + bytes/element) }
+func stepsFor(bytes int) uint { return uint(1 + bytes/elementCost) }
 
-// light tells whether a node is a constant of the expression. The compiler's types don't tell: to it, false ? 1 :
+// isConstant tells whether a node is a constant of the expression. The compiler's types don't tell: to it, false ? 1 :
 // first(x) is a number.
-func light(n ast.Node) bool {
+func isConstant(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.StringNode, *ast.NilNode, *ast.BoolNode:
 		return true
 	case *ast.ArrayNode:
-		return !slices.ContainsFunc(n.Nodes, func(n ast.Node) bool { return !light(n) })
+		return !slices.ContainsFunc(n.Nodes, func(n ast.Node) bool { return !isConstant(n) })
 	}
-	return number(n)
+	return isNumberLiteral(n)
 }
 
-func isList(n ast.Node) bool {
+func isListLiteral(n ast.Node) bool {
 	_, is := n.(*ast.ArrayNode)
 	return is
 }
 
-func number(n ast.Node) bool {
+func isNumberLiteral(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.IntegerNode, *ast.FloatNode:
 		return true
 	case *ast.UnaryNode:
-		return number(n.Node)
+		return isNumberLiteral(n.Node)
 	}
 	return false
 }
 
-// size is how many nodes an expression has.
-func size(n ast.Node) int {
-	var s sizer
+// countNodes is how many nodes an expression has.
+func countNodes(n ast.Node) int {
+	var s nodeCounter
 	ast.Walk(&n, &s)
 	return int(s)
 }
 
-type sizer int
+type nodeCounter int
 
 // Visit implements ast.Visitor.
-func (s *sizer) Visit(*ast.Node) { *s++ }
+func (s *nodeCounter) Visit(*ast.Node) { *s++ }
 
-// instructions is how many a regular expression is compiled to. To match may take as many steps for each byte.
-func instructions(pattern string) int {
+// regexpInstructions is how many a regular expression is compiled to. To match may take as many steps for each byte.
+func regexpInstructions(pattern string) int {
 	tree, err := syntax.Parse(pattern, syntax.Perl)
 	if err != nil {
 		return 0 // it was checked: this can't be
@@ -268,8 +269,8 @@ func instructions(pattern string) int {
 	return len(program.Inst)
 }
 
-// letters is the weight of a string, and that of everything else is 0.
-func letters(v any) int {
+// textCost is the weight of a string, and that of everything else is 0.
+func textCost(v any) int {
 	switch v := v.(type) {
 	case string:
 		return len(v)
@@ -279,89 +280,89 @@ func letters(v any) int {
 	return 0
 }
 
-// length is the weight of a string, or of a list without what its elements hold.
-func length(v any) int {
+// shallowCost is the weight of a string, or of a list without what its elements hold.
+func shallowCost(v any) int {
 	if r := reflect.ValueOf(v); r.Kind() == reflect.Slice || r.Kind() == reflect.Array {
-		return r.Len() * element
+		return r.Len() * elementCost
 	}
-	return letters(v)
+	return textCost(v)
 }
 
-// searched is the weight of what is looked through for something: a map finds a name at once, however large it is.
-func searched(v any) int {
+// searchCost is the weight of what is looked through for something: a map finds a name at once, however large it is.
+func searchCost(v any) int {
 	if reflect.ValueOf(v).Kind() == reflect.Map {
 		return 0
 	}
-	return weight(v)
+	return deepCost(v)
 }
 
-// weight is that of a value with all that it holds, as often as it holds it. It stops counting beyond what an
+// deepCost is that of a value with all that it holds, as often as it holds it. It stops counting beyond what an
 // evaluation may take.
-func weight(v any) int { return weightUpTo(maxSteps*element, v) }
+func deepCost(v any) int { return deepCostUpTo(maxSteps*elementCost, v) }
 
-func weightUpTo(limit int, v any) int {
-	s := scale{limit: limit}
-	s.put(v, 0)
+func deepCostUpTo(limit int, v any) int {
+	s := costAccumulator{limit: limit}
+	s.add(v, 0)
 	return s.sum
 }
 
-type scale struct{ sum, limit int }
+type costAccumulator struct{ sum, limit int }
 
-func (s *scale) put(v any, depth int) {
+func (s *costAccumulator) add(v any, depth int) {
 	if s.sum > s.limit {
 		return
 	}
-	s.sum += element + 8*depth // toJSON indents, and flatten copies once for each level
+	s.sum += elementCost + 8*depth // toJSON indents, and flatten copies once for each level
 	switch v := v.(type) {
 	case nil, bool, int, float64:
 	case string, json.Number:
-		s.sum += letters(v)
+		s.sum += textCost(v)
 	case []any:
 		for _, x := range v {
-			s.put(x, depth+1)
+			s.add(x, depth+1)
 		}
 	case map[string]any:
 		for name, x := range v {
 			s.sum += len(name)
-			s.put(x, depth+1)
+			s.add(x, depth+1)
 		}
 	default:
-		s.putOther(reflect.ValueOf(v), depth)
+		s.addReflected(reflect.ValueOf(v), depth)
 	}
 }
 
-// putOther weighs what functions of the language make.
-func (s *scale) putOther(v reflect.Value, depth int) {
+// addReflected weighs what functions of the language make.
+func (s *costAccumulator) addReflected(v reflect.Value, depth int) {
 	switch v.Kind() {
 	case reflect.Pointer:
-		s.sum += zone
+		s.sum += timeZoneCost
 	case reflect.Slice, reflect.Array:
 		for i := range v.Len() {
-			s.put(v.Index(i).Interface(), depth+1)
+			s.add(v.Index(i).Interface(), depth+1)
 		}
 	case reflect.Map:
 		for entries := v.MapRange(); entries.Next(); {
-			s.put(entries.Key().Interface(), depth+1)
-			s.put(entries.Value().Interface(), depth+1)
+			s.add(entries.Key().Interface(), depth+1)
+			s.add(entries.Value().Interface(), depth+1)
 		}
 	}
 }
 
-// tooHeavy tells that a result is so much larger than its input that writing it down would take for ever.
-func tooHeavy(result, from any) bool {
-	const most = maxSteps * element / making
-	if weightUpTo(most, result) <= most {
+// isResultTooLarge tells that a result is so much larger than its input that writing it down would take for ever.
+func isResultTooLarge(result, input any) bool {
+	const maxCost = maxSteps * elementCost / writeFactor
+	if deepCostUpTo(maxCost, result) <= maxCost {
 		return false
 	}
-	limit := most
-	for _, field := range reflect.ValueOf(from).Fields() {
-		limit += weightUpTo(math.MaxInt, field.Interface())
+	limit := maxCost
+	for _, field := range reflect.ValueOf(input).Fields() {
+		limit += deepCostUpTo(math.MaxInt, field.Interface())
 	}
-	return weightUpTo(limit, result) > limit
+	return deepCostUpTo(limit, result) > limit
 }
 
-// plain returns a built-in function in one form, whichever of its three forms it has.
-func plain(f *builtin.Function) func(...any) (any, error) {
+// builtinFunc returns a built-in function in one form, whichever of its three forms it has.
+func builtinFunc(f *builtin.Function) func(...any) (any, error) {
 	switch {
 	case f.Fast != nil:
 		return func(args ...any) (any, error) { return f.Fast(args[0]), nil }
@@ -374,12 +375,12 @@ func plain(f *builtin.Function) func(...any) (any, error) {
 	return f.Func
 }
 
-// function charges for a function's input and output. Its errors name no values: they go to logs and to the status of
+// meterFunc charges for a function's input and output. Its errors name no values: they go to logs and to the status of
 // the resource.
-func function(name string, f func(...any) (any, error)) counted {
+func meterFunc(name string, f func(...any) (any, error)) meteredFunc {
 	return func(args ...any) (result any, took uint, err error) {
-		if took = steps(price(name, args)); took > maxSteps {
-			return nil, 0, errTooMuch
+		if took = stepsFor(callCost(name, args)); took > maxSteps {
+			return nil, 0, errTooManySteps
 		}
 		defer func() {
 			if recover() != nil || err != nil {
@@ -395,22 +396,22 @@ func function(name string, f func(...any) (any, error)) counted {
 	}
 }
 
-// price is what a function costs, in bytes.
-func price(name string, args []any) int {
+// callCost is what a function costs, in bytes.
+func callCost(name string, args []any) int {
 	sum := 0
 	switch name {
 	case "type", "first", "last":
 		return 0
 	case "len":
-		return letters(args[0])
+		return textCost(args[0])
 	case "get", "take", "slice": // look at no more than a part
 		for _, where := range args[1:] {
-			sum += weight(where)
+			sum += deepCost(where)
 		}
 		return sum
 	}
 	for _, arg := range args {
-		sum += making * weight(arg)
+		sum += writeFactor * deepCost(arg)
 	}
 	arg := func(i int) string {
 		s, _ := args[min(i, len(args)-1)].(string)
@@ -418,28 +419,28 @@ func price(name string, args []any) int {
 	}
 	switch name {
 	case "repeat":
-		sum += making * len(arg(0)) * min(max(runtime.ToInt(args[1]), 0), maxSteps)
+		sum += writeFactor * len(arg(0)) * min(max(runtime.ToInt(args[1]), 0), maxSteps)
 	case "replace":
-		sum += making * strings.Count(arg(0), arg(1)) * len(arg(2))
+		sum += writeFactor * strings.Count(arg(0), arg(1)) * len(arg(2))
 	case "join":
-		sum += making * length(args[0]) / element * len(arg(1))
+		sum += writeFactor * shallowCost(args[0]) / elementCost * len(arg(1))
 	case "split", "splitAfter":
-		sum += strings.Count(arg(0), arg(1)) * element
+		sum += strings.Count(arg(0), arg(1)) * elementCost
 	case "uniq":
-		sum *= 1 + length(args[0])/element
+		sum *= 1 + shallowCost(args[0])/elementCost
 	case "sort", "fromJSON":
 		sum *= 8
 	case "toJSON": // a character may take six
 		sum *= 4
 	case "timezone":
-		sum += zone
+		sum += timeZoneCost
 	case "date":
-		sum += 16*element + len(args)/3*zone // it tries many forms; the third argument is the name of a zone
+		sum += 16*elementCost + len(args)/3*timeZoneCost // it tries many forms; the third argument is the name of a zone
 	}
 	return sum
 }
 
-func slice(args ...any) (any, error) {
+func sliceValue(args ...any) (any, error) {
 	if args[2] == nil {
 		args[2] = runtime.Len(args[0])
 	}

@@ -23,13 +23,13 @@ import (
 	"github.com/drm-cluster/drm/internal/certs"
 )
 
-// addHashes adds to the language what services want logins and messages to be signed with:
+// addHashFuncs adds to the language what services want logins and messages to be signed with:
 //
 //	hmac_sha256(key, text), hmac_sha512(key, text), sha256(text), sha512(text)
 //
 // Each may have one more argument that says how the result is written: "base64", which is the default, "hex", or "raw"
 // for what another of them is to take.
-func addHashes(c *conf.Config) {
+func addHashFuncs(c *conf.Config) {
 	text := reflect.TypeFor[string]()
 	signature := func(args int) []reflect.Type {
 		in := []reflect.Type{text, text, text}
@@ -42,7 +42,8 @@ func addHashes(c *conf.Config) {
 			texts := make([]string, len(args))
 			for i := range args {
 				var ok bool
-				if texts[i], ok = args[i].(string); !ok {
+				texts[i], ok = args[i].(string)
+				if !ok {
 					return nil, errors.New(name + " takes texts alone; make one with string(…)")
 				}
 			}
@@ -50,7 +51,7 @@ func addHashes(c *conf.Config) {
 			if len(args) > inputs {
 				as = texts[inputs]
 			}
-			return written(sum(texts), as)
+			return encodeDigest(sum(texts), as)
 		}}
 	}
 	for name, algorithm := range map[string]func() hash.Hash{"sha256": sha256.New, "sha512": sha512.New} {
@@ -67,7 +68,7 @@ func addHashes(c *conf.Config) {
 	}
 }
 
-func written(sum []byte, as string) (string, error) {
+func encodeDigest(sum []byte, as string) (string, error) {
 	switch as {
 	case "base64":
 		return base64.StdEncoding.EncodeToString(sum), nil
@@ -79,9 +80,9 @@ func written(sum []byte, as string) (string, error) {
 	return "", errors.New(`a hash is written as "base64", "hex" or "raw"`)
 }
 
-// addTokens adds to the language jwt(key, claims) and jwt(key, claims, header), for services that want a token of their
+// addJWTFunc adds to the language jwt(key, claims) and jwt(key, claims, header), for services that want a token of their
 // customers' own making (RFC 7519). The key says how it is signed: a private key by its own kind, any other text by HS256.
-func addTokens(c *conf.Config) {
+func addJWTFunc(c *conf.Config) {
 	text, object := reflect.TypeFor[string](), reflect.TypeFor[map[string]any]()
 	c.Functions["jwt"] = &builtin.Function{
 		Name: "jwt",
@@ -99,18 +100,18 @@ func addTokens(c *conf.Config) {
 			if !isText || !isObject || header == nil {
 				return nil, errors.New("jwt takes a key, an object of claims, and perhaps one for its header")
 			}
-			return token(key, claims, header)
+			return signJWT(key, claims, header)
 		},
 	}
 }
 
-// token signs claims. Errors hold nothing of the key.
-func token(key string, claims, header map[string]any) (string, error) {
+// signJWT signs claims. Errors hold nothing of the key.
+func signJWT(key string, claims, header map[string]any) (string, error) {
 	method, signer := jwt.SigningMethod(jwt.SigningMethodHS256), any([]byte(key))
 	if raw := parseRawEd25519(key, header["alg"] == jwt.SigningMethodEdDSA.Alg()); raw != nil {
 		method, signer = jwt.SigningMethodEdDSA, raw
 	} else if strings.Contains(key, "-----BEGIN") {
-		private, err := privateKey([]byte(strings.ReplaceAll(key, `\n`, "\n"))) // as copied from a JSON key file
+		private, err := parsePrivateKey([]byte(strings.ReplaceAll(key, `\n`, "\n"))) // as copied from a JSON key file
 		if err != nil {
 			return "", err
 		}
@@ -147,7 +148,7 @@ func parseRawEd25519(text string, allowSeed bool) ed25519.PrivateKey {
 	return nil
 }
 
-func privateKey(data []byte) (crypto.PrivateKey, error) {
+func parsePrivateKey(data []byte) (crypto.PrivateKey, error) {
 	pem, _ := certs.PrivateKey(data) // without a key, every parser below fails
 	if key, err := jwt.ParseECPrivateKeyFromPEM(pem); err == nil {
 		return key, nil

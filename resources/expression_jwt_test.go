@@ -33,7 +33,7 @@ func TestJWTKeyFormats(t *testing.T) {
 		"ECDSA":             {ecPEM, nil, ec.Public()},
 		"ECDSA on one line": {strings.ReplaceAll(ecPEM, "\n", `\n`), nil, ec.Public()},
 	} {
-		signed, err := token(test.key, map[string]any{}, test.header)
+		signed, err := signJWT(test.key, map[string]any{}, test.header)
 		if err == nil {
 			_, err = jwt.Parse(signed, func(*jwt.Token) (any, error) { return test.verifier, nil })
 		}

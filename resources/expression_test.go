@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// terms are what the expressions of these tests may name.
-type terms struct {
+// exprEnv are what the expressions of these tests may name.
+type exprEnv struct {
 	Type string    `expr:"type"`
 	Time time.Time `expr:"time"`
 	Data any       `expr:"data"`
 }
 
-func compile[R any](t *testing.T, text string) Expression[terms, R] {
+func compile[R any](t *testing.T, text string) Expression[exprEnv, R] {
 	t.Helper()
-	var x Expression[terms, R]
+	var x Expression[exprEnv, R]
 	if err := x.UnmarshalText([]byte(text)); err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func TestExpressionsAreCheckedAtOnce(t *testing.T) {
 		strings.Repeat("!", 5000): "an expression may have 4096",
 	} {
 		var spec struct {
-			Filter Expression[terms, bool] `json:"filter"`
+			Filter Expression[exprEnv, bool] `json:"filter"`
 		}
 		err := Decode([]byte(`{"filter": "`+strings.ReplaceAll(text, "\n", `\n`)+`"}`), &spec)
 		if err == nil || !strings.Contains(err.Error(), want) || !strings.HasPrefix(err.Error(), "read spec: line 1, column 12: filter is wrong: ") {
@@ -53,7 +53,7 @@ func TestExpressionsAreCheckedAtOnce(t *testing.T) {
 
 // An expression gives a value of the type asked for, and an error where the values don't fit.
 func TestExpressionsEvaluate(t *testing.T) {
-	values := terms{Type: "order.paid", Data: map[string]any{"amount": 5, "lines": []any{1, 2}}}
+	values := exprEnv{Type: "order.paid", Data: map[string]any{"amount": 5, "lines": []any{1, 2}}}
 	if ok, err := compile[bool](t, `type startsWith "order." && data.amount > 4`).Eval(values); err != nil || !ok {
 		t.Errorf("%v, %v", ok, err)
 	}
@@ -61,7 +61,7 @@ func TestExpressionsEvaluate(t *testing.T) {
 		t.Errorf("%v, %v", v, err)
 	}
 	large, err := ParseJSON([]byte("18446744073709551615"))
-	if ok, err2 := compile[bool](t, `float(string(data)) > 1e19`).Eval(terms{Data: large}); err != nil || err2 != nil || !ok { // as the docs say
+	if ok, err2 := compile[bool](t, `float(string(data)) > 1e19`).Eval(exprEnv{Data: large}); err != nil || err2 != nil || !ok { // as the docs say
 		t.Errorf("%v, %v, %v", ok, err, err2)
 	}
 	if v, err := compile[any](t, `data.missing`).Eval(values); err != nil || v != nil {
@@ -72,7 +72,7 @@ func TestExpressionsEvaluate(t *testing.T) {
 // What an expression fails on may be secret, and the error goes to the status and the log: it tells of the place and
 // the kind of the failure alone.
 func TestExpressionsKeepSecrets(t *testing.T) {
-	values := terms{Type: "TOPSECRET", Data: map[string]any{"key": "TOPSECRET", "number": 31337, "list": []any{1}}}
+	values := exprEnv{Type: "TOPSECRET", Data: map[string]any{"key": "TOPSECRET", "number": 31337, "list": []any{1}}}
 	for text, want := range map[string]string{
 		`data.missing > 100`:                  "invalid operation: <nil> > int (line 1, column 14 of the expression)",
 		`data.key`:                            "invalid operation: bool(string) (line 1, column 1 of the expression)",
@@ -102,7 +102,7 @@ func TestExpressionsEnd(t *testing.T) {
 	for i := range list {
 		list[i] = i
 	}
-	values := terms{Data: map[string]any{"long": long, "list": list}}
+	values := exprEnv{Data: map[string]any{"long": long, "list": list}}
 	nested := `let f = reduce(1..60, [#acc, #acc], [1]); let g = reduce(1..60, [#acc, #acc], [1]); `
 	for _, text := range []string{
 		nested + `f == g`,
@@ -135,7 +135,7 @@ func TestExpressionsEnd(t *testing.T) {
 		`all(1..90000, timezone("Europe/Berlin") != nil)`,
 		`all(1..90000, ` + strings.Repeat("1 + ", 900) + `1 > 0)`,
 	} {
-		if _, err := compile[any](t, text).Eval(values); !errors.Is(err, errTooMuch) {
+		if _, err := compile[any](t, text).Eval(values); !errors.Is(err, errTooManySteps) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
@@ -151,7 +151,7 @@ func TestExpressionsTakeWhatIsLong(t *testing.T) {
 	for i := range 3000 {
 		names[strconv.Itoa(i)] = true
 	}
-	values := terms{Type: "a", Data: map[string]any{"list": list, "names": names, "text": strings.Repeat("abcdefgh", 1<<18)}}
+	values := exprEnv{Type: "a", Data: map[string]any{"list": list, "names": names, "text": strings.Repeat("abcdefgh", 1<<18)}}
 	for _, text := range []string{
 		`data`, `data.list`, `data.list[1:]`, `len(data.list)`, `last(data.list)`, `lower(data.text)`, `filter(data.list, # != nil)`,
 		`data.text contains "x" or data.text contains "y" or data.text contains "z"`, `data.list[0:50000] | map(({"a": #})) | filter(#.a != "")`,
@@ -169,7 +169,7 @@ func TestExpressionsAreShared(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range 50 {
 		all.Go(func() {
-			if v, err := x.Eval(terms{Data: 20_000 + i}); err != nil || v != (20_000+i)*(20_001+i) {
+			if v, err := x.Eval(exprEnv{Data: 20_000 + i}); err != nil || v != (20_000+i)*(20_001+i) {
 				t.Errorf("%d: %v, %v", i, v, err)
 			}
 		})
@@ -189,13 +189,13 @@ func BenchmarkExpression(b *testing.B) {
 		"transform": `{"price": data.price * 2, "symbol": lower(data.symbol)}`,
 	} {
 		b.Run(name, func(b *testing.B) {
-			var x Expression[terms, any]
+			var x Expression[exprEnv, any]
 			if err := x.UnmarshalText([]byte(text)); err != nil {
 				b.Fatal(err)
 			}
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := x.Eval(terms{Data: data}); err != nil {
+				if _, err := x.Eval(exprEnv{Data: data}); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -203,7 +203,7 @@ func BenchmarkExpression(b *testing.B) {
 	}
 }
 
-type dataTerms struct {
+type dataEnv struct {
 	Data any `expr:"data"`
 }
 
@@ -228,14 +228,14 @@ func TestEveryDigitSurvives(t *testing.T) {
 		`fromJSON(data.text).p`:          `0.10`,
 		`data.nothing ?? data.price`:     `1.10`,
 	} {
-		var s Shape[dataTerms]
+		var s Shape[dataEnv]
 		if err := s.Transform.UnmarshalText([]byte(transform)); err != nil {
 			t.Errorf("%s: %v", transform, err)
 			continue
 		}
 		data, content := []byte(message), ""
 		from := &Original{Raw: data, Value: ParseData(data)}
-		if err := s.MakeOf(from, dataTerms{from.Value}, &data, &content); err != nil || string(data) != want {
+		if err := s.MakeOf(from, dataEnv{from.Value}, &data, &content); err != nil || string(data) != want {
 			t.Errorf("%s: %s, %v; want %s", transform, data, err, want)
 		}
 	}
@@ -243,7 +243,7 @@ func TestEveryDigitSurvives(t *testing.T) {
 
 // Where an expression computes or compares, a number is a number, however it was written.
 func TestNumbersCompute(t *testing.T) {
-	values := dataTerms{ParseData([]byte(`{"a":1.10,"b":1.1,"c":2,"d":-0.5,"e":1e2,"l":[1.50,2,0.5],"o":[{"n":1.0},{"n":2.5}],"big":18446744073709551617}`))}
+	values := dataEnv{ParseData([]byte(`{"a":1.10,"b":1.1,"c":2,"d":-0.5,"e":1e2,"l":[1.50,2,0.5],"o":[{"n":1.0},{"n":2.5}],"big":18446744073709551617}`))}
 	for _, condition := range []string{
 		`data.a == 1.1`, `data.a == data.b`, `1.1 == data.a`, `data.a != 2`, `data.a < data.c`, `data.a >= 1`, `data.c == 2.0`,
 		`data.a + data.b == 2.2`, `data.a * 2 == 2.2`, `data.e / 4 == 25`, `-data.d == 0.5`, `data.e - 1 == 99`, `data.c ** 2 == 4`,
@@ -254,7 +254,7 @@ func TestNumbersCompute(t *testing.T) {
 		`data.big == data.big`, `string(data.e) == "1e2"`, `groupBy(data.o, .n)[2.5][0].n == 2.5`, `len(data.l) - 1 == 2`,
 		`data.a > 1 ? data.b > 1 : false`, `data.l[0] > 1`, `data.l[len(data.l) - 1] == 0.5`,
 	} {
-		var x Expression[dataTerms, bool]
+		var x Expression[dataEnv, bool]
 		if err := x.UnmarshalText([]byte(condition)); err != nil {
 			t.Errorf("%s: %v", condition, err)
 		} else if so, err := x.Eval(values); !so {

@@ -21,40 +21,40 @@ import (
 // Specs name files: secrets, certificates, keys, authorities. Whoever may write specs can send their contents anywhere,
 // so no spec may read the node's own files. What a process can read is the same for all that runs in it, so the rules
 // are global.
-var files fileRules
+var filePolicy fileRules
 
 type fileRules struct {
-	mu   sync.RWMutex
-	own  []string
-	dirs []string // where files may lie; empty: anywhere else
+	mu          sync.RWMutex
+	protected   []string
+	allowedDirs []string // where files may lie; empty: anywhere else
 }
 
 // KeepFiles names files that are this process's own, such as the key by which it is let into the store: no spec may
 // read them, by whatever name. Those named before stay so.
 func KeepFiles(paths ...string) {
-	files.mu.Lock()
-	defer files.mu.Unlock()
+	filePolicy.mu.Lock()
+	defer filePolicy.mu.Unlock()
 	for _, path := range paths {
-		if path != "" && !slices.Contains(files.own, path) {
-			files.own = append(files.own, path)
+		if path != "" && !slices.Contains(filePolicy.protected, path) {
+			filePolicy.protected = append(filePolicy.protected, path)
 		}
 	}
 }
 
 // AllowFiles names the directories below which all files of specs must lie from now on; none: anywhere.
 func AllowFiles(dirs ...string) {
-	files.mu.Lock()
-	defer files.mu.Unlock()
-	files.dirs = dirs
+	filePolicy.mu.Lock()
+	defer filePolicy.mu.Unlock()
+	filePolicy.allowedDirs = dirs
 }
 
-// pseudo are where the system shows itself, its processes with their variables, and its devices.
-var pseudo = []string{"/proc", "/sys", "/dev"}
+// pseudoDirs are where the system shows itself, its processes with their variables, and its devices.
+var pseudoDirs = []string{"/proc", "/sys", "/dev"}
 
-// checkFile says what can be told of a file's name alone.
-func checkFile(path string) error {
-	for _, dir := range pseudo {
-		if path != "" && below(dir, filepath.Clean(path)) {
+// checkFileName says what can be told of a file's name alone.
+func checkFileName(path string) error {
+	for _, dir := range pseudoDirs {
+		if path != "" && isInDir(dir, filepath.Clean(path)) {
 			return fmt.Errorf("names a file below %s, which no spec may read", dir)
 		}
 	}
@@ -62,8 +62,8 @@ func checkFile(path string) error {
 }
 
 // readFile reads a file that a spec names, of so many bytes at the most. Errors name it as it may be shown.
-func readFile(path string, most int) ([]byte, error) {
-	b, err := read(path, most)
+func readFile(path string, maxBytes int) ([]byte, error) {
+	b, err := readChecked(path, maxBytes)
 	var at *fs.PathError
 	if errors.As(err, &at) {
 		err = fmt.Errorf("open %s: %w", mask.File(path), at.Err)
@@ -71,44 +71,44 @@ func readFile(path string, most int) ([]byte, error) {
 	return b, err
 }
 
-// read follows links first: what they lead to is judged, and read.
-func read(path string, most int) ([]byte, error) {
-	if err := checkFile(path); err != nil {
+// readChecked follows links first: what they lead to is judged, and read.
+func readChecked(path string, maxBytes int) ([]byte, error) {
+	if err := checkFileName(path); err != nil {
 		return nil, fmt.Errorf("the spec %w", err)
 	}
-	place, err := filepath.EvalSymlinks(path)
+	resolved, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		return nil, err
 	}
-	if place, err = filepath.Abs(place); err != nil {
+	if resolved, err = filepath.Abs(resolved); err != nil {
 		return nil, err
 	}
 	path = mask.File(path)
-	if err := files.judge(path, place); err != nil {
+	if err := filePolicy.checkPath(path, resolved); err != nil {
 		return nil, err
 	}
 	// Nobody waits for a pipe, and a link that has come in its place since is not followed.
-	f, err := os.OpenFile(place, os.O_RDONLY|careful, 0)
+	f, err := os.OpenFile(resolved, os.O_RDONLY|safeOpenFlags, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	if err := files.judgeOpen(path, f); err != nil {
+	if err := filePolicy.checkOpenFile(path, f); err != nil {
 		return nil, err
 	}
-	text, err := io.ReadAll(io.LimitReader(f, int64(most)+1))
-	if err == nil && len(text) > most {
-		err = fmt.Errorf("%s has more than %d bytes; is it the right file?", path, most)
+	text, err := io.ReadAll(io.LimitReader(f, int64(maxBytes)+1))
+	if err == nil && len(text) > maxBytes {
+		err = fmt.Errorf("%s has more than %d bytes; is it the right file?", path, maxBytes)
 	}
 	return text, err
 }
 
-// judge says whether a file may be read, by where it really lies.
-func (r *fileRules) judge(path, place string) error {
-	if err := checkFile(place); err != nil {
+// checkPath says whether a file may be read, by where it really lies.
+func (r *fileRules) checkPath(path, resolved string) error {
+	if err := checkFileName(resolved); err != nil {
 		return fmt.Errorf("%s leads elsewhere: the spec %w", path, err)
 	}
-	info, err := os.Stat(place)
+	info, err := os.Stat(resolved)
 	if err != nil {
 		return err
 	}
@@ -117,63 +117,63 @@ func (r *fileRules) judge(path, place string) error {
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if len(r.dirs) > 0 && !slices.ContainsFunc(r.dirs, func(dir string) bool {
+	if len(r.allowedDirs) > 0 && !slices.ContainsFunc(r.allowedDirs, func(dir string) bool {
 		dir, err := filepath.EvalSymlinks(dir)
 		if err == nil {
 			dir, err = filepath.Abs(dir)
 		}
-		return err == nil && below(dir, place)
+		return err == nil && isInDir(dir, resolved)
 	}) {
 		return fmt.Errorf("%s does not lie below %s, where this node lets specs read files (--secret-dir)",
-			path, strings.Join(r.dirs, " or "))
+			path, strings.Join(r.allowedDirs, " or "))
 	}
 	return nil
 }
 
-// judgeOpen says whether a file may be read, by what it is: hard links and mounts give one thing many names.
-func (r *fileRules) judgeOpen(path string, f *os.File) error {
+// checkOpenFile says whether a file may be read, by what it is: hard links and mounts give one thing many names.
+func (r *fileRules) checkOpenFile(path string, f *os.File) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err
 	}
-	if !info.Mode().IsRegular() || onPseudo(f) {
+	if !info.Mode().IsRegular() || isOnPseudoFS(f) {
 		return fmt.Errorf("%s is the system's own, which no spec may read", path)
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	for _, own := range r.own {
-		if kept, err := os.Stat(own); err == nil && os.SameFile(kept, info) {
+	for _, name := range r.protected {
+		if protectedInfo, err := os.Stat(name); err == nil && os.SameFile(protectedInfo, info) {
 			return fmt.Errorf("%s is one of this node's own files, which no spec may read", path)
 		}
 	}
 	return nil
 }
 
-// below tells whether a clean path is that of a directory or of something in it.
-func below(dir, path string) bool {
+// isInDir tells whether a clean path is that of a directory or of something in it.
+func isInDir(dir, path string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }
 
 // TellFiles logs which files a resource that is about to run reads, as long as AllowFiles allows any directory. Whoever
 // wants to restrict them learns what that would cut off.
 func TellFiles(c cluster.Claim, log *slog.Logger) {
-	if c.Past != nil || !files.boundless() { // a resource in trouble was logged when it first ran
+	if c.Past != nil || !filePolicy.isUnrestricted() { // a resource in trouble was logged when it first ran
 		return
 	}
-	if named := filesOf(c.Spec); len(named) > 0 {
+	if named := filesInSpec(c.Spec); len(named) > 0 {
 		log.Warn("a spec has this node read files; name the directory where such files may lie with --secret-dir",
 			"kind", c.Key.Kind, "resource", c.Key.ID, "files", mask.File(strings.Join(named, ", ")))
 	}
 }
 
-func (r *fileRules) boundless() bool {
+func (r *fileRules) isUnrestricted() bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return len(r.dirs) == 0
+	return len(r.allowedDirs) == 0
 }
 
-// filesOf returns the files that a spec names, wherever in it.
-func filesOf(spec json.RawMessage) []string {
+// filesInSpec returns the files that a spec names, wherever in it.
+func filesInSpec(spec json.RawMessage) []string {
 	if !bytes.Contains(spec, []byte("_file")) { // most name none
 		return nil
 	}
@@ -182,8 +182,8 @@ func filesOf(spec json.RawMessage) []string {
 		return nil
 	}
 	var found []string
-	var look func(any)
-	look = func(value any) {
+	var walk func(any)
+	walk = func(value any) {
 		switch value := value.(type) {
 		case map[string]any:
 			for name, inner := range value {
@@ -191,15 +191,15 @@ func filesOf(spec json.RawMessage) []string {
 				if isText && path != "" && slices.Contains([]string{"from_file", "ca_file", "cert_file", "key_file"}, name) {
 					found = append(found, path)
 				}
-				look(inner)
+				walk(inner)
 			}
 		case []any:
 			for _, inner := range value {
-				look(inner)
+				walk(inner)
 			}
 		}
 	}
-	look(value)
+	walk(value)
 	slices.Sort(found)
 	return slices.Compact(found)
 }

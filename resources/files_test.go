@@ -13,17 +13,17 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// forget makes a test's rules end with it.
-func forget(t *testing.T) {
+// resetFilePolicy makes a test's rules end with it.
+func resetFilePolicy(t *testing.T) {
 	t.Helper()
 	t.Cleanup(func() {
-		files.mu.Lock()
-		defer files.mu.Unlock()
-		files.own, files.dirs = nil, nil
+		filePolicy.mu.Lock()
+		defer filePolicy.mu.Unlock()
+		filePolicy.protected, filePolicy.allowedDirs = nil, nil
 	})
 }
 
-func write(t *testing.T, path, text string) {
+func writeFile(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		t.Fatal(err)
@@ -33,7 +33,7 @@ func write(t *testing.T, path, text string) {
 	}
 }
 
-func do(t *testing.T, errs ...error) {
+func must(t *testing.T, errs ...error) {
 	t.Helper()
 	for _, err := range errs {
 		if err != nil {
@@ -44,21 +44,21 @@ func do(t *testing.T, errs ...error) {
 
 // No name gives a spec what the node keeps for itself, or what the system says of it.
 func TestSpecsGetNoneOfTheNodesFiles(t *testing.T) {
-	forget(t)
+	resetFilePolicy(t)
 	t.Setenv("DRM_PASSWORD", "hush")
 	dir := t.TempDir()
 	own := filepath.Join(dir, "etc", "drm.env")
-	write(t, own, "DRM_PASSWORD=hush")
-	write(t, filepath.Join(dir, "token"), "feed")
+	writeFile(t, own, "DRM_PASSWORD=hush")
+	writeFile(t, filepath.Join(dir, "token"), "feed")
 	KeepFiles("", own)
 	at := func(name string) string { return filepath.Join(dir, name) }
 	working, err := os.Getwd()
-	do(t, err,
+	must(t, err,
 		os.Symlink(own, at("link")), os.Symlink("link", at("link-to-link")), os.Symlink(filepath.Dir(own), at("folder")), os.Link(own, at("hard")),
 		os.Symlink("/proc/self/environ", at("environ")), os.Symlink("/proc", at("processes")), os.Symlink("/dev/fd", at("open")),
 		syscall.Mkfifo(at("pipe"), 0o600))
 	opened, err := os.Open(own)
-	do(t, err)
+	must(t, err)
 	defer opened.Close()
 	up := strings.Repeat("../", strings.Count(working, "/"))
 	for _, path := range []string{
@@ -97,14 +97,14 @@ func TestFilesOfTheSystemAreRefusedInSpecs(t *testing.T) {
 
 // With directories for them, files lie there, and what links in them lead to does too.
 func TestFilesLieInTheSecretDir(t *testing.T) {
-	forget(t)
+	resetFilePolicy(t)
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	// As Kubernetes has it: a link to a link into a directory that is replaced as a whole.
-	write(t, at("secrets/..2026_12/token"), "feed")
-	write(t, at("other/token"), "other")
-	write(t, at("secrets-not/token"), "no")
-	do(t, os.Symlink("..2026_12", at("secrets/..data")), os.Symlink("..data/token", at("secrets/token")),
+	writeFile(t, at("secrets/..2026_12/token"), "feed")
+	writeFile(t, at("other/token"), "other")
+	writeFile(t, at("secrets-not/token"), "no")
+	must(t, os.Symlink("..2026_12", at("secrets/..data")), os.Symlink("..data/token", at("secrets/token")),
 		os.Symlink(at("secrets"), at("alias")), os.Symlink(at("secrets-not/token"), at("secrets/out")))
 	AllowFiles(at("alias"), at("other"))
 	for path, want := range map[string]string{
@@ -124,7 +124,7 @@ func TestFilesLieInTheSecretDir(t *testing.T) {
 
 // While there is no such directory, it is told which resources read files, and which.
 func TestFilesAreTold(t *testing.T) {
-	forget(t)
+	resetFilePolicy(t)
 	var log strings.Builder
 	logger := slog.New(slog.NewTextHandler(&log, nil))
 	claim := cluster.Claim{Key: cluster.Key{Kind: "redis", ID: "r"}, Spec: []byte(`{"tls": {"ca_file": "/ca"}, "sinks": [{"auth": {"from_file": "/t"}}], "from_file": 1}`)}

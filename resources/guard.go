@@ -48,7 +48,7 @@ type BlockedError struct {
 
 // Error says what was refused and which flag, if any, would allow it.
 func (e *BlockedError) Error() string {
-	text := fmt.Sprintf("connect to %s: refused, the address is %s", e.Address, describe[e.Reason])
+	text := fmt.Sprintf("connect to %s: refused, the address is %s", e.Address, blockDescriptions[e.Reason])
 	switch e.Reason {
 	case BlockLoopback:
 		return text + "; start the node with --egress-allow-loopback to allow it"
@@ -63,7 +63,7 @@ func (e *BlockedError) Error() string {
 // NotHere tells whether a flag would allow it, which another node may have: see cluster.IsNotHere.
 func (e *BlockedError) NotHere() bool { return e.Reason == BlockLoopback || e.Reason == BlockPrivate }
 
-var describe = map[string]string{
+var blockDescriptions = map[string]string{
 	BlockLoopback:  "this machine's own (loopback)",
 	BlockLinkLocal: "link-local, where clouds keep their credentials",
 	BlockMetadata:  "a metadata service, where clouds keep their credentials",
@@ -75,15 +75,15 @@ var describe = map[string]string{
 
 // Ranges that the operator's flags open, and addresses within them that stay closed.
 var (
-	loopbacks = prefixes("127.0.0.0/8", "::1/128")
-	privates  = prefixes("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
-	metadata  = prefixes("169.254.169.254/32", "169.254.170.2/32", "100.100.100.200/32",
+	loopbacks = mustParsePrefixes("127.0.0.0/8", "::1/128")
+	privates  = mustParsePrefixes("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
+	metadata  = mustParsePrefixes("169.254.169.254/32", "169.254.170.2/32", "100.100.100.200/32",
 		"fd00:ec2::254/128", "fd20:ce::254/128")
 	nat64  = netip.MustParsePrefix("64:ff9b::/96")
 	public = ssrf.New(ssrf.WithAnyPort())
 )
 
-func prefixes(texts ...string) []netip.Prefix {
+func mustParsePrefixes(texts ...string) []netip.Prefix {
 	list := make([]netip.Prefix, len(texts))
 	for i, s := range texts {
 		list[i] = netip.MustParsePrefix(s)
@@ -98,22 +98,22 @@ func (g *Guard) Dialer() *net.Dialer { return g.DialerWithin(Network{}) }
 // DialerWithin returns a dialer that refuses what the guard refuses, and what the spec of a resource excludes besides.
 func (g *Guard) DialerWithin(n Network) *net.Dialer {
 	control := func(network, address string, socket syscall.RawConn) error {
-		if err := g.control(network, address, &n); err != nil {
+		if err := g.checkAddress(network, address, &n); err != nil {
 			return err
 		}
-		return g.spare(socket)
+		return g.checkDescriptors(socket)
 	}
 	return &net.Dialer{Control: control, KeepAlive: -1}
 }
 
-// control is called between the making of a socket and its connect, with the address already resolved.
-func (g *Guard) control(network, address string, n *Network) error {
+// checkAddress is called between the making of a socket and its connect, with the address already resolved.
+func (g *Guard) checkAddress(network, address string, n *Network) error {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil || network != "tcp4" && network != "tcp6" {
 		return fmt.Errorf("connect to %s: refused, only TCP to an address and port is allowed", address)
 	}
-	reason := g.judge(addr)
-	if reason == "" && n.excludes(reached(addr.Addr())) {
+	reason := g.blockReason(addr)
+	if reason == "" && n.excludes(effectiveAddr(addr.Addr())) {
 		reason = BlockSpec
 	}
 	if reason == "" {
@@ -123,9 +123,9 @@ func (g *Guard) control(network, address string, n *Network) error {
 	return &BlockedError{Address: address, Reason: reason}
 }
 
-// spare refuses a connection that would take a descriptor which is kept for others. A system gives the lowest number
+// checkDescriptors refuses a connection that would take a descriptor which is kept for others. A system gives the lowest number
 // that is free, so the number says how many are in use.
-func (g *Guard) spare(socket syscall.RawConn) error {
+func (g *Guard) checkDescriptors(socket syscall.RawConn) error {
 	if g.Descriptors == 0 {
 		return nil
 	}
@@ -137,9 +137,9 @@ func (g *Guard) spare(socket syscall.RawConn) error {
 		"raise its limit of open files (LimitNOFILE, ulimit -n) or give it less to hold (--capacity)", g.Descriptors)
 }
 
-// reached returns the address that a connection really leads to: for an IPv4 address inside an IPv6 one, mapped
+// effectiveAddr returns the address that a connection really leads to: for an IPv4 address inside an IPv6 one, mapped
 // (::ffff:0:0/96) or translated by NAT64 (64:ff9b::/96), the IPv4 address.
-func reached(addr netip.Addr) netip.Addr {
+func effectiveAddr(addr netip.Addr) netip.Addr {
 	addr = addr.WithZone("").Unmap()
 	if nat64.Contains(addr) {
 		b := addr.As16()
@@ -148,20 +148,20 @@ func reached(addr netip.Addr) netip.Addr {
 	return addr
 }
 
-// judge returns why an address is refused, "" if it is not. 6to4 (2002::/16) is refused whatever it wraps.
-func (g *Guard) judge(to netip.AddrPort) string {
-	addr := reached(to.Addr())
+// blockReason returns why an address is refused, "" if it is not. 6to4 (2002::/16) is refused whatever it wraps.
+func (g *Guard) blockReason(to netip.AddrPort) string {
+	addr := effectiveAddr(to.Addr())
 	switch {
 	case g.isStore(addr, to.Port()):
 		return BlockStore
-	case within(addr, metadata):
+	case inAnyPrefix(addr, metadata):
 		return BlockMetadata
 	case addr.IsLinkLocalUnicast():
 		return BlockLinkLocal
-	case within(addr, loopbacks) || addr.IsUnspecified(): // 0.0.0.0 reaches the own machine
-		return unless(g.AllowLoopback, BlockLoopback)
-	case within(addr, privates):
-		return unless(g.AllowPrivate, BlockPrivate)
+	case inAnyPrefix(addr, loopbacks) || addr.IsUnspecified(): // 0.0.0.0 reaches the own machine
+		return reasonUnless(g.AllowLoopback, BlockLoopback)
+	case inAnyPrefix(addr, privates):
+		return reasonUnless(g.AllowPrivate, BlockPrivate)
 	case public.SafeAddr(addr) != nil:
 		return BlockSpecial
 	}
@@ -183,7 +183,7 @@ func (g *Guard) isStore(addr netip.Addr, port uint16) bool {
 	return false
 }
 
-func within(addr netip.Addr, ranges []netip.Prefix) bool {
+func inAnyPrefix(addr netip.Addr, ranges []netip.Prefix) bool {
 	for _, p := range ranges {
 		if p.Contains(addr) {
 			return true
@@ -192,7 +192,7 @@ func within(addr netip.Addr, ranges []netip.Prefix) bool {
 	return false
 }
 
-func unless(allowed bool, reason string) string {
+func reasonUnless(allowed bool, reason string) string {
 	if allowed {
 		return ""
 	}
@@ -233,12 +233,12 @@ func (n *Network) checkProxy() error {
 	if err != nil {
 		return CheckURL("network.proxy", n.Proxy, "http") // says what is wrong, and not what it is
 	}
-	password, here := n.ProxyPassword.Written()
-	_, shown := u.User.Password()
+	password, isLiteral := n.ProxyPassword.Written()
+	_, hasPassword := u.User.Password()
 	switch {
-	case shown:
+	case hasPassword:
 		return Wrong("network.proxy", `holds a password, which logs would show; put it into proxy_password, such as {"from_env": "NAME"}`)
-	case (u.User == nil) != (here && password == ""):
+	case (u.User == nil) != (isLiteral && password == ""):
 		return Wrong("network.proxy_password", "goes with a user in proxy, as in http://user@host:port; give both or neither")
 	case n.Proxy == "":
 		return nil
@@ -250,9 +250,9 @@ func (n *Network) checkProxy() error {
 // CheckURL does as the function CheckURL for a URL of the spec that is to be called by HTTP, and refuses what the
 // settings exclude. A nil Network excludes nothing.
 func (n *Network) CheckURL(field, raw string) error {
-	overlooked := CheckURL(field, raw, "https", "http")
-	if n == nil || overlooked != nil && !cluster.IsOverlooked(overlooked) {
-		return overlooked
+	urlErr := CheckURL(field, raw, "https", "http")
+	if n == nil || urlErr != nil && !cluster.IsOverlooked(urlErr) {
+		return urlErr
 	}
 	u, err := url.Parse(raw)
 	if err != nil {
@@ -262,7 +262,7 @@ func (n *Network) CheckURL(field, raw string) error {
 	if port == "" {
 		port = map[string]string{"http": "80", "https": "443"}[u.Scheme]
 	}
-	return errors.Join(n.CheckPort(field, port), overlooked)
+	return errors.Join(n.CheckPort(field, port), urlErr)
 }
 
 // CheckPort refuses a port that the settings exclude.
@@ -273,7 +273,7 @@ func (n *Network) CheckPort(field, port string) error {
 
 // excludes tells whether an address is one that the spec itself does not want to reach.
 func (n *Network) excludes(addr netip.Addr) bool {
-	return within(addr, n.DenyCIDRs) || len(n.AllowCIDRs) > 0 && !within(addr, n.AllowCIDRs)
+	return inAnyPrefix(addr, n.DenyCIDRs) || len(n.AllowCIDRs) > 0 && !inAnyPrefix(addr, n.AllowCIDRs)
 }
 
 // maxProxyHeader is how much a proxy's answer may hold.
@@ -298,41 +298,41 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 	if err != nil {
 		return nil, fmt.Errorf("connect to network.proxy: %w", err)
 	}
-	if err := tunnel(ctx, conn, u.User, n.ProxyPassword, addr); err != nil {
+	if err := openTunnel(ctx, conn, u.User, n.ProxyPassword, addr); err != nil {
 		_ = conn.Close()
 		return nil, err
 	}
 	return conn, nil
 }
 
-// tunnel asks the proxy at the other end of a connection to pass on bytes to an address (RFC 9110, section 9.3.6), on
+// openTunnel asks the proxy at the other end of a connection to pass on bytes to an address (RFC 9110, section 9.3.6), on
 // behalf of a user unless that is nil.
-func tunnel(ctx context.Context, conn net.Conn, user *url.Userinfo, password Secret, addr string) error {
+func openTunnel(ctx context.Context, conn net.Conn, user *url.Userinfo, password Secret, addr string) error {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	ask := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: addr}, Host: addr, Header: http.Header{}}
+	req := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: addr}, Host: addr, Header: http.Header{}}
 	if user != nil {
-		word, err := password.Read()
+		plainPassword, err := password.Read()
 		if err != nil {
 			return fmt.Errorf("ask network.proxy: %w", err)
 		}
-		ask.Header.Set("Proxy-Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(user.Username()+":"+word)))
+		req.Header.Set("Proxy-Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(user.Username()+":"+plainPassword)))
 	}
-	if err := ask.Write(conn); err != nil {
+	if err := req.Write(conn); err != nil {
 		return fmt.Errorf("ask network.proxy: %w", err)
 	}
 	// The other side speaks only after we did: what follows the answer's head would be the proxy's own doing.
 	reader := bufio.NewReaderSize(io.LimitReader(conn, maxProxyHeader), 4<<10)
-	answer, err := http.ReadResponse(reader, ask)
+	resp, err := http.ReadResponse(reader, req)
 	if err != nil {
 		return fmt.Errorf("ask network.proxy: %w", err)
 	}
-	_ = answer.Body.Close()
+	_ = resp.Body.Close()
 	switch {
-	case answer.StatusCode == http.StatusProxyAuthRequired:
+	case resp.StatusCode == http.StatusProxyAuthRequired:
 		return errors.New("ask network.proxy: it answered 407; see the user in network.proxy, and proxy_password")
-	case answer.StatusCode != http.StatusOK:
-		return fmt.Errorf("ask network.proxy: it answered %d %s", answer.StatusCode, http.StatusText(answer.StatusCode))
+	case resp.StatusCode != http.StatusOK:
+		return fmt.Errorf("ask network.proxy: it answered %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 	case reader.Buffered() > 0:
 		return errors.New("ask network.proxy: it sent more than an answer")
 	case !stop():

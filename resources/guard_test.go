@@ -51,7 +51,7 @@ func TestGuardJudges(t *testing.T) {
 		"[2606:4700:4700::1111]:9999": {"", "", ""},
 	} {
 		for i, g := range []*Guard{strict, loopback, private} {
-			if got := g.judge(netip.MustParseAddrPort(address)); got != want[i] {
+			if got := g.blockReason(netip.MustParseAddrPort(address)); got != want[i] {
 				t.Errorf("%s with guard %d: %q, want %q", address, i, got, want[i])
 			}
 		}
@@ -67,7 +67,7 @@ func TestRefusalsSayWhatHelps(t *testing.T) {
 		"169.254.169.254:80":          "a metadata service, where clouds keep their credentials; no flag allows it",
 		"[::ffff:169.254.169.254]:80": "a metadata service",
 	} {
-		err := (&Guard{}).control("tcp4", address, &Network{})
+		err := (&Guard{}).checkAddress("tcp4", address, &Network{})
 		if !IsBlocked(err) || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: %v, want %s", address, err, says)
 		}
@@ -102,11 +102,11 @@ func TestGuardAtDial(t *testing.T) {
 // Every reason has a description, and every label that the package can use is announced.
 func TestReasonsAreDescribed(t *testing.T) {
 	for _, reason := range BlockReasons() {
-		if describe[reason] == "" {
+		if blockDescriptions[reason] == "" {
 			t.Errorf("%s has no description", reason)
 		}
 	}
-	if len(describe) != len(BlockReasons()) {
+	if len(blockDescriptions) != len(BlockReasons()) {
 		t.Error("a description is not announced as a reason")
 	}
 }
@@ -133,7 +133,7 @@ func TestNetworkNarrows(t *testing.T) {
 	} {
 		var got string
 		guard.Meter.Blocked = func(reason string) { got = reason }
-		err := guard.control("tcp4", test.address, &test.n)
+		err := guard.checkAddress("tcp4", test.address, &test.n)
 		if got != test.want || (err == nil) != (test.want == "") || IsBlocked(err) != (test.want != "") {
 			t.Errorf("%s with %+v: %q, %v, want %q", test.address, test.n, got, err, test.want)
 		}

@@ -115,8 +115,8 @@ func HasStatus(list []Statuses, status int) bool {
 	return slices.ContainsFunc(list, func(s Statuses) bool { return s.first <= status && status <= s.last })
 }
 
-// maxWords is how much of what a server says people are shown.
-const maxWords = 200
+// maxServerMessage is how much of what a server says people are shown.
+const maxServerMessage = 200
 
 // errorMembers are where servers say in JSON what is wrong. Nothing else of an answer is shown: it may hold what opens
 // an account.
@@ -124,38 +124,38 @@ var errorMembers = []string{"error", "errors", "error_code", "error_description"
 
 // ReadRefusal reads what a server says with an answer that is of no use, as far as people could be told of it.
 func ReadRefusal(body io.Reader) []byte {
-	said, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // what there is of it
-	return said
+	data, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // what there is of it
+	return data
 }
 
 // Words returns what a server says is wrong, for a status or a log: one line, cut when it is long; "" if it says
 // nothing of the kind.
-func Words(said []byte) string {
+func Words(body []byte) string {
 	text := ""
-	switch v := ParseData(said).(type) {
+	switch v := ParseData(body).(type) {
 	case string:
 		if !strings.HasPrefix(strings.TrimSpace(v), "<") { // a page for browsers
 			text = v
 		}
 	case map[string]any:
-		text = strings.Join(complaints(v, 0), ", ")
+		text = strings.Join(errorDetails(v, 0), ", ")
 	}
 	text = strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, "�"), func(r rune) bool {
 		return unicode.IsSpace(r) || !unicode.IsPrint(r)
 	}), " ")
-	if utf8.RuneCountInString(text) > maxWords {
-		text = string([]rune(text)[:maxWords]) + "…"
+	if utf8.RuneCountInString(text) > maxServerMessage {
+		text = string([]rune(text)[:maxServerMessage]) + "…"
 	}
 	return text
 }
 
-func complaints(v map[string]any, depth int) (all []string) {
+func errorDetails(v map[string]any, depth int) (all []string) {
 	for _, name := range errorMembers {
 		switch member := v[name].(type) {
 		case nil, bool, []any:
 		case map[string]any:
 			if depth == 0 {
-				all = append(all, complaints(member, 1)...)
+				all = append(all, errorDetails(member, 1)...)
 			}
 		default:
 			all = append(all, fmt.Sprintf("%s: %v", name, member))
@@ -193,7 +193,7 @@ func CheckURL(field, raw string, schemes ...string) error {
 	_, nameErr := asciiHost(u.Hostname())
 	switch {
 	case !slices.Contains(schemes, u.Scheme):
-		return Wrong(field, fmt.Sprintf("has the scheme %q; it must be %s", u.Scheme, choice(schemes)))
+		return Wrong(field, fmt.Sprintf("has the scheme %q; it must be %s", u.Scheme, quoteAlternatives(schemes)))
 	case u.User != nil:
 		return Wrong(field, "holds a user or password, which logs would show; "+
 			`put them in headers, such as "Authorization": {"from_env": "NAME"}`)
@@ -207,7 +207,7 @@ func CheckURL(field, raw string, schemes ...string) error {
 		return Wrong(field, "has a fragment (#…), which is never sent; leave it out")
 	case strings.TrimSpace(raw) != raw:
 		return Overlooked(field, "ends with a space, which would be sent as a part of it; leave it out")
-	case strings.ContainsFunc(raw, isUnseen):
+	case strings.ContainsFunc(raw, isInvisible):
 		return Overlooked(field, "has a space or an invisible character in it; leave it out, or write %20 for a space that is meant")
 	}
 	return nil
@@ -226,8 +226,8 @@ func HostOf(raw string) string {
 	return net.JoinHostPort(u.Hostname(), port)
 }
 
-// isUnseen tells of characters that nobody sees, and that come along when a URL is copied.
-func isUnseen(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
+// isInvisible tells of characters that nobody sees, and that come along when a URL is copied.
+func isInvisible(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
 
 // asciiHost returns a host as name servers, certificates and other servers know it: xn--bcher-kva.example for
 // bücher.example. What is ASCII stays as it is.
@@ -276,12 +276,12 @@ func TooMany(status int) bool {
 
 // RetryAfter reads the header Retry-After: seconds, with or without a fraction, or a date. The result is 0 if the header
 // is missing, malformed or in the past. It never exceeds most, so a server can't make us wait longer.
-func RetryAfter(h http.Header, now time.Time, most time.Duration) time.Duration {
+func RetryAfter(h http.Header, now time.Time, maxDelay time.Duration) time.Duration {
 	s := strings.TrimSpace(h.Get("Retry-After"))
 	if strings.Trim(s, "0123456789.") == "" {
 		seconds, _ := strconv.ParseFloat(s, 64) // 0 if malformed, infinite if too large
-		if seconds >= most.Seconds() {
-			return most
+		if seconds >= maxDelay.Seconds() {
+			return maxDelay
 		}
 		return time.Duration(seconds * float64(time.Second))
 	}
@@ -289,5 +289,5 @@ func RetryAfter(h http.Header, now time.Time, most time.Duration) time.Duration 
 	if err != nil {
 		return 0
 	}
-	return min(max(0, at.Sub(now)), most)
+	return min(max(0, at.Sub(now)), maxDelay)
 }

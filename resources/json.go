@@ -20,7 +20,7 @@ import (
 // are a json.Number with all its digits.
 func ParseJSON(data []byte) (any, error) {
 	v, err := ParseExact(data)
-	return plainNumbers(v), err
+	return toFloats(v), err
 }
 
 // ParseExact reads one JSON value for expressions. Its whole numbers are int, as far as they fit. Every other number is
@@ -36,7 +36,7 @@ func ParseExact(data []byte) (any, error) {
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return nil, errors.New("read JSON: something follows the value")
 	}
-	return numbers(v), nil
+	return convertInts(v), nil
 }
 
 // ParseData returns what expressions call data: what its JSON says, or its text if it is none.
@@ -48,8 +48,8 @@ func ParseData(data []byte) any {
 	return v
 }
 
-// numbers makes an int of every whole number that fits into one.
-func numbers(v any) any {
+// convertInts makes an int of every whole number that fits into one.
+func convertInts(v any) any {
 	switch v := v.(type) {
 	case json.Number:
 		if n, err := strconv.Atoi(v.String()); err == nil {
@@ -57,11 +57,11 @@ func numbers(v any) any {
 		}
 	case []any:
 		for i := range v {
-			v[i] = numbers(v[i])
+			v[i] = convertInts(v[i])
 		}
 	case map[string]any:
 		for k := range v {
-			v[k] = numbers(v[k])
+			v[k] = convertInts(v[k])
 		}
 	}
 	return v
@@ -69,24 +69,24 @@ func numbers(v any) any {
 
 // Canonical writes a value from ParseExact so that equal values give equal bytes, however they were written: members in
 // order, numbers as a float64 prints them unless that would lose digits.
-func Canonical(v any) ([]byte, error) { return EncodeJSON(shortNumbers(v)) }
+func Canonical(v any) ([]byte, error) { return EncodeJSON(shortenNumbers(v)) }
 
-func shortNumbers(v any) any {
+func shortenNumbers(v any) any {
 	switch v := v.(type) {
 	case json.Number:
-		if f, ok := plainNumber(v).(float64); ok && sameNumber(string(v), strconv.FormatFloat(f, 'e', -1, 64)) {
+		if f, ok := toFloat(v).(float64); ok && sameNumber(string(v), strconv.FormatFloat(f, 'e', -1, 64)) {
 			return f
 		}
 	case []any:
 		list := make([]any, len(v))
 		for i := range v {
-			list[i] = shortNumbers(v[i])
+			list[i] = shortenNumbers(v[i])
 		}
 		return list
 	case map[string]any:
 		members := make(map[string]any, len(v))
 		for name := range v {
-			members[name] = shortNumbers(v[name])
+			members[name] = shortenNumbers(v[name])
 		}
 		return members
 	}
@@ -95,14 +95,14 @@ func shortNumbers(v any) any {
 
 // sameNumber tells whether two numbers of JSON are equal to the last digit.
 func sameNumber(a, b string) bool {
-	digitsA, exponentA := scientific(a)
-	digitsB, exponentB := scientific(b)
+	digitsA, exponentA := splitScientific(a)
+	digitsB, exponentB := splitScientific(b)
 	return digitsA == digitsB && (digitsA == "" || exponentA == exponentB && a[0] == '-' == (b[0] == '-'))
 }
 
-// scientific returns the digits of a number from the first to the last that is not zero, and the power of ten of the
+// splitScientific returns the digits of a number from the first to the last that is not zero, and the power of ten of the
 // first.
-func scientific(number string) (digits string, exponent int) {
+func splitScientific(number string) (digits string, exponent int) {
 	mantissa, power, _ := strings.Cut(strings.ToLower(strings.TrimPrefix(number, "-")), "e")
 	whole, fraction, _ := strings.Cut(mantissa, ".")
 	exponent, _ = strconv.Atoi(power) // one that is out of range belongs to no float64
@@ -117,11 +117,11 @@ type Original struct {
 	Raw   []byte // valid JSON
 	Value any    // what ParseJSON made of it
 
-	spans map[site]span // of its objects and lists; nil: not looked for yet
+	spans map[containerID]span // of its objects and lists; nil: not looked for yet
 }
 
-// site tells the objects and lists of a value apart.
-type site struct {
+// containerID tells the objects and lists of a value apart.
+type containerID struct {
 	pointer uintptr
 	length  int // of a list: a part of one begins at the same place
 }
@@ -130,14 +130,14 @@ type span struct{ from, to int }
 
 // Encode writes a value as JSON. The Original may be nil.
 func (o *Original) Encode(v any) ([]byte, error) {
-	if o == nil || !holdsMore(v) || !holdsMore(o.Value) {
+	if o == nil || !isNonEmptyContainer(v) || !isNonEmptyContainer(o.Value) {
 		return EncodeJSON(v)
 	}
 	if o.spans == nil {
-		o.spans = map[site]span{}
-		o.find(scan.AfterSpace(o.Raw, 0), o.Value)
+		o.spans = map[containerID]span{}
+		o.indexSpans(scan.AfterSpace(o.Raw, 0), o.Value)
 	}
-	return o.append(nil, v)
+	return o.appendValue(nil, v)
 }
 
 // Write returns a value as the data of a message, and its content type. Text stays text, even if it could be read as
@@ -154,8 +154,8 @@ func (o *Original) Write(v any) (data []byte, contentType string, err error) {
 	return []byte(text), ContentBytes, nil
 }
 
-// holdsMore tells whether a value is an object or a list with something in it.
-func holdsMore(v any) bool {
+// isNonEmptyContainer tells whether a value is an object or a list with something in it.
+func isNonEmptyContainer(v any) bool {
 	switch v := v.(type) {
 	case []any:
 		return len(v) > 0
@@ -165,9 +165,9 @@ func holdsMore(v any) bool {
 	return false
 }
 
-func (o *Original) append(b []byte, v any) ([]byte, error) {
-	if holdsMore(v) {
-		if s, ok := o.spans[siteOf(v)]; ok {
+func (o *Original) appendValue(b []byte, v any) ([]byte, error) {
+	if isNonEmptyContainer(v) {
+		if s, ok := o.spans[containerIDOf(v)]; ok {
 			one := bytes.NewBuffer(b) // on one line
 			err := json.Compact(one, o.Raw[s.from:s.to])
 			return one.Bytes(), err
@@ -181,7 +181,7 @@ func (o *Original) append(b []byte, v any) ([]byte, error) {
 			if i > 0 {
 				b = append(b, ',')
 			}
-			if b, err = o.append(b, v[i]); err != nil {
+			if b, err = o.appendValue(b, v[i]); err != nil {
 				return nil, err
 			}
 		}
@@ -192,10 +192,10 @@ func (o *Original) append(b []byte, v any) ([]byte, error) {
 			if i > 0 {
 				b = append(b, ',')
 			}
-			if b, err = o.append(b, name); err != nil {
+			if b, err = o.appendValue(b, name); err != nil {
 				return nil, err
 			}
-			if b, err = o.append(append(b, ':'), v[name]); err != nil {
+			if b, err = o.appendValue(append(b, ':'), v[name]); err != nil {
 				return nil, err
 			}
 		}
@@ -205,16 +205,16 @@ func (o *Original) append(b []byte, v any) ([]byte, error) {
 	return append(b, encoded...), err
 }
 
-func siteOf(v any) site {
+func containerIDOf(v any) containerID {
 	r := reflect.ValueOf(v)
 	if r.Kind() == reflect.Slice {
-		return site{r.Pointer(), r.Len()}
+		return containerID{r.Pointer(), r.Len()}
 	}
-	return site{r.Pointer(), -1}
+	return containerID{r.Pointer(), -1}
 }
 
-// find notes where the value that begins at i lies, with all that it holds, and returns its end.
-func (o *Original) find(i int, v any) int {
+// indexSpans notes where the value that begins at i lies, with all that it holds, and returns its end.
+func (o *Original) indexSpans(i int, v any) int {
 	from := i
 	switch o.Raw[i] {
 	case '"':
@@ -225,8 +225,8 @@ func (o *Original) find(i int, v any) int {
 			end := scan.AfterText(o.Raw, i+1)
 			var name string
 			_ = json.Unmarshal(o.Raw[i:end], &name) // it is valid
-			i = scan.AfterSpace(o.Raw, o.find(scan.AfterName(o.Raw, i), members[name]))
-			i = o.pastComma(i)
+			i = scan.AfterSpace(o.Raw, o.indexSpans(scan.AfterName(o.Raw, i), members[name]))
+			i = o.skipComma(i)
 		}
 	case '[':
 		list, _ := v.([]any)
@@ -236,20 +236,20 @@ func (o *Original) find(i int, v any) int {
 			if at < len(list) {
 				element = list[at]
 			}
-			i = o.pastComma(scan.AfterSpace(o.Raw, o.find(i, element)))
+			i = o.skipComma(scan.AfterSpace(o.Raw, o.indexSpans(i, element)))
 		}
 	default:
 		for ; i < len(o.Raw) && !endsScalar(o.Raw[i]); i++ {
 		}
 		return i
 	}
-	if holdsMore(v) {
-		o.spans[siteOf(v)] = span{from, i + 1}
+	if isNonEmptyContainer(v) {
+		o.spans[containerIDOf(v)] = span{from, i + 1}
 	}
 	return i + 1
 }
 
-func (o *Original) pastComma(i int) int {
+func (o *Original) skipComma(i int) int {
 	if o.Raw[i] == ',' {
 		return scan.AfterSpace(o.Raw, i+1)
 	}

@@ -9,10 +9,10 @@ import (
 	"github.com/expr-lang/expr/vm/runtime"
 )
 
-// plainNumber returns a value as expressions compute and compare with it. A json.Number with a fraction or an exponent
+// toFloat returns a value as expressions compute and compare with it. A json.Number with a fraction or an exponent
 // becomes a float64. A whole number that is too large for an int stays what it is: such ids can be compared with their
 // like, which floats would take for equal.
-func plainNumber(v any) any {
+func toFloat(v any) any {
 	n, ok := v.(json.Number)
 	if !ok || !strings.ContainsAny(string(n), ".eE") {
 		return v
@@ -24,8 +24,8 @@ func plainNumber(v any) any {
 	return f
 }
 
-// plainNumbers does so for a value with all that it holds. It returns a copy where there is something to change.
-func plainNumbers(v any) any {
+// toFloats does so for a value with all that it holds. It returns a copy where there is something to change.
+func toFloats(v any) any {
 	switch v := v.(type) {
 	case []any:
 		if !slices.ContainsFunc(v, hasNumbers) {
@@ -33,7 +33,7 @@ func plainNumbers(v any) any {
 		}
 		list := make([]any, len(v))
 		for i := range v {
-			list[i] = plainNumbers(v[i])
+			list[i] = toFloats(v[i])
 		}
 		return list
 	case map[string]any:
@@ -42,11 +42,11 @@ func plainNumbers(v any) any {
 		}
 		members := make(map[string]any, len(v))
 		for name := range v {
-			members[name] = plainNumbers(v[name])
+			members[name] = toFloats(v[name])
 		}
 		return members
 	}
-	return plainNumber(v)
+	return toFloat(v)
 }
 
 func hasNumbers(v any) bool {
@@ -65,25 +65,25 @@ func hasNumbers(v any) bool {
 	return false
 }
 
-// passOn are the functions of the language that hand on what they are given, or write it down. All others compute.
-var passOn = []string{
+// passThroughFuncs are the functions of the language that hand on what they are given, or write it down. All others compute.
+var passThroughFuncs = []string{
 	"concat", "first", "flatten", "fromPairs", "get", "join", "keys", "last", "len", "reverse", "slice", "string", "take",
 	"toJSON", "toPairs", "uniq", "values",
 }
 
-// exact has a function of the language keep the digits of what it passes on, and compute with all else.
-func exact(name string, f func(...any) (any, error)) func(...any) (any, error) {
+// withExactNumbers has a function of the language keep the digits of what it passes on, and compute with all else.
+func withExactNumbers(name string, f func(...any) (any, error)) func(...any) (any, error) {
 	switch {
 	case name == "fromJSON":
 		return fromJSON
 	case name == "sort":
-		return sorted(f)
-	case slices.Contains(passOn, name):
+		return withNumericSort(f)
+	case slices.Contains(passThroughFuncs, name):
 		return f
 	}
 	return func(args ...any) (any, error) {
 		for i := range args {
-			args[i] = plainNumbers(args[i])
+			args[i] = toFloats(args[i])
 		}
 		return f(args...)
 	}
@@ -98,8 +98,8 @@ func fromJSON(args ...any) (any, error) {
 	return ParseExact([]byte(text))
 }
 
-// sorted sorts a list by what its elements are worth, and returns them as they came.
-func sorted(f func(...any) (any, error)) func(...any) (any, error) {
+// withNumericSort sorts a list by what its elements are worth, and returns them as they came.
+func withNumericSort(f func(...any) (any, error)) func(...any) (any, error) {
 	return func(args ...any) (any, error) {
 		list, ok := args[0].([]any)
 		if !ok || !slices.ContainsFunc(list, hasNumbers) {
@@ -108,7 +108,7 @@ func sorted(f func(...any) (any, error)) func(...any) (any, error) {
 		list = slices.Clone(list)
 		descending := len(args) > 1 && args[1] == "desc"
 		slices.SortStableFunc(list, func(a, b any) int {
-			a, b = plainNumber(a), plainNumber(b)
+			a, b = toFloat(a), toFloat(b)
 			switch less, more := runtime.Less(a, b), runtime.Less(b, a); {
 			case less == more:
 				return 0

@@ -15,64 +15,64 @@ import (
 // question instead of a spec, Decode answers with the struct that it would fill, with tags and defaults. What only
 // checks know, such as which fields go together, is missing.
 func Schema(check func(json.RawMessage) error) (map[string]any, error) {
-	into, err := fieldsRead(check, "")
+	into, err := probeFields(check, "")
 	if err != nil {
 		return nil, err
 	}
-	schema := (&schemas{}).object(into)
+	schema := (&schemaBuilder{}).describeStruct(into)
 	schema["$schema"] = "https://json-schema.org/draft/2020-12/schema"
 	schema["properties"].(map[string]any)["$schema"] = map[string]any{"type": "string"}
 	return schema, nil
 }
 
-// question begins a text that Decode answers with an *answer.
-const question = `{"$schema":"drm:which-fields"`
+// schemaProbe begins a text that Decode answers with an *answer.
+const schemaProbe = `{"$schema":"drm:which-fields"`
 
-type answer struct{ into reflect.Value }
+type probeResult struct{ into reflect.Value }
 
-func (*answer) Error() string { return "asks which fields there are" }
+func (*probeResult) Error() string { return "asks which fields there are" }
 
-// fieldsRead asks for the struct that is filled; if that depends on the member "type", for this type.
-func fieldsRead(read func(json.RawMessage) error, of string) (reflect.Value, error) {
-	text := question + "}"
-	if of != "" {
-		text = fmt.Sprintf(`%s,"type":%q}`, question, of)
+// probeFields asks for the struct that is filled; if that depends on the member "type", for this type.
+func probeFields(read func(json.RawMessage) error, typeName string) (reflect.Value, error) {
+	text := schemaProbe + "}"
+	if typeName != "" {
+		text = fmt.Sprintf(`%s,"type":%q}`, schemaProbe, typeName)
 	}
-	var found *answer
+	var found *probeResult
 	if err := read(json.RawMessage(text)); !errors.As(err, &found) {
 		return reflect.Value{}, fmt.Errorf("it doesn't say which fields there are: %w", err)
 	}
 	return found.into, nil
 }
 
-// typed is a part of a spec whose fields depend on its member "type".
-type typed interface{ SpecTypes() []string }
+// typedSpec is a part of a spec whose fields depend on its member "type".
+type typedSpec interface{ SpecTypes() []string }
 
-// schemas describes values as Decode reads them.
-type schemas struct{ within []reflect.Type }
+// schemaBuilder describes values as Decode reads them.
+type schemaBuilder struct{ ancestors []reflect.Type }
 
-func (s *schemas) value(v reflect.Value) map[string]any {
+func (s *schemaBuilder) describeValue(v reflect.Value) map[string]any {
 	t := v.Type()
-	if slices.Contains(s.within, t) {
+	if slices.Contains(s.ancestors, t) {
 		return map[string]any{} // anything: it holds its like
 	}
-	s.within = append(s.within, t)
-	defer func() { s.within = s.within[:len(s.within)-1] }()
+	s.ancestors = append(s.ancestors, t)
+	defer func() { s.ancestors = s.ancestors[:len(s.ancestors)-1] }()
 	if reader, ok := reflect.New(t).Interface().(json.Unmarshaler); ok {
-		return s.own(reader)
+		return s.describeUnmarshaler(reader)
 	}
 	if reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
-		return map[string]any{"type": "string", "description": expected(t)}
+		return map[string]any{"type": "string", "description": describeType(t)}
 	}
 	switch t.Kind() {
 	case reflect.Pointer:
-		return s.value(reflect.New(t.Elem()).Elem())
+		return s.describeValue(reflect.New(t.Elem()).Elem())
 	case reflect.Struct:
-		return s.object(v)
+		return s.describeStruct(v)
 	case reflect.Map:
-		return map[string]any{"type": "object", "additionalProperties": s.value(reflect.New(t.Elem()).Elem())}
+		return map[string]any{"type": "object", "additionalProperties": s.describeValue(reflect.New(t.Elem()).Elem())}
 	case reflect.Slice:
-		return map[string]any{"type": "array", "items": s.value(reflect.New(t.Elem()).Elem())}
+		return map[string]any{"type": "array", "items": s.describeValue(reflect.New(t.Elem()).Elem())}
 	case reflect.Bool:
 		return map[string]any{"type": "boolean"}
 	case reflect.String:
@@ -85,40 +85,40 @@ func (s *schemas) value(v reflect.Value) map[string]any {
 	return map[string]any{"type": "integer"}
 }
 
-// own describes what a type reads itself: whatever it takes of each kind of JSON.
-func (s *schemas) own(reader json.Unmarshaler) map[string]any {
-	var ways []any
+// describeUnmarshaler describes what a type reads itself: whatever it takes of each kind of JSON.
+func (s *schemaBuilder) describeUnmarshaler(reader json.Unmarshaler) map[string]any {
+	var alternatives []any
 	for _, sample := range []struct{ kind, text string }{{"string", `"x"`}, {"number", "1"}, {"boolean", "true"}, {"array", "[]"}} {
 		if reader.UnmarshalJSON([]byte(sample.text)) == nil {
-			ways = append(ways, map[string]any{"type": sample.kind})
+			alternatives = append(alternatives, map[string]any{"type": sample.kind})
 		}
 	}
 	read := func(text json.RawMessage) error { return reader.UnmarshalJSON(text) }
-	if several, ok := reader.(typed); ok {
-		for _, name := range several.SpecTypes() {
-			if into, err := fieldsRead(read, name); err == nil {
-				one := s.object(into)
+	if multi, ok := reader.(typedSpec); ok {
+		for _, name := range multi.SpecTypes() {
+			if into, err := probeFields(read, name); err == nil {
+				one := s.describeStruct(into)
 				one["properties"].(map[string]any)["type"] = map[string]any{"const": name}
 				one["required"] = []string{"type"}
-				ways = append(ways, one)
+				alternatives = append(alternatives, one)
 			}
 		}
-	} else if into, err := fieldsRead(read, ""); err == nil {
-		ways = append(ways, s.object(into))
+	} else if into, err := probeFields(read, ""); err == nil {
+		alternatives = append(alternatives, s.describeStruct(into))
 	} else if read([]byte("{}")) == nil {
-		ways = append(ways, map[string]any{"type": "object"})
+		alternatives = append(alternatives, map[string]any{"type": "object"})
 	}
-	if len(ways) == 1 {
-		return ways[0].(map[string]any)
+	if len(alternatives) == 1 {
+		return alternatives[0].(map[string]any)
 	}
-	return map[string]any{"anyOf": ways}
+	return map[string]any{"anyOf": alternatives}
 }
 
-func (s *schemas) object(v reflect.Value) map[string]any {
+func (s *schemaBuilder) describeStruct(v reflect.Value) map[string]any {
 	members := map[string]any{}
-	for _, f := range fields(v.Type()) {
+	for _, f := range specFields(v.Type()) {
 		value := v.FieldByIndex(f.index)
-		member := s.value(value)
+		member := s.describeValue(value)
 		bound := func(tag, keyword string) {
 			limit := f.tag.Get(tag)
 			switch {
@@ -148,18 +148,18 @@ func EachField(schema map[string]any, visit func(path string, field map[string]a
 	eachField(schema, "", visit)
 }
 
-func eachField(schema map[string]any, within string, visit func(string, map[string]any)) {
+func eachField(schema map[string]any, prefix string, visit func(string, map[string]any)) {
 	members, _ := schema["properties"].(map[string]any)
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		if member := members[name].(map[string]any); name != "$schema" {
-			visit(within+name, member)
-			eachField(member, within+name+".", visit)
+			visit(prefix+name, member)
+			eachField(member, prefix+name+".", visit)
 		}
 	}
 	several, _ := schema["anyOf"].([]any)
 	for _, of := range append(slices.Clone(several), schema["items"], schema["additionalProperties"]) {
 		if one, ok := of.(map[string]any); ok {
-			eachField(one, within, visit)
+			eachField(one, prefix, visit)
 		}
 	}
 }

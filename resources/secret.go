@@ -16,7 +16,7 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-const maxSecret = 64 << 10
+const maxSecretBytes = 64 << 10
 
 // Secret is a value of a spec that may be secret: a string, or a reference {"from_env": "NAME"} or
 // {"from_file": "/path"} to where the node finds it. References are followed anew at each use, so that a
@@ -39,15 +39,15 @@ func (s *Secret) UnmarshalJSON(b []byte) error {
 	*s = Secret{}
 	if err := json.Unmarshal(b, &s.literal); err == nil {
 		if strings.Contains(s.literal, "${secret:") {
-			return fail(0, "", `has a ${secret:…}, which nothing fills in here; write {"from_env": "NAME"} or {"from_file": "/path"} instead`)
+			return errorAt(0, "", `has a ${secret:…}, which nothing fills in here; write {"from_env": "NAME"} or {"from_file": "/path"} instead`)
 		}
-		if hasHole(s.literal) {
-			return overlooked(0, "", unfilled)
+		if hasPlaceholder(s.literal) {
+			return toleratedAt(0, "", unfilledPlaceholder)
 		}
 		return nil
 	}
 	if b[0] != '{' {
-		return fail(0, "", `is neither a string nor {"from_env": …} or {"from_file": …}`)
+		return errorAt(0, "", `is neither a string nor {"from_env": …} or {"from_file": …}`)
 	}
 	var from struct {
 		Env  string `json:"from_env"`
@@ -58,20 +58,20 @@ func (s *Secret) UnmarshalJSON(b []byte) error {
 	}
 	switch {
 	case (from.Env == "") == (from.File == ""):
-		return fail(0, "", "must have either from_env or from_file")
-	case reserved(from.Env):
-		return fail(0, "from_env", "names a variable of drm itself; use one that does not begin with DRM_ or ETCDCTL_")
+		return errorAt(0, "", "must have either from_env or from_file")
+	case isReservedEnv(from.Env):
+		return errorAt(0, "from_env", "names a variable of drm itself; use one that does not begin with DRM_ or ETCDCTL_")
 	}
-	if err := checkFile(from.File); err != nil {
-		return fail(0, "from_file", err.Error())
+	if err := checkFileName(from.File); err != nil {
+		return errorAt(0, "from_file", err.Error())
 	}
 	s.env, s.file = from.Env, from.File
 	return nil
 }
 
-// reserved tells whether a variable configures drm: who may write specs must not learn, through a header
+// isReservedEnv tells whether a variable configures drm: who may write specs must not learn, through a header
 // sent to a server of their own, what opens the store.
-func reserved(env string) bool {
+func isReservedEnv(env string) bool {
 	return strings.HasPrefix(env, "DRM_") || strings.HasPrefix(env, "ETCDCTL_")
 }
 
@@ -95,7 +95,7 @@ func (s Secret) Read() (string, error) {
 }
 
 func readSecretFile(path string) (string, error) {
-	b, err := readFile(path, maxSecret)
+	b, err := readFile(path, maxSecretBytes)
 	if err != nil {
 		return "", fmt.Errorf("read secret: %w", err)
 	}
@@ -162,7 +162,7 @@ func (s Secrets) CheckURL(field, raw string) (string, error) {
 		}
 		return "secret", nil
 	})
-	if err == nil && hasHole(plain) {
+	if err == nil && hasPlaceholder(plain) {
 		return "", Wrong(field, "has a ${…} that nothing fills in: a url takes ${secret:name}, with the name among secrets")
 	}
 	return plain, err

@@ -54,7 +54,7 @@ func TestSecretsAreReadAtEachUse(t *testing.T) {
 	if got, err := file.Read(); err != nil || got != "hush" {
 		t.Errorf("of a file in UTF-16: %q, %v", got, err)
 	}
-	if err := os.WriteFile(path, make([]byte, maxSecret+1), 0o600); err != nil {
+	if err := os.WriteFile(path, make([]byte, maxSecretBytes+1), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := file.Read(); err == nil || !strings.Contains(err.Error(), "is it the right file?") {

@@ -37,61 +37,61 @@ import (
 // An error is of type *Mistakes, and has all that could not be read, or else all that the checks found, up to
 // maxMistakes in one place, in the order of the text. If it is Overlooked, into has all that the spec says.
 func Decode(spec []byte, into any, checks ...func() error) error {
-	if bytes.HasPrefix(spec, []byte(question)) {
-		return &answer{reflect.ValueOf(into).Elem()}
+	if bytes.HasPrefix(spec, []byte(schemaProbe)) {
+		return &probeResult{reflect.ValueOf(into).Elem()}
 	}
 	if clean, err := text.UTF8(spec); err == nil {
 		spec = clean
 	}
-	wrong := mistakes(decode(spec, into))
-	if !slices.ContainsFunc(wrong, grave) {
+	errs := flattenErrors(decodeSpec(spec, into))
+	if !slices.ContainsFunc(errs, isFatal) {
 		var found []*SpecError
 		for _, check := range checks {
-			found = append(found, mistakes(check())...)
+			found = append(found, flattenErrors(check())...)
 		}
 		for _, m := range found {
-			m.find(spec)
+			m.setOffset(spec)
 		}
-		wrong = merge(found, wrong)
-		wrong = wrong[:min(len(wrong), maxMistakes)]
+		errs = mergeErrors(found, errs)
+		errs = errs[:min(len(errs), maxErrors)]
 	}
-	if len(wrong) == 0 {
+	if len(errs) == 0 {
 		return nil
 	}
-	slices.SortStableFunc(wrong, func(a, b *SpecError) int { return cmp.Compare(a.at, b.at) })
-	for _, m := range wrong {
-		m.locate(spec)
+	slices.SortStableFunc(errs, func(a, b *SpecError) int { return cmp.Compare(a.offset, b.offset) })
+	for _, m := range errs {
+		m.setLineAndColumn(spec)
 	}
-	return &Mistakes{wrong}
+	return &Mistakes{errs}
 }
 
-// maxSpec is how many bytes a spec may have: etcd takes requests of 1.5 MiB.
-const maxSpec = 3 << 19
+// maxSpecBytes is how many bytes a spec may have: etcd takes requests of 1.5 MiB.
+const maxSpecBytes = 3 << 19
 
-func decode(spec []byte, into any) error {
+func decodeSpec(spec []byte, into any) error {
 	whole := bytes.TrimLeft(spec, " \t\r\n")
 	at := len(spec) - len(whole)
 	if len(whole) == 0 {
-		return fail(0, "", `is empty; put a JSON object, such as {"url": …}`)
+		return errorAt(0, "", `is empty; put a JSON object, such as {"url": …}`)
 	}
-	if len(spec) > maxSpec {
-		return fail(0, "", fmt.Sprintf("has more than %d bytes, the most that etcd takes", maxSpec))
+	if len(spec) > maxSpecBytes {
+		return errorAt(0, "", fmt.Sprintf("has more than %d bytes, the most that etcd takes", maxSpecBytes))
 	}
 	var unread *text.Error
 	if _, err := text.UTF8(spec); errors.As(err, &unread) {
-		return fail(unread.At, "", unread.Problem)
+		return errorAt(unread.At, "", unread.Problem)
 	}
 	var syntax *json.SyntaxError
 	var raw json.RawMessage
 	if err := json.Unmarshal(spec, &raw); errors.As(err, &syntax) {
 		at := max(0, int(syntax.Offset)-1)
-		return fail(at, "", "is not JSON: "+broken(spec[:at], spec[at:], syntax))
+		return errorAt(at, "", "is not JSON: "+explainSyntaxError(spec[:at], spec[at:], syntax))
 	}
-	return value(bytes.TrimRight(whole, " \t\r\n"), at, reflect.ValueOf(into).Elem(), "")
+	return decodeValue(bytes.TrimRight(whole, " \t\r\n"), at, reflect.ValueOf(into).Elem(), "")
 }
 
-// broken says what is wrong with JSON that can't be read on from here. encoding/json takes bytes for characters.
-func broken(read, rest []byte, err error) string {
+// explainSyntaxError says what is wrong with JSON that can't be read on from here. encoding/json takes bytes for characters.
+func explainSyntaxError(read, rest []byte, err error) string {
 	r, _ := utf8.DecodeRune(rest)
 	switch {
 	case (r == '}' || r == ']') && bytes.HasSuffix(bytes.TrimRight(read, " \t\r\n"), []byte(",")):
@@ -107,221 +107,221 @@ func broken(read, rest []byte, err error) string {
 	return err.Error()
 }
 
-func fail(at int, path, problem string) error {
-	return &SpecError{at: at, Field: path, Problem: problem}
+func errorAt(at int, path, problem string) error {
+	return &SpecError{offset: at, Field: path, Problem: problem}
 }
 
-// value reads one JSON value that starts at byte `at` of the spec and is known to be well-formed.
-func value(raw []byte, at int, v reflect.Value, path string) error {
+// decodeValue reads one JSON value that starts at byte `at` of the spec and is known to be well-formed.
+func decodeValue(raw []byte, at int, v reflect.Value, path string) error {
 	if string(raw) == "null" {
-		return fail(at, path, "is null; leave it out, or give it "+expected(v.Type()))
+		return errorAt(at, path, "is null; leave it out, or give it "+describeType(v.Type()))
 	}
 	switch own := v.Addr().Interface().(type) {
 	case json.Unmarshaler:
-		return rebase(own.UnmarshalJSON(raw), at, path)
+		return rebaseErrors(own.UnmarshalJSON(raw), at, path)
 	case encoding.TextUnmarshaler:
-		return fromText(raw, at, own, v.Type(), path)
+		return decodeText(raw, at, own, v.Type(), path)
 	}
 	switch v.Kind() {
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		return value(raw, at, v.Elem(), path)
+		return decodeValue(raw, at, v.Elem(), path)
 	case reflect.Struct:
-		return object(raw, at, v, path)
+		return decodeStruct(raw, at, v, path)
 	case reflect.Map:
-		return entries(raw, at, v, path)
+		return decodeMap(raw, at, v, path)
 	case reflect.Slice:
-		return list(raw, at, v, path)
+		return decodeSlice(raw, at, v, path)
 	default:
 		if err := json.Unmarshal(raw, v.Addr().Interface()); err != nil {
-			return mismatch(raw, at, v.Type(), path)
+			return typeMismatch(raw, at, v.Type(), path)
 		}
 		return nil
 	}
 }
 
-// rebase moves the places of mistakes inside a value to where the value stands in the whole spec.
-func rebase(err error, at int, path string) error {
+// rebaseErrors moves the places of mistakes inside a value to where the value stands in the whole spec.
+func rebaseErrors(err error, at int, path string) error {
 	var moved []error
-	for _, m := range mistakes(err) {
-		moved = append(moved, &SpecError{at: at + m.at, Field: join(path, m.Field), Problem: m.Problem, PassedBefore: m.PassedBefore})
+	for _, m := range flattenErrors(err) {
+		moved = append(moved, &SpecError{offset: at + m.offset, Field: joinPath(path, m.Field), Problem: m.Problem, PassedBefore: m.PassedBefore})
 	}
 	return errors.Join(moved...)
 }
 
-func fromText(raw []byte, at int, own encoding.TextUnmarshaler, t reflect.Type, path string) error {
+func decodeText(raw []byte, at int, own encoding.TextUnmarshaler, t reflect.Type, path string) error {
 	var s string
 	if err := json.Unmarshal(raw, &s); err != nil {
-		return mismatch(raw, at, t, path)
+		return typeMismatch(raw, at, t, path)
 	}
-	return rebase(own.UnmarshalText([]byte(s)), at, path)
+	return rebaseErrors(own.UnmarshalText([]byte(s)), at, path)
 }
 
-func mismatch(raw []byte, at int, t reflect.Type, path string) error {
-	return fail(at, path, fmt.Sprintf("is %s; give it %s", found(raw), expected(t)+instead(raw, t)))
+func typeMismatch(raw []byte, at int, t reflect.Type, path string) error {
+	return errorAt(at, path, fmt.Sprintf("is %s; give it %s", describeJSON(raw), describeType(t)+suggestValue(raw, t)))
 }
 
-func object(raw []byte, at int, v reflect.Value, path string) error {
+func decodeStruct(raw []byte, at int, v reflect.Value, path string) error {
 	if raw[0] != '{' {
-		return mismatch(raw, at, v.Type(), path)
+		return typeMismatch(raw, at, v.Type(), path)
 	}
-	known := fields(v.Type())
-	return members(raw, at, path, func(key string, keyAt int, raw []byte, valueAt int) error {
+	known := specFields(v.Type())
+	return forEachMember(raw, at, path, func(key string, keyAt int, raw []byte, valueAt int) error {
 		if key == "$schema" && path == "" {
 			return nil
 		}
-		i := slices.IndexFunc(known, func(f field) bool { return f.name == key })
+		i := slices.IndexFunc(known, func(f specField) bool { return f.name == key })
 		if i < 0 {
-			return fail(keyAt, join(path, key), unknown(key, known))
+			return errorAt(keyAt, joinPath(path, key), describeUnknownField(key, known))
 		}
-		f, at := v.FieldByIndex(known[i].index), join(path, key)
-		err := value(raw, valueAt, f, at)
-		if slices.ContainsFunc(mistakes(err), grave) {
+		f, at := v.FieldByIndex(known[i].index), joinPath(path, key)
+		err := decodeValue(raw, valueAt, f, at)
+		if slices.ContainsFunc(flattenErrors(err), isFatal) {
 			return err
 		}
-		return errors.Join(bounded(f, known[i].tag, valueAt, at), err)
+		return errors.Join(checkConstraints(f, known[i].tag, valueAt, at), err)
 	})
 }
 
-func entries(raw []byte, at int, v reflect.Value, path string) error {
+func decodeMap(raw []byte, at int, v reflect.Value, path string) error {
 	if raw[0] != '{' {
-		return mismatch(raw, at, v.Type(), path)
+		return typeMismatch(raw, at, v.Type(), path)
 	}
 	v.Set(reflect.MakeMap(v.Type()))
-	return members(raw, at, path, func(key string, _ int, raw []byte, at int) error {
+	return forEachMember(raw, at, path, func(key string, _ int, raw []byte, at int) error {
 		entry := reflect.New(v.Type().Elem()).Elem()
-		err := value(raw, at, entry, join(path, key))
+		err := decodeValue(raw, at, entry, joinPath(path, key))
 		v.SetMapIndex(reflect.ValueOf(key), entry)
-		return cmp.Or(err, bounded(entry, "", at, join(path, key)))
+		return cmp.Or(err, checkConstraints(entry, "", at, joinPath(path, key)))
 	})
 }
 
-func list(raw []byte, at int, v reflect.Value, path string) error {
+func decodeSlice(raw []byte, at int, v reflect.Value, path string) error {
 	if raw[0] != '[' {
-		return mismatch(raw, at, v.Type(), path)
+		return typeMismatch(raw, at, v.Type(), path)
 	}
 	v.SetLen(0)
-	return elements(raw, at, path, func(path string, raw []byte, at int) error {
+	return forEachElement(raw, at, path, func(path string, raw []byte, at int) error {
 		v.Set(reflect.Append(v, reflect.Zero(v.Type().Elem())))
-		return cmp.Or(value(raw, at, v.Index(v.Len()-1), path), bounded(v.Index(v.Len()-1), "", at, path))
+		return cmp.Or(decodeValue(raw, at, v.Index(v.Len()-1), path), checkConstraints(v.Index(v.Len()-1), "", at, path))
 	})
 }
 
-// maxMistakes is how many are told of the members of one object, of the elements of one list, and by checks: nobody
+// maxErrors is how many are told of the members of one object, of the elements of one list, and by checks: nobody
 // reads more, and a node is not to be kept busy by a spec of a hundred thousand.
-const maxMistakes = 20
+const maxErrors = 20
 
-// enough adds to a full list of mistakes that the object or list was not read to its end.
-func enough(wrong []error, at int, path string) error {
-	return errors.Join(append(wrong, fail(at, path, "has so many mistakes that it was not read to its end"))...)
+// tooManyErrors adds to a full list of mistakes that the object or list was not read to its end.
+func tooManyErrors(errs []error, at int, path string) error {
+	return errors.Join(append(errs, errorAt(at, path, "has so many mistakes that it was not read to its end"))...)
 }
 
-// elements calls each for every element of a list.
-func elements(raw []byte, at int, path string, each func(path string, raw []byte, at int) error) error {
+// forEachElement calls each for every element of a list.
+func forEachElement(raw []byte, at int, path string, visit func(path string, raw []byte, at int) error) error {
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	if _, err := dec.Token(); err != nil {
-		return fail(at, path, err.Error())
+		return errorAt(at, path, err.Error())
 	}
-	var wrong []error
+	var errs []error
 	for i := 0; dec.More(); i++ {
-		if len(wrong) == maxMistakes {
-			return enough(wrong, at, path)
+		if len(errs) == maxErrors {
+			return tooManyErrors(errs, at, path)
 		}
 		var item json.RawMessage
 		if err := dec.Decode(&item); err != nil {
-			return fail(at, path, err.Error())
+			return errorAt(at, path, err.Error())
 		}
-		if err := each(path+"["+strconv.Itoa(i)+"]", item, at+int(dec.InputOffset())-len(item)); err != nil {
-			wrong = append(wrong, err)
+		if err := visit(path+"["+strconv.Itoa(i)+"]", item, at+int(dec.InputOffset())-len(item)); err != nil {
+			errs = append(errs, err)
 		}
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
-// members calls each for every member of an object, and refuses a name that comes twice.
-func members(raw []byte, at int, path string, each func(key string, keyAt int, value []byte, valueAt int) error) error {
+// forEachMember calls each for every member of an object, and refuses a name that comes twice.
+func forEachMember(raw []byte, at int, path string, visit func(key string, keyAt int, value []byte, valueAt int) error) error {
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	if _, err := dec.Token(); err != nil {
-		return fail(at, path, err.Error())
+		return errorAt(at, path, err.Error())
 	}
 	seen := map[string]bool{}
-	var wrong []error
+	var errs []error
 	for dec.More() {
-		if len(wrong) == maxMistakes {
-			return enough(wrong, at, path)
+		if len(errs) == maxErrors {
+			return tooManyErrors(errs, at, path)
 		}
 		gap := raw[dec.InputOffset():]
 		keyAt := at + int(dec.InputOffset()) + bytes.IndexByte(gap, '"')
 		name, err := dec.Token()
 		if err != nil {
-			return fail(at, path, err.Error())
+			return errorAt(at, path, err.Error())
 		}
 		var member json.RawMessage
 		if err := dec.Decode(&member); err != nil {
-			return fail(at, path, err.Error())
+			return errorAt(at, path, err.Error())
 		}
 		key, _ := name.(string)
 		if seen[key] {
-			wrong = append(wrong, fail(keyAt, join(path, key), "is given twice; keep one"))
-		} else if err := each(key, keyAt, member, at+int(dec.InputOffset())-len(member)); err != nil {
-			wrong = append(wrong, err)
+			errs = append(errs, errorAt(keyAt, joinPath(path, key), "is given twice; keep one"))
+		} else if err := visit(key, keyAt, member, at+int(dec.InputOffset())-len(member)); err != nil {
+			errs = append(errs, err)
 		}
 		seen[key] = true
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
-func join(path, name string) string {
+func joinPath(path, name string) string {
 	if path == "" || name == "" || name[0] == '[' {
 		return path + name
 	}
 	return path + "." + name
 }
 
-// field is one field of a struct as a spec names it.
-type field struct {
+// specField is one field of a struct as a spec names it.
+type specField struct {
 	name  string
 	index []int
 	tag   reflect.StructTag
 }
 
-// fieldsOf remembers what fields found out for a type: a node reads the same few types for each of its resources.
-var fieldsOf sync.Map // reflect.Type → []field
+// fieldCache remembers what fields found out for a type: a node reads the same few types for each of its resources.
+var fieldCache sync.Map // reflect.Type → []field
 
-// fields lists what a spec may name in a struct; embedded structs count as part of it.
-func fields(t reflect.Type) []field {
-	if known, ok := fieldsOf.Load(t); ok {
-		return known.([]field)
+// specFields lists what a spec may name in a struct; embedded structs count as part of it.
+func specFields(t reflect.Type) []specField {
+	if known, ok := fieldCache.Load(t); ok {
+		return known.([]specField)
 	}
-	var known []field
+	var known []specField
 	for _, f := range reflect.VisibleFields(t) {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if !f.IsExported() || f.Anonymous || name == "" || name == "-" {
 			continue
 		}
-		known = append(known, field{name: name, index: f.Index, tag: f.Tag})
+		known = append(known, specField{name: name, index: f.Index, tag: f.Tag})
 	}
-	fieldsOf.Store(t, known)
+	fieldCache.Store(t, known)
 	return known
 }
 
-// bounded checks a value against the tags of its field.
-func bounded(v reflect.Value, tag reflect.StructTag, at int, path string) error {
+// checkConstraints checks a value against the tags of its field.
+func checkConstraints(v reflect.Value, tag reflect.StructTag, at int, path string) error {
 	if allowed := strings.Fields(tag.Get("oneof")); len(allowed) > 0 && !slices.Contains(allowed, v.String()) {
-		return fail(at, path, fmt.Sprintf("is %q; it must be %s", v.String(), choice(allowed)))
+		return errorAt(at, path, fmt.Sprintf("is %q; it must be %s", v.String(), quoteAlternatives(allowed)))
 	}
-	if v.Type() == reflect.TypeFor[string]() && tag.Get("holes") == "" && hasHole(v.String()) {
-		return overlooked(at, path, unfilled)
+	if v.Type() == reflect.TypeFor[string]() && tag.Get("holes") == "" && hasPlaceholder(v.String()) {
+		return toleratedAt(at, path, unfilledPlaceholder)
 	}
 	low, high := tag.Get("min"), tag.Get("max")
-	if low != "" && v.Int() < bound(v.Type(), low) || high != "" && v.Int() > bound(v.Type(), high) {
-		return fail(at, path, fmt.Sprintf("is out of range; it must be from %s to %s", low, high))
+	if low != "" && v.Int() < parseBound(v.Type(), low) || high != "" && v.Int() > parseBound(v.Type(), high) {
+		return errorAt(at, path, fmt.Sprintf("is out of range; it must be from %s to %s", low, high))
 	}
 	return nil
 }
 
-// bound reads a tag in the notation of the field that it stands at.
-func bound(t reflect.Type, s string) int64 {
+// parseBound reads a tag in the notation of the field that it stands at.
+func parseBound(t reflect.Type, s string) int64 {
 	v := reflect.New(t)
 	var err error
 	if own, ok := v.Interface().(encoding.TextUnmarshaler); ok {
@@ -337,8 +337,8 @@ func bound(t reflect.Type, s string) int64 {
 	return v.Elem().Int()
 }
 
-// unknown says that there is no such field, and which was meant, if that can be told.
-func unknown(key string, known []field) string {
+// describeUnknownField says that there is no such field, and which was meant, if that can be told.
+func describeUnknownField(key string, known []specField) string {
 	names := make([]string, len(known))
 	for i, f := range known {
 		names[i] = f.name
@@ -352,13 +352,13 @@ func unknown(key string, known []field) string {
 	}
 	alike := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !strings.Contains(name, key) })
 	if len(key) > 2 && len(alike) > 0 { // timeout, where there are several
-		return fmt.Sprintf("is not a known field; did you mean %s?", choice(alike))
+		return fmt.Sprintf("is not a known field; did you mean %s?", quoteAlternatives(alike))
 	}
 	return "is not a known field; known are " + strings.Join(names, ", ")
 }
 
-// found names the type of a JSON value as people call it.
-func found(raw []byte) string {
+// describeJSON names the type of a JSON value as people call it.
+func describeJSON(raw []byte) string {
 	switch raw[0] {
 	case '{':
 		return "an object"
@@ -372,8 +372,8 @@ func found(raw []byte) string {
 	return "the number " + string(raw)
 }
 
-// expected says what to write for a type.
-func expected(t reflect.Type) string {
+// describeType says what to write for a type.
+func describeType(t reflect.Type) string {
 	switch t {
 	case reflect.TypeFor[cluster.Duration]():
 		return `a duration as a string, such as "10s"`
@@ -389,7 +389,7 @@ func expected(t reflect.Type) string {
 	}
 	switch t.Kind() {
 	case reflect.Pointer:
-		return expected(t.Elem())
+		return describeType(t.Elem())
 	case reflect.Struct, reflect.Map:
 		return "an object"
 	case reflect.Slice:
@@ -404,21 +404,21 @@ func expected(t reflect.Type) string {
 	return "a whole number"
 }
 
-// instead guesses what somebody meant who wrote a value of the wrong type, and returns how to write it; "" if there is
+// suggestValue guesses what somebody meant who wrote a value of the wrong type, and returns how to write it; "" if there is
 // no telling.
-func instead(raw []byte, t reflect.Type) string {
+func suggestValue(raw []byte, t reflect.Type) string {
 	percent, isPercent := strings.CutSuffix(strings.Trim(string(raw), `"`), "%")
 	if n, err := strconv.ParseFloat(percent, 64); isPercent && err == nil && t.Kind() == reflect.Float64 {
 		return fmt.Sprintf(": %v", n/100)
 	}
-	if _, err := strconv.Atoi(string(raw)); err == nil && expected(t) == "a string" {
+	if _, err := strconv.Atoi(string(raw)); err == nil && describeType(t) == "a string" {
 		return fmt.Sprintf(": %q", raw)
 	}
 	return ""
 }
 
-// choice lists words as a sentence does.
-func choice(words []string) string {
+// quoteAlternatives lists words as a sentence does.
+func quoteAlternatives(words []string) string {
 	quoted := make([]string, len(words))
 	for i, w := range words {
 		quoted[i] = strconv.Quote(w)

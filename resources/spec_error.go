@@ -22,7 +22,7 @@ type SpecError struct {
 	// PassedBefore says that earlier versions let it pass: a spec that has run with it runs on, with a warning.
 	PassedBefore bool `json:"passed_before,omitempty"`
 
-	at int // in bytes, from the start of what Decode was given
+	offset int // in bytes, from the start of what Decode was given
 }
 
 // Error names the place, if it is known, the field and the problem.
@@ -56,14 +56,14 @@ func (m *Mistakes) Error() string {
 }
 
 // Overlooked tells whether earlier versions let all of them pass (see cluster.IsOverlooked).
-func (m *Mistakes) Overlooked() bool { return !slices.ContainsFunc(m.All, grave) }
+func (m *Mistakes) Overlooked() bool { return !slices.ContainsFunc(m.All, isFatal) }
 
-func grave(m *SpecError) bool { return !m.PassedBefore }
+func isFatal(m *SpecError) bool { return !m.PassedBefore }
 
-// merge adds overlooked mistakes from reading to those that the checks found, each field once.
-func merge(found, overlooked []*SpecError) []*SpecError {
+// mergeErrors adds overlooked mistakes from reading to those that the checks found, each field once.
+func mergeErrors(found, overlooked []*SpecError) []*SpecError {
 	return append(found, slices.DeleteFunc(overlooked, func(m *SpecError) bool {
-		return slices.ContainsFunc(found, func(f *SpecError) bool { return f.Field == m.Field && f.at == m.at })
+		return slices.ContainsFunc(found, func(f *SpecError) bool { return f.Field == m.Field && f.offset == m.offset })
 	})...)
 }
 
@@ -76,15 +76,15 @@ func (m *Mistakes) Unwrap() []error {
 	return all
 }
 
-// mistakes returns the mistakes in an error; any other error counts as one about the whole spec.
-func mistakes(err error) (all []*SpecError) {
+// flattenErrors returns the mistakes in an error; any other error counts as one about the whole spec.
+func flattenErrors(err error) (all []*SpecError) {
 	var one *SpecError
 	several, joined := err.(interface{ Unwrap() []error }) // not errors.As: all are wanted, not the first
 	switch {
 	case err == nil:
 	case joined:
 		for _, err := range several.Unwrap() {
-			all = append(all, mistakes(err)...)
+			all = append(all, flattenErrors(err)...)
 		}
 	case errors.As(err, &one):
 		all = append(all, one)
@@ -96,63 +96,63 @@ func mistakes(err error) (all []*SpecError) {
 
 // Wrong returns a *SpecError for a check that Decode can't make by itself, such as of two fields that don't fit
 // together. Decode adds the place: of the field, or of what it would be part of.
-func Wrong(field, problem string) error { return fail(0, field, problem) }
+func Wrong(field, problem string) error { return errorAt(0, field, problem) }
 
 // Overlooked does as Wrong, for a mistake that earlier versions accepted: a resource that ran with it runs on.
-func Overlooked(field, problem string) error { return overlooked(0, field, problem) }
+func Overlooked(field, problem string) error { return toleratedAt(0, field, problem) }
 
-func overlooked(at int, field, problem string) error {
-	return &SpecError{at: at, Field: field, Problem: problem, PassedBefore: true}
+func toleratedAt(at int, field, problem string) error {
+	return &SpecError{offset: at, Field: field, Problem: problem, PassedBefore: true}
 }
 
 // WrongIf is Wrong if something is, and else nil.
-func WrongIf(is bool, field, problem string) error {
-	if !is {
+func WrongIf(cond bool, field, problem string) error {
+	if !cond {
 		return nil
 	}
 	return Wrong(field, problem)
 }
 
 // Within puts the name of a field before those in the mistakes, which are about a part of it.
-func Within(field string, err error) error { return rebase(err, 0, field) }
+func Within(field string, err error) error { return rebaseErrors(err, 0, field) }
 
-// locate tells line and column of what lies at a place of the spec.
-func (e *SpecError) locate(spec []byte) {
-	before := spec[:min(e.at, len(spec))]
+// setLineAndColumn tells line and column of what lies at a place of the spec.
+func (e *SpecError) setLineAndColumn(spec []byte) {
+	before := spec[:min(e.offset, len(spec))]
 	e.Line = 1 + bytes.Count(before, []byte("\n"))
 	e.Column = 1 + utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:])
 }
 
-// find looks up where the field stands, or what it would be part of.
-func (e *SpecError) find(spec []byte) {
+// setOffset looks up where the field stands, or what it would be part of.
+func (e *SpecError) setOffset(spec []byte) {
 	whole := bytes.TrimLeft(spec, " \t\r\n")
 	start := len(spec) - len(whole)
-	e.at = cmp.Or(place(whole, start, "", e.Field), start)
+	e.offset = cmp.Or(findOffset(whole, start, "", e.Field), start)
 }
 
-// isPart tells whether a field is another, or within it.
-func isPart(field, of string) bool {
+// isWithinField tells whether a field is another, or within it.
+func isWithinField(field, of string) bool {
 	rest, ok := strings.CutPrefix(field, of)
 	return ok && (rest == "" || of == "" || rest[0] == '.' || rest[0] == '[')
 }
 
-// place returns where a field stands in the spec or, if it is missing, the innermost part that should have it; 0 for
+// findOffset returns where a field stands in the spec or, if it is missing, the innermost part that should have it; 0 for
 // the whole.
-func place(raw []byte, at int, path, field string) (found int) {
-	look := func(path string, raw []byte, at int) {
-		if isPart(field, path) {
-			found = cmp.Or(place(raw, at, path, field), at)
+func findOffset(raw []byte, at int, path, field string) (found int) {
+	visit := func(path string, raw []byte, at int) {
+		if isWithinField(field, path) {
+			found = cmp.Or(findOffset(raw, at, path, field), at)
 		}
 	}
 	switch raw[0] {
 	case '{':
-		_ = members(raw, at, path, func(key string, _ int, raw []byte, at int) error {
-			look(join(path, key), raw, at)
+		_ = forEachMember(raw, at, path, func(key string, _ int, raw []byte, at int) error {
+			visit(joinPath(path, key), raw, at)
 			return nil
 		})
 	case '[':
-		_ = elements(raw, at, path, func(path string, raw []byte, at int) error {
-			look(path, raw, at)
+		_ = forEachElement(raw, at, path, func(path string, raw []byte, at int) error {
+			visit(path, raw, at)
 			return nil
 		})
 	}

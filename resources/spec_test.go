@@ -115,10 +115,10 @@ func TestDecodeStops(t *testing.T) {
 	text = append(text, `"url": "a"}`...)
 	var wrong *Mistakes
 	check := func() error { return errors.Join(slices.Repeat([]error{Wrong("url", "is missing")}, 100_000)...) }
-	if err := Decode(text, &sample{}, check); !errors.As(err, &wrong) || len(wrong.All) != maxMistakes+1 {
+	if err := Decode(text, &sample{}, check); !errors.As(err, &wrong) || len(wrong.All) != maxErrors+1 {
 		t.Errorf("%v", err)
 	}
-	if err := Decode([]byte("{}"), &sample{}, check); !errors.As(err, &wrong) || len(wrong.All) != maxMistakes {
+	if err := Decode([]byte("{}"), &sample{}, check); !errors.As(err, &wrong) || len(wrong.All) != maxErrors {
 		t.Errorf("%v", err)
 	}
 }

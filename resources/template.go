@@ -16,23 +16,23 @@ import (
 // In a spec it is a string, or JSON whose strings may have holes. Within JSON, a value is escaped so that it can't
 // leave its string; if the spec has an object, a string in it that is nothing but a hole becomes the value itself,
 // whatever its type. In other text, strings are filled in as they are, and everything else as JSON.
-type Template[E any] []piece[E]
+type Template[E any] []segment[E]
 
-// piece is a part of a template: a hole, or text.
-type piece[E any] struct {
-	text   string
-	hole   *Expression[E, any]
-	secret string
-	form   form
+// segment is a part of a template: a hole, or text.
+type segment[E any] struct {
+	text       string
+	expression *Expression[E, any]
+	secret     string
+	mode       fillMode
 }
 
-// form is how a value fills a hole.
-type form int
+// fillMode is how a value fills a hole.
+type fillMode int
 
 const (
-	asIs   form = iota // strings as they are, all else as JSON
-	quoted             // within a string of JSON
-	whole              // as JSON
+	fillRaw      fillMode = iota // strings as they are, all else as JSON
+	fillInString                 // within a string of JSON
+	fillJSON                     // as JSON
 )
 
 // UnmarshalJSON reads a string, an object or a list.
@@ -42,7 +42,7 @@ func (t *Template[E]) UnmarshalJSON(b []byte) error {
 	var err error
 	switch {
 	case b[0] == '{' || b[0] == '[':
-		err = t.readJSON(b, true)
+		err = t.parseJSON(b, true)
 	case json.Unmarshal(b, &text) != nil:
 		return errors.New("it is neither text nor an object or list")
 	default:
@@ -56,14 +56,14 @@ func (t *Template[E]) UnmarshalText(b []byte) error {
 	*t = nil
 	text := string(b)
 	if strings.Contains(text, "${") && strings.ContainsAny(text[:1], "{[") && json.Valid(b) {
-		return t.readJSON(b, false)
+		return t.parseJSON(b, false)
 	}
-	return t.readText(text, asIs)
+	return t.parseText(text, fillRaw)
 }
 
-// readJSON makes holes of what is in the strings of some JSON; lone tells whether one that fills its string may be of
+// parseJSON makes holes of what is in the strings of some JSON; lone tells whether one that fills its string may be of
 // any type.
-func (t *Template[E]) readJSON(raw []byte, lone bool) error {
+func (t *Template[E]) parseJSON(raw []byte, typed bool) error {
 	var compact bytes.Buffer
 	if err := json.Compact(&compact, raw); err != nil {
 		return fmt.Errorf("read JSON: %w", err)
@@ -71,7 +71,7 @@ func (t *Template[E]) readJSON(raw []byte, lone bool) error {
 	for rest := compact.Bytes(); len(rest) > 0; {
 		start := bytes.IndexByte(rest, '"')
 		if start < 0 {
-			t.add(piece[E]{text: string(rest)})
+			t.add(segment[E]{text: string(rest)})
 			break
 		}
 		end := start + 1
@@ -81,8 +81,8 @@ func (t *Template[E]) readJSON(raw []byte, lone bool) error {
 			}
 		}
 		key := end+1 < len(rest) && rest[end+1] == ':'
-		t.add(piece[E]{text: string(rest[:start])})
-		if err := t.readString(rest[start:end+1], lone && !key); err != nil {
+		t.add(segment[E]{text: string(rest[:start])})
+		if err := t.parseJSONString(rest[start:end+1], typed && !key); err != nil {
 			return err
 		}
 		rest = rest[end+1:]
@@ -90,74 +90,74 @@ func (t *Template[E]) readJSON(raw []byte, lone bool) error {
 	return nil
 }
 
-// readString reads one string of JSON, its quotes included.
-func (t *Template[E]) readString(literal []byte, lone bool) error {
+// parseJSONString reads one string of JSON, its quotes included.
+func (t *Template[E]) parseJSONString(literal []byte, typed bool) error {
 	var text string
 	if err := json.Unmarshal(literal, &text); err != nil {
 		return fmt.Errorf("read JSON: %w", err)
 	}
 	if !strings.Contains(text, "${") {
-		t.add(piece[E]{text: string(literal)})
+		t.add(segment[E]{text: string(literal)})
 		return nil
 	}
 	var inner Template[E]
-	if err := inner.readText(text, quoted); err != nil {
+	if err := inner.parseText(text, fillInString); err != nil {
 		return err
 	}
-	if lone && len(inner) == 1 && inner[0].hole != nil {
-		inner[0].form = whole
+	if typed && len(inner) == 1 && inner[0].expression != nil {
+		inner[0].mode = fillJSON
 		t.add(inner[0])
 		return nil
 	}
-	t.add(piece[E]{text: `"`})
+	t.add(segment[E]{text: `"`})
 	for _, p := range inner {
-		if p.hole == nil && p.secret == "" {
-			p.text = escaped(p.text)
+		if p.expression == nil && p.secret == "" {
+			p.text = escapeJSONString(p.text)
 		}
 		t.add(p)
 	}
-	t.add(piece[E]{text: `"`})
+	t.add(segment[E]{text: `"`})
 	return nil
 }
 
-// readText makes holes of what is in a text.
-func (t *Template[E]) readText(text string, f form) error {
+// parseText makes holes of what is in a text.
+func (t *Template[E]) parseText(text string, mode fillMode) error {
 	for {
 		start := strings.Index(text, "${")
 		if start < 0 {
-			t.add(piece[E]{text: text})
+			t.add(segment[E]{text: text})
 			return nil
 		}
 		if start > 0 && text[start-1] == '$' {
-			t.add(piece[E]{text: text[:start-1] + "${"})
+			t.add(segment[E]{text: text[:start-1] + "${"})
 			text = text[start+2:]
 			continue
 		}
-		t.add(piece[E]{text: text[:start]})
-		length := holeEnd(text[start+2:])
+		t.add(segment[E]{text: text[:start]})
+		length := placeholderEnd(text[start+2:])
 		if length < 0 {
 			return errors.New("it has a ${ without its }; write $${ for the text ${")
 		}
 		inside := text[start+2 : start+2+length]
 		text = text[start+2+length+1:]
 		if name, ok := strings.CutPrefix(inside, "secret:"); ok {
-			t.add(piece[E]{secret: name, form: f})
+			t.add(segment[E]{secret: name, mode: mode})
 			continue
 		}
-		hole := &Expression[E, any]{}
-		if err := hole.UnmarshalText([]byte(inside)); err != nil {
+		expression := &Expression[E, any]{}
+		if err := expression.UnmarshalText([]byte(inside)); err != nil {
 			return fmt.Errorf("in ${%s}: %w", inside, err)
 		}
-		if hole.Empty() {
+		if expression.Empty() {
 			return errors.New("it has an empty ${}")
 		}
-		t.add(piece[E]{hole: hole, form: f})
+		t.add(segment[E]{expression: expression, mode: mode})
 	}
 }
 
-// holeEnd returns where the bracket is that ends a hole, -1 if there is none: those in the expression come in pairs, or
+// placeholderEnd returns where the bracket is that ends a hole, -1 if there is none: those in the expression come in pairs, or
 // in its strings.
-func holeEnd(s string) int {
+func placeholderEnd(s string) int {
 	depth, quote := 0, byte(0)
 	for i := 0; i < len(s); i++ {
 		switch c := s[i]; {
@@ -181,12 +181,12 @@ func holeEnd(s string) int {
 }
 
 // add adds a piece; text goes to the text before it.
-func (t *Template[E]) add(p piece[E]) {
-	isText := p.hole == nil && p.secret == ""
+func (t *Template[E]) add(p segment[E]) {
+	isText := p.expression == nil && p.secret == ""
 	if isText && p.text == "" {
 		return
 	}
-	if last := len(*t) - 1; isText && last >= 0 && (*t)[last].hole == nil && (*t)[last].secret == "" {
+	if last := len(*t) - 1; isText && last >= 0 && (*t)[last].expression == nil && (*t)[last].secret == "" {
 		(*t)[last].text += p.text
 		return
 	}
@@ -200,10 +200,10 @@ func (t Template[E]) Check(field string, secrets map[string]Secret) error {
 		if _, known := secrets[p.secret]; p.secret != "" && !known {
 			wrong = append(wrong, missingSecret(field, "${secret:"+p.secret+"}"))
 		}
-		if p.hole == nil {
+		if p.expression == nil {
 			continue
 		}
-		for _, name := range p.hole.Members("secret") {
+		for _, name := range p.expression.Members("secret") {
 			if _, known := secrets[name]; !known {
 				wrong = append(wrong, missingSecret(field, "secret."+name))
 			}
@@ -212,14 +212,14 @@ func (t Template[E]) Check(field string, secrets map[string]Secret) error {
 	return errors.Join(wrong...)
 }
 
-func missingSecret(field, hole string) error {
-	return Wrong(field, fmt.Sprintf(`uses %s, which is not in "secrets"; add it there, such as {"from_env": "NAME"}`, hole))
+func missingSecret(field, placeholder string) error {
+	return Wrong(field, fmt.Sprintf(`uses %s, which is not in "secrets"; add it there, such as {"from_env": "NAME"}`, placeholder))
 }
 
 // Uses tells whether one of its holes names a field of E.
 func (t Template[E]) Uses(field string) bool {
 	for _, p := range t {
-		if p.hole != nil && p.hole.Uses(field) {
+		if p.expression != nil && p.expression.Uses(field) {
 			return true
 		}
 	}
@@ -230,8 +230,8 @@ func (t Template[E]) Uses(field string) bool {
 func (t Template[E]) Members(field string) []string {
 	var names []string
 	for _, p := range t {
-		if p.hole != nil {
-			names = append(names, p.hole.Members(field)...)
+		if p.expression != nil {
+			names = append(names, p.expression.Members(field)...)
 		}
 	}
 	return names
@@ -239,7 +239,7 @@ func (t Template[E]) Members(field string) []string {
 
 // Fill returns the text. Errors hold no values.
 func (t Template[E]) Fill(values E, secrets map[string]Secret) (string, error) {
-	if len(t) == 1 && t[0].hole == nil && t[0].secret == "" {
+	if len(t) == 1 && t[0].expression == nil && t[0].secret == "" {
 		return t[0].text, nil
 	}
 	var b strings.Builder
@@ -253,7 +253,7 @@ func (t Template[E]) Fill(values E, secrets map[string]Secret) (string, error) {
 	return b.String(), nil
 }
 
-func (p piece[E]) fill(values E, secrets map[string]Secret) (string, error) {
+func (p segment[E]) fill(values E, secrets map[string]Secret) (string, error) {
 	var value any
 	var err error
 	switch {
@@ -261,31 +261,31 @@ func (p piece[E]) fill(values E, secrets map[string]Secret) (string, error) {
 		if value, err = secrets[p.secret].Read(); err != nil {
 			return "", fmt.Errorf("fill in ${secret:%s}: %w", p.secret, err)
 		}
-	case p.hole != nil:
-		if value, err = p.hole.Eval(values); err != nil {
-			return "", fmt.Errorf("fill in ${%s}: %w", p.hole, err)
+	case p.expression != nil:
+		if value, err = p.expression.Eval(values); err != nil {
+			return "", fmt.Errorf("fill in ${%s}: %w", p.expression, err)
 		}
 	default:
 		return p.text, nil
 	}
 	text, isText := value.(string)
 	switch {
-	case isText && p.form == asIs:
+	case isText && p.mode == fillRaw:
 		return text, nil
-	case isText && p.form == quoted:
-		return escaped(text), nil
-	case value == nil && p.form == quoted:
-		return "", fmt.Errorf("fill in ${%s}: there is nothing to fill it with", p.hole)
+	case isText && p.mode == fillInString:
+		return escapeJSONString(text), nil
+	case value == nil && p.mode == fillInString:
+		return "", fmt.Errorf("fill in ${%s}: there is nothing to fill it with", p.expression)
 	}
 	raw, err := EncodeJSON(value)
-	if err == nil && p.form == quoted {
-		return escaped(string(raw)), nil
+	if err == nil && p.mode == fillInString {
+		return escapeJSONString(string(raw)), nil
 	}
 	return string(raw), err
 }
 
-// escaped returns a text as it stands within a string of JSON.
-func escaped(text string) string {
+// escapeJSONString returns a text as it stands within a string of JSON.
+func escapeJSONString(text string) string {
 	raw, err := EncodeJSON(text)
 	if err != nil {
 		return "" // of a string: this can't be
@@ -296,11 +296,11 @@ func escaped(text string) string {
 // Outline returns the template's text with an asterisk for each expression, and the part before the first expression.
 // The two are equal if the template has no expression.
 func (t Template[E]) Outline() (whole, fixed string) {
-	first := slices.IndexFunc(t, func(p piece[E]) bool { return p.hole != nil })
+	first := slices.IndexFunc(t, func(p segment[E]) bool { return p.expression != nil })
 	var b strings.Builder
 	for i, p := range t {
 		switch {
-		case p.hole == nil:
+		case p.expression == nil:
 			b.WriteString(p.source())
 			continue
 		case i == first:
@@ -315,7 +315,7 @@ func (t Template[E]) Outline() (whole, fixed string) {
 }
 
 // source returns a piece that is not an expression as the spec has it.
-func (p piece[E]) source() string {
+func (p segment[E]) source() string {
 	if p.secret != "" {
 		return "${secret:" + p.secret + "}"
 	}
@@ -348,7 +348,7 @@ func (t Template[E]) FillForm(values E, secrets map[string]Secret) (string, erro
 			return "", err
 		}
 		inValue := strings.LastIndexByte(form, '=') > strings.LastIndexByte(form, '&')
-		if (p.hole != nil || p.secret != "") && inValue && !isFormEscaped(text) {
+		if (p.expression != nil || p.secret != "") && inValue && !isFormEscaped(text) {
 			text = url.QueryEscape(text)
 		}
 		form += text
@@ -369,17 +369,17 @@ func isFormEscaped(text string) bool {
 func (t Template[E]) fillEscaped(values E, escape func(before, value string) (string, bool)) (string, error) {
 	var b strings.Builder
 	for _, p := range t {
-		if p.hole == nil {
+		if p.expression == nil {
 			b.WriteString(p.source())
 			continue
 		}
 		text, err := p.evalText(values)
 		if err != nil {
-			return "", fmt.Errorf("fill in ${%s}: %w", p.hole, err)
+			return "", fmt.Errorf("fill in ${%s}: %w", p.expression, err)
 		}
 		text, ok := escape(b.String(), text)
 		if !ok {
-			return "", fmt.Errorf(`fill in ${%s}: a part of the path can't be empty, "." or ".."`, p.hole)
+			return "", fmt.Errorf(`fill in ${%s}: a part of the path can't be empty, "." or ".."`, p.expression)
 		}
 		b.WriteString(text)
 	}
@@ -387,21 +387,21 @@ func (t Template[E]) fillEscaped(values E, escape func(before, value string) (st
 }
 
 // evalText returns the value of an expression as text: strings and times without quotes, all else as JSON.
-func (p piece[E]) evalText(values E) (string, error) {
-	value, err := p.hole.Eval(values)
+func (p segment[E]) evalText(values E) (string, error) {
+	value, err := p.expression.Eval(values)
 	if err != nil {
 		return "", err
 	}
 	if value == nil {
-		return "", fmt.Errorf("it has no value; give it a default, such as ${%s ?? 'none'}", p.hole)
+		return "", fmt.Errorf("it has no value; give it a default, such as ${%s ?? 'none'}", p.expression)
 	}
 	raw, err := EncodeJSON(value)
 	text := string(raw)
 	if strings.HasPrefix(text, `"`) {
 		err = json.Unmarshal(raw, &text)
 	}
-	if p.form == quoted {
-		text = escaped(text)
+	if p.mode == fillInString {
+		text = escapeJSONString(text)
 	}
 	return text, err
 }
@@ -419,10 +419,12 @@ func PercentEncode(s, also string) string {
 	return b.String()
 }
 
-// hole matches a ${…}.
-var hole = regexp.MustCompile(`\$\{[^{}]*\}`)
+// placeholderPattern matches a ${…}.
+var placeholderPattern = regexp.MustCompile(`\$\{[^{}]*\}`)
 
-// hasHole tells whether a text has a ${…}, as compose files, shells and CI fill in.
-func hasHole(s string) bool { return strings.Contains(s, "${") && hole.MatchString(s) }
+// hasPlaceholder tells whether a text has a ${…}, as compose files, shells and CI fill in.
+func hasPlaceholder(s string) bool {
+	return strings.Contains(s, "${") && placeholderPattern.MatchString(s)
+}
 
-const unfilled = `has a ${…}, which nothing fills in here; write what is meant, or for a secret {"from_env": "NAME"}`
+const unfilledPlaceholder = `has a ${…}, which nothing fills in here; write what is meant, or for a secret {"from_env": "NAME"}`

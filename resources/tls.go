@@ -29,7 +29,7 @@ type TLS struct {
 func (t TLS) Check() error {
 	wrong := []error{WrongIf((t.CertFile == "") != (t.KeyFile == ""), "tls", "needs both cert_file and key_file, or neither")}
 	for _, file := range []struct{ field, path string }{{"tls.ca_file", t.CAFile}, {"tls.cert_file", t.CertFile}, {"tls.key_file", t.KeyFile}} {
-		if err := checkFile(file.path); err != nil {
+		if err := checkFileName(file.path); err != nil {
 			wrong = append(wrong, Wrong(file.field, err.Error()))
 		}
 	}
@@ -55,41 +55,43 @@ func (t TLS) Client(ctx context.Context, conn net.Conn, addr string, protos ...s
 // so rotated ones count from the next one on. Equal settings share one configuration while it is in use, since
 // thousands of connections would each keep their own copy of the authorities: don't change it.
 func (t TLS) Config(host string, protos ...string) (config *tls.Config, err error) {
-	s := settled{TLS: t, protos: strings.Join(protos, ",")}
+	s := configKey{TLS: t, protos: strings.Join(protos, ",")}
 	if s.ServerName == "" {
 		s.ServerName = host
 	}
-	if s.authorities, err = readPEM(t.CAFile); err != nil {
+	s.caPEM, err = readPEM(t.CAFile)
+	if err != nil {
 		return nil, fmt.Errorf("read tls.ca_file: %w", err)
 	}
-	if s.cert, err = readPEM(t.CertFile); err == nil {
-		s.key, err = readPEM(t.KeyFile)
+	s.certPEM, err = readPEM(t.CertFile)
+	if err == nil {
+		s.keyPEM, err = readPEM(t.KeyFile)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read tls.cert_file and tls.key_file: %w", err)
 	}
-	return configs.of(s)
+	return tlsConfigs.get(s)
 }
 
-// maxPEM is several times what all authorities of the world take.
-const maxPEM = 4 << 20
+// maxPEMBytes is several times what all authorities of the world take.
+const maxPEMBytes = 4 << 20
 
 func readPEM(path string) (string, error) {
 	if path == "" {
 		return "", nil
 	}
-	b, err := readFile(path, maxPEM)
+	b, err := readFile(path, maxPEMBytes)
 	return string(b), err
 }
 
-// settled is all that a configuration is made of.
-type settled struct {
+// configKey is all that a configuration is made of.
+type configKey struct {
 	TLS
 	protos                 string // with commas between them
-	authorities, cert, key string // what the files hold
+	caPEM, certPEM, keyPEM string // what the files hold
 }
 
-func (s settled) config() (*tls.Config, error) {
+func (s configKey) build() (*tls.Config, error) {
 	config := &tls.Config{
 		ServerName:         s.ServerName,
 		InsecureSkipVerify: s.InsecureSkipVerify,
@@ -103,12 +105,12 @@ func (s settled) config() (*tls.Config, error) {
 	}
 	if s.CAFile != "" {
 		config.RootCAs = x509.NewCertPool()
-		if err := certs.AddPEM(config.RootCAs, s.CAFile, []byte(s.authorities)); err != nil {
+		if err := certs.AddPEM(config.RootCAs, s.CAFile, []byte(s.caPEM)); err != nil {
 			return nil, fmt.Errorf("read tls.ca_file: %w", err)
 		}
 	}
 	if s.CertFile != "" {
-		pair, err := certs.ParsePair([]byte(s.cert), []byte(s.key))
+		pair, err := certs.ParsePair([]byte(s.certPEM), []byte(s.keyPEM))
 		if err != nil {
 			return nil, fmt.Errorf("read tls.cert_file and tls.key_file: %w", err)
 		}
@@ -117,35 +119,35 @@ func (s settled) config() (*tls.Config, error) {
 	return config, nil
 }
 
-// configs are those in use in this process.
-var configs = pool{used: map[settled]weak.Pointer[tls.Config]{}}
+// tlsConfigs are those in use in this process.
+var tlsConfigs = configCache{entries: map[configKey]weak.Pointer[tls.Config]{}}
 
-type pool struct {
-	mu   sync.Mutex
-	used map[settled]weak.Pointer[tls.Config]
+type configCache struct {
+	mu      sync.Mutex
+	entries map[configKey]weak.Pointer[tls.Config]
 }
 
-func (p *pool) of(s settled) (*tls.Config, error) {
+func (p *configCache) get(s configKey) (*tls.Config, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if config := p.used[s].Value(); config != nil {
+	if config := p.entries[s].Value(); config != nil {
 		return config, nil
 	}
-	config, err := s.config()
+	config, err := s.build()
 	if err != nil {
 		return nil, err
 	}
-	p.used[s] = weak.Make(config)
-	runtime.AddCleanup(config, p.forget, s)
+	p.entries[s] = weak.Make(config)
+	runtime.AddCleanup(config, p.evict, s)
 	return config, nil
 }
 
-// forget is called when a configuration is no longer in use; another may have come in its place.
-func (p *pool) forget(s settled) {
+// evict is called when a configuration is no longer in use; another may have come in its place.
+func (p *configCache) evict(s configKey) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.used[s].Value() == nil {
-		delete(p.used, s)
+	if p.entries[s].Value() == nil {
+		delete(p.entries, s)
 	}
 }
 

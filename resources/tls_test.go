@@ -49,9 +49,9 @@ func TestConfigsAreForgotten(t *testing.T) {
 		}
 	}
 	used := func() int {
-		configs.mu.Lock()
-		defer configs.mu.Unlock()
-		return len(configs.used)
+		tlsConfigs.mu.Lock()
+		defer tlsConfigs.mu.Unlock()
+		return len(tlsConfigs.entries)
 	}
 	for used() > 50 {
 		runtime.GC()

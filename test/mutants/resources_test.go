@@ -9,19 +9,19 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "No spec reads the node's own files.", broken: "a file is known by its name alone",
-		edits: []edit{{"resources/files.go", "os.SameFile(kept, info)", "kept != nil && own == path"}},
+		edits: []edit{{"resources/files.go", "os.SameFile(protectedInfo, info)", "protectedInfo != nil && name == path"}},
 		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", says: `as a secret: "DRM_PASSWORD=hush"`, short: true,
 	},
 	{
 		rule: "No spec reads what the system says of the node.", broken: "links are not followed before a name is judged",
-		edits: []edit{{"resources/files.go", "if err := checkFile(place); err != nil {", "if err := checkFile(path); err != nil {"}, {"resources/files.go", " || onPseudo(f)", ""}},
+		edits: []edit{{"resources/files.go", "if err := checkFileName(resolved); err != nil {", "if err := checkFileName(path); err != nil {"}, {"resources/files.go", " || isOnPseudoFS(f)", ""}},
 		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", says: `as a secret`,
 	},
 	{
 		rule: "Files of specs lie below the directories that the operator names.", broken: "a link there may lead out",
 		edits: []edit{
-			{"resources/files.go", "place, err := filepath.EvalSymlinks(path)", "place, err := path, error(nil)"},
-			{"resources/files.go", "os.O_RDONLY|careful", "os.O_RDONLY"},
+			{"resources/files.go", "resolved, err := filepath.EvalSymlinks(path)", "resolved, err := path, error(nil)"},
+			{"resources/files.go", "os.O_RDONLY|safeOpenFlags", "os.O_RDONLY"},
 		},
 		in: "resources", test: "TestFilesLieInTheSecretDir", says: `secrets/out`,
 	},
@@ -42,12 +42,12 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "The guard judges each address at each dial.", broken: "the dialer does not ask it",
-		edits: []edit{{"resources/guard.go", "if err := g.control(network, address, &n); err != nil {", "if err := error(nil); err != nil {"}},
+		edits: []edit{{"resources/guard.go", "if err := g.checkAddress(network, address, &n); err != nil {", "if err := error(nil); err != nil {"}},
 		in:    "resources/webhook", test: "TestGuard", says: `verdict \d, .* want 0, excluded`,
 	},
 	{
 		rule: "An expression always ends.", broken: "loops cost nothing",
-		edits: []edit{{"resources/expression_cost.go", "pay(&n.Node, func(any) int { return round * element })", "_ = round"}},
+		edits: []edit{{"resources/expression_cost.go", "charge(&n.Node, func(any) int { return round * elementCost })", "_ = round"}},
 		in:    "resources", test: "TestExpressionsEnd", says: `test timed out`,
 	},
 	{
@@ -62,7 +62,7 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "A process that follows another gives out no burst again.", broken: "a new bucket is full",
-		edits: []edit{{"resources/budget.go", "&budget{at: b.began}", "&budget{at: b.began.Add(-time.Hour)}"}},
+		edits: []edit{{"resources/budget.go", "&tokenBucket{updatedAt: b.startedAt}", "&tokenBucket{updatedAt: b.startedAt.Add(-time.Hour)}"}},
 		in:    "resources", test: "TestConnectLimitOfARestart", says: `connections in .* are allowed`,
 	},
 	{
