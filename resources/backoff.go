@@ -9,30 +9,31 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Which part of the ceiling a Backoff waits.
+// The jitter modes, which select the fraction of the ceiling that a Backoff waits.
 const (
-	JitterFull  = "full"  // a random one: many who failed at once don't come back at once
-	JitterEqual = "equal" // half of it, and a random part of the other half
-	JitterNone  = "none"  // all of it
+	JitterFull  = "full"  // a random fraction, so that clients that failed together do not retry together
+	JitterEqual = "equal" // half of the ceiling plus a random fraction of the other half
+	JitterNone  = "none"  // the whole ceiling
 )
 
-// Backoff says how long to wait before the next attempt: a random part of a ceiling that doubles with each failure
-// in a row ("full jitter", Marc Brooker, AWS Architecture Blog, 2015), so that many who failed at once don't
-// come back at once. The zero value of the count is a fresh start. Not for concurrent use.
+// Backoff computes retry delays. Each delay is a random fraction of a ceiling that grows exponentially with consecutive
+// failures ("full jitter", Marc Brooker, AWS Architecture Blog, 2015), so that clients that failed together do not
+// retry together. A Backoff is not safe for concurrent use.
 type Backoff struct {
 	Initial time.Duration // ceiling after the first failure
-	Max     time.Duration // the greatest ceiling
-	// Multiplier is by how much the ceiling grows; 0 is 2.
+	Max     time.Duration // upper bound of the ceiling
+	// Multiplier is the growth factor of the ceiling. Zero means 2.
 	Multiplier float64
-	Jitter     string // one of the Jitter constants; empty: full
-	// StableAfter is how long something must have worked for its next failure to count as the first. With
-	// less, a server that accepts and hangs up at once would be called again and again at full speed.
+	Jitter     string // one of the Jitter constants; empty means JitterFull
+	// StableAfter is how long an attempt must have worked for its failure to reset the backoff. Without it, a server
+	// that accepts and immediately closes connections would be redialed at full speed.
 	StableAfter time.Duration
-	// Failures is how many there were in a row. Whoever goes on where another left off sets it before the first call.
+	// Failures counts consecutive failures. To continue an earlier holder's backoff, set it before calling Next.
 	Failures int
 }
 
-// Next counts a failure of something that had worked for a while (0: not at all) and returns how long to wait.
+// Next records a failure and returns the delay before the next attempt. worked is how long the attempt ran successfully
+// before it failed, or 0.
 func (b *Backoff) Next(worked time.Duration) time.Duration {
 	if b.StableAfter > 0 && worked >= b.StableAfter {
 		b.Failures = 0
@@ -48,10 +49,10 @@ func (b *Backoff) Next(worked time.Duration) time.Duration {
 	return Jitter(0, ceiling)
 }
 
-// Reset makes the next failure the first.
+// Reset clears the failure count.
 func (b *Backoff) Reset() { b.Failures = 0 }
 
-// Ceiling is the longest that Next would wait now.
+// Ceiling returns the longest delay that the next call of Next can return.
 func (b *Backoff) Ceiling() time.Duration {
 	ceiling, multiplier := float64(b.Initial), cmp.Or(b.Multiplier, 2)
 	for range b.Failures {
@@ -65,7 +66,7 @@ func (b *Backoff) Ceiling() time.Duration {
 	return min(time.Duration(ceiling), b.Max)
 }
 
-// Jitter returns a random time from low to high.
+// Jitter returns a random duration in [low, high), or low if that range is empty.
 func Jitter(low, high time.Duration) time.Duration {
 	if high <= low {
 		return low
@@ -73,9 +74,8 @@ func Jitter(low, high time.Duration) time.Duration {
 	return low + rand.N(high-low)
 }
 
-// Reconnect is the "reconnect" field of a spec: how long to wait before a connection that failed or was lost is made
-// again. Each pause is left to chance in part, unless the spec wants it otherwise, so that many which lost their
-// connections together don't come back together.
+// Reconnect is the "reconnect" field of a spec: the backoff after a connection fails or is lost. Delays have jitter by
+// default, so that resources that were disconnected together do not reconnect together.
 type Reconnect struct {
 	Initial       cluster.Duration `json:"initial" min:"100ms" max:"1h"`
 	Max           cluster.Duration `json:"max" min:"100ms" max:"24h"`
@@ -85,8 +85,8 @@ type Reconnect struct {
 	OnAuthFailure cluster.Duration `json:"on_auth_failure" min:"1s" max:"24h"`
 }
 
-// DefaultReconnect returns what holds for the fields that a spec leaves out. A connection counts as stable after as
-// long as the longest pause.
+// DefaultReconnect returns the defaults for a backoff from initial to longest. A connection counts as stable once it
+// has lasted for longest.
 func DefaultReconnect(initial, longest time.Duration) Reconnect {
 	return Reconnect{
 		Initial: cluster.Duration(initial), Max: cluster.Duration(longest), Multiplier: 2, Jitter: JitterFull,
@@ -94,7 +94,7 @@ func DefaultReconnect(initial, longest time.Duration) Reconnect {
 	}
 }
 
-// Check says which fields are wrong.
+// Check validates the fields that struct tags cannot.
 func (r *Reconnect) Check() error {
 	return errors.Join(
 		WrongIf(r.Initial > r.Max, "reconnect.initial", "is above reconnect.max"),
@@ -102,15 +102,15 @@ func (r *Reconnect) Check() error {
 	)
 }
 
-// Pauses are those between the attempts to make one connection. They are not for concurrent use.
+// Pauses computes the delays between attempts to establish one connection. It is not safe for concurrent use.
 type Pauses struct {
-	Backoff // the usual ones
+	Backoff // for ordinary failures
 
 	onAuthFailure time.Duration
-	authFailures  int // how often in a row credentials or rights were
+	authFailures  int // consecutive authentication or authorization failures
 }
 
-// Pauses returns those that follow so many failures in a row.
+// Pauses returns the backoff state after the given number of consecutive failures.
 func (r *Reconnect) Pauses(failures int) Pauses {
 	return Pauses{
 		Backoff: Backoff{
@@ -121,7 +121,7 @@ func (r *Reconnect) Pauses(failures int) Pauses {
 	}
 }
 
-// Next does as that of the Backoff. It is called after every failure, also when another pause than the usual follows.
+// Next is like Backoff.Next. Call it after every failure, even if the delay of Long or Unauthorized is used instead.
 func (p *Pauses) Next(worked time.Duration) time.Duration {
 	if worked >= p.StableAfter {
 		p.authFailures = 0
@@ -129,14 +129,15 @@ func (p *Pauses) Next(worked time.Duration) time.Duration {
 	return p.Backoff.Next(worked)
 }
 
-// Long is the pause when trying again will hardly help.
+// Long returns a delay near the maximum, for a failure that a retry is unlikely to fix.
 func (p *Pauses) Long() time.Duration { return Jitter(p.Max/2, p.Max) }
 
-// initialAuthDelay is about how long the first pause after refused credentials is. They may be about to be replaced, at the
-// server or in the file where the node finds them, and often are within a minute.
+// initialAuthDelay is the ceiling of the first delay after credentials were rejected. It is short because they may be
+// in the middle of a rotation, on the server or in the node's file, which often finishes within a minute.
 const initialAuthDelay = 10 * time.Second
 
-// Unauthorized is the pause after credentials or rights were refused: the more often in a row, the longer.
+// Unauthorized records an authentication or authorization failure and returns a delay that grows with each consecutive
+// one.
 func (p *Pauses) Unauthorized() time.Duration {
 	b := Backoff{Initial: initialAuthDelay, Max: p.onAuthFailure, Jitter: JitterEqual, Failures: p.authFailures}
 	p.authFailures++

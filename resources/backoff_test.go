@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// The ceiling doubles up to the maximum, and only what worked for long enough starts it anew.
+// The ceiling doubles up to the maximum, and resets only after an attempt that worked for StableAfter.
 func TestBackoff(t *testing.T) {
 	b := Backoff{Initial: time.Second, Max: 10 * time.Second, StableAfter: time.Minute}
 	for i, want := range []time.Duration{1, 2, 4, 8, 10, 10, 10} {
@@ -30,7 +30,7 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
-// A spec may say how fast the ceiling grows and how much of it is left to chance.
+// A spec can set the multiplier and the jitter mode.
 func TestBackoffAsTheSpecSays(t *testing.T) {
 	b := Backoff{Initial: time.Second, Max: time.Minute, Multiplier: 3, Jitter: JitterNone}
 	for i, want := range []time.Duration{1, 3, 9, 27, 60} {
@@ -62,8 +62,7 @@ func TestFullJitter(t *testing.T) {
 	}
 }
 
-// Credentials that are refused again and again are tried ever more rarely, however often something else had failed
-// before, and soon again when they are refused after a connection that has lasted.
+// The delay after rejected credentials grows independently of other failures, and resets after a stable connection.
 func TestPausesAfterRefusedCredentials(t *testing.T) {
 	t.Parallel()
 	r := DefaultReconnect(time.Second, time.Minute)
@@ -76,6 +75,6 @@ func TestPausesAfterRefusedCredentials(t *testing.T) {
 				t.Errorf("pause %d is %s, want up to %s", i, got, most)
 			}
 		}
-		pauses.Next(time.Minute) // lost, and not for want of credentials
+		pauses.Next(time.Minute) // a stable connection was lost for another reason
 	}
 }

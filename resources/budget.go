@@ -11,37 +11,38 @@ import (
 	"github.com/drm-cluster/drm/internal/limit"
 )
 
-// ConnectLimit is the "connect_limit" field of a spec: how fast, and how many, connections of a group may be made by
-// the whole cluster together.
+// ConnectLimit is the "connect_limit" field of a spec. It limits the rate and the number of connections that the whole
+// cluster makes for one group.
 type ConnectLimit struct {
-	Group          string `json:"group"` // empty: the host and port that is connected to
-	Rate           Rate   `json:"rate"`
-	Burst          int    `json:"burst" min:"1" max:"100000"`             // that may be made at once, after a time without any
-	MaxConnections int    `json:"max_connections" min:"0" max:"10000000"` // open at a time; 0: any number
+	Group string `json:"group"` // empty means the host and port of the target
+	Rate  Rate   `json:"rate"`
+	// connections allowed together after an idle period
+	Burst          int `json:"burst" min:"1" max:"100000"`
+	MaxConnections int `json:"max_connections" min:"0" max:"10000000"` // concurrently open; 0 means unlimited
 }
 
-// DefaultConnectLimit returns what holds for a spec that says nothing: no limit.
+// DefaultConnectLimit returns the default, which imposes no limit.
 func DefaultConnectLimit() ConnectLimit { return ConnectLimit{Burst: 5} }
 
-// None tells that there is nothing to wait for.
+// None reports whether l limits neither the rate nor the number of connections.
 func (l ConnectLimit) None() bool { return l.Rate == Rate{} && l.MaxConnections == 0 }
 
-// Budgets hand out this node's part of what the cluster may connect, one group at a time and in the order of asking.
-// There is no leader and no message: each node takes an equal part, by the number of nodes that it sees.
+// Budgets enforces this node's share of cluster-wide connect limits. Each group has its own FIFO queue. Nodes do not
+// coordinate: each takes an equal share, based on the number of nodes in its view.
 //
 //	whole cluster: burst + rate × time  =  nodes × (burst/nodes + rate/nodes × time)
 //
-// No span of time sees more connections than that, except while nodes disagree on how many they are: then up to one
-// node's part more or less. A part may be less than one connection; it adds up while somebody waits. With more nodes
-// than burst, chance may have each of them connect at the same moment. A new process starts without its burst, since
-// the one before it may have used that. When a node dies, the others begin their backlogs at random times, so that they
-// don't connect in step.
+// No interval has more connections than that, except that the total can be off by one node's share while nodes disagree
+// on their number. A share may be less than one connection; it then accumulates while a caller waits. With more nodes
+// than burst, all nodes may by chance connect at the same moment. A new process starts without its burst, because its
+// predecessor may have used it. When a node dies, the others start their backlogs after random delays, so that they do
+// not connect in lockstep.
 //
-// It is a token bucket (Turner, "New directions in communications", 1986). golang.org/x/time/rate doesn't fit: turns
-// that it has given out keep their times when the rate changes, as it does here with each node that comes or goes, and
-// its burst is a whole number.
+// Each group is a token bucket (Turner, "New directions in communications", 1986). golang.org/x/time/rate does not fit:
+// its burst is an integer, and its reservations keep their times when the rate changes, as it does here whenever a node
+// joins or leaves.
 //
-// All methods may be called concurrently.
+// All methods are safe for concurrent use.
 type Budgets struct {
 	nodes     func() int
 	meter     Meter
@@ -49,22 +50,22 @@ type Budgets struct {
 
 	mu             sync.Mutex
 	groups         map[string]*tokenBucket
-	cooldowns      map[string]time.Time // until when a host wants to be left alone
-	sweepThreshold int                  // with so many groups, unused ones are forgotten
+	cooldowns      map[string]time.Time // by host: when its cooldown ends
+	sweepThreshold int                  // number of groups at which idle ones are deleted
 }
 
-// tokenBucket is what is known of one group.
+// tokenBucket is the limiter state of one group.
 type tokenBucket struct {
-	tokens    float64   // how many connections may be made now; below 0, how many too many
-	updatedAt time.Time // as of when, and
-	perSecond float64   // what is added in a second, and
-	capacity  float64   // the most that adds up; both by the last limit seen
+	tokens    float64   // connections that may be made now; negative is a debt
+	updatedAt time.Time // when tokens was computed
+	perSecond float64   // refill rate, from the most recent limit
+	capacity  float64   // maximum of tokens, from the most recent limit
 	queue     limit.Queue[connectRequest]
-	jittered  bool // the present backlog has had its random delay
-	open      int  // of those that were granted with a MaxConnections
+	jittered  bool // the current backlog has had its random delay
+	open      int  // open connections that count toward a MaxConnections
 }
 
-// connectRequest is what somebody waits for. It is called when the one before has gone.
+// connectRequest is a queued call of Enter. Its waiter is notified when it reaches the front of the queue.
 type connectRequest struct {
 	group string
 	limit ConnectLimit
@@ -72,23 +73,25 @@ type connectRequest struct {
 
 type connectWaiter = limit.Waiter[connectRequest]
 
-// recheckInterval is how long at the most the first in a line sleeps: the number of nodes may have changed.
+// recheckInterval is the longest that the front waiter sleeps, because the number of nodes may change meanwhile.
 const recheckInterval = time.Second
 
-// NewBudgets returns the budgets of a node that has just started. nodes returns how many nodes there are, as this one
-// sees it; it must not block.
+// NewBudgets returns the Budgets of a node that has just started. nodes returns the number of nodes in this node's view
+// and must not block.
 func NewBudgets(nodes func() int, m Meter) *Budgets {
 	return &Budgets{nodes: nodes, meter: m, startedAt: time.Now(), groups: map[string]*tokenBucket{}, cooldowns: map[string]time.Time{}, sweepThreshold: 64}
 }
 
-// longWaitThreshold is how long one waits for its turn before people are told why.
+// longWaitThreshold is how long a caller waits before errLongWait is reported.
 const longWaitThreshold = 10 * time.Second
 
 var errLongWait = errors.New("it waits for its turn to connect: connect_limit lets no more of its group connect at present; raise it if that takes too long")
 
-// Enter returns when one more connection of a group may be made, or with the cause when ctx ends before that. If it has
-// to wait it first calls waits with nil, and if that takes long, once more, with the reason. leave must be called when
-// the connection is over, or was not made.
+// Enter blocks until the group may make another connection. If ctx ends first, Enter returns the cause. The caller must
+// call release when the connection has closed or could not be made.
+//
+// If Enter has to wait, it first calls onWait with nil. After 10 seconds it calls onWait again with an error that
+// explains the wait to the operator.
 func (b *Budgets) Enter(ctx context.Context, group string, lim ConnectLimit, onWait func(reason error)) (release func(), err error) {
 	if lim.None() {
 		return func() {}, nil
@@ -106,7 +109,7 @@ func (b *Budgets) Enter(ctx context.Context, group string, lim ConnectLimit, onW
 	return sync.OnceFunc(func() { b.release(w) }), nil
 }
 
-// awaitGrant returns when it is the turn of t, which is to be asked about again after a wait.
+// awaitGrant blocks until w is granted or ctx ends. wait is the delay before the first call of tryGrant.
 func (b *Budgets) awaitGrant(ctx context.Context, w *connectWaiter, wait time.Duration, onWait func(reason error)) error {
 	longWaitTimer := time.NewTimer(longWaitThreshold)
 	defer longWaitTimer.Stop()
@@ -132,7 +135,7 @@ func (b *Budgets) awaitGrant(ctx context.Context, w *connectWaiter, wait time.Du
 	return nil
 }
 
-// enqueue puts a new turn at the end of its group's line.
+// enqueue adds a waiter to the queue of group, creating the group's bucket if necessary.
 func (b *Budgets) enqueue(group string, lim ConnectLimit) *connectWaiter {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -156,13 +159,14 @@ func (b *Budgets) enqueue(group string, lim ConnectLimit) *connectWaiter {
 	return w
 }
 
-// tryGrant returns 0 if it is the turn of t, who is in the line no more then; else how long to wait before asking again.
+// tryGrant grants w's request if possible, removes w from the queue and returns 0. Otherwise it returns how long to
+// wait before trying again.
 func (b *Budgets) tryGrant(w *connectWaiter) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	g := b.groups[w.Value.group]
 	if g.queue.Front() != w {
-		return time.Hour // the one before wakes it
+		return time.Hour // w is notified when it reaches the front
 	}
 	nodes := b.nodeCount()
 	if maxOpen := w.Value.limit.MaxConnections; maxOpen > 0 && g.open >= max(1, maxOpen/nodes) {
@@ -182,10 +186,11 @@ func (b *Budgets) tryGrant(w *connectWaiter) time.Duration {
 	return 0
 }
 
-// tokenEpsilon is what rounding may leave of a connection.
+// tokenEpsilon is the tolerance for rounding errors in the token count.
 const tokenEpsilon = 1e-9
 
-// refill adds the credit since the last look, by the limit of whoever is next in line.
+// refill adds the tokens that have accrued since the last update, at this node's share of lim. If hasWaiter is true,
+// the bucket can hold one whole token even if the node's share of the burst is smaller.
 func (g *tokenBucket) refill(now time.Time, lim ConnectLimit, nodes float64, hasWaiter bool) {
 	g.perSecond, g.capacity = lim.Rate.PerSecond()/nodes, float64(lim.Burst)/nodes
 	if hasWaiter {
@@ -194,29 +199,32 @@ func (g *tokenBucket) refill(now time.Time, lim ConnectLimit, nodes float64, has
 	g.tokens, g.updatedAt = g.tokensAt(now), now
 }
 
+// tokensAt returns the number of tokens that the bucket will hold at now.
 func (g *tokenBucket) tokensAt(now time.Time) float64 {
 	return min(g.tokens+now.Sub(g.updatedAt).Seconds()*g.perSecond, g.capacity)
 }
 
-// remove takes a turn out of the line.
+// remove takes w out of the queue and wakes the front waiter.
 func (g *tokenBucket) remove(w *connectWaiter) {
 	g.queue.Remove(w)
 	g.notifyFront()
 }
 
-// notifyFront lets the first in the line look.
+// notifyFront wakes the front waiter, if there is one, so that it calls tryGrant.
 func (g *tokenBucket) notifyFront() {
 	if w := g.queue.Front(); w != nil {
 		w.Notify()
 	}
 }
 
+// cancel withdraws the request of w, which has not been granted.
 func (b *Budgets) cancel(w *connectWaiter) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.groups[w.Value.group].remove(w)
 }
 
+// release records that the connection granted to w has closed.
 func (b *Budgets) release(w *connectWaiter) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -225,7 +233,8 @@ func (b *Budgets) release(w *connectWaiter) {
 	g.notifyFront()
 }
 
-// sweepIdleGroups forgets, now and then, the groups of which there is nothing to remember.
+// sweepIdleGroups deletes the groups that have no waiters, no open connections and a full bucket. It does nothing until
+// the number of groups reaches sweepThreshold.
 func (b *Budgets) sweepIdleGroups(now time.Time) {
 	if len(b.groups) < b.sweepThreshold {
 		return
@@ -238,8 +247,8 @@ func (b *Budgets) sweepIdleGroups(now time.Time) {
 	b.sweepThreshold = max(64, 2*len(b.groups))
 }
 
-// Rest makes this node leave a host alone for a time, because the host has told one of its resources that there are too
-// many requests. Many services ban an address that goes on.
+// Rest starts a cooldown of d for host, which all resources on this node should observe. Call it when the host has rate
+// limited one of them: many services ban an address that keeps sending requests.
 func (b *Budgets) Rest(host string, d time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -250,7 +259,7 @@ func (b *Budgets) Rest(host string, d time.Duration) {
 	}
 }
 
-// Resting returns for how much longer a host wants to be left alone; 0: it doesn't.
+// Resting returns the remaining cooldown of host, or 0 if there is none.
 func (b *Budgets) Resting(host string) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// fakeCluster is a cluster that only connects.
+// fakeCluster records when the connections of several nodes are granted.
 type fakeCluster struct {
-	nodes   atomic.Int64 // that there are, as all see it
+	nodes   atomic.Int64 // the number of nodes in every node's view
 	mu      sync.Mutex
 	granted []time.Time
 	running sync.WaitGroup
@@ -24,7 +24,7 @@ func (w *fakeCluster) newNode() *Budgets {
 	return NewBudgets(func() int { return int(w.nodes.Load()) }, Meter{})
 }
 
-// connect has n resources of a node ask for their turn.
+// connect makes n resources of a node request a connection concurrently.
 func (w *fakeCluster) connect(ctx context.Context, b *Budgets, n int, limit ConnectLimit) {
 	for range n {
 		w.running.Go(func() {
@@ -37,7 +37,7 @@ func (w *fakeCluster) connect(ctx context.Context, b *Budgets, n int, limit Conn
 	}
 }
 
-// assertWithinLimit fails unless every span of time has at most burst connections and the rate's.
+// assertWithinLimit fails the test if any interval has more connections than burst and perSecond allow.
 func (w *fakeCluster) assertWithinLimit(t *testing.T, burst, perSecond float64) {
 	t.Helper()
 	slices.SortFunc(w.granted, time.Time.Compare)
@@ -51,8 +51,8 @@ func (w *fakeCluster) assertWithinLimit(t *testing.T, burst, perSecond float64) 
 	}
 }
 
-// However many nodes there are, and whenever their resources come, no span of time has more connections than the burst,
-// or one for each node, and the rate allow, and the rate is used.
+// For any number of nodes, no interval has more connections than the rate plus the burst (or one per node) allow, and
+// the rate is fully used.
 func TestConnectLimit(t *testing.T) {
 	for _, test := range []struct{ nodes, each, burst int }{
 		{1, 100, 5}, {3, 40, 5}, {3, 40, 3}, {10, 10, 5}, {7, 20, 100},
@@ -64,7 +64,7 @@ func TestConnectLimit(t *testing.T) {
 				limit := ConnectLimit{Rate: Rate{10, time.Second}, Burst: test.burst}
 				began := time.Now()
 				for range test.nodes {
-					w.connect(t.Context(), w.newNode(), test.each, limit) // as they start, all together
+					w.connect(t.Context(), w.newNode(), test.each, limit) // all at startup
 				}
 				w.running.Wait()
 				w.assertWithinLimit(t, float64(max(test.burst, test.nodes)), 10)
@@ -77,8 +77,8 @@ func TestConnectLimit(t *testing.T) {
 	}
 }
 
-// All that a node of three held comes to the two others at once, after a time of rest: still within the limit, which
-// they now share as two; and they don't connect in step.
+// When one of three idle nodes fails, the other two take over its resources within the limit, which they now split in
+// two, and do not connect in lockstep.
 func TestConnectLimitOfATakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fakeCluster{}
@@ -108,7 +108,7 @@ func TestConnectLimitOfATakeover(t *testing.T) {
 	})
 }
 
-// A process that follows another on a node does not give out again what that has given out.
+// A restarted process does not grant the burst that its predecessor has used.
 func TestConnectLimitOfARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fakeCluster{}
@@ -123,8 +123,8 @@ func TestConnectLimitOfARestart(t *testing.T) {
 	})
 }
 
-// Nobody is asked to wait without a limit, or within the burst of a node that has been there for a while; who waits is
-// told so; and who gives up leaves no hole.
+// A caller does not wait without a limit or within the burst. A waiting caller is notified, and a canceled caller does
+// not use up a token.
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var throttled time.Duration
@@ -163,8 +163,7 @@ func TestTurns(t *testing.T) {
 	})
 }
 
-// No more connections are open than allowed, divided among the nodes, but one of each; one that ends makes room for the
-// next.
+// MaxConnections is divided among the nodes, with at least one each. Closing a connection admits the next.
 func TestMaxConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fakeCluster{}
@@ -185,12 +184,12 @@ func TestMaxConnections(t *testing.T) {
 			t.Fatalf("%d more got in", len(w.granted))
 		}
 		leaves[0]()
-		leaves[0]() // counts once
+		leaves[0]() // a second release has no effect
 		synctest.Wait()
 		if len(w.granted) != 1 {
 			t.Fatalf("%d got in after one had left", len(w.granted))
 		}
-		w.nodes.Store(20) // a part of half a connection is one
+		w.nodes.Store(20) // a share of half a connection is rounded up to one
 		for _, leave := range leaves {
 			leave()
 		}
@@ -199,7 +198,7 @@ func TestMaxConnections(t *testing.T) {
 	})
 }
 
-// Groups that nobody asks for any more are forgotten.
+// Idle groups are deleted.
 func TestGroupsAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := NewBudgets(func() int { return 1 }, Meter{})

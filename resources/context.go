@@ -10,12 +10,12 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// Cause tells why nothing may be done under ctx any more; nil: it may. Other than context.Cause, it looks at the clock:
-// after a pause of the process, all may be over before anybody was told. Call it right before each write to somebody
-// else.
+// Cause returns why work under ctx must stop, or nil if it may continue. Unlike context.Cause, it also checks the trust
+// deadline against the clock: after the process was suspended, the deadline may have passed before ctx is canceled.
+// Call it immediately before each write to an external system.
 func Cause(ctx context.Context) error {
 	if right := cluster.RightOf(ctx); right != nil && right.Err() == nil && !Ended(ctx) {
-		return nil // the clock that ctx goes by was asked
+		return nil // right.Err has checked the clock
 	}
 	if err := ctx.Err(); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
@@ -23,10 +23,10 @@ func Cause(ctx context.Context) error {
 	return cluster.Fence(ctx)
 }
 
-// Ended tells whether ctx was ended. It asks no clock: that is for Cause.
+// Ended reports whether ctx.Done is closed. Unlike Cause, it does not check the clock.
 func Ended(ctx context.Context) bool { return times.IsClosed(ctx.Done()) }
 
-// Wait returns after d, or with the cause when ctx ends first.
+// Wait sleeps for d. If ctx ends first, Wait returns the cause.
 func Wait(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -38,19 +38,20 @@ func Wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// WithTimeout does as context.WithTimeoutCause, but its Err still asks ctx, which may look at a clock. A context
-// derived in the usual way only knows what ctx has told it.
+// WithTimeout is like context.WithTimeoutCause, but the Err method of the result also calls ctx.Err, which may check
+// the trust deadline against the clock. An ordinary derived context only sees that its parent was canceled.
 func WithTimeout(ctx context.Context, d time.Duration, cause error) (context.Context, context.CancelFunc) {
 	limited, cancel := context.WithTimeoutCause(ctx, d, cause)
 	return &parentCheckingContext{limited, ctx}, cancel
 }
 
-// WithCancel does as context.WithCancel, with an Err as that of WithTimeout.
+// WithCancel is like context.WithCancel, but the Err method of the result also calls ctx.Err. See WithTimeout.
 func WithCancel(ctx context.Context) (context.Context, context.CancelFunc) {
 	limited, cancel := context.WithCancel(ctx)
 	return &parentCheckingContext{limited, ctx}, cancel
 }
 
+// parentCheckingContext is a derived context whose Err method consults its parent first.
 type parentCheckingContext struct {
 	context.Context
 	parent context.Context
@@ -59,10 +60,10 @@ type parentCheckingContext struct {
 // Err implements context.Context.
 func (a *parentCheckingContext) Err() error { return cmp.Or(a.parent.Err(), a.Context.Err()) }
 
-// Apart runs f on a goroutine of its own and waits for it. A goroutine keeps the largest stack that it ever needed (the
-// runtime halves one only while three quarters of it are unused). So what thousands of idle goroutines rarely do, and
-// what needs much stack, is better done on stacks that go away. A panic of f becomes one of the caller, who may be
-// guarded against it.
+// Apart runs f on a temporary goroutine and waits for it to return. A panic in f is re-raised in the caller.
+//
+// A goroutine keeps the largest stack it ever needed: the runtime halves a stack only while three quarters of it are
+// unused. Use Apart for rare, stack-hungry work of goroutines that are numerous and mostly idle.
 func Apart(f func()) {
 	var aside footprint.Aside
 	aside.Set(f)

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// expiredContext is a context whose Err knows that it is over before its Done does.
+// expiredContext is a context whose Err can be set without closing Done.
 type expiredContext struct {
 	context.Context
 	err error
@@ -18,7 +18,7 @@ type expiredContext struct {
 
 func (c *expiredContext) Err() error { return c.err }
 
-// A limit in time takes nothing from what the parent knows.
+// A context with a timeout still reports the error of its parent.
 func TestWithTimeoutAsksTheParent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		parent, late := &expiredContext{Context: t.Context()}, errors.New("late")
@@ -39,7 +39,7 @@ func TestWithTimeoutAsksTheParent(t *testing.T) {
 	})
 }
 
-// What panics apart does so for the caller, who may take it for the error of one resource, and tells where.
+// A panic in Apart reaches the caller with its stack trace, so that the caller can treat it as one resource's error.
 func TestApartPassesAPanicOn(t *testing.T) {
 	defer func() {
 		if p := fmt.Sprint(recover()); !strings.HasPrefix(p, "flaky\n") || !strings.Contains(p, "TestApartPassesAPanicOn.func") {
@@ -49,7 +49,7 @@ func TestApartPassesAPanicOn(t *testing.T) {
 	Apart(func() { panic("flaky") })
 }
 
-// Wait ends with its context, for the context's cause.
+// Wait returns the context's cause when the context ends.
 func TestWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()

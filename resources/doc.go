@@ -1,14 +1,14 @@
-// Package resources holds what the kinds of resource share: strict reading of specs, secrets by reference,
-// TLS, the guard on outgoing connections, backoff, and the meter that counts it all.
+// Package resources contains the code that all resource kinds share: strict spec decoding, expressions and templates,
+// secret references, TLS, the egress guard, backoff, connect limits, and metrics callbacks.
 //
-// A spec is data from whoever may write to the store. It can say what to connect to and how, and nothing
-// that widens what the operator of the node allows: the Guard judges each address at the moment of dialling,
-// after names were resolved, and no spec reaches it.
+// A spec is untrusted input from anyone who can write to the store. It chooses what to connect to and how, but cannot
+// widen what the node's operator allows. The Guard checks every address at dial time, after name resolution, and no
+// spec can reconfigure it.
 //
-// Below it is a folder for each kind, and one for each thing that several of them need:
+// The subdirectories hold the kinds and the packages that several kinds use:
 //
 //	kinds   websocket  redis  httppoll  webhook  source  trim
-//	shared  post: HTTP requests · pull: polls · redisconn, natsconn: connections · natslog: streams as logs of events
+//	shared  post: HTTP requests · pull: polling · redisconn, natsconn: connections · natslog: streams as event logs
 //
-// Kinds hand what they receive to package sink. Sinks use what is shared here, and no kind.
+// Kinds pass the messages that they receive to package sink. Sinks import the shared packages, but no kind.
 package resources

@@ -12,27 +12,27 @@ import (
 	"github.com/drm-cluster/drm/internal/scan"
 )
 
-// CloudEvent is an event as CloudEvents 1.0 writes it in JSON (structured mode).
+// CloudEvent is an event in the JSON format of CloudEvents 1.0 (structured mode).
 type CloudEvent struct {
-	ContentType string // of Data; empty: what it looks like
-	Data        []byte // nil: there is none
+	ContentType string // of Data; detected from Data if empty
+	Data        []byte // nil if the event has no data
 
 	attributes []attribute
 }
 
 type attribute struct {
 	name, value string
-	isRaw       bool // value is JSON as it is
+	isRaw       bool // value is JSON and is written without quotes
 }
 
-// typicalAttributes is how many most events have at the most.
+// typicalAttributes is the initial capacity for attributes, enough for most events.
 const typicalAttributes = 12
 
-// Set adds an attribute, such as id or an extension; they are written in the order of their setting. An empty value is
-// left out, as CloudEvents asks.
+// Set adds an attribute, such as id or an extension. Attributes are encoded in the order in which they were set. An
+// empty value is omitted, as CloudEvents requires.
 func (e *CloudEvent) Set(name, value string) { e.add(attribute{name: name, value: value}) }
 
-// SetBare adds an extension whose value is a number, true or false, as JSON writes it.
+// SetBare adds an extension whose value is a JSON number or boolean, to be encoded without quotes.
 func (e *CloudEvent) SetBare(name, value string) { e.add(attribute{name, value, true}) }
 
 func (e *CloudEvent) add(a attribute) {
@@ -45,18 +45,18 @@ func (e *CloudEvent) add(a attribute) {
 	e.attributes = append(e.attributes, a)
 }
 
-// Reset makes it another event, without attributes, whose memory is that of the one before.
+// Reset replaces the event's data and clears its attributes, keeping their memory for reuse.
 func (e *CloudEvent) Reset(contentType string, data []byte) {
 	e.ContentType, e.Data, e.attributes = contentType, data, e.attributes[:0]
 }
 
-// MarshalJSON writes the event.
+// MarshalJSON implements json.Marshaler.
 func (e CloudEvent) MarshalJSON() ([]byte, error) {
 	return e.AppendJSON(make([]byte, 0, 512+len(e.Data)))
 }
 
-// AppendJSON appends the event to b, on one line: data that is JSON with line breaks loses all white space. It is for
-// what encodes each message that comes in: encoding/json reads once more what MarshalJSON returns.
+// AppendJSON appends the event to b as one line of JSON. JSON data that contains line breaks is compacted. Prefer it to
+// json.Marshal on hot paths, because encoding/json parses the result of MarshalJSON again.
 func (e CloudEvent) AppendJSON(b []byte) ([]byte, error) {
 	b = append(b, `{"specversion":"1.0"`...)
 	for _, a := range e.attributes {
@@ -84,7 +84,7 @@ func (e CloudEvent) AppendData(b []byte) ([]byte, error) {
 	}
 	b = appendMember(b, "datacontenttype", contentType)
 	b = append(append(append(b, `,"`...), member...), `":`...)
-	if bytes.IndexByte(data, '\n') >= 0 || bytes.IndexByte(data, '\r') >= 0 { // ContainsAny takes ten times as long
+	if bytes.IndexByte(data, '\n') >= 0 || bytes.IndexByte(data, '\r') >= 0 { // bytes.ContainsAny is ten times slower
 		flat := bytes.NewBuffer(b)
 		if err := json.Compact(flat, data); err != nil {
 			return nil, fmt.Errorf("encode JSON: %w", err)
@@ -96,12 +96,14 @@ func (e CloudEvent) AppendData(b []byte) ([]byte, error) {
 	return append(b, '}'), nil
 }
 
+// appendMember appends a comma and a JSON object member with a string value. name is not escaped.
 func appendMember(b []byte, name, value string) []byte {
 	return scan.AppendText(append(append(append(b, `,"`...), name...), `":`...), value)
 }
 
-// JSONData returns data as it stands in a JSON object: JSON as it is and other text as a string under "data", all else
-// in base64 under "data_base64". A content type that is not known is told from the data.
+// JSONData encodes data for a CloudEvent in JSON, and returns the name of the member that holds it. JSON goes unchanged
+// into "data", other text goes into "data" as a string, and anything else goes into "data_base64". If contentType is
+// empty, resolved is detected from data.
 func JSONData(contentType string, data []byte) (resolved, member string, value json.RawMessage, err error) {
 	known := contentType != ""
 	contentType = ContentOf(contentType, data)
@@ -122,16 +124,15 @@ func JSONData(contentType string, data []byte) (resolved, member string, value j
 	return contentType, "data_base64", value, err
 }
 
-// Gap is a time in which something may have been missed that nobody will send again. Kinds that follow a stream tell of
-// it as soon as they receive again, as the data of an event of type drm.<kind>.gap, where the spec asks for that
-// (emit_gaps).
+// Gap is an interval in which messages may have been missed and will not be sent again. If the spec sets emit_gaps, a
+// streaming kind reports the gap once it receives again, as the data of an event of type drm.<kind>.gap.
 type Gap struct {
-	From   time.Time `json:"from,omitzero"` // until when nothing was missed; zero: not known
-	To     time.Time `json:"to"`            // from when on nothing is missed
-	Reason string    `json:"reason"`        // for people
+	From   time.Time `json:"from,omitzero"` // start of the gap; zero if unknown
+	To     time.Time `json:"to"`            // end of the gap
+	Reason string    `json:"reason"`        // human-readable
 }
 
-// Length is how long the gap is, 0 if that is not known.
+// Length returns the duration of the gap, or 0 if its start is unknown.
 func (g Gap) Length() time.Duration {
 	if g.From.IsZero() {
 		return 0
@@ -139,13 +140,15 @@ func (g Gap) Length() time.Duration {
 	return max(0, g.To.Sub(g.From))
 }
 
-// GapBefore returns the gap with which a run begins, its end still open; nil if nobody is known to have run the
-// resource before. An orderly run has recorded until when nothing is missing. If the resource was in trouble when its
-// node died, the beginning is unknown: it may have received nothing for long, or have lost a full buffer.
+// GapBefore returns the gap between the previous run of the resource and this one, with To unset. It returns nil if no
+// previous run is known.
+//
+// A run that stopped cleanly has recorded the start of the gap. If the resource was not connected when its node died,
+// the start is unknown: the resource may have received nothing for a long time, or lost a full buffer.
 func GapBefore(c cluster.Claim) *Gap {
 	gap := &Gap{From: c.LastRun, Reason: "the resource was begun anew"}
 	if now := time.Now(); gap.From.After(now) {
-		gap.From = now // the other node's clock is ahead: its run has ended by now
+		gap.From = now // the other node's clock is ahead, but its run has ended by now
 	}
 	switch c.Change {
 	case "", cluster.ChangeNew:
@@ -161,14 +164,14 @@ func GapBefore(c cluster.Claim) *Gap {
 	return gap
 }
 
-// The content types of what drm makes itself, and of what nobody has given one.
+// The content types that drm assigns to data that it produces or that has no content type.
 const (
 	ContentJSON  = "application/json"
 	ContentText  = "text/plain; charset=utf-8"
 	ContentBytes = "application/octet-stream"
 )
 
-// ContentOf returns the content type of data: what it looks like, unless that is known.
+// ContentOf returns known if it is not empty, and otherwise the content type detected from data.
 func ContentOf(known string, data []byte) string {
 	switch {
 	case known != "":

@@ -8,7 +8,7 @@ import (
 	"github.com/drm-cluster/drm/internal/scan"
 )
 
-// Text is encoded as encoding/json does, whatever it holds.
+// Any text is encoded as encoding/json encodes it.
 func TestEncodeText(t *testing.T) {
 	texts := []string{"", "plain text, of 'all' <sorts> & more~", `say "hi"`, `C:\temp`, "\u2028", "ü", "\x7f", "a\xffb"}
 	for c := range 256 {
@@ -25,7 +25,7 @@ func TestEncodeText(t *testing.T) {
 	}
 }
 
-// BenchmarkCloudEvent encodes what a kind receives, as a sink does with each message.
+// BenchmarkCloudEvent measures the encoding that a sink performs for each message.
 func BenchmarkCloudEvent(b *testing.B) {
 	data := []byte(`{"id":"o-1","total":125.5,"items":["one","two","three"],"customer":{"name":"somebody"}}`)
 	var line []byte
@@ -47,8 +47,7 @@ func BenchmarkCloudEvent(b *testing.B) {
 	}
 }
 
-// A gap doesn't begin later than now, though the clock of the node that handed the resource off is ahead: it would end
-// before it begins.
+// A gap never starts in the future, even if the previous holder's clock is ahead. It would end before it starts.
 func TestGapOfAnotherClock(t *testing.T) {
 	gap := GapBefore(cluster.Claim{Change: cluster.ChangeHandOff, LastRun: time.Now().Add(3 * time.Second)})
 	if gap.From.IsZero() || gap.From.After(time.Now()) {

@@ -19,19 +19,20 @@ import (
 	"github.com/drm-cluster/drm/nearest"
 )
 
-// maxExpressionBytes is how many bytes an expression may have.
+// maxExpressionBytes is the size limit of an expression's source text.
 const maxExpressionBytes = 4 << 10
 
-// Expression is a field of a spec in the language of expr-lang.org, which may name the fields of E (by their tag
-// "expr") and gives an R. It is compiled when the spec is read, so that what is misspelt or of another type is an error
-// of the spec. It has no side effects, sees no network, and ends soon, whoever wrote it and whatever it is evaluated
-// on. The zero Expression is that of an empty string. It may be used concurrently.
+// Expression is a spec field written in the language of expr-lang.org. It may refer to the fields of E by their "expr"
+// tags, and evaluates to an R. It is compiled when the spec is decoded, so unknown names and type errors are spec
+// errors. Evaluation has no side effects, no network access and a bounded cost, for any expression and any input.
+//
+// The zero value is the empty expression. An Expression is safe for concurrent use.
 type Expression[E, R any] struct {
 	text    string
-	program *vm.Program // nil: empty
+	program *vm.Program // nil if the expression is empty
 }
 
-// UnmarshalText compiles an expression. Errors say where in the expression.
+// UnmarshalText compiles an expression. Errors include the position within the expression.
 func (x *Expression[E, R]) UnmarshalText(b []byte) error {
 	*x = Expression[E, R]{text: string(b)}
 	switch {
@@ -44,7 +45,7 @@ func (x *Expression[E, R]) UnmarshalText(b []byte) error {
 	config := conf.New(env)
 	addHashFuncs(config)
 	addJWTFunc(config)
-	config.Optimize = false // the optimizer would not know what counter has rewritten
+	config.Optimize = false // the optimizer does not understand the nodes that costRewriter inserts
 	if kind := reflect.TypeFor[R]().Kind(); kind != reflect.Interface {
 		config.Expect, config.ExpectAny = kind, true
 	}
@@ -65,13 +66,14 @@ func (x *Expression[E, R]) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// Empty tells that there is no expression.
+// Empty reports whether the expression is empty.
 func (x Expression[E, R]) Empty() bool { return x.program == nil }
 
 // String returns the expression as it was written.
 func (x Expression[E, R]) String() string { return x.text }
 
-// Members returns which members of a field of E it names, such as b where it says resume.b.
+// Members returns the members of the given field of E that the expression refers to. For the expression resume.b,
+// Members("resume") returns b.
 func (x Expression[E, R]) Members(field string) []string {
 	if x.Empty() {
 		return nil
@@ -82,7 +84,7 @@ func (x Expression[E, R]) Members(field string) []string {
 	return m.names
 }
 
-// Uses tells whether it names a field of E.
+// Uses reports whether the expression refers to the given field of E.
 func (x Expression[E, R]) Uses(field string) bool {
 	if x.Empty() {
 		return false
@@ -93,8 +95,8 @@ func (x Expression[E, R]) Uses(field string) bool {
 	return f.found
 }
 
-// Eval evaluates an expression that is not empty. An error is about these very values, such as a field that they lack,
-// or tells that it takes too much.
+// Eval evaluates the expression, which must not be empty. An error is specific to values: a member may be missing, for
+// example, or the evaluation may exceed the step limit.
 func (x Expression[E, R]) Eval(values E) (R, error) {
 	var result R
 	machine := vm.VM{MemoryBudget: maxSteps}
@@ -118,7 +120,7 @@ func (x Expression[E, R]) Eval(values E) (R, error) {
 	return result, nil
 }
 
-// List returns the elements of what an expression gave, whatever Go type the list has; false if it is no list.
+// List returns the elements of an expression result that is a slice of any type. It returns false for other values.
 func List(value any) ([]any, bool) {
 	if list, ok := value.([]any); ok {
 		return list, true
@@ -134,7 +136,8 @@ func List(value any) ([]any, bool) {
 	return list, true
 }
 
-// withPosition brings an error of the expression language, which draws an arrow under the text, onto one line.
+// withPosition reformats an error of the expression library, which spans several lines, as one line that ends with the
+// position.
 func withPosition(err error) error {
 	var at *file.Error
 	if errors.As(err, &at) {
@@ -144,8 +147,8 @@ func withPosition(err error) error {
 	return err
 }
 
-// redactEvalError does as placed for an error during evaluation. It names the kind of failure and no values: they may be secret,
-// and errors go to logs.
+// redactEvalError is withPosition for evaluation errors. It also removes values from the message, because they may be
+// secret and errors are logged.
 func redactEvalError(err error, text string) error {
 	var at *file.Error
 	if !errors.As(err, &at) {
@@ -156,7 +159,8 @@ func redactEvalError(err error, text string) error {
 	}
 	if name, ok := strings.CutPrefix(at.Message, "cannot fetch "); ok {
 		from := max(0, strings.LastIndex(name, " from "))
-		if here := string([]rune(text)[at.From:]); !strings.HasPrefix(here, name[:from]) { // the name is a value, not what was written
+		// the key was computed, so it is not in the source
+		if here := string([]rune(text)[at.From:]); !strings.HasPrefix(here, name[:from]) {
 			at.Message = "cannot fetch what is asked for" + name[from:]
 		}
 	}
@@ -166,11 +170,11 @@ func redactEvalError(err error, text string) error {
 	return withPosition(at)
 }
 
-// explainCompileError adds to what is wrong with a name what may be meant instead: people who are new to it write type for
-// data.type.
+// explainCompileError is withPosition for compile errors. It adds a suggestion for a wrong name, since new users often
+// write type for data.type.
 func explainCompileError[E any](err error, text string, tree *parser.Tree) error {
 	var names []string
-	var root string // the field that holds what came in
+	var root string // the field of E that holds the payload
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[E]()) {
 		names = append(names, f.Tag.Get("expr"))
 		if f.Type.Kind() == reflect.Interface {
@@ -203,7 +207,7 @@ func explainCompileError[E any](err error, text string, tree *parser.Tree) error
 	return withPosition(err)
 }
 
-// builtinFinder is the first function that an expression names without calling it.
+// builtinFinder records the first built-in function that an expression names without calling it.
 type builtinFinder string
 
 // Visit implements ast.Visitor.
@@ -213,6 +217,7 @@ func (f *builtinFinder) Visit(node *ast.Node) {
 	}
 }
 
+// fieldFinder records whether an expression contains the identifier name.
 type fieldFinder struct {
 	name  string
 	found bool
@@ -225,6 +230,7 @@ func (f *fieldFinder) Visit(node *ast.Node) {
 	}
 }
 
+// memberCollector collects the names of the members of field that an expression accesses.
 type memberCollector struct {
 	field string
 	names []string
@@ -243,13 +249,13 @@ func (m *memberCollector) Visit(node *ast.Node) {
 	}
 }
 
-// Shape is what a spec says of which messages go on, and as what, in expressions over an E.
+// Shape holds a spec's filter and transform expressions, which select and rewrite messages. E is their environment.
 type Shape[E any] struct {
 	Filter    Expression[E, bool] `json:"filter"`
 	Transform Expression[E, any]  `json:"transform"`
 }
 
-// Wants tells whether something goes on. An error is about these very values.
+// Wants reports whether values pass the filter. An empty filter passes everything. An error is specific to values.
 func (s *Shape[E]) Wants(values E) (bool, error) {
 	if s.Filter.Empty() {
 		return true, nil
@@ -261,13 +267,13 @@ func (s *Shape[E]) Wants(values E) (bool, error) {
 	return wanted, nil
 }
 
-// Make puts in the place of data what transform gives, if there is one, as Original.Write writes it. An error is about
-// these very values.
+// Make evaluates the transform, if there is one, and stores the result in data and contentType, encoded as by
+// Original.Write. An error is specific to values.
 func (s *Shape[E]) Make(values E, data *[]byte, contentType *string) error {
 	return s.MakeOf(nil, values, data, contentType)
 }
 
-// MakeOf does as Make. Objects and lists of an Original that transform passes on keep their bytes.
+// MakeOf is like Make, but the objects and lists of from that the transform passes through keep their source bytes.
 func (s *Shape[E]) MakeOf(from *Original, values E, data *[]byte, contentType *string) error {
 	if s.Transform.Empty() {
 		return nil

@@ -16,31 +16,32 @@ import (
 	"github.com/expr-lang/expr/vm/runtime"
 )
 
-// Bounds of one evaluation. A step takes some 100 ns, and 64 bytes of memory, at the most.
+// The limits of one evaluation, and costs in bytes. A step takes at most about 100 ns and 64 bytes of memory.
 const (
 	maxSteps      = 1_000_000
-	maxRegexpSize = 10_000 // instructions of all compiled regular expressions of an expression
+	maxRegexpSize = 10_000 // total instructions of an expression's compiled regular expressions
 
-	elementCost  = 64       // what one element of a list or map weighs, in bytes
-	timeZoneCost = 64 << 10 // the price of reading a time zone, or of comparing two
-	writeFactor  = 4        // text is made at a quarter of the speed at which it is read
+	elementCost  = 64       // cost of one list or map element; also the bytes per step
+	timeZoneCost = 64 << 10 // cost of loading a time zone or comparing two
+	writeFactor  = 4        // producing text costs four times as much as reading it
 )
 
 var errTooManySteps = fmt.Errorf("it takes more than %d steps", maxSteps)
 
-// meteredFunc is a function of the language that tells how many steps it took. The virtual machine adds them up.
+// meteredFunc is a function that also returns the number of steps it took. The virtual machine sums the steps.
 type meteredFunc = func(args ...any) (any, uint, error)
 
-// costRewriter rewrites a checked expression so that it counts its steps. The language itself counts only the elements of
-// new lists. It doesn't count rounds of loops or text, nor notice that a list which holds the same list twice, thirty
-// levels deep, takes for ever to compare or to write. So whatever may take long is charged before it begins, by the
-// size of its input.
+// costRewriter rewrites a type-checked expression so that it counts its steps.
+//
+// The expression library counts only the elements of new lists. It ignores loop iterations and text, and does not
+// notice that a list which contains the same list twice, thirty levels deep, takes forever to compare or encode.
+// costRewriter therefore charges every potentially slow operation in advance, by the size of its input.
 type costRewriter struct {
-	regexpSize int // instructions of its regular expressions so far
+	regexpSize int // instructions of the regular expressions seen so far
 	err        *file.Error
 }
 
-// Visit implements ast.Visitor; it comes to a node after those below it.
+// Visit implements ast.Visitor. A node is visited after its children.
 func (c *costRewriter) Visit(node *ast.Node) {
 	switch n := (*node).(type) {
 	case *ast.IdentifierNode:
@@ -69,7 +70,7 @@ func (c *costRewriter) Visit(node *ast.Node) {
 			to = &ast.NilNode{}
 		}
 		replaceWithCall(node, meterFunc("slice", sliceValue), n.Node, from, to)
-	case *ast.CallNode: // of a method, such as time.Format
+	case *ast.CallNode: // a method call, such as time.Format
 		for i := range n.Arguments {
 			charge(&n.Arguments[i], func(v any) int { return writeFactor * deepCost(v) })
 		}
@@ -78,13 +79,14 @@ func (c *costRewriter) Visit(node *ast.Node) {
 	}
 }
 
+// reject records a compile error at n, unless an error is already recorded.
 func (c *costRewriter) reject(n ast.Node, why string) {
 	if c.err == nil {
 		c.err = &file.Error{Location: n.Location(), Message: why}
 	}
 }
 
-// chargeOperator charges for an operator. Where one side is a constant, that bounds the work, and nothing is charged.
+// chargeOperator adds the cost of a binary operator. Nothing is charged where a constant operand bounds the work.
 func (c *costRewriter) chargeOperator(n *ast.BinaryNode) {
 	switch n.Operator {
 	case "startsWith", "endsWith":
@@ -140,13 +142,13 @@ func (c *costRewriter) chargeOperator(n *ast.BinaryNode) {
 	}
 }
 
-// chargeBuiltin charges for a function of the language.
+// chargeBuiltin adds the cost of a call of a built-in function.
 func chargeBuiltin(node *ast.Node, n *ast.BuiltinNode) {
 	f := builtin.Builtins[builtin.Index[n.Name]]
 	switch {
 	case !f.Predicate:
 		replaceWithCall(node, meterFunc(n.Name, withExactNumbers(n.Name, builtinFunc(f))), n.Arguments...)
-	case len(n.Arguments) == 1: // sum and count have a loop even without a body
+	case len(n.Arguments) == 1: // sum and count loop even without a predicate
 		charge(&n.Arguments[0], shallowCost)
 		if n.Name == "sum" {
 			chargeComparison(&n.Arguments[0], deepCost)
@@ -162,8 +164,8 @@ func chargeBuiltin(node *ast.Node, n *ast.BuiltinNode) {
 	}
 }
 
-// replaceWithCall replaces a node by a call. The compiler can only call constants whose type is that of functions without steps,
-// so it is told that type, and countSteps corrects the instruction afterwards.
+// replaceWithCall replaces node with a call of f. The compiler can only call a constant of an unmetered function type,
+// so the constant is given that type and patchMeteredCalls corrects the instruction afterwards.
 func replaceWithCall(node *ast.Node, f meteredFunc, args ...ast.Node) {
 	callee := &ast.ConstantNode{Value: f}
 	callee.SetType(reflect.TypeFor[func(...any) any]())
@@ -173,6 +175,7 @@ func replaceWithCall(node *ast.Node, f meteredFunc, args ...ast.Node) {
 	*node = n
 }
 
+// patchMeteredCalls changes the calls that replaceWithCall inserted to the opcode that counts steps.
 func patchMeteredCalls(p *vm.Program) {
 	for i, op := range p.Bytecode {
 		if op == vm.OpCallFast {
@@ -181,25 +184,25 @@ func patchMeteredCalls(p *vm.Program) {
 	}
 }
 
-// charge charges for the value of a node what cost returns for it, in bytes.
+// charge wraps node so that evaluating it is charged cost(value) bytes.
 func charge(node *ast.Node, cost func(any) int) {
 	replaceWithCall(node, func(args ...any) (any, uint, error) { return args[0], stepsFor(cost(args[0])), nil }, *node)
 }
 
-// coerceNumber turns the value of a node into one that can be computed with.
+// coerceNumber wraps node so that a json.Number value is converted for arithmetic.
 func coerceNumber(node *ast.Node) {
 	if !isConstant(*node) {
 		replaceWithCall(node, func(args ...any) (any, uint, error) { return toFloat(args[0]), 1, nil }, *node)
 	}
 }
 
-// chargeComparison turns the value of a node, with all that it holds, into one that can be compared, and charges what cost
-// returns.
+// chargeComparison wraps node so that it is charged cost(value) bytes and all numbers in its value are converted for
+// comparison.
 func chargeComparison(node *ast.Node, cost func(any) int) {
 	replaceWithCall(node, func(args ...any) (any, uint, error) {
 		bytes := cost(args[0])
 		switch took := stepsFor(bytes); {
-		case bytes == 0: // nothing of it is looked at
+		case bytes == 0: // the contents are not inspected
 			return args[0], took, nil
 		case took > maxSteps:
 			return nil, took, errTooManySteps
@@ -209,16 +212,18 @@ func chargeComparison(node *ast.Node, cost func(any) int) {
 	}, *node)
 }
 
+// chargeUnlessConstant calls charge unless node is a literal.
 func chargeUnlessConstant(node *ast.Node, cost func(any) int) {
 	if !isConstant(*node) {
 		charge(node, cost)
 	}
 }
 
+// stepsFor converts a cost in bytes to steps, at least one.
 func stepsFor(bytes int) uint { return uint(1 + bytes/elementCost) }
 
-// isConstant tells whether a node is a constant of the expression. The compiler's types don't tell: to it, false ? 1 :
-// first(x) is a number.
+// isConstant reports whether n is a literal or a list of literals. The compiler's types cannot be used for this: it
+// considers false ? 1 : first(x) a number.
 func isConstant(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.StringNode, *ast.NilNode, *ast.BoolNode:
@@ -234,6 +239,7 @@ func isListLiteral(n ast.Node) bool {
 	return is
 }
 
+// isNumberLiteral reports whether n is a number literal, with or without a sign.
 func isNumberLiteral(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.IntegerNode, *ast.FloatNode:
@@ -244,7 +250,7 @@ func isNumberLiteral(n ast.Node) bool {
 	return false
 }
 
-// countNodes is how many nodes an expression has.
+// countNodes returns the number of nodes in the tree at n.
 func countNodes(n ast.Node) int {
 	var s nodeCounter
 	ast.Walk(&n, &s)
@@ -256,11 +262,11 @@ type nodeCounter int
 // Visit implements ast.Visitor.
 func (s *nodeCounter) Visit(*ast.Node) { *s++ }
 
-// regexpInstructions is how many a regular expression is compiled to. To match may take as many steps for each byte.
+// regexpInstructions returns the size of the compiled pattern. Matching can take that many steps per byte of input.
 func regexpInstructions(pattern string) int {
 	tree, err := syntax.Parse(pattern, syntax.Perl)
 	if err != nil {
-		return 0 // it was checked: this can't be
+		return 0 // unreachable: the input has been validated
 	}
 	program, err := syntax.Compile(tree.Simplify())
 	if err != nil {
@@ -269,18 +275,18 @@ func regexpInstructions(pattern string) int {
 	return len(program.Inst)
 }
 
-// textCost is the weight of a string, and that of everything else is 0.
+// textCost returns the length of a string or json.Number, and 0 for other values.
 func textCost(v any) int {
 	switch v := v.(type) {
 	case string:
 		return len(v)
-	case json.Number: // it may have any number of digits
+	case json.Number: // can have any number of digits
 		return len(v)
 	}
 	return 0
 }
 
-// shallowCost is the weight of a string, or of a list without what its elements hold.
+// shallowCost returns the cost of a string, or of a list without the contents of its elements.
 func shallowCost(v any) int {
 	if r := reflect.ValueOf(v); r.Kind() == reflect.Slice || r.Kind() == reflect.Array {
 		return r.Len() * elementCost
@@ -288,7 +294,7 @@ func shallowCost(v any) int {
 	return textCost(v)
 }
 
-// searchCost is the weight of what is looked through for something: a map finds a name at once, however large it is.
+// searchCost returns the cost of searching v with the in operator. A map lookup is free, whatever the map's size.
 func searchCost(v any) int {
 	if reflect.ValueOf(v).Kind() == reflect.Map {
 		return 0
@@ -296,23 +302,26 @@ func searchCost(v any) int {
 	return deepCost(v)
 }
 
-// deepCost is that of a value with all that it holds, as often as it holds it. It stops counting beyond what an
-// evaluation may take.
+// deepCost returns the cost of v and everything it contains, counting a shared value once per reference. It stops
+// counting above the limit of an evaluation.
 func deepCost(v any) int { return deepCostUpTo(maxSteps*elementCost, v) }
 
+// deepCostUpTo is like deepCost, but stops counting above limit.
 func deepCostUpTo(limit int, v any) int {
 	s := costAccumulator{limit: limit}
 	s.add(v, 0)
 	return s.sum
 }
 
+// costAccumulator sums the cost of values until the sum exceeds limit.
 type costAccumulator struct{ sum, limit int }
 
+// add adds the cost of v, which is nested depth levels deep, and of its contents.
 func (s *costAccumulator) add(v any, depth int) {
 	if s.sum > s.limit {
 		return
 	}
-	s.sum += elementCost + 8*depth // toJSON indents, and flatten copies once for each level
+	s.sum += elementCost + 8*depth // toJSON indents, and flatten copies once per level
 	switch v := v.(type) {
 	case nil, bool, int, float64:
 	case string, json.Number:
@@ -331,7 +340,7 @@ func (s *costAccumulator) add(v any, depth int) {
 	}
 }
 
-// addReflected weighs what functions of the language make.
+// addReflected adds the cost of a value of a non-JSON type, such as built-in functions return.
 func (s *costAccumulator) addReflected(v reflect.Value, depth int) {
 	switch v.Kind() {
 	case reflect.Pointer:
@@ -348,7 +357,7 @@ func (s *costAccumulator) addReflected(v reflect.Value, depth int) {
 	}
 }
 
-// isResultTooLarge tells that a result is so much larger than its input that writing it down would take for ever.
+// isResultTooLarge reports whether result is so much larger than the struct input that encoding it would take too long.
 func isResultTooLarge(result, input any) bool {
 	const maxCost = maxSteps * elementCost / writeFactor
 	if deepCostUpTo(maxCost, result) <= maxCost {
@@ -361,7 +370,7 @@ func isResultTooLarge(result, input any) bool {
 	return deepCostUpTo(limit, result) > limit
 }
 
-// builtinFunc returns a built-in function in one form, whichever of its three forms it has.
+// builtinFunc returns a built-in function with one signature, whichever of the library's three it implements.
 func builtinFunc(f *builtin.Function) func(...any) (any, error) {
 	switch {
 	case f.Fast != nil:
@@ -375,8 +384,8 @@ func builtinFunc(f *builtin.Function) func(...any) (any, error) {
 	return f.Func
 }
 
-// meterFunc charges for a function's input and output. Its errors name no values: they go to logs and to the status of
-// the resource.
+// meterFunc wraps the named built-in function so that it is charged for its input and output. Errors and panics are
+// replaced by an error without values, because errors appear in logs and in the resource's status.
 func meterFunc(name string, f func(...any) (any, error)) meteredFunc {
 	return func(args ...any) (result any, took uint, err error) {
 		if took = stepsFor(callCost(name, args)); took > maxSteps {
@@ -396,7 +405,7 @@ func meterFunc(name string, f func(...any) (any, error)) meteredFunc {
 	}
 }
 
-// callCost is what a function costs, in bytes.
+// callCost returns the cost in bytes of calling the named built-in function with args.
 func callCost(name string, args []any) int {
 	sum := 0
 	switch name {
@@ -404,7 +413,7 @@ func callCost(name string, args []any) int {
 		return 0
 	case "len":
 		return textCost(args[0])
-	case "get", "take", "slice": // look at no more than a part
+	case "get", "take", "slice": // these do not read their whole first argument
 		for _, where := range args[1:] {
 			sum += deepCost(where)
 		}
@@ -430,16 +439,17 @@ func callCost(name string, args []any) int {
 		sum *= 1 + shallowCost(args[0])/elementCost
 	case "sort", "fromJSON":
 		sum *= 8
-	case "toJSON": // a character may take six
+	case "toJSON": // an escaped character can take six bytes
 		sum *= 4
 	case "timezone":
 		sum += timeZoneCost
 	case "date":
-		sum += 16*elementCost + len(args)/3*timeZoneCost // it tries many forms; the third argument is the name of a zone
+		sum += 16*elementCost + len(args)/3*timeZoneCost // date tries many formats; a third argument names a time zone
 	}
 	return sum
 }
 
+// sliceValue implements args[0][args[1]:args[2]]. A nil upper bound means the end.
 func sliceValue(args ...any) (any, error) {
 	if args[2] == nil {
 		args[2] = runtime.Len(args[0])

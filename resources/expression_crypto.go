@@ -23,12 +23,12 @@ import (
 	"github.com/drm-cluster/drm/internal/certs"
 )
 
-// addHashFuncs adds to the language what services want logins and messages to be signed with:
+// addHashFuncs adds the functions that services require for signing logins and messages:
 //
 //	hmac_sha256(key, text), hmac_sha512(key, text), sha256(text), sha512(text)
 //
-// Each may have one more argument that says how the result is written: "base64", which is the default, "hex", or "raw"
-// for what another of them is to take.
+// An optional last argument selects the encoding of the result: "base64" (the default), "hex", or "raw" for passing the
+// result to another hash function.
 func addHashFuncs(c *conf.Config) {
 	text := reflect.TypeFor[string]()
 	signature := func(args int) []reflect.Type {
@@ -68,6 +68,7 @@ func addHashFuncs(c *conf.Config) {
 	}
 }
 
+// encodeDigest encodes sum as "base64", "hex" or "raw".
 func encodeDigest(sum []byte, as string) (string, error) {
 	switch as {
 	case "base64":
@@ -80,8 +81,8 @@ func encodeDigest(sum []byte, as string) (string, error) {
 	return "", errors.New(`a hash is written as "base64", "hex" or "raw"`)
 }
 
-// addJWTFunc adds to the language jwt(key, claims) and jwt(key, claims, header), for services that want a token of their
-// customers' own making (RFC 7519). The key says how it is signed: a private key by its own kind, any other text by HS256.
+// addJWTFunc adds jwt(key, claims) and jwt(key, claims, header), for services that require a token signed by the client
+// (RFC 7519). The type of a private key selects the algorithm. Any other string is an HS256 secret.
 func addJWTFunc(c *conf.Config) {
 	text, object := reflect.TypeFor[string](), reflect.TypeFor[map[string]any]()
 	c.Functions["jwt"] = &builtin.Function{
@@ -105,7 +106,7 @@ func addJWTFunc(c *conf.Config) {
 	}
 }
 
-// signJWT signs claims. Errors hold nothing of the key.
+// signJWT returns a signed token with the given claims and extra header fields. Errors never include the key.
 func signJWT(key string, claims, header map[string]any) (string, error) {
 	method, signer := jwt.SigningMethod(jwt.SigningMethodHS256), any([]byte(key))
 	if raw := parseRawEd25519(key, header["alg"] == jwt.SigningMethodEdDSA.Alg()); raw != nil {
@@ -148,6 +149,7 @@ func parseRawEd25519(text string, allowSeed bool) ed25519.PrivateKey {
 	return nil
 }
 
+// parsePrivateKey parses an ECDSA, RSA or Ed25519 private key in PEM format.
 func parsePrivateKey(data []byte) (crypto.PrivateKey, error) {
 	pem, _ := certs.PrivateKey(data) // without a key, every parser below fails
 	if key, err := jwt.ParseECPrivateKeyFromPEM(pem); err == nil {

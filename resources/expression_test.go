@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// exprEnv are what the expressions of these tests may name.
+// exprEnv is the environment of the expressions in these tests.
 type exprEnv struct {
 	Type string    `expr:"type"`
 	Time time.Time `expr:"time"`
@@ -25,7 +25,7 @@ func compile[R any](t *testing.T, text string) Expression[exprEnv, R] {
 	return x
 }
 
-// What is wrong with an expression is known when the spec is read, with its place.
+// Errors in an expression are reported, with their position, when the spec is decoded.
 func TestExpressionsAreCheckedAtOnce(t *testing.T) {
 	for text, want := range map[string]string{
 		"type ==":                     "line 1, column 7 of the expression",
@@ -51,7 +51,7 @@ func TestExpressionsAreCheckedAtOnce(t *testing.T) {
 	}
 }
 
-// An expression gives a value of the type asked for, and an error where the values don't fit.
+// An expression evaluates to a value of the requested type.
 func TestExpressionsEvaluate(t *testing.T) {
 	values := exprEnv{Type: "order.paid", Data: map[string]any{"amount": 5, "lines": []any{1, 2}}}
 	if ok, err := compile[bool](t, `type startsWith "order." && data.amount > 4`).Eval(values); err != nil || !ok {
@@ -61,7 +61,8 @@ func TestExpressionsEvaluate(t *testing.T) {
 		t.Errorf("%v, %v", v, err)
 	}
 	large, err := ParseJSON([]byte("18446744073709551615"))
-	if ok, err2 := compile[bool](t, `float(string(data)) > 1e19`).Eval(exprEnv{Data: large}); err != nil || err2 != nil || !ok { // as the docs say
+	// the documented workaround
+	if ok, err2 := compile[bool](t, `float(string(data)) > 1e19`).Eval(exprEnv{Data: large}); err != nil || err2 != nil || !ok {
 		t.Errorf("%v, %v, %v", ok, err, err2)
 	}
 	if v, err := compile[any](t, `data.missing`).Eval(values); err != nil || v != nil {
@@ -69,8 +70,7 @@ func TestExpressionsEvaluate(t *testing.T) {
 	}
 }
 
-// What an expression fails on may be secret, and the error goes to the status and the log: it tells of the place and
-// the kind of the failure alone.
+// Evaluation errors appear in the status and the log, so they give the position and kind of failure but no values.
 func TestExpressionsKeepSecrets(t *testing.T) {
 	values := exprEnv{Type: "TOPSECRET", Data: map[string]any{"key": "TOPSECRET", "number": 31337, "list": []any{1}}}
 	for text, want := range map[string]string{
@@ -94,8 +94,8 @@ func TestExpressionsKeepSecrets(t *testing.T) {
 	}
 }
 
-// No expression takes more than a moment, or more than some 100 MB, whatever it is evaluated on, nor makes what takes
-// longer to write. Without the part of it that is about them the others do so, or take seconds or gigabytes.
+// No expression takes long, uses more than about 100 MB, or returns a value that takes long to encode. Without its cost
+// rule, each of these would take seconds or gigabytes, or never finish.
 func TestExpressionsEnd(t *testing.T) {
 	long := strings.Repeat("a", 1<<20)
 	list := make([]any, 30_000)
@@ -106,13 +106,13 @@ func TestExpressionsEnd(t *testing.T) {
 	nested := `let f = reduce(1..60, [#acc, #acc], [1]); let g = reduce(1..60, [#acc, #acc], [1]); `
 	for _, text := range []string{
 		nested + `f == g`,
-		nested + `(false ? 1.5 : first([f])) == (false ? 1.5 : first([g]))`, // to the compiler these are numbers
+		nested + `(false ? 1.5 : first([f])) == (false ? 1.5 : first([g]))`, // the compiler considers these numbers
 		nested + `f in [1, g]`,
 		nested + `f`,
 		nested + `{"a": f}`,
 		nested + `len(toJSON(f))`,
 		nested + `len(flatten(f))`,
-		nested + `data.none[f]`, // the error would show it
+		nested + `data.none[f]`, // the error message would include f
 		nested + `data[f:f]`,
 		nested + `groupBy([1], f)`,
 		nested + `sum(map(f, string(#)))`,
@@ -141,7 +141,7 @@ func TestExpressionsEnd(t *testing.T) {
 	}
 }
 
-// What is long because it came in so may be passed on, and looked through.
+// Large input may be passed through and searched.
 func TestExpressionsTakeWhatIsLong(t *testing.T) {
 	list := make([]any, 150_000)
 	for i := range list {
@@ -163,7 +163,7 @@ func TestExpressionsTakeWhatIsLong(t *testing.T) {
 	}
 }
 
-// Many goroutines may evaluate one expression, each with its own steps.
+// Goroutines can evaluate one expression concurrently, each with its own step count.
 func TestExpressionsAreShared(t *testing.T) {
 	x := compile[any](t, `sum(map(1..data, # * 2))`)
 	var all sync.WaitGroup
@@ -177,7 +177,7 @@ func TestExpressionsAreShared(t *testing.T) {
 	all.Wait()
 }
 
-// BenchmarkExpression is what an expression costs for each message.
+// BenchmarkExpression measures the cost of an expression per message.
 func BenchmarkExpression(b *testing.B) {
 	data, err := ParseJSON([]byte(`{"type": "trade", "price": 42.5, "symbol": "BTCUSDT", "tags": ["a", "b"]}`))
 	if err != nil {
@@ -207,7 +207,7 @@ type dataEnv struct {
 	Data any `expr:"data"`
 }
 
-// Whatever a value goes through on its way, each of its digits arrives; objects that are passed on keep their bytes.
+// Numbers keep all their digits through a transform, and objects that are passed through keep their bytes.
 func TestEveryDigitSurvives(t *testing.T) {
 	const message = `{"z":123456789012.123456789012,"id":9007199254741117,"big":18446744073709551617,"price":1.10,"tiny":1e-400,
 		"o":{"b":1.0,"a":[0.30,2]},"l":[{"y":2.50,"x":1},{"y":1.20,"x":2}],"text":"{\"id\":9007199254741115,\"p\":0.10}"}`
@@ -241,7 +241,7 @@ func TestEveryDigitSurvives(t *testing.T) {
 	}
 }
 
-// Where an expression computes or compares, a number is a number, however it was written.
+// In arithmetic and comparisons, only a number's value matters, not its notation.
 func TestNumbersCompute(t *testing.T) {
 	values := dataEnv{ParseData([]byte(`{"a":1.10,"b":1.1,"c":2,"d":-0.5,"e":1e2,"l":[1.50,2,0.5],"o":[{"n":1.0},{"n":2.5}],"big":18446744073709551617}`))}
 	for _, condition := range []string{
@@ -263,7 +263,7 @@ func TestNumbersCompute(t *testing.T) {
 	}
 }
 
-// What transform gives stays what it is: text is text, whatever it looks like, and all else is JSON.
+// A transform's string result stays text even if it looks like JSON. Other results are encoded as JSON.
 func TestTransformKeepsText(t *testing.T) {
 	type terms struct {
 		Data any `expr:"data"`

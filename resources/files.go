@@ -18,19 +18,19 @@ import (
 	"github.com/drm-cluster/drm/internal/mask"
 )
 
-// Specs name files: secrets, certificates, keys, authorities. Whoever may write specs can send their contents anywhere,
-// so no spec may read the node's own files. What a process can read is the same for all that runs in it, so the rules
-// are global.
+// filePolicy restricts the files that specs can name: secrets, certificates, keys and CAs. The author of a spec can
+// send a file's contents anywhere, so no spec may read the node's own files. The policy is global because file access
+// is a property of the process.
 var filePolicy fileRules
 
 type fileRules struct {
 	mu          sync.RWMutex
 	protected   []string
-	allowedDirs []string // where files may lie; empty: anywhere else
+	allowedDirs []string // empty allows any directory
 }
 
-// KeepFiles names files that are this process's own, such as the key by which it is let into the store: no spec may
-// read them, by whatever name. Those named before stay so.
+// KeepFiles protects files of this process, such as its client key for the store. No spec can read them under any name.
+// Files from earlier calls stay protected.
 func KeepFiles(paths ...string) {
 	filePolicy.mu.Lock()
 	defer filePolicy.mu.Unlock()
@@ -41,17 +41,18 @@ func KeepFiles(paths ...string) {
 	}
 }
 
-// AllowFiles names the directories below which all files of specs must lie from now on; none: anywhere.
+// AllowFiles restricts the files that specs can read to the given directories and their subdirectories. It replaces the
+// previous list. Without arguments it allows any directory.
 func AllowFiles(dirs ...string) {
 	filePolicy.mu.Lock()
 	defer filePolicy.mu.Unlock()
 	filePolicy.allowedDirs = dirs
 }
 
-// pseudoDirs are where the system shows itself, its processes with their variables, and its devices.
+// pseudoDirs are the directories that expose the system, its processes with their environments, and its devices.
 var pseudoDirs = []string{"/proc", "/sys", "/dev"}
 
-// checkFileName says what can be told of a file's name alone.
+// checkFileName returns an error if path is in one of pseudoDirs. It does not access the file system.
 func checkFileName(path string) error {
 	for _, dir := range pseudoDirs {
 		if path != "" && isInDir(dir, filepath.Clean(path)) {
@@ -61,7 +62,8 @@ func checkFileName(path string) error {
 	return nil
 }
 
-// readFile reads a file that a spec names, of so many bytes at the most. Errors name it as it may be shown.
+// readFile reads a file that a spec names, up to maxBytes. The path is masked in errors, in case it is a misplaced
+// secret.
 func readFile(path string, maxBytes int) ([]byte, error) {
 	b, err := readChecked(path, maxBytes)
 	var at *fs.PathError
@@ -71,7 +73,7 @@ func readFile(path string, maxBytes int) ([]byte, error) {
 	return b, err
 }
 
-// readChecked follows links first: what they lead to is judged, and read.
+// readChecked resolves symbolic links in path, checks the target against filePolicy, and reads it.
 func readChecked(path string, maxBytes int) ([]byte, error) {
 	if err := checkFileName(path); err != nil {
 		return nil, fmt.Errorf("the spec %w", err)
@@ -87,7 +89,7 @@ func readChecked(path string, maxBytes int) ([]byte, error) {
 	if err := filePolicy.checkPath(path, resolved); err != nil {
 		return nil, err
 	}
-	// Nobody waits for a pipe, and a link that has come in its place since is not followed.
+	// Do not block on a FIFO, and do not follow a symbolic link that has replaced the file since the check.
 	f, err := os.OpenFile(resolved, os.O_RDONLY|safeOpenFlags, 0)
 	if err != nil {
 		return nil, err
@@ -103,7 +105,8 @@ func readChecked(path string, maxBytes int) ([]byte, error) {
 	return text, err
 }
 
-// checkPath says whether a file may be read, by where it really lies.
+// checkPath returns an error unless resolved, the absolute path without symbolic links, is a regular file in an allowed
+// directory. path is the name to show in errors.
 func (r *fileRules) checkPath(path, resolved string) error {
 	if err := checkFileName(resolved); err != nil {
 		return fmt.Errorf("%s leads elsewhere: the spec %w", path, err)
@@ -112,7 +115,7 @@ func (r *fileRules) checkPath(path, resolved string) error {
 	if err != nil {
 		return err
 	}
-	if !info.Mode().IsRegular() { // to open a device may do something already
+	if !info.Mode().IsRegular() { // merely opening a device can have side effects
 		return fmt.Errorf("%s is no regular file", path)
 	}
 	r.mu.RLock()
@@ -130,7 +133,8 @@ func (r *fileRules) checkPath(path, resolved string) error {
 	return nil
 }
 
-// checkOpenFile says whether a file may be read, by what it is: hard links and mounts give one thing many names.
+// checkOpenFile returns an error if f is a system file or a protected file. It checks the file's identity, because hard
+// links and mounts can give a file many names.
 func (r *fileRules) checkOpenFile(path string, f *os.File) error {
 	info, err := f.Stat()
 	if err != nil {
@@ -149,15 +153,15 @@ func (r *fileRules) checkOpenFile(path string, f *os.File) error {
 	return nil
 }
 
-// isInDir tells whether a clean path is that of a directory or of something in it.
+// isInDir reports whether the clean path is dir or is inside dir.
 func isInDir(dir, path string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }
 
-// TellFiles logs which files a resource that is about to run reads, as long as AllowFiles allows any directory. Whoever
-// wants to restrict them learns what that would cut off.
+// TellFiles logs a warning with the files that the claimed resource will read, unless AllowFiles has restricted the
+// directories. The warning shows an operator what such a restriction would affect.
 func TellFiles(c cluster.Claim, log *slog.Logger) {
-	if c.Past != nil || !filePolicy.isUnrestricted() { // a resource in trouble was logged when it first ran
+	if c.Past != nil || !filePolicy.isUnrestricted() { // a failing resource was logged on its first run
 		return
 	}
 	if named := filesInSpec(c.Spec); len(named) > 0 {
@@ -172,9 +176,9 @@ func (r *fileRules) isUnrestricted() bool {
 	return len(r.allowedDirs) == 0
 }
 
-// filesInSpec returns the files that a spec names, wherever in it.
+// filesInSpec returns the sorted paths of all files that spec names, at any depth.
 func filesInSpec(spec json.RawMessage) []string {
-	if !bytes.Contains(spec, []byte("_file")) { // most name none
+	if !bytes.Contains(spec, []byte("_file")) { // fast path: most specs name no file
 		return nil
 	}
 	var value any

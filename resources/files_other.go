@@ -4,7 +4,7 @@ package resources
 
 import "os"
 
-const safeOpenFlags = 0 // what differs between these systems is left to the look before
+const safeOpenFlags = 0 // the flags are not portable, so these systems rely on checkPath
 
-// isOnPseudoFS tells nothing here: these systems have no /proc, or not one that could be mounted elsewhere.
+// isOnPseudoFS returns false: these systems have no /proc, or none that can be mounted elsewhere.
 func isOnPseudoFS(*os.File) bool { return false }

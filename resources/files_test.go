@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// resetFilePolicy makes a test's rules end with it.
+// resetFilePolicy restores the global file policy when the test ends.
 func resetFilePolicy(t *testing.T) {
 	t.Helper()
 	t.Cleanup(func() {
@@ -42,7 +42,7 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-// No name gives a spec what the node keeps for itself, or what the system says of it.
+// A spec cannot read protected files or system files under any name.
 func TestSpecsGetNoneOfTheNodesFiles(t *testing.T) {
 	resetFilePolicy(t)
 	t.Setenv("DRM_PASSWORD", "hush")
@@ -83,7 +83,7 @@ func TestSpecsGetNoneOfTheNodesFiles(t *testing.T) {
 	}
 }
 
-// A spec whose files can't be read by any node is refused when it is put.
+// A spec that names a file which no node may read fails validation.
 func TestFilesOfTheSystemAreRefusedInSpecs(t *testing.T) {
 	var s Secret
 	if err := json.Unmarshal([]byte(`{"from_file": "/proc/self/environ"}`), &s); err == nil || !strings.Contains(err.Error(), "below /proc, which no spec may read") {
@@ -95,12 +95,12 @@ func TestFilesOfTheSystemAreRefusedInSpecs(t *testing.T) {
 	}
 }
 
-// With directories for them, files lie there, and what links in them lead to does too.
+// With allowed directories, files and the targets of symbolic links must be inside them.
 func TestFilesLieInTheSecretDir(t *testing.T) {
 	resetFilePolicy(t)
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
-	// As Kubernetes has it: a link to a link into a directory that is replaced as a whole.
+	// The Kubernetes layout: a link to a link into a directory that is replaced atomically.
 	writeFile(t, at("secrets/..2026_12/token"), "feed")
 	writeFile(t, at("other/token"), "other")
 	writeFile(t, at("secrets-not/token"), "no")
@@ -122,7 +122,7 @@ func TestFilesLieInTheSecretDir(t *testing.T) {
 	}
 }
 
-// While there is no such directory, it is told which resources read files, and which.
+// While directories are unrestricted, the files that a resource reads are logged.
 func TestFilesAreTold(t *testing.T) {
 	resetFilePolicy(t)
 	var log strings.Builder

@@ -11,8 +11,8 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// Whatever the input, Decode returns; it takes nothing that encoding/json or planning would refuse, and its errors name
-// places in the text.
+// Decode terminates on any input, accepts nothing that encoding/json or cluster.ReadShared rejects, and reports only
+// positions within the text.
 func FuzzDecode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, spec []byte) {
 		err := Decode(spec, &sample{})
@@ -37,7 +37,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// Sizes and rates are the same when they are written and read again.
+// Sizes survive a round trip through text, and rates are never negative.
 func FuzzQuantities(f *testing.F) {
 	f.Fuzz(func(t *testing.T, said string) {
 		var s, sameSize Size
@@ -54,13 +54,13 @@ func FuzzQuantities(f *testing.F) {
 	})
 }
 
-// A URL that is taken stays one when its host is written in ASCII, and leads to the same path.
+// A valid URL keeps its port and path when its host is converted to ASCII.
 func FuzzURL(f *testing.F) {
 	f.Fuzz(func(t *testing.T, raw string) {
 		if CheckURL("url", raw, "https", "wss") != nil {
 			return
 		}
-		before, _ := url.Parse(raw) // it was checked
+		before, _ := url.Parse(raw) // validated above
 		after, err := url.Parse(ASCIIURL(raw))
 		if err != nil || after.Path != before.Path || after.Port() != before.Port() || ASCIIAddress(after.Host) != after.Host {
 			t.Errorf("%q becomes %q (%v)", raw, ASCIIURL(raw), err)

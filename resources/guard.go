@@ -21,32 +21,33 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Guard decides which addresses a node may connect to on behalf of resources. It judges at the moment of
-// dialling, the address that a name was resolved to, so a name that changes its answer gains nothing. Loopback,
-// link-local and metadata addresses, private networks and everything else that the IANA registries keep
-// from the public internet are refused; any port is allowed. Only the operator can widen it. The zero Guard is the
-// strictest. It may be used concurrently and must not be changed once it is.
+// Guard is the egress guard, which decides which addresses a node may connect to on behalf of resources. It checks the
+// resolved address at dial time, so DNS rebinding cannot bypass it. It refuses loopback, link-local, metadata and
+// private addresses, and all others that the IANA registries exclude from the public internet. Any port is allowed.
+// Only the operator can allow more.
+//
+// The zero value is the strictest. A Guard is safe for concurrent use and must not be modified after its first use.
 type Guard struct {
 	AllowLoopback bool // --egress-allow-loopback
 	AllowPrivate  bool // --egress-allow-private
-	// Store are the addresses of the store that drm runs on: refused whatever is allowed. A loopback address
-	// stands for all of them with that port.
+	// Store lists the addresses of drm's own store, which are always refused. A loopback address stands for all
+	// loopback addresses with that port.
 	Store []netip.AddrPort
-	// StoreNow returns further ones, as they are now: the store's machines may be replaced. nil: there are none.
+	// StoreNow, if not nil, returns additional current addresses of the store, whose members may be replaced.
 	StoreNow func() []netip.AddrPort
-	// Descriptors is how many descriptors the process may have in use for resources to open another connection; the
-	// rest is kept for the store and the node's own port. 0: all there are.
+	// Descriptors is the number of open file descriptors at which resources are refused new connections. The remainder
+	// is reserved for the store and the node's own port. Zero means no limit.
 	Descriptors int
 	Meter       Meter
 }
 
-// BlockedError tells that the guard refused an address.
+// BlockedError is the error for an address that the Guard refused.
 type BlockedError struct {
 	Address string
 	Reason  string // one of BlockReasons
 }
 
-// Error says what was refused and which flag, if any, would allow it.
+// Error returns the refused address, the reason, and the flag that would allow the address, if any.
 func (e *BlockedError) Error() string {
 	text := fmt.Sprintf("connect to %s: refused, the address is %s", e.Address, blockDescriptions[e.Reason])
 	switch e.Reason {
@@ -60,7 +61,8 @@ func (e *BlockedError) Error() string {
 	return text + "; no flag allows it"
 }
 
-// NotHere tells whether a flag would allow it, which another node may have: see cluster.IsNotHere.
+// NotHere reports whether a flag would allow the address, so that the resource might work on another node. See
+// cluster.IsNotHere.
 func (e *BlockedError) NotHere() bool { return e.Reason == BlockLoopback || e.Reason == BlockPrivate }
 
 var blockDescriptions = map[string]string{
@@ -73,7 +75,7 @@ var blockDescriptions = map[string]string{
 	BlockSpec:      "excluded by the resource's own spec (network.allow_cidrs, network.deny_cidrs)",
 }
 
-// Ranges that the operator's flags open, and addresses within them that stay closed.
+// The address ranges that the Guard distinguishes. Flags can allow loopbacks and privates, but never metadata.
 var (
 	loopbacks = mustParsePrefixes("127.0.0.0/8", "::1/128")
 	privates  = mustParsePrefixes("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
@@ -91,11 +93,11 @@ func mustParsePrefixes(texts ...string) []netip.Prefix {
 	return list
 }
 
-// Dialer returns a dialer that refuses what the guard refuses. TCP keepalive is off: whoever keeps a connection
-// asks the other side by its own protocol.
+// Dialer returns a dialer that enforces the guard. TCP keepalive is disabled, because long-lived connections use the
+// heartbeats of their own protocol.
 func (g *Guard) Dialer() *net.Dialer { return g.DialerWithin(Network{}) }
 
-// DialerWithin returns a dialer that refuses what the guard refuses, and what the spec of a resource excludes besides.
+// DialerWithin returns a dialer that enforces the guard and also the CIDR lists of a spec's network settings.
 func (g *Guard) DialerWithin(n Network) *net.Dialer {
 	control := func(network, address string, socket syscall.RawConn) error {
 		if err := g.checkAddress(network, address, &n); err != nil {
@@ -106,7 +108,8 @@ func (g *Guard) DialerWithin(n Network) *net.Dialer {
 	return &net.Dialer{Control: control, KeepAlive: -1}
 }
 
-// checkAddress is called between the making of a socket and its connect, with the address already resolved.
+// checkAddress returns an error if the guard or n forbids the resolved address. The dialer calls it after creating the
+// socket and before connecting.
 func (g *Guard) checkAddress(network, address string, n *Network) error {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil || network != "tcp4" && network != "tcp6" {
@@ -123,8 +126,8 @@ func (g *Guard) checkAddress(network, address string, n *Network) error {
 	return &BlockedError{Address: address, Reason: reason}
 }
 
-// checkDescriptors refuses a connection that would take a descriptor which is kept for others. A system gives the lowest number
-// that is free, so the number says how many are in use.
+// checkDescriptors returns an error if socket uses one of the reserved descriptors. The system assigns the lowest free
+// number, so the socket's number indicates how many descriptors are in use.
 func (g *Guard) checkDescriptors(socket syscall.RawConn) error {
 	if g.Descriptors == 0 {
 		return nil
@@ -137,8 +140,8 @@ func (g *Guard) checkDescriptors(socket syscall.RawConn) error {
 		"raise its limit of open files (LimitNOFILE, ulimit -n) or give it less to hold (--capacity)", g.Descriptors)
 }
 
-// effectiveAddr returns the address that a connection really leads to: for an IPv4 address inside an IPv6 one, mapped
-// (::ffff:0:0/96) or translated by NAT64 (64:ff9b::/96), the IPv4 address.
+// effectiveAddr returns the address that a connection to addr reaches. It extracts the IPv4 address from an IPv4-mapped
+// (::ffff:0:0/96) or NAT64 (64:ff9b::/96) address.
 func effectiveAddr(addr netip.Addr) netip.Addr {
 	addr = addr.WithZone("").Unmap()
 	if nat64.Contains(addr) {
@@ -148,7 +151,8 @@ func effectiveAddr(addr netip.Addr) netip.Addr {
 	return addr
 }
 
-// blockReason returns why an address is refused, "" if it is not. 6to4 (2002::/16) is refused whatever it wraps.
+// blockReason returns the Block constant for which an address is refused, or "" if it is allowed. 6to4 addresses
+// (2002::/16) are refused whatever address they embed.
 func (g *Guard) blockReason(to netip.AddrPort) string {
 	addr := effectiveAddr(to.Addr())
 	switch {
@@ -158,7 +162,7 @@ func (g *Guard) blockReason(to netip.AddrPort) string {
 		return BlockMetadata
 	case addr.IsLinkLocalUnicast():
 		return BlockLinkLocal
-	case inAnyPrefix(addr, loopbacks) || addr.IsUnspecified(): // 0.0.0.0 reaches the own machine
+	case inAnyPrefix(addr, loopbacks) || addr.IsUnspecified(): // 0.0.0.0 reaches the local machine
 		return reasonUnless(g.AllowLoopback, BlockLoopback)
 	case inAnyPrefix(addr, privates):
 		return reasonUnless(g.AllowPrivate, BlockPrivate)
@@ -168,6 +172,7 @@ func (g *Guard) blockReason(to netip.AddrPort) string {
 	return ""
 }
 
+// isStore reports whether addr and port reach drm's own store.
 func (g *Guard) isStore(addr netip.Addr, port uint16) bool {
 	stores := g.Store
 	if g.StoreNow != nil {
@@ -192,6 +197,7 @@ func inAnyPrefix(addr netip.Addr, ranges []netip.Prefix) bool {
 	return false
 }
 
+// reasonUnless returns reason, or "" if allowed is true.
 func reasonUnless(allowed bool, reason string) string {
 	if allowed {
 		return ""
@@ -199,26 +205,26 @@ func reasonUnless(allowed bool, reason string) string {
 	return reason
 }
 
-// IsBlocked tells whether an error comes from the guard.
+// IsBlocked reports whether err wraps a *BlockedError.
 func IsBlocked(err error) bool {
 	var blocked *BlockedError
 	return errors.As(err, &blocked)
 }
 
-// Network is the "network" field of a spec, the same for every kind and sink: what of the network it wants to reach. It
-// only ever narrows what the operator of the node allows by the Guard.
+// Network is the "network" field of a spec, shared by all kinds and sinks. It can only narrow what the node's Guard
+// allows.
 type Network struct {
-	// AllowHTTP lets a server that is called by https lead to an http URL. The URLs of the spec may have either.
+	// AllowHTTP lets an https server refer the client to an http URL. The spec's own URLs may always use either scheme.
 	AllowHTTP  bool           `json:"allow_http"`
-	AllowCIDRs []netip.Prefix `json:"allow_cidrs"` // only these addresses; empty: any
-	DenyCIDRs  []netip.Prefix `json:"deny_cidrs"`  // never these
-	Ports      []int          `json:"ports"`       // only these; empty: any
-	// Proxy is http://host:port, or with a user before the host, and is asked (CONNECT) for each connection.
+	AllowCIDRs []netip.Prefix `json:"allow_cidrs"` // if not empty, only these addresses are allowed
+	DenyCIDRs  []netip.Prefix `json:"deny_cidrs"`  // these addresses are refused
+	Ports      []int          `json:"ports"`       // if not empty, only these ports are allowed
+	// Proxy is an HTTP proxy, http://[user@]host:port, through which every connection is tunneled with CONNECT.
 	Proxy         string `json:"proxy"`
 	ProxyPassword Secret `json:"proxy_password"`
 }
 
-// Check says what is wrong with the settings as such.
+// Check validates the network settings.
 func (n *Network) Check() error {
 	var wrong []error
 	for i, port := range n.Ports {
@@ -228,10 +234,11 @@ func (n *Network) Check() error {
 		"is given with allow_cidrs or deny_cidrs, which a proxy that looks up names itself makes void; leave one of them out"))...)
 }
 
+// checkProxy validates Proxy and ProxyPassword.
 func (n *Network) checkProxy() error {
 	u, err := url.Parse(n.Proxy)
 	if err != nil {
-		return CheckURL("network.proxy", n.Proxy, "http") // says what is wrong, and not what it is
+		return CheckURL("network.proxy", n.Proxy, "http") // unlike err, this does not repeat the URL
 	}
 	password, isLiteral := n.ProxyPassword.Written()
 	_, hasPassword := u.User.Password()
@@ -247,8 +254,8 @@ func (n *Network) checkProxy() error {
 	return CheckURL("network.proxy", u.String(), "http")
 }
 
-// CheckURL does as the function CheckURL for a URL of the spec that is to be called by HTTP, and refuses what the
-// settings exclude. A nil Network excludes nothing.
+// CheckURL validates an http or https URL like the function CheckURL, and checks its port against n.Ports. A nil
+// Network allows every port.
 func (n *Network) CheckURL(field, raw string) error {
 	urlErr := CheckURL(field, raw, "https", "http")
 	if n == nil || urlErr != nil && !cluster.IsOverlooked(urlErr) {
@@ -265,22 +272,22 @@ func (n *Network) CheckURL(field, raw string) error {
 	return errors.Join(n.CheckPort(field, port), urlErr)
 }
 
-// CheckPort refuses a port that the settings exclude.
+// CheckPort returns a spec error for field if n.Ports excludes port.
 func (n *Network) CheckPort(field, port string) error {
 	named := len(n.Ports) == 0 || slices.ContainsFunc(n.Ports, func(p int) bool { return strconv.Itoa(p) == port })
 	return WrongIf(!named, field, fmt.Sprintf("has port %s, which is not among network.ports %v; add it there", port, n.Ports))
 }
 
-// excludes tells whether an address is one that the spec itself does not want to reach.
+// excludes reports whether the spec's CIDR lists forbid addr.
 func (n *Network) excludes(addr netip.Addr) bool {
 	return inAnyPrefix(addr, n.DenyCIDRs) || len(n.AllowCIDRs) > 0 && !inAnyPrefix(addr, n.AllowCIDRs)
 }
 
-// maxProxyHeader is how much a proxy's answer may hold.
+// maxProxyHeader is the size limit of a proxy's response to CONNECT.
 const maxProxyHeader = 64 << 10
 
-// Connect makes a TCP connection to an address, host:port, which the guard and the spec judge, through the spec's proxy
-// if it has one: then they judge the proxy. It ends with ctx.
+// Connect opens a TCP connection to addr (host:port), subject to the guard and to n. If n has a proxy, Connect tunnels
+// through it, and the checks apply to the proxy's address. Canceling ctx aborts the attempt.
 func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (net.Conn, error) {
 	addr = ASCIIAddress(addr)
 	if n.Proxy == "" {
@@ -288,7 +295,7 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 	}
 	u, err := url.Parse(n.Proxy)
 	if err != nil {
-		return nil, errors.New("read network.proxy: it is malformed") // Check refuses such a one
+		return nil, errors.New("read network.proxy: it is malformed") // Check rejects such a proxy
 	}
 	port := u.Port()
 	if port == "" {
@@ -305,8 +312,8 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 	return conn, nil
 }
 
-// openTunnel asks the proxy at the other end of a connection to pass on bytes to an address (RFC 9110, section 9.3.6), on
-// behalf of a user unless that is nil.
+// openTunnel sends a CONNECT request for addr to the proxy on conn (RFC 9110, section 9.3.6) and checks the response.
+// It authenticates if user is not nil.
 func openTunnel(ctx context.Context, conn net.Conn, user *url.Userinfo, password Secret, addr string) error {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
@@ -321,7 +328,7 @@ func openTunnel(ctx context.Context, conn net.Conn, user *url.Userinfo, password
 	if err := req.Write(conn); err != nil {
 		return fmt.Errorf("ask network.proxy: %w", err)
 	}
-	// The other side speaks only after we did: what follows the answer's head would be the proxy's own doing.
+	// The target speaks only after the client has, so any bytes after the response headers come from the proxy.
 	reader := bufio.NewReaderSize(io.LimitReader(conn, maxProxyHeader), 4<<10)
 	resp, err := http.ReadResponse(reader, req)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// What is refused, by which reason, and what the operator's flags open.
+// Each address is refused for the right reason, and the flags allow only their own ranges.
 func TestGuardJudges(t *testing.T) {
 	store := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:2379"), netip.MustParseAddrPort("10.0.0.5:2379")}
 	strict := &Guard{Store: store}
@@ -58,7 +58,7 @@ func TestGuardJudges(t *testing.T) {
 	}
 }
 
-// A refusal says what would allow it. Nothing is dialled.
+// The error for a refused address names the flag that would allow it. Nothing is dialed.
 func TestRefusalsSayWhatHelps(t *testing.T) {
 	for address, says := range map[string]string{
 		"127.0.0.1:80":                "--egress-allow-loopback",
@@ -74,7 +74,7 @@ func TestRefusalsSayWhatHelps(t *testing.T) {
 	}
 }
 
-// The guard judges what a name resolved to, tells which flag would help, and counts.
+// The guard checks the resolved address, names the flag that would allow it, and counts the refusal.
 func TestGuardAtDial(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -99,7 +99,7 @@ func TestGuardAtDial(t *testing.T) {
 	_ = conn.Close()
 }
 
-// Every reason has a description, and every label that the package can use is announced.
+// BlockReasons and blockDescriptions list the same reasons.
 func TestReasonsAreDescribed(t *testing.T) {
 	for _, reason := range BlockReasons() {
 		if blockDescriptions[reason] == "" {
@@ -111,7 +111,7 @@ func TestReasonsAreDescribed(t *testing.T) {
 	}
 }
 
-// A spec narrows what may be reached, also of addresses in disguise, and widens nothing.
+// A spec can narrow the allowed addresses, including mapped and NAT64 ones, but cannot widen them.
 func TestNetworkNarrows(t *testing.T) {
 	prefix := func(s string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(s)} }
 	guard := &Guard{AllowPrivate: true}
@@ -140,7 +140,7 @@ func TestNetworkNarrows(t *testing.T) {
 	}
 }
 
-// Which URLs a spec's own settings allow.
+// A spec's network settings restrict the ports of its URLs.
 func TestNetworkURLs(t *testing.T) {
 	for _, test := range []struct {
 		n         *Network
@@ -162,7 +162,7 @@ func TestNetworkURLs(t *testing.T) {
 	}
 }
 
-// The credentials of a proxy are where no log shows them, and whole.
+// A proxy's user and password must be given together, and the password must not be in the URL.
 func TestProxyCredentials(t *testing.T) {
 	password := Literal("hush")
 	for _, test := range []struct {
@@ -185,7 +185,7 @@ func TestProxyCredentials(t *testing.T) {
 	}
 }
 
-// Resources open no connection with a descriptor that is kept for the store and the node's port.
+// Resources cannot use the descriptors that are reserved for the store and the node's port.
 func TestGuardKeepsDescriptors(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -20,10 +20,10 @@ import (
 	"github.com/drm-cluster/drm/internal/mask"
 )
 
-// Headers are HTTP headers of a spec; their values may be secrets.
+// Headers holds the HTTP headers of a spec. Each value may be a secret.
 type Headers map[string]Secret
 
-// Check refuses names that HTTP doesn't allow and those in own, which drm keeps to itself.
+// Check validates the header names and literal values. It also rejects the names in own, which drm sets itself.
 func (h Headers) Check(own ...string) error {
 	var wrong []error
 	for _, name := range slices.Sorted(maps.Keys(h)) {
@@ -50,7 +50,7 @@ func (h Headers) Has(name string) bool {
 	return false
 }
 
-// Read reads the secrets and returns what to send. Errors never hold a value.
+// Read resolves the secrets and returns the headers to send. Errors never include a value.
 func (h Headers) Read() (http.Header, error) {
 	header := make(http.Header, len(h)+2)
 	for name, secret := range h {
@@ -66,26 +66,26 @@ func (h Headers) Read() (http.Header, error) {
 	return header, nil
 }
 
-// IsToken tells whether a name is a token of RFC 9110, section 5.6.2, as names of headers are.
+// IsToken reports whether name is a token (RFC 9110, section 5.6.2), as a header name must be.
 func IsToken(name string) bool {
 	return name != "" && !strings.ContainsFunc(name, func(r rune) bool {
 		return r <= ' ' || r >= 0x7f || strings.ContainsRune(`"(),/:;<=>?@[\]{}`, r)
 	})
 }
 
-// IsHeaderValue tells whether a text can be the value of a header: it has no line break or other control character,
-// which would make of it two.
+// IsHeaderValue reports whether value is a valid header value. It must not contain control characters other than tab,
+// since a line break would start another header.
 func IsHeaderValue(value string) bool {
 	return !strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f })
 }
 
-// FenceHeader carries the epoch to whoever is connected to, so that it can refuse an older holder.
+// FenceHeader is the header that carries the epoch as a fencing token, so that a server can reject a stale holder.
 const FenceHeader = "drm-fence"
 
-// Statuses are some status codes of HTTP: one, such as "429", or a hundred, such as "5xx".
+// Statuses is a range of HTTP status codes: a single code such as "429", or a class such as "5xx".
 type Statuses struct{ first, last int }
 
-// UnmarshalText reads them.
+// UnmarshalText parses a code or a class from 200 to 599.
 func (s *Statuses) UnmarshalText(b []byte) error {
 	digits, hundred := strings.CutSuffix(string(b), "xx")
 	n, err := strconv.Atoi(digits)
@@ -99,42 +99,42 @@ func (s *Statuses) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// StatusesOf returns statuses written as in a spec; it panics on any that are not.
+// StatusesOf parses statuses in spec notation. It panics if one is invalid.
 func StatusesOf(texts ...string) []Statuses {
 	list := make([]Statuses, len(texts))
 	for i, text := range texts {
 		if err := list[i].UnmarshalText([]byte(text)); err != nil {
-			panic("resources: " + err.Error()) // a mistake in our own source
+			panic("resources: " + err.Error()) // a programming error
 		}
 	}
 	return list
 }
 
-// HasStatus tells whether a status is among some.
+// HasStatus reports whether any range in list contains status.
 func HasStatus(list []Statuses, status int) bool {
 	return slices.ContainsFunc(list, func(s Statuses) bool { return s.first <= status && status <= s.last })
 }
 
-// maxServerMessage is how much of what a server says people are shown.
+// maxServerMessage is the number of characters of a server's error message that are displayed.
 const maxServerMessage = 200
 
-// errorMembers are where servers say in JSON what is wrong. Nothing else of an answer is shown: it may hold what opens
-// an account.
+// errorMembers lists the JSON members in which servers describe errors. The rest of a response is never displayed,
+// because it may contain credentials.
 var errorMembers = []string{"error", "errors", "error_code", "error_description", "code", "status", "title", "message", "msg", "detail", "reason"}
 
-// ReadRefusal reads what a server says with an answer that is of no use, as far as people could be told of it.
+// ReadRefusal reads the first 4 KiB of the body of an error response, for use with Words or Said.
 func ReadRefusal(body io.Reader) []byte {
-	data, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // what there is of it
+	data, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // a partial body is still useful
 	return data
 }
 
-// Words returns what a server says is wrong, for a status or a log: one line, cut when it is long; "" if it says
-// nothing of the kind.
+// Words extracts the server's error message from a response body, as one line of limited length for a status or a log.
+// It returns "" if the body has no such message.
 func Words(body []byte) string {
 	text := ""
 	switch v := ParseData(body).(type) {
 	case string:
-		if !strings.HasPrefix(strings.TrimSpace(v), "<") { // a page for browsers
+		if !strings.HasPrefix(strings.TrimSpace(v), "<") { // skip HTML pages
 			text = v
 		}
 	case map[string]any:
@@ -149,6 +149,8 @@ func Words(body []byte) string {
 	return text
 }
 
+// errorDetails returns "name: value" for each string or number in v that errorMembers lists, searching one level of
+// nested objects.
 func errorDetails(v map[string]any, depth int) (all []string) {
 	for _, name := range errorMembers {
 		switch member := v[name].(type) {
@@ -164,7 +166,7 @@ func errorDetails(v map[string]any, depth int) (all []string) {
 	return all
 }
 
-// Said returns Words after a colon, to be put behind what a server answered; "" if it says nothing.
+// Said returns ": " followed by Words(body), for appending to an error message. It returns "" if Words does.
 func Said(body []byte) string {
 	if words := Words(body); words != "" {
 		return ": " + words
@@ -172,8 +174,8 @@ func Said(body []byte) string {
 	return ""
 }
 
-// CheckURL says what is wrong with a URL that is to be one of the schemes. Errors don't repeat the URL, which
-// may hold a secret in its query, or a password that looks like a port.
+// CheckURL validates the URL in the given spec field, which must have one of the schemes. Errors do not repeat the URL,
+// because it may contain a secret in its query or a password that is parsed as a port.
 func CheckURL(field, raw string, schemes ...string) error {
 	want := schemes[0] + "://host:port/path"
 	if raw == "" {
@@ -187,7 +189,7 @@ func CheckURL(field, raw string, schemes ...string) error {
 	case strings.TrimSpace(raw) != raw && err != nil:
 		return Wrong(field, "begins or ends with a space or a line break; leave it out")
 	case err != nil:
-		return Wrong(field, "is malformed; give it "+want) // the reason would repeat what it takes for a port: a password up to its first / ? or #
+		return Wrong(field, "is malformed; give it "+want) // err could quote a password as the port
 	}
 	port, err := strconv.ParseUint(u.Port(), 10, 16)
 	_, nameErr := asciiHost(u.Hostname())
@@ -213,11 +215,12 @@ func CheckURL(field, raw string, schemes ...string) error {
 	return nil
 }
 
-// HostOf returns host and port of a URL that was checked, by which those are told that ask the same server.
+// HostOf returns the host:port of a validated URL, with the scheme's default port if it has none. Resources with the
+// same result are treated as clients of the same server.
 func HostOf(raw string) string {
 	u, err := url.Parse(raw)
 	if err != nil {
-		return raw // it was checked: this can't be
+		return raw // unreachable: the input has been validated
 	}
 	port := u.Port()
 	if port == "" {
@@ -226,11 +229,12 @@ func HostOf(raw string) string {
 	return net.JoinHostPort(u.Hostname(), port)
 }
 
-// isInvisible tells of characters that nobody sees, and that come along when a URL is copied.
+// isInvisible reports whether r is white space or a format character. Such characters are often copied along with a
+// URL.
 func isInvisible(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
 
-// asciiHost returns a host as name servers, certificates and other servers know it: xn--bcher-kva.example for
-// bücher.example. What is ASCII stays as it is.
+// asciiHost converts an internationalized host name to the ASCII form used in DNS and certificates, such as
+// xn--bcher-kva.example for bücher.example. An ASCII name is returned unchanged.
 func asciiHost(host string) (string, error) {
 	if !strings.ContainsFunc(host, func(r rune) bool { return r >= utf8.RuneSelf }) {
 		return host, nil
@@ -238,7 +242,8 @@ func asciiHost(host string) (string, error) {
 	return idna.Lookup.ToASCII(host)
 }
 
-// ASCIIAddress does so for an address, host:port or host, and leaves alone what can't be a name.
+// ASCIIAddress converts the host of addr (host:port or host) to its ASCII (Punycode) form. It returns addr unchanged if
+// the host is not a valid name.
 func ASCIIAddress(addr string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -254,7 +259,7 @@ func ASCIIAddress(addr string) string {
 	}
 }
 
-// ASCIIURL does so for the host of a URL that was checked.
+// ASCIIURL converts the host of a validated URL to its ASCII (Punycode) form.
 func ASCIIURL(raw string) string {
 	u, err := url.Parse(raw)
 	if err != nil || ASCIIAddress(u.Host) == u.Host {
@@ -264,18 +269,18 @@ func ASCIIURL(raw string) string {
 	return u.String()
 }
 
-// RedactURL returns a URL as it may be shown: without credentials, query and fragment, and without what may be a key in
-// its path.
+// RedactURL returns a URL that is safe to display. It removes the credentials, query and fragment, and masks path
+// segments that look like keys.
 func RedactURL(raw string) string { return mask.URL(ASCIIURL(raw)) }
 
-// TooMany tells whether a status says that there are too many requests from here: 429, or 418 by those who say so
-// before they ban.
+// TooMany reports whether an HTTP status means that this client is rate limited: 429, or 418, which some services send
+// before they ban a client.
 func TooMany(status int) bool {
 	return status == http.StatusTooManyRequests || status == http.StatusTeapot
 }
 
-// RetryAfter reads the header Retry-After: seconds, with or without a fraction, or a date. The result is 0 if the header
-// is missing, malformed or in the past. It never exceeds most, so a server can't make us wait longer.
+// RetryAfter parses the Retry-After header: whole or fractional seconds, or a date. It returns 0 if the header is
+// missing, malformed or in the past. The result is capped at maxDelay, so a server cannot impose an unbounded wait.
 func RetryAfter(h http.Header, now time.Time, maxDelay time.Duration) time.Duration {
 	s := strings.TrimSpace(h.Get("Retry-After"))
 	if strings.Trim(s, "0123456789.") == "" {

@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// What is copied along with a URL is refused when the spec is put; what ran with it runs on.
+// White space and invisible characters in a URL are rejected, but tolerated where earlier versions accepted them.
 func TestURLsAsPasted(t *testing.T) {
 	for raw, want := range map[string]struct {
 		says       string
@@ -33,7 +33,7 @@ func TestURLsAsPasted(t *testing.T) {
 	}
 }
 
-// Name servers, proxies and certificates know a host in ASCII alone.
+// Internationalized host names are converted to the ASCII form that DNS, proxies and certificates use.
 func TestInternationalHosts(t *testing.T) {
 	for addr, want := range map[string]string{
 		"bücher.example:443": "xn--bcher-kva.example:443", "BÜCHER.example": "xn--bcher-kva.example", "a_b:1": "a_b:1", "[::1]:443": "[::1]:443",
@@ -47,7 +47,7 @@ func TestInternationalHosts(t *testing.T) {
 	}
 }
 
-// Retry-After comes as seconds, as a date, or broken, and is bounded.
+// Retry-After may be seconds, a date or malformed, and the result is capped.
 func TestRetryAfter(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for text, want := range map[string]time.Duration{
@@ -74,7 +74,7 @@ func TestRetryAfter(t *testing.T) {
 	}
 }
 
-// A header value with a line break would be a second header. It is refused, and not shown.
+// A header value with a line break would inject a second header. It is rejected, and is not in the error.
 func TestHeaderInjection(t *testing.T) {
 	_, err := Headers{"A": Literal("x\r\nB: hush")}.Read()
 	if err == nil || strings.Contains(err.Error(), "hush") || !strings.Contains(err.Error(), "header A") {
@@ -82,7 +82,7 @@ func TestHeaderInjection(t *testing.T) {
 	}
 }
 
-// A URL is shown without what may be secret in it.
+// RedactURL removes the parts of a URL that may be secret.
 func TestRedactURL(t *testing.T) {
 	for url, want := range map[string]string{
 		"wss://u:p@x.example:1/a?token=t#f": "wss://x.example:1/a",

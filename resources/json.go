@@ -16,16 +16,16 @@ import (
 	"github.com/drm-cluster/drm/internal/scan"
 )
 
-// ParseJSON reads one JSON value. Its numbers are int or float64; those that neither holds, such as an id above 2^63,
-// are a json.Number with all its digits.
+// ParseJSON parses one JSON value. Numbers become int or float64. A number that fits neither, such as an ID above 2^63,
+// stays a json.Number with all its digits.
 func ParseJSON(data []byte) (any, error) {
 	v, err := ParseExact(data)
 	return toFloats(v), err
 }
 
-// ParseExact reads one JSON value for expressions. Its whole numbers are int, as far as they fit. Every other number is
-// a json.Number, whose digits are still there when the value is passed on; where an expression computes or compares, it
-// is a float64.
+// ParseExact parses one JSON value for use in expressions. Integers that fit become int. Every other number stays a
+// json.Number, which keeps its digits when an expression passes it through, and acts as a float64 in arithmetic and
+// comparisons.
 func ParseExact(data []byte) (any, error) {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.UseNumber()
@@ -39,7 +39,7 @@ func ParseExact(data []byte) (any, error) {
 	return convertInts(v), nil
 }
 
-// ParseData returns what expressions call data: what its JSON says, or its text if it is none.
+// ParseData returns the value that expressions see as data: the result of ParseExact, or a string if data is not JSON.
 func ParseData(data []byte) any {
 	v, err := ParseExact(data)
 	if err != nil {
@@ -48,7 +48,7 @@ func ParseData(data []byte) any {
 	return v
 }
 
-// convertInts makes an int of every whole number that fits into one.
+// convertInts replaces, in place, every json.Number in v that fits an int.
 func convertInts(v any) any {
 	switch v := v.(type) {
 	case json.Number:
@@ -67,10 +67,11 @@ func convertInts(v any) any {
 	return v
 }
 
-// Canonical writes a value from ParseExact so that equal values give equal bytes, however they were written: members in
-// order, numbers as a float64 prints them unless that would lose digits.
+// Canonical encodes a value from ParseExact so that equal values give equal bytes, however they were written. Object
+// members are sorted, and numbers are formatted as float64 unless that would lose digits.
 func Canonical(v any) ([]byte, error) { return EncodeJSON(shortenNumbers(v)) }
 
+// shortenNumbers returns a copy of v in which every json.Number that a float64 preserves is replaced by that float64.
 func shortenNumbers(v any) any {
 	switch v := v.(type) {
 	case json.Number:
@@ -93,42 +94,42 @@ func shortenNumbers(v any) any {
 	return v
 }
 
-// sameNumber tells whether two numbers of JSON are equal to the last digit.
+// sameNumber reports whether two JSON numbers are exactly equal.
 func sameNumber(a, b string) bool {
 	digitsA, exponentA := splitScientific(a)
 	digitsB, exponentB := splitScientific(b)
 	return digitsA == digitsB && (digitsA == "" || exponentA == exponentB && a[0] == '-' == (b[0] == '-'))
 }
 
-// splitScientific returns the digits of a number from the first to the last that is not zero, and the power of ten of the
-// first.
+// splitScientific returns the significant digits of a JSON number and the decimal exponent of the first of them.
 func splitScientific(number string) (digits string, exponent int) {
 	mantissa, power, _ := strings.Cut(strings.ToLower(strings.TrimPrefix(number, "-")), "e")
 	whole, fraction, _ := strings.Cut(mantissa, ".")
-	exponent, _ = strconv.Atoi(power) // one that is out of range belongs to no float64
+	exponent, _ = strconv.Atoi(power) // an exponent that is out of range matches no float64 anyway
 	digits = strings.TrimLeft(whole+fraction, "0")
 	exponent += len(digits) - len(fraction)
 	return strings.TrimRight(digits, "0"), exponent
 }
 
-// Original is JSON as it came, with the value that expressions see of it. What they pass on of it is written as it
-// came, but for white space: members keep their order, numbers their digits, and text its escapes.
+// Original pairs a JSON document with its parsed value. When an expression passes an object or list of that value
+// through, Original encodes it from the source bytes, without white space. This preserves member order, the digits of
+// numbers, and string escapes.
 type Original struct {
 	Raw   []byte // valid JSON
-	Value any    // what ParseJSON made of it
+	Value any    // Raw, parsed
 
-	spans map[containerID]span // of its objects and lists; nil: not looked for yet
+	spans map[containerID]span // where each object and list of Value is in Raw; built on first use
 }
 
-// containerID tells the objects and lists of a value apart.
+// containerID identifies a map or slice within a parsed value.
 type containerID struct {
 	pointer uintptr
-	length  int // of a list: a part of one begins at the same place
+	length  int // distinguishes a slice from its prefixes; -1 for a map
 }
 
 type span struct{ from, to int }
 
-// Encode writes a value as JSON. The Original may be nil.
+// Encode encodes v as JSON, using the source bytes for the objects and lists that come from o.Value. o may be nil.
 func (o *Original) Encode(v any) ([]byte, error) {
 	if o == nil || !isNonEmptyContainer(v) || !isNonEmptyContainer(o.Value) {
 		return EncodeJSON(v)
@@ -140,8 +141,8 @@ func (o *Original) Encode(v any) ([]byte, error) {
 	return o.appendValue(nil, v)
 }
 
-// Write returns a value as the data of a message, and its content type. Text stays text, even if it could be read as
-// JSON: an id is not to become a number because it has no letters. Everything else becomes JSON.
+// Write converts v to message data and returns its content type. A string stays text even if it is valid JSON, so that
+// an ID made of digits does not become a number. All other values are encoded as JSON.
 func (o *Original) Write(v any) (data []byte, contentType string, err error) {
 	text, isText := v.(string)
 	switch {
@@ -154,7 +155,7 @@ func (o *Original) Write(v any) (data []byte, contentType string, err error) {
 	return []byte(text), ContentBytes, nil
 }
 
-// isNonEmptyContainer tells whether a value is an object or a list with something in it.
+// isNonEmptyContainer reports whether v is a non-empty object or list.
 func isNonEmptyContainer(v any) bool {
 	switch v := v.(type) {
 	case []any:
@@ -165,10 +166,11 @@ func isNonEmptyContainer(v any) bool {
 	return false
 }
 
+// appendValue appends the JSON encoding of v to b, copying from Raw where v has a recorded span.
 func (o *Original) appendValue(b []byte, v any) ([]byte, error) {
 	if isNonEmptyContainer(v) {
 		if s, ok := o.spans[containerIDOf(v)]; ok {
-			one := bytes.NewBuffer(b) // on one line
+			one := bytes.NewBuffer(b) // compacted to one line
 			err := json.Compact(one, o.Raw[s.from:s.to])
 			return one.Bytes(), err
 		}
@@ -213,7 +215,8 @@ func containerIDOf(v any) containerID {
 	return containerID{r.Pointer(), -1}
 }
 
-// indexSpans notes where the value that begins at i lies, with all that it holds, and returns its end.
+// indexSpans records the spans of v, whose JSON starts at Raw[i], and of all objects and lists in v. It returns the
+// offset of the end of v.
 func (o *Original) indexSpans(i int, v any) int {
 	from := i
 	switch o.Raw[i] {
@@ -224,7 +227,7 @@ func (o *Original) indexSpans(i int, v any) int {
 		for i = scan.AfterSpace(o.Raw, i+1); o.Raw[i] != '}'; {
 			end := scan.AfterText(o.Raw, i+1)
 			var name string
-			_ = json.Unmarshal(o.Raw[i:end], &name) // it is valid
+			_ = json.Unmarshal(o.Raw[i:end], &name) // Raw is valid JSON
 			i = scan.AfterSpace(o.Raw, o.indexSpans(scan.AfterName(o.Raw, i), members[name]))
 			i = o.skipComma(i)
 		}
@@ -249,6 +252,7 @@ func (o *Original) indexSpans(i int, v any) int {
 	return i + 1
 }
 
+// skipComma returns the offset after a comma at Raw[i] and any white space, or i if there is no comma.
 func (o *Original) skipComma(i int) int {
 	if o.Raw[i] == ',' {
 		return scan.AfterSpace(o.Raw, i+1)
@@ -256,6 +260,7 @@ func (o *Original) skipComma(i int) int {
 	return i
 }
 
+// endsScalar reports whether c terminates a JSON number, boolean or null.
 func endsScalar(c byte) bool {
 	switch c {
 	case ',', '}', ']', ' ', '\n', '\t', '\r':
@@ -264,7 +269,7 @@ func endsScalar(c byte) bool {
 	return false
 }
 
-// EncodeJSON encodes a value in one line of JSON, its text as it came (no escapes for HTML).
+// EncodeJSON encodes v as one line of JSON, without escaping HTML characters.
 func EncodeJSON(v any) ([]byte, error) {
 	var b bytes.Buffer
 	encoder := json.NewEncoder(&b)
@@ -275,5 +280,5 @@ func EncodeJSON(v any) ([]byte, error) {
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
 }
 
-// IsJSON does as json.Valid in a fraction of the time.
+// IsJSON is a faster equivalent of json.Valid.
 func IsJSON(b []byte) bool { return scan.Valid(b) }

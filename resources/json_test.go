@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Numbers can be computed with, or lose no digit.
+// Numbers become int or float64 if they fit, and keep all their digits otherwise.
 func TestParseJSON(t *testing.T) {
 	for text, want := range map[string]any{
 		`{"a": [9007199254740993, 1.5, "x", null]}`: map[string]any{"a": []any{9007199254740993, 1.5, "x", nil}},

@@ -7,102 +7,103 @@ import (
 	"github.com/drm-cluster/drm/internal/rates"
 )
 
-// Meter is how resources and sinks count what they do. Each field is told one thing and may be nil: the zero
-// Meter counts nothing. The functions are called from many goroutines and must not block. Every label
-// comes from a bounded set, so that a counter can start at 0 for each: see States, ConnectResults,
-// DropReasons, SinkNames, BlockReasons, AttemptResults, Fates,
-// BreakerStates, PollResults, SourceChanges and TrimReasons.
+// Meter holds the callbacks through which resources and sinks report metrics. Any callback may be nil, and the zero
+// Meter records nothing. Callbacks are called concurrently and must not block.
+//
+// Every label value comes from a fixed set, so that counters can be initialized to 0: see States, ConnectResults,
+// DropReasons, SinkNames, BlockReasons, AttemptResults, Fates, BreakerStates, PollResults, SourceChanges and
+// TrimReasons.
 type Meter struct {
-	// Connections adds n (1 or -1) to the connections of a kind that are in a state.
+	// Connections adds n (1 or -1) to the number of connections with the given kind and state.
 	Connections func(kind, state string, n int)
-	// Connects counts one attempt to connect.
+	// Connects counts one connection attempt.
 	Connects func(kind, result string)
-	// Throttled tells for how long somebody has waited for a turn to connect.
+	// Throttled records time spent waiting for a connect limit.
 	Throttled func(time.Duration)
-	// Received counts one message that came in, before it is known whether it can be delivered.
+	// Received counts one incoming message, whether or not it is delivered later.
 	Received func(kind string)
-	// Dropped counts n messages that came in and will not be delivered.
+	// Dropped counts n incoming messages that will not be delivered.
 	Dropped func(kind, reason string, n int)
-	// Missed counts one gap: a time, 0 if it is not known, in which messages may have been missed.
+	// Missed counts one gap in which messages may have been missed. length is 0 if unknown.
 	Missed func(kind string, length time.Duration)
-	// Sent tells of one attempt to hand messages to a sink: how long it took and whether they were taken.
+	// Sent records one attempt to write messages to a sink: its duration, and whether the sink accepted them.
 	Sent func(sink string, took time.Duration, ok bool)
 	// Blocked counts one connection that the egress guard refused.
 	Blocked func(reason string)
-	// Attempts tells of one attempt to deliver an event: what came of it, and how long it took.
+	// Attempts records the result and duration of one attempt to deliver an event.
 	Attempts func(result string, took time.Duration)
-	// Deliveries counts what became of an event.
+	// Deliveries counts one outcome of an event, which is one of Fates.
 	Deliveries func(fate string)
-	// Lags tells how long after it happened an event was delivered, by the clocks of publisher and node.
+	// Lags records the time from an event's creation (by the publisher's clock) to its delivery (by the node's).
 	Lags func(time.Duration)
-	// Doubts adds n to the deliveries of which it is not known whether they arrived.
+	// Doubts adds n to the number of deliveries that are in doubt.
 	Doubts func(n int)
-	// Disabled adds n (1 or -1) to the webhooks that deliver nothing until somebody mends them.
+	// Disabled adds n (1 or -1) to the number of webhooks that are disabled until an operator fixes them.
 	Disabled func(n int)
-	// Breakers adds n (1 or -1) to the webhooks whose breaker is in a state.
+	// Breakers adds n (1 or -1) to the number of webhooks whose circuit breaker is in the given state.
 	Breakers func(state string, n int)
-	// Polls tells of one request of a poll: what came of it, and how long it took.
+	// Polls records the result and duration of one poll request.
 	Polls func(kind, result string, took time.Duration)
-	// Sourced counts n changes that a source made, or refused to make.
+	// Sourced counts n changes that a source made or refused to make.
 	Sourced func(change string, n int)
 	// Gaps counts one gap: events that were deleted before they were delivered.
 	Gaps func()
 	// Trimmed counts n events that were deleted from the log.
 	Trimmed func(reason string, n int)
-	// Rates counts what each resource does, beside all that, for people who ask which of them it is.
+	// Rates counts activity per resource, so that an operator can find the resource behind an aggregate metric.
 	Rates *rates.Rates
 }
 
-// The states of a connection, the same for every kind that keeps one.
+// The connection states, shared by all kinds that keep a connection open.
 const (
-	StateWaiting     = "waiting"      // for its turn to connect, see connect_limit
-	StateConnecting  = "connecting"   // dialling, or shaking hands
-	StateConnected   = "connected"    // open, and heard from in time
-	StateSinkBlocked = "sink_blocked" // open, but the sink takes nothing for now
-	StateBackingOff  = "backing_off"  // waits before the next attempt
-	StateSilent      = "silent"       // the same, since nothing more was heard from the other side
-	StateAuthFailed  = "auth_failed"  // the same, since the other side refused our credentials or path
+	StateWaiting     = "waiting"      // held back by connect_limit
+	StateConnecting  = "connecting"   // dialing, or in the handshake
+	StateConnected   = "connected"    // open, and the peer is responsive
+	StateSinkBlocked = "sink_blocked" // open, but the sink is applying backpressure
+	StateBackingOff  = "backing_off"  // waiting before the next attempt
+	StateSilent      = "silent"       // backing off because the peer stopped responding
+	StateAuthFailed  = "auth_failed"  // backing off because the peer rejected the credentials or path
 )
 
-// States returns the states that a Meter hears of.
+// States returns all connection states.
 func States() []string {
 	return []string{StateWaiting, StateConnecting, StateConnected, StateSinkBlocked, StateBackingOff, StateSilent, StateAuthFailed}
 }
 
-// IsOpen tells whether a connection is open in one of these states.
+// IsOpen reports whether a connection in the given state is open.
 func IsOpen(state string) bool { return state == StateConnected || state == StateSinkBlocked }
 
-// How an attempt to connect ended.
+// The results of a connection attempt.
 const (
 	ConnectOK        = "ok"
-	ConnectFailed    = "failed"    // no connection, TLS or time-out
-	ConnectBlocked   = "blocked"   // by the egress guard
-	ConnectRejected  = "rejected"  // answered, but not with what was asked for
-	ConnectAuth      = "auth"      // answered with 401, 403 or 404
-	ConnectThrottled = "throttled" // answered with 429 or 503
+	ConnectFailed    = "failed"    // a network error, TLS error or timeout
+	ConnectBlocked   = "blocked"   // refused by the egress guard
+	ConnectRejected  = "rejected"  // an unexpected response
+	ConnectAuth      = "auth"      // status 401, 403 or 404
+	ConnectThrottled = "throttled" // status 429 or 503
 )
 
-// ConnectResults returns the results that a Meter hears of.
+// ConnectResults returns all results of a connection attempt.
 func ConnectResults() []string {
 	return []string{ConnectOK, ConnectFailed, ConnectBlocked, ConnectRejected, ConnectAuth, ConnectThrottled}
 }
 
-// Why a message was dropped.
+// The reasons for dropping a message.
 const (
-	DropTooBig      = "too_big"      // above the size that the spec allows
-	DropInvalidUTF8 = "invalid_utf8" // text that isn't
-	DropBufferFull  = "buffer_full"  // the spec says to drop when the sink is slow
-	DropRefused     = "refused"      // the sink can't take this very message, however often it is sent
-	DropExpression  = "expression"   // filter or transform fails on it
-	DropStopped     = "stopped"      // still in the buffer when the resource had to be let go
+	DropTooBig      = "too_big"      // larger than the spec allows
+	DropInvalidUTF8 = "invalid_utf8" // a text message that is not valid UTF-8
+	DropBufferFull  = "buffer_full"  // the sink is slow and the spec chooses dropping
+	DropRefused     = "refused"      // the sink rejects this message permanently
+	DropExpression  = "expression"   // filter or transform failed on the message
+	DropStopped     = "stopped"      // still buffered when the resource had to stop
 )
 
-// DropReasons returns the reasons that a Meter hears of.
+// DropReasons returns all reasons for dropping a message.
 func DropReasons() []string {
 	return []string{DropTooBig, DropInvalidUTF8, DropBufferFull, DropRefused, DropExpression, DropStopped}
 }
 
-// The sinks.
+// The sink types.
 const (
 	SinkEvent   = "event"
 	SinkFile    = "file"
@@ -113,28 +114,28 @@ const (
 	SinkStdout  = "stdout"
 )
 
-// SinkNames returns the sinks that a Meter hears of.
+// SinkNames returns all sink types.
 func SinkNames() []string {
 	return []string{SinkEvent, SinkFile, SinkHTTP, SinkNATS, SinkReceive, SinkRedis, SinkStdout}
 }
 
-// Why the egress guard refused an address.
+// The reasons for which the egress guard refuses an address.
 const (
 	BlockLoopback  = "loopback"
-	BlockLinkLocal = "link_local" // most clouds' metadata services among them
-	BlockMetadata  = "metadata"   // those that live in private ranges
+	BlockLinkLocal = "link_local" // the range in which most clouds have their metadata service
+	BlockMetadata  = "metadata"   // a well-known address of a metadata service
 	BlockPrivate   = "private"
-	BlockStore     = "store"   // the store that drm itself runs on
-	BlockSpecial   = "special" // reserved, multicast, documentation and the like
+	BlockStore     = "store"   // drm's own store
+	BlockSpecial   = "special" // reserved, multicast, documentation and similar ranges
 	BlockSpec      = "spec"    // the resource's own network.allow_cidrs or network.deny_cidrs
 )
 
-// BlockReasons returns the reasons that a Meter hears of.
+// BlockReasons returns all reasons for which the egress guard refuses an address.
 func BlockReasons() []string {
 	return []string{BlockLoopback, BlockLinkLocal, BlockMetadata, BlockPrivate, BlockStore, BlockSpecial, BlockSpec}
 }
 
-// Connection moves one connection of a kind from a state to another; "" is outside.
+// Connection records a connection's change of state. from is "" for a new connection, and to is "" for one that ends.
 func (m *Meter) Connection(kind, from, to string) {
 	if m.Connections == nil || from == to {
 		return
@@ -147,21 +148,21 @@ func (m *Meter) Connection(kind, from, to string) {
 	}
 }
 
-// Connect counts one attempt to connect.
+// Connect counts one connection attempt.
 func (m *Meter) Connect(kind, result string) {
 	if m.Connects != nil {
 		m.Connects(kind, result)
 	}
 }
 
-// Throttle tells for how long somebody has waited for a turn to connect.
+// Throttle records time spent waiting for a connect limit.
 func (m *Meter) Throttle(waited time.Duration) {
 	if m.Throttled != nil {
 		m.Throttled(waited)
 	}
 }
 
-// Receive counts one message that came in.
+// Receive counts one incoming message.
 func (m *Meter) Receive(kind string) {
 	if m.Received != nil {
 		m.Received(kind)
@@ -182,7 +183,7 @@ func (m *Meter) Miss(kind string, g Gap) {
 	}
 }
 
-// Send counts one attempt to hand messages to a sink.
+// Send records one attempt to write messages to a sink.
 func (m *Meter) Send(sink string, took time.Duration, ok bool) {
 	if m.Sent != nil {
 		m.Sent(sink, took, ok)
@@ -196,44 +197,44 @@ func (m *Meter) Block(reason string) {
 	}
 }
 
-// What an attempt to deliver an event came to.
+// The results of an attempt to deliver an event.
 const (
 	Attempt2xx     = "2xx"
-	Attempt3xx     = "3xx" // or another answer that HTTP doesn't foresee
-	Attempt4xx     = "4xx" // but for 429
+	Attempt3xx     = "3xx" // or a nonstandard status
+	Attempt4xx     = "4xx" // except 429
 	Attempt429     = "429"
 	Attempt5xx     = "5xx"
-	AttemptNotSent = "not_sent" // certainly not a byte has left
-	AttemptInDoubt = "in_doubt" // it may have arrived
+	AttemptNotSent = "not_sent" // certainly nothing was sent
+	AttemptInDoubt = "in_doubt" // the request may have arrived
 )
 
-// AttemptResults returns the results that a Meter hears of.
+// AttemptResults returns all results of a delivery attempt.
 func AttemptResults() []string {
 	return []string{Attempt2xx, Attempt3xx, Attempt4xx, Attempt429, Attempt5xx, AttemptNotSent, AttemptInDoubt}
 }
 
-// What becomes of an event.
+// The outcomes of an event for a webhook.
 const (
 	FateDelivered = "delivered"
-	FateWaiting   = "waiting"       // for another attempt
-	FateInDoubt   = "in_doubt"      // it may have arrived, and is kept until that is known
-	FateDead      = "dead_lettered" // given up, and kept for a person
-	FateDropped   = "dropped"       // forgotten, as the spec or an operator says
+	FateWaiting   = "waiting"       // scheduled for a retry
+	FateInDoubt   = "in_doubt"      // may have arrived; retained until that is resolved
+	FateDead      = "dead_lettered" // abandoned, and retained for an operator
+	FateDropped   = "dropped"       // discarded, as the spec or an operator requested
 )
 
-// Fates returns the fates that a Meter hears of.
+// Fates returns all outcomes of an event.
 func Fates() []string {
 	return []string{FateDelivered, FateWaiting, FateInDoubt, FateDead, FateDropped}
 }
 
-// Why an event was deleted from the log.
+// The reasons for deleting an event from the log.
 const (
-	TrimPassed       = "passed"        // every webhook has passed it
-	TrimMaxRetention = "max_retention" // some webhook has not, and it is too old
-	TrimMaxEvents    = "max_events"    // some webhook has not, and there are too many
+	TrimPassed       = "passed"        // every webhook's cursor is past the event
+	TrimMaxRetention = "max_retention" // too old, although a webhook still needs it
+	TrimMaxEvents    = "max_events"    // the log is too long, although a webhook still needs it
 )
 
-// TrimReasons returns the reasons that a Meter hears of.
+// TrimReasons returns all reasons for deleting an event from the log.
 func TrimReasons() []string { return []string{TrimPassed, TrimMaxRetention, TrimMaxEvents} }
 
 // Trim counts n events that were deleted from the log.
@@ -243,21 +244,21 @@ func (m *Meter) Trim(reason string, n int) {
 	}
 }
 
-// Attempt tells of one attempt to deliver an event.
+// Attempt records one attempt to deliver an event.
 func (m *Meter) Attempt(result string, took time.Duration) {
 	if m.Attempts != nil {
 		m.Attempts(result, took)
 	}
 }
 
-// Delivery counts what became of an event.
+// Delivery counts one outcome of an event.
 func (m *Meter) Delivery(fate string) {
 	if m.Deliveries != nil {
 		m.Deliveries(fate)
 	}
 }
 
-// Lag tells how long after it happened an event was delivered.
+// Lag records the time from an event's creation to its delivery. A negative d counts as 0.
 func (m *Meter) Lag(d time.Duration) {
 	if m.Lags != nil {
 		m.Lags(max(d, 0))
@@ -271,7 +272,7 @@ func (m *Meter) InDoubt(n int) {
 	}
 }
 
-// Disable counts a webhook that was disabled, or is no longer.
+// Disable records that a webhook became disabled (off is true) or is no longer disabled.
 func (m *Meter) Disable(off bool) {
 	switch {
 	case m.Disabled == nil:
@@ -282,17 +283,17 @@ func (m *Meter) Disable(off bool) {
 	}
 }
 
-// The states of a webhook's breaker.
+// The states of a webhook's circuit breaker.
 const (
-	BreakerClosed = "closed" // events are sent as they come
-	BreakerOpen   = "open"   // after too many failures in a row nothing is sent for a while
-	BreakerTrying = "trying" // one attempt at a time, to see whether it fares better
+	BreakerClosed = "closed" // events are sent normally
+	BreakerOpen   = "open"   // sending is suspended after too many consecutive failures
+	BreakerTrying = "trying" // half-open: one attempt at a time probes the receiver
 )
 
-// BreakerStates returns the states that a Meter hears of.
+// BreakerStates returns all states of a circuit breaker.
 func BreakerStates() []string { return []string{BreakerClosed, BreakerOpen, BreakerTrying} }
 
-// Breaker moves the breaker of one webhook from a state to another; "" is outside.
+// Breaker records a circuit breaker's change of state. from is "" when the webhook starts, and to is "" when it stops.
 func (m *Meter) Breaker(from, to string) {
 	if m.Breakers == nil || from == to {
 		return
@@ -305,30 +306,30 @@ func (m *Meter) Breaker(from, to string) {
 	}
 }
 
-// Gap counts that events were deleted before they were delivered.
+// Gap counts one occurrence of events being deleted before they were delivered.
 func (m *Meter) Gap() {
 	if m.Gaps != nil {
 		m.Gaps()
 	}
 }
 
-// What a request of a poll came to.
+// The results of a poll request.
 const (
 	Poll2xx    = "2xx"
 	Poll304    = "304"
-	Poll3xx    = "3xx" // or another answer that HTTP doesn't foresee
-	Poll4xx    = "4xx" // but for 429
+	Poll3xx    = "3xx" // or a nonstandard status
+	Poll4xx    = "4xx" // except 429
 	Poll429    = "429"
 	Poll5xx    = "5xx"
-	PollFailed = "failed" // no answer, or one that was cut off or too large
+	PollFailed = "failed" // no response, or a truncated or oversized one
 )
 
-// PollResults returns the results that a Meter hears of.
+// PollResults returns all results of a poll request.
 func PollResults() []string {
 	return []string{Poll2xx, Poll304, Poll3xx, Poll4xx, Poll429, Poll5xx, PollFailed}
 }
 
-// PollResult returns the result that a status is.
+// PollResult returns the poll result for an HTTP status.
 func PollResult(status int) string {
 	switch {
 	case status == http.StatusNotModified:
@@ -345,27 +346,27 @@ func PollResult(status int) string {
 	return Poll3xx
 }
 
-// Poll tells of one request of a poll.
+// Poll records one poll request.
 func (m *Meter) Poll(kind, result string, took time.Duration) {
 	if m.Polls != nil {
 		m.Polls(kind, result, took)
 	}
 }
 
-// What a source does with what is listed.
+// The changes that a source makes for the entries of its list.
 const (
 	SourceAdded   = "added"
 	SourceUpdated = "updated"
 	SourceRemoved = "removed"
-	SourceRefused = "refused" // an entry that is no good, or somebody else's, or more to remove than max_removal
+	SourceRefused = "refused" // an invalid entry, another owner's resource, or more removals than max_removal
 )
 
-// SourceChanges returns the changes that a Meter hears of.
+// SourceChanges returns all changes that a source can report.
 func SourceChanges() []string {
 	return []string{SourceAdded, SourceUpdated, SourceRemoved, SourceRefused}
 }
 
-// Source counts n changes that a source made, or refused to make.
+// Source counts n changes that a source made or refused to make.
 func (m *Meter) Source(change string, n int) {
 	if m.Sourced != nil && n > 0 && change != "" {
 		m.Sourced(change, n)

@@ -9,9 +9,9 @@ import (
 	"github.com/expr-lang/expr/vm/runtime"
 )
 
-// toFloat returns a value as expressions compute and compare with it. A json.Number with a fraction or an exponent
-// becomes a float64. A whole number that is too large for an int stays what it is: such ids can be compared with their
-// like, which floats would take for equal.
+// toFloat converts a json.Number with a fraction or an exponent to float64, for arithmetic and comparison. It returns
+// other values unchanged. In particular, an integer too large for an int stays a json.Number, because different large
+// IDs would compare equal as floats.
 func toFloat(v any) any {
 	n, ok := v.(json.Number)
 	if !ok || !strings.ContainsAny(string(n), ".eE") {
@@ -24,7 +24,8 @@ func toFloat(v any) any {
 	return f
 }
 
-// toFloats does so for a value with all that it holds. It returns a copy where there is something to change.
+// toFloats applies toFloat to v and everything it contains. It copies only the lists and maps that contain a
+// json.Number.
 func toFloats(v any) any {
 	switch v := v.(type) {
 	case []any:
@@ -49,6 +50,7 @@ func toFloats(v any) any {
 	return toFloat(v)
 }
 
+// hasNumbers reports whether v is or contains a json.Number.
 func hasNumbers(v any) bool {
 	switch v := v.(type) {
 	case json.Number:
@@ -65,13 +67,14 @@ func hasNumbers(v any) bool {
 	return false
 }
 
-// passThroughFuncs are the functions of the language that hand on what they are given, or write it down. All others compute.
+// passThroughFuncs lists the built-in functions that only rearrange or format their arguments. All others compute.
 var passThroughFuncs = []string{
 	"concat", "first", "flatten", "fromPairs", "get", "join", "keys", "last", "len", "reverse", "slice", "string", "take",
 	"toJSON", "toPairs", "uniq", "values",
 }
 
-// withExactNumbers has a function of the language keep the digits of what it passes on, and compute with all else.
+// withExactNumbers adapts the named built-in function to json.Number arguments. A function that passes numbers through
+// keeps their digits, and a function that computes receives floats.
 func withExactNumbers(name string, f func(...any) (any, error)) func(...any) (any, error) {
 	switch {
 	case name == "fromJSON":
@@ -89,7 +92,7 @@ func withExactNumbers(name string, f func(...any) (any, error)) func(...any) (an
 	}
 }
 
-// fromJSON reads a text as the data of a message is read.
+// fromJSON replaces the built-in function of that name with one that parses numbers as ParseExact does.
 func fromJSON(args ...any) (any, error) {
 	text, ok := args[0].(string)
 	if !ok {
@@ -98,7 +101,7 @@ func fromJSON(args ...any) (any, error) {
 	return ParseExact([]byte(text))
 }
 
-// withNumericSort sorts a list by what its elements are worth, and returns them as they came.
+// withNumericSort wraps the built-in sort so that it orders json.Number elements by value and keeps their digits.
 func withNumericSort(f func(...any) (any, error)) func(...any) (any, error) {
 	return func(args ...any) (any, error) {
 		list, ok := args[0].([]any)

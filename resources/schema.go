@@ -11,9 +11,9 @@ import (
 	"strings"
 )
 
-// Schema returns the JSON Schema of the specs that check takes, for editors. It asks the code that reads specs: given a
-// question instead of a spec, Decode answers with the struct that it would fill, with tags and defaults. What only
-// checks know, such as which fields go together, is missing.
+// Schema returns a JSON Schema, for editors, of the specs that check accepts. check must call Decode. Schema passes it
+// a probe instead of a spec, and Decode returns the struct that it would have filled, with its tags and defaults. Rules
+// that only Decode's checks enforce, such as which fields go together, are not in the schema.
 func Schema(check func(json.RawMessage) error) (map[string]any, error) {
 	into, err := probeFields(check, "")
 	if err != nil {
@@ -25,14 +25,16 @@ func Schema(check func(json.RawMessage) error) (map[string]any, error) {
 	return schema, nil
 }
 
-// schemaProbe begins a text that Decode answers with an *answer.
+// schemaProbe is the prefix of an input for which Decode returns a *probeResult instead of decoding.
 const schemaProbe = `{"$schema":"drm:which-fields"`
 
+// probeResult is the error through which Decode returns its target struct to probeFields.
 type probeResult struct{ into reflect.Value }
 
 func (*probeResult) Error() string { return "asks which fields there are" }
 
-// probeFields asks for the struct that is filled; if that depends on the member "type", for this type.
+// probeFields returns the struct into which read decodes. If the struct depends on the member "type", typeName selects
+// it.
 func probeFields(read func(json.RawMessage) error, typeName string) (reflect.Value, error) {
 	text := schemaProbe + "}"
 	if typeName != "" {
@@ -45,16 +47,17 @@ func probeFields(read func(json.RawMessage) error, typeName string) (reflect.Val
 	return found.into, nil
 }
 
-// typedSpec is a part of a spec whose fields depend on its member "type".
+// typedSpec is implemented by a part of a spec whose fields depend on its member "type".
 type typedSpec interface{ SpecTypes() []string }
 
-// schemaBuilder describes values as Decode reads them.
+// schemaBuilder builds the JSON Schema of values as Decode reads them. ancestors detects recursive types.
 type schemaBuilder struct{ ancestors []reflect.Type }
 
+// describeValue returns the schema of the type of v. Defaults are taken from v.
 func (s *schemaBuilder) describeValue(v reflect.Value) map[string]any {
 	t := v.Type()
 	if slices.Contains(s.ancestors, t) {
-		return map[string]any{} // anything: it holds its like
+		return map[string]any{} // a recursive type: accept anything
 	}
 	s.ancestors = append(s.ancestors, t)
 	defer func() { s.ancestors = s.ancestors[:len(s.ancestors)-1] }()
@@ -85,7 +88,7 @@ func (s *schemaBuilder) describeValue(v reflect.Value) map[string]any {
 	return map[string]any{"type": "integer"}
 }
 
-// describeUnmarshaler describes what a type reads itself: whatever it takes of each kind of JSON.
+// describeUnmarshaler returns the schema of a type with an UnmarshalJSON method, by trying a sample of each JSON type.
 func (s *schemaBuilder) describeUnmarshaler(reader json.Unmarshaler) map[string]any {
 	var alternatives []any
 	for _, sample := range []struct{ kind, text string }{{"string", `"x"`}, {"number", "1"}, {"boolean", "true"}, {"array", "[]"}} {
@@ -114,6 +117,7 @@ func (s *schemaBuilder) describeUnmarshaler(reader json.Unmarshaler) map[string]
 	return map[string]any{"anyOf": alternatives}
 }
 
+// describeStruct returns the schema of the struct v, with its tags as constraints and its non-zero scalars as defaults.
 func (s *schemaBuilder) describeStruct(v reflect.Value) map[string]any {
 	members := map[string]any{}
 	for _, f := range specFields(v.Type()) {
@@ -142,12 +146,13 @@ func (s *schemaBuilder) describeStruct(v reflect.Value) map[string]any {
 	return map[string]any{"type": "object", "properties": members, "additionalProperties": false}
 }
 
-// EachField calls visit for every field in a schema of Schema, by its path such as sink.tls.ca_file. Where fields
-// depend on a type, one may come several times.
+// EachField calls visit for every field in a result of Schema, with a path such as sink.tls.ca_file. A path may be
+// visited more than once if the fields depend on a type.
 func EachField(schema map[string]any, visit func(path string, field map[string]any)) {
 	eachField(schema, "", visit)
 }
 
+// eachField implements EachField for a schema whose field paths start with prefix.
 func eachField(schema map[string]any, prefix string, visit func(string, map[string]any)) {
 	members, _ := schema["properties"].(map[string]any)
 	for _, name := range slices.Sorted(maps.Keys(members)) {

@@ -18,23 +18,23 @@ import (
 
 const maxSecretBytes = 64 << 10
 
-// Secret is a value of a spec that may be secret: a string, or a reference {"from_env": "NAME"} or
-// {"from_file": "/path"} to where the node finds it. References are followed anew at each use, so that a
-// rotated file counts from the next use on. No form of printing shows the value.
+// Secret is a spec value that may be confidential. It is a literal string or a reference, {"from_env": "NAME"} or
+// {"from_file": "/path"}. The node resolves a reference on every use, so a rotated file takes effect at the next use.
+// Formatting, logging and marshaling a Secret never reveal its value.
 type Secret struct {
 	literal, env, file string
 }
 
-// Literal returns a secret that is written out.
+// Literal returns a Secret with the literal value s.
 //
 // Deprecated: Decode a JSON string into a Secret, as specs do.
 func Literal(s string) Secret { return Secret{literal: s} }
 
-// Written returns the value if it is in the spec itself, and whether it is: such a one can be checked when the spec is
-// read.
+// Written returns the literal value and true, or false if s is a reference. A literal can be validated when the spec is
+// decoded.
 func (s Secret) Written() (string, bool) { return s.literal, s.env == "" && s.file == "" }
 
-// UnmarshalJSON reads one of the three forms.
+// UnmarshalJSON decodes a string, {"from_env": …} or {"from_file": …}.
 func (s *Secret) UnmarshalJSON(b []byte) error {
 	*s = Secret{}
 	if err := json.Unmarshal(b, &s.literal); err == nil {
@@ -69,14 +69,14 @@ func (s *Secret) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// isReservedEnv tells whether a variable configures drm: who may write specs must not learn, through a header
-// sent to a server of their own, what opens the store.
+// isReservedEnv reports whether an environment variable configures drm. A spec must not read these: its author could
+// obtain the store's credentials by sending them in a header to their own server.
 func isReservedEnv(env string) bool {
 	return strings.HasPrefix(env, "DRM_") || strings.HasPrefix(env, "ETCDCTL_")
 }
 
-// Read returns the value. It may read a file; a line end at its end is left out. Errors name the variable or
-// the file, never a value.
+// Read resolves the secret and returns its value. Trailing line breaks are removed from a file. Errors name the
+// variable or file, and never include a value.
 func (s Secret) Read() (string, error) {
 	switch {
 	case s.env != "":
@@ -94,6 +94,7 @@ func (s Secret) Read() (string, error) {
 	return s.literal, nil
 }
 
+// readSecretFile returns the non-empty contents of a secret file, with text converted to UTF-8.
 func readSecretFile(path string) (string, error) {
 	b, err := readFile(path, maxSecretBytes)
 	if err != nil {
@@ -103,7 +104,7 @@ func readSecretFile(path string) (string, error) {
 	switch {
 	case err == nil:
 		b = clean
-	case utf8.Valid(b) || text.IsUTF16(b): // other bytes may well be a key
+	case utf8.Valid(b) || text.IsUTF16(b): // other non-text data may be a binary key
 		return "", fmt.Errorf("read secret: %s %w", mask.File(path), err)
 	}
 	value := strings.TrimRight(string(b), "\r\n")
@@ -113,7 +114,7 @@ func readSecretFile(path string) (string, error) {
 	return value, nil
 }
 
-// String hides a literal and shows where a reference points.
+// String returns the target of a reference, or "[hidden]" for a non-empty literal.
 func (s Secret) String() string {
 	switch {
 	case s.env != "":
@@ -126,20 +127,20 @@ func (s Secret) String() string {
 	return "[hidden]"
 }
 
-// GoString does as String, for %#v.
+// GoString returns the same as String, so that %#v does not reveal the value.
 func (s Secret) GoString() string { return s.String() }
 
-// LogValue does as String, for slog.
+// LogValue implements slog.LogValuer with the result of String.
 func (s Secret) LogValue() slog.Value { return slog.StringValue(s.String()) }
 
-// MarshalJSON does as String.
+// MarshalJSON encodes the result of String.
 func (s Secret) MarshalJSON() ([]byte, error) { return json.Marshal(s.String()) }
 
-// Secrets are what ${secret:name} stands for, in the urls of a spec and in what it sends. Some services take a key only
-// in the url.
+// Secrets holds the values of ${secret:name} placeholders in a spec's URLs and templates. Some services accept a key
+// only in the URL.
 type Secrets map[string]Secret
 
-// Check says which secrets are empty.
+// Check returns an error for each secret that is an empty literal.
 func (s Secrets) Check() error {
 	var wrong []error
 	for _, name := range slices.Sorted(maps.Keys(s)) {
@@ -150,8 +151,8 @@ func (s Secrets) Check() error {
 	return errors.Join(wrong...)
 }
 
-// CheckURL returns a URL with harmless text in place of its secrets, so that it can be checked. It is an error if the
-// spec has no such secret, or if a secret would decide where to connect to.
+// CheckURL returns raw with dummy text in place of its ${secret:name} placeholders, ready for URL validation. It
+// returns an error if a secret is undefined or comes before the path, where it would choose the host.
 func (s Secrets) CheckURL(field, raw string) (string, error) {
 	plain, err := fillURL(raw, func(before, name string) (string, error) {
 		if _, path, _ := strings.Cut(before, "://"); !strings.ContainsAny(path, "/?") {
@@ -168,7 +169,8 @@ func (s Secrets) CheckURL(field, raw string) (string, error) {
 	return plain, err
 }
 
-// FillURL puts secrets into a URL that has passed CheckURL. They are read anew each time. Errors hold none.
+// FillURL substitutes escaped secrets into a URL that has passed CheckURL. It resolves the secrets on every call.
+// Errors never include a value.
 func (s Secrets) FillURL(raw string) (string, error) {
 	return fillURL(raw, func(before, name string) (string, error) {
 		value, err := s[name].Read()
@@ -182,7 +184,8 @@ func (s Secrets) FillURL(raw string) (string, error) {
 	})
 }
 
-// RedactURL returns a URL as it may be shown, without the secrets that are in its path.
+// RedactURL is like the function RedactURL, and also replaces the values of secrets in the path with their
+// placeholders.
 func (s Secrets) RedactURL(raw string) string {
 	shown := RedactURL(raw)
 	for name, secret := range s {
@@ -193,6 +196,7 @@ func (s Secrets) RedactURL(raw string) string {
 	return shown
 }
 
+// fillURL replaces each ${secret:name} in raw with value(before, name), where before is the output so far.
 func fillURL(raw string, value func(before, name string) (string, error)) (string, error) {
 	var b strings.Builder
 	for rest := raw; ; {

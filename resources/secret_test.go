@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// No way of printing shows a secret.
+// Formatting, logging and marshaling never reveal a secret.
 func TestSecretsAreNotPrinted(t *testing.T) {
 	s := Literal("hush")
 	var log strings.Builder
@@ -26,7 +26,7 @@ func TestSecretsAreNotPrinted(t *testing.T) {
 	}
 }
 
-// References are followed at each use, so a rotated secret counts at once.
+// References are resolved on every use, so a rotated secret takes effect immediately.
 func TestSecretsAreReadAtEachUse(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "token")
 	var file, env Secret
@@ -47,7 +47,7 @@ func TestSecretsAreReadAtEachUse(t *testing.T) {
 			}
 		}
 	}
-	// As Windows' own editors save it.
+	// UTF-16 with a byte order mark, as Windows editors save it.
 	if err := os.WriteFile(path, []byte("\xff\xfeh\x00u\x00s\x00h\x00\r\x00\n\x00"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestSecretsAreReadAtEachUse(t *testing.T) {
 	}
 }
 
-// A file is read however it was saved; one that holds nothing, or that can't be a text, is said to be so.
+// A secret file may be UTF-8, UTF-16 with a byte order mark, or binary. Empty files and other UTF-16 are errors.
 func TestSecretFilesAsSaved(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "token")
 	var s Secret

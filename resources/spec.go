@@ -20,22 +20,24 @@ import (
 	"github.com/drm-cluster/drm/nearest"
 )
 
-// Decode reads a spec strictly into a struct that into points to: unknown and repeated fields, null, other types than
-// asked for, a ${…} that nothing fills in and anything after the object are errors. Fields that the spec leaves out
-// keep their value, so defaults are set before; behind a pointer there are none but those that an UnmarshalJSON sets.
-// "$schema" is allowed at the top.
+// Decode strictly decodes a spec into the struct that into points to. It rejects unknown and duplicate fields, null,
+// values of the wrong type, a ${…} in a field without placeholders, and anything after the object. "$schema" is allowed
+// at the top level. Omitted fields keep their values, so set defaults before the call. A struct behind a pointer has
+// only the defaults that its UnmarshalJSON sets.
 //
-// Struct tags bound what is taken: min and max for numbers, Duration and Size, in the notation of the
-// field; oneof for strings, separated by spaces; holes:"filled" lets a string have a ${…}, which a check looks at. A
-// type with UnmarshalJSON may call Decode itself: the places in its error are moved to where they are in the whole
-// spec.
+// Struct tags constrain values:
+//   - min and max bound a number, Duration or Size, in the notation of the field.
+//   - oneof lists the allowed strings, separated by spaces.
+//   - holes:"filled" allows ${…} in a string. One of the checks must validate the placeholders.
 //
-// The checks say what no field can tell alone, by Wrong, WrongIf and errors.Join. They run only if all fields could be
-// read: an unreadable field has its default, and checks would complain about a value that nobody wrote. A type that
-// calls Decode itself leaves checks to its caller.
+// An UnmarshalJSON method may call Decode itself; the positions in its error are translated to the whole spec. Such a
+// method leaves the checks to its caller.
 //
-// An error is of type *Mistakes, and has all that could not be read, or else all that the checks found, up to
-// maxMistakes in one place, in the order of the text. If it is Overlooked, into has all that the spec says.
+// The checks validate what tags cannot, using Wrong, WrongIf and errors.Join. They run only if every field was decoded,
+// because they would otherwise report default values that the user did not write.
+//
+// The error is a *Mistakes, in text order. It has either all decoding errors or all errors of the checks, up to 20 for
+// each object or list and 20 for the checks. If its Overlooked method returns true, into is completely decoded.
 func Decode(spec []byte, into any, checks ...func() error) error {
 	if bytes.HasPrefix(spec, []byte(schemaProbe)) {
 		return &probeResult{reflect.ValueOf(into).Elem()}
@@ -65,9 +67,10 @@ func Decode(spec []byte, into any, checks ...func() error) error {
 	return &Mistakes{errs}
 }
 
-// maxSpecBytes is how many bytes a spec may have: etcd takes requests of 1.5 MiB.
+// maxSpecBytes is the size limit of a spec. By default etcd accepts requests of up to 1.5 MiB.
 const maxSpecBytes = 3 << 19
 
+// decodeSpec checks the size, encoding and JSON syntax of spec, and then decodes it into the struct at into.
 func decodeSpec(spec []byte, into any) error {
 	whole := bytes.TrimLeft(spec, " \t\r\n")
 	at := len(spec) - len(whole)
@@ -90,7 +93,8 @@ func decodeSpec(spec []byte, into any) error {
 	return decodeValue(bytes.TrimRight(whole, " \t\r\n"), at, reflect.ValueOf(into).Elem(), "")
 }
 
-// explainSyntaxError says what is wrong with JSON that can't be read on from here. encoding/json takes bytes for characters.
+// explainSyntaxError describes a JSON syntax error located between read and rest. It recognizes common mistakes, and
+// shows a non-ASCII character in full where encoding/json shows only its first byte.
 func explainSyntaxError(read, rest []byte, err error) string {
 	r, _ := utf8.DecodeRune(rest)
 	switch {
@@ -107,11 +111,12 @@ func explainSyntaxError(read, rest []byte, err error) string {
 	return err.Error()
 }
 
+// errorAt returns a *SpecError for the field at path, located at byte offset at.
 func errorAt(at int, path, problem string) error {
 	return &SpecError{offset: at, Field: path, Problem: problem}
 }
 
-// decodeValue reads one JSON value that starts at byte `at` of the spec and is known to be well-formed.
+// decodeValue decodes raw into v. raw is well-formed JSON that starts at byte offset at of the spec.
 func decodeValue(raw []byte, at int, v reflect.Value, path string) error {
 	if string(raw) == "null" {
 		return errorAt(at, path, "is null; leave it out, or give it "+describeType(v.Type()))
@@ -140,7 +145,8 @@ func decodeValue(raw []byte, at int, v reflect.Value, path string) error {
 	}
 }
 
-// rebaseErrors moves the places of mistakes inside a value to where the value stands in the whole spec.
+// rebaseErrors translates the offsets and field paths in err, which are relative to a nested value, to the whole spec.
+// The value starts at byte offset at and has the given path.
 func rebaseErrors(err error, at int, path string) error {
 	var moved []error
 	for _, m := range flattenErrors(err) {
@@ -149,6 +155,7 @@ func rebaseErrors(err error, at int, path string) error {
 	return errors.Join(moved...)
 }
 
+// decodeText decodes raw, which must be a JSON string, with the UnmarshalText method of own.
 func decodeText(raw []byte, at int, own encoding.TextUnmarshaler, t reflect.Type, path string) error {
 	var s string
 	if err := json.Unmarshal(raw, &s); err != nil {
@@ -157,10 +164,12 @@ func decodeText(raw []byte, at int, own encoding.TextUnmarshaler, t reflect.Type
 	return rebaseErrors(own.UnmarshalText([]byte(s)), at, path)
 }
 
+// typeMismatch returns the error for a JSON value that cannot be decoded into type t.
 func typeMismatch(raw []byte, at int, t reflect.Type, path string) error {
 	return errorAt(at, path, fmt.Sprintf("is %s; give it %s", describeJSON(raw), describeType(t)+suggestValue(raw, t)))
 }
 
+// decodeStruct decodes a JSON object into the struct v and checks each field against its tags.
 func decodeStruct(raw []byte, at int, v reflect.Value, path string) error {
 	if raw[0] != '{' {
 		return typeMismatch(raw, at, v.Type(), path)
@@ -183,6 +192,7 @@ func decodeStruct(raw []byte, at int, v reflect.Value, path string) error {
 	})
 }
 
+// decodeMap replaces the map v with the members of a JSON object.
 func decodeMap(raw []byte, at int, v reflect.Value, path string) error {
 	if raw[0] != '{' {
 		return typeMismatch(raw, at, v.Type(), path)
@@ -196,6 +206,7 @@ func decodeMap(raw []byte, at int, v reflect.Value, path string) error {
 	})
 }
 
+// decodeSlice replaces the elements of the slice v with those of a JSON array.
 func decodeSlice(raw []byte, at int, v reflect.Value, path string) error {
 	if raw[0] != '[' {
 		return typeMismatch(raw, at, v.Type(), path)
@@ -207,16 +218,16 @@ func decodeSlice(raw []byte, at int, v reflect.Value, path string) error {
 	})
 }
 
-// maxErrors is how many are told of the members of one object, of the elements of one list, and by checks: nobody
-// reads more, and a node is not to be kept busy by a spec of a hundred thousand.
+// maxErrors limits the errors reported for one object, for one list, and by the checks. More would not be read, and a
+// spec with a hundred thousand errors must not keep a node busy.
 const maxErrors = 20
 
-// tooManyErrors adds to a full list of mistakes that the object or list was not read to its end.
+// tooManyErrors joins errs with a final error which states that the rest of the object or list was not checked.
 func tooManyErrors(errs []error, at int, path string) error {
 	return errors.Join(append(errs, errorAt(at, path, "has so many mistakes that it was not read to its end"))...)
 }
 
-// forEachElement calls each for every element of a list.
+// forEachElement calls visit for each element of a JSON array and joins the errors. It stops at maxErrors.
 func forEachElement(raw []byte, at int, path string, visit func(path string, raw []byte, at int) error) error {
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	if _, err := dec.Token(); err != nil {
@@ -238,7 +249,8 @@ func forEachElement(raw []byte, at int, path string, visit func(path string, raw
 	return errors.Join(errs...)
 }
 
-// forEachMember calls each for every member of an object, and refuses a name that comes twice.
+// forEachMember calls visit for each member of a JSON object and joins the errors. A duplicate name is an error. It
+// stops at maxErrors.
 func forEachMember(raw []byte, at int, path string, visit func(key string, keyAt int, value []byte, valueAt int) error) error {
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	if _, err := dec.Token(); err != nil {
@@ -271,6 +283,7 @@ func forEachMember(raw []byte, at int, path string, visit func(key string, keyAt
 	return errors.Join(errs...)
 }
 
+// joinPath appends a field name or an [index] to a field path.
 func joinPath(path, name string) string {
 	if path == "" || name == "" || name[0] == '[' {
 		return path + name
@@ -278,17 +291,17 @@ func joinPath(path, name string) string {
 	return path + "." + name
 }
 
-// specField is one field of a struct as a spec names it.
+// specField describes a struct field that a spec can set.
 type specField struct {
 	name  string
 	index []int
 	tag   reflect.StructTag
 }
 
-// fieldCache remembers what fields found out for a type: a node reads the same few types for each of its resources.
+// fieldCache caches the results of specFields, since a node decodes the same few types for all its resources.
 var fieldCache sync.Map // reflect.Type → []field
 
-// specFields lists what a spec may name in a struct; embedded structs count as part of it.
+// specFields returns the fields of the struct type t that a spec can set, including those of embedded structs.
 func specFields(t reflect.Type) []specField {
 	if known, ok := fieldCache.Load(t); ok {
 		return known.([]specField)
@@ -305,7 +318,7 @@ func specFields(t reflect.Type) []specField {
 	return known
 }
 
-// checkConstraints checks a value against the tags of its field.
+// checkConstraints validates v against its field's oneof, holes, min and max tags.
 func checkConstraints(v reflect.Value, tag reflect.StructTag, at int, path string) error {
 	if allowed := strings.Fields(tag.Get("oneof")); len(allowed) > 0 && !slices.Contains(allowed, v.String()) {
 		return errorAt(at, path, fmt.Sprintf("is %q; it must be %s", v.String(), quoteAlternatives(allowed)))
@@ -320,7 +333,7 @@ func checkConstraints(v reflect.Value, tag reflect.StructTag, at int, path strin
 	return nil
 }
 
-// parseBound reads a tag in the notation of the field that it stands at.
+// parseBound parses the min or max tag s in the notation of type t. It panics if s is malformed.
 func parseBound(t reflect.Type, s string) int64 {
 	v := reflect.New(t)
 	var err error
@@ -332,32 +345,32 @@ func parseBound(t reflect.Type, s string) int64 {
 		v.Elem().SetInt(n)
 	}
 	if err != nil {
-		panic(fmt.Sprintf("resources: bound %q of a %s field: %v", s, t, err)) // a mistake in our own source
+		panic(fmt.Sprintf("resources: bound %q of a %s field: %v", s, t, err)) // a programming error
 	}
 	return v.Elem().Int()
 }
 
-// describeUnknownField says that there is no such field, and which was meant, if that can be told.
+// describeUnknownField returns the problem text for an unknown key, with a suggestion if a known field is similar.
 func describeUnknownField(key string, known []specField) string {
 	names := make([]string, len(known))
 	for i, f := range known {
 		names[i] = f.name
 	}
 	slices.Sort(names)
-	if key == "kind" && slices.Contains(names, "paused") { // in the spec itself, not in a part of it
+	if key == "kind" && slices.Contains(names, "paused") { // only the top level of a spec has "paused"
 		return "is not a field of a spec; kind and id are the key of the resource, such as websocket/trades"
 	}
 	if near := nearest.Name(key, names); near != "" {
 		return fmt.Sprintf("is not a known field; did you mean %q?", near)
 	}
 	alike := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !strings.Contains(name, key) })
-	if len(key) > 2 && len(alike) > 0 { // timeout, where there are several
+	if len(key) > 2 && len(alike) > 0 { // such as "timeout" where there are several timeouts
 		return fmt.Sprintf("is not a known field; did you mean %s?", quoteAlternatives(alike))
 	}
 	return "is not a known field; known are " + strings.Join(names, ", ")
 }
 
-// describeJSON names the type of a JSON value as people call it.
+// describeJSON describes a JSON value for an error message, such as "a list" or "the number 7".
 func describeJSON(raw []byte) string {
 	switch raw[0] {
 	case '{':
@@ -372,7 +385,7 @@ func describeJSON(raw []byte) string {
 	return "the number " + string(raw)
 }
 
-// describeType says what to write for a type.
+// describeType describes, for an error message, the JSON that type t accepts.
 func describeType(t reflect.Type) string {
 	switch t {
 	case reflect.TypeFor[cluster.Duration]():
@@ -404,8 +417,7 @@ func describeType(t reflect.Type) string {
 	return "a whole number"
 }
 
-// suggestValue guesses what somebody meant who wrote a value of the wrong type, and returns how to write it; "" if there is
-// no telling.
+// suggestValue returns a suffix for an error message that shows raw corrected to type t, or "" if it has no suggestion.
 func suggestValue(raw []byte, t reflect.Type) string {
 	percent, isPercent := strings.CutSuffix(strings.Trim(string(raw), `"`), "%")
 	if n, err := strconv.ParseFloat(percent, 64); isPercent && err == nil && t.Kind() == reflect.Float64 {
@@ -417,7 +429,7 @@ func suggestValue(raw []byte, t reflect.Type) string {
 	return ""
 }
 
-// quoteAlternatives lists words as a sentence does.
+// quoteAlternatives formats words as `"a", "b" or "c"`.
 func quoteAlternatives(words []string) string {
 	quoted := make([]string, len(words))
 	for i, w := range words {
@@ -437,7 +449,7 @@ var sizeUnits = []struct {
 	bytes int64
 }{{"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"B", 1}}
 
-// UnmarshalText reads a whole number with a unit.
+// UnmarshalText parses an integer followed by a unit.
 func (s *Size) UnmarshalText(b []byte) error {
 	for _, unit := range sizeUnits {
 		digits, ok := strings.CutSuffix(string(b), unit.name)
@@ -453,7 +465,7 @@ func (s *Size) UnmarshalText(b []byte) error {
 	return fmt.Errorf("read size %q: write a whole number with B, KiB, MiB or GiB, such as 1MiB", b)
 }
 
-// MarshalText writes the size with the greatest unit that divides it.
+// MarshalText formats the size with the largest unit that divides it.
 func (s Size) MarshalText() ([]byte, error) {
 	for _, unit := range []int{2, 1, 0} {
 		if u := sizeUnits[unit]; s != 0 && int64(s)%u.bytes == 0 {
@@ -463,10 +475,10 @@ func (s Size) MarshalText() ([]byte, error) {
 	return fmt.Appendf(nil, "%dB", int64(s)), nil
 }
 
-// Moment is a point in time, written as RFC 3339 does; the empty string is none.
+// Moment is an optional point in time, written in RFC 3339 format. The empty string means unset.
 type Moment time.Time
 
-// UnmarshalText reads a moment.
+// UnmarshalText parses an RFC 3339 time or the empty string.
 func (m *Moment) UnmarshalText(b []byte) error {
 	*m = Moment{}
 	if len(b) == 0 {
@@ -480,17 +492,16 @@ func (m *Moment) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// Passed tells whether the moment lies before now; none never does.
+// Passed reports whether m is set and is before now.
 func (m Moment) Passed(now time.Time) bool { return m != Moment{} && time.Time(m).Before(now) }
 
-// Rate is how often something may happen, written as "5/s", "300/5m" or "1000/24h". The zero Rate, the empty string, is
-// no limit.
+// Rate is a rate limit, written as "5/s", "300/5m" or "1000/24h". The zero Rate, written as "", means unlimited.
 type Rate struct {
 	N   int
 	Per time.Duration
 }
 
-// UnmarshalText reads a rate.
+// UnmarshalText parses a rate.
 func (r *Rate) UnmarshalText(b []byte) error {
 	*r = Rate{}
 	if len(b) == 0 {
@@ -509,7 +520,7 @@ func (r *Rate) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// PerSecond returns the rate as a number; that of no limit is 0.
+// PerSecond returns the rate per second, or 0 if r is unlimited.
 func (r Rate) PerSecond() float64 {
 	if r.N == 0 {
 		return 0

@@ -13,19 +13,20 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// SpecError says what is wrong with a spec, and where.
+// SpecError describes one problem in a spec and its position.
 type SpecError struct {
-	Line    int    `json:"line,omitempty"`   // from 1; 0: not known
-	Column  int    `json:"column,omitempty"` // from 1, in characters
+	Line    int    `json:"line,omitempty"`   // 1-based; 0 if unknown
+	Column  int    `json:"column,omitempty"` // 1-based, in characters
 	Field   string `json:"field,omitempty"`  // such as ping.interval or subscribe[2]; empty for the spec as a whole
-	Problem string `json:"problem"`          // what is wrong and what to write instead
-	// PassedBefore says that earlier versions let it pass: a spec that has run with it runs on, with a warning.
+	Problem string `json:"problem"`          // what is wrong and how to fix it
+	// PassedBefore marks a problem that earlier versions accepted. A resource that already runs with it keeps running,
+	// with a warning.
 	PassedBefore bool `json:"passed_before,omitempty"`
 
-	offset int // in bytes, from the start of what Decode was given
+	offset int // in bytes, from the start of Decode's input
 }
 
-// Error names the place, if it is known, the field and the problem.
+// Error returns the position, if known, the field and the problem.
 func (e *SpecError) Error() string {
 	if e.Line == 0 {
 		return "read spec: " + e.Says()
@@ -33,21 +34,21 @@ func (e *SpecError) Error() string {
 	return fmt.Sprintf("read spec: line %d, column %d: %s", e.Line, e.Column, e.Says())
 }
 
-// Says names the field and the problem, without anything in them that would do things to a terminal. A problem often
-// repeats what was written, which may be a secret in the wrong place.
+// Says returns the field and the problem without the position. It escapes control characters and masks anything that
+// looks like a secret, because a problem often quotes the input.
 func (e *SpecError) Says() string {
 	return text.Visible(mask.Text(cmp.Or(e.Field, "the spec") + " " + e.Problem))
 }
 
-// Overlooked tells whether earlier versions let it pass (see cluster.IsOverlooked).
+// Overlooked reports whether earlier versions accepted the problem. See cluster.IsOverlooked.
 func (e *SpecError) Overlooked() bool { return e.PassedBefore }
 
-// Mistakes are all errors in reading a spec, or, if it could be read, all errors that the checks found, in the order of
-// its text.
+// Mistakes is the error that Decode returns. It lists, in text order, all decoding errors or, if the spec could be
+// decoded, all errors that the checks found.
 type Mistakes struct{ All []*SpecError }
 
-// Error returns one line, for logs, tables and the status of a resource: how many mistakes there are, then the first
-// one. Such lines get cut at their end.
+// Error returns one line for logs, tables and the resource's status. The number of errors comes before the first error,
+// because such lines may be truncated.
 func (m *Mistakes) Error() string {
 	if len(m.All) == 1 {
 		return m.All[0].Error()
@@ -55,19 +56,20 @@ func (m *Mistakes) Error() string {
 	return fmt.Sprintf("%d mistakes, all shown by drm validate; %v", len(m.All), m.All[0])
 }
 
-// Overlooked tells whether earlier versions let all of them pass (see cluster.IsOverlooked).
+// Overlooked reports whether earlier versions accepted all the problems. See cluster.IsOverlooked.
 func (m *Mistakes) Overlooked() bool { return !slices.ContainsFunc(m.All, isFatal) }
 
+// isFatal reports whether m prevents the spec from running, even if it ran under an earlier version.
 func isFatal(m *SpecError) bool { return !m.PassedBefore }
 
-// mergeErrors adds overlooked mistakes from reading to those that the checks found, each field once.
+// mergeErrors appends the tolerated decoding errors to those that the checks found, except for fields already in found.
 func mergeErrors(found, overlooked []*SpecError) []*SpecError {
 	return append(found, slices.DeleteFunc(overlooked, func(m *SpecError) bool {
 		return slices.ContainsFunc(found, func(f *SpecError) bool { return f.Field == m.Field && f.offset == m.offset })
 	})...)
 }
 
-// Unwrap lets errors.As find the first.
+// Unwrap returns all errors, so that errors.As finds the first *SpecError.
 func (m *Mistakes) Unwrap() []error {
 	all := make([]error, len(m.All))
 	for i, one := range m.All {
@@ -76,10 +78,10 @@ func (m *Mistakes) Unwrap() []error {
 	return all
 }
 
-// flattenErrors returns the mistakes in an error; any other error counts as one about the whole spec.
+// flattenErrors returns every *SpecError in err. Any other error is converted to one about the whole spec.
 func flattenErrors(err error) (all []*SpecError) {
 	var one *SpecError
-	several, joined := err.(interface{ Unwrap() []error }) // not errors.As: all are wanted, not the first
+	several, joined := err.(interface{ Unwrap() []error }) // errors.As would find only the first
 	switch {
 	case err == nil:
 	case joined:
@@ -94,18 +96,20 @@ func flattenErrors(err error) (all []*SpecError) {
 	return all
 }
 
-// Wrong returns a *SpecError for a check that Decode can't make by itself, such as of two fields that don't fit
-// together. Decode adds the place: of the field, or of what it would be part of.
+// Wrong returns a *SpecError for use in a check, for example of two fields that conflict. Decode adds the position of
+// the field or, if the field is missing, of its parent.
 func Wrong(field, problem string) error { return errorAt(0, field, problem) }
 
-// Overlooked does as Wrong, for a mistake that earlier versions accepted: a resource that ran with it runs on.
+// Overlooked is like Wrong, for a problem that earlier versions accepted. A resource that already runs with it keeps
+// running.
 func Overlooked(field, problem string) error { return toleratedAt(0, field, problem) }
 
+// toleratedAt is like errorAt, for a problem that earlier versions accepted.
 func toleratedAt(at int, field, problem string) error {
 	return &SpecError{offset: at, Field: field, Problem: problem, PassedBefore: true}
 }
 
-// WrongIf is Wrong if something is, and else nil.
+// WrongIf returns Wrong(field, problem) if cond is true, and nil otherwise.
 func WrongIf(cond bool, field, problem string) error {
 	if !cond {
 		return nil
@@ -113,31 +117,31 @@ func WrongIf(cond bool, field, problem string) error {
 	return Wrong(field, problem)
 }
 
-// Within puts the name of a field before those in the mistakes, which are about a part of it.
+// Within prefixes the field paths of the spec errors in err with field, their parent.
 func Within(field string, err error) error { return rebaseErrors(err, 0, field) }
 
-// setLineAndColumn tells line and column of what lies at a place of the spec.
+// setLineAndColumn computes e.Line and e.Column from e.offset.
 func (e *SpecError) setLineAndColumn(spec []byte) {
 	before := spec[:min(e.offset, len(spec))]
 	e.Line = 1 + bytes.Count(before, []byte("\n"))
 	e.Column = 1 + utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:])
 }
 
-// setOffset looks up where the field stands, or what it would be part of.
+// setOffset sets e.offset to the position of e.Field in spec or, if the field is missing, of its nearest ancestor.
 func (e *SpecError) setOffset(spec []byte) {
 	whole := bytes.TrimLeft(spec, " \t\r\n")
 	start := len(spec) - len(whole)
 	e.offset = cmp.Or(findOffset(whole, start, "", e.Field), start)
 }
 
-// isWithinField tells whether a field is another, or within it.
+// isWithinField reports whether the path field equals the path of or is nested in it.
 func isWithinField(field, of string) bool {
 	rest, ok := strings.CutPrefix(field, of)
 	return ok && (rest == "" || of == "" || rest[0] == '.' || rest[0] == '[')
 }
 
-// findOffset returns where a field stands in the spec or, if it is missing, the innermost part that should have it; 0 for
-// the whole.
+// findOffset searches raw, the value at the given offset and path, for field. It returns the offset of the field or of
+// its nearest ancestor within raw, or 0 if there is none.
 func findOffset(raw []byte, at int, path, field string) (found int) {
 	visit := func(path string, raw []byte, at int) {
 		if isWithinField(field, path) {

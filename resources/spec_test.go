@@ -33,7 +33,7 @@ type sample struct {
 	} `json:"rare"`
 }
 
-// Each mistake is told with its place, its field and what to write.
+// Each error gives its position, its field and what to write instead.
 func TestDecodeTells(t *testing.T) {
 	for spec, want := range map[string]string{
 		"":                                  "line 1, column 1: the spec is empty; put a JSON object",
@@ -105,8 +105,8 @@ func TestDecodeTells(t *testing.T) {
 	}
 }
 
-// A spec of a hundred thousand mistakes keeps no node busy, whoever finds them, and nothing is said of what was not
-// read.
+// Decoding and checks both stop after maxErrors, so a spec with a hundred thousand errors cannot keep a node busy.
+// Nothing is reported about the part that was not decoded.
 func TestDecodeStops(t *testing.T) {
 	text := []byte("{")
 	for i := range 100_000 {
@@ -123,7 +123,7 @@ func TestDecodeStops(t *testing.T) {
 	}
 }
 
-// A check that Decode can't make gets its place from the field that it names, or from what that would be part of.
+// The error of a check gets the position of its field, or of the nearest ancestor of a missing field.
 func TestLocate(t *testing.T) {
 	spec := []byte(` {
   "url": "a", "labels": {"a.b": "c", "d": "d"},
@@ -148,7 +148,7 @@ func TestLocate(t *testing.T) {
 	}
 }
 
-// What is left out keeps its default, and everything else arrives.
+// Omitted fields keep their defaults, and all others are decoded.
 func TestDecodeReads(t *testing.T) {
 	s := sample{Mode: "fast", Codes: []int{1, 2, 3}}
 	err := Decode([]byte(`
@@ -164,7 +164,7 @@ func TestDecodeReads(t *testing.T) {
 	}
 }
 
-// A size is written as it is read.
+// A size survives a round trip through text.
 func TestSize(t *testing.T) {
 	for _, text := range []string{"0B", "1B", "1023B", "1KiB", "1025B", "64KiB", "1MiB", "3GiB"} {
 		var s Size
@@ -177,7 +177,7 @@ func TestSize(t *testing.T) {
 	}
 }
 
-// Of a spec that has only what earlier versions let pass, all is read, so that it can run on.
+// A spec with only tolerated errors is decoded completely, so that it can keep running.
 func TestOverlookedSpecsAreRead(t *testing.T) {
 	var s sample
 	spec := `{"url": "x ${A}", "key": "Bearer ${B}", "labels": {"c": "${C}"}}`
@@ -193,7 +193,7 @@ func TestOverlookedSpecsAreRead(t *testing.T) {
 	}
 }
 
-// Rates are read as people write them.
+// Valid rates are parsed, and invalid ones are rejected.
 func TestRate(t *testing.T) {
 	for text, want := range map[string]Rate{"": {}, "5/s": {5, time.Second}, "300/5m": {300, 5 * time.Minute}, "1000/24h": {1000, 24 * time.Hour}} {
 		var got Rate

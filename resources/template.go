@@ -12,13 +12,15 @@ import (
 	"unicode/utf8"
 )
 
-// Template is a text to send, with holes: ${expression}, or ${secret:name} for one of "secrets". "$${" stands for "${".
-// In a spec it is a string, or JSON whose strings may have holes. Within JSON, a value is escaped so that it can't
-// leave its string; if the spec has an object, a string in it that is nothing but a hole becomes the value itself,
-// whatever its type. In other text, strings are filled in as they are, and everything else as JSON.
+// Template is text with placeholders: ${expression}, or ${secret:name} for an entry of "secrets". "$${" is a literal
+// "${". In a spec it is a string, or an object or list whose strings may contain placeholders.
+//
+// Within JSON, values are escaped so that they cannot break out of their string. In an object or list, a string that
+// consists of a single expression is replaced by the value itself, of any type. In other text, strings are inserted
+// unchanged and other values as JSON.
 type Template[E any] []segment[E]
 
-// segment is a part of a template: a hole, or text.
+// segment is one part of a template: literal text, an expression or a secret.
 type segment[E any] struct {
 	text       string
 	expression *Expression[E, any]
@@ -26,16 +28,16 @@ type segment[E any] struct {
 	mode       fillMode
 }
 
-// fillMode is how a value fills a hole.
+// fillMode is how the value of a placeholder is encoded.
 type fillMode int
 
 const (
-	fillRaw      fillMode = iota // strings as they are, all else as JSON
-	fillInString                 // within a string of JSON
-	fillJSON                     // as JSON
+	fillRaw      fillMode = iota // strings unchanged, other values as JSON
+	fillInString                 // escaped for the inside of a JSON string
+	fillJSON                     // as a JSON value
 )
 
-// UnmarshalJSON reads a string, an object or a list.
+// UnmarshalJSON parses a template from a string, an object or a list.
 func (t *Template[E]) UnmarshalJSON(b []byte) error {
 	*t = nil
 	var text string
@@ -51,7 +53,7 @@ func (t *Template[E]) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// UnmarshalText reads a text, which may be JSON.
+// UnmarshalText parses a template from text. If the text is a JSON object or list, values are escaped for JSON.
 func (t *Template[E]) UnmarshalText(b []byte) error {
 	*t = nil
 	text := string(b)
@@ -61,8 +63,8 @@ func (t *Template[E]) UnmarshalText(b []byte) error {
 	return t.parseText(text, fillRaw)
 }
 
-// parseJSON makes holes of what is in the strings of some JSON; lone tells whether one that fills its string may be of
-// any type.
+// parseJSON appends the segments of a JSON document whose strings may contain placeholders. If typed is true, a string
+// value that consists of one expression is replaced by a JSON value of any type.
 func (t *Template[E]) parseJSON(raw []byte, typed bool) error {
 	var compact bytes.Buffer
 	if err := json.Compact(&compact, raw); err != nil {
@@ -90,7 +92,7 @@ func (t *Template[E]) parseJSON(raw []byte, typed bool) error {
 	return nil
 }
 
-// parseJSONString reads one string of JSON, its quotes included.
+// parseJSONString appends the segments of one JSON string literal, including its quotes. See parseJSON for typed.
 func (t *Template[E]) parseJSONString(literal []byte, typed bool) error {
 	var text string
 	if err := json.Unmarshal(literal, &text); err != nil {
@@ -120,7 +122,7 @@ func (t *Template[E]) parseJSONString(literal []byte, typed bool) error {
 	return nil
 }
 
-// parseText makes holes of what is in a text.
+// parseText splits text into literal segments and placeholders with the given mode, and appends them.
 func (t *Template[E]) parseText(text string, mode fillMode) error {
 	for {
 		start := strings.Index(text, "${")
@@ -155,8 +157,8 @@ func (t *Template[E]) parseText(text string, mode fillMode) error {
 	}
 }
 
-// placeholderEnd returns where the bracket is that ends a hole, -1 if there is none: those in the expression come in pairs, or
-// in its strings.
+// placeholderEnd returns the index in s of the brace that closes a placeholder, or -1. It skips balanced braces and
+// string literals in the expression.
 func placeholderEnd(s string) int {
 	depth, quote := 0, byte(0)
 	for i := 0; i < len(s); i++ {
@@ -180,7 +182,7 @@ func placeholderEnd(s string) int {
 	return -1
 }
 
-// add adds a piece; text goes to the text before it.
+// add appends p, merging adjacent literal segments.
 func (t *Template[E]) add(p segment[E]) {
 	isText := p.expression == nil && p.secret == ""
 	if isText && p.text == "" {
@@ -193,7 +195,7 @@ func (t *Template[E]) add(p segment[E]) {
 	*t = append(*t, p)
 }
 
-// Check says which secrets it would be filled with that the spec has not.
+// Check returns a spec error for each secret that the template uses and secrets does not define.
 func (t Template[E]) Check(field string, secrets map[string]Secret) error {
 	var wrong []error
 	for _, p := range t {
@@ -212,11 +214,12 @@ func (t Template[E]) Check(field string, secrets map[string]Secret) error {
 	return errors.Join(wrong...)
 }
 
+// missingSecret returns the spec error for a placeholder that names an undefined secret.
 func missingSecret(field, placeholder string) error {
 	return Wrong(field, fmt.Sprintf(`uses %s, which is not in "secrets"; add it there, such as {"from_env": "NAME"}`, placeholder))
 }
 
-// Uses tells whether one of its holes names a field of E.
+// Uses reports whether any placeholder refers to the given field of E.
 func (t Template[E]) Uses(field string) bool {
 	for _, p := range t {
 		if p.expression != nil && p.expression.Uses(field) {
@@ -226,7 +229,7 @@ func (t Template[E]) Uses(field string) bool {
 	return false
 }
 
-// Members returns which members of a field of E its holes name, such as b where one says resume.b.
+// Members returns the members of the given field of E that the placeholders refer to. See Expression.Members.
 func (t Template[E]) Members(field string) []string {
 	var names []string
 	for _, p := range t {
@@ -237,7 +240,7 @@ func (t Template[E]) Members(field string) []string {
 	return names
 }
 
-// Fill returns the text. Errors hold no values.
+// Fill renders the template. Errors never include values.
 func (t Template[E]) Fill(values E, secrets map[string]Secret) (string, error) {
 	if len(t) == 1 && t[0].expression == nil && t[0].secret == "" {
 		return t[0].text, nil
@@ -253,6 +256,7 @@ func (t Template[E]) Fill(values E, secrets map[string]Secret) (string, error) {
 	return b.String(), nil
 }
 
+// fill renders one segment according to its mode.
 func (p segment[E]) fill(values E, secrets map[string]Secret) (string, error) {
 	var value any
 	var err error
@@ -284,11 +288,11 @@ func (p segment[E]) fill(values E, secrets map[string]Secret) (string, error) {
 	return string(raw), err
 }
 
-// escapeJSONString returns a text as it stands within a string of JSON.
+// escapeJSONString returns text as a JSON string without the surrounding quotes.
 func escapeJSONString(text string) string {
 	raw, err := EncodeJSON(text)
 	if err != nil {
-		return "" // of a string: this can't be
+		return "" // unreachable: every string can be encoded
 	}
 	return string(raw[1 : len(raw)-1])
 }
@@ -314,7 +318,7 @@ func (t Template[E]) Outline() (whole, fixed string) {
 	return b.String(), fixed
 }
 
-// source returns a piece that is not an expression as the spec has it.
+// source returns a literal or secret segment as it is written in the spec.
 func (p segment[E]) source() string {
 	if p.secret != "" {
 		return "${secret:" + p.secret + "}"
@@ -366,6 +370,8 @@ func isFormEscaped(text string) bool {
 		!strings.ContainsAny(text, "& ") && !escapedAlphanumeric.MatchString(text)
 }
 
+// fillEscaped renders the template, passing each expression's value and the output so far to escape. escape returns
+// false for a value that is not allowed in a URL path. Secret placeholders are left in place.
 func (t Template[E]) fillEscaped(values E, escape func(before, value string) (string, bool)) (string, error) {
 	var b strings.Builder
 	for _, p := range t {
@@ -422,7 +428,7 @@ func PercentEncode(s, also string) string {
 // placeholderPattern matches a ${…}.
 var placeholderPattern = regexp.MustCompile(`\$\{[^{}]*\}`)
 
-// hasPlaceholder tells whether a text has a ${…}, as compose files, shells and CI fill in.
+// hasPlaceholder reports whether s contains a ${…}, the syntax that Compose files, shells and CI systems substitute.
 func hasPlaceholder(s string) bool {
 	return strings.Contains(s, "${") && placeholderPattern.MatchString(s)
 }

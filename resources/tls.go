@@ -15,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/internal/certs"
 )
 
-// TLS is the "tls" field of a spec. It is comparable: equal values give equal configurations.
+// TLS is the "tls" field of a spec. It is comparable, and equal values give equal configurations.
 type TLS struct {
 	CAFile             string `json:"ca_file"`
 	CertFile           string `json:"cert_file"`
@@ -25,7 +25,7 @@ type TLS struct {
 	MinVersion         string `json:"min_version" oneof:"1.2 1.3"`
 }
 
-// Check says what is wrong with the settings as such; files are looked at when they are used.
+// Check validates the settings without reading the files.
 func (t TLS) Check() error {
 	wrong := []error{WrongIf((t.CertFile == "") != (t.KeyFile == ""), "tls", "needs both cert_file and key_file, or neither")}
 	for _, file := range []struct{ field, path string }{{"tls.ca_file", t.CAFile}, {"tls.cert_file", t.CertFile}, {"tls.key_file", t.KeyFile}} {
@@ -36,7 +36,8 @@ func (t TLS) Check() error {
 	return errors.Join(wrong...)
 }
 
-// Client shakes hands over a connection to a server, host:port, as Config says. It ends with ctx.
+// Client performs a TLS handshake on conn with the server at addr (host:port), configured by Config. Canceling ctx
+// aborts the handshake.
 func (t TLS) Client(ctx context.Context, conn net.Conn, addr string, protos ...string) (*tls.Conn, error) {
 	host, _, err := net.SplitHostPort(ASCIIAddress(addr))
 	if err != nil {
@@ -50,10 +51,12 @@ func (t TLS) Client(ctx context.Context, conn net.Conn, addr string, protos ...s
 	return secured, secured.HandshakeContext(ctx)
 }
 
-// Config returns the configuration for connections to a host, whose name the server has to prove unless server_name has
-// another. protos are offered for what is spoken over them. Call it for each connection: the files are read each time,
-// so rotated ones count from the next one on. Equal settings share one configuration while it is in use, since
-// thousands of connections would each keep their own copy of the authorities: don't change it.
+// Config returns the TLS configuration for connections to host. The server's certificate must match host, or
+// server_name if that is set. protos are the ALPN protocols to offer.
+//
+// Call Config for each connection: it rereads the files, so rotated files take effect on the next connection. Do not
+// modify the result. Equal settings share one configuration, because thousands of connections would otherwise each hold
+// a copy of the CAs.
 func (t TLS) Config(host string, protos ...string) (config *tls.Config, err error) {
 	s := configKey{TLS: t, protos: strings.Join(protos, ",")}
 	if s.ServerName == "" {
@@ -73,9 +76,10 @@ func (t TLS) Config(host string, protos ...string) (config *tls.Config, err erro
 	return tlsConfigs.get(s)
 }
 
-// maxPEMBytes is several times what all authorities of the world take.
+// maxPEMBytes is the size limit of a PEM file, several times the size of a bundle of all public CAs.
 const maxPEMBytes = 4 << 20
 
+// readPEM returns the contents of a PEM file that a spec names, or "" if path is empty.
 func readPEM(path string) (string, error) {
 	if path == "" {
 		return "", nil
@@ -84,13 +88,14 @@ func readPEM(path string) (string, error) {
 	return string(b), err
 }
 
-// configKey is all that a configuration is made of.
+// configKey holds all inputs of a tls.Config, and is its key in the cache.
 type configKey struct {
 	TLS
-	protos                 string // with commas between them
-	caPEM, certPEM, keyPEM string // what the files hold
+	protos                 string // comma-separated
+	caPEM, certPEM, keyPEM string // contents of the files
 }
 
+// build parses the certificates and returns a new configuration.
 func (s configKey) build() (*tls.Config, error) {
 	config := &tls.Config{
 		ServerName:         s.ServerName,
@@ -119,14 +124,16 @@ func (s configKey) build() (*tls.Config, error) {
 	return config, nil
 }
 
-// tlsConfigs are those in use in this process.
+// tlsConfigs caches the configurations that are in use in this process.
 var tlsConfigs = configCache{entries: map[configKey]weak.Pointer[tls.Config]{}}
 
+// configCache holds weak references to TLS configurations, so that unused ones are garbage collected.
 type configCache struct {
 	mu      sync.Mutex
 	entries map[configKey]weak.Pointer[tls.Config]
 }
 
+// get returns the cached configuration for s, building it if necessary.
 func (p *configCache) get(s configKey) (*tls.Config, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -142,7 +149,7 @@ func (p *configCache) get(s configKey) (*tls.Config, error) {
 	return config, nil
 }
 
-// evict is called when a configuration is no longer in use; another may have come in its place.
+// evict deletes the entry for s after its configuration was garbage collected, unless a new one has replaced it.
 func (p *configCache) evict(s configKey) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -151,7 +158,7 @@ func (p *configCache) evict(s configKey) {
 	}
 }
 
-// ExplainTLS adds to an error of a connection what to look at when TLS is to blame. Other errors stay as they are.
+// ExplainTLS adds to a TLS error a hint about which settings to check. It returns other errors unchanged.
 func ExplainTLS(err error) error {
 	var (
 		authority x509.UnknownAuthorityError
@@ -166,7 +173,7 @@ func ExplainTLS(err error) error {
 		return fmt.Errorf("%w; see url and tls.server_name", err)
 	case errors.As(err, &plain):
 		return fmt.Errorf("%w; does the server speak TLS on that port?", err)
-	case errors.As(err, &network) && network.Op == "remote error": // so crypto/tls calls what the other side complains of
+	case errors.As(err, &network) && network.Op == "remote error": // how crypto/tls reports an alert from the peer
 		return fmt.Errorf("%w; see tls.cert_file, tls.key_file and tls.min_version", err)
 	}
 	return err

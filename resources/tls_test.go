@@ -8,8 +8,7 @@ import (
 	"github.com/drm-cluster/drm/test/certtest"
 )
 
-// Connections with the same settings share their configuration, until a file changes: the next one then has what is in
-// it.
+// Connections with equal settings share one configuration until one of its files changes.
 func TestConfigsAreShared(t *testing.T) {
 	dir := t.TempDir()
 	a := certtest.New(t, dir)
@@ -41,7 +40,7 @@ func TestConfigsAreShared(t *testing.T) {
 	runtime.KeepAlive(first)
 }
 
-// What nobody uses any more is forgotten.
+// Unused configurations are evicted from the cache.
 func TestConfigsAreForgotten(t *testing.T) {
 	for i := range 100 {
 		if _, err := (TLS{ServerName: fmt.Sprint(i)}).Config(""); err != nil {
