@@ -4,17 +4,17 @@ package mutants
 var postMutants = []mutant{
 	{
 		rule: "Who has had a turn gets another.", broken: "places always go to newcomers",
-		edits: []edit{{"resources/post/places.go", "> p.Value.lead {", "> time.Hour {"}},
+		edits: []edit{{"resources/post/limiter.go", "> p.Value.lead {", "> time.Hour {"}},
 		in:    "resources/post", test: "TestNobodyWaitsForEver", says: `has gone first`,
 	},
 	{
 		rule: "A redirect to another origin gets no credentials.", broken: "it gets them",
-		edits: []edit{{"resources/post/fetch.go", "trusted = trusted && SameOrigin(to, home)", "trusted = trusted || SameOrigin(to, home)"}},
+		edits: []edit{{"resources/post/post.go", "trusted = trusted && SameOrigin(to, home)", "trusted = trusted || SameOrigin(to, home)"}},
 		in:    "resources/post", test: "TestFetchFollowsRedirects", says: `another origin got`,
 	},
 	{
 		rule: "A request leaves once at the most.", broken: "one that had no answer is sent again on another connection",
-		edits: []edit{{"resources/post/send.go", "if sent || !unprocessed && !state.reused ||", "if !unprocessed && !state.reused ||"}},
+		edits: []edit{{"resources/post/exchange.go", "if sent || !unprocessed && !state.reused ||", "if !unprocessed && !state.reused ||"}},
 		in:    "resources/webhook", test: "TestKeptConnectionDies", says: `verdict 1, .* want 3`, short: true,
 	},
 	{
@@ -29,12 +29,12 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "With HTTP/2 a server says what it has not looked at.", broken: "nobody listens",
-		edits: []edit{{"resources/post/send.go", "state.resend && !state.http1", "state.resend && state.http1"}},
+		edits: []edit{{"resources/post/exchange.go", "state.resend && !state.http1", "state.resend && state.http1"}},
 		in:    "resources/webhook", test: "TestHTTP2Once", says: `verdict 3, .* want 1`,
 	},
 	{
 		rule: "What was certainly not sent is in no doubt.", broken: "a failed write hides the response",
-		edits: []edit{{"resources/post/dial.go", "\t\ts.broken.Store(err != nil)\n", "\t\tif err != nil {\n\t\t\treturn 0, err\n\t\t}\n"}},
+		edits: []edit{{"resources/post/clients.go", "\t\ts.broken.Store(err != nil)\n", "\t\tif err != nil {\n\t\t\treturn 0, err\n\t\t}\n"}},
 		in:    "resources/post", test: "FuzzRequestIsTrackedAcrossWrites", says: `hides the response`,
 	},
 	{
@@ -44,17 +44,17 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "What was certainly not sent is in no doubt.", broken: "an HTTP2 connection that was never used leaves doubt",
-		edits: []edit{{"resources/post/send.go", "case state.conn != nil && isClosedBeforeWrite(err):", "case false:"}},
+		edits: []edit{{"resources/post/exchange.go", "case state.conn != nil && isClosedBeforeWrite(err):", "case false:"}},
 		in:    "resources/post", test: "TestRefusedCertificateIsReported", says: `Sent:true`,
 	},
 	{
 		rule: "What was certainly not sent is in no doubt.", broken: "a connection counts as sent",
-		edits: []edit{{"resources/post/send.go", "sent := state.sent &&", "sent := state.connected &&"}},
+		edits: []edit{{"resources/post/exchange.go", "sent := state.sent &&", "sent := state.connected &&"}},
 		in:    "resources/webhook", test: "TestKeptConnectionDies", says: `verdict 3, .* want 1`,
 	},
 	{
 		rule: "What was certainly not sent is in no doubt.", broken: "a refused client certificate leaves doubt",
-		edits: []edit{{"resources/post/send.go", " && !isCertificateAlert(err)", ""}},
+		edits: []edit{{"resources/post/exchange.go", " && !isCertificateAlert(err)", ""}},
 		in:    "resources/post", test: "TestRefusedCertificateIsReported", says: `Sent:true`,
 	},
 	{
@@ -74,12 +74,12 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A fresh connection resumes its TLS session.", broken: "there is no session cache",
-		edits: []edit{{"resources/post/dial.go", "config.ClientSessionCache = d.find", "_ = d.find"}},
+		edits: []edit{{"resources/post/clients.go", "config.ClientSessionCache = d.find", "_ = d.find"}},
 		in:    "resources/post", test: "TestConnectionModes", says: `3 connections, 0 resumed`,
 	},
 	{
 		rule: "Fresh connections don't exhaust ports.", broken: "the client closes first",
-		edits: []edit{{"resources/post/dial.go", "if !s.linger.Load() {", "if true {"}},
+		edits: []edit{{"resources/post/clients.go", "if !s.linger.Load() {", "if true {"}},
 		in:    "resources/post", test: "TestServerClosesFirst", says: `fresh: the server`,
 	},
 	{

@@ -1,9 +1,13 @@
 package post
 
 import (
+	"context"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/limit"
 )
 
 func callers(c *connLimiter, n int) []*Places {
@@ -100,4 +104,37 @@ func TestPlacesAreGivenBack(t *testing.T) {
 	if c.used != maxConns-1 || c.priority.Len()+c.regular.Len() > 0 {
 		t.Errorf("%d places are in use, and %d wait; want %d and none", c.used, c.priority.Len()+c.regular.Len(), maxConns-1)
 	}
+}
+
+// Who has many requests to make to a host that takes no more for now doesn't keep others from their first.
+func TestOneOfManyWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &connLimiter{}
+		limiter := func() *connLimiter { return c }
+		c.enqueue(limit.NewWaiter(slotRequest{n: maxConns}))
+		var order []string
+		enter := func(name string, p *Poster, ctx context.Context) {
+			go func() {
+				if p.enter(ctx) == nil {
+					order = append(order, name)
+				}
+			}()
+			synctest.Wait()
+		}
+		many, one := &Poster{limiter: limiter, next: make(chan struct{}, 1)}, &Poster{limiter: limiter, next: make(chan struct{}, 1)}
+		ctx, cancel := context.WithCancel(t.Context())
+		enter("given up", many, ctx)
+		cancel()
+		for range 3 {
+			enter("many", many, t.Context())
+		}
+		enter("one", one, t.Context())
+		for range 4 {
+			c.release(1)
+			synctest.Wait()
+		}
+		if got := strings.Join(order, " "); got != "many one many many" {
+			t.Errorf("they enter as %s", got)
+		}
+	})
 }
