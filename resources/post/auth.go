@@ -21,17 +21,17 @@ import (
 // Auth is the "auth" field of a spec: how we say who we are. The zero Auth is {"type": "none"}. Client certificates
 // are in "tls".
 type Auth struct {
-	basic  *basic
-	digest *basic
+	basic  *passwordAuth
+	digest *passwordAuth
 	header *headerAuth // bearer, api_key
 	oauth2 *oauth2
 	login  *login
 
-	settings string // of oauth2 and login: see hashSettings
+	settingsHash string // of oauth2 and login: see hashSettings
 }
 
-// basic is {"type": "basic", …} and {"type": "digest", …}.
-type basic struct {
+// passwordAuth is {"type": "basic", …} and {"type": "digest", …}.
+type passwordAuth struct {
 	Type     string           `json:"type"`
 	Username string           `json:"username"`
 	Password resources.Secret `json:"password"`
@@ -39,7 +39,7 @@ type basic struct {
 
 // headerAuth is a secret in a header: {"type": "bearer", …} and {"type": "api_key", …}.
 type headerAuth struct {
-	name, before string // the header, and what comes before the secret
+	name, prefix string // the header, and what comes before the secret
 	secret       resources.Secret
 }
 
@@ -50,53 +50,53 @@ func (*Auth) SpecTypes() []string { return strings.Split(authTypes, ", ") }
 
 // UnmarshalJSON reads the field strictly: which fields there are depends on "type".
 func (a *Auth) UnmarshalJSON(b []byte) error {
-	var head struct {
+	var typed struct {
 		Type any `json:"type"`
 	}
-	if err := json.Unmarshal(b, &head); err != nil {
+	if err := json.Unmarshal(b, &typed); err != nil {
 		return resources.Wrong("", `is not an object; give it one, such as {"type": "none"}`)
 	}
 	*a = Auth{}
-	switch head.Type {
+	switch typed.Type {
 	case "none":
 		var only struct {
 			Type string `json:"type"`
 		}
 		return resources.Decode(b, &only)
 	case "basic":
-		a.basic = &basic{}
+		a.basic = &passwordAuth{}
 		return resources.Decode(b, a.basic)
 	case "digest":
-		a.digest = &basic{}
+		a.digest = &passwordAuth{}
 		return resources.Decode(b, a.digest)
 	case "bearer":
-		return a.readBearer(b)
+		return a.decodeBearer(b)
 	case "api_key":
-		return a.readKey(b)
+		return a.decodeAPIKey(b)
 	case "oauth2_client_credentials":
-		a.oauth2, a.settings = &oauth2{Style: styleBasic}, hashSettings(b)
+		a.oauth2, a.settingsHash = &oauth2{Style: styleBasic}, hashSettings(b)
 		return resources.Decode(b, a.oauth2)
 	case "login":
-		a.login, a.settings = defaultLogin(), hashSettings(b)
+		a.login, a.settingsHash = defaultLogin(), hashSettings(b)
 		a.login.hasLifetime = parseFields(b)["lifetime"] != nil
 		return resources.Decode(b, a.login)
 	case nil:
 		return resources.Wrong("type", "is missing; known types are "+authTypes)
 	}
-	return resources.Wrong("type", fmt.Sprintf("is %q; known types are %s", fmt.Sprint(head.Type), authTypes))
+	return resources.Wrong("type", fmt.Sprintf("is %q; known types are %s", fmt.Sprint(typed.Type), authTypes))
 }
 
-func (a *Auth) readBearer(b []byte) error {
+func (a *Auth) decodeBearer(b []byte) error {
 	var bearer struct {
 		Type  string           `json:"type"`
 		Token resources.Secret `json:"token"`
 	}
 	err := resources.Decode(b, &bearer)
-	a.header = &headerAuth{name: "Authorization", before: "Bearer ", secret: bearer.Token}
+	a.header = &headerAuth{name: "Authorization", prefix: "Bearer ", secret: bearer.Token}
 	return err
 }
 
-func (a *Auth) readKey(b []byte) error {
+func (a *Auth) decodeAPIKey(b []byte) error {
 	var key struct {
 		Type   string           `json:"type"`
 		Header string           `json:"header"`
@@ -159,14 +159,14 @@ func (a *Auth) Header() string {
 	return ""
 }
 
-// apply sets the header. It may read a file, and ask for a token. Errors hold no secret.
-func (p *Poster) apply(ctx context.Context, h http.Header) error {
+// setAuthHeader sets the header. It may read a file, and ask for a token. Errors hold no secret.
+func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) error {
 	name, value := p.target.Auth.Header(), ""
 	var err error
 	switch a := &p.target.Auth; {
 	case a.header != nil:
 		value, err = a.header.secret.Read()
-		value = a.header.before + value
+		value = a.header.prefix + value
 	case a.basic != nil:
 		value, err = a.basic.Password.Read()
 		value = "Basic " + base64.StdEncoding.EncodeToString([]byte(a.basic.Username+":"+value))
@@ -186,48 +186,48 @@ func (p *Poster) apply(ctx context.Context, h http.Header) error {
 	return nil
 }
 
-// proofs are what a server wants with {"type": "digest", …} (RFC 7616): it says with what each request is to be signed,
+// digestState are what a server wants with {"type": "digest", …} (RFC 7616): it says with what each request is to be signed,
 // by refusing the first.
-type proofs struct {
-	mu        sync.Mutex
-	challenge *digest.Challenge // nil: none was seen yet
-	count     int               // of requests that were signed with it
+type digestState struct {
+	mu         sync.Mutex
+	challenge  *digest.Challenge // nil: none was seen yet
+	nonceCount int               // of requests that were signed with it
 }
 
-// prove makes a request by calling try, twice if the server has refused the first and said what it wants.
-func (p *Poster) prove(r *request, try func() (status int, header http.Header, err error)) error {
-	for again := false; ; again = true {
-		if err := p.sign(r); err != nil {
-			return p.failed(r.url, err, false)
+// withDigestAuth makes a request by calling try, twice if the server has refused the first and said what it wants.
+func (p *Poster) withDigestAuth(r *request, try func() (status int, header http.Header, err error)) error {
+	for isRetry := false; ; isRetry = true {
+		if err := p.setDigestHeader(r); err != nil {
+			return p.newError(r.url, err, false)
 		}
 		status, header, err := try()
-		if err != nil || again || p.target.Auth.digest == nil || status != http.StatusUnauthorized || !p.proofs.takeChallenge(header) {
+		if err != nil || isRetry || p.target.Auth.digest == nil || status != http.StatusUnauthorized || !p.digest.storeChallenge(header) {
 			return err
 		}
 	}
 }
 
-// takeChallenge takes in what the server wants, and tells whether that is something that we can do.
-func (p *proofs) takeChallenge(h http.Header) bool {
+// storeChallenge takes in what the server wants, and tells whether that is something that we can do.
+func (p *digestState) storeChallenge(h http.Header) bool {
 	challenge, err := digest.FindChallenge(h)
 	if err != nil || !digest.CanDigest(challenge) {
 		return false
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.challenge, p.count = challenge, 0
+	p.challenge, p.nonceCount = challenge, 0
 	return true
 }
 
-// sign adds the proof to a request, once it is known what the server wants.
-func (p *Poster) sign(r *request) error {
-	who := p.target.Auth.digest
-	p.proofs.mu.Lock()
-	defer p.proofs.mu.Unlock()
-	if who == nil || p.proofs.challenge == nil {
+// setDigestHeader adds the proof to a request, once it is known what the server wants.
+func (p *Poster) setDigestHeader(r *request) error {
+	creds := p.target.Auth.digest
+	p.digest.mu.Lock()
+	defer p.digest.mu.Unlock()
+	if creds == nil || p.digest.challenge == nil {
 		return nil
 	}
-	password, err := who.Password.Read()
+	password, err := creds.Password.Read()
 	if err != nil {
 		return fmt.Errorf("authenticate: %w", err)
 	}
@@ -235,15 +235,15 @@ func (p *Poster) sign(r *request) error {
 	if err != nil {
 		return err
 	}
-	p.proofs.count++
-	proof, err := digest.Digest(p.proofs.challenge, digest.Options{
-		Method: r.method, URI: u.RequestURI(), Count: p.proofs.count, Username: who.Username, Password: password,
+	p.digest.nonceCount++
+	credentials, err := digest.Digest(p.digest.challenge, digest.Options{
+		Method: r.method, URI: u.RequestURI(), Count: p.digest.nonceCount, Username: creds.Username, Password: password,
 		GetBody: func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(r.body)), nil },
 	})
 	if err != nil {
 		return fmt.Errorf("authenticate: %w", err)
 	}
 	r.header = r.header.Clone() // net/http may still read those of the refused request
-	r.header.Set("Authorization", proof.String())
+	r.header.Set("Authorization", credentials.String())
 	return nil
 }

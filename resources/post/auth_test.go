@@ -33,10 +33,10 @@ func TestAuth(t *testing.T) {
 		if err := os.WriteFile(path, []byte("hush1\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s := serve(t, fine)
+		s := serve(t, respondOK)
 		p := open(t, s.URL, `, "auth": `+auth, resources.Network{})
 		for range 2 {
-			if _, err := p.hello(t.Context()); err != nil {
+			if _, err := p.postHello(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			if err := os.WriteFile(path, []byte("hush2\n"), 0o600); err != nil {
@@ -44,7 +44,7 @@ func TestAuth(t *testing.T) {
 			}
 		}
 		name, value, _ := strings.Cut(want, ": ")
-		if got := s.all(name); len(got) != 2 || got[1] != value {
+		if got := s.headerValues(name); len(got) != 2 || got[1] != value {
 			t.Errorf("%s: %s is %q, want %q", auth, name, got, value)
 		}
 	}
@@ -84,8 +84,8 @@ func TestAuthTrouble(t *testing.T) {
 		`{"type": "bearer", "token": {"from_env": "NONE_OF_TEST"}}`:   "variable NONE_OF_TEST is not set",
 		`{"type": "api_key", "value": {"from_file": "/nowhere/key"}}`: "open /nowhere/key",
 	} {
-		s := serve(t, fine)
-		_, err := open(t, s.URL, `, "auth": `+auth, resources.Network{}).hello(t.Context())
+		s := serve(t, respondOK)
+		_, err := open(t, s.URL, `, "auth": `+auth, resources.Network{}).postHello(t.Context())
 		var failed *Error
 		if !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hush") || len(s.requests) > 0 {
 			t.Errorf("%s: %v", auth, err)
@@ -126,7 +126,7 @@ func TestDigest(t *testing.T) {
 	})
 	p := open(t, s.URL+"/feed?x=1", `, "auth": {"type": "digest", "username": "ada", "password": "hush"}`, resources.Network{})
 	for range 2 {
-		if a, err := p.hello(t.Context()); err != nil || a.Status != http.StatusOK {
+		if a, err := p.postHello(t.Context()); err != nil || a.Status != http.StatusOK {
 			t.Errorf("posted: %+v, %v", a, err)
 		}
 		resp, err := p.Fetch(t.Context(), Request{Method: http.MethodGet, URL: s.URL + "/list"})
@@ -160,7 +160,7 @@ func TestLogin(t *testing.T) {
 		given.Store(0)
 		p := open(t, s.URL, `, "auth": {"type": "login", "url": "`+door.URL+`/login", "body": {"user": "ada", "password": "${secret:word}"}, "secrets": {"word": "h\"sh"}, `+auth+`}`, resources.Network{})
 		for range 2 { // the first is refused, and sent again at once
-			if a, err := p.hello(t.Context()); err != nil || !a.Accepted {
+			if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
 				t.Errorf("%s: %+v, %v", auth, a, err)
 			}
 		}
@@ -186,7 +186,7 @@ func TestForbiddenToken(t *testing.T) {
 		tokens := tokenServer(t, `, "expires_in": 3600`)
 		p := open(t, s.URL+path, withToken(tokens, ""), resources.Network{})
 		for _, status := range want {
-			if a, err := p.hello(t.Context()); err != nil || a.Status != status {
+			if a, err := p.postHello(t.Context()); err != nil || a.Status != status {
 				t.Errorf("%s: %+v, %v; want %d", path, a, err, status)
 			}
 		}
@@ -210,13 +210,13 @@ func TestTokens(t *testing.T) {
 	var many sync.WaitGroup
 	for range 20 {
 		many.Go(func() {
-			if _, err := p.hello(t.Context()); err != nil {
+			if _, err := p.postHello(t.Context()); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	many.Wait()
-	if got := s.all("Authorization"); len(slices.Compact(got)) != 1 || got[0] != "Bearer t1" || len(tokens.requests) != 1 {
+	if got := s.headerValues("Authorization"); len(slices.Compact(got)) != 1 || got[0] != "Bearer t1" || len(tokens.requests) != 1 {
 		t.Fatalf("%d tokens asked for, %q used", len(tokens.requests), got)
 	}
 	if body := tokens.bodies[0]; body != "audience=c&grant_type=client_credentials&scope=a+b" {
@@ -226,14 +226,14 @@ func TestTokens(t *testing.T) {
 		t.Errorf("asked as %s with %s", user, password)
 	}
 	refuse.Store(true)
-	if a, err := p.hello(t.Context()); err != nil || !a.Accepted {
+	if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
 		t.Errorf("a 401 is not retried with a new token: %+v, %v", a, err)
 	}
 	p.Answered(t.Context(), http.Header{"Authorization": {"Bearer t1"}}, http.StatusUnauthorized) // late: t2 stays
-	if _, err := p.hello(t.Context()); err != nil {
+	if _, err := p.postHello(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got := s.all("Authorization"); fmt.Sprint(got[20:]) != "[Bearer t1 Bearer t2 Bearer t2]" {
+	if got := s.headerValues("Authorization"); fmt.Sprint(got[20:]) != "[Bearer t1 Bearer t2 Bearer t2]" {
 		t.Errorf("used %q", got[20:])
 	}
 }
@@ -254,22 +254,22 @@ func TestNoToken(t *testing.T) {
 			w.WriteHeader(status)
 			_, _ = fmt.Fprint(w, text)
 		})
-		s := serve(t, fine)
-		_, err := open(t, s.URL, withToken(tokens, ""), resources.Network{}).hello(t.Context())
+		s := serve(t, respondOK)
+		_, err := open(t, s.URL, withToken(tokens, ""), resources.Network{}).postHello(t.Context())
 		var failed *Error
 		if !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "h%sh") || len(s.requests) > 0 {
 			t.Errorf("%s: %v", answer, err)
 		}
 	}
 	hangs := serve(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	p := open(t, serve(t, fine).URL, withToken(hangs, ""), resources.Network{})
+	p := open(t, serve(t, respondOK).URL, withToken(hangs, ""), resources.Network{})
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 100*time.Millisecond, errors.New("too late"))
 	defer cancel()
 	var many sync.WaitGroup
 	for range 2 { // the one that asks, and one that waits for it
 		many.Go(func() {
 			var failed *Error
-			if _, err := p.hello(ctx); !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), "too late") {
+			if _, err := p.postHello(ctx); !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), "too late") {
 				t.Errorf("%v", err)
 			}
 		})

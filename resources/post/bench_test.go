@@ -31,7 +31,7 @@ func BenchmarkPost(b *testing.B) {
 			to := DefaultTarget()
 			to.URL, to.TLS.InsecureSkipVerify = s.URL, true
 			poster := clients.Open(&to, resources.Network{}, 0)
-			busy(b, func(pb *testing.PB) {
+			runParallel(b, func(pb *testing.PB) {
 				for pb.Next() {
 					if a, err := poster.Post(b.Context(), Message{ID: "e", Header: http.Header{"Content-Type": {"text/plain"}}, Body: body}); err != nil || a.Status != http.StatusOK {
 						b.Error(a, err)
@@ -45,7 +45,7 @@ func BenchmarkPost(b *testing.B) {
 				transport := client.Transport.(*http.Transport).Clone()
 				transport.DisableKeepAlives, transport.MaxIdleConnsPerHost = alone, 100
 				b.Cleanup(transport.CloseIdleConnections)
-				busy(b, func(pb *testing.PB) {
+				runParallel(b, func(pb *testing.PB) {
 					for pb.Next() {
 						resp, err := (&http.Client{Transport: transport}).Post(s.URL, "text/plain", bytes.NewReader(body))
 						if err != nil {
@@ -61,8 +61,8 @@ func BenchmarkPost(b *testing.B) {
 	}
 }
 
-// busy runs a loop many times at once, and tells the processor time for each round.
-func busy(b *testing.B, loop func(*testing.PB)) {
+// runParallel runs a loop many times at once, and tells the processor time for each round.
+func runParallel(b *testing.B, loop func(*testing.PB)) {
 	used := func() time.Duration {
 		var u syscall.Rusage
 		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {

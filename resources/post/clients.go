@@ -51,17 +51,17 @@ const modeFetch = "fetch"
 const (
 	// maxConns limits the concurrent requests to one host with the same settings.
 	maxConns = 256
-	// maxIdle is how long an unused connection is kept. Servers keep theirs longer, so they rarely close one just as it
+	// idleTimeout is how long an unused connection is kept. Servers keep theirs longer, so they rarely close one just as it
 	// is reused.
-	maxIdle = time.Second
+	idleTimeout = time.Second
 	// continueTimeout is how long a body waits for "100 Continue" before it is sent anyway.
 	continueTimeout = time.Second
 	// maxHeader limits the headers of a response.
 	maxHeader = 64 << 10
 )
 
-// settings say how connections are made.
-type settings struct {
+// connSettings say how connections are made.
+type connSettings struct {
 	TLS            resources.TLS
 	Network        resources.Network
 	ConnectTimeout time.Duration // from the name look-up to the end of the TLS handshake; 0: until the context ends
@@ -83,13 +83,13 @@ type poolKey struct {
 
 // pool holds the transports for one settings. They are used without an http.Client, which would follow redirects.
 type pool struct {
-	fetches *http.Transport         // for Fetch; it has no connection limit, because a response may be a stream
-	calls   *http.Transport         // for Ask and logins
-	reused  *http.Transport         // for Reuse
-	http2   *http.Transport         // for Fresh and ExpectContinue, if the server chooses HTTP/2
-	single  *http.Transport         // for Fresh over HTTP/1.1
-	waiting *http.Transport         // for ExpectContinue over HTTP/1.1
-	hosts   map[string]*connLimiter // by host:port; guarded by Clients.mu
+	fetches        *http.Transport         // for Fetch; it has no connection limit, because a response may be a stream
+	calls          *http.Transport         // for Ask and logins
+	reused         *http.Transport         // for Reuse
+	http2          *http.Transport         // for Fresh and ExpectContinue, if the server chooses HTTP/2
+	fresh          *http.Transport         // for Fresh over HTTP/1.1
+	expectContinue *http.Transport         // for ExpectContinue over HTTP/1.1
+	hosts          map[string]*connLimiter // by host:port; guarded by Clients.mu
 }
 
 // NewClients returns Clients whose connections the guard judges; nil is the strictest. Close it after use.
@@ -105,23 +105,23 @@ func (c *Clients) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range c.pools {
-		for _, t := range []*http.Transport{p.fetches, p.calls, p.reused, p.http2, p.single, p.waiting} {
+		for _, t := range []*http.Transport{p.fetches, p.calls, p.reused, p.http2, p.fresh, p.expectContinue} {
 			t.CloseIdleConnections()
 		}
 	}
 }
 
 // findPool returns the pool for the settings. Pools are never removed; an idle one takes a few KiB.
-func (c *Clients) findPool(s settings) *pool {
+func (c *Clients) findPool(s connSettings) *pool {
 	key := poolKey{fmt.Sprintf("%+v", s), s.Network.ProxyPassword}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p := c.pools[key]; p != nil {
 		return p
 	}
-	d := &dialer{settings: s, guard: c.guard}
+	d := &dialer{connSettings: s, guard: c.guard}
 	p := &pool{hosts: map[string]*connLimiter{}}
-	for _, t := range []**http.Transport{&p.fetches, &p.calls, &p.reused, &p.http2, &p.single, &p.waiting} {
+	for _, t := range []**http.Transport{&p.fetches, &p.calls, &p.reused, &p.http2, &p.fresh, &p.expectContinue} {
 		*t = newTransport(d)
 	}
 	p.calls.MaxConnsPerHost = maxConns
@@ -129,9 +129,9 @@ func (c *Clients) findPool(s settings) *pool {
 	// Without pings, a silent stream would be reopened on the same dead connection.
 	p.fetches.HTTP2 = &http.HTTP2Config{SendPingTimeout: 20 * time.Second}
 	p.http2.DialTLSContext = d.dialHTTP2
-	p.single.DialTLSContext, p.single.DisableKeepAlives = takeHandoff, true
-	p.single.ReadBufferSize, p.single.WriteBufferSize = 1<<10, 1<<10 // allocated for each request, and used only for headers
-	p.waiting.DialTLSContext, p.waiting.ExpectContinueTimeout = takeHandoff, continueTimeout
+	p.fresh.DialTLSContext, p.fresh.DisableKeepAlives = takeHandoff, true
+	p.fresh.ReadBufferSize, p.fresh.WriteBufferSize = 1<<10, 1<<10 // allocated for each request, and used only for headers
+	p.expectContinue.DialTLSContext, p.expectContinue.ExpectContinueTimeout = takeHandoff, continueTimeout
 	c.pools[key] = p
 	return p
 }
@@ -151,7 +151,7 @@ func newTransport(d *dialer) *http.Transport {
 		DialContext:            d.dialPlain,
 		DialTLSContext:         d.dialTLS,
 		MaxIdleConnsPerHost:    maxConns,
-		IdleConnTimeout:        maxIdle,
+		IdleConnTimeout:        idleTimeout,
 		MaxResponseHeaderBytes: maxHeader,
 		DisableCompression:     true, // callers decompress, because they bound the result
 	}
@@ -167,7 +167,7 @@ func newTransport(d *dialer) *http.Transport {
 // and nginx never answers Expect. So the transports for HTTP/1.1 make no TLS connections themselves. If they have no
 // idle one, the HTTP/2 transport is tried, which hands its new connection off unused if the server chooses HTTP/1.1.
 func (p *pool) roundTrip(mode string, req *http.Request) (*http.Response, error) {
-	http1, req1 := p.single, req
+	http1, req1 := p.fresh, req
 	switch mode {
 	case "":
 		return p.calls.RoundTrip(req)
@@ -176,7 +176,7 @@ func (p *pool) roundTrip(mode string, req *http.Request) (*http.Response, error)
 	case Reuse:
 		return p.reused.RoundTrip(req)
 	case ExpectContinue:
-		if http1 = p.waiting; req.ContentLength > 0 {
+		if http1 = p.expectContinue; req.ContentLength > 0 {
 			req1 = req.Clone(req.Context())
 			req1.Header.Set("Expect", "100-continue")
 		}
@@ -195,7 +195,7 @@ const maxSessions = 1024
 
 // dialer makes the connections of one pool.
 type dialer struct {
-	settings
+	connSettings
 	guard *resources.Guard
 
 	mu       sync.Mutex
@@ -343,7 +343,7 @@ func (s *socket) Close() error {
 	}
 	go func() {
 		_ = s.SetReadDeadline(time.Now().Add(maxLinger))
-		_, _ = io.CopyN(io.Discard, s.Conn, maxAnswer)
+		_, _ = io.CopyN(io.Discard, s.Conn, maxResponseBody)
 		_ = s.Conn.Close()
 	}()
 	return nil

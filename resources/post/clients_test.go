@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// proxy answers each CONNECT with an answer, and when that is 200 passes on bytes to where it was asked to.
-func proxy(t *testing.T, answer string) (url string, asked func() []string) {
+// startProxy answers each CONNECT with an answer, and when that is 200 passes on bytes to where it was asked to.
+func startProxy(t *testing.T, answer string) (url string, asked func() []string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -77,9 +77,9 @@ func proxy(t *testing.T, answer string) (url string, asked func() []string) {
 
 // A proxy is asked for a tunnel to the very host, and TLS is spoken through it with that host.
 func TestProxy(t *testing.T) {
-	through, asked := proxy(t, "HTTP/1.1 200 Connection established\r\n\r\n")
-	s := serve(t, fine)
-	secure := httptest.NewUnstartedServer(http.HandlerFunc(fine))
+	through, asked := startProxy(t, "HTTP/1.1 200 Connection established\r\n\r\n")
+	s := serve(t, respondOK)
+	secure := httptest.NewUnstartedServer(http.HandlerFunc(respondOK))
 	secure.EnableHTTP2 = true
 	secure.StartTLS()
 	defer secure.Close()
@@ -88,7 +88,7 @@ func TestProxy(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, url := range []string{s.URL, secure.URL} {
-		a, err := open(t, url, `, "tls": {"ca_file": "`+ca+`"}`, resources.Network{Proxy: through}).hello(t.Context())
+		a, err := open(t, url, `, "tls": {"ca_file": "`+ca+`"}`, resources.Network{Proxy: through}).postHello(t.Context())
 		if err != nil || a.Status != http.StatusOK {
 			t.Errorf("%s: %v, %v", url, a, err)
 		}
@@ -101,18 +101,18 @@ func TestProxy(t *testing.T) {
 
 // A proxy is told who asks, and the server behind it is not.
 func TestProxyThatWantsAPassword(t *testing.T) {
-	through, asked := proxy(t, "HTTP/1.1 200 Connection established\r\n\r\n")
+	through, asked := startProxy(t, "HTTP/1.1 200 Connection established\r\n\r\n")
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if len(r.Header["Authorization"])+len(r.Header["Proxy-Authorization"]) > 0 {
 			t.Errorf("the server was sent %v", r.Header)
 		}
-		fine(w, r)
+		respondOK(w, r)
 	})
 	n := resources.Network{Proxy: strings.Replace(through, "//", "//drm%40x@", 1), ProxyPassword: resources.Literal("hush")}
 	if err := n.Check(); err != nil {
 		t.Fatal(err)
 	}
-	if a, err := open(t, s.URL, "", n).hello(t.Context()); err != nil || a.Status != http.StatusOK {
+	if a, err := open(t, s.URL, "", n).postHello(t.Context()); err != nil || a.Status != http.StatusOK {
 		t.Errorf("%v, %v", a, err)
 	}
 	if got := asked(); len(got) != 1 || !strings.HasSuffix(got[0], " Basic ZHJtQHg6aHVzaA==") { // drm@x:hush
@@ -122,7 +122,7 @@ func TestProxyThatWantsAPassword(t *testing.T) {
 
 // A proxy that gives no tunnel leaves no doubt, and the guard judges the proxy as it does any other.
 func TestProxyTrouble(t *testing.T) {
-	s := serve(t, fine)
+	s := serve(t, respondOK)
 	for answer, want := range map[string]string{
 		"HTTP/1.1 407 Who are you\r\nContent-Length: 0\r\n\r\n": "see the user in network.proxy, and proxy_password",
 		"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n":   "ask network.proxy: it answered 403 Forbidden",
@@ -130,17 +130,17 @@ func TestProxyTrouble(t *testing.T) {
 		"SSH-2.0-OpenSSH_9.2\r\n":                               "ask network.proxy: malformed HTTP",
 		"HTTP/1.1 403 " + strings.Repeat("x", 1<<20):            "ask network.proxy: ",
 	} {
-		through, _ := proxy(t, answer)
-		_, err := open(t, s.URL, "", resources.Network{Proxy: through}).hello(t.Context())
+		through, _ := startProxy(t, answer)
+		_, err := open(t, s.URL, "", resources.Network{Proxy: through}).postHello(t.Context())
 		var failed *Error
 		if !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40q: %v", answer, err)
 		}
 	}
-	through, asked := proxy(t, "")
+	through, asked := startProxy(t, "")
 	clients := NewClients(nil)
 	defer clients.Close()
-	_, err := clients.Open(target(t, s.URL, ""), resources.Network{Proxy: through}, 0).hello(t.Context())
+	_, err := clients.Open(decodeTarget(t, s.URL, ""), resources.Network{Proxy: through}, 0).postHello(t.Context())
 	if !resources.IsBlocked(err) || len(asked()) > 0 || len(s.requests) > 0 {
 		t.Errorf("%v", err)
 	}
@@ -149,11 +149,11 @@ func TestProxyTrouble(t *testing.T) {
 // Posters with equal settings share connections; those with others do not.
 func TestPools(t *testing.T) {
 	clients := NewClients(nil)
-	to := target(t, "http://x.example", "")
+	to := decodeTarget(t, "http://x.example", "")
 	other := *to
 	other.TLS.ServerName = "y.example"
 	pool := func(to *Target, n resources.Network) *pool { return clients.Open(to, n, 1).pool }
-	same := pool(to, resources.Network{Ports: []int{80}}) == pool(target(t, "http://y.example", ""), resources.Network{Ports: []int{80}})
+	same := pool(to, resources.Network{Ports: []int{80}}) == pool(decodeTarget(t, "http://y.example", ""), resources.Network{Ports: []int{80}})
 	differ := pool(to, resources.Network{}) != pool(&other, resources.Network{}) &&
 		pool(to, resources.Network{ProxyPassword: resources.Literal("a")}) != pool(to, resources.Network{ProxyPassword: resources.Literal("b")})
 	if !same || !differ {

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// maxAnswer limits how much of a response body is read.
-	maxAnswer = 64 << 10
+	// maxResponseBody limits how much of a response body is read.
+	maxResponseBody = 64 << 10
 	// maxLinger limits each wait for a server that has begun its response.
 	maxLinger = time.Second
 	// maxTries limits the connections on which a request is tried while the server certainly has not processed it.
@@ -44,8 +44,8 @@ type Answer struct {
 	// Unclear is set if the status is 2xx but the success expression can't decide. The receiver may have the message.
 	Unclear error
 
-	cut     bool // Body is incomplete
-	request progress
+	truncated bool // Body is incomplete
+	request   progress
 }
 
 // Error is the reason why there is no answer.
@@ -92,12 +92,12 @@ func (p *Poster) do(ctx context.Context, r *request) (*Answer, error) {
 		if !r.needsBody && (r.mode == "" || p.target.Success.Empty()) {
 			defer time.AfterFunc(maxLinger, x.end).Stop()
 		}
-		a.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
-		a.Body, a.cut = a.Body[:min(len(a.Body), maxAnswer)], err != nil || len(a.Body) > maxAnswer
+		a.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBody+1))
+		a.Body, a.truncated = a.Body[:min(len(a.Body), maxResponseBody)], err != nil || len(a.Body) > maxResponseBody
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.finished, x.closed = !a.cut, true
+	x.finished, x.closed = !a.truncated, true
 	a.request = x.progress
 	return a, nil
 }
@@ -112,7 +112,7 @@ func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchang
 	}
 	for try := 1; ; try++ {
 		if err := resources.Cause(ctx); err != nil {
-			return nil, nil, p.failed(r.url, err, false)
+			return nil, nil, p.newError(r.url, err, false)
 		}
 		x, req, err := newExchange(ctx, r)
 		if err == nil {
@@ -134,7 +134,7 @@ func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchang
 		}
 		sent := state.sent && !unprocessed && !isCertificateAlert(err)
 		if sent || !unprocessed && !state.reused || try == maxTries {
-			return nil, nil, p.failed(r.url, preferCause(ctx, err), sent)
+			return nil, nil, p.newError(r.url, preferCause(ctx, err), sent)
 		}
 	}
 }
@@ -165,11 +165,11 @@ func isCertificateAlert(err error) bool {
 		slices.ContainsFunc(certificateAlerts, func(a tls.AlertError) bool { return a.Error() == op.Err.Error() })
 }
 
-// failed returns an Error. It unwraps a url.Error, which would show the whole URL with its secrets.
-func (p *Poster) failed(to string, err error, sent bool) error {
-	var whole *url.Error
-	if errors.As(err, &whole) {
-		err = whole.Err
+// newError returns an Error. It unwraps a url.Error, which would show the whole URL with its secrets.
+func (p *Poster) newError(to string, err error, sent bool) error {
+	var urlErr *url.Error
+	if errors.As(err, &urlErr) {
+		err = urlErr.Err
 	}
 	return &Error{URL: p.target.Secrets.RedactURL(to), Err: resources.ExplainTLS(err), Sent: sent}
 }
@@ -194,16 +194,16 @@ type progress struct {
 	conn                     net.Conn // the last one that net/http has chosen
 	connected, reused, http1 bool
 
-	expect   bool // the body waits for "100 Continue"
-	read     int  // bytes of the body that net/http has read
-	sent     bool // the last byte of the request may have left
-	written  bool // the last byte has left
-	stopped  bool // writeEnd is closed
-	resend   bool // net/http wanted to send the request again
-	answered bool // the first byte of a response has arrived
-	invited  bool // "100 Continue" has arrived
-	finished bool // the response was read
-	closed   bool // the body's memory is the caller's again
+	expect      bool // the body waits for "100 Continue"
+	read        int  // bytes of the body that net/http has read
+	sent        bool // the last byte of the request may have left
+	written     bool // the last byte has left
+	stopped     bool // writeEnd is closed
+	resend      bool // net/http wanted to send the request again
+	gotResponse bool // the first byte of a response has arrived
+	gotContinue bool // "100 Continue" has arrived
+	finished    bool // the response was read
+	closed      bool // the body's memory is the caller's again
 }
 
 var errResend = errors.New("the server closed the connection or refused the stream")
@@ -263,7 +263,7 @@ func (x *exchange) attachConn(info httptrace.GotConnInfo) {
 	conn, http1 := info.Conn.(*http1Conn)
 	if http1 {
 		conn.exchange.Store(x)
-		conn.head, conn.inBody = conn.head[:0], false
+		conn.headers, conn.inBody = conn.headers[:0], false
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -309,7 +309,7 @@ func (x *exchange) Read(to []byte) (int, error) {
 func (*exchange) Close() error { return nil }
 
 // declined reports whether the server has answered in place of "100 Continue".
-func (p progress) declined() bool { return p.expect && p.answered && !p.invited && p.read == 0 }
+func (p progress) declined() bool { return p.expect && p.gotResponse && !p.gotContinue && p.read == 0 }
 
 // checkOpen returns an error if nothing more may be written. The clock costs a system call, so it is read only by the
 // last check before bytes leave: with HTTP/1.1 that of http1Conn. The caller holds mu.
@@ -344,14 +344,14 @@ func (x *exchange) stopWriting(written bool) {
 func (x *exchange) noteContinue() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.invited = true
+	x.gotContinue = true
 }
 
 // noteResponse holds a response back until the request is written. Some servers answer first and read the body
 // afterwards, and net/http stops writing once it has read the response.
 func (x *exchange) noteResponse() {
 	x.mu.Lock()
-	x.answered = true
+	x.gotResponse = true
 	expect := x.expect
 	x.mu.Unlock()
 	if !expect {
@@ -377,9 +377,9 @@ type http1Conn struct {
 	socket   *socket
 	exchange atomic.Pointer[exchange] // the latest
 
-	head   []byte // the start of the request, until it is written
-	inBody bool   // head is written
-	left   int    // bytes of the body that are not written
+	headers   []byte // the start of the request, until it is written
+	inBody    bool   // head is written
+	remaining int    // bytes of the body that are not written
 }
 
 // Write implements io.Writer. It joins the headers, which net/http flushes separately, with the start of the body. A
@@ -390,24 +390,24 @@ type http1Conn struct {
 func (c *http1Conn) Write(b []byte) (int, error) {
 	x, n := c.exchange.Load(), len(b)
 	if c.inBody {
-		c.left -= n
+		c.remaining -= n
 	} else {
-		c.head = append(c.head, b...)
-		_, body, complete := bytes.Cut(c.head, []byte("\r\n\r\n"))
+		c.headers = append(c.headers, b...)
+		_, body, complete := bytes.Cut(c.headers, []byte("\r\n\r\n"))
 		if !complete || len(body) == 0 && len(x.body) > 0 && x.mode != ExpectContinue {
 			return n, nil
 		}
-		b, c.inBody, c.left = c.head, true, len(x.body)-len(body)
+		b, c.inBody, c.remaining = c.headers, true, len(x.body)-len(body)
 	}
 	x.mu.Lock()
 	err := x.checkOpen(true)
-	x.sent = x.sent || err == nil && c.left == 0
+	x.sent = x.sent || err == nil && c.remaining == 0
 	x.mu.Unlock()
 	if err != nil {
 		return 0, err
 	}
 	_, err = c.Conn.Write(b)
-	if failed := err != nil || c.socket.broken.Load(); failed || c.left == 0 {
+	if failed := err != nil || c.socket.broken.Load(); failed || c.remaining == 0 {
 		x.mu.Lock()
 		x.sent = !failed
 		x.stopWriting(!failed)
@@ -429,7 +429,7 @@ func (c *http1Conn) ReadFrom(body io.Reader) (int64, error) {
 func (c *http1Conn) Close() error {
 	if x := c.exchange.Load(); x != nil && x.mode == Fresh {
 		cutOff, p := resources.Ended(x.active), x.snapshot()
-		c.socket.linger.Store(p.written && (p.finished || p.answered && !cutOff))
+		c.socket.linger.Store(p.written && (p.finished || p.gotResponse && !cutOff))
 	}
 	return c.Conn.Close()
 }

@@ -97,7 +97,7 @@ func describeConnections(t *testing.T, mode, protocol string) string {
 	t.Cleanup(s.Close)
 	p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}, "connection": "`+mode+`"`, resources.Network{})
 	for range 3 {
-		if a, err := p.hello(t.Context()); err != nil || !a.Accepted {
+		if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
 			t.Fatalf("%s over %s: %+v, %v", mode, protocol, a, err)
 		}
 	}
@@ -258,14 +258,14 @@ func TestSuccess(t *testing.T) {
 		{"data.ok == true", 502, `<html>`, false, false},
 		{"status == 302 && headers.location startsWith '/done'", 302, "", true, false},
 		{"body == 'ok'", 200, "ok", true, false},
-		{"not (body contains 'error')", 200, strings.Repeat(" ", maxAnswer) + "error", false, true},
+		{"not (body contains 'error')", 200, strings.Repeat(" ", maxResponseBody) + "error", false, true},
 	} {
 		s := serve(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Location", "/done")
 			w.WriteHeader(test.status)
 			_, _ = io.WriteString(w, test.body)
 		})
-		a, err := open(t, s.URL, `, "success": "`+test.success+`"`, resources.Network{}).hello(t.Context())
+		a, err := open(t, s.URL, `, "success": "`+test.success+`"`, resources.Network{}).postHello(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -297,7 +297,7 @@ func TestUnauthorizedWithNewCredentials(t *testing.T) {
 		if _, err := p.Post(t.Context(), Message{Body: []byte("a"), Once: test.once}); err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Join(s.all("Authorization"), ","); got != test.want {
+		if got := strings.Join(s.headerValues("Authorization"), ","); got != test.want {
 			t.Errorf("%+v: sent with %s", test, got)
 		}
 	}

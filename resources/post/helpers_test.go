@@ -11,8 +11,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// target reads a target from the fields of a spec.
-func target(t *testing.T, url, fields string) *Target {
+// decodeTarget reads a target from the fields of a spec.
+func decodeTarget(t *testing.T, url, fields string) *Target {
 	t.Helper()
 	to := DefaultTarget()
 	if err := resources.Decode([]byte(`{"url": "`+url+`"`+fields+`}`), &to); err != nil {
@@ -29,11 +29,11 @@ func open(t *testing.T, url, fields string, n resources.Network) *Poster {
 	t.Helper()
 	clients := NewClients(&resources.Guard{AllowLoopback: true})
 	t.Cleanup(clients.Close)
-	return clients.Open(target(t, url, fields), n, 0)
+	return clients.Open(decodeTarget(t, url, fields), n, 0)
 }
 
-// hello posts a small message.
-func (p *Poster) hello(ctx context.Context) (*Answer, error) {
+// postHello posts a small message.
+func (p *Poster) postHello(ctx context.Context) (*Answer, error) {
 	return p.Post(ctx, Message{ID: "m1", Header: http.Header{}, Body: []byte("hello")})
 }
 
@@ -62,10 +62,10 @@ func serve(t *testing.T, answer http.HandlerFunc) *server {
 	return s
 }
 
-func fine(http.ResponseWriter, *http.Request) {}
+func respondOK(http.ResponseWriter, *http.Request) {}
 
-// all returns the values of a header in the requests that came.
-func (s *server) all(header string) []string {
+// headerValues returns the values of a header in the requests that came.
+func (s *server) headerValues(header string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var values []string

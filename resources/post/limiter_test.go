@@ -10,7 +10,7 @@ import (
 	"github.com/drm-cluster/drm/internal/limit"
 )
 
-func callers(c *connLimiter, n int) []*Places {
+func newCallers(c *connLimiter, n int) []*Places {
 	all := make([]*Places, n)
 	for i := range all {
 		all[i] = newPlaces(c)
@@ -18,8 +18,8 @@ func callers(c *connLimiter, n int) []*Places {
 	return all
 }
 
-// came tells whether more places have come, and counts them.
-func (p *Places) came() bool {
+// tryCollect tells whether more places have come, and counts them.
+func (p *Places) tryCollect() bool {
 	select {
 	case <-p.Come():
 		p.Came()
@@ -32,19 +32,19 @@ func (p *Places) came() bool {
 // Who asks for several places gets them together, though one who came later wants fewer.
 func TestPlacesComeTogether(t *testing.T) {
 	c := &connLimiter{used: maxConns}
-	p := callers(c, 2)
+	p := newCallers(c, 2)
 	if p[0].Ask(4) || p[1].Ask(1) {
 		t.Fatal("there is more room than connections")
 	}
 	for range 3 {
-		if c.release(1); p[0].came() || p[1].came() {
+		if c.release(1); p[0].tryCollect() || p[1].tryCollect() {
 			t.Fatalf("%d and %d came before there were four", p[0].Count(), p[1].Count())
 		}
 	}
-	if c.release(1); !p[0].came() || p[0].Count() != 4 || p[1].came() {
+	if c.release(1); !p[0].tryCollect() || p[0].Count() != 4 || p[1].tryCollect() {
 		t.Errorf("%d and %d came of four; want all for the first", p[0].Count(), p[1].Count())
 	}
-	if p[0].Keep(3); !p[1].came() {
+	if p[0].Keep(3); !p[1].tryCollect() {
 		t.Error("what the first gave back did not come to the second")
 	}
 }
@@ -53,22 +53,22 @@ func TestPlacesComeTogether(t *testing.T) {
 func TestPlacesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &connLimiter{used: maxConns - 1}
-		p := callers(c, 3)
+		p := newCallers(c, 3)
 		if !p[0].Ask(1) || p[1].Ask(1) {
 			t.Fatal("want one place for the first")
 		}
-		if p[0].Share(0); !p[1].came() || p[0].Ask(1) {
+		if p[0].Share(0); !p[1].tryCollect() || p[0].Ask(1) {
 			t.Fatal("the first did not let the second have its turn")
 		}
 		if p[1].Share(0); p[1].Count() != 1 {
 			t.Error("the second has let the first go again before its time slice was over")
 		}
 		p[2].Ask(1)
-		if p[1].Share(0); !p[2].came() || p[0].came() {
+		if p[1].Share(0); !p[2].tryCollect() || p[0].tryCollect() {
 			t.Error("the third, who has had no place, did not come before the first")
 		}
 		time.Sleep(timeSlice + 1)
-		if p[2].Share(0); !p[0].came() {
+		if p[2].Share(0); !p[0].tryCollect() {
 			t.Error("the third keeps its place from the first for more than a time slice")
 		}
 	})
@@ -78,14 +78,14 @@ func TestPlacesAreShared(t *testing.T) {
 func TestNobodyWaitsForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &connLimiter{used: maxConns - 1}
-		p := callers(c, 3)
+		p := newCallers(c, 3)
 		p[0].Ask(1)
 		p[1].Ask(1)
 		p[0].Share(0)
 		p[0].Ask(1)
 		time.Sleep(firstLead + 1)
 		p[2].Ask(1)
-		if c.release(1); !p[0].came() || p[2].came() {
+		if c.release(1); !p[0].tryCollect() || p[2].tryCollect() {
 			t.Error("who came much later has gone first")
 		}
 	})
@@ -94,7 +94,7 @@ func TestNobodyWaitsForEver(t *testing.T) {
 // Whoever ends takes no place along, not even one that has come without its knowing.
 func TestPlacesAreGivenBack(t *testing.T) {
 	c := &connLimiter{used: maxConns}
-	p := callers(c, 2)
+	p := newCallers(c, 2)
 	p[0].Ask(1)
 	p[1].Ask(1)
 	c.release(1)
@@ -115,13 +115,13 @@ func TestOneOfManyWaits(t *testing.T) {
 		var order []string
 		enter := func(name string, p *Poster, ctx context.Context) {
 			go func() {
-				if p.enter(ctx) == nil {
+				if p.acquireSlot(ctx) == nil {
 					order = append(order, name)
 				}
 			}()
 			synctest.Wait()
 		}
-		many, one := &Poster{limiter: limiter, next: make(chan struct{}, 1)}, &Poster{limiter: limiter, next: make(chan struct{}, 1)}
+		many, one := &Poster{limiter: limiter, limiterGate: make(chan struct{}, 1)}, &Poster{limiter: limiter, limiterGate: make(chan struct{}, 1)}
 		ctx, cancel := context.WithCancel(t.Context())
 		enter("given up", many, ctx)
 		cancel()

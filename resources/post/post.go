@@ -54,14 +54,14 @@ func (e *Endpoint) Address() (string, error) { return e.Secrets.FillURL(e.URL) }
 // Target is an endpoint that messages are delivered to. Webhooks and sinks share its fields. Begin with DefaultTarget.
 type Target struct {
 	Endpoint
-	Method     string                               `json:"method" oneof:"POST PUT PATCH DELETE GET"`       // empty: POST
-	Connection string                               `json:"connection" oneof:"fresh reuse expect_continue"` // empty: Reuse
-	Success    resources.Expression[response, bool] `json:"success"`                                        // empty: any 2xx
-	Signing    Signing                              `json:"signing"`
+	Method     string                                 `json:"method" oneof:"POST PUT PATCH DELETE GET"`       // empty: POST
+	Connection string                                 `json:"connection" oneof:"fresh reuse expect_continue"` // empty: Reuse
+	Success    resources.Expression[successEnv, bool] `json:"success"`                                        // empty: any 2xx
+	Signing    Signing                                `json:"signing"`
 }
 
-// response is the environment of a success expression.
-type response struct {
+// successEnv is the environment of a success expression.
+type successEnv struct {
 	Status  int               `expr:"status"`
 	Headers map[string]string `expr:"headers"` // names in lower case
 	Body    string            `expr:"body"`
@@ -73,17 +73,17 @@ func DefaultTarget() Target {
 	return Target{Method: http.MethodPost, Connection: Reuse, Signing: DefaultSigning()}
 }
 
-// judgeAnswer sets a.Accepted and a.Unclear.
-func (t *Target) judgeAnswer(a *Answer) {
+// classifyResponse sets a.Accepted and a.Unclear.
+func (t *Target) classifyResponse(a *Answer) {
 	ok := a.Status/100 == 2
 	if t.Success.Empty() {
 		a.Accepted = ok
 		return
 	}
 	data := resources.ParseData(a.Body)
-	accepted, err := t.Success.Eval(response{a.Status, flattenHeader(a.Header), string(a.Body), data})
+	accepted, err := t.Success.Eval(successEnv{a.Status, flattenHeader(a.Header), string(a.Body), data})
 	switch _, isText := data.(string); {
-	case a.cut && (t.Success.Uses("body") || t.Success.Uses("data")):
+	case a.truncated && (t.Success.Uses("body") || t.Success.Uses("data")):
 		accepted, err = false, errors.New("the body is incomplete, or larger than 64 KiB")
 	case err != nil && isText && t.Success.Uses("data"):
 		err = fmt.Errorf("the body is not a JSON object: %w", err)
@@ -96,19 +96,19 @@ func (t *Target) judgeAnswer(a *Answer) {
 
 // Check says what is wrong with a target, as Endpoint.Check does.
 func (t *Target) Check(n *resources.Network, own ...string) error {
-	own = append(own, headerID, headerTimestamp, headerSignature, t.Signing.header())
+	own = append(own, headerID, headerTimestamp, headerSignature, t.Signing.headerName())
 	return errors.Join(t.Endpoint.Check(n, own...), t.Signing.check())
 }
 
 // Poster makes requests to one target. It may be used concurrently.
 type Poster struct {
-	target  *Target
-	network resources.Network
-	pool    *pool
-	limiter func() *connLimiter // of the target's host
-	next    chan struct{}       // has room for the one request that waits for the limiter
-	tokens  *tokens.Cache       // nil if auth needs no token
-	proofs  proofs
+	target      *Target
+	network     resources.Network
+	pool        *pool
+	limiter     func() *connLimiter // of the target's host
+	limiterGate chan struct{}       // has room for the one request that waits for the limiter
+	tokens      *tokens.Cache       // nil if auth needs no token
+	digest      digestState
 
 	forbiddenAt  atomic.Int64 // Unix time at which a token was last dropped because of a 403
 	unauthorized atomic.Bool  // the last response of Fetch was a 401
@@ -116,9 +116,9 @@ type Poster struct {
 
 // Open returns a Poster. It connects to nothing yet.
 func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Duration) *Poster {
-	pool := c.findPool(settings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout})
+	pool := c.findPool(connSettings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout})
 	p := &Poster{
-		target: t, network: n, pool: pool, next: make(chan struct{}, 1),
+		target: t, network: n, pool: pool, limiterGate: make(chan struct{}, 1),
 		limiter: sync.OnceValue(func() *connLimiter { return c.findLimiter(pool, resources.HostOf(t.URL)) }),
 	}
 	return p.UseTokens(tokens.NewCache(context.Background(), nil, cluster.Claim{}))
@@ -139,20 +139,20 @@ type Message struct {
 // sends the message once more if it can get other credentials.
 func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 	if !m.Placed {
-		if err := p.enter(ctx); err != nil {
-			return nil, p.failed(p.target.URL, err, false)
+		if err := p.acquireSlot(ctx); err != nil {
+			return nil, p.newError(p.target.URL, err, false)
 		}
 		defer p.limiter().release(1)
 	}
-	header, err := p.header(ctx, m.Header)
+	header, err := p.buildHeader(ctx, m.Header)
 	if err != nil {
-		return nil, p.failed(p.target.URL, err, false)
+		return nil, p.newError(p.target.URL, err, false)
 	}
 	answer, err := p.deliver(ctx, m, header)
 	if err != nil || answer.Accepted || answer.Status != http.StatusUnauthorized || m.Once {
 		return answer, err
 	}
-	renewed, _ := p.header(ctx, m.Header) // after an error the 401 stands, and the next attempt reports the error
+	renewed, _ := p.buildHeader(ctx, m.Header) // after an error the 401 stands, and the next attempt reports the error
 	for name, values := range renewed {
 		if !slices.Equal(values, header[name]) {
 			return p.deliver(ctx, m, renewed)
@@ -166,59 +166,60 @@ func (p *Poster) deliver(ctx context.Context, m Message, header http.Header) (*A
 	t := p.target
 	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse)}
 	var err error
-	if r.url, err = t.Secrets.FillURL(cmp.Or(m.URL, t.URL)); err == nil {
+	r.url, err = t.Secrets.FillURL(cmp.Or(m.URL, t.URL))
+	if err == nil {
 		err = t.Signing.sign(header, m.ID, time.Now(), m.Body)
 	}
 	if m.URL != "" && resources.HostOf(m.URL) != resources.HostOf(t.URL) {
 		err = errors.New("the url of the message names another host")
 	}
 	if err != nil {
-		return nil, p.failed(t.URL, err, false)
+		return nil, p.newError(t.URL, err, false)
 	}
-	a, err := p.authorized(ctx, &r)
+	a, err := p.doAuthorized(ctx, &r)
 	if err != nil {
 		return nil, err
 	}
-	if t.judgeAnswer(a); !a.request.written && (a.Accepted || a.Unclear != nil) {
-		return nil, p.failed(r.url, fmt.Errorf("it answered %d before the body was sent, so it does not have the message%s",
+	if t.classifyResponse(a); !a.request.written && (a.Accepted || a.Unclear != nil) {
+		return nil, p.newError(r.url, fmt.Errorf("it answered %d before the body was sent, so it does not have the message%s",
 			a.Status, map[string]string{ExpectContinue: `; set connection to "fresh" for this receiver`}[r.mode]), a.request.sent)
 	}
 	return a, nil
 }
 
-// enter waits for the host's limiter. Only one request of each Poster waits there, so that a Poster with many requests
+// acquireSlot waits for the host's limiter. Only one request of each Poster waits there, so that a Poster with many requests
 // doesn't starve the others.
-func (p *Poster) enter(ctx context.Context) error {
+func (p *Poster) acquireSlot(ctx context.Context) error {
 	select {
-	case p.next <- struct{}{}:
+	case p.limiterGate <- struct{}{}:
 	case <-ctx.Done():
 		return resources.Cause(ctx)
 	}
-	defer func() { <-p.next }()
+	defer func() { <-p.limiterGate }()
 	return p.limiter().acquire(ctx)
 }
 
 // Ask makes one request without a body to another URL of the same spec, with the target's headers and credentials.
 func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*Answer, error) {
-	header, err := p.header(ctx, h)
+	header, err := p.buildHeader(ctx, h)
 	if err != nil {
-		return nil, p.failed(to, err, false)
+		return nil, p.newError(to, err, false)
 	}
 	filled, err := p.target.Secrets.FillURL(to)
 	if err != nil {
-		return nil, p.failed(to, err, false)
+		return nil, p.newError(to, err, false)
 	}
-	return p.authorized(ctx, &request{method: method, url: filled, header: header})
+	return p.doAuthorized(ctx, &request{method: method, url: filled, header: header})
 }
 
 // Header returns the target's headers and credentials as of now, for a request that is made by other means, such as a
 // websocket's handshake. It may read files, and ask for a token.
-func (p *Poster) Header(ctx context.Context) (http.Header, error) { return p.header(ctx, nil) }
+func (p *Poster) Header(ctx context.Context) (http.Header, error) { return p.buildHeader(ctx, nil) }
 
-// header returns the target's headers and credentials, with their secrets read, and more on top of them.
-func (p *Poster) header(ctx context.Context, more http.Header) (http.Header, error) {
+// buildHeader returns the target's headers and credentials, with their secrets read, and more on top of them.
+func (p *Poster) buildHeader(ctx context.Context, extra http.Header) (http.Header, error) {
 	const signatures = 3 // headers that Signing.sign adds
-	header := make(http.Header, len(p.target.Headers)+len(more)+1+signatures)
+	header := make(http.Header, len(p.target.Headers)+len(extra)+1+signatures)
 	if len(p.target.Headers) > 0 {
 		own, err := p.target.Headers.Read()
 		if err != nil {
@@ -226,17 +227,17 @@ func (p *Poster) header(ctx context.Context, more http.Header) (http.Header, err
 		}
 		maps.Copy(header, own)
 	}
-	if err := p.apply(ctx, header); err != nil {
+	if err := p.setAuthHeader(ctx, header); err != nil {
 		return nil, err
 	}
-	maps.Copy(header, more)
+	maps.Copy(header, extra)
 	return header, nil
 }
 
-// authorized makes a request with digest authentication if the server asks for it, and discards a refused token.
-func (p *Poster) authorized(ctx context.Context, r *request) (*Answer, error) {
+// doAuthorized makes a request with digest authentication if the server asks for it, and discards a refused token.
+func (p *Poster) doAuthorized(ctx context.Context, r *request) (*Answer, error) {
 	var answer *Answer
-	err := p.prove(r, func() (int, http.Header, error) {
+	err := p.withDigestAuth(r, func() (int, http.Header, error) {
 		var err error
 		if answer, err = p.do(ctx, r); err != nil {
 			return 0, nil, err
@@ -275,34 +276,34 @@ type Response struct {
 func (p *Poster) Fetch(ctx context.Context, r Request) (*Response, error) {
 	to, err := url.Parse(r.URL)
 	if err != nil {
-		return nil, p.failed(r.URL, err, false)
+		return nil, p.newError(r.URL, err, false)
 	}
-	home, err := url.Parse(p.target.URL)
+	origin, err := url.Parse(p.target.URL)
 	if err != nil {
-		return nil, p.failed(p.target.URL, err, false)
+		return nil, p.newError(p.target.URL, err, false)
 	}
 	trusted := true
 	for hops := 0; ; hops++ {
-		trusted = trusted && SameOrigin(to, home)
-		resp, err := p.fetch(ctx, r, to, trusted)
+		trusted = trusted && SameOrigin(to, origin)
+		resp, err := p.fetchOnce(ctx, r, to, trusted)
 		if err == nil && trusted && p.shouldRenewToken(resp.Status) {
 			_ = resp.Body.Close()
-			resp, err = p.fetch(ctx, r, to, trusted)
+			resp, err = p.fetchOnce(ctx, r, to, trusted)
 			p.unauthorized.Store(err != nil || resp.Status == http.StatusUnauthorized)
 		}
 		if err != nil {
 			return nil, err
 		}
 		next := resp.Header.Get("Location")
-		if r.Method != http.MethodGet || r.Redirects == 0 || !redirects(resp.Status) || next == "" {
+		if r.Method != http.MethodGet || r.Redirects == 0 || !isRedirect(resp.Status) || next == "" {
 			return resp, nil
 		}
 		_ = resp.Body.Close()
 		if hops == r.Redirects {
-			return nil, p.failed(to.String(), fmt.Errorf("it was redirected more than %d times", r.Redirects), true)
+			return nil, p.newError(to.String(), fmt.Errorf("it was redirected more than %d times", r.Redirects), true)
 		}
-		if to, err = p.follow(to, next); err != nil {
-			return nil, p.failed(resp.URL.String(), fmt.Errorf("follow redirect: %w", err), true)
+		if to, err = p.resolveRedirect(to, next); err != nil {
+			return nil, p.newError(resp.URL.String(), fmt.Errorf("follow redirect: %w", err), true)
 		}
 	}
 }
@@ -314,13 +315,13 @@ func (p *Poster) shouldRenewToken(status int) bool {
 	return !p.unauthorized.Swap(refused) && refused && p.target.Auth.needsToken()
 }
 
-// fetch makes one request of a Fetch.
-func (p *Poster) fetch(ctx context.Context, r Request, to *url.URL, trusted bool) (*Response, error) {
+// fetchOnce makes one request of a Fetch.
+func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted bool) (*Response, error) {
 	header, more := http.Header{}, r.Header
 	if trusted {
 		var err error
-		if more, err = p.header(ctx, r.Header); err != nil {
-			return nil, p.failed(to.String(), err, false)
+		if more, err = p.buildHeader(ctx, r.Header); err != nil {
+			return nil, p.newError(to.String(), err, false)
 		}
 	}
 	maps.Copy(header, r.Default)
@@ -342,7 +343,7 @@ func (p *Poster) fetch(ctx context.Context, r Request, to *url.URL, trusted bool
 	}
 	var err error
 	if trusted {
-		err = p.prove(&send, try)
+		err = p.withDigestAuth(&send, try)
 	} else {
 		_, _, err = try()
 	}
@@ -355,24 +356,24 @@ func (p *Poster) fetch(ctx context.Context, r Request, to *url.URL, trusted bool
 	if resp.StatusCode == http.StatusSwitchingProtocols {
 		_ = resp.Body.Close()
 		stop()
-		return nil, p.failed(to.String(), errors.New("it answered 101 Switching Protocols, which nobody asked for"), true)
+		return nil, p.newError(to.String(), errors.New("it answered 101 Switching Protocols, which nobody asked for"), true)
 	}
-	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: &stream{resp.Body, stop}, URL: to, Bare: !trusted}, nil
+	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: &cancelingBody{resp.Body, stop}, URL: to, Bare: !trusted}, nil
 }
 
-// stream is a body that ends the request with it.
-type stream struct {
+// cancelingBody is a body that ends the request with it.
+type cancelingBody struct {
 	io.ReadCloser
 	stop context.CancelFunc
 }
 
 // Close implements io.Closer. What has not come yet is not waited for.
-func (s *stream) Close() error {
+func (s *cancelingBody) Close() error {
 	s.stop()
 	return s.ReadCloser.Close()
 }
 
-func redirects(status int) bool {
+func isRedirect(status int) bool {
 	switch status {
 	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
 		return true
@@ -380,8 +381,8 @@ func redirects(status int) bool {
 	return false
 }
 
-// follow returns where a redirect leads, if the spec may go there.
-func (p *Poster) follow(from *url.URL, location string) (*url.URL, error) {
+// resolveRedirect returns where a redirect leads, if the spec may go there.
+func (p *Poster) resolveRedirect(from *url.URL, location string) (*url.URL, error) {
 	to, err := from.Parse(location)
 	if err != nil {
 		return nil, errors.New("its Location is malformed")
@@ -390,19 +391,19 @@ func (p *Poster) follow(from *url.URL, location string) (*url.URL, error) {
 	if from.Scheme == "https" && to.Scheme == "http" && !p.network.AllowHTTP {
 		return nil, errors.New("its Location is not https; if all on the way may read it, set network.allow_http to true")
 	}
-	var wrong *resources.SpecError
-	if err := p.network.CheckURL("its Location", to.String()); errors.As(err, &wrong) {
-		return nil, fmt.Errorf("%s %s", wrong.Field, wrong.Problem)
+	var specErr *resources.SpecError
+	if err := p.network.CheckURL("its Location", to.String()); errors.As(err, &specErr) {
+		return nil, fmt.Errorf("%s %s", specErr.Field, specErr.Problem)
 	}
 	return to, nil
 }
 
 // SameOrigin tells whether two URLs have scheme, host and port in common (RFC 6454).
 func SameOrigin(a, b *url.URL) bool {
-	return a.Scheme == b.Scheme && a.Hostname() == b.Hostname() && port(a) == port(b)
+	return a.Scheme == b.Scheme && a.Hostname() == b.Hostname() && effectivePort(a) == effectivePort(b)
 }
 
-func port(u *url.URL) string {
+func effectivePort(u *url.URL) string {
 	if p := u.Port(); p != "" {
 		return p
 	}

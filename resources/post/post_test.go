@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// network allows http and the ports of servers.
-func network(t *testing.T, servers ...*server) resources.Network {
+// allowServers allows http and the ports of servers.
+func allowServers(t *testing.T, servers ...*server) resources.Network {
 	t.Helper()
 	n := "{\"allow_http\": true, \"ports\": [1"
 	for _, s := range servers {
@@ -47,7 +47,7 @@ func TestFetchFollowsRedirects(t *testing.T) {
 			_, _ = io.WriteString(w, "found")
 		}
 	})
-	p := open(t, home.URL+"/", secrets, network(t, home, other))
+	p := open(t, home.URL+"/", secrets, allowServers(t, home, other))
 	ask := Request{Method: http.MethodGet, URL: home.URL + "/", Header: http.Header{"Accept": {"a/b"}}, Redirects: 3}
 	resp, err := p.Fetch(t.Context(), ask)
 	if err != nil {
@@ -58,14 +58,14 @@ func TestFetchFollowsRedirects(t *testing.T) {
 		t.Errorf("%q from %s, %v", body, resp.URL, err)
 	}
 	for _, header := range []string{"X-Secret", "Authorization"} {
-		if sent := home.all(header); sent[0] == "" || sent[1] == "" || sent[2] != "" {
+		if sent := home.headerValues(header); sent[0] == "" || sent[1] == "" || sent[2] != "" {
 			t.Errorf("home got %s %q", header, sent)
 		}
-		if sent := other.all(header); sent[0] != "" {
+		if sent := other.headerValues(header); sent[0] != "" {
 			t.Errorf("another origin got %s %q", header, sent)
 		}
 	}
-	if sent := other.all("Accept"); sent[0] != "a/b" {
+	if sent := other.headerValues("Accept"); sent[0] != "a/b" {
 		t.Errorf("Accept %q", sent)
 	}
 	ask.Redirects = 2
@@ -82,7 +82,7 @@ func TestFetchRefusesRedirects(t *testing.T) {
 		w.Header().Set("Location", to)
 		w.WriteHeader(http.StatusFound)
 	})
-	settings := network(t, s)
+	settings := allowServers(t, s)
 	settings.DenyCIDRs = []netip.Prefix{netip.MustParsePrefix("127.0.0.3/32")}
 	p := open(t, s.URL, "", settings)
 	for location, says := range map[string]string{
@@ -111,7 +111,7 @@ func TestFetchRefusesRedirects(t *testing.T) {
 // Of an answer no more is read than is of use.
 func TestAnswerIsBounded(t *testing.T) {
 	s := serve(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 1<<20)) })
-	a, err := open(t, s.URL, "", resources.Network{}).hello(t.Context())
+	a, err := open(t, s.URL, "", resources.Network{}).postHello(t.Context())
 	if err != nil || len(a.Body) != 64<<10 {
 		t.Errorf("%d bytes, %v", len(a.Body), err)
 	}

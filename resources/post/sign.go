@@ -63,7 +63,7 @@ func DefaultSigning() Signing {
 // are used.
 func (s *Signing) check() error {
 	custom := s.Scheme == schemeCustom
-	wrong := []error{
+	errs := []error{
 		resources.WrongIf(custom && !resources.IsToken(s.Header), "signing.header", "is needed by the scheme custom; give it the name of a header"),
 		resources.WrongIf(custom && !strings.Contains(s.Value, "{signature}"), "signing.value", "has no {signature}"),
 		resources.WrongIf(custom && !strings.Contains(s.Content, "{body}"), "signing.content",
@@ -75,15 +75,15 @@ func (s *Signing) check() error {
 		if !written {
 			continue
 		}
-		if _, err := s.parse(text); err != nil {
-			wrong = append(wrong, resources.Wrong(fmt.Sprintf("signing.keys[%d].secret", i), err.Error()))
+		if _, err := s.parseKey(text); err != nil {
+			errs = append(errs, resources.Wrong(fmt.Sprintf("signing.keys[%d].secret", i), err.Error()))
 		}
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
-// header is the header that carries the signature.
-func (s *Signing) header() string {
+// headerName is the header that carries the signature.
+func (s *Signing) headerName() string {
 	switch s.Scheme {
 	case schemeGitHub:
 		return "X-Hub-Signature-256"
@@ -113,21 +113,21 @@ func (s *Signing) sign(h http.Header, id string, now time.Time, body []byte) err
 		if err != nil {
 			return fmt.Errorf("sign with signing.keys[%d]: %w", i, err)
 		}
-		k, err := s.parse(text)
+		k, err := s.parseKey(text)
 		if err != nil {
 			return fmt.Errorf("sign with signing.keys[%d]: its secret %w", i, err)
 		}
-		signatures = append(signatures, s.signature(k, id, timestamp, body))
+		signatures = append(signatures, s.computeSignature(k, id, timestamp, body))
 	}
 	if len(signatures) == 0 {
 		return errors.New("sign: every one of signing.keys is past its not_after; add a key, here and at the receiver")
 	}
-	h.Set(s.header(), s.value(signatures, timestamp))
+	h.Set(s.headerName(), s.formatHeader(signatures, timestamp))
 	return nil
 }
 
-// value puts signatures, the first key's first, into the form of the header. The forms with room for one take that.
-func (s *Signing) value(signatures []string, timestamp string) string {
+// formatHeader puts signatures, the first key's first, into the form of the header. The forms with room for one take that.
+func (s *Signing) formatHeader(signatures []string, timestamp string) string {
 	switch s.Scheme {
 	case schemeGitHub:
 		return "sha256=" + signatures[0]
@@ -139,8 +139,8 @@ func (s *Signing) value(signatures []string, timestamp string) string {
 	return strings.Join(signatures, " ")
 }
 
-// signature signs with one key.
-func (s *Signing) signature(k signer, id, timestamp string, body []byte) string {
+// computeSignature signs with one key.
+func (s *Signing) computeSignature(k signer, id, timestamp string, body []byte) string {
 	switch s.Scheme {
 	case schemeGitHub:
 		return hex.EncodeToString(k.sum(body))
@@ -165,24 +165,24 @@ type signer struct {
 // Bounds of secrets, in bytes: those of Standard Webhooks, and for other schemes, whose secrets are any text, what no
 // receiver that means it falls short of.
 const (
-	leastStandard, mostStandard = 24, 64
-	leastOther                  = 8
+	minStandardKeyBytes, maxStandardKeyBytes = 24, 64
+	minOtherKeyBytes                         = 8
 )
 
-// parse reads the text of a secret. Errors begin with a verb and never hold any of it.
-func (s *Signing) parse(text string) (signer, error) {
+// parseKey reads the text of a secret. Errors begin with a verb and never hold any of it.
+func (s *Signing) parseKey(text string) (signer, error) {
 	if s.Scheme != schemeStandard {
-		if len(text) < leastOther {
-			return signer{}, fmt.Errorf("is too short to be a secret; it must have at least %d characters", leastOther)
+		if len(text) < minOtherKeyBytes {
+			return signer{}, fmt.Errorf("is too short to be a secret; it must have at least %d characters", minOtherKeyBytes)
 		}
 		hash := sha256.New // what github and stripe have, whatever is said for custom
 		if s.Scheme == schemeCustom {
 			hash = hashes[s.Hash]
 		}
-		return keyed(hash, []byte(text)), nil
+		return newHMACSigner(hash, []byte(text)), nil
 	}
 	if private, ok := strings.CutPrefix(text, "whsk_"); ok {
-		return asymmetric(private)
+		return newEd25519Signer(private)
 	}
 	encoded, ok := strings.CutPrefix(text, "whsec_")
 	if !ok {
@@ -192,16 +192,16 @@ func (s *Signing) parse(text string) (signer, error) {
 	if err != nil {
 		return signer{}, errors.New(`is not base64 (with + and /, and = at the end) after "whsec_"`)
 	}
-	if len(key) < leastStandard || len(key) > mostStandard {
-		return signer{}, fmt.Errorf("has %d bytes; Standard Webhooks asks for %d to %d", len(key), leastStandard, mostStandard)
+	if len(key) < minStandardKeyBytes || len(key) > maxStandardKeyBytes {
+		return signer{}, fmt.Errorf("has %d bytes; Standard Webhooks asks for %d to %d", len(key), minStandardKeyBytes, maxStandardKeyBytes)
 	}
-	return keyed(sha256.New, key), nil
+	return newHMACSigner(sha256.New, key), nil
 }
 
 var hashes = map[string]func() hash.Hash{"sha256": sha256.New, "sha512": sha512.New, "sha1": sha1.New}
 
-// keyed signs by HMAC (RFC 2104).
-func keyed(hash func() hash.Hash, key []byte) signer {
+// newHMACSigner signs by HMAC (RFC 2104).
+func newHMACSigner(hash func() hash.Hash, key []byte) signer {
 	return signer{version: "v1", sum: func(parts ...[]byte) []byte {
 		mac := hmac.New(hash, key)
 		for _, part := range parts {
@@ -211,9 +211,9 @@ func keyed(hash func() hash.Hash, key []byte) signer {
 	}}
 }
 
-// asymmetric signs by ed25519 (RFC 8032); the secret is the seed alone, or followed by the public key, as libraries
+// newEd25519Signer signs by ed25519 (RFC 8032); the secret is the seed alone, or followed by the public key, as libraries
 // differ.
-func asymmetric(encoded string) (signer, error) {
+func newEd25519Signer(encoded string) (signer, error) {
 	raw, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil {
 		return signer{}, errors.New(`is not base64 (with + and /, and = at the end) after "whsk_"`)

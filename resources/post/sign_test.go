@@ -16,8 +16,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// signing reads the field from a spec.
-func signing(t *testing.T, fields string) *Signing {
+// decodeSigning reads the field from a spec.
+func decodeSigning(t *testing.T, fields string) *Signing {
 	t.Helper()
 	spec := struct {
 		Signing Signing `json:"signing"`
@@ -59,7 +59,7 @@ func TestSignatures(t *testing.T) {
 		`"keys": []`: "",
 	} {
 		h := http.Header{}
-		if err := signing(t, fields).sign(h, vectorID, time.Unix(vectorTime, 0), []byte(vectorBody)); err != nil {
+		if err := decodeSigning(t, fields).sign(h, vectorID, time.Unix(vectorTime, 0), []byte(vectorBody)); err != nil {
 			t.Fatal(err)
 		}
 		name, value, _ := strings.Cut(want, ": ")
@@ -82,7 +82,7 @@ func TestOtherSchemes(t *testing.T) {
 		`"scheme": "custom", "header": "x-sign", "hash": "sha1", ` + secret:                                                                                       "X-Sign: 01dc10d0c83e72ed246219cdd91669667fe2ca59",
 	} {
 		h := http.Header{}
-		if err := signing(t, fields).sign(h, "m1", time.Unix(vectorTime, 0), []byte("Hello, World!")); err != nil {
+		if err := decodeSigning(t, fields).sign(h, "m1", time.Unix(vectorTime, 0), []byte("Hello, World!")); err != nil {
 			t.Fatal(err)
 		}
 		name, value, _ := strings.Cut(want, ": ")
@@ -104,7 +104,7 @@ func TestReferenceVerifies(t *testing.T) {
 	rand.Read(old[:])
 	rand.Read(next[:])
 	secret := func(key [32]byte) string { return "whsec_" + base64.StdEncoding.EncodeToString(key[:]) }
-	s := signing(t, `"keys": [{"secret": "`+secret(old)+`"}, {"secret": "`+secret(next)+`"}, {"secret": "`+asymmetric+`"}]`)
+	s := decodeSigning(t, `"keys": [{"secret": "`+secret(old)+`"}, {"secret": "`+secret(next)+`"}, {"secret": "`+asymmetric+`"}]`)
 	h, body := http.Header{}, []byte(`{"type":"order.paid"}`)
 	if err := s.sign(h, "evt_1", time.Now(), body); err != nil {
 		t.Fatal(err)
@@ -156,7 +156,7 @@ func TestSecretsAreChecked(t *testing.T) {
 		if err := os.WriteFile(path, []byte(secret), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		pointed := signing(t, `"keys": [{"secret": {"from_file": "`+path+`"}}]`)
+		pointed := decodeSigning(t, `"keys": [{"secret": {"from_file": "`+path+`"}}]`)
 		want = "signing.keys[0]: its secret " + want
 		if secret == "" {
 			want = "/key is empty"
@@ -190,7 +190,7 @@ func TestSecretsAreChecked(t *testing.T) {
 
 // With all keys past their time a request is not sent unsigned.
 func TestNoKeyLeft(t *testing.T) {
-	s := signing(t, `"keys": [{"secret": "`+symmetricKey+`", "not_after": "2021-01-01T00:00:00Z"}]`)
+	s := decodeSigning(t, `"keys": [{"secret": "`+symmetricKey+`", "not_after": "2021-01-01T00:00:00Z"}]`)
 	if err := s.sign(http.Header{}, "m", time.Now(), nil); err == nil || !strings.Contains(err.Error(), "past its not_after") {
 		t.Error(err)
 	}

@@ -68,7 +68,7 @@ func (p *Poster) Answered(ctx context.Context, header http.Header, status int) {
 func (p *Poster) obtainToken(ctx context.Context) (string, error) {
 	a := &p.target.Auth
 	digest := sha256.New()
-	_, _ = fmt.Fprintf(digest, "%s%q", a.settings, p.target.TLS.CertFile)
+	_, _ = fmt.Fprintf(digest, "%s%q", a.settingsHash, p.target.TLS.CertFile)
 	// pin reads each secret once, so that the digest and the request agree even if a file is being replaced.
 	pin := func(secrets map[string]resources.Secret) map[string]resources.Secret {
 		secrets = maps.Clone(secrets)
@@ -302,26 +302,26 @@ func (o *oauth2) requestToken(ctx context.Context, p *Poster, secret string) (gr
 // login is {"type": "login", …}: a request of the spec's own making, whose answer holds what opens the service for a
 // while, such as a token or a cookie.
 type login struct {
-	Type    string                                 `json:"type"`
-	URL     string                                 `json:"url" holes:"filled"`
-	Secrets resources.Secrets                      `json:"secrets"`
-	Headers resources.Headers                      `json:"headers"`
-	Body    resources.Template[loginTerms]         `json:"body"`  // JSON, or a form
-	Token   resources.Expression[loginAnswer, any] `json:"token"` // finds it in the answer
-	Header  string                                 `json:"header"`
-	Prefix  string                                 `json:"prefix"` // before it in the header
-	Life    cluster.Duration                       `json:"lifetime" min:"1s" max:"8760h"`
+	Type    string                                      `json:"type"`
+	URL     string                                      `json:"url" holes:"filled"`
+	Secrets resources.Secrets                           `json:"secrets"`
+	Headers resources.Headers                           `json:"headers"`
+	Body    resources.Template[loginEnv]                `json:"body"`  // JSON, or a form
+	Token   resources.Expression[loginResponseEnv, any] `json:"token"` // finds it in the answer
+	Header  string                                      `json:"header"`
+	Prefix  string                                      `json:"prefix"` // before it in the header
+	Life    cluster.Duration                            `json:"lifetime" min:"1s" max:"8760h"`
 
 	hasLifetime bool // the spec sets Life
 }
 
-// loginTerms are what the holes of the body may name.
-type loginTerms struct {
+// loginEnv are what the holes of the body may name.
+type loginEnv struct {
 	Time time.Time `expr:"time"`
 }
 
-// loginAnswer is what token may name.
-type loginAnswer struct {
+// loginResponseEnv is what token may name.
+type loginResponseEnv struct {
 	Data    any               `expr:"data"`    // as JSON has it; text when it is none
 	Headers map[string]string `expr:"headers"` // names in lower case
 	Cookies string            `expr:"cookies"` // that it sets, as they are sent back
@@ -411,7 +411,7 @@ func (l *login) fillRequest(secrets resources.Secrets) (*request, error) {
 	if strings.HasPrefix(cmp.Or(contentType, formType), formType) && strings.IndexAny(strings.TrimSpace(outline), "{[<") != 0 {
 		fill = l.Body.FillForm
 	}
-	body, err := fill(loginTerms{Time: time.Now()}, secrets)
+	body, err := fill(loginEnv{Time: time.Now()}, secrets)
 	if err != nil {
 		return nil, fmt.Errorf("auth.body: %w", err)
 	}
@@ -476,7 +476,7 @@ func (l *login) readGrant(a *Answer) tokens.Grant {
 		text, _ := value.(string)
 		grant.RefreshToken = cmp.Or(grant.RefreshToken, text)
 	}
-	if found, err := l.Token.Eval(loginAnswer{resources.ParseData(a.Body), flattenHeader(a.Header), joinCookies(a.Header)}); err == nil {
+	if found, err := l.Token.Eval(loginResponseEnv{resources.ParseData(a.Body), flattenHeader(a.Header), joinCookies(a.Header)}); err == nil {
 		grant.AccessToken, _ = found.(string)
 	}
 	return grant

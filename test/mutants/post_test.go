@@ -9,7 +9,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A redirect to another origin gets no credentials.", broken: "it gets them",
-		edits: []edit{{"resources/post/post.go", "trusted = trusted && SameOrigin(to, home)", "trusted = trusted || SameOrigin(to, home)"}},
+		edits: []edit{{"resources/post/post.go", "trusted = trusted && SameOrigin(to, origin)", "trusted = trusted || SameOrigin(to, origin)"}},
 		in:    "resources/post", test: "TestFetchFollowsRedirects", says: `another origin got`,
 	},
 	{
