@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Auth is the "auth" field of a spec: how we say who we are. The zero Auth is {"type": "none"}. Client certificates
-// are in "tls".
+// Auth is the "auth" field of a spec: how requests are authenticated. The zero Auth is {"type": "none"}. Client
+// certificates are configured in "tls".
 type Auth struct {
 	basic  *passwordAuth
 	digest *passwordAuth
@@ -30,25 +30,25 @@ type Auth struct {
 	settingsHash string // of oauth2 and login: see hashSettings
 }
 
-// passwordAuth is {"type": "basic", …} and {"type": "digest", …}.
+// passwordAuth holds the settings of the auth types basic and digest.
 type passwordAuth struct {
 	Type     string           `json:"type"`
 	Username string           `json:"username"`
 	Password resources.Secret `json:"password"`
 }
 
-// headerAuth is a secret in a header: {"type": "bearer", …} and {"type": "api_key", …}.
+// headerAuth holds the settings of the auth types bearer and api_key, which send a secret in a header.
 type headerAuth struct {
-	name, prefix string // the header, and what comes before the secret
+	name, prefix string // the header's name, and the text before the secret
 	secret       resources.Secret
 }
 
 const authTypes = "none, basic, digest, bearer, api_key, oauth2_client_credentials, login"
 
-// SpecTypes names the types, for the schema.
+// SpecTypes returns the auth types, for the JSON Schema.
 func (*Auth) SpecTypes() []string { return strings.Split(authTypes, ", ") }
 
-// UnmarshalJSON reads the field strictly: which fields there are depends on "type".
+// UnmarshalJSON decodes the auth field strictly. Its member "type" selects the other fields.
 func (a *Auth) UnmarshalJSON(b []byte) error {
 	var typed struct {
 		Type any `json:"type"`
@@ -86,6 +86,7 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 	return resources.Wrong("type", fmt.Sprintf("is %q; known types are %s", fmt.Sprint(typed.Type), authTypes))
 }
 
+// decodeBearer decodes the settings of the auth type bearer.
 func (a *Auth) decodeBearer(b []byte) error {
 	var bearer struct {
 		Type  string           `json:"type"`
@@ -96,6 +97,7 @@ func (a *Auth) decodeBearer(b []byte) error {
 	return err
 }
 
+// decodeAPIKey decodes the settings of the auth type api_key.
 func (a *Auth) decodeAPIKey(b []byte) error {
 	var key struct {
 		Type   string           `json:"type"`
@@ -108,7 +110,7 @@ func (a *Auth) decodeAPIKey(b []byte) error {
 	return err
 }
 
-// Check says what is missing, and whether the network settings exclude a URL.
+// Check validates the settings, and checks the login or token URL against n.
 func (a *Auth) Check(n *resources.Network) error {
 	switch {
 	case a.basic != nil:
@@ -143,10 +145,11 @@ func (a *Auth) tokenPrefix() string {
 	return "Bearer "
 }
 
-// Digest tells that each request is signed by itself, so that there is no header to give to others.
+// Digest reports whether the auth type is digest. Each request is then signed individually, so Poster.Header returns no
+// credentials.
 func (a *Auth) Digest() bool { return a.digest != nil }
 
-// Header is the header that it sets, "" for none.
+// Header returns the name of the header that carries the credentials, or "" if there is none.
 func (a *Auth) Header() string {
 	switch {
 	case a.header != nil:
@@ -159,7 +162,8 @@ func (a *Auth) Header() string {
 	return ""
 }
 
-// setAuthHeader sets the header. It may read a file, and ask for a token. Errors hold no secret.
+// setAuthHeader adds the target's credentials to h. It may read a file or request a token. Errors never include a
+// secret.
 func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) error {
 	name, value := p.target.Auth.Header(), ""
 	var err error
@@ -186,15 +190,16 @@ func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) error {
 	return nil
 }
 
-// digestState are what a server wants with {"type": "digest", …} (RFC 7616): it says with what each request is to be signed,
-// by refusing the first.
+// digestState holds the server's latest challenge for digest authentication (RFC 7616). The server sends a challenge in
+// its 401 response to the first request, and later requests reuse it.
 type digestState struct {
 	mu         sync.Mutex
-	challenge  *digest.Challenge // nil: none was seen yet
-	nonceCount int               // of requests that were signed with it
+	challenge  *digest.Challenge // nil until the first challenge
+	nonceCount int               // requests signed with the challenge
 }
 
-// withDigestAuth makes a request by calling try, twice if the server has refused the first and said what it wants.
+// withDigestAuth calls try to send r. If the target uses digest authentication, it signs r first, and retries once
+// after a 401 with a new challenge.
 func (p *Poster) withDigestAuth(r *request, try func() (status int, header http.Header, err error)) error {
 	for isRetry := false; ; isRetry = true {
 		if err := p.setDigestHeader(r); err != nil {
@@ -207,7 +212,7 @@ func (p *Poster) withDigestAuth(r *request, try func() (status int, header http.
 	}
 }
 
-// storeChallenge takes in what the server wants, and tells whether that is something that we can do.
+// storeChallenge stores the digest challenge in h, and reports whether there is one with a supported algorithm.
 func (p *digestState) storeChallenge(h http.Header) bool {
 	challenge, err := digest.FindChallenge(h)
 	if err != nil || !digest.CanDigest(challenge) {
@@ -219,7 +224,8 @@ func (p *digestState) storeChallenge(h http.Header) bool {
 	return true
 }
 
-// setDigestHeader adds the proof to a request, once it is known what the server wants.
+// setDigestHeader sets the Authorization header of r. It does nothing without digest authentication or before the first
+// challenge.
 func (p *Poster) setDigestHeader(r *request) error {
 	creds := p.target.Auth.digest
 	p.digest.mu.Lock()
@@ -243,7 +249,7 @@ func (p *Poster) setDigestHeader(r *request) error {
 	if err != nil {
 		return fmt.Errorf("authenticate: %w", err)
 	}
-	r.header = r.header.Clone() // net/http may still read those of the refused request
+	r.header = r.header.Clone() // net/http may still be reading the headers of the rejected request
 	r.header.Set("Authorization", credentials.String())
 	return nil
 }

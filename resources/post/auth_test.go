@@ -20,7 +20,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Credentials go along with every request, and a secret is read anew for each.
+// Every request carries the credentials, and secrets are resolved for each request.
 func TestAuth(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "token")
 	for auth, want := range map[string]string{
@@ -50,8 +50,7 @@ func TestAuth(t *testing.T) {
 	}
 }
 
-// What is missing or wrong is said when the spec is read; what is only found when a secret is used keeps the request
-// from being sent. Neither shows a secret.
+// Invalid auth settings fail validation, and an invalid secret prevents the request. Neither error includes a secret.
 func TestAuthTrouble(t *testing.T) {
 	for auth, want := range map[string]string{
 		`"basic"`:                           `auth is not an object`,
@@ -93,7 +92,7 @@ func TestAuthTrouble(t *testing.T) {
 	}
 }
 
-// tokenServer gives tokens, t1, t2 and so on, with more fields.
+// tokenServer issues the tokens t1, t2 and so on. more holds additional JSON members for its responses.
 func tokenServer(t *testing.T, more string) *server {
 	t.Helper()
 	var given atomic.Int64
@@ -106,7 +105,7 @@ func withToken(tokens *server, more string) string {
 	return `, "auth": {"type": "oauth2_client_credentials", "token_url": "` + tokens.URL + `/token?x=1", "client_id": "ada", "client_secret": "h%sh"` + more + `}`
 }
 
-// A server that wants digests refuses the first request and says so; each after it is signed anew, with what it sends.
+// With digest authentication the first request gets a challenge, and every later request is signed with its own body.
 func TestDigest(t *testing.T) {
 	const nonce = "dcd98b7102dd2f0e8b11d0f600bfb0c093"
 	seen := map[string]bool{}
@@ -140,7 +139,7 @@ func TestDigest(t *testing.T) {
 	}
 }
 
-// A service is opened by whatever its login answers with, which is asked for once, and again when it is refused.
+// The credential from a login is requested once, and again when the server rejects it.
 func TestLogin(t *testing.T) {
 	var given atomic.Int64
 	door := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -159,7 +158,7 @@ func TestLogin(t *testing.T) {
 	} {
 		given.Store(0)
 		p := open(t, s.URL, `, "auth": {"type": "login", "url": "`+door.URL+`/login", "body": {"user": "ada", "password": "${secret:word}"}, "secrets": {"word": "h\"sh"}, `+auth+`}`, resources.Network{})
-		for range 2 { // the first is refused, and sent again at once
+		for range 2 { // the first is rejected and immediately resent
 			if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
 				t.Errorf("%s: %+v, %v", auth, a, err)
 			}
@@ -174,8 +173,7 @@ func TestLogin(t *testing.T) {
 	}
 }
 
-// A token that was revoked is replaced though the receiver knows no 401, and one that is forbidden whatever it asks for
-// costs the issuer no token for each request.
+// A 403 replaces a token, since it may be revoked, but a permanent 403 does not cost a new token per request.
 func TestForbiddenToken(t *testing.T) {
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/closed" || r.Header.Get("Authorization") == "Bearer t1" {
@@ -196,8 +194,7 @@ func TestForbiddenToken(t *testing.T) {
 	}
 }
 
-// One token serves many requests, asked for once though many want it at once. It is replaced when the
-// receiver refuses it.
+// Concurrent requests share one token request. The token is replaced when the receiver rejects it.
 func TestTokens(t *testing.T) {
 	tokens := tokenServer(t, `, "expires_in": 3600`)
 	var refuse atomic.Bool
@@ -266,7 +263,7 @@ func TestNoToken(t *testing.T) {
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 100*time.Millisecond, errors.New("too late"))
 	defer cancel()
 	var many sync.WaitGroup
-	for range 2 { // the one that asks, and one that waits for it
+	for range 2 { // one requests the token, and one waits for it
 		many.Go(func() {
 			var failed *Error
 			if _, err := p.postHello(ctx); !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), "too late") {

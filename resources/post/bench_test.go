@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// What a POST of 1 KiB costs, receiver included: as drm makes it, and as a plain program does, over connections that
-// are kept or with one for each.
+// BenchmarkPost compares a 1 KiB POST by drm with one by plain net/http, on reused and on fresh connections. The cost
+// includes the receiver.
 func BenchmarkPost(b *testing.B) {
 	body := bytes.Repeat([]byte("x"), 1<<10)
 	for _, secure := range []string{"http", "https"} {
@@ -61,7 +61,7 @@ func BenchmarkPost(b *testing.B) {
 	}
 }
 
-// runParallel runs a loop many times at once, and tells the processor time for each round.
+// runParallel runs loop on many goroutines and reports the CPU time per iteration.
 func runParallel(b *testing.B, loop func(*testing.PB)) {
 	used := func() time.Duration {
 		var u syscall.Rusage

@@ -1,4 +1,4 @@
-// Package post makes the HTTP requests of resources and sinks to other people's servers.
+// Package post makes the HTTP requests of resources and sinks to external servers.
 //
 //	spec ──▶ Target ──Clients.Open──▶ Poster.Post: secrets, auth, signature ──▶ net/http ──▶ guard, TLS, proxy ──▶ server
 //	                                      │
@@ -60,14 +60,15 @@ const (
 	maxHeader = 64 << 10
 )
 
-// connSettings say how connections are made.
+// connSettings determines how connections are made. Posters with equal settings share a pool.
 type connSettings struct {
 	TLS            resources.TLS
 	Network        resources.Network
 	ConnectTimeout time.Duration // from the name look-up to the end of the TLS handshake; 0: until the context ends
 }
 
-// Clients holds the connection pools of a node, one for each settings in use. It may be used concurrently.
+// Clients holds the connection pools of a node, one for each combination of TLS, network and timeout settings. It is
+// safe for concurrent use.
 type Clients struct {
 	guard *resources.Guard
 
@@ -75,13 +76,14 @@ type Clients struct {
 	pools map[poolKey]*pool
 }
 
-// poolKey identifies settings. Their text hides secrets, so the proxy's password is compared separately.
+// poolKey identifies a connSettings value. Formatting hides secrets, so the proxy's password is compared separately.
 type poolKey struct {
 	settings      string
 	proxyPassword resources.Secret
 }
 
-// pool holds the transports for one settings. They are used without an http.Client, which would follow redirects.
+// pool holds the transports for one connSettings value. They are used without an http.Client, which would follow
+// redirects.
 type pool struct {
 	fetches        *http.Transport         // for Fetch; it has no connection limit, because a response may be a stream
 	calls          *http.Transport         // for Ask and logins
@@ -92,7 +94,8 @@ type pool struct {
 	hosts          map[string]*connLimiter // by host:port; guarded by Clients.mu
 }
 
-// NewClients returns Clients whose connections the guard judges; nil is the strictest. Close it after use.
+// NewClients returns Clients whose connections are checked by guard. A nil guard is the strictest. Call Close after
+// use.
 func NewClients(guard *resources.Guard) *Clients {
 	if guard == nil {
 		guard = &resources.Guard{}
@@ -146,6 +149,7 @@ func (c *Clients) findLimiter(p *pool, host string) *connLimiter {
 	return p.hosts[host]
 }
 
+// newTransport returns a transport for HTTP/1.1 and HTTP/2 that connects through d.
 func newTransport(d *dialer) *http.Transport {
 	t := &http.Transport{
 		DialContext:            d.dialPlain,
@@ -310,7 +314,7 @@ func (d *dialer) findSessions(config *tls.Config) tls.ClientSessionCache {
 	return d.sessions
 }
 
-// preferCause returns the cause of an ended context in place of err, which then says only "canceled".
+// preferCause returns the cause of ctx instead of err if ctx has ended, because err would only report "canceled".
 func preferCause(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return resources.Cause(ctx)

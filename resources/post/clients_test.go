@@ -18,7 +18,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// startProxy answers each CONNECT with an answer, and when that is 200 passes on bytes to where it was asked to.
+// startProxy starts a proxy that responds to each CONNECT with answer and, if that is a 200, tunnels to the requested
+// address.
 func startProxy(t *testing.T, answer string) (url string, asked func() []string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -75,7 +76,7 @@ func startProxy(t *testing.T, answer string) (url string, asked func() []string)
 	}
 }
 
-// A proxy is asked for a tunnel to the very host, and TLS is spoken through it with that host.
+// The proxy tunnels to the target's host, and TLS is negotiated with that host through the tunnel.
 func TestProxy(t *testing.T) {
 	through, asked := startProxy(t, "HTTP/1.1 200 Connection established\r\n\r\n")
 	s := serve(t, respondOK)
@@ -99,7 +100,7 @@ func TestProxy(t *testing.T) {
 	}
 }
 
-// A proxy is told who asks, and the server behind it is not.
+// The proxy receives the proxy credentials, and the server behind it does not.
 func TestProxyThatWantsAPassword(t *testing.T) {
 	through, asked := startProxy(t, "HTTP/1.1 200 Connection established\r\n\r\n")
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -120,7 +121,7 @@ func TestProxyThatWantsAPassword(t *testing.T) {
 	}
 }
 
-// A proxy that gives no tunnel leaves no doubt, and the guard judges the proxy as it does any other.
+// A request whose tunnel fails counts as not sent, and the guard checks the proxy's address like any other.
 func TestProxyTrouble(t *testing.T) {
 	s := serve(t, respondOK)
 	for answer, want := range map[string]string{

@@ -48,7 +48,7 @@ type Answer struct {
 	request   progress
 }
 
-// Error is the reason why there is no answer.
+// Error describes a request that got no usable response.
 type Error struct {
 	URL string // without query
 	Err error  // no secrets
@@ -165,7 +165,8 @@ func isCertificateAlert(err error) bool {
 		slices.ContainsFunc(certificateAlerts, func(a tls.AlertError) bool { return a.Error() == op.Err.Error() })
 }
 
-// newError returns an Error. It unwraps a url.Error, which would show the whole URL with its secrets.
+// newError returns an *Error for a request to the URL to. It unwraps a url.Error, which would show the whole URL with
+// its secrets.
 func (p *Poster) newError(to string, err error, sent bool) error {
 	var urlErr *url.Error
 	if errors.As(err, &urlErr) {
@@ -174,8 +175,8 @@ func (p *Poster) newError(to string, err error, sent bool) error {
 	return &Error{URL: p.target.Secrets.RedactURL(to), Err: resources.ExplainTLS(err), Sent: sent}
 }
 
-// exchange observes one request while net/http makes it. It answers the two questions that net/http doesn't: whether
-// the server may have the complete request, and whether all of the body was written. It is also the request's body.
+// exchange observes one request while net/http sends it. It tracks two facts that net/http does not report: whether the
+// server may have the complete request, and whether the whole body was written. It is also the request's body.
 type exchange struct {
 	*request
 	ctx    context.Context // the caller's; its Err may read a clock
@@ -203,7 +204,7 @@ type progress struct {
 	gotResponse bool // the first byte of a response has arrived
 	gotContinue bool // "100 Continue" has arrived
 	finished    bool // the response was read
-	closed      bool // the body's memory is the caller's again
+	closed      bool // the caller may reuse the body's memory
 }
 
 var errResend = errors.New("the server closed the connection or refused the stream")

@@ -128,7 +128,7 @@ func TestEarlyAnswerGetsTheWholeBody(t *testing.T) {
 	}
 }
 
-// So does one that speaks HTTP/2, where the rest of the body waits for flow control.
+// An HTTP/2 receiver that responds early gets the whole body too, although the rest waits for flow control.
 func TestEarlyAnswerOverHTTP2(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
@@ -275,7 +275,7 @@ func TestSuccess(t *testing.T) {
 	}
 }
 
-// After a 401 a message is sent again at once if there are other credentials, unless it is to be sent only once.
+// After a 401 a message is resent immediately if there are new credentials, unless Once is set.
 func TestUnauthorizedWithNewCredentials(t *testing.T) {
 	for _, test := range []struct {
 		next string
@@ -303,8 +303,8 @@ func TestUnauthorizedWithNewCredentials(t *testing.T) {
 	}
 }
 
-// A server may answer before it has the whole body. What was sent is then the caller's again, who may write something
-// else into its memory: that is never sent.
+// A server may respond before it has the whole body. The caller may then reuse the body's memory, and the new contents
+// are never sent.
 func TestBodyIsTheCallersAgain(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

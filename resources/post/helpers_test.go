@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// decodeTarget reads a target from the fields of a spec.
+// decodeTarget decodes a target from the fields of a spec.
 func decodeTarget(t *testing.T, url, fields string) *Target {
 	t.Helper()
 	to := DefaultTarget()
@@ -37,7 +37,7 @@ func (p *Poster) postHello(ctx context.Context) (*Answer, error) {
 	return p.Post(ctx, Message{ID: "m1", Header: http.Header{}, Body: []byte("hello")})
 }
 
-// server notes the requests that it gets, with their bodies.
+// server records the requests that it receives, with their bodies.
 type server struct {
 	*httptest.Server
 	mu       sync.Mutex
@@ -64,7 +64,7 @@ func serve(t *testing.T, answer http.HandlerFunc) *server {
 
 func respondOK(http.ResponseWriter, *http.Request) {}
 
-// headerValues returns the values of a header in the requests that came.
+// headerValues returns the values of a header in all received requests.
 func (s *server) headerValues(header string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

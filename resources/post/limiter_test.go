@@ -18,7 +18,7 @@ func newCallers(c *connLimiter, n int) []*Places {
 	return all
 }
 
-// tryCollect tells whether more places have come, and counts them.
+// tryCollect reports whether the pending request has been granted, and if so counts its slots.
 func (p *Places) tryCollect() bool {
 	select {
 	case <-p.Come():
@@ -29,7 +29,7 @@ func (p *Places) tryCollect() bool {
 	}
 }
 
-// Who asks for several places gets them together, though one who came later wants fewer.
+// A request for several slots is granted as a whole, and a later, smaller request does not overtake it.
 func TestPlacesComeTogether(t *testing.T) {
 	c := &connLimiter{used: maxConns}
 	p := newCallers(c, 2)
@@ -49,7 +49,7 @@ func TestPlacesComeTogether(t *testing.T) {
 	}
 }
 
-// Who has many requests to make keeps its places for a while, but never from one who has had none.
+// A busy caller keeps its slots for a time slice, but yields immediately to a caller that has had none.
 func TestPlacesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &connLimiter{used: maxConns - 1}
@@ -74,7 +74,7 @@ func TestPlacesAreShared(t *testing.T) {
 	})
 }
 
-// Who has had its turn gets another, though new callers keep coming.
+// A busy caller is not starved by a stream of new callers.
 func TestNobodyWaitsForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &connLimiter{used: maxConns - 1}
@@ -91,7 +91,7 @@ func TestNobodyWaitsForEver(t *testing.T) {
 	})
 }
 
-// Whoever ends takes no place along, not even one that has come without its knowing.
+// Close releases all slots, including those that were granted but not yet counted.
 func TestPlacesAreGivenBack(t *testing.T) {
 	c := &connLimiter{used: maxConns}
 	p := newCallers(c, 2)
@@ -106,7 +106,7 @@ func TestPlacesAreGivenBack(t *testing.T) {
 	}
 }
 
-// Who has many requests to make to a host that takes no more for now doesn't keep others from their first.
+// A Poster with many requests to a saturated host does not delay the first request of another Poster.
 func TestOneOfManyWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &connLimiter{}

@@ -19,7 +19,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Endpoint is what a spec says of whom to call, in the same fields for all that do.
+// Endpoint holds the spec fields that describe an HTTP server, shared by all kinds and sinks that call one.
 type Endpoint struct {
 	URL     string            `json:"url" holes:"filled"`
 	Secrets resources.Secrets `json:"secrets"` // for ${secret:name} in the url
@@ -28,8 +28,8 @@ type Endpoint struct {
 	TLS     resources.TLS     `json:"tls"`
 }
 
-// Check says what is wrong with an endpoint, without looking at files or the network. The headers in own are set by the
-// caller, so a spec can't.
+// Check validates the endpoint without accessing files or the network. own lists headers that the caller sets, which
+// the spec therefore must not.
 func (e *Endpoint) Check(n *resources.Network, own ...string) error {
 	own = append(own, "Connection", "Content-Length", "Expect", "Host", "Keep-Alive", "Te", "Trailer", "Transfer-Encoding", "Upgrade",
 		resources.FenceHeader)
@@ -39,7 +39,7 @@ func (e *Endpoint) Check(n *resources.Network, own ...string) error {
 	return errors.Join(e.CheckURL(n, "url", e.URL), e.Secrets.Check(), e.Headers.Check(own...), e.Auth.Check(n), e.TLS.Check())
 }
 
-// CheckURL says what is wrong with a URL of the spec that is called with the endpoint's secrets.
+// CheckURL validates a URL of the spec that may contain placeholders for the endpoint's secrets.
 func (e *Endpoint) CheckURL(n *resources.Network, field, raw string) error {
 	plain, err := e.Secrets.CheckURL(field, raw)
 	if plain == "" && err != nil {
@@ -48,10 +48,10 @@ func (e *Endpoint) CheckURL(n *resources.Network, field, raw string) error {
 	return errors.Join(err, n.CheckURL(field, plain))
 }
 
-// Address returns the url with its secrets.
+// Address returns the URL with its secrets filled in.
 func (e *Endpoint) Address() (string, error) { return e.Secrets.FillURL(e.URL) }
 
-// Target is an endpoint that messages are delivered to. Webhooks and sinks share its fields. Begin with DefaultTarget.
+// Target is an endpoint to which a webhook or sink delivers messages. Start from DefaultTarget.
 type Target struct {
 	Endpoint
 	Method     string                                 `json:"method" oneof:"POST PUT PATCH DELETE GET"`       // empty: POST
@@ -73,7 +73,7 @@ func DefaultTarget() Target {
 	return Target{Method: http.MethodPost, Connection: Reuse, Signing: DefaultSigning()}
 }
 
-// classifyResponse sets a.Accepted and a.Unclear.
+// classifyResponse sets a.Accepted and a.Unclear from the success expression or, without one, from the status.
 func (t *Target) classifyResponse(a *Answer) {
 	ok := a.Status/100 == 2
 	if t.Success.Empty() {
@@ -94,7 +94,7 @@ func (t *Target) classifyResponse(a *Answer) {
 	}
 }
 
-// Check says what is wrong with a target, as Endpoint.Check does.
+// Check validates the target. See Endpoint.Check.
 func (t *Target) Check(n *resources.Network, own ...string) error {
 	own = append(own, headerID, headerTimestamp, headerSignature, t.Signing.headerName())
 	return errors.Join(t.Endpoint.Check(n, own...), t.Signing.check())
@@ -106,7 +106,7 @@ type Poster struct {
 	network     resources.Network
 	pool        *pool
 	limiter     func() *connLimiter // of the target's host
-	limiterGate chan struct{}       // has room for the one request that waits for the limiter
+	limiterGate chan struct{}       // semaphore: one request at a time may wait for the limiter
 	tokens      *tokens.Cache       // nil if auth needs no token
 	digest      digestState
 
@@ -114,7 +114,7 @@ type Poster struct {
 	unauthorized atomic.Bool  // the last response of Fetch was a 401
 }
 
-// Open returns a Poster. It connects to nothing yet.
+// Open returns a Poster for t. It does not connect.
 func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Duration) *Poster {
 	pool := c.findPool(connSettings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout})
 	p := &Poster{
@@ -134,9 +134,9 @@ type Message struct {
 	Once   bool   // a 401 is final, even if there are new credentials
 }
 
-// Post delivers a message and returns the answer, whatever its status, or an *Error. It adds the target's headers,
-// credentials and signature. The message's headers win over the target's. After a 401, Post
-// sends the message once more if it can get other credentials.
+// Post delivers a message and returns the response, whatever its status, or an *Error. It adds the target's headers,
+// credentials and signature. The message's headers override the target's. After a 401, Post sends the message once more
+// if it can get different credentials.
 func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 	if !m.Placed {
 		if err := p.acquireSlot(ctx); err != nil {
@@ -161,7 +161,7 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 	return answer, nil
 }
 
-// deliver signs a message, sends it with the header, and judges the answer.
+// deliver signs a message, sends it with header, and classifies the response.
 func (p *Poster) deliver(ctx context.Context, m Message, header http.Header) (*Answer, error) {
 	t := p.target
 	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse)}
@@ -187,8 +187,8 @@ func (p *Poster) deliver(ctx context.Context, m Message, header http.Header) (*A
 	return a, nil
 }
 
-// acquireSlot waits for the host's limiter. Only one request of each Poster waits there, so that a Poster with many requests
-// doesn't starve the others.
+// acquireSlot waits for a connection slot of the host. Only one request per Poster is queued at the limiter, so that a
+// Poster with many requests does not starve the others.
 func (p *Poster) acquireSlot(ctx context.Context) error {
 	select {
 	case p.limiterGate <- struct{}{}:
@@ -212,11 +212,11 @@ func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*An
 	return p.doAuthorized(ctx, &request{method: method, url: filled, header: header})
 }
 
-// Header returns the target's headers and credentials as of now, for a request that is made by other means, such as a
-// websocket's handshake. It may read files, and ask for a token.
+// Header returns the target's current headers and credentials, for a request that is sent by other means, such as a
+// WebSocket handshake. It may read files or request a token.
 func (p *Poster) Header(ctx context.Context) (http.Header, error) { return p.buildHeader(ctx, nil) }
 
-// buildHeader returns the target's headers and credentials, with their secrets read, and more on top of them.
+// buildHeader returns the target's headers and credentials, with their secrets resolved, overridden by extra.
 func (p *Poster) buildHeader(ctx context.Context, extra http.Header) (http.Header, error) {
 	const signatures = 3 // headers that Signing.sign adds
 	header := make(http.Header, len(p.target.Headers)+len(extra)+1+signatures)
@@ -234,7 +234,7 @@ func (p *Poster) buildHeader(ctx context.Context, extra http.Header) (http.Heade
 	return header, nil
 }
 
-// doAuthorized makes a request with digest authentication if the server asks for it, and discards a refused token.
+// doAuthorized sends r, with digest authentication if the target uses it, and discards a token that the server rejects.
 func (p *Poster) doAuthorized(ctx context.Context, r *request) (*Answer, error) {
 	var answer *Answer
 	err := p.withDigestAuth(r, func() (int, http.Header, error) {
@@ -251,28 +251,30 @@ func (p *Poster) doAuthorized(ctx context.Context, r *request) (*Answer, error) 
 	return answer, nil
 }
 
-// Request is what Fetch asks for.
+// Request describes a request for Fetch.
 type Request struct {
 	Method    string
-	URL       string      // of another origin than the target's: gets neither the target's headers nor its credentials
-	Header    http.Header // beside the target's, over which these win
-	Default   http.Header // where neither has any
-	Body      []byte      // of a POST
-	Redirects int         // how many of a GET are followed
+	URL       string      // the target's headers and credentials are sent only to the target's origin
+	Header    http.Header // overrides the target's headers
+	Default   http.Header // overridden by Header and by the target's headers
+	Body      []byte      // for a POST
+	Redirects int         // maximum number of redirects to follow for a GET
 }
 
-// Response is an answer whose body is still to come.
+// Response is a response whose body has not been read yet.
 type Response struct {
 	Status int
 	Header http.Header
-	Body   io.ReadCloser // as it is sent, compressed or not; ends with the context of Fetch. To be closed
-	URL    *url.URL      // that answered, after redirects
-	Bare   bool          // it was asked without the target's headers and credentials
+	Body   io.ReadCloser // not decompressed; fails when the context of Fetch ends; must be closed
+	URL    *url.URL      // the final URL, after redirects
+	Bare   bool          // the request was sent without the target's headers and credentials
 }
 
-// Fetch makes one request, and returns the answer when its status is known, or an *Error. A redirect that the network
-// settings of the spec exclude is an error; each connection is judged by the guard, as any. Once a redirect has led to
-// another origin nothing of the target's headers and credentials is sent any more, wherever further ones lead.
+// Fetch sends a request and returns when the response headers have arrived. Any error is an *Error.
+//
+// A redirect that the spec's network settings exclude is an error, and the guard checks every connection. After a
+// redirect to another origin, the target's headers and credentials are no longer sent, even if a later redirect leads
+// back.
 func (p *Poster) Fetch(ctx context.Context, r Request) (*Response, error) {
 	to, err := url.Parse(r.URL)
 	if err != nil {
@@ -315,7 +317,8 @@ func (p *Poster) shouldRenewToken(status int) bool {
 	return !p.unauthorized.Swap(refused) && refused && p.target.Auth.needsToken()
 }
 
-// fetchOnce makes one request of a Fetch.
+// fetchOnce sends r to the URL to, without following redirects. It adds the target's headers and credentials only if
+// trusted is true.
 func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted bool) (*Response, error) {
 	header, more := http.Header{}, r.Header
 	if trusted {
@@ -361,13 +364,13 @@ func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted 
 	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: &cancelingBody{resp.Body, stop}, URL: to, Bare: !trusted}, nil
 }
 
-// cancelingBody is a body that ends the request with it.
+// cancelingBody is a response body whose Close also cancels the request.
 type cancelingBody struct {
 	io.ReadCloser
 	stop context.CancelFunc
 }
 
-// Close implements io.Closer. What has not come yet is not waited for.
+// Close implements io.Closer. It does not wait for the rest of the body.
 func (s *cancelingBody) Close() error {
 	s.stop()
 	return s.ReadCloser.Close()
@@ -381,7 +384,7 @@ func isRedirect(status int) bool {
 	return false
 }
 
-// resolveRedirect returns where a redirect leads, if the spec may go there.
+// resolveRedirect resolves a Location header against from, and checks the result against the spec's network settings.
 func (p *Poster) resolveRedirect(from *url.URL, location string) (*url.URL, error) {
 	to, err := from.Parse(location)
 	if err != nil {
@@ -398,7 +401,7 @@ func (p *Poster) resolveRedirect(from *url.URL, location string) (*url.URL, erro
 	return to, nil
 }
 
-// SameOrigin tells whether two URLs have scheme, host and port in common (RFC 6454).
+// SameOrigin reports whether two URLs have the same scheme, host and port (RFC 6454).
 func SameOrigin(a, b *url.URL) bool {
 	return a.Scheme == b.Scheme && a.Hostname() == b.Hostname() && effectivePort(a) == effectivePort(b)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// allowServers allows http and the ports of servers.
+// allowServers returns network settings that allow http and the ports of servers.
 func allowServers(t *testing.T, servers ...*server) resources.Network {
 	t.Helper()
 	n := "{\"allow_http\": true, \"ports\": [1"
@@ -32,8 +32,8 @@ func allowServers(t *testing.T, servers ...*server) resources.Network {
 
 const secrets = `, "headers": {"X-Secret": "s1"}, "auth": {"type": "bearer", "token": "t1"}`
 
-// Redirects are followed as often as the caller says, keep the caller's headers, and lose the target's as soon as they
-// lead to another origin, for good.
+// Redirects are followed up to the caller's limit and keep the caller's headers. The target's headers are dropped
+// permanently at the first redirect to another origin.
 func TestFetchFollowsRedirects(t *testing.T) {
 	var home *server
 	other := serve(t, func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, home.URL+"/back", http.StatusFound) })
@@ -74,8 +74,8 @@ func TestFetchFollowsRedirects(t *testing.T) {
 	}
 }
 
-// A redirect leads nowhere that the url of a spec may not: neither to other ports and schemes, nor past the guard. One
-// of a POST is an answer like any other.
+// A redirect is subject to the same port, scheme and guard rules as the spec's URL. A redirect of a POST is returned as
+// an ordinary response.
 func TestFetchRefusesRedirects(t *testing.T) {
 	var to string
 	s := serve(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -86,7 +86,8 @@ func TestFetchRefusesRedirects(t *testing.T) {
 	settings.DenyCIDRs = []netip.Prefix{netip.MustParsePrefix("127.0.0.3/32")}
 	p := open(t, s.URL, "", settings)
 	for location, says := range map[string]string{
-		"http://127.0.0.1:1/x":                   "connection refused", // it goes there, and nobody listens
+		// the redirect is followed, and nothing listens there
+		"http://127.0.0.1:1/x":                   "connection refused",
 		"https://127.0.0.1:2/":                   "network.ports",
 		"file:///etc/passwd":                     "scheme",
 		"http://u:p@127.0.0.1/":                  "user or password",
@@ -108,7 +109,7 @@ func TestFetchRefusesRedirects(t *testing.T) {
 	_ = resp.Body.Close()
 }
 
-// Of an answer no more is read than is of use.
+// Only a bounded part of a response is read.
 func TestAnswerIsBounded(t *testing.T) {
 	s := serve(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 1<<20)) })
 	a, err := open(t, s.URL, "", resources.Network{}).postHello(t.Context())

@@ -19,12 +19,12 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// The schemes of signing.
+// The signing schemes.
 const (
 	schemeStandard = "standard" // Standard Webhooks 1.0: v1 (HMAC-SHA256) and v1a (ed25519)
 	schemeGitHub   = "github"   // X-Hub-Signature-256
 	schemeStripe   = "stripe"   // Stripe-Signature
-	schemeCustom   = "custom"   // as the spec says
+	schemeCustom   = "custom"   // defined by the spec
 )
 
 // Headers of Standard Webhooks.
@@ -34,33 +34,33 @@ const (
 	headerSignature = "Webhook-Signature"
 )
 
-// Signing is the "signing" field of a spec: by what a receiver can tell that a request is ours. Begin with
-// DefaultSigning. Without keys nothing is signed.
+// Signing is the "signing" field of a spec: the signature by which a receiver authenticates a request. Start from
+// DefaultSigning. Without keys, requests are not signed.
 type Signing struct {
 	Scheme string `json:"scheme" oneof:"standard github stripe custom"`
 	Keys   []Key  `json:"keys"`
 
-	// Of scheme custom. In Value stand {signature} and {timestamp}, in Content {id}, {timestamp} and {body}.
+	// The remaining fields configure the scheme custom. Value may contain {signature} and {timestamp}. Content may
+	// contain {id}, {timestamp} and {body}.
 	Header   string `json:"header"`
 	Value    string `json:"value"`
-	Content  string `json:"content"` // what is signed
+	Content  string `json:"content"` // the text to sign
 	Hash     string `json:"hash" oneof:"sha256 sha512 sha1"`
 	Encoding string `json:"encoding" oneof:"hex base64"`
 }
 
-// Key is one key; several that are valid at once let a receiver change from one to the next.
+// Key is a signing key. Several keys can be valid at the same time, so that a receiver can rotate them.
 type Key struct {
 	Secret   resources.Secret `json:"secret"`
-	NotAfter resources.Moment `json:"not_after"` // not used from then on; none: used for ever
+	NotAfter resources.Moment `json:"not_after"` // when the key expires; unset means never
 }
 
-// DefaultSigning returns what holds for the fields that a spec leaves out.
+// DefaultSigning returns the defaults of the fields that a spec omits.
 func DefaultSigning() Signing {
 	return Signing{Scheme: schemeStandard, Value: "{signature}", Content: "{body}", Hash: "sha256", Encoding: "hex"}
 }
 
-// check says what is wrong with the settings, and with keys that the spec itself holds; others are looked at when they
-// are used.
+// check validates the settings and the literal keys. Keys from files or variables are validated when they are used.
 func (s *Signing) check() error {
 	custom := s.Scheme == schemeCustom
 	errs := []error{
@@ -82,7 +82,7 @@ func (s *Signing) check() error {
 	return errors.Join(errs...)
 }
 
-// headerName is the header that carries the signature.
+// headerName returns the name of the header that carries the signature.
 func (s *Signing) headerName() string {
 	switch s.Scheme {
 	case schemeGitHub:
@@ -95,8 +95,8 @@ func (s *Signing) headerName() string {
 	return headerSignature
 }
 
-// sign sets the headers that prove a request with this body to be ours, as of now. It reads secrets, which may be
-// files. A request is never left unsigned because all keys are past their time: that is an error.
+// sign sets the ID, timestamp and signature headers for a request with the given body. It may read key files. If all
+// keys have expired, it returns an error rather than leave the request unsigned.
 func (s *Signing) sign(h http.Header, id string, now time.Time, body []byte) error {
 	timestamp := strconv.FormatInt(now.Unix(), 10)
 	h.Set(headerID, id)
@@ -126,7 +126,8 @@ func (s *Signing) sign(h http.Header, id string, now time.Time, body []byte) err
 	return nil
 }
 
-// formatHeader puts signatures, the first key's first, into the form of the header. The forms with room for one take that.
+// formatHeader returns the value of the signature header. signatures are in key order; a scheme that allows only one
+// uses the first.
 func (s *Signing) formatHeader(signatures []string, timestamp string) string {
 	switch s.Scheme {
 	case schemeGitHub:
@@ -139,7 +140,7 @@ func (s *Signing) formatHeader(signatures []string, timestamp string) string {
 	return strings.Join(signatures, " ")
 }
 
-// computeSignature signs with one key.
+// computeSignature returns the encoded signature of a request for one key.
 func (s *Signing) computeSignature(k signer, id, timestamp string, body []byte) string {
 	switch s.Scheme {
 	case schemeGitHub:
@@ -156,26 +157,26 @@ func (s *Signing) computeSignature(k signer, id, timestamp string, body []byte) 
 	return k.version + "," + base64.StdEncoding.EncodeToString(k.sum([]byte(id+"."+timestamp+"."), body))
 }
 
-// signer is a key that was read.
+// signer is a parsed signing key.
 type signer struct {
-	version string // of the scheme standard: v1 or v1a
+	version string // v1 or v1a, for the scheme standard
 	sum     func(parts ...[]byte) []byte
 }
 
-// Bounds of secrets, in bytes: those of Standard Webhooks, and for other schemes, whose secrets are any text, what no
-// receiver that means it falls short of.
+// The size limits of signing secrets. Standard Webhooks defines the first two. Other schemes accept any text, so their
+// minimum only rejects secrets that no serious receiver would use.
 const (
 	minStandardKeyBytes, maxStandardKeyBytes = 24, 64
 	minOtherKeyBytes                         = 8
 )
 
-// parseKey reads the text of a secret. Errors begin with a verb and never hold any of it.
+// parseKey parses a signing secret. Errors start with a verb, to follow a field name, and never include the secret.
 func (s *Signing) parseKey(text string) (signer, error) {
 	if s.Scheme != schemeStandard {
 		if len(text) < minOtherKeyBytes {
 			return signer{}, fmt.Errorf("is too short to be a secret; it must have at least %d characters", minOtherKeyBytes)
 		}
-		hash := sha256.New // what github and stripe have, whatever is said for custom
+		hash := sha256.New // github and stripe ignore s.Hash
 		if s.Scheme == schemeCustom {
 			hash = hashes[s.Hash]
 		}
@@ -200,7 +201,7 @@ func (s *Signing) parseKey(text string) (signer, error) {
 
 var hashes = map[string]func() hash.Hash{"sha256": sha256.New, "sha512": sha512.New, "sha1": sha1.New}
 
-// newHMACSigner signs by HMAC (RFC 2104).
+// newHMACSigner returns a signer that uses HMAC (RFC 2104).
 func newHMACSigner(hash func() hash.Hash, key []byte) signer {
 	return signer{version: "v1", sum: func(parts ...[]byte) []byte {
 		mac := hmac.New(hash, key)
@@ -211,8 +212,8 @@ func newHMACSigner(hash func() hash.Hash, key []byte) signer {
 	}}
 }
 
-// newEd25519Signer signs by ed25519 (RFC 8032); the secret is the seed alone, or followed by the public key, as libraries
-// differ.
+// newEd25519Signer returns a signer that uses Ed25519 (RFC 8032). Libraries differ, so encoded may be the seed alone or
+// the seed followed by the public key, in base64.
 func newEd25519Signer(encoded string) (signer, error) {
 	raw, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// decodeSigning reads the field from a spec.
+// decodeSigning decodes the signing field of a spec.
 func decodeSigning(t *testing.T, fields string) *Signing {
 	t.Helper()
 	spec := struct {
@@ -45,9 +45,8 @@ const (
 	asymmetricSignature = "v1a,hnO3f9T8Ytu9HwrXslvumlUpqtNVqkhqw/enGzPCXe5BdqzCInXqYXFymVJaA7AZdpXwVLPo3mNl8EM+m7TBAg=="
 )
 
-// Every scheme signs as its examples have it: those of Standard Webhooks, GitHub's documentation for
-// X-Hub-Signature-256, and for the others what openssl computes. Several keys give several signatures where the scheme
-// has room.
+// Each scheme reproduces its reference signatures: from Standard Webhooks, from GitHub's documentation of
+// X-Hub-Signature-256, or computed with openssl. Several keys give several signatures if the scheme allows it.
 func TestSignatures(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"keys": [{"secret": "` + symmetricKey + `"}]`:                                                                           "Webhook-Signature: " + symmetricSignature,
@@ -69,8 +68,8 @@ func TestSignatures(t *testing.T) {
 	}
 }
 
-// What GitHub publishes as an example of its signature, and the others in a form that can be computed with openssl:
-// printf %s "$content" | openssl dgst -sha256 -hmac "$secret".
+// GitHub's example is from its documentation. The others can be computed with: printf %s "$content" | openssl dgst
+// -sha256 -hmac "$secret".
 func TestOtherSchemes(t *testing.T) {
 	const secret = `"keys": [{"secret": "It's a Secret to Everybody"}]`
 	for fields, want := range map[string]string{
@@ -92,8 +91,8 @@ func TestOtherSchemes(t *testing.T) {
 	}
 }
 
-// The reference library, which is written by others, takes what we sign, also while keys are changed; and what v1a
-// signs, who has only the public key can verify.
+// The reference library verifies our signatures, also during key rotation. A v1a signature can be verified with the
+// public key alone.
 func TestReferenceVerifies(t *testing.T) {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -128,8 +127,8 @@ func TestReferenceVerifies(t *testing.T) {
 	}
 }
 
-// Secrets that are none are refused when the spec is read, or, where the spec only points to them, when they are used;
-// and never shown.
+// An invalid secret is rejected at validation if it is a literal, and at first use if it is a reference. It never
+// appears in the error.
 func TestSecretsAreChecked(t *testing.T) {
 	encode := func(n int) string { return base64.StdEncoding.EncodeToString(make([]byte, n)) }
 	broken := "whsk_" + base64.StdEncoding.EncodeToString(append(make([]byte, 63), 7))
@@ -188,7 +187,7 @@ func TestSecretsAreChecked(t *testing.T) {
 	}
 }
 
-// With all keys past their time a request is not sent unsigned.
+// When all keys have expired, a request fails instead of being sent unsigned.
 func TestNoKeyLeft(t *testing.T) {
 	s := decodeSigning(t, `"keys": [{"secret": "`+symmetricKey+`", "not_after": "2021-01-01T00:00:00Z"}]`)
 	if err := s.sign(http.Header{}, "m", time.Now(), nil); err == nil || !strings.Contains(err.Error(), "past its not_after") {

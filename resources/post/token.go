@@ -226,20 +226,20 @@ func redactSecrets(data any, secrets *regexp.Regexp) any {
 	return data
 }
 
-// How a client shows its secret to the token endpoint (RFC 6749, section 2.3.1).
+// The ways to send the client secret to the token endpoint (RFC 6749, section 2.3.1).
 const (
-	styleBasic = "basic" // in the header Authorization
+	styleBasic = "basic" // in the Authorization header
 	styleBody  = "body"  // in the form
 )
 
-// oauth2 is {"type": "oauth2_client_credentials", …}: RFC 6749, section 4.4.
+// oauth2 holds the settings of the auth type oauth2_client_credentials (RFC 6749, section 4.4).
 type oauth2 struct {
 	Type         string           `json:"type"`
 	TokenURL     string           `json:"token_url"`
 	ClientID     string           `json:"client_id"`
 	ClientSecret resources.Secret `json:"client_secret"`
 	Scopes       []string         `json:"scopes"`
-	Audience     string           `json:"audience"` // asked for by some; not in the RFC
+	Audience     string           `json:"audience"` // not in the RFC, but some providers require it
 	Style        string           `json:"style" oneof:"basic body"`
 }
 
@@ -251,9 +251,10 @@ func (o *oauth2) check(n *resources.Network) error {
 	)
 }
 
-// defaultLifetime is that of a token without expires_in.
+// defaultLifetime is the lifetime of a token whose response has no expires_in.
 const defaultLifetime = 5 * time.Minute
 
+// prepareLogin reads the client secret and returns the callback with which the token cache requests a token.
 func (o *oauth2) prepareLogin(p *Poster) (tokens.Login, error) {
 	secret, err := o.ClientSecret.Read()
 	return tokens.Login{Request: func(ctx context.Context, _ string) (tokens.Grant, error) { return o.requestToken(ctx, p, secret) }}, err
@@ -299,38 +300,39 @@ func (o *oauth2) requestToken(ctx context.Context, p *Poster, secret string) (gr
 	return tokens.Grant{AccessToken: token, Lifetime: readLifetime(fields, defaultLifetime, maxLifetime)}, nil
 }
 
-// login is {"type": "login", …}: a request of the spec's own making, whose answer holds what opens the service for a
-// while, such as a token or a cookie.
+// login holds the settings of the auth type login: a custom request whose response contains a temporary credential,
+// such as a token or a cookie.
 type login struct {
 	Type    string                                      `json:"type"`
 	URL     string                                      `json:"url" holes:"filled"`
 	Secrets resources.Secrets                           `json:"secrets"`
 	Headers resources.Headers                           `json:"headers"`
 	Body    resources.Template[loginEnv]                `json:"body"`  // JSON, or a form
-	Token   resources.Expression[loginResponseEnv, any] `json:"token"` // finds it in the answer
+	Token   resources.Expression[loginResponseEnv, any] `json:"token"` // extracts the credential from the response
 	Header  string                                      `json:"header"`
-	Prefix  string                                      `json:"prefix"` // before it in the header
+	Prefix  string                                      `json:"prefix"` // text before the credential in the header
 	Life    cluster.Duration                            `json:"lifetime" min:"1s" max:"8760h"`
 
 	hasLifetime bool // the spec sets Life
 }
 
-// loginEnv are what the holes of the body may name.
+// loginEnv is the environment of the placeholders in a login's body.
 type loginEnv struct {
 	Time time.Time `expr:"time"`
 }
 
-// loginResponseEnv is what token may name.
+// loginResponseEnv is the environment of a login's token expression.
 type loginResponseEnv struct {
-	Data    any               `expr:"data"`    // as JSON has it; text when it is none
+	Data    any               `expr:"data"`    // the body as JSON; text if it is not JSON
 	Headers map[string]string `expr:"headers"` // names in lower case
-	Cookies string            `expr:"cookies"` // that it sets, as they are sent back
+	Cookies string            `expr:"cookies"` // the cookies that the response sets, formatted as a Cookie header
 }
 
 func defaultLogin() *login {
 	return &login{Header: "Authorization", Prefix: "Bearer ", Life: cluster.Duration(time.Hour)}
 }
 
+// check validates the login settings.
 func (l *login) check(n *resources.Network) error {
 	at := Endpoint{URL: l.URL, Secrets: l.Secrets}
 	return errors.Join(
@@ -396,6 +398,8 @@ func (l *login) buildRequest(current string) (r *request, configured string, err
 	return r, "", nil
 }
 
+// fillRequest builds the login request with the given secrets. Unless the spec sets a Content-Type, it is JSON if the
+// body is valid JSON, and a form otherwise.
 func (l *login) fillRequest(secrets resources.Secrets) (*request, error) {
 	const formType = "application/x-www-form-urlencoded"
 	to, err := secrets.FillURL(l.URL)
@@ -424,6 +428,7 @@ func (l *login) fillRequest(secrets resources.Secrets) (*request, error) {
 	return &request{method: http.MethodPost, url: to, header: header, body: []byte(body)}, nil
 }
 
+// prepareLogin returns the callback and the configured refresh token with which the token cache logs in.
 func (l *login) prepareLogin(p *Poster) (tokens.Login, error) {
 	_, configured, err := l.buildRequest("")
 	return tokens.Login{
@@ -466,6 +471,7 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 	return grant, err
 }
 
+// readGrant extracts the access token, the refresh token and the lifetime from a login response.
 func (l *login) readGrant(a *Answer) tokens.Grant {
 	fields, limit := parseFields(a.Body), maxLifetime
 	if l.hasLifetime {
