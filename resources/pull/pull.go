@@ -20,17 +20,14 @@
 package pull
 
 import (
-	"bytes"
-	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"net/url"
-	"strings"
-	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -69,173 +66,83 @@ func NewSet(o Options) *Set {
 	return &Set{o: o, hosts: hosts{groups: map[string]*host{}}}
 }
 
-// Validators are by what a server can tell that nothing has changed (RFC 9110, section 8.8). They are sent back as they
-// came.
-type Validators struct {
-	ETag         string `json:"etag,omitempty"`
-	LastModified string `json:"last_modified,omitempty"`
+// Spec is what a spec says of what to ask and when, in the same fields for all kinds that poll. Begin with Defaults.
+type Spec struct {
+	post.Endpoint
+
+	Method  string            `json:"method" oneof:"GET POST"`
+	Body    string            `json:"body"` // of a POST
+	Network resources.Network `json:"network"`
+
+	Interval    cluster.Duration `json:"interval" min:"100ms" max:"8760h"`
+	MinInterval cluster.Duration `json:"min_interval" min:"100ms" max:"8760h"` // also the shortest pause after a failure
+	Jitter      float64          `json:"jitter"`                               // what part of an interval is left to chance each time
+	Splay       bool             `json:"splay"`                                // the name of the resource says when within the interval
+	Align       bool             `json:"align"`                                // at whole intervals of the clock, in spite of splay
+	Backoff     backoffSpec      `json:"backoff"`
+
+	Timeout             cluster.Duration     `json:"timeout" min:"100ms" max:"1h"` // of one request, from its turn to the end of the body
+	Conditional         bool                 `json:"conditional"`                  // send back ETag and Last-Modified
+	RespectCacheControl bool                 `json:"respect_cache_control"`        // don't ask before what came is out of date
+	RetryAfterMax       cluster.Duration     `json:"retry_after_max" min:"0s" max:"8760h"`
+	SuccessStatus       []resources.Statuses `json:"success_status"`
+	MaxBody             resources.Size       `json:"max_body" min:"1B" max:"256MiB"` // decompressed
+	HostLimit           hostSpec             `json:"host_limit"`
 }
 
-// maxValidator is the longest that is kept, in bytes. Without one, all that is lost is that the server could save
-// itself an answer.
-const maxValidator = 1 << 10
+// backoffSpec says how the pause grows with each failure in a row, between the interval and the greatest pause,
+// whichever is shorter.
+type backoffSpec struct {
+	Multiplier float64          `json:"multiplier"`
+	Max        cluster.Duration `json:"max" min:"100ms" max:"8760h"`
+}
 
-func validators(h http.Header) Validators {
-	if modified := h.Get("Last-Modified"); modified != "" && modified == h.Get("Date") && h.Get("ETag") == "" {
-		return Validators{} // it may have been changed again within that second (RFC 9110, section 8.8.2.2)
+// hostSpec bounds what is asked of one host.
+type hostSpec struct {
+	Group       string         `json:"group"`                           // what counts as one host; empty: host and port of url
+	Rate        resources.Rate `json:"rate"`                            // requests of the whole cluster; empty: no limit
+	Concurrency int            `json:"concurrency" min:"1" max:"10000"` // requests of a node at a time
+}
+
+// Defaults returns what holds for the fields that a spec leaves out.
+func Defaults() Spec {
+	return Spec{
+		Method:        http.MethodGet,
+		Interval:      cluster.Duration(time.Minute),
+		MinInterval:   cluster.Duration(time.Second),
+		Jitter:        0.1,
+		Splay:         true,
+		Backoff:       backoffSpec{Multiplier: 2, Max: cluster.Duration(15 * time.Minute)},
+		Timeout:       cluster.Duration(30 * time.Second),
+		Conditional:   true,
+		RetryAfterMax: cluster.Duration(24 * time.Hour),
+		SuccessStatus: resources.StatusesOf("2xx"),
+		MaxBody:       10 << 20,
+		HostLimit:     hostSpec{Concurrency: 2},
 	}
-	kept := func(name string) string {
-		if v := h.Get(name); len(v) <= maxValidator && resources.IsHeaderValue(v) {
-			return v
-		}
-		return ""
+}
+
+// Check says what is wrong with the fields, without looking at files or the network.
+func (s *Spec) Check() error {
+	return errors.Join(
+		s.Network.Check(),
+		s.Endpoint.Check(&s.Network, "Accept-Encoding", "If-Modified-Since", "If-None-Match"),
+		resources.WrongIf(s.Body != "" && s.Method != http.MethodPost, "body", `is given, but method is not "POST"`),
+		resources.WrongIf(s.Interval < s.MinInterval, "interval", fmt.Sprintf("is below min_interval, which is %s", time.Duration(s.MinInterval))),
+		resources.WrongIf(s.Jitter < 0 || s.Jitter > 1, "jitter", "is out of range; it must be from 0 to 1"),
+		resources.WrongIf(s.Backoff.Multiplier < 1 || s.Backoff.Multiplier > 100, "backoff.multiplier", "is out of range; it must be from 1 to 100"),
+		resources.WrongIf(len(s.SuccessStatus) == 0, "success_status", `is empty; name the answers to take, such as ["2xx"]`),
+	)
+}
+
+// group is what counts as one host.
+func (s *Spec) group() string {
+	if s.HostLimit.Group != "" {
+		return s.HostLimit.Group
 	}
-	return Validators{ETag: kept("ETag"), LastModified: kept("Last-Modified")}
-}
-
-// Answer is what a server answered: with a status among success_status, or that nothing is new.
-type Answer struct {
-	URL        *url.URL // that answered, after redirects
-	Status     int
-	Header     http.Header
-	Body       []byte
-	Unchanged  bool // nothing is new since the validators: there is no body
-	Streamed   bool // it was a stream of events, which Events has
-	Validators Validators
-	Asked      time.Duration // how long the server asks to be left alone; 0: it doesn't
-}
-
-// Headers returns the headers as expressions know them: by names in lower case, several of one name with commas between
-// them.
-func (a *Answer) Headers() map[string]string {
-	all := make(map[string]string, len(a.Header))
-	for name, values := range a.Header {
-		all[strings.ToLower(name)] = strings.Join(values, ", ")
-	}
-	return all
-}
-
-// Trouble tells why there is no such answer.
-type Trouble struct {
-	State string        // to report
-	Asked time.Duration // as of an Answer
-	Err   error
-
-	Answer *Answer // the response, if its status was refused
-}
-
-// Error tells why.
-func (t *Trouble) Error() string { return t.Err.Error() }
-
-// Unwrap returns why.
-func (t *Trouble) Unwrap() error { return t.Err }
-
-func trouble(format string, args ...any) *Trouble {
-	return &Trouble{State: resources.StateBackingOff, Err: fmt.Errorf(format, args...)}
-}
-
-// Get does as Ask, with the body of the spec.
-func (l *Loop) Get(ctx context.Context, url string, v Validators) (*Answer, error) {
-	return l.Ask(ctx, Question{URL: url, Body: []byte(l.spec.Body), Validators: v})
-}
-
-// Address returns the url of the spec with its secrets.
-func (l *Loop) Address() (string, error) {
-	to, err := l.spec.Address()
+	u, err := url.Parse(s.URL)
 	if err != nil {
-		return "", trouble("poll: %w", err)
+		return s.URL // Check refuses such a one
 	}
-	return to, nil
-}
-
-// Question is what Ask asks.
-type Question struct {
-	URL  string // that of the spec, with its secrets filled in, or one that the server gave
-	Body []byte // of a POST
-	Validators
-	// Events is called with the events of a response that is a stream, for as long as it lasts; the list may be empty.
-	// If Events is nil, a stream is read as a body.
-	Events func([]Event) error
-	LastID string // of the last event that was taken
-}
-
-// Ask makes a request when the limits admit it. Its error is a *Trouble, an error of q.Events, or the cause of ctx.
-func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
-	host := resources.HostOf(q.URL)
-	if d := l.set.o.Budgets.Resting(host); d > 0 {
-		why := trouble("poll %s: the server has told this node that there are too many requests, and when to come again", l.spec.Secrets.RedactURL(q.URL))
-		why.State, why.Asked = StateThrottled, d
-		return nil, why
-	}
-	disconnect, err := l.enterConnectLimit(ctx, host)
-	if err != nil {
-		return nil, err
-	}
-	defer disconnect()
-	leave, err := l.enter(ctx)
-	if err != nil {
-		return nil, err
-	}
-	x := &exchange{Loop: l, Question: q, leaveHost: sync.OnceFunc(leave)}
-	err = x.run(ctx)
-	if cause := resources.Cause(ctx); cause != nil {
-		return nil, cause
-	}
-	if err != nil {
-		l.set.o.Meter.Rates.Count(l.claim.Key, rates.Errors, 1)
-		return nil, err
-	}
-	return x.answer, nil
-}
-
-// enter waits for the turn of this resource at its host, and says so if that takes long.
-func (l *Loop) enter(ctx context.Context) (leave func(), err error) {
-	began, told := time.Now(), make(chan struct{})
-	tell := time.AfterFunc(behindAfter*time.Duration(l.spec.Interval), func() {
-		defer close(told)
-		if l.shows.Err == nil && !l.isStreaming() {
-			l.warn(l.crowded())
-		}
-	})
-	defer func() {
-		if !tell.Stop() {
-			<-told
-		}
-		l.waited += time.Since(began)
-	}()
-	const oneByOne = 1 // a poll that waited for its turn is not to bring all that waited with it
-	limit := resources.ConnectLimit{Rate: l.spec.HostLimit.Rate, Burst: oneByOne}
-	if _, err := l.set.o.Budgets.Enter(ctx, "poll "+l.group, limit, func(error) {}); err != nil {
-		return nil, err
-	}
-	if l.isStreaming() {
-		return func() {}, nil // some servers send no headers before the first event
-	}
-	queued := time.Now()
-	defer func() { l.set.o.Meter.Throttle(time.Since(queued)) }()
-	return l.set.hosts.enter(ctx, l.group, l.spec.HostLimit.Concurrency)
-}
-
-// refused is the trouble of an answer with another status than hoped for. Credentials that bare says were not sent may
-// be good ones.
-func (l *Loop) refused(a *Answer, bare bool, said []byte) *Trouble {
-	text := http.StatusText(a.Status) + resources.Said(said)
-	if a.Status == http.StatusNotModified {
-		text += ", though it was not told what there was before"
-	}
-	if bare {
-		text += "; a redirect has led there, to another origin, where headers and auth are not sent: if it is to have them, make it the url"
-	}
-	why := trouble("poll %s: it answered %d %s", l.spec.Secrets.RedactURL(a.URL.String()), a.Status, text)
-	a.Body = said
-	why.Asked, why.Answer = a.Asked, a
-	switch {
-	case a.Status == http.StatusForbidden && a.Asked == 0 && bytes.Contains(bytes.ToLower(said), []byte("rate limit")):
-		why.State, why.Asked = StateThrottled, time.Minute // GitHub's, by some of its answers
-	case a.Status == http.StatusTooManyRequests || a.Asked > 0:
-		why.State = StateThrottled
-	case a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden:
-		why.State = resources.StateAuthFailed
-	}
-	return why
+	return u.Host
 }

@@ -4,12 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/test/spectest"
 )
 
 const all = `, "max_removal": 1`
@@ -287,4 +290,33 @@ func TestSpecErrors(t *testing.T) {
 			t.Errorf("%s: %v; want %s", fields, err, says)
 		}
 	}
+}
+
+// Of a million entries that are no resources only the first are kept, and how many there are.
+func TestAListOfSomethingElse(t *testing.T) {
+	const many = 1_000_000
+	body := []byte(`{"data":[0` + strings.Repeat(",0", many-1) + `]}`)
+	held := func() uint64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return m.HeapAlloc
+	}
+	before := held()
+	w, err := new(spec).list(&pull.Answer{Body: body})
+	if err != nil || len(w.lost) != maxLost || w.more != many-maxLost || !w.nameless {
+		t.Fatalf("read as %d and %d more, %v", len(w.lost), w.more, err)
+	}
+	if after := held(); after > before+1<<20 {
+		t.Errorf("%d bytes are kept of it", after-before)
+	}
+	runtime.KeepAlive(w)
+	runtime.KeepAlive(body)
+}
+
+// The page on this kind shows every field with its default. Its states are on the page of http_poll.
+func TestDocsShowTheDefaults(t *testing.T) {
+	spectest.ShowsDefaults(t, spectest.Read(t, Kind), New(Options{Kinds: []string{"websocket"}}).readSpec,
+		`{"url": "https://devices.example.com/sockets", "kind": "websocket", "tls": {"min_version": "1.2"}, "weight": 1}`)
+	spectest.Read(t, "http_poll").States(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff)
 }

@@ -14,39 +14,39 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "Different events of a stream get different ids.", broken: "a repeated id passes for a replay",
-		edits: []edit{{"internal/stream/ids.go", "if !rising && slices", "if false && slices"}},
+		edits: []edit{{"internal/stream/event.go", "if !rising && slices", "if false && slices"}},
 		in:    "internal/stream", test: "TestMessageIDsAndGaps", says: `one device`,
 	},
 	{
 		rule: "What a poll found is on record only after the sink has taken it.", broken: "the record is written first",
 		edits: []edit{{
-			"resources/httppoll/round.go", "	done, ended := r.send()\n", "	done, ended := len(r.items), error(nil)\n	defer r.send()\n",
+			"resources/httppoll/poll.go", "	done, ended := r.send()\n", "	done, ended := len(r.items), error(nil)\n	defer r.send()\n",
 		}},
 		in: "resources/httppoll", test: "TestEndBetweenSinkAndRecord", says: `the first holder|the receiver got`,
 	},
 	{
 		rule: "A cursor moves on at the end of a poll that went well.", broken: "it does as soon as it is known",
-		edits: []edit{{"resources/httppoll/pass.go", "more, err = w.advance(p)\n", "more, err = w.advance(p)\nr.heldPoll.record.Cursor = w.cursor\n"}},
+		edits: []edit{{"resources/httppoll/pagination.go", "more, err = w.advance(p)\n", "more, err = w.advance(p)\nr.heldPoll.record.Cursor = w.cursor\n"}},
 		in:    "resources/httppoll", test: "TestCursor", says: `step 2`,
 	},
 	{
 		rule: "A poll goes through each page once.", broken: "a link back is followed",
-		edits: []edit{{"resources/httppoll/next.go", "case seenAt > 0 && seenAt <= p.Page, again:", "case again:"}},
+		edits: []edit{{"resources/httppoll/pagination.go", "case seenAt > 0 && seenAt <= p.Page, again:", "case again:"}},
 		in:    "resources/httppoll", test: "TestPages", says: `link in circles`,
 	},
 	{
 		rule: "A cursor never passes an unread page.", broken: "it moves at max_pages",
-		edits: []edit{{"resources/httppoll/pass.go", "case atLimit && hasCursor:", "case atLimit && hasCursor:\nr.record.Cursor, r.record.progress = w.cursor, progress{}"}},
+		edits: []edit{{"resources/httppoll/pagination.go", "case atLimit && hasCursor:", "case atLimit && hasCursor:\nr.record.Cursor, r.record.progress = w.cursor, progress{}"}},
 		in:    "resources/httppoll", test: "TestPagesBeyondTheLimit", says: `delivered`,
 	},
 	{
 		rule: "Only cursor.invalid_when drops a cursor.", broken: "every refusal does",
-		edits: []edit{{"resources/httppoll/cursor.go", "; !invalid {", "; !invalid && !failed {"}},
+		edits: []edit{{"resources/httppoll/poll.go", "; !invalid {", "; !invalid && !failed {"}},
 		in:    "resources/httppoll", test: "TestInvalidCursor", says: `delivered`,
 	},
 	{
 		rule: "skip_existing skips no new item.", broken: "a resumed first pass skips everything",
-		edits: []edit{{"resources/httppoll/take.go", " && r.anchored && p.Page > r.record.PagesRead", ""}},
+		edits: []edit{{"resources/httppoll/poll.go", " && r.anchored && p.Page > r.record.PagesRead", ""}},
 		in:    "resources/httppoll", test: "TestSkipExistingPages", says: `delivered`,
 	},
 	{
@@ -56,17 +56,17 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A job runs once at each of its times, whoever holds it.", broken: "the record's whole seconds are taken as they are",
-		edits: []edit{{"resources/pull/pace.go", "p.tick(last.Add(time.Second))", "p.tick(last)"}},
+		edits: []edit{{"resources/pull/schedule.go", "p.tick(last.Add(time.Second))", "p.tick(last)"}},
 		in:    "resources/pull", test: "TestFirst", says: `polled at its time, to the second`,
 	},
 	{
 		rule: "Nothing is forgotten that was in the list before.", broken: "it is before its time",
-		edits: []edit{{"resources/httppoll/window.go", "<= w.ttl+w.ttl/2", "<= w.ttl/2"}},
+		edits: []edit{{"resources/httppoll/dedupe.go", "<= w.ttl+w.ttl/2", "<= w.ttl/2"}},
 		in:    "resources/httppoll", test: "TestWindow", says: `is not known`,
 	},
 	{
 		rule: "When to poll goes by the name of the resource.", broken: "it goes by when the run began",
-		edits: []edit{{"resources/pull/pace.go", "p.phase = time.Duration(name % uint64(interval))", "p.phase = time.Duration(now.UnixNano()) % interval"}},
+		edits: []edit{{"resources/pull/schedule.go", "p.phase = time.Duration(name % uint64(interval))", "p.phase = time.Duration(now.UnixNano()) % interval"}},
 		in:    "resources/pull", test: "TestPhaseIsSpreadAndStays", says: `after it moved|χ²`, short: true,
 	},
 	{

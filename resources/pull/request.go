@@ -1,0 +1,401 @@
+package pull
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/stream"
+	"github.com/drm-cluster/drm/internal/tokens"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
+)
+
+// Validators are by what a server can tell that nothing has changed (RFC 9110, section 8.8). They are sent back as they
+// came.
+type Validators struct {
+	ETag         string `json:"etag,omitempty"`
+	LastModified string `json:"last_modified,omitempty"`
+}
+
+// maxValidator is the longest that is kept, in bytes. Without one, all that is lost is that the server could save
+// itself an answer.
+const maxValidator = 1 << 10
+
+func validators(h http.Header) Validators {
+	if modified := h.Get("Last-Modified"); modified != "" && modified == h.Get("Date") && h.Get("ETag") == "" {
+		return Validators{} // it may have been changed again within that second (RFC 9110, section 8.8.2.2)
+	}
+	kept := func(name string) string {
+		if v := h.Get(name); len(v) <= maxValidator && resources.IsHeaderValue(v) {
+			return v
+		}
+		return ""
+	}
+	return Validators{ETag: kept("ETag"), LastModified: kept("Last-Modified")}
+}
+
+// Answer is what a server answered: with a status among success_status, or that nothing is new.
+type Answer struct {
+	URL        *url.URL // that answered, after redirects
+	Status     int
+	Header     http.Header
+	Body       []byte
+	Unchanged  bool // nothing is new since the validators: there is no body
+	Streamed   bool // it was a stream of events, which Events has
+	Validators Validators
+	Asked      time.Duration // how long the server asks to be left alone; 0: it doesn't
+}
+
+// Headers returns the headers as expressions know them: by names in lower case, several of one name with commas between
+// them.
+func (a *Answer) Headers() map[string]string {
+	all := make(map[string]string, len(a.Header))
+	for name, values := range a.Header {
+		all[strings.ToLower(name)] = strings.Join(values, ", ")
+	}
+	return all
+}
+
+// Trouble tells why there is no such answer.
+type Trouble struct {
+	State string        // to report
+	Asked time.Duration // as of an Answer
+	Err   error
+
+	Answer *Answer // the response, if its status was refused
+}
+
+// Error tells why.
+func (t *Trouble) Error() string { return t.Err.Error() }
+
+// Unwrap returns why.
+func (t *Trouble) Unwrap() error { return t.Err }
+
+func trouble(format string, args ...any) *Trouble {
+	return &Trouble{State: resources.StateBackingOff, Err: fmt.Errorf(format, args...)}
+}
+
+// Question is what Ask asks.
+type Question struct {
+	URL  string // that of the spec, with its secrets filled in, or one that the server gave
+	Body []byte // of a POST
+	Validators
+	// Events is called with the events of a response that is a stream, for as long as it lasts; the list may be empty.
+	// If Events is nil, a stream is read as a body.
+	Events func([]Event) error
+	LastID string // of the last event that was taken
+}
+
+// Get does as Ask, with the body of the spec.
+func (l *Loop) Get(ctx context.Context, url string, v Validators) (*Answer, error) {
+	return l.Ask(ctx, Question{URL: url, Body: []byte(l.spec.Body), Validators: v})
+}
+
+// Address returns the url of the spec with its secrets.
+func (l *Loop) Address() (string, error) {
+	to, err := l.spec.Address()
+	if err != nil {
+		return "", trouble("poll: %w", err)
+	}
+	return to, nil
+}
+
+// Ask makes a request when the limits admit it. Its error is a *Trouble, an error of q.Events, or the cause of ctx.
+func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
+	host := resources.HostOf(q.URL)
+	if d := l.set.o.Budgets.Resting(host); d > 0 {
+		why := trouble("poll %s: the server has told this node that there are too many requests, and when to come again", l.spec.Secrets.RedactURL(q.URL))
+		why.State, why.Asked = StateThrottled, d
+		return nil, why
+	}
+	disconnect, err := l.enterConnectLimit(ctx, host)
+	if err != nil {
+		return nil, err
+	}
+	defer disconnect()
+	leave, err := l.enter(ctx)
+	if err != nil {
+		return nil, err
+	}
+	x := &exchange{Loop: l, Question: q, leaveHost: sync.OnceFunc(leave)}
+	err = x.run(ctx)
+	if cause := resources.Cause(ctx); cause != nil {
+		return nil, cause
+	}
+	if err != nil {
+		l.set.o.Meter.Rates.Count(l.claim.Key, rates.Errors, 1)
+		return nil, err
+	}
+	return x.answer, nil
+}
+
+// enter waits for the turn of this resource at its host, and says so if that takes long.
+func (l *Loop) enter(ctx context.Context) (leave func(), err error) {
+	began, told := time.Now(), make(chan struct{})
+	tell := time.AfterFunc(behindAfter*time.Duration(l.spec.Interval), func() {
+		defer close(told)
+		if l.shows.Err == nil && !l.isStreaming() {
+			l.warn(l.crowded())
+		}
+	})
+	defer func() {
+		if !tell.Stop() {
+			<-told
+		}
+		l.waited += time.Since(began)
+	}()
+	const oneByOne = 1 // a poll that waited for its turn is not to bring all that waited with it
+	limit := resources.ConnectLimit{Rate: l.spec.HostLimit.Rate, Burst: oneByOne}
+	if _, err := l.set.o.Budgets.Enter(ctx, "poll "+l.group, limit, func(error) {}); err != nil {
+		return nil, err
+	}
+	if l.isStreaming() {
+		return func() {}, nil // some servers send no headers before the first event
+	}
+	queued := time.Now()
+	defer func() { l.set.o.Meter.Throttle(time.Since(queued)) }()
+	return l.set.hosts.enter(ctx, l.group, l.spec.HostLimit.Concurrency)
+}
+
+// refused is the trouble of an answer with another status than hoped for. Credentials that bare says were not sent may
+// be good ones.
+func (l *Loop) refused(a *Answer, bare bool, said []byte) *Trouble {
+	text := http.StatusText(a.Status) + resources.Said(said)
+	if a.Status == http.StatusNotModified {
+		text += ", though it was not told what there was before"
+	}
+	if bare {
+		text += "; a redirect has led there, to another origin, where headers and auth are not sent: if it is to have them, make it the url"
+	}
+	why := trouble("poll %s: it answered %d %s", l.spec.Secrets.RedactURL(a.URL.String()), a.Status, text)
+	a.Body = said
+	why.Asked, why.Answer = a.Asked, a
+	switch {
+	case a.Status == http.StatusForbidden && a.Asked == 0 && bytes.Contains(bytes.ToLower(said), []byte("rate limit")):
+		why.State, why.Asked = StateThrottled, time.Minute // GitHub's, by some of its answers
+	case a.Status == http.StatusTooManyRequests || a.Asked > 0:
+		why.State = StateThrottled
+	case a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden:
+		why.State = resources.StateAuthFailed
+	}
+	return why
+}
+
+// exchange is one request of a Loop, with its response.
+type exchange struct {
+	*Loop
+	Question
+	leaveHost func() // gives the turn at the host back; it may be called again
+
+	answer   *Answer
+	result   string    // the label under which the request is counted
+	body     io.Reader // decompressed
+	cleanups []func()  // called after the request is cancelled
+}
+
+// run makes the request and reads the response to its end.
+func (x *exchange) run(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer func() {
+		cancel(nil)
+		for _, cleanup := range x.cleanups {
+			cleanup()
+		}
+		x.leaveHost()
+	}()
+	limit, began := time.Duration(x.spec.Timeout), time.Now()
+	late := time.AfterFunc(limit, func() { cancel(fmt.Errorf("no whole answer within %s (timeout)", limit)) })
+	var err error
+	resources.Apart(func() { err = x.request(ctx) }) // a goroutine that reads a stream keeps a small stack
+	late.Stop()
+	meter, kind := &x.set.o.Meter, x.claim.Key.Kind
+	meter.Poll(kind, x.result, time.Since(began))
+	if err != nil {
+		why, ok := errors.AsType[*Trouble](err)
+		if !ok {
+			why = trouble("%w", overdue(ctx, err))
+		}
+		if errors.Is(err, tokens.ErrRefused) {
+			why.State = resources.StateAuthFailed
+		}
+		if x.isStreaming() {
+			meter.Connect(kind, connectResult(why, x.result))
+		}
+		return why
+	}
+	if !x.answer.Streamed {
+		return nil
+	}
+	x.leaveHost()
+	meter.Connect(kind, resources.ConnectOK)
+	return x.readStream(x.Question, x.body, func() { cancel(nil) })
+}
+
+// request makes the request. It reads the body unless that is a stream.
+func (x *exchange) request(ctx context.Context) error {
+	// RFC 9110, section 13.1.2: with another method than GET, a match would be a failure.
+	if !x.spec.Conditional || x.spec.Method != http.MethodGet || x.isStreaming() {
+		x.Validators = Validators{}
+	}
+	x.result = resources.PollFailed
+	began := time.Now()
+	resp, err := x.fetch(ctx)
+	if err != nil {
+		return err
+	}
+	x.cleanups = append(x.cleanups, func() { _ = resp.Body.Close() })
+	x.answer = &Answer{
+		URL: resp.URL, Status: resp.Status, Header: resp.Header, Validators: validators(resp.Header),
+		Asked: x.spec.asked(resp.Header, resp.Status, time.Now()),
+	}
+	x.result = resources.PollResult(resp.Status)
+	switch same := resp.Status == http.StatusNotModified; {
+	case same && x.Validators != Validators{}:
+		x.answer.Unchanged = true
+		return nil
+	case same || !resources.HasStatus(x.spec.SuccessStatus, resp.Status):
+		why := x.refused(x.answer, resp.Bare, readErrorBody(resp))
+		if resources.TooMany(resp.Status) {
+			x.set.o.Budgets.Rest(resources.HostOf(x.URL), why.Asked)
+		}
+		return why
+	case resp.Status == http.StatusNoContent && x.isStreaming():
+		why := trouble("open the stream of %s: it answered 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
+		why.Asked = max(x.answer.Asked, time.Duration(x.spec.Interval))
+		return why
+	}
+	x.served += time.Since(began)
+	if err := x.openBody(resp); err != nil {
+		x.result = resources.PollFailed
+		return fmt.Errorf("read the answer of %s: %w", x.spec.Secrets.RedactURL(x.URL), overdue(ctx, err))
+	}
+	return nil
+}
+
+// fetch sends the request. It asks for server-sent events if the last response had them, or if the server answers 406
+// to a request without Accept. To ask always would turn the polls of servers that offer both into streams.
+func (x *exchange) fetch(ctx context.Context) (*post.Response, error) {
+	r := post.Request{
+		Method: x.spec.Method, URL: x.URL, Body: x.Body, Redirects: maxRedirects,
+		Header: http.Header{"Accept-Encoding": {"gzip"}}, Default: http.Header{"User-Agent": {x.set.o.Agent}},
+	}
+	r.Header.Set(resources.FenceHeader, strconv.FormatInt(x.claim.Epoch, 10))
+	for name, value := range map[string]string{"Last-Event-ID": x.LastID, "If-None-Match": x.ETag, "If-Modified-Since": x.LastModified} {
+		if value != "" {
+			r.Header.Set(name, value)
+		}
+	}
+	if json.Valid(x.Body) {
+		r.Default.Set("Content-Type", "application/json")
+	}
+	if x.stream.Framing != stream.SSE {
+		resp, err := x.poster.Fetch(ctx, r)
+		if err != nil || resp.Status != http.StatusNotAcceptable || x.Events == nil || x.stream.Mode != stream.Auto || x.spec.Headers.Has("Accept") {
+			return resp, err
+		}
+		_ = resp.Body.Close()
+	}
+	acceptEvents(r.Default)
+	return x.poster.Fetch(ctx, r)
+}
+
+// openBody finds out whether a successful response is a stream, and reads it if it is not.
+func (x *exchange) openBody(resp *post.Response) (err error) {
+	if x.body, err = decompressBody(resp); err != nil {
+		return err
+	}
+	if x.Events != nil {
+		probe, err := x.stream.Detect(resp.Header)
+		if err != nil {
+			return err
+		}
+		if probe {
+			x.leaveHost()
+			body, stop := x.stream.Probe(x.body, x.spec.limits())
+			x.body, x.cleanups = body, append(x.cleanups, stop)
+		}
+		x.answer.Streamed = x.isStreaming()
+	}
+	if !x.answer.Streamed {
+		x.answer.Body, err = x.spec.readBody(x.body)
+		x.stream.Finite = err == nil
+	}
+	return err
+}
+
+// overdue returns the cause of ctx in place of an error that only says that ctx has ended.
+func overdue(ctx context.Context, err error) error {
+	if cause := resources.Cause(ctx); cause != nil && errors.Is(err, ctx.Err()) {
+		return fmt.Errorf("poll: %w", cause)
+	}
+	return err
+}
+
+// decompressBody returns a reader of the decompressed body. It reads nothing yet.
+func decompressBody(resp *post.Response) (io.Reader, error) {
+	switch encoding := strings.ToLower(strings.TrimSpace(resp.Header.Get("Content-Encoding"))); encoding {
+	case "", "identity":
+		return resp.Body, nil
+	case "gzip", "x-gzip":
+		return &gzipReader{from: resp.Body}, nil
+	default:
+		return nil, fmt.Errorf("it is encoded as %q, which was not asked for", encoding)
+	}
+}
+
+// gzipReader reads the gzip header at the first Read, because a stream may send it only with its first event.
+type gzipReader struct {
+	from io.Reader
+	gzip *gzip.Reader
+}
+
+func (r *gzipReader) Read(p []byte) (n int, err error) {
+	if r.gzip == nil {
+		r.gzip, err = gzip.NewReader(r.from)
+	}
+	if err == nil {
+		n, err = r.gzip.Read(p)
+	}
+	if err != nil && err != io.EOF { //nolint:errorlint // readers return io.EOF unwrapped
+		err = fmt.Errorf("decompress: %w", err)
+	}
+	return n, err
+}
+
+// readBody reads a decompressed body. It stops as soon as there is more than max_body: a few kilobytes of compressed
+// zeros are gigabytes here.
+func (s *Spec) readBody(from io.Reader) ([]byte, error) {
+	body, err := io.ReadAll(io.LimitReader(from, int64(s.MaxBody)+1))
+	switch {
+	case err != nil:
+		return nil, err
+	case len(body) > int(s.MaxBody):
+		size, _ := s.MaxBody.MarshalText() // never fails
+		return nil, fmt.Errorf("it has more than %s; see max_body", size)
+	}
+	return body, nil
+}
+
+// readErrorBody returns the start of a refusal's body. The status counts even if the body can't be read.
+func readErrorBody(resp *post.Response) (start []byte) {
+	if body, err := decompressBody(resp); err == nil {
+		start, _ = io.ReadAll(io.LimitReader(body, 64<<10))
+	}
+	return start
+}
+
+func (s *Spec) limits() stream.Limits {
+	return stream.Limits{Timeout: time.Duration(s.Timeout), MaxSize: int(s.MaxBody)}
+}
