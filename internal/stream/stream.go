@@ -77,17 +77,17 @@ type Stream struct {
 	Routine bool           // the server has closed the last connection after a new id or a retry field, which is no failure
 	Warning error          // shown while the stream is connected
 
-	pauses resources.Pauses
-	probed bool          // Framing is a guess about the current response
-	unsure bool          // that response has ended in time for an ordinary one
-	start  uint64        // the hash of its first line
-	retry  time.Duration // the server's reconnection time
-	worked time.Duration // how long the last connection was open
+	backoff       resources.Pauses
+	probed        bool          // Framing is a guess about the current response
+	maybeFinite   bool          // that response has ended in time for an ordinary one
+	firstLineHash uint64        // the hash of its first line
+	retry         time.Duration // the server's reconnection time
+	openFor       time.Duration // how long the last connection was open
 }
 
 // New returns the Stream of a run. framing is the Framing that the previous run has stored.
 func New(spec *Options, c cluster.Claim, framing string) *Stream {
-	s := &Stream{Options: spec, Framing: framing, Gap: resources.GapBefore(c), pauses: spec.Reconnect.Pauses(0)}
+	s := &Stream{Options: spec, Framing: framing, Gap: resources.GapBefore(c), backoff: spec.Reconnect.Pauses(0)}
 	switch spec.Mode {
 	case SSE, Lines:
 		s.Framing = spec.Mode
@@ -95,7 +95,7 @@ func New(spec *Options, c cluster.Claim, framing string) *Stream {
 		s.Framing = ""
 	}
 	if c.Past != nil {
-		s.pauses.Failures = c.Past.Attempts
+		s.backoff.Failures = c.Past.Attempts
 	}
 	return s
 }
@@ -114,7 +114,7 @@ func (s *Stream) Detect(header http.Header) (probe bool, err error) {
 		s.Framing = SSE
 	case s.Framing == SSE:
 		return false, fmt.Errorf(`its type is %q, not %s as before; to poll it, set stream to "never"`, media, MediaType)
-	case s.unsure:
+	case s.maybeFinite:
 		return true, nil
 	case s.Framing == "" && !s.Finite && header.Get("Content-Length") == "":
 		return s.JSONLines || strings.HasSuffix(media, "ndjson") || strings.Contains(media, "jsonl") || media == "application/stream+json", nil
@@ -139,10 +139,10 @@ func (s *Stream) Probe(body io.Reader, limits Limits) (whole io.Reader, stop fun
 	line, _, _ := bytes.Cut(head, []byte("\n"))
 	start := hashEvent(Event{Data: line})
 	s.Framing = ""
-	if errors.Is(err, os.ErrDeadlineExceeded) && (!s.unsure || start != s.start) {
-		s.Framing, s.probed = Lines, !s.unsure
+	if errors.Is(err, os.ErrDeadlineExceeded) && (!s.maybeFinite || start != s.firstLineHash) {
+		s.Framing, s.probed = Lines, !s.maybeFinite
 	}
-	s.unsure, s.start = false, start
+	s.maybeFinite, s.firstLineHash = false, start
 	return io.MultiReader(bytes.NewReader(head), from, end), func() {
 		_ = from.Close()
 		<-done
@@ -173,8 +173,8 @@ func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func(
 	opened, firstID := time.Now(), s.LastID
 	complete := opened // all events that were sent before it are delivered
 	defer func() {
-		s.retry, s.worked = p.retry, time.Since(opened)
-		s.noteEnd(err, complete, limits, s.LastID != firstID)
+		s.retry, s.openFor = p.retry, time.Since(opened)
+		s.recordEnd(err, complete, limits, s.LastID != firstID)
 	}()
 	if err := deliver(nil); err != nil {
 		return err
@@ -207,13 +207,13 @@ func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func(
 	}
 }
 
-// noteEnd records the end of a connection.
-func (s *Stream) noteEnd(reason error, complete time.Time, limits Limits, advanced bool) {
+// recordEnd records the end of a connection.
+func (s *Stream) recordEnd(reason error, complete time.Time, limits Limits, advanced bool) {
 	closed := errors.Is(reason, ErrClosed)
-	s.unsure = closed && s.probed && s.worked < limits.Timeout
+	s.maybeFinite = closed && s.probed && s.openFor < limits.Timeout
 	s.Routine = closed && (advanced || s.retry > 0)
 	if s.Routine {
-		s.pauses.Reset()
+		s.backoff.Reset()
 	}
 	if s.Gap == nil {
 		s.Gap = &resources.Gap{From: complete, Reason: fmt.Sprint(reason)}
@@ -223,16 +223,16 @@ func (s *Stream) noteEnd(reason error, complete time.Time, limits Limits, advanc
 // NextDelay returns the time until the next connection, and the number of consecutive failures. asked is the delay that
 // the response headers ask for. maxRetry limits the server's reconnection time.
 func (s *Stream) NextDelay(authFailed bool, asked, maxRetry time.Duration) (delay time.Duration, failures int) {
-	delay, s.worked = s.pauses.Next(s.worked), 0
+	delay, s.openFor = s.backoff.Next(s.openFor), 0
 	retry := min(s.retry, maxRetry)
 	switch {
 	case authFailed:
-		delay = s.pauses.Unauthorized()
-	case retry > 0 && s.pauses.Failures == 1:
+		delay = s.backoff.Unauthorized()
+	case retry > 0 && s.backoff.Failures == 1:
 		delay = 0
 	}
 	asked = max(asked, retry)
-	return max(delay, resources.Jitter(asked, asked+asked/4)), s.pauses.Failures
+	return max(delay, resources.Jitter(asked, asked+asked/4)), s.backoff.Failures
 }
 
 // timedReader reads a body, and aborts the request when the server is silent.

@@ -158,7 +158,7 @@ func TestTimeoutsAndTheStartOfAGap(t *testing.T) {
 
 func TestReconnectFollowsRetry(t *testing.T) {
 	s := New(new(Defaults()), cluster.Claim{}, SSE)
-	s.pauses.Jitter = "none"
+	s.backoff.Jitter = "none"
 	for _, text := range []string{"retry: 200\n", "", "retry: -1\nretry: 5s\n"} {
 		_ = s.Read(strings.NewReader(text), limits, func() {}, func([]Event) error { return nil })
 		if delay, _ := s.NextDelay(false, 0, time.Hour); delay < 200*time.Millisecond || delay > 250*time.Millisecond {

@@ -20,13 +20,13 @@ func TestWindow(t *testing.T) {
 	random := rand.New(rand.NewPCG(7, 7))
 	for range 25 {
 		settings := dedupeSpec{Max: 1 + random.IntN(400), TTL: cluster.Duration(time.Hour)}
-		w, stored := newWindow(settings), map[string][]byte{}
+		w, stored := newDedupeWindow(settings), map[string][]byte{}
 		now := time.Unix(1_800_000_000, 0)
 		listed := map[uint64]time.Time{} // last
 		var before []uint64
 		for range 100 {
 			now = now.Add(time.Duration(random.IntN(100)) * time.Minute / time.Duration(1+random.IntN(20)))
-			known := w.known(now)
+			known := w.knownItems(now)
 			for _, item := range before {
 				if _, ok := known[item]; !ok {
 					t.Fatalf("an item of the list before is not known (max %d)", settings.Max)
@@ -58,34 +58,34 @@ func TestWindow(t *testing.T) {
 					listed[item] = now
 				}
 				apply(t, stored, w.add(add[half:], now))
-				forget(t, stored, w, now)
+				evictAll(t, stored, w, now)
 			}
-			if w.size > 3*settings.Max+fullSegment {
+			if w.size > 3*settings.Max+segmentCapacity {
 				t.Fatalf("%d are remembered, of %d", w.size, settings.Max)
 			}
-			anew := newWindow(settings)
+			anew := newDedupeWindow(settings)
 			for _, name := range slices.Sorted(maps.Keys(stored)) {
 				if err := anew.load(state.Record{Name: name, Value: stored[name]}); err != nil {
 					t.Fatal(err)
 				}
 			}
-			if !maps.Equal(anew.known(now), w.known(now)) || anew.size != w.size {
+			if !maps.Equal(anew.knownItems(now), w.knownItems(now)) || anew.size != w.size {
 				t.Fatalf("%d are on record, %d are known", anew.size, w.size)
 			}
 			if ends || random.IntN(4) == 0 {
 				w = anew
 			}
 		}
-		if forget(t, stored, w, now.Add(2*time.Hour)); len(stored) > 1 {
+		if evictAll(t, stored, w, now.Add(2*time.Hour)); len(stored) > 1 {
 			t.Fatalf("%d are remembered two hours later", w.size)
 		}
 	}
 }
 
-// forget forgets as a poll does in the end.
-func forget(t *testing.T, stored map[string][]byte, w *window, now time.Time) {
+// evictAll forgets as a poll does in the end.
+func evictAll(t *testing.T, stored map[string][]byte, w *dedupeWindow, now time.Time) {
 	t.Helper()
-	for old := w.forget(now); len(old) > 0; old = w.forget(now) {
+	for old := w.evict(now); len(old) > 0; old = w.evict(now) {
 		apply(t, stored, old)
 	}
 }
@@ -105,7 +105,7 @@ func apply(t *testing.T, stored map[string][]byte, changes []state.Change) {
 			delete(stored, c.Name)
 			continue
 		}
-		if len(c.Value) > 8+8*fullSegment {
+		if len(c.Value) > 8+8*segmentCapacity {
 			t.Fatalf("%d bytes in one value", len(c.Value))
 		}
 		stored[c.Name] = c.Value
@@ -120,9 +120,9 @@ func TestMoreThanAreRemembered(t *testing.T) {
 	for i := range 60_000 {
 		fmt.Fprintf(&list, "%d,", i)
 	}
-	s := serve(t, says("["+list.String()+"0]"))
-	h := rig.hold("a", s.spec(t, `, "emit": "items", "dedupe": {"max": 10}`))
-	if err := once(h); err != nil {
+	s := serve(t, respondWith("["+list.String()+"0]"))
+	h := rig.startPoller("a", s.spec(t, `, "emit": "items", "dedupe": {"max": 10}`))
+	if err := pollOnce(h); err != nil {
 		t.Fatal(err)
 	}
 	if got := strings.Count(rig.out.String(), "\n"); got != 60_000 {
@@ -137,7 +137,7 @@ func TestMoreThanAreRemembered(t *testing.T) {
 // What somebody else has written there is said, not taken for what was seen.
 func TestForeignSegment(t *testing.T) {
 	for name, value := range map[string]string{"seen/0000000000000001": "hello", "seen/x": "12345678", "seen/0000000000000003": "123456789", "seen/0000000000000002": ""} {
-		if err := newWindow(dedupeSpec{Max: 1}).load(state.Record{Name: name, Value: []byte(value)}); err == nil {
+		if err := newDedupeWindow(dedupeSpec{Max: 1}).load(state.Record{Name: name, Value: []byte(value)}); err == nil {
 			t.Errorf("%s %q was taken", name, value)
 		}
 	}

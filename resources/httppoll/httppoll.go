@@ -81,9 +81,9 @@ func (r *Runner) Opens(state string) bool {
 // others when what it has to keep can't be read or written; all trouble with the server or the sink it reports, and
 // tries again.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
-	var h *heldPoll
+	var h *poller
 	var err error
-	resources.Apart(func() { h, err = r.begin(ctx, c) })
+	resources.Apart(func() { h, err = r.newPoller(ctx, c) })
 	if err != nil {
 		return err
 	}
@@ -93,36 +93,36 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	return err
 }
 
-// heldPoll is one resource for the time of one run. Its methods are called by one goroutine at a time.
-type heldPoll struct {
+// poller is one resource for the time of one run. Its methods are called by one goroutine at a time.
+type poller struct {
 	*Runner
 	ctx   context.Context // while it lasts, something new may be begun
 	claim cluster.Claim   // without its spec
 	spec  *spec
 	loop  *pull.Loop
 	sink  sink.Sink
-	kept  *state.Page
+	store *state.Page
 
-	record  record // as it lies in the store, but for what is not worth a write
-	written time.Time
-	stream  *stream.Stream
-	window  *window
-	seq     uint64 // of the last message
-	notices *notice.Watcher
+	record    record // as it lies in the store, but for what is not worth a write
+	writtenAt time.Time
+	stream    *stream.Stream
+	window    *dedupeWindow
+	seq       uint64 // of the last message
+	notices   *notice.Watcher
 }
 
-func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldPoll, error) {
+func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (*poller, error) {
 	s, err := readSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
-	h := &heldPoll{Runner: r, ctx: ctx, claim: c, spec: s, kept: r.o.Book.Page(c)}
+	h := &poller{Runner: r, ctx: ctx, claim: c, spec: s, store: r.o.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // they are read; thousands of specs are not to be kept in memory twice
-	records, err := h.kept.Load(c.Held)
+	records, err := h.store.Load(c.Held)
 	if err != nil {
 		return nil, err
 	}
-	if err := h.takeUp(records); err != nil {
+	if err := h.loadState(records); err != nil {
 		return nil, err
 	}
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
@@ -136,17 +136,17 @@ func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldPoll, error) 
 }
 
 // poll makes one poll.
-func (h *heldPoll) poll(began time.Time) (pull.Outcome, error) {
+func (h *poller) poll(began time.Time) (pull.Outcome, error) {
 	r := h.newRound(began)
 	err := r.run()
-	return pull.Outcome{Err: r.partial, Asked: r.asked}, err
+	return pull.Outcome{Err: r.partial, Asked: r.requestedDelay}, err
 }
 
 // record is what a poll leaves for the next one, wherever that is made.
 type record struct {
 	pull.Last       // of short intervals, of some poll
 	Spec      int64 `json:"spec"` // when the spec was put that it went by
-	heard
+	responseState
 	progress
 	pull.Validators
 	Changes int64        `json:"changes,omitempty"` // how often it was another one
@@ -159,8 +159,8 @@ type record struct {
 	idProblem error // of the last page with items: a 304 or an empty list does not clear it
 }
 
-// heard is what the last answer was to, and what it held.
-type heard struct {
+// responseState is what the last answer was to, and what it held.
+type responseState struct {
 	Asked   string `json:"asked"`             // what was asked: validators are about that
 	Subject string `json:"subject,omitempty"` // the same without the cursor: so is what follows
 	Print   string `json:"print,omitempty"`   // hash of the body
@@ -169,12 +169,12 @@ type heard struct {
 
 const recordName = "poll"
 
-// lazily is how long changes that are not worth a write of their own wait for another write.
-const lazily = 10 * time.Minute
+// lazyWriteInterval is how long changes that are not worth a write of their own wait for another write.
+const lazyWriteInterval = 10 * time.Minute
 
-// takeUp reads what the holder before has left.
-func (h *heldPoll) takeUp(records []state.Record) error {
-	h.window = newWindow(h.spec.Dedupe)
+// loadState reads what the holder before has left.
+func (h *poller) loadState(records []state.Record) error {
+	h.window = newDedupeWindow(h.spec.Dedupe)
 	h.record = record{Hashes: hashVersion, progress: progress{Skipping: true}} // unless there was a poll before
 	for _, r := range records {
 		switch {
@@ -194,26 +194,26 @@ func (h *heldPoll) takeUp(records []state.Record) error {
 		// Put again since: somebody wants to see what comes of it now, and headers or auth may be another's.
 		h.record.Spec, h.record.Last, h.record.Validators = rev, pull.Last{}, pull.Validators{}
 	}
-	if origin := h.spec.origin(); h.record.Origin != origin {
+	if origin := h.spec.cursorOrigin(); h.record.Origin != origin {
 		h.record.Cursor, h.record.Origin = h.spec.Cursor.Initial, origin
 	}
 	return nil
 }
 
-// origin identifies what a cursor is a cursor of: with another one, a stored cursor is useless.
-func (s *spec) origin() string {
+// cursorOrigin identifies what a cursor is a cursor of: with another one, a stored cursor is useless.
+func (s *spec) cursorOrigin() string {
 	if s.Cursor.Extract.Empty() {
 		return ""
 	}
-	return digest(s.Cursor.Param, s.Cursor.Extract.String(), s.Cursor.Initial)
+	return shortHash(s.Cursor.Param, s.Cursor.Extract.String(), s.Cursor.Initial)
 }
 
-// about forgets what is known of answers to another question. A moved cursor makes another question as far as
+// setRequest forgets what is known of answers to another question. A moved cursor makes another question as far as
 // validators go, but not for telling whether the content has changed.
-func (r *record) about(s *spec, q question) {
-	now, subject := s.asked(q.url.String()), s.asked(s.URL)
-	if unfilled, err := s.question(&url.URL{}, asked{}); err == nil && len(s.Query) > 0 {
-		subject = s.asked(s.URL + unfilled.url.RawQuery)
+func (r *record) setRequest(s *spec, q pageRequest) {
+	now, subject := s.hashPollSettings(q.url.String()), s.hashPollSettings(s.URL)
+	if unfilled, err := s.buildRequest(&url.URL{}, requestEnv{}); err == nil && len(s.Query) > 0 {
+		subject = s.hashPollSettings(s.URL + unfilled.url.RawQuery)
 	}
 	if r.Asked != now {
 		if r.Subject != subject && r.Stream.Request == "" { // otherwise newStream decides
@@ -227,12 +227,12 @@ func (r *record) about(s *spec, q question) {
 	r.Asked, r.Subject = now, subject
 }
 
-// asked is a hash of all that decides what is asked and how the answer is used.
-func (s *spec) asked(url string) string {
-	return digest(url, s.Method, s.Body.text, s.Emit, s.Items.String(), s.ID.String(), s.Filter.String(), s.Transform.String(), fmt.Sprint(s.HashIgnore))
+// hashPollSettings is a hash of all that decides what is asked and how the answer is used.
+func (s *spec) hashPollSettings(url string) string {
+	return shortHash(url, s.Method, s.Body.text, s.Emit, s.Items.String(), s.ID.String(), s.Filter.String(), s.Transform.String(), fmt.Sprint(s.HashIgnore))
 }
 
-func digest(parts ...string) string {
+func shortHash(parts ...string) string {
 	sum := sha256.New()
 	for _, part := range parts {
 		fmt.Fprintf(sum, "%d:%s", len(part), part)
@@ -240,28 +240,28 @@ func digest(parts ...string) string {
 	return hex.EncodeToString(sum.Sum(nil)[:8])
 }
 
-// keep records a successful poll, in one write with the items that were delivered. Small changes wait for the next
+// saveRecord records a successful poll, in one write with the items that were delivered. Small changes wait for the next
 // write, ten minutes at most.
-func (h *heldPoll) keep(r record, seen []state.Change, now time.Time) error {
+func (h *poller) saveRecord(r record, seen []state.Change, now time.Time) error {
 	old := h.record
 	long := time.Duration(h.spec.Interval) >= pull.Long // then the next holder must know whether a poll was missed
 	moved := old.EventID != r.EventID || old.Stream != r.Stream
 	urgent := len(seen) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
 	urgent = urgent || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping
-	worth := old.Validators != r.Validators || old.heard != r.heard
+	changed := old.Validators != r.Validators || old.responseState != r.responseState
 	h.record = r
-	if !urgent && (!worth || now.Sub(h.written) < lazily) {
+	if !urgent && (!changed || now.Sub(h.writtenAt) < lazyWriteInterval) {
 		return nil
 	}
 	return h.writeRecord(seen)
 }
 
 // writeRecord stores h.record, in one write with the changes of the window.
-func (h *heldPoll) writeRecord(seen []state.Change) error {
+func (h *poller) writeRecord(seen []state.Change) error {
 	value, err := resources.EncodeJSON(h.record)
 	if err != nil {
 		return err
 	}
-	h.written = time.Now()
-	return h.kept.Write(h.claim.Held, append(seen, state.Change{Name: recordName, Value: value})...)
+	h.writtenAt = time.Now()
+	return h.store.Write(h.claim.Held, append(seen, state.Change{Name: recordName, Value: value})...)
 }

@@ -34,23 +34,23 @@ func TestStateGoesAlong(t *testing.T) {
 	for name, fields := range map[string]string{"changed": "", "items": `, "emit": "items"`} {
 		want := map[string]int{"changed": 1, "items": 2}[name]
 		for run := range 3 {
-			h := rig.hold(name, s.spec(t, fields+[]string{"", "", `, "conditional": false`}[run]))
-			if err := once(h); err != nil {
+			h := rig.startPoller(name, s.spec(t, fields+[]string{"", "", `, "conditional": false`}[run]))
+			if err := pollOnce(h); err != nil {
 				t.Fatal(err)
 			}
 			s.mu.Lock()
 			tag := s.asked[len(s.asked)-1].Header.Get("If-None-Match")
 			s.mu.Unlock()
-			if got := rig.got(); len(got) != want || (tag != "") != (run == 1) {
+			if got := rig.takeOutput(); len(got) != want || (tag != "") != (run == 1) {
 				t.Errorf("%s, run %d: %v with If-None-Match %q", name, run, got, tag)
 			}
 			want = 0
 		}
-		h := rig.hold(name, s.spec(t, fields+`, "hash_ignore": ["x"]`))
-		if err := once(h); err != nil {
+		h := rig.startPoller(name, s.spec(t, fields+`, "hash_ignore": ["x"]`))
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		if got := rig.got(); len(got) != map[string]int{"changed": 1}[name] {
+		if got := rig.takeOutput(); len(got) != map[string]int{"changed": 1}[name] {
 			t.Errorf("%s, another question: %v", name, got)
 		}
 	}
@@ -82,18 +82,18 @@ func TestPutAgain(t *testing.T) {
 		tenant, want string
 		moved        bool
 	}{{5, "a", "of a", false}, {5, "a", "", true}, {6, "b", "of b", false}, {6, "b", "", true}, {7, "b", "", false}} {
-		h, err := rig.begin(t.Context(), claim(step.rev, step.tenant))
+		h, err := rig.newPoller(t.Context(), claim(step.rev, step.tenant))
 		if err != nil {
 			t.Fatal(err)
 		}
 		if waits := time.Until(h.record.Until) > 50*time.Minute; waits != step.moved || h.record.At.IsZero() == step.moved {
 			t.Fatalf("step %d: the last poll is %+v", i, h.record.Last)
 		}
-		if err := once(h); err != nil {
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
 		<-asked
-		if got := strings.Join(rig.got(), " "); !strings.Contains(got, step.want) || step.want == "" && got != "" {
+		if got := strings.Join(rig.takeOutput(), " "); !strings.Contains(got, step.want) || step.want == "" && got != "" {
 			t.Errorf("step %d brought %s", i, got)
 		}
 	}
@@ -115,13 +115,13 @@ func TestEndBetweenSinkAndRecord(t *testing.T) {
 	receiver := serve(t, func(http.ResponseWriter, *http.Request) { rig.claim("a", "") })
 	spec := source.spec(t, fmt.Sprintf(`, "emit": "items", "items": "data.l", "id": "data.id", "cursor": {"param": "since", "extract": "data.at", "initial": "0"},
 		"sink": {"type": "http", "url": %q}`, receiver.URL))
-	if err := once(rig.hold("a", spec)); !errors.Is(err, state.ErrFenced) {
+	if err := pollOnce(rig.startPoller("a", spec)); !errors.Is(err, state.ErrFenced) {
 		t.Fatalf("the first holder: %v", err)
 	}
-	receiver.now(says(""))
-	h := rig.hold("a", spec)
+	receiver.setHandler(respondWith(""))
+	h := rig.startPoller("a", spec)
 	for range 2 {
-		if err := once(h); err != nil {
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -205,7 +205,7 @@ func TestRun(t *testing.T) {
 	if c := rig.state("a"); c.State != pull.StateReady && c.State != pull.StateBehind { // as on a busy machine
 		t.Errorf("it is %s (%v)", c.State, c.Err)
 	}
-	if got := rig.got(); len(got) != 1 {
+	if got := rig.takeOutput(); len(got) != 1 {
 		t.Errorf("%v", got)
 	}
 	revs := map[int64]bool{}
@@ -230,11 +230,11 @@ func TestHostRate(t *testing.T) {
 	rig.o.Pulls = pull.NewSet(pull.Options{
 		Clients: post.NewClients(&resources.Guard{AllowLoopback: true}), Budgets: resources.NewBudgets(func() int { return 2 }, resources.Meter{}),
 	})
-	s := serve(t, says("same"))
-	h := rig.hold("a", s.spec(t, `, "host_limit": {"rate": "20/s"}`))
+	s := serve(t, respondWith("same"))
+	h := rig.startPoller("a", s.spec(t, `, "host_limit": {"rate": "20/s"}`))
 	began := time.Now()
 	for range 4 {
-		if err := once(h); err != nil {
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -28,8 +28,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// within is how long a test waits for what should happen at once.
-var within = long.Patience()
+// patience is how long a test waits for what should happen at once.
+var patience = long.Patience()
 
 // rig is a node's part of what polls need, on a real etcd, and what has come out of its standard output.
 type rig struct {
@@ -45,7 +45,7 @@ type rig struct {
 
 func newRig(t testing.TB) *rig {
 	t.Helper()
-	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), RequestTimeout: within})
+	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), RequestTimeout: patience})
 	r := &rig{t: t, store: store, dropped: map[string]int{}, shown: map[string]cluster.Condition{}}
 	meter := resources.Meter{Dropped: func(_, reason string, n int) {
 		r.mu.Lock()
@@ -68,8 +68,8 @@ func (r *rig) Write(p []byte) (int, error) {
 	return r.out.Write(p)
 }
 
-// got returns what has come out since it was last asked, as id=data.
-func (r *rig) got() []string {
+// takeOutput returns what has come out since it was last asked, as id=data.
+func (r *rig) takeOutput() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var got []string
@@ -110,21 +110,21 @@ func (r *rig) claim(id, spec string) cluster.Claim {
 	}
 }
 
-// hold begins a run that polls when the test says so.
-func (r *rig) hold(id, spec string) *heldPoll {
+// startPoller begins a run that polls when the test says so.
+func (r *rig) startPoller(id, spec string) *poller {
 	r.t.Helper()
-	h, err := r.begin(r.t.Context(), r.claim(id, spec))
+	h, err := r.newPoller(r.t.Context(), r.claim(id, spec))
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	return h
 }
 
-// once makes one poll.
-func once(h *heldPoll) error { return h.loop.Poll(h.poll) }
+// pollOnce makes one poll.
+func pollOnce(h *poller) error { return h.loop.Poll(h.poll) }
 
-// is expects a state, and that its error says something.
-func (r *rig) is(id, state, says string) {
+// expectState expects a state, and that its error says something.
+func (r *rig) expectState(id, state, says string) {
 	r.t.Helper()
 	c := r.state(id)
 	if c.State != state || says == "" && c.Err != nil || says != "" && (c.Err == nil || !strings.Contains(c.Err.Error(), says)) {
@@ -154,8 +154,8 @@ func serve(t testing.TB, answer http.HandlerFunc) *server {
 	return s
 }
 
-// now has it answer otherwise.
-func (s *server) now(answer http.HandlerFunc) {
+// setHandler has it answer otherwise.
+func (s *server) setHandler(answer http.HandlerFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.answer = answer
@@ -183,8 +183,8 @@ func (s *server) spec(t testing.TB, fields string) string {
 	return fmt.Sprintf(`{"url": %q, "network": {"allow_http": true, "ports": [%s]}, "min_interval": "100ms"%s}`, s.URL+"/l", u.Port(), fields)
 }
 
-// says answers with a text.
-func says(text string) http.HandlerFunc {
+// respondWith answers with a text.
+func respondWith(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text) }
 }
 

@@ -22,8 +22,8 @@ import (
 	"github.com/drm-cluster/drm/resources/pull"
 )
 
-// answer is what expressions about a page may name.
-type answer struct {
+// pageEnv is what expressions about a page may name.
+type pageEnv struct {
 	Data    any               `expr:"data"` // as JSON has it; text when it is none
 	Items   []any             `expr:"items"`
 	Status  int               `expr:"status"`
@@ -32,8 +32,8 @@ type answer struct {
 	Cursor  string            `expr:"cursor"`  // as the page before it left it
 }
 
-// nameless is what the expression "id" may name, which gives an item its id.
-type nameless struct {
+// idEnv is what the expression "id" may name, which gives an item its id.
+type idEnv struct {
 	Data    any               `expr:"data"`
 	Status  int               `expr:"status"`
 	Headers map[string]string `expr:"headers"`
@@ -41,15 +41,15 @@ type nameless struct {
 	Event   string            `expr:"event"` // the name of a server-sent event
 }
 
-// thing is what expressions may name about an item or a body that goes to the sink.
-type thing struct {
-	nameless
+// messageEnv is what expressions may name about an item or a body that goes to the sink.
+type messageEnv struct {
+	idEnv
 	ID string `expr:"id"`
 }
 
 // page is what one answer holds.
 type page struct {
-	answer
+	pageEnv
 	body  []byte
 	Event string            // the name of a server-sent event
 	blank bool              // there is nothing in the body, or null: so some say that nothing is new
@@ -77,15 +77,16 @@ func (s *spec) newPage(a *pull.Answer) *page {
 	return p
 }
 
-// read parses a response. It fails if the body is malformed, or if the expression "error" finds an error in it.
-func (s *spec) read(a *pull.Answer, number int, cursor string) (*page, error) {
+// parsePage parses a response. It fails if the body is malformed, or if the expression "error" finds an error in it.
+func (s *spec) parsePage(a *pull.Answer, number int, cursor string) (*page, error) {
 	p := s.newPage(a)
 	p.Page, p.Cursor = number, cursor
-	if !s.looksInside() && s.Format == formatJSON {
+	if !s.needsParsedBody() && s.Format == formatJSON {
 		return p, nil
 	}
 	var err error
-	if p.Data, err = s.parseBody(p); err != nil {
+	p.Data, err = s.parseBody(p)
+	if err != nil {
 		p.Data = resources.ParseData(p.body)
 	}
 	switch listed := s.Emit == emitItems || !s.Items.Empty(); {
@@ -94,21 +95,22 @@ func (s *spec) read(a *pull.Answer, number int, cursor string) (*page, error) {
 	case s.Format != formatXML && !utf8.Valid(p.body):
 		err = errors.New("read JSON: the body is not UTF-8")
 	case listed && err == nil:
-		if p.Items, err = s.listItems(p); err != nil {
+		p.Items, err = s.listItems(p)
+		if err != nil {
 			err = fmt.Errorf("read items: %w", err)
 		}
 	}
-	if err = cmp.Or(s.refused(p), err); err == nil && s.Emit == emitItems {
+	if err = cmp.Or(s.evaluateError(p), err); err == nil && s.Emit == emitItems {
 		err = s.identifyItems(p)
 	}
 	return p, err
 }
 
 // evaluate evaluates an expression about the page.
-func (p *page) evaluate(x resources.Expression[answer, any]) (any, error) {
-	value, err := x.Eval(p.answer)
+func (p *page) evaluate(x resources.Expression[pageEnv, any]) (any, error) {
+	value, err := x.Eval(p.pageEnv)
 	if err != nil && p.fallback != nil {
-		other := p.answer
+		other := p.pageEnv
 		other.Data = p.fallback
 		return x.Eval(other)
 	}
@@ -120,7 +122,7 @@ func (s *spec) listItems(p *page) ([]any, error) {
 	if s.Format == formatXML {
 		return s.listXML(p)
 	}
-	a := p.answer
+	a := p.pageEnv
 	pick := func() (any, error) {
 		if s.Items.Empty() {
 			return a.Data, nil
@@ -138,7 +140,7 @@ func (s *spec) listItems(p *page) ([]any, error) {
 	}
 	list, ok := resources.List(found)
 	if !ok {
-		return nil, fmt.Errorf("they are %s; they must be a list (see items)", sort(found))
+		return nil, fmt.Errorf("they are %s; they must be a list (see items)", describeJSON(found))
 	}
 	return list, nil
 }
@@ -164,14 +166,14 @@ func listsForNulls(v any) any {
 	return v
 }
 
-// looksInside tells whether the spec needs the body parsed.
-func (s *spec) looksInside() bool {
+// needsParsedBody tells whether the spec needs the body parsed.
+func (s *spec) needsParsedBody() bool {
 	return s.Emit == emitItems || !s.Items.Empty() || !s.Filter.Empty() || !s.Transform.Empty() || !s.Cursor.Extract.Empty() ||
 		!s.Pagination.Next.Empty() || !s.Error.Empty() || len(s.HashIgnore) > 0
 }
 
-// sort says what a value of JSON is.
-func sort(v any) string {
+// describeJSON says what a value of JSON is.
+func describeJSON(v any) string {
 	switch v.(type) {
 	case nil:
 		return "null"
@@ -185,21 +187,21 @@ func sort(v any) string {
 	return "a number"
 }
 
-// nameless returns what expressions about something of the page may name.
-func (p *page) nameless(data any) nameless {
-	return nameless{Data: data, Status: p.Status, Headers: p.Headers, Page: p.Page, Event: p.Event}
+// itemEnv returns what expressions about something of the page may name.
+func (p *page) itemEnv(data any) idEnv {
+	return idEnv{Data: data, Status: p.Status, Headers: p.Headers, Page: p.Page, Event: p.Event}
 }
 
-// refused returns the error that the spec's expression "error" finds in an answer, nil if it finds none.
-func (s *spec) refused(p *page) error {
+// evaluateError returns the error that the spec's expression "error" finds in an answer, nil if it finds none.
+func (s *spec) evaluateError(p *page) error {
 	if s.Error.Empty() {
 		return nil
 	}
-	said, err := p.evaluate(s.Error)
-	if err != nil || said == nil || s.isFalse(said) || said == "" {
+	result, err := p.evaluate(s.Error)
+	if err != nil || result == nil || s.isFalse(result) || result == "" {
 		return nil // most answers have no place where an error would be
 	}
-	if text, ok := text(said); ok {
+	if text, ok := scalarText(result); ok {
 		return fmt.Errorf("the answer says that it is an error: %s", resources.Words([]byte(text)))
 	}
 	return fmt.Errorf("the answer says that it is an error%s", resources.Said(p.body))
@@ -208,14 +210,14 @@ func (s *spec) refused(p *page) error {
 // isFalse reports whether v is false, which XML can only write as text.
 func (s *spec) isFalse(v any) bool { return v == false || s.Format == formatXML && v == "false" }
 
-// brief is the hash by which an id is remembered.
-func brief(id string) uint64 {
+// hashKey is the hash by which an id is remembered.
+func hashKey(id string) uint64 {
 	sum := sha256.Sum256([]byte(id))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// text returns a value that stands for an id, a token or a cursor; false is none of these, as null is.
-func text(v any) (string, bool) {
+// scalarText returns a value that stands for an id, a token or a cursor; false is none of these, as null is.
+func scalarText(v any) (string, bool) {
 	switch v := v.(type) {
 	case nil:
 		return "", true
@@ -226,8 +228,8 @@ func text(v any) (string, bool) {
 	case json.Number:
 		return v.String(), true
 	case map[string]any: // an element of XML with attributes
-		said, ok := v["#text"].(string)
-		return said, ok || v["@nil"] == "true"
+		content, ok := v["#text"].(string)
+		return content, ok || v["@nil"] == "true"
 	case float64:
 		return strconv.FormatFloat(v, 'f', -1, 64), true
 	}
@@ -373,8 +375,8 @@ func (s *spec) evaluateID(p *page, item any) (string, error) {
 	if s.ID.Empty() {
 		return "", nil
 	}
-	value, err := s.ID.Eval(p.nameless(item))
-	id, ok := text(value)
+	value, err := s.ID.Eval(p.itemEnv(item))
+	id, ok := scalarText(value)
 	if !ok {
 		err = errors.New("it is neither text nor a number")
 	}
@@ -392,7 +394,7 @@ func (s *spec) hashValue(v any) (string, error) {
 			return "", err
 		}
 		for _, path := range s.HashIgnore {
-			path.cut(v, s.Format == formatXML || s.Format == formatLines && s.Emit != emitItems)
+			path.removeFrom(v, s.Format == formatXML || s.Format == formatLines && s.Emit != emitItems)
 		}
 	}
 	encoded, err := resources.Canonical(v)
@@ -437,7 +439,7 @@ func (s *spec) legacyIDs(p *page) (ids []string) {
 		_, label, _ := charset.DetermineEncoding(body, p.source.Header.Get("Content-Type"))
 		doc, err = convertCharset(body, label)
 	}
-	old := &page{answer: p.answer}
+	old := &page{pageEnv: p.pageEnv}
 	if err == nil {
 		old.Data, err = readXML(doc, groupByLocalName)
 	}
@@ -453,8 +455,8 @@ func (s *spec) legacyIDs(p *page) (ids []string) {
 func groupByLocalName(nodes []xmlNode, _ string) map[string]any {
 	members := map[string]any{}
 	for _, n := range nodes {
-		if n.mark != "" {
-			members[n.mark+n.name] = n.value
+		if n.marker != "" {
+			members[n.marker+n.name] = n.value
 		} else {
 			addMember(members, n.name, n.value)
 		}

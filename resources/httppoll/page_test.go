@@ -27,12 +27,12 @@ func TestFormats(t *testing.T) {
 		"XML without items": {`<rss><channel/></rss>`, `"format": "xml", "items": "data.rss.channel?.item"`, ``},
 		"Latin-1":           {"<?xml version=\"1.0\" encoding=\"ISO-8859-1\"?><l><i>caf\xe9</i></l>", `"format": "xml", "items": "data.l.i", "id": "data"`, `café="café"`},
 	} {
-		s := serve(t, says(c.body))
-		h := rig.hold(name, s.spec(t, `, "emit": "items", `+c.fields))
-		if err := once(h); err != nil {
+		s := serve(t, respondWith(c.body))
+		h := rig.startPoller(name, s.spec(t, `, "emit": "items", `+c.fields))
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Join(rig.got(), " "); got != c.want {
+		if got := strings.Join(rig.takeOutput(), " "); got != c.want {
 			t.Errorf("%s: %s; want %s (%v)", name, got, c.want, rig.state(name))
 		}
 	}
@@ -45,10 +45,10 @@ func TestCharset(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json; charset=ISO-8859-1")
 		_, _ = io.WriteString(w, "[\"caf\xe9\"]")
 	})
-	if err := once(rig.hold("a", s.spec(t, `, "emit": "items", "id": "data"`))); err != nil {
+	if err := pollOnce(rig.startPoller("a", s.spec(t, `, "emit": "items", "id": "data"`))); err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(rig.got(), " "); got != `café="café"` {
+	if got := strings.Join(rig.takeOutput(), " "); got != `café="café"` {
 		t.Errorf("got %s", got)
 	}
 }
@@ -58,7 +58,7 @@ func TestCharset(t *testing.T) {
 func TestOnlyTheContentChanges(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, nil)
-	h := rig.hold("a", s.spec(t, `, "cursor": {"param": "index", "extract": "headers['x-index']"}, "error": "data.error"`))
+	h := rig.startPoller("a", s.spec(t, `, "cursor": {"param": "index", "extract": "headers['x-index']"}, "error": "data.error"`))
 	for i, c := range []struct {
 		body    string
 		changed bool
@@ -71,18 +71,18 @@ func TestOnlyTheContentChanges(t *testing.T) {
 		{`{"a":123456789012.123456789012}`, true},
 		{`{"a":123456789012.123456789013}`, true},
 	} {
-		s.now(func(w http.ResponseWriter, _ *http.Request) {
+		s.setHandler(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X-Index", fmt.Sprint(i))
 			fmt.Fprint(w, c.body)
 		})
-		if err := once(h); err != nil {
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		if got := rig.got(); len(got) == 1 != c.changed {
+		if got := rig.takeOutput(); len(got) == 1 != c.changed {
 			t.Errorf("%s brought %q; a change: %t", c.body, got, c.changed)
 		}
 		if strings.Contains(c.body, "error") {
-			rig.is("a", resources.StateBackingOff, "too busy")
+			rig.expectState("a", resources.StateBackingOff, "too busy")
 		}
 	}
 }
@@ -114,13 +114,13 @@ func TestTheBodyOfAQuestion(t *testing.T) {
 			}
 			fmt.Fprint(w, `{"l":[2],"next":null}`)
 		})
-		if err := once(rig.hold(name, s.spec(t, `, "method": "POST", "emit": "items", "items": "data.l", "id": "data", `+c.fields))); err != nil {
+		if err := pollOnce(rig.startPoller(name, s.spec(t, `, "method": "POST", "emit": "items", "items": "data.l", "id": "data", `+c.fields))); err != nil {
 			t.Fatal(err)
 		}
 		if got := strings.Join(bodies, " "); got != c.want {
 			t.Errorf("%s: asked %s; want %s", name, got, c.want)
 		}
-		if got := strings.Join(rig.got(), " "); got != "1=1 2=2" {
+		if got := strings.Join(rig.takeOutput(), " "); got != "1=1 2=2" {
 			t.Errorf("%s: got %s", name, got)
 		}
 	}
@@ -130,10 +130,10 @@ func TestTheBodyOfAQuestion(t *testing.T) {
 func TestQuery(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, nil)
-	h := rig.hold("a", s.spec(t, `, "query": {"since": "${time.Year()}&", "after": "${cursor}", "page": "${page}"}, "emit": "items", "items": "data.list", "id": "data",
+	h := rig.startPoller("a", s.spec(t, `, "query": {"since": "${time.Year()}&", "after": "${cursor}", "page": "${page}"}, "emit": "items", "items": "data.list", "id": "data",
 		"cursor": {"extract": "data.last", "initial": "a b"}, "pagination": {"type": "page"}`))
 	var asked []string
-	s.now(func(w http.ResponseWriter, r *http.Request) {
+	s.setHandler(func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		if since := q.Get("since"); since != fmt.Sprintf("%d&", time.Now().Year()) {
 			t.Errorf("since is %q", since)
@@ -146,7 +146,7 @@ func TestQuery(t *testing.T) {
 		fmt.Fprint(w, `{"list":[],"last":"e"}`)
 	})
 	for range 2 {
-		if err := once(h); err != nil {
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -166,19 +166,19 @@ func TestURLs(t *testing.T) {
 		}
 		fmt.Fprintf(w, `{"l":[%q]}`, r.URL.Query().Get("cursor"))
 	})
-	h := rig.hold("a", strings.Replace(s.spec(t, `, "secrets": {"key": "k/1"}, "emit": "items", "items": "data.l", "id": "data", "pagination": {"type": "link", "next": "data.next"}`),
+	h := rig.startPoller("a", strings.Replace(s.spec(t, `, "secrets": {"key": "k/1"}, "emit": "items", "items": "data.l", "id": "data", "pagination": {"type": "link", "next": "data.next"}`),
 		`/l"`, `/bot${secret:key}/l?key=${secret:key}"`, 1))
-	if err := once(h); err != nil {
+	if err := pollOnce(h); err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(rig.got(), " "); got != `1=1 a+=="a+="` {
+	if got := strings.Join(rig.takeOutput(), " "); got != `1=1 a+=="a+="` {
 		t.Errorf("got %s", got)
 	}
 	if got := s.queries()[0]; got != "/botk%2F1/l?key=k%2F1" {
 		t.Errorf("asked for %s", got)
 	}
-	s.now(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNotFound) })
-	if err := once(h); err != nil {
+	s.setHandler(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNotFound) })
+	if err := pollOnce(h); err != nil {
 		t.Fatal(err)
 	}
 	if c := rig.state("a"); c.Err == nil || strings.Contains(c.Err.Error(), "k/1") || strings.Contains(c.Err.Error(), "k%2F1") {

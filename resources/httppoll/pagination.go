@@ -31,7 +31,7 @@ type progress struct {
 
 // bookmark is the last page that was read. The next poll reads it again, because items may have moved up meanwhile.
 type bookmark struct {
-	way         way
+	way         pager
 	fingerprint string
 }
 
@@ -40,7 +40,7 @@ func (p *page) fingerprint() string {
 	if p.ids == nil {
 		return string(p.sum[:])
 	}
-	return digest(p.ids[:min(len(p.ids), 1)]...)
+	return shortHash(p.ids[:min(len(p.ids), 1)]...)
 }
 
 // readPages begins or continues a pass. The messages of the last page are left for the caller to deliver.
@@ -49,11 +49,11 @@ func (r *round) readPages() error {
 	if err != nil {
 		return err
 	}
-	w, err := r.spec.newWay(address, r.record.Cursor, r.began)
+	w, err := r.spec.newPager(address, r.record.Cursor, r.startedAt)
 	if err != nil {
 		return err
 	}
-	r.record.about(r.spec, w.first)
+	r.record.setRequest(r.spec, w.first)
 	mark, read := r.record.bookmark, r.record.PagesRead
 	if mark != nil {
 		*w = mark.way
@@ -72,26 +72,26 @@ func (r *round) readPages() error {
 		if err != nil || p == nil {
 			return err
 		}
-		if more, err := r.takePage(p, w); err != nil || !more {
+		if more, err := r.processPage(p, w); err != nil || !more {
 			return err
 		}
 	}
 }
 
 // fetchPage requests the current page of w. The page is nil if the response was a 304 or a stream.
-func (r *round) fetchPage(w *way) (*page, error) {
+func (r *round) fetchPage(w *pager) (*page, error) {
 	a, err := r.request(w.current)
 	if err := r.spec.checkCursor(a, err); err != nil {
 		return nil, err
 	}
-	r.asked = max(r.asked, a.Asked)
+	r.requestedDelay = max(r.requestedDelay, a.Asked)
 	if a.Unchanged || a.Streamed {
 		return nil, nil
 	}
 	if r.spec.Pagination.Type == pagesNone { // else the first page says nothing of those behind it
 		r.record.Validators = a.Validators
 	}
-	p, err := r.spec.read(a, w.number, w.cursor)
+	p, err := r.spec.parsePage(a, w.number, w.cursor)
 	if err != nil {
 		return nil, r.spec.wrapTrouble(a, err)
 	}
@@ -106,27 +106,27 @@ func (r *round) checkBookmark(mark *bookmark, p *page, err error) error {
 		if p.repeated || r.spec.Emit != emitItems || slices.ContainsFunc(p.ids, r.isKnown) {
 			return nil
 		}
-		err = &pull.Trouble{State: pull.StatePartial, Asked: r.asked, Err: fmt.Errorf("the items of page %d have changed", p.Page)}
+		err = &pull.Trouble{State: pull.StatePartial, Asked: r.requestedDelay, Err: fmt.Errorf("the items of page %d have changed", p.Page)}
 	}
-	if why, ok := errors.AsType[*pull.Trouble](err); ok && why.State != pull.StateThrottled {
-		r.heldPoll.record.bookmark = nil
+	if failure, ok := errors.AsType[*pull.Trouble](err); ok && failure.State != pull.StateThrottled {
+		r.poller.record.bookmark = nil
 		// Not wrapped: an invalid page token is no reason to reset the cursor.
-		why.Err = errors.New(why.Error() + "; the next poll begins at the first page")
+		failure.Err = errors.New(failure.Error() + "; the next poll begins at the first page")
 	}
 	return err
 }
 
-// takePage takes the content of a page and advances w. It reports whether the poll goes on. The content is delivered
+// processPage takes the content of a page and advances w. It reports whether the poll goes on. The content is delivered
 // and recorded before another page is requested or an error is returned.
-func (r *round) takePage(p *page, w *way) (more bool, err error) {
-	if err := r.take(p); err != nil {
+func (r *round) processPage(p *page, w *pager) (more bool, err error) {
+	if err := r.queueContent(p); err != nil {
 		return false, err
 	}
 	mark := &bookmark{way: *w, fingerprint: p.fingerprint()}
-	mark.way.before = [len(p.sum)]byte{}
+	mark.way.prevSum = [len(p.sum)]byte{}
 	more, err = w.advance(p)
 	hasCursor, atLimit := !r.spec.Cursor.Extract.Empty(), more && p.Page >= w.limit
-	if r.record.Skipping || r.record.PagesRead > 0 || atLimit || w.cut != nil {
+	if r.record.Skipping || r.record.PagesRead > 0 || atLimit || w.stopReason != nil {
 		if p.ids == nil || len(p.ids) > 0 {
 			r.record.PagesRead = max(r.record.PagesRead, p.Page)
 		}
@@ -138,16 +138,16 @@ func (r *round) takePage(p *page, w *way) (more bool, err error) {
 	case more && !atLimit:
 		return true, r.flush()
 	case atLimit && hasCursor:
-		r.spoil(fmt.Errorf("there are more than %d pages (pagination.max_pages); the next poll continues", r.spec.Pagination.MaxPages))
+		r.markPartial(fmt.Errorf("there are more than %d pages (pagination.max_pages); the next poll continues", r.spec.Pagination.MaxPages))
 		return false, nil
 	case atLimit:
-		r.spoil(fmt.Errorf("there are more than %d pages (pagination.max_pages); the rest was not read: raise that, or add a cursor", w.limit))
-	case w.cut != nil && hasCursor:
-		r.spoil(fmt.Errorf("%w, so the cursor stays; check pagination", w.cut))
+		r.markPartial(fmt.Errorf("there are more than %d pages (pagination.max_pages); the rest was not read: raise that, or add a cursor", w.limit))
+	case w.stopReason != nil && hasCursor:
+		r.markPartial(fmt.Errorf("%w, so the cursor stays; check pagination", w.stopReason))
 		r.record.progress = progress{PagesRead: p.Page}
 		return false, nil
 	}
-	r.spoil(w.cut)
+	r.markPartial(w.stopReason)
 	r.record.Cursor, r.record.progress = w.cursor, progress{}
 	if !p.blank || p.Page > 1 {
 		r.record.Hashes = hashVersion
@@ -155,22 +155,22 @@ func (r *round) takePage(p *page, w *way) (more bool, err error) {
 	return false, nil
 }
 
-// question is what is asked for one page.
-type question struct {
+// pageRequest is what is asked for one page.
+type pageRequest struct {
 	url  *url.URL
 	body []byte
 }
 
-// question fills query and body. A parameter that comes out empty is left out.
-func (s *spec) question(u *url.URL, values asked) (question, error) {
-	q := question{url: u}
+// buildRequest fills query and body. A parameter that comes out empty is left out.
+func (s *spec) buildRequest(u *url.URL, values requestEnv) (pageRequest, error) {
+	q := pageRequest{url: u}
 	for _, name := range slices.Sorted(maps.Keys(s.Query)) {
 		value, err := s.Query[name].Fill(values, s.Secrets)
 		if err != nil {
-			return question{}, fmt.Errorf("query.%s: %w", name, err)
+			return pageRequest{}, fmt.Errorf("query.%s: %w", name, err)
 		}
 		if value != "" {
-			q.url = with(q.url, name, value)
+			q.url = withQueryParam(q.url, name, value)
 		}
 	}
 	var err error
@@ -178,26 +178,26 @@ func (s *spec) question(u *url.URL, values asked) (question, error) {
 	return q, err
 }
 
-func (s *spec) fillBody(values asked) ([]byte, error) {
-	if s.Body.holes == nil {
+func (s *spec) fillBody(values requestEnv) ([]byte, error) {
+	if s.Body.template == nil {
 		return []byte(s.Body.text), nil
 	}
-	text, err := s.Body.holes.Fill(values, s.Secrets)
+	text, err := s.Body.template.Fill(values, s.Secrets)
 	if err != nil {
 		return nil, fmt.Errorf("body: %w", err)
 	}
 	return []byte(text), nil
 }
 
-// with returns a question with one parameter set. In a POST with a JSON object, that is a member of the object; a.b is
+// withParam returns a question with one parameter set. In a POST with a JSON object, that is a member of the object; a.b is
 // member b of a. If there is no such member yet, the URL gets the parameter as well, since no standard says where
 // servers look.
-func (s *spec) with(q question, name string, value any) question {
+func (s *spec) withParam(q pageRequest, name string, value any) pageRequest {
 	body, had := setMember(q.body, strings.Split(name, "."), value)
 	q.body = body
 	if !had {
-		said, _ := text(value)
-		q.url = with(q.url, name, said)
+		valueText, _ := scalarText(value)
+		q.url = withQueryParam(q.url, name, valueText)
 	}
 	return q
 }
@@ -215,7 +215,8 @@ func setMember(body []byte, path []string, value any) (changed []byte, had bool)
 		if !there {
 			return body, false
 		}
-		if members[path[0]], had = setMember(inner, path[1:], value); !had {
+		members[path[0]], had = setMember(inner, path[1:], value)
+		if !had {
 			return body, false
 		}
 	} else if members[path[0]], err = resources.EncodeJSON(value); err != nil {
@@ -227,8 +228,8 @@ func setMember(body []byte, path []string, value any) (changed []byte, had bool)
 	return changed, had || there
 }
 
-// with returns a URL with one parameter set. The others stay as they were written, which no standard says how to read.
-func with(u *url.URL, name, value string) *url.URL {
+// withQueryParam returns a URL with one parameter set. The others stay as they were written, which no standard says how to read.
+func withQueryParam(u *url.URL, name, value string) *url.URL {
 	others := slices.DeleteFunc(strings.Split(u.RawQuery, "&"), func(part string) bool {
 		key, _, _ := strings.Cut(part, "=")
 		key, err := url.QueryUnescape(key)
@@ -242,80 +243,82 @@ func with(u *url.URL, name, value string) *url.URL {
 // maxVisited bounds the pages that a pass remembers in order to detect a cycle.
 const maxVisited = 100_000
 
-// way is the position of a pass in the pages.
-type way struct {
+// pager is the position of a pass in the pages.
+type pager struct {
 	spec    *spec
-	address *url.URL // of the spec, with its secrets
-	values  asked    // of the first page
-	first   question
+	address *url.URL   // of the spec, with its secrets
+	values  requestEnv // of the first page
+	first   pageRequest
 
-	current question
-	number  int               // of the current page
-	cursor  string            // as the pages before the current one left it
-	limit   int               // the last page of this poll
-	visited map[uint64]int    // page numbers by place
-	before  [sha256.Size]byte // of the body of the page before
-	cut     error             // why the last page can't be reached
+	current    pageRequest
+	number     int               // of the current page
+	cursor     string            // as the pages before the current one left it
+	limit      int               // the last page of this poll
+	visited    map[uint64]int    // page numbers by place
+	prevSum    [sha256.Size]byte // of the body of the page before
+	stopReason error             // why the last page can't be reached
 }
 
-// newWay returns a way at its first page. The error is a *pull.Trouble.
-func (s *spec) newWay(address, cursor string, began time.Time) (w *way, err error) {
-	w = &way{spec: s, values: asked{Cursor: cursor, Page: 1, Time: began}, number: 1, cursor: cursor}
-	if w.address, err = url.Parse(address); err != nil {
+// newPager returns a way at its first page. The error is a *pull.Trouble.
+func (s *spec) newPager(address, cursor string, began time.Time) (w *pager, err error) {
+	w = &pager{spec: s, values: requestEnv{Cursor: cursor, Page: 1, Time: began}, number: 1, cursor: cursor}
+	w.address, err = url.Parse(address)
+	if err != nil {
 		err = errors.New("read url: it is malformed") // Check refuses such a one
 	} else {
-		w.first, err = w.fillQuestion(w.values)
+		w.first, err = w.buildRequest(w.values)
 	}
 	if err != nil {
 		return nil, &pull.Trouble{State: resources.StateBackingOff, Err: err}
 	}
-	w.current, w.visited = w.first, map[uint64]int{w.first.place(): 1}
+	w.current, w.visited = w.first, map[uint64]int{w.first.hash(): 1}
 	return w, nil
 }
 
-// fillQuestion returns the question for values, with the parameter of the cursor.
-func (w *way) fillQuestion(values asked) (question, error) {
-	q, err := w.spec.question(w.address, values)
+// buildRequest returns the question for values, with the parameter of the cursor.
+func (w *pager) buildRequest(values requestEnv) (pageRequest, error) {
+	q, err := w.spec.buildRequest(w.address, values)
 	if err == nil && w.spec.Cursor.Param != "" && values.Cursor != "" {
-		q = w.spec.with(q, w.spec.Cursor.Param, values.Cursor)
+		q = w.spec.withParam(q, w.spec.Cursor.Param, values.Cursor)
 	}
 	return q, err
 }
 
 // advance moves past the current page p, and reports whether there is another page to request.
-func (w *way) advance(p *page) (more bool, err error) {
-	if w.cursor, err = w.spec.extractCursor(p); err != nil {
+func (w *pager) advance(p *page) (more bool, err error) {
+	w.cursor, err = w.spec.extractCursor(p)
+	if err != nil {
 		return false, err
 	}
-	to, err := w.target(p.source, p)
+	to, err := w.nextRequest(p.source, p)
 	if err != nil || to == nil {
 		return false, err
 	}
-	seenAt := w.visited[to.place()]
+	seenAt := w.visited[to.hash()]
 	// Numbers always lead on, even where the server takes no notice of them.
-	again := w.spec.Pagination.Type == pagesPage && p.Page > 1 && p.sum == w.before
+	isRepeat := w.spec.Pagination.Type == pagesPage && p.Page > 1 && p.sum == w.prevSum
 	switch {
 	case !post.SameOrigin(to.url, w.address):
-		w.cut = fmt.Errorf("page %d leads to another origin, %s://%s, where no credentials are sent; the pages there were not read", p.Page, to.url.Scheme, to.url.Host)
-	case seenAt == p.Page && len(p.Items) == 0 && p.sum != w.before: // some lists end with an empty page that repeats its token
-	case seenAt > 0 && seenAt <= p.Page, again:
-		w.cut = fmt.Errorf("page %d leads in circles; later pages were not read", p.Page)
+		w.stopReason = fmt.Errorf("page %d leads to another origin, %s://%s, where no credentials are sent; the pages there were not read", p.Page, to.url.Scheme, to.url.Host)
+	case seenAt == p.Page && len(p.Items) == 0 && p.sum != w.prevSum: // some lists end with an empty page that repeats its token
+	case seenAt > 0 && seenAt <= p.Page, isRepeat:
+		w.stopReason = fmt.Errorf("page %d leads in circles; later pages were not read", p.Page)
 	default:
 		if len(w.visited) >= maxVisited {
 			clear(w.visited)
 		}
-		w.current, w.number, w.before = *to, p.Page+1, p.sum
-		w.visited[to.place()] = w.number
+		w.current, w.number, w.prevSum = *to, p.Page+1, p.sum
+		w.visited[to.hash()] = w.number
 		return true, nil
 	}
 	return false, nil
 }
 
-// place tells questions apart.
-func (q question) place() uint64 { return brief(q.url.String() + "\n" + string(q.body)) }
+// hash tells questions apart.
+func (q pageRequest) hash() uint64 { return hashKey(q.url.String() + "\n" + string(q.body)) }
 
-// target is what the answer says to ask next, nil for nothing.
-func (w *way) target(a *pull.Answer, p *page) (*question, error) {
+// nextRequest is what the answer says to ask next, nil for nothing.
+func (w *pager) nextRequest(a *pull.Answer, p *page) (*pageRequest, error) {
 	pages := &w.spec.Pagination
 	var value any
 	if !pages.Next.Empty() {
@@ -327,41 +330,41 @@ func (w *way) target(a *pull.Answer, p *page) (*question, error) {
 	if w.spec.isFalse(value) {
 		value = false
 	}
-	said, ok := text(value)
-	yes, isBool := value.(bool)
-	if !ok && !isBool || yes && pages.Type != pagesPage {
+	nextText, ok := scalarText(value)
+	hasMore, isBool := value.(bool)
+	if !ok && !isBool || hasMore && pages.Type != pagesPage {
 		return nil, errors.New("evaluate pagination.next: it is neither text nor a number")
 	}
 	switch {
 	case pages.Type == pagesLink:
 		if pages.Next.Empty() {
-			said = nextLink(a.Header.Values("Link"))
+			nextText = nextLink(a.Header.Values("Link"))
 		}
-		return w.link(a, said)
-	case pages.Type == pagesCursor && said != "":
-		return w.page(value, p)
-	case pages.Type != pagesPage, !pages.Next.Empty() && !yes && said == "", pages.Next.Empty() && len(p.Items) == 0:
+		return w.requestForLink(a, nextText)
+	case pages.Type == pagesCursor && nextText != "":
+		return w.requestForToken(value, p)
+	case pages.Type != pagesPage, !pages.Next.Empty() && !hasMore && nextText == "", pages.Next.Empty() && len(p.Items) == 0:
 		return nil, nil
 	}
-	return w.page(strconv.Itoa(w.first.findNumber(pages.Param)+p.Page), p)
+	return w.requestForToken(strconv.Itoa(w.first.findNumber(pages.Param)+p.Page), p)
 }
 
 // findNumber returns the page number that a parameter has in the URL or the body; 1 if it has none.
-func (q question) findNumber(param string) int {
+func (q pageRequest) findNumber(param string) int {
 	member := resources.ParseData(q.body)
 	for name := range strings.SplitSeq(param, ".") {
 		members, _ := member.(map[string]any)
 		member = members[name]
 	}
-	inBody, _ := text(member)
+	inBody, _ := scalarText(member)
 	if number, err := strconv.Atoi(cmp.Or(q.url.Query().Get(param), inBody)); err == nil {
 		return number
 	}
 	return 1
 }
 
-// link is the page that a URL leads to.
-func (w *way) link(a *pull.Answer, link string) (*question, error) {
+// requestForLink is the page that a URL leads to.
+func (w *pager) requestForLink(a *pull.Answer, link string) (*pageRequest, error) {
 	if link == "" {
 		return nil, nil
 	}
@@ -373,19 +376,19 @@ func (w *way) link(a *pull.Answer, link string) (*question, error) {
 	if to.Scheme == "http" && to.Host == w.first.url.Host {
 		to.Scheme = w.first.url.Scheme // a server behind a proxy that ends TLS doesn't know that it has any
 	}
-	return &question{to, w.first.body}, nil
+	return &pageRequest{to, w.first.body}, nil
 }
 
-// page is the page that a token or a number leads to.
-func (w *way) page(token any, before *page) (*question, error) {
+// requestForToken is the page that a token or a number leads to.
+func (w *pager) requestForToken(token any, prev *page) (*pageRequest, error) {
 	values := w.values // all pages are of the list since one cursor
-	values.Next, values.Page = token, before.Page+1
-	q, err := w.fillQuestion(values)
+	values.Next, values.Page = token, prev.Page+1
+	q, err := w.buildRequest(values)
 	if err != nil {
 		return nil, err
 	}
 	if w.spec.Pagination.Param != "" {
-		q = w.spec.with(q, w.spec.Pagination.Param, token)
+		q = w.spec.withParam(q, w.spec.Pagination.Param, token)
 	}
 	return &q, nil
 }
@@ -400,7 +403,7 @@ func nextLink(headers []string) string {
 				break
 			}
 			var params string
-			if params, rest = cutUnquoted(after, ','); relation(params) {
+			if params, rest = cutUnquoted(after, ','); hasNextRel(params) {
 				return target
 			}
 		}
@@ -424,8 +427,8 @@ func cutUnquoted(s string, separator byte) (before, after string) {
 	return s, ""
 }
 
-// relation tells whether the parameters of a link name the relation next.
-func relation(params string) bool {
+// hasNextRel tells whether the parameters of a link name the relation next.
+func hasNextRel(params string) bool {
 	for param, rest := cutUnquoted(params, ';'); param+rest != ""; param, rest = cutUnquoted(rest, ';') {
 		name, value, _ := strings.Cut(param, "=")
 		if !strings.EqualFold(strings.TrimSpace(name), "rel") {

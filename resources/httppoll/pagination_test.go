@@ -117,25 +117,25 @@ func pageCases(elsewhere string) map[string]pageCase {
 // in circles, or where it is led elsewhere; the last three are said.
 func TestPages(t *testing.T) {
 	rig := newRig(t)
-	elsewhere := serve(t, says(`[9]`))
+	elsewhere := serve(t, respondWith(`[9]`))
 	const items = `, "emit": "items", "items": "type(data) == \"array\" ? data : data.l", "pagination": `
 	for name, test := range pageCases(elsewhere.URL) {
 		s := serve(t, routes(test.pages))
 		id := strings.NewReplacer(" ", "-", ",", "").Replace(name)
 		first, _, _ := strings.Cut(test.asked, " ")
-		h := rig.hold(id, strings.Replace(s.spec(t, items+test.fields), `/l"`, first+`"`, 1))
-		if err := once(h); err != nil {
+		h := rig.startPoller(id, strings.Replace(s.spec(t, items+test.fields), `/l"`, first+`"`, 1))
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
 		var got []string
-		for _, line := range rig.got() {
+		for _, line := range rig.takeOutput() {
 			_, data, _ := strings.Cut(line, "=")
 			got = append(got, data)
 		}
 		if asked := strings.Join(s.queries(), " "); strings.Join(got, "|") != test.want || asked != test.asked {
 			t.Errorf("%s: %v from %s; want %s from %s", name, got, asked, test.want, test.asked)
 		}
-		rig.is(id, test.state, test.says)
+		rig.expectState(id, test.state, test.says)
 		if len(elsewhere.queries()) > 0 {
 			t.Errorf("%s: another host was asked", name)
 		}
@@ -157,13 +157,13 @@ func TestLinkWithoutTLS(t *testing.T) {
 	}))
 	defer s.Close()
 	_, port, _ := strings.Cut(s.Listener.Addr().String(), ":")
-	h := rig.hold("a", fmt.Sprintf(`{"url": "%s/l", "headers": {"X-Key": "k"}, "emit": "items", "id": "data", "pagination": {"type": "link"}, "network": {"ports": [%s]},
+	h := rig.startPoller("a", fmt.Sprintf(`{"url": "%s/l", "headers": {"X-Key": "k"}, "emit": "items", "id": "data", "pagination": {"type": "link"}, "network": {"ports": [%s]},
 		"tls": {"insecure_skip_verify": true}}`, s.URL, port))
-	if err := once(h); err != nil {
+	if err := pollOnce(h); err != nil {
 		t.Fatal(err)
 	}
-	rig.is("a", pull.StateReady, "")
-	if got := strings.Join(rig.got(), " "); got != `/l="/l" /l?p=2="/l?p=2"` {
+	rig.expectState("a", pull.StateReady, "")
+	if got := strings.Join(rig.takeOutput(), " "); got != `/l="/l" /l?p=2="/l?p=2"` {
 		t.Errorf("came %s", got)
 	}
 }
@@ -182,9 +182,9 @@ func TestCursor(t *testing.T) {
 	s := serve(t, usual)
 	spec := s.spec(t, `, "emit": "items", "items": "data.l", "pagination": {"type": "cursor", "param": "p", "next": "data.n"},
 		"cursor": {"param": "since", "extract": "data.at", "initial": "5"}`)
-	h := rig.hold("a", spec)
+	h := rig.startPoller("a", spec)
 	data := func() (all string) {
-		for _, line := range rig.got() {
+		for _, line := range rig.takeOutput() {
 			_, data, _ := strings.Cut(line, "=")
 			all += data
 		}
@@ -207,30 +207,30 @@ func TestCursor(t *testing.T) {
 		{status(502), "/l?since=5", "", false},
 		{only(`{"l": [6], "at": 6, "n": "x"}`, 502), "/l?since=5 /l?since=5&p=x", "6", false},
 		{only(`{"l": [6], "at": 6, "n": "x"}`, 304), "/l?since=5 /l?since=5&p=x", "", false},
-		{says(`{"l": [6], "at": {}}`), "/l?since=5", "", false},
+		{respondWith(`{"l": [6], "at": {}}`), "/l?since=5", "", false},
 		{nil, "/l?since=5 /l?since=5&p=x /l?since=5&p=y", "7", true},
 		{nil, "/l?since=7", "", true},
 		{status(504), "/l?since=7", "", false},
-		{says(`{"l": [8], "at": 3}`), "/l?since=7", "8", false},
-		{says(`{"l": [8, 9], "at": 9}`), "/l?since=3", "9", false},
-		{says(`{"l": []}`), "/l?since=9", "", true},
+		{respondWith(`{"l": [8], "at": 3}`), "/l?since=7", "8", false},
+		{respondWith(`{"l": [8, 9], "at": 9}`), "/l?since=3", "9", false},
+		{respondWith(`{"l": []}`), "/l?since=9", "", true},
 	} {
 		if step.anew {
-			h = rig.hold("a", spec)
+			h = rig.startPoller("a", spec)
 		}
-		s.now(usual)
+		s.setHandler(usual)
 		if step.answer != nil {
-			s.now(step.answer)
+			s.setHandler(step.answer)
 		}
-		if err := once(h); err != nil {
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
 		if asked, got := strings.Join(s.queries(), " "), data(); asked != step.asked || got != step.want {
 			t.Errorf("step %d: %s from %s; want %s from %s", i, got, asked, step.want, step.asked)
 		}
 	}
-	h = rig.hold("a", strings.Replace(spec, `"initial": "5"`, `"initial": "0"`, 1))
-	if err := once(h); err != nil {
+	h = rig.startPoller("a", strings.Replace(spec, `"initial": "5"`, `"initial": "0"`, 1))
+	if err := pollOnce(h); err != nil {
 		t.Fatal(err)
 	}
 	if asked := s.queries(); asked[0] != "/l?since=0" {
@@ -248,10 +248,10 @@ func TestPagesWithNothingNew(t *testing.T) {
 		}
 		routes(map[string]string{"/l": "[1]", "/l?p=2": "[2]", "/l?p=3": "[]"})(w, r)
 	})
-	h := rig.hold("a", s.spec(t, `, "emit": "items", "pagination": {"type": "page", "param": "p"}`))
+	h := rig.startPoller("a", s.spec(t, `, "emit": "items", "pagination": {"type": "page", "param": "p"}`))
 	var before []state.Record
 	for i := range 3 {
-		if err := once(h); err != nil {
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
 		after, err := state.Load(t.Context(), rig.store, h.claim.Key)
@@ -259,7 +259,7 @@ func TestPagesWithNothingNew(t *testing.T) {
 			t.Errorf("poll %d has written %+v, %v", i, after, err)
 		}
 		before = after
-		h.written = h.written.Add(-time.Hour)
+		h.writtenAt = h.writtenAt.Add(-time.Hour)
 	}
 }
 
@@ -267,30 +267,30 @@ func TestPagesWithNothingNew(t *testing.T) {
 // failure, no change and no message, and leaves the cursor where it is.
 func TestNothingSinceTheCursor(t *testing.T) {
 	rig := newRig(t)
-	nothing := map[string]http.HandlerFunc{"204": status(http.StatusNoContent), "empty": says("\n"), "null": says("null")}
+	nothing := map[string]http.HandlerFunc{"204": status(http.StatusNoContent), "empty": respondWith("\n"), "null": respondWith("null")}
 	const cursor = `, "cursor": {"param": "since", "extract": "data.at"}`
 	for kind, fields := range map[string]string{
 		"items":   `, "emit": "items", "items": "data.l", "id": "data", "pagination": {"type": "cursor", "param": "p", "next": "data.next"}`,
 		"changed": "",
 		"always":  `, "emit": "always"`,
 	} {
-		s := serve(t, says(`{"l": [1], "at": 7}`))
-		h := rig.hold(kind, s.spec(t, fields+cursor))
-		if err := once(h); err != nil {
+		s := serve(t, respondWith(`{"l": [1], "at": 7}`))
+		h := rig.startPoller(kind, s.spec(t, fields+cursor))
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		if got := rig.got(); len(got) != 1 {
+		if got := rig.takeOutput(); len(got) != 1 {
 			t.Errorf("%s: at first came %s", kind, got)
 		}
 		for name, answer := range nothing {
-			s.now(answer)
-			if err := once(h); err != nil {
+			s.setHandler(answer)
+			if err := pollOnce(h); err != nil {
 				t.Fatal(err)
 			}
-			if got := rig.got(); len(got) != 0 || h.record.Cursor != "7" {
+			if got := rig.takeOutput(); len(got) != 0 || h.record.Cursor != "7" {
 				t.Errorf("%s, %s: then came %s, and the cursor is %q", kind, name, got, h.record.Cursor)
 			}
-			rig.is(kind, pull.StateReady, "")
+			rig.expectState(kind, pull.StateReady, "")
 		}
 	}
 }
@@ -357,19 +357,19 @@ func listNumbers(first, last int) []int {
 }
 
 // pollData polls once, and returns the data of the messages.
-func (r *rig) pollData(h *heldPoll) (data []string) {
+func (r *rig) pollData(h *poller) (data []string) {
 	r.t.Helper()
-	if err := once(h); err != nil {
+	if err := pollOnce(h); err != nil {
 		r.t.Fatal(err)
 	}
-	for _, line := range r.got() {
+	for _, line := range r.takeOutput() {
 		_, value, _ := strings.Cut(line, "=")
 		data = append(data, value)
 	}
 	return data
 }
 
-func (r *rig) expectPoll(h *heldPoll, want string) {
+func (r *rig) expectPoll(h *poller, want string) {
 	r.t.Helper()
 	if got := strings.Join(r.pollData(h), " "); got != want {
 		r.t.Errorf("%s: delivered %s; want %s (%v)", h.claim.Key.ID, got, want, r.state(h.claim.Key.ID).Err)
@@ -395,11 +395,11 @@ func TestPagesBeyondTheLimit(t *testing.T) {
 			}
 			s, id := serve(t, list.ServeHTTP), fmt.Sprint(event, i)
 			spec := s.spec(t, list.fields(paginations[i/2]))
-			h := rig.hold(id, spec)
+			h := rig.startPoller(id, spec)
 			got := rig.pollData(h)
 			list.set(&list.last, 20)
 			got = append(got, rig.pollData(h)...)
-			rig.is(id, pull.StatePartial, "the next poll continues")
+			rig.expectState(id, pull.StatePartial, "the next poll continues")
 			stored, err := state.Load(t.Context(), rig.store, h.claim.Key)
 			if err != nil || slices.ContainsFunc(stored, func(r state.Record) bool { return strings.Contains(string(r.Value), "s3cret") }) {
 				t.Errorf("%s: a token is stored (%v)", id, err)
@@ -407,7 +407,7 @@ func TestPagesBeyondTheLimit(t *testing.T) {
 			for poll := range 6 {
 				switch s.queries(); event {
 				case "move":
-					h = rig.hold(id, spec)
+					h = rig.startPoller(id, spec)
 				case "expiry":
 					list.set(&list.generation, poll+1)
 				case "growth":
@@ -423,7 +423,7 @@ func TestPagesBeyondTheLimit(t *testing.T) {
 				}
 			}
 			expectNumbers(t, id, got, 1, list.last)
-			rig.is(id, pull.StateReady, "")
+			rig.expectState(id, pull.StateReady, "")
 		}
 	}
 }
@@ -432,11 +432,11 @@ func TestCursorWaitsForUnreachablePages(t *testing.T) {
 	rig := newRig(t)
 	for id, c := range map[string]struct{ second, cursor string }{
 		"cycle":          {"</l>; rel=next\n[8]", ""},
-		"origin":         {"<" + serve(t, says("[]")).URL + ">; rel=next\n[8]", ""},
+		"origin":         {"<" + serve(t, respondWith("[]")).URL + ">; rel=next\n[8]", ""},
 		"repeated-token": {"</2>; rel=next\n[]", "9"},
 	} {
 		s := serve(t, routes(map[string]string{"/l": "</2>; rel=next\n[9]", "/2": c.second}))
-		h := rig.hold(id, s.spec(t, `, "emit": "items", "pagination": {"type": "link"}, "cursor": {"param": "c", "extract": "first(items)"}`))
+		h := rig.startPoller(id, s.spec(t, `, "emit": "items", "pagination": {"type": "link"}, "cursor": {"param": "c", "extract": "first(items)"}`))
 		if rig.pollData(h); h.record.Cursor != c.cursor {
 			t.Errorf("%s: the cursor is %q; want %q", id, h.record.Cursor, c.cursor)
 		}
@@ -451,14 +451,14 @@ func TestPagesInBody(t *testing.T) {
 		_ = json.NewDecoder(r.Body).Decode(&body)
 		fmt.Fprintf(w, `["%v%v"]`, body["c"], body["p"])
 	})
-	rig.expectPoll(rig.hold("a", s.spec(t, `, "method": "POST", "body": {"c": "", "p": 0, "n": "${page}"}, "emit": "items",
+	rig.expectPoll(rig.startPoller("a", s.spec(t, `, "method": "POST", "body": {"c": "", "p": 0, "n": "${page}"}, "emit": "items",
 		"pagination": {"type": "page", "param": "p", "next": "page < 3"}, "cursor": {"param": "c", "extract": "items[0]", "initial": "x"}`)), `"x0" "x1" "x2"`)
 }
 
 func TestInvalidCursor(t *testing.T) {
 	rig := newRig(t)
 	for id, rejection := range map[string]http.HandlerFunc{
-		"410": status(http.StatusGone), "200": says(`{"error": {"code": "expired"}}`), "quiet": status(http.StatusGone),
+		"410": status(http.StatusGone), "200": respondWith(`{"error": {"code": "expired"}}`), "quiet": status(http.StatusGone),
 		"400": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Encoding", "gzip")
 			w.WriteHeader(http.StatusBadRequest)
@@ -467,21 +467,21 @@ func TestInvalidCursor(t *testing.T) {
 			_ = zipped.Close()
 		},
 	} {
-		s := serve(t, says(`{"list": [1]}`))
+		s := serve(t, respondWith(`{"list": [1]}`))
 		spec := s.spec(t, fmt.Sprintf(`, "emit": "items", "items": "data.list", "emit_gaps": %t,
 			"cursor": {"param": "c", "extract": "last(items)", "invalid_when": "status == 410 || data.error.code == 'expired'"}`, id != "quiet"))
-		h := rig.hold(id, spec)
+		h := rig.startPoller(id, spec)
 		rig.expectPoll(h, "1")
-		s.now(status(http.StatusServiceUnavailable))
+		s.setHandler(status(http.StatusServiceUnavailable))
 		rig.expectPoll(h, "")
-		s.now(rejection)
+		s.setHandler(rejection)
 		if got := rig.pollData(h); (len(got) == 1 && strings.Contains(got[0], `"from"`)) == (id == "quiet") {
 			t.Errorf("%s: the gaps are %v", id, got)
 		}
-		h = rig.hold(id, spec)
+		h = rig.startPoller(id, spec)
 		rig.expectPoll(h, "") // there is no cursor to lose
-		rig.is(id, resources.StateBackingOff, "cursor.invalid_when")
-		s.now(says(`{"list": [1, 2]}`))
+		rig.expectState(id, resources.StateBackingOff, "cursor.invalid_when")
+		s.setHandler(respondWith(`{"list": [1, 2]}`))
 		rig.expectPoll(h, "2")
 		if got := strings.Join(s.queries(), " "); got != "/l /l?c=1 /l?c=1 /l /l /l" {
 			t.Errorf("%s: requested %s", id, got)
@@ -496,10 +496,10 @@ func TestInvalidEventID(t *testing.T) {
 		fmt.Fprint(w, "id: 7\ndata: 1\n\n")
 	})
 	spec := s.spec(t, `, "cursor": {"invalid_when": "status == 410"}`)
-	h := rig.hold("a", spec)
+	h := rig.startPoller("a", spec)
 	rig.expectPoll(h, "1")
-	s.now(status(http.StatusGone))
-	if got, id := rig.pollData(h), rig.hold("a", spec).record.EventID; len(got) != 1 || id != "" {
+	s.setHandler(status(http.StatusGone))
+	if got, id := rig.pollData(h), rig.startPoller("a", spec).record.EventID; len(got) != 1 || id != "" {
 		t.Errorf("the gaps are %v, and the stored event id is %q", got, id)
 	}
 }
@@ -512,7 +512,7 @@ func TestSkipExistingPages(t *testing.T) {
 		list := &pagedList{newestFirst: true, last: 10, failingPage: failingPage}
 		s, id := serve(t, list.ServeHTTP), fmt.Sprint("case", i)
 		spec := s.spec(t, list.fields(paginations[i%3])+`, "skip_existing": true`)
-		h := rig.hold(id, spec)
+		h := rig.startPoller(id, spec)
 		got := rig.pollData(h)
 		if list.set(&list.failingPage, 0); failingPage == 1 {
 			got = append(got, rig.pollData(h)...)
@@ -520,7 +520,7 @@ func TestSkipExistingPages(t *testing.T) {
 		list.set(&list.last, 10+added)
 		for range 6 {
 			if moves {
-				h = rig.hold(id, spec)
+				h = rig.startPoller(id, spec)
 			}
 			got = append(got, rig.pollData(h)...)
 		}
@@ -542,8 +542,8 @@ func TestSkipExistingAcrossEdits(t *testing.T) {
 	} {
 		s := serve(t, nil)
 		for _, step := range steps {
-			s.now(says(step.body))
-			rig.expectPoll(rig.hold(id, s.spec(t, step.fields)), step.want)
+			s.setHandler(respondWith(step.body))
+			rig.expectPoll(rig.startPoller(id, s.spec(t, step.fields)), step.want)
 		}
 	}
 }

@@ -11,27 +11,27 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// atOnce is how many items are delivered and then recorded together. After a crash in the middle of a list of a
+// batchSize is how many items are delivered and then recorded together. After a crash in the middle of a list of a
 // million, only these few are delivered again.
-const atOnce = 1000
+const batchSize = 1000
 
 // round is one poll.
 type round struct {
-	*heldPoll
-	began    time.Time
-	record   record          // to be kept when all went well
-	known    map[uint64]bool // as window.known has it
-	messages []sink.Message  // for the sink
-	items    []uint64        // those that the messages are made of, to be remembered when the sink has taken them
-	again    []uint64        // to be remembered anew
-	listed   int             // items that are remembered, or to be
-	anchored bool            // a known item was listed, or none is expected
-	asked    time.Duration   // as of a pull.Answer
-	partial  error           // why not all that there was came through
+	*poller
+	startedAt      time.Time
+	record         record          // to be kept when all went well
+	known          map[uint64]bool // as window.known has it
+	messages       []sink.Message  // for the sink
+	items          []uint64        // those that the messages are made of, to be remembered when the sink has taken them
+	refresh        []uint64        // to be remembered anew
+	listed         int             // items that are remembered, or to be
+	anchored       bool            // a known item was listed, or none is expected
+	requestedDelay time.Duration   // as of a pull.Answer
+	partial        error           // why not all that there was came through
 }
 
-func (h *heldPoll) newRound(began time.Time) *round {
-	r := &round{heldPoll: h, began: began, record: h.record}
+func (h *poller) newRound(began time.Time) *round {
+	r := &round{poller: h, startedAt: began, record: h.record}
 	r.record.Last = pull.Last{At: began.UTC().Truncate(time.Second)}
 	return r
 }
@@ -43,19 +43,19 @@ func (r *round) run() error {
 		if err := r.resetCursor(err); err != nil {
 			return err
 		}
-		if why, ok := errors.AsType[*pull.Trouble](err); ok && why.Asked == 0 {
+		if failure, ok := errors.AsType[*pull.Trouble](err); ok && failure.Asked == 0 {
 			err = r.readPages()
 		}
 	}
 	if err != nil {
 		return err
 	}
-	r.spoil(r.record.idProblem)
+	r.markPartial(r.record.idProblem)
 	if r.listed > (r.spec.Dedupe.Max+1)/2 {
-		r.spoil(fmt.Errorf("it listed %d items; dedupe.max must be twice that, or some come again", r.listed))
+		r.markPartial(fmt.Errorf("it listed %d items; dedupe.max must be twice that, or some come again", r.listed))
 	}
-	if r.asked >= pull.Long {
-		r.record.Until = r.record.At.Add(r.asked)
+	if r.requestedDelay >= pull.Long {
+		r.record.Until = r.record.At.Add(r.requestedDelay)
 	}
 	if err := r.deliverAndRecord(r.record); err != nil || r.known == nil {
 		return err
@@ -66,8 +66,8 @@ func (r *round) run() error {
 // forgetOldItems deletes the segments of the window that are too old or too many.
 func (r *round) forgetOldItems() error {
 	now := time.Now()
-	for old := r.window.forget(now); len(old) > 0; old = r.window.forget(now) {
-		if err := r.kept.Write(r.claim.Held, old...); err != nil {
+	for old := r.window.evict(now); len(old) > 0; old = r.window.evict(now) {
+		if err := r.store.Write(r.claim.Held, old...); err != nil {
 			return err
 		}
 	}
@@ -81,20 +81,20 @@ func (s *spec) wrapTrouble(a *pull.Answer, err error) error {
 	}
 }
 
-// message adds a message for the sink, if the filter wants it and the expressions of the spec can be evaluated on it.
+// queueMessage adds a message for the sink, if the filter wants it and the expressions of the spec can be evaluated on it.
 // raw is its data if that is not data's JSON.
-func (r *round) message(p *page, data any, raw []byte, id string) bool {
+func (r *round) queueMessage(p *page, data any, raw []byte, id string) bool {
 	m := sink.Message{
 		ID: id, Source: "drm/" + r.claim.Key.String(), Type: "drm.http_poll.item", Time: time.Now(), Epoch: r.claim.Epoch, Node: r.claim.Node,
 	}
 	if raw != nil {
 		m.Type, m.Data = "drm.http_poll.body", raw
 	}
-	terms := thing{p.nameless(data), id}
+	env := messageEnv{p.itemEnv(data), id}
 	if raw != nil && p.eventID != "" {
-		terms.ID = p.eventID
+		env.ID = p.eventID
 	}
-	wanted, err := r.spec.Wants(terms)
+	wanted, err := r.spec.Wants(env)
 	if !wanted && err == nil {
 		return false // and not counted: it may be listed for ever
 	}
@@ -103,13 +103,13 @@ func (r *round) message(p *page, data any, raw []byte, id string) bool {
 	switch {
 	case err != nil:
 	case !r.spec.Transform.Empty():
-		err = r.spec.MakeOf(p.original, terms, &m.Data, &m.ContentType)
+		err = r.spec.MakeOf(p.original, env, &m.Data, &m.ContentType)
 	case raw == nil:
 		m.Data, err = p.original.Encode(data)
 	}
 	if err != nil {
 		r.o.Meter.Drop(Kind, resources.DropExpression, 1)
-		r.spoil(fmt.Errorf("%q was dropped: %w", id, err))
+		r.markPartial(fmt.Errorf("%q was dropped: %w", id, err))
 		return false
 	}
 	r.o.Meter.Rates.Record(r.claim.Key, m.Epoch, m.Time, id, m.Data)
@@ -119,39 +119,39 @@ func (r *round) message(p *page, data any, raw []byte, id string) bool {
 	return true
 }
 
-// spoil notes why the poll is incomplete; the first reason counts.
-func (r *round) spoil(why error) {
+// markPartial notes why the poll is incomplete; the first reason counts.
+func (r *round) markPartial(reason error) {
 	if r.partial == nil {
-		r.partial = why
+		r.partial = reason
 	}
 }
 
 // flush delivers what has gathered and records that. The cursor stays where it is: after a crash, the server is asked
 // for all of it again.
 func (r *round) flush() error {
-	so := r.heldPoll.record
-	so.heard, so.Changes, so.Validators = r.record.heard, r.record.Changes, pull.Validators{}
-	so.progress = r.record.progress
-	return r.deliverAndRecord(so)
+	rec := r.poller.record
+	rec.responseState, rec.Changes, rec.Validators = r.record.responseState, r.record.Changes, pull.Validators{}
+	rec.progress = r.record.progress
+	return r.deliverAndRecord(rec)
 }
 
 // deliverAndRecord delivers what has gathered, then writes a record of the poll and of the delivered items. If the run
 // ends before the sink has everything, only the items that it has are recorded, while the claim lasts: the next holder
 // asks the same again, and delivers the rest.
-func (r *round) deliverAndRecord(so record) error {
-	done, ended := r.send()
+func (r *round) deliverAndRecord(rec record) error {
+	done, stopErr := r.send()
 	now := time.Now()
-	seen := r.window.add(append(r.again, r.items[:min(done, len(r.items))]...), now)
-	r.items, r.again = r.items[:0], r.again[:0]
-	if ended != nil {
-		return errors.Join(ended, r.kept.Write(r.claim.Held, seen...))
+	seen := r.window.add(append(r.refresh, r.items[:min(done, len(r.items))]...), now)
+	r.items, r.refresh = r.items[:0], r.refresh[:0]
+	if stopErr != nil {
+		return errors.Join(stopErr, r.store.Write(r.claim.Held, seen...))
 	}
-	return r.keep(so, seen, now)
+	return r.saveRecord(rec, seen, now)
 }
 
 // send hands messages to the sink, however long that takes; nothing is polled meanwhile. If the run ends before all are
 // delivered, it returns how many were.
-func (r *round) send() (done int, ended error) {
+func (r *round) send() (done int, stopErr error) {
 	if len(r.messages) == 0 {
 		return 0, nil
 	}
@@ -159,26 +159,26 @@ func (r *round) send() (done int, ended error) {
 	err := r.sink.Send(r.ctx, r.messages)
 	clear(r.messages) // let go of the data
 	r.messages = r.messages[:0]
-	var cut *sink.EndedError
-	if errors.As(err, &cut) {
-		return cut.Done, err
+	var interrupted *sink.EndedError
+	if errors.As(err, &interrupted) {
+		return interrupted.Done, err
 	}
 	if err != nil {
-		r.spoil(err) // some were refused
+		r.markPartial(err) // some were refused
 	}
 	return done, nil
 }
 
-// take queues the messages for a page.
-func (r *round) take(p *page) error {
+// queueContent queues the messages for a page.
+func (r *round) queueContent(p *page) error {
 	switch {
 	case p.blank && !r.spec.Cursor.Extract.Empty(): // nothing since the cursor
 	case r.spec.Emit == emitItems:
-		return r.takeItems(p)
+		return r.queueItems(p)
 	case r.spec.Emit == emitChanged:
-		return r.takeChange(p)
+		return r.queueChange(p)
 	case !p.repeated && !r.isExisting(p):
-		r.message(p, p.Data, p.body, fmt.Sprintf("%d-%d", r.claim.Epoch, r.seq+1))
+		r.queueMessage(p, p.Data, p.body, fmt.Sprintf("%d-%d", r.claim.Epoch, r.seq+1))
 	}
 	return nil
 }
@@ -189,13 +189,13 @@ func (r *round) isExisting(p *page) bool {
 	return r.record.Skipping && r.anchored && p.Page > r.record.PagesRead
 }
 
-func (r *round) takeChange(p *page) error {
+func (r *round) queueChange(p *page) error {
 	raw, content, err := r.spec.hashBody(p)
 	if err != nil {
 		return err
 	}
 	if len(r.spec.HashIgnore) > 0 && r.spec.Format == formatJSON && p.original == nil && !p.blank {
-		r.spoil(errors.New("hash_ignore has no effect, because the body is not JSON; set format"))
+		r.markPartial(errors.New("hash_ignore has no effect, because the body is not JSON; set format"))
 	}
 	same := r.record.Content == content
 	if !same && r.record.Hashes < hashVersion {
@@ -209,37 +209,37 @@ func (r *round) takeChange(p *page) error {
 	r.record.Print = raw
 	if !r.isExisting(p) {
 		r.record.Changes++
-		r.message(p, p.Data, p.body, fmt.Sprintf("%d-%s", r.record.Changes, raw))
+		r.queueMessage(p, p.Data, p.body, fmt.Sprintf("%d-%s", r.record.Changes, raw))
 	}
 	return nil
 }
 
-func (r *round) takeItems(p *page) error {
+func (r *round) queueItems(p *page) error {
 	r.loadKnown()
 	if len(p.ids) > 0 {
 		r.record.idProblem = p.idProblem
-		r.spoil(p.idProblem)
+		r.markPartial(p.idProblem)
 	}
 	var legacy []string
 	if r.record.Hashes < hashVersion && r.spec.Format == formatXML {
 		legacy = r.spec.legacyIDs(p)
 	}
 	for i, item := range p.Items {
-		name := brief(r.chooseKey(p, item, p.ids[i]))
-		again, old := r.known[name]
-		r.anchored = r.anchored || old
+		key := hashKey(r.chooseKey(p, item, p.ids[i]))
+		needsRefresh, isKnown := r.known[key]
+		r.anchored = r.anchored || isKnown
 		switch {
-		case old && !again:
-		case again, r.isExisting(p), legacy != nil && r.isKnown(legacy[i]):
-			r.again = append(r.again, name)
-		case r.message(p, item, nil, p.ids[i]):
-			r.items = append(r.items, name)
+		case isKnown && !needsRefresh:
+		case needsRefresh, r.isExisting(p), legacy != nil && r.isKnown(legacy[i]):
+			r.refresh = append(r.refresh, key)
+		case r.queueMessage(p, item, nil, p.ids[i]):
+			r.items = append(r.items, key)
 		default:
 			continue // it may be wanted when it is listed again
 		}
-		r.known[name] = false
+		r.known[key] = false
 		r.listed++
-		if len(r.items)+len(r.again) >= atOnce {
+		if len(r.items)+len(r.refresh) >= batchSize {
 			if err := r.flush(); err != nil {
 				return err
 			}
@@ -263,7 +263,7 @@ func (r *round) chooseKey(p *page, item any, id string) string {
 		return key
 	}
 	if r.isExisting(p) {
-		if wanted, _ := r.spec.Wants(thing{p.nameless(item), id}); !wanted {
+		if wanted, _ := r.spec.Wants(messageEnv{p.itemEnv(item), id}); !wanted {
 			return key
 		}
 	}
@@ -272,13 +272,13 @@ func (r *round) chooseKey(p *page, item any, id string) string {
 
 func (r *round) loadKnown() {
 	if r.known == nil {
-		r.known = r.window.known(r.began)
+		r.known = r.window.knownItems(r.startedAt)
 	}
 }
 
 func (r *round) isKnown(key string) bool {
 	r.loadKnown()
-	_, known := r.known[brief(key)]
+	_, known := r.known[hashKey(key)]
 	return known
 }
 
@@ -288,8 +288,8 @@ const maxCursor = 64 << 10
 // errCursorInvalid marks a response that matches cursor.invalid_when.
 var errCursorInvalid = errors.New("the response matches cursor.invalid_when")
 
-// response is the environment of cursor.invalid_when.
-type response struct {
+// responseEnv is the environment of cursor.invalid_when.
+type responseEnv struct {
 	Data    any               `expr:"data"`
 	Status  int               `expr:"status"`
 	Headers map[string]string `expr:"headers"`
@@ -301,7 +301,7 @@ func (s *spec) extractCursor(p *page) (string, error) {
 		return p.Cursor, nil
 	}
 	value, err := p.evaluate(s.Cursor.Extract)
-	switch cursor, ok := text(value); {
+	switch cursor, ok := scalarText(value); {
 	case err != nil && !p.blank:
 		return "", fmt.Errorf("evaluate cursor.extract: %w", err)
 	case !ok:
@@ -316,18 +316,19 @@ func (s *spec) extractCursor(p *page) (string, error) {
 
 // checkCursor takes the results of a request. It returns err, or a *pull.Trouble that wraps errCursorInvalid.
 func (s *spec) checkCursor(a *pull.Answer, err error) error {
-	why, failed := errors.AsType[*pull.Trouble](err)
+	failure, failed := errors.AsType[*pull.Trouble](err)
 	if failed {
-		a = why.Answer
+		a = failure.Answer
 	}
 	if s.Cursor.InvalidWhen.Empty() || a == nil || a.Unchanged || a.Streamed {
 		return err
 	}
 	p := s.newPage(a)
-	values := response{Status: a.Status, Headers: p.Headers}
+	values := responseEnv{Status: a.Status, Headers: p.Headers}
 	if s.Cursor.InvalidWhen.Uses("data") {
 		var malformed error
-		if values.Data, malformed = s.parseBody(p); malformed != nil || failed && resources.IsJSON(p.body) {
+		values.Data, malformed = s.parseBody(p)
+		if malformed != nil || failed && resources.IsJSON(p.body) {
 			values.Data = resources.ParseData(p.body) // errors come as JSON whatever the format
 		}
 	}
@@ -337,15 +338,15 @@ func (s *spec) checkCursor(a *pull.Answer, err error) error {
 	if !failed {
 		return s.wrapTrouble(a, fmt.Errorf("%w%s", errCursorInvalid, resources.Said(p.body)))
 	}
-	why.Err = fmt.Errorf("%w; %w", why.Err, errCursorInvalid)
-	return why
+	failure.Err = fmt.Errorf("%w; %w", failure.Err, errCursorInvalid)
+	return failure
 }
 
 // resetCursor reports a gap, and forgets the cursor and the last event id once the sink has that report.
-func (r *round) resetCursor(why error) error {
-	gap := resources.Gap{To: time.Now(), Reason: why.Error()}
+func (r *round) resetCursor(reason error) error {
+	gap := resources.Gap{To: time.Now(), Reason: reason.Error()}
 	if r.record.PagesRead == 0 {
-		gap.From = r.heldPoll.record.At
+		gap.From = r.poller.record.At
 	}
 	r.addGap(gap)
 	r.record.Cursor, r.record.EventID, r.record.Validators = r.spec.Cursor.Initial, "", pull.Validators{}

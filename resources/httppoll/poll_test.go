@@ -94,13 +94,13 @@ func TestItems(t *testing.T) {
 	for name, test := range itemCases {
 		id := strings.NewReplacer(" ", "-", ",", "").Replace(name)
 		s := serve(t, nil)
-		h := rig.hold(id, s.spec(t, test.fields))
+		h := rig.startPoller(id, s.spec(t, test.fields))
 		for i, answer := range test.answers {
-			s.now(says(answer))
-			if err := once(h); err != nil {
+			s.setHandler(respondWith(answer))
+			if err := pollOnce(h); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
-			got := rig.got()
+			got := rig.takeOutput()
 			for i := range got {
 				if strings.Contains(test.want[i/len(got)], "*=") { // the id is a hash
 					_, data, _ := strings.Cut(got[i], "=")
@@ -111,7 +111,7 @@ func TestItems(t *testing.T) {
 				t.Errorf("%s: poll %d brought %s; want %s", name, i, all, test.want[i])
 			}
 		}
-		rig.is(id, test.state, test.says)
+		rig.expectState(id, test.state, test.says)
 	}
 	if rig.dropped[resources.DropExpression] != 1 {
 		t.Errorf("%v", rig.dropped)
@@ -124,31 +124,31 @@ func TestMillionItems(t *testing.T) {
 	rig := newRig(t)
 	manyItems := long.ForRace(6_000, 1_000_000)
 	body := "[" + strings.Repeat("1,", manyItems-1) + "2]"
-	s := serve(t, says(body))
-	h := rig.hold("million", s.spec(t, `, "emit": "items"`))
+	s := serve(t, respondWith(body))
+	h := rig.startPoller("million", s.spec(t, `, "emit": "items"`))
 	for i, want := range []int{2, 0} {
-		if err := once(h); err != nil {
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		if got := rig.got(); len(got) != want {
+		if got := rig.takeOutput(); len(got) != want {
 			t.Errorf("poll %d brought %d items; want %d", i, len(got), want)
 		}
 	}
-	rig.is("million", pull.StatePartial, fmt.Sprintf("%d items", manyItems))
+	rig.expectState("million", pull.StatePartial, fmt.Sprintf("%d items", manyItems))
 	var list strings.Builder
 	for i := range 2500 {
 		fmt.Fprintf(&list, "%d,", i)
 	}
-	s.now(says("[" + list.String() + "0]"))
-	h = rig.hold("many", s.spec(t, `, "emit": "items"`))
-	if err := once(h); err != nil {
+	s.setHandler(respondWith("[" + list.String() + "0]"))
+	h = rig.startPoller("many", s.spec(t, `, "emit": "items"`))
+	if err := pollOnce(h); err != nil {
 		t.Fatal(err)
 	}
-	h = rig.hold("many", s.spec(t, `, "emit": "items"`)) // what is remembered lies in the store
-	if err := once(h); err != nil {
+	h = rig.startPoller("many", s.spec(t, `, "emit": "items"`)) // what is remembered lies in the store
+	if err := pollOnce(h); err != nil {
 		t.Fatal(err)
 	}
-	if got := rig.got(); len(got) != 2500 {
+	if got := rig.takeOutput(); len(got) != 2500 {
 		t.Errorf("2,500 items came %d times", len(got))
 	}
 }
@@ -166,7 +166,7 @@ func TestChanged(t *testing.T) {
 			fmt.Fprint(w, text)
 		}
 	}
-	h := rig.hold("a", s.spec(t, ""))
+	h := rig.startPoller("a", s.spec(t, ""))
 	var ids []string
 	for _, step := range []struct {
 		answer http.HandlerFunc
@@ -174,20 +174,20 @@ func TestChanged(t *testing.T) {
 	}{
 		{tagged("one"), "one"},
 		{tagged("one"), ""},
-		{says("one"), ""},
+		{respondWith("one"), ""},
 		{status(304), ""},
 		{tagged("two"), "two"},
 		{status(502), ""},
 		{tagged("one"), "one"},
-		{says("\xff\xfe"), "//4="},
-		{says(""), ""},
+		{respondWith("\xff\xfe"), "//4="},
+		{respondWith(""), ""},
 	} {
-		s.now(step.answer)
-		if err := once(h); err != nil {
+		s.setHandler(step.answer)
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
 		got := ""
-		for _, line := range rig.got() {
+		for _, line := range rig.takeOutput() {
 			id, data, _ := strings.Cut(line, "=")
 			ids, got = append(ids, id), strings.Trim(data, `"`)
 		}
@@ -198,23 +198,23 @@ func TestChanged(t *testing.T) {
 	if fmt.Sprint(ids) != fmt.Sprint(distinct(ids)) || len(ids) < 4 {
 		t.Errorf("ids %v", ids)
 	}
-	h = rig.hold("b", s.spec(t, `, "hash_ignore": ["at"], "transform": "data.n"`))
-	s.now(says(`{"n": 1, "at": 1}`))
+	h = rig.startPoller("b", s.spec(t, `, "hash_ignore": ["at"], "transform": "data.n"`))
+	s.setHandler(respondWith(`{"n": 1, "at": 1}`))
 	for _, want := range []int{1, 0} {
-		if err := once(h); err != nil {
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		if got := rig.got(); len(got) != want {
+		if got := rig.takeOutput(); len(got) != want {
 			t.Errorf("%v", got)
 		}
-		s.now(says(`{"at": 2, "n": 1}`))
+		s.setHandler(respondWith(`{"at": 2, "n": 1}`))
 	}
-	h = rig.hold("c", s.spec(t, `, "emit": "always"`))
+	h = rig.startPoller("c", s.spec(t, `, "emit": "always"`))
 	for range 2 {
-		if err := once(h); err != nil {
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		if got := rig.got(); len(got) != 1 {
+		if got := rig.takeOutput(); len(got) != 1 {
 			t.Errorf("%v", got)
 		}
 	}
@@ -224,16 +224,16 @@ func TestChanged(t *testing.T) {
 func TestChangedWithoutCursor(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, nil)
-	h := rig.hold("a", s.spec(t, `, "cursor": {"param": "since", "extract": "data.at"}`))
+	h := rig.startPoller("a", s.spec(t, `, "cursor": {"param": "since", "extract": "data.at"}`))
 	for i, want := range []string{"1-", "", "2-", "3-"} { // of the id
-		s.now(says([]string{`{"at":{}}`, `{"at":{}}`, `{"at":[]}`, `{"at":"` + strings.Repeat("x", 2<<20) + `"}`}[i]))
-		if err := once(h); err != nil {
+		s.setHandler(respondWith([]string{`{"at":{}}`, `{"at":{}}`, `{"at":[]}`, `{"at":"` + strings.Repeat("x", 2<<20) + `"}`}[i]))
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Join(rig.got(), "|"); !strings.HasPrefix(got, want) || (got == "") != (want == "") {
+		if got := strings.Join(rig.takeOutput(), "|"); !strings.HasPrefix(got, want) || (got == "") != (want == "") {
 			t.Errorf("poll %d brought %s", i, got)
 		}
-		rig.is("a", resources.StateBackingOff, "evaluate cursor.extract")
+		rig.expectState("a", resources.StateBackingOff, "evaluate cursor.extract")
 	}
 }
 
@@ -258,7 +258,7 @@ func TestMoveAmidAList(t *testing.T) {
 	for i := range 50 {
 		items = append(items, fmt.Sprintf(`{"id":%d}`, i))
 	}
-	source := serve(t, says(`{"l": [`+strings.Join(items, ",")+`], "at": 7}`))
+	source := serve(t, respondWith(`{"l": [`+strings.Join(items, ",")+`], "at": 7}`))
 	ctx, move := context.WithCancelCause(t.Context())
 	var taken []string
 	receiver := serve(t, func(_ http.ResponseWriter, r *http.Request) {
@@ -269,14 +269,14 @@ func TestMoveAmidAList(t *testing.T) {
 	})
 	spec := source.spec(t, fmt.Sprintf(`, "emit": "items", "items": "data.l", "id": "data.id", "cursor": {"param": "since", "extract": "data.at"},
 		"sink": {"type": "http", "url": %q}`, receiver.URL))
-	h, err := rig.begin(ctx, rig.claim("a", spec))
+	h, err := rig.newPoller(ctx, rig.claim("a", spec))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := once(h); err == nil {
+	if err := pollOnce(h); err == nil {
 		t.Fatal("the first run has not ended")
 	}
-	if err := once(rig.hold("a", spec)); err != nil {
+	if err := pollOnce(rig.startPoller("a", spec)); err != nil {
 		t.Fatal(err)
 	}
 	if sent := len(taken); sent > 51 || len(distinct(taken)) != 50 {
@@ -293,26 +293,26 @@ func TestLeftOutUntilItIsWanted(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, nil)
 	spec := s.spec(t, `, "emit": "items", "id": "data.id", "filter": "not data.draft", "transform": "data.files[0]"`)
-	h := rig.hold("a", spec)
+	h := rig.startPoller("a", spec)
 	for i, step := range []struct{ answer, want, says string }{
 		{`[{"id": 7, "draft": true}]`, "", ""},
 		{`[{"id": 7, "draft": false, "files": []}]`, "", `"7" was dropped: evaluate transform`},
 		{`[{"id": 7, "draft": false, "files": ["x"]}, {"id": 8, "draft": true, "files": ["y"]}]`, `7="x"`, ""},
 		{`[{"id": 7, "draft": false, "files": ["z"]}, {"id": 8, "draft": true, "files": ["y"]}]`, "", ""},
 	} {
-		s.now(says(step.answer))
-		if err := once(h); err != nil {
+		s.setHandler(respondWith(step.answer))
+		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Join(rig.got(), " "); got != step.want {
+		if got := strings.Join(rig.takeOutput(), " "); got != step.want {
 			t.Errorf("step %d brought %s; want %s", i, got, step.want)
 		}
-		rig.is("a", map[bool]string{true: pull.StateReady, false: pull.StatePartial}[step.says == ""], step.says)
+		rig.expectState("a", map[bool]string{true: pull.StateReady, false: pull.StatePartial}[step.says == ""], step.says)
 	}
-	if err := once(rig.hold("a", strings.Replace(spec, "not data.draft", "true", 1))); err != nil {
+	if err := pollOnce(rig.startPoller("a", strings.Replace(spec, "not data.draft", "true", 1))); err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(rig.got(), " "); got != `8="y"` {
+	if got := strings.Join(rig.takeOutput(), " "); got != `8="y"` {
 		t.Errorf("without the filter came %s", got)
 	}
 }

@@ -39,20 +39,20 @@ type spec struct {
 	pull.Spec
 	stream.Options
 
-	resources.Shape[thing]
+	resources.Shape[messageEnv]
 
-	Body       body                                 `json:"body"`                          // of a POST
-	Query      map[string]resources.Template[asked] `json:"query"`                         // parameters of the URL
-	Format     string                               `json:"format" oneof:"json jsonl xml"` // how the body is read
-	Error      resources.Expression[answer, any]    `json:"error"`                         // what is wrong, of an answer whose status says that all is well
-	Emit       string                               `json:"emit" oneof:"changed always items"`
-	Items      resources.Expression[answer, any]    `json:"items"`       // gives the list of items; empty: the body is one
-	ID         resources.Expression[nameless, any]  `json:"id"`          // of an item
-	HashIgnore []path                               `json:"hash_ignore"` // what of a body or an item doesn't count as a change
-	Dedupe     dedupeSpec                           `json:"dedupe"`
-	Pagination pagesSpec                            `json:"pagination"`
-	Cursor     cursorSpec                           `json:"cursor"`
-	Sink       sink.Spec                            `json:"sink"`
+	Body       requestBody                               `json:"body"`                          // of a POST
+	Query      map[string]resources.Template[requestEnv] `json:"query"`                         // parameters of the URL
+	Format     string                                    `json:"format" oneof:"json jsonl xml"` // how the body is read
+	Error      resources.Expression[pageEnv, any]        `json:"error"`                         // what is wrong, of an answer whose status says that all is well
+	Emit       string                                    `json:"emit" oneof:"changed always items"`
+	Items      resources.Expression[pageEnv, any]        `json:"items"`       // gives the list of items; empty: the body is one
+	ID         resources.Expression[idEnv, any]          `json:"id"`          // of an item
+	HashIgnore []jsonPath                                `json:"hash_ignore"` // what of a body or an item doesn't count as a change
+	Dedupe     dedupeSpec                                `json:"dedupe"`
+	Pagination paginationSpec                            `json:"pagination"`
+	Cursor     cursorSpec                                `json:"cursor"`
+	Sink       sink.Spec                                 `json:"sink"`
 
 	SkipExisting bool        `json:"skip_existing"` // the first poll delivers nothing
 	EmitGaps     bool        `json:"emit_gaps"`
@@ -65,33 +65,33 @@ type dedupeSpec struct {
 	TTL cluster.Duration `json:"ttl" min:"1s" max:"8760h"` // after an item was last listed
 }
 
-// pagesSpec says how to get at the next page.
-type pagesSpec struct {
-	Type     string                            `json:"type" oneof:"none link cursor page"`
-	Next     resources.Expression[answer, any] `json:"next"` // of type cursor: the token; of type link: the URL; of type page: whether there is more. "", null, false: no more
-	Param    string                            `json:"param"`
-	MaxPages int                               `json:"max_pages" min:"1" max:"100000"`
+// paginationSpec says how to get at the next page.
+type paginationSpec struct {
+	Type     string                             `json:"type" oneof:"none link cursor page"`
+	Next     resources.Expression[pageEnv, any] `json:"next"` // of type cursor: the token; of type link: the URL; of type page: whether there is more. "", null, false: no more
+	Param    string                             `json:"param"`
+	MaxPages int                                `json:"max_pages" min:"1" max:"100000"`
 }
 
 // cursorSpec says what is sent along so that the server leaves out what it has given before.
 type cursorSpec struct {
-	Param   string                            `json:"param"`
-	Extract resources.Expression[answer, any] `json:"extract"` // gives the next one; "" or null: it stays
-	Initial string                            `json:"initial"`
+	Param   string                             `json:"param"`
+	Extract resources.Expression[pageEnv, any] `json:"extract"` // gives the next one; "" or null: it stays
+	Initial string                             `json:"initial"`
 
-	InvalidWhen resources.Expression[response, bool] `json:"invalid_when"`
+	InvalidWhen resources.Expression[responseEnv, bool] `json:"invalid_when"`
 }
 
-// body is a text, or JSON in its place.
-type body struct {
-	text  string
-	holes resources.Template[asked] // nil: there are none, and the text is sent as it is
+// requestBody is a text, or JSON in its place.
+type requestBody struct {
+	text     string
+	template resources.Template[requestEnv] // nil: there are none, and the text is sent as it is
 }
 
 // UnmarshalJSON reads either.
-func (b *body) UnmarshalJSON(raw []byte) error {
-	var as resources.Template[asked]
-	if err := as.UnmarshalJSON(raw); err != nil {
+func (b *requestBody) UnmarshalJSON(raw []byte) error {
+	var template resources.Template[requestEnv]
+	if err := template.UnmarshalJSON(raw); err != nil {
 		return err
 	}
 	var compact bytes.Buffer
@@ -99,13 +99,13 @@ func (b *body) UnmarshalJSON(raw []byte) error {
 		b.text = compact.String()
 	}
 	if strings.Contains(b.text, "${") {
-		b.holes = as
+		b.template = template
 	}
 	return nil
 }
 
-// asked is what the holes of query and body may name.
-type asked struct {
+// requestEnv is what the holes of query and body may name.
+type requestEnv struct {
 	Cursor string    `expr:"cursor"` // as with the parameter of cursor
 	Next   any       `expr:"next"`   // what pagination.next gave for this page; nothing on the first
 	Page   int       `expr:"page"`
@@ -120,45 +120,45 @@ func defaults() spec {
 		Emit:       emitChanged,
 		EmitGaps:   true,
 		Dedupe:     dedupeSpec{Max: 10_000, TTL: cluster.Duration(24 * time.Hour)},
-		Pagination: pagesSpec{Type: pagesNone, MaxPages: 100},
+		Pagination: paginationSpec{Type: pagesNone, MaxPages: 100},
 	}
 }
 
 // readSpec reads a spec strictly.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	return &s, resources.Decode(raw, &s, s.readBody, s.Spec.Check, s.checkQuery, s.checkStream, s.Notify.Check, s.check)
+	return &s, resources.Decode(raw, &s, s.checkBody, s.Spec.Check, s.checkQuery, s.checkStream, s.Notify.Check, s.check)
 }
 
-// readBody looks at the body, of which package pull is told the text.
-func (s *spec) readBody() error {
+// checkBody looks at the body, of which package pull is told the text.
+func (s *spec) checkBody() error {
 	s.Spec.Body = s.Body.text
-	return s.Body.holes.Check("body", s.Secrets)
+	return s.Body.template.Check("body", s.Secrets)
 }
 
 func (s *spec) checkQuery() error {
-	var wrong []error
+	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(s.Query)) {
-		wrong = append(wrong, s.Query[name].Check("query."+name, s.Secrets))
+		errs = append(errs, s.Query[name].Check("query."+name, s.Secrets))
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
-// names tells whether query or body has a hole for something.
-func (s *spec) names(what string) bool {
+// usesPlaceholder tells whether query or body has a hole for something.
+func (s *spec) usesPlaceholder(what string) bool {
 	for _, value := range s.Query {
 		if value.Uses(what) {
 			return true
 		}
 	}
-	return s.Body.holes.Uses(what)
+	return s.Body.template.Uses(what)
 }
 
 // check says which fields don't fit together.
 func (s *spec) check() error {
 	items, pages := s.Emit == emitItems, s.Pagination.Type
 	noParam, noNext := pages == pagesNone || pages == pagesLink, s.Pagination.Next.Empty()
-	named := s.names("next") || s.names("page")
+	named := s.usesPlaceholder("next") || s.usesPlaceholder("page")
 	return errors.Join(
 		s.Sink.Check(),
 		resources.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != pagesNone), "skip_existing",
@@ -176,16 +176,16 @@ func (s *spec) check() error {
 			`is missing; give the expression of the next page's token, such as "data.next"`),
 		resources.WrongIf(pages == pagesPage && noNext && !items && s.Items.Empty(), "pagination.next",
 			`is missing, and so is items: nothing tells which page is the last`),
-		resources.WrongIf((s.Cursor.Param == "" && !s.names("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in query or body) and extract, or neither"),
+		resources.WrongIf((s.Cursor.Param == "" && !s.usesPlaceholder("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in query or body) and extract, or neither"),
 		resources.WrongIf(s.Cursor.Extract.Empty() && s.Cursor.Initial != "", "cursor.initial", "is given without cursor.extract"),
 	)
 }
 
-// path names something in JSON: names of members with dots between them, * for each member or element.
-type path []string
+// jsonPath names something in JSON: names of members with dots between them, * for each member or element.
+type jsonPath []string
 
 // UnmarshalText reads a path.
-func (p *path) UnmarshalText(b []byte) error {
+func (p *jsonPath) UnmarshalText(b []byte) error {
 	*p = strings.Split(string(b), ".")
 	for _, name := range *p {
 		if name == "" {
@@ -195,9 +195,9 @@ func (p *path) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// cut removes the members that the path names from v. With loose, a list and a single element match the same paths,
+// removeFrom removes the members that the path names from v. With loose, a list and a single element match the same paths,
 // with or without a * for the list.
-func (p path) cut(v any, loose bool) {
+func (p jsonPath) removeFrom(v any, loose bool) {
 	each := p[0] == "*" && len(p) > 1
 	switch v := v.(type) {
 	case map[string]any:
@@ -205,19 +205,19 @@ func (p path) cut(v any, loose bool) {
 			switch {
 			case p[0] != "*" && p[0] != name:
 			case loose && each && p[1] == name && len(p) > 2:
-				p[2:].cut(member, loose)
+				p[2:].removeFrom(member, loose)
 			case len(p) == 1, loose && each && p[1] == name:
 				delete(v, name)
 			default:
-				p[1:].cut(member, loose)
+				p[1:].removeFrom(member, loose)
 			}
 		}
 	case []any:
 		for _, element := range v {
 			if loose && (!each || len(v) == 1 && p[1] != "*") {
-				p.cut(element, loose)
+				p.removeFrom(element, loose)
 			} else if each {
-				p[1:].cut(element, loose)
+				p[1:].removeFrom(element, loose)
 			}
 		}
 	}

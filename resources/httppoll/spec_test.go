@@ -59,7 +59,7 @@ func TestDocsShowTheDefaults(t *testing.T) {
 func TestDocsCursor(t *testing.T) {
 	_, rest, _ := strings.Cut(spectest.Read(t, Kind).Text, "`page == 1 ?")
 	rest, _, _ = strings.Cut(rest, "`")
-	var extract resources.Expression[answer, any]
+	var extract resources.Expression[pageEnv, any]
 	if err := extract.UnmarshalText([]byte("page == 1 ?" + rest)); err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +68,7 @@ func TestDocsCursor(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := extract.Eval(answer{Data: data, Page: 1}); err != nil || got != want {
+		if got, err := extract.Eval(pageEnv{Data: data, Page: 1}); err != nil || got != want {
 			t.Errorf("%s: %v, %v", body, got, err)
 		}
 	}

@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// saveEvery limits the writes of a busy stream's position. After a crash, the events since the last write come again.
-	saveEvery = time.Second
-	// warnAfter is how long every event must have been dropped before the state shows it. It is usual that an expression
+	// saveInterval limits the writes of a busy stream's position. After a crash, the events since the last write come again.
+	saveInterval = time.Second
+	// dropWarningDelay is how long every event must have been dropped before the state shows it. It is usual that an expression
 	// fails on some events, which are of another type.
-	warnAfter = time.Minute
+	dropWarningDelay = time.Minute
 )
 
 // streamRecord is the stored state of a stream, beside record.EventID.
@@ -33,10 +33,10 @@ type streamRecord struct {
 // hashRequest identifies the stream that a spec requests. Edits of other fields keep the stream's position.
 func (s *spec) hashRequest() string {
 	query := ""
-	if q, err := s.question(&url.URL{}, asked{}); err == nil {
+	if q, err := s.buildRequest(&url.URL{}, requestEnv{}); err == nil {
 		query = q.url.RawQuery
 	}
-	return digest(s.URL, query, s.Method, s.Body.text)
+	return shortHash(s.URL, query, s.Method, s.Body.text)
 }
 
 // checkStreamFields returns an error if the spec has fields that can't apply to a stream.
@@ -56,7 +56,7 @@ func (s *spec) checkStream() error {
 }
 
 // newStream returns the stream state of a run whose record is loaded.
-func (h *heldPoll) newStream(c cluster.Claim) *stream.Stream {
+func (h *poller) newStream(c cluster.Claim) *stream.Stream {
 	if old := h.record.Stream.Request; old != "" && old != h.spec.hashRequest() {
 		h.record.Stream, h.record.EventID = streamRecord{}, ""
 	}
@@ -66,8 +66,8 @@ func (h *heldPoll) newStream(c cluster.Claim) *stream.Stream {
 }
 
 // request makes a request. If the response is a stream, it delivers the events until the stream ends.
-func (r *round) request(q question) (*pull.Answer, error) {
-	sameRequest := r.record.Subject == r.heldPoll.record.Subject
+func (r *round) request(q pageRequest) (*pull.Answer, error) {
+	sameRequest := r.record.Subject == r.poller.record.Subject
 	r.stream.Finite = r.stream.Finite && sameRequest || r.spec.checkStreamFields() != nil
 	c := &connection{round: r, url: q.url}
 	a, err := r.loop.Ask(r.ctx, pull.Question{
@@ -82,12 +82,12 @@ func (r *round) request(q question) (*pull.Answer, error) {
 // connection delivers the events of one response.
 type connection struct {
 	*round
-	url        *url.URL
-	identifier *stream.Identifier // nil until the stream is open
-	resumed    *resources.Gap     // that the server is expected to fill; it is delivered if the ids show otherwise
-	passed     int                // events of this batch that had no error
-	lastGood   time.Time          // when an event was last passed on or filtered without an error
-	unused     error              // see checkStreamFields
+	url          *url.URL
+	identifier   *stream.Identifier // nil until the stream is open
+	resumed      *resources.Gap     // that the server is expected to fill; it is delivered if the ids show otherwise
+	passed       int                // events of this batch that had no error
+	lastGood     time.Time          // when an event was last passed on or filtered without an error
+	unusedFields error              // see checkStreamFields
 
 	mu      sync.Mutex  // excludes the timer's write
 	timer   *time.Timer // calls savePosition; nil if the stored position is current
@@ -103,7 +103,7 @@ func (c *connection) deliverEvents(events []pull.Event) error {
 	}
 	c.record.EventID = c.stream.LastID
 	for _, e := range events {
-		if err := c.takeEvent(e); err != nil {
+		if err := c.queueEvent(e); err != nil {
 			if _, ok := errors.AsType[*pull.Trouble](err); !ok {
 				return err
 			}
@@ -117,8 +117,8 @@ func (c *connection) deliverEvents(events []pull.Event) error {
 // open delivers the gap before the connection, unless the request has asked the server to resume.
 func (c *connection) open() error {
 	c.record.Stream.Request, c.record.Stream.Framing = c.spec.hashRequest(), c.stream.Framing
-	c.record.progress, c.unused = progress{}, c.spec.checkStreamFields()
-	c.stream.Warning = c.unused
+	c.record.progress, c.unusedFields = progress{}, c.spec.checkStreamFields()
+	c.stream.Warning = c.unusedFields
 	var resumes bool
 	c.identifier, resumes = stream.NewIdentifier(&c.record.Stream.IDs, c.stream.LastID)
 	if gap := c.stream.Gap; gap != nil {
@@ -136,8 +136,8 @@ func (c *connection) open() error {
 	return err
 }
 
-// takeEvent queues the messages for an event. It returns a *pull.Trouble if the event ends the stream.
-func (c *connection) takeEvent(e pull.Event) error {
+// queueEvent queues the messages for an event. It returns a *pull.Trouble if the event ends the stream.
+func (c *connection) queueEvent(e pull.Event) error {
 	id, jumped := c.identifier.Identify(e)
 	if jumped && c.resumed != nil {
 		c.addGap(*c.resumed)
@@ -151,26 +151,26 @@ func (c *connection) takeEvent(e pull.Event) error {
 		return err
 	}
 	p, value, err := c.parseEvent(a, e)
-	if refused := c.spec.refused(p); refused != nil {
+	if refused := c.spec.evaluateError(p); refused != nil {
 		return c.spec.wrapTrouble(a, refused)
 	}
 	c.partial = nil
 	switch {
 	case err != nil:
 		c.o.Meter.Drop(Kind, resources.DropExpression, 1)
-		c.spoil(fmt.Errorf("an event was dropped: %w", err))
+		c.markPartial(fmt.Errorf("an event was dropped: %w", err))
 	case p.ids != nil:
-		if err := c.takeItems(p); err != nil {
+		if err := c.queueItems(p); err != nil {
 			return err
 		}
 	case id == "":
-		c.message(p, value, e.Data, fmt.Sprintf("%d-%d", c.claim.Epoch, c.seq+1))
+		c.queueMessage(p, value, e.Data, fmt.Sprintf("%d-%d", c.claim.Epoch, c.seq+1))
 	default:
-		c.message(p, value, e.Data, id)
+		c.queueMessage(p, value, e.Data, id)
 	}
 	cursor, err := c.spec.extractCursor(p)
 	c.record.Cursor = cmp.Or(cursor, c.record.Cursor)
-	c.spoil(err)
+	c.markPartial(err)
 	if c.partial == nil {
 		c.passed++
 	}
@@ -183,7 +183,7 @@ func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value an
 	p = &page{source: a, body: e.Data, Event: e.Name, eventID: e.ID}
 	p.Status, p.Page, p.Cursor = a.Status, 1, c.record.Cursor
 	switch {
-	case !s.looksInside():
+	case !s.needsParsedBody():
 		return p, nil, nil
 	case s.Format == formatXML:
 		value, err = s.parseBody(p)
@@ -227,21 +227,21 @@ func (c *connection) commit() error {
 	dropped := c.partial
 	c.partial = nil
 	defer func() { c.updateWarning(dropped, c.partial) }()
-	old := &c.heldPoll.record
+	old := &c.poller.record
 	was, is := old.Stream.IDs, c.record.Stream.IDs
 	// Without its first id on record, a successor could give that id to another event.
-	if len(c.items)+len(c.again) > 0 || (was.Highest == "") != (is.Highest == "") {
-		if err := c.deliverAndRecord(c.record); err != nil || c.listed < atOnce && time.Since(c.began) < c.window.ttl/4 {
+	if len(c.items)+len(c.refresh) > 0 || (was.Highest == "") != (is.Highest == "") {
+		if err := c.deliverAndRecord(c.record); err != nil || c.listed < batchSize && time.Since(c.startedAt) < c.window.ttl/4 {
 			return err
 		}
-		c.known, c.listed, c.began = nil, 0, time.Now()
+		c.known, c.listed, c.startedAt = nil, 0, time.Now()
 		return c.forgetOldItems()
 	}
 	if _, ended := c.send(); ended != nil {
 		return ended
 	}
 	if c.timer == nil && (was != is || old.EventID != c.record.EventID || old.Cursor != c.record.Cursor) {
-		c.timer = time.AfterFunc(saveEvery, func() { _ = c.savePosition() }) // the error stays in saveErr
+		c.timer = time.AfterFunc(saveInterval, func() { _ = c.savePosition() }) // the error stays in saveErr
 	}
 	*old = c.record
 	return nil
@@ -251,8 +251,8 @@ func (c *connection) commit() error {
 func (c *connection) updateWarning(dropped, refused error) {
 	switch problem := cmp.Or(refused, dropped); {
 	case c.passed > 0 && refused == nil:
-		c.lastGood, c.stream.Warning = time.Now(), c.unused
-	case problem != nil && time.Since(c.lastGood) >= warnAfter:
+		c.lastGood, c.stream.Warning = time.Now(), c.unusedFields
+	case problem != nil && time.Since(c.lastGood) >= dropWarningDelay:
 		c.stream.Warning = problem
 	}
 	c.passed, c.partial = 0, nil

@@ -58,7 +58,7 @@ func (r *rig) startRun(c cluster.Claim) (stop func()) {
 
 func (r *rig) awaitMatch(pattern string, read func() string) {
 	r.t.Helper()
-	again, late := time.Tick(2*time.Millisecond), time.After(within)
+	again, late := time.Tick(2*time.Millisecond), time.After(patience)
 	for got := read(); !regexp.MustCompile("^" + pattern + "$").MatchString(got); got = read() {
 		select {
 		case <-again:
@@ -77,7 +77,7 @@ func (r *rig) awaitOutput(pattern string) {
 	r.t.Helper()
 	var all []string
 	r.awaitMatch(pattern, func() string {
-		all = append(all, r.got()...)
+		all = append(all, r.takeOutput()...)
 		return strings.Join(all, " ")
 	})
 }
@@ -113,23 +113,23 @@ func TestStreamConnections(t *testing.T) {
 		},
 	} {
 		s := serve(t, nil)
-		h := rig.hold(name, s.spec(t, c.fields))
+		h := rig.startPoller(name, s.spec(t, c.fields))
 		for _, text := range []string{c.first, c.second} {
-			s.now(sendEvents(text))
-			if err := once(h); err != nil {
+			s.setHandler(sendEvents(text))
+			if err := pollOnce(h); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if got := strings.Join(rig.got(), " "); !regexp.MustCompile("^" + c.want + "$").MatchString(got) {
+		if got := strings.Join(rig.takeOutput(), " "); !regexp.MustCompile("^" + c.want + "$").MatchString(got) {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 		if last := s.lastRequest(); last.Header.Get("Last-Event-ID")+last.URL.RawQuery != c.resume {
 			t.Errorf("%s: resumed with %s %v", name, last.URL, last.Header)
 		}
 		if c.says == "" && strings.Contains(c.second, "id:") {
-			rig.is(name, resources.StateWaiting, "")
+			rig.expectState(name, resources.StateWaiting, "")
 		} else {
-			rig.is(name, resources.StateBackingOff, cmp.Or(c.says, "closed the stream"))
+			rig.expectState(name, resources.StateBackingOff, cmp.Or(c.says, "closed the stream"))
 		}
 		if next := time.Until(rig.state(name).NextTry); next > 2*time.Second {
 			t.Errorf("%s: reconnects in %s", name, next)
@@ -140,25 +140,25 @@ func TestStreamConnections(t *testing.T) {
 func TestStreamPositionSurvivesRefusalsAndEdits(t *testing.T) {
 	rig, s := newRig(t), serve(t, nil)
 	const fields = `, "cursor": {"invalid_when": "status == 410"}`
-	h := rig.hold("a", s.spec(t, fields))
+	h := rig.startPoller("a", s.spec(t, fields))
 	connect := func(answer http.HandlerFunc, lastID, says string) {
 		t.Helper()
-		s.now(answer)
-		if err := once(h); err != nil || s.lastRequest().Header.Get("Last-Event-ID") != lastID {
+		s.setHandler(answer)
+		if err := pollOnce(h); err != nil || s.lastRequest().Header.Get("Last-Event-ID") != lastID {
 			t.Fatalf("%v; want Last-Event-ID %q in %v", err, lastID, s.lastRequest().Header)
 		}
 		if says != "" {
-			rig.is("a", resources.StateBackingOff, says)
+			rig.expectState("a", resources.StateBackingOff, says)
 		}
 	}
 	connect(sendEvents("id: 1\ndata: 1\n\n"), "", "")
 	connect(status(http.StatusServiceUnavailable), "1", "503")
-	connect(says("<html>maintenance"), "1", "HTML")
-	connect(says("{}"), "1", "not text/event-stream")
+	connect(respondWith("<html>maintenance"), "1", "HTML")
+	connect(respondWith("{}"), "1", "not text/event-stream")
 	connect(status(http.StatusNoContent), "1", "204")
 	connect(sendEvents("id: 2\ndata: 2\n\n"), "1", "")
-	h = rig.hold("a", s.spec(t, fields+`, "filter": "true"`))
-	rig.is("a", resources.StateConnecting, "")
+	h = rig.startPoller("a", s.spec(t, fields+`, "filter": "true"`))
+	rig.expectState("a", resources.StateConnecting, "")
 	connect(sendEvents(""), "2", "closed")
 	connect(status(http.StatusGone), "", "410")
 	rig.awaitOutput("1=1 2=2 gap-.*410.*")
@@ -166,10 +166,10 @@ func TestStreamPositionSurvivesRefusalsAndEdits(t *testing.T) {
 
 func TestStreamPositionWaitsForTheSink(t *testing.T) {
 	rig, s, receiver := newRig(t), serve(t, sendEvents("id: 1\ndata: 1\n\n")), serve(t, status(http.StatusServiceUnavailable))
-	if err := once(rig.hold("a", s.spec(t, ""))); err != nil {
+	if err := pollOnce(rig.startPoller("a", s.spec(t, ""))); err != nil {
 		t.Fatal(err)
 	}
-	s.now(keepOpen(sendEvents("id: 2\ndata: 2\n\n")))
+	s.setHandler(keepOpen(sendEvents("id: 2\ndata: 2\n\n")))
 	stop := rig.startRun(rig.claim("a", s.spec(t, fmt.Sprintf(`, "sink": {"type": "http", "url": %q}`, receiver.URL))))
 	rig.awaitState("a", resources.StateSinkBlocked)
 	blocked := time.Now()
@@ -177,7 +177,7 @@ func TestStreamPositionWaitsForTheSink(t *testing.T) {
 	if complete := rig.state("a").Complete; complete == nil || complete.After(blocked) {
 		t.Errorf("the next gap begins at %v, and the sink was blocked at %v", complete, blocked)
 	}
-	if id := rig.hold("a", s.spec(t, "")).record.EventID; id != "1" {
+	if id := rig.startPoller("a", s.spec(t, "")).record.EventID; id != "1" {
 		t.Errorf("the next holder resumes after %q", id)
 	}
 }
@@ -192,11 +192,11 @@ func TestStreamsHoldNoTurnAtTheirHost(t *testing.T) {
 	for i := range streams {
 		rig.awaitState(fmt.Sprint(i), resources.StateConnected)
 	}
-	s.now(says("1"))
-	if err := once(rig.hold("poll", s.spec(t, ""))); err != nil {
+	s.setHandler(respondWith("1"))
+	if err := pollOnce(rig.startPoller("poll", s.spec(t, ""))); err != nil {
 		t.Fatal(err)
 	}
-	rig.is("poll", pull.StateReady, "")
+	rig.expectState("poll", pull.StateReady, "")
 }
 
 func TestStreamStates(t *testing.T) {
@@ -239,18 +239,18 @@ func TestCompressedStreamThatRequiresAccept(t *testing.T) {
 
 func TestEndlessJSONLinesAreAStream(t *testing.T) {
 	t.Parallel()
-	rig, s := newRig(t), serve(t, keepOpen(says("{\"id\":1}\n\n{\"id\":2}\n{\"id\":1}\n")))
+	rig, s := newRig(t), serve(t, keepOpen(respondWith("{\"id\":1}\n\n{\"id\":2}\n{\"id\":1}\n")))
 	rig.startRun(rig.claim("a", s.spec(t, `, "splay": false, "timeout": "1h", "format": "jsonl", "emit": "items", "id": "data.id"`)))
 	rig.awaitOutput(`1={"id":1} 2={"id":2}`)
-	rig.is("a", resources.StateConnected, "")
+	rig.expectState("a", resources.StateConnected, "")
 }
 
 // Earlier versions stored only event_id of a stream.
 func TestStreamResumesFromAnOlderRecord(t *testing.T) {
 	rig, s := newRig(t), serve(t, sendEvents("id: 8\ndata: 8\n\n"))
-	hash := digest(s.URL+"/l", "GET", "", "changed", "", "", "", "", "[]")
+	hash := shortHash(s.URL+"/l", "GET", "", "changed", "", "", "", "", "[]")
 	statetest.Put(t, rig.store, "state/http_poll/a/poll", fmt.Sprintf(`{"spec":0,"asked":%q,"subject":%[1]q,"event_id":"7"}`, hash))
-	if err := once(rig.hold("a", s.spec(t, ""))); err != nil || s.lastRequest().Header.Get("Last-Event-ID") != "7" {
+	if err := pollOnce(rig.startPoller("a", s.spec(t, ""))); err != nil || s.lastRequest().Header.Get("Last-Event-ID") != "7" {
 		t.Errorf("%v; the request had %v", err, s.lastRequest().Header)
 	}
 	rig.awaitOutput("8=8")

@@ -27,8 +27,8 @@ var (
 
 // xmlNode is an element, or an attribute with "@" as its mark.
 type xmlNode struct {
-	mark, prefix, name, namespace string
-	value                         any
+	marker, prefix, name, namespace string
+	value                           any
 }
 
 // xmlReader converts XML into values for expressions. It matches tags itself: a decoder that is lenient about entities
@@ -98,7 +98,7 @@ func (r *xmlReader) readElement(start xml.StartElement, depth int) (element xmlN
 		if prefix == "xmlns" {
 			prefix = ""
 		} else if a.Name.Space != "xmlns" {
-			nodes = append(nodes, xmlNode{mark: "@", prefix: a.Name.Space, name: a.Name.Local, namespace: a.Name.Space, value: a.Value})
+			nodes = append(nodes, xmlNode{marker: "@", prefix: a.Name.Space, name: a.Name.Local, namespace: a.Name.Space, value: a.Value})
 			continue
 		}
 		outer := r.namespaces[prefix]
@@ -154,7 +154,7 @@ func (r *xmlReader) readContent(name xml.Name, nodes []xmlNode, depth int) ([]xm
 func groupByNamespace(nodes []xmlNode, parent string) map[string]any {
 	owners, shared := map[string]xmlNode{}, map[string]bool{}
 	for _, n := range nodes {
-		key := n.mark + n.name
+		key := n.marker + n.name
 		owner, found := owners[key]
 		if found && owner.namespace != n.namespace {
 			shared[key] = true
@@ -165,11 +165,11 @@ func groupByNamespace(nodes []xmlNode, parent string) map[string]any {
 	}
 	members := map[string]any{}
 	for _, n := range nodes {
-		key := n.mark + n.name
+		key := n.marker + n.name
 		switch owner := owners[key]; {
 		case !shared[key], owner.namespace == n.namespace && owner.rank(parent) > 0:
 		case n.prefix != "":
-			key = n.mark + n.prefix + ":" + n.name
+			key = n.marker + n.prefix + ":" + n.name
 		default:
 			key = fmt.Sprintf("{%.200s}%s", n.namespace, n.name)
 		}

@@ -154,11 +154,11 @@ func TestOptionsInEveryFormat(t *testing.T) {
 		{items + `"items": "data.l.i", "id": "data.m.n"`, two, "2", "evaluate id: cannot fetch", ""},
 	} {
 		s, id, counts := serve(t, nil), fmt.Sprint("case", i), ""
-		h := rig.hold(id, s.spec(t, ", "+c.fields))
+		h := rig.startPoller(id, s.spec(t, ", "+c.fields))
 		for body := range strings.SplitSeq(c.bodies, "|") {
-			s.now(says(body))
+			s.setHandler(respondWith(body))
 			if counts += fmt.Sprint(len(rig.pollData(h))); c.problem == "" {
-				rig.is(id, pull.StateReady, "")
+				rig.expectState(id, pull.StateReady, "")
 			}
 		}
 		if err := rig.state(id).Err; counts != c.counts || h.record.Cursor != c.cursor || !strings.Contains(fmt.Sprint(err), c.problem) {
@@ -176,20 +176,20 @@ func TestLegacyHashes(t *testing.T) {
 		"xml":   {`, "format": "xml"`, feed, "fff78e766fe70ac28146748455fda0f2"},
 		"jsonl": {`, "format": "jsonl"`, "1\n\"é\"\n", "bccf9d6c6ff0b3804cef01623899b26e"},
 	} {
-		s := serve(t, says(""))
-		h := rig.hold(id, s.spec(t, c.fields))
+		s := serve(t, respondWith(""))
+		h := rig.startPoller(id, s.spec(t, c.fields))
 		rig.pollData(h)
 		old := h.record
 		old.Hashes, old.Print, old.Content = 0, c.hash, c.hash
-		if err := h.keep(old, h.window.add([]uint64{brief(c.hash)}, time.Now()), time.Now()); err != nil {
+		if err := h.saveRecord(old, h.window.add([]uint64{hashKey(c.hash)}, time.Now()), time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		for i, body := range []string{c.body, c.body, strings.Replace(c.body, "é", "e", 1)} {
-			s.now(func(w http.ResponseWriter, _ *http.Request) {
+			s.setHandler(func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("Content-Type", "application/xml")
 				fmt.Fprint(w, body)
 			})
-			if got := rig.pollData(rig.hold(id, s.spec(t, c.fields))); len(got) != i/2 {
+			if got := rig.pollData(rig.startPoller(id, s.spec(t, c.fields))); len(got) != i/2 {
 				t.Errorf("%s: poll %d delivered %v", id, i, got)
 			}
 		}

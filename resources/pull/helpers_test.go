@@ -34,15 +34,15 @@ func serve(t *testing.T, answer http.HandlerFunc) *server {
 	return s
 }
 
-// last returns the headers that came last.
-func (s *server) last() http.Header {
+// lastHeader returns the headers that came last.
+func (s *server) lastHeader() http.Header {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.got[len(s.got)-1]
 }
 
-// read reads a spec from fields, for a server of the test.
-func read(t *testing.T, to, fields string) *Spec {
+// decodeSpec reads a spec from fields, for a server of the test.
+func decodeSpec(t *testing.T, to, fields string) *Spec {
 	t.Helper()
 	u, err := url.Parse(to)
 	if err != nil {
@@ -73,7 +73,7 @@ func open(t *testing.T, to, fields string) (*Loop, map[string]int) {
 			results[kind+" "+result]++
 		},
 	}})
-	return set.Loop(t.Context(), read(t, to, fields), claim("a"), Last{}), results
+	return set.Loop(t.Context(), decodeSpec(t, to, fields), claim("a"), Last{}), results
 }
 
 func claim(id string) cluster.Claim {

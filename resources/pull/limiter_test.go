@@ -11,10 +11,10 @@ import (
 // At most so many requests of a group are under way, those that wait go in the order of asking, and one that gives up
 // holds up nobody.
 func TestHostsTakeTurns(t *testing.T) {
-	h := &hosts{groups: map[string]*host{}}
+	h := &hostLimiter{groups: map[string]*hostGroup{}}
 	var leaves []func()
 	for range 2 {
-		leave, err := h.enter(t.Context(), "g", 2)
+		leave, err := h.acquire(t.Context(), "g", 2)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -24,15 +24,15 @@ func TestHostsTakeTurns(t *testing.T) {
 	over := errors.New("over")
 	var waiting, giving sync.WaitGroup
 	giving.Go(func() {
-		if _, err := h.enter(gone, "g", 2); !errors.Is(err, over) {
+		if _, err := h.acquire(gone, "g", 2); !errors.Is(err, over) {
 			t.Errorf("%v", err)
 		}
 	})
-	wait(h, "g", 1)
+	awaitQueueLen(h, "g", 1)
 	entered := make(chan int, 2)
 	for i := range 2 {
 		waiting.Go(func() {
-			leave, err := h.enter(t.Context(), "g", 2)
+			leave, err := h.acquire(t.Context(), "g", 2)
 			if err != nil {
 				t.Error(err)
 				return
@@ -40,7 +40,7 @@ func TestHostsTakeTurns(t *testing.T) {
 			entered <- i
 			leave()
 		})
-		wait(h, "g", 2+i)
+		awaitQueueLen(h, "g", 2+i)
 	}
 	select {
 	case <-entered:
@@ -60,11 +60,11 @@ func TestHostsTakeTurns(t *testing.T) {
 	}
 }
 
-// wait returns when so many wait.
-func wait(h *hosts, group string, n int) {
+// awaitQueueLen returns when so many wait.
+func awaitQueueLen(h *hostLimiter, group string, n int) {
 	for {
 		h.mu.Lock()
-		have := h.groups[group].line.Len()
+		have := h.groups[group].queue.Len()
 		h.mu.Unlock()
 		if have == n {
 			return

@@ -16,28 +16,28 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// behindAfter is how many polls in a row must take longer than the interval for people to be told, or for how many
+// behindThreshold is how many polls in a row must take longer than the interval for people to be told, or for how many
 // intervals one must wait for its turn.
-const behindAfter = 3
+const behindThreshold = 3
 
 // Loop makes the polls of one run, one after the other, and reports how they go. Not for concurrent use.
 type Loop struct {
-	set     *Set
-	ctx     context.Context // while it lasts, something new may be begun
-	claim   cluster.Claim   // without its spec
-	spec    *Spec
-	poster  *post.Poster
-	group   string // of host_limit
-	pace    *pace
-	next    time.Time
-	waited  time.Duration     // for turns at the host, in this poll
-	served  time.Duration     // until the server began to answer: a long poll is one that is held for as long as nothing is new
-	slow    int               // polls in a row that took longer than the interval
-	shows   cluster.Condition // but for trouble with the sink
-	blocked bool              // by the sink
-	polled  bool              // a condition has been reported since the initial one
-	stream  *stream.Stream
-	counted string // the stream's state in the connection metrics
+	set          *Set
+	ctx          context.Context // while it lasts, something new may be begun
+	claim        cluster.Claim   // without its spec
+	spec         *Spec
+	poster       *post.Poster
+	group        string // of host_limit
+	schedule     *schedule
+	nextPollAt   time.Time
+	queueTime    time.Duration     // for turns at the host, in this poll
+	serverTime   time.Duration     // until the server began to answer: a long poll is one that is held for as long as nothing is new
+	slowPolls    int               // polls in a row that took longer than the interval
+	condition    cluster.Condition // but for trouble with the sink
+	sinkBlocked  bool              // by the sink
+	hasReported  bool              // a condition has been reported since the initial one
+	stream       *stream.Stream
+	meteredState string // the stream's state in the connection metrics
 }
 
 // Outcome is how a poll went through.
@@ -55,21 +55,21 @@ func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last) 
 func (s *Set) StreamLoop(ctx context.Context, spec *Spec, c cluster.Claim, last Last, events *stream.Stream) *Loop {
 	now := time.Now()
 	l := &Loop{
-		set: s, ctx: ctx, claim: c, spec: spec, group: spec.group(), pace: newPace(spec, c, now), shows: cluster.Condition{State: StateReady},
+		set: s, ctx: ctx, claim: c, spec: spec, group: spec.hostGroupName(), schedule: newSchedule(spec, c, now), condition: cluster.Condition{State: StateReady},
 		stream: events,
 		poster: s.o.Clients.Open(&post.Target{Endpoint: spec.Endpoint}, spec.Network, 0),
 	}
 	l.claim.Spec, l.claim.Past = nil, nil // thousands of specs are not to be kept in memory twice
-	l.pace.prompt = l.isStreaming()
-	l.next = l.pace.first(now, last)
+	l.schedule.immediate = l.isStreaming()
+	l.nextPollAt = l.schedule.firstPollAt(now, last)
 	switch {
 	case l.isStreaming() && (c.Past == nil || c.Past.Attempts == 0):
-		l.shows.State = resources.StateConnecting
+		l.condition.State = resources.StateConnecting
 	case c.Past != nil:
-		l.shows = *c.Past
-		l.shows.NextTry, l.shows.Complete = l.next, nil
+		l.condition = *c.Past
+		l.condition.NextTry, l.condition.Complete = l.nextPollAt, nil
 	}
-	l.report(l.shows)
+	l.report(l.condition)
 	return l
 }
 
@@ -81,7 +81,7 @@ func (l *Loop) UseTokens(cache *tokens.Cache) { l.poster.UseTokens(cache) }
 func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 	defer l.closeStream()
 	for {
-		if err := resources.Wait(l.ctx, time.Until(l.next)); err != nil {
+		if err := resources.Wait(l.ctx, time.Until(l.nextPollAt)); err != nil {
 			return err
 		}
 		var err error
@@ -96,77 +96,77 @@ func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 // ends the run.
 func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	began := time.Now()
-	l.waited, l.served = 0, 0
+	l.queueTime, l.serverTime = 0, 0
 	o, err := poll(began)
 	now := time.Now()
-	why, failed := errors.AsType[*Trouble](err)
+	failure, failed := errors.AsType[*Trouble](err)
 	switch {
 	case l.ctx.Err() != nil:
 		return resources.Cause(l.ctx)
 	case err != nil && !failed:
 		return err
 	case l.isStreaming():
-		l.scheduleReconnect(why)
+		l.scheduleReconnect(failure)
 		return nil
 	case failed:
-		l.next = l.pace.failed(now, why.Asked)
-		l.warn(cluster.Condition{State: why.State, Err: why, Attempts: l.pace.failures, NextTry: l.next})
+		l.nextPollAt = l.schedule.afterFailure(now, failure.Asked)
+		l.logAndSetCondition(cluster.Condition{State: failure.State, Err: failure, Attempts: l.schedule.failures, NextTry: l.nextPollAt})
 		return nil
 	}
-	l.next = l.pace.next(began, now, o.Asked)
-	shows := cluster.Condition{State: StatePartial, Err: o.Err}
+	l.nextPollAt = l.schedule.afterSuccess(began, now, o.Asked)
+	condition := cluster.Condition{State: StatePartial, Err: o.Err}
 	if o.Err == nil {
-		shows = l.keepsUp(now.Sub(began) - l.served)
+		condition = l.checkPollDuration(now.Sub(began) - l.serverTime)
 	}
-	l.warn(shows)
+	l.logAndSetCondition(condition)
 	return nil
 }
 
-// keepsUp judges how long a poll that went well took, and says what to change when they can't be made as often as they
+// checkPollDuration judges how long a poll that went well took, and says what to change when they can't be made as often as they
 // should.
-func (l *Loop) keepsUp(took time.Duration) cluster.Condition {
+func (l *Loop) checkPollDuration(took time.Duration) cluster.Condition {
 	interval := time.Duration(l.spec.Interval)
 	if took <= interval {
-		l.slow = 0
+		l.slowPolls = 0
 		return cluster.Condition{State: StateReady}
 	}
-	l.slow++
+	l.slowPolls++
 	switch {
-	case l.slow < behindAfter && l.waited < behindAfter*interval:
+	case l.slowPolls < behindThreshold && l.queueTime < behindThreshold*interval:
 		return cluster.Condition{State: StateReady}
-	case took-l.waited <= interval:
-		return l.crowded()
+	case took-l.queueTime <= interval:
+		return l.hostLimitCondition()
 	}
-	return l.behind("each takes longer than that, with what comes of it; raise interval")
+	return l.behindCondition("each takes longer than that, with what comes of it; raise interval")
 }
 
-func (l *Loop) crowded() cluster.Condition {
+func (l *Loop) hostLimitCondition() cluster.Condition {
 	limits := fmt.Sprintf("concurrency is %d", l.spec.HostLimit.Concurrency)
 	if rate := l.spec.HostLimit.Rate; rate != (resources.Rate{}) {
 		limits += fmt.Sprintf(", rate %d in %s", rate.N, rate.Per)
 	}
-	return l.behind(fmt.Sprintf("they wait for their turn at %s; raise host_limit (%s), or interval", l.group, limits))
+	return l.behindCondition(fmt.Sprintf("they wait for their turn at %s; raise host_limit (%s), or interval", l.group, limits))
 }
 
-func (l *Loop) behind(why string) cluster.Condition {
-	return cluster.Condition{State: StateBehind, Err: fmt.Errorf("polls are made less often than every %s, since %s", time.Duration(l.spec.Interval), why)}
+func (l *Loop) behindCondition(reason string) cluster.Condition {
+	return cluster.Condition{State: StateBehind, Err: fmt.Errorf("polls are made less often than every %s, since %s", time.Duration(l.spec.Interval), reason)}
 }
 
-// warn shows a condition, and logs its error if that is new.
-func (l *Loop) warn(c cluster.Condition) {
-	if c.Err != nil && (c.Attempts > 0 || l.shows.Err == nil || l.shows.Err.Error() != c.Err.Error()) {
+// logAndSetCondition shows a condition, and logs its error if that is new.
+func (l *Loop) logAndSetCondition(c cluster.Condition) {
+	if c.Err != nil && (c.Attempts > 0 || l.condition.Err == nil || l.condition.Err.Error() != c.Err.Error()) {
 		l.set.o.Log.Warn("poll", "kind", l.claim.Key.Kind, "resource", l.claim.Key.ID, "epoch", l.claim.Epoch, "url", resources.RedactURL(l.spec.URL),
-			"state", c.State, "next_in", time.Until(l.next).Round(time.Millisecond), "err", c.Err)
+			"state", c.State, "next_in", time.Until(l.nextPollAt).Round(time.Millisecond), "err", c.Err)
 	}
-	l.show(c)
+	l.setCondition(c)
 }
 
-// show reports a condition unless nothing has changed.
-func (l *Loop) show(c cluster.Condition) {
-	if c.Err == nil && l.shows.Err == nil && c.State == l.shows.State && l.polled {
+// setCondition reports a condition unless nothing has changed.
+func (l *Loop) setCondition(c cluster.Condition) {
+	if c.Err == nil && l.condition.Err == nil && c.State == l.condition.State && l.hasReported {
 		return
 	}
-	l.shows, l.polled = c, true
+	l.condition, l.hasReported = c, true
 	l.report(c)
 }
 
@@ -181,10 +181,10 @@ func (l *Loop) SinkTrouble(err error) {
 	switch {
 	case err != nil:
 		l.report(cluster.Condition{State: resources.StateSinkBlocked, Err: err})
-	case l.blocked:
-		l.report(l.shows)
+	case l.sinkBlocked:
+		l.report(l.condition)
 	}
-	l.blocked = err != nil
+	l.sinkBlocked = err != nil
 }
 
 // Event is a server-sent event, or one line of a stream of JSON Lines.
@@ -193,12 +193,12 @@ type Event = stream.Event
 // isStreaming reports whether the responses are streams. The Loop then keeps a connection open and doesn't poll.
 func (l *Loop) isStreaming() bool { return l.stream.Framing != "" }
 
-// enterConnectLimit waits until connect_limit admits a request that may open a stream. The caller must call release
+// acquireConnectLimit waits until connect_limit admits a request that may open a stream. The caller must call release
 // when the request has ended.
-func (l *Loop) enterConnectLimit(ctx context.Context, host string) (release func(), err error) {
-	limit, before := l.stream.ConnectLimit, l.shows
+func (l *Loop) acquireConnectLimit(ctx context.Context, host string) (release func(), err error) {
+	limit, before := l.stream.ConnectLimit, l.condition
 	trying := func(state string, reason error) {
-		l.show(cluster.Condition{State: state, Err: cmp.Or(reason, before.Err), Attempts: before.Attempts})
+		l.setCondition(cluster.Condition{State: state, Err: cmp.Or(reason, before.Err), Attempts: before.Attempts})
 	}
 	release, err = l.set.o.Budgets.Enter(ctx, cmp.Or(limit.Group, host), limit, func(reason error) { trying(resources.StateWaiting, reason) })
 	if err == nil && l.isStreaming() {
@@ -213,15 +213,15 @@ type deliveryError struct{ error }
 // readStream passes the events of a response to q.Events until the stream ends. It returns nil if the server closed it.
 func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
 	l.stream.LastID, l.stream.Warning = q.LastID, nil
-	l.show(cluster.Condition{State: resources.StateConnected})
-	err := l.stream.Read(body, l.spec.limits(), abort, func(events []Event) error {
+	l.setCondition(cluster.Condition{State: resources.StateConnected})
+	err := l.stream.Read(body, l.spec.streamLimits(), abort, func(events []Event) error {
 		var err error
 		resources.Apart(func() { err = q.Events(events) }) // the reading goroutine keeps a small stack
 		if err != nil {
 			return deliveryError{err}
 		}
-		if (l.stream.Warning == nil) != (l.shows.Err == nil) {
-			l.warn(cluster.Condition{State: resources.StateConnected, Err: l.stream.Warning})
+		if (l.stream.Warning == nil) != (l.condition.Err == nil) {
+			l.logAndSetCondition(cluster.Condition{State: resources.StateConnected, Err: l.stream.Warning})
 		}
 		return nil
 	})
@@ -231,25 +231,25 @@ func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
 	if errors.Is(err, stream.ErrClosed) {
 		return nil
 	}
-	why := trouble("read the stream of %s: %w", l.spec.Secrets.RedactURL(q.URL), err)
+	failure := newTrouble("read the stream of %s: %w", l.spec.Secrets.RedactURL(q.URL), err)
 	if errors.Is(err, stream.ErrSilent) {
-		why.State = resources.StateSilent
+		failure.State = resources.StateSilent
 	}
-	return why
+	return failure
 }
 
 // scheduleReconnect reports why a stream is not open, and sets the time of the next attempt. why is nil if the server
 // has closed the stream.
-func (l *Loop) scheduleReconnect(why *Trouble) {
-	routine := why == nil && l.stream.Routine
-	why = cmp.Or(why, trouble("%w", stream.ErrClosed))
-	delay, failures := l.stream.NextDelay(why.State == resources.StateAuthFailed, why.Asked, time.Duration(l.spec.RetryAfterMax))
-	l.next = time.Now().Add(delay)
+func (l *Loop) scheduleReconnect(failure *Trouble) {
+	routine := failure == nil && l.stream.Routine
+	failure = cmp.Or(failure, newTrouble("%w", stream.ErrClosed))
+	delay, failures := l.stream.NextDelay(failure.State == resources.StateAuthFailed, failure.Asked, time.Duration(l.spec.RetryAfterMax))
+	l.nextPollAt = time.Now().Add(delay)
 	if routine {
-		l.show(cluster.Condition{State: resources.StateWaiting, NextTry: l.next})
+		l.setCondition(cluster.Condition{State: resources.StateWaiting, NextTry: l.nextPollAt})
 		return
 	}
-	l.warn(cluster.Condition{State: why.State, Err: why, Attempts: failures, NextTry: l.next})
+	l.logAndSetCondition(cluster.Condition{State: failure.State, Err: failure, Attempts: failures, NextTry: l.nextPollAt})
 }
 
 // acceptEvents adds the headers with which a browser's EventSource asks for server-sent events.
@@ -259,13 +259,13 @@ func acceptEvents(header http.Header) {
 }
 
 // connectResult returns the label under which an attempt to open a stream is counted.
-func connectResult(why *Trouble, pollResult string) string {
+func connectResult(failure *Trouble, pollResult string) string {
 	switch {
-	case resources.IsBlocked(why):
+	case resources.IsBlocked(failure):
 		return resources.ConnectBlocked
-	case why.State == resources.StateAuthFailed:
+	case failure.State == resources.StateAuthFailed:
 		return resources.ConnectAuth
-	case why.State == StateThrottled:
+	case failure.State == StateThrottled:
 		return resources.ConnectThrottled
 	case pollResult == resources.PollFailed:
 		return resources.ConnectFailed
@@ -281,15 +281,15 @@ func (l *Loop) countConnection(state string) {
 	case state == StateThrottled:
 		state = resources.StateBackingOff
 	}
-	l.set.o.Meter.Connection(l.claim.Key.Kind, l.counted, state)
-	l.counted = state
+	l.set.o.Meter.Connection(l.claim.Key.Kind, l.meteredState, state)
+	l.meteredState = state
 }
 
 // closeStream reports until when the stream's events were delivered, which is where the next run's gap begins.
 func (l *Loop) closeStream() {
 	if gap := l.stream.Gap; gap != nil {
-		l.shows.Complete = new(gap.From)
-		l.claim.Report(l.shows)
+		l.condition.Complete = new(gap.From)
+		l.claim.Report(l.condition)
 	}
 	l.countConnection("")
 }

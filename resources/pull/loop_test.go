@@ -16,17 +16,17 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// polls runs a loop until it has made so many polls that went well, and returns when each of them began, from the
+// runPolls runs a loop until it has made so many polls that went well, and returns when each of them began, from the
 // beginning of the run, and how many did not.
-func polls(t *testing.T, fields string, n int, poll func() error) (began []time.Duration, failed int) {
+func runPolls(t *testing.T, fields string, n int, poll func() error) (began []time.Duration, failed int) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	start := time.Now()
-	err := NewSet(Options{Clients: post.NewClients(nil)}).Loop(ctx, read(t, "https://api.example.com:443/", fields), claim("a"), Last{}).Run(func(at time.Time) (Outcome, error) {
+	err := NewSet(Options{Clients: post.NewClients(nil)}).Loop(ctx, decodeSpec(t, "https://api.example.com:443/", fields), claim("a"), Last{}).Run(func(at time.Time) (Outcome, error) {
 		if err := poll(); err != nil {
 			failed++
-			return Outcome{}, trouble("%w", err)
+			return Outcome{}, newTrouble("%w", err)
 		}
 		if began = append(began, at.Sub(start)); len(began) == n {
 			cancel()
@@ -44,7 +44,7 @@ func polls(t *testing.T, fields string, n int, poll func() error) (began []time.
 func TestAnHourOfFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		well := time.Now().Add(time.Hour)
-		began, failed := polls(t, `, "interval": "10s", "jitter": 0`, 20, func() error {
+		began, failed := runPolls(t, `, "interval": "10s", "jitter": 0`, 20, func() error {
 			if time.Now().Before(well) {
 				return errors.New("503")
 			}
@@ -68,8 +68,8 @@ func TestAnHourOfFailures(t *testing.T) {
 func TestIntervalEdited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, interval := range []time.Duration{time.Hour, time.Second, time.Hour} {
-			began, _ := polls(t, `, "jitter": 0, "interval": "`+interval.String()+`"`, 4, func() error { return nil })
-			if began[0] > min(soon, interval) || began[1]-began[0] > interval {
+			began, _ := runPolls(t, `, "jitter": 0, "interval": "`+interval.String()+`"`, 4, func() error { return nil })
+			if began[0] > min(firstPollSpread, interval) || began[1]-began[0] > interval {
 				t.Errorf("with an interval of %s it polls after %s", interval, began)
 			}
 			for i := 2; i < len(began); i++ {
@@ -86,14 +86,14 @@ func TestIntervalEdited(t *testing.T) {
 func TestPollsThatFallBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		set := NewSet(Options{Clients: post.NewClients(nil)})
-		spec := read(t, "https://api.example.com:443/", `, "interval": "2s", "jitter": 0`)
+		spec := decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "jitter": 0`)
 		var takes atomic.Int64 // an answer
 		var running sync.WaitGroup
 		hold := func(ctx context.Context, c cluster.Claim) {
 			l := set.Loop(ctx, spec, c, Last{})
 			running.Go(func() {
 				_ = l.Run(func(time.Time) (Outcome, error) {
-					leave, err := l.enter(ctx)
+					leave, err := l.acquireHost(ctx)
 					if err == nil {
 						defer leave()
 						err = resources.Wait(ctx, time.Duration(takes.Load()))
@@ -153,8 +153,8 @@ func TestWaitsForTheRate(t *testing.T) {
 		c := claim("a")
 		var last cluster.Condition
 		c.Report = func(c cluster.Condition) { last = c }
-		l := set.Loop(t.Context(), read(t, "https://api.example.com:443/", `, "interval": "2s", "host_limit": {"rate": "1/m"}`), c, Last{})
-		leave, err := l.enter(t.Context())
+		l := set.Loop(t.Context(), decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "host_limit": {"rate": "1/m"}`), c, Last{})
+		leave, err := l.acquireHost(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -55,7 +55,7 @@ type Options struct {
 // Set is what all that polls on a node shares. It may be used concurrently.
 type Set struct {
 	o     Options
-	hosts hosts
+	hosts hostLimiter
 }
 
 // NewSet returns a Set.
@@ -63,7 +63,7 @@ func NewSet(o Options) *Set {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Set{o: o, hosts: hosts{groups: map[string]*host{}}}
+	return &Set{o: o, hosts: hostLimiter{groups: map[string]*hostGroup{}}}
 }
 
 // Spec is what a spec says of what to ask and when, in the same fields for all kinds that poll. Begin with Defaults.
@@ -87,7 +87,7 @@ type Spec struct {
 	RetryAfterMax       cluster.Duration     `json:"retry_after_max" min:"0s" max:"8760h"`
 	SuccessStatus       []resources.Statuses `json:"success_status"`
 	MaxBody             resources.Size       `json:"max_body" min:"1B" max:"256MiB"` // decompressed
-	HostLimit           hostSpec             `json:"host_limit"`
+	HostLimit           hostLimitSpec        `json:"host_limit"`
 }
 
 // backoffSpec says how the pause grows with each failure in a row, between the interval and the greatest pause,
@@ -97,8 +97,8 @@ type backoffSpec struct {
 	Max        cluster.Duration `json:"max" min:"100ms" max:"8760h"`
 }
 
-// hostSpec bounds what is asked of one host.
-type hostSpec struct {
+// hostLimitSpec bounds what is asked of one host.
+type hostLimitSpec struct {
 	Group       string         `json:"group"`                           // what counts as one host; empty: host and port of url
 	Rate        resources.Rate `json:"rate"`                            // requests of the whole cluster; empty: no limit
 	Concurrency int            `json:"concurrency" min:"1" max:"10000"` // requests of a node at a time
@@ -118,7 +118,7 @@ func Defaults() Spec {
 		RetryAfterMax: cluster.Duration(24 * time.Hour),
 		SuccessStatus: resources.StatusesOf("2xx"),
 		MaxBody:       10 << 20,
-		HostLimit:     hostSpec{Concurrency: 2},
+		HostLimit:     hostLimitSpec{Concurrency: 2},
 	}
 }
 
@@ -135,8 +135,8 @@ func (s *Spec) Check() error {
 	)
 }
 
-// group is what counts as one host.
-func (s *Spec) group() string {
+// hostGroupName is what counts as one host.
+func (s *Spec) hostGroupName() string {
 	if s.HostLimit.Group != "" {
 		return s.HostLimit.Group
 	}

@@ -33,7 +33,7 @@ type Validators struct {
 // itself an answer.
 const maxValidator = 1 << 10
 
-func validators(h http.Header) Validators {
+func parseValidators(h http.Header) Validators {
 	if modified := h.Get("Last-Modified"); modified != "" && modified == h.Get("Date") && h.Get("ETag") == "" {
 		return Validators{} // it may have been changed again within that second (RFC 9110, section 8.8.2.2)
 	}
@@ -83,7 +83,7 @@ func (t *Trouble) Error() string { return t.Err.Error() }
 // Unwrap returns why.
 func (t *Trouble) Unwrap() error { return t.Err }
 
-func trouble(format string, args ...any) *Trouble {
+func newTrouble(format string, args ...any) *Trouble {
 	return &Trouble{State: resources.StateBackingOff, Err: fmt.Errorf(format, args...)}
 }
 
@@ -107,7 +107,7 @@ func (l *Loop) Get(ctx context.Context, url string, v Validators) (*Answer, erro
 func (l *Loop) Address() (string, error) {
 	to, err := l.spec.Address()
 	if err != nil {
-		return "", trouble("poll: %w", err)
+		return "", newTrouble("poll: %w", err)
 	}
 	return to, nil
 }
@@ -116,20 +116,20 @@ func (l *Loop) Address() (string, error) {
 func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 	host := resources.HostOf(q.URL)
 	if d := l.set.o.Budgets.Resting(host); d > 0 {
-		why := trouble("poll %s: the server has told this node that there are too many requests, and when to come again", l.spec.Secrets.RedactURL(q.URL))
-		why.State, why.Asked = StateThrottled, d
-		return nil, why
+		failure := newTrouble("poll %s: the server has told this node that there are too many requests, and when to come again", l.spec.Secrets.RedactURL(q.URL))
+		failure.State, failure.Asked = StateThrottled, d
+		return nil, failure
 	}
-	disconnect, err := l.enterConnectLimit(ctx, host)
+	disconnect, err := l.acquireConnectLimit(ctx, host)
 	if err != nil {
 		return nil, err
 	}
 	defer disconnect()
-	leave, err := l.enter(ctx)
+	release, err := l.acquireHost(ctx)
 	if err != nil {
 		return nil, err
 	}
-	x := &exchange{Loop: l, Question: q, leaveHost: sync.OnceFunc(leave)}
+	x := &exchange{Loop: l, Question: q, releaseHost: sync.OnceFunc(release)}
 	err = x.run(ctx)
 	if cause := resources.Cause(ctx); cause != nil {
 		return nil, cause
@@ -141,23 +141,23 @@ func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 	return x.answer, nil
 }
 
-// enter waits for the turn of this resource at its host, and says so if that takes long.
-func (l *Loop) enter(ctx context.Context) (leave func(), err error) {
-	began, told := time.Now(), make(chan struct{})
-	tell := time.AfterFunc(behindAfter*time.Duration(l.spec.Interval), func() {
-		defer close(told)
-		if l.shows.Err == nil && !l.isStreaming() {
-			l.warn(l.crowded())
+// acquireHost waits for the turn of this resource at its host, and says so if that takes long.
+func (l *Loop) acquireHost(ctx context.Context) (release func(), err error) {
+	began, warned := time.Now(), make(chan struct{})
+	warnTimer := time.AfterFunc(behindThreshold*time.Duration(l.spec.Interval), func() {
+		defer close(warned)
+		if l.condition.Err == nil && !l.isStreaming() {
+			l.logAndSetCondition(l.hostLimitCondition())
 		}
 	})
 	defer func() {
-		if !tell.Stop() {
-			<-told
+		if !warnTimer.Stop() {
+			<-warned
 		}
-		l.waited += time.Since(began)
+		l.queueTime += time.Since(began)
 	}()
-	const oneByOne = 1 // a poll that waited for its turn is not to bring all that waited with it
-	limit := resources.ConnectLimit{Rate: l.spec.HostLimit.Rate, Burst: oneByOne}
+	const noBurst = 1 // a poll that waited for its turn is not to bring all that waited with it
+	limit := resources.ConnectLimit{Rate: l.spec.HostLimit.Rate, Burst: noBurst}
 	if _, err := l.set.o.Budgets.Enter(ctx, "poll "+l.group, limit, func(error) {}); err != nil {
 		return nil, err
 	}
@@ -166,38 +166,38 @@ func (l *Loop) enter(ctx context.Context) (leave func(), err error) {
 	}
 	queued := time.Now()
 	defer func() { l.set.o.Meter.Throttle(time.Since(queued)) }()
-	return l.set.hosts.enter(ctx, l.group, l.spec.HostLimit.Concurrency)
+	return l.set.hosts.acquire(ctx, l.group, l.spec.HostLimit.Concurrency)
 }
 
-// refused is the trouble of an answer with another status than hoped for. Credentials that bare says were not sent may
+// rejectStatus is the trouble of an answer with another status than hoped for. Credentials that bare says were not sent may
 // be good ones.
-func (l *Loop) refused(a *Answer, bare bool, said []byte) *Trouble {
-	text := http.StatusText(a.Status) + resources.Said(said)
+func (l *Loop) rejectStatus(a *Answer, bare bool, body []byte) *Trouble {
+	text := http.StatusText(a.Status) + resources.Said(body)
 	if a.Status == http.StatusNotModified {
 		text += ", though it was not told what there was before"
 	}
 	if bare {
 		text += "; a redirect has led there, to another origin, where headers and auth are not sent: if it is to have them, make it the url"
 	}
-	why := trouble("poll %s: it answered %d %s", l.spec.Secrets.RedactURL(a.URL.String()), a.Status, text)
-	a.Body = said
-	why.Asked, why.Answer = a.Asked, a
+	failure := newTrouble("poll %s: it answered %d %s", l.spec.Secrets.RedactURL(a.URL.String()), a.Status, text)
+	a.Body = body
+	failure.Asked, failure.Answer = a.Asked, a
 	switch {
-	case a.Status == http.StatusForbidden && a.Asked == 0 && bytes.Contains(bytes.ToLower(said), []byte("rate limit")):
-		why.State, why.Asked = StateThrottled, time.Minute // GitHub's, by some of its answers
+	case a.Status == http.StatusForbidden && a.Asked == 0 && bytes.Contains(bytes.ToLower(body), []byte("rate limit")):
+		failure.State, failure.Asked = StateThrottled, time.Minute // GitHub's, by some of its answers
 	case a.Status == http.StatusTooManyRequests || a.Asked > 0:
-		why.State = StateThrottled
+		failure.State = StateThrottled
 	case a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden:
-		why.State = resources.StateAuthFailed
+		failure.State = resources.StateAuthFailed
 	}
-	return why
+	return failure
 }
 
 // exchange is one request of a Loop, with its response.
 type exchange struct {
 	*Loop
 	Question
-	leaveHost func() // gives the turn at the host back; it may be called again
+	releaseHost func() // gives the turn at the host back; it may be called again
 
 	answer   *Answer
 	result   string    // the label under which the request is counted
@@ -213,73 +213,73 @@ func (x *exchange) run(ctx context.Context) error {
 		for _, cleanup := range x.cleanups {
 			cleanup()
 		}
-		x.leaveHost()
+		x.releaseHost()
 	}()
-	limit, began := time.Duration(x.spec.Timeout), time.Now()
-	late := time.AfterFunc(limit, func() { cancel(fmt.Errorf("no whole answer within %s (timeout)", limit)) })
+	timeout, startedAt := time.Duration(x.spec.Timeout), time.Now()
+	timeoutTimer := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no whole answer within %s (timeout)", timeout)) })
 	var err error
-	resources.Apart(func() { err = x.request(ctx) }) // a goroutine that reads a stream keeps a small stack
-	late.Stop()
+	resources.Apart(func() { err = x.doRequest(ctx) }) // a goroutine that reads a stream keeps a small stack
+	timeoutTimer.Stop()
 	meter, kind := &x.set.o.Meter, x.claim.Key.Kind
-	meter.Poll(kind, x.result, time.Since(began))
+	meter.Poll(kind, x.result, time.Since(startedAt))
 	if err != nil {
-		why, ok := errors.AsType[*Trouble](err)
+		failure, ok := errors.AsType[*Trouble](err)
 		if !ok {
-			why = trouble("%w", overdue(ctx, err))
+			failure = newTrouble("%w", preferCause(ctx, err))
 		}
 		if errors.Is(err, tokens.ErrRefused) {
-			why.State = resources.StateAuthFailed
+			failure.State = resources.StateAuthFailed
 		}
 		if x.isStreaming() {
-			meter.Connect(kind, connectResult(why, x.result))
+			meter.Connect(kind, connectResult(failure, x.result))
 		}
-		return why
+		return failure
 	}
 	if !x.answer.Streamed {
 		return nil
 	}
-	x.leaveHost()
+	x.releaseHost()
 	meter.Connect(kind, resources.ConnectOK)
 	return x.readStream(x.Question, x.body, func() { cancel(nil) })
 }
 
-// request makes the request. It reads the body unless that is a stream.
-func (x *exchange) request(ctx context.Context) error {
+// doRequest makes the request. It reads the body unless that is a stream.
+func (x *exchange) doRequest(ctx context.Context) error {
 	// RFC 9110, section 13.1.2: with another method than GET, a match would be a failure.
 	if !x.spec.Conditional || x.spec.Method != http.MethodGet || x.isStreaming() {
 		x.Validators = Validators{}
 	}
 	x.result = resources.PollFailed
-	began := time.Now()
+	startedAt := time.Now()
 	resp, err := x.fetch(ctx)
 	if err != nil {
 		return err
 	}
 	x.cleanups = append(x.cleanups, func() { _ = resp.Body.Close() })
 	x.answer = &Answer{
-		URL: resp.URL, Status: resp.Status, Header: resp.Header, Validators: validators(resp.Header),
-		Asked: x.spec.asked(resp.Header, resp.Status, time.Now()),
+		URL: resp.URL, Status: resp.Status, Header: resp.Header, Validators: parseValidators(resp.Header),
+		Asked: x.spec.requestedDelay(resp.Header, resp.Status, time.Now()),
 	}
 	x.result = resources.PollResult(resp.Status)
-	switch same := resp.Status == http.StatusNotModified; {
-	case same && x.Validators != Validators{}:
+	switch notModified := resp.Status == http.StatusNotModified; {
+	case notModified && x.Validators != Validators{}:
 		x.answer.Unchanged = true
 		return nil
-	case same || !resources.HasStatus(x.spec.SuccessStatus, resp.Status):
-		why := x.refused(x.answer, resp.Bare, readErrorBody(resp))
+	case notModified || !resources.HasStatus(x.spec.SuccessStatus, resp.Status):
+		failure := x.rejectStatus(x.answer, resp.Bare, readErrorBody(resp))
 		if resources.TooMany(resp.Status) {
-			x.set.o.Budgets.Rest(resources.HostOf(x.URL), why.Asked)
+			x.set.o.Budgets.Rest(resources.HostOf(x.URL), failure.Asked)
 		}
-		return why
+		return failure
 	case resp.Status == http.StatusNoContent && x.isStreaming():
-		why := trouble("open the stream of %s: it answered 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
-		why.Asked = max(x.answer.Asked, time.Duration(x.spec.Interval))
-		return why
+		failure := newTrouble("open the stream of %s: it answered 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
+		failure.Asked = max(x.answer.Asked, time.Duration(x.spec.Interval))
+		return failure
 	}
-	x.served += time.Since(began)
+	x.serverTime += time.Since(startedAt)
 	if err := x.openBody(resp); err != nil {
 		x.result = resources.PollFailed
-		return fmt.Errorf("read the answer of %s: %w", x.spec.Secrets.RedactURL(x.URL), overdue(ctx, err))
+		return fmt.Errorf("read the answer of %s: %w", x.spec.Secrets.RedactURL(x.URL), preferCause(ctx, err))
 	}
 	return nil
 }
@@ -313,7 +313,8 @@ func (x *exchange) fetch(ctx context.Context) (*post.Response, error) {
 
 // openBody finds out whether a successful response is a stream, and reads it if it is not.
 func (x *exchange) openBody(resp *post.Response) (err error) {
-	if x.body, err = decompressBody(resp); err != nil {
+	x.body, err = decompressBody(resp)
+	if err != nil {
 		return err
 	}
 	if x.Events != nil {
@@ -322,8 +323,8 @@ func (x *exchange) openBody(resp *post.Response) (err error) {
 			return err
 		}
 		if probe {
-			x.leaveHost()
-			body, stop := x.stream.Probe(x.body, x.spec.limits())
+			x.releaseHost()
+			body, stop := x.stream.Probe(x.body, x.spec.streamLimits())
 			x.body, x.cleanups = body, append(x.cleanups, stop)
 		}
 		x.answer.Streamed = x.isStreaming()
@@ -335,8 +336,8 @@ func (x *exchange) openBody(resp *post.Response) (err error) {
 	return err
 }
 
-// overdue returns the cause of ctx in place of an error that only says that ctx has ended.
-func overdue(ctx context.Context, err error) error {
+// preferCause returns the cause of ctx in place of an error that only says that ctx has ended.
+func preferCause(ctx context.Context, err error) error {
 	if cause := resources.Cause(ctx); cause != nil && errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("poll: %w", cause)
 	}
@@ -396,6 +397,6 @@ func readErrorBody(resp *post.Response) (start []byte) {
 	return start
 }
 
-func (s *Spec) limits() stream.Limits {
+func (s *Spec) streamLimits() stream.Limits {
 	return stream.Limits{Timeout: time.Duration(s.Timeout), MaxSize: int(s.MaxBody)}
 }

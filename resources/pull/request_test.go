@@ -32,7 +32,7 @@ func TestValidators(t *testing.T) {
 	} {
 		s := serve(t, func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("If-None-Match")+r.Header.Get("If-Modified-Since") != "" {
-				rough(t, w, "HTTP/1.1 304 Not Modified\r\nContent-Length: 4\r\n\r\nbody")
+				respondRaw(t, w, "HTTP/1.1 304 Not Modified\r\nContent-Length: 4\r\n\r\nbody")
 				return
 			}
 			for header, value := range map[string]string{"ETag": test.sent.ETag, "Last-Modified": test.sent.LastModified} {
@@ -52,7 +52,7 @@ func TestValidators(t *testing.T) {
 		if err != nil || second.Unchanged != (test.back != Validators{}) {
 			t.Errorf("%s: %+v, %v", name, second, err)
 		}
-		if h := s.last(); h.Get("If-None-Match") != test.back.ETag || h.Get("If-Modified-Since") != test.back.LastModified || h.Get("drm-fence") != "41" {
+		if h := s.lastHeader(); h.Get("If-None-Match") != test.back.ETag || h.Get("If-Modified-Since") != test.back.LastModified || h.Get("drm-fence") != "41" {
 			t.Errorf("%s: the second request had %v", name, h)
 		}
 		if results["http_poll 2xx"]+results["http_poll 304"] != 2 {
@@ -61,8 +61,8 @@ func TestValidators(t *testing.T) {
 	}
 }
 
-// rough answers with just these bytes, and hangs up.
-func rough(t *testing.T, w http.ResponseWriter, answer string) {
+// respondRaw answers with just these bytes, and hangs up.
+func respondRaw(t *testing.T, w http.ResponseWriter, answer string) {
 	conn, _, err := w.(http.Hijacker).Hijack()
 	if err == nil {
 		_, err = conn.Write([]byte(answer))
@@ -80,7 +80,7 @@ func TestUnconditional(t *testing.T) {
 	if _, err := p.Get(t.Context(), s.URL, Validators{ETag: "a", LastModified: "b"}); err != nil {
 		t.Fatal(err)
 	}
-	if h := s.last(); h.Get("If-None-Match")+h.Get("If-Modified-Since") != "" {
+	if h := s.lastHeader(); h.Get("If-None-Match")+h.Get("If-Modified-Since") != "" {
 		t.Errorf("%v", h)
 	}
 }
@@ -98,7 +98,7 @@ func TestDefaultHeaders(t *testing.T) {
 		if _, err := p.Get(t.Context(), s.URL, Validators{}); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.last().Get("User-Agent") + " " + s.last().Get("Content-Type"); got != want {
+		if got := s.lastHeader().Get("User-Agent") + " " + s.lastHeader().Get("Content-Type"); got != want {
 			t.Errorf("%s: sent %s; want %s", fields, got, want)
 		}
 	}
@@ -137,16 +137,16 @@ func TestBodies(t *testing.T) {
 		"half a gzip":  {send("gzip", small.Bytes()[:small.Len()-4]), "unexpected EOF"},
 		"other coding": {send("br", []byte("hello")), `encoded as "br"`},
 		"cut short": {func(w http.ResponseWriter, _ *http.Request) {
-			rough(t, w, "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhello")
+			respondRaw(t, w, "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhello")
 		}, "unexpected EOF"},
 		"cut between chunks": {func(w http.ResponseWriter, _ *http.Request) {
-			rough(t, w, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
+			respondRaw(t, w, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
 		}, "unexpected EOF"},
 		"byte by byte": {func(w http.ResponseWriter, r *http.Request) {
 			for r.Context().Err() == nil {
 				fmt.Fprint(w, "x")
 				w.(http.Flusher).Flush()
-				tick(r.Context(), 20*time.Millisecond)
+				sleep(r.Context(), 20*time.Millisecond)
 			}
 		}, "within 150ms (timeout)"},
 		"silent": {func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "within 150ms (timeout)"},
@@ -155,7 +155,7 @@ func TestBodies(t *testing.T) {
 			s := serve(t, test.answer)
 			p, results := open(t, s.URL+"/path?token=secret", `, "max_body": "1KiB", "timeout": "150ms"`)
 			if !strings.Contains(test.says, "timeout") {
-				p.spec.Timeout = read(t, s.URL, "").Timeout // nothing is to be late here
+				p.spec.Timeout = decodeSpec(t, s.URL, "").Timeout // nothing is to be late here
 			}
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
@@ -176,8 +176,8 @@ func TestBodies(t *testing.T) {
 	}
 }
 
-// tick waits, or until ctx ends.
-func tick(ctx context.Context, d time.Duration) { _ = resources.Wait(ctx, d) }
+// sleep waits, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) { _ = resources.Wait(ctx, d) }
 
 // What a server refuses has a state of its own where something else than waiting may help. That nothing is new is
 // refused when it was not told what there was before.
@@ -226,7 +226,7 @@ func TestRefusedWithoutCredentials(t *testing.T) {
 	p, _ := open(t, s.URL, `, "auth": {"type": "bearer", "token": "good"}`)
 	p.spec.Network.Ports = append(p.spec.Network.Ports, elsewhere.Listener.Addr().(*net.TCPAddr).Port)
 	_, err := p.set.Loop(t.Context(), p.spec, claim("a"), Last{}).Get(t.Context(), s.URL, Validators{})
-	if err == nil || !strings.Contains(err.Error(), elsewhere.URL+"/l: it answered 401 Unauthorized; a redirect has led there") || elsewhere.last().Get("Authorization") != "" {
+	if err == nil || !strings.Contains(err.Error(), elsewhere.URL+"/l: it answered 401 Unauthorized; a redirect has led there") || elsewhere.lastHeader().Get("Authorization") != "" {
 		t.Errorf("%v", err)
 	}
 }

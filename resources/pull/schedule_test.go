@@ -15,7 +15,7 @@ var noon = time.Date(2026, 5, 6, 12, 0, 0, 0, time.UTC)
 
 const site = "https://api.example.com/"
 
-func pacer(t *testing.T, id, fields string) *pace {
+func newTestSchedule(t *testing.T, id, fields string) *schedule {
 	t.Helper()
 	s := Defaults()
 	if err := resources.Decode([]byte(`{"url": "`+site+`"`+fields+`}`), &s); err != nil {
@@ -24,7 +24,7 @@ func pacer(t *testing.T, id, fields string) *pace {
 	if err := s.Check(); err != nil {
 		t.Fatal(err)
 	}
-	return newPace(&s, claim(id), noon)
+	return newSchedule(&s, claim(id), noon)
 }
 
 // Ten thousand that have an interval of a minute in common spread over it evenly, and each is polled at the same time
@@ -32,20 +32,20 @@ func pacer(t *testing.T, id, fields string) *pace {
 func TestPhaseIsSpreadAndStays(t *testing.T) {
 	const n, interval = 10_000, time.Minute
 	var at [60]int
-	spec := pacer(t, "a", `, "jitter": 0`).spec
+	spec := newTestSchedule(t, "a", `, "jitter": 0`).spec
 	for i := range n {
 		id := fmt.Sprintf("poller-%d", i)
-		first := newPace(spec, claim(id), noon).first(noon, Last{At: noon.Add(-time.Second)})
+		first := newSchedule(spec, claim(id), noon).firstPollAt(noon, Last{At: noon.Add(-time.Second)})
 		if first.Before(noon) || first.After(noon.Add(interval)) {
 			t.Fatalf("%s is first polled at %s", id, first)
 		}
 		at[int(first.Sub(noon)/time.Second)%60]++
-		p := newPace(spec, claim(id), noon.Add(7*interval+31*time.Second))
-		moved := p.first(noon.Add(7*interval+31*time.Second), Last{At: noon})
+		p := newSchedule(spec, claim(id), noon.Add(7*interval+31*time.Second))
+		moved := p.firstPollAt(noon.Add(7*interval+31*time.Second), Last{At: noon})
 		if d := moved.Sub(first); d%interval != 0 {
 			t.Fatalf("%s was polled at %s, and after it moved at %s", id, first, moved)
 		}
-		if next := p.next(moved, moved.Add(time.Millisecond), 0); next.Sub(moved) != interval {
+		if next := p.afterSuccess(moved, moved.Add(time.Millisecond), 0); next.Sub(moved) != interval {
 			t.Fatalf("%s is polled at %s and then at %s", id, moved, next)
 		}
 	}
@@ -61,9 +61,9 @@ func TestPhaseIsSpreadAndStays(t *testing.T) {
 
 // A poll takes as long as it takes: the times that pass meanwhile are skipped.
 func TestMissedTimesAreSkipped(t *testing.T) {
-	p := pacer(t, "a", `, "jitter": 0`)
-	first := p.first(noon, Last{At: noon})
-	if next := p.next(first, first.Add(150*time.Second), 0); next != first.Add(3*time.Minute) {
+	p := newTestSchedule(t, "a", `, "jitter": 0`)
+	first := p.firstPollAt(noon, Last{At: noon})
+	if next := p.afterSuccess(first, first.Add(150*time.Second), 0); next != first.Add(3*time.Minute) {
 		t.Errorf("%s after the one that began", next.Sub(first))
 	}
 }
@@ -76,9 +76,9 @@ func TestFirst(t *testing.T) {
 		last        time.Duration // before noon; -1: never
 		least, most time.Duration // after noon
 	}{
-		"new":              {`, "interval": "24h"`, -1, 0, soon},
-		"new, aligned":     {`, "interval": "24h", "align": true`, -1, 0, soon},
-		"a day, overdue":   {`, "interval": "24h"`, 25 * time.Hour, 0, soon},
+		"new":              {`, "interval": "24h"`, -1, 0, firstPollSpread},
+		"new, aligned":     {`, "interval": "24h", "align": true`, -1, 0, firstPollSpread},
+		"a day, overdue":   {`, "interval": "24h"`, 25 * time.Hour, 0, firstPollSpread},
 		"a day, not yet":   {`, "interval": "24h", "align": true`, 11 * time.Hour, 12 * time.Hour, 15 * time.Hour},
 		"a minute":         {``, 25 * time.Hour, 0, 66 * time.Second},
 		"an hour, aligned": {`, "interval": "1h", "align": true, "jitter": 0`, time.Minute, time.Hour, time.Hour},
@@ -88,83 +88,84 @@ func TestFirst(t *testing.T) {
 		if test.last < 0 {
 			last = time.Time{}
 		}
-		got := pacer(t, "a", test.fields).first(noon, Last{At: last}).Sub(noon)
+		got := newTestSchedule(t, "a", test.fields).firstPollAt(noon, Last{At: last}).Sub(noon)
 		if got < test.least || got > test.most {
 			t.Errorf("%s: after %s; want %s to %s", name, got, test.least, test.most)
 		}
 	}
-	p := pacer(t, "a", `, "interval": "1h", "jitter": 0`)
-	due := p.tick(noon)
-	if at := p.first(due.Add(time.Minute), Last{At: due.Truncate(time.Second)}); at != due.Add(time.Hour) {
+	p := newTestSchedule(t, "a", `, "interval": "1h", "jitter": 0`)
+	due := p.nextTick(noon)
+	if at := p.firstPollAt(due.Add(time.Minute), Last{At: due.Truncate(time.Second)}); at != due.Add(time.Hour) {
 		t.Errorf("polled at its time, to the second, it is polled again %s later", at.Sub(due))
 	}
-	p = pacer(t, "a", "")
+	p = newTestSchedule(t, "a", "")
 	p.past = &cluster.Condition{Attempts: 3, NextTry: noon.Add(10 * time.Minute)}
-	if at := p.first(noon, Last{At: noon}); at != noon.Add(10*time.Minute) {
+	if at := p.firstPollAt(noon, Last{At: noon}); at != noon.Add(10*time.Minute) {
 		t.Errorf("a pause that was taken over ends at %s", at)
 	}
-	if p.past.NextTry = noon.Add(1000 * time.Hour); p.first(noon, Last{At: noon}).After(noon.Add(2 * time.Minute)) {
+	p.past.NextTry = noon.Add(1000 * time.Hour)
+	if p.firstPollAt(noon, Last{At: noon}).After(noon.Add(2 * time.Minute)) {
 		t.Error("a pause without end was taken over")
 	}
 	p.past = nil
-	if at := p.first(noon, Last{At: noon, Until: noon.Add(time.Hour)}); at != noon.Add(time.Hour) {
+	if at := p.firstPollAt(noon, Last{At: noon, Until: noon.Add(time.Hour)}); at != noon.Add(time.Hour) {
 		t.Errorf("a server that wants an hour of peace is polled at %s", at)
 	}
-	if p.first(noon, Last{At: noon, Until: noon.Add(1000 * time.Hour)}).After(noon.Add(2 * time.Minute)) {
+	if p.firstPollAt(noon, Last{At: noon, Until: noon.Add(1000 * time.Hour)}).After(noon.Add(2 * time.Minute)) {
 		t.Error("a server is left alone without end")
 	}
 }
 
 // Failures slow down, up to backoff.max or a longer interval, and the first success ends that at once, without a burst.
 func TestBackoff(t *testing.T) {
-	p := pacer(t, "a", `, "interval": "10s"`)
+	p := newTestSchedule(t, "a", `, "interval": "10s"`)
 	now := noon
 	for i, longest := range []time.Duration{10, 20, 40, 80, 160, 320, 640, 900, 900, 900} {
 		longest *= time.Second
-		next := p.failed(now, 0)
+		next := p.afterFailure(now, 0)
 		if pause := next.Sub(now); pause < longest*3/4 || pause > longest {
 			t.Errorf("failure %d is followed by a pause of %s; want up to %s", i+1, pause, longest)
 		}
 		now = next
 	}
 	for range 10 {
-		next := p.next(now, now, 0)
+		next := p.afterSuccess(now, now, 0)
 		if pause := next.Sub(now); pause <= 0 || pause > 11*time.Second {
 			t.Errorf("a success is followed by a pause of %s", pause)
 		}
 		now = next
 	}
-	if pause := p.failed(now, 0).Sub(now); pause > 10*time.Second {
+	if pause := p.afterFailure(now, 0).Sub(now); pause > 10*time.Second {
 		t.Errorf("the first failure after it by %s", pause)
 	}
-	p = pacer(t, "a", `, "interval": "100h", "splay": false`)
+	p = newTestSchedule(t, "a", `, "interval": "100h", "splay": false`)
 	for i, longest := range []time.Duration{15, 30, 60, 120, 240, 480, 960, 1920, 3840, 6000, 6000} {
 		longest *= time.Minute
-		next := p.failed(now, 0)
+		next := p.afterFailure(now, 0)
 		if pause := next.Sub(now); pause < longest*3/4 || pause > longest {
 			t.Errorf("with an interval of 100h failure %d is followed by a pause of %s; want up to %s", i+1, pause, longest)
 		}
 		p.past = &cluster.Condition{NextTry: next}
-		if taken := p.first(now, Last{At: now}); taken != next {
+		if taken := p.firstPollAt(now, Last{At: now}); taken != next {
 			t.Errorf("the next holder ends it at %s", taken)
 		}
 	}
-	p = pacer(t, "a", `, "interval": "1h", "min_interval": "30m"`)
-	if pause := p.failed(now, 0).Sub(now); pause < 20*time.Minute || pause > 30*time.Minute {
+	p = newTestSchedule(t, "a", `, "interval": "1h", "min_interval": "30m"`)
+	if pause := p.afterFailure(now, 0).Sub(now); pause < 20*time.Minute || pause > 30*time.Minute {
 		t.Errorf("an interval above backoff.max by %s", pause)
 	}
-	if pause := p.failed(now, 2*time.Hour).Sub(now); pause < 2*time.Hour || pause > 150*time.Minute {
+	if pause := p.afterFailure(now, 2*time.Hour).Sub(now); pause < 2*time.Hour || pause > 150*time.Minute {
 		t.Errorf("Retry-After of 2 h by %s", pause)
 	}
 }
 
 // A server is left alone for as long as it asks, and not a whole interval longer because of a little jitter.
 func TestAskedFor(t *testing.T) {
-	p := pacer(t, "a", "")
+	p := newTestSchedule(t, "a", "")
 	for range 100 {
-		began := p.tick(noon).Add(p.jitter())
+		began := p.nextTick(noon).Add(p.randomJitter())
 		for _, asked := range []time.Duration{time.Second, time.Minute, 90 * time.Second, time.Hour} {
-			at := p.next(began, began.Add(time.Second), asked).Sub(began)
+			at := p.afterSuccess(began, began.Add(time.Second), asked).Sub(began)
 			if at < asked || at > asked+66*time.Second || asked == time.Minute && at > 66*time.Second {
 				t.Fatalf("asked for %s, polled after %s", asked, at)
 			}
@@ -203,11 +204,11 @@ func TestAsked(t *testing.T) {
 	} {
 		s := Defaults()
 		s.RespectCacheControl = true
-		if got := s.asked(test.header, test.status, noon); got != test.want {
+		if got := s.requestedDelay(test.header, test.status, noon); got != test.want {
 			t.Errorf("%s: %s; want %s", name, got, test.want)
 		}
 		s.RespectCacheControl = false
-		if got := s.asked(test.header, test.status, noon); test.header["Retry-After"] == nil && (test.header["Cache-Control"] != nil || test.header["Expires"] != nil) && got != 0 {
+		if got := s.requestedDelay(test.header, test.status, noon); test.header["Retry-After"] == nil && (test.header["Cache-Control"] != nil || test.header["Expires"] != nil) && got != 0 {
 			t.Errorf("%s: %s without respect_cache_control", name, got)
 		}
 	}

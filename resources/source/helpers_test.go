@@ -52,10 +52,10 @@ func newRig(t testing.TB) *rig {
 	return r
 }
 
-// hold begins a run of a source, as its next holder does.
-func (r *rig) hold(id, spec string) *heldSource {
+// startSource begins a run of a source, as its next holder does.
+func (r *rig) startSource(id, spec string) *reconciler {
 	r.t.Helper()
-	h, err := r.begin(r.t.Context(), r.claim(id, spec))
+	h, err := r.newReconciler(r.t.Context(), r.claim(id, spec))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -83,15 +83,15 @@ func (r *rig) put(path, value string) int64 {
 
 func socket(id string) string { return "resources/websocket/" + id }
 
-func (h *heldSource) once(t testing.TB) {
+func (h *reconciler) pollOnce(t testing.TB) {
 	t.Helper()
 	if err := h.loop.Poll(h.poll); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// there returns the resources that there are, as id=path of their url.
-func (r *rig) there() string {
+// listResources returns the resources that there are, as id=path of their url.
+func (r *rig) listResources() string {
 	r.t.Helper()
 	var all []string
 	err := r.store.List(r.t.Context(), lease.Range{Below: socket("")}, func(b cluster.Batch) error {
@@ -110,10 +110,10 @@ func (r *rig) there() string {
 	return strings.Join(all, " ")
 }
 
-// is expects resources, and of a source that its error says something, or that there is none.
-func (r *rig) is(step, want, id, says string) {
+// expect expects resources, and of a source that its error says something, or that there is none.
+func (r *rig) expect(step, want, id, says string) {
 	r.t.Helper()
-	if got := r.there(); got != want {
+	if got := r.listResources(); got != want {
 		r.t.Errorf("%s: there is %s; want %s", step, got, want)
 	}
 	r.mu.Lock()
@@ -134,7 +134,7 @@ type server struct {
 
 func serve(t testing.TB, list string) *server {
 	t.Helper()
-	s := &server{answer: says(list)}
+	s := &server{answer: respondWith(list)}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.mu.Lock()
 		s.asked++
@@ -146,12 +146,12 @@ func serve(t testing.TB, list string) *server {
 	return s
 }
 
-func says(text string) http.HandlerFunc {
+func respondWith(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text) }
 }
 
-// now has it answer otherwise.
-func (s *server) now(answer http.HandlerFunc) {
+// setHandler has it answer otherwise.
+func (s *server) setHandler(answer http.HandlerFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.answer = answer

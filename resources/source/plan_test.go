@@ -20,8 +20,8 @@ import (
 func TestEntryWithoutID(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1", "b=1", "c=1", "d=1"))
-	h := rig.hold("s", s.spec(t, ""))
-	h.once(t)
+	h := rig.startSource("s", s.spec(t, ""))
+	h.pollOnce(t)
 	without := func(entry string, entries ...string) string {
 		return strings.Replace(list(entries...), "[", "["+entry+",", 1)
 	}
@@ -32,10 +32,10 @@ func TestEntryWithoutID(t *testing.T) {
 		{list("a=2", "e=1", "f=1", "g=1", "h=1"), "a=2 b=1 c=1 d=2 e=1 f=1 g=1 h=1", "more than max_removal (0.5) lets go at once of the 4"},
 		{without(`{"id": "x/y", "url": "wss://x.example/1"}`, "a=2", "b=1", "c=1", "e=1", "f=1", "g=1", "h=1"), "a=2 b=1 c=1 e=1 f=1 g=1 h=1", `read id "x/y"`},
 	} {
-		s.now(says(step.list))
-		h.once(t)
-		rig.is(step.list, step.want, "s", step.says)
-		h = rig.hold("s", s.spec(t, ""))
+		s.setHandler(respondWith(step.list))
+		h.pollOnce(t)
+		rig.expect(step.list, step.want, "s", step.says)
+		h = rig.startSource("s", s.spec(t, ""))
 	}
 }
 
@@ -44,15 +44,15 @@ func TestEntryWithoutID(t *testing.T) {
 func TestPutBackAsItWas(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1?b&c"))
-	h := rig.hold("s", s.spec(t, ""))
-	h.once(t)
+	h := rig.startSource("s", s.spec(t, ""))
+	h.pollOnce(t)
 	rig.put(socket("a"), `{"url":"wss://x.example/1?b&c","paused":true}`)
 	for i, written := range []string{`{"url":"wss://x.example/1?b&c"}`, `{"url": "wss://x.example/2?b\u0026c"}` + "\n"} {
 		rig.put(socket("a"), written)
 		want := fmt.Sprintf("a=%d?b&c", i+2)
-		s.now(says(list(want)))
-		h.once(t)
-		rig.is(written, want, "s", "")
+		s.setHandler(respondWith(list(want)))
+		h.pollOnce(t)
+		rig.expect(written, want, "s", "")
 	}
 }
 
@@ -61,16 +61,16 @@ func TestListedTwiceInOtherWords(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, `{"data": [{"id": "a", "url": "wss://x.example/1", "headers": {"x-a": "1", "x-b": "2"}},
 		{"id": "a", "url": "wss://x.example/1", "headers": {"x-b": "2", "x-a": "\u0031"}}]}`)
-	rig.hold("s", s.spec(t, "")).once(t)
-	rig.is("twice", "a=1", "s", "")
+	rig.startSource("s", s.spec(t, "")).pollOnce(t)
+	rig.expect("twice", "a=1", "s", "")
 }
 
 // The node stores the last good spec beside the source's records while the newest spec is invalid.
 func TestLastGoodSpecIsIgnored(t *testing.T) {
 	rig := newRig(t)
 	rig.put("state/source/s/spec", "{}")
-	rig.hold("s", serve(t, list("a=1")).spec(t, "")).once(t)
-	rig.is("beside a spec", "a=1", "s", "")
+	rig.startSource("s", serve(t, list("a=1")).spec(t, "")).pollOnce(t)
+	rig.expect("beside a spec", "a=1", "s", "")
 }
 
 // However often holders end amid their work, each resource has its record and each record its resource, nothing of
@@ -114,10 +114,10 @@ func TestHoldersEndAtAnyPoint(t *testing.T) {
 		}
 		want := append(slices.Clone(entries), "mine=0")
 		slices.SortFunc(want, func(a, b string) int { return strings.Compare(key(a), key(b)) })
-		s.now(says(list(entries...)))
+		s.setHandler(respondWith(list(entries...)))
 		var ctx context.Context
 		ctx, cancel = context.WithCancelCause(t.Context())
-		h, err := rig.begin(ctx, rig.claim("s", s.spec(t, all)))
+		h, err := rig.newReconciler(ctx, rig.claim("s", s.spec(t, all)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,11 +125,11 @@ func TestHoldersEndAtAnyPoint(t *testing.T) {
 			ended++
 		} else if err != nil {
 			t.Fatal(err)
-		} else if got := rig.there(); got != strings.Join(want, " ") {
+		} else if got := rig.listResources(); got != strings.Join(want, " ") {
 			t.Fatalf("there is %s; want %s", got, want)
 		}
 		cancel(nil)
-		rig.agrees(h)
+		rig.expectConsistent(h)
 	}
 	if ended < 5 {
 		t.Errorf("only %d holders ended amid their work", ended)
@@ -138,8 +138,8 @@ func TestHoldersEndAtAnyPoint(t *testing.T) {
 
 func key(entry string) string { return entry[:strings.Index(entry, "=")] }
 
-// agrees expects each resource but mine to have a record of its spec, and each record its resource.
-func (r *rig) agrees(h *heldSource) {
+// expectConsistent expects each resource but mine to have a record of its spec, and each record its resource.
+func (r *rig) expectConsistent(h *reconciler) {
 	r.t.Helper()
 	records, err := state.Load(r.t.Context(), r.store, h.claim.Key)
 	if err != nil {
@@ -170,14 +170,14 @@ func BenchmarkSource(b *testing.B) {
 	const n = 100_000
 	rig := newRig(b)
 	s := serve(b, "")
-	h := rig.hold("s", s.spec(b, all+`, "max_body": "64MiB", "timeout": "1m"`))
+	h := rig.startSource("s", s.spec(b, all+`, "max_body": "64MiB", "timeout": "1m"`))
 	for round := 0; b.Loop(); round++ {
 		entries := make([]string, n)
 		for i := range entries {
 			entries[i] = fmt.Sprintf("%d=%d", i, round*(i%2))
 		}
-		s.now(says(list(entries...)))
-		h.once(b)
+		s.setHandler(respondWith(list(entries...)))
+		h.pollOnce(b)
 		if err := rig.shown["s"].Err; err != nil {
 			b.Fatal(err)
 		}

@@ -77,9 +77,9 @@ func (r *Runner) Check(raw json.RawMessage) error {
 // when the spec is wrong, and state.ErrFenced when its claim is another's; all other trouble it reports, and tries
 // again.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
-	var h *heldSource
+	var h *reconciler
 	var err error
-	resources.Apart(func() { h, err = r.begin(ctx, c) })
+	resources.Apart(func() { h, err = r.newReconciler(ctx, c) })
 	if err != nil {
 		return err
 	}
@@ -88,8 +88,8 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	return err
 }
 
-// heldSource is one source for the time of one run. Its methods are called by one goroutine at a time.
-type heldSource struct {
+// reconciler is one source for the time of one run. Its methods are called by one goroutine at a time.
+type reconciler struct {
 	*Runner
 	ctx   context.Context
 	claim cluster.Claim // without its spec
@@ -101,18 +101,18 @@ type heldSource struct {
 
 	// What was listed last, and what came of it. Nothing more would, before the list or the resources change, unless
 	// done is zero.
-	validators pull.Validators
-	sum        digest // of the body
-	done       time.Time
-	outcome    pull.Outcome
+	validators   pull.Validators
+	sum          digest // of the body
+	reconciledAt time.Time
+	outcome      pull.Outcome
 }
 
-func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldSource, error) {
+func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconciler, error) {
 	s, err := r.readSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
-	h := &heldSource{Runner: r, ctx: ctx, claim: c, spec: s, page: r.o.Book.Page(c)}
+	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, page: r.o.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // they are read
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
 	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, pull.Last{})
@@ -122,9 +122,9 @@ func (r *Runner) begin(ctx context.Context, c cluster.Claim) (*heldSource, error
 
 // poll asks for the list, and does what follows from it. A list that has not changed is compared with what there is
 // once in a recheck.
-func (h *heldSource) poll(began time.Time) (pull.Outcome, error) {
+func (h *reconciler) poll(began time.Time) (pull.Outcome, error) {
 	var v pull.Validators
-	settled := !h.done.IsZero() && began.Sub(h.done) < time.Duration(h.spec.Recheck)
+	settled := !h.reconciledAt.IsZero() && began.Sub(h.reconciledAt) < time.Duration(h.spec.Recheck)
 	if settled {
 		v = h.validators
 	}
@@ -140,43 +140,43 @@ func (h *heldSource) poll(began time.Time) (pull.Outcome, error) {
 	if a.Unchanged || settled && digestOf(a.Body) == h.sum {
 		return h.outcome, nil
 	}
-	listed, err := h.spec.list(a)
+	listed, err := h.spec.parseList(a)
 	if err != nil {
-		return pull.Outcome{}, h.trouble("poll "+resources.RedactURL(h.spec.URL), err)
+		return pull.Outcome{}, h.newTrouble("poll "+resources.RedactURL(h.spec.URL), err)
 	}
-	h.validators, h.sum, h.done = a.Validators, digestOf(a.Body), time.Time{}
-	problems, err := h.follow(listed)
+	h.validators, h.sum, h.reconciledAt = a.Validators, digestOf(a.Body), time.Time{}
+	problems, err := h.reconcile(listed)
 	switch {
 	case errors.Is(err, state.ErrFenced):
 		return pull.Outcome{}, err
 	case err != nil: // what was not written, or may have been, is found out the next time
-		return pull.Outcome{}, h.trouble("follow the list", err)
+		return pull.Outcome{}, h.newTrouble("follow the list", err)
 	}
-	if !slices.ContainsFunc(problems, func(p problem) bool { return errors.Is(p.err, errMeanwhile) }) {
-		h.done = began
+	if !slices.ContainsFunc(problems, func(p problem) bool { return errors.Is(p.err, errConflict) }) {
+		h.reconciledAt = began
 	}
-	h.outcome = pull.Outcome{Err: summary(problems, listed.more), Asked: a.Asked}
+	h.outcome = pull.Outcome{Err: summarizeProblems(problems, listed.moreInvalidIDs), Asked: a.Asked}
 	return h.outcome, nil
 }
 
-func (h *heldSource) trouble(what string, err error) error {
-	return &pull.Trouble{State: resources.StateBackingOff, Asked: h.outcome.Asked, Err: fmt.Errorf("%s: %w", what, err)}
+func (h *reconciler) newTrouble(action string, err error) error {
+	return &pull.Trouble{State: resources.StateBackingOff, Asked: h.outcome.Asked, Err: fmt.Errorf("%s: %w", action, err)}
 }
 
-// follow does what is wished, as far as it may, and returns what it could not. What somebody changes meanwhile is left
+// reconcile does what is wished, as far as it may, and returns what it could not. What somebody changes meanwhile is left
 // for the next time.
-func (h *heldSource) follow(listed *wishes) (problems []problem, err error) {
-	kept, err := h.records()
+func (h *reconciler) reconcile(desired *desiredSet) (problems []problem, err error) {
+	owner, err := h.loadOwnership()
 	if err != nil {
 		return nil, err
 	}
-	there, err := h.resources(kept.owned)
+	existing, err := h.loadResources(owner.owned)
 	if err != nil {
 		return nil, err
 	}
-	p := h.plan(listed, there, kept)
-	if p.before != kept.before { // on record before anything is added
-		change := state.Change{Name: beforeName, Value: []byte(strconv.Itoa(p.before)), Delete: p.before == 0}
+	p := h.makePlan(desired, existing, owner)
+	if p.countAtRefusal != owner.countAtRefusal { // on record before anything is added
+		change := state.Change{Name: beforeName, Value: []byte(strconv.Itoa(p.countAtRefusal)), Delete: p.countAtRefusal == 0}
 		if err := h.page.Write(h.claim.Held, change); err != nil {
 			return nil, err
 		}
@@ -194,18 +194,18 @@ func (h *heldSource) follow(listed *wishes) (problems []problem, err error) {
 				done++
 				continue
 			}
-			p.problems = append(p.problems, problem{c.edits[i].Key, errMeanwhile})
+			p.problems = append(p.problems, problem{c.edits[i].Key, errConflict})
 		}
 		h.o.Meter.Source(c.name, done)
 		if err != nil {
 			return nil, err
 		}
 	}
-	h.o.Meter.Source(resources.SourceRefused, len(p.problems)+listed.more)
+	h.o.Meter.Source(resources.SourceRefused, len(p.problems)+desired.moreInvalidIDs)
 	return p.problems, nil
 }
 
-var errMeanwhile = errors.New("somebody changed it at this moment; it is looked at again at the next poll")
+var errConflict = errors.New("somebody changed it at this moment; it is looked at again at the next poll")
 
 // problem is why something that was listed was not done.
 type problem struct {
@@ -213,9 +213,9 @@ type problem struct {
 	err error
 }
 
-// summary makes one error of problems: the first few, and how many there are, with others that are known by their
+// summarizeProblems makes one error of problems: the first few, and how many there are, with others that are known by their
 // number.
-func summary(problems []problem, others int) error {
+func summarizeProblems(problems []problem, others int) error {
 	if len(problems) == 0 {
 		return nil
 	}
@@ -249,28 +249,28 @@ type spec struct {
 	Kind       string                             `json:"kind"`   // of what is listed
 	Prefix     string                             `json:"prefix"` // of its ids, before those that are listed
 	Format     string                             `json:"format" oneof:"json jsonl"`
-	Items      resources.Expression[body, any]    `json:"items"`       // gives the list; empty: the member data
-	ID         resources.Expression[element, any] `json:"id"`          // of an entry; empty: its member id
-	Template   resources.Expression[entry, any]   `json:"spec"`        // empty: all members but id
+	Items      resources.Expression[listEnv, any] `json:"items"`       // gives the list; empty: the member data
+	ID         resources.Expression[idEnv, any]   `json:"id"`          // of an entry; empty: its member id
+	Template   resources.Expression[specEnv, any] `json:"spec"`        // empty: all members but id
 	MaxRemoval float64                            `json:"max_removal"` // what part of its own it may remove at once
 	Notify     notice.Spec                        `json:"notify"`
 	Recheck    cluster.Duration                   `json:"recheck" min:"1s" max:"8760h"`
 }
 
-// body is what items may name.
-type body struct {
+// listEnv is what items may name.
+type listEnv struct {
 	Data    any               `expr:"data"`
 	Headers map[string]string `expr:"headers"` // by names in lower case
 }
 
-// element is what id may name.
-type element struct {
+// idEnv is what id may name.
+type idEnv struct {
 	Data any `expr:"data"` // one of the list
 }
 
-// entry is what spec may name.
-type entry struct {
-	element
+// specEnv is what spec may name.
+type specEnv struct {
+	idEnv
 	ID string `expr:"id"` // with the prefix
 }
 
@@ -303,40 +303,40 @@ func (s *spec) check(kinds []string) error {
 	)
 }
 
-// maxSpec is the largest spec that is put, in bytes: etcd takes requests of 1.5 MiB.
-const maxSpec = 1 << 20
+// maxSpecBytes is the largest spec that is put, in bytes: etcd takes requests of 1.5 MiB.
+const maxSpecBytes = 1 << 20
 
-// wish is the spec that the list wants a resource to have, or why the entry is no good.
-type wish struct {
+// desiredSpec is the spec that the list wants a resource to have, or why the entry is no good.
+type desiredSpec struct {
 	spec []byte
 	err  error
 }
 
-// wishes are what a list asks for. Of bad entries without a usable id only the first few are kept: the url may list a
+// desiredSet are what a list asks for. Of bad entries without a usable id only the first few are kept: the url may list a
 // million of something else.
-type wishes struct {
-	of       map[cluster.Key]wish
-	entries  int
-	lost     []problem // of the first maxLost entries without a usable id
-	more     int       // others
-	nameless bool      // one may stand for any resource
+type desiredSet struct {
+	specs          map[cluster.Key]desiredSpec
+	entries        int
+	invalidIDs     []problem // of the first maxLost entries without a usable id
+	moreInvalidIDs int       // others
+	hasMissingID   bool      // one may stand for any resource
 }
 
-const maxLost = 10
+const maxInvalidIDs = 10
 
-// list reads an answer. It returns an error if the list can't be trusted as a whole. It holds one entry at a time in
+// parseList reads an answer. It returns an error if the list can't be trusted as a whole. It holds one entry at a time in
 // memory, beside the wishes.
-func (s *spec) list(a *pull.Answer) (*wishes, error) {
+func (s *spec) parseList(a *pull.Answer) (*desiredSet, error) {
 	clean, err := text.UTF8(a.Body)
 	if err != nil {
 		return nil, fmt.Errorf("read list: it %w", err)
 	}
-	w := &wishes{of: map[cluster.Key]wish{}}
+	w := &desiredSet{specs: map[cluster.Key]desiredSpec{}}
 	switch {
 	case s.Format == formatLines:
-		return w, s.each(json.NewDecoder(bytes.NewReader(clean)), w)
+		return w, s.addEntries(json.NewDecoder(bytes.NewReader(clean)), w)
 	case !s.Items.Empty():
-		return w, s.pick(a, clean, w)
+		return w, s.addSelectedItems(a, clean, w)
 	}
 	var wrapped struct {
 		Data json.RawMessage `json:"data"`
@@ -357,11 +357,11 @@ func (s *spec) list(a *pull.Answer) (*wishes, error) {
 	if _, err := dec.Token(); err != nil {
 		return nil, fmt.Errorf("read list: %w", err)
 	}
-	return w, s.each(dec, w)
+	return w, s.addEntries(dec, w)
 }
 
-// each adds the entries that follow, up to the end of the list or text.
-func (s *spec) each(dec *json.Decoder, w *wishes) error {
+// addEntries adds the entries that follow, up to the end of the list or text.
+func (s *spec) addEntries(dec *json.Decoder, w *desiredSet) error {
 	var entry json.RawMessage // its memory is used again
 	for s.Format == formatLines || dec.More() {
 		switch err := dec.Decode(&entry); {
@@ -375,11 +375,12 @@ func (s *spec) each(dec *json.Decoder, w *wishes) error {
 	return nil
 }
 
-// pick adds the entries of the list that items gives.
-func (s *spec) pick(a *pull.Answer, text []byte, w *wishes) error {
-	b := body{Headers: a.Headers()}
+// addSelectedItems adds the entries of the list that items gives.
+func (s *spec) addSelectedItems(a *pull.Answer, text []byte, w *desiredSet) error {
+	b := listEnv{Headers: a.Headers()}
 	var err error
-	if b.Data, err = resources.ParseExact(text); err != nil {
+	b.Data, err = resources.ParseExact(text)
+	if err != nil {
 		return fmt.Errorf("read list: %w", err)
 	}
 	value, err := s.Items.Eval(b)
@@ -402,39 +403,40 @@ func (s *spec) pick(a *pull.Answer, text []byte, w *wishes) error {
 
 // add takes in one entry. Without a usable id it is known by its number. If several entries have the same id and
 // different specs, none of them counts.
-func (w *wishes) add(s *spec, entry json.RawMessage) {
+func (w *desiredSet) add(s *spec, entry json.RawMessage) {
 	w.entries++
-	id, spec, err := s.read(entry)
-	w.nameless = w.nameless || id == ""
-	if wrong := cluster.CheckID(id); wrong != nil {
-		if len(w.lost) == maxLost {
-			w.more++
+	id, spec, err := s.parseEntry(entry)
+	w.hasMissingID = w.hasMissingID || id == ""
+	if idErr := cluster.CheckID(id); idErr != nil {
+		if len(w.invalidIDs) == maxInvalidIDs {
+			w.moreInvalidIDs++
 			return
 		}
-		w.lost = append(w.lost, problem{cluster.Key{Kind: s.Kind, ID: fmt.Sprintf("entry %d", w.entries)}, cmp.Or(err, wrong)})
+		w.invalidIDs = append(w.invalidIDs, problem{cluster.Key{Kind: s.Kind, ID: fmt.Sprintf("entry %d", w.entries)}, cmp.Or(err, idErr)})
 		return
 	}
 	k := cluster.Key{Kind: s.Kind, ID: id}
-	now := wish{spec: spec, err: err}
-	if before, twice := w.of[k]; twice && (err != nil || before.err != nil || digestOfSpec(before.spec) != digestOfSpec(spec)) {
-		now = wish{err: errors.New("it is listed twice, with different specs")}
+	desired := desiredSpec{spec: spec, err: err}
+	if before, twice := w.specs[k]; twice && (err != nil || before.err != nil || canonicalDigest(before.spec) != canonicalDigest(spec)) {
+		desired = desiredSpec{err: errors.New("it is listed twice, with different specs")}
 	}
-	w.of[k] = now
+	w.specs[k] = desired
 }
 
-// read returns id and spec of an entry. The id has its prefix, and may still be one that no resource can have.
-func (s *spec) read(raw json.RawMessage) (id string, spec []byte, err error) {
+// parseEntry returns id and spec of an entry. The id has its prefix, and may still be one that no resource can have.
+func (s *spec) parseEntry(raw json.RawMessage) (id string, spec []byte, err error) {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(raw, &members); err != nil && (s.ID.Empty() || s.Template.Empty()) {
 		return "", nil, errors.New("it is no object")
 	}
-	e := element{}
+	e := idEnv{}
 	if !s.ID.Empty() || !s.Template.Empty() {
-		if e.Data, err = resources.ParseExact(raw); err != nil {
+		e.Data, err = resources.ParseExact(raw)
+		if err != nil {
 			return "", nil, err
 		}
 	}
-	if id, err = s.idOf(members, e); err != nil {
+	if id, err = s.entryID(members, e); err != nil {
 		return "", nil, err
 	}
 	id = s.Prefix + id
@@ -443,21 +445,21 @@ func (s *spec) read(raw json.RawMessage) (id string, spec []byte, err error) {
 		spec, err = resources.EncodeJSON(members)
 	} else {
 		var value any
-		if value, err = s.Template.Eval(entry{e, id}); err == nil {
+		if value, err = s.Template.Eval(specEnv{e, id}); err == nil {
 			spec, err = resources.EncodeJSON(value)
 		}
 		if err != nil {
 			err = fmt.Errorf("evaluate spec: %w", err)
 		}
 	}
-	if err == nil && len(spec) > maxSpec {
-		err = fmt.Errorf("its spec has %d bytes; %d is the most", len(spec), maxSpec)
+	if err == nil && len(spec) > maxSpecBytes {
+		err = fmt.Errorf("its spec has %d bytes; %d is the most", len(spec), maxSpecBytes)
 	}
 	return id, spec, err
 }
 
-// idOf returns the id of an entry, without prefix.
-func (s *spec) idOf(members map[string]json.RawMessage, e element) (string, error) {
+// entryID returns the id of an entry, without prefix.
+func (s *spec) entryID(members map[string]json.RawMessage, e idEnv) (string, error) {
 	var value any
 	var err error
 	if !s.ID.Empty() {

@@ -23,7 +23,7 @@ func TestSourceFollowsTheList(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1", "b=1"))
 	spec := s.spec(t, all+`, "prefix": "p-"`)
-	h := rig.hold("s", spec)
+	h := rig.startSource("s", spec)
 	rig.put(socket("mine"), `{"url": "wss://x.example/0"}`)
 	for i, step := range []struct{ list, want string }{
 		{list("a=1", "b=1"), "mine=0 p-a=1 p-b=1"},
@@ -32,28 +32,28 @@ func TestSourceFollowsTheList(t *testing.T) {
 		{list(), "mine=0"},
 		{list("a=3"), "mine=0 p-a=3"},
 	} {
-		s.now(says(step.list))
-		h.once(t)
-		rig.is(fmt.Sprint("step ", i), step.want, "s", "")
+		s.setHandler(respondWith(step.list))
+		h.pollOnce(t)
+		rig.expect(fmt.Sprint("step ", i), step.want, "s", "")
 		if i%2 == 0 {
-			h = rig.hold("s", spec)
+			h = rig.startSource("s", spec)
 		}
 	}
 	if got := fmt.Sprint(rig.changes); got != "map[added:4 removed:3 updated:1]" {
 		t.Errorf("counted %s", got)
 	}
 	before := rig.put("topics/x/y", "z")
-	h.once(t)
-	h.once(t)
+	h.pollOnce(t)
+	h.pollOnce(t)
 	if after := rig.put("topics/x/y", "z"); after != before+1 {
 		t.Errorf("%d writes though nothing had changed", after-before-1)
 	}
 	rig.put(socket("p-a"), "")
-	h.once(t)
-	rig.is("deleted by hand", "mine=0", "s", "")
-	h.done = h.done.Add(-time.Hour)
-	h.once(t)
-	rig.is("an hour later", "mine=0 p-a=3", "s", "")
+	h.pollOnce(t)
+	rig.expect("deleted by hand", "mine=0", "s", "")
+	h.reconciledAt = h.reconciledAt.Add(-time.Hour)
+	h.pollOnce(t)
+	rig.expect("an hour later", "mine=0 p-a=3", "s", "")
 }
 
 // A server that says that nothing has changed, or gives the same again, costs no more than that.
@@ -61,7 +61,7 @@ func TestSourceAsksConditionally(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, "")
 	conditional := 0
-	s.now(func(w http.ResponseWriter, r *http.Request) {
+	s.setHandler(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("ETag", `"1"`)
 		if r.Header.Get("If-None-Match") != "" {
 			conditional++
@@ -70,18 +70,18 @@ func TestSourceAsksConditionally(t *testing.T) {
 		}
 		fmt.Fprint(w, list("a=1"))
 	})
-	h := rig.hold("s", s.spec(t, ""))
+	h := rig.startSource("s", s.spec(t, ""))
 	for range 3 {
-		h.once(t)
+		h.pollOnce(t)
 	}
-	h.done = time.Time{}
+	h.reconciledAt = time.Time{}
 	if conditional != 2 {
 		t.Errorf("asked with an ETag %d times", conditional)
 	}
-	if h.once(t); conditional != 2 {
+	if h.pollOnce(t); conditional != 2 {
 		t.Error("asked with an ETag though not all was done")
 	}
-	rig.is("304", "a=1", "s", "")
+	rig.expect("304", "a=1", "s", "")
 }
 
 // What is somebody else's stays as it is, and is said: what was there before, what was changed since, and what another
@@ -90,66 +90,66 @@ func TestSourceTouchesNothingElse(t *testing.T) {
 	rig := newRig(t)
 	s, other := serve(t, list("a=1", "b=1", "c=1")), serve(t, list("c=9", "d=9"))
 	rig.put(socket("a"), `{"url": "wss://x.example/mine"}`)
-	h, second := rig.hold("s", s.spec(t, all)), rig.hold("t", other.spec(t, all))
-	h.once(t)
-	second.once(t)
-	rig.is("there before", "a=mine b=1 c=1 d=9", "s", `"a": it is not this source's`)
-	rig.is("two sources", "a=mine b=1 c=1 d=9", "t", `"c": it is not this source's`)
+	h, second := rig.startSource("s", s.spec(t, all)), rig.startSource("t", other.spec(t, all))
+	h.pollOnce(t)
+	second.pollOnce(t)
+	rig.expect("there before", "a=mine b=1 c=1 d=9", "s", `"a": it is not this source's`)
+	rig.expect("two sources", "a=mine b=1 c=1 d=9", "t", `"c": it is not this source's`)
 	rig.put(socket("b"), `{"url": "wss://x.example/changed"}`)
-	s.now(says(list("b=2", "c=2")))
-	h.once(t)
-	rig.is("changed by hand", "a=mine b=changed c=2 d=9", "s", `"b": it is not`)
-	s.now(says(list("c=2")))
-	h.once(t)
-	rig.is("changed, and listed no more", "a=mine b=changed c=2 d=9", "s", "")
-	s.now(says(list("b=2", "c=2")))
-	h.once(t)
-	rig.is("listed again", "a=mine b=changed c=2 d=9", "s", `"b": it is not`)
+	s.setHandler(respondWith(list("b=2", "c=2")))
+	h.pollOnce(t)
+	rig.expect("changed by hand", "a=mine b=changed c=2 d=9", "s", `"b": it is not`)
+	s.setHandler(respondWith(list("c=2")))
+	h.pollOnce(t)
+	rig.expect("changed, and listed no more", "a=mine b=changed c=2 d=9", "s", "")
+	s.setHandler(respondWith(list("b=2", "c=2")))
+	h.pollOnce(t)
+	rig.expect("listed again", "a=mine b=changed c=2 d=9", "s", `"b": it is not`)
 	rig.put(socket("b"), `{"url":"wss://x.example/1"}`) // what the source had put, which is somebody else's now
-	s.now(says(list("c=2", "b=2")))
-	h.once(t)
-	rig.is("as it was long ago", "a=mine b=1 c=2 d=9", "s", `"b": it is not`)
+	s.setHandler(respondWith(list("c=2", "b=2")))
+	h.pollOnce(t)
+	rig.expect("as it was long ago", "a=mine b=1 c=2 d=9", "s", `"b": it is not`)
 	rig.put(socket("b"), "")
-	s.now(says(list("b=3", "c=2")))
-	h.once(t)
-	rig.is("gone", "a=mine b=3 c=2 d=9", "s", "")
+	s.setHandler(respondWith(list("b=3", "c=2")))
+	h.pollOnce(t)
+	rig.expect("gone", "a=mine b=3 c=2 d=9", "s", "")
 	rig.put(socket("b"), `{"url":"wss://x.example/3"}`) // as drm retry does
-	s.now(says(list("c=2", "b=4")))
-	h.once(t)
-	rig.is("put again as it was", "a=mine b=4 c=2 d=9", "s", "")
-	other.now(says(list("d=8")))
-	second.once(t)
-	s.now(says(list()))
-	h.once(t)
-	rig.is("all gone", "a=mine d=8", "s", "")
+	s.setHandler(respondWith(list("c=2", "b=4")))
+	h.pollOnce(t)
+	rig.expect("put again as it was", "a=mine b=4 c=2 d=9", "s", "")
+	other.setHandler(respondWith(list("d=8")))
+	second.pollOnce(t)
+	s.setHandler(respondWith(list()))
+	h.pollOnce(t)
+	rig.expect("all gone", "a=mine d=8", "s", "")
 }
 
 // More than max_removal is not removed at once, and it is said; all else goes on.
 func TestSourceRefusesMassRemoval(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1", "b=1", "c=1", "d=1"))
-	h := rig.hold("s", s.spec(t, ""))
-	h.once(t)
+	h := rig.startSource("s", s.spec(t, ""))
+	h.pollOnce(t)
 	for i := range 20 {
 		rig.put(socket(fmt.Sprint("mine", i+10)), `{"url": "wss://x.example/0"}`)
 	}
-	mine := strings.TrimPrefix(rig.there(), "a=1 b=1 c=1 d=1")
+	mine := strings.TrimPrefix(rig.listResources(), "a=1 b=1 c=1 d=1")
 	for _, step := range []struct{ list, want, says string }{
 		{list(), "a=1 b=1 c=1 d=1", "4 resources of this source are listed no more"},
 		{list("e=1", "a=2"), "a=2 b=1 c=1 d=1 e=1", "3 resources"},
 		{list("e=1", "a=2", "b=1"), "a=2 b=1 e=1", ""},
 		{list("e=1"), "a=2 b=1 e=1", "more than max_removal (0.5) lets go at once of the 3 that there were"},
 	} {
-		s.now(says(step.list))
-		h.once(t)
-		rig.is(step.list, step.want+mine, "s", step.says)
+		s.setHandler(respondWith(step.list))
+		h.pollOnce(t)
+		rig.expect(step.list, step.want+mine, "s", step.says)
 	}
-	h = rig.hold("s", s.spec(t, all))
-	h.once(t)
-	rig.is("told to", "e=1"+mine, "s", "")
-	h = rig.hold("s", s.spec(t, all+`, "prefix": "new-"`))
-	h.once(t)
-	rig.is("another prefix", strings.TrimSpace(mine)+" new-e=1", "s", "")
+	h = rig.startSource("s", s.spec(t, all))
+	h.pollOnce(t)
+	rig.expect("told to", "e=1"+mine, "s", "")
+	h = rig.startSource("s", s.spec(t, all+`, "prefix": "new-"`))
+	h.pollOnce(t)
+	rig.expect("another prefix", strings.TrimSpace(mine)+" new-e=1", "s", "")
 }
 
 // What was refused is not removed an hour later, by this holder or the next, because as many others were put meanwhile
@@ -157,34 +157,34 @@ func TestSourceRefusesMassRemoval(t *testing.T) {
 func TestRefusedStaysRefused(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1", "b=1", "c=1", "d=1"))
-	h := rig.hold("s", s.spec(t, ""))
-	h.once(t)
-	s.now(says(list("e=1", "f=1", "g=1", "h=1")))
-	h.once(t)
+	h := rig.startSource("s", s.spec(t, ""))
+	h.pollOnce(t)
+	s.setHandler(respondWith(list("e=1", "f=1", "g=1", "h=1")))
+	h.pollOnce(t)
 	const want, says4 = "a=1 b=1 c=1 d=1 e=1 f=1 g=1 h=1", "of the 4 that there were"
-	rig.is("another list", want, "s", says4)
-	h.done = h.done.Add(-time.Hour)
-	h.once(t)
-	rig.is("an hour later", want, "s", says4)
-	rig.hold("s", s.spec(t, "")).once(t)
-	rig.is("another holder", want, "s", says4)
-	s.now(says(list("i=1")))
-	rig.hold("s", s.spec(t, all)).once(t)
-	rig.is("told to", "i=1", "s", "")
-	s.now(says(list("i=1", "j=1")))
-	h = rig.hold("s", s.spec(t, ""))
-	h.once(t)
-	s.now(says(list("i=1")))
-	h.once(t)
-	rig.is("and then as before", "i=1", "s", "")
+	rig.expect("another list", want, "s", says4)
+	h.reconciledAt = h.reconciledAt.Add(-time.Hour)
+	h.pollOnce(t)
+	rig.expect("an hour later", want, "s", says4)
+	rig.startSource("s", s.spec(t, "")).pollOnce(t)
+	rig.expect("another holder", want, "s", says4)
+	s.setHandler(respondWith(list("i=1")))
+	rig.startSource("s", s.spec(t, all)).pollOnce(t)
+	rig.expect("told to", "i=1", "s", "")
+	s.setHandler(respondWith(list("i=1", "j=1")))
+	h = rig.startSource("s", s.spec(t, ""))
+	h.pollOnce(t)
+	s.setHandler(respondWith(list("i=1")))
+	h.pollOnce(t)
+	rig.expect("and then as before", "i=1", "s", "")
 }
 
 // A list that is no good changes nothing, an entry that is no good nothing but itself.
 func TestBadLists(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1", "b=1"))
-	h := rig.hold("s", s.spec(t, all))
-	h.once(t)
+	h := rig.startSource("s", s.spec(t, all))
+	h.pollOnce(t)
 	for answer, problem := range map[string]string{
 		list("a=2")[:20]:                   "unexpected end of JSON",
 		list("a=2") + "x":                  "invalid character",
@@ -196,7 +196,7 @@ func TestBadLists(t *testing.T) {
 		"{\"data\": [{\"id\": \"\xff\"}]}": "not valid UTF-8",
 		"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n" + `{"data": []}`: "unexpected EOF",
 	} {
-		s.now(func(w http.ResponseWriter, _ *http.Request) {
+		s.setHandler(func(w http.ResponseWriter, _ *http.Request) {
 			if strings.HasPrefix(answer, "HTTP") {
 				conn, _, err := w.(http.Hijacker).Hijack()
 				if err == nil {
@@ -207,67 +207,67 @@ func TestBadLists(t *testing.T) {
 			}
 			fmt.Fprint(w, answer)
 		})
-		h.once(t)
-		rig.is(answer, "a=1 b=1", "s", problem)
+		h.pollOnce(t)
+		rig.expect(answer, "a=1 b=1", "s", problem)
 	}
 	for entry, problem := range map[string]string{
 		`{"id": "x/y", "url": "wss://x.example/1"}`: `"entry 3": read id "x/y"`,
 		`{"url": "wss://x.example/1"}`:              `"entry 3": it has no id`,
 		`{"id": 1.5, "url": "wss://x.example/1"}`:   `"entry 3": it has no id`,
 		`7`: `"entry 3": it is no object`,
-		`{"id": "x", "urll": "wss://x.example/1"}`:                   `"x": read spec: line 1, column 2: urll is not a known field`,
-		`{"id": "b", "url": "wss://x.example/2"}`:                    `"b": it is listed twice`,
-		`{"id": "x", "url": "` + strings.Repeat("u", maxSpec) + `"}`: `"x": its spec has`,
+		`{"id": "x", "urll": "wss://x.example/1"}`:                        `"x": read spec: line 1, column 2: urll is not a known field`,
+		`{"id": "b", "url": "wss://x.example/2"}`:                         `"b": it is listed twice`,
+		`{"id": "x", "url": "` + strings.Repeat("u", maxSpecBytes) + `"}`: `"x": its spec has`,
 	} {
-		s.now(says(`{"data": [{"id": "a", "url": "wss://x.example/1"}, {"id": "b", "url": "wss://x.example/1"}, ` + entry + `]}`))
-		h.once(t)
-		rig.is(entry[:min(len(entry), 60)], "a=1 b=1", "s", problem)
+		s.setHandler(respondWith(`{"data": [{"id": "a", "url": "wss://x.example/1"}, {"id": "b", "url": "wss://x.example/1"}, ` + entry + `]}`))
+		h.pollOnce(t)
+		rig.expect(entry[:min(len(entry), 60)], "a=1 b=1", "s", problem)
 	}
-	s.now(says(list("a=2", "b=1", "b=1", "c=1")))
-	h.once(t)
-	rig.is("the same twice", "a=2 b=1 c=1", "s", "")
+	s.setHandler(respondWith(list("a=2", "b=1", "b=1", "c=1")))
+	h.pollOnce(t)
+	rig.expect("the same twice", "a=2 b=1 c=1", "s", "")
 }
 
 // Other forms: an entry a line, and what expressions make of anything else.
 func TestForms(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, `{"id": 7, "url": "wss://x.example/1"}{"id": 12345678901234567891, "url": "wss://x.example/3"}`+"\n"+`{"id":"b","url":"wss://x.example/2"}`+"\n\n")
-	h := rig.hold("s", s.spec(t, all+`, "format": "jsonl"`))
-	h.once(t)
-	rig.is("lines", "12345678901234567891=3 7=1 b=2", "s", "")
-	s.now(says(`{"id": "b", "url": "wss://x.example/2"}` + "\n" + `{"id": "c", `))
-	h.once(t)
-	rig.is("a line cut off", "12345678901234567891=3 7=1 b=2", "s", "entry 2")
-	s.now(says(`["x", "y"]`))
-	h = rig.hold("s", s.spec(t, all+`, "prefix": "e-", "items": "data", "id": "data", "spec": "{\"url\": \"wss://x.example/\" + id}"`))
-	h.once(t)
-	rig.is("expressions", "e-x=e-x e-y=e-y", "s", "")
-	s.now(says(`{}`))
-	h.once(t)
-	rig.is("no list", "e-x=e-x e-y=e-y", "s", "it gave no list")
-	s.now(says(`"x,y"`))
-	h = rig.hold("s", s.spec(t, all+`, "prefix": "e-", "items": "split(data, \",\")", "id": "data", "spec": "{\"url\": \"wss://x.example/\" + id}"`))
-	h.once(t)
-	rig.is("a list of texts", "e-x=e-x e-y=e-y", "s", "")
+	h := rig.startSource("s", s.spec(t, all+`, "format": "jsonl"`))
+	h.pollOnce(t)
+	rig.expect("lines", "12345678901234567891=3 7=1 b=2", "s", "")
+	s.setHandler(respondWith(`{"id": "b", "url": "wss://x.example/2"}` + "\n" + `{"id": "c", `))
+	h.pollOnce(t)
+	rig.expect("a line cut off", "12345678901234567891=3 7=1 b=2", "s", "entry 2")
+	s.setHandler(respondWith(`["x", "y"]`))
+	h = rig.startSource("s", s.spec(t, all+`, "prefix": "e-", "items": "data", "id": "data", "spec": "{\"url\": \"wss://x.example/\" + id}"`))
+	h.pollOnce(t)
+	rig.expect("expressions", "e-x=e-x e-y=e-y", "s", "")
+	s.setHandler(respondWith(`{}`))
+	h.pollOnce(t)
+	rig.expect("no list", "e-x=e-x e-y=e-y", "s", "it gave no list")
+	s.setHandler(respondWith(`"x,y"`))
+	h = rig.startSource("s", s.spec(t, all+`, "prefix": "e-", "items": "split(data, \",\")", "id": "data", "spec": "{\"url\": \"wss://x.example/\" + id}"`))
+	h.pollOnce(t)
+	rig.expect("a list of texts", "e-x=e-x e-y=e-y", "s", "")
 }
 
 // A holder that was replaced changes nothing any more. A source that is down for long leaves everything as it is.
 func TestSourceIsFenced(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1"))
-	old := rig.hold("s", s.spec(t, all))
-	old.once(t)
+	old := rig.startSource("s", s.spec(t, all))
+	old.pollOnce(t)
 	for range 3 {
-		s.now(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) })
-		old.once(t)
-		rig.is("down", "a=1", "s", "502")
+		s.setHandler(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) })
+		old.pollOnce(t)
+		rig.expect("down", "a=1", "s", "502")
 	}
-	rig.hold("s", s.spec(t, all)).once(t)
-	s.now(says(list("a=2", "b=1")))
+	rig.startSource("s", s.spec(t, all)).pollOnce(t)
+	s.setHandler(respondWith(list("a=2", "b=1")))
 	if err := old.loop.Poll(old.poll); !errors.Is(err, state.ErrFenced) {
 		t.Errorf("%v", err)
 	}
-	rig.is("fenced", "a=1", "s", "502")
+	rig.expect("fenced", "a=1", "s", "502")
 }
 
 // What is wrong with a spec is said.
@@ -303,9 +303,9 @@ func TestAListOfSomethingElse(t *testing.T) {
 		return m.HeapAlloc
 	}
 	before := held()
-	w, err := new(spec).list(&pull.Answer{Body: body})
-	if err != nil || len(w.lost) != maxLost || w.more != many-maxLost || !w.nameless {
-		t.Fatalf("read as %d and %d more, %v", len(w.lost), w.more, err)
+	w, err := new(spec).parseList(&pull.Answer{Body: body})
+	if err != nil || len(w.invalidIDs) != maxInvalidIDs || w.moreInvalidIDs != many-maxInvalidIDs || !w.hasMissingID {
+		t.Fatalf("read as %d and %d more, %v", len(w.invalidIDs), w.moreInvalidIDs, err)
 	}
 	if after := held(); after > before+1<<20 {
 		t.Errorf("%d bytes are kept of it", after-before)

@@ -20,18 +20,18 @@ var pollMutants = []mutant{
 	{
 		rule: "What a poll found is on record only after the sink has taken it.", broken: "the record is written first",
 		edits: []edit{{
-			"resources/httppoll/poll.go", "	done, ended := r.send()\n", "	done, ended := len(r.items), error(nil)\n	defer r.send()\n",
+			"resources/httppoll/poll.go", "	done, stopErr := r.send()\n", "	done, stopErr := len(r.items), error(nil)\n	defer r.send()\n",
 		}},
 		in: "resources/httppoll", test: "TestEndBetweenSinkAndRecord", says: `the first holder|the receiver got`,
 	},
 	{
 		rule: "A cursor moves on at the end of a poll that went well.", broken: "it does as soon as it is known",
-		edits: []edit{{"resources/httppoll/pagination.go", "more, err = w.advance(p)\n", "more, err = w.advance(p)\nr.heldPoll.record.Cursor = w.cursor\n"}},
+		edits: []edit{{"resources/httppoll/pagination.go", "more, err = w.advance(p)\n", "more, err = w.advance(p)\nr.poller.record.Cursor = w.cursor\n"}},
 		in:    "resources/httppoll", test: "TestCursor", says: `step 2`,
 	},
 	{
 		rule: "A poll goes through each page once.", broken: "a link back is followed",
-		edits: []edit{{"resources/httppoll/pagination.go", "case seenAt > 0 && seenAt <= p.Page, again:", "case again:"}},
+		edits: []edit{{"resources/httppoll/pagination.go", "case seenAt > 0 && seenAt <= p.Page, isRepeat:", "case isRepeat:"}},
 		in:    "resources/httppoll", test: "TestPages", says: `link in circles`,
 	},
 	{
@@ -56,7 +56,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A job runs once at each of its times, whoever holds it.", broken: "the record's whole seconds are taken as they are",
-		edits: []edit{{"resources/pull/schedule.go", "p.tick(last.Add(time.Second))", "p.tick(last)"}},
+		edits: []edit{{"resources/pull/schedule.go", "p.nextTick(last.Add(time.Second))", "p.nextTick(last)"}},
 		in:    "resources/pull", test: "TestFirst", says: `polled at its time, to the second`,
 	},
 	{
@@ -71,7 +71,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "What is not its own a source never touches.", broken: "what somebody has changed counts as its own",
-		edits: []edit{{"resources/source/plan.go", "(!recorded || as.spec != now.spec)", "(!recorded || as.spec == digest{})"}},
+		edits: []edit{{"resources/source/plan.go", "(!recorded || rec.specDigest != current.specDigest)", "(!recorded || rec.specDigest == digest{})"}},
 		in:    "resources/source", test: "TestSourceTouchesNothingElse", says: `changed by hand`,
 	},
 	{
