@@ -92,6 +92,7 @@ func (p *parser) parseLine(events []Event, line []byte) []Event {
 	return events
 }
 
+// parseField applies one field line of a server-sent event. It ignores comments and unknown fields.
 func (p *parser) parseField(line []byte) {
 	if !utf8.Valid(line) {
 		line = bytes.ToValidUTF8(line, []byte("\ufffd"))
@@ -115,9 +116,11 @@ func (p *parser) parseField(line []byte) {
 }
 
 const (
-	maxID     = 4 << 10 // bytes of an id that is stored and sent back
-	recentIDs = 16      // events that keep their message id if the server replays them unasked
-	watchIDs  = 512     // ids of one connection among which a repetition is detected
+	maxID = 4 << 10 // bytes of an id that is stored and sent back
+	// events that keep their message id if the server replays them unrequested
+	// #8a8m5x -
+	recentIDs = 16
+	watchIDs  = 512 // ids of one connection among which a repetition is detected
 )
 
 // IDs describes the ids that a server has sent, and is stored with the resource. The standard lets a server use id for
@@ -187,12 +190,14 @@ func (i *Identifier) Identify(e Event) (id string, jumped bool) {
 // compareIDs orders ids by length and then by text, which is the natural order of counters and timestamps.
 func compareIDs(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
+// subtractIDs returns a - b, and reports whether both ids are integers.
 func subtractIDs(a, b string) (difference int64, numeric bool) {
 	x, errA := strconv.ParseInt(a, 10, 64)
 	y, errB := strconv.ParseInt(b, 10, 64)
 	return x - y, errA == nil && errB == nil
 }
 
+// hashEvent returns a hash of the event's id, name and data.
 func hashEvent(e Event) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(e.ID + "\n" + e.Name + "\n")) // a hash never fails

@@ -45,7 +45,7 @@ const (
 	minBuffer, maxBuffer = 512, 64 << 10
 )
 
-// Options are the fields of a spec that are about streams. Begin with Defaults.
+// Options holds the spec fields that configure streams. Start from Defaults.
 type Options struct {
 	Mode         string                 `json:"stream" oneof:"auto sse lines never"`
 	IdleTimeout  cluster.Duration       `json:"idle_timeout" min:"0s" max:"8760h"`
@@ -53,15 +53,15 @@ type Options struct {
 	ConnectLimit resources.ConnectLimit `json:"connect_limit"`
 }
 
-// Defaults returns the values of the fields that a spec leaves out. They are those of a websocket.
+// Defaults returns the defaults of the fields that a spec omits. They match those of the websocket kind.
 func Defaults() Options {
 	return Options{Mode: Auto, Reconnect: resources.DefaultReconnect(time.Second, time.Minute), ConnectLimit: resources.DefaultConnectLimit()}
 }
 
 // Limits bound a response.
 type Limits struct {
-	Timeout time.Duration // without a byte
-	MaxSize int           // of an event
+	Timeout time.Duration // the longest time without receiving a byte
+	MaxSize int           // the size limit of an event
 }
 
 // Stream is the state of one run's stream across its connections. It is not for concurrent use.
@@ -79,7 +79,7 @@ type Stream struct {
 
 	backoff       resources.Pauses
 	probed        bool          // Framing is a guess about the current response
-	maybeFinite   bool          // that response has ended in time for an ordinary one
+	maybeFinite   bool          // that response ended soon enough to be an ordinary one
 	firstLineHash uint64        // the hash of its first line
 	retry         time.Duration // the server's reconnection time
 	openFor       time.Duration // how long the last connection was open
@@ -101,7 +101,7 @@ func New(spec *Options, c cluster.Claim, framing string) *Stream {
 }
 
 // Detect sets Framing from the headers of a successful response. It reports whether the response may be a stream of
-// lines, which only Probe can tell.
+// lines, which the caller must then determine with Probe.
 func (s *Stream) Detect(header http.Header) (probe bool, err error) {
 	media, _, _ := mime.ParseMediaType(header.Get("Content-Type"))
 	s.probed = false
@@ -207,7 +207,8 @@ func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func(
 	}
 }
 
-// recordEnd records the end of a connection.
+// recordEnd records why a connection ended, and opens a gap from complete unless one is open. advanced means that the
+// connection changed LastID.
 func (s *Stream) recordEnd(reason error, complete time.Time, limits Limits, advanced bool) {
 	closed := errors.Is(reason, ErrClosed)
 	s.maybeFinite = closed && s.probed && s.openFor < limits.Timeout
@@ -220,8 +221,8 @@ func (s *Stream) recordEnd(reason error, complete time.Time, limits Limits, adva
 	}
 }
 
-// NextDelay returns the time until the next connection, and the number of consecutive failures. asked is the delay that
-// the response headers ask for. maxRetry limits the server's reconnection time.
+// NextDelay returns the delay before the next connection, and the number of consecutive failures. asked is the delay
+// that the response headers request. maxRetry limits the server's reconnection time.
 func (s *Stream) NextDelay(authFailed bool, asked, maxRetry time.Duration) (delay time.Duration, failures int) {
 	delay, s.openFor = s.backoff.Next(s.openFor), 0
 	retry := min(s.retry, maxRetry)

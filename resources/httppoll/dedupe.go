@@ -13,25 +13,27 @@ import (
 
 const (
 	seenDir = "seen/"
-	// segmentCapacity is how many items are remembered under one key: what one new item makes to be written anew is 4 KiB
-	// at the most, however many are remembered, and atOnce of them take three keys of one write.
+	// segmentCapacity is the number of items stored under one key. Adding an item then rewrites at most 4 KiB, however
+	// large the window is, and batchSize items change at most three keys.
 	segmentCapacity = 512
 )
 
-// dedupeWindow remembers delivered items by 8 bytes each, in segments, each a key in the store. New items go into the last
-// segment, and the first is forgotten as a whole. An item that is still listed is added again once a quarter of its
-// time to live is over, or half of all items came after it. So an item is remembered for 1 to 1.5 times its time to
-// live after it was last listed. And nothing of a list that fills less than half of the window is forgotten between two
-// polls, however far apart they are.
+// dedupeWindow remembers delivered items as 8-byte hashes, in segments that are each one key in the store. New items go
+// into the last segment, and the first segment is evicted as a whole.
+//
+// An item that is still listed is added again after a quarter of the TTL, or once max/2 newer items follow it. An item
+// is therefore remembered for 1 to 1.5 times the TTL after it was last listed. If a list fills less than half of the
+// window, none of its items is evicted between two polls, however far apart they are.
 type dedupeWindow struct {
 	max      int
 	ttl      time.Duration
 	segments []*segment
-	size     int // of all
+	size     int // items in all segments
 }
 
+// segment is a part of a dedupeWindow that is stored under one key.
 type segment struct {
-	number    uint64    // its name
+	number    uint64    // determines the key
 	createdAt time.Time // when its first item was added
 	items     []uint64
 }
@@ -40,7 +42,7 @@ func newDedupeWindow(d dedupeSpec) *dedupeWindow {
 	return &dedupeWindow{max: d.Max, ttl: time.Duration(d.TTL)}
 }
 
-// load adds a segment as it lies in the store. They come in the order of their names.
+// load appends a stored segment. Call it in key order.
 func (w *dedupeWindow) load(r state.Record) error {
 	number, err := strconv.ParseUint(strings.TrimPrefix(r.Name, seenDir), 16, 64)
 	if err != nil || len(r.Value) < 8 || len(r.Value)%8 != 0 {
@@ -54,7 +56,8 @@ func (w *dedupeWindow) load(r state.Record) error {
 	return nil
 }
 
-// knownItems returns the items that are remembered. The value is true for those to add again when they are still listed.
+// knownItems returns the items in the window. The value is true for an item that must be added again if it is still
+// listed.
 func (w *dedupeWindow) knownItems(now time.Time) map[uint64]bool {
 	known := make(map[uint64]bool, w.size)
 	behind := w.size
@@ -67,12 +70,12 @@ func (w *dedupeWindow) knownItems(now time.Time) map[uint64]bool {
 	return known
 }
 
-// needsRefresh tells whether a segment is so old that its items are to be added again.
+// needsRefresh reports whether s is so old that its items must be added again when they are listed.
 func (w *dedupeWindow) needsRefresh(s *segment, now time.Time) bool {
 	return now.Sub(s.createdAt) > w.ttl/4
 }
 
-// add remembers items and returns what is to be written for it.
+// add adds items to the window and returns the writes that store the changed segments.
 func (w *dedupeWindow) add(items []uint64, now time.Time) (changes []state.Change) {
 	var changed []*segment
 	for _, item := range items {
@@ -89,8 +92,8 @@ func (w *dedupeWindow) add(items []uint64, now time.Time) (changes []state.Chang
 	return changes
 }
 
-// evict returns the deletions of segments that are too old or too many, at most one write's worth; nil if there are
-// none. Call it at the end of a poll: before, items that are still listed may be among them.
+// evict removes segments that are too old or exceed max, and returns their deletions, at most as many as fit in one
+// write. Call it only at the end of a poll, when the items that are still listed have been added again.
 func (w *dedupeWindow) evict(now time.Time) (changes []state.Change) {
 	for len(w.segments) > 1 && len(changes) < state.MaxChanges {
 		first := w.segments[0]
@@ -103,7 +106,7 @@ func (w *dedupeWindow) evict(now time.Time) (changes []state.Change) {
 	return changes
 }
 
-// openSegment returns the segment that takes the next item.
+// openSegment returns the segment for the next item, starting a new one if the last is full or old.
 func (w *dedupeWindow) openSegment(now time.Time) *segment {
 	number := uint64(1)
 	if n := len(w.segments); n > 0 {
@@ -118,9 +121,10 @@ func (w *dedupeWindow) openSegment(now time.Time) *segment {
 	return s
 }
 
-// name is that of the key. The order of names is that of numbers.
+// key returns the segment's name in the store. Names sort in the order of their numbers.
 func (s *segment) key() string { return fmt.Sprintf("%s%016x", seenDir, s.number) }
 
+// encode returns the stored value: the Unix time of creation and then the items, 8 big-endian bytes each.
 func (s *segment) encode() []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 8+8*len(s.items)), uint64(s.createdAt.Unix()))
 	for _, item := range s.items {

@@ -13,16 +13,16 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// For thousands of polls of lists that come and go, with holders that end at any time, amid a poll too: what was in the
-// list before this one is known, whenever that was; what was last listed within the time to live is known while max has
-// room; what is written down is what is known; and the store is not filled.
+// Over thousands of polls of changing lists, with holders that stop at any time: items of the previous list are always
+// known, items listed within the TTL are known while max allows, the stored window matches the one in memory, and
+// storage stays bounded.
 func TestWindow(t *testing.T) {
 	random := rand.New(rand.NewPCG(7, 7))
 	for range 25 {
 		settings := dedupeSpec{Max: 1 + random.IntN(400), TTL: cluster.Duration(time.Hour)}
 		w, stored := newDedupeWindow(settings), map[string][]byte{}
 		now := time.Unix(1_800_000_000, 0)
-		listed := map[uint64]time.Time{} // last
+		listed := map[uint64]time.Time{} // when each item was last listed
 		var before []uint64
 		for range 100 {
 			now = now.Add(time.Duration(random.IntN(100)) * time.Minute / time.Duration(1+random.IntN(20)))
@@ -50,7 +50,7 @@ func TestWindow(t *testing.T) {
 			}
 			half := len(add) / 2
 			apply(t, stored, w.add(add[:half], now))
-			ends := random.IntN(8) == 0 // the holder, amid a poll
+			ends := random.IntN(8) == 0 // the holder stops during this poll
 			if ends {
 				before = last
 			} else {
@@ -82,7 +82,7 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-// evictAll forgets as a poll does in the end.
+// evictAll evicts segments as the end of a poll does.
 func evictAll(t *testing.T, stored map[string][]byte, w *dedupeWindow, now time.Time) {
 	t.Helper()
 	for old := w.evict(now); len(old) > 0; old = w.evict(now) {
@@ -112,8 +112,8 @@ func apply(t *testing.T, stored map[string][]byte, changes []state.Change) {
 	}
 }
 
-// However few are to be remembered, and however many are listed, a poll goes through, and what it has put into the
-// store to remember is gone from it in the end but for dedupe.max.
+// A poll succeeds however small dedupe.max is and however many items are listed, and afterwards the store holds only
+// about dedupe.max items.
 func TestMoreThanAreRemembered(t *testing.T) {
 	rig := newRig(t)
 	var list strings.Builder
@@ -134,7 +134,7 @@ func TestMoreThanAreRemembered(t *testing.T) {
 	}
 }
 
-// What somebody else has written there is said, not taken for what was seen.
+// A corrupt segment is reported, not treated as delivered items.
 func TestForeignSegment(t *testing.T) {
 	for name, value := range map[string]string{"seen/0000000000000001": "hello", "seen/x": "12345678", "seen/0000000000000003": "123456789", "seen/0000000000000002": ""} {
 		if err := newDedupeWindow(dedupeSpec{Max: 1}).load(state.Record{Name: name, Value: []byte(value)}); err == nil {

@@ -1,30 +1,30 @@
-// Package httppoll is the kind of resource that asks an HTTP API again and again, and hands what is new to a sink.
+// Package httppoll implements the http_poll kind, which polls an HTTP API and sends new data to a sink.
 //
 //	timer ─▶ request, with ETag and cursor ─▶ page ─▶ items not delivered before ─▶ sink ─▶ record: ETag, cursor, items
 //	  ▲                                        │ next page
 //	  └──────────────── next time ◀────────────┘
 //
-// What is promised:
+// The package guarantees:
+//   - Delivery is at least once. The validators, the cursor and the delivered items are stored only after the sink has
+//     accepted the messages, in one write fenced by the claim's epoch. If a holder dies in between, its successor finds
+//     the same data and sends it with the same ids.
+//   - A holder that stops cleanly, even in the middle of a list, records the items that the sink has accepted.
+//   - An item that the filter rejects is delivered later if the filter then accepts it.
+//   - The cursor advances only after the last page, which may take several polls. A failure before that leaves it
+//     unchanged.
+//   - The stored state follows the resource to its next holder, so a 304 stays a 304.
+//   - No request or message is sent once the context's Err is not nil, and a resource never has two requests in flight.
+//   - Memory is bounded by max_body per page and, between polls, by 8 bytes for each of dedupe.max items.
+//   - A poll that finds nothing new writes nothing, with three exceptions: the poll time if the interval is ten minutes
+//     or more, a server-requested delay of ten minutes or more, and, at most every ten minutes, an ETag that changes
+//     while the content does not.
+//   - A spec that is put again, changed or not, is polled within seconds with an unconditional request.
+//   - A streaming response is kept open and reconnected. Its position advances only when the sink has the events, and
+//     the sink gets a gap event if the server cannot be expected to resume (stream.go).
 //
-//   - Delivery is at least once. What a poll has found is on record only after the sink has taken it, in one write
-//     under the epoch of the claim: validators, cursor and what was delivered. A holder that ends between the two has
-//     its successor find the same things again, and send them under the same ids.
-//   - A holder that ends in order, be it in the middle of a list, leaves on record what the sink has taken of it.
-//   - An item that the filter leaves out comes once the filter wants it.
-//   - A cursor only moves on after the last page, which may take several polls. Whatever goes wrong before, it stays.
-//   - What was on record goes with the resource to whatever node holds it next: a 304 stays a 304.
-//   - Nothing is asked and nothing is sent once the context's Err is not nil, and no two requests of a resource are
-//     ever under way at once.
-//   - Memory is bounded by max_body for each page, and between polls by 8 bytes for each of dedupe.max items.
-//   - A poll that finds nothing new writes nothing, but for the time of the last poll once in ten minutes, of long
-//     intervals, and an ETag that changes though nothing else does, as often; and until when the server asks to be left
-//     alone, if that is ten minutes or more.
-//   - What was put again, changed or not, is polled within seconds, and for all that there is.
-//   - A response that is a stream is kept open and reconnected. Its position advances only when the sink has the events,
-//     and the sink gets a gap event where the server can't be expected to resume (stream.go).
-//
-// When to poll, and how to ask, is package pull's. The round (round.go, pass.go) is one poll, a page tells what an
-// answer holds (page.go), the window what was delivered (window.go), and the record what lies in the store (record.go).
+// Package pull schedules and sends the requests. In this package, a round is one poll (poll.go), a pager walks through
+// the pages (pagination.go), a page is a parsed response (page.go), the dedupeWindow remembers delivered items
+// (dedupe.go), and the record is the stored state.
 package httppoll
 
 import (
@@ -47,10 +47,10 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// Kind is what resources of this package are called in keys.
+// Kind is the name of this kind in resource keys.
 const Kind = "http_poll"
 
-// Options say what the polls of a node share. Pulls, Sinks and Book are required.
+// Options holds the dependencies that a node's http_poll resources share. Pulls, Sinks and Book are required.
 type Options struct {
 	Pulls *pull.Set
 	Sinks *sink.Set
@@ -60,26 +60,26 @@ type Options struct {
 	Notices *notice.Notifier // nil: notify has no effect
 }
 
-// Runner polls. It implements cluster.Runner.
+// Runner runs http_poll resources. It implements cluster.Runner.
 type Runner struct{ o Options }
 
 // New returns a Runner.
 func New(o Options) *Runner { return &Runner{o: o} }
 
-// Check implements cluster.Runner: it says what is wrong with a spec, without looking at files or the network.
+// Check implements cluster.Runner. It validates a spec without accessing files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {
 	_, err := readSpec(raw)
 	return err
 }
 
-// Opens implements cluster.Opener: a poll is open at once, and a stream when it is connected.
+// Opens implements cluster.Opener. A polling resource counts as open immediately, and a stream once it is connected.
 func (r *Runner) Opens(state string) bool {
 	return state != resources.StateConnecting && state != resources.StateWaiting
 }
 
-// Run implements cluster.Runner: it polls until ctx ends. It returns a permanent error when the spec is wrong, and
-// others when what it has to keep can't be read or written; all trouble with the server or the sink it reports, and
-// tries again.
+// Run implements cluster.Runner. It polls until ctx ends. It returns a permanent error for an invalid spec, and an
+// ordinary error if the stored state cannot be read or written. Failures of the server or the sink are reported and
+// retried.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	var h *poller
 	var err error
@@ -93,31 +93,32 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	return err
 }
 
-// poller is one resource for the time of one run. Its methods are called by one goroutine at a time.
+// poller holds the state of one resource during one run. Its methods are called by one goroutine at a time.
 type poller struct {
 	*Runner
-	ctx   context.Context // while it lasts, something new may be begun
-	claim cluster.Claim   // without its spec
+	ctx   context.Context // no new work starts after it ends
+	claim cluster.Claim   // with Spec cleared
 	spec  *spec
 	loop  *pull.Loop
 	sink  sink.Sink
 	store *state.Page
 
-	record    record // as it lies in the store, but for what is not worth a write
+	record    record // the stored record, plus changes that are not yet worth a write
 	writtenAt time.Time
 	stream    *stream.Stream
 	window    *dedupeWindow
-	seq       uint64 // of the last message
+	seq       uint64 // sequence number of the last message
 	notices   *notice.Watcher
 }
 
+// newPoller decodes the claim's spec, loads the stored state and opens the sink.
 func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (*poller, error) {
 	s, err := readSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
 	h := &poller{Runner: r, ctx: ctx, claim: c, spec: s, store: r.o.Book.Page(c)}
-	h.claim.Spec, h.claim.Past = nil, nil // they are read; thousands of specs are not to be kept in memory twice
+	h.claim.Spec, h.claim.Past = nil, nil // avoid holding thousands of specs in memory twice
 	records, err := h.store.Load(c.Held)
 	if err != nil {
 		return nil, err
@@ -135,47 +136,48 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (*poller, error
 	return h, nil
 }
 
-// poll makes one poll.
+// poll performs one poll. It is the callback for pull.Loop.Run.
 func (h *poller) poll(began time.Time) (pull.Outcome, error) {
 	r := h.newRound(began)
 	err := r.run()
 	return pull.Outcome{Err: r.partial, Asked: r.requestedDelay}, err
 }
 
-// record is what a poll leaves for the next one, wherever that is made.
+// record is the state that a poll stores for the next one, which may run on another node.
 type record struct {
-	pull.Last       // of short intervals, of some poll
-	Spec      int64 `json:"spec"` // when the spec was put that it went by
+	pull.Last       // with a short interval, not necessarily of the latest poll
+	Spec      int64 `json:"spec"` // revision of the spec that the poll used
 	responseState
 	progress
 	pull.Validators
-	Changes int64        `json:"changes,omitempty"` // how often it was another one
+	Changes int64        `json:"changes,omitempty"` // number of times the body has changed
 	Cursor  string       `json:"cursor,omitempty"`
 	EventID string       `json:"event_id,omitempty"` // of the last event of a stream
 	Stream  streamRecord `json:"stream,omitzero"`
-	Origin  string       `json:"origin,omitempty"` // of the cursor: by which fields of the spec it came about
+	Origin  string       `json:"origin,omitempty"` // see spec.cursorOrigin
 	Hashes  int          `json:"hashes,omitempty"` // see hashVersion
 
 	idProblem error // of the last page with items: a 304 or an empty list does not clear it
 }
 
-// responseState is what the last answer was to, and what it held.
+// responseState holds hashes of the last request and its response.
 type responseState struct {
-	Asked   string `json:"asked"`             // what was asked: validators are about that
-	Subject string `json:"subject,omitempty"` // the same without the cursor: so is what follows
-	Print   string `json:"print,omitempty"`   // hash of the body
-	Content string `json:"content,omitempty"` // hash of what it says, however that is written
+	Asked   string `json:"asked"`             // the request, to which the validators apply
+	Subject string `json:"subject,omitempty"` // the request without its cursor, to which Print and Content apply
+	Print   string `json:"print,omitempty"`   // hash of the body's bytes
+	Content string `json:"content,omitempty"` // hash of the parsed body, independent of formatting
 }
 
 const recordName = "poll"
 
-// lazyWriteInterval is how long changes that are not worth a write of their own wait for another write.
+// lazyWriteInterval is the minimum time since the last write before a minor change gets a write of its own.
 const lazyWriteInterval = 10 * time.Minute
 
-// loadState reads what the holder before has left.
+// loadState restores the record and the dedupe window from the previous holder's stored state. It discards the parts
+// that a changed spec invalidates.
 func (h *poller) loadState(records []state.Record) error {
 	h.window = newDedupeWindow(h.spec.Dedupe)
-	h.record = record{Hashes: hashVersion, progress: progress{Skipping: true}} // unless there was a poll before
+	h.record = record{Hashes: hashVersion, progress: progress{Skipping: true}} // replaced if a record is stored
 	for _, r := range records {
 		switch {
 		case r.Name == recordName:
@@ -191,7 +193,8 @@ func (h *poller) loadState(records []state.Record) error {
 	}
 	h.record.Skipping = h.record.Skipping && h.spec.SkipExisting
 	if rev := h.claim.SpecRev; h.record.Spec != rev {
-		// Put again since: somebody wants to see what comes of it now, and headers or auth may be another's.
+		// The spec was put again. The user expects a poll now, and different headers or credentials may change the
+		// response.
 		h.record.Spec, h.record.Last, h.record.Validators = rev, pull.Last{}, pull.Validators{}
 	}
 	if origin := h.spec.cursorOrigin(); h.record.Origin != origin {
@@ -200,7 +203,8 @@ func (h *poller) loadState(records []state.Record) error {
 	return nil
 }
 
-// cursorOrigin identifies what a cursor is a cursor of: with another one, a stored cursor is useless.
+// cursorOrigin returns a hash of the spec fields that define the cursor. A stored cursor with another origin is
+// discarded.
 func (s *spec) cursorOrigin() string {
 	if s.Cursor.Extract.Empty() {
 		return ""
@@ -208,8 +212,8 @@ func (s *spec) cursorOrigin() string {
 	return shortHash(s.Cursor.Param, s.Cursor.Extract.String(), s.Cursor.Initial)
 }
 
-// setRequest forgets what is known of answers to another question. A moved cursor makes another question as far as
-// validators go, but not for telling whether the content has changed.
+// setRequest records the first request of a poll, and clears the state that belongs to a different request. A changed
+// cursor invalidates the validators, but not the hashes that detect changed content.
 func (r *record) setRequest(s *spec, q pageRequest) {
 	now, subject := s.hashPollSettings(q.url.String()), s.hashPollSettings(s.URL)
 	if unfilled, err := s.buildRequest(&url.URL{}, requestEnv{}); err == nil && len(s.Query) > 0 {
@@ -227,11 +231,13 @@ func (r *record) setRequest(s *spec, q pageRequest) {
 	r.Asked, r.Subject = now, subject
 }
 
-// hashPollSettings is a hash of all that decides what is asked and how the answer is used.
+// hashPollSettings returns a hash of url and of the spec fields that determine the request and how its response is
+// used.
 func (s *spec) hashPollSettings(url string) string {
 	return shortHash(url, s.Method, s.Body.text, s.Emit, s.Items.String(), s.ID.String(), s.Filter.String(), s.Transform.String(), fmt.Sprint(s.HashIgnore))
 }
 
+// shortHash returns a 64-bit hash of parts, in hexadecimal.
 func shortHash(parts ...string) string {
 	sum := sha256.New()
 	for _, part := range parts {
@@ -240,11 +246,11 @@ func shortHash(parts ...string) string {
 	return hex.EncodeToString(sum.Sum(nil)[:8])
 }
 
-// saveRecord records a successful poll, in one write with the items that were delivered. Small changes wait for the next
-// write, ten minutes at most.
+// saveRecord records a successful poll, in one write with seen, the changes of the dedupe window. Minor changes are
+// written only if the last write is lazyWriteInterval old.
 func (h *poller) saveRecord(r record, seen []state.Change, now time.Time) error {
 	old := h.record
-	long := time.Duration(h.spec.Interval) >= pull.Long // then the next holder must know whether a poll was missed
+	long := time.Duration(h.spec.Interval) >= pull.Long // the next holder must know whether a poll was missed
 	moved := old.EventID != r.EventID || old.Stream != r.Stream
 	urgent := len(seen) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
 	urgent = urgent || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping

@@ -19,8 +19,8 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// What one holder has found out goes to the next: a 304 stays a 304, and what was delivered does not come again. A spec
-// that asks for something else begins anew.
+// State passes to the next holder: a 304 stays a 304, and delivered items are not repeated. A spec with a different
+// request starts over.
 func TestStateGoesAlong(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -56,9 +56,9 @@ func TestStateGoesAlong(t *testing.T) {
 	}
 }
 
-// A spec that is put again, changed or not, is polled at once, whatever its interval and what the server has wished
-// for, and without the validators of before: headers and auth are on no record, and may make another answer of it. A
-// move is no reason for any of that.
+// A spec that is put again, changed or not, is polled immediately, despite its interval and any requested delay. The
+// old validators are not sent, because headers and auth are not recorded and may change the response. A move triggers
+// none of this.
 func TestPutAgain(t *testing.T) {
 	rig := newRig(t)
 	asked := make(chan struct{}, 9)
@@ -73,7 +73,8 @@ func TestPutAgain(t *testing.T) {
 		fmt.Fprint(w, "of "+r.Header.Get("X-Tenant"))
 	})
 	claim := func(rev int64, tenant string) cluster.Claim {
-		c := rig.claim("put-5471", s.spec(t, `, "interval": "24h", "headers": {"X-Tenant": "`+tenant+`"}`)) // its name has it polled 48µs after it was put
+		// with this name, the first poll is 48µs after the put
+		c := rig.claim("put-5471", s.spec(t, `, "interval": "24h", "headers": {"X-Tenant": "`+tenant+`"}`))
 		c.SpecRev = rev
 		return c
 	}
@@ -106,8 +107,8 @@ func TestPutAgain(t *testing.T) {
 	<-ended
 }
 
-// A holder that loses its claim between the sink's word and its own record leaves nothing behind, and its successor
-// asks by the same cursor and sends the same again under the same ids: twice, but never not at all.
+// A holder that loses its claim between delivery and recording stores nothing. Its successor uses the same cursor and
+// resends the messages with the same ids, so there are duplicates but no loss.
 func TestEndBetweenSinkAndRecord(t *testing.T) {
 	t.Parallel()
 	rig := newRig(t)
@@ -127,7 +128,7 @@ func TestEndBetweenSinkAndRecord(t *testing.T) {
 	}
 	var ids []string
 	for _, r := range receiver.asked {
-		_, id, _ := strings.Cut(r.Header.Get("Webhook-Id"), "-") // the resource comes first
+		_, id, _ := strings.Cut(r.Header.Get("Webhook-Id"), "-") // the id starts with the resource
 		ids = append(ids, id)
 	}
 	if got, asked := strings.Join(ids, " "), strings.Join(source.queries(), " "); got != "a b a b c" || asked != "/l?since=0 /l?since=0 /l?since=2" {
@@ -135,8 +136,8 @@ func TestEndBetweenSinkAndRecord(t *testing.T) {
 	}
 }
 
-// While the sink takes nothing, nothing is asked for, however many times to poll pass: what waits is one page. That is
-// said, and is over as soon as it takes something.
+// While the sink is blocked, polling stops and only one page is pending. The state reports this until the sink accepts
+// a message.
 func TestSinkDown(t *testing.T) {
 	t.Parallel()
 	rig := newRig(t)
@@ -146,7 +147,8 @@ func TestSinkDown(t *testing.T) {
 	took := make(chan string, 99)
 	var back atomic.Bool
 	receiver := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		if !back.Load() && (time.Since(asked()) < 500*time.Millisecond || rig.state("a").State != resources.StateSinkBlocked) { // five intervals, and until it shows
+		// for five intervals, and until the state is reported
+		if !back.Load() && (time.Since(asked()) < 500*time.Millisecond || rig.state("a").State != resources.StateSinkBlocked) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}
@@ -167,8 +169,8 @@ func TestSinkDown(t *testing.T) {
 	<-ended
 }
 
-// A run polls at its times and never twice at once, however slow the server, goes on with a pause that it takes over,
-// and returns as soon as its context ends, even amid a request. A healthy poll that finds nothing new writes nothing.
+// A run polls on schedule and never concurrently, continues the previous holder's backoff, and returns as soon as its
+// context ends, even during a request. A successful poll that finds nothing new writes nothing.
 func TestRun(t *testing.T) {
 	t.Parallel()
 	rig := newRig(t)
@@ -223,8 +225,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// What is asked of one host by the whole cluster keeps to its rate: each of two nodes, as this one believes to be of,
-// has half of it.
+// host_limit.rate applies to the whole cluster: a node that sees two nodes uses half of it.
 func TestHostRate(t *testing.T) {
 	rig := newRig(t)
 	rig.o.Pulls = pull.NewSet(pull.Options{
@@ -243,14 +244,14 @@ func TestHostRate(t *testing.T) {
 	}
 }
 
-// Many runs share the turns of one host.
+// Many runs share the concurrency limit of one host.
 func TestHostLimit(t *testing.T) {
 	rig := newRig(t)
 	var under, most, polls atomic.Int32
 	done := make(chan struct{})
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		most.Store(max(most.Load(), under.Add(1)))
-		_ = resources.Wait(r.Context(), 5*time.Millisecond) // a server takes a while
+		_ = resources.Wait(r.Context(), 5*time.Millisecond) // simulates a slow server
 		fmt.Fprint(w, "same")
 		under.Add(-1)
 		if polls.Add(1) == 100 {

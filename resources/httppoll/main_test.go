@@ -28,10 +28,10 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// patience is how long a test waits for what should happen at once.
+// patience is how long a test waits for something that should happen immediately.
 var patience = long.Patience()
 
-// rig is a node's part of what polls need, on a real etcd, and what has come out of its standard output.
+// rig provides a node's dependencies of http_poll on a real etcd, and captures the stdout sink.
 type rig struct {
 	*Runner
 	t     testing.TB
@@ -61,14 +61,14 @@ func newRig(t testing.TB) *rig {
 	return r
 }
 
-// Write is the standard output.
+// Write captures the output of the stdout sink.
 func (r *rig) Write(p []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.out.Write(p)
 }
 
-// takeOutput returns what has come out since it was last asked, as id=data.
+// takeOutput returns the messages since its last call, as id=data.
 func (r *rig) takeOutput() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -88,14 +88,14 @@ func (r *rig) takeOutput() []string {
 	return got
 }
 
-// state returns what is reported of a resource.
+// state returns the reported condition of a resource.
 func (r *rig) state(id string) cluster.Condition {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.shown[id]
 }
 
-// claim claims a resource anew, as its next holder does.
+// claim claims a resource again, as its next holder would.
 func (r *rig) claim(id, spec string) cluster.Claim {
 	r.t.Helper()
 	k := cluster.Key{Kind: Kind, ID: id}
@@ -110,7 +110,7 @@ func (r *rig) claim(id, spec string) cluster.Claim {
 	}
 }
 
-// startPoller begins a run that polls when the test says so.
+// startPoller starts a run that polls only when the test calls pollOnce.
 func (r *rig) startPoller(id, spec string) *poller {
 	r.t.Helper()
 	h, err := r.newPoller(r.t.Context(), r.claim(id, spec))
@@ -120,10 +120,10 @@ func (r *rig) startPoller(id, spec string) *poller {
 	return h
 }
 
-// pollOnce makes one poll.
+// pollOnce performs one poll.
 func pollOnce(h *poller) error { return h.loop.Poll(h.poll) }
 
-// expectState expects a state, and that its error says something.
+// expectState checks the state of a resource and that its error contains says.
 func (r *rig) expectState(id, state, says string) {
 	r.t.Helper()
 	c := r.state(id)
@@ -132,7 +132,7 @@ func (r *rig) expectState(id, state, says string) {
 	}
 }
 
-// server answers as the test says and notes what it was asked.
+// server responds with a replaceable handler and records the requests.
 type server struct {
 	*httptest.Server
 	mu     sync.Mutex
@@ -154,14 +154,14 @@ func serve(t testing.TB, answer http.HandlerFunc) *server {
 	return s
 }
 
-// setHandler has it answer otherwise.
+// setHandler replaces the server's handler.
 func (s *server) setHandler(answer http.HandlerFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.answer = answer
 }
 
-// queries returns what was asked for since it was last called.
+// queries returns the queries of the requests since its last call.
 func (s *server) queries() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,7 +173,7 @@ func (s *server) queries() []string {
 	return all
 }
 
-// spec is a spec for the server, with more fields.
+// spec returns a spec for the server, with additional fields.
 func (s *server) spec(t testing.TB, fields string) string {
 	t.Helper()
 	u, err := url.Parse(s.URL)
@@ -183,7 +183,7 @@ func (s *server) spec(t testing.TB, fields string) string {
 	return fmt.Sprintf(`{"url": %q, "network": {"allow_http": true, "ports": [%s]}, "min_interval": "100ms"%s}`, s.URL+"/l", u.Port(), fields)
 }
 
-// respondWith answers with a text.
+// respondWith returns a handler that responds with text.
 func respondWith(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text) }
 }

@@ -22,17 +22,17 @@ import (
 	"github.com/drm-cluster/drm/resources/pull"
 )
 
-// pageEnv is what expressions about a page may name.
+// pageEnv is the environment of expressions about a page.
 type pageEnv struct {
-	Data    any               `expr:"data"` // as JSON has it; text when it is none
+	Data    any               `expr:"data"` // the parsed body; text if it cannot be parsed
 	Items   []any             `expr:"items"`
 	Status  int               `expr:"status"`
-	Headers map[string]string `expr:"headers"` // by names in lower case
-	Page    int               `expr:"page"`    // from 1
-	Cursor  string            `expr:"cursor"`  // as the page before it left it
+	Headers map[string]string `expr:"headers"` // names in lower case
+	Page    int               `expr:"page"`    // 1-based
+	Cursor  string            `expr:"cursor"`  // the cursor after the previous page
 }
 
-// idEnv is what the expression "id" may name, which gives an item its id.
+// idEnv is the environment of the expression "id", which computes an item's id.
 type idEnv struct {
 	Data    any               `expr:"data"`
 	Status  int               `expr:"status"`
@@ -41,24 +41,24 @@ type idEnv struct {
 	Event   string            `expr:"event"` // the name of a server-sent event
 }
 
-// messageEnv is what expressions may name about an item or a body that goes to the sink.
+// messageEnv is the environment of filter and transform, for an item or a whole body.
 type messageEnv struct {
 	idEnv
 	ID string `expr:"id"`
 }
 
-// page is what one answer holds.
+// page is one parsed response, or one event of a stream.
 type page struct {
 	pageEnv
 	body  []byte
 	Event string            // the name of a server-sent event
-	blank bool              // there is nothing in the body, or null: so some say that nothing is new
-	sum   [sha256.Size]byte // of the body as it came
+	blank bool              // the body is empty or null, which some servers use for "nothing new"
+	sum   [sha256.Size]byte // hash of the raw body
 
 	eventID   string // the server's id of a server-sent event, which expressions see as id
 	source    *pull.Answer
-	original  *resources.Original // nil: there is no JSON
-	fallback  any                 // another reading of Data; see listXML
+	original  *resources.Original // nil if the body is not JSON
+	fallback  any                 // an alternative interpretation of Data; see listXML
 	ids       []string            // of Items; nil unless emit is "items"
 	idProblem error
 	repeated  bool // the last poll ended with this page
@@ -90,7 +90,7 @@ func (s *spec) parsePage(a *pull.Answer, number int, cursor string) (*page, erro
 		p.Data = resources.ParseData(p.body)
 	}
 	switch listed := s.Emit == emitItems || !s.Items.Empty(); {
-	case p.blank, !listed && s.Format == formatJSON: // the default format takes any body
+	case p.blank, !listed && s.Format == formatJSON: // the default format accepts any body
 		err = nil
 	case s.Format != formatXML && !utf8.Valid(p.body):
 		err = errors.New("read JSON: the body is not UTF-8")
@@ -106,7 +106,7 @@ func (s *spec) parsePage(a *pull.Answer, number int, cursor string) (*page, erro
 	return p, err
 }
 
-// evaluate evaluates an expression about the page.
+// evaluate evaluates x on the page. If that fails, it tries again with p.fallback as data.
 func (p *page) evaluate(x resources.Expression[pageEnv, any]) (any, error) {
 	value, err := x.Eval(p.pageEnv)
 	if err != nil && p.fallback != nil {
@@ -131,7 +131,7 @@ func (s *spec) listItems(p *page) ([]any, error) {
 	}
 	found, err := pick()
 	if err == nil && found == nil {
-		// An empty list may come as null, as Go writes one. What isn't there at all is null as well, and stays so.
+		// An empty list may be encoded as null, as Go does. A missing member also gives nil, and still does after this.
 		a.Data = listsForNulls(a.Data)
 		found, err = pick()
 	}
@@ -145,7 +145,7 @@ func (s *spec) listItems(p *page) ([]any, error) {
 	return list, nil
 }
 
-// listsForNulls returns a JSON value with an empty list in the place of each null.
+// listsForNulls returns a copy of a JSON value in which every null is replaced by an empty list.
 func listsForNulls(v any) any {
 	switch v := v.(type) {
 	case nil:
@@ -166,13 +166,13 @@ func listsForNulls(v any) any {
 	return v
 }
 
-// needsParsedBody tells whether the spec needs the body parsed.
+// needsParsedBody reports whether any field of the spec needs the body parsed.
 func (s *spec) needsParsedBody() bool {
 	return s.Emit == emitItems || !s.Items.Empty() || !s.Filter.Empty() || !s.Transform.Empty() || !s.Cursor.Extract.Empty() ||
 		!s.Pagination.Next.Empty() || !s.Error.Empty() || len(s.HashIgnore) > 0
 }
 
-// describeJSON says what a value of JSON is.
+// describeJSON names the type of a JSON value other than a list, for an error message.
 func describeJSON(v any) string {
 	switch v.(type) {
 	case nil:
@@ -187,19 +187,19 @@ func describeJSON(v any) string {
 	return "a number"
 }
 
-// itemEnv returns what expressions about something of the page may name.
+// itemEnv returns the expression environment for data, which is an item or the body of the page.
 func (p *page) itemEnv(data any) idEnv {
 	return idEnv{Data: data, Status: p.Status, Headers: p.Headers, Page: p.Page, Event: p.Event}
 }
 
-// evaluateError returns the error that the spec's expression "error" finds in an answer, nil if it finds none.
+// evaluateError returns the error that the spec's expression "error" finds in a page, or nil.
 func (s *spec) evaluateError(p *page) error {
 	if s.Error.Empty() {
 		return nil
 	}
 	result, err := p.evaluate(s.Error)
 	if err != nil || result == nil || s.isFalse(result) || result == "" {
-		return nil // most answers have no place where an error would be
+		return nil // most responses lack the member that would hold an error
 	}
 	if text, ok := scalarText(result); ok {
 		return fmt.Errorf("the answer says that it is an error: %s", resources.Words([]byte(text)))
@@ -210,13 +210,14 @@ func (s *spec) evaluateError(p *page) error {
 // isFalse reports whether v is false, which XML can only write as text.
 func (s *spec) isFalse(v any) bool { return v == false || s.Format == formatXML && v == "false" }
 
-// hashKey is the hash by which an id is remembered.
+// hashKey returns the 64-bit hash under which an id is remembered.
 func hashKey(id string) uint64 {
 	sum := sha256.Sum256([]byte(id))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// scalarText returns a value that stands for an id, a token or a cursor; false is none of these, as null is.
+// scalarText converts an expression result to an id, a token or a cursor. nil becomes "". It returns false for a value
+// that is neither text nor a number.
 func scalarText(v any) (string, bool) {
 	switch v := v.(type) {
 	case nil:
@@ -227,7 +228,7 @@ func scalarText(v any) (string, bool) {
 		return strconv.Itoa(v), true
 	case json.Number:
 		return v.String(), true
-	case map[string]any: // an element of XML with attributes
+	case map[string]any: // an XML element with attributes
 		content, ok := v["#text"].(string)
 		return content, ok || v["@nil"] == "true"
 	case float64:
@@ -236,11 +237,11 @@ func scalarText(v any) (string, bool) {
 	return "", false
 }
 
-// How a body is read.
+// The values of the "format" field.
 const (
 	formatJSON  = "json"
-	formatLines = "jsonl" // a JSON value a line: a list
-	formatXML   = "xml"   // RSS and Atom among it
+	formatLines = "jsonl" // one JSON value per line, parsed as a list
+	formatXML   = "xml"   // including RSS and Atom
 )
 
 const byteOrderMark = "\ufeff"
@@ -292,6 +293,7 @@ func decodeText(body []byte, contentType string) []byte {
 	return body
 }
 
+// findCharset returns the charset parameter of a content type, or "".
 func findCharset(contentType string) string {
 	_, params, _ := mime.ParseMediaType(contentType) // a malformed one names no charset
 	return params["charset"]
@@ -347,7 +349,7 @@ func decodeXML(body []byte, contentType string) ([]byte, error) {
 // nilText is the result of string(nil) in an expression.
 const nilText = "<nil>"
 
-// identifyItems sets p.ids, and p.idProblem if the expression "id" fails or seems to be misspelt.
+// identifyItems sets p.ids. It also sets p.idProblem if the expression "id" fails or seems to be misspelled.
 func (s *spec) identifyItems(p *page) error {
 	p.ids = make([]string, len(p.Items))
 	found := s.ID.Empty() || len(p.Items) == 0
@@ -452,6 +454,7 @@ func (s *spec) legacyIDs(p *page) (ids []string) {
 	return old.ids
 }
 
+// groupByLocalName is the earlier form of groupByNamespace, which ignored namespaces.
 func groupByLocalName(nodes []xmlNode, _ string) map[string]any {
 	members := map[string]any{}
 	for _, n := range nodes {

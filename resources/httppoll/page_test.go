@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Bodies are read as the spec says.
+// Bodies are parsed in the spec's format.
 func TestFormats(t *testing.T) {
 	rig := newRig(t)
 	for name, c := range map[string]struct{ body, fields, want string }{
@@ -38,7 +38,7 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-// A body is read in the charset that its server names.
+// A body is decoded with the charset of its content type.
 func TestCharset(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -53,8 +53,8 @@ func TestCharset(t *testing.T) {
 	}
 }
 
-// What is changed is what a body says: neither its white space, nor the order of its members, nor the cursor that it
-// was asked with, nor an error in between.
+// Only the content of a body counts as a change: not white space, member order, the request's cursor, or an error in
+// between.
 func TestOnlyTheContentChanges(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, nil)
@@ -87,7 +87,7 @@ func TestOnlyTheContentChanges(t *testing.T) {
 	}
 }
 
-// Who asks by POST has its cursor, its token for the next page and its secrets in the body.
+// A POST carries the cursor, the page token and secrets in its body.
 func TestTheBodyOfAQuestion(t *testing.T) {
 	for name, c := range map[string]struct{ fields, want string }{
 		"a member": {`"body": "{\"size\":1}", "pagination": {"type": "cursor", "param": "start", "next": "data.next"}`, `{"size":1} {"size":1,"start":"c2"}`},
@@ -126,7 +126,7 @@ func TestTheBodyOfAQuestion(t *testing.T) {
 	}
 }
 
-// A parameter may name the time, a cursor or a page, and is escaped.
+// A query parameter may use the time, the cursor or the page, and is escaped.
 func TestQuery(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, nil)
@@ -155,7 +155,7 @@ func TestQuery(t *testing.T) {
 	}
 }
 
-// The next page may be a whole url in the body, and a key in that of the spec; neither is shown when something fails.
+// The next page may be a full URL in the body, and the spec's URL may contain a key. Neither appears in errors.
 func TestURLs(t *testing.T) {
 	rig := newRig(t)
 	var s *server

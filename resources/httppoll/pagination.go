@@ -88,7 +88,7 @@ func (r *round) fetchPage(w *pager) (*page, error) {
 	if a.Unchanged || a.Streamed {
 		return nil, nil
 	}
-	if r.spec.Pagination.Type == pagesNone { // else the first page says nothing of those behind it
+	if r.spec.Pagination.Type == pagesNone { // with pagination, an unchanged first page proves nothing about the others
 		r.record.Validators = a.Validators
 	}
 	p, err := r.spec.parsePage(a, w.number, w.cursor)
@@ -98,7 +98,7 @@ func (r *round) fetchPage(w *pager) (*page, error) {
 	return p, nil
 }
 
-// checkBookmark takes the results of fetching a bookmarked page. It drops the bookmark if its token may have expired,
+// checkBookmark checks the result of fetching a bookmarked page. It drops the bookmark if its token may have expired,
 // or if the list has shifted so far that the page has no known item.
 func (r *round) checkBookmark(mark *bookmark, p *page, err error) error {
 	if p != nil {
@@ -116,8 +116,8 @@ func (r *round) checkBookmark(mark *bookmark, p *page, err error) error {
 	return err
 }
 
-// processPage takes the content of a page and advances w. It reports whether the poll goes on. The content is delivered
-// and recorded before another page is requested or an error is returned.
+// processPage queues the content of a page and advances w. It reports whether the poll continues. The content is
+// delivered and recorded before another page is requested or an error is returned.
 func (r *round) processPage(p *page, w *pager) (more bool, err error) {
 	if err := r.queueContent(p); err != nil {
 		return false, err
@@ -155,13 +155,14 @@ func (r *round) processPage(p *page, w *pager) (more bool, err error) {
 	return false, nil
 }
 
-// pageRequest is what is asked for one page.
+// pageRequest is the URL and body of the request for one page.
 type pageRequest struct {
 	url  *url.URL
 	body []byte
 }
 
-// buildRequest fills query and body. A parameter that comes out empty is left out.
+// buildRequest renders the spec's query and body templates into a request for u. A parameter that renders empty is
+// omitted.
 func (s *spec) buildRequest(u *url.URL, values requestEnv) (pageRequest, error) {
 	q := pageRequest{url: u}
 	for _, name := range slices.Sorted(maps.Keys(s.Query)) {
@@ -178,6 +179,7 @@ func (s *spec) buildRequest(u *url.URL, values requestEnv) (pageRequest, error) 
 	return q, err
 }
 
+// fillBody returns the request body with its placeholders filled in.
 func (s *spec) fillBody(values requestEnv) ([]byte, error) {
 	if s.Body.template == nil {
 		return []byte(s.Body.text), nil
@@ -189,9 +191,9 @@ func (s *spec) fillBody(values requestEnv) ([]byte, error) {
 	return []byte(text), nil
 }
 
-// withParam returns a question with one parameter set. In a POST with a JSON object, that is a member of the object; a.b is
-// member b of a. If there is no such member yet, the URL gets the parameter as well, since no standard says where
-// servers look.
+// withParam returns q with one parameter set. If the body is a JSON object, the parameter is set as a member; a.b means
+// member b of a. If the body did not have that member, the parameter is also set in the URL, because no standard
+// defines where servers expect it.
 func (s *spec) withParam(q pageRequest, name string, value any) pageRequest {
 	body, had := setMember(q.body, strings.Split(name, "."), value)
 	q.body = body
@@ -202,8 +204,8 @@ func (s *spec) withParam(q pageRequest, name string, value any) pageRequest {
 	return q
 }
 
-// setMember sets a member of a JSON object, or of one within it, and tells whether it was there. It leaves other bodies
-// as they are.
+// setMember sets the member at path in a JSON object, and reports whether the member existed. It returns any other body
+// unchanged.
 func setMember(body []byte, path []string, value any) (changed []byte, had bool) {
 	var members map[string]json.RawMessage
 	if json.Unmarshal(body, &members) != nil || members == nil {
@@ -228,7 +230,8 @@ func setMember(body []byte, path []string, value any) (changed []byte, had bool)
 	return changed, had || there
 }
 
-// withQueryParam returns a URL with one parameter set. The others stay as they were written, which no standard says how to read.
+// withQueryParam returns a copy of u with one query parameter set. The other parameters keep their exact text, because
+// servers differ in how they parse a query.
 func withQueryParam(u *url.URL, name, value string) *url.URL {
 	others := slices.DeleteFunc(strings.Split(u.RawQuery, "&"), func(part string) bool {
 		key, _, _ := strings.Cut(part, "=")
@@ -243,28 +246,28 @@ func withQueryParam(u *url.URL, name, value string) *url.URL {
 // maxVisited bounds the pages that a pass remembers in order to detect a cycle.
 const maxVisited = 100_000
 
-// pager is the position of a pass in the pages.
+// pager tracks the position of a pass through the pages.
 type pager struct {
 	spec    *spec
-	address *url.URL   // of the spec, with its secrets
-	values  requestEnv // of the first page
+	address *url.URL   // the spec's URL, with its secrets filled in
+	values  requestEnv // the template values for the first page
 	first   pageRequest
 
 	current    pageRequest
 	number     int               // of the current page
-	cursor     string            // as the pages before the current one left it
+	cursor     string            // the cursor after the pages before the current one
 	limit      int               // the last page of this poll
-	visited    map[uint64]int    // page numbers by place
-	prevSum    [sha256.Size]byte // of the body of the page before
-	stopReason error             // why the last page can't be reached
+	visited    map[uint64]int    // page numbers by pageRequest.hash
+	prevSum    [sha256.Size]byte // hash of the previous page's body
+	stopReason error             // why the last page cannot be reached
 }
 
-// newPager returns a way at its first page. The error is a *pull.Trouble.
+// newPager returns a pager at the first page. The error is a *pull.Trouble.
 func (s *spec) newPager(address, cursor string, began time.Time) (w *pager, err error) {
 	w = &pager{spec: s, values: requestEnv{Cursor: cursor, Page: 1, Time: began}, number: 1, cursor: cursor}
 	w.address, err = url.Parse(address)
 	if err != nil {
-		err = errors.New("read url: it is malformed") // Check refuses such a one
+		err = errors.New("read url: it is malformed") // Check rejects such a URL
 	} else {
 		w.first, err = w.buildRequest(w.values)
 	}
@@ -275,7 +278,7 @@ func (s *spec) newPager(address, cursor string, began time.Time) (w *pager, err 
 	return w, nil
 }
 
-// buildRequest returns the question for values, with the parameter of the cursor.
+// buildRequest returns the request for values, including the cursor parameter.
 func (w *pager) buildRequest(values requestEnv) (pageRequest, error) {
 	q, err := w.spec.buildRequest(w.address, values)
 	if err == nil && w.spec.Cursor.Param != "" && values.Cursor != "" {
@@ -295,7 +298,7 @@ func (w *pager) advance(p *page) (more bool, err error) {
 		return false, err
 	}
 	seenAt := w.visited[to.hash()]
-	// Numbers always lead on, even where the server takes no notice of them.
+	// Page numbers never form a cycle, so a server that ignores them is detected by a repeated body.
 	isRepeat := w.spec.Pagination.Type == pagesPage && p.Page > 1 && p.sum == w.prevSum
 	switch {
 	case !post.SameOrigin(to.url, w.address):
@@ -314,10 +317,10 @@ func (w *pager) advance(p *page) (more bool, err error) {
 	return false, nil
 }
 
-// hash tells questions apart.
+// hash returns a hash of the URL and body, for detecting cycles.
 func (q pageRequest) hash() uint64 { return hashKey(q.url.String() + "\n" + string(q.body)) }
 
-// nextRequest is what the answer says to ask next, nil for nothing.
+// nextRequest returns the request for the page after p, or nil if p is the last page.
 func (w *pager) nextRequest(a *pull.Answer, p *page) (*pageRequest, error) {
 	pages := &w.spec.Pagination
 	var value any
@@ -363,7 +366,7 @@ func (q pageRequest) findNumber(param string) int {
 	return 1
 }
 
-// requestForLink is the page that a URL leads to.
+// requestForLink returns the request for a link relative to the response a, or nil if link is empty.
 func (w *pager) requestForLink(a *pull.Answer, link string) (*pageRequest, error) {
 	if link == "" {
 		return nil, nil
@@ -374,14 +377,14 @@ func (w *pager) requestForLink(a *pull.Answer, link string) (*pageRequest, error
 	}
 	to.Fragment, to.RawFragment = "", ""
 	if to.Scheme == "http" && to.Host == w.first.url.Host {
-		to.Scheme = w.first.url.Scheme // a server behind a proxy that ends TLS doesn't know that it has any
+		to.Scheme = w.first.url.Scheme // a server behind a TLS-terminating proxy does not know that clients use https
 	}
 	return &pageRequest{to, w.first.body}, nil
 }
 
-// requestForToken is the page that a token or a number leads to.
+// requestForToken returns the request for the page after prev, which a token or a page number identifies.
 func (w *pager) requestForToken(token any, prev *page) (*pageRequest, error) {
-	values := w.values // all pages are of the list since one cursor
+	values := w.values // all pages of a pass use the same cursor
 	values.Next, values.Page = token, prev.Page+1
 	q, err := w.buildRequest(values)
 	if err != nil {
@@ -427,7 +430,7 @@ func cutUnquoted(s string, separator byte) (before, after string) {
 	return s, ""
 }
 
-// hasNextRel tells whether the parameters of a link name the relation next.
+// hasNextRel reports whether the parameters of a link include the relation "next".
 func hasNextRel(params string) bool {
 	for param, rest := cutUnquoted(params, ';'); param+rest != ""; param, rest = cutUnquoted(rest, ';') {
 		name, value, _ := strings.Cut(param, "=")

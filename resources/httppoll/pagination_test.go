@@ -19,7 +19,7 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// routes answers by the path and query asked for; what is not among them is a 404.
+// routes returns a handler that looks up the response by path and query, or responds 404.
 func routes(pages map[string]string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		page, ok := pages[r.URL.RequestURI()]
@@ -36,7 +36,7 @@ func routes(pages map[string]string) http.HandlerFunc {
 	}
 }
 
-// pageCase is what a server has, and what is to come of a poll.
+// pageCase is a server's pages with the expected result of a poll.
 type pageCase struct {
 	fields, want, asked string
 	pages               map[string]string
@@ -113,8 +113,8 @@ func pageCases(elsewhere string) map[string]pageCase {
 	}
 }
 
-// A poll goes through the pages in each of the three ways, and ends where nothing leads on, at max_pages, where it goes
-// in circles, or where it is led elsewhere; the last three are said.
+// A poll follows each of the three pagination types. It stops at the last page, at max_pages, at a cycle or at another
+// origin, and reports the last three.
 func TestPages(t *testing.T) {
 	rig := newRig(t)
 	elsewhere := serve(t, respondWith(`[9]`))
@@ -142,8 +142,8 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// A server behind a proxy that ends TLS links to its pages by http://, with the host that it was asked for. They are
-// asked for as the first was.
+// A server behind a TLS-terminating proxy links to its own host with http://. Those pages are requested with the scheme
+// of the first.
 func TestLinkWithoutTLS(t *testing.T) {
 	rig := newRig(t)
 	s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -168,9 +168,9 @@ func TestLinkWithoutTLS(t *testing.T) {
 	}
 }
 
-// A cursor is what the server says it is, also one that goes back; an answer without one leaves it, and so does every
-// failure, with 502 on the second page too, or with a 304 that nobody has asked for: what lies behind it is not
-// skipped. The token of a page does not become the cursor of the next poll.
+// The cursor takes the server's value, even an earlier one. It is unchanged by a response without a cursor and by every
+// failure, including a 502 on the second page and an unsolicited 304, so nothing is skipped. A page token never becomes
+// the next poll's cursor.
 func TestCursor(t *testing.T) {
 	rig := newRig(t)
 	usual := routes(map[string]string{
@@ -200,9 +200,9 @@ func TestCursor(t *testing.T) {
 		}
 	}
 	for i, step := range []struct {
-		answer      http.HandlerFunc // nil: the usual one
+		answer      http.HandlerFunc // nil for the default handler
 		asked, want string
-		anew        bool // by another holder
+		anew        bool // poll as a new holder
 	}{
 		{status(502), "/l?since=5", "", false},
 		{only(`{"l": [6], "at": 6, "n": "x"}`, 502), "/l?since=5 /l?since=5&p=x", "6", false},
@@ -238,7 +238,7 @@ func TestCursor(t *testing.T) {
 	}
 }
 
-// A poll of several pages that finds nothing new writes nothing, however long ago the last write was.
+// A poll of several pages that finds nothing new writes nothing, however old the last write is.
 func TestPagesWithNothingNew(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -263,8 +263,8 @@ func TestPagesWithNothingNew(t *testing.T) {
 	}
 }
 
-// An API that is asked by a cursor and has nothing new may say so with an answer that has nothing in it. That is no
-// failure, no change and no message, and leaves the cursor where it is.
+// An API with a cursor may signal "nothing new" with an empty response. That is not a failure or a change, sends no
+// message, and keeps the cursor.
 func TestNothingSinceTheCursor(t *testing.T) {
 	rig := newRig(t)
 	nothing := map[string]http.HandlerFunc{"204": status(http.StatusNoContent), "empty": respondWith("\n"), "null": respondWith("null")}
@@ -300,7 +300,7 @@ type pagedList struct {
 	sync.Mutex
 	newestFirst   bool
 	deleted, last int
-	generation    int // tokens of another one have expired
+	generation    int // tokens of other generations have expired
 	failingPage   int
 }
 
@@ -548,7 +548,7 @@ func TestSkipExistingAcrossEdits(t *testing.T) {
 	}
 }
 
-// What a header Link names next is a target that stands in it, and names it so.
+// The result of nextLink is a target in the Link header that has the relation next.
 func FuzzLink(f *testing.F) {
 	f.Fuzz(func(t *testing.T, header string) {
 		next := nextLink([]string{header})

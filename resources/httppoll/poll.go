@@ -11,23 +11,23 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// batchSize is how many items are delivered and then recorded together. After a crash in the middle of a list of a
-// million, only these few are delivered again.
+// batchSize is the number of items that are delivered and then recorded together. It bounds the duplicates after a
+// crash in the middle of a long list.
 const batchSize = 1000
 
-// round is one poll.
+// round holds the state of one poll.
 type round struct {
 	*poller
 	startedAt      time.Time
-	record         record          // to be kept when all went well
-	known          map[uint64]bool // as window.known has it
-	messages       []sink.Message  // for the sink
-	items          []uint64        // those that the messages are made of, to be remembered when the sink has taken them
-	refresh        []uint64        // to be remembered anew
-	listed         int             // items that are remembered, or to be
+	record         record          // to be stored if the poll succeeds
+	known          map[uint64]bool // see dedupeWindow.knownItems
+	messages       []sink.Message  // queued for the sink
+	items          []uint64        // keys of the queued items, added to the window once the sink accepts them
+	refresh        []uint64        // keys to add to the window without delivering them
+	listed         int             // listed items that are or will be in the window
 	anchored       bool            // a known item was listed, or none is expected
-	requestedDelay time.Duration   // as of a pull.Answer
-	partial        error           // why not all that there was came through
+	requestedDelay time.Duration   // see pull.Answer.Asked
+	partial        error           // why the poll was only partly successful
 }
 
 func (h *poller) newRound(began time.Time) *round {
@@ -36,7 +36,7 @@ func (h *poller) newRound(began time.Time) *round {
 	return r
 }
 
-// run makes the poll. The error is a *pull.Trouble where polling again may help.
+// run performs the poll. The error is a *pull.Trouble if a retry may help.
 func (r *round) run() error {
 	err := r.readPages()
 	if errors.Is(err, errCursorInvalid) && (r.record.Cursor != r.spec.Cursor.Initial || r.record.EventID != "") {
@@ -81,8 +81,8 @@ func (s *spec) wrapTrouble(a *pull.Answer, err error) error {
 	}
 }
 
-// queueMessage adds a message for the sink, if the filter wants it and the expressions of the spec can be evaluated on it.
-// raw is its data if that is not data's JSON.
+// queueMessage applies filter and transform to data, queues the result for the sink, and reports whether it did. raw is
+// the body if the message is a whole body or event, and nil if it is an item.
 func (r *round) queueMessage(p *page, data any, raw []byte, id string) bool {
 	m := sink.Message{
 		ID: id, Source: "drm/" + r.claim.Key.String(), Type: "drm.http_poll.item", Time: time.Now(), Epoch: r.claim.Epoch, Node: r.claim.Node,
@@ -96,7 +96,7 @@ func (r *round) queueMessage(p *page, data any, raw []byte, id string) bool {
 	}
 	wanted, err := r.spec.Wants(env)
 	if !wanted && err == nil {
-		return false // and not counted: it may be listed for ever
+		return false // not counted, because the item may be listed forever
 	}
 	r.o.Meter.Receive(Kind)
 	r.o.Meter.Rates.Count(r.claim.Key, rates.Messages, 1)
@@ -119,15 +119,15 @@ func (r *round) queueMessage(p *page, data any, raw []byte, id string) bool {
 	return true
 }
 
-// markPartial notes why the poll is incomplete; the first reason counts.
+// markPartial records why the poll is incomplete. Only the first reason is kept.
 func (r *round) markPartial(reason error) {
 	if r.partial == nil {
 		r.partial = reason
 	}
 }
 
-// flush delivers what has gathered and records that. The cursor stays where it is: after a crash, the server is asked
-// for all of it again.
+// flush delivers the queued messages and records them, in the middle of a poll. The stored cursor does not advance, so
+// after a crash everything since the cursor is requested again.
 func (r *round) flush() error {
 	rec := r.poller.record
 	rec.responseState, rec.Changes, rec.Validators = r.record.responseState, r.record.Changes, pull.Validators{}
@@ -135,9 +135,9 @@ func (r *round) flush() error {
 	return r.deliverAndRecord(rec)
 }
 
-// deliverAndRecord delivers what has gathered, then writes a record of the poll and of the delivered items. If the run
-// ends before the sink has everything, only the items that it has are recorded, while the claim lasts: the next holder
-// asks the same again, and delivers the rest.
+// deliverAndRecord delivers the queued messages, then stores rec and the delivered items. If the run ends before the
+// sink has accepted everything, only the accepted items are stored, provided the claim still holds. The next holder
+// repeats the request and delivers the rest.
 func (r *round) deliverAndRecord(rec record) error {
 	done, stopErr := r.send()
 	now := time.Now()
@@ -149,27 +149,27 @@ func (r *round) deliverAndRecord(rec record) error {
 	return r.saveRecord(rec, seen, now)
 }
 
-// send hands messages to the sink, however long that takes; nothing is polled meanwhile. If the run ends before all are
-// delivered, it returns how many were.
+// send writes the queued messages to the sink and blocks until it accepts them, which applies backpressure to polling.
+// If the run ends first, send returns the number of delivered messages and the cause.
 func (r *round) send() (done int, stopErr error) {
 	if len(r.messages) == 0 {
 		return 0, nil
 	}
 	done = len(r.messages)
 	err := r.sink.Send(r.ctx, r.messages)
-	clear(r.messages) // let go of the data
+	clear(r.messages) // release the data
 	r.messages = r.messages[:0]
 	var interrupted *sink.EndedError
 	if errors.As(err, &interrupted) {
 		return interrupted.Done, err
 	}
 	if err != nil {
-		r.markPartial(err) // some were refused
+		r.markPartial(err) // the sink rejected some messages
 	}
 	return done, nil
 }
 
-// queueContent queues the messages for a page.
+// queueContent queues the messages for a page, according to emit.
 func (r *round) queueContent(p *page) error {
 	switch {
 	case p.blank && !r.spec.Cursor.Extract.Empty(): // nothing since the cursor
@@ -189,6 +189,7 @@ func (r *round) isExisting(p *page) bool {
 	return r.record.Skipping && r.anchored && p.Page > r.record.PagesRead
 }
 
+// queueChange queues the body of p if its content differs from the recorded one.
 func (r *round) queueChange(p *page) error {
 	raw, content, err := r.spec.hashBody(p)
 	if err != nil {
@@ -214,6 +215,7 @@ func (r *round) queueChange(p *page) error {
 	return nil
 }
 
+// queueItems queues the items of p that are not in the dedupe window, and flushes after every batchSize items.
 func (r *round) queueItems(p *page) error {
 	r.loadKnown()
 	if len(p.ids) > 0 {
@@ -235,7 +237,7 @@ func (r *round) queueItems(p *page) error {
 		case r.queueMessage(p, item, nil, p.ids[i]):
 			r.items = append(r.items, key)
 		default:
-			continue // it may be wanted when it is listed again
+			continue // not remembered: the filter may accept the item later
 		}
 		r.known[key] = false
 		r.listed++
@@ -270,12 +272,14 @@ func (r *round) chooseKey(p *page, item any, id string) string {
 	return id
 }
 
+// loadKnown builds r.known from the dedupe window on first use.
 func (r *round) loadKnown() {
 	if r.known == nil {
 		r.known = r.window.knownItems(r.startedAt)
 	}
 }
 
+// isKnown reports whether key is in the dedupe window or was seen earlier in this poll.
 func (r *round) isKnown(key string) bool {
 	r.loadKnown()
 	_, known := r.known[hashKey(key)]
@@ -314,7 +318,8 @@ func (s *spec) extractCursor(p *page) (string, error) {
 	return p.Cursor, nil
 }
 
-// checkCursor takes the results of a request. It returns err, or a *pull.Trouble that wraps errCursorInvalid.
+// checkCursor applies cursor.invalid_when to the result of a request. If the response matches, it returns a
+// *pull.Trouble that wraps errCursorInvalid. Otherwise it returns err.
 func (s *spec) checkCursor(a *pull.Answer, err error) error {
 	failure, failed := errors.AsType[*pull.Trouble](err)
 	if failed {
@@ -329,7 +334,7 @@ func (s *spec) checkCursor(a *pull.Answer, err error) error {
 		var malformed error
 		values.Data, malformed = s.parseBody(p)
 		if malformed != nil || failed && resources.IsJSON(p.body) {
-			values.Data = resources.ParseData(p.body) // errors come as JSON whatever the format
+			values.Data = resources.ParseData(p.body) // error responses may be JSON in any format
 		}
 	}
 	if invalid, _ := s.Cursor.InvalidWhen.Eval(values); !invalid { // most responses lack the member with the error code
@@ -342,7 +347,7 @@ func (s *spec) checkCursor(a *pull.Answer, err error) error {
 	return failure
 }
 
-// resetCursor reports a gap, and forgets the cursor and the last event id once the sink has that report.
+// resetCursor reports a gap, and resets the cursor and the last event id once the sink has accepted the report.
 func (r *round) resetCursor(reason error) error {
 	gap := resources.Gap{To: time.Now(), Reason: reason.Error()}
 	if r.record.PagesRead == 0 {
@@ -354,8 +359,8 @@ func (r *round) resetCursor(reason error) error {
 	return r.deliverAndRecord(r.record)
 }
 
-// addGap counts a gap and, with emit_gaps, queues its event for the next deliverAndRecord.
-// Call that before taking items: it matches r.items with r.messages by index.
+// addGap counts a gap and, with emit_gaps, queues its event. Call deliverAndRecord before queuing any items, because it
+// matches r.items with r.messages by index.
 func (r *round) addGap(g resources.Gap) {
 	r.o.Meter.Miss(Kind, g)
 	if !r.spec.EmitGaps {

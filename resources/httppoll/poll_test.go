@@ -16,7 +16,7 @@ import (
 
 const byID = `, "emit": "items", "items": "data.list", "id": "data.id"`
 
-// itemCases are lists that a server may give, one after the other, and what is to come of it.
+// itemCases are sequences of lists that a server returns, with the expected output.
 var itemCases = map[string]struct {
 	fields  string
 	answers []string
@@ -87,8 +87,8 @@ var itemCases = map[string]struct {
 	"another charset":   {byID, []string{"{\"list\": [{\"id\": \"gr\xfcn\"}]}"}, []string{""}, resources.StateBackingOff, "not UTF-8"},
 }
 
-// Each item comes out once, by its id or by what it says, whatever else the list holds and in what order it comes. What
-// can't be read as a list brings out nothing and is said.
+// Each item is delivered once, identified by its id or its content, regardless of the other items and their order. A
+// body that is not a list delivers nothing and is reported.
 func TestItems(t *testing.T) {
 	rig := newRig(t)
 	for name, test := range itemCases {
@@ -118,7 +118,7 @@ func TestItems(t *testing.T) {
 	}
 }
 
-// A list of a million items comes out whole, and what came out is remembered, in the store too.
+// A list of a million items is delivered completely, and the delivered items are stored.
 func TestMillionItems(t *testing.T) {
 	long.Only(t)
 	rig := newRig(t)
@@ -144,7 +144,7 @@ func TestMillionItems(t *testing.T) {
 	if err := pollOnce(h); err != nil {
 		t.Fatal(err)
 	}
-	h = rig.startPoller("many", s.spec(t, `, "emit": "items"`)) // what is remembered lies in the store
+	h = rig.startPoller("many", s.spec(t, `, "emit": "items"`)) // a new holder loads the window from the store
 	if err := pollOnce(h); err != nil {
 		t.Fatal(err)
 	}
@@ -153,8 +153,8 @@ func TestMillionItems(t *testing.T) {
 	}
 }
 
-// A body comes out when it is another than the last time: an ETag that is another each time does not make it one, none
-// is needed, and what is ignored doesn't count. A state that comes again is a new change.
+// A body is delivered when it differs from the previous one. A changing or missing ETag and ignored members make no
+// difference. A return to an earlier body is a new change.
 func TestChanged(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, nil)
@@ -220,12 +220,12 @@ func TestChanged(t *testing.T) {
 	}
 }
 
-// A body whose cursor can't be read comes once as well, and is asked for by the old one.
+// A body whose cursor cannot be extracted is also delivered once, and is requested again with the old cursor.
 func TestChangedWithoutCursor(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, nil)
 	h := rig.startPoller("a", s.spec(t, `, "cursor": {"param": "since", "extract": "data.at"}`))
-	for i, want := range []string{"1-", "", "2-", "3-"} { // of the id
+	for i, want := range []string{"1-", "", "2-", "3-"} { // the prefix of the id
 		s.setHandler(respondWith([]string{`{"at":{}}`, `{"at":{}}`, `{"at":[]}`, `{"at":"` + strings.Repeat("x", 2<<20) + `"}`}[i]))
 		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
@@ -249,8 +249,8 @@ func distinct(ids []string) []string {
 	return list
 }
 
-// A resource that moves while a list goes to its sink leaves on record what that has taken, and its next holder goes on
-// from there: the request that was under way comes twice at the most, and none is left out.
+// A resource that moves during the delivery of a list records what the sink has accepted, and the next holder continues
+// from there. At most the request in flight is repeated, and nothing is lost.
 func TestMoveAmidAList(t *testing.T) {
 	t.Parallel()
 	rig := newRig(t)
@@ -262,7 +262,7 @@ func TestMoveAmidAList(t *testing.T) {
 	ctx, move := context.WithCancelCause(t.Context())
 	var taken []string
 	receiver := serve(t, func(_ http.ResponseWriter, r *http.Request) {
-		_, id, _ := strings.Cut(r.Header.Get("Webhook-Id"), "-") // the resource comes first
+		_, id, _ := strings.Cut(r.Header.Get("Webhook-Id"), "-") // the id starts with the resource
 		if taken = append(taken, id); len(taken) == 40 {
 			move(cluster.ErrMoving)
 		}
@@ -287,8 +287,8 @@ func TestMoveAmidAList(t *testing.T) {
 	}
 }
 
-// What the filter leaves out, or an expression fails on, is not remembered: it is judged anew each time that it is
-// listed, and comes once it is wanted, be it that it has changed or that the spec has.
+// An item that the filter rejects, or on which an expression fails, is not remembered. It is evaluated each time it is
+// listed, and delivered once a change of the item or the spec lets it pass.
 func TestLeftOutUntilItIsWanted(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, nil)

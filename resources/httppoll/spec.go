@@ -18,22 +18,22 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// What is handed to the sink.
+// The values of the "emit" field, which selects what is sent to the sink.
 const (
-	emitChanged = "changed" // the body, when it is another than the last time
-	emitAlways  = "always"  // the body of each answer
+	emitChanged = "changed" // the body, if it differs from the previous one
+	emitAlways  = "always"  // the body of every response
 	emitItems   = "items"   // each item once
 )
 
-// How to get at the next page.
+// The values of pagination.type.
 const (
 	pagesNone   = "none"
-	pagesLink   = "link"   // the header Link says (RFC 8288), or an expression
-	pagesCursor = "cursor" // the answer holds a token for it
-	pagesPage   = "page"   // pages have numbers
+	pagesLink   = "link"   // a URL in the Link header (RFC 8288) or from an expression
+	pagesCursor = "cursor" // a token in the response
+	pagesPage   = "page"   // page numbers
 )
 
-// spec is what an http_poll resource says. Fields left out have the values of defaults.
+// spec is the spec of an http_poll resource. See defaults for omitted fields.
 type spec struct {
 	cluster.Shared
 	pull.Spec
@@ -41,54 +41,59 @@ type spec struct {
 
 	resources.Shape[messageEnv]
 
-	Body       requestBody                               `json:"body"`                          // of a POST
-	Query      map[string]resources.Template[requestEnv] `json:"query"`                         // parameters of the URL
-	Format     string                                    `json:"format" oneof:"json jsonl xml"` // how the body is read
-	Error      resources.Expression[pageEnv, any]        `json:"error"`                         // what is wrong, of an answer whose status says that all is well
-	Emit       string                                    `json:"emit" oneof:"changed always items"`
-	Items      resources.Expression[pageEnv, any]        `json:"items"`       // gives the list of items; empty: the body is one
-	ID         resources.Expression[idEnv, any]          `json:"id"`          // of an item
-	HashIgnore []jsonPath                                `json:"hash_ignore"` // what of a body or an item doesn't count as a change
-	Dedupe     dedupeSpec                                `json:"dedupe"`
-	Pagination paginationSpec                            `json:"pagination"`
-	Cursor     cursorSpec                                `json:"cursor"`
-	Sink       sink.Spec                                 `json:"sink"`
+	Body requestBody `json:"body"` // for a POST
+	// query parameters to add to the URL
+	Query  map[string]resources.Template[requestEnv] `json:"query"`
+	Format string                                    `json:"format" oneof:"json jsonl xml"` // how the body is parsed
+	// finds an error in a response with a success status
+	Error resources.Expression[pageEnv, any] `json:"error"`
+	Emit  string                             `json:"emit" oneof:"changed always items"`
+	// returns the list of items; if empty, the body is the list
+	Items resources.Expression[pageEnv, any] `json:"items"`
+	ID    resources.Expression[idEnv, any]   `json:"id"` // of an item
+	// members of a body or item whose changes are ignored
+	HashIgnore []jsonPath     `json:"hash_ignore"`
+	Dedupe     dedupeSpec     `json:"dedupe"`
+	Pagination paginationSpec `json:"pagination"`
+	Cursor     cursorSpec     `json:"cursor"`
+	Sink       sink.Spec      `json:"sink"`
 
 	SkipExisting bool        `json:"skip_existing"` // the first poll delivers nothing
 	EmitGaps     bool        `json:"emit_gaps"`
 	Notify       notice.Spec `json:"notify"`
 }
 
-// dedupeSpec says what delivered items are remembered, by which a new one is told.
+// dedupeSpec configures how many delivered items are remembered, and for how long.
 type dedupeSpec struct {
 	Max int              `json:"max" min:"1" max:"100000"`
-	TTL cluster.Duration `json:"ttl" min:"1s" max:"8760h"` // after an item was last listed
+	TTL cluster.Duration `json:"ttl" min:"1s" max:"8760h"` // since an item was last listed
 }
 
-// paginationSpec says how to get at the next page.
+// paginationSpec configures how the next page is found.
 type paginationSpec struct {
-	Type     string                             `json:"type" oneof:"none link cursor page"`
-	Next     resources.Expression[pageEnv, any] `json:"next"` // of type cursor: the token; of type link: the URL; of type page: whether there is more. "", null, false: no more
+	Type string `json:"type" oneof:"none link cursor page"`
+	// by Type: the token, the URL, or whether there are more pages; "", null or false ends the list
+	Next     resources.Expression[pageEnv, any] `json:"next"`
 	Param    string                             `json:"param"`
 	MaxPages int                                `json:"max_pages" min:"1" max:"100000"`
 }
 
-// cursorSpec says what is sent along so that the server leaves out what it has given before.
+// cursorSpec configures the cursor, a value that is sent so that the server omits data it has already returned.
 type cursorSpec struct {
 	Param   string                             `json:"param"`
-	Extract resources.Expression[pageEnv, any] `json:"extract"` // gives the next one; "" or null: it stays
+	Extract resources.Expression[pageEnv, any] `json:"extract"` // returns the next cursor; "" or null keeps the current one
 	Initial string                             `json:"initial"`
 
 	InvalidWhen resources.Expression[responseEnv, bool] `json:"invalid_when"`
 }
 
-// requestBody is a text, or JSON in its place.
+// requestBody is the "body" field: a string, or a JSON object or list.
 type requestBody struct {
 	text     string
-	template resources.Template[requestEnv] // nil: there are none, and the text is sent as it is
+	template resources.Template[requestEnv] // nil if text has no placeholders
 }
 
-// UnmarshalJSON reads either.
+// UnmarshalJSON decodes a string, an object or a list.
 func (b *requestBody) UnmarshalJSON(raw []byte) error {
 	var template resources.Template[requestEnv]
 	if err := template.UnmarshalJSON(raw); err != nil {
@@ -104,14 +109,15 @@ func (b *requestBody) UnmarshalJSON(raw []byte) error {
 	return nil
 }
 
-// requestEnv is what the holes of query and body may name.
+// requestEnv is the environment of the placeholders in query and body.
 type requestEnv struct {
-	Cursor string    `expr:"cursor"` // as with the parameter of cursor
-	Next   any       `expr:"next"`   // what pagination.next gave for this page; nothing on the first
+	Cursor string    `expr:"cursor"` // the value that cursor.param would send
+	Next   any       `expr:"next"`   // the result of pagination.next for this page; nil on the first
 	Page   int       `expr:"page"`
-	Time   time.Time `expr:"time"` // at which it is filled, the same throughout
+	Time   time.Time `expr:"time"` // when the pass started; the same for all its pages
 }
 
+// defaults returns a spec with the defaults of omitted fields.
 func defaults() spec {
 	return spec{
 		Spec:       pull.Defaults(),
@@ -124,18 +130,19 @@ func defaults() spec {
 	}
 }
 
-// readSpec reads a spec strictly.
+// readSpec decodes and validates a spec.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
 	return &s, resources.Decode(raw, &s, s.checkBody, s.Spec.Check, s.checkQuery, s.checkStream, s.Notify.Check, s.check)
 }
 
-// checkBody looks at the body, of which package pull is told the text.
+// checkBody validates the secrets that the body uses, and copies its text to the embedded pull.Spec.
 func (s *spec) checkBody() error {
 	s.Spec.Body = s.Body.text
 	return s.Body.template.Check("body", s.Secrets)
 }
 
+// checkQuery validates the secrets that the query templates use.
 func (s *spec) checkQuery() error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(s.Query)) {
@@ -144,7 +151,7 @@ func (s *spec) checkQuery() error {
 	return errors.Join(errs...)
 }
 
-// usesPlaceholder tells whether query or body has a hole for something.
+// usesPlaceholder reports whether a placeholder in query or body refers to the given field of requestEnv.
 func (s *spec) usesPlaceholder(what string) bool {
 	for _, value := range s.Query {
 		if value.Uses(what) {
@@ -154,7 +161,7 @@ func (s *spec) usesPlaceholder(what string) bool {
 	return s.Body.template.Uses(what)
 }
 
-// check says which fields don't fit together.
+// check validates the sink and the combinations of fields.
 func (s *spec) check() error {
 	items, pages := s.Emit == emitItems, s.Pagination.Type
 	noParam, noNext := pages == pagesNone || pages == pagesLink, s.Pagination.Next.Empty()
@@ -181,10 +188,11 @@ func (s *spec) check() error {
 	)
 }
 
-// jsonPath names something in JSON: names of members with dots between them, * for each member or element.
+// jsonPath selects members of a JSON value. It is written as names separated by dots, where * matches every member or
+// element.
 type jsonPath []string
 
-// UnmarshalText reads a path.
+// UnmarshalText parses a path.
 func (p *jsonPath) UnmarshalText(b []byte) error {
 	*p = strings.Split(string(b), ".")
 	for _, name := range *p {

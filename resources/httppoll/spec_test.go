@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/test/spectest"
 )
 
-// What doesn't fit together is said with the field and what to do.
+// Errors about conflicting fields name the field and the fix.
 func TestSpecErrors(t *testing.T) {
 	for fields, says := range map[string]string{
 		`"id": "data.x"`:                 `id is given, but emit is not "items"`,
@@ -46,7 +46,7 @@ func TestSpecErrors(t *testing.T) {
 	}
 }
 
-// The page on this kind shows every field with its default, and every state.
+// The manual page of this kind lists every field with its default, and every state.
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
 	spectest.ShowsDefaults(t, page, readSpec, `{"url": "https://api.example.com/releases", "tls": {"min_version": "1.2"}, "weight": 1}`)
@@ -54,8 +54,7 @@ func TestDocsShowTheDefaults(t *testing.T) {
 		resources.StateWaiting, resources.StateConnecting, resources.StateConnected, resources.StateSilent)
 }
 
-// The cursor that the page shows for lists that begin with the newest goes by that, and stays where it is when nothing
-// is new.
+// The manual's cursor example for newest-first lists follows the newest item, and keeps its value when nothing is new.
 func TestDocsCursor(t *testing.T) {
 	_, rest, _ := strings.Cut(spectest.Read(t, Kind).Text, "`page == 1 ?")
 	rest, _, _ = strings.Cut(rest, "`")

@@ -48,6 +48,7 @@ func (s *spec) checkStreamFields() error {
 	)
 }
 
+// checkStream validates reconnect and, if the spec requires a stream, rejects the fields that cannot apply to one.
 func (s *spec) checkStream() error {
 	if s.Mode == stream.SSE || s.Mode == stream.Lines {
 		return errors.Join(s.Reconnect.Check(), s.checkStreamFields())
@@ -84,7 +85,7 @@ type connection struct {
 	*round
 	url          *url.URL
 	identifier   *stream.Identifier // nil until the stream is open
-	resumed      *resources.Gap     // that the server is expected to fill; it is delivered if the ids show otherwise
+	resumed      *resources.Gap     // the gap that the server should fill; reported if the ids show that it did not
 	passed       int                // events of this batch that had no error
 	lastGood     time.Time          // when an event was last passed on or filtered without an error
 	unusedFields error              // see checkStreamFields
@@ -247,7 +248,8 @@ func (c *connection) commit() error {
 	return nil
 }
 
-// updateWarning takes the error of a batch's last event, and that of the sink.
+// updateWarning sets or clears the stream's warning after a batch. dropped is the error of the batch's last event, and
+// refused is that of the sink.
 func (c *connection) updateWarning(dropped, refused error) {
 	switch problem := cmp.Or(refused, dropped); {
 	case c.passed > 0 && refused == nil:

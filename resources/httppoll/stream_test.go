@@ -220,7 +220,7 @@ func TestStreamStates(t *testing.T) {
 	}
 }
 
-// A complete event is delivered at once, although it is compressed and the start of the next one follows.
+// A complete event is delivered immediately, although it is compressed and the start of the next one follows.
 func TestCompressedStreamThatRequiresAccept(t *testing.T) {
 	rig, s := newRig(t), serve(t, keepOpen(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Accept") != "text/event-stream" {

@@ -25,7 +25,7 @@ var (
 	textMarkup  = append(strings.Fields("a b code div em font i ol span strong u ul"), optionalEnd...)
 )
 
-// xmlNode is an element, or an attribute with "@" as its mark.
+// xmlNode is an element, or an attribute with "@" as its marker.
 type xmlNode struct {
 	marker, prefix, name, namespace string
 	value                           any
@@ -79,6 +79,7 @@ func (r *xmlReader) syntaxError(format string, args ...any) error {
 	return &xml.SyntaxError{Msg: fmt.Sprintf(format, args...), Line: line}
 }
 
+// nextToken returns the token that was pushed back, or else the decoder's next.
 func (r *xmlReader) nextToken() (xml.Token, error) {
 	if token := r.unread; token != nil {
 		r.unread = nil

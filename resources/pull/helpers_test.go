@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// server notes the headers of the requests that it gets.
+// server records the headers of the requests that it receives.
 type server struct {
 	*httptest.Server
 	mu  sync.Mutex
@@ -34,14 +34,14 @@ func serve(t *testing.T, answer http.HandlerFunc) *server {
 	return s
 }
 
-// lastHeader returns the headers that came last.
+// lastHeader returns the headers of the last request.
 func (s *server) lastHeader() http.Header {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.got[len(s.got)-1]
 }
 
-// decodeSpec reads a spec from fields, for a server of the test.
+// decodeSpec decodes a spec for a test server from additional fields.
 func decodeSpec(t *testing.T, to, fields string) *Spec {
 	t.Helper()
 	u, err := url.Parse(to)
@@ -59,7 +59,7 @@ func decodeSpec(t *testing.T, to, fields string) *Spec {
 	return &s
 }
 
-// open returns a Loop for a server of the test, and counts what it tells the meter.
+// open returns a Loop for a test server, and the counts that it reports to the meter.
 func open(t *testing.T, to, fields string) (*Loop, map[string]int) {
 	t.Helper()
 	clients := post.NewClients(&resources.Guard{AllowLoopback: true})

@@ -8,21 +8,21 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// hostLimiter let requests to one group of hosts go in turns, in the order of asking.
+// hostLimiter enforces host_limit.concurrency. It is a FIFO semaphore for each host group.
 type hostLimiter struct {
 	mu     sync.Mutex
-	groups map[string]*hostGroup // those that somebody is at, or waits for
+	groups map[string]*hostGroup // only groups with a request in flight or waiting
 }
 
-// hostGroup is one group. The resources of a group may differ in how many they allow at a time, themselves included: that is
-// what a turn wants.
+// hostGroup is the semaphore of one group. Its resources may configure different capacities, so each waiter's value is
+// its own capacity.
 type hostGroup struct {
 	inFlight int
 	queue    limit.Queue[int]
 }
 
-// acquire returns when it is the caller's turn, or with the cause when ctx ends before that. leave must be called in the
-// end.
+// acquire blocks until the caller is first in the queue and fewer than capacity requests of the group are in flight. If
+// ctx ends first, it returns the cause. The caller must call release when its request has ended.
 func (h *hostLimiter) acquire(ctx context.Context, group string, capacity int) (release func(), err error) {
 	h.mu.Lock()
 	g := h.groups[group]
@@ -40,13 +40,14 @@ func (h *hostLimiter) acquire(ctx context.Context, group string, capacity int) (
 		return release, nil
 	case <-ctx.Done():
 	}
-	if !h.cancel(group, w) { // its turn has come meanwhile
+	if !h.cancel(group, w) { // the slot was granted concurrently
 		release()
 	}
 	return nil, resources.Cause(ctx)
 }
 
-// grantSlots lets those at the head of the line go for whom there is room. The caller has the lock.
+// grantSlots admits waiters in order until one does not fit, and deletes the group if it is idle. The caller must hold
+// h.mu.
 func (h *hostLimiter) grantSlots(group string, g *hostGroup) {
 	for w := g.queue.Front(); w != nil && g.inFlight < w.Value; w = g.queue.Front() {
 		g.queue.Grant()
@@ -57,6 +58,7 @@ func (h *hostLimiter) grantSlots(group string, g *hostGroup) {
 	}
 }
 
+// release frees one slot of group.
 func (h *hostLimiter) release(group string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -65,7 +67,7 @@ func (h *hostLimiter) release(group string) {
 	h.grantSlots(group, g)
 }
 
-// cancel takes a turn out of the line; false if it isn't in it any more.
+// cancel removes w from the queue. It returns false if w has already been granted a slot.
 func (h *hostLimiter) cancel(group string, w *limit.Waiter[int]) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

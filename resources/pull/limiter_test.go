@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// At most so many requests of a group are under way, those that wait go in the order of asking, and one that gives up
-// holds up nobody.
+// A group admits only its capacity, waiters are served in arrival order, and a canceled waiter blocks no other.
 func TestHostsTakeTurns(t *testing.T) {
 	h := &hostLimiter{groups: map[string]*hostGroup{}}
 	var leaves []func()
@@ -60,7 +59,7 @@ func TestHostsTakeTurns(t *testing.T) {
 	}
 }
 
-// awaitQueueLen returns when so many wait.
+// awaitQueueLen blocks until n callers are waiting in group.
 func awaitQueueLen(h *hostLimiter, group string, n int) {
 	for {
 		h.mu.Lock()

@@ -16,37 +16,39 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// behindThreshold is how many polls in a row must take longer than the interval for people to be told, or for how many
-// intervals one must wait for its turn.
+// behindThreshold is the number of consecutive polls that must exceed the interval before StateBehind is reported. The
+// state is also reported when one poll waits that many intervals for host_limit.
 const behindThreshold = 3
 
-// Loop makes the polls of one run, one after the other, and reports how they go. Not for concurrent use.
+// Loop performs the polls of one run sequentially and reports the resource's condition. It is not safe for concurrent
+// use.
 type Loop struct {
-	set          *Set
-	ctx          context.Context // while it lasts, something new may be begun
-	claim        cluster.Claim   // without its spec
-	spec         *Spec
-	poster       *post.Poster
-	group        string // of host_limit
-	schedule     *schedule
-	nextPollAt   time.Time
-	queueTime    time.Duration     // for turns at the host, in this poll
-	serverTime   time.Duration     // until the server began to answer: a long poll is one that is held for as long as nothing is new
-	slowPolls    int               // polls in a row that took longer than the interval
-	condition    cluster.Condition // but for trouble with the sink
-	sinkBlocked  bool              // by the sink
+	set        *Set
+	ctx        context.Context // no new work starts after it ends
+	claim      cluster.Claim   // with Spec cleared
+	spec       *Spec
+	poster     *post.Poster
+	group      string // the host_limit group
+	schedule   *schedule
+	nextPollAt time.Time
+	queueTime  time.Duration // spent waiting for host_limit in the current poll
+	// spent waiting for response headers; not counted as slow, because a long poll is held open
+	serverTime   time.Duration
+	slowPolls    int               // consecutive polls that took longer than the interval
+	condition    cluster.Condition // the reported condition, apart from sink errors
+	sinkBlocked  bool              // the last attempt to write to the sink failed
 	hasReported  bool              // a condition has been reported since the initial one
 	stream       *stream.Stream
 	meteredState string // the stream's state in the connection metrics
 }
 
-// Outcome is how a poll went through.
+// Outcome is the result of a poll that did not fail.
 type Outcome struct {
-	Err   error         // why not all that there was came through; nil: it did
-	Asked time.Duration // as of an Answer
+	Err   error         // why the poll was only partly successful; nil if it was complete
+	Asked time.Duration // see Answer.Asked
 }
 
-// Loop returns the Loop of a run that begins now. It connects to nothing yet. The spec was checked.
+// Loop returns the Loop for a run that starts now. It does not connect. spec must have passed Check.
 func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last) *Loop {
 	return s.StreamLoop(ctx, spec, c, last, stream.New(new(stream.Defaults()), cluster.Claim{}, ""))
 }
@@ -59,7 +61,7 @@ func (s *Set) StreamLoop(ctx context.Context, spec *Spec, c cluster.Claim, last 
 		stream: events,
 		poster: s.o.Clients.Open(&post.Target{Endpoint: spec.Endpoint}, spec.Network, 0),
 	}
-	l.claim.Spec, l.claim.Past = nil, nil // thousands of specs are not to be kept in memory twice
+	l.claim.Spec, l.claim.Past = nil, nil // avoid holding thousands of specs in memory twice
 	l.schedule.immediate = l.isStreaming()
 	l.nextPollAt = l.schedule.firstPollAt(now, last)
 	switch {
@@ -76,8 +78,8 @@ func (s *Set) StreamLoop(ctx context.Context, spec *Spec, c cluster.Claim, last 
 // UseTokens makes the polls share the tokens of the run. Call it before the first poll.
 func (l *Loop) UseTokens(cache *tokens.Cache) { l.poster.UseTokens(cache) }
 
-// Run polls at each time until the context ends, and returns its cause, or an error of poll that is no *Trouble. Each
-// poll is made on a goroutine of its own: idle ones are to keep small stacks.
+// Run calls poll on schedule. It returns the cause when the context ends, or the first error of poll that is not a
+// *Trouble. Each poll runs on a temporary goroutine, so that idle loops keep small stacks.
 func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 	defer l.closeStream()
 	for {
@@ -92,8 +94,8 @@ func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 	}
 }
 
-// Poll makes one poll now, reports how it went, and sets when the next is due. A *Trouble is reported, any other error
-// ends the run.
+// Poll calls poll once, reports the resulting condition, and schedules the next poll. A *Trouble is reported and
+// retried. Any other error is returned and ends the run.
 func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	began := time.Now()
 	l.queueTime, l.serverTime = 0, 0
@@ -122,8 +124,8 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	return nil
 }
 
-// checkPollDuration judges how long a poll that went well took, and says what to change when they can't be made as often as they
-// should.
+// checkPollDuration returns the condition after a successful poll that took the given time: StateReady, or StateBehind
+// with advice if polls cannot keep up with the interval.
 func (l *Loop) checkPollDuration(took time.Duration) cluster.Condition {
 	interval := time.Duration(l.spec.Interval)
 	if took <= interval {
@@ -140,6 +142,7 @@ func (l *Loop) checkPollDuration(took time.Duration) cluster.Condition {
 	return l.behindCondition("each takes longer than that, with what comes of it; raise interval")
 }
 
+// hostLimitCondition returns the StateBehind condition for polls that host_limit delays.
 func (l *Loop) hostLimitCondition() cluster.Condition {
 	limits := fmt.Sprintf("concurrency is %d", l.spec.HostLimit.Concurrency)
 	if rate := l.spec.HostLimit.Rate; rate != (resources.Rate{}) {
@@ -148,11 +151,12 @@ func (l *Loop) hostLimitCondition() cluster.Condition {
 	return l.behindCondition(fmt.Sprintf("they wait for their turn at %s; raise host_limit (%s), or interval", l.group, limits))
 }
 
+// behindCondition returns a StateBehind condition with the given reason.
 func (l *Loop) behindCondition(reason string) cluster.Condition {
 	return cluster.Condition{State: StateBehind, Err: fmt.Errorf("polls are made less often than every %s, since %s", time.Duration(l.spec.Interval), reason)}
 }
 
-// logAndSetCondition shows a condition, and logs its error if that is new.
+// logAndSetCondition calls setCondition, and logs the error of c if it is new or belongs to a failed attempt.
 func (l *Loop) logAndSetCondition(c cluster.Condition) {
 	if c.Err != nil && (c.Attempts > 0 || l.condition.Err == nil || l.condition.Err.Error() != c.Err.Error()) {
 		l.set.o.Log.Warn("poll", "kind", l.claim.Key.Kind, "resource", l.claim.Key.ID, "epoch", l.claim.Epoch, "url", resources.RedactURL(l.spec.URL),
@@ -161,7 +165,7 @@ func (l *Loop) logAndSetCondition(c cluster.Condition) {
 	l.setCondition(c)
 }
 
-// setCondition reports a condition unless nothing has changed.
+// setCondition stores and reports c, unless it repeats the current error-free state.
 func (l *Loop) setCondition(c cluster.Condition) {
 	if c.Err == nil && l.condition.Err == nil && c.State == l.condition.State && l.hasReported {
 		return
@@ -170,13 +174,14 @@ func (l *Loop) setCondition(c cluster.Condition) {
 	l.report(c)
 }
 
+// report publishes c as the resource's condition and updates the connection metrics.
 func (l *Loop) report(c cluster.Condition) {
 	l.countConnection(c.State)
 	l.claim.Report(c)
 }
 
-// SinkTrouble reports how attempts to hand something to the sink go, which has precedence over all else. It is for
-// sink.Set.Open, and called during a poll only.
+// SinkTrouble reports the result of an attempt to write to the sink. A sink error takes precedence over any other
+// condition. SinkTrouble is the callback for sink.Set.Open, and must be called only during a poll.
 func (l *Loop) SinkTrouble(err error) {
 	switch {
 	case err != nil:
@@ -238,8 +243,8 @@ func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
 	return failure
 }
 
-// scheduleReconnect reports why a stream is not open, and sets the time of the next attempt. why is nil if the server
-// has closed the stream.
+// scheduleReconnect reports why a stream is not open, and sets the time of the next attempt. failure is nil if the
+// server closed the stream.
 func (l *Loop) scheduleReconnect(failure *Trouble) {
 	routine := failure == nil && l.stream.Routine
 	failure = cmp.Or(failure, newTrouble("%w", stream.ErrClosed))

@@ -16,8 +16,8 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// runPolls runs a loop until it has made so many polls that went well, and returns when each of them began, from the
-// beginning of the run, and how many did not.
+// runPolls runs a loop until n polls have succeeded. It returns their start times, relative to the start of the run,
+// and the number of failed polls.
 func runPolls(t *testing.T, fields string, n int, poll func() error) (began []time.Duration, failed int) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -39,8 +39,8 @@ func runPolls(t *testing.T, fields string, n int, poll func() error) (began []ti
 	return began, failed
 }
 
-// A server that fails for an hour is asked less and less often, and once it is well again at its times: what was missed
-// meanwhile is not caught up with.
+// A server that fails for an hour is polled with growing delays. After it recovers, the schedule resumes without making
+// up for missed polls.
 func TestAnHourOfFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		well := time.Now().Add(time.Hour)
@@ -56,7 +56,7 @@ func TestAnHourOfFailures(t *testing.T) {
 		if began[0] > 75*time.Minute {
 			t.Errorf("the first poll that went well came after %s", began[0])
 		}
-		for i := 2; i < len(began); i++ { // the first is made whenever the pause is over
+		for i := 2; i < len(began); i++ { // the first poll comes whenever the backoff ends
 			if gap := began[i] - began[i-1]; gap != 10*time.Second {
 				t.Errorf("poll %d came %s after the one before", i, gap)
 			}
@@ -64,7 +64,7 @@ func TestAnHourOfFailures(t *testing.T) {
 	})
 }
 
-// An interval that is edited from an hour to a second, and back, counts from the edit on.
+// A change of the interval from an hour to a second, and back, takes effect immediately.
 func TestIntervalEdited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, interval := range []time.Duration{time.Hour, time.Second, time.Hour} {
@@ -81,13 +81,13 @@ func TestIntervalEdited(t *testing.T) {
 	})
 }
 
-// More polls of a host than it can answer are told of, with what to change, be it that each is late or that one waits
-// without end; and no more once they are in time again. One slow answer is not.
+// When a host cannot keep up, the state is behind, with advice, both if every poll is late and if one waits
+// indefinitely. The state clears when polls are on time again, and one slow response does not set it.
 func TestPollsThatFallBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		set := NewSet(Options{Clients: post.NewClients(nil)})
 		spec := decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "jitter": 0`)
-		var takes atomic.Int64 // an answer
+		var takes atomic.Int64 // the duration of a response
 		var running sync.WaitGroup
 		hold := func(ctx context.Context, c cluster.Claim) {
 			l := set.Loop(ctx, spec, c, Last{})
@@ -106,12 +106,12 @@ func TestPollsThatFallBehind(t *testing.T) {
 		told := make(chan cluster.Condition, 99)
 		c := claim("a")
 		c.Report = func(c cluster.Condition) { told <- c }
-		gone := func() {} // ends the others of the step before
+		gone := func() {} // stops the competing loops of the previous step
 		for i, step := range []struct {
 			others int
 			takes  time.Duration
 			lasts  time.Duration
-			says   string // last; empty: nothing new
+			says   string // the last report; empty if there is no new one
 		}{
 			{0, time.Second, time.Minute, "ready <nil>"},
 			{0, 3 * time.Second, 2 * time.Second, ""},
@@ -122,7 +122,7 @@ func TestPollsThatFallBehind(t *testing.T) {
 			{0, 3 * time.Second, time.Minute, "behind polls are made less often than every 2s, since each takes longer"},
 		} {
 			takes.Store(int64(step.takes))
-			gone() // only now: whoever gets a turn by that is to take as long as this step says
+			gone() // only now, so that a poll admitted by this takes this step's duration
 			others, end := context.WithCancel(ctx)
 			gone = end
 			for i := range step.others {
@@ -146,7 +146,7 @@ func TestPollsThatFallBehind(t *testing.T) {
 	})
 }
 
-// Who waits for host_limit.rate is told of that, too.
+// Waiting for host_limit.rate is also reported.
 func TestWaitsForTheRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		set := NewSet(Options{Clients: post.NewClients(nil), Budgets: resources.NewBudgets(func() int { return 1 }, resources.Meter{})})

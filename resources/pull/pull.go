@@ -1,22 +1,21 @@
-// Package pull asks other people's HTTP servers again and again, in good manners: what kinds that poll share.
+// Package pull polls external HTTP servers while respecting their rate limits. All polling kinds share it.
 //
-//	Loop ─▶ pace: when ─▶ the kind's poll ─▶ Loop.Get: turn at the host ─▶ request with validators ─▶ unchanged, or body
-//	            ▲                                                                     │
-//	            └──────────────────────── after how long, as the server asks ◀────────┘
+//	Loop ─▶ schedule ─▶ the kind's poll ─▶ Loop.Get: host limit ─▶ conditional request ─▶ unchanged, or body
+//	            ▲                                                          │
+//	            └──────────────── delay that the server requests ◀─────────┘
 //
-// What is promised:
-//
-//   - When a resource is polled goes by its name and the clock alone, so that thousands with one interval spread over
-//     it, and stay spread wherever they are held. What a takeover finds overdue is made up for within seconds, each at
-//     its own time.
-//   - One request at a time for each Loop, of all of a node at most host_limit.concurrency to a host, and of all of the
-//     cluster no more than host_limit.rate. A time that passes meanwhile is skipped, not caught up with.
-//   - A response that is a stream gives its turn at the host back, and is reconnected promptly when it ends (stream.go).
-//   - A server that asks to be left alone is, by Retry-After, X-RateLimit-Reset or X-Poll-Interval, for retry_after_max
-//     at the most. One that fails is asked less and less often.
-//   - A body is never larger in memory than max_body, compressed or not.
-//   - Polls that can't be made as often as the spec says are told of, with what to change.
-//   - Errors hold no secret and no query of a URL.
+// The package guarantees:
+//   - A resource's poll times depend only on its name and the clock. Thousands of resources with the same interval are
+//     spread over it, whichever nodes hold them. Polls that are overdue after a failover are made within seconds, also
+//     spread out.
+//   - A Loop has one request in flight at a time. A node sends at most host_limit.concurrency concurrent requests to a
+//     host, and the cluster stays within host_limit.rate. Poll times that pass meanwhile are skipped, not made up for.
+//   - A streaming response releases its host slot, and is reconnected promptly when it ends.
+//   - A delay that the server requests with Retry-After, X-RateLimit-Reset or X-Poll-Interval is honored, up to
+//     retry_after_max. A failing server is polled with exponential backoff.
+//   - A body never takes more memory than max_body, even after decompression.
+//   - If polls cannot keep up with the interval, the status reports that and names the setting to change.
+//   - Errors contain no secret and no query of a URL.
 package pull
 
 import (
@@ -32,27 +31,27 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// The states of what polls, beside those of package resources: backing_off, auth_failed and sink_blocked.
+// The states of a polling resource, in addition to backing_off, auth_failed and sink_blocked from package resources.
 const (
-	StateReady     = "ready"     // the last poll went well, or none was due yet
-	StatePartial   = "partial"   // it went through, but not for all that there was
-	StateThrottled = "throttled" // the server asked to be left alone for a while
-	StateBehind    = "behind"    // polls go well, but take longer than the interval
+	StateReady     = "ready"     // the last poll succeeded, or none was due yet
+	StatePartial   = "partial"   // the last poll was only partly successful
+	StateThrottled = "throttled" // the server requested a delay
+	StateBehind    = "behind"    // polls succeed but take longer than the interval
 )
 
-// maxRedirects is how many redirects of a GET are followed.
+// maxRedirects is the maximum number of redirects that a GET follows.
 const maxRedirects = 5
 
-// Options say what all that polls on a node shares. Clients and Budgets are required.
+// Options holds the dependencies that a node's polling resources share. Clients and Budgets are required.
 type Options struct {
 	Clients *post.Clients
 	Budgets *resources.Budgets
-	Agent   string // what the requests call themselves, such as drm/1.2.0
+	Agent   string // the default User-Agent, such as drm/1.2.0
 	Meter   resources.Meter
-	Log     *slog.Logger // nil: none
+	Log     *slog.Logger // nil disables logging
 }
 
-// Set is what all that polls on a node shares. It may be used concurrently.
+// Set holds the state that a node's polling resources share, and creates their Loops. It is safe for concurrent use.
 type Set struct {
 	o     Options
 	hosts hostLimiter
@@ -66,45 +65,52 @@ func NewSet(o Options) *Set {
 	return &Set{o: o, hosts: hostLimiter{groups: map[string]*hostGroup{}}}
 }
 
-// Spec is what a spec says of what to ask and when, in the same fields for all kinds that poll. Begin with Defaults.
+// Spec holds the request and schedule fields that all polling kinds share. Start from Defaults.
 type Spec struct {
 	post.Endpoint
 
 	Method  string            `json:"method" oneof:"GET POST"`
-	Body    string            `json:"body"` // of a POST
+	Body    string            `json:"body"` // for a POST
 	Network resources.Network `json:"network"`
 
 	Interval    cluster.Duration `json:"interval" min:"100ms" max:"8760h"`
-	MinInterval cluster.Duration `json:"min_interval" min:"100ms" max:"8760h"` // also the shortest pause after a failure
-	Jitter      float64          `json:"jitter"`                               // what part of an interval is left to chance each time
-	Splay       bool             `json:"splay"`                                // the name of the resource says when within the interval
-	Align       bool             `json:"align"`                                // at whole intervals of the clock, in spite of splay
-	Backoff     backoffSpec      `json:"backoff"`
+	MinInterval cluster.Duration `json:"min_interval" min:"100ms" max:"8760h"` // also the shortest delay after a failure
+	// maximum random delay of each poll, as a fraction of the interval
+	Jitter float64 `json:"jitter"`
+	// derive the offset within the interval from the resource's name
+	Splay bool `json:"splay"`
+	// poll at whole multiples of the interval; overrides Splay
+	Align   bool        `json:"align"`
+	Backoff backoffSpec `json:"backoff"`
 
-	Timeout             cluster.Duration     `json:"timeout" min:"100ms" max:"1h"` // of one request, from its turn to the end of the body
-	Conditional         bool                 `json:"conditional"`                  // send back ETag and Last-Modified
-	RespectCacheControl bool                 `json:"respect_cache_control"`        // don't ask before what came is out of date
+	// per request, from getting a host slot to the end of the body
+	Timeout     cluster.Duration `json:"timeout" min:"100ms" max:"1h"`
+	Conditional bool             `json:"conditional"` // send back ETag and Last-Modified
+	// do not poll while the last response is fresh
+	RespectCacheControl bool                 `json:"respect_cache_control"`
 	RetryAfterMax       cluster.Duration     `json:"retry_after_max" min:"0s" max:"8760h"`
 	SuccessStatus       []resources.Statuses `json:"success_status"`
 	MaxBody             resources.Size       `json:"max_body" min:"1B" max:"256MiB"` // decompressed
 	HostLimit           hostLimitSpec        `json:"host_limit"`
 }
 
-// backoffSpec says how the pause grows with each failure in a row, between the interval and the greatest pause,
-// whichever is shorter.
+// backoffSpec configures the delay after consecutive failures. The delay starts at the shorter of the interval and Max,
+// and grows up to the longer.
 type backoffSpec struct {
 	Multiplier float64          `json:"multiplier"`
 	Max        cluster.Duration `json:"max" min:"100ms" max:"8760h"`
 }
 
-// hostLimitSpec bounds what is asked of one host.
+// hostLimitSpec is the "host_limit" field, which limits the requests to one host.
 type hostLimitSpec struct {
-	Group       string         `json:"group"`                           // what counts as one host; empty: host and port of url
-	Rate        resources.Rate `json:"rate"`                            // requests of the whole cluster; empty: no limit
-	Concurrency int            `json:"concurrency" min:"1" max:"10000"` // requests of a node at a time
+	// shares the limit; empty means the host and port of url
+	Group string `json:"group"`
+	// requests of the whole cluster; empty means unlimited
+	Rate        resources.Rate `json:"rate"`
+	Concurrency int            `json:"concurrency" min:"1" max:"10000"` // concurrent requests per node
 }
 
-// Defaults returns what holds for the fields that a spec leaves out.
+// Defaults returns the defaults of the fields that a spec omits.
 func Defaults() Spec {
 	return Spec{
 		Method:        http.MethodGet,
@@ -122,7 +128,7 @@ func Defaults() Spec {
 	}
 }
 
-// Check says what is wrong with the fields, without looking at files or the network.
+// Check validates the fields without accessing files or the network.
 func (s *Spec) Check() error {
 	return errors.Join(
 		s.Network.Check(),
@@ -135,14 +141,14 @@ func (s *Spec) Check() error {
 	)
 }
 
-// hostGroupName is what counts as one host.
+// hostGroupName returns the group under which host_limit applies.
 func (s *Spec) hostGroupName() string {
 	if s.HostLimit.Group != "" {
 		return s.HostLimit.Group
 	}
 	u, err := url.Parse(s.URL)
 	if err != nil {
-		return s.URL // Check refuses such a one
+		return s.URL // Check rejects such a URL
 	}
 	return u.Host
 }

@@ -22,20 +22,20 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// Validators are by what a server can tell that nothing has changed (RFC 9110, section 8.8). They are sent back as they
-// came.
+// Validators are the values of a response that make the next request conditional (RFC 9110, section 8.8). They are sent
+// back unchanged.
 type Validators struct {
 	ETag         string `json:"etag,omitempty"`
 	LastModified string `json:"last_modified,omitempty"`
 }
 
-// maxValidator is the longest that is kept, in bytes. Without one, all that is lost is that the server could save
-// itself an answer.
+// maxValidator is the size limit of a stored validator, in bytes. Dropping a longer one only costs a full response.
 const maxValidator = 1 << 10
 
+// parseValidators returns the validators in h that are reliable and safe to send back.
 func parseValidators(h http.Header) Validators {
 	if modified := h.Get("Last-Modified"); modified != "" && modified == h.Get("Date") && h.Get("ETag") == "" {
-		return Validators{} // it may have been changed again within that second (RFC 9110, section 8.8.2.2)
+		return Validators{} // the content may change again within that second (RFC 9110, section 8.8.2.2)
 	}
 	kept := func(name string) string {
 		if v := h.Get(name); len(v) <= maxValidator && resources.IsHeaderValue(v) {
@@ -46,20 +46,19 @@ func parseValidators(h http.Header) Validators {
 	return Validators{ETag: kept("ETag"), LastModified: kept("Last-Modified")}
 }
 
-// Answer is what a server answered: with a status among success_status, or that nothing is new.
+// Answer is a response whose status is in success_status, or a 304 to a conditional request.
 type Answer struct {
-	URL        *url.URL // that answered, after redirects
+	URL        *url.URL // the final URL, after redirects
 	Status     int
 	Header     http.Header
 	Body       []byte
-	Unchanged  bool // nothing is new since the validators: there is no body
-	Streamed   bool // it was a stream of events, which Events has
+	Unchanged  bool // the response was a 304 and has no body
+	Streamed   bool // the response was a stream, which was passed to Question.Events
 	Validators Validators
-	Asked      time.Duration // how long the server asks to be left alone; 0: it doesn't
+	Asked      time.Duration // the delay that the server requests before the next poll; 0 if none
 }
 
-// Headers returns the headers as expressions know them: by names in lower case, several of one name with commas between
-// them.
+// Headers returns the headers as expressions see them: names in lower case, and repeated values joined by commas.
 func (a *Answer) Headers() map[string]string {
 	all := make(map[string]string, len(a.Header))
 	for name, values := range a.Header {
@@ -68,42 +67,43 @@ func (a *Answer) Headers() map[string]string {
 	return all
 }
 
-// Trouble tells why there is no such answer.
+// Trouble is a retryable poll failure. The Loop reports it and backs off.
 type Trouble struct {
-	State string        // to report
-	Asked time.Duration // as of an Answer
+	State string        // the state to report
+	Asked time.Duration // see Answer.Asked
 	Err   error
 
-	Answer *Answer // the response, if its status was refused
+	Answer *Answer // the response, if its status was rejected
 }
 
-// Error tells why.
+// Error returns the message of t.Err.
 func (t *Trouble) Error() string { return t.Err.Error() }
 
-// Unwrap returns why.
+// Unwrap returns t.Err.
 func (t *Trouble) Unwrap() error { return t.Err }
 
+// newTrouble returns a *Trouble with the state backing_off and a formatted error.
 func newTrouble(format string, args ...any) *Trouble {
 	return &Trouble{State: resources.StateBackingOff, Err: fmt.Errorf(format, args...)}
 }
 
-// Question is what Ask asks.
+// Question describes a request for Ask.
 type Question struct {
-	URL  string // that of the spec, with its secrets filled in, or one that the server gave
-	Body []byte // of a POST
+	URL  string // the spec's URL with its secrets filled in, or a URL from the server
+	Body []byte // for a POST
 	Validators
-	// Events is called with the events of a response that is a stream, for as long as it lasts; the list may be empty.
-	// If Events is nil, a stream is read as a body.
+	// Events is called with each batch of events, possibly empty, while a streaming response lasts. If Events is nil, a
+	// stream is read as an ordinary body.
 	Events func([]Event) error
-	LastID string // of the last event that was taken
+	LastID string // sent as Last-Event-ID
 }
 
-// Get does as Ask, with the body of the spec.
+// Get is like Ask, with the spec's body and without streaming.
 func (l *Loop) Get(ctx context.Context, url string, v Validators) (*Answer, error) {
 	return l.Ask(ctx, Question{URL: url, Body: []byte(l.spec.Body), Validators: v})
 }
 
-// Address returns the url of the spec with its secrets.
+// Address returns the spec's URL with its secrets filled in. The error is a *Trouble.
 func (l *Loop) Address() (string, error) {
 	to, err := l.spec.Address()
 	if err != nil {
@@ -141,7 +141,8 @@ func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 	return x.answer, nil
 }
 
-// acquireHost waits for the turn of this resource at its host, and says so if that takes long.
+// acquireHost waits for host_limit.rate and then, except for a stream, for host_limit.concurrency. It reports
+// StateBehind if the wait is long. The caller must call release when the request has ended.
 func (l *Loop) acquireHost(ctx context.Context) (release func(), err error) {
 	began, warned := time.Now(), make(chan struct{})
 	warnTimer := time.AfterFunc(behindThreshold*time.Duration(l.spec.Interval), func() {
@@ -156,7 +157,7 @@ func (l *Loop) acquireHost(ctx context.Context) (release func(), err error) {
 		}
 		l.queueTime += time.Since(began)
 	}()
-	const noBurst = 1 // a poll that waited for its turn is not to bring all that waited with it
+	const noBurst = 1 // queued polls must not all start together
 	limit := resources.ConnectLimit{Rate: l.spec.HostLimit.Rate, Burst: noBurst}
 	if _, err := l.set.o.Budgets.Enter(ctx, "poll "+l.group, limit, func(error) {}); err != nil {
 		return nil, err
@@ -169,8 +170,8 @@ func (l *Loop) acquireHost(ctx context.Context) (release func(), err error) {
 	return l.set.hosts.acquire(ctx, l.group, l.spec.HostLimit.Concurrency)
 }
 
-// rejectStatus is the trouble of an answer with another status than hoped for. Credentials that bare says were not sent may
-// be good ones.
+// rejectStatus returns the *Trouble for a response with an unexpected status. bare means that the request was
+// redirected to another origin and carried no credentials, so the configured ones may be valid.
 func (l *Loop) rejectStatus(a *Answer, bare bool, body []byte) *Trouble {
 	text := http.StatusText(a.Status) + resources.Said(body)
 	if a.Status == http.StatusNotModified {
@@ -184,7 +185,7 @@ func (l *Loop) rejectStatus(a *Answer, bare bool, body []byte) *Trouble {
 	failure.Asked, failure.Answer = a.Asked, a
 	switch {
 	case a.Status == http.StatusForbidden && a.Asked == 0 && bytes.Contains(bytes.ToLower(body), []byte("rate limit")):
-		failure.State, failure.Asked = StateThrottled, time.Minute // GitHub's, by some of its answers
+		failure.State, failure.Asked = StateThrottled, time.Minute // some of GitHub's rate limit responses have no header
 	case a.Status == http.StatusTooManyRequests || a.Asked > 0:
 		failure.State = StateThrottled
 	case a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden:
@@ -197,15 +198,16 @@ func (l *Loop) rejectStatus(a *Answer, bare bool, body []byte) *Trouble {
 type exchange struct {
 	*Loop
 	Question
-	releaseHost func() // gives the turn at the host back; it may be called again
+	releaseHost func() // releases the host_limit slot; idempotent
 
 	answer   *Answer
 	result   string    // the label under which the request is counted
 	body     io.Reader // decompressed
-	cleanups []func()  // called after the request is cancelled
+	cleanups []func()  // called after the request is canceled
 }
 
-// run makes the request and reads the response to its end.
+// run sends the request, reads the response to its end, and records metrics. The error is a *Trouble or an error of
+// Question.Events.
 func (x *exchange) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer func() {
@@ -243,9 +245,9 @@ func (x *exchange) run(ctx context.Context) error {
 	return x.readStream(x.Question, x.body, func() { cancel(nil) })
 }
 
-// doRequest makes the request. It reads the body unless that is a stream.
+// doRequest sends the request and checks the status. It reads the body unless the response is a stream.
 func (x *exchange) doRequest(ctx context.Context) error {
-	// RFC 9110, section 13.1.2: with another method than GET, a match would be a failure.
+	// RFC 9110, section 13.1.2: for a method other than GET, a matching validator makes the request fail.
 	if !x.spec.Conditional || x.spec.Method != http.MethodGet || x.isStreaming() {
 		x.Validators = Validators{}
 	}
@@ -284,8 +286,8 @@ func (x *exchange) doRequest(ctx context.Context) error {
 	return nil
 }
 
-// fetch sends the request. It asks for server-sent events if the last response had them, or if the server answers 406
-// to a request without Accept. To ask always would turn the polls of servers that offer both into streams.
+// fetch sends the request. It asks for server-sent events only if the last response had them, or if the server responds
+// 406 to a request without Accept. Always asking would turn polling into streaming on servers that offer both.
 func (x *exchange) fetch(ctx context.Context) (*post.Response, error) {
 	r := post.Request{
 		Method: x.spec.Method, URL: x.URL, Body: x.Body, Redirects: maxRedirects,
@@ -311,7 +313,7 @@ func (x *exchange) fetch(ctx context.Context) (*post.Response, error) {
 	return x.poster.Fetch(ctx, r)
 }
 
-// openBody finds out whether a successful response is a stream, and reads it if it is not.
+// openBody detects whether a successful response is a stream, and reads the body if it is not.
 func (x *exchange) openBody(resp *post.Response) (err error) {
 	x.body, err = decompressBody(resp)
 	if err != nil {
@@ -336,7 +338,7 @@ func (x *exchange) openBody(resp *post.Response) (err error) {
 	return err
 }
 
-// preferCause returns the cause of ctx in place of an error that only says that ctx has ended.
+// preferCause returns the cause of ctx instead of err if err only reports that ctx has ended.
 func preferCause(ctx context.Context, err error) error {
 	if cause := resources.Cause(ctx); cause != nil && errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("poll: %w", cause)
@@ -375,8 +377,8 @@ func (r *gzipReader) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// readBody reads a decompressed body. It stops as soon as there is more than max_body: a few kilobytes of compressed
-// zeros are gigabytes here.
+// readBody reads a decompressed body, and fails as soon as it exceeds max_body. A few kilobytes of compressed zeros can
+// expand to gigabytes.
 func (s *Spec) readBody(from io.Reader) ([]byte, error) {
 	body, err := io.ReadAll(io.LimitReader(from, int64(s.MaxBody)+1))
 	switch {
@@ -389,7 +391,7 @@ func (s *Spec) readBody(from io.Reader) ([]byte, error) {
 	return body, nil
 }
 
-// readErrorBody returns the start of a refusal's body. The status counts even if the body can't be read.
+// readErrorBody returns the start of an error response's body. It ignores read errors, because the status is enough.
 func readErrorBody(resp *post.Response) (start []byte) {
 	if body, err := decompressBody(resp); err == nil {
 		start, _ = io.ReadAll(io.LimitReader(body, 64<<10))

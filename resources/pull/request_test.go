@@ -16,8 +16,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Validators go back as they came, weak or unquoted or out of step with any clock; those that are too long are
-// forgotten. A 304 is unchanged whatever follows it, and whatever success_status says.
+// Validators are sent back unchanged, even weak, unquoted or implausible ones, unless they are too long. A 304 means
+// unchanged, regardless of any bytes after it and of success_status.
 func TestValidators(t *testing.T) {
 	for name, test := range map[string]struct {
 		sent, back Validators
@@ -61,7 +61,7 @@ func TestValidators(t *testing.T) {
 	}
 }
 
-// respondRaw answers with just these bytes, and hangs up.
+// respondRaw writes exactly these bytes and closes the connection.
 func respondRaw(t *testing.T, w http.ResponseWriter, answer string) {
 	conn, _, err := w.(http.Hijacker).Hijack()
 	if err == nil {
@@ -73,7 +73,7 @@ func respondRaw(t *testing.T, w http.ResponseWriter, answer string) {
 	}
 }
 
-// Without conditional nothing is sent back.
+// With conditional disabled, no validators are sent.
 func TestUnconditional(t *testing.T) {
 	s := serve(t, func(http.ResponseWriter, *http.Request) {})
 	p, _ := open(t, s.URL, `, "conditional": false`)
@@ -85,7 +85,7 @@ func TestUnconditional(t *testing.T) {
 	}
 }
 
-// What a request calls itself, and its body, are the spec's to say; where it does not, that is drm, and JSON if it is.
+// The spec can set User-Agent and Content-Type. They default to drm's, and to JSON for a JSON body.
 func TestDefaultHeaders(t *testing.T) {
 	s := serve(t, func(http.ResponseWriter, *http.Request) {})
 	for fields, want := range map[string]string{
@@ -104,7 +104,7 @@ func TestDefaultHeaders(t *testing.T) {
 	}
 }
 
-// A body is read whole or not at all, and never more of it than max_body, whatever it was compressed to.
+// A body is read completely or fails, and never beyond max_body after decompression.
 func TestBodies(t *testing.T) {
 	var bomb bytes.Buffer
 	z := gzip.NewWriter(&bomb)
@@ -126,7 +126,7 @@ func TestBodies(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		answer http.HandlerFunc
-		says   string // "": the body is hello, or nothing
+		says   string // the expected error; empty if the body is hello or empty
 	}{
 		"plain":        {send("", []byte("hello")), ""},
 		"compressed":   {send("gzip", small.Bytes()), ""},
@@ -155,7 +155,7 @@ func TestBodies(t *testing.T) {
 			s := serve(t, test.answer)
 			p, results := open(t, s.URL+"/path?token=secret", `, "max_body": "1KiB", "timeout": "150ms"`)
 			if !strings.Contains(test.says, "timeout") {
-				p.spec.Timeout = decodeSpec(t, s.URL, "").Timeout // nothing is to be late here
+				p.spec.Timeout = decodeSpec(t, s.URL, "").Timeout // this case must not time out
 			}
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
@@ -176,11 +176,11 @@ func TestBodies(t *testing.T) {
 	}
 }
 
-// sleep waits, or until ctx ends.
+// sleep waits for d or until ctx ends.
 func sleep(ctx context.Context, d time.Duration) { _ = resources.Wait(ctx, d) }
 
-// What a server refuses has a state of its own where something else than waiting may help. That nothing is new is
-// refused when it was not told what there was before.
+// An error status gets its own state if something other than waiting may fix it. A 304 to an unconditional request is
+// an error.
 func TestRefused(t *testing.T) {
 	for _, test := range []struct {
 		status       int
@@ -216,8 +216,8 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// Credentials are not sent where a redirect leads, if that is another origin. When that one wants some, the error says
-// so, or people look for what is wrong with theirs.
+// Credentials are not sent after a redirect to another origin. If that origin requires some, the error explains this,
+// so that the user does not suspect the credentials.
 func TestRefusedWithoutCredentials(t *testing.T) {
 	elsewhere := serve(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {

@@ -15,32 +15,33 @@ import (
 )
 
 const (
-	// firstPollSpread is the time over which new and overdue resources are spread for their first poll, each at a time of its own.
+	// firstPollSpread is the period over which the first polls of new and overdue resources are spread.
 	firstPollSpread = 10 * time.Second
-	// Long is the interval from which a Last is worth storing: after a takeover, a missed poll is made up for, and a
-	// server's wish to be left alone is kept.
+	// Long is the shortest interval or server-requested delay for which a Last is worth storing. The next holder then
+	// makes up for a missed poll and honors the delay.
 	Long = 10 * time.Minute
 )
 
-// Last tells of the last successful poll, whoever made it. The zero Last is that of a resource that was never polled.
+// Last describes the last successful poll by any holder. The zero value means that the resource was never polled.
 type Last struct {
-	At    time.Time `json:"at"`             // when it began
-	Until time.Time `json:"until,omitzero"` // the server asks to be left alone until then
+	At    time.Time `json:"at"`             // when the poll started
+	Until time.Time `json:"until,omitzero"` // the server requested no polls before this time
 }
 
-// schedule says when to poll one resource next. Not for concurrent use.
+// schedule computes when one resource is polled next. It is not safe for concurrent use.
 type schedule struct {
-	// failures is how many polls in a row were in vain.
+	// failures counts consecutive failed polls.
 	failures  int
-	immediate bool // the first request is not spread: it opens a stream
+	immediate bool // the first request opens a stream, so it is not delayed
 
 	spec       *Spec
-	phase      time.Duration // within the interval, counted from the beginning of Unix time
-	firstDelay time.Duration // when within soon the first poll is made
+	phase      time.Duration // offset of the polls within the interval, relative to the Unix epoch
+	firstDelay time.Duration // this resource's offset within firstPollSpread
 	past       *cluster.Condition
 }
 
-// newSchedule returns the pace of a run that begins now.
+// newSchedule returns the schedule of a run that starts at now. Offsets are derived from a hash of the resource's key,
+// so they are the same on every node.
 func newSchedule(s *Spec, c cluster.Claim, now time.Time) *schedule {
 	sum := sha256.Sum256([]byte(c.Key.String()))
 	name := binary.BigEndian.Uint64(sum[:])
@@ -59,15 +60,17 @@ func newSchedule(s *Spec, c cluster.Claim, now time.Time) *schedule {
 	return p
 }
 
-// firstPollAt returns when to poll for the first time in this run. A pause that the holder before had begun goes on.
+// firstPollAt returns the time of this run's first poll. It honors the previous holder's backoff and a stored delay
+// that the server requested.
 func (p *schedule) firstPollAt(now time.Time, last Last) time.Time {
 	at := p.firstDueAt(now, last.At)
 	if last.Until.After(now.Add(time.Duration(p.spec.RetryAfterMax))) {
-		return at // somebody's clock is wrong
+		return at // beyond retry_after_max, so a clock is wrong
 	}
 	return times.Later(at, last.Until)
 }
 
+// firstDueAt is firstPollAt without the delay that the server requested. last is when the last successful poll started.
 func (p *schedule) firstDueAt(now, last time.Time) time.Time {
 	interval := time.Duration(p.spec.Interval)
 	longest := max(interval, time.Duration(p.spec.Backoff.Max), time.Duration(p.spec.RetryAfterMax)) * 5 / 4
@@ -82,35 +85,35 @@ func (p *schedule) firstDueAt(now, last time.Time) time.Time {
 	return p.nextTick(now).Add(p.randomJitter())
 }
 
-// afterSuccess returns when to poll after a success. If asked isn't 0, the server wants to be left alone for that long, counted
-// from when the poll began.
+// afterSuccess resets the backoff and returns the time of the next poll. requested, if not 0, is the delay that the
+// server requested, counted from began.
 func (p *schedule) afterSuccess(began, now time.Time, requested time.Duration) time.Time {
 	p.failures = 0
 	if requested == 0 {
 		return p.nextTick(now).Add(p.randomJitter())
 	}
-	// A server may ask for exactly the interval. The jitter of this poll must not make that cost another whole
-	// interval.
+	// A server may request exactly the interval. This poll's jitter must not turn that into a whole extra interval.
 	earliest := began.Add(requested)
 	slack := max(p.maxJitter(), min(time.Second, time.Duration(p.spec.Interval)/2))
 	at := p.nextTick(times.Later(now, earliest.Add(-slack))).Add(p.randomJitter())
 	return times.Later(at, earliest)
 }
 
-// afterFailure returns when to poll after a failure.
+// afterFailure records a failed poll and returns the time of the next attempt.
 func (p *schedule) afterFailure(now time.Time, requested time.Duration) time.Time {
 	interval, maxDelay := float64(p.spec.Interval), float64(p.spec.Backoff.Max)
 	delay := min(interval, maxDelay) * math.Pow(p.spec.Backoff.Multiplier, float64(p.failures))
-	delay = max(min(delay, max(interval, maxDelay)), float64(p.spec.MinInterval)) // in the end about as often as usual
+	// a long interval is eventually reached again
+	delay = max(min(delay, max(interval, maxDelay)), float64(p.spec.MinInterval))
 	p.failures++
 	wait := resources.Jitter(time.Duration(delay*3/4), time.Duration(delay))
-	if requested > 0 { // many may have been told the same
+	if requested > 0 { // many clients may have been given the same delay
 		wait = max(wait, resources.Jitter(requested, requested+requested/4))
 	}
 	return now.Add(wait)
 }
 
-// nextTick returns the first time after a time at which the resource is due, but for the jitter.
+// nextTick returns the first scheduled poll time later than after, without jitter.
 func (p *schedule) nextTick(after time.Time) time.Time {
 	interval := int64(p.spec.Interval)
 	since := after.UnixNano() - int64(p.phase)
@@ -123,8 +126,8 @@ func (p *schedule) maxJitter() time.Duration {
 
 func (p *schedule) randomJitter() time.Duration { return resources.Jitter(0, p.maxJitter()) }
 
-// requestedDelay returns for how long a server asks to be left alone, at most retry_after_max. What is malformed, negative or
-// past counts for nothing.
+// requestedDelay returns the delay that the response headers request, capped at retry_after_max. Malformed, negative
+// and past values are ignored.
 func (s *Spec) requestedDelay(h http.Header, status int, now time.Time) time.Duration {
 	maxDelay := time.Duration(s.RetryAfterMax)
 	d := max(resources.RetryAfter(h, now, maxDelay), parseSeconds(h.Get("X-Poll-Interval")))
@@ -137,19 +140,20 @@ func (s *Spec) requestedDelay(h http.Header, status int, now time.Time) time.Dur
 	return min(d, maxDelay)
 }
 
-// parseSeconds reads a number of seconds, as large as it may be. A time since 1970 may be in milliseconds.
+// parseSeconds parses a positive number of seconds, clamping it to avoid overflow, and returns 0 for anything else. A
+// very large number is taken as Unix time in milliseconds.
 func parseSeconds(s string) time.Duration {
 	n, err := strconv.ParseFloat(strings.TrimSpace(s), 64)
 	if err != nil || !(n > 0) {
 		return 0
 	}
-	if n > 1e11 { // in seconds that would be after the year 5000
+	if n > 1e11 { // as seconds, that would be after the year 5000
 		n /= 1000
 	}
 	return time.Duration(min(n, 9e9) * float64(time.Second))
 }
 
-// parseRateLimitReset reads X-RateLimit-Reset, which some give in seconds from now, others as Unix time.
+// parseRateLimitReset returns the delay in an X-RateLimit-Reset header, which may be seconds from now or Unix time.
 func parseRateLimitReset(s string, now time.Time) time.Duration {
 	const longest = 366 * 24 * time.Hour
 	d := parseSeconds(s)
@@ -159,7 +163,7 @@ func parseRateLimitReset(s string, now time.Time) time.Duration {
 	return max(0, time.Unix(0, 0).Add(d).Sub(now))
 }
 
-// freshnessLeft is for how long an answer stays up to date (RFC 9111, section 4.2).
+// freshnessLeft returns how much longer a response stays fresh (RFC 9111, section 4.2).
 func freshnessLeft(h http.Header, now time.Time) time.Duration {
 	life, known := time.Duration(0), false
 	for part := range strings.SplitSeq(strings.ToLower(strings.Join(h.Values("Cache-Control"), ",")), ",") {
@@ -177,7 +181,7 @@ func freshnessLeft(h http.Header, now time.Time) time.Duration {
 			return 0
 		}
 		if date, err := http.ParseTime(h.Get("Date")); err == nil {
-			now = date // both by the server's clock
+			now = date // compare times from the server's clock only
 		}
 		life = expires.Sub(now)
 	}

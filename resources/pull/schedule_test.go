@@ -27,8 +27,8 @@ func newTestSchedule(t *testing.T, id, fields string) *schedule {
 	return newSchedule(&s, claim(id), noon)
 }
 
-// Ten thousand that have an interval of a minute in common spread over it evenly, and each is polled at the same time
-// within the minute by whoever holds it, whenever that began.
+// Ten thousand resources with a one-minute interval are spread evenly. Each keeps its offset within the minute,
+// whichever node holds it and whenever the run started.
 func TestPhaseIsSpreadAndStays(t *testing.T) {
 	const n, interval = 10_000, time.Minute
 	var at [60]int
@@ -59,7 +59,7 @@ func TestPhaseIsSpreadAndStays(t *testing.T) {
 	}
 }
 
-// A poll takes as long as it takes: the times that pass meanwhile are skipped.
+// Poll times that pass during a slow poll are skipped.
 func TestMissedTimesAreSkipped(t *testing.T) {
 	p := newTestSchedule(t, "a", `, "jitter": 0`)
 	first := p.firstPollAt(noon, Last{At: noon})
@@ -68,8 +68,8 @@ func TestMissedTimesAreSkipped(t *testing.T) {
 	}
 }
 
-// What was never polled is soon; so is what a takeover has made overdue, where that can be known; all else waits for
-// its time.
+// A resource that was never polled, or is known to be overdue after a failover, is polled soon. Others wait for their
+// scheduled time.
 func TestFirst(t *testing.T) {
 	for name, test := range map[string]struct {
 		fields      string
@@ -116,7 +116,7 @@ func TestFirst(t *testing.T) {
 	}
 }
 
-// Failures slow down, up to backoff.max or a longer interval, and the first success ends that at once, without a burst.
+// Failures back off up to backoff.max or a longer interval. The first success ends the backoff without a burst.
 func TestBackoff(t *testing.T) {
 	p := newTestSchedule(t, "a", `, "interval": "10s"`)
 	now := noon
@@ -159,7 +159,7 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
-// A server is left alone for as long as it asks, and not a whole interval longer because of a little jitter.
+// A requested delay is honored, and jitter does not extend it by a whole interval.
 func TestAskedFor(t *testing.T) {
 	p := newTestSchedule(t, "a", "")
 	for range 100 {
@@ -173,7 +173,7 @@ func TestAskedFor(t *testing.T) {
 	}
 }
 
-// What servers say of when to come again, right or wrong.
+// Valid and malformed headers that request a delay.
 func TestAsked(t *testing.T) {
 	in := func(d time.Duration) string { return noon.Add(d).Format(http.TimeFormat) }
 	for name, test := range map[string]struct {
@@ -214,7 +214,7 @@ func TestAsked(t *testing.T) {
 	}
 }
 
-// What is wrong with the fields is said with what to do.
+// Validation errors explain the fix.
 func TestCheck(t *testing.T) {
 	for fields, says := range map[string]string{
 		`"url": "` + site + `", "headers": {"if-none-match": "x"}`:                   "If-None-Match",

@@ -23,7 +23,7 @@ import (
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
-// rig is a node's part of what sources need, on a real etcd.
+// rig provides a node's dependencies of sources on a real etcd.
 type rig struct {
 	*Runner
 	t         testing.TB
@@ -52,7 +52,7 @@ func newRig(t testing.TB) *rig {
 	return r
 }
 
-// startSource begins a run of a source, as its next holder does.
+// startSource starts a run of a source, as its next holder would.
 func (r *rig) startSource(id, spec string) *reconciler {
 	r.t.Helper()
 	h, err := r.newReconciler(r.t.Context(), r.claim(id, spec))
@@ -75,7 +75,7 @@ func (r *rig) claim(id, spec string) cluster.Claim {
 	}
 }
 
-// put puts a key, or deletes it if the value is empty.
+// put writes a key, or deletes it if the value is empty.
 func (r *rig) put(path, value string) int64 {
 	r.t.Helper()
 	return statetest.Put(r.t, r.store, path, value)
@@ -90,7 +90,7 @@ func (h *reconciler) pollOnce(t testing.TB) {
 	}
 }
 
-// listResources returns the resources that there are, as id=path of their url.
+// listResources returns the existing resources, each as id=path of its URL.
 func (r *rig) listResources() string {
 	r.t.Helper()
 	var all []string
@@ -110,7 +110,7 @@ func (r *rig) listResources() string {
 	return strings.Join(all, " ")
 }
 
-// expect expects resources, and of a source that its error says something, or that there is none.
+// expect checks the existing resources, and that the source's error contains says, or is nil if says is empty.
 func (r *rig) expect(step, want, id, says string) {
 	r.t.Helper()
 	if got := r.listResources(); got != want {
@@ -124,7 +124,7 @@ func (r *rig) expect(step, want, id, says string) {
 	}
 }
 
-// server lists what the test says.
+// server serves a list that the test can replace.
 type server struct {
 	*httptest.Server
 	mu     sync.Mutex
@@ -150,14 +150,14 @@ func respondWith(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text) }
 }
 
-// setHandler has it answer otherwise.
+// setHandler replaces the server's handler.
 func (s *server) setHandler(answer http.HandlerFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.answer = answer
 }
 
-// spec is a spec for the server, with more fields.
+// spec returns a spec for the server, with additional fields.
 func (s *server) spec(t testing.TB, fields string) string {
 	t.Helper()
 	u, err := url.Parse(s.URL)
@@ -167,7 +167,7 @@ func (s *server) spec(t testing.TB, fields string) string {
 	return fmt.Sprintf(`{"url": %q, "kind": "websocket", "network": {"allow_http": true, "ports": [%s]}%s}`, s.URL, u.Port(), fields)
 }
 
-// list is a list of sockets: of each id, the path of its url.
+// list returns a list of websocket entries, each given as id=path of its URL.
 func list(entries ...string) string {
 	for i, e := range entries {
 		id, path, _ := strings.Cut(e, "=")

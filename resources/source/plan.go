@@ -23,11 +23,11 @@ const (
 	beforeName = "before"
 )
 
-// digest is a hash.
+// digest is a truncated SHA-256 hash.
 type digest [16]byte
 
-// canonicalDigest is a hash that doesn't depend on how the JSON is written: programs that put specs differ in that. It
-// takes a hundred times as long as digestOf, so it is for specs that have changed.
+// canonicalDigest returns a hash of spec that ignores JSON formatting, which differs between the programs that put
+// specs. It is a hundred times slower than digestOf, so use it only when the bytes have changed.
 func canonicalDigest(spec []byte) digest {
 	if v, err := resources.ParseJSON(spec); err == nil {
 		if written, err := resources.EncodeJSON(v); err == nil {
@@ -42,27 +42,28 @@ func digestOf(text []byte) digest {
 	return digest(sum[:16])
 }
 
-// storedResource is a resource as it lies in the store.
+// storedResource describes a resource that exists in the store.
 type storedResource struct {
 	rev        int64
-	rawDigest  digest // of its spec as it is written
-	specDigest digest // zero if the source has no record of it
+	rawDigest  digest // digestOf the stored spec
+	specDigest digest // its canonicalDigest; zero if the source has no record of the resource
 }
 
-// ownerRecord tells of a resource that the source has put.
+// ownerRecord records that the source has put a resource, and with which spec.
 type ownerRecord struct {
-	rev        int64 // also the resource's revision, until somebody puts that again: both were written together
+	rev        int64 // equals the resource's revision until it is put again, because both are written together
 	specDigest digest
 }
 
-// ownership are what the source keeps.
+// ownership is the stored state of a source.
 type ownership struct {
 	owned map[cluster.Key]ownerRecord
-	// countAtRefusal is how many resources the source had when it refused to remove too many of them; 0: it refuses nothing.
+	// countAtRefusal is the number of resources that the source owned when it refused a removal, or 0 if no removal is
+	// being refused.
 	countAtRefusal int
 }
 
-// loadOwnership reads them.
+// loadOwnership reads the source's stored state.
 func (h *reconciler) loadOwnership() (r ownership, err error) {
 	found, err := h.page.Load(h.ctx)
 	if err != nil {
@@ -82,7 +83,7 @@ func (h *reconciler) loadOwnership() (r ownership, err error) {
 	return r, nil
 }
 
-// addRecord reads the record of a resource.
+// addRecord parses a stored owner record and adds it to r.owned.
 func (r *ownership) addRecord(f state.Record) error {
 	name := strings.TrimPrefix(f.Name, ownedDir)
 	kind, id, ok := strings.Cut(name, "/")
@@ -94,10 +95,10 @@ func (r *ownership) addRecord(f state.Record) error {
 	return nil
 }
 
-// loadResources returns the existing resources under the spec's kind and prefix, and of all kinds in which the source has
-// put any under an earlier spec.
+// loadResources returns the existing resources with the spec's kind and prefix. If the source owns other resources from
+// an earlier spec, it also returns all resources of their kinds.
 func (h *reconciler) loadResources(owned map[cluster.Key]ownerRecord) (map[cluster.Key]storedResource, error) {
-	wholeKinds := map[string]bool{} // kinds
+	wholeKinds := map[string]bool{} // kinds to read regardless of the prefix
 	for k := range owned {
 		if k.Kind != h.spec.Kind || !strings.HasPrefix(k.ID, h.spec.Prefix) {
 			wholeKinds[k.Kind] = true
@@ -125,17 +126,17 @@ func (h *reconciler) loadResources(owned map[cluster.Key]ownerRecord) (map[clust
 	return existing, h.page.Resources(h.ctx, h.spec.Kind, h.spec.Prefix, visit)
 }
 
-// plan is what is to be done.
+// plan lists the edits that make the store match the list, and the problems that prevent others.
 type plan struct {
 	add, update, remove []state.Edit
-	forget              []state.Edit // deletions of records of resources that are no longer the source's
+	forget              []state.Edit // deletes the records of resources that the source no longer owns
 	problems            []problem
-	countAtRefusal      int // to be stored as records.before
+	countAtRefusal      int // to be stored as ownership.countAtRefusal
 }
 
 var errForeign = errors.New("it is not this source's: it was put, or changed, by somebody else, and is left as it is")
 
-// checkSpec checks a listed spec. The Check of a program's own kind may panic or hang, which must not end or block the
+// checkSpec validates a listed spec. The Check of a custom kind may panic or hang, which must not crash or block the
 // source.
 func (h *reconciler) checkSpec(kind string, spec []byte) error {
 	if slices.Contains(h.o.Kinds, kind) {
@@ -146,7 +147,7 @@ func (h *reconciler) checkSpec(kind string, spec []byte) error {
 	return callback.Await(ctx, "Check", func() error { return h.o.Check(kind, spec) })
 }
 
-// makePlan decides what to do from the list, the existing resources and the records alone.
+// makePlan computes the edits from the list, the existing resources and the ownership records. It writes nothing.
 func (h *reconciler) makePlan(desired *desiredSet, existing map[cluster.Key]storedResource, owner ownership) plan {
 	p := plan{problems: desired.invalidIDs}
 	for k, w := range desired.specs {
@@ -212,6 +213,7 @@ func (h *reconciler) makePlan(desired *desiredSet, existing map[cluster.Key]stor
 
 func recordName(k cluster.Key) string { return ownedDir + k.String() }
 
+// recordChange returns the write that records ownership of k with the given spec digest.
 func recordChange(k cluster.Key, sum digest) state.Change {
 	return state.Change{Name: recordName(k), Value: []byte(hex.EncodeToString(sum[:]))}
 }

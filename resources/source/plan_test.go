@@ -15,8 +15,8 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// An entry that has lost its id may stand for any resource that is listed no more: none goes before it has one again,
-// by this holder or the next, whatever else is put meanwhile. An id that none can have stands for none.
+// An entry without an id could stand for any unlisted resource, so no holder removes anything until it has one,
+// whatever else is added. An entry with an invalid id does not block removals.
 func TestEntryWithoutID(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1", "b=1", "c=1", "d=1"))
@@ -39,8 +39,8 @@ func TestEntryWithoutID(t *testing.T) {
 	}
 }
 
-// A spec is what it says and not how it is written: one that somebody has edited and put back as it was, by hand or
-// with another program, is the source's again.
+// Ownership ignores JSON formatting: a spec that is edited and then restored, by hand or by another program, belongs to
+// the source again.
 func TestPutBackAsItWas(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1?b&c"))
@@ -56,7 +56,7 @@ func TestPutBackAsItWas(t *testing.T) {
 	}
 }
 
-// So is an entry: one that is listed twice, in two ways to write it, is followed.
+// Entries ignore formatting too: one that is listed twice with different formatting is applied.
 func TestListedTwiceInOtherWords(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, `{"data": [{"id": "a", "url": "wss://x.example/1", "headers": {"x-a": "1", "x-b": "2"}},
@@ -73,8 +73,8 @@ func TestLastGoodSpecIsIgnored(t *testing.T) {
 	rig.expect("beside a spec", "a=1", "s", "")
 }
 
-// However often holders end amid their work, each resource has its record and each record its resource, nothing of
-// anybody else's is touched, and whoever comes to the end of the list has it as it is.
+// However often holders stop in the middle of their work, resources and owner records match, foreign resources are
+// untouched, and a holder that finishes leaves exactly the listed resources.
 func TestHoldersEndAtAnyPoint(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, "")
@@ -108,7 +108,7 @@ func TestHoldersEndAtAnyPoint(t *testing.T) {
 			}
 		}
 		if round == 11 {
-			commits = -1 // this one comes to the end
+			commits = -1 // this holder finishes
 		} else {
 			commits = 1 + random.IntN(4)
 		}
@@ -138,7 +138,8 @@ func TestHoldersEndAtAnyPoint(t *testing.T) {
 
 func key(entry string) string { return entry[:strings.Index(entry, "=")] }
 
-// expectConsistent expects each resource but mine to have a record of its spec, and each record its resource.
+// expectConsistent checks that every resource except "mine" has an owner record of its spec, and every record a
+// resource.
 func (r *rig) expectConsistent(h *reconciler) {
 	r.t.Helper()
 	records, err := state.Load(r.t.Context(), r.store, h.claim.Key)

@@ -1,25 +1,25 @@
-// Package source is the kind of resource that lists other resources: it asks a url for entries, and sees to it that
-// there is a resource for each, and none for what is listed no more.
+// Package source implements the source kind, which manages other resources. It polls a URL for a list of entries,
+// creates or updates a resource for each, and removes those that are no longer listed.
 //
-//	url ─▶ entries ─▶ wishes ─┐
-//	                          ├─▶ plan ─▶ edits: put, update, remove, each with its record, under the source's epoch
-//	resources, records ───────┘
+//	url ─▶ entries ─▶ desired set ─┐
+//	                               ├─▶ plan ─▶ edits: put, update, remove, each with its record, under the source's epoch
+//	resources, owner records ──────┘
 //
-// What is promised:
+// The package guarantees:
+//   - Each resource that a source puts has an owner record, a hash of its spec, which is written and deleted in the
+//     same transaction as the resource. The source owns a resource while its spec matches the record. A crash therefore
+//     never orphans a resource or takes over someone else's.
+//   - A source never changes a resource that it does not own, whether it existed before or was edited since. The
+//     conflict is reported.
+//   - A source removes at most max_removal of its resources in one poll, because an empty list is more often a fault
+//     than intended. It reports the refused removal and applies all other changes. Adding resources later does not let
+//     the refused removal through.
+//   - An invalid entry is rejected individually, and the resource with its id is left unchanged. While any entry has no
+//     id, nothing is removed.
+//   - An incomplete list changes nothing.
+//   - Removing a source leaves its resources in place.
 //
-//   - What it has put is on record: a hash of the spec, written and deleted in one transaction with the resource. A
-//     resource is the source's own as long as its spec is the one on record. So a crash at any point neither leaves a
-//     resource without its record nor takes one from anybody.
-//   - What is not its own it never touches: neither a resource that was there before, nor one that somebody has changed
-//     since. It is said.
-//   - Of its own it removes no more than max_removal at once: an empty list is more often a fault than a wish. It says
-//     so, and does all else. Putting more resources later does not make the refused removal go through.
-//   - An entry that is no good is refused alone, and what there is under its id stays as it was. While one has no id,
-//     nothing is removed.
-//   - A list that didn't come whole changes nothing.
-//   - A source that is removed leaves its resources as they are.
-//
-// Of memory it takes a few times the size of the list while it compares, and none between polls.
+// A source uses a few times the size of the list in memory while it reconciles, and none between polls.
 package source
 
 import (
@@ -44,16 +44,16 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// Kind is what resources of this package are called in keys.
+// Kind is the name of this kind in resource keys.
 const Kind = "source"
 
-// Options say what the sources of a node share. All but Meter and Notices are required.
+// Options holds the dependencies that a node's sources share. Pulls, Book, Kinds and Check are required.
 type Options struct {
 	Pulls *pull.Set
 	Book  *state.Book
-	// Kinds are those of which resources can be listed; Check says what is wrong with a spec of one of them.
+	// Kinds are the built-in kinds that a source can list. Check validates a listed spec.
 	Kinds []string
-	// Others returns further kinds, those of the program that it runs in; nil: there are none.
+	// Others, if not nil, returns the program's custom kinds, which a source can also list.
 	Others func() []string
 	Check  func(kind string, spec json.RawMessage) error
 	Meter  resources.Meter
@@ -61,21 +61,20 @@ type Options struct {
 	Notices *notice.Notifier // nil: notify has no effect
 }
 
-// Runner holds sources. It implements cluster.Runner.
+// Runner runs source resources. It implements cluster.Runner.
 type Runner struct{ o Options }
 
 // New returns a Runner.
 func New(o Options) *Runner { return &Runner{o: o} }
 
-// Check implements cluster.Runner: it says what is wrong with a spec, without looking at files or the network.
+// Check implements cluster.Runner. It validates a spec without accessing files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {
 	_, err := r.readSpec(raw)
 	return err
 }
 
-// Run implements cluster.Runner: it keeps resources as they are listed until ctx ends. It returns a permanent error
-// when the spec is wrong, and state.ErrFenced when its claim is another's; all other trouble it reports, and tries
-// again.
+// Run implements cluster.Runner. It reconciles resources with the list until ctx ends. It returns a permanent error for
+// an invalid spec, and state.ErrFenced if it has lost the claim. Other failures are reported and retried.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	var h *reconciler
 	var err error
@@ -88,40 +87,41 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	return err
 }
 
-// reconciler is one source for the time of one run. Its methods are called by one goroutine at a time.
+// reconciler holds the state of one source during one run. Its methods are called by one goroutine at a time.
 type reconciler struct {
 	*Runner
 	ctx   context.Context
-	claim cluster.Claim // without its spec
+	claim cluster.Claim // with Spec cleared
 	spec  *spec
 	loop  *pull.Loop
 	page  *state.Page
 
 	notices *notice.Watcher
 
-	// What was listed last, and what came of it. Nothing more would, before the list or the resources change, unless
-	// done is zero.
+	// The last list and the outcome of reconciling it. reconciledAt is zero if that was incomplete and must be repeated
+	// even for an unchanged list.
 	validators   pull.Validators
 	sum          digest // of the body
 	reconciledAt time.Time
 	outcome      pull.Outcome
 }
 
+// newReconciler decodes the claim's spec and prepares the poll loop.
 func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconciler, error) {
 	s, err := r.readSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
 	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, page: r.o.Book.Page(c)}
-	h.claim.Spec, h.claim.Past = nil, nil // they are read
+	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
 	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, pull.Last{})
 	h.loop.UseTokens(tokens.NewCache(ctx, r.o.Book, c))
 	return h, nil
 }
 
-// poll asks for the list, and does what follows from it. A list that has not changed is compared with what there is
-// once in a recheck.
+// poll fetches the list and reconciles the resources with it. An unchanged list is reconciled only once per recheck
+// interval.
 func (h *reconciler) poll(began time.Time) (pull.Outcome, error) {
 	var v pull.Validators
 	settled := !h.reconciledAt.IsZero() && began.Sub(h.reconciledAt) < time.Duration(h.spec.Recheck)
@@ -149,7 +149,7 @@ func (h *reconciler) poll(began time.Time) (pull.Outcome, error) {
 	switch {
 	case errors.Is(err, state.ErrFenced):
 		return pull.Outcome{}, err
-	case err != nil: // what was not written, or may have been, is found out the next time
+	case err != nil: // the next poll finds out which writes succeeded
 		return pull.Outcome{}, h.newTrouble("follow the list", err)
 	}
 	if !slices.ContainsFunc(problems, func(p problem) bool { return errors.Is(p.err, errConflict) }) {
@@ -159,12 +159,13 @@ func (h *reconciler) poll(began time.Time) (pull.Outcome, error) {
 	return h.outcome, nil
 }
 
+// newTrouble wraps the error of an action as a retryable poll failure.
 func (h *reconciler) newTrouble(action string, err error) error {
 	return &pull.Trouble{State: resources.StateBackingOff, Asked: h.outcome.Asked, Err: fmt.Errorf("%s: %w", action, err)}
 }
 
-// reconcile does what is wished, as far as it may, and returns what it could not. What somebody changes meanwhile is left
-// for the next time.
+// reconcile plans and applies the edits for the desired set, and returns the problems that prevented others. A resource
+// that is modified concurrently is left for the next poll.
 func (h *reconciler) reconcile(desired *desiredSet) (problems []problem, err error) {
 	owner, err := h.loadOwnership()
 	if err != nil {
@@ -175,7 +176,7 @@ func (h *reconciler) reconcile(desired *desiredSet) (problems []problem, err err
 		return nil, err
 	}
 	p := h.makePlan(desired, existing, owner)
-	if p.countAtRefusal != owner.countAtRefusal { // on record before anything is added
+	if p.countAtRefusal != owner.countAtRefusal { // must be stored before anything is added
 		change := state.Change{Name: beforeName, Value: []byte(strconv.Itoa(p.countAtRefusal)), Delete: p.countAtRefusal == 0}
 		if err := h.page.Write(h.claim.Held, change); err != nil {
 			return nil, err
@@ -207,14 +208,14 @@ func (h *reconciler) reconcile(desired *desiredSet) (problems []problem, err err
 
 var errConflict = errors.New("somebody changed it at this moment; it is looked at again at the next poll")
 
-// problem is why something that was listed was not done.
+// problem is the reason why an entry or a removal was not applied.
 type problem struct {
-	key cluster.Key // zero: it is about the list
+	key cluster.Key // zero if the problem concerns the whole list
 	err error
 }
 
-// summarizeProblems makes one error of problems: the first few, and how many there are, with others that are known by their
-// number.
+// summarizeProblems returns one error with the first three problems and the number of the rest, or nil if there are
+// none. others counts additional problems that were not kept.
 func summarizeProblems(problems []problem, others int) error {
 	if len(problems) == 0 {
 		return nil
@@ -235,46 +236,48 @@ func summarizeProblems(problems []problem, others int) error {
 	return errors.New(strings.Join(texts, "; "))
 }
 
-// The forms of a list.
+// The values of the "format" field.
 const (
-	formatJSON  = "json"  // {"data": […]}, or what items says
-	formatLines = "jsonl" // an entry a line
+	formatJSON  = "json"  // {"data": […]}, or the list that items selects
+	formatLines = "jsonl" // one entry per line
 )
 
-// spec is what a source resource says. Fields left out have the values of defaults.
+// spec is the spec of a source resource. readSpec sets the defaults.
 type spec struct {
 	cluster.Shared
 	pull.Spec
 
-	Kind       string                             `json:"kind"`   // of what is listed
-	Prefix     string                             `json:"prefix"` // of its ids, before those that are listed
-	Format     string                             `json:"format" oneof:"json jsonl"`
-	Items      resources.Expression[listEnv, any] `json:"items"`       // gives the list; empty: the member data
-	ID         resources.Expression[idEnv, any]   `json:"id"`          // of an entry; empty: its member id
-	Template   resources.Expression[specEnv, any] `json:"spec"`        // empty: all members but id
-	MaxRemoval float64                            `json:"max_removal"` // what part of its own it may remove at once
-	Notify     notice.Spec                        `json:"notify"`
-	Recheck    cluster.Duration                   `json:"recheck" min:"1s" max:"8760h"`
+	Kind   string                             `json:"kind"`   // the kind of the listed resources
+	Prefix string                             `json:"prefix"` // prepended to the listed ids
+	Format string                             `json:"format" oneof:"json jsonl"`
+	Items  resources.Expression[listEnv, any] `json:"items"` // returns the list; default: the member data
+	ID     resources.Expression[idEnv, any]   `json:"id"`    // returns an entry's id; default: its member id
+	// returns an entry's spec; default: all members except id
+	Template resources.Expression[specEnv, any] `json:"spec"`
+	// fraction of the owned resources that one poll may remove
+	MaxRemoval float64          `json:"max_removal"`
+	Notify     notice.Spec      `json:"notify"`
+	Recheck    cluster.Duration `json:"recheck" min:"1s" max:"8760h"`
 }
 
-// listEnv is what items may name.
+// listEnv is the environment of the expression "items".
 type listEnv struct {
 	Data    any               `expr:"data"`
-	Headers map[string]string `expr:"headers"` // by names in lower case
+	Headers map[string]string `expr:"headers"` // names in lower case
 }
 
-// idEnv is what id may name.
+// idEnv is the environment of the expression "id".
 type idEnv struct {
-	Data any `expr:"data"` // one of the list
+	Data any `expr:"data"` // one entry of the list
 }
 
-// specEnv is what spec may name.
+// specEnv is the environment of the expression "spec".
 type specEnv struct {
 	idEnv
-	ID string `expr:"id"` // with the prefix
+	ID string `expr:"id"` // including the prefix
 }
 
-// readSpec reads a spec strictly.
+// readSpec decodes and validates a spec.
 func (r *Runner) readSpec(raw []byte) (*spec, error) {
 	s := spec{Spec: pull.Defaults(), Format: formatJSON, MaxRemoval: 0.5, Recheck: cluster.Duration(time.Hour)}
 	kinds := r.o.Kinds
@@ -284,7 +287,7 @@ func (r *Runner) readSpec(raw []byte) (*spec, error) {
 	return &s, resources.Decode(raw, &s, s.Notify.Check, s.Spec.Check, func() error { return s.check(kinds) })
 }
 
-// check says which fields are wrong in themselves or don't fit together; a source can list resources of some kinds.
+// check validates the source's own fields. kinds are the kinds that it may list.
 func (s *spec) check(kinds []string) error {
 	var kind error
 	switch known := strings.Join(kinds, ", "); {
@@ -303,29 +306,29 @@ func (s *spec) check(kinds []string) error {
 	)
 }
 
-// maxSpecBytes is the largest spec that is put, in bytes: etcd takes requests of 1.5 MiB.
+// maxSpecBytes is the size limit of a listed spec. By default etcd accepts requests of up to 1.5 MiB.
 const maxSpecBytes = 1 << 20
 
-// desiredSpec is the spec that the list wants a resource to have, or why the entry is no good.
+// desiredSpec is the spec that the list gives a resource, or the reason why its entry is invalid.
 type desiredSpec struct {
 	spec []byte
 	err  error
 }
 
-// desiredSet are what a list asks for. Of bad entries without a usable id only the first few are kept: the url may list a
-// million of something else.
+// desiredSet is the parsed list: the resources that should exist. Only the first few entries without a usable id are
+// kept, because a wrong URL may list millions.
 type desiredSet struct {
 	specs          map[cluster.Key]desiredSpec
 	entries        int
-	invalidIDs     []problem // of the first maxLost entries without a usable id
-	moreInvalidIDs int       // others
-	hasMissingID   bool      // one may stand for any resource
+	invalidIDs     []problem // the first maxInvalidIDs entries without a usable id
+	moreInvalidIDs int       // the number of further such entries
+	hasMissingID   bool      // an entry has no id, so it could stand for any resource
 }
 
 const maxInvalidIDs = 10
 
-// parseList reads an answer. It returns an error if the list can't be trusted as a whole. It holds one entry at a time in
-// memory, beside the wishes.
+// parseList parses a response. It returns an error if the list as a whole cannot be trusted. Unless the spec sets
+// items, it decodes one entry at a time.
 func (s *spec) parseList(a *pull.Answer) (*desiredSet, error) {
 	clean, err := text.UTF8(a.Body)
 	if err != nil {
@@ -360,9 +363,9 @@ func (s *spec) parseList(a *pull.Answer) (*desiredSet, error) {
 	return w, s.addEntries(dec, w)
 }
 
-// addEntries adds the entries that follow, up to the end of the list or text.
+// addEntries adds the remaining entries of dec to w, up to the end of the array or input.
 func (s *spec) addEntries(dec *json.Decoder, w *desiredSet) error {
-	var entry json.RawMessage // its memory is used again
+	var entry json.RawMessage // the buffer is reused
 	for s.Format == formatLines || dec.More() {
 		switch err := dec.Decode(&entry); {
 		case errors.Is(err, io.EOF):
@@ -375,7 +378,7 @@ func (s *spec) addEntries(dec *json.Decoder, w *desiredSet) error {
 	return nil
 }
 
-// addSelectedItems adds the entries of the list that items gives.
+// addSelectedItems adds to w the entries that the expression "items" selects from the body.
 func (s *spec) addSelectedItems(a *pull.Answer, text []byte, w *desiredSet) error {
 	b := listEnv{Headers: a.Headers()}
 	var err error
@@ -401,8 +404,8 @@ func (s *spec) addSelectedItems(a *pull.Answer, text []byte, w *desiredSet) erro
 	return nil
 }
 
-// add takes in one entry. Without a usable id it is known by its number. If several entries have the same id and
-// different specs, none of them counts.
+// add parses one entry and adds it to the set. An entry without a usable id is reported by its position. Entries with
+// the same id and different specs are all rejected.
 func (w *desiredSet) add(s *spec, entry json.RawMessage) {
 	w.entries++
 	id, spec, err := s.parseEntry(entry)
@@ -423,7 +426,7 @@ func (w *desiredSet) add(s *spec, entry json.RawMessage) {
 	w.specs[k] = desired
 }
 
-// parseEntry returns id and spec of an entry. The id has its prefix, and may still be one that no resource can have.
+// parseEntry returns the id and the spec of an entry. The id includes the prefix and has not been validated.
 func (s *spec) parseEntry(raw json.RawMessage) (id string, spec []byte, err error) {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(raw, &members); err != nil && (s.ID.Empty() || s.Template.Empty()) {
@@ -458,7 +461,7 @@ func (s *spec) parseEntry(raw json.RawMessage) (id string, spec []byte, err erro
 	return id, spec, err
 }
 
-// entryID returns the id of an entry, without prefix.
+// entryID returns the id of an entry, without the prefix.
 func (s *spec) entryID(members map[string]json.RawMessage, e idEnv) (string, error) {
 	var value any
 	var err error

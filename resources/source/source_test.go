@@ -17,8 +17,8 @@ import (
 
 const all = `, "max_removal": 1`
 
-// What is listed is there, as it is listed, and goes when it is listed no more, across holders; nothing is written
-// while nothing changes.
+// Listed resources are created, updated and removed to match the list, across holders. Nothing is written while nothing
+// changes.
 func TestSourceFollowsTheList(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1", "b=1"))
@@ -56,7 +56,7 @@ func TestSourceFollowsTheList(t *testing.T) {
 	rig.expect("an hour later", "mine=0 p-a=3", "s", "")
 }
 
-// A server that says that nothing has changed, or gives the same again, costs no more than that.
+// A 304 or an identical body causes no further work.
 func TestSourceAsksConditionally(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, "")
@@ -84,8 +84,8 @@ func TestSourceAsksConditionally(t *testing.T) {
 	rig.expect("304", "a=1", "s", "")
 }
 
-// What is somebody else's stays as it is, and is said: what was there before, what was changed since, and what another
-// source with the same prefix has put. Once it is gone, or as it was, it is the source's again.
+// Foreign resources are left unchanged and reported: those that existed before, were edited since, or were put by
+// another source with the same prefix. Once such a resource is deleted or restored, the source manages it again.
 func TestSourceTouchesNothingElse(t *testing.T) {
 	rig := newRig(t)
 	s, other := serve(t, list("a=1", "b=1", "c=1")), serve(t, list("c=9", "d=9"))
@@ -105,7 +105,7 @@ func TestSourceTouchesNothingElse(t *testing.T) {
 	s.setHandler(respondWith(list("b=2", "c=2")))
 	h.pollOnce(t)
 	rig.expect("listed again", "a=mine b=changed c=2 d=9", "s", `"b": it is not`)
-	rig.put(socket("b"), `{"url":"wss://x.example/1"}`) // what the source had put, which is somebody else's now
+	rig.put(socket("b"), `{"url":"wss://x.example/1"}`) // take over a resource that the source had put
 	s.setHandler(respondWith(list("c=2", "b=2")))
 	h.pollOnce(t)
 	rig.expect("as it was long ago", "a=mine b=1 c=2 d=9", "s", `"b": it is not`)
@@ -124,7 +124,7 @@ func TestSourceTouchesNothingElse(t *testing.T) {
 	rig.expect("all gone", "a=mine d=8", "s", "")
 }
 
-// More than max_removal is not removed at once, and it is said; all else goes on.
+// A removal above max_removal is refused and reported, and other changes are applied.
 func TestSourceRefusesMassRemoval(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1", "b=1", "c=1", "d=1"))
@@ -152,8 +152,8 @@ func TestSourceRefusesMassRemoval(t *testing.T) {
 	rig.expect("another prefix", strings.TrimSpace(mine)+" new-e=1", "s", "")
 }
 
-// What was refused is not removed an hour later, by this holder or the next, because as many others were put meanwhile
-// and make it a smaller part. Told to, the source removes all of it.
+// A refused removal stays refused, for this holder and the next, even if resources added since make it a smaller
+// fraction. Raising max_removal lets it through.
 func TestRefusedStaysRefused(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1", "b=1", "c=1", "d=1"))
@@ -179,7 +179,7 @@ func TestRefusedStaysRefused(t *testing.T) {
 	rig.expect("and then as before", "i=1", "s", "")
 }
 
-// A list that is no good changes nothing, an entry that is no good nothing but itself.
+// An invalid list changes nothing, and an invalid entry affects only itself.
 func TestBadLists(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1", "b=1"))
@@ -228,7 +228,7 @@ func TestBadLists(t *testing.T) {
 	rig.expect("the same twice", "a=2 b=1 c=1", "s", "")
 }
 
-// Other forms: an entry a line, and what expressions make of anything else.
+// Other formats: JSON Lines, and any JSON through expressions.
 func TestForms(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, `{"id": 7, "url": "wss://x.example/1"}{"id": 12345678901234567891, "url": "wss://x.example/3"}`+"\n"+`{"id":"b","url":"wss://x.example/2"}`+"\n\n")
@@ -251,7 +251,7 @@ func TestForms(t *testing.T) {
 	rig.expect("a list of texts", "e-x=e-x e-y=e-y", "s", "")
 }
 
-// A holder that was replaced changes nothing any more. A source that is down for long leaves everything as it is.
+// A replaced holder changes nothing. A long outage of the server leaves all resources in place.
 func TestSourceIsFenced(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1"))
@@ -270,7 +270,7 @@ func TestSourceIsFenced(t *testing.T) {
 	rig.expect("fenced", "a=1", "s", "502")
 }
 
-// What is wrong with a spec is said.
+// Invalid specs are rejected with an explanation.
 func TestSpecErrors(t *testing.T) {
 	r := New(Options{Kinds: []string{"webhook", "websocket"}})
 	for fields, says := range map[string]string{
@@ -292,7 +292,7 @@ func TestSpecErrors(t *testing.T) {
 	}
 }
 
-// Of a million entries that are no resources only the first are kept, and how many there are.
+// Of a million invalid entries, only the first few and their number are kept.
 func TestAListOfSomethingElse(t *testing.T) {
 	const many = 1_000_000
 	body := []byte(`{"data":[0` + strings.Repeat(",0", many-1) + `]}`)
@@ -314,7 +314,7 @@ func TestAListOfSomethingElse(t *testing.T) {
 	runtime.KeepAlive(body)
 }
 
-// The page on this kind shows every field with its default. Its states are on the page of http_poll.
+// The manual page of this kind lists every field with its default. Its states are on the page of http_poll.
 func TestDocsShowTheDefaults(t *testing.T) {
 	spectest.ShowsDefaults(t, spectest.Read(t, Kind), New(Options{Kinds: []string{"websocket"}}).readSpec,
 		`{"url": "https://devices.example.com/sockets", "kind": "websocket", "tls": {"min_version": "1.2"}, "weight": 1}`)
