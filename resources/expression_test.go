@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/expr"
 )
 
 // exprEnv is the environment of the expressions in these tests.
@@ -135,7 +137,7 @@ func TestExpressionsEnd(t *testing.T) {
 		`all(1..90000, timezone("Europe/Berlin") != nil)`,
 		`all(1..90000, ` + strings.Repeat("1 + ", 900) + `1 > 0)`,
 	} {
-		if _, err := compile[any](t, text).Eval(values); !errors.Is(err, errTooManySteps) {
+		if _, err := compile[any](t, text).Eval(values); !errors.Is(err, expr.ErrTooManySteps) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}

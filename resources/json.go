@@ -3,9 +3,7 @@ package resources
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"reflect"
 	"slices"
@@ -13,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/drm-cluster/drm/internal/expr"
 	"github.com/drm-cluster/drm/internal/scan"
 )
 
@@ -20,49 +19,19 @@ import (
 // stays a json.Number with all its digits.
 func ParseJSON(data []byte) (any, error) {
 	v, err := ParseExact(data)
-	return toFloats(v), err
+	return expr.ToFloats(v), err
 }
 
 // ParseExact parses one JSON value for use in expressions. Integers that fit become int. Every other number stays a
 // json.Number, which keeps its digits when an expression passes it through, and acts as a float64 in arithmetic and
 // comparisons.
-func ParseExact(data []byte) (any, error) {
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.UseNumber()
-	var v any
-	if err := dec.Decode(&v); err != nil {
-		return nil, fmt.Errorf("read JSON: %w", err)
-	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("read JSON: something follows the value")
-	}
-	return convertInts(v), nil
-}
+func ParseExact(data []byte) (any, error) { return expr.ParseExact(data) }
 
 // ParseData returns the value that expressions see as data: the result of ParseExact, or a string if data is not JSON.
 func ParseData(data []byte) any {
 	v, err := ParseExact(data)
 	if err != nil {
 		return string(data)
-	}
-	return v
-}
-
-// convertInts replaces, in place, every json.Number in v that fits an int.
-func convertInts(v any) any {
-	switch v := v.(type) {
-	case json.Number:
-		if n, err := strconv.Atoi(v.String()); err == nil {
-			return n
-		}
-	case []any:
-		for i := range v {
-			v[i] = convertInts(v[i])
-		}
-	case map[string]any:
-		for k := range v {
-			v[k] = convertInts(v[k])
-		}
 	}
 	return v
 }
@@ -75,7 +44,7 @@ func Canonical(v any) ([]byte, error) { return EncodeJSON(shortenNumbers(v)) }
 func shortenNumbers(v any) any {
 	switch v := v.(type) {
 	case json.Number:
-		if f, ok := toFloat(v).(float64); ok && sameNumber(string(v), strconv.FormatFloat(f, 'e', -1, 64)) {
+		if f, ok := expr.ToFloat(v).(float64); ok && sameNumber(string(v), strconv.FormatFloat(f, 'e', -1, 64)) {
 			return f
 		}
 	case []any:

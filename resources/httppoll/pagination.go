@@ -221,8 +221,11 @@ func setMember(body []byte, path []string, value any) (changed []byte, had bool)
 		if !had {
 			return body, false
 		}
-	} else if members[path[0]], err = resources.EncodeJSON(value); err != nil {
-		return body, false
+	} else {
+		members[path[0]], err = resources.EncodeJSON(value)
+		if err != nil {
+			return body, false
+		}
 	}
 	if changed, err = resources.EncodeJSON(members); err != nil {
 		return body, false

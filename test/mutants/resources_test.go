@@ -1,6 +1,6 @@
 package mutants
 
-// resourcesMutants break the rules of resources.
+// resourcesMutants break the rules of resources and internal/expr.
 var resourcesMutants = []mutant{
 	{
 		rule: "A gap has no beginning that nobody knows.", broken: "trouble of the run before is not looked at",
@@ -47,7 +47,7 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "An expression always ends.", broken: "loops cost nothing",
-		edits: []edit{{"resources/expression_cost.go", "charge(&n.Node, func(any) int { return round * elementCost })", "_ = round"}},
+		edits: []edit{{"internal/expr/cost.go", "charge(&n.Node, func(any) int { return round * elementCost })", "_ = round"}},
 		in:    "resources", test: "TestExpressionsEnd", says: `test timed out`,
 	},
 	{

@@ -1,18 +1,55 @@
-package resources
+package expr
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"io"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/expr-lang/expr/vm/runtime"
 )
 
-// toFloat converts a json.Number with a fraction or an exponent to float64, for arithmetic and comparison. It returns
+// ParseExact parses one JSON value. Integers that fit become int, and every other number stays a json.Number.
+func ParseExact(data []byte) (any, error) {
+	dec := json.NewDecoder(bytes.NewReader(data))
+	dec.UseNumber()
+	var v any
+	if err := dec.Decode(&v); err != nil {
+		return nil, fmt.Errorf("read JSON: %w", err)
+	}
+	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
+		return nil, errors.New("read JSON: something follows the value")
+	}
+	return convertInts(v), nil
+}
+
+// convertInts replaces, in place, every json.Number in v that fits an int.
+func convertInts(v any) any {
+	switch v := v.(type) {
+	case json.Number:
+		if n, err := strconv.Atoi(v.String()); err == nil {
+			return n
+		}
+	case []any:
+		for i := range v {
+			v[i] = convertInts(v[i])
+		}
+	case map[string]any:
+		for k := range v {
+			v[k] = convertInts(v[k])
+		}
+	}
+	return v
+}
+
+// ToFloat converts a json.Number with a fraction or an exponent to float64, for arithmetic and comparison. It returns
 // other values unchanged. In particular, an integer too large for an int stays a json.Number, because different large
 // IDs would compare equal as floats.
-func toFloat(v any) any {
+func ToFloat(v any) any {
 	n, ok := v.(json.Number)
 	if !ok || !strings.ContainsAny(string(n), ".eE") {
 		return v
@@ -24,9 +61,9 @@ func toFloat(v any) any {
 	return f
 }
 
-// toFloats applies toFloat to v and everything it contains. It copies only the lists and maps that contain a
+// ToFloats applies ToFloat to v and everything it contains. It copies only the lists and maps that contain a
 // json.Number.
-func toFloats(v any) any {
+func ToFloats(v any) any {
 	switch v := v.(type) {
 	case []any:
 		if !slices.ContainsFunc(v, hasNumbers) {
@@ -34,7 +71,7 @@ func toFloats(v any) any {
 		}
 		list := make([]any, len(v))
 		for i := range v {
-			list[i] = toFloats(v[i])
+			list[i] = ToFloats(v[i])
 		}
 		return list
 	case map[string]any:
@@ -43,11 +80,11 @@ func toFloats(v any) any {
 		}
 		members := make(map[string]any, len(v))
 		for name := range v {
-			members[name] = toFloats(v[name])
+			members[name] = ToFloats(v[name])
 		}
 		return members
 	}
-	return toFloat(v)
+	return ToFloat(v)
 }
 
 // hasNumbers reports whether v is or contains a json.Number.
@@ -86,7 +123,7 @@ func withExactNumbers(name string, f func(...any) (any, error)) func(...any) (an
 	}
 	return func(args ...any) (any, error) {
 		for i := range args {
-			args[i] = toFloats(args[i])
+			args[i] = ToFloats(args[i])
 		}
 		return f(args...)
 	}
@@ -111,7 +148,7 @@ func withNumericSort(f func(...any) (any, error)) func(...any) (any, error) {
 		list = slices.Clone(list)
 		descending := len(args) > 1 && args[1] == "desc"
 		slices.SortStableFunc(list, func(a, b any) int {
-			a, b = toFloat(a), toFloat(b)
+			a, b = ToFloat(a), ToFloat(b)
 			switch less, more := runtime.Less(a, b), runtime.Less(b, a); {
 			case less == more:
 				return 0

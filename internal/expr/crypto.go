@@ -1,4 +1,4 @@
-package resources
+package expr
 
 import (
 	"crypto"

@@ -1,4 +1,4 @@
-package resources
+package expr
 
 import (
 	"encoding/json"
@@ -26,7 +26,8 @@ const (
 	writeFactor  = 4        // producing text costs four times as much as reading it
 )
 
-var errTooManySteps = fmt.Errorf("it takes more than %d steps", maxSteps)
+// ErrTooManySteps is the error of an evaluation that exceeds the step limit.
+var ErrTooManySteps = fmt.Errorf("it takes more than %d steps", maxSteps)
 
 // meteredFunc is a function that also returns the number of steps it took. The virtual machine sums the steps.
 type meteredFunc = func(args ...any) (any, uint, error)
@@ -192,7 +193,7 @@ func charge(node *ast.Node, cost func(any) int) {
 // coerceNumber wraps node so that a json.Number value is converted for arithmetic.
 func coerceNumber(node *ast.Node) {
 	if !isConstant(*node) {
-		replaceWithCall(node, func(args ...any) (any, uint, error) { return toFloat(args[0]), 1, nil }, *node)
+		replaceWithCall(node, func(args ...any) (any, uint, error) { return ToFloat(args[0]), 1, nil }, *node)
 	}
 }
 
@@ -205,9 +206,9 @@ func chargeComparison(node *ast.Node, cost func(any) int) {
 		case bytes == 0: // the contents are not inspected
 			return args[0], took, nil
 		case took > maxSteps:
-			return nil, took, errTooManySteps
+			return nil, took, ErrTooManySteps
 		default:
-			return toFloats(args[0]), took, nil
+			return ToFloats(args[0]), took, nil
 		}
 	}, *node)
 }
@@ -389,7 +390,7 @@ func builtinFunc(f *builtin.Function) func(...any) (any, error) {
 func meterFunc(name string, f func(...any) (any, error)) meteredFunc {
 	return func(args ...any) (result any, took uint, err error) {
 		if took = stepsFor(callCost(name, args)); took > maxSteps {
-			return nil, 0, errTooManySteps
+			return nil, 0, ErrTooManySteps
 		}
 		defer func() {
 			if recover() != nil || err != nil {
