@@ -85,7 +85,7 @@ func NewBudgets(nodes func() int, m Meter) *Budgets {
 // longWaitThreshold is how long a caller waits before errLongWait is reported.
 const longWaitThreshold = 10 * time.Second
 
-var errLongWait = errors.New("it waits for its turn to connect: connect_limit lets no more of its group connect at present; raise it if that takes too long")
+var errLongWait = errors.New("waiting to connect: this resource's group has reached connect_limit; raise the limit if the wait is too long")
 
 // Enter blocks until the group may make another connection. If ctx ends first, Enter returns the cause. The caller must
 // call release when the connection has closed or could not be made.

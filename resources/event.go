@@ -146,7 +146,7 @@ func (g Gap) Length() time.Duration {
 // A run that stopped cleanly has recorded the start of the gap. If the resource was not connected when its node died,
 // the start is unknown: the resource may have received nothing for a long time, or lost a full buffer.
 func GapBefore(c cluster.Claim) *Gap {
-	gap := &Gap{From: c.LastRun, Reason: "the resource was begun anew"}
+	gap := &Gap{From: c.LastRun, Reason: "the resource was restarted"}
 	if now := time.Now(); gap.From.After(now) {
 		gap.From = now // the other node's clock is ahead, but its run has ended by now
 	}

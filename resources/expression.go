@@ -58,7 +58,7 @@ func (x Expression[E, R]) Eval(values E) (R, error) {
 	}
 	result, ok := value.(R)
 	if !ok {
-		return result, fmt.Errorf("it gave a value of type %T; it must give a %s", value, reflect.TypeFor[R]())
+		return result, fmt.Errorf("the result has type %T; expected %s", value, reflect.TypeFor[R]())
 	}
 	return result, nil
 }

@@ -35,19 +35,19 @@ func TestExpressionsAreCheckedAtOnce(t *testing.T) {
 		"price > 10":                  "unknown name price; did you mean data.price? (line 1, column 1 of the expression)",
 		"duration == '5s'":            "duration is a function; did you mean data.duration? (line 1, column 10 of the expression)",
 		"len($env.type) > 1":          "unknown name $env",
-		"type matches type":           "matches needs its pattern in quotes (line 1, column 6 of the expression)",
+		"type matches type":           "the pattern of matches must be a string literal (line 1, column 6 of the expression)",
 		"type matches '(a{1000}){1}" + strings.Repeat("a{1000}", 10) + "'": "the pattern is too large",
 		"type + 1":                "mismatched types string and int",
 		"len(type)":               "expected bool, but got int",
 		"type > 1":                "invalid operation",
 		"exec('ls')":              "unknown name exec",
-		strings.Repeat("!", 5000): "an expression may have 4096",
+		strings.Repeat("!", 5000): "the limit is 4096",
 	} {
 		var spec struct {
 			Filter Expression[exprEnv, bool] `json:"filter"`
 		}
 		err := Decode([]byte(`{"filter": "`+strings.ReplaceAll(text, "\n", `\n`)+`"}`), &spec)
-		if err == nil || !strings.Contains(err.Error(), want) || !strings.HasPrefix(err.Error(), "read spec: line 1, column 12: filter is wrong: ") {
+		if err == nil || !strings.Contains(err.Error(), want) || !strings.HasPrefix(err.Error(), "read spec: line 1, column 12: filter is invalid: ") {
 			t.Errorf("%s\n  error %v\n  want  %s", text, err, want)
 		}
 	}
@@ -79,14 +79,14 @@ func TestExpressionsKeepSecrets(t *testing.T) {
 		`data.missing > 100`:                  "invalid operation: <nil> > int (line 1, column 14 of the expression)",
 		`data.key`:                            "invalid operation: bool(string) (line 1, column 1 of the expression)",
 		`data.a.b.c`:                          "cannot fetch b from <nil> (line 1, column 8 of the expression)",
-		`data.none[data.key]`:                 "cannot fetch what is asked for from <nil> (line 1, column 10 of the expression)",
+		`data.none[data.key]`:                 "cannot fetch the computed key from <nil> (line 1, column 10 of the expression)",
 		`data.list[data.number]`:              "index out of range (line 1, column 10 of the expression)",
-		`data[1:2]`:                           "slice can't take this map, int, int (line 1, column 5 of the expression)",
-		`int(type) > 1`:                       "int can't take this string (line 1, column 1 of the expression)",
-		`true && date(data.key) > now()`:      "date can't take this string (line 1, column 9 of the expression)",
-		`duration(type) > duration("1s")`:     "duration can't take this string (line 1, column 1 of the expression)",
-		`fromJSON(type)`:                      "fromJSON can't take this string (line 1, column 1 of the expression)",
-		`join(data.list, data.key) == ""`:     "join can't take this array, string (line 1, column 1 of the expression)",
+		`data[1:2]`:                           "slice failed on arguments of type map, int, int (line 1, column 5 of the expression)",
+		`int(type) > 1`:                       "int failed on arguments of type string (line 1, column 1 of the expression)",
+		`true && date(data.key) > now()`:      "date failed on arguments of type string (line 1, column 9 of the expression)",
+		`duration(type) > duration("1s")`:     "duration failed on arguments of type string (line 1, column 1 of the expression)",
+		`fromJSON(type)`:                      "fromJSON failed on arguments of type string (line 1, column 1 of the expression)",
+		`join(data.list, data.key) == ""`:     "join failed on arguments of type array, string (line 1, column 1 of the expression)",
 		`data.key matches "T" ? data.key : 1`: "invalid operation: bool(string)",
 	} {
 		_, err := compile[bool](t, text).Eval(values)

@@ -109,14 +109,14 @@ func readChecked(path string, maxBytes int) ([]byte, error) {
 // directory. path is the name to show in errors.
 func (r *fileRules) checkPath(path, resolved string) error {
 	if err := checkFileName(resolved); err != nil {
-		return fmt.Errorf("%s leads elsewhere: the spec %w", path, err)
+		return fmt.Errorf("%s resolves to another path: the spec %w", path, err)
 	}
 	info, err := os.Stat(resolved)
 	if err != nil {
 		return err
 	}
 	if !info.Mode().IsRegular() { // merely opening a device can have side effects
-		return fmt.Errorf("%s is no regular file", path)
+		return fmt.Errorf("%s is not a regular file", path)
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -127,7 +127,7 @@ func (r *fileRules) checkPath(path, resolved string) error {
 		}
 		return err == nil && isInDir(dir, resolved)
 	}) {
-		return fmt.Errorf("%s does not lie below %s, where this node lets specs read files (--secret-dir)",
+		return fmt.Errorf("%s is outside %s, where this node allows specs to read files (--secret-dir)",
 			path, strings.Join(r.allowedDirs, " or "))
 	}
 	return nil
@@ -141,7 +141,7 @@ func (r *fileRules) checkOpenFile(path string, f *os.File) error {
 		return err
 	}
 	if !info.Mode().IsRegular() || isOnPseudoFS(f) {
-		return fmt.Errorf("%s is the system's own, which no spec may read", path)
+		return fmt.Errorf("%s is a system file, which no spec may read", path)
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -165,7 +165,7 @@ func TellFiles(c cluster.Claim, log *slog.Logger) {
 		return
 	}
 	if named := filesInSpec(c.Spec); len(named) > 0 {
-		log.Warn("a spec has this node read files; name the directory where such files may lie with --secret-dir",
+		log.Warn("a spec reads files on this node; restrict the allowed directories with --secret-dir",
 			"kind", c.Key.Kind, "resource", c.Key.ID, "files", mask.File(strings.Join(named, ", ")))
 	}
 }

@@ -66,12 +66,12 @@ func (e *BlockedError) Error() string {
 func (e *BlockedError) NotHere() bool { return e.Reason == BlockLoopback || e.Reason == BlockPrivate }
 
 var blockDescriptions = map[string]string{
-	BlockLoopback:  "this machine's own (loopback)",
+	BlockLoopback:  "a loopback address of this machine",
 	BlockLinkLocal: "link-local, where clouds keep their credentials",
 	BlockMetadata:  "a metadata service, where clouds keep their credentials",
 	BlockPrivate:   "in a private network",
-	BlockStore:     "that of the store which drm runs on",
-	BlockSpecial:   "reserved (not of the public internet)",
+	BlockStore:     "that of drm's own etcd",
+	BlockSpecial:   "reserved (not on the public internet)",
 	BlockSpec:      "excluded by the resource's own spec (network.allow_cidrs, network.deny_cidrs)",
 }
 
@@ -137,7 +137,7 @@ func (g *Guard) checkDescriptors(socket syscall.RawConn) error {
 		return err
 	}
 	return fmt.Errorf("connect: refused, the %d descriptors that this node has for resources are in use; "+
-		"raise its limit of open files (LimitNOFILE, ulimit -n) or give it less to hold (--capacity)", g.Descriptors)
+		"raise its limit of open files (LimitNOFILE, ulimit -n) or lower its --capacity", g.Descriptors)
 }
 
 // effectiveAddr returns the address that a connection to addr reaches. It extracts the IPv4 address from an IPv4-mapped
@@ -231,7 +231,7 @@ func (n *Network) Check() error {
 		wrong = append(wrong, WrongIf(port < 1 || port > 65535, fmt.Sprintf("network.ports[%d]", i), "is out of range; it must be from 1 to 65535"))
 	}
 	return errors.Join(append(wrong, n.checkProxy(), WrongIf(n.Proxy != "" && len(n.AllowCIDRs)+len(n.DenyCIDRs) > 0, "network.proxy",
-		"is given with allow_cidrs or deny_cidrs, which a proxy that looks up names itself makes void; leave one of them out"))...)
+		"is given with allow_cidrs or deny_cidrs, which cannot be enforced because the proxy resolves names itself; remove one of them"))...)
 }
 
 // checkProxy validates Proxy and ProxyPassword.
@@ -244,9 +244,9 @@ func (n *Network) checkProxy() error {
 	_, hasPassword := u.User.Password()
 	switch {
 	case hasPassword:
-		return Wrong("network.proxy", `holds a password, which logs would show; put it into proxy_password, such as {"from_env": "NAME"}`)
+		return Wrong("network.proxy", `contains a password, which logs would show; put it into proxy_password, such as {"from_env": "NAME"}`)
 	case (u.User == nil) != (isLiteral && password == ""):
-		return Wrong("network.proxy_password", "goes with a user in proxy, as in http://user@host:port; give both or neither")
+		return Wrong("network.proxy_password", "requires a user in proxy, as in http://user@host:port; give both or neither")
 	case n.Proxy == "":
 		return nil
 	}
@@ -295,7 +295,7 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 	}
 	u, err := url.Parse(n.Proxy)
 	if err != nil {
-		return nil, errors.New("read network.proxy: it is malformed") // Check rejects such a proxy
+		return nil, errors.New("parse network.proxy: malformed URL") // Check rejects such a proxy
 	}
 	port := u.Port()
 	if port == "" {
@@ -321,27 +321,27 @@ func openTunnel(ctx context.Context, conn net.Conn, user *url.Userinfo, password
 	if user != nil {
 		plainPassword, err := password.Read()
 		if err != nil {
-			return fmt.Errorf("ask network.proxy: %w", err)
+			return fmt.Errorf("tunnel through network.proxy: %w", err)
 		}
 		req.Header.Set("Proxy-Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(user.Username()+":"+plainPassword)))
 	}
 	if err := req.Write(conn); err != nil {
-		return fmt.Errorf("ask network.proxy: %w", err)
+		return fmt.Errorf("tunnel through network.proxy: %w", err)
 	}
 	// The target speaks only after the client has, so any bytes after the response headers come from the proxy.
 	reader := bufio.NewReaderSize(io.LimitReader(conn, maxProxyHeader), 4<<10)
 	resp, err := http.ReadResponse(reader, req)
 	if err != nil {
-		return fmt.Errorf("ask network.proxy: %w", err)
+		return fmt.Errorf("tunnel through network.proxy: %w", err)
 	}
 	_ = resp.Body.Close()
 	switch {
 	case resp.StatusCode == http.StatusProxyAuthRequired:
-		return errors.New("ask network.proxy: it answered 407; see the user in network.proxy, and proxy_password")
+		return errors.New("tunnel through network.proxy: status 407; check the user in network.proxy, and proxy_password")
 	case resp.StatusCode != http.StatusOK:
-		return fmt.Errorf("ask network.proxy: it answered %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+		return fmt.Errorf("tunnel through network.proxy: status %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 	case reader.Buffered() > 0:
-		return errors.New("ask network.proxy: it sent more than an answer")
+		return errors.New("tunnel through network.proxy: unexpected data after the response")
 	case !stop():
 		return Cause(ctx)
 	}

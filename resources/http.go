@@ -32,9 +32,9 @@ func (h Headers) Check(own ...string) error {
 		case !IsToken(name):
 			wrong = append(wrong, Wrong("headers", fmt.Sprintf("has the name %q; use letters, digits and dashes", name)))
 		case slices.ContainsFunc(own, func(s string) bool { return http.CanonicalHeaderKey(s) == canonical }):
-			wrong = append(wrong, Wrong("headers", fmt.Sprintf("has %s, which a spec cannot set; leave it out", name)))
+			wrong = append(wrong, Wrong("headers", fmt.Sprintf("has %s, which a spec cannot set; remove it", name)))
 		case !IsHeaderValue(value):
-			wrong = append(wrong, Wrong("headers."+name, "holds a line break or another control character; leave it out"))
+			wrong = append(wrong, Wrong("headers."+name, "contains a line break or another control character; remove it"))
 		}
 	}
 	return errors.Join(wrong...)
@@ -59,7 +59,7 @@ func (h Headers) Read() (http.Header, error) {
 			return nil, fmt.Errorf("set header %s: %w", name, err)
 		}
 		if !IsHeaderValue(value) {
-			return nil, fmt.Errorf("set header %s: its value holds a line break or another control character", name)
+			return nil, fmt.Errorf("set header %s: its value contains a line break or another control character", name)
 		}
 		header.Set(name, value)
 	}
@@ -94,7 +94,7 @@ func (s *Statuses) UnmarshalText(b []byte) error {
 		*s = Statuses{n * 100, n*100 + 99}
 	}
 	if err != nil || s.first < 200 || s.last > 599 {
-		return fmt.Errorf(`read status %q: write one from 200 to 599 as "429", or a hundred as "5xx"`, b)
+		return fmt.Errorf(`read status %q: write one from 200 to 599 as "429", or a class as "5xx"`, b)
 	}
 	return nil
 }
@@ -179,17 +179,17 @@ func Said(body []byte) string {
 func CheckURL(field, raw string, schemes ...string) error {
 	want := schemes[0] + "://host:port/path"
 	if raw == "" {
-		return Wrong(field, "is missing; give it "+want)
+		return Wrong(field, "is missing; expected "+want)
 	}
 	if strings.Contains(raw, "${") {
-		return Wrong(field, `has a ${…}, which nothing fills in here; a secret goes into headers, such as "Authorization": {"from_env": "NAME"}`)
+		return Wrong(field, `has a ${…} placeholder, which is not expanded in this field; put a secret in headers, such as "Authorization": {"from_env": "NAME"}`)
 	}
 	u, err := url.Parse(raw)
 	switch {
 	case strings.TrimSpace(raw) != raw && err != nil:
-		return Wrong(field, "begins or ends with a space or a line break; leave it out")
+		return Wrong(field, "begins or ends with a space or a line break; remove it")
 	case err != nil:
-		return Wrong(field, "is malformed; give it "+want) // err could quote a password as the port
+		return Wrong(field, "is malformed; expected "+want) // err could quote a password as the port
 	}
 	port, err := strconv.ParseUint(u.Port(), 10, 16)
 	_, nameErr := asciiHost(u.Hostname())
@@ -197,20 +197,20 @@ func CheckURL(field, raw string, schemes ...string) error {
 	case !slices.Contains(schemes, u.Scheme):
 		return Wrong(field, fmt.Sprintf("has the scheme %q; it must be %s", u.Scheme, quoteAlternatives(schemes)))
 	case u.User != nil:
-		return Wrong(field, "holds a user or password, which logs would show; "+
+		return Wrong(field, "contains a user or password, which logs would show; "+
 			`put them in headers, such as "Authorization": {"from_env": "NAME"}`)
 	case u.Hostname() == "":
-		return Wrong(field, "has no host; give it "+want)
+		return Wrong(field, "has no host; expected "+want)
 	case nameErr != nil:
-		return Wrong(field, fmt.Sprintf("has the host %q, which can't be a name: %v", u.Hostname(), nameErr))
+		return Wrong(field, fmt.Sprintf("has the host %q, which is not a valid name: %v", u.Hostname(), nameErr))
 	case u.Port() != "" && (err != nil || port == 0):
 		return Wrong(field, "has a port out of range; it must be from 1 to 65535")
 	case u.Fragment != "" || strings.HasSuffix(raw, "#"):
-		return Wrong(field, "has a fragment (#…), which is never sent; leave it out")
+		return Wrong(field, "has a fragment (#…), which is never sent; remove it")
 	case strings.TrimSpace(raw) != raw:
-		return Overlooked(field, "ends with a space, which would be sent as a part of it; leave it out")
+		return Overlooked(field, "ends with a space, which would be sent as a part of it; remove it")
 	case strings.ContainsFunc(raw, isInvisible):
-		return Overlooked(field, "has a space or an invisible character in it; leave it out, or write %20 for a space that is meant")
+		return Overlooked(field, "has a space or an invisible character in it; remove it, or write %20 for an intended space")
 	}
 	return nil
 }

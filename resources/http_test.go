@@ -24,7 +24,7 @@ func TestURLsAsPasted(t *testing.T) {
 		"https://a.example/\u200bin": {"invisible character", true},
 		" https://a.example/in":      {"begins or ends with a space", false},
 		"https://a.example/in\n":     {"begins or ends with a space", false},
-		"https://-ü.example/":        {"can't be a name", false},
+		"https://-ü.example/":        {"is not a valid name", false},
 	} {
 		err := CheckURL("url", raw, "https")
 		if (err == nil) != (want.says == "") || err != nil && !strings.Contains(err.Error(), want.says) || cluster.IsOverlooked(err) != want.overlooked {

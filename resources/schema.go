@@ -31,7 +31,7 @@ const schemaProbe = `{"$schema":"drm:which-fields"`
 // probeResult is the error through which Decode returns its target struct to probeFields.
 type probeResult struct{ into reflect.Value }
 
-func (*probeResult) Error() string { return "asks which fields there are" }
+func (*probeResult) Error() string { return "schema probe" }
 
 // probeFields returns the struct into which read decodes. If the struct depends on the member "type", typeName selects
 // it.
@@ -42,7 +42,7 @@ func probeFields(read func(json.RawMessage) error, typeName string) (reflect.Val
 	}
 	var found *probeResult
 	if err := read(json.RawMessage(text)); !errors.As(err, &found) {
-		return reflect.Value{}, fmt.Errorf("it doesn't say which fields there are: %w", err)
+		return reflect.Value{}, fmt.Errorf("determine the spec's fields: %w", err)
 	}
 	return found.into, nil
 }

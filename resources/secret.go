@@ -39,7 +39,7 @@ func (s *Secret) UnmarshalJSON(b []byte) error {
 	*s = Secret{}
 	if err := json.Unmarshal(b, &s.literal); err == nil {
 		if strings.Contains(s.literal, "${secret:") {
-			return errorAt(0, "", `has a ${secret:…}, which nothing fills in here; write {"from_env": "NAME"} or {"from_file": "/path"} instead`)
+			return errorAt(0, "", `has a ${secret:…} placeholder, which is not expanded in this field; write {"from_env": "NAME"} or {"from_file": "/path"} instead`)
 		}
 		if hasPlaceholder(s.literal) {
 			return toleratedAt(0, "", unfilledPlaceholder)
@@ -60,7 +60,7 @@ func (s *Secret) UnmarshalJSON(b []byte) error {
 	case (from.Env == "") == (from.File == ""):
 		return errorAt(0, "", "must have either from_env or from_file")
 	case isReservedEnv(from.Env):
-		return errorAt(0, "from_env", "names a variable of drm itself; use one that does not begin with DRM_ or ETCDCTL_")
+		return errorAt(0, "from_env", "names one of drm's own variables; use one that does not begin with DRM_ or ETCDCTL_")
 	}
 	if err := checkFileName(from.File); err != nil {
 		return errorAt(0, "from_file", err.Error())
@@ -145,7 +145,7 @@ func (s Secrets) Check() error {
 	var wrong []error
 	for _, name := range slices.Sorted(maps.Keys(s)) {
 		if value, written := s[name].Written(); written && value == "" {
-			wrong = append(wrong, Overlooked("secrets."+name, `is empty; give it {"from_env": "NAME"} or {"from_file": "/path"}`))
+			wrong = append(wrong, Overlooked("secrets."+name, `is empty; set it to {"from_env": "NAME"} or {"from_file": "/path"}`))
 		}
 	}
 	return errors.Join(wrong...)
@@ -156,7 +156,7 @@ func (s Secrets) Check() error {
 func (s Secrets) CheckURL(field, raw string) (string, error) {
 	plain, err := fillURL(raw, func(before, name string) (string, error) {
 		if _, path, _ := strings.Cut(before, "://"); !strings.ContainsAny(path, "/?") {
-			return "", Wrong(field, "has a ${secret:…} before its path: a secret can't say where to connect to")
+			return "", Wrong(field, "has a ${secret:…} before its path; a secret cannot be part of the scheme, host or port")
 		}
 		if _, known := s[name]; !known {
 			return "", missingSecret(field, "${secret:"+name+"}")
@@ -164,7 +164,7 @@ func (s Secrets) CheckURL(field, raw string) (string, error) {
 		return "secret", nil
 	})
 	if err == nil && hasPlaceholder(plain) {
-		return "", Wrong(field, "has a ${…} that nothing fills in: a url takes ${secret:name}, with the name among secrets")
+		return "", Wrong(field, "has an unsupported ${…} placeholder; a url accepts only ${secret:name}, for a name defined in secrets")
 	}
 	return plain, err
 }

@@ -75,10 +75,10 @@ func decodeSpec(spec []byte, into any) error {
 	whole := bytes.TrimLeft(spec, " \t\r\n")
 	at := len(spec) - len(whole)
 	if len(whole) == 0 {
-		return errorAt(0, "", `is empty; put a JSON object, such as {"url": …}`)
+		return errorAt(0, "", `is empty; expected a JSON object, such as {"url": …}`)
 	}
 	if len(spec) > maxSpecBytes {
-		return errorAt(0, "", fmt.Sprintf("has more than %d bytes, the most that etcd takes", maxSpecBytes))
+		return errorAt(0, "", fmt.Sprintf("has more than %d bytes, the most that etcd accepts", maxSpecBytes))
 	}
 	var unread *text.Error
 	if _, err := text.UTF8(spec); errors.As(err, &unread) {
@@ -99,11 +99,11 @@ func explainSyntaxError(read, rest []byte, err error) string {
 	r, _ := utf8.DecodeRune(rest)
 	switch {
 	case (r == '}' || r == ']') && bytes.HasSuffix(bytes.TrimRight(read, " \t\r\n"), []byte(",")):
-		return fmt.Sprintf("it has a comma before this %c; leave it out", r)
+		return fmt.Sprintf("trailing comma before %c; remove it", r)
 	case bytes.HasPrefix(rest, []byte("//")) || bytes.HasPrefix(rest, []byte("/*")):
-		return "it has a comment; leave it out"
+		return "comments are not allowed; remove this one"
 	case strings.ContainsRune("“”„‟‘’«»″", r):
-		return fmt.Sprintf("it has the quote %c, as word processors set it; write \"", r)
+		return fmt.Sprintf("typographic quote %c; replace it with \"", r)
 	case r >= utf8.RuneSelf && strings.HasPrefix(err.Error(), "invalid character"):
 		_, where, _ := strings.Cut(err.Error(), "' ")
 		return fmt.Sprintf("invalid character %q %s", r, where)
@@ -119,7 +119,7 @@ func errorAt(at int, path, problem string) error {
 // decodeValue decodes raw into v. raw is well-formed JSON that starts at byte offset at of the spec.
 func decodeValue(raw []byte, at int, v reflect.Value, path string) error {
 	if string(raw) == "null" {
-		return errorAt(at, path, "is null; leave it out, or give it "+describeType(v.Type()))
+		return errorAt(at, path, "is null; remove it, or set it to "+describeType(v.Type()))
 	}
 	switch own := v.Addr().Interface().(type) {
 	case json.Unmarshaler:
@@ -166,7 +166,7 @@ func decodeText(raw []byte, at int, own encoding.TextUnmarshaler, t reflect.Type
 
 // typeMismatch returns the error for a JSON value that cannot be decoded into type t.
 func typeMismatch(raw []byte, at int, t reflect.Type, path string) error {
-	return errorAt(at, path, fmt.Sprintf("is %s; give it %s", describeJSON(raw), describeType(t)+suggestValue(raw, t)))
+	return errorAt(at, path, fmt.Sprintf("is %s; expected %s", describeJSON(raw), describeType(t)+suggestValue(raw, t)))
 }
 
 // decodeStruct decodes a JSON object into the struct v and checks each field against its tags.
@@ -224,7 +224,7 @@ const maxErrors = 20
 
 // tooManyErrors joins errs with a final error which states that the rest of the object or list was not checked.
 func tooManyErrors(errs []error, at int, path string) error {
-	return errors.Join(append(errs, errorAt(at, path, "has so many mistakes that it was not read to its end"))...)
+	return errors.Join(append(errs, errorAt(at, path, "has too many errors; the rest of it was not checked"))...)
 }
 
 // forEachElement calls visit for each element of a JSON array and joins the errors. It stops at maxErrors.
@@ -367,7 +367,7 @@ func describeUnknownField(key string, known []specField) string {
 	if len(key) > 2 && len(alike) > 0 { // such as "timeout" where there are several timeouts
 		return fmt.Sprintf("is not a known field; did you mean %s?", quoteAlternatives(alike))
 	}
-	return "is not a known field; known are " + strings.Join(names, ", ")
+	return "is not a known field; the known fields are " + strings.Join(names, ", ")
 }
 
 // describeJSON describes a JSON value for an error message, such as "a list" or "the number 7".
@@ -514,7 +514,7 @@ func (r *Rate) UnmarshalText(b []byte) error {
 	}
 	var span cluster.Duration
 	if err != nil || n < 1 || n > 1e6 || span.UnmarshalText([]byte(per)) != nil || span <= 0 {
-		return fmt.Errorf("read rate %q: write how many in what time, such as 5/s or 300/5m", b)
+		return fmt.Errorf("read rate %q: write a count and a period, such as 5/s or 300/5m", b)
 	}
 	*r = Rate{N: n, Per: time.Duration(span)}
 	return nil

@@ -53,7 +53,7 @@ func (m *Mistakes) Error() string {
 	if len(m.All) == 1 {
 		return m.All[0].Error()
 	}
-	return fmt.Sprintf("%d mistakes, all shown by drm validate; %v", len(m.All), m.All[0])
+	return fmt.Sprintf("%d errors (drm validate shows all); %v", len(m.All), m.All[0])
 }
 
 // Overlooked reports whether earlier versions accepted all the problems. See cluster.IsOverlooked.
@@ -91,7 +91,7 @@ func flattenErrors(err error) (all []*SpecError) {
 	case errors.As(err, &one):
 		all = append(all, one)
 	default:
-		all = append(all, &SpecError{Problem: "is wrong: " + err.Error()})
+		all = append(all, &SpecError{Problem: "is invalid: " + err.Error()})
 	}
 	return all
 }

@@ -46,7 +46,7 @@ func (t *Template[E]) UnmarshalJSON(b []byte) error {
 	case b[0] == '{' || b[0] == '[':
 		err = t.parseJSON(b, true)
 	case json.Unmarshal(b, &text) != nil:
-		return errors.New("it is neither text nor an object or list")
+		return errors.New("expected a string, an object or a list")
 	default:
 		err = t.UnmarshalText([]byte(text))
 	}
@@ -138,7 +138,7 @@ func (t *Template[E]) parseText(text string, mode fillMode) error {
 		t.add(segment[E]{text: text[:start]})
 		length := placeholderEnd(text[start+2:])
 		if length < 0 {
-			return errors.New("it has a ${ without its }; write $${ for the text ${")
+			return errors.New("unclosed ${; write $${ for a literal ${")
 		}
 		inside := text[start+2 : start+2+length]
 		text = text[start+2+length+1:]
@@ -151,7 +151,7 @@ func (t *Template[E]) parseText(text string, mode fillMode) error {
 			return fmt.Errorf("in ${%s}: %w", inside, err)
 		}
 		if expression.Empty() {
-			return errors.New("it has an empty ${}")
+			return errors.New("empty placeholder ${}")
 		}
 		t.add(segment[E]{expression: expression, mode: mode})
 	}
@@ -279,7 +279,7 @@ func (p segment[E]) fill(values E, secrets map[string]Secret) (string, error) {
 	case isText && p.mode == fillInString:
 		return escapeJSONString(text), nil
 	case value == nil && p.mode == fillInString:
-		return "", fmt.Errorf("fill in ${%s}: there is nothing to fill it with", p.expression)
+		return "", fmt.Errorf("fill in ${%s}: the value is nil", p.expression)
 	}
 	raw, err := EncodeJSON(value)
 	if err == nil && p.mode == fillInString {
@@ -385,7 +385,7 @@ func (t Template[E]) fillEscaped(values E, escape func(before, value string) (st
 		}
 		text, ok := escape(b.String(), text)
 		if !ok {
-			return "", fmt.Errorf(`fill in ${%s}: a part of the path can't be empty, "." or ".."`, p.expression)
+			return "", fmt.Errorf(`fill in ${%s}: a path segment cannot be empty, "." or ".."`, p.expression)
 		}
 		b.WriteString(text)
 	}
@@ -399,7 +399,7 @@ func (p segment[E]) evalText(values E) (string, error) {
 		return "", err
 	}
 	if value == nil {
-		return "", fmt.Errorf("it has no value; give it a default, such as ${%s ?? 'none'}", p.expression)
+		return "", fmt.Errorf("the value is nil; add a default, such as ${%s ?? 'none'}", p.expression)
 	}
 	raw, err := EncodeJSON(value)
 	text := string(raw)
@@ -433,4 +433,4 @@ func hasPlaceholder(s string) bool {
 	return strings.Contains(s, "${") && placeholderPattern.MatchString(s)
 }
 
-const unfilledPlaceholder = `has a ${…}, which nothing fills in here; write what is meant, or for a secret {"from_env": "NAME"}`
+const unfilledPlaceholder = `has a ${…} placeholder, which is not expanded in this field; write the value itself, or for a secret {"from_env": "NAME"}`

@@ -27,7 +27,7 @@ const (
 )
 
 // ErrTooManySteps is the error of an evaluation that exceeds the step limit.
-var ErrTooManySteps = fmt.Errorf("it takes more than %d steps", maxSteps)
+var ErrTooManySteps = fmt.Errorf("the expression takes more than %d steps", maxSteps)
 
 // meteredFunc is a function that also returns the number of steps it took. The virtual machine sums the steps.
 type meteredFunc = func(args ...any) (any, uint, error)
@@ -131,13 +131,13 @@ func (c *costRewriter) chargeOperator(n *ast.BinaryNode) {
 	case "matches":
 		pattern, ok := n.Right.(*ast.StringNode)
 		if !ok {
-			c.reject(n, "matches needs its pattern in quotes")
+			c.reject(n, "the pattern of matches must be a string literal")
 			return
 		}
 		each := regexpInstructions(pattern.Value)
 		c.regexpSize += each
 		if c.regexpSize > maxRegexpSize {
-			c.reject(n, "the pattern is too large; repeat less in it")
+			c.reject(n, "the pattern is too large; use smaller repetition counts")
 		}
 		charge(&n.Left, func(v any) int { return writeFactor * each * textCost(v) })
 	}
@@ -398,7 +398,7 @@ func meterFunc(name string, f func(...any) (any, error)) meteredFunc {
 				for i, arg := range args {
 					kinds[i] = fmt.Sprint(builtin.Type(arg))
 				}
-				result, took, err = nil, 0, fmt.Errorf("%s can't take this %s", name, strings.Join(kinds, ", "))
+				result, took, err = nil, 0, fmt.Errorf("%s failed on arguments of type %s", name, strings.Join(kinds, ", "))
 			}
 		}()
 		result, err = f(args...)

@@ -44,7 +44,7 @@ func addHashFuncs(c *conf.Config) {
 				var ok bool
 				texts[i], ok = args[i].(string)
 				if !ok {
-					return nil, errors.New(name + " takes texts alone; make one with string(…)")
+					return nil, errors.New(name + " accepts only strings; convert with string(…)")
 				}
 			}
 			as := "base64"
@@ -78,7 +78,7 @@ func encodeDigest(sum []byte, as string) (string, error) {
 	case "raw":
 		return string(sum), nil
 	}
-	return "", errors.New(`a hash is written as "base64", "hex" or "raw"`)
+	return "", errors.New(`the encoding of a hash must be "base64", "hex" or "raw"`)
 }
 
 // addJWTFunc adds jwt(key, claims) and jwt(key, claims, header), for services that require a token signed by the client
@@ -99,7 +99,7 @@ func addJWTFunc(c *conf.Config) {
 				header, _ = args[2].(map[string]any)
 			}
 			if !isText || !isObject || header == nil {
-				return nil, errors.New("jwt takes a key, an object of claims, and perhaps one for its header")
+				return nil, errors.New("jwt takes a key, an object of claims, and optionally an object of header fields")
 			}
 			return signJWT(key, claims, header)
 		},
@@ -128,7 +128,7 @@ func signJWT(key string, claims, header map[string]any) (string, error) {
 		}
 	}
 	if method == nil {
-		return "", errors.New("jwt knows no way to sign with such a key")
+		return "", errors.New("jwt does not support this type of key")
 	}
 	t := jwt.NewWithClaims(method, jwt.MapClaims(claims))
 	maps.Copy(t.Header, header)
@@ -161,5 +161,5 @@ func parsePrivateKey(data []byte) (crypto.PrivateKey, error) {
 	if key, err := jwt.ParseEdPrivateKeyFromPEM(pem); err == nil {
 		return key, nil
 	}
-	return nil, errors.New("the key of jwt is no private key in PEM that is made for signing")
+	return nil, errors.New("the key of jwt is not an ECDSA, RSA or Ed25519 private key in PEM format")
 }

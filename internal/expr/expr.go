@@ -36,7 +36,7 @@ type Program struct {
 // evaluate to the kind result, unless that is reflect.Interface. Errors include the position within source.
 func Compile[E any](source string, result reflect.Kind) (*Program, error) {
 	if len(source) > maxSourceBytes {
-		return nil, fmt.Errorf("it has %d bytes; an expression may have %d", len(source), maxSourceBytes)
+		return nil, fmt.Errorf("the expression has %d bytes; the limit is %d", len(source), maxSourceBytes)
 	}
 	var env E
 	config := conf.New(env)
@@ -98,7 +98,7 @@ func (p *Program) Uses(field string) bool {
 func withPosition(err error) error {
 	var at *file.Error
 	if errors.As(err, &at) {
-		at.Message = strings.Replace(at.Message, "unexpected token EOF", "it ends too early", 1)
+		at.Message = strings.Replace(at.Message, "unexpected token EOF", "unexpected end of the expression", 1)
 		return fmt.Errorf("%s (line %d, column %d of the expression)", at.Message, at.Line, at.Column+1)
 	}
 	return err
@@ -118,7 +118,7 @@ func redactEvalError(err error, text string) error {
 		from := max(0, strings.LastIndex(name, " from "))
 		// the key was computed, so it is not in the source
 		if here := string([]rune(text)[at.From:]); !strings.HasPrefix(here, name[:from]) {
-			at.Message = "cannot fetch what is asked for" + name[from:]
+			at.Message = "cannot fetch the computed key" + name[from:]
 		}
 	}
 	if strings.HasPrefix(at.Message, "index out of range") {
@@ -154,7 +154,7 @@ func explainCompileError[E any](err error, text string, tree *parser.Tree) error
 	}
 	switch near := nearest.Name(name, names); {
 	case strings.HasPrefix(text, "$."):
-		at.Message = "this is no JSONPath; write " + root + strings.TrimPrefix(text, "$")
+		at.Message = "JSONPath is not supported; write " + root + strings.TrimPrefix(text, "$")
 	case name == "":
 	case unknown && near != "":
 		at.Message += fmt.Sprintf("; did you mean %s?", near)

@@ -22,7 +22,7 @@ func ParseExact(data []byte) (any, error) {
 		return nil, fmt.Errorf("read JSON: %w", err)
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("read JSON: something follows the value")
+		return nil, errors.New("read JSON: unexpected data after the value")
 	}
 	return convertInts(v), nil
 }
@@ -133,7 +133,7 @@ func withExactNumbers(name string, f func(...any) (any, error)) func(...any) (an
 func fromJSON(args ...any) (any, error) {
 	text, ok := args[0].(string)
 	if !ok {
-		return nil, errors.New("it is no text")
+		return nil, errors.New("the argument is not a string")
 	}
 	return ParseExact([]byte(text))
 }

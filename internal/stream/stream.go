@@ -108,12 +108,12 @@ func (s *Stream) Detect(header http.Header) (probe bool, err error) {
 	switch {
 	case s.Mode == Never:
 	case s.Framing != "" && media == "text/html":
-		return false, errors.New("it answered with an HTML page, not with a stream")
+		return false, errors.New("the response is an HTML page, not a stream")
 	case s.Mode != Auto:
 	case media == MediaType:
 		s.Framing = SSE
 	case s.Framing == SSE:
-		return false, fmt.Errorf(`its type is %q, not %s as before; to poll it, set stream to "never"`, media, MediaType)
+		return false, fmt.Errorf(`the content type is %q, not %s as before; to poll it, set stream to "never"`, media, MediaType)
 	case s.maybeFinite:
 		return true, nil
 	case s.Framing == "" && !s.Finite && header.Get("Content-Length") == "":

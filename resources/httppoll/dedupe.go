@@ -46,7 +46,7 @@ func newDedupeWindow(d dedupeSpec) *dedupeWindow {
 func (w *dedupeWindow) load(r state.Record) error {
 	number, err := strconv.ParseUint(strings.TrimPrefix(r.Name, seenDir), 16, 64)
 	if err != nil || len(r.Value) < 8 || len(r.Value)%8 != 0 {
-		return fmt.Errorf("read %s: %w", r.Name, errors.Join(err, errors.New("it is not what drm has written there; delete the key, and items may come twice")))
+		return fmt.Errorf("read %s: %w", r.Name, errors.Join(err, errors.New("the value is corrupt; delete the key (items may then be delivered twice)")))
 	}
 	s := &segment{number: number, createdAt: time.Unix(int64(binary.BigEndian.Uint64(r.Value)), 0)}
 	for at := 8; at < len(r.Value); at += 8 {

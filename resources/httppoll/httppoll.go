@@ -183,7 +183,7 @@ func (h *poller) loadState(records []state.Record) error {
 		case r.Name == recordName:
 			h.record = record{}
 			if err := json.Unmarshal(r.Value, &h.record); err != nil {
-				return fmt.Errorf("read what was kept: %w; delete the key state/%s/%s, and what was delivered before may come again", err, h.claim.Key, recordName)
+				return fmt.Errorf("read stored state: %w; delete the key state/%s/%s (items may then be delivered again)", err, h.claim.Key, recordName)
 			}
 		case strings.HasPrefix(r.Name, seenDir):
 			if err := h.window.load(r); err != nil {

@@ -140,7 +140,7 @@ func (s *spec) listItems(p *page) ([]any, error) {
 	}
 	list, ok := resources.List(found)
 	if !ok {
-		return nil, fmt.Errorf("they are %s; they must be a list (see items)", describeJSON(found))
+		return nil, fmt.Errorf("found %s; expected a list (see items)", describeJSON(found))
 	}
 	return list, nil
 }
@@ -202,9 +202,9 @@ func (s *spec) evaluateError(p *page) error {
 		return nil // most responses lack the member that would hold an error
 	}
 	if text, ok := scalarText(result); ok {
-		return fmt.Errorf("the answer says that it is an error: %s", resources.Words([]byte(text)))
+		return fmt.Errorf("the response reports an error: %s", resources.Words([]byte(text)))
 	}
-	return fmt.Errorf("the answer says that it is an error%s", resources.Said(p.body))
+	return fmt.Errorf("the response reports an error%s", resources.Said(p.body))
 }
 
 // isFalse reports whether v is false, which XML can only write as text.
@@ -380,7 +380,7 @@ func (s *spec) evaluateID(p *page, item any) (string, error) {
 	value, err := s.ID.Eval(p.itemEnv(item))
 	id, ok := scalarText(value)
 	if !ok {
-		err = errors.New("it is neither text nor a number")
+		err = errors.New("the result is neither text nor a number")
 	}
 	return id, err
 }

@@ -270,7 +270,7 @@ func (s *spec) newPager(address, cursor string, began time.Time) (w *pager, err 
 	w = &pager{spec: s, values: requestEnv{Cursor: cursor, Page: 1, Time: began}, number: 1, cursor: cursor}
 	w.address, err = url.Parse(address)
 	if err != nil {
-		err = errors.New("read url: it is malformed") // Check rejects such a URL
+		err = errors.New("parse url: malformed URL") // Check rejects such a URL
 	} else {
 		w.first, err = w.buildRequest(w.values)
 	}
@@ -308,7 +308,7 @@ func (w *pager) advance(p *page) (more bool, err error) {
 		w.stopReason = fmt.Errorf("page %d leads to another origin, %s://%s, where no credentials are sent; the pages there were not read", p.Page, to.url.Scheme, to.url.Host)
 	case seenAt == p.Page && len(p.Items) == 0 && p.sum != w.prevSum: // some lists end with an empty page that repeats its token
 	case seenAt > 0 && seenAt <= p.Page, isRepeat:
-		w.stopReason = fmt.Errorf("page %d leads in circles; later pages were not read", p.Page)
+		w.stopReason = fmt.Errorf("page %d leads back to a page that was already read; later pages were not read", p.Page)
 	default:
 		if len(w.visited) >= maxVisited {
 			clear(w.visited)
@@ -339,7 +339,7 @@ func (w *pager) nextRequest(a *pull.Answer, p *page) (*pageRequest, error) {
 	nextText, ok := scalarText(value)
 	hasMore, isBool := value.(bool)
 	if !ok && !isBool || hasMore && pages.Type != pagesPage {
-		return nil, errors.New("evaluate pagination.next: it is neither text nor a number")
+		return nil, errors.New("evaluate pagination.next: the result is neither text nor a number")
 	}
 	switch {
 	case pages.Type == pagesLink:

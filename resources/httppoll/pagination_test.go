@@ -54,7 +54,7 @@ func pageCases(elsewhere string) map[string]pageCase {
 		"link in circles": {
 			`{"type": "link"}`, "1|2", "/l /l?p=2",
 			map[string]string{"/l": `</l?p=2>; rel=next` + "\n[1]", "/l?p=2": `</l>; rel=next` + "\n[2]"},
-			pull.StatePartial, "page 2 leads in circles",
+			pull.StatePartial, "page 2 leads back to a page that was already read",
 		},
 		"link, with empty pages": {
 			`{"type": "link"}`, "1|4", "/l /l?p=2 /l?p=3 /l?p=4",
@@ -77,7 +77,7 @@ func pageCases(elsewhere string) map[string]pageCase {
 		"cursor unchanged": {
 			`{"type": "cursor", "param": "c", "next": "data.n"}`, "1|2", "/l /l?c=a",
 			map[string]string{"/l": `{"l": [1], "n": "a"}`, "/l?c=a": `{"l": [2], "n": "a"}`},
-			pull.StatePartial, "in circles",
+			pull.StatePartial, "leads back",
 		},
 		"no cursor": {
 			`{"type": "cursor", "param": "c", "next": "data.n"}`, "1", "/l",
@@ -100,7 +100,7 @@ func pageCases(elsewhere string) map[string]pageCase {
 			pull.StateReady, "",
 		},
 		"page, the same each time": {
-			`{"type": "page", "param": "page"}`, "1", "/l /l?page=2", map[string]string{"/l": "[1]", "/l?page=2": "[1]"}, pull.StatePartial, "page 2 leads in circles",
+			`{"type": "page", "param": "page"}`, "1", "/l /l?page=2", map[string]string{"/l": "[1]", "/l?page=2": "[1]"}, pull.StatePartial, "page 2 leads back to a page that was already read",
 		},
 		"max_pages": {
 			`{"type": "page", "param": "page", "max_pages": 2}`, "1|2", "/l /l?page=2",

@@ -52,7 +52,7 @@ func (r *round) run() error {
 	}
 	r.markPartial(r.record.idProblem)
 	if r.listed > (r.spec.Dedupe.Max+1)/2 {
-		r.markPartial(fmt.Errorf("it listed %d items; dedupe.max must be twice that, or some come again", r.listed))
+		r.markPartial(fmt.Errorf("the server listed %d items; dedupe.max must be twice that, or some are delivered again", r.listed))
 	}
 	if r.requestedDelay >= pull.Long {
 		r.record.Until = r.record.At.Add(r.requestedDelay)
@@ -309,9 +309,9 @@ func (s *spec) extractCursor(p *page) (string, error) {
 	case err != nil && !p.blank:
 		return "", fmt.Errorf("evaluate cursor.extract: %w", err)
 	case !ok:
-		return "", errors.New("evaluate cursor.extract: it is neither text nor a number")
+		return "", errors.New("evaluate cursor.extract: the result is neither text nor a number")
 	case len(cursor) > maxCursor:
-		return "", fmt.Errorf("evaluate cursor.extract: it has %d bytes; no url takes more than %d", len(cursor), maxCursor)
+		return "", fmt.Errorf("evaluate cursor.extract: the cursor has %d bytes; the limit is %d", len(cursor), maxCursor)
 	case cursor != "":
 		return cursor, nil
 	}

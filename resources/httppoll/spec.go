@@ -169,20 +169,20 @@ func (s *spec) check() error {
 	return errors.Join(
 		s.Sink.Check(),
 		resources.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != pagesNone), "skip_existing",
-			`is given, but emit "always" can't tell old from new without a cursor, or in pages; set emit to "items"`),
+			`is given, but emit "always" cannot distinguish new data without a cursor, or with pagination; set emit to "items"`),
 		resources.WrongIf(!items && !s.ID.Empty(), "id", `is given, but emit is not "items"`),
 		resources.WrongIf(s.Emit == emitChanged && !s.Items.Empty(), "items",
-			`is given, but emit is "changed", which is about the whole body; set emit to "items"`),
+			`is given, but emit is "changed", which compares the whole body; set emit to "items"`),
 		resources.WrongIf(s.Emit == emitChanged && pages != pagesNone, "pagination.type",
-			`is given, but emit is "changed", which is about one page; set emit to "items" or "always"`),
+			`is given, but emit is "changed", which compares a single page; set emit to "items" or "always"`),
 		resources.WrongIf(noParam && s.Pagination.Param != "", "pagination.param", fmt.Sprintf("is given, which pagination.type %q does not use", pages)),
 		resources.WrongIf(pages == pagesNone && !noNext, "pagination.next", fmt.Sprintf("is given, which pagination.type %q does not use", pages)),
 		resources.WrongIf(!noParam && s.Pagination.Param == "" && !named, "pagination.param",
-			`is missing; name the parameter of the URL that asks for a page, such as "page"`),
+			`is missing; name the query parameter that selects a page, such as "page"`),
 		resources.WrongIf(pages == pagesCursor && noNext, "pagination.next",
-			`is missing; give the expression of the next page's token, such as "data.next"`),
+			`is missing; set an expression that returns the next page's token, such as "data.next"`),
 		resources.WrongIf(pages == pagesPage && noNext && !items && s.Items.Empty(), "pagination.next",
-			`is missing, and so is items: nothing tells which page is the last`),
+			`is missing, and so is items: one of them is needed to detect the last page`),
 		resources.WrongIf((s.Cursor.Param == "" && !s.usesPlaceholder("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in query or body) and extract, or neither"),
 		resources.WrongIf(s.Cursor.Extract.Empty() && s.Cursor.Initial != "", "cursor.initial", "is given without cursor.extract"),
 	)
@@ -197,7 +197,7 @@ func (p *jsonPath) UnmarshalText(b []byte) error {
 	*p = strings.Split(string(b), ".")
 	for _, name := range *p {
 		if name == "" {
-			return fmt.Errorf(`read path %q: write names with dots between them, * for each, such as "items.*.updated"`, b)
+			return fmt.Errorf(`read path %q: write names separated by dots, with * as a wildcard, such as "items.*.updated"`, b)
 		}
 	}
 	return nil

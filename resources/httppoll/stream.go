@@ -215,7 +215,7 @@ func (s *spec) listEventItems(p *page) ([]any, error) {
 	}
 	found, err := p.evaluate(s.Items)
 	if err != nil || found == nil {
-		return nil, fmt.Errorf("evaluate items: %w", cmp.Or(err, errors.New("it gives nothing")))
+		return nil, fmt.Errorf("evaluate items: %w", cmp.Or(err, errors.New("the result is nil")))
 	}
 	if list, ok := resources.List(found); ok {
 		return list, nil

@@ -54,7 +54,7 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 		Type any `json:"type"`
 	}
 	if err := json.Unmarshal(b, &typed); err != nil {
-		return resources.Wrong("", `is not an object; give it one, such as {"type": "none"}`)
+		return resources.Wrong("", `must be an object, such as {"type": "none"}`)
 	}
 	*a = Auth{}
 	switch typed.Type {
@@ -117,7 +117,7 @@ func (a *Auth) Check(n *resources.Network) error {
 		return errors.Join(
 			resources.WrongIf(a.basic.Username == "", "auth.username", "is missing"),
 			resources.WrongIf(strings.Contains(a.basic.Username, ":"), "auth.username",
-				"holds a colon, which HTTP can't tell from the one before the password"),
+				"contains a colon, which basic authentication uses to separate the password"),
 		)
 	case a.digest != nil:
 		return resources.WrongIf(a.digest.Username == "", "auth.username", "is missing")
@@ -184,7 +184,7 @@ func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) error {
 		return fmt.Errorf("authenticate: %w", err)
 	}
 	if !resources.IsHeaderValue(value) {
-		return fmt.Errorf("authenticate: the secret of auth holds a line break or another control character")
+		return fmt.Errorf("authenticate: the secret of auth contains a line break or another control character")
 	}
 	h.Set(name, value)
 	return nil

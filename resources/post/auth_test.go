@@ -53,12 +53,12 @@ func TestAuth(t *testing.T) {
 // Invalid auth settings fail validation, and an invalid secret prevents the request. Neither error includes a secret.
 func TestAuthTrouble(t *testing.T) {
 	for auth, want := range map[string]string{
-		`"basic"`:                           `auth is not an object`,
+		`"basic"`:                           `auth must be an object`,
 		`{}`:                                `auth.type is missing; known types are none, basic, digest, bearer, api_key, oauth2_client_credentials, login`,
 		`{"type": "kerberos"}`:              `auth.type is "kerberos"`,
 		`{"type": "none", "token": "hush"}`: `auth.token is not a known field`,
 		`{"type": "basic"}`:                 `auth.username is missing`,
-		`{"type": "basic", "username": "a:b", "password": "hush"}`: `holds a colon`,
+		`{"type": "basic", "username": "a:b", "password": "hush"}`: `contains a colon`,
 		`{"type": "bearer"}`: `has no token`,
 		`{"type": "api_key", "header": "a b", "value": "hush"}`:                                                    `auth.header must be the name of a header`,
 		`{"type": "api_key", "heder": "a"}`:                                                                        `did you mean "header"?`,

@@ -125,11 +125,11 @@ func TestProxyThatWantsAPassword(t *testing.T) {
 func TestProxyTrouble(t *testing.T) {
 	s := serve(t, respondOK)
 	for answer, want := range map[string]string{
-		"HTTP/1.1 407 Who are you\r\nContent-Length: 0\r\n\r\n": "see the user in network.proxy, and proxy_password",
-		"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n":   "ask network.proxy: it answered 403 Forbidden",
-		"HTTP/1.1 200 OK\r\n\r\nHTTP/1.1 200 OK\r\n\r\n":        "it sent more than an answer",
-		"SSH-2.0-OpenSSH_9.2\r\n":                               "ask network.proxy: malformed HTTP",
-		"HTTP/1.1 403 " + strings.Repeat("x", 1<<20):            "ask network.proxy: ",
+		"HTTP/1.1 407 Who are you\r\nContent-Length: 0\r\n\r\n": "check the user in network.proxy, and proxy_password",
+		"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n":   "tunnel through network.proxy: status 403 Forbidden",
+		"HTTP/1.1 200 OK\r\n\r\nHTTP/1.1 200 OK\r\n\r\n":        "unexpected data after the response",
+		"SSH-2.0-OpenSSH_9.2\r\n":                               "tunnel through network.proxy: malformed HTTP",
+		"HTTP/1.1 403 " + strings.Repeat("x", 1<<20):            "tunnel through network.proxy: ",
 	} {
 		through, _ := startProxy(t, answer)
 		_, err := open(t, s.URL, "", resources.Network{Proxy: through}).postHello(t.Context())

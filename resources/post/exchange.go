@@ -126,7 +126,7 @@ func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchang
 		unprocessed := state.resend && !state.http1
 		switch {
 		case unprocessed:
-			err = errors.New("the server closed the connection, or refused the stream, before it looked at the request")
+			err = errors.New("the server closed the connection, or refused the stream, before it processed the request")
 		case state.resend:
 			err = errResend
 		case state.conn != nil && isClosedBeforeWrite(err):

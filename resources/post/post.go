@@ -181,7 +181,7 @@ func (p *Poster) deliver(ctx context.Context, m Message, header http.Header) (*A
 		return nil, err
 	}
 	if t.classifyResponse(a); !a.request.written && (a.Accepted || a.Unclear != nil) {
-		return nil, p.newError(r.url, fmt.Errorf("it answered %d before the body was sent, so it does not have the message%s",
+		return nil, p.newError(r.url, fmt.Errorf("the server responded %d before the body was sent, so it does not have the message%s",
 			a.Status, map[string]string{ExpectContinue: `; set connection to "fresh" for this receiver`}[r.mode]), a.request.sent)
 	}
 	return a, nil
@@ -302,7 +302,7 @@ func (p *Poster) Fetch(ctx context.Context, r Request) (*Response, error) {
 		}
 		_ = resp.Body.Close()
 		if hops == r.Redirects {
-			return nil, p.newError(to.String(), fmt.Errorf("it was redirected more than %d times", r.Redirects), true)
+			return nil, p.newError(to.String(), fmt.Errorf("redirected more than %d times", r.Redirects), true)
 		}
 		if to, err = p.resolveRedirect(to, next); err != nil {
 			return nil, p.newError(resp.URL.String(), fmt.Errorf("follow redirect: %w", err), true)
@@ -359,7 +359,7 @@ func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted 
 	if resp.StatusCode == http.StatusSwitchingProtocols {
 		_ = resp.Body.Close()
 		stop()
-		return nil, p.newError(to.String(), errors.New("it answered 101 Switching Protocols, which nobody asked for"), true)
+		return nil, p.newError(to.String(), errors.New("unexpected response 101 Switching Protocols"), true)
 	}
 	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: &cancelingBody{resp.Body, stop}, URL: to, Bare: !trusted}, nil
 }
@@ -388,14 +388,14 @@ func isRedirect(status int) bool {
 func (p *Poster) resolveRedirect(from *url.URL, location string) (*url.URL, error) {
 	to, err := from.Parse(location)
 	if err != nil {
-		return nil, errors.New("its Location is malformed")
+		return nil, errors.New("the Location is malformed")
 	}
 	to.Fragment, to.RawFragment = "", ""
 	if from.Scheme == "https" && to.Scheme == "http" && !p.network.AllowHTTP {
-		return nil, errors.New("its Location is not https; if all on the way may read it, set network.allow_http to true")
+		return nil, errors.New("the Location is not https; to allow unencrypted requests, set network.allow_http to true")
 	}
 	var specErr *resources.SpecError
-	if err := p.network.CheckURL("its Location", to.String()); errors.As(err, &specErr) {
+	if err := p.network.CheckURL("the Location", to.String()); errors.As(err, &specErr) {
 		return nil, fmt.Errorf("%s %s", specErr.Field, specErr.Problem)
 	}
 	return to, nil

@@ -64,11 +64,11 @@ func DefaultSigning() Signing {
 func (s *Signing) check() error {
 	custom := s.Scheme == schemeCustom
 	errs := []error{
-		resources.WrongIf(custom && !resources.IsToken(s.Header), "signing.header", "is needed by the scheme custom; give it the name of a header"),
+		resources.WrongIf(custom && !resources.IsToken(s.Header), "signing.header", "is required by the scheme custom; set it to a header name"),
 		resources.WrongIf(custom && !strings.Contains(s.Value, "{signature}"), "signing.value", "has no {signature}"),
 		resources.WrongIf(custom && !strings.Contains(s.Content, "{body}"), "signing.content",
-			"has no {body}: a signature that does not cover it proves nothing"),
-		resources.WrongIf(!custom && s.Header != "", "signing.header", "is only for the scheme custom; leave it out"),
+			"has no {body}: the signature must cover the body"),
+		resources.WrongIf(!custom && s.Header != "", "signing.header", "is only for the scheme custom; remove it"),
 	}
 	for i, key := range s.Keys {
 		text, written := key.Secret.Written()
@@ -187,14 +187,14 @@ func (s *Signing) parseKey(text string) (signer, error) {
 	}
 	encoded, ok := strings.CutPrefix(text, "whsec_")
 	if !ok {
-		return signer{}, errors.New(`must begin with "whsec_" (or "whsk_" for ed25519) and go on in base64`)
+		return signer{}, errors.New(`must begin with "whsec_" (or "whsk_" for ed25519) followed by base64`)
 	}
 	key, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil {
 		return signer{}, errors.New(`is not base64 (with + and /, and = at the end) after "whsec_"`)
 	}
 	if len(key) < minStandardKeyBytes || len(key) > maxStandardKeyBytes {
-		return signer{}, fmt.Errorf("has %d bytes; Standard Webhooks asks for %d to %d", len(key), minStandardKeyBytes, maxStandardKeyBytes)
+		return signer{}, fmt.Errorf("has %d bytes; Standard Webhooks requires %d to %d", len(key), minStandardKeyBytes, maxStandardKeyBytes)
 	}
 	return newHMACSigner(sha256.New, key), nil
 }

@@ -135,7 +135,7 @@ func TestSecretsAreChecked(t *testing.T) {
 	for secret, want := range map[string]string{
 		"":                                  `must begin with "whsec_"`,
 		"MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw":  `must begin with "whsec_"`,
-		"whsec_":                            "has 0 bytes; Standard Webhooks asks for 24 to 64",
+		"whsec_":                            "has 0 bytes; Standard Webhooks requires 24 to 64",
 		"whsec_" + encode(23):               "has 23 bytes",
 		"whsec_" + encode(65):               "has 65 bytes",
 		"whsec_" + strings.Repeat("-_", 16): "is not base64 (with + and /",
@@ -166,8 +166,8 @@ func TestSecretsAreChecked(t *testing.T) {
 	}
 	for fields, want := range map[string]string{
 		`{"scheme": "github", "keys": [{"secret": "short"}]}`:    "at least 8 characters",
-		`{"scheme": "custom", "keys": []}`:                       "signing.header is needed",
-		`{"scheme": "custom", "header": "a b"}`:                  "signing.header is needed",
+		`{"scheme": "custom", "keys": []}`:                       "signing.header is required",
+		`{"scheme": "custom", "header": "a b"}`:                  "signing.header is required",
 		`{"scheme": "custom", "header": "x", "value": "v1"}`:     "has no {signature}",
 		`{"scheme": "custom", "header": "x", "content": "{id}"}`: "has no {body}",
 		`{"header": "x"}`:  "only for the scheme custom",

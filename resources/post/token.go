@@ -340,7 +340,7 @@ func (l *login) check(n *resources.Network) error {
 		resources.Within("auth", l.Secrets.Check()),
 		resources.Within("auth", l.Headers.Check()),
 		l.Body.Check("auth.body", l.Secrets),
-		resources.WrongIf(l.Token.Empty(), "auth.token", `is missing; say where in the answer it is, such as "data.access_token", or "cookies" with the header Cookie`),
+		resources.WrongIf(l.Token.Empty(), "auth.token", `is missing; set an expression that extracts it from the response, such as "data.access_token", or "cookies" with the header Cookie`),
 		resources.WrongIf(!resources.IsToken(l.Header), "auth.header", "must be the name of a header"),
 	)
 }
@@ -466,7 +466,7 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 	}
 	grant.RetryAfter, err = explainFailure("auth.url", r, answer, secrets)
 	if accepted && !errors.Is(err, tokens.ErrRefused) {
-		err = fmt.Errorf("%w, but auth.token finds no text in the answer; is it an error, or is auth.token wrong?", err)
+		err = fmt.Errorf("%w, but auth.token finds no string in the response; either the login failed or auth.token is wrong", err)
 	}
 	return grant, err
 }

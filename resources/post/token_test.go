@@ -110,7 +110,7 @@ func TestLoginFailures(t *testing.T) {
 		{`401 wrong password hushed`, "wrong password xxxxx", true},
 		{`200 {"error": "bad_refresh_token"}`, "bad_refresh_token", true},
 		{`200 error=bad_refresh_token`, "bad_refresh_token", true},
-		{`200 hush-token`, "auth.token finds no text", false},
+		{`200 hush-token`, "auth.token finds no string", false},
 		{`400 {"error": "temporarily_unavailable"}`, "temporarily", false},
 		{`429 {"error": "invalid_grant"}`, "429", false},
 		{`503 {"error": "invalid_grant"}`, "503", false},

@@ -139,7 +139,7 @@ func (l *Loop) checkPollDuration(took time.Duration) cluster.Condition {
 	case took-l.queueTime <= interval:
 		return l.hostLimitCondition()
 	}
-	return l.behindCondition("each takes longer than that, with what comes of it; raise interval")
+	return l.behindCondition("each poll and its processing take longer than that; raise interval")
 }
 
 // hostLimitCondition returns the StateBehind condition for polls that host_limit delays.
@@ -148,7 +148,7 @@ func (l *Loop) hostLimitCondition() cluster.Condition {
 	if rate := l.spec.HostLimit.Rate; rate != (resources.Rate{}) {
 		limits += fmt.Sprintf(", rate %d in %s", rate.N, rate.Per)
 	}
-	return l.behindCondition(fmt.Sprintf("they wait for their turn at %s; raise host_limit (%s), or interval", l.group, limits))
+	return l.behindCondition(fmt.Sprintf("they are queued for the host %s; raise host_limit (%s), or interval", l.group, limits))
 }
 
 // behindCondition returns a StateBehind condition with the given reason.

@@ -116,10 +116,10 @@ func TestPollsThatFallBehind(t *testing.T) {
 			{0, time.Second, time.Minute, "ready <nil>"},
 			{0, 3 * time.Second, 2 * time.Second, ""},
 			{0, time.Second, time.Minute, ""},
-			{20, time.Second, time.Minute, "behind polls are made less often than every 2s, since they wait for their turn at api.example.com:443; raise host_limit (concurrency is 2)"},
+			{20, time.Second, time.Minute, "behind polls are made less often than every 2s, since they are queued for the host api.example.com:443; raise host_limit (concurrency is 2)"},
 			{0, time.Second, time.Minute, "ready <nil>"},
-			{5, time.Hour, time.Minute, "behind polls are made less often than every 2s, since they wait for their turn"},
-			{0, 3 * time.Second, time.Minute, "behind polls are made less often than every 2s, since each takes longer"},
+			{5, time.Hour, time.Minute, "behind polls are made less often than every 2s, since they are queued"},
+			{0, 3 * time.Second, time.Minute, "behind polls are made less often than every 2s, since each poll and its processing take longer"},
 		} {
 			takes.Store(int64(step.takes))
 			gone() // only now, so that a poll admitted by this takes this step's duration

@@ -137,7 +137,7 @@ func (s *Spec) Check() error {
 		resources.WrongIf(s.Interval < s.MinInterval, "interval", fmt.Sprintf("is below min_interval, which is %s", time.Duration(s.MinInterval))),
 		resources.WrongIf(s.Jitter < 0 || s.Jitter > 1, "jitter", "is out of range; it must be from 0 to 1"),
 		resources.WrongIf(s.Backoff.Multiplier < 1 || s.Backoff.Multiplier > 100, "backoff.multiplier", "is out of range; it must be from 1 to 100"),
-		resources.WrongIf(len(s.SuccessStatus) == 0, "success_status", `is empty; name the answers to take, such as ["2xx"]`),
+		resources.WrongIf(len(s.SuccessStatus) == 0, "success_status", `is empty; list the statuses to accept, such as ["2xx"]`),
 	)
 }
 

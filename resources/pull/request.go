@@ -116,7 +116,7 @@ func (l *Loop) Address() (string, error) {
 func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 	host := resources.HostOf(q.URL)
 	if d := l.set.o.Budgets.Resting(host); d > 0 {
-		failure := newTrouble("poll %s: the server has told this node that there are too many requests, and when to come again", l.spec.Secrets.RedactURL(q.URL))
+		failure := newTrouble("poll %s: the server has rate limited this node; waiting for the requested delay", l.spec.Secrets.RedactURL(q.URL))
 		failure.State, failure.Asked = StateThrottled, d
 		return nil, failure
 	}
@@ -175,12 +175,12 @@ func (l *Loop) acquireHost(ctx context.Context) (release func(), err error) {
 func (l *Loop) rejectStatus(a *Answer, bare bool, body []byte) *Trouble {
 	text := http.StatusText(a.Status) + resources.Said(body)
 	if a.Status == http.StatusNotModified {
-		text += ", though it was not told what there was before"
+		text += ", although the request was not conditional"
 	}
 	if bare {
-		text += "; a redirect has led there, to another origin, where headers and auth are not sent: if it is to have them, make it the url"
+		text += "; the request was redirected to this other origin, which does not receive headers and auth; to send them, make it the url"
 	}
-	failure := newTrouble("poll %s: it answered %d %s", l.spec.Secrets.RedactURL(a.URL.String()), a.Status, text)
+	failure := newTrouble("poll %s: the server responded %d %s", l.spec.Secrets.RedactURL(a.URL.String()), a.Status, text)
 	a.Body = body
 	failure.Asked, failure.Answer = a.Asked, a
 	switch {
@@ -218,7 +218,7 @@ func (x *exchange) run(ctx context.Context) error {
 		x.releaseHost()
 	}()
 	timeout, startedAt := time.Duration(x.spec.Timeout), time.Now()
-	timeoutTimer := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no whole answer within %s (timeout)", timeout)) })
+	timeoutTimer := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no complete response within %s (timeout)", timeout)) })
 	var err error
 	resources.Apart(func() { err = x.doRequest(ctx) }) // a goroutine that reads a stream keeps a small stack
 	timeoutTimer.Stop()
@@ -274,14 +274,14 @@ func (x *exchange) doRequest(ctx context.Context) error {
 		}
 		return failure
 	case resp.Status == http.StatusNoContent && x.isStreaming():
-		failure := newTrouble("open the stream of %s: it answered 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
+		failure := newTrouble("open the stream of %s: the server responded 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
 		failure.Asked = max(x.answer.Asked, time.Duration(x.spec.Interval))
 		return failure
 	}
 	x.serverTime += time.Since(startedAt)
 	if err := x.openBody(resp); err != nil {
 		x.result = resources.PollFailed
-		return fmt.Errorf("read the answer of %s: %w", x.spec.Secrets.RedactURL(x.URL), preferCause(ctx, err))
+		return fmt.Errorf("read the response of %s: %w", x.spec.Secrets.RedactURL(x.URL), preferCause(ctx, err))
 	}
 	return nil
 }
@@ -354,7 +354,7 @@ func decompressBody(resp *post.Response) (io.Reader, error) {
 	case "gzip", "x-gzip":
 		return &gzipReader{from: resp.Body}, nil
 	default:
-		return nil, fmt.Errorf("it is encoded as %q, which was not asked for", encoding)
+		return nil, fmt.Errorf("unsupported Content-Encoding %q", encoding)
 	}
 }
 
@@ -386,7 +386,7 @@ func (s *Spec) readBody(from io.Reader) ([]byte, error) {
 		return nil, err
 	case len(body) > int(s.MaxBody):
 		size, _ := s.MaxBody.MarshalText() // never fails
-		return nil, fmt.Errorf("it has more than %s; see max_body", size)
+		return nil, fmt.Errorf("the body has more than %s; see max_body", size)
 	}
 	return body, nil
 }

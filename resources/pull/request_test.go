@@ -135,7 +135,7 @@ func TestBodies(t *testing.T) {
 		"a bomb":       {send("gzip", bomb.Bytes()), "more than 1KiB; see max_body"},
 		"not gzip":     {send("gzip", []byte("hello")), "decompress"},
 		"half a gzip":  {send("gzip", small.Bytes()[:small.Len()-4]), "unexpected EOF"},
-		"other coding": {send("br", []byte("hello")), `encoded as "br"`},
+		"other coding": {send("br", []byte("hello")), `unsupported Content-Encoding "br"`},
 		"cut short": {func(w http.ResponseWriter, _ *http.Request) {
 			respondRaw(t, w, "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhello")
 		}, "unexpected EOF"},
@@ -226,7 +226,7 @@ func TestRefusedWithoutCredentials(t *testing.T) {
 	p, _ := open(t, s.URL, `, "auth": {"type": "bearer", "token": "good"}`)
 	p.spec.Network.Ports = append(p.spec.Network.Ports, elsewhere.Listener.Addr().(*net.TCPAddr).Port)
 	_, err := p.set.Loop(t.Context(), p.spec, claim("a"), Last{}).Get(t.Context(), s.URL, Validators{})
-	if err == nil || !strings.Contains(err.Error(), elsewhere.URL+"/l: it answered 401 Unauthorized; a redirect has led there") || elsewhere.lastHeader().Get("Authorization") != "" {
+	if err == nil || !strings.Contains(err.Error(), elsewhere.URL+"/l: the server responded 401 Unauthorized; the request was redirected") || elsewhere.lastHeader().Get("Authorization") != "" {
 		t.Errorf("%v", err)
 	}
 }

@@ -219,7 +219,7 @@ func TestCheck(t *testing.T) {
 	for fields, says := range map[string]string{
 		`"url": "` + site + `", "headers": {"if-none-match": "x"}`:                   "If-None-Match",
 		`"url": "` + site + `", "body": "x"`:                                         "method",
-		`"url": "` + site + `", "method": "POST", "body": "${x}"`:                    "nothing fills in",
+		`"url": "` + site + `", "method": "POST", "body": "${x}"`:                    "placeholder",
 		`"url": "` + site + `", "interval": "500ms"`:                                 "min_interval, which is 1s",
 		`"url": "` + site + `", "jitter": 1.5`:                                       "from 0 to 1",
 		`"url": "` + site + `", "backoff": {"multiplier": 0.5}`:                      "from 1 to 100",

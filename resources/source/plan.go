@@ -77,7 +77,7 @@ func (h *reconciler) loadOwnership() (r ownership, err error) {
 			err = r.addRecord(f)
 		}
 		if err != nil {
-			return r, fmt.Errorf("read what was put: the record %q is not what drm has written there; delete the key state/%s/%s", f.Name, h.claim.Key, f.Name)
+			return r, fmt.Errorf("read stored state: the record %q is corrupt; delete the key state/%s/%s", f.Name, h.claim.Key, f.Name)
 		}
 	}
 	return r, nil
@@ -89,7 +89,7 @@ func (r *ownership) addRecord(f state.Record) error {
 	kind, id, ok := strings.Cut(name, "/")
 	sum, err := hex.DecodeString(string(f.Value))
 	if !ok || err != nil || len(sum) != len(digest{}) {
-		return errors.New("it is malformed")
+		return errors.New("malformed owner record")
 	}
 	r.owned[cluster.Key{Kind: kind, ID: id}] = ownerRecord{f.Rev, digest(sum)}
 	return nil
@@ -134,7 +134,7 @@ type plan struct {
 	countAtRefusal      int // to be stored as ownership.countAtRefusal
 }
 
-var errForeign = errors.New("it is not this source's: it was put, or changed, by somebody else, and is left as it is")
+var errForeign = errors.New("not owned by this source: the resource was put or changed by someone else, and is left unchanged")
 
 // checkSpec validates a listed spec. The Check of a custom kind may panic or hang, which must not crash or block the
 // source.
@@ -199,10 +199,10 @@ func (h *reconciler) makePlan(desired *desiredSet, existing map[cluster.Key]stor
 	var refusal error
 	switch n := len(p.remove); {
 	case n > 0 && desired.hasMissingID:
-		refusal = fmt.Errorf("%d resources of this source are listed no more; they stay while an entry has no id, which may stand for any of them", n)
+		refusal = fmt.Errorf("%d resources of this source are no longer listed; they are kept while an entry has no id, because it could be any of them", n)
 	case control.ExceedsMaxRemoval(n, own, h.spec.MaxRemoval):
-		refusal = fmt.Errorf("%d resources of this source are listed no more, which is more than max_removal (%g) lets go "+
-			"at once of the %d that there were; they stay. If that is right, raise max_removal", n, h.spec.MaxRemoval, own)
+		refusal = fmt.Errorf("%d resources of this source are no longer listed, which exceeds max_removal (%g) "+
+			"of its %d resources; they are kept. To remove them, raise max_removal", n, h.spec.MaxRemoval, own)
 	}
 	if refusal != nil {
 		p.problems = append(p.problems, problem{err: refusal})

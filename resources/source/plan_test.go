@@ -26,10 +26,10 @@ func TestEntryWithoutID(t *testing.T) {
 		return strings.Replace(list(entries...), "[", "["+entry+",", 1)
 	}
 	for _, step := range []struct{ list, want, says string }{
-		{without(`{"id": null, "url": "wss://x.example/1"}`, "a=2", "b=1"), "a=2 b=1 c=1 d=1", "2 resources of this source are listed no more; they stay while an entry has no id"},
-		{without(`{"url": "wss://x.example/1"}`, "a=2", "b=1", "c=1", "d=2"), "a=2 b=1 c=1 d=2", `"entry 1": it has no id`},
+		{without(`{"id": null, "url": "wss://x.example/1"}`, "a=2", "b=1"), "a=2 b=1 c=1 d=1", "2 resources of this source are no longer listed; they are kept while an entry has no id"},
+		{without(`{"url": "wss://x.example/1"}`, "a=2", "b=1", "c=1", "d=2"), "a=2 b=1 c=1 d=2", `"entry 1": the entry has no id`},
 		{without(`7`, "a=2", "e=1", "f=1", "g=1", "h=1"), "a=2 b=1 c=1 d=2 e=1 f=1 g=1 h=1", "3 resources"},
-		{list("a=2", "e=1", "f=1", "g=1", "h=1"), "a=2 b=1 c=1 d=2 e=1 f=1 g=1 h=1", "more than max_removal (0.5) lets go at once of the 4"},
+		{list("a=2", "e=1", "f=1", "g=1", "h=1"), "a=2 b=1 c=1 d=2 e=1 f=1 g=1 h=1", "exceeds max_removal (0.5) of its 4"},
 		{without(`{"id": "x/y", "url": "wss://x.example/1"}`, "a=2", "b=1", "c=1", "e=1", "f=1", "g=1", "h=1"), "a=2 b=1 c=1 e=1 f=1 g=1 h=1", `read id "x/y"`},
 	} {
 		s.setHandler(respondWith(step.list))

@@ -150,7 +150,7 @@ func (h *reconciler) poll(began time.Time) (pull.Outcome, error) {
 	case errors.Is(err, state.ErrFenced):
 		return pull.Outcome{}, err
 	case err != nil: // the next poll finds out which writes succeeded
-		return pull.Outcome{}, h.newTrouble("follow the list", err)
+		return pull.Outcome{}, h.newTrouble("apply the list", err)
 	}
 	if !slices.ContainsFunc(problems, func(p problem) bool { return errors.Is(p.err, errConflict) }) {
 		h.reconciledAt = began
@@ -206,7 +206,7 @@ func (h *reconciler) reconcile(desired *desiredSet) (problems []problem, err err
 	return p.problems, nil
 }
 
-var errConflict = errors.New("somebody changed it at this moment; it is looked at again at the next poll")
+var errConflict = errors.New("the resource was modified concurrently; the next poll retries")
 
 // problem is the reason why an entry or a removal was not applied.
 type problem struct {
@@ -292,15 +292,15 @@ func (s *spec) check(kinds []string) error {
 	var kind error
 	switch known := strings.Join(kinds, ", "); {
 	case s.Kind == "":
-		kind = resources.Wrong("kind", "is missing; say of what kind the resources are that are listed, such as "+known)
+		kind = resources.Wrong("kind", "is missing; set the kind of the listed resources, such as "+known)
 	case s.Kind == Kind:
-		kind = resources.Wrong("kind", `is "source": a source can't list sources, which might list it in turn`)
+		kind = resources.Wrong("kind", `is "source": a source can't list sources, because they could form a cycle`)
 	case !slices.Contains(kinds, s.Kind):
-		kind = resources.Wrong("kind", fmt.Sprintf("is %q; known are %s", s.Kind, known))
+		kind = resources.Wrong("kind", fmt.Sprintf("is %q; the known kinds are %s", s.Kind, known))
 	}
 	return errors.Join(
 		kind,
-		resources.WrongIf(s.Prefix != "" && cluster.CheckID(s.Prefix+"x") != nil, "prefix", "can't be in an id; use letters, digits and . _ - ~ : @ + ="),
+		resources.WrongIf(s.Prefix != "" && cluster.CheckID(s.Prefix+"x") != nil, "prefix", "is not valid in an id; use letters, digits and . _ - ~ : @ + ="),
 		resources.WrongIf(s.MaxRemoval < 0 || s.MaxRemoval > 1, "max_removal", "is out of range; it must be from 0 to 1"),
 		resources.WrongIf(s.Format == formatLines && !s.Items.Empty(), "items", `is given, but format is "jsonl", where each line is an entry`),
 	)
@@ -332,7 +332,7 @@ const maxInvalidIDs = 10
 func (s *spec) parseList(a *pull.Answer) (*desiredSet, error) {
 	clean, err := text.UTF8(a.Body)
 	if err != nil {
-		return nil, fmt.Errorf("read list: it %w", err)
+		return nil, fmt.Errorf("read list: the body %w", err)
 	}
 	w := &desiredSet{specs: map[cluster.Key]desiredSpec{}}
 	switch {
@@ -348,13 +348,13 @@ func (s *spec) parseList(a *pull.Answer) (*desiredSet, error) {
 	var syntax *json.SyntaxError
 	switch {
 	case errors.As(err, &syntax):
-		return nil, fmt.Errorf(`read list: it is no JSON: %w; it must be {"data": […]} (see items and format)`, err)
+		return nil, fmt.Errorf(`read list: the body is not JSON: %w; expected {"data": […]} (see items and format)`, err)
 	case err != nil:
-		return nil, errors.New(`read list: it is no object; it must be {"data": […]} (see items and format)`)
+		return nil, errors.New(`read list: the body is not an object; expected {"data": […]} (see items and format)`)
 	case len(wrapped.Data) == 0 || string(wrapped.Data) == "null":
-		return nil, errors.New(`read list: it has no member data; it must be {"data": […]} (see items and format)`)
+		return nil, errors.New(`read list: the body has no member data; expected {"data": […]} (see items and format)`)
 	case wrapped.Data[0] != '[':
-		return nil, errors.New(`read list: its member data is no list; it must be {"data": […]} (see items and format)`)
+		return nil, errors.New(`read list: the member data is not a list; expected {"data": […]} (see items and format)`)
 	}
 	dec := json.NewDecoder(bytes.NewReader(wrapped.Data))
 	if _, err := dec.Token(); err != nil {
@@ -392,7 +392,7 @@ func (s *spec) addSelectedItems(a *pull.Answer, text []byte, w *desiredSet) erro
 	}
 	items, ok := resources.List(value)
 	if !ok {
-		return errors.New("evaluate items: it gave no list")
+		return errors.New("evaluate items: the result is not a list")
 	}
 	for _, item := range items {
 		entry, err := resources.EncodeJSON(item)
@@ -421,7 +421,7 @@ func (w *desiredSet) add(s *spec, entry json.RawMessage) {
 	k := cluster.Key{Kind: s.Kind, ID: id}
 	desired := desiredSpec{spec: spec, err: err}
 	if before, twice := w.specs[k]; twice && (err != nil || before.err != nil || canonicalDigest(before.spec) != canonicalDigest(spec)) {
-		desired = desiredSpec{err: errors.New("it is listed twice, with different specs")}
+		desired = desiredSpec{err: errors.New("the id is listed twice, with different specs")}
 	}
 	w.specs[k] = desired
 }
@@ -430,7 +430,7 @@ func (w *desiredSet) add(s *spec, entry json.RawMessage) {
 func (s *spec) parseEntry(raw json.RawMessage) (id string, spec []byte, err error) {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(raw, &members); err != nil && (s.ID.Empty() || s.Template.Empty()) {
-		return "", nil, errors.New("it is no object")
+		return "", nil, errors.New("the entry is not an object")
 	}
 	e := idEnv{}
 	if !s.ID.Empty() || !s.Template.Empty() {
@@ -456,7 +456,7 @@ func (s *spec) parseEntry(raw json.RawMessage) (id string, spec []byte, err erro
 		}
 	}
 	if err == nil && len(spec) > maxSpecBytes {
-		err = fmt.Errorf("its spec has %d bytes; %d is the most", len(spec), maxSpecBytes)
+		err = fmt.Errorf("the spec has %d bytes; the limit is %d", len(spec), maxSpecBytes)
 	}
 	return id, spec, err
 }
@@ -486,5 +486,5 @@ func (s *spec) entryID(members map[string]json.RawMessage, e idEnv) (string, err
 			return value.String(), nil
 		}
 	}
-	return "", errors.New("it has no id that is text or a whole number")
+	return "", errors.New("the entry has no id that is text or a whole number")
 }

@@ -93,22 +93,22 @@ func TestSourceTouchesNothingElse(t *testing.T) {
 	h, second := rig.startSource("s", s.spec(t, all)), rig.startSource("t", other.spec(t, all))
 	h.pollOnce(t)
 	second.pollOnce(t)
-	rig.expect("there before", "a=mine b=1 c=1 d=9", "s", `"a": it is not this source's`)
-	rig.expect("two sources", "a=mine b=1 c=1 d=9", "t", `"c": it is not this source's`)
+	rig.expect("there before", "a=mine b=1 c=1 d=9", "s", `"a": not owned by this source`)
+	rig.expect("two sources", "a=mine b=1 c=1 d=9", "t", `"c": not owned by this source`)
 	rig.put(socket("b"), `{"url": "wss://x.example/changed"}`)
 	s.setHandler(respondWith(list("b=2", "c=2")))
 	h.pollOnce(t)
-	rig.expect("changed by hand", "a=mine b=changed c=2 d=9", "s", `"b": it is not`)
+	rig.expect("changed by hand", "a=mine b=changed c=2 d=9", "s", `"b": not owned`)
 	s.setHandler(respondWith(list("c=2")))
 	h.pollOnce(t)
 	rig.expect("changed, and listed no more", "a=mine b=changed c=2 d=9", "s", "")
 	s.setHandler(respondWith(list("b=2", "c=2")))
 	h.pollOnce(t)
-	rig.expect("listed again", "a=mine b=changed c=2 d=9", "s", `"b": it is not`)
+	rig.expect("listed again", "a=mine b=changed c=2 d=9", "s", `"b": not owned`)
 	rig.put(socket("b"), `{"url":"wss://x.example/1"}`) // take over a resource that the source had put
 	s.setHandler(respondWith(list("c=2", "b=2")))
 	h.pollOnce(t)
-	rig.expect("as it was long ago", "a=mine b=1 c=2 d=9", "s", `"b": it is not`)
+	rig.expect("as it was long ago", "a=mine b=1 c=2 d=9", "s", `"b": not owned`)
 	rig.put(socket("b"), "")
 	s.setHandler(respondWith(list("b=3", "c=2")))
 	h.pollOnce(t)
@@ -135,10 +135,10 @@ func TestSourceRefusesMassRemoval(t *testing.T) {
 	}
 	mine := strings.TrimPrefix(rig.listResources(), "a=1 b=1 c=1 d=1")
 	for _, step := range []struct{ list, want, says string }{
-		{list(), "a=1 b=1 c=1 d=1", "4 resources of this source are listed no more"},
+		{list(), "a=1 b=1 c=1 d=1", "4 resources of this source are no longer listed"},
 		{list("e=1", "a=2"), "a=2 b=1 c=1 d=1 e=1", "3 resources"},
 		{list("e=1", "a=2", "b=1"), "a=2 b=1 e=1", ""},
-		{list("e=1"), "a=2 b=1 e=1", "more than max_removal (0.5) lets go at once of the 3 that there were"},
+		{list("e=1"), "a=2 b=1 e=1", "exceeds max_removal (0.5) of its 3 resources"},
 	} {
 		s.setHandler(respondWith(step.list))
 		h.pollOnce(t)
@@ -161,7 +161,7 @@ func TestRefusedStaysRefused(t *testing.T) {
 	h.pollOnce(t)
 	s.setHandler(respondWith(list("e=1", "f=1", "g=1", "h=1")))
 	h.pollOnce(t)
-	const want, says4 = "a=1 b=1 c=1 d=1 e=1 f=1 g=1 h=1", "of the 4 that there were"
+	const want, says4 = "a=1 b=1 c=1 d=1 e=1 f=1 g=1 h=1", "of its 4 resources"
 	rig.expect("another list", want, "s", says4)
 	h.reconciledAt = h.reconciledAt.Add(-time.Hour)
 	h.pollOnce(t)
@@ -188,10 +188,10 @@ func TestBadLists(t *testing.T) {
 	for answer, problem := range map[string]string{
 		list("a=2")[:20]:                   "unexpected end of JSON",
 		list("a=2") + "x":                  "invalid character",
-		`[]`:                               "it is no object",
+		`[]`:                               "the body is not an object",
 		`{}`:                               "no member data",
 		`{"data": null}`:                   "no member data",
-		`{"data": {}}`:                     "its member data is no list",
+		`{"data": {}}`:                     "the member data is not a list",
 		``:                                 "unexpected end of JSON",
 		"{\"data\": [{\"id\": \"\xff\"}]}": "not valid UTF-8",
 		"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n" + `{"data": []}`: "unexpected EOF",
@@ -212,12 +212,12 @@ func TestBadLists(t *testing.T) {
 	}
 	for entry, problem := range map[string]string{
 		`{"id": "x/y", "url": "wss://x.example/1"}`: `"entry 3": read id "x/y"`,
-		`{"url": "wss://x.example/1"}`:              `"entry 3": it has no id`,
-		`{"id": 1.5, "url": "wss://x.example/1"}`:   `"entry 3": it has no id`,
-		`7`: `"entry 3": it is no object`,
+		`{"url": "wss://x.example/1"}`:              `"entry 3": the entry has no id`,
+		`{"id": 1.5, "url": "wss://x.example/1"}`:   `"entry 3": the entry has no id`,
+		`7`: `"entry 3": the entry is not an object`,
 		`{"id": "x", "urll": "wss://x.example/1"}`:                        `"x": read spec: line 1, column 2: urll is not a known field`,
-		`{"id": "b", "url": "wss://x.example/2"}`:                         `"b": it is listed twice`,
-		`{"id": "x", "url": "` + strings.Repeat("u", maxSpecBytes) + `"}`: `"x": its spec has`,
+		`{"id": "b", "url": "wss://x.example/2"}`:                         `"b": the id is listed twice`,
+		`{"id": "x", "url": "` + strings.Repeat("u", maxSpecBytes) + `"}`: `"x": the spec has`,
 	} {
 		s.setHandler(respondWith(`{"data": [{"id": "a", "url": "wss://x.example/1"}, {"id": "b", "url": "wss://x.example/1"}, ` + entry + `]}`))
 		h.pollOnce(t)
@@ -244,7 +244,7 @@ func TestForms(t *testing.T) {
 	rig.expect("expressions", "e-x=e-x e-y=e-y", "s", "")
 	s.setHandler(respondWith(`{}`))
 	h.pollOnce(t)
-	rig.expect("no list", "e-x=e-x e-y=e-y", "s", "it gave no list")
+	rig.expect("no list", "e-x=e-x e-y=e-y", "s", "the result is not a list")
 	s.setHandler(respondWith(`"x,y"`))
 	h = rig.startSource("s", s.spec(t, all+`, "prefix": "e-", "items": "split(data, \",\")", "id": "data", "spec": "{\"url\": \"wss://x.example/\" + id}"`))
 	h.pollOnce(t)
@@ -276,8 +276,8 @@ func TestSpecErrors(t *testing.T) {
 	for fields, says := range map[string]string{
 		`"prefix": "x"`:                                           "kind is missing",
 		`"kind": "source"`:                                        "can't list sources",
-		`"kind": "webscoket"`:                                     "known are webhook, websocket",
-		`"kind": "websocket", "prefix": "a/"`:                     "prefix can't be in an id",
+		`"kind": "webscoket"`:                                     "the known kinds are webhook, websocket",
+		`"kind": "websocket", "prefix": "a/"`:                     "prefix is not valid in an id",
 		`"kind": "websocket", "max_removal": 1.5`:                 "from 0 to 1",
 		`"kind": "websocket", "format": "jsonl", "items": "data"`: "each line is an entry",
 		`"kind": "websocket", "id": "id"`:                         "unknown name id",

@@ -18,14 +18,14 @@ var pollMutants = []mutant{
 		in:    "internal/stream", test: "TestMessageIDsAndGaps", says: `one device`,
 	},
 	{
-		rule: "What a poll found is on record only after the sink has taken it.", broken: "the record is written first",
+		rule: "A poll's results are recorded only after the sink has accepted them.", broken: "the record is written first",
 		edits: []edit{{
 			"resources/httppoll/poll.go", "	done, stopErr := r.send()\n", "	done, stopErr := len(r.items), error(nil)\n	defer r.send()\n",
 		}},
 		in: "resources/httppoll", test: "TestEndBetweenSinkAndRecord", says: `the first holder|the receiver got`,
 	},
 	{
-		rule: "A cursor moves on at the end of a poll that went well.", broken: "it does as soon as it is known",
+		rule: "A cursor advances only at the end of a successful poll.", broken: "it does as soon as it is known",
 		edits: []edit{{"resources/httppoll/pagination.go", "more, err = w.advance(p)\n", "more, err = w.advance(p)\nr.poller.record.Cursor = w.cursor\n"}},
 		in:    "resources/httppoll", test: "TestCursor", says: `step 2`,
 	},
@@ -60,22 +60,22 @@ var pollMutants = []mutant{
 		in:    "resources/pull", test: "TestFirst", says: `polled at its time, to the second`,
 	},
 	{
-		rule: "Nothing is forgotten that was in the list before.", broken: "it is before its time",
+		rule: "An item of the previous list stays in the dedupe window.", broken: "it is before its time",
 		edits: []edit{{"resources/httppoll/dedupe.go", "<= w.ttl+w.ttl/2", "<= w.ttl/2"}},
 		in:    "resources/httppoll", test: "TestWindow", says: `is not known`,
 	},
 	{
-		rule: "When to poll goes by the name of the resource.", broken: "it goes by when the run began",
+		rule: "The poll time depends on the name of the resource.", broken: "it goes by when the run began",
 		edits: []edit{{"resources/pull/schedule.go", "p.phase = time.Duration(name % uint64(interval))", "p.phase = time.Duration(now.UnixNano()) % interval"}},
 		in:    "resources/pull", test: "TestPhaseIsSpreadAndStays", says: `after it moved|χ²`, short: true,
 	},
 	{
-		rule: "What is not its own a source never touches.", broken: "what somebody has changed counts as its own",
+		rule: "A source never changes a resource that it does not own.", broken: "what somebody has changed counts as its own",
 		edits: []edit{{"resources/source/plan.go", "(!recorded || rec.specDigest != current.specDigest)", "(!recorded || rec.specDigest == digest{})"}},
 		in:    "resources/source", test: "TestSourceTouchesNothingElse", says: `changed by hand`,
 	},
 	{
-		rule: "A source removes no more than max_removal at once.", broken: "it does",
+		rule: "A source removes at most max_removal in one poll.", broken: "it does",
 		edits: []edit{{"resources/source/plan.go", "(n, own, h.spec.MaxRemoval)", "(n, own, 1)"}},
 		in:    "resources/source", test: "TestSourceRefusesMassRemoval", says: `there is`,
 	},

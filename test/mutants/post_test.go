@@ -3,7 +3,7 @@ package mutants
 // postMutants break the rules of resources/post.
 var postMutants = []mutant{
 	{
-		rule: "Who has had a turn gets another.", broken: "places always go to newcomers",
+		rule: "A busy caller is not starved of connection slots.", broken: "places always go to newcomers",
 		edits: []edit{{"resources/post/limiter.go", "> p.Value.lead {", "> time.Hour {"}},
 		in:    "resources/post", test: "TestNobodyWaitsForEver", says: `has gone first`,
 	},
@@ -13,47 +13,47 @@ var postMutants = []mutant{
 		in:    "resources/post", test: "TestFetchFollowsRedirects", says: `another origin got`,
 	},
 	{
-		rule: "A request leaves once at the most.", broken: "one that had no answer is sent again on another connection",
+		rule: "A request is sent at most once.", broken: "one that had no answer is sent again on another connection",
 		edits: []edit{{"resources/post/exchange.go", "if sent || !unprocessed && !state.reused ||", "if !unprocessed && !state.reused ||"}},
 		in:    "resources/webhook", test: "TestKeptConnectionDies", says: `verdict 1, .* want 3`, short: true,
 	},
 	{
-		rule: "A request leaves once at the most.", broken: "net/http repeats one without a body",
+		rule: "A request is sent at most once.", broken: "net/http repeats one without a body",
 		edits: []edit{{"resources/post/exchange.go", "if x.connected && !x.repeatable() {", "if false {"}},
 		in:    "resources/webhook", test: "TestKeptConnectionDies", says: `without a body`,
 	},
 	{
-		rule: "A request leaves once at the most.", broken: "the HTTP/2 client of Go 1.26 repeats one after PROTOCOL_ERROR",
+		rule: "A request is sent at most once.", broken: "the HTTP/2 client of Go 1.26 repeats one after PROTOCOL_ERROR",
 		edits: []edit{{"resources/post/clients.go", "_, _ = http2.ConfigureTransports(t)", "t.ForceAttemptHTTP2 = http2.NextProtoTLS != \"\""}},
 		in:    "resources/webhook", test: "TestHTTP2Once", says: `PROTOCOL_ERROR`,
 	},
 	{
-		rule: "With HTTP/2 a server says what it has not looked at.", broken: "nobody listens",
+		rule: "A request that an HTTP/2 server reports as unprocessed is retried.", broken: "nobody listens",
 		edits: []edit{{"resources/post/exchange.go", "state.resend && !state.http1", "state.resend && state.http1"}},
 		in:    "resources/webhook", test: "TestHTTP2Once", says: `verdict 3, .* want 1`,
 	},
 	{
-		rule: "What was certainly not sent is in no doubt.", broken: "a failed write hides the response",
+		rule: "A request that was certainly not sent is not in doubt.", broken: "a failed write hides the response",
 		edits: []edit{{"resources/post/clients.go", "\t\ts.broken.Store(err != nil)\n", "\t\tif err != nil {\n\t\t\treturn 0, err\n\t\t}\n"}},
 		in:    "resources/post", test: "FuzzRequestIsTrackedAcrossWrites", says: `hides the response`,
 	},
 	{
-		rule: "What was certainly not sent is in no doubt.", broken: "a write to a closed TLS connection hides the alert",
+		rule: "A request that was certainly not sent is not in doubt.", broken: "a write to a closed TLS connection hides the alert",
 		edits: []edit{{"resources/post/exchange.go", "\t}\n\treturn n, nil\n}\n\nvar copyBuffers", "\t}\n\treturn n, err\n}\n\nvar copyBuffers"}},
 		in:    "resources/post", test: "TestWriteAfterCloseLeavesTheErrorToTheReader", says: `hides the reader's error`,
 	},
 	{
-		rule: "What was certainly not sent is in no doubt.", broken: "an HTTP2 connection that was never used leaves doubt",
+		rule: "A request that was certainly not sent is not in doubt.", broken: "an HTTP2 connection that was never used leaves doubt",
 		edits: []edit{{"resources/post/exchange.go", "case state.conn != nil && isClosedBeforeWrite(err):", "case false:"}},
 		in:    "resources/post", test: "TestRefusedCertificateIsReported", says: `Sent:true`,
 	},
 	{
-		rule: "What was certainly not sent is in no doubt.", broken: "a connection counts as sent",
+		rule: "A request that was certainly not sent is not in doubt.", broken: "a connection counts as sent",
 		edits: []edit{{"resources/post/exchange.go", "sent := state.sent &&", "sent := state.connected &&"}},
 		in:    "resources/webhook", test: "TestKeptConnectionDies", says: `verdict 3, .* want 1`,
 	},
 	{
-		rule: "What was certainly not sent is in no doubt.", broken: "a refused client certificate leaves doubt",
+		rule: "A request that was certainly not sent is not in doubt.", broken: "a refused client certificate leaves doubt",
 		edits: []edit{{"resources/post/exchange.go", " && !isCertificateAlert(err)", ""}},
 		in:    "resources/post", test: "TestRefusedCertificateIsReported", says: `Sent:true`,
 	},
@@ -88,7 +88,7 @@ var postMutants = []mutant{
 		in:    "resources/post", test: "TestSuccess", says: `unclear`,
 	},
 	{
-		rule: "In mode once an answer is final.", broken: "a 401 is sent again with a new token",
+		rule: "In mode once a response is final.", broken: "a 401 is sent again with a new token",
 		edits: []edit{{"resources/post/post.go", " || m.Once {", " {"}},
 		in:    "resources/post", test: "TestUnauthorizedWithNewCredentials", says: `once:true`,
 	},
@@ -98,12 +98,12 @@ var postMutants = []mutant{
 		in:    "resources/webhook", test: "TestRedirects", says: `verdict 1, .* want 2`,
 	},
 	{
-		rule: "Nothing is sent once trust is over by the clock.", broken: "the body does not ask the clock",
+		rule: "Nothing is sent after the trust deadline.", broken: "the body does not ask the clock",
 		edits: []edit{{"resources/post/exchange.go", "x.checkOpen(true)", "x.checkOpen(false)"}},
 		in:    "resources/webhook", test: "TestTrustEndsByTheClock", says: `the body .* arrived`,
 	},
 	{
-		rule: "A signature is of this attempt: it covers the time.", broken: "the timestamp is left out of what is signed",
+		rule: "A signature covers the time of the attempt.", broken: "the timestamp is left out of what is signed",
 		edits: []edit{{"resources/post/sign.go", `[]byte(id+"."+timestamp+".")`, `[]byte(id+".")`}},
 		in:    "resources/post", test: "TestSignatures|TestReferenceVerifies", says: `no matching signature|headers map`,
 	},
