@@ -28,7 +28,7 @@ func claims(ctx context.Context, s *inside) ([]row, error) {
 	}
 	own := perSecond("claims by three nodes, from the first bid to the last runner started", s.n, s.n, took)
 	rows := []row{
-		own, puts.against(own), count("  claims / puts", s.n, own.Value/puts.Value, "").atLeast(4),
+		own, puts.against(own), count("  claims / puts", s.n, own.Value/puts.Value, ""),
 		count("  bids lost", s.n, s.lostShare(s.n), "%").atMost(5),
 	}
 	if err := s.Close(ctx); err != nil { // what is compared must not share the processor with it

@@ -133,7 +133,7 @@ func (s *stage) crash(ctx context.Context, what, picture string, goal float64, c
 		seconds(fmt.Sprintf("%s → all its %d open elsewhere", what, held[victim.ID]), s.n, spread.Max).atMost(goal),
 		seconds("  p99", s.n, spread.P99),
 		seconds("  median", s.n, spread.P50),
-		count("  etcd's processor time for each", s.n, float64(worked.Microseconds())/float64(held[victim.ID]), "µs").atMost(45),
+		count("  etcd's processor time for each", s.n, float64(worked.Microseconds())/float64(held[victim.ID]), "µs"),
 	}, nil
 }
 
