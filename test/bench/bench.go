@@ -7,15 +7,15 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/recorder"
 )
 
 const (
@@ -65,49 +65,6 @@ func (b *bench) etcdWorked() (all time.Duration) {
 	return all
 }
 
-// stage is a cluster of its own for one part: nodes, a prefix in etcd, a recorder.
-type stage struct {
-	*fleet.Fleet
-	b        *bench
-	n        int // resources
-	recorder *helper
-	seen     recorder.Remote
-
-	secure, authority string // where the recorder listens with TLS, and the file by which to check that
-
-	won, lost float64 // bids of nodes that were asked
-}
-
-func (b *bench) stage(n int) (*stage, error) {
-	b.stages++
-	s := &stage{b: b, n: n}
-	dir := filepath.Join(b.dir, fmt.Sprintf("stage%d", b.stages))
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		return nil, fmt.Errorf("prepare: %w", err)
-	}
-	s.authority = filepath.Join(dir, "authority.crt")
-	var addresses string
-	var err error
-	if s.recorder, addresses, err = startListener(roleRecorder, s.authority); err != nil {
-		return nil, err
-	}
-	s.seen.Address, s.secure, _ = strings.Cut(addresses, " ")
-	s.Fleet, err = fleet.New(fleet.Config{
-		Program: b.program, Dir: dir, Client: b.client, Prefix: fmt.Sprintf("/bench%d/", b.stages),
-		Flags: []string{"--ttl=" + b.ttl.String(), "--log-level=info"},
-	})
-	if err != nil {
-		s.recorder.close()
-		return nil, fmt.Errorf("prepare: %w", err)
-	}
-	return s, nil
-}
-
-func (s *stage) close() {
-	s.Fleet.Close()
-	s.recorder.close()
-}
-
 // measure runs one part on a cluster and an etcd of its own: the history and the expiring leases of another part would
 // count as its work.
 func (b *bench) measure(ctx context.Context, p part, n int) (rows []row, err error) {
@@ -129,128 +86,86 @@ func (b *bench) measure(ctx context.Context, p part, n int) (rows []row, err err
 	return b.measureFleet(ctx, p, n)
 }
 
-// measureFleet runs one part on a stage of its own.
-func (b *bench) measureFleet(ctx context.Context, p part, n int) (rows []row, err error) {
-	s, err := b.stage(n)
+// buildEarlier builds the drm of a commit below a directory.
+func buildEarlier(commit, below string) (program string, err error) {
+	dir, err := os.MkdirTemp(below, "earlier")
 	if err != nil {
-		return nil, err
+		return "", fmt.Errorf("prepare: %w", err)
 	}
-	defer s.close()
-	rows, err = p.fleet(ctx, s)
+	return fleet.BuildOf(commit, dir)
+}
+
+// hasConnectionField reports whether a build accepts "connection" in a webhook's spec. A build without the field always
+// reuses connections.
+func hasConnectionField(ctx context.Context, program string) bool {
+	validate := exec.CommandContext(ctx, program, "validate", "--kind", "webhook", "-")
+	validate.Stdin = strings.NewReader(`{"url": "https://example.com/", "topics": ["t"], "connection": "reuse"}`)
+	return validate.Run() == nil
+}
+
+// compare measures a part, right after the earlier build if there is one. Nodes inside this process are always of this
+// build, and an earlier build that lacks the part's subcommand is skipped.
+func (b *bench) compare(ctx context.Context, p part, n int) ([]row, error) {
+	if b.earlier == "" || p.inside != nil || p.command != "" && exec.CommandContext(ctx, b.earlier, p.command, "--help").Run() != nil {
+		return b.measure(ctx, p, n)
+	}
+	own := b.program
+	b.program = b.earlier
+	before, err := b.measure(ctx, p, n)
+	b.program = own
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("of %s: %w", b.beside, err)
 	}
-	for _, node := range s.Nodes() {
-		if node.Worker != nil && node.Worker.Running() {
-			if err := s.tally(ctx, node); err != nil {
-				return nil, err
+	rows, err := b.measure(ctx, p, n)
+	for i := range min(len(rows), len(before)) {
+		rows[i].Earlier = &before[i].Value
+	}
+	return rows, err
+}
+
+// repeat measures a part as often as it asks for, and returns one row for each figure.
+func (b *bench) repeat(ctx context.Context, p part, n int) ([]row, error) {
+	var figures [][]row
+	for range max(1, p.rounds) {
+		rows, err := b.compare(ctx, p, n)
+		if err != nil {
+			return nil, err
+		}
+		for i, r := range rows {
+			if i == len(figures) {
+				figures = append(figures, nil)
 			}
+			figures[i] = append(figures[i], r)
 		}
 	}
-	record, err := s.seen.Record(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if record.Ever > 0 { // websockets: the recorder has seen no others
-		rows = append(rows, count(p.name+": held twice, ever", n, float64(len(record.Overlaps)), "").exactly(0))
-	}
-	if all := s.won + s.lost; all > 0 {
-		rows = append(rows, count(p.name+": bids lost", n, 100*s.lost/all, "%").atMost(5))
+	var rows []row
+	for _, rounds := range figures {
+		rows = append(rows, usual(rounds))
 	}
 	return rows, nil
 }
 
-// tally adds what a node says of its bids; it is asked once in its life, at the end.
-func (s *stage) tally(ctx context.Context, node *fleet.Node) error {
-	m, err := node.Metrics(ctx)
-	if err != nil {
-		return err
-	}
-	s.won += m[`drm_bids_total{result="won"}`]
-	s.lost += m[`drm_bids_total{result="lost"}`]
-	return nil
-}
-
-// start starts the nodes, all at once, with flags for the first and for the others.
-func (s *stage) start(ctx context.Context, first, others []string) error {
-	for i := range nodes {
-		flags := others
-		if i == 0 {
-			flags = first
+// usual returns the median of a figure. What has to be exactly so has to be in every round.
+func usual(rounds []row) row {
+	var values, ratios, earlier []float64
+	for _, r := range rounds {
+		if r.Sense == "=" && !r.met() {
+			return r
 		}
-		if _, err := s.Launch(nodeID(i), flags...); err != nil {
-			return err
+		values, ratios = append(values, r.Value), append(ratios, r.Ratio)
+		if r.Earlier != nil {
+			earlier = append(earlier, *r.Earlier)
 		}
 	}
-	for _, node := range s.Nodes() {
-		if err := node.Ready(ctx); err != nil {
-			return err
-		}
+	r := rounds[0]
+	r.Value, r.Ratio = median(values), median(ratios)
+	if least, most := slices.Min(values), slices.Max(values); least != most {
+		r.Range = []float64{least, most}
 	}
-	return nil
+	if earlier != nil {
+		r.Earlier = new(median(earlier))
+	}
+	return r
 }
 
-func nodeID(i int) string { return fmt.Sprintf("n%d", i+1) }
-
-// put puts the resources, to be connected to an address.
-func (s *stage) put(ctx context.Context, address string) error {
-	specs := map[string]string{}
-	for i := range s.n {
-		id := fmt.Sprintf("r%d", i)
-		specs[cluster.ResourcePath(cluster.Key{Kind: "websocket", ID: id})] = fmt.Sprintf(`{"url": %q}`,
-			recorder.URL(address, id))
-	}
-	return s.PutAll(ctx, specs)
-}
-
-// populate starts the nodes, puts the resources and returns when all are held and spread evenly.
-func (s *stage) populate(ctx context.Context) error {
-	if err := s.start(ctx, nil, nil); err != nil {
-		return err
-	}
-	if err := s.put(ctx, s.seen.Address); err != nil {
-		return err
-	}
-	return s.balanced(ctx, nodes)
-}
-
-// settle comes before what is timed: what earlier steps have left to do is not part of that.
-func (s *stage) settle(ctx context.Context) error {
-	if err := s.seen.Collect(ctx); err != nil {
-		return err
-	}
-	return calm(ctx, 2*time.Second)
-}
-
-// held returns once all resources are held and there have been so many connections.
-func (s *stage) held(ctx context.Context, ever int) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	return s.seen.Wait(ctx, s.n, ever)
-}
-
-// balanced returns once all is held, and no two nodes differ by more than one.
-func (s *stage) balanced(ctx context.Context, nodes int) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	again := time.NewTicker(100 * time.Millisecond) // a sum over many keys: nothing tells of the moment
-	defer again.Stop()
-	for {
-		held, err := s.Held(ctx)
-		if err != nil {
-			return err
-		}
-		least, most, sum := s.n, 0, 0
-		for _, n := range held {
-			least, most, sum = min(least, n), max(most, n), sum+n
-		}
-		if len(held) == nodes && sum == s.n && most-least <= 1 {
-			return s.held(ctx, 0)
-		}
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			return fmt.Errorf("wait for an even spread: %w; now: %v", ctx.Err(), held)
-		}
-	}
-}
+func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -88,24 +87,6 @@ func subscribed(ctx context.Context, server *redistest.Process, channels int) er
 	})
 }
 
-// poll asks again and again for what nothing tells of.
-func poll(ctx context.Context, what string, reached func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	again := time.NewTicker(5 * time.Millisecond)
-	defer again.Stop()
-	for {
-		if ok, err := reached(); ok || err != nil {
-			return err
-		}
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			return fmt.Errorf("wait for %s: %w", what, ctx.Err())
-		}
-	}
-}
-
 // flooded returns how long it takes until a node has written the last message.
 func (s *stage) flooded(ctx context.Context, addr string) (time.Duration, error) {
 	began := time.Now()
@@ -128,25 +109,6 @@ func (s *stage) flooded(ctx context.Context, addr string) (time.Duration, error)
 		}
 	}
 	return took, err
-}
-
-// written tells whether a text is what a node has written last, of what follows an offset.
-func written(path string, from int64, text []byte) (bool, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return false, err
-	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return false, err
-	}
-	const tail = 4 << 10 // nothing but a few lines of the log comes after the last message
-	last := make([]byte, min(tail, info.Size()-from))
-	if _, err := f.ReadAt(last, info.Size()-int64(len(last))); err != nil {
-		return false, err
-	}
-	return bytes.Contains(last, text), nil
 }
 
 // publish sends all messages without waiting for answers in between.

@@ -3,28 +3,29 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"sync"
 	"syscall"
 	"time"
+
+	"github.com/gorilla/websocket"
+	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/measure"
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/recorder"
 )
-
-// lopsided starts the nodes, puts the resources and returns when all are held, nearly all of them by the first node:
-// what is measured is how long a dead node's resources take.
-func (s *stage) lopsided(ctx context.Context) error {
-	if err := s.start(ctx, []string{fmt.Sprintf("--weight=%d", cluster.MaxWeight)}, []string{"--weight=1"}); err != nil {
-		return err
-	}
-	if err := s.put(ctx, s.seen.Address); err != nil {
-		return err
-	}
-	return s.held(ctx, 0)
-}
 
 // killWorker: the supervisor gives the leases back.
 func killWorker(ctx context.Context, s *stage) ([]row, error) {
@@ -228,4 +229,191 @@ func (s *stage) gaps(ctx context.Context, what string, since time.Time, goal flo
 		longest = longest.atMost(goal)
 	}
 	return []row{longest, seconds("  p99", s.n, spread.P99), seconds("  median", s.n, spread.P50)}, nil
+}
+
+// The limit that resources share, as their specs say it and in figures.
+const (
+	limitField = `{"group": "bench", "rate": "100/s", "burst": 50}`
+	limitRate  = 100
+	limitBurst = 50
+)
+
+// budget: nearly all resources of a group that has a connect_limit are on the node that dies, so that they come to the
+// two others at once.
+func budget(ctx context.Context, s *stage) ([]row, error) {
+	if err := s.start(ctx, []string{fmt.Sprintf("--weight=%d", cluster.MaxWeight)}, []string{"--weight=1"}); err != nil {
+		return nil, err
+	}
+	specs := map[string]string{}
+	for i := range s.n {
+		id := fmt.Sprintf("r%d", i)
+		specs[cluster.ResourcePath(cluster.Key{Kind: "websocket", ID: id})] = fmt.Sprintf(`{"url": %q, "connect_limit": %s}`,
+			recorder.URL(s.seen.Address, id), limitField)
+	}
+	filled := time.Now()
+	if err := s.PutAll(ctx, specs); err != nil {
+		return nil, err
+	}
+	if err := s.held(ctx, 0); err != nil {
+		return nil, err
+	}
+	victim := s.Nodes()[0]
+	if err := s.tally(ctx, victim); err != nil {
+		return nil, err
+	}
+	held, err := s.Held(ctx)
+	if err != nil {
+		return nil, err
+	}
+	before, err := s.seen.Record(ctx)
+	if err != nil {
+		return nil, err
+	}
+	killed := time.Now()
+	victim.Worker.Kill()
+	if err := s.held(ctx, before.Ever+held[nodeID(0)]); err != nil {
+		return nil, err
+	}
+	record, err := s.seen.Record(ctx)
+	if err != nil {
+		return nil, err
+	}
+	moved := record.Since(killed)
+	took := last(moved).Sub(killed)
+	ideal := time.Duration(max(0, len(moved)-limitBurst)) * time.Second / limitRate
+	return []row{
+		count(fmt.Sprintf("as nodes start (100/s, burst 50, %s in all): most connections in any second", last(before.Conns).Sub(filled).Round(time.Second)),
+			s.n, float64(busiest(before.Conns)), "").atMost(limitRate + limitBurst),
+		count("kill -9 of the worker that held nearly all: most connections in any second", len(moved), float64(busiest(moved)), "").atMost(limitRate + limitBurst),
+		seconds("  all of them open elsewhere", len(moved), took),
+		seconds("  the limit alone asks for", len(moved), ideal),
+	}, nil
+}
+
+// busiest returns the most connections that were opened within a second.
+func busiest(conns []recorder.Conn) int {
+	var opened []time.Time
+	for _, c := range conns {
+		opened = append(opened, c.Opened)
+	}
+	slices.SortFunc(opened, time.Time.Compare)
+	most, from := 0, 0
+	for to := range opened {
+		for opened[to].Sub(opened[from]) >= time.Second {
+			from++
+		}
+		most = max(most, to-from+1)
+	}
+	return most
+}
+
+func last(conns []recorder.Conn) time.Time {
+	var latest time.Time
+	for _, c := range conns {
+		if c.Opened.After(latest) {
+			latest = c.Opened
+		}
+	}
+	return latest
+}
+
+// othersLose measures what people use instead of drm, when a machine is lost that held as much, under the same TTL.
+func (s *stage) othersLose(ctx context.Context, drm row) ([]row, error) {
+	share := max(1, s.n/nodes)
+	locks := &inside{b: s.b, n: share, client: s.b.client, scratch: &measure.Scratch{Prefix: s.Prefix + "zz/"}} // beyond what nodes watch
+	n, took, err := locks.mutexesTaken(ctx, func(lost *concurrency.Session) error {
+		lost.Orphan()
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	elected, writes, err := s.elections(ctx, share)
+	return []row{
+		seconds("  a concurrency.Mutex for each", n, took).against(drm),
+		count("  client-go's leader election for each", share, elected, "s").against(drm),
+		count("    its writes while nothing happens", share, writes, "/s"),
+	}, err
+}
+
+// elections runs the program in the folder election, which takes minutes to build the first time.
+func (s *stage) elections(ctx context.Context, n int) (seconds, writes float64, err error) {
+	root, err := fleet.Root()
+	if err != nil {
+		return 0, 0, err
+	}
+	cmd := exec.CommandContext(ctx, "go", "run", ".", "-endpoint", s.b.client.Endpoints()[0], "-prefix", s.Prefix+"zz/election/",
+		"-resources", fmt.Sprint(n), "-ttl", s.b.ttl.String())
+	cmd.Dir, cmd.Stderr = filepath.Join(root, "test", "bench", "election"), os.Stderr
+	said, err := cmd.Output()
+	if err == nil {
+		_, err = fmt.Sscan(string(said), &seconds, &writes)
+	}
+	if err != nil {
+		return 0, 0, fmt.Errorf("measure client-go: %w", err)
+	}
+	return seconds, writes, nil
+}
+
+// dialAtOnce is how many connections a dialer opens at a time.
+const dialAtOnce = 64
+
+// dial is what programs do that merely open websockets: at the first line of their input so many, and then no more than
+// to hold them.
+func dial(args []string) error {
+	name, address := args[0], args[1]
+	n, err := strconv.Atoi(args[2])
+	if err != nil {
+		return fmt.Errorf("dial: %w", err)
+	}
+	fmt.Println("ready")
+	input := bufio.NewReader(os.Stdin)
+	if _, err := input.ReadString('\n'); err != nil {
+		return fmt.Errorf("dial: %w", err)
+	}
+	var group sync.WaitGroup
+	errs := make([]error, dialAtOnce)
+	open := make([]*websocket.Conn, n) // what nobody refers to would be closed with the garbage
+	for first := range dialAtOnce {
+		group.Go(func() {
+			for i := first; i < n && errs[first] == nil; i += dialAtOnce {
+				open[i], _, errs[first] = websocket.DefaultDialer.Dial(recorder.URL(address, fmt.Sprint(name, i)), http.Header{"drm-fence": {"1"}})
+			}
+		})
+	}
+	group.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("dial: %w", err)
+	}
+	_, _ = input.ReadString('\n') // ends with whoever started it
+	runtime.KeepAlive(open)
+	return nil
+}
+
+// merelyDialled returns how long two idle programs take to open so many websockets together.
+func (s *stage) merelyDialled(ctx context.Context, n int) (time.Duration, error) {
+	var dialers []*helper
+	for i, share := range []int{n / 2, n - n/2} {
+		h, _, err := startListener(roleDialer, fmt.Sprintf("d%d-", i), s.seen.Address, strconv.Itoa(share))
+		if err != nil {
+			return 0, err
+		}
+		defer h.close()
+		dialers = append(dialers, h)
+	}
+	if err := s.settle(ctx); err != nil {
+		return 0, err
+	}
+	began := time.Now()
+	for _, h := range dialers {
+		if _, err := fmt.Fprintln(h.stdin, "go"); err != nil {
+			return 0, fmt.Errorf("start to dial: %w", err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	if err := s.seen.Wait(ctx, s.n+n, 0); err != nil { // by the recorder, as after a kill
+		return 0, fmt.Errorf("wait for websockets to be dialled: %w", err)
+	}
+	return time.Since(began), nil
 }
