@@ -15,10 +15,10 @@ import (
 	"go.uber.org/zap"
 )
 
-// mutexes is what is often built instead: every node waits for a lock on every resource, with etcd's own package
+// mutexBaseline is what is often built instead: every node waits for a lock on every resource, with etcd's own package
 // concurrency. Each node has a client and a session of its own, and all its locks are on the session's lease, as that
 // package has it.
-type mutexes struct {
+type mutexBaseline struct {
 	prefix  string
 	n       int
 	nodes   []*concurrency.Session
@@ -31,11 +31,11 @@ type mutexes struct {
 	ctx     context.Context
 }
 
-// mostMutexes bounds how many resources are locked: each costs a goroutine for each node, and a watch while it waits.
-const mostMutexes = 2000
+// maxMutexes bounds how many resources are locked: each costs a goroutine for each node, and a watch while it waits.
+const maxMutexes = 2000
 
-func (s *inside) mutexes(ctx context.Context, name string) (*mutexes, error) {
-	m := &mutexes{prefix: s.scratch.Prefix + name + "/", n: min(s.n, mostMutexes)}
+func (s *inProcessStage) newMutexBaseline(ctx context.Context, name string) (*mutexBaseline, error) {
+	m := &mutexBaseline{prefix: s.scratch.Prefix + name + "/", n: min(s.n, maxMutexes)}
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
 	for range nodes {
 		client, err := clientv3.New(clientv3.Config{Endpoints: s.client.Endpoints(), Logger: zap.NewNop()})
@@ -53,7 +53,7 @@ func (s *inside) mutexes(ctx context.Context, name string) (*mutexes, error) {
 }
 
 // close ends all waiting and all sessions.
-func (m *mutexes) close() error {
+func (m *mutexBaseline) close() error {
 	m.cancel(nil)
 	m.waiting.Wait()
 	var errs []error
@@ -66,15 +66,15 @@ func (m *mutexes) close() error {
 	return errors.Join(errs...)
 }
 
-// want sets how many locks, from now on, are to be got before got returns.
-func (m *mutexes) want(n int) {
+// expectLocks sets how many locks, from now on, are to be got before got returns.
+func (m *mutexBaseline) expectLocks(n int) {
 	m.owned.Store(0)
 	m.wanted.Store(int64(n))
 	m.reached = make(chan struct{})
 }
 
-// lock has nodes wait for the locks of all resources, each by itself.
-func (m *mutexes) lock(nodes ...*concurrency.Session) {
+// lockAll has nodes wait for the locks of all resources, each by itself.
+func (m *mutexBaseline) lockAll(nodes ...*concurrency.Session) {
 	for _, node := range nodes {
 		for i := range m.n {
 			mutex := concurrency.NewMutex(node, fmt.Sprintf("%sr%d", m.prefix, i))
@@ -91,8 +91,8 @@ func (m *mutexes) lock(nodes ...*concurrency.Session) {
 	}
 }
 
-// got waits until as many locks as wanted have been got.
-func (m *mutexes) got() error {
+// awaitLocks waits until as many locks as wanted have been got.
+func (m *mutexBaseline) awaitLocks() error {
 	select {
 	case <-m.reached:
 		return nil
@@ -101,73 +101,73 @@ func (m *mutexes) got() error {
 	}
 }
 
-func (s *inside) mutexClaims(ctx context.Context, drm row) (rows []row, err error) {
-	m, err := s.mutexes(ctx, "mutexes")
+func (s *inProcessStage) mutexClaims(ctx context.Context, drm row) (rows []row, err error) {
+	m, err := s.newMutexBaseline(ctx, "mutexes")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, m.close()) }()
-	m.want(m.n)
+	m.expectLocks(m.n)
 	began := time.Now()
-	m.lock(m.nodes...)
-	if err := m.got(); err != nil {
+	m.lockAll(m.nodes...)
+	if err := m.awaitLocks(); err != nil {
 		return nil, err
 	}
-	return []row{perSecond("a concurrency.Mutex for each, three nodes waiting for all", m.n, m.n, time.Since(began)).against(drm)}, nil
+	return []row{rateRow("a concurrency.Mutex for each, three nodes waiting for all", m.n, m.n, time.Since(began)).baselineOf(drm)}, nil
 }
 
-func (s *inside) mutexTakeover(ctx context.Context, drm row) ([]row, error) {
-	n, took, err := s.mutexesTaken(ctx, (*concurrency.Session).Close) // which revokes its lease
-	return []row{perSecond("  a concurrency.Mutex for each, two nodes waiting for all", n, n, took).against(drm)}, err
+func (s *inProcessStage) mutexTakeover(ctx context.Context, drm row) ([]row, error) {
+	n, took, err := s.timeMutexTakeover(ctx, (*concurrency.Session).Close) // which revokes its lease
+	return []row{rateRow("  a concurrency.Mutex for each, two nodes waiting for all", n, n, took).baselineOf(drm)}, err
 }
 
-// mutexesTaken ends the node that has all locks, and returns how many they are, and when others had them.
-func (s *inside) mutexesTaken(ctx context.Context, end func(*concurrency.Session) error) (n int, took time.Duration, err error) {
-	m, err := s.mutexes(ctx, "standby")
+// timeMutexTakeover ends the node that has all locks, and returns how many they are, and when others had them.
+func (s *inProcessStage) timeMutexTakeover(ctx context.Context, end func(*concurrency.Session) error) (n int, took time.Duration, err error) {
+	m, err := s.newMutexBaseline(ctx, "standby")
 	if err != nil {
 		return 0, 0, err
 	}
 	defer func() { err = errors.Join(err, m.close()) }()
-	m.want(m.n)
-	m.lock(m.nodes[0])
-	if err := m.got(); err != nil {
+	m.expectLocks(m.n)
+	m.lockAll(m.nodes[0])
+	if err := m.awaitLocks(); err != nil {
 		return 0, 0, err
 	}
-	m.want(m.n)
-	m.lock(m.nodes[1:]...)
-	if err := s.queued(ctx, m); err != nil {
+	m.expectLocks(m.n)
+	m.lockAll(m.nodes[1:]...)
+	if err := s.awaitQueued(ctx, m); err != nil {
 		return 0, 0, err
 	}
 	began := time.Now()
 	if err := end(m.nodes[0]); err != nil {
 		return 0, 0, fmt.Errorf("end session: %w", err)
 	}
-	if err := m.got(); err != nil {
+	if err := m.awaitLocks(); err != nil {
 		return 0, 0, err
 	}
 	return m.n, time.Since(began), nil
 }
 
-// queued waits until every node's wish for every lock is in etcd.
-func (s *inside) queued(ctx context.Context, m *mutexes) error {
+// awaitQueued waits until every node's wish for every lock is in etcd.
+func (s *inProcessStage) awaitQueued(ctx context.Context, m *mutexBaseline) error {
 	for {
 		answer, err := s.client.Get(ctx, m.prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err != nil {
 			return fmt.Errorf("count locks: %w", err)
 		}
 		if int(answer.Count) == m.n*len(m.nodes) {
-			return calm(ctx, time.Second) // for their watches
+			return sleep(ctx, time.Second) // for their watches
 		}
-		if err := calm(ctx, 50*time.Millisecond); err != nil {
+		if err := sleep(ctx, 50*time.Millisecond); err != nil {
 			return err
 		}
 	}
 }
 
-// race is nodes without a plan: each tries to claim every resource that it sees free, one compare-and-swap each, 64 at
+// raceBaseline is nodes without a plan: each tries to claim every resource that it sees free, one compare-and-swap each, 64 at
 // a time.
-type race struct {
-	s       *inside
+type raceBaseline struct {
+	s       *inProcessStage
 	prefix  string
 	racers  []*racer
 	wanted  int64
@@ -181,22 +181,22 @@ type race struct {
 
 // racer is one such node.
 type racer struct {
-	*race
+	*raceBaseline
 	id     string
 	client *clientv3.Client
 	leases []clientv3.LeaseID // a thousand claims on each, as with drm
-	seen   chan int           // resources to try for
+	queue  chan int           // resources to try for
 }
 
-func (s *inside) race(ctx context.Context, name string) (*race, error) {
-	r := &race{s: s, prefix: s.scratch.Prefix + name + "/", wanted: int64(s.n), reached: make(chan struct{})}
+func (s *inProcessStage) newRaceBaseline(ctx context.Context, name string) (*raceBaseline, error) {
+	r := &raceBaseline{s: s, prefix: s.scratch.Prefix + name + "/", wanted: int64(s.n), reached: make(chan struct{})}
 	r.ctx, r.cancel = context.WithCancelCause(ctx)
 	for i := range nodes {
 		client, err := clientv3.New(clientv3.Config{Endpoints: s.client.Endpoints(), Logger: zap.NewNop()})
 		if err != nil {
 			return nil, errors.Join(err, r.close())
 		}
-		n := &racer{race: r, id: nodeID(i), client: client, seen: make(chan int, s.n)}
+		n := &racer{raceBaseline: r, id: nodeID(i), client: client, queue: make(chan int, s.n)}
 		r.racers = append(r.racers, n)
 		for len(n.leases)*1000 < s.n {
 			granted, err := client.Grant(ctx, 600)
@@ -205,14 +205,14 @@ func (s *inside) race(ctx context.Context, name string) (*race, error) {
 			}
 			n.leases = append(n.leases, granted.ID)
 		}
-		for range putters {
+		for range putConcurrency {
 			r.running.Go(n.run)
 		}
 	}
 	return r, nil
 }
 
-func (r *race) close() error {
+func (r *raceBaseline) close() error {
 	r.cancel(nil)
 	r.running.Wait()
 	var errs []error
@@ -223,7 +223,7 @@ func (r *race) close() error {
 }
 
 func (n *racer) revoke(client *clientv3.Client) error {
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	for _, id := range n.leases {
 		if _, err := client.Revoke(ctx, id); err != nil {
@@ -238,8 +238,8 @@ func (n *racer) revoke(client *clientv3.Client) error {
 func (n *racer) run() {
 	for {
 		select {
-		case i := <-n.seen:
-			if err := n.try(i); err != nil {
+		case i := <-n.queue:
+			if err := n.tryClaim(i); err != nil {
 				n.cancel(err)
 				return
 			}
@@ -249,7 +249,7 @@ func (n *racer) run() {
 	}
 }
 
-func (n *racer) try(i int) error {
+func (n *racer) tryClaim(i int) error {
 	key := fmt.Sprintf("%sr%d", n.prefix, i)
 	answer, err := n.client.Txn(n.ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).
 		Then(clientv3.OpPut(key, `{"node":"`+n.id+`"}`, clientv3.WithLease(n.leases[i/1000]))).Commit()
@@ -263,15 +263,15 @@ func (n *racer) try(i int) error {
 	return nil
 }
 
-// all has a node try for everything.
-func (n *racer) all() {
+// enqueueAll has a node try for everything.
+func (n *racer) enqueueAll() {
 	for i := range n.s.n {
-		n.seen <- i
+		n.queue <- i
 	}
 }
 
-// watch has a node try for everything that it sees deleted after a revision.
-func (n *racer) watch(rev int64) {
+// enqueueDeleted has a node try for everything that it sees deleted after a revision.
+func (n *racer) enqueueDeleted(rev int64) {
 	n.running.Go(func() {
 		for answer := range n.client.Watch(n.ctx, n.prefix, clientv3.WithPrefix(), clientv3.WithRev(rev+1), clientv3.WithFilterPut()) {
 			for _, e := range answer.Events {
@@ -280,13 +280,13 @@ func (n *racer) watch(rev int64) {
 					n.cancel(fmt.Errorf("read key %s: %w", e.Kv.Key, err))
 					return
 				}
-				n.seen <- i
+				n.queue <- i
 			}
 		}
 	})
 }
 
-func (r *race) over() error {
+func (r *raceBaseline) awaitClaims() error {
 	select {
 	case <-r.reached:
 		return nil
@@ -295,38 +295,38 @@ func (r *race) over() error {
 	}
 }
 
-func (r *race) lost() float64 {
+func (r *raceBaseline) lostBidPercent() float64 {
 	return 100 * float64(r.tried.Load()-r.won.Load()) / float64(r.tried.Load())
 }
 
-func (s *inside) raceClaims(ctx context.Context, drm row) (rows []row, err error) {
-	r, err := s.race(ctx, "race")
+func (s *inProcessStage) raceClaims(ctx context.Context, drm row) (rows []row, err error) {
+	r, err := s.newRaceBaseline(ctx, "race")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.close()) }()
 	began := time.Now()
 	for _, n := range r.racers {
-		r.running.Go(n.all)
+		r.running.Go(n.enqueueAll)
 	}
-	if err := r.over(); err != nil {
+	if err := r.awaitClaims(); err != nil {
 		return nil, err
 	}
 	return []row{
-		perSecond("three nodes that race for everything", s.n, s.n, time.Since(began)).against(drm),
-		count("  bids lost in the race", s.n, r.lost(), "%"),
+		rateRow("three nodes that race for everything", s.n, s.n, time.Since(began)).baselineOf(drm),
+		valueRow("  bids lost in the race", s.n, r.lostBidPercent(), "%"),
 	}, nil
 }
 
-func (s *inside) raceTakeover(ctx context.Context, drm row) (rows []row, err error) {
-	r, err := s.race(ctx, "rerace")
+func (s *inProcessStage) raceTakeover(ctx context.Context, drm row) (rows []row, err error) {
+	r, err := s.newRaceBaseline(ctx, "rerace")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.close()) }()
 	victim := r.racers[0]
-	r.running.Go(victim.all)
-	if err := r.over(); err != nil {
+	r.running.Go(victim.enqueueAll)
+	if err := r.awaitClaims(); err != nil {
 		return nil, err
 	}
 	now, err := s.client.Get(ctx, r.prefix, clientv3.WithCountOnly())
@@ -337,20 +337,20 @@ func (s *inside) raceTakeover(ctx context.Context, drm row) (rows []row, err err
 	r.tried.Store(0)
 	r.reached = make(chan struct{})
 	for _, n := range r.racers[1:] {
-		n.watch(now.Header.Revision)
+		n.enqueueDeleted(now.Header.Revision)
 	}
-	if err := calm(ctx, time.Second); err != nil { // for the watches
+	if err := sleep(ctx, time.Second); err != nil { // for the watches
 		return nil, err
 	}
 	began := time.Now()
 	if err := victim.revoke(s.client); err != nil {
 		return nil, err
 	}
-	if err := r.over(); err != nil {
+	if err := r.awaitClaims(); err != nil {
 		return nil, err
 	}
 	return []row{
-		perSecond("  two nodes that race for everything", s.n, s.n, time.Since(began)).against(drm),
-		count("  bids lost in the race", s.n, r.lost(), "%"),
+		rateRow("  two nodes that race for everything", s.n, s.n, time.Since(began)).baselineOf(drm),
+		valueRow("  bids lost in the race", s.n, r.lostBidPercent(), "%"),
 	}, nil
 }

@@ -20,19 +20,19 @@ import (
 
 const (
 	nodes = 3
-	// within bounds each thing that is waited for.
-	within = 2 * time.Minute
+	// waitTimeout bounds each thing that is waited for.
+	waitTimeout = 2 * time.Minute
 )
 
 // bench is what all parts share: a build of drm. The etcd is that of the part which is being measured.
 type bench struct {
 	options
-	dir     string
-	program string
-	earlier string // the program of the commit that -beside names
-	etcd    []*helper
-	client  *clientv3.Client
-	stages  int
+	dir            string
+	program        string
+	earlierProgram string // the program of the commit that -beside names
+	etcd           []*helper
+	client         *clientv3.Client
+	stageCount     int
 }
 
 func newBench(o options) (*bench, error) {
@@ -44,8 +44,9 @@ func newBench(o options) (*bench, error) {
 		return nil, fmt.Errorf("prepare: %w", err)
 	}
 	b := &bench{options: o, dir: dir}
-	if b.program, err = fleet.Build(dir); err == nil && o.beside != "" {
-		b.earlier, err = buildEarlier(o.beside, dir)
+	b.program, err = fleet.Build(dir)
+	if err == nil && o.beside != "" {
+		b.earlierProgram, err = buildEarlier(o.beside, dir)
 	}
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
@@ -57,8 +58,8 @@ func (b *bench) close() error {
 	return os.RemoveAll(b.dir)
 }
 
-// etcdWorked returns how much processor time etcd has used so far.
-func (b *bench) etcdWorked() (all time.Duration) {
+// etcdCPUTime returns how much processor time etcd has used so far.
+func (b *bench) etcdCPUTime() (all time.Duration) {
 	for _, member := range b.etcd {
 		all += fleet.ProcessorTime(member.cmd.Process.Pid)
 	}
@@ -73,15 +74,16 @@ func (b *bench) measure(ctx context.Context, p part, n int) (rows []row, err err
 		return nil, fmt.Errorf("prepare: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	if b.etcd, b.client, err = startEtcd(dir, 1); err != nil {
+	b.etcd, b.client, err = startEtcd(dir, 1)
+	if err != nil {
 		return nil, err
 	}
 	defer closeEtcd(b.etcd, b.client)
 	switch {
-	case p.inside != nil:
-		return b.measureInside(ctx, p, n)
-	case p.hooks != nil:
-		return b.measureHooks(ctx, p, n)
+	case p.inProcess != nil:
+		return b.measureInProcess(ctx, p, n)
+	case p.webhooks != nil:
+		return b.measureWebhooks(ctx, p, n)
 	}
 	return b.measureFleet(ctx, p, n)
 }
@@ -103,14 +105,14 @@ func hasConnectionField(ctx context.Context, program string) bool {
 	return validate.Run() == nil
 }
 
-// compare measures a part, right after the earlier build if there is one. Nodes inside this process are always of this
+// measureBothBuilds measures a part, right after the earlier build if there is one. Nodes inside this process are always of this
 // build, and an earlier build that lacks the part's subcommand is skipped.
-func (b *bench) compare(ctx context.Context, p part, n int) ([]row, error) {
-	if b.earlier == "" || p.inside != nil || p.command != "" && exec.CommandContext(ctx, b.earlier, p.command, "--help").Run() != nil {
+func (b *bench) measureBothBuilds(ctx context.Context, p part, n int) ([]row, error) {
+	if b.earlierProgram == "" || p.inProcess != nil || p.command != "" && exec.CommandContext(ctx, b.earlierProgram, p.command, "--help").Run() != nil {
 		return b.measure(ctx, p, n)
 	}
 	own := b.program
-	b.program = b.earlier
+	b.program = b.earlierProgram
 	before, err := b.measure(ctx, p, n)
 	b.program = own
 	if err != nil {
@@ -123,11 +125,11 @@ func (b *bench) compare(ctx context.Context, p part, n int) ([]row, error) {
 	return rows, err
 }
 
-// repeat measures a part as often as it asks for, and returns one row for each figure.
-func (b *bench) repeat(ctx context.Context, p part, n int) ([]row, error) {
+// measureRounds measures a part as often as it asks for, and returns one row for each figure.
+func (b *bench) measureRounds(ctx context.Context, p part, n int) ([]row, error) {
 	var figures [][]row
 	for range max(1, p.rounds) {
-		rows, err := b.compare(ctx, p, n)
+		rows, err := b.measureBothBuilds(ctx, p, n)
 		if err != nil {
 			return nil, err
 		}
@@ -140,13 +142,13 @@ func (b *bench) repeat(ctx context.Context, p part, n int) ([]row, error) {
 	}
 	var rows []row
 	for _, rounds := range figures {
-		rows = append(rows, usual(rounds))
+		rows = append(rows, medianRow(rounds))
 	}
 	return rows, nil
 }
 
-// usual returns the median of a figure. What has to be exactly so has to be in every round.
-func usual(rounds []row) row {
+// medianRow returns the median of a figure. What has to be exactly so has to be in every round.
+func medianRow(rounds []row) row {
 	var values, ratios, earlier []float64
 	for _, r := range rounds {
 		if r.Sense == "=" && !r.met() {

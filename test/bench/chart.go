@@ -18,10 +18,10 @@ import (
 
 // chart is a picture of figures over time.
 type chart struct {
-	title, about string
-	x, y         axis
-	series       []series
-	marks        []mark
+	title, subtitle string
+	x, y            axis
+	series          []series
+	markers         []marker
 }
 
 // axis is one of the two. Its end is chosen so that all fits.
@@ -37,8 +37,8 @@ type series struct {
 	steps  bool // the value stays until the next point
 }
 
-// mark is a moment at which something was done.
-type mark struct {
+// marker is a moment at which something was done.
+type marker struct {
 	x    float64
 	text string
 }
@@ -46,8 +46,8 @@ type mark struct {
 // The size of a picture, and of the part in which the lines are.
 const (
 	width, height             = 880.0, 440.0
-	left, right, top, below   = 78.0, 24.0, 76.0, 56.0
-	plotWidth, plotHeight     = width - left - right, height - top - below
+	left, right, top, bottom  = 78.0, 24.0, 76.0, 56.0
+	plotWidth, plotHeight     = width - left - right, height - top - bottom
 	ticksAcross, ticksUpwards = 8, 5
 )
 
@@ -55,8 +55,8 @@ const (
 // 2008).
 var colours = []string{"#0072b2", "#d55e00", "#009e73", "#cc79a7"}
 
-// draw writes a picture, if pictures are wanted and it has a name.
-func (b *bench) draw(name string, picture func() chart) error {
+// writeChart writes a picture, if pictures are wanted and it has a name.
+func (b *bench) writeChart(name string, picture func() chart) error {
 	if b.plot == "" || name == "" {
 		return nil
 	}
@@ -83,29 +83,29 @@ text { fill: currentColor } .title { font-size: 17px; font-weight: 600 } .faint 
 <rect width="100%%" height="100%%" fill="none"/>
 <text class="title" x="%g" y="26">%s</text>
 `, width, height, html.EscapeString(c.title), left, html.EscapeString(c.title))
-	fmt.Fprintf(out, "<text class=\"faint\" x=\"%g\" y=\"46\">%s</text>\n", left, html.EscapeString(c.about))
-	c.grid(out)
-	for _, m := range c.marks {
-		x := left + c.x.place(m.x)*plotWidth
-		fmt.Fprintf(out, "<line class=\"mark\" x1=\"%.1f\" x2=\"%.1f\" y1=\"%g\" y2=\"%g\"/>\n", x, x, top, height-below)
+	fmt.Fprintf(out, "<text class=\"faint\" x=\"%g\" y=\"46\">%s</text>\n", left, html.EscapeString(c.subtitle))
+	c.writeGrid(out)
+	for _, m := range c.markers {
+		x := left + c.x.position(m.x)*plotWidth
+		fmt.Fprintf(out, "<line class=\"mark\" x1=\"%.1f\" x2=\"%.1f\" y1=\"%g\" y2=\"%g\"/>\n", x, x, top, height-bottom)
 		fmt.Fprintf(out, "<text class=\"faint\" x=\"%.1f\" y=\"%g\">%s</text>\n", x+5, top+14, html.EscapeString(m.text))
 	}
 	for i, s := range c.series {
 		fmt.Fprintf(out, "<path class=\"line\" stroke=\"%s\" d=\"%s\"/>\n", colours[i%len(colours)], c.path(s))
 	}
-	c.legend(out)
+	c.writeLegend(out)
 	out.WriteString("</svg>\n")
 	return out.Bytes()
 }
 
-func (c chart) grid(out *bytes.Buffer) {
+func (c chart) writeGrid(out *bytes.Buffer) {
 	for _, v := range c.x.ticks(ticksAcross) {
-		x := left + c.x.place(v)*plotWidth
-		fmt.Fprintf(out, "<line class=\"grid\" x1=\"%.1f\" x2=\"%.1f\" y1=\"%g\" y2=\"%g\"/>", x, x, top, height-below)
-		fmt.Fprintf(out, "<text text-anchor=\"middle\" x=\"%.1f\" y=\"%g\">%s</text>\n", x, height-below+18, tickText(v))
+		x := left + c.x.position(v)*plotWidth
+		fmt.Fprintf(out, "<line class=\"grid\" x1=\"%.1f\" x2=\"%.1f\" y1=\"%g\" y2=\"%g\"/>", x, x, top, height-bottom)
+		fmt.Fprintf(out, "<text text-anchor=\"middle\" x=\"%.1f\" y=\"%g\">%s</text>\n", x, height-bottom+18, tickText(v))
 	}
 	for _, v := range c.y.ticks(ticksUpwards) {
-		y := height - below - c.y.place(v)*plotHeight
+		y := height - bottom - c.y.position(v)*plotHeight
 		fmt.Fprintf(out, "<line class=\"grid\" x1=\"%g\" x2=\"%g\" y1=\"%.1f\" y2=\"%.1f\"/>", left, width-right, y, y)
 		fmt.Fprintf(out, "<text text-anchor=\"end\" x=\"%g\" y=\"%.1f\">%s</text>\n", left-8, y+4, tickText(v))
 	}
@@ -113,8 +113,8 @@ func (c chart) grid(out *bytes.Buffer) {
 	fmt.Fprintf(out, "<text text-anchor=\"middle\" transform=\"translate(18 %g) rotate(-90)\">%s</text>\n", top+plotHeight/2, html.EscapeString(c.y.label))
 }
 
-// legend names the lines, in a row above them, from the right.
-func (c chart) legend(out *bytes.Buffer) {
+// writeLegend names the lines, in a row above them, from the right.
+func (c chart) writeLegend(out *bytes.Buffer) {
 	if len(c.series) < 2 {
 		return
 	}
@@ -131,7 +131,7 @@ func (c chart) legend(out *bytes.Buffer) {
 func (c chart) path(s series) string {
 	out := new(bytes.Buffer)
 	for i, p := range s.points {
-		x, y := left+c.x.place(p[0])*plotWidth, height-below-c.y.place(p[1])*plotHeight
+		x, y := left+c.x.position(p[0])*plotWidth, height-bottom-c.y.position(p[1])*plotHeight
 		switch {
 		case i == 0:
 			fmt.Fprintf(out, "M%.1f %.1f", x, y)
@@ -144,8 +144,8 @@ func (c chart) path(s series) string {
 	return out.String()
 }
 
-// place returns where on the axis, from 0 to 1, a value is.
-func (a axis) place(v float64) float64 {
+// position returns where on the axis, from 0 to 1, a value is.
+func (a axis) position(v float64) float64 {
 	return min(max((v-a.from)/(a.to-a.from), 0), 1)
 }
 
@@ -173,16 +173,16 @@ func tickText(v float64) string {
 
 // change is a number that grows or shrinks at a moment.
 type change struct {
-	at time.Time
-	by int
+	at    time.Time
+	delta int
 }
 
-// sum makes a line of changes: the number that there was at each moment, in seconds after zero, until the end.
-func sum(changes []change, zero time.Time, end float64) (points [][2]float64) {
+// cumulativeSum makes a line of changes: the number that there was at each moment, in seconds after zero, until the end.
+func cumulativeSum(changes []change, zero time.Time, end float64) (points [][2]float64) {
 	slices.SortStableFunc(changes, func(a, b change) int { return a.at.Compare(b.at) })
 	n, last := 0, math.Inf(-1)
 	for _, c := range changes {
-		n += c.by
+		n += c.delta
 		x := c.at.Sub(zero).Seconds()
 		if x-last < end/2000 { // closer than can be seen
 			points[len(points)-1][1] = float64(n)
@@ -193,8 +193,8 @@ func sum(changes []change, zero time.Time, end float64) (points [][2]float64) {
 	return append(points, [2]float64{end, float64(n)})
 }
 
-// since cuts off what was before x.
-func since(x float64, points [][2]float64) [][2]float64 {
+// clipBefore cuts off what was before x.
+func clipBefore(x float64, points [][2]float64) [][2]float64 {
 	before := 0.0
 	for len(points) > 0 && points[0][0] < x {
 		before, points = points[0][1], points[1:]
@@ -215,14 +215,14 @@ func takeoverChart(what string, resources, died int, record recorder.Record, at 
 	}
 	lead := end / 10
 	end *= 1.15
-	points := since(-lead, sum(changes, at, end))
+	points := clipBefore(-lead, cumulativeSum(changes, at, end))
 	return chart{
-		title:  what + ": connections open",
-		about:  fmt.Sprintf("%d websockets on three nodes, %d on the one that dies, as the server at the other end sees them", resources, died),
-		x:      axis{label: "seconds after the kill", from: -lead, to: end},
-		y:      axis{label: "connections open", to: float64(resources) * 1.15},
-		series: []series{{points: points, steps: true}},
-		marks:  []mark{{0, "killed"}},
+		title:    what + ": connections open",
+		subtitle: fmt.Sprintf("%d websockets on three nodes, %d on the one that dies, as the server at the other end sees them", resources, died),
+		x:        axis{label: "seconds after the kill", from: -lead, to: end},
+		y:        axis{label: "connections open", to: float64(resources) * 1.15},
+		series:   []series{{points: points, steps: true}},
+		markers:  []marker{{0, "killed"}},
 	}
 }
 
@@ -239,35 +239,35 @@ func balanceChart(runs []measure.Run, join, leave time.Time) chart {
 	}
 	end += 2
 	c := chart{
-		title: "A node joins, and leaves: resources on each node",
-		about: "each resource that moves is stopped on the one before it starts on the other, and moves once",
-		x:     axis{label: "seconds after the fourth node started", from: -1, to: end},
-		marks: []mark{{0, "n4 starts"}, {leave.Sub(join).Seconds(), "n4 is told to leave"}},
+		title:    "A node joins, and leaves: resources on each node",
+		subtitle: "each resource that moves is stopped on the one before it starts on the other, and moves once",
+		x:        axis{label: "seconds after the fourth node started", from: -1, to: end},
+		markers:  []marker{{0, "n4 starts"}, {leave.Sub(join).Seconds(), "n4 is told to leave"}},
 	}
 	for i := range nodes + 1 {
-		points := sum(changes[nodeID(i)], join, end)
+		points := cumulativeSum(changes[nodeID(i)], join, end)
 		for _, p := range points {
 			most = max(most, p[1])
 		}
-		c.series = append(c.series, series{name: nodeID(i), points: since(-1, points), steps: true})
+		c.series = append(c.series, series{name: nodeID(i), points: clipBefore(-1, points), steps: true})
 	}
 	c.y = axis{label: "resources held", to: most * 1.15}
 	return c
 }
 
 // stallChart shows how long a put took, or would have taken, that was sent at each moment while leases were revoked.
-func stallChart(keys int, many, one revoked) chart {
+func stallChart(keys int, many, one revocation) chart {
 	const lead, most = 0.25, 1.15
 	c := chart{
-		title: fmt.Sprintf("%d claims vanish: how long a put of somebody else takes", keys),
-		about: "etcd revokes a lease in one step that stops all else; drm puts at most 1,000 claims on each",
-		x:     axis{label: "seconds after the leases are revoked, when the put is sent", from: -lead, to: lead},
-		y:     axis{label: "milliseconds until it is answered"},
-		marks: []mark{{0, "revoked"}},
+		title:    fmt.Sprintf("%d claims vanish: how long a put of somebody else takes", keys),
+		subtitle: "etcd revokes a lease in one step that stops all else; drm puts at most 1,000 claims on each",
+		x:        axis{label: "seconds after the leases are revoked, when the put is sent", from: -lead, to: lead},
+		y:        axis{label: "milliseconds until it is answered"},
+		markers:  []marker{{0, "revoked"}},
 	}
 	for _, s := range []struct {
 		name string
-		revoked
+		revocation
 	}{{"1,000 on a lease (drm)", many}, {"all on one lease", one}} {
 		line := series{name: s.name}
 		for _, p := range s.puts {

@@ -103,13 +103,13 @@ func measureExec(ctx context.Context, s *stage) ([]row, error) {
 		}
 	}
 	medianRow := func(what string, times []time.Duration) row {
-		return count(what, 1, 1000*measure.SpreadOf(times[warmUps:]).P50.Seconds(), "ms")
+		return valueRow(what, 1, 1000*measure.SpreadOf(times[warmUps:]).P50.Seconds(), "ms")
 	}
 	drm := medianRow(fmt.Sprintf("drm exec NAME -- true, median of %d", runs), elapsed[0])
-	etcdctl := medianRow("  etcdctl lock NAME -- true", elapsed[1]).against(drm)
+	etcdctl := medianRow("  etcdctl lock NAME -- true", elapsed[1]).baselineOf(drm)
 	return []row{
 		drm, medianRow("    processor time", used[0]), etcdctl, medianRow("    processor time", used[1]),
-		count("  drm exec / etcdctl lock", 1, etcdctl.Ratio, "").atMost(2),
+		valueRow("  drm exec / etcdctl lock", 1, etcdctl.Ratio, "").atMost(2),
 	}, nil
 }
 
@@ -137,7 +137,7 @@ func (s *stage) startJob(ctx context.Context, w wrapper, endpoint, lock, trap st
 	if err != nil {
 		return nil, fmt.Errorf("open FIFO: %w", err)
 	}
-	script := fmt.Sprintf(`exec 9>"$0"; printf $$ >&9; trap %s; sleep %.0f & wait`, trap, (within + 5*s.b.ttl).Seconds())
+	script := fmt.Sprintf(`exec 9>"$0"; printf $$ >&9; trap %s; sleep %.0f & wait`, trap, (waitTimeout + 5*s.b.ttl).Seconds())
 	cmd := w.newCommand(ctx, endpoint, lock, "sh", "-c", script, path)
 	cmd.Stderr, cmd.SysProcAttr = log, &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
@@ -310,7 +310,7 @@ func (t trial) String() string {
 	case running:
 		return fmt.Sprintf("**overlap of %.0f s, ongoing**; %s", t.overlap().Seconds(), start)
 	}
-	return fmt.Sprintf("**overlap of %s s**; %s", number(t.overlap().Seconds()), start)
+	return fmt.Sprintf("**overlap of %s s**; %s", formatNumber(t.overlap().Seconds()), start)
 }
 
 // runTrial starts a holder and a waiter of the lock, injects the fault, and watches both commands for four TTLs.
@@ -334,7 +334,7 @@ func (s *stage) runTrial(ctx context.Context, w wrapper, f fault, lock string) (
 		return trial{}, err
 	}
 	defer second.close()
-	if err := calm(ctx, s.b.ttl); err != nil { // the waiter queues, and the holder renews its lease
+	if err := sleep(ctx, s.b.ttl); err != nil { // the waiter queues, and the holder renews its lease
 		return trial{}, err
 	}
 	if second.pollStarted() || first.pollEnded() {

@@ -28,34 +28,34 @@ import (
 )
 
 // killWorker: the supervisor gives the leases back.
-func killWorker(ctx context.Context, s *stage) ([]row, error) {
+func measureKill(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
 	}
-	rows, err := s.crashWorker(ctx, "kill -9 of a worker", "takeover")
+	rows, err := s.measureWorkerKill(ctx, "kill -9 of a worker", "takeover")
 	if err != nil {
 		return nil, err
 	}
 	share := s.n / nodes
-	took, err := s.merelyDialled(ctx, share)
-	dialled := seconds(fmt.Sprintf("  two idle programs merely dial %d", share), s.n, took).against(rows[0])
-	return append(rows, dialled, count("  kill -9 / merely dialling", s.n, dialled.Ratio, "").atMost(1.5)), err
+	took, err := s.timePlainDials(ctx, share)
+	dialled := secondsRow(fmt.Sprintf("  two idle programs merely dial %d", share), s.n, took).baselineOf(rows[0])
+	return append(rows, dialled, valueRow("  kill -9 / merely dialling", s.n, dialled.Ratio, "").atMost(1.5)), err
 }
 
 // killHeavy: the same, when the worker held nearly all.
-func killHeavy(ctx context.Context, s *stage) ([]row, error) {
-	if err := s.lopsided(ctx); err != nil {
+func measureHeavyKill(ctx context.Context, s *stage) ([]row, error) {
+	if err := s.populateFirstNode(ctx); err != nil {
 		return nil, err
 	}
-	return s.crashWorker(ctx, "kill -9 of a worker that held nearly all", "")
+	return s.measureWorkerKill(ctx, "kill -9 of a worker that held nearly all", "")
 }
 
-func (s *stage) crashWorker(ctx context.Context, what, picture string) ([]row, error) {
+func (s *stage) measureWorkerKill(ctx context.Context, what, picture string) ([]row, error) {
 	goal := 1.0
 	if s.n > 1000 {
 		goal = 1.5
 	}
-	return s.crash(ctx, what, picture, goal, func(n *fleet.Node) error {
+	return s.measureFailover(ctx, what, picture, goal, func(n *fleet.Node) error {
 		n.Worker.Kill()
 		return nil
 	})
@@ -63,14 +63,14 @@ func (s *stage) crashWorker(ctx context.Context, what, picture string) ([]row, e
 
 // killBoth: as with the loss of a machine, others find out by themselves. They believe etcd's leader about that once it
 // has led for more than a TTL.
-func killBoth(ctx context.Context, s *stage) ([]row, error) {
+func measureMachineLoss(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
 	}
-	if err := calm(ctx, 2*s.b.ttl); err != nil {
+	if err := sleep(ctx, 2*s.b.ttl); err != nil {
 		return nil, err
 	}
-	rows, err := s.crash(ctx, "kill -9 of worker and supervisor", "takeover-lost", (s.b.ttl * 3 / 4).Seconds(), func(n *fleet.Node) error {
+	rows, err := s.measureFailover(ctx, "kill -9 of worker and supervisor", "takeover-lost", (s.b.ttl * 3 / 4).Seconds(), func(n *fleet.Node) error {
 		n.Lose()
 		return nil
 	})
@@ -78,47 +78,47 @@ func killBoth(ctx context.Context, s *stage) ([]row, error) {
 		return nil, err
 	}
 	rows = rows[:len(rows)-1] // over seconds, etcd's time is that of renewals
-	others, err := s.othersLose(ctx, rows[0])
+	others, err := s.measureLossBaselines(ctx, rows[0])
 	return append(rows, others...), err
 }
 
 // pauseWorker: the supervisor ends it before etcd can give its resources to others.
-func pauseWorker(ctx context.Context, s *stage) ([]row, error) {
+func measureFrozenWorker(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
 	}
-	return s.crash(ctx, "SIGSTOP of a worker", "", (s.b.ttl + 2*time.Second).Seconds(), func(n *fleet.Node) error {
+	return s.measureFailover(ctx, "SIGSTOP of a worker", "", (s.b.ttl + 2*time.Second).Seconds(), func(n *fleet.Node) error {
 		return n.Worker.Stop(ctx)
 	})
 }
 
-// crash measures from the cause: when each of the victim's resources was connected to anew. picture names the picture
+// measureFailover measures from the cause: when each of the victim's resources was connected to anew. picture names the picture
 // of it, "" for none.
-func (s *stage) crash(ctx context.Context, what, picture string, goal float64, cause func(*fleet.Node) error) ([]row, error) {
+func (s *stage) measureFailover(ctx context.Context, what, picture string, goal float64, cause func(*fleet.Node) error) ([]row, error) {
 	victim := s.Nodes()[0]
 	held, err := s.Held(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.tally(ctx, victim); err != nil {
+	if err := s.collectBids(ctx, victim); err != nil {
 		return nil, err
 	}
-	before, err := s.seen.Record(ctx)
+	before, err := s.recorded.Record(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if err := s.settle(ctx); err != nil {
 		return nil, err
 	}
-	at, worked := time.Now(), s.b.etcdWorked()
+	at, worked := time.Now(), s.b.etcdCPUTime()
 	if err := cause(victim); err != nil {
 		return nil, err
 	}
-	if err := s.held(ctx, before.Ever+held[victim.ID]); err != nil {
+	if err := s.awaitConnections(ctx, before.Ever+held[victim.ID]); err != nil {
 		return nil, errors.Join(err, errors.New(victim.Tail()))
 	}
-	worked = s.b.etcdWorked() - worked
-	record, err := s.seen.Record(ctx)
+	worked = s.b.etcdCPUTime() - worked
+	record, err := s.recorded.Record(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -127,24 +127,24 @@ func (s *stage) crash(ctx context.Context, what, picture string, goal float64, c
 		late = append(late, c.Opened.Sub(at))
 	}
 	spread := measure.SpreadOf(late)
-	if err := s.b.draw(picture, func() chart { return takeoverChart(what, s.n, held[victim.ID], record, at) }); err != nil {
+	if err := s.b.writeChart(picture, func() chart { return takeoverChart(what, s.n, held[victim.ID], record, at) }); err != nil {
 		return nil, err
 	}
 	return []row{
-		seconds(fmt.Sprintf("%s → all its %d open elsewhere", what, held[victim.ID]), s.n, spread.Max).atMost(goal),
-		seconds("  p99", s.n, spread.P99),
-		seconds("  median", s.n, spread.P50),
-		count("  etcd's processor time for each", s.n, float64(worked.Microseconds())/float64(held[victim.ID]), "µs"),
+		secondsRow(fmt.Sprintf("%s → all its %d open elsewhere", what, held[victim.ID]), s.n, spread.Max).atMost(goal),
+		secondsRow("  p99", s.n, spread.P99),
+		secondsRow("  median", s.n, spread.P50),
+		valueRow("  etcd's processor time for each", s.n, float64(worked.Microseconds())/float64(held[victim.ID]), "µs"),
 	}, nil
 }
 
 // leave: SIGTERM to one node. The gap is from the end of a connection to the beginning of the next, dial included.
-func leave(ctx context.Context, s *stage) ([]row, error) {
+func measureShutdown(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
 	}
 	at, began := time.Now(), s.Nodes()[0]
-	if err := s.tally(ctx, began); err != nil {
+	if err := s.collectBids(ctx, began); err != nil {
 		return nil, err
 	}
 	code, err := began.Leave(ctx)
@@ -152,15 +152,15 @@ func leave(ctx context.Context, s *stage) ([]row, error) {
 		return nil, errors.Join(err, fmt.Errorf("the node left with code %d\n%s", code, began.Tail()))
 	}
 	took := time.Since(at)
-	if err := s.held(ctx, 0); err != nil {
+	if err := s.awaitConnections(ctx, 0); err != nil {
 		return nil, err
 	}
-	rows, err := s.gaps(ctx, "SIGTERM", at, 0.2)
-	return append(rows, seconds("  the node had left after", s.n, took)), err
+	rows, err := s.gapRows(ctx, "SIGTERM", at, 0.2)
+	return append(rows, secondsRow("  the node had left after", s.n, took)), err
 }
 
 // join: a fourth node gets its share.
-func join(ctx context.Context, s *stage) ([]row, error) {
+func measureJoin(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
 	}
@@ -168,10 +168,10 @@ func join(ctx context.Context, s *stage) ([]row, error) {
 	if _, err := s.Start(ctx, "n4"); err != nil {
 		return nil, err
 	}
-	if err := s.balanced(ctx, nodes+1); err != nil {
+	if err := s.awaitBalance(ctx, nodes+1); err != nil {
 		return nil, err
 	}
-	record, err := s.seen.Record(ctx)
+	record, err := s.recorded.Record(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -181,20 +181,20 @@ func join(ctx context.Context, s *stage) ([]row, error) {
 		moves[c.Resource]++
 		most = max(most, moves[c.Resource])
 	}
-	rows, err := s.gaps(ctx, "join of a fourth node", at, 0)
+	rows, err := s.gapRows(ctx, "join of a fourth node", at, 0)
 	return append(rows,
-		count("  resources moved", s.n, float64(len(moves)), "").exactly(float64(s.n/(nodes+1))),
-		count("  moves of one resource, at most", s.n, float64(most), "").exactly(1)), err
+		valueRow("  resources moved", s.n, float64(len(moves)), "").exactly(float64(s.n/(nodes+1))),
+		valueRow("  moves of one resource, at most", s.n, float64(most), "").exactly(1)), err
 }
 
 // rolling: each node is told to leave and started again, as an upgrade does it.
-func rolling(ctx context.Context, s *stage) ([]row, error) {
+func measureRollingRestart(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
 	}
 	at := time.Now()
 	for _, node := range s.Nodes()[:nodes] {
-		if err := s.tally(ctx, node); err != nil {
+		if err := s.collectBids(ctx, node); err != nil {
 			return nil, err
 		}
 		node.Supervisor.Signal(syscall.SIGTERM)
@@ -204,18 +204,18 @@ func rolling(ctx context.Context, s *stage) ([]row, error) {
 		if _, err := s.Start(ctx, node.ID); err != nil {
 			return nil, err
 		}
-		if err := s.balanced(ctx, nodes); err != nil {
+		if err := s.awaitBalance(ctx, nodes); err != nil {
 			return nil, err
 		}
 	}
 	took := time.Since(at)
-	rows, err := s.gaps(ctx, "rolling restart of all nodes", at, 0.2)
-	return append(rows, seconds("  it took", s.n, took)), err
+	rows, err := s.gapRows(ctx, "rolling restart of all nodes", at, 0.2)
+	return append(rows, secondsRow("  it took", s.n, took)), err
 }
 
-// gaps tells how long resources had no connection since a moment; a goal of 0 is none.
-func (s *stage) gaps(ctx context.Context, what string, since time.Time, goal float64) ([]row, error) {
-	record, err := s.seen.Record(ctx)
+// gapRows tells how long resources had no connection since a moment; a goal of 0 is none.
+func (s *stage) gapRows(ctx context.Context, what string, since time.Time, goal float64) ([]row, error) {
+	record, err := s.recorded.Record(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -224,11 +224,11 @@ func (s *stage) gaps(ctx context.Context, what string, since time.Time, goal flo
 		gaps = append(gaps, g.Length)
 	}
 	spread := measure.SpreadOf(gaps)
-	longest := seconds(fmt.Sprintf("%s, %d moves: longest time without a connection", what, len(gaps)), s.n, spread.Max)
+	longest := secondsRow(fmt.Sprintf("%s, %d moves: longest time without a connection", what, len(gaps)), s.n, spread.Max)
 	if goal > 0 {
 		longest = longest.atMost(goal)
 	}
-	return []row{longest, seconds("  p99", s.n, spread.P99), seconds("  median", s.n, spread.P50)}, nil
+	return []row{longest, secondsRow("  p99", s.n, spread.P99), secondsRow("  median", s.n, spread.P50)}, nil
 }
 
 // The limit that resources share, as their specs say it and in figures.
@@ -240,58 +240,58 @@ const (
 
 // budget: nearly all resources of a group that has a connect_limit are on the node that dies, so that they come to the
 // two others at once.
-func budget(ctx context.Context, s *stage) ([]row, error) {
-	if err := s.start(ctx, []string{fmt.Sprintf("--weight=%d", cluster.MaxWeight)}, []string{"--weight=1"}); err != nil {
+func measureConnectLimit(ctx context.Context, s *stage) ([]row, error) {
+	if err := s.startNodes(ctx, []string{fmt.Sprintf("--weight=%d", cluster.MaxWeight)}, []string{"--weight=1"}); err != nil {
 		return nil, err
 	}
 	specs := map[string]string{}
 	for i := range s.n {
 		id := fmt.Sprintf("r%d", i)
 		specs[cluster.ResourcePath(cluster.Key{Kind: "websocket", ID: id})] = fmt.Sprintf(`{"url": %q, "connect_limit": %s}`,
-			recorder.URL(s.seen.Address, id), limitField)
+			recorder.URL(s.recorded.Address, id), limitField)
 	}
 	filled := time.Now()
 	if err := s.PutAll(ctx, specs); err != nil {
 		return nil, err
 	}
-	if err := s.held(ctx, 0); err != nil {
+	if err := s.awaitConnections(ctx, 0); err != nil {
 		return nil, err
 	}
 	victim := s.Nodes()[0]
-	if err := s.tally(ctx, victim); err != nil {
+	if err := s.collectBids(ctx, victim); err != nil {
 		return nil, err
 	}
 	held, err := s.Held(ctx)
 	if err != nil {
 		return nil, err
 	}
-	before, err := s.seen.Record(ctx)
+	before, err := s.recorded.Record(ctx)
 	if err != nil {
 		return nil, err
 	}
 	killed := time.Now()
 	victim.Worker.Kill()
-	if err := s.held(ctx, before.Ever+held[nodeID(0)]); err != nil {
+	if err := s.awaitConnections(ctx, before.Ever+held[nodeID(0)]); err != nil {
 		return nil, err
 	}
-	record, err := s.seen.Record(ctx)
+	record, err := s.recorded.Record(ctx)
 	if err != nil {
 		return nil, err
 	}
 	moved := record.Since(killed)
-	took := last(moved).Sub(killed)
+	took := lastOpenedAt(moved).Sub(killed)
 	ideal := time.Duration(max(0, len(moved)-limitBurst)) * time.Second / limitRate
 	return []row{
-		count(fmt.Sprintf("as nodes start (100/s, burst 50, %s in all): most connections in any second", last(before.Conns).Sub(filled).Round(time.Second)),
-			s.n, float64(busiest(before.Conns)), "").atMost(limitRate + limitBurst),
-		count("kill -9 of the worker that held nearly all: most connections in any second", len(moved), float64(busiest(moved)), "").atMost(limitRate + limitBurst),
-		seconds("  all of them open elsewhere", len(moved), took),
-		seconds("  the limit alone asks for", len(moved), ideal),
+		valueRow(fmt.Sprintf("as nodes start (100/s, burst 50, %s in all): most connections in any second", lastOpenedAt(before.Conns).Sub(filled).Round(time.Second)),
+			s.n, float64(peakOpenRate(before.Conns)), "").atMost(limitRate + limitBurst),
+		valueRow("kill -9 of the worker that held nearly all: most connections in any second", len(moved), float64(peakOpenRate(moved)), "").atMost(limitRate + limitBurst),
+		secondsRow("  all of them open elsewhere", len(moved), took),
+		secondsRow("  the limit alone asks for", len(moved), ideal),
 	}, nil
 }
 
-// busiest returns the most connections that were opened within a second.
-func busiest(conns []recorder.Conn) int {
+// peakOpenRate returns the most connections that were opened within a second.
+func peakOpenRate(conns []recorder.Conn) int {
 	var opened []time.Time
 	for _, c := range conns {
 		opened = append(opened, c.Opened)
@@ -307,7 +307,7 @@ func busiest(conns []recorder.Conn) int {
 	return most
 }
 
-func last(conns []recorder.Conn) time.Time {
+func lastOpenedAt(conns []recorder.Conn) time.Time {
 	var latest time.Time
 	for _, c := range conns {
 		if c.Opened.After(latest) {
@@ -317,27 +317,27 @@ func last(conns []recorder.Conn) time.Time {
 	return latest
 }
 
-// othersLose measures what people use instead of drm, when a machine is lost that held as much, under the same TTL.
-func (s *stage) othersLose(ctx context.Context, drm row) ([]row, error) {
+// measureLossBaselines measures what people use instead of drm, when a machine is lost that held as much, under the same TTL.
+func (s *stage) measureLossBaselines(ctx context.Context, drm row) ([]row, error) {
 	share := max(1, s.n/nodes)
-	locks := &inside{b: s.b, n: share, client: s.b.client, scratch: &measure.Scratch{Prefix: s.Prefix + "zz/"}} // beyond what nodes watch
-	n, took, err := locks.mutexesTaken(ctx, func(lost *concurrency.Session) error {
+	locks := &inProcessStage{b: s.b, n: share, client: s.b.client, scratch: &measure.Scratch{Prefix: s.Prefix + "zz/"}} // beyond what nodes watch
+	n, took, err := locks.timeMutexTakeover(ctx, func(lost *concurrency.Session) error {
 		lost.Orphan()
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	elected, writes, err := s.elections(ctx, share)
+	elected, writes, err := s.measureElections(ctx, share)
 	return []row{
-		seconds("  a concurrency.Mutex for each", n, took).against(drm),
-		count("  client-go's leader election for each", share, elected, "s").against(drm),
-		count("    its writes while nothing happens", share, writes, "/s"),
+		secondsRow("  a concurrency.Mutex for each", n, took).baselineOf(drm),
+		valueRow("  client-go's leader election for each", share, elected, "s").baselineOf(drm),
+		valueRow("    its writes while nothing happens", share, writes, "/s"),
 	}, err
 }
 
-// elections runs the program in the folder election, which takes minutes to build the first time.
-func (s *stage) elections(ctx context.Context, n int) (seconds, writes float64, err error) {
+// measureElections runs the program in the folder election, which takes minutes to build the first time.
+func (s *stage) measureElections(ctx context.Context, n int) (seconds, writes float64, err error) {
 	root, err := fleet.Root()
 	if err != nil {
 		return 0, 0, err
@@ -355,12 +355,12 @@ func (s *stage) elections(ctx context.Context, n int) (seconds, writes float64, 
 	return seconds, writes, nil
 }
 
-// dialAtOnce is how many connections a dialer opens at a time.
-const dialAtOnce = 64
+// dialConcurrency is how many connections a dialer opens at a time.
+const dialConcurrency = 64
 
-// dial is what programs do that merely open websockets: at the first line of their input so many, and then no more than
+// runDialer is what programs do that merely open websockets: at the first line of their input so many, and then no more than
 // to hold them.
-func dial(args []string) error {
+func runDialer(args []string) error {
 	name, address := args[0], args[1]
 	n, err := strconv.Atoi(args[2])
 	if err != nil {
@@ -372,11 +372,11 @@ func dial(args []string) error {
 		return fmt.Errorf("dial: %w", err)
 	}
 	var group sync.WaitGroup
-	errs := make([]error, dialAtOnce)
+	errs := make([]error, dialConcurrency)
 	open := make([]*websocket.Conn, n) // what nobody refers to would be closed with the garbage
-	for first := range dialAtOnce {
+	for first := range dialConcurrency {
 		group.Go(func() {
-			for i := first; i < n && errs[first] == nil; i += dialAtOnce {
+			for i := first; i < n && errs[first] == nil; i += dialConcurrency {
 				open[i], _, errs[first] = websocket.DefaultDialer.Dial(recorder.URL(address, fmt.Sprint(name, i)), http.Header{"drm-fence": {"1"}})
 			}
 		})
@@ -390,11 +390,11 @@ func dial(args []string) error {
 	return nil
 }
 
-// merelyDialled returns how long two idle programs take to open so many websockets together.
-func (s *stage) merelyDialled(ctx context.Context, n int) (time.Duration, error) {
+// timePlainDials returns how long two idle programs take to open so many websockets together.
+func (s *stage) timePlainDials(ctx context.Context, n int) (time.Duration, error) {
 	var dialers []*helper
 	for i, share := range []int{n / 2, n - n/2} {
-		h, _, err := startListener(roleDialer, fmt.Sprintf("d%d-", i), s.seen.Address, strconv.Itoa(share))
+		h, _, err := startListener(roleDialer, fmt.Sprintf("d%d-", i), s.recorded.Address, strconv.Itoa(share))
 		if err != nil {
 			return 0, err
 		}
@@ -410,9 +410,9 @@ func (s *stage) merelyDialled(ctx context.Context, n int) (time.Duration, error)
 			return 0, fmt.Errorf("start to dial: %w", err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, within)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	if err := s.seen.Wait(ctx, s.n+n, 0); err != nil { // by the recorder, as after a kill
+	if err := s.recorded.Wait(ctx, s.n+n, 0); err != nil { // by the recorder, as after a kill
 		return 0, fmt.Errorf("wait for websockets to be dialled: %w", err)
 	}
 	return time.Since(began), nil

@@ -32,10 +32,10 @@ const (
 	rolePoster   = "poster" // of how many POSTs, and how many at a time, to which address
 )
 
-// role makes this process what the first argument says, and returns when it is over; false when it says nothing. What
+// runRole makes this process what the first argument says, and returns when it is over; false when it says nothing. What
 // is measured must not share a process with what measures, nor does anything outlive the one that started it:
 // each role ends with its standard input.
-func role(args []string) bool {
+func runRole(args []string) bool {
 	if len(args) == 0 {
 		return false
 	}
@@ -48,29 +48,29 @@ func role(args []string) bool {
 		etcdmain.Main(args)
 	case roleRecorder:
 		s, err := recorder.Start("127.0.0.1")
-		orExit(err)
+		exitOnError(err)
 		secure, err := s.Secure(args[1])
-		orExit(err)
+		exitOnError(err)
 		fmt.Println(s.Address(), secure)
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		s.Close()
 	case roleReceiver:
-		orExit(serveReceiver(func(address string) { fmt.Println(address) }, os.Stdin))
+		exitOnError(serveReceiver(func(address string) { fmt.Println(address) }, os.Stdin))
 	case roleFeeder:
-		orExit(serveFeeder(func(address string) { fmt.Println(address) }, os.Stdin))
+		exitOnError(serveFeeder(func(address string) { fmt.Println(address) }, os.Stdin))
 	case roleReader:
-		orExit(readFeed(args[1:]))
+		exitOnError(readFeed(args[1:]))
 	case roleDialer:
-		orExit(dial(args[1:]))
+		exitOnError(runDialer(args[1:]))
 	case rolePoster:
-		orExit(postInLoop(args[1:]))
+		exitOnError(postInLoop(args[1:]))
 	default:
 		return false
 	}
 	return true
 }
 
-func orExit(err error) {
+func exitOnError(err error) {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
@@ -95,7 +95,8 @@ func startHelper(args ...string) (*helper, error) {
 			h.cmd.Env = append(h.cmd.Env, v)
 		}
 	}
-	if h.stdin, err = h.cmd.StdinPipe(); err != nil {
+	h.stdin, err = h.cmd.StdinPipe()
+	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", args[0], err)
 	}
 	stdout, err := h.cmd.StdoutPipe()
@@ -136,7 +137,8 @@ func startEtcd(dir string, members int) (started []*helper, client *clientv3.Cli
 	addresses := make([]string, 2*members)
 	var endpoints, initial []string
 	for i := range addresses {
-		if addresses[i], _, err = ports.Reserve("127.0.0.1"); err != nil {
+		addresses[i], _, err = ports.Reserve("127.0.0.1")
+		if err != nil {
 			return nil, nil, err
 		}
 	}
@@ -160,7 +162,7 @@ func startEtcd(dir string, members int) (started []*helper, client *clientv3.Cli
 	}
 	client, err = clientv3.New(clientv3.Config{Endpoints: endpoints, DialTimeout: 5 * time.Second, Logger: zap.NewNop()})
 	if err == nil {
-		err = answers(client)
+		err = awaitEtcd(client)
 	}
 	if err != nil {
 		closeEtcd(started, client)
@@ -180,8 +182,8 @@ func closeEtcd(members []*helper, client *clientv3.Client) {
 	}
 }
 
-// answers waits for a linearizable read.
-func answers(client *clientv3.Client) error {
+// awaitEtcd waits for a linearizable read.
+func awaitEtcd(client *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	for {

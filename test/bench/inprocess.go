@@ -22,8 +22,8 @@ import (
 	"github.com/drm-cluster/drm/measure"
 )
 
-// inside is a cluster in this process for one part, with a prefix of its own.
-type inside struct {
+// inProcessStage is a cluster in this process for one part, with a prefix of its own.
+type inProcessStage struct {
 	*measure.Cluster
 	b       *bench
 	n       int // resources
@@ -32,26 +32,27 @@ type inside struct {
 	members []*helper // of the part's own etcd
 }
 
-// measureInside runs one part on nodes in this process.
-func (b *bench) measureInside(ctx context.Context, p part, n int) (rows []row, err error) {
-	b.stages++
-	s := &inside{b: b, n: n, client: b.client}
+// measureInProcess runs one part on nodes in this process.
+func (b *bench) measureInProcess(ctx context.Context, p part, n int) (rows []row, err error) {
+	b.stageCount++
+	s := &inProcessStage{b: b, n: n, client: b.client}
 	if p.members > 0 {
 		dir := filepath.Join(b.dir, p.name)
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			return nil, fmt.Errorf("prepare: %w", err)
 		}
-		if s.members, s.client, err = startEtcd(dir, p.members); err != nil {
+		s.members, s.client, err = startEtcd(dir, p.members)
+		if err != nil {
 			return nil, err
 		}
 		defer closeEtcd(s.members, s.client)
 	}
-	prefix := fmt.Sprintf("/bench%d/", b.stages)
+	prefix := fmt.Sprintf("/bench%d/", b.stageCount)
 	s.scratch = &measure.Scratch{Client: s.client, Prefix: prefix, TTL: 10 * time.Minute}
 	s.Cluster = measure.NewCluster(lease.Config{Endpoints: s.client.Endpoints(), Prefix: prefix}, b.ttl)
-	ctx, cancel := context.WithTimeout(ctx, within)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	rows, err = p.inside(ctx, s)
+	rows, err = p.inProcess(ctx, s)
 	err = errors.Join(err, s.Close(ctx))
 	if p.members == 0 {
 		err = errors.Join(err, s.scratch.Clean(ctx))
@@ -59,25 +60,25 @@ func (b *bench) measureInside(ctx context.Context, p part, n int) (rows []row, e
 	if err != nil {
 		return nil, err
 	}
-	return append(rows, count(p.name+": held twice, ever", n, float64(s.Overlaps()), "").exactly(0)), nil
+	return append(rows, valueRow(p.name+": held twice, ever", n, float64(s.Overlaps()), "").exactly(0)), nil
 }
 
-// trio is three nodes alike.
-func trio() []cluster.Node { return []cluster.Node{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}} }
+// threeNodes is three nodes alike.
+func threeNodes() []cluster.Node { return []cluster.Node{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}} }
 
 // fill puts the resources and has three nodes hold them, spread evenly.
-func (s *inside) fill(ctx context.Context) error {
+func (s *inProcessStage) fill(ctx context.Context) error {
 	if err := s.scratch.Resources(ctx, s.n); err != nil {
 		return err
 	}
-	if _, err := s.Filled(ctx, s.n, trio()...); err != nil {
+	if _, err := s.Filled(ctx, s.n, threeNodes()...); err != nil {
 		return err
 	}
-	return s.even(ctx, nodes)
+	return s.awaitBalance(ctx, nodes)
 }
 
-// even waits until all is held by so many nodes, none of which holds two more than another.
-func (s *inside) even(ctx context.Context, nodes int) error {
+// awaitBalance waits until all is held by so many nodes, none of which holds two more than another.
+func (s *inProcessStage) awaitBalance(ctx context.Context, nodes int) error {
 	return s.Wait(ctx, func(now measure.Now) bool {
 		least, most, holders := s.n, 0, 0
 		for _, held := range now.Held {
@@ -89,29 +90,31 @@ func (s *inside) even(ctx context.Context, nodes int) error {
 	})
 }
 
-// lostShare is the share of bids lost, in percent.
-func (s *inside) lostShare(won int) float64 { return 100 * float64(s.Lost()) / float64(won+s.Lost()) }
+// lostBidPercent is the share of bids lost, in percent.
+func (s *inProcessStage) lostBidPercent(won int) float64 {
+	return 100 * float64(s.Lost()) / float64(won+s.Lost())
+}
 
-// putters is how many puts etcd's own client has under way at a time. With a thousand it is faster by a tenth.
-const putters = 64
+// putConcurrency is how many puts etcd's own client has under way at a time. With a thousand it is faster by a tenth.
+const putConcurrency = 64
 
-// claims compares how fast nodes claim with how fast etcd's own client puts as many keys of that size on leases.
-func claims(ctx context.Context, s *inside) ([]row, error) {
-	took, _, err := s.scratch.Puts(ctx, "raw", s.n, putters)
+// measureClaims compares how fast nodes claim with how fast etcd's own client puts as many keys of that size on leases.
+func measureClaims(ctx context.Context, s *inProcessStage) ([]row, error) {
+	took, _, err := s.scratch.Puts(ctx, "raw", s.n, putConcurrency)
 	if err != nil {
 		return nil, err
 	}
-	puts := perSecond("etcd's own client: puts, 64 at a time, watched by nobody", s.n, s.n, took)
+	puts := rateRow("etcd's own client: puts, 64 at a time, watched by nobody", s.n, s.n, took)
 	if err := s.scratch.Resources(ctx, s.n); err != nil {
 		return nil, err
 	}
-	if took, err = s.Filled(ctx, s.n, trio()...); err != nil {
+	if took, err = s.Filled(ctx, s.n, threeNodes()...); err != nil {
 		return nil, err
 	}
-	own := perSecond("claims by three nodes, from the first bid to the last runner started", s.n, s.n, took)
+	own := rateRow("claims by three nodes, from the first bid to the last runner started", s.n, s.n, took)
 	rows := []row{
-		own, puts.against(own), count("  claims / puts", s.n, own.Value/puts.Value, ""),
-		count("  bids lost", s.n, s.lostShare(s.n), "%").atMost(5),
+		own, puts.baselineOf(own), valueRow("  claims / puts", s.n, own.Value/puts.Value, ""),
+		valueRow("  bids lost", s.n, s.lostBidPercent(s.n), "%").atMost(5),
 	}
 	if err := s.Close(ctx); err != nil { // what is compared must not share the processor with it
 		return nil, err
@@ -124,12 +127,12 @@ func claims(ctx context.Context, s *inside) ([]row, error) {
 	return append(append(rows, mutexes...), raced...), err
 }
 
-// takeover has one node hold nearly everything, and lets it crash.
-func takeover(ctx context.Context, s *inside) ([]row, error) {
+// measureTakeover has one node hold nearly everything, and lets it crash.
+func measureTakeover(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err := s.scratch.Resources(ctx, s.n); err != nil {
 		return nil, err
 	}
-	heavy := trio()
+	heavy := threeNodes()
 	heavy[0].Weight, heavy[1].Weight, heavy[2].Weight = cluster.MaxWeight, 1, 1
 	if _, err := s.Filled(ctx, s.n, heavy...); err != nil {
 		return nil, err
@@ -139,20 +142,20 @@ func takeover(ctx context.Context, s *inside) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	own := seconds(fmt.Sprintf("a dead node's %d claimed and started by two others, after its end is seen", held), s.n, took)
+	own := secondsRow(fmt.Sprintf("a dead node's %d claimed and started by two others, after its end is seen", held), s.n, took)
 	goal := 0.5
 	if s.n > 10_000 {
 		goal = 5
 	}
 	lost := s.Lost() - before
-	rows := []row{own.atMost(goal), count("  bids lost", s.n, 100*float64(lost)/float64(held+lost), "%").atMost(5)}
+	rows := []row{own.atMost(goal), valueRow("  bids lost", s.n, 100*float64(lost)/float64(held+lost), "%").atMost(5)}
 	if s.n > 10_000 {
 		return rows, nil // the others take minutes
 	}
 	if err := s.Close(ctx); err != nil {
 		return nil, err
 	}
-	rate := perSecond("  resources taken over in a second", s.n, held, took)
+	rate := rateRow("  resources taken over in a second", s.n, held, took)
 	mutexes, err := s.mutexTakeover(ctx, rate)
 	if err != nil {
 		return nil, err
@@ -161,43 +164,43 @@ func takeover(ctx context.Context, s *inside) ([]row, error) {
 	return append(append(append(rows, rate), mutexes...), raced...), err
 }
 
-func perSecond(what string, resources, done int, took time.Duration) row {
-	return count(what, resources, float64(done)/took.Seconds(), "/s")
+func rateRow(what string, resources, done int, took time.Duration) row {
+	return valueRow(what, resources, float64(done)/took.Seconds(), "/s")
 }
 
 // leader: etcd's leader, one of three members, is killed. Nobody may notice.
-func leader(ctx context.Context, s *inside) ([]row, error) {
+func measureLeaderLoss(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err := s.fill(ctx); err != nil {
 		return nil, err
 	}
-	if err := calm(ctx, 3*time.Second); err != nil { // for renewals to be under way as they will be
+	if err := sleep(ctx, 3*time.Second); err != nil { // for renewals to be under way as they will be
 		return nil, err
 	}
-	victim, err := s.leads(ctx)
+	victim, err := s.findLeader(ctx)
 	if err != nil {
 		return nil, err
 	}
 	before := s.Ever()
 	s.members[victim].close()
 	at := time.Now()
-	if err := s.writable(ctx); err != nil {
+	if err := s.awaitWritable(ctx); err != nil {
 		return nil, err
 	}
 	took := time.Since(at)
-	if err := calm(ctx, 2*s.b.ttl); err != nil { // whatever had lost its trust would have shown it by then
+	if err := sleep(ctx, 2*s.b.ttl); err != nil { // whatever had lost its trust would have shown it by then
 		return nil, err
 	}
 	stopped := s.Ever() - before // each began anew
 	return []row{
-		count("kill -9 of etcd's leader, of three members: resources stopped", s.n, float64(stopped), "").exactly(0),
-		count("  terms lost", s.n, float64(s.TermsLost()), "").exactly(0),
-		seconds("  until etcd took a write again", s.n, took),
-		seconds("  slowest round of renewals", s.n, s.Renewed.Spread().Max),
+		valueRow("kill -9 of etcd's leader, of three members: resources stopped", s.n, float64(stopped), "").exactly(0),
+		valueRow("  terms lost", s.n, float64(s.TermsLost()), "").exactly(0),
+		secondsRow("  until etcd took a write again", s.n, took),
+		secondsRow("  slowest round of renewals", s.n, s.Renewed.Spread().Max),
 	}, nil
 }
 
-// leads returns the index of the member that leads.
-func (s *inside) leads(ctx context.Context) (int, error) {
+// findLeader returns the index of the member that leads.
+func (s *inProcessStage) findLeader(ctx context.Context) (int, error) {
 	for i, endpoint := range s.client.Endpoints() {
 		status, err := s.client.Status(ctx, endpoint)
 		if err != nil {
@@ -210,8 +213,8 @@ func (s *inside) leads(ctx context.Context) (int, error) {
 	return 0, errors.New("find etcd's leader: no member leads")
 }
 
-// writable waits until a put goes through.
-func (s *inside) writable(ctx context.Context) error {
+// awaitWritable waits until a put goes through.
+func (s *inProcessStage) awaitWritable(ctx context.Context) error {
 	for ctx.Err() == nil {
 		once, stop := context.WithTimeout(ctx, 200*time.Millisecond)
 		_, err := s.client.Put(once, s.scratch.Prefix+"probe", "")
@@ -226,7 +229,7 @@ func (s *inside) writable(ctx context.Context) error {
 // moves: a fourth node joins, and leaves again. How long a resource is without a runner while it is handed off is
 // measured by the runners themselves, from the end of the one to the beginning of the next: there is nothing to stop
 // and nothing to dial.
-func moves(ctx context.Context, s *inside) ([]row, error) {
+func measureMoves(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err := s.fill(ctx); err != nil {
 		return nil, err
 	}
@@ -234,41 +237,41 @@ func moves(ctx context.Context, s *inside) ([]row, error) {
 	if err := s.Start(cluster.Node{ID: "n4"}); err != nil {
 		return nil, err
 	}
-	if err := s.even(ctx, nodes+1); err != nil {
+	if err := s.awaitBalance(ctx, nodes+1); err != nil {
 		return nil, err
 	}
-	if err := calm(ctx, 3*time.Second); err != nil { // anything that moves now moves in vain
+	if err := sleep(ctx, 3*time.Second); err != nil { // anything that moves now moves in vain
 		return nil, err
 	}
-	joined, spread := s.Ever(), s.spread(nodes+1)
+	joined, spread := s.Ever(), s.imbalance(nodes+1)
 	leftAt := time.Now()
 	held := s.Held("n4")
 	if err := s.Leave(ctx, "n4"); err != nil {
 		return nil, err
 	}
 	took := time.Since(leftAt)
-	if err := calm(ctx, 3*time.Second); err != nil {
+	if err := sleep(ctx, 3*time.Second); err != nil {
 		return nil, err
 	}
 	join, leave := joined-filled, s.Ever()-joined
 	gaps := measure.SpreadOf(s.Gaps(joined))
-	if err := s.b.draw("balance", func() chart { return balanceChart(s.Since(0), began, leftAt) }); err != nil {
+	if err := s.b.writeChart("balance", func() chart { return balanceChart(s.Since(0), began, leftAt) }); err != nil {
 		return nil, err
 	}
 	return []row{
-		count(fmt.Sprintf("join of a fourth node: moves (%d) beyond the least possible", join), s.n, float64(join-s.n/(nodes+1)), "").exactly(0),
-		count("  most of a node less least of one", s.n, float64(spread), "").atMost(1),
-		count(fmt.Sprintf("its leave: moves (%d) beyond the least possible", leave), s.n, float64(leave-held), "").exactly(0),
-		count("  most of a node less least of one", s.n, float64(s.spread(nodes)), "").atMost(1),
-		seconds("  it had left after", s.n, took),
-		seconds(fmt.Sprintf("hand-off, %d in all: time without a runner, p99", gaps.Count), s.n, gaps.P99).atMost(0.05),
-		seconds("  longest", s.n, gaps.Max),
-		seconds("  median", s.n, gaps.P50),
+		valueRow(fmt.Sprintf("join of a fourth node: moves (%d) beyond the least possible", join), s.n, float64(join-s.n/(nodes+1)), "").exactly(0),
+		valueRow("  most of a node less least of one", s.n, float64(spread), "").atMost(1),
+		valueRow(fmt.Sprintf("its leave: moves (%d) beyond the least possible", leave), s.n, float64(leave-held), "").exactly(0),
+		valueRow("  most of a node less least of one", s.n, float64(s.imbalance(nodes)), "").atMost(1),
+		secondsRow("  it had left after", s.n, took),
+		secondsRow(fmt.Sprintf("hand-off, %d in all: time without a runner, p99", gaps.Count), s.n, gaps.P99).atMost(0.05),
+		secondsRow("  longest", s.n, gaps.Max),
+		secondsRow("  median", s.n, gaps.P50),
 	}, nil
 }
 
-// spread returns by how much what nodes hold differs.
-func (s *inside) spread(nodes int) int {
+// imbalance returns by how much what nodes hold differs.
+func (s *inProcessStage) imbalance(nodes int) int {
 	least, most := s.n, 0
 	for i := range nodes {
 		held := s.Held(nodeID(i))
@@ -277,16 +280,16 @@ func (s *inside) spread(nodes int) int {
 	return most - least
 }
 
-// steady watches etcd while nothing happens: renewals and writes as etcd itself counts them.
-func steady(ctx context.Context, s *inside) ([]row, error) {
+// measureSteadyState watches etcd while nothing happens: renewals and writes as etcd itself counts them.
+func measureSteadyState(ctx context.Context, s *inProcessStage) ([]row, error) {
 	const span = 15 * time.Second
 	if err := s.fill(ctx); err != nil {
 		return nil, err
 	}
-	if err := calm(ctx, 5*time.Second); err != nil { // balancing, intake leases
+	if err := sleep(ctx, 5*time.Second); err != nil { // balancing, intake leases
 		return nil, err
 	}
-	renewed, rev, err := s.counts(ctx)
+	renewed, rev, err := s.readCounters(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -296,22 +299,22 @@ func steady(ctx context.Context, s *inside) ([]row, error) {
 	}
 	own := len(leases.Leases) - (s.n+999)/1000 // the others are those of the resources, which nobody renews
 	began := time.Now()
-	if err := calm(ctx, span); err != nil {
+	if err := sleep(ctx, span); err != nil {
 		return nil, err
 	}
-	renewedThen, revThen, err := s.counts(ctx)
+	renewedThen, revThen, err := s.readCounters(ctx)
 	if err != nil {
 		return nil, err
 	}
 	rate := (renewedThen - renewed) / float64(own) / time.Since(began).Seconds()
 	return []row{
-		count(fmt.Sprintf("nothing happens: keepalives for each of %d leases of three nodes", own), s.n, rate, "/s").atMost(2.02), // a round more fits into the span
-		count("  writes in 15 s", s.n, float64(revThen-rev), "").exactly(0),
+		valueRow(fmt.Sprintf("nothing happens: keepalives for each of %d leases of three nodes", own), s.n, rate, "/s").atMost(2.02), // a round more fits into the span
+		valueRow("  writes in 15 s", s.n, float64(revThen-rev), "").exactly(0),
 	}, nil
 }
 
-// counts returns how many leases etcd has renewed, and its revision.
-func (s *inside) counts(ctx context.Context) (renewed float64, rev int64, err error) {
+// readCounters returns how many leases etcd has renewed, and its revision.
+func (s *inProcessStage) readCounters(ctx context.Context) (renewed float64, rev int64, err error) {
 	answer, err := s.client.Get(ctx, s.scratch.Prefix)
 	if err != nil {
 		return 0, 0, fmt.Errorf("read revision: %w", err)
@@ -334,33 +337,33 @@ func (s *inside) counts(ctx context.Context) (renewed float64, rev int64, err er
 	return 0, 0, fmt.Errorf("read etcd's metrics: it does not count renewals")
 }
 
-// elsewhere compares this process's heap before and after one more node has listed what others hold.
-func elsewhere(ctx context.Context, s *inside) ([]row, error) {
+// measureViewMemory compares this process's heap before and after one more node has listed what others hold.
+func measureViewMemory(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err := s.fill(ctx); err != nil {
 		return nil, err
 	}
-	if err := calm(ctx, 5*time.Second); err != nil {
+	if err := sleep(ctx, 5*time.Second); err != nil {
 		return nil, err
 	}
-	before := heap()
+	before := heapInUse()
 	listed := s.Terms()
 	if err := s.Watch("bystander"); err != nil {
 		return nil, err
 	}
 	for s.Terms() == listed {
-		if err := calm(ctx, 50*time.Millisecond); err != nil {
+		if err := sleep(ctx, 50*time.Millisecond); err != nil {
 			return nil, err
 		}
 	}
-	if err := calm(ctx, 2*time.Second); err != nil {
+	if err := sleep(ctx, 2*time.Second); err != nil {
 		return nil, err
 	}
-	each := float64(heap()-before) / float64(s.n)
-	return []row{count("memory per resource held elsewhere, on one node's heap", s.n, each, "B").atMost(400)}, nil
+	each := float64(heapInUse()-before) / float64(s.n)
+	return []row{valueRow("memory per resource held elsewhere, on one node's heap", s.n, each, "B").atMost(400)}, nil
 }
 
-// heap returns the bytes in use on this process's heap.
-func heap() int64 {
+// heapInUse returns the bytes in use on this process's heap.
+func heapInUse() int64 {
 	runtime.GC()
 	runtime.GC() // what finalizers and pools let go of
 	var m runtime.MemStats

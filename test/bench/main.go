@@ -39,7 +39,7 @@ import (
 )
 
 func main() {
-	if role(os.Args[1:]) {
+	if runRole(os.Args[1:]) {
 		return
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -61,7 +61,7 @@ type options struct {
 	beside     string
 }
 
-func parse() (options, error) {
+func parseFlags() (options, error) {
 	var o options
 	var only, resources string
 	flag.BoolVar(&o.list, "list", false, "say what there is to measure, and end")
@@ -72,15 +72,16 @@ func parse() (options, error) {
 	flag.StringVar(&o.plot, "plot", "", "directory to write pictures into")
 	flag.StringVar(&o.beside, "beside", "", "a commit whose \"drm run\" is measured too, in the parts that start processes")
 	flag.Parse()
-	if o.only = split(only); len(o.only) == 0 {
-		o.only = names()
+	o.only = splitList(only)
+	if len(o.only) == 0 {
+		o.only = partNames()
 	}
 	for _, name := range o.only {
-		if !slices.Contains(names(), name) {
-			return o, fmt.Errorf("-only: there is no part %q; there are %s", name, strings.Join(names(), ", "))
+		if !slices.Contains(partNames(), name) {
+			return o, fmt.Errorf("-only: there is no part %q; there are %s", name, strings.Join(partNames(), ", "))
 		}
 	}
-	for _, text := range split(resources) {
+	for _, text := range splitList(resources) {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
 			return o, fmt.Errorf("-resources: %q is no positive number", text)
@@ -93,17 +94,17 @@ func parse() (options, error) {
 	return o, nil
 }
 
-func split(list string) []string {
+func splitList(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
 func run(ctx context.Context) (err error) {
-	o, err := parse()
+	o, err := parseFlags()
 	if err != nil {
 		return err
 	}
 	if o.list {
-		return list(os.Stdout)
+		return printParts(os.Stdout)
 	}
 	b, err := newBench(o)
 	if err != nil {
@@ -122,7 +123,7 @@ func run(ctx context.Context) (err error) {
 		for _, n := range sizes {
 			fmt.Fprintf(os.Stderr, "%s, %d resources … ", p.name, n)
 			began := time.Now()
-			measured, err := b.repeat(ctx, p, n)
+			measured, err := b.measureRounds(ctx, p, n)
 			if err != nil {
 				return fmt.Errorf("measure %s with %d resources: %w", p.name, n, err)
 			}
@@ -136,73 +137,73 @@ func run(ctx context.Context) (err error) {
 	if o.json {
 		return json.NewEncoder(os.Stdout).Encode(rows)
 	}
-	return table(os.Stdout, rows)
+	return printTable(os.Stdout, rows)
 }
 
 // part is one thing to measure, with nodes of one sort.
 type part struct {
-	name, about string
-	sizes       []int  // numbers of resources
-	rounds      int    // how often it is measured, where once says little; each row is the median
-	command     string // the subcommand of drm that it needs, if earlier builds may lack it
+	name, description string
+	sizes             []int  // numbers of resources
+	rounds            int    // how often it is measured, where once says little; each row is the median
+	command           string // the subcommand of drm that it needs, if earlier builds may lack it
 
-	fleet   func(context.Context, *stage) ([]row, error)  // "drm run" processes and websockets
-	inside  func(context.Context, *inside) ([]row, error) // nodes in this process that only hold
-	hooks   func(context.Context, *hooks) ([]row, error)  // "drm run" processes and webhooks
-	members int                                           // of etcd, when it needs some of its own
+	fleet     func(context.Context, *stage) ([]row, error)          // "drm run" processes and websockets
+	inProcess func(context.Context, *inProcessStage) ([]row, error) // nodes in this process that only hold
+	webhooks  func(context.Context, *webhookStage) ([]row, error)   // "drm run" processes and webhooks
+	members   int                                                   // of etcd, when it needs some of its own
 }
 
 var parts = []part{
 	{
-		name: "claims", about: "claims a second, beside raw puts, a mutex for each resource, and nodes that race", sizes: []int{10_000},
-		inside: claims,
+		name: "claims", description: "claims a second, beside raw puts, a mutex for each resource, and nodes that race", sizes: []int{10_000},
+		inProcess: measureClaims,
 	},
 	{
-		name: "takeover", about: "all that a dead node held is claimed and started, beside mutexes and a race", sizes: []int{10_000, 100_000},
-		inside: takeover,
+		name: "takeover", description: "all that a dead node held is claimed and started, beside mutexes and a race", sizes: []int{10_000, 100_000},
+		inProcess: measureTakeover,
 	},
-	{name: "kill", about: "kill -9 of a worker: its websockets open elsewhere", sizes: []int{1_000, 10_000}, rounds: 7, fleet: killWorker},
-	{name: "heavy", about: "the same, of a worker that held nearly all", sizes: []int{10_000}, fleet: killHeavy},
-	{name: "lost", about: "kill -9 of worker and supervisor, as when a machine is lost, beside mutexes and elections", sizes: []int{1_000}, fleet: killBoth},
-	{name: "budget", about: "the worker dies that held nearly all of a group with a connect_limit", sizes: []int{1_000}, fleet: budget},
-	{name: "leave", about: "SIGTERM: time without a connection", sizes: []int{1_000}, rounds: 7, fleet: leave},
-	{name: "pause", about: "SIGSTOP of a worker", sizes: []int{1_000}, fleet: pauseWorker},
-	{name: "join", about: "a fourth node gets its share of the websockets", sizes: []int{1_000}, fleet: join},
-	{name: "rolling", about: "each node is restarted in turn", sizes: []int{1_000}, fleet: rolling},
-	{name: "moves", about: "a node joins and leaves: moves beyond the least, spread, hand-off gaps", sizes: []int{10_000}, inside: moves},
-	{name: "leader", about: "etcd's leader is killed, of three members: what stops", sizes: []int{10_000}, inside: leader, members: 3},
-	{name: "steady", about: "keepalives and writes while nothing happens", sizes: []int{10_000}, inside: steady},
+	{name: "kill", description: "kill -9 of a worker: its websockets open elsewhere", sizes: []int{1_000, 10_000}, rounds: 7, fleet: measureKill},
+	{name: "heavy", description: "the same, of a worker that held nearly all", sizes: []int{10_000}, fleet: measureHeavyKill},
+	{name: "lost", description: "kill -9 of worker and supervisor, as when a machine is lost, beside mutexes and elections", sizes: []int{1_000}, fleet: measureMachineLoss},
+	{name: "budget", description: "the worker dies that held nearly all of a group with a connect_limit", sizes: []int{1_000}, fleet: measureConnectLimit},
+	{name: "leave", description: "SIGTERM: time without a connection", sizes: []int{1_000}, rounds: 7, fleet: measureShutdown},
+	{name: "pause", description: "SIGSTOP of a worker", sizes: []int{1_000}, fleet: measureFrozenWorker},
+	{name: "join", description: "a fourth node gets its share of the websockets", sizes: []int{1_000}, fleet: measureJoin},
+	{name: "rolling", description: "each node is restarted in turn", sizes: []int{1_000}, fleet: measureRollingRestart},
+	{name: "moves", description: "a node joins and leaves: moves beyond the least, spread, hand-off gaps", sizes: []int{10_000}, inProcess: measureMoves},
+	{name: "leader", description: "etcd's leader is killed, of three members: what stops", sizes: []int{10_000}, inProcess: measureLeaderLoss, members: 3},
+	{name: "steady", description: "keepalives and writes while nothing happens", sizes: []int{10_000}, inProcess: measureSteadyState},
 	{
-		name: "redis", about: "resources that follow channels of one redis server: connections; messages a second, beside a bare loop", sizes: []int{5_000},
-		fleet: shareRedis,
+		name: "redis", description: "resources that follow channels of one redis server: connections; messages a second, beside a bare loop", sizes: []int{5_000},
+		fleet: measureRedis,
 	},
 	{
-		name: "flow", about: "messages a second through a websocket to standard output and to an http sink, beside a bare loop", sizes: []int{1},
-		fleet: flow,
+		name: "flow", description: "messages a second through a websocket to standard output and to an http sink, beside a bare loop", sizes: []int{1},
+		fleet: measureThroughput,
 	},
-	{name: "memory", about: "memory for each idle websocket, all on one node", sizes: []int{15_000}, fleet: memory},
-	{name: "secure", about: "the same over TLS", sizes: []int{15_000}, fleet: secureMemory},
-	{name: "streams", about: "memory for each idle stream of server-sent events, all on one node", sizes: []int{5_000}, fleet: streamMemory},
-	{name: "elsewhere", about: "memory for each resource that others hold", sizes: []int{100_000}, inside: elsewhere},
+	{name: "memory", description: "memory for each idle websocket, all on one node", sizes: []int{15_000}, fleet: measureMemory},
+	{name: "secure", description: "the same over TLS", sizes: []int{15_000}, fleet: measureTLSMemory},
+	{name: "streams", description: "memory for each idle stream of server-sent events, all on one node", sizes: []int{5_000}, fleet: measureStreamMemory},
+	{name: "elsewhere", description: "memory for each resource that others hold", sizes: []int{100_000}, inProcess: measureViewMemory},
 	{
-		name: "deliveries", about: "guarded deliveries of webhooks a second, beside a loop of plain POSTs; lag at half of that", sizes: []int{1_000},
-		hooks: deliveries,
+		name: "deliveries", description: "guarded deliveries of webhooks a second, beside a loop of plain POSTs; lag at half of that", sizes: []int{1_000},
+		webhooks: measureDeliveries,
 	},
-	{name: "hooks", about: "writes and memory of webhooks for which nothing is published", sizes: []int{10_000}, hooks: idleHooks},
-	{name: "ports", about: "ports that 2,000 deliveries a second on fresh connections hold after two minutes", sizes: []int{100}, hooks: portUse},
-	{name: "resume", about: "kill -9 of the holder of webhooks with 10,000 undelivered events", sizes: []int{1, 1_000}, hooks: resume},
-	{name: "polls", about: "resources with one interval are polled evenly over it, also after a worker was killed", sizes: []int{10_000}, fleet: polls},
-	{name: "stall", about: "a put while leases are revoked: all claims on one lease, beside a thousand on each", sizes: []int{100_000}, inside: stall},
-	{name: "overlap", about: "how long two copies of a command overlap after a fault: drm exec, etcdctl lock, flock", sizes: []int{1}, fleet: measureOverlaps, command: "exec"},
-	{name: "exec", about: "drm exec NAME -- true, beside etcdctl lock", sizes: []int{1}, fleet: measureExec, command: "exec"},
+	{name: "hooks", description: "writes and memory of webhooks for which nothing is published", sizes: []int{10_000}, webhooks: measureIdleWebhooks},
+	{name: "ports", description: "ports that 2,000 deliveries a second on fresh connections hold after two minutes", sizes: []int{100}, webhooks: measurePortUse},
+	{name: "resume", description: "kill -9 of the holder of webhooks with 10,000 undelivered events", sizes: []int{1, 1_000}, webhooks: measureResume},
+	{name: "polls", description: "resources with one interval are polled evenly over it, also after a worker was killed", sizes: []int{10_000}, fleet: measurePolls},
+	{name: "stall", description: "a put while leases are revoked: all claims on one lease, beside a thousand on each", sizes: []int{100_000}, inProcess: measureStall},
+	{name: "overlap", description: "how long two copies of a command overlap after a fault: drm exec, etcdctl lock, flock", sizes: []int{1}, fleet: measureOverlaps, command: "exec"},
+	{name: "exec", description: "drm exec NAME -- true, beside etcdctl lock", sizes: []int{1}, fleet: measureExec, command: "exec"},
 	{
-		name: "work", about: "kill -9 of drm work's worker: its Python processes run elsewhere, beside plainly starting them", sizes: []int{500},
+		name: "work", description: "kill -9 of drm work's worker: its Python processes run elsewhere, beside plainly starting them", sizes: []int{500},
 		fleet: measurePythonWork, command: "work",
 	},
-	{name: "work-sh", about: "the same with sh, which costs little to start", sizes: []int{500}, rounds: 3, fleet: measureShellWork, command: "work"},
+	{name: "work-sh", description: "the same with sh, which costs little to start", sizes: []int{500}, rounds: 3, fleet: measureShellWork, command: "work"},
 }
 
-func names() []string {
+func partNames() []string {
 	var all []string
 	for _, p := range parts {
 		all = append(all, p.name)
@@ -210,11 +211,11 @@ func names() []string {
 	return all
 }
 
-// list says what there is to measure.
-func list(out io.Writer) error {
+// printParts says what there is to measure.
+func printParts(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, p := range parts {
-		fmt.Fprintf(w, "%s\t%s\t%v\n", p.name, p.about, p.sizes)
+		fmt.Fprintf(w, "%s\t%s\t%v\n", p.name, p.description, p.sizes)
 	}
 	return w.Flush()
 }

@@ -18,27 +18,27 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// idle is how long a node is left alone before its memory is looked at: the garbage of its start is collected by then.
-const idle = 20 * time.Second
+// idleDelay is how long a node is left alone before its memory is looked at: the garbage of its start is collected by then.
+const idleDelay = 20 * time.Second
 
-// first is how many connections there are before memory is looked at: with them come the parts of the program that all
+// baseConnections is how many connections there are before memory is looked at: with them come the parts of the program that all
 // of them use.
-const first = 500
+const baseConnections = 500
 
-// memory is what a node has in use for each plain connection.
-func memory(ctx context.Context, s *stage) ([]row, error) {
-	return s.memory(ctx, "ws://", memoryGoals{alone: 10, node: 45, more: 9}, func(id string) string { return fmt.Sprintf(`{"url": %q}`, recorder.URL(s.seen.Address, id)) })
+// measureMemory is what a node has in use for each plain connection.
+func measureMemory(ctx context.Context, s *stage) ([]row, error) {
+	return s.measureWebsocketMemory(ctx, "ws://", memoryGoals{alone: 10, node: 45, each: 9}, func(id string) string { return fmt.Sprintf(`{"url": %q}`, recorder.URL(s.recorded.Address, id)) })
 }
 
-// secureMemory does the same with connections over TLS.
-func secureMemory(ctx context.Context, s *stage) ([]row, error) {
-	return s.memory(ctx, "wss://", memoryGoals{alone: 22, node: 60, more: 22}, func(id string) string {
-		return fmt.Sprintf(`{"url": "wss://%s/hold/%s", "tls": {"ca_file": %q}}`, s.secure, id, s.authority)
+// measureTLSMemory does the same with connections over TLS.
+func measureTLSMemory(ctx context.Context, s *stage) ([]row, error) {
+	return s.measureWebsocketMemory(ctx, "wss://", memoryGoals{alone: 22, node: 60, each: 22}, func(id string) string {
+		return fmt.Sprintf(`{"url": "wss://%s/hold/%s", "tls": {"ca_file": %q}}`, s.tlsAddress, id, s.caFile)
 	})
 }
 
-// streamMemory measures a node's memory for each idle stream of server-sent events, over HTTP/1.1 without TLS.
-func streamMemory(ctx context.Context, s *stage) ([]row, error) {
+// measureStreamMemory measures a node's memory for each idle stream of server-sent events, over HTTP/1.1 without TLS.
+func measureStreamMemory(ctx context.Context, s *stage) ([]row, error) {
 	var open atomic.Int64
 	ctx, cancel := context.WithCancel(ctx)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -54,11 +54,11 @@ func streamMemory(ctx context.Context, s *stage) ([]row, error) {
 	_, each, err := s.measureGrowth(ctx, "http_poll",
 		func(id string) string { return fmt.Sprintf(`{"url": "%s/%s", "timeout": "1h"}`, server.URL, id) },
 		func() error {
-			return poll(ctx, "the streams", func() (bool, error) { return open.Load() >= int64(s.n), nil })
+			return waitFor(ctx, "the streams", func() (bool, error) { return open.Load() >= int64(s.n), nil })
 		})
 	return []row{
-		count("memory per idle event stream, all of drm", all, each/(1<<10), "KiB"),
-		count("  streams opened to one host", all, float64(open.Load()), "").exactly(float64(all)),
+		valueRow("memory per idle event stream, all of drm", all, each/(1<<10), "KiB"),
+		valueRow("  streams opened to one host", all, float64(open.Load()), "").exactly(float64(all)),
 	}, err
 }
 
@@ -70,7 +70,7 @@ func (s *stage) measureGrowth(ctx context.Context, kind string, spec func(id str
 	}
 	there := 0
 	var used [2]int64
-	for i, n := range []int{first, s.n} {
+	for i, n := range []int{baseConnections, s.n} {
 		specs := map[string]string{}
 		for ; there < n; there++ {
 			id := fmt.Sprintf("r%d", there)
@@ -83,37 +83,38 @@ func (s *stage) measureGrowth(ctx context.Context, kind string, spec func(id str
 		if err := awaitOpen(); err != nil {
 			return 0, 0, err
 		}
-		if used[i], err = s.rss(ctx); err != nil {
+		used[i], err = s.idleRSS(ctx)
+		if err != nil {
 			return 0, 0, err
 		}
 	}
-	return float64(used[0]), float64(used[1]-used[0]) / float64(s.n-first), nil
+	return float64(used[0]), float64(used[1]-used[0]) / float64(s.n-baseConnections), nil
 }
 
 // memoryGoals are for a connection in a process that does nothing else, in KiB, for a node with the first connections,
 // in MiB, and for each connection more, in KiB.
-type memoryGoals struct{ alone, node, more float64 }
+type memoryGoals struct{ alone, node, each float64 }
 
-func (s *stage) memory(ctx context.Context, scheme string, goal memoryGoals, spec func(id string) string) ([]row, error) {
+func (s *stage) measureWebsocketMemory(ctx context.Context, scheme string, goal memoryGoals, spec func(id string) string) ([]row, error) {
 	all := s.n
-	base, each, err := s.measureGrowth(ctx, "websocket", spec, func() error { return s.held(ctx, 0) })
+	base, each, err := s.measureGrowth(ctx, "websocket", spec, func() error { return s.awaitConnections(ctx, 0) })
 	if err != nil {
 		return nil, err
 	}
-	alone, err := aloneMemory(ctx, strings.TrimSuffix(scheme, "://"), all)
+	alone, err := measureMemoryWithoutNode(ctx, strings.TrimSuffix(scheme, "://"), all)
 	if err != nil {
 		return nil, err
 	}
 	return []row{
-		count("memory per idle "+scheme+" connection, of a process that does nothing else", all, alone, "KiB").atMost(goal.alone),
-		count(fmt.Sprintf("memory of a node with %d idle %s connections, its supervisor included", first, scheme), first, base/(1<<20), "MiB").atMost(goal.node),
-		count("  for each one more, all of drm", all, each/(1<<10), "KiB").atMost(goal.more),
+		valueRow("memory per idle "+scheme+" connection, of a process that does nothing else", all, alone, "KiB").atMost(goal.alone),
+		valueRow(fmt.Sprintf("memory of a node with %d idle %s connections, its supervisor included", baseConnections, scheme), baseConnections, base/(1<<20), "MiB").atMost(goal.node),
+		valueRow("  for each one more, all of drm", all, each/(1<<10), "KiB").atMost(goal.each),
 	}, nil
 }
 
-// rss returns the memory that all processes of all nodes have in use after a while of nothing.
-func (s *stage) rss(ctx context.Context) (int64, error) {
-	if err := calm(ctx, idle); err != nil {
+// idleRSS returns the memory that all processes of all nodes have in use after a while of nothing.
+func (s *stage) idleRSS(ctx context.Context) (int64, error) {
+	if err := sleep(ctx, idleDelay); err != nil {
 		return 0, err
 	}
 	sum := int64(0)
@@ -123,8 +124,8 @@ func (s *stage) rss(ctx context.Context) (int64, error) {
 	return sum, nil
 }
 
-// aloneMemory has the benchmark of the kind say what a connection costs without all that a node does besides, in KiB.
-func aloneMemory(ctx context.Context, scheme string, n int) (float64, error) {
+// measureMemoryWithoutNode has the benchmark of the kind say what a connection costs without all that a node does besides, in KiB.
+func measureMemoryWithoutNode(ctx context.Context, scheme string, n int) (float64, error) {
 	cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-bench", "Idle/"+scheme+"$", "-benchtime", fmt.Sprint(n, "x"),
 		"github.com/drm-cluster/drm/resources/websocket")
 	text, err := cmd.CombinedOutput()

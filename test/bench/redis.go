@@ -23,9 +23,9 @@ const (
 	floodEnd  = "the end" // the last
 )
 
-// shareRedis puts resources that follow channels of one redis server, and counts connections; then one more resource is
+// measureRedis puts resources that follow channels of one redis server, and counts connections; then one more resource is
 // sent many messages, which it writes to standard output, and a loop with nothing but the library is sent as many.
-func shareRedis(ctx context.Context, s *stage) ([]row, error) {
+func measureRedis(ctx context.Context, s *stage) ([]row, error) {
 	dir := filepath.Join(s.b.dir, "redis")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return nil, err
@@ -35,14 +35,14 @@ func shareRedis(ctx context.Context, s *stage) ([]row, error) {
 		return nil, err
 	}
 	defer server.Kill()
-	if err := s.start(ctx, nil, nil); err != nil {
+	if err := s.startNodes(ctx, nil, nil); err != nil {
 		return nil, err
 	}
 	began := time.Now()
 	if err := s.PutAll(ctx, redisSpecs(server.Addr, s.n)); err != nil {
 		return nil, err
 	}
-	if err := subscribed(ctx, server, s.n+1); err != nil {
+	if err := awaitSubscriptions(ctx, server, s.n+1); err != nil {
 		return nil, err
 	}
 	took := time.Since(began)
@@ -50,19 +50,19 @@ func shareRedis(ctx context.Context, s *stage) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	own, err := s.flooded(ctx, server.Addr)
+	own, err := s.timeFlood(ctx, server.Addr)
 	if err != nil {
 		return nil, err
 	}
-	bare, err := bareLoop(ctx, server.Addr)
+	bare, err := timeBareSubscriber(ctx, server.Addr)
 	if err != nil {
 		return nil, err
 	}
-	rate := perSecond("messages of one channel, published at once, to standard output", s.n, floodSize, own)
+	rate := rateRow("messages of one channel, published at once, to standard output", s.n, floodSize, own)
 	return []row{
-		count("connections to a redis server, of three nodes", s.n, float64(strings.Count(clients, "\n")), "").exactly(nodes),
-		seconds("  all of their channels subscribed to, from the first put", s.n, took),
-		rate, perSecond("a loop with the library alone", s.n, floodSize, bare).against(rate),
+		valueRow("connections to a redis server, of three nodes", s.n, float64(strings.Count(clients, "\n")), "").exactly(nodes),
+		secondsRow("  all of their channels subscribed to, from the first put", s.n, took),
+		rate, rateRow("a loop with the library alone", s.n, floodSize, bare).baselineOf(rate),
 	}, nil
 }
 
@@ -79,23 +79,23 @@ func redisSpecs(addr string, n int) map[string]string {
 	return specs
 }
 
-// subscribed returns once so many channels are subscribed to.
-func subscribed(ctx context.Context, server *redistest.Process, channels int) error {
-	return poll(ctx, fmt.Sprintf("%d channels", channels), func() (bool, error) {
+// awaitSubscriptions returns once so many channels are subscribed to.
+func awaitSubscriptions(ctx context.Context, server *redistest.Process, channels int) error {
+	return waitFor(ctx, fmt.Sprintf("%d channels", channels), func() (bool, error) {
 		found, err := redis.Strings(server.Do("PUBSUB", "CHANNELS"))
 		return len(found) == channels, err
 	})
 }
 
-// flooded returns how long it takes until a node has written the last message.
-func (s *stage) flooded(ctx context.Context, addr string) (time.Duration, error) {
+// timeFlood returns how long it takes until a node has written the last message.
+func (s *stage) timeFlood(ctx context.Context, addr string) (time.Duration, error) {
 	began := time.Now()
-	if err := publish(addr); err != nil {
+	if err := publishFlood(addr); err != nil {
 		return 0, err
 	}
-	err := poll(ctx, "the last message", func() (bool, error) {
+	err := waitFor(ctx, "the last message", func() (bool, error) {
 		for _, node := range s.Nodes() {
-			if found, err := written(node.LogPath(), 0, []byte(floodEnd)); found || err != nil {
+			if found, err := tailContains(node.LogPath(), 0, []byte(floodEnd)); found || err != nil {
 				return found, err
 			}
 		}
@@ -111,8 +111,8 @@ func (s *stage) flooded(ctx context.Context, addr string) (time.Duration, error)
 	return took, err
 }
 
-// publish sends all messages without waiting for answers in between.
-func publish(addr string) error {
+// publishFlood sends all messages without waiting for answers in between.
+func publishFlood(addr string) error {
 	conn, err := redis.Dial("tcp", addr)
 	if err != nil {
 		return err
@@ -136,8 +136,8 @@ func publish(addr string) error {
 	return err
 }
 
-// bareLoop returns how long it takes until a loop has received the last message.
-func bareLoop(ctx context.Context, addr string) (time.Duration, error) {
+// timeBareSubscriber returns how long it takes until a loop has received the last message.
+func timeBareSubscriber(ctx context.Context, addr string) (time.Duration, error) {
 	conn, err := redis.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return 0, err
@@ -150,9 +150,9 @@ func bareLoop(ctx context.Context, addr string) (time.Duration, error) {
 	sub.Receive() // the confirmation
 	published := make(chan error, 1)
 	began := time.Now()
-	go func() { published <- publish(addr) }()
+	go func() { published <- publishFlood(addr) }()
 	for {
-		switch m := sub.ReceiveWithTimeout(within).(type) {
+		switch m := sub.ReceiveWithTimeout(waitTimeout).(type) {
 		case error:
 			return 0, errors.Join(m, <-published)
 		case redis.Message:

@@ -34,11 +34,11 @@ type row struct {
 	Cell   string `json:"cell,omitempty"`
 }
 
-func seconds(what string, n int, d time.Duration) row {
+func secondsRow(what string, n int, d time.Duration) row {
 	return row{What: what, Resources: n, Value: d.Seconds(), Unit: "s"}
 }
 
-func count(what string, n int, value float64, unit string) row {
+func valueRow(what string, n int, value float64, unit string) row {
 	return row{What: what, Resources: n, Value: value, Unit: unit}
 }
 
@@ -46,8 +46,8 @@ func (r row) atMost(goal float64) row  { r.Goal, r.Sense = goal, "≤"; return r
 func (r row) atLeast(goal float64) row { r.Goal, r.Sense = goal, "≥"; return r }
 func (r row) exactly(goal float64) row { r.Goal, r.Sense = goal, "="; return r }
 
-// against says that the figure is something else's, beside drm's own.
-func (r row) against(drm row) row {
+// baselineOf says that the figure is something else's, beside drm's own.
+func (r row) baselineOf(drm row) row {
 	r.Baseline = true
 	if r.Value != 0 {
 		r.Ratio = drm.Value / r.Value
@@ -83,8 +83,8 @@ func (r row) MarshalJSON() ([]byte, error) {
 	}{plain(r), r.met()})
 }
 
-// table prints the rows for people, as Markdown does.
-func table(out io.Writer, rows []row) error {
+// printTable prints the rows for people, as Markdown does.
+func printTable(out io.Writer, rows []row) error {
 	if _, err := io.WriteString(out, formatCells(rows)); err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func table(out io.Writer, rows []row) error {
 	fmt.Fprintln(w, "| what\t| resources\t| measured\t| goal, or drm beside it\t|")
 	fmt.Fprintln(w, "| ---\t| ---\t| ---\t| ---\t|")
 	for _, r := range rows {
-		fmt.Fprintf(w, "| %s\t| %d\t| %s\t| %s\t|\n", r.What, r.Resources, r.measured(), r.verdict())
+		fmt.Fprintf(w, "| %s\t| %d\t| %s\t| %s\t|\n", r.What, r.Resources, r.formatValue(), r.formatGoal())
 	}
 	return w.Flush()
 }
@@ -123,38 +123,38 @@ func formatCells(rows []row) string {
 	return fmt.Sprintf("| event | %s |\n| --- |%s%s\n\n", strings.Join(columns, " | "), strings.Repeat(" --- |", len(columns)), &body)
 }
 
-func (r row) measured() string {
-	text := quantity(r.Value, r.Unit)
+func (r row) formatValue() string {
+	text := formatQuantity(r.Value, r.Unit)
 	if r.Range != nil {
-		text += fmt.Sprintf(", from %s to %s", number(r.Range[0]), number(r.Range[1]))
+		text += fmt.Sprintf(", from %s to %s", formatNumber(r.Range[0]), formatNumber(r.Range[1]))
 	}
 	if r.Earlier != nil {
-		text += fmt.Sprintf(" (earlier: %s)", number(*r.Earlier))
+		text += fmt.Sprintf(" (earlier: %s)", formatNumber(*r.Earlier))
 	}
 	return text
 }
 
-func (r row) verdict() string {
+func (r row) formatGoal() string {
 	switch {
 	case r.Baseline:
-		return "drm: × " + number(r.Ratio)
+		return "drm: × " + formatNumber(r.Ratio)
 	case r.Sense == "":
 		return ""
 	case r.met():
-		return fmt.Sprintf("%s %s: met", r.Sense, quantity(r.Goal, r.Unit))
+		return fmt.Sprintf("%s %s: met", r.Sense, formatQuantity(r.Goal, r.Unit))
 	}
-	return fmt.Sprintf("%s %s: MISSED", r.Sense, quantity(r.Goal, r.Unit))
+	return fmt.Sprintf("%s %s: MISSED", r.Sense, formatQuantity(r.Goal, r.Unit))
 }
 
-func quantity(v float64, unit string) string {
+func formatQuantity(v float64, unit string) string {
 	if unit == "" {
-		return number(v)
+		return formatNumber(v)
 	}
-	return number(v) + " " + unit
+	return formatNumber(v) + " " + unit
 }
 
-// number prints three digits that count.
-func number(v float64) string {
+// formatNumber prints three digits that count.
+func formatNumber(v float64) string {
 	switch {
 	case v == float64(int64(v)):
 		return fmt.Sprintf("%d", int64(v))

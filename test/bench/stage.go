@@ -21,11 +21,11 @@ type stage struct {
 	b        *bench
 	n        int // resources
 	recorder *helper
-	seen     recorder.Remote
+	recorded recorder.Remote
 
-	secure, authority string // where the recorder listens with TLS, and the file by which to check that
+	tlsAddress, caFile string // where the recorder listens with TLS, and the file by which to check that
 
-	won, lost float64 // bids of nodes that were asked
+	bidsWon, bidsLost float64 // bids of nodes that were asked
 }
 
 func (s *stage) close() {
@@ -33,19 +33,19 @@ func (s *stage) close() {
 	s.recorder.close()
 }
 
-// tally adds what a node says of its bids; it is asked once in its life, at the end.
-func (s *stage) tally(ctx context.Context, node *fleet.Node) error {
+// collectBids adds what a node says of its bids; it is asked once in its life, at the end.
+func (s *stage) collectBids(ctx context.Context, node *fleet.Node) error {
 	m, err := node.Metrics(ctx)
 	if err != nil {
 		return err
 	}
-	s.won += m[`drm_bids_total{result="won"}`]
-	s.lost += m[`drm_bids_total{result="lost"}`]
+	s.bidsWon += m[`drm_bids_total{result="won"}`]
+	s.bidsLost += m[`drm_bids_total{result="lost"}`]
 	return nil
 }
 
-// start starts the nodes, all at once, with flags for the first and for the others.
-func (s *stage) start(ctx context.Context, first, others []string) error {
+// startNodes starts the nodes, all at once, with flags for the first and for the others.
+func (s *stage) startNodes(ctx context.Context, first, others []string) error {
 	for i := range nodes {
 		flags := others
 		if i == 0 {
@@ -63,8 +63,8 @@ func (s *stage) start(ctx context.Context, first, others []string) error {
 	return nil
 }
 
-// put puts the resources, to be connected to an address.
-func (s *stage) put(ctx context.Context, address string) error {
+// putWebsockets puts the resources, to be connected to an address.
+func (s *stage) putWebsockets(ctx context.Context, address string) error {
 	specs := map[string]string{}
 	for i := range s.n {
 		id := fmt.Sprintf("r%d", i)
@@ -76,33 +76,33 @@ func (s *stage) put(ctx context.Context, address string) error {
 
 // populate starts the nodes, puts the resources and returns when all are held and spread evenly.
 func (s *stage) populate(ctx context.Context) error {
-	if err := s.start(ctx, nil, nil); err != nil {
+	if err := s.startNodes(ctx, nil, nil); err != nil {
 		return err
 	}
-	if err := s.put(ctx, s.seen.Address); err != nil {
+	if err := s.putWebsockets(ctx, s.recorded.Address); err != nil {
 		return err
 	}
-	return s.balanced(ctx, nodes)
+	return s.awaitBalance(ctx, nodes)
 }
 
 // settle comes before what is timed: what earlier steps have left to do is not part of that.
 func (s *stage) settle(ctx context.Context) error {
-	if err := s.seen.Collect(ctx); err != nil {
+	if err := s.recorded.Collect(ctx); err != nil {
 		return err
 	}
-	return calm(ctx, 2*time.Second)
+	return sleep(ctx, 2*time.Second)
 }
 
-// held returns once all resources are held and there have been so many connections.
-func (s *stage) held(ctx context.Context, ever int) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
+// awaitConnections returns once all resources are held and there have been so many connections.
+func (s *stage) awaitConnections(ctx context.Context, ever int) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	return s.seen.Wait(ctx, s.n, ever)
+	return s.recorded.Wait(ctx, s.n, ever)
 }
 
-// balanced returns once all is held, and no two nodes differ by more than one.
-func (s *stage) balanced(ctx context.Context, nodes int) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
+// awaitBalance returns once all is held, and no two nodes differ by more than one.
+func (s *stage) awaitBalance(ctx context.Context, nodes int) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	again := time.NewTicker(100 * time.Millisecond) // a sum over many keys: nothing tells of the moment
 	defer again.Stop()
@@ -116,7 +116,7 @@ func (s *stage) balanced(ctx context.Context, nodes int) error {
 			least, most, sum = min(least, n), max(most, n), sum+n
 		}
 		if len(held) == nodes && sum == s.n && most-least <= 1 {
-			return s.held(ctx, 0)
+			return s.awaitConnections(ctx, 0)
 		}
 		select {
 		case <-again.C:
@@ -126,22 +126,23 @@ func (s *stage) balanced(ctx context.Context, nodes int) error {
 	}
 }
 
-func (b *bench) stage(n int) (*stage, error) {
-	b.stages++
+func (b *bench) newStage(n int) (*stage, error) {
+	b.stageCount++
 	s := &stage{b: b, n: n}
-	dir := filepath.Join(b.dir, fmt.Sprintf("stage%d", b.stages))
+	dir := filepath.Join(b.dir, fmt.Sprintf("stage%d", b.stageCount))
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("prepare: %w", err)
 	}
-	s.authority = filepath.Join(dir, "authority.crt")
+	s.caFile = filepath.Join(dir, "authority.crt")
 	var addresses string
 	var err error
-	if s.recorder, addresses, err = startListener(roleRecorder, s.authority); err != nil {
+	s.recorder, addresses, err = startListener(roleRecorder, s.caFile)
+	if err != nil {
 		return nil, err
 	}
-	s.seen.Address, s.secure, _ = strings.Cut(addresses, " ")
+	s.recorded.Address, s.tlsAddress, _ = strings.Cut(addresses, " ")
 	s.Fleet, err = fleet.New(fleet.Config{
-		Program: b.program, Dir: dir, Client: b.client, Prefix: fmt.Sprintf("/bench%d/", b.stages),
+		Program: b.program, Dir: dir, Client: b.client, Prefix: fmt.Sprintf("/bench%d/", b.stageCount),
 		Flags: []string{"--ttl=" + b.ttl.String(), "--log-level=info"},
 	})
 	if err != nil {
@@ -153,7 +154,7 @@ func (b *bench) stage(n int) (*stage, error) {
 
 // measureFleet runs one part on a stage of its own.
 func (b *bench) measureFleet(ctx context.Context, p part, n int) (rows []row, err error) {
-	s, err := b.stage(n)
+	s, err := b.newStage(n)
 	if err != nil {
 		return nil, err
 	}
@@ -164,34 +165,34 @@ func (b *bench) measureFleet(ctx context.Context, p part, n int) (rows []row, er
 	}
 	for _, node := range s.Nodes() {
 		if node.Worker != nil && node.Worker.Running() {
-			if err := s.tally(ctx, node); err != nil {
+			if err := s.collectBids(ctx, node); err != nil {
 				return nil, err
 			}
 		}
 	}
-	record, err := s.seen.Record(ctx)
+	record, err := s.recorded.Record(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if record.Ever > 0 { // websockets: the recorder has seen no others
-		rows = append(rows, count(p.name+": held twice, ever", n, float64(len(record.Overlaps)), "").exactly(0))
+		rows = append(rows, valueRow(p.name+": held twice, ever", n, float64(len(record.Overlaps)), "").exactly(0))
 	}
-	if all := s.won + s.lost; all > 0 {
-		rows = append(rows, count(p.name+": bids lost", n, 100*s.lost/all, "%").atMost(5))
+	if all := s.bidsWon + s.bidsLost; all > 0 {
+		rows = append(rows, valueRow(p.name+": bids lost", n, 100*s.bidsLost/all, "%").atMost(5))
 	}
 	return rows, nil
 }
 
 func nodeID(i int) string { return fmt.Sprintf("n%d", i+1) }
 
-// lopsided starts the nodes, puts the resources and returns when all are held, nearly all of them by the first node:
+// populateFirstNode starts the nodes, puts the resources and returns when all are held, nearly all of them by the first node:
 // what is measured is how long a dead node's resources take.
-func (s *stage) lopsided(ctx context.Context) error {
-	if err := s.start(ctx, []string{fmt.Sprintf("--weight=%d", cluster.MaxWeight)}, []string{"--weight=1"}); err != nil {
+func (s *stage) populateFirstNode(ctx context.Context) error {
+	if err := s.startNodes(ctx, []string{fmt.Sprintf("--weight=%d", cluster.MaxWeight)}, []string{"--weight=1"}); err != nil {
 		return err
 	}
-	if err := s.put(ctx, s.seen.Address); err != nil {
+	if err := s.putWebsockets(ctx, s.recorded.Address); err != nil {
 		return err
 	}
-	return s.held(ctx, 0)
+	return s.awaitConnections(ctx, 0)
 }

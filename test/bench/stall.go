@@ -12,38 +12,38 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// put is one put and how long it took.
-type put struct {
+// putSample is one put and how long it took.
+type putSample struct {
 	at   time.Time
 	took time.Duration
 }
 
-// revoked is what became of somebody else's puts while leases were revoked.
-type revoked struct {
-	puts         []put
+// revocation is what became of somebody else's puts while leases were revoked.
+type revocation struct {
+	puts         []putSample
 	began, ended time.Time // of the revoking
 }
 
-// stall measures etcd alone: as many keys as there are resources are deleted by revoking their leases, while somebody
+// measureStall measures etcd alone: as many keys as there are resources are deleted by revoking their leases, while somebody
 // puts and three nodes watch. On one lease they go in one step that stops all else; drm puts a thousand on each.
-func stall(ctx context.Context, s *inside) ([]row, error) {
-	many, err := s.revoke(ctx, "many", 1000)
+func measureStall(ctx context.Context, s *inProcessStage) ([]row, error) {
+	many, err := s.measureRevocation(ctx, "many", 1000)
 	if err != nil {
 		return nil, err
 	}
-	one, err := s.revoke(ctx, "one", s.n)
+	one, err := s.measureRevocation(ctx, "one", s.n)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.b.draw("stall", func() chart { return stallChart(s.n, many, one) }); err != nil {
+	if err := s.b.writeChart("stall", func() chart { return stallChart(s.n, many, one) }); err != nil {
 		return nil, err
 	}
-	own := seconds(fmt.Sprintf("%d claims vanish, 1,000 on a lease: slowest put of another", s.n), s.n, many.slowest())
-	return []row{own, seconds("  all of them on one lease", s.n, one.slowest()).against(own)}, nil
+	own := secondsRow(fmt.Sprintf("%d claims vanish, 1,000 on a lease: slowest put of another", s.n), s.n, many.slowestPut())
+	return []row{own, secondsRow("  all of them on one lease", s.n, one.slowestPut()).baselineOf(own)}, nil
 }
 
-// slowest returns how long the slowest put took that was under way meanwhile.
-func (r revoked) slowest() (most time.Duration) {
+// slowestPut returns how long the slowest put took that was under way meanwhile.
+func (r revocation) slowestPut() (most time.Duration) {
 	for _, p := range r.puts {
 		if p.at.Before(r.ended) && p.at.Add(p.took).After(r.began) {
 			most = max(most, p.took)
@@ -52,10 +52,10 @@ func (r revoked) slowest() (most time.Duration) {
 	return most
 }
 
-// revoke puts the keys, so many on a lease, and revokes the leases.
-func (s *inside) revoke(ctx context.Context, name string, perLease int) (r revoked, err error) {
+// measureRevocation puts the keys, so many on a lease, and revokes the leases.
+func (s *inProcessStage) measureRevocation(ctx context.Context, name string, perLease int) (r revocation, err error) {
 	prefix := s.scratch.Prefix + name + "/"
-	leases, err := s.attach(ctx, prefix, perLease)
+	leases, err := s.putOnLeases(ctx, prefix, perLease)
 	if err != nil {
 		return r, err
 	}
@@ -69,12 +69,12 @@ func (s *inside) revoke(ctx context.Context, name string, perLease int) (r revok
 		})
 	}
 	putting, stop := context.WithCancel(ctx)
-	var puts []put
-	group.Go(func() { puts = s.putAlong(putting) })
+	var puts []putSample
+	group.Go(func() { puts = s.probePuts(putting) })
 	defer group.Wait()
 	defer unwatch()
 	defer stop()
-	if err := calm(ctx, 500*time.Millisecond); err != nil {
+	if err := sleep(ctx, 500*time.Millisecond); err != nil {
 		return r, err
 	}
 	r.began = time.Now()
@@ -82,7 +82,7 @@ func (s *inside) revoke(ctx context.Context, name string, perLease int) (r revok
 		return r, err
 	}
 	r.ended = time.Now()
-	if err := calm(ctx, 500*time.Millisecond); err != nil {
+	if err := sleep(ctx, 500*time.Millisecond); err != nil {
 		return r, err
 	}
 	stop()
@@ -93,7 +93,7 @@ func (s *inside) revoke(ctx context.Context, name string, perLease int) (r revok
 }
 
 // revokeAll revokes leases as drm does: eight at a time.
-func (s *inside) revokeAll(ctx context.Context, leases []clientv3.LeaseID) error {
+func (s *inProcessStage) revokeAll(ctx context.Context, leases []clientv3.LeaseID) error {
 	errs := make([]error, len(leases))
 	slots := make(chan struct{}, 8)
 	var group sync.WaitGroup
@@ -110,8 +110,8 @@ func (s *inside) revokeAll(ctx context.Context, leases []clientv3.LeaseID) error
 	return errors.Join(errs...)
 }
 
-// attach puts the keys on leases.
-func (s *inside) attach(ctx context.Context, prefix string, perLease int) (leases []clientv3.LeaseID, err error) {
+// putOnLeases puts the keys on leases.
+func (s *inProcessStage) putOnLeases(ctx context.Context, prefix string, perLease int) (leases []clientv3.LeaseID, err error) {
 	for from := 0; from < s.n; from += perLease {
 		granted, err := s.client.Grant(ctx, 600)
 		if err != nil {
@@ -131,8 +131,8 @@ func (s *inside) attach(ctx context.Context, prefix string, perLease int) (lease
 	return leases, nil
 }
 
-// putAlong puts one key again and again, about each millisecond, until ctx ends.
-func (s *inside) putAlong(ctx context.Context) (puts []put) {
+// probePuts puts one key again and again, about each millisecond, until ctx ends.
+func (s *inProcessStage) probePuts(ctx context.Context) (puts []putSample) {
 	again := time.NewTicker(time.Millisecond)
 	defer again.Stop()
 	for {
@@ -140,7 +140,7 @@ func (s *inside) putAlong(ctx context.Context) (puts []put) {
 		if _, err := s.client.Put(ctx, s.scratch.Prefix+"along", ""); err != nil {
 			return puts // ctx has ended, or the part fails otherwise too
 		}
-		puts = append(puts, put{at, time.Since(at)})
+		puts = append(puts, putSample{at, time.Since(at)})
 		select {
 		case <-again.C:
 		case <-ctx.Done():

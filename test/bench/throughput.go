@@ -26,13 +26,13 @@ import (
 // feedRounds is how often each way is measured, in turns: others use the machine as well, and the middle one counts.
 const feedRounds = 5
 
-// trip is how one feed went.
-type trip struct {
-	took, processor time.Duration
+// feedResult is how one feed went.
+type feedResult struct {
+	took, cpu time.Duration
 }
 
-// flow sends a feed through a websocket to each of two sinks, and to a program that does nothing but read it.
-func flow(ctx context.Context, s *stage) ([]row, error) {
+// measureThroughput sends a feed through a websocket to each of two sinks, and to a program that does nothing but read it.
+func measureThroughput(ctx context.Context, s *stage) ([]row, error) {
 	h, address, err := startListener(roleFeeder)
 	if err != nil {
 		return nil, err
@@ -42,13 +42,13 @@ func flow(ctx context.Context, s *stage) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &pipe{stage: s, node: node, address: address}
-	var bare, stdout, posted []trip
+	p := &feedRunner{stage: s, node: node, address: address}
+	var bare, stdout, posted []feedResult
 	for range feedRounds {
 		for _, way := range []struct {
-			runs *[]trip
-			feed func(context.Context) (trip, error)
-		}{{&bare, p.bare}, {&stdout, p.stdout}, {&posted, p.http}} {
+			runs *[]feedResult
+			feed func(context.Context) (feedResult, error)
+		}{{&bare, p.runBareReader}, {&stdout, p.runStdoutSink}, {&posted, p.runHTTPSink}} {
 			r, err := way.feed(ctx)
 			if err != nil {
 				return nil, fmt.Errorf("%w\n%s", err, node.Tail())
@@ -56,52 +56,52 @@ func flow(ctx context.Context, s *stage) ([]row, error) {
 			*way.runs = append(*way.runs, r)
 		}
 	}
-	plain := middle(bare)
-	rows := append(rateTrip("a loop of ReadMessage alone", plain),
-		count("  its share of a core; with less, the feeder sets the pace", 1, plain.processor.Seconds()/plain.took.Seconds(), "").atLeast(0.9),
-		count("  its slowest round / its fastest", 1, bare[feedRounds-1].took.Seconds()/bare[0].took.Seconds(), ""))
-	compare := func(what string, r trip, goal float64) {
-		rows = append(append(rows, rateTrip(what, r)...), count("  rate / that of the loop", 1, plain.took.Seconds()/r.took.Seconds(), "").atLeast(goal))
+	plain := medianResult(bare)
+	rows := append(throughputRows("a loop of ReadMessage alone", plain),
+		valueRow("  its share of a core; with less, the feeder sets the pace", 1, plain.cpu.Seconds()/plain.took.Seconds(), "").atLeast(0.9),
+		valueRow("  its slowest round / its fastest", 1, bare[feedRounds-1].took.Seconds()/bare[0].took.Seconds(), ""))
+	compare := func(what string, r feedResult, goal float64) {
+		rows = append(append(rows, throughputRows(what, r)...), valueRow("  rate / that of the loop", 1, plain.took.Seconds()/r.took.Seconds(), "").atLeast(goal))
 	}
-	compare("messages of 256 B from a websocket to standard output, one node", middle(stdout), 0.8)
-	compare("the same to an http sink, 100 in a request", middle(posted), 0.6)
+	compare("messages of 256 B from a websocket to standard output, one node", medianResult(stdout), 0.8)
+	compare("the same to an http sink, 100 in a request", medianResult(posted), 0.6)
 	return rows, nil
 }
 
-// rateTrip returns the rate of messages, and the processor time for each.
-func rateTrip(what string, r trip) []row {
+// throughputRows returns the rate of messages, and the processor time for each.
+func throughputRows(what string, r feedResult) []row {
 	return []row{
-		perSecond(what, 1, feedSize, r.took),
-		count("  processor time for each", 1, float64(r.processor.Nanoseconds())/1e3/feedSize, "µs"),
+		rateRow(what, 1, feedSize, r.took),
+		valueRow("  processor time for each", 1, float64(r.cpu.Nanoseconds())/1e3/feedSize, "µs"),
 	}
 }
 
-// middle sorts the trips by duration and returns the median.
-func middle(runs []trip) trip {
-	slices.SortFunc(runs, func(a, b trip) int { return int(a.took - b.took) })
+// medianResult sorts the trips by duration and returns the median.
+func medianResult(runs []feedResult) feedResult {
+	slices.SortFunc(runs, func(a, b feedResult) int { return int(a.took - b.took) })
 	return runs[len(runs)/2]
 }
 
-// pipe is a node between a feeder and where the feed goes.
-type pipe struct {
+// feedRunner is a node between a feeder and where the feed goes.
+type feedRunner struct {
 	*stage
 	node    *fleet.Node
 	address string // of the feeder
 	feeds   int    // that were opened so far
 }
 
-func (p *pipe) name() string { p.feeds++; return fmt.Sprint("feed-", p.feeds) }
+func (p *feedRunner) nextFeedName() string { p.feeds++; return fmt.Sprint("feed-", p.feeds) }
 
-func (p *pipe) url(name string) string { return "ws://" + p.address + "/feed/" + name }
+func (p *feedRunner) url(name string) string { return "ws://" + p.address + "/feed/" + name }
 
-// arrived asks the feeder what has come of a feed; with whole, once all of it has.
-func (p *pipe) arrived(ctx context.Context, name, whole string) (a arrivals, err error) {
-	return a, remote{p.address}.ask(ctx, http.MethodGet, "/arrivals/"+name+"?whole="+whole, &a)
+// fetchArrivals asks the feeder what has come of a feed; with whole, once all of it has.
+func (p *feedRunner) fetchArrivals(ctx context.Context, name, whole string) (a arrivals, err error) {
+	return a, receiverClient{p.address}.call(ctx, http.MethodGet, "/arrivals/"+name+"?whole="+whole, &a)
 }
 
-// bare has the plain program read a feed.
-func (p *pipe) bare(ctx context.Context) (r trip, err error) {
-	name := p.name()
+// runBareReader has the plain program read a feed.
+func (p *feedRunner) runBareReader(ctx context.Context) (r feedResult, err error) {
+	name := p.nextFeedName()
 	h, err := startHelper(roleReader, p.url(name))
 	if err != nil {
 		return r, err
@@ -111,22 +111,22 @@ func (p *pipe) bare(ctx context.Context) (r trip, err error) {
 	if err := json.NewDecoder(h.stdout).Decode(&came); err != nil {
 		return r, fmt.Errorf("read what the plain program says: %w", err)
 	}
-	r.processor = fleet.ProcessorTime(h.cmd.Process.Pid)
-	fed, err := p.arrived(ctx, name, "")
+	r.cpu = fleet.ProcessorTime(h.cmd.Process.Pid)
+	fed, err := p.fetchArrivals(ctx, name, "")
 	r.took = came.Ended.Sub(fed.Began)
-	return r, errors.Join(err, came.complete())
+	return r, errors.Join(err, came.checkComplete())
 }
 
-// stdout has the node write a feed to its standard output, which is a file.
-func (p *pipe) stdout(ctx context.Context) (trip, error) {
-	name, log := p.name(), p.node.LogPath()
+// runStdoutSink has the node write a feed to its standard output, which is a file.
+func (p *feedRunner) runStdoutSink(ctx context.Context) (feedResult, error) {
+	name, log := p.nextFeedName(), p.node.LogPath()
 	info, err := os.Stat(log)
 	if err != nil {
-		return trip{}, fmt.Errorf("read log: %w", err)
+		return feedResult{}, fmt.Errorf("read log: %w", err)
 	}
-	return p.through(ctx, name, `{"type": "stdout"}`, func() (came arrivals, err error) {
-		last := message(feedSize - 1)
-		if err := poll(ctx, "the last message", func() (bool, error) { return written(log, info.Size(), last) }); err != nil {
+	return p.runResource(ctx, name, `{"type": "stdout"}`, func() (came arrivals, err error) {
+		last := feedMessage(feedSize - 1)
+		if err := waitFor(ctx, "the last message", func() (bool, error) { return tailContains(log, info.Size(), last) }); err != nil {
 			return came, err
 		}
 		came.Ended = time.Now()
@@ -134,22 +134,22 @@ func (p *pipe) stdout(ctx context.Context) (trip, error) {
 		if err != nil {
 			return came, fmt.Errorf("read log: %w", err)
 		}
-		came.take(text[info.Size():])
-		fed, err := p.arrived(ctx, name, "")
+		came.record(text[info.Size():])
+		fed, err := p.fetchArrivals(ctx, name, "")
 		came.Began = fed.Began
 		return came, errors.Join(err, os.Truncate(log, info.Size())) // or the kernel writes it to disk during later rounds
 	})
 }
 
-// http has the node post a feed back to the feeder.
-func (p *pipe) http(ctx context.Context) (trip, error) {
-	name := p.name()
+// runHTTPSink has the node post a feed back to the feeder.
+func (p *feedRunner) runHTTPSink(ctx context.Context) (feedResult, error) {
+	name := p.nextFeedName()
 	sink := fmt.Sprintf(`{"type": "http", "url": "http://%s/take/%s", "batch": {"max": 100}}`, p.address, name)
-	return p.through(ctx, name, sink, func() (arrivals, error) { return p.arrived(ctx, name, "yes") })
+	return p.runResource(ctx, name, sink, func() (arrivals, error) { return p.fetchArrivals(ctx, name, "yes") })
 }
 
-// through puts a resource that opens a feed, and deletes it when all has arrived.
-func (p *pipe) through(ctx context.Context, name, sink string, arrived func() (arrivals, error)) (r trip, err error) {
+// runResource puts a resource that opens a feed, and deletes it when all has arrived.
+func (p *feedRunner) runResource(ctx context.Context, name, sink string, arrived func() (arrivals, error)) (r feedResult, err error) {
 	path := cluster.ResourcePath(cluster.Key{Kind: "websocket", ID: name})
 	before := fleet.ProcessorTime(p.node.Worker.PID)
 	if err := p.Put(ctx, path, fmt.Sprintf(`{"url": %q, "sink": %s}`, p.url(name), sink)); err != nil {
@@ -159,8 +159,8 @@ func (p *pipe) through(ctx context.Context, name, sink string, arrived func() (a
 	if err != nil {
 		return r, err
 	}
-	r.took, r.processor = came.Ended.Sub(came.Began), fleet.ProcessorTime(p.node.Worker.PID)-before
-	return r, errors.Join(came.complete(), p.Delete(ctx, path))
+	r.took, r.cpu = came.Ended.Sub(came.Began), fleet.ProcessorTime(p.node.Worker.PID)-before
+	return r, errors.Join(came.checkComplete(), p.Delete(ctx, path))
 }
 
 const (
@@ -168,8 +168,8 @@ const (
 	feedBytes = 256     // of each
 )
 
-// message is the one of a number, JSON of feedBytes.
-func message(number int) []byte {
+// feedMessage is the one of a number, JSON of feedBytes.
+func feedMessage(number int) []byte {
 	head := fmt.Appendf(nil, `{"number":%07d,"pad":"`, number+1_000_000) // as JSON has no leading zeros
 	return append(append(head, bytes.Repeat([]byte("x"), feedBytes-len(head)-2)...), `"}`...)
 }
@@ -182,8 +182,8 @@ type arrivals struct {
 	seen [feedSize]bool
 }
 
-// take notes all messages of a text, whatever they are wrapped in.
-func (a *arrivals) take(text []byte) {
+// record notes all messages of a text, whatever they are wrapped in.
+func (a *arrivals) record(text []byte) {
 	for {
 		_, rest, found := bytes.Cut(text, []byte(`{"number":`))
 		if !found || len(rest) < 7 {
@@ -202,8 +202,8 @@ func (a *arrivals) take(text []byte) {
 	}
 }
 
-// complete tells what is wrong unless each message has come once.
-func (a *arrivals) complete() error {
+// checkComplete tells what is wrong unless each message has come once.
+func (a *arrivals) checkComplete() error {
 	if a.Came != feedSize || a.Twice != 0 {
 		return fmt.Errorf("%d of %d messages came, %d of them twice", a.Came, feedSize, a.Twice)
 	}
@@ -215,7 +215,7 @@ func (a *arrivals) complete() error {
 var feedFrames = sync.OnceValue(func() (frames []byte) {
 	const finalText, length16 = 0x81, 126 // RFC 6455, section 5.2
 	for i := range feedSize {
-		frames = append(append(frames, finalText, length16, feedBytes>>8, feedBytes&0xff), message(i)...)
+		frames = append(append(frames, finalText, length16, feedBytes>>8, feedBytes&0xff), feedMessage(i)...)
 	}
 	return frames
 })
@@ -223,26 +223,26 @@ var feedFrames = sync.OnceValue(func() (frames []byte) {
 // feeder sends a feed to each client that opens it, and receives the messages again by POST.
 type feeder struct {
 	mu    sync.Mutex
-	feeds map[string]*fed
+	feeds map[string]*feedState
 	body  bytes.Buffer // of the last POST; the feeder shares the cores with the node, so it makes no garbage
 }
 
-// fed is a feed by its name, known from the first time that somebody speaks of it.
-type fed struct {
+// feedState is a feed by its name, known from the first time that somebody speaks of it.
+type feedState struct {
 	arrivals
-	whole chan struct{} // closed when all has come by POST
+	done chan struct{} // closed when all has come by POST
 }
 
-// of returns the feed that a request is about; the caller holds the mutex.
-func (f *feeder) of(q *http.Request) *fed {
+// stateOf returns the feed that a request is about; the caller holds the mutex.
+func (f *feeder) stateOf(q *http.Request) *feedState {
 	name := q.PathValue("name")
 	if f.feeds[name] == nil {
-		f.feeds[name] = &fed{whole: make(chan struct{})}
+		f.feeds[name] = &feedState{done: make(chan struct{})}
 	}
 	return f.feeds[name]
 }
 
-func (f *feeder) feed(w http.ResponseWriter, q *http.Request) {
+func (f *feeder) serveFeed(w http.ResponseWriter, q *http.Request) {
 	upgrader := websocket.Upgrader{}
 	conn, err := upgrader.Upgrade(w, q, nil)
 	if err != nil {
@@ -251,7 +251,7 @@ func (f *feeder) feed(w http.ResponseWriter, q *http.Request) {
 	defer conn.Close()
 	frames := feedFrames()
 	f.mu.Lock()
-	f.of(q).Began = time.Now()
+	f.stateOf(q).Began = time.Now()
 	f.mu.Unlock()
 	_, err = conn.NetConn().Write(frames)
 	for err == nil { // whoever has opened it closes it
@@ -259,30 +259,30 @@ func (f *feeder) feed(w http.ResponseWriter, q *http.Request) {
 	}
 }
 
-func (f *feeder) take(_ http.ResponseWriter, q *http.Request) {
+func (f *feeder) servePost(_ http.ResponseWriter, q *http.Request) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.body.Reset()
 	if _, err := f.body.ReadFrom(q.Body); err != nil {
 		return
 	}
-	fed := f.of(q)
+	fed := f.stateOf(q)
 	before := fed.Came
-	fed.take(f.body.Bytes())
+	fed.record(f.body.Bytes())
 	if fed.Came == feedSize && before < feedSize {
 		fed.Ended = time.Now()
-		close(fed.whole)
+		close(fed.done)
 	}
 }
 
-// answer tells what has come of a feed; with ?whole once all of it has.
-func (f *feeder) answer(w http.ResponseWriter, q *http.Request) {
+// serveArrivals tells what has come of a feed; with ?whole once all of it has.
+func (f *feeder) serveArrivals(w http.ResponseWriter, q *http.Request) {
 	f.mu.Lock()
-	fed := f.of(q)
+	fed := f.stateOf(q)
 	f.mu.Unlock()
 	if q.FormValue("whole") != "" {
 		select {
-		case <-fed.whole:
+		case <-fed.done:
 		case <-q.Context().Done():
 			return
 		}
@@ -294,11 +294,11 @@ func (f *feeder) answer(w http.ResponseWriter, q *http.Request) {
 
 // serveFeeder listens until its standard input ends.
 func serveFeeder(address func(string), until io.Reader) error {
-	f := &feeder{feeds: map[string]*fed{}}
+	f := &feeder{feeds: map[string]*feedState{}}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /feed/{name}", f.feed)
-	mux.HandleFunc("POST /take/{name}", f.take)
-	mux.HandleFunc("GET /arrivals/{name}", f.answer)
+	mux.HandleFunc("GET /feed/{name}", f.serveFeed)
+	mux.HandleFunc("POST /take/{name}", f.servePost)
+	mux.HandleFunc("GET /arrivals/{name}", f.serveArrivals)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err

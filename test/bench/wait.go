@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// calm waits, while nothing is to happen.
-func calm(ctx context.Context, d time.Duration) error {
+// sleep waits, while nothing is to happen.
+func sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -22,9 +22,9 @@ func calm(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// poll asks again and again for what nothing tells of.
-func poll(ctx context.Context, what string, reached func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
+// waitFor asks again and again for what nothing tells of.
+func waitFor(ctx context.Context, what string, reached func() (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	again := time.NewTicker(5 * time.Millisecond)
 	defer again.Stop()
@@ -40,8 +40,8 @@ func poll(ctx context.Context, what string, reached func() (bool, error)) error 
 	}
 }
 
-// written tells whether a text is what a node has written last, of what follows an offset.
-func written(path string, from int64, text []byte) (bool, error) {
+// tailContains tells whether a text is what a node has written last, of what follows an offset.
+func tailContains(path string, from int64, text []byte) (bool, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return false, err
@@ -65,7 +65,7 @@ func pollUntil(ctx context.Context, done func() (bool, error)) error {
 		if ok, err := done(); ok || err != nil {
 			return err
 		}
-		if err := calm(ctx, 2*time.Millisecond); err != nil {
+		if err := sleep(ctx, 2*time.Millisecond); err != nil {
 			return err
 		}
 	}

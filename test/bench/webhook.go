@@ -24,29 +24,29 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// hooks is a cluster of its own for one part about webhooks: "drm run" processes, a prefix in etcd, and a receiver, a
+// webhookStage is a cluster of its own for one part about webhooks: "drm run" processes, a prefix in etcd, and a receiver, a
 // process as well. Every webhook has a topic of its own.
-type hooks struct {
+type webhookStage struct {
 	*fleet.Fleet
-	b    *bench
-	n    int // webhooks
-	to   remote
-	load *loader
+	b        *bench
+	n        int // webhooks
+	receiver receiverClient
+	load     *loader
 
 	connection string // of the specs; empty: the default
 
-	helper *helper // the receiver
+	process *helper // the receiver
 }
 
-// measureHooks runs one part on a stage of its own. Whatever it does, no event may come twice: only etcd and nodes are
+// measureWebhooks runs one part on a stage of its own. Whatever it does, no event may come twice: only etcd and nodes are
 // troubled.
-func (b *bench) measureHooks(ctx context.Context, p part, n int) (rows []row, err error) {
-	h, err := b.hooks(n)
+func (b *bench) measureWebhooks(ctx context.Context, p part, n int) (rows []row, err error) {
+	h, err := b.newWebhookStage(n)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, h.close()) }()
-	rows, err = p.hooks(ctx, h)
+	rows, err = p.webhooks(ctx, h)
 	if err != nil {
 		var tails []string
 		for _, node := range h.Nodes() {
@@ -54,23 +54,24 @@ func (b *bench) measureHooks(ctx context.Context, p part, n int) (rows []row, er
 		}
 		return nil, fmt.Errorf("%w\n%s", err, strings.Join(tails, "\n"))
 	}
-	seen, err := h.to.came(ctx, 0)
-	return append(rows, count(p.name+": events that came twice", n, float64(seen.Twice), "").exactly(0)), err
+	seen, err := h.receiver.awaitPosts(ctx, 0)
+	return append(rows, valueRow(p.name+": events that came twice", n, float64(seen.Twice), "").exactly(0)), err
 }
 
-func (b *bench) hooks(n int) (h *hooks, err error) {
-	b.stages++
-	h = &hooks{b: b, n: n}
-	if h.helper, h.to.address, err = startListener(roleReceiver); err != nil {
+func (b *bench) newWebhookStage(n int) (h *webhookStage, err error) {
+	b.stageCount++
+	h = &webhookStage{b: b, n: n}
+	h.process, h.receiver.address, err = startListener(roleReceiver)
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
 		if err != nil {
-			h.helper.close()
+			h.process.close()
 		}
 	}()
-	prefix := fmt.Sprintf("/bench%d/", b.stages)
-	dir := filepath.Join(b.dir, fmt.Sprintf("stage%d", b.stages))
+	prefix := fmt.Sprintf("/bench%d/", b.stageCount)
+	dir := filepath.Join(b.dir, fmt.Sprintf("stage%d", b.stageCount))
 	if err = os.Mkdir(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("prepare: %w", err)
 	}
@@ -86,24 +87,24 @@ func (b *bench) hooks(n int) (h *hooks, err error) {
 	return h, err
 }
 
-func (h *hooks) close() error {
+func (h *webhookStage) close() error {
 	h.Fleet.Close()
-	h.helper.close()
+	h.process.close()
 	return h.load.store.Close()
 }
 
 func hookKey(i int) cluster.Key { return cluster.Key{Kind: webhook.Kind, ID: fmt.Sprintf("h%d", i)} }
 
-// put puts the webhooks, with the defaults of a spec: effectively_once, four requests at a time.
-func (h *hooks) put(ctx context.Context) error {
-	_, port, _ := strings.Cut(h.to.address, ":")
+// putWebhooks puts the webhooks, with the defaults of a spec: effectively_once, four requests at a time.
+func (h *webhookStage) putWebhooks(ctx context.Context) error {
+	_, port, _ := strings.Cut(h.receiver.address, ":")
 	specs, more := map[string]string{}, ""
-	if h.connection != "" && (h.b.program != h.b.earlier || hasConnectionField(ctx, h.b.earlier)) {
+	if h.connection != "" && (h.b.program != h.b.earlierProgram || hasConnectionField(ctx, h.b.earlierProgram)) {
 		more = fmt.Sprintf(`, "connection": %q`, h.connection)
 	}
 	for i := range h.n {
 		specs[cluster.ResourcePath(hookKey(i))] = fmt.Sprintf(
-			`{"url": %q, "topics": [%q], "start": "oldest", "network": {"allow_http": true, "ports": [%s]}%s}`, h.to.url(hookKey(i).ID), topic(i), port, more)
+			`{"url": %q, "topics": [%q], "start": "oldest", "network": {"allow_http": true, "ports": [%s]}%s}`, h.receiver.url(hookKey(i).ID), topic(i), port, more)
 	}
 	return h.PutAll(ctx, specs)
 }
@@ -112,9 +113,9 @@ func (h *hooks) put(ctx context.Context) error {
 // resource trim the log.
 const webhookClaims = "claims/webhook/"
 
-// claimed returns once all webhooks are held.
-func (h *hooks) claimed(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
+// awaitClaims returns once all webhooks are held.
+func (h *webhookStage) awaitClaims(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	watching := h.Client.Watch(clientv3.WithRequireLeader(ctx), h.Prefix+webhookClaims, clientv3.WithPrefix())
 	for {
@@ -129,21 +130,21 @@ func (h *hooks) claimed(ctx context.Context) error {
 }
 
 const (
-	// posters is how many requests the plain program has under way at a time: as many as a node to one host, at the
+	// postConcurrency is how many requests the plain program has under way at a time: as many as a node to one host, at the
 	// most.
-	posters = 256
-	// each is how many events a webhook is given to deliver as fast as it can.
-	each = 50
+	postConcurrency = 256
+	// eventsPerWebhook is how many events a webhook is given to deliver as fast as it can.
+	eventsPerWebhook = 50
 )
 
-// deliveries measures both connection modes, each with a cluster and a receiver of its own.
-func deliveries(ctx context.Context, h *hooks) ([]row, error) {
+// measureDeliveries measures both connection modes, each with a cluster and a receiver of its own.
+func measureDeliveries(ctx context.Context, h *webhookStage) ([]row, error) {
 	reuse, err := h.measureMode(ctx, post.Reuse, "a plain keep-alive POST loop", 0.45)
 	if err != nil {
 		return nil, err
 	}
 	h.Fleet.Close()
-	fresh, err := h.b.measureHooks(ctx, part{name: "fresh", hooks: func(ctx context.Context, h *hooks) ([]row, error) {
+	fresh, err := h.b.measureWebhooks(ctx, part{name: "fresh", webhooks: func(ctx context.Context, h *webhookStage) ([]row, error) {
 		return h.measureMode(ctx, post.Fresh, "a plain POST loop with a connection for each request", 0.6)
 	}}, h.n)
 	return append(reuse, fresh...), err
@@ -151,53 +152,53 @@ func deliveries(ctx context.Context, h *hooks) ([]row, error) {
 
 // measureMode compares one node that delivers a backlog with a plain program that uses connections alike, and measures
 // the delivery lag at half of the node's rate.
-func (h *hooks) measureMode(ctx context.Context, mode, baseline string, goal float64) ([]row, error) {
+func (h *webhookStage) measureMode(ctx context.Context, mode, baseline string, goal float64) ([]row, error) {
 	h.connection = mode
-	plain, plainUse, err := h.plain(ctx, baseline)
+	plain, plainUse, err := h.measurePlainLoop(ctx, baseline)
 	if err != nil {
 		return nil, err
 	}
-	own, use, err := h.guarded(ctx, each*h.n)
+	own, use, err := h.measureNode(ctx, eventsPerWebhook*h.n)
 	if err != nil {
 		return nil, err
 	}
-	again, againUse, err := h.plain(ctx, baseline) // before and after, since a shared machine's speed drifts
+	again, againUse, err := h.measurePlainLoop(ctx, baseline) // before and after, since a shared machine's speed drifts
 	if err != nil {
 		return nil, err
 	}
 	plain.Value, plainUse.Value = (plain.Value+again.Value)/2, (plainUse.Value+againUse.Value)/2
-	n, err := h.load.trickle(ctx, own.Value/2, h.n, 10*time.Second)
+	n, err := h.load.publishAtRate(ctx, own.Value/2, h.n, 10*time.Second)
 	if err != nil {
 		return nil, err
 	}
-	half, err := h.to.came(ctx, n)
+	half, err := h.receiver.awaitPosts(ctx, n)
 	if err != nil {
 		return nil, err
 	}
 	lag := measure.SpreadOf(half.Lags)
 	return []row{
-		own, plain.against(own), count("  "+mode+" / plain loop", h.n, own.Value/plain.Value, "").atLeast(goal),
-		use, plainUse.against(use),
-		seconds(fmt.Sprintf("  lag from publishing to the POST at half of that rate, %.0f events a second: p50", own.Value/2), h.n, lag.P50),
-		seconds("  p99", h.n, lag.P99),
-		seconds("  longest", h.n, lag.Max),
+		own, plain.baselineOf(own), valueRow("  "+mode+" / plain loop", h.n, own.Value/plain.Value, "").atLeast(goal),
+		use, plainUse.baselineOf(use),
+		secondsRow(fmt.Sprintf("  lag from publishing to the POST at half of that rate, %.0f events a second: p50", own.Value/2), h.n, lag.P50),
+		secondsRow("  p99", h.n, lag.P99),
+		secondsRow("  longest", h.n, lag.Max),
 	}, nil
 }
 
-// portUse delivers 2,000 events a second to one host for two minutes, each on a fresh connection, and counts the node's
+// measurePortUse delivers 2,000 events a second to one host for two minutes, each on a fresh connection, and counts the node's
 // ports that wait in TIME_WAIT at the end. Linux has 28,000 for one host, and holds each for a minute.
-func portUse(ctx context.Context, h *hooks) ([]row, error) {
-	if err := h.put(ctx); err != nil {
+func measurePortUse(ctx context.Context, h *webhookStage) ([]row, error) {
+	if err := h.putWebhooks(ctx); err != nil {
 		return nil, err
 	}
 	if _, err := h.Start(ctx, nodeID(0)); err != nil {
 		return nil, err
 	}
-	n, err := h.load.trickle(ctx, 2000, h.n, 2*time.Minute)
+	n, err := h.load.publishAtRate(ctx, 2000, h.n, 2*time.Minute)
 	if err != nil {
 		return nil, err
 	}
-	all, err := h.to.came(ctx, n)
+	all, err := h.receiver.awaitPosts(ctx, n)
 	if err != nil {
 		return nil, err
 	}
@@ -206,49 +207,49 @@ func portUse(ctx context.Context, h *hooks) ([]row, error) {
 		return nil, err
 	}
 	const timeWait = "06"
-	waiting := strings.Count(string(sockets), fmt.Sprintf(":%04X %s ", netip.MustParseAddrPort(h.to.address).Port(), timeWait))
+	waiting := strings.Count(string(sockets), fmt.Sprintf(":%04X %s ", netip.MustParseAddrPort(h.receiver.address).Port(), timeWait))
 	return []row{
-		perSecond("deliveries on fresh connections, for two minutes", h.n, all.Posts, all.Last.Sub(all.First)),
-		count("  the node's ports in TIME_WAIT at the end", h.n, float64(waiting), "").atMost(1000),
+		rateRow("deliveries on fresh connections, for two minutes", h.n, all.Posts, all.Last.Sub(all.First)),
+		valueRow("  the node's ports in TIME_WAIT at the end", h.n, float64(waiting), "").atMost(1000),
 	}, nil
 }
 
-// guarded has one node deliver what was published before it started, and tells how fast that went and what it used.
-func (h *hooks) guarded(ctx context.Context, posts int) (rate, use row, err error) {
+// measureNode has one node deliver what was published before it started, and tells how fast that went and what it used.
+func (h *webhookStage) measureNode(ctx context.Context, posts int) (rate, use row, err error) {
 	if err := h.load.fill(ctx, posts, h.n); err != nil {
 		return rate, use, err
 	}
-	if err := h.put(ctx); err != nil {
+	if err := h.putWebhooks(ctx); err != nil {
 		return rate, use, err
 	}
 	node, err := h.Start(ctx, nodeID(0))
 	if err != nil {
 		return rate, use, err
 	}
-	return h.pace(ctx, "connection "+h.connection+": deliveries, effectively_once, 1 KiB, one node", "  the node's processor time for each", posts, node.Worker.PID)
+	return h.measureRate(ctx, "connection "+h.connection+": deliveries, effectively_once, 1 KiB, one node", "  the node's processor time for each", posts, node.Worker.PID)
 }
 
-// plain has the plain program call the receiver as often as the webhooks will.
-func (h *hooks) plain(ctx context.Context, what string) (rate, use row, err error) {
-	posts := each * h.n
-	poster, err := startHelper(rolePoster, h.to.address, fmt.Sprint(posters), fmt.Sprint(posts), fmt.Sprint(h.connection == post.Fresh))
+// measurePlainLoop has the plain program call the receiver as often as the webhooks will.
+func (h *webhookStage) measurePlainLoop(ctx context.Context, what string) (rate, use row, err error) {
+	posts := eventsPerWebhook * h.n
+	poster, err := startHelper(rolePoster, h.receiver.address, fmt.Sprint(postConcurrency), fmt.Sprint(posts), fmt.Sprint(h.connection == post.Fresh))
 	if err != nil {
 		return rate, use, err
 	}
 	defer poster.close()
-	return h.pace(ctx, what, "  the plain program's processor time for each", posts, poster.cmd.Process.Pid)
+	return h.measureRate(ctx, what, "  the plain program's processor time for each", posts, poster.cmd.Process.Pid)
 }
 
-// pace tells how many POSTs a second come from a process, and how much processor time it uses for each, once a tenth of
+// measureRate tells how many POSTs a second come from a process, and how much processor time it uses for each, once a tenth of
 // them has come: what a program does to start, and a node to take a thousand webhooks, is no part of a POST. The
 // receiver begins anew afterwards.
-func (h *hooks) pace(ctx context.Context, what, uses string, posts, pid int) (rate, use row, err error) {
-	begun, err := h.to.came(ctx, posts/10)
+func (h *webhookStage) measureRate(ctx context.Context, what, uses string, posts, pid int) (rate, use row, err error) {
+	begun, err := h.receiver.awaitPosts(ctx, posts/10)
 	if err != nil {
 		return rate, use, err
 	}
 	before := fleet.ProcessorTime(pid)
-	all, err := h.to.came(ctx, posts)
+	all, err := h.receiver.awaitPosts(ctx, posts)
 	if err != nil {
 		return rate, use, err
 	}
@@ -257,26 +258,26 @@ func (h *hooks) pace(ctx context.Context, what, uses string, posts, pid int) (ra
 		return rate, use, fmt.Errorf("%s: %d events came twice", what, all.Twice)
 	}
 	what = fmt.Sprintf("%s; %d at a time at the most", what, all.Most)
-	return perSecond(what, h.n, done, all.Last.Sub(begun.Last)), count(uses, h.n, float64(used.Microseconds())/float64(done), "µs"), h.to.reset(ctx)
+	return rateRow(what, h.n, done, all.Last.Sub(begun.Last)), valueRow(uses, h.n, float64(used.Microseconds())/float64(done), "µs"), h.receiver.reset(ctx)
 }
 
 // idleHooks: what webhooks cost for which nothing is published.
-func idleHooks(ctx context.Context, h *hooks) ([]row, error) {
+func measureIdleWebhooks(ctx context.Context, h *webhookStage) ([]row, error) {
 	const span = 15 * time.Second
 	if _, err := h.Start(ctx, nodeID(0)); err != nil {
 		return nil, err
 	}
-	if err := calm(ctx, idle); err != nil {
+	if err := sleep(ctx, idleDelay); err != nil {
 		return nil, err
 	}
 	empty := h.rss()
-	if err := h.put(ctx); err != nil {
+	if err := h.putWebhooks(ctx); err != nil {
 		return nil, err
 	}
-	if err := h.claimed(ctx); err != nil {
+	if err := h.awaitClaims(ctx); err != nil {
 		return nil, err
 	}
-	if err := calm(ctx, idle); err != nil {
+	if err := sleep(ctx, idleDelay); err != nil {
 		return nil, err
 	}
 	full := h.rss()
@@ -284,7 +285,7 @@ func idleHooks(ctx context.Context, h *hooks) ([]row, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read revision: %w", err)
 	}
-	if err := calm(ctx, span); err != nil {
+	if err := sleep(ctx, span); err != nil {
 		return nil, err
 	}
 	after, err := h.Client.Get(ctx, h.Prefix)
@@ -292,12 +293,12 @@ func idleHooks(ctx context.Context, h *hooks) ([]row, error) {
 		return nil, fmt.Errorf("read revision: %w", err)
 	}
 	return []row{
-		count(fmt.Sprintf("idle webhooks: writes to etcd in %v", span), h.n, float64(after.Header.Revision-before.Header.Revision), "").exactly(0),
-		count("  memory of each, on its holder", h.n, float64(full-empty)/float64(h.n)/(1<<10), "KiB"),
+		valueRow(fmt.Sprintf("idle webhooks: writes to etcd in %v", span), h.n, float64(after.Header.Revision-before.Header.Revision), "").exactly(0),
+		valueRow("  memory of each, on its holder", h.n, float64(full-empty)/float64(h.n)/(1<<10), "KiB"),
 	}, nil
 }
 
-func (h *hooks) rss() (sum int64) {
+func (h *webhookStage) rss() (sum int64) {
 	for _, n := range h.Nodes() {
 		sum += n.Supervisor.RSS() + n.Worker.RSS()
 	}
@@ -308,15 +309,15 @@ func (h *hooks) rss() (sum int64) {
 const backlog = 10_000
 
 // resume: the holder dies with undelivered events, some of them on their way: what it has sent was answered by nobody.
-func resume(ctx context.Context, h *hooks) ([]row, error) {
-	if err := errors.Join(h.to.mute(ctx), h.put(ctx)); err != nil {
+func measureResume(ctx context.Context, h *webhookStage) ([]row, error) {
+	if err := errors.Join(h.receiver.mute(ctx), h.putWebhooks(ctx)); err != nil {
 		return nil, err
 	}
 	first, err := h.Start(ctx, nodeID(0), fmt.Sprintf("--weight=%d", cluster.MaxWeight))
 	if err != nil {
 		return nil, err
 	}
-	if err := h.claimed(ctx); err != nil {
+	if err := h.awaitClaims(ctx); err != nil {
 		return nil, err
 	}
 	if err := h.load.fill(ctx, backlog, h.n); err != nil {
@@ -326,16 +327,16 @@ func resume(ctx context.Context, h *hooks) ([]row, error) {
 		return nil, err
 	}
 	// No more than a client's connections carry. A webhook gets several at once, so that up to three may be left over.
-	if _, err := h.to.came(ctx, min(4*h.n, posters-3)); err != nil {
+	if _, err := h.receiver.awaitPosts(ctx, min(4*h.n, postConcurrency-3)); err != nil {
 		return nil, err
 	}
-	watching, stop := context.WithTimeout(ctx, within)
+	watching, stop := context.WithTimeout(ctx, waitTimeout)
 	defer stop()
 	claims := h.Client.Watch(clientv3.WithRequireLeader(watching), h.Prefix+webhookClaims, clientv3.WithPrefix(), clientv3.WithFilterDelete())
 	first.Worker.Kill()
-	before, err := h.to.came(ctx, 0)
+	before, err := h.receiver.awaitPosts(ctx, 0)
 	if err == nil {
-		err = h.to.unmute(ctx)
+		err = h.receiver.unmute(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -347,34 +348,34 @@ func resume(ctx context.Context, h *hooks) ([]row, error) {
 			return nil, fmt.Errorf("watch claims: %w", errors.Join(answer.Err(), watching.Err()))
 		}
 		for _, e := range answer.Events {
-			claimed[runOf(path.Base(string(e.Kv.Key)), fmt.Sprint(e.Kv.ModRevision))] = time.Now()
+			claimed[runKey(path.Base(string(e.Kv.Key)), fmt.Sprint(e.Kv.ModRevision))] = time.Now()
 		}
 	}
-	all, doubt, err := h.resumed(ctx, before.Posts)
+	all, doubt, err := h.awaitResumed(ctx, before.Posts)
 	if err != nil {
 		return nil, err
 	}
 	return h.resumeRows(all, doubt, before.Posts, claimed), nil
 }
 
-// resumed returns once all is delivered but what was on its way when its holder died: that is in doubt, and stays so.
+// awaitResumed returns once all is delivered but what was on its way when its holder died: that is in doubt, and stays so.
 // Some of it had arrived before.
-func (h *hooks) resumed(ctx context.Context, before int) (all tally, doubt int, err error) {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func (h *webhookStage) awaitResumed(ctx context.Context, before int) (all receiverStats, doubt int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for err == nil {
-		if doubt, err = h.inDoubt(ctx); err != nil {
+		if doubt, err = h.countInDoubt(ctx); err != nil {
 			break
 		}
-		if all, err = h.to.came(ctx, 0); err != nil || all.Posts-all.Twice+doubt-before == backlog {
+		if all, err = h.receiver.awaitPosts(ctx, 0); err != nil || all.Posts-all.Twice+doubt-before == backlog {
 			break
 		}
-		err = calm(ctx, 50*time.Millisecond) // two that move: when the last one came is known afterwards
+		err = sleep(ctx, 50*time.Millisecond) // two that move: when the last one came is known afterwards
 	}
 	return all, doubt, err
 }
 
-func (h *hooks) inDoubt(ctx context.Context) (n int, err error) {
+func (h *webhookStage) countInDoubt(ctx context.Context) (n int, err error) {
 	answer, err := h.Client.Get(ctx, h.Prefix+"state/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
 		return 0, fmt.Errorf("read what is in doubt: %w", err)
@@ -389,7 +390,7 @@ func (h *hooks) inDoubt(ctx context.Context) (n int, err error) {
 
 // resumeRows tells how long after its claim each webhook went on, and when all was done. A webhook of which nothing was
 // left, or all in doubt, has no first POST.
-func (h *hooks) resumeRows(all tally, doubt, before int, claimed map[string]time.Time) []row {
+func (h *webhookStage) resumeRows(all receiverStats, doubt, before int, claimed map[string]time.Time) []row {
 	var late []time.Duration
 	began := all.Last
 	for run, at := range claimed {
@@ -402,9 +403,9 @@ func (h *hooks) resumeRows(all tally, doubt, before int, claimed map[string]time
 	}
 	spread, took := measure.SpreadOf(late), all.Last.Sub(began)
 	return []row{
-		seconds(fmt.Sprintf("kill -9 of a holder with %d undelivered events: from the claim to the first POST, longest", backlog), h.n, spread.Max).atMost(1),
-		seconds("  median", h.n, spread.P50),
-		seconds(fmt.Sprintf("  from the first claim until all but %d in doubt were delivered", doubt), h.n, took),
-		perSecond("  deliveries", h.n, all.Posts-before, took),
+		secondsRow(fmt.Sprintf("kill -9 of a holder with %d undelivered events: from the claim to the first POST, longest", backlog), h.n, spread.Max).atMost(1),
+		secondsRow("  median", h.n, spread.P50),
+		secondsRow(fmt.Sprintf("  from the first claim until all but %d in doubt were delivered", doubt), h.n, took),
+		rateRow("  deliveries", h.n, all.Posts-before, took),
 	}
 }

@@ -29,16 +29,16 @@ type loader struct {
 	next      int // the number of the next event
 }
 
-// data is what an event carries, and what the plain program posts.
-var data = json.RawMessage(`"` + strings.Repeat("x", 1<<10-2) + `"`)
+// eventData is what an event carries, and what the plain program posts.
+var eventData = json.RawMessage(`"` + strings.Repeat("x", 1<<10-2) + `"`)
 
 func topic(i int) string { return fmt.Sprintf("t%d", i) }
 
-// take returns the next events, dealt to so many topics in turn.
-func (l *loader) take(n, topics int) []events.Event {
+// nextEvents returns the next events, dealt to so many topics in turn.
+func (l *loader) nextEvents(n, topics int) []events.Event {
 	es := make([]events.Event, n)
 	for i := range es {
-		es[i] = events.Event{Topic: topic(l.next % topics), ID: fmt.Sprintf("e%09d", l.next), Time: time.Now(), Data: data}
+		es[i] = events.Event{Topic: topic(l.next % topics), ID: fmt.Sprintf("e%09d", l.next), Time: time.Now(), Data: eventData}
 		l.next++
 	}
 	return es
@@ -67,16 +67,16 @@ func (l *loader) fill(ctx context.Context, n, topics int) error {
 		})
 	}
 	for ; n > 0; n -= batch {
-		batches <- l.take(min(n, batch), topics)
+		batches <- l.nextEvents(min(n, batch), topics)
 	}
 	close(batches)
 	filling.Wait()
 	return errors.Join(failed...)
 }
 
-// trickle publishes events at a rate, for a while, and returns how many: what is due each hundredth of a second goes
+// publishAtRate publishes events at a rate, for a while, and returns how many: what is due each hundredth of a second goes
 // together, and waits for nothing before it.
-func (l *loader) trickle(ctx context.Context, rate float64, topics int, span time.Duration) (n int, err error) {
+func (l *loader) publishAtRate(ctx context.Context, rate float64, topics int, span time.Duration) (n int, err error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	var publishing sync.WaitGroup
@@ -88,7 +88,7 @@ func (l *loader) trickle(ctx context.Context, rate float64, topics int, span tim
 			return n, context.Cause(ctx)
 		}
 		since := min(time.Since(began), span)
-		es := l.take(int(rate*since.Seconds())-n, topics)
+		es := l.nextEvents(int(rate*since.Seconds())-n, topics)
 		n += len(es)
 		publishing.Go(func() {
 			failed := l.publish(ctx, es)
@@ -123,7 +123,7 @@ func postInLoop(args []string) error {
 	for who := range atOnce {
 		posting.Go(func() {
 			for n := int(turn.Add(1)); n <= posts && failed[who] == nil; n = int(turn.Add(1)) {
-				failed[who] = postOne(client, remote{args[0]}.url("plain"), strconv.Itoa(n))
+				failed[who] = postOne(client, receiverClient{args[0]}.url("plain"), strconv.Itoa(n))
 			}
 		})
 	}
@@ -132,7 +132,7 @@ func postInLoop(args []string) error {
 }
 
 func postOne(client *http.Client, url, id string) error {
-	request, err := http.NewRequest(http.MethodPost, url, bytes.NewReader(data))
+	request, err := http.NewRequest(http.MethodPost, url, bytes.NewReader(eventData))
 	if err != nil {
 		return err
 	}
@@ -152,15 +152,15 @@ func postOne(client *http.Client, url, id string) error {
 // receiver is called by webhooks, in a process of its own: it takes every POST, and remembers when which came.
 type receiver struct {
 	mu      sync.Mutex
-	tally   tally
+	stats   receiverStats
 	seen    map[string]bool // path and webhook-id
 	goal    int             // POSTs that somebody waits for
 	reached chan struct{}
 	mute    chan struct{} // while it is not nil and not closed, nobody is answered
 }
 
-// tally is what a receiver has seen since it was last reset.
-type tally struct {
+// receiverStats is what a receiver has seen since it was last reset.
+type receiverStats struct {
 	Posts, Twice int // Twice: those of an event that had come before
 	AtOnce, Most int // under way, and at the most
 	First, Last  time.Time
@@ -173,11 +173,11 @@ func serveReceiver(address func(string), until io.Reader) error {
 	r := &receiver{}
 	r.reset()
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /in/", r.take)
-	mux.HandleFunc("GET /tally", r.wait)
+	mux.HandleFunc("POST /in/", r.servePost)
+	mux.HandleFunc("GET /tally", r.serveStats)
 	mux.HandleFunc("DELETE /tally", func(http.ResponseWriter, *http.Request) { r.reset() })
-	mux.HandleFunc("PUT /mute", func(http.ResponseWriter, *http.Request) { r.hush(make(chan struct{})) })
-	mux.HandleFunc("DELETE /mute", func(http.ResponseWriter, *http.Request) { r.hush(nil) })
+	mux.HandleFunc("PUT /mute", func(http.ResponseWriter, *http.Request) { r.setMute(make(chan struct{})) })
+	mux.HandleFunc("DELETE /mute", func(http.ResponseWriter, *http.Request) { r.setMute(nil) })
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
@@ -195,11 +195,11 @@ func serveReceiver(address func(string), until io.Reader) error {
 func (r *receiver) reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.tally, r.seen = tally{Runs: map[string]time.Time{}}, map[string]bool{}
+	r.stats, r.seen = receiverStats{Runs: map[string]time.Time{}}, map[string]bool{}
 }
 
-// hush has those who POST from now on wait until another call; nil lets all go that wait.
-func (r *receiver) hush(mute chan struct{}) {
+// setMute has those who POST from now on wait until another call; nil lets all go that wait.
+func (r *receiver) setMute(mute chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mute != nil {
@@ -208,12 +208,12 @@ func (r *receiver) hush(mute chan struct{}) {
 	r.mute = mute
 }
 
-func (r *receiver) take(_ http.ResponseWriter, q *http.Request) {
+func (r *receiver) servePost(_ http.ResponseWriter, q *http.Request) {
 	body, err := io.ReadAll(q.Body)
 	if err != nil {
 		return
 	}
-	mute := r.note(q, body)
+	mute := r.record(q, body)
 	if mute != nil {
 		select {
 		case <-mute:
@@ -221,17 +221,18 @@ func (r *receiver) take(_ http.ResponseWriter, q *http.Request) {
 		}
 	}
 	r.mu.Lock()
-	r.tally.AtOnce--
+	r.stats.AtOnce--
 	r.mu.Unlock()
 }
 
-func (r *receiver) note(q *http.Request, body []byte) (mute chan struct{}) {
-	now, at := time.Now(), timestamp(body)
-	event, fence := q.URL.Path+" "+q.Header.Get("Webhook-Id"), runOf(path.Base(q.URL.Path), q.Header.Get("Drm-Fence"))
+func (r *receiver) record(q *http.Request, body []byte) (mute chan struct{}) {
+	now, at := time.Now(), eventTime(body)
+	event, fence := q.URL.Path+" "+q.Header.Get("Webhook-Id"), runKey(path.Base(q.URL.Path), q.Header.Get("Drm-Fence"))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t := &r.tally
-	if t.Posts++; t.Posts == 1 {
+	t := &r.stats
+	t.Posts++
+	if t.Posts == 1 {
 		t.First = now
 	}
 	t.Last = now
@@ -254,19 +255,19 @@ func (r *receiver) note(q *http.Request, body []byte) (mute chan struct{}) {
 	return r.mute
 }
 
-// runOf names one run of a webhook.
-func runOf(id, epoch string) string { return id + " " + epoch }
+// runKey names one run of a webhook.
+func runKey(id, epoch string) string { return id + " " + epoch }
 
-// timestamp finds the time of an event near the beginning of a standard payload; zero if it has none.
-func timestamp(body []byte) (at time.Time) {
+// eventTime finds the time of an event near the beginning of a standard payload; zero if it has none.
+func eventTime(body []byte) (at time.Time) {
 	_, rest, _ := bytes.Cut(body[:min(len(body), 200)], []byte(`"timestamp":"`))
 	text, _, _ := bytes.Cut(rest, []byte(`"`))
 	_ = at.UnmarshalText(text)
 	return at
 }
 
-// wait answers with the tally once so many POSTs have come as the request says. One may wait at a time.
-func (r *receiver) wait(w http.ResponseWriter, q *http.Request) {
+// serveStats answers with the tally once so many POSTs have come as the request says. One may wait at a time.
+func (r *receiver) serveStats(w http.ResponseWriter, q *http.Request) {
 	goal, err := strconv.Atoi(q.FormValue("posts"))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -274,7 +275,8 @@ func (r *receiver) wait(w http.ResponseWriter, q *http.Request) {
 	}
 	r.mu.Lock()
 	reached := make(chan struct{})
-	if r.goal, r.reached = goal, reached; r.tally.Posts >= goal {
+	r.goal, r.reached = goal, reached
+	if r.stats.Posts >= goal {
 		close(reached)
 		r.reached = nil
 	}
@@ -286,28 +288,34 @@ func (r *receiver) wait(w http.ResponseWriter, q *http.Request) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	_ = json.NewEncoder(w).Encode(r.tally) // who asked may be gone
+	_ = json.NewEncoder(w).Encode(r.stats) // who asked may be gone
 }
 
-// remote is a receiver in another process.
-type remote struct{ address string }
+// receiverClient is a receiver in another process.
+type receiverClient struct{ address string }
 
 // url returns the url of a webhook.
-func (r remote) url(id string) string { return "http://" + r.address + "/in/" + id }
+func (r receiverClient) url(id string) string { return "http://" + r.address + "/in/" + id }
 
-func (r remote) reset(ctx context.Context) error { return r.ask(ctx, http.MethodDelete, "/tally", nil) }
-
-func (r remote) mute(ctx context.Context) error { return r.ask(ctx, http.MethodPut, "/mute", nil) }
-
-func (r remote) unmute(ctx context.Context) error { return r.ask(ctx, http.MethodDelete, "/mute", nil) }
-
-// came returns once so many POSTs have come.
-func (r remote) came(ctx context.Context, posts int) (t tally, err error) {
-	return t, r.ask(ctx, http.MethodGet, fmt.Sprintf("/tally?posts=%d", posts), &t)
+func (r receiverClient) reset(ctx context.Context) error {
+	return r.call(ctx, http.MethodDelete, "/tally", nil)
 }
 
-func (r remote) ask(ctx context.Context, method, path string, answer any) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func (r receiverClient) mute(ctx context.Context) error {
+	return r.call(ctx, http.MethodPut, "/mute", nil)
+}
+
+func (r receiverClient) unmute(ctx context.Context) error {
+	return r.call(ctx, http.MethodDelete, "/mute", nil)
+}
+
+// awaitPosts returns once so many POSTs have come.
+func (r receiverClient) awaitPosts(ctx context.Context, posts int) (t receiverStats, err error) {
+	return t, r.call(ctx, http.MethodGet, fmt.Sprintf("/tally?posts=%d", posts), &t)
+}
+
+func (r receiverClient) call(ctx context.Context, method, path string, answer any) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, method, "http://"+r.address+path, nil)
 	if err != nil {

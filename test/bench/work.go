@@ -48,7 +48,7 @@ func measureShellWork(ctx context.Context, s *stage) ([]row, error) {
 
 // measureWork compares the failover of drm work with starting as many processes without drm.
 func (s *stage) measureWork(ctx context.Context, language string, command ...string) ([]row, error) {
-	ctx, cancel := context.WithTimeout(ctx, 3*within)
+	ctx, cancel := context.WithTimeout(ctx, 3*waitTimeout)
 	defer cancel()
 	starting, killing, err := timePlainProcesses(ctx, s.n, command)
 	if err != nil {
@@ -58,11 +58,11 @@ func (s *stage) measureWork(ctx context.Context, language string, command ...str
 	if err != nil {
 		return nil, err
 	}
-	drm := seconds("kill -9 of drm work's worker → all its "+language+" processes run on another node", s.n, failover)
-	plain := seconds("  a plain loop starts as many", s.n, starting).against(drm)
+	drm := secondsRow("kill -9 of drm work's worker → all its "+language+" processes run on another node", s.n, failover)
+	plain := secondsRow("  a plain loop starts as many", s.n, starting).baselineOf(drm)
 	return []row{
-		drm, plain, seconds("  killing those, not part of the baseline", s.n, killing),
-		count("  kill -9 / plain start", s.n, plain.Ratio, "").atMost(1.5),
+		drm, plain, secondsRow("  killing those, not part of the baseline", s.n, killing),
+		valueRow("  kill -9 / plain start", s.n, plain.Ratio, "").atMost(1.5),
 	}, nil
 }
 
@@ -154,7 +154,7 @@ type startCounter struct {
 
 func newStartCounter(want int) *startCounter {
 	r, w, err := os.Pipe()
-	orExit(err)
+	exitOnError(err)
 	c := &startCounter{output: w, complete: make(chan struct{})}
 	go func() { // ends with the last worker, which would fail on a closed pipe
 		defer r.Close()
