@@ -15,23 +15,22 @@ import (
 	"go.uber.org/zap"
 )
 
-// mutexBaseline is what is often built instead: every node waits for a lock on every resource, with etcd's own package
-// concurrency. Each node has a client and a session of its own, and all its locks are on the session's lease, as that
-// package has it.
+// mutexBaseline is a common alternative to drm: every node waits for a concurrency.Mutex on every resource. Each node
+// has its own client and session, and all its locks are on the session's lease.
 type mutexBaseline struct {
 	prefix  string
 	n       int
 	nodes   []*concurrency.Session
 	clients []*clientv3.Client
 	owned   atomic.Int64
-	reached chan struct{} // closed once as many locks as wanted have been got
+	reached chan struct{} // closed when owned reaches wanted
 	wanted  atomic.Int64
 	waiting sync.WaitGroup
 	cancel  context.CancelCauseFunc
 	ctx     context.Context
 }
 
-// maxMutexes bounds how many resources are locked: each costs a goroutine for each node, and a watch while it waits.
+// maxMutexes limits the number of locked resources. Each costs every node a goroutine, and a watch while it waits.
 const maxMutexes = 2000
 
 func (s *inProcessStage) newMutexBaseline(ctx context.Context, name string) (*mutexBaseline, error) {
@@ -52,13 +51,13 @@ func (s *inProcessStage) newMutexBaseline(ctx context.Context, name string) (*mu
 	return m, nil
 }
 
-// close ends all waiting and all sessions.
+// close cancels all waiters and closes all sessions.
 func (m *mutexBaseline) close() error {
 	m.cancel(nil)
 	m.waiting.Wait()
 	var errs []error
 	for _, node := range m.nodes {
-		_ = node.Close() // one was closed before, as a crash
+		_ = node.Close() // one may be closed already, to simulate a crash
 	}
 	for _, client := range m.clients {
 		errs = append(errs, client.Close())
@@ -66,14 +65,14 @@ func (m *mutexBaseline) close() error {
 	return errors.Join(errs...)
 }
 
-// expectLocks sets how many locks, from now on, are to be got before got returns.
+// expectLocks makes awaitLocks wait for n more locks to be acquired.
 func (m *mutexBaseline) expectLocks(n int) {
 	m.owned.Store(0)
 	m.wanted.Store(int64(n))
 	m.reached = make(chan struct{})
 }
 
-// lockAll has nodes wait for the locks of all resources, each by itself.
+// lockAll starts one goroutine per node and resource that acquires the resource's lock.
 func (m *mutexBaseline) lockAll(nodes ...*concurrency.Session) {
 	for _, node := range nodes {
 		for i := range m.n {
@@ -91,7 +90,7 @@ func (m *mutexBaseline) lockAll(nodes ...*concurrency.Session) {
 	}
 }
 
-// awaitLocks waits until as many locks as wanted have been got.
+// awaitLocks waits until the number of locks passed to expectLocks has been acquired.
 func (m *mutexBaseline) awaitLocks() error {
 	select {
 	case <-m.reached:
@@ -101,6 +100,7 @@ func (m *mutexBaseline) awaitLocks() error {
 	}
 }
 
+// mutexClaims measures the rate at which a mutexBaseline acquires free locks.
 func (s *inProcessStage) mutexClaims(ctx context.Context, drm row) (rows []row, err error) {
 	m, err := s.newMutexBaseline(ctx, "mutexes")
 	if err != nil {
@@ -116,12 +116,14 @@ func (s *inProcessStage) mutexClaims(ctx context.Context, drm row) (rows []row, 
 	return []row{rateRow("a concurrency.Mutex for each, three nodes waiting for all", m.n, m.n, time.Since(began)).baselineOf(drm)}, nil
 }
 
+// mutexTakeover measures the rate at which a mutexBaseline takes over the locks of a closed session.
 func (s *inProcessStage) mutexTakeover(ctx context.Context, drm row) ([]row, error) {
-	n, took, err := s.timeMutexTakeover(ctx, (*concurrency.Session).Close) // which revokes its lease
+	n, took, err := s.timeMutexTakeover(ctx, (*concurrency.Session).Close) // Close revokes the lease
 	return []row{rateRow("  a concurrency.Mutex for each, two nodes waiting for all", n, n, took).baselineOf(drm)}, err
 }
 
-// timeMutexTakeover ends the node that has all locks, and returns how many they are, and when others had them.
+// timeMutexTakeover calls end on the session that holds all locks. It returns the number of locks, and how long the
+// other nodes took to acquire them.
 func (s *inProcessStage) timeMutexTakeover(ctx context.Context, end func(*concurrency.Session) error) (n int, took time.Duration, err error) {
 	m, err := s.newMutexBaseline(ctx, "standby")
 	if err != nil {
@@ -148,7 +150,7 @@ func (s *inProcessStage) timeMutexTakeover(ctx context.Context, end func(*concur
 	return m.n, time.Since(began), nil
 }
 
-// awaitQueued waits until every node's wish for every lock is in etcd.
+// awaitQueued waits until etcd has every node's key for every lock.
 func (s *inProcessStage) awaitQueued(ctx context.Context, m *mutexBaseline) error {
 	for {
 		answer, err := s.client.Get(ctx, m.prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
@@ -156,7 +158,7 @@ func (s *inProcessStage) awaitQueued(ctx context.Context, m *mutexBaseline) erro
 			return fmt.Errorf("count locks: %w", err)
 		}
 		if int(answer.Count) == m.n*len(m.nodes) {
-			return sleep(ctx, time.Second) // for their watches
+			return sleep(ctx, time.Second) // let their watches start
 		}
 		if err := sleep(ctx, 50*time.Millisecond); err != nil {
 			return err
@@ -164,8 +166,8 @@ func (s *inProcessStage) awaitQueued(ctx context.Context, m *mutexBaseline) erro
 	}
 }
 
-// raceBaseline is nodes without a plan: each tries to claim every resource that it sees free, one compare-and-swap each, 64 at
-// a time.
+// raceBaseline simulates nodes without a plan. Each node tries to claim every free resource with one compare-and-swap,
+// 64 at a time.
 type raceBaseline struct {
 	s       *inProcessStage
 	prefix  string
@@ -173,19 +175,19 @@ type raceBaseline struct {
 	wanted  int64
 	won     atomic.Int64
 	tried   atomic.Int64
-	reached chan struct{} // closed once as many as wanted were won
+	reached chan struct{} // closed when won reaches wanted
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	running sync.WaitGroup
 }
 
-// racer is one such node.
+// racer is one node of a raceBaseline.
 type racer struct {
 	*raceBaseline
 	id     string
 	client *clientv3.Client
-	leases []clientv3.LeaseID // a thousand claims on each, as with drm
-	queue  chan int           // resources to try for
+	leases []clientv3.LeaseID // 1,000 claims on each, as in drm
+	queue  chan int           // resources to try to claim
 }
 
 func (s *inProcessStage) newRaceBaseline(ctx context.Context, name string) (*raceBaseline, error) {
@@ -234,7 +236,7 @@ func (n *racer) revoke(client *clientv3.Client) error {
 	return nil
 }
 
-// run tries for what is seen.
+// run tries to claim the queued resources until the race ends.
 func (n *racer) run() {
 	for {
 		select {
@@ -263,14 +265,14 @@ func (n *racer) tryClaim(i int) error {
 	return nil
 }
 
-// enqueueAll has a node try for everything.
+// enqueueAll queues every resource.
 func (n *racer) enqueueAll() {
 	for i := range n.s.n {
 		n.queue <- i
 	}
 }
 
-// enqueueDeleted has a node try for everything that it sees deleted after a revision.
+// enqueueDeleted starts a watch that queues every resource whose claim is deleted after rev.
 func (n *racer) enqueueDeleted(rev int64) {
 	n.running.Go(func() {
 		for answer := range n.client.Watch(n.ctx, n.prefix, clientv3.WithPrefix(), clientv3.WithRev(rev+1), clientv3.WithFilterPut()) {
@@ -299,6 +301,7 @@ func (r *raceBaseline) lostBidPercent() float64 {
 	return 100 * float64(r.tried.Load()-r.won.Load()) / float64(r.tried.Load())
 }
 
+// raceClaims measures the rate at which a raceBaseline claims free resources.
 func (s *inProcessStage) raceClaims(ctx context.Context, drm row) (rows []row, err error) {
 	r, err := s.newRaceBaseline(ctx, "race")
 	if err != nil {
@@ -318,6 +321,7 @@ func (s *inProcessStage) raceClaims(ctx context.Context, drm row) (rows []row, e
 	}, nil
 }
 
+// raceTakeover measures the rate at which a raceBaseline takes over the claims of a dead node.
 func (s *inProcessStage) raceTakeover(ctx context.Context, drm row) (rows []row, err error) {
 	r, err := s.newRaceBaseline(ctx, "rerace")
 	if err != nil {
@@ -339,7 +343,7 @@ func (s *inProcessStage) raceTakeover(ctx context.Context, drm row) (rows []row,
 	for _, n := range r.racers[1:] {
 		n.enqueueDeleted(now.Header.Revision)
 	}
-	if err := sleep(ctx, time.Second); err != nil { // for the watches
+	if err := sleep(ctx, time.Second); err != nil { // let the watches start
 		return nil, err
 	}
 	began := time.Now()

@@ -20,23 +20,24 @@ import (
 
 const (
 	nodes = 3
-	// waitTimeout bounds each thing that is waited for.
+	// waitTimeout bounds each wait.
 	waitTimeout = 2 * time.Minute
 )
 
-// bench is what all parts share: a build of drm. The etcd is that of the part which is being measured.
+// bench holds what all parts share: the options and a build of drm. Its etcd belongs to the part being measured.
 type bench struct {
 	options
 	dir            string
 	program        string
-	earlierProgram string // the program of the commit that -beside names
+	earlierProgram string // built from the commit that -beside names
 	etcd           []*helper
 	client         *clientv3.Client
 	stageCount     int
 }
 
+// newBench builds drm, and the -beside commit if set, in a temporary directory. The caller must call close.
 func newBench(o options) (*bench, error) {
-	if err := os.Setenv("CGO_ENABLED", "0"); err != nil { // drm is measured as it is shipped
+	if err := os.Setenv("CGO_ENABLED", "0"); err != nil { // measure drm as it is released
 		return nil, fmt.Errorf("prepare: %w", err)
 	}
 	dir, err := os.MkdirTemp("", "drm-bench-")
@@ -58,7 +59,7 @@ func (b *bench) close() error {
 	return os.RemoveAll(b.dir)
 }
 
-// etcdCPUTime returns how much processor time etcd has used so far.
+// etcdCPUTime returns the CPU time that all etcd members have used so far.
 func (b *bench) etcdCPUTime() (all time.Duration) {
 	for _, member := range b.etcd {
 		all += fleet.ProcessorTime(member.cmd.Process.Pid)
@@ -66,8 +67,8 @@ func (b *bench) etcdCPUTime() (all time.Duration) {
 	return all
 }
 
-// measure runs one part on a cluster and an etcd of its own: the history and the expiring leases of another part would
-// count as its work.
+// measure runs one part on a new cluster and a new etcd. Otherwise the history and the expiring leases of the previous
+// part would distort it.
 func (b *bench) measure(ctx context.Context, p part, n int) (rows []row, err error) {
 	dir := filepath.Join(b.dir, "etcd")
 	if err := os.Mkdir(dir, 0o755); err != nil {
@@ -88,7 +89,7 @@ func (b *bench) measure(ctx context.Context, p part, n int) (rows []row, err err
 	return b.measureFleet(ctx, p, n)
 }
 
-// buildEarlier builds the drm of a commit below a directory.
+// buildEarlier builds drm at the given commit, in a new directory under below.
 func buildEarlier(commit, below string) (program string, err error) {
 	dir, err := os.MkdirTemp(below, "earlier")
 	if err != nil {
@@ -105,8 +106,8 @@ func hasConnectionField(ctx context.Context, program string) bool {
 	return validate.Run() == nil
 }
 
-// measureBothBuilds measures a part, right after the earlier build if there is one. Nodes inside this process are always of this
-// build, and an earlier build that lacks the part's subcommand is skipped.
+// measureBothBuilds measures a part with the -beside build, if there is one, and then with the current build. It skips
+// the earlier build for in-process parts, and if that build lacks the part's subcommand.
 func (b *bench) measureBothBuilds(ctx context.Context, p part, n int) ([]row, error) {
 	if b.earlierProgram == "" || p.inProcess != nil || p.command != "" && exec.CommandContext(ctx, b.earlierProgram, p.command, "--help").Run() != nil {
 		return b.measure(ctx, p, n)
@@ -125,7 +126,7 @@ func (b *bench) measureBothBuilds(ctx context.Context, p part, n int) ([]row, er
 	return rows, err
 }
 
-// measureRounds measures a part as often as it asks for, and returns one row for each figure.
+// measureRounds measures a part p.rounds times, and returns one row for each figure.
 func (b *bench) measureRounds(ctx context.Context, p part, n int) ([]row, error) {
 	var figures [][]row
 	for range max(1, p.rounds) {
@@ -147,7 +148,7 @@ func (b *bench) measureRounds(ctx context.Context, p part, n int) ([]row, error)
 	return rows, nil
 }
 
-// medianRow returns the median of a figure. What has to be exactly so has to be in every round.
+// medianRow returns the median of a figure's rounds. If a round misses an exact goal, it returns that round instead.
 func medianRow(rounds []row) row {
 	var values, ratios, earlier []float64
 	for _, r := range rounds {

@@ -16,7 +16,7 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// chart is a picture of figures over time.
+// chart is a line chart over time.
 type chart struct {
 	title, subtitle string
 	x, y            axis
@@ -24,26 +24,26 @@ type chart struct {
 	markers         []marker
 }
 
-// axis is one of the two. Its end is chosen so that all fits.
+// axis is the label and the range of a chart's axis.
 type axis struct {
 	label    string
 	from, to float64
 }
 
-// series is one line. Points are in the order of x.
+// series is one line of a chart. Its points are sorted by x.
 type series struct {
 	name   string
 	points [][2]float64
 	steps  bool // the value stays until the next point
 }
 
-// marker is a moment at which something was done.
+// marker is a labelled vertical line that shows when something happened.
 type marker struct {
 	x    float64
 	text string
 }
 
-// The size of a picture, and of the part in which the lines are.
+// The size of a chart, its margins and its plot area.
 const (
 	width, height             = 880.0, 440.0
 	left, right, top, bottom  = 78.0, 24.0, 76.0, 56.0
@@ -51,25 +51,25 @@ const (
 	ticksAcross, ticksUpwards = 8, 5
 )
 
-// colours are told apart by people who see few, on white and on black (after Okabe and Ito, "Color Universal Design",
-// 2008).
+// colours is a colour-blind-safe palette that works on white and on black (after Okabe and Ito, "Color Universal
+// Design", 2008).
 var colours = []string{"#0072b2", "#d55e00", "#009e73", "#cc79a7"}
 
-// writeChart writes a picture, if pictures are wanted and it has a name.
+// writeChart writes the chart to name.svg. It does nothing without -plot, or if name is empty.
 func (b *bench) writeChart(name string, picture func() chart) error {
 	if b.plot == "" || name == "" {
 		return nil
 	}
 	if err := os.MkdirAll(b.plot, 0o755); err != nil {
-		return fmt.Errorf("write picture: %w", err)
+		return fmt.Errorf("write chart: %w", err)
 	}
 	if err := os.WriteFile(filepath.Join(b.plot, name+".svg"), picture().svg(), 0o644); err != nil {
-		return fmt.Errorf("write picture: %w", err)
+		return fmt.Errorf("write chart: %w", err)
 	}
 	return nil
 }
 
-// svg draws the chart. Text and lines take the colours that go with the reader's theme.
+// svg renders the chart. The colours follow the reader's light or dark theme.
 func (c chart) svg() []byte {
 	out := new(bytes.Buffer)
 	fmt.Fprintf(out, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %g %g" role="img" aria-label="%s">
@@ -113,12 +113,12 @@ func (c chart) writeGrid(out *bytes.Buffer) {
 	fmt.Fprintf(out, "<text text-anchor=\"middle\" transform=\"translate(18 %g) rotate(-90)\">%s</text>\n", top+plotHeight/2, html.EscapeString(c.y.label))
 }
 
-// writeLegend names the lines, in a row above them, from the right.
+// writeLegend writes the names of the series in a right-aligned row above the plot.
 func (c chart) writeLegend(out *bytes.Buffer) {
 	if len(c.series) < 2 {
 		return
 	}
-	const wide = 7.2 // of a letter, about
+	const wide = 7.2 // approximate width of a letter
 	x := width - right
 	for i := len(c.series) - 1; i >= 0; i-- {
 		x -= wide*float64(len(c.series[i].name)) + 34
@@ -127,7 +127,7 @@ func (c chart) writeLegend(out *bytes.Buffer) {
 	}
 }
 
-// path is the line of a series.
+// path returns the SVG path data of a series.
 func (c chart) path(s series) string {
 	out := new(bytes.Buffer)
 	for i, p := range s.points {
@@ -144,12 +144,12 @@ func (c chart) path(s series) string {
 	return out.String()
 }
 
-// position returns where on the axis, from 0 to 1, a value is.
+// position maps v to the range from 0 to 1 along the axis.
 func (a axis) position(v float64) float64 {
 	return min(max((v-a.from)/(a.to-a.from), 0), 1)
 }
 
-// ticks returns round values along the axis, about as many as asked for.
+// ticks returns roughly about round values along the axis.
 func (a axis) ticks(about int) (values []float64) {
 	rough := (a.to - a.from) / float64(about)
 	step := math.Pow(10, math.Floor(math.Log10(rough)))
@@ -168,23 +168,24 @@ func tickText(v float64) string {
 	if math.Abs(v) >= 10_000 {
 		return fmt.Sprintf("%gk", math.Round(v/100)/10)
 	}
-	return fmt.Sprintf("%g", math.Round(v*1e6)/1e6+0) // and not -0
+	return fmt.Sprintf("%g", math.Round(v*1e6)/1e6+0) // +0 avoids "-0"
 }
 
-// change is a number that grows or shrinks at a moment.
+// change is an increase or decrease of a count at a point in time.
 type change struct {
 	at    time.Time
 	delta int
 }
 
-// cumulativeSum makes a line of changes: the number that there was at each moment, in seconds after zero, until the end.
+// cumulativeSum returns the running total of changes as points. X is in seconds after zero, and the last point is at
+// end.
 func cumulativeSum(changes []change, zero time.Time, end float64) (points [][2]float64) {
 	slices.SortStableFunc(changes, func(a, b change) int { return a.at.Compare(b.at) })
 	n, last := 0, math.Inf(-1)
 	for _, c := range changes {
 		n += c.delta
 		x := c.at.Sub(zero).Seconds()
-		if x-last < end/2000 { // closer than can be seen
+		if x-last < end/2000 { // too close to be visible
 			points[len(points)-1][1] = float64(n)
 			continue
 		}
@@ -193,7 +194,7 @@ func cumulativeSum(changes []change, zero time.Time, end float64) (points [][2]f
 	return append(points, [2]float64{end, float64(n)})
 }
 
-// clipBefore cuts off what was before x.
+// clipBefore drops the points before x, and starts the line at x with the value that it had there.
 func clipBefore(x float64, points [][2]float64) [][2]float64 {
 	before := 0.0
 	for len(points) > 0 && points[0][0] < x {
@@ -202,7 +203,7 @@ func clipBefore(x float64, points [][2]float64) [][2]float64 {
 	return slices.Insert(slices.Clone(points), 0, [2]float64{x, before})
 }
 
-// takeoverChart shows the connections that the other side saw.
+// takeoverChart plots the number of open connections, as the recorder saw them.
 func takeoverChart(what string, resources, died int, record recorder.Record, at time.Time) chart {
 	var changes []change
 	end := 0.0
@@ -226,7 +227,7 @@ func takeoverChart(what string, resources, died int, record recorder.Record, at 
 	}
 }
 
-// balanceChart shows what each node holds while a fourth joins and leaves.
+// balanceChart plots each node's share while a fourth node joins and leaves.
 func balanceChart(runs []measure.Run, join, leave time.Time) chart {
 	changes := map[string][]change{}
 	end, most := 0.0, 0.0
@@ -255,7 +256,7 @@ func balanceChart(runs []measure.Run, join, leave time.Time) chart {
 	return c
 }
 
-// stallChart shows how long a put took, or would have taken, that was sent at each moment while leases were revoked.
+// stallChart plots the latency of a put against the time at which it is sent, while leases are revoked.
 func stallChart(keys int, many, one revocation) chart {
 	const lead, most = 0.25, 1.15
 	c := chart{
@@ -275,7 +276,7 @@ func stallChart(keys int, many, one revocation) chart {
 			if x < -lead {
 				continue
 			}
-			// One that is sent a little later waits for as much less.
+			// A put that is sent later during the same stall would wait correspondingly less.
 			line.points = append(line.points, [2]float64{x, 0}, [2]float64{x, p.took.Seconds() * 1000}, [2]float64{x + p.took.Seconds(), 0})
 			c.x.to = max(c.x.to, x+p.took.Seconds())
 			c.y.to = max(c.y.to, p.took.Seconds()*1000*most)

@@ -27,7 +27,7 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// killWorker: the supervisor gives the leases back.
+// measureKill times the failover after SIGKILL to a worker, whose supervisor then revokes its leases.
 func measureKill(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
@@ -38,11 +38,11 @@ func measureKill(ctx context.Context, s *stage) ([]row, error) {
 	}
 	share := s.n / nodes
 	took, err := s.timePlainDials(ctx, share)
-	dialled := secondsRow(fmt.Sprintf("  two idle programs merely dial %d", share), s.n, took).baselineOf(rows[0])
-	return append(rows, dialled, valueRow("  kill -9 / merely dialling", s.n, dialled.Ratio, "").atMost(1.5)), err
+	dialled := secondsRow(fmt.Sprintf("  two idle programs dial %d", share), s.n, took).baselineOf(rows[0])
+	return append(rows, dialled, valueRow("  kill -9 / plain dialling", s.n, dialled.Ratio, "").atMost(1.5)), err
 }
 
-// killHeavy: the same, when the worker held nearly all.
+// measureHeavyKill is like measureKill, for a worker that holds nearly all resources.
 func measureHeavyKill(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populateFirstNode(ctx); err != nil {
 		return nil, err
@@ -50,6 +50,7 @@ func measureHeavyKill(ctx context.Context, s *stage) ([]row, error) {
 	return s.measureWorkerKill(ctx, "kill -9 of a worker that held nearly all", "")
 }
 
+// measureWorkerKill kills the first node's worker and measures the failover.
 func (s *stage) measureWorkerKill(ctx context.Context, what, picture string) ([]row, error) {
 	goal := 1.0
 	if s.n > 1000 {
@@ -61,8 +62,8 @@ func (s *stage) measureWorkerKill(ctx context.Context, what, picture string) ([]
 	})
 }
 
-// killBoth: as with the loss of a machine, others find out by themselves. They believe etcd's leader about that once it
-// has led for more than a TTL.
+// measureMachineLoss times the failover after SIGKILL to both worker and supervisor, which the other nodes must detect
+// themselves. It waits first, because nodes rely on etcd's leader for that only once it has led for more than a TTL.
 func measureMachineLoss(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
@@ -77,12 +78,13 @@ func measureMachineLoss(ctx context.Context, s *stage) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	rows = rows[:len(rows)-1] // over seconds, etcd's time is that of renewals
+	rows = rows[:len(rows)-1] // drop etcd's CPU time: over seconds, renewals dominate it
 	others, err := s.measureLossBaselines(ctx, rows[0])
 	return append(rows, others...), err
 }
 
-// pauseWorker: the supervisor ends it before etcd can give its resources to others.
+// measureFrozenWorker times the failover after SIGSTOP to a worker. The supervisor kills the worker before its leases
+// expire.
 func measureFrozenWorker(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
@@ -92,8 +94,8 @@ func measureFrozenWorker(ctx context.Context, s *stage) ([]row, error) {
 	})
 }
 
-// measureFailover measures from the cause: when each of the victim's resources was connected to anew. picture names the picture
-// of it, "" for none.
+// measureFailover applies cause to the first node, and measures the time until each of its resources has reconnected.
+// picture is the name of the chart to write, or empty for none.
 func (s *stage) measureFailover(ctx context.Context, what, picture string, goal float64, cause func(*fleet.Node) error) ([]row, error) {
 	victim := s.Nodes()[0]
 	held, err := s.Held(ctx)
@@ -138,7 +140,8 @@ func (s *stage) measureFailover(ctx context.Context, what, picture string, goal 
 	}, nil
 }
 
-// leave: SIGTERM to one node. The gap is from the end of a connection to the beginning of the next, dial included.
+// measureShutdown sends SIGTERM to one node and measures each resource's downtime, from the end of one connection to
+// the start of the next, including the dial.
 func measureShutdown(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
@@ -159,7 +162,7 @@ func measureShutdown(ctx context.Context, s *stage) ([]row, error) {
 	return append(rows, secondsRow("  the node had left after", s.n, took)), err
 }
 
-// join: a fourth node gets its share.
+// measureJoin adds a fourth node, and measures the moves and the downtime of the rebalance.
 func measureJoin(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
@@ -187,7 +190,7 @@ func measureJoin(ctx context.Context, s *stage) ([]row, error) {
 		valueRow("  moves of one resource, at most", s.n, float64(most), "").exactly(1)), err
 }
 
-// rolling: each node is told to leave and started again, as an upgrade does it.
+// measureRollingRestart stops and restarts each node in turn, as in an upgrade, and measures the downtime.
 func measureRollingRestart(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err
@@ -213,7 +216,7 @@ func measureRollingRestart(ctx context.Context, s *stage) ([]row, error) {
 	return append(rows, secondsRow("  it took", s.n, took)), err
 }
 
-// gapRows tells how long resources had no connection since a moment; a goal of 0 is none.
+// gapRows returns rows for the times that resources were without a connection after since. A goal of 0 means no goal.
 func (s *stage) gapRows(ctx context.Context, what string, since time.Time, goal float64) ([]row, error) {
 	record, err := s.recorded.Record(ctx)
 	if err != nil {
@@ -231,15 +234,15 @@ func (s *stage) gapRows(ctx context.Context, what string, since time.Time, goal 
 	return []row{longest, secondsRow("  p99", s.n, spread.P99), secondsRow("  median", s.n, spread.P50)}, nil
 }
 
-// The limit that resources share, as their specs say it and in figures.
+// The shared connect_limit, as spec text and as numbers.
 const (
 	limitField = `{"group": "bench", "rate": "100/s", "burst": 50}`
 	limitRate  = 100
 	limitBurst = 50
 )
 
-// budget: nearly all resources of a group that has a connect_limit are on the node that dies, so that they come to the
-// two others at once.
+// measureConnectLimit kills the worker that holds nearly all resources of a connect_limit group. The two other nodes
+// take them over concurrently, and together must stay within the limit.
 func measureConnectLimit(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.startNodes(ctx, []string{fmt.Sprintf("--weight=%d", cluster.MaxWeight)}, []string{"--weight=1"}); err != nil {
 		return nil, err
@@ -286,11 +289,11 @@ func measureConnectLimit(ctx context.Context, s *stage) ([]row, error) {
 			s.n, float64(peakOpenRate(before.Conns)), "").atMost(limitRate + limitBurst),
 		valueRow("kill -9 of the worker that held nearly all: most connections in any second", len(moved), float64(peakOpenRate(moved)), "").atMost(limitRate + limitBurst),
 		secondsRow("  all of them open elsewhere", len(moved), took),
-		secondsRow("  the limit alone asks for", len(moved), ideal),
+		secondsRow("  minimum that the limit allows", len(moved), ideal),
 	}, nil
 }
 
-// peakOpenRate returns the most connections that were opened within a second.
+// peakOpenRate returns the largest number of connections opened within any one second.
 func peakOpenRate(conns []recorder.Conn) int {
 	var opened []time.Time
 	for _, c := range conns {
@@ -317,10 +320,12 @@ func lastOpenedAt(conns []recorder.Conn) time.Time {
 	return latest
 }
 
-// measureLossBaselines measures what people use instead of drm, when a machine is lost that held as much, under the same TTL.
+// measureLossBaselines measures how long the alternatives to drm take to recover from a lost machine, with the same
+// share of resources and the same TTL.
 func (s *stage) measureLossBaselines(ctx context.Context, drm row) ([]row, error) {
 	share := max(1, s.n/nodes)
-	locks := &inProcessStage{b: s.b, n: share, client: s.b.client, scratch: &measure.Scratch{Prefix: s.Prefix + "zz/"}} // beyond what nodes watch
+	// outside the range that nodes watch
+	locks := &inProcessStage{b: s.b, n: share, client: s.b.client, scratch: &measure.Scratch{Prefix: s.Prefix + "zz/"}}
 	n, took, err := locks.timeMutexTakeover(ctx, func(lost *concurrency.Session) error {
 		lost.Orphan()
 		return nil
@@ -332,11 +337,11 @@ func (s *stage) measureLossBaselines(ctx context.Context, drm row) ([]row, error
 	return []row{
 		secondsRow("  a concurrency.Mutex for each", n, took).baselineOf(drm),
 		valueRow("  client-go's leader election for each", share, elected, "s").baselineOf(drm),
-		valueRow("    its writes while nothing happens", share, writes, "/s"),
+		valueRow("    its writes while idle", share, writes, "/s"),
 	}, err
 }
 
-// measureElections runs the program in the folder election, which takes minutes to build the first time.
+// measureElections runs the program in the directory election. The first build takes minutes.
 func (s *stage) measureElections(ctx context.Context, n int) (seconds, writes float64, err error) {
 	root, err := fleet.Root()
 	if err != nil {
@@ -355,11 +360,11 @@ func (s *stage) measureElections(ctx context.Context, n int) (seconds, writes fl
 	return seconds, writes, nil
 }
 
-// dialConcurrency is how many connections a dialer opens at a time.
+// dialConcurrency is the number of connections that a dialer opens concurrently.
 const dialConcurrency = 64
 
-// runDialer is what programs do that merely open websockets: at the first line of their input so many, and then no more than
-// to hold them.
+// runDialer is the baseline that only opens websockets. It dials after the first line on standard input, and holds the
+// connections until the input is closed. args are a name prefix, an address and a count.
 func runDialer(args []string) error {
 	name, address := args[0], args[1]
 	n, err := strconv.Atoi(args[2])
@@ -373,7 +378,7 @@ func runDialer(args []string) error {
 	}
 	var group sync.WaitGroup
 	errs := make([]error, dialConcurrency)
-	open := make([]*websocket.Conn, n) // what nobody refers to would be closed with the garbage
+	open := make([]*websocket.Conn, n) // the GC would close unreferenced connections
 	for first := range dialConcurrency {
 		group.Go(func() {
 			for i := first; i < n && errs[first] == nil; i += dialConcurrency {
@@ -385,12 +390,12 @@ func runDialer(args []string) error {
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("dial: %w", err)
 	}
-	_, _ = input.ReadString('\n') // ends with whoever started it
+	_, _ = input.ReadString('\n') // returns when the parent exits
 	runtime.KeepAlive(open)
 	return nil
 }
 
-// timePlainDials returns how long two idle programs take to open so many websockets together.
+// timePlainDials returns how long two idle dialer processes take to open n websockets between them.
 func (s *stage) timePlainDials(ctx context.Context, n int) (time.Duration, error) {
 	var dialers []*helper
 	for i, share := range []int{n / 2, n - n/2} {
@@ -412,7 +417,7 @@ func (s *stage) timePlainDials(ctx context.Context, n int) (time.Duration, error
 	}
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	if err := s.recorded.Wait(ctx, s.n+n, 0); err != nil { // by the recorder, as after a kill
+	if err := s.recorded.Wait(ctx, s.n+n, 0); err != nil { // as seen by the recorder, like the failover
 		return 0, fmt.Errorf("wait for websockets to be dialled: %w", err)
 	}
 	return time.Since(began), nil

@@ -24,17 +24,17 @@ import (
 
 const (
 	roleEtcd     = "etcd"
-	roleRecorder = "recorder" // that writes the authority of its certificate into which file
+	roleRecorder = "recorder" // argument: the file to write its CA certificate to
 	roleReceiver = "receiver"
 	roleFeeder   = "feeder"
-	roleReader   = "reader" // of the feed at which url
-	roleDialer   = "dialer" // of resources named how, to which address, how many
-	rolePoster   = "poster" // of how many POSTs, and how many at a time, to which address
+	roleReader   = "reader" // argument: the feed's URL
+	roleDialer   = "dialer" // arguments: name prefix, address, count
+	rolePoster   = "poster" // arguments: address, concurrency, count, fresh
 )
 
-// runRole makes this process what the first argument says, and returns when it is over; false when it says nothing. What
-// is measured must not share a process with what measures, nor does anything outlive the one that started it:
-// each role ends with its standard input.
+// runRole runs this process as the helper that args[0] names, and reports whether args[0] is a role. Helpers are
+// separate processes so that they don't disturb the measurement. They exit when their standard input is closed, so that
+// they don't outlive the benchmark.
 func runRole(args []string) bool {
 	if len(args) == 0 {
 		return false
@@ -77,13 +77,14 @@ func exitOnError(err error) {
 	}
 }
 
-// helper is this program in a role.
+// helper is a child process that runs this program in a role.
 type helper struct {
 	cmd    *exec.Cmd
 	stdin  io.WriteCloser
 	stdout *bufio.Reader
 }
 
+// startHelper starts this program in the role args[0]. The caller must call close.
 func startHelper(args ...string) (*helper, error) {
 	program, err := os.Executable()
 	if err != nil {
@@ -110,14 +111,14 @@ func startHelper(args ...string) (*helper, error) {
 	return h, nil
 }
 
-// close ends the helper; its exit status says nothing more.
+// close kills the helper and ignores its exit status.
 func (h *helper) close() {
 	_ = h.stdin.Close()
 	_ = h.cmd.Process.Kill()
 	_ = h.cmd.Wait()
 }
 
-// startListener starts a helper that others call, and returns once it listens, with what it says of where.
+// startListener starts a helper that is a server, and returns the address line that it prints once it listens.
 func startListener(args ...string) (h *helper, address string, err error) {
 	if h, err = startHelper(args...); err != nil {
 		return nil, "", err
@@ -130,10 +131,10 @@ func startListener(args ...string) (h *helper, address string, err error) {
 	return h, strings.TrimSpace(line), nil
 }
 
-// startEtcd returns once etcd, of so many members, answers, with a client of it. Its files are under dir, with all
-// syncs that it makes.
+// startEtcd starts an etcd cluster with its data under dir and fsync enabled. It returns the members and a client once
+// the cluster responds.
 func startEtcd(dir string, members int) (started []*helper, client *clientv3.Client, err error) {
-	// Names for sockets would spare the search for ports, but drm's nodes are to reach it as they reach any etcd.
+	// Unix sockets would need no free ports, but the nodes should reach etcd over TCP, as in production.
 	addresses := make([]string, 2*members)
 	var endpoints, initial []string
 	for i := range addresses {
@@ -172,7 +173,7 @@ func startEtcd(dir string, members int) (started []*helper, client *clientv3.Cli
 	return started, client, nil
 }
 
-// closeEtcd ends members and the client of them, if there is one.
+// closeEtcd closes the client, which may be nil, and stops the members.
 func closeEtcd(members []*helper, client *clientv3.Client) {
 	if client != nil {
 		_ = client.Close()
@@ -182,7 +183,7 @@ func closeEtcd(members []*helper, client *clientv3.Client) {
 	}
 }
 
-// awaitEtcd waits for a linearizable read.
+// awaitEtcd waits until a linearizable read succeeds.
 func awaitEtcd(client *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()

@@ -22,17 +22,17 @@ import (
 	"github.com/drm-cluster/drm/measure"
 )
 
-// inProcessStage is a cluster in this process for one part, with a prefix of its own.
+// inProcessStage is the cluster of one part whose nodes run in this process. It has its own etcd prefix.
 type inProcessStage struct {
 	*measure.Cluster
 	b       *bench
-	n       int // resources
+	n       int // number of resources
 	client  *clientv3.Client
 	scratch *measure.Scratch
-	members []*helper // of the part's own etcd
+	members []*helper // set if the part starts its own etcd
 }
 
-// measureInProcess runs one part on nodes in this process.
+// measureInProcess runs one part on nodes in this process, and appends a row for overlapping runs.
 func (b *bench) measureInProcess(ctx context.Context, p part, n int) (rows []row, err error) {
 	b.stageCount++
 	s := &inProcessStage{b: b, n: n, client: b.client}
@@ -63,10 +63,10 @@ func (b *bench) measureInProcess(ctx context.Context, p part, n int) (rows []row
 	return append(rows, valueRow(p.name+": held twice, ever", n, float64(s.Overlaps()), "").exactly(0)), nil
 }
 
-// threeNodes is three nodes alike.
+// threeNodes returns three nodes of equal weight.
 func threeNodes() []cluster.Node { return []cluster.Node{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}} }
 
-// fill puts the resources and has three nodes hold them, spread evenly.
+// fill creates the resources, starts three nodes, and waits until the resources are evenly spread.
 func (s *inProcessStage) fill(ctx context.Context) error {
 	if err := s.scratch.Resources(ctx, s.n); err != nil {
 		return err
@@ -77,7 +77,7 @@ func (s *inProcessStage) fill(ctx context.Context) error {
 	return s.awaitBalance(ctx, nodes)
 }
 
-// awaitBalance waits until all is held by so many nodes, none of which holds two more than another.
+// awaitBalance waits until the given number of nodes run all resources, and their shares differ by at most one.
 func (s *inProcessStage) awaitBalance(ctx context.Context, nodes int) error {
 	return s.Wait(ctx, func(now measure.Now) bool {
 		least, most, holders := s.n, 0, 0
@@ -90,21 +90,22 @@ func (s *inProcessStage) awaitBalance(ctx context.Context, nodes int) error {
 	})
 }
 
-// lostBidPercent is the share of bids lost, in percent.
+// lostBidPercent returns the percentage of bids that were lost, given the number won.
 func (s *inProcessStage) lostBidPercent(won int) float64 {
 	return 100 * float64(s.Lost()) / float64(won+s.Lost())
 }
 
-// putConcurrency is how many puts etcd's own client has under way at a time. With a thousand it is faster by a tenth.
+// putConcurrency is the number of concurrent puts of the plain etcd client. With 1,000 it is 10% faster.
 const putConcurrency = 64
 
-// measureClaims compares how fast nodes claim with how fast etcd's own client puts as many keys of that size on leases.
+// measureClaims compares the nodes' claim rate with the rate at which a plain etcd client puts as many leased keys of
+// the same size.
 func measureClaims(ctx context.Context, s *inProcessStage) ([]row, error) {
 	took, _, err := s.scratch.Puts(ctx, "raw", s.n, putConcurrency)
 	if err != nil {
 		return nil, err
 	}
-	puts := rateRow("etcd's own client: puts, 64 at a time, watched by nobody", s.n, s.n, took)
+	puts := rateRow("etcd's own client: puts, 64 at a time, no watchers", s.n, s.n, took)
 	if err := s.scratch.Resources(ctx, s.n); err != nil {
 		return nil, err
 	}
@@ -116,7 +117,7 @@ func measureClaims(ctx context.Context, s *inProcessStage) ([]row, error) {
 		own, puts.baselineOf(own), valueRow("  claims / puts", s.n, own.Value/puts.Value, ""),
 		valueRow("  bids lost", s.n, s.lostBidPercent(s.n), "%").atMost(5),
 	}
-	if err := s.Close(ctx); err != nil { // what is compared must not share the processor with it
+	if err := s.Close(ctx); err != nil { // the baselines must not share the CPU with the nodes
 		return nil, err
 	}
 	mutexes, err := s.mutexClaims(ctx, own)
@@ -127,7 +128,7 @@ func measureClaims(ctx context.Context, s *inProcessStage) ([]row, error) {
 	return append(append(rows, mutexes...), raced...), err
 }
 
-// measureTakeover has one node hold nearly everything, and lets it crash.
+// measureTakeover crashes a node that holds nearly all resources, and times the takeover by the two others.
 func measureTakeover(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err := s.scratch.Resources(ctx, s.n); err != nil {
 		return nil, err
@@ -150,7 +151,7 @@ func measureTakeover(ctx context.Context, s *inProcessStage) ([]row, error) {
 	lost := s.Lost() - before
 	rows := []row{own.atMost(goal), valueRow("  bids lost", s.n, 100*float64(lost)/float64(held+lost), "%").atMost(5)}
 	if s.n > 10_000 {
-		return rows, nil // the others take minutes
+		return rows, nil // the baselines would take minutes
 	}
 	if err := s.Close(ctx); err != nil {
 		return nil, err
@@ -168,12 +169,12 @@ func rateRow(what string, resources, done int, took time.Duration) row {
 	return valueRow(what, resources, float64(done)/took.Seconds(), "/s")
 }
 
-// leader: etcd's leader, one of three members, is killed. Nobody may notice.
+// measureLeaderLoss kills the leader of a three-member etcd. No resource may stop.
 func measureLeaderLoss(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err := s.fill(ctx); err != nil {
 		return nil, err
 	}
-	if err := sleep(ctx, 3*time.Second); err != nil { // for renewals to be under way as they will be
+	if err := sleep(ctx, 3*time.Second); err != nil { // let renewals reach their steady rhythm
 		return nil, err
 	}
 	victim, err := s.findLeader(ctx)
@@ -187,10 +188,10 @@ func measureLeaderLoss(ctx context.Context, s *inProcessStage) ([]row, error) {
 		return nil, err
 	}
 	took := time.Since(at)
-	if err := sleep(ctx, 2*s.b.ttl); err != nil { // whatever had lost its trust would have shown it by then
+	if err := sleep(ctx, 2*s.b.ttl); err != nil { // long enough for any trust window to run out
 		return nil, err
 	}
-	stopped := s.Ever() - before // each began anew
+	stopped := s.Ever() - before // each stopped resource has restarted
 	return []row{
 		valueRow("kill -9 of etcd's leader, of three members: resources stopped", s.n, float64(stopped), "").exactly(0),
 		valueRow("  terms lost", s.n, float64(s.TermsLost()), "").exactly(0),
@@ -199,7 +200,7 @@ func measureLeaderLoss(ctx context.Context, s *inProcessStage) ([]row, error) {
 	}, nil
 }
 
-// findLeader returns the index of the member that leads.
+// findLeader returns the index of the etcd member that is the leader.
 func (s *inProcessStage) findLeader(ctx context.Context) (int, error) {
 	for i, endpoint := range s.client.Endpoints() {
 		status, err := s.client.Status(ctx, endpoint)
@@ -213,7 +214,7 @@ func (s *inProcessStage) findLeader(ctx context.Context) (int, error) {
 	return 0, errors.New("find etcd's leader: no member leads")
 }
 
-// awaitWritable waits until a put goes through.
+// awaitWritable waits until a put succeeds.
 func (s *inProcessStage) awaitWritable(ctx context.Context) error {
 	for ctx.Err() == nil {
 		once, stop := context.WithTimeout(ctx, 200*time.Millisecond)
@@ -226,9 +227,8 @@ func (s *inProcessStage) awaitWritable(ctx context.Context) error {
 	return fmt.Errorf("wait for etcd to take a write: %w", context.Cause(ctx))
 }
 
-// moves: a fourth node joins, and leaves again. How long a resource is without a runner while it is handed off is
-// measured by the runners themselves, from the end of the one to the beginning of the next: there is nothing to stop
-// and nothing to dial.
+// measureMoves lets a fourth node join and leave, and measures the moves and the hand-off downtime. The runners only
+// wait, so the downtime includes no time to stop or dial.
 func measureMoves(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err := s.fill(ctx); err != nil {
 		return nil, err
@@ -240,7 +240,7 @@ func measureMoves(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err := s.awaitBalance(ctx, nodes+1); err != nil {
 		return nil, err
 	}
-	if err := sleep(ctx, 3*time.Second); err != nil { // anything that moves now moves in vain
+	if err := sleep(ctx, 3*time.Second); err != nil { // catch any unnecessary late moves
 		return nil, err
 	}
 	joined, spread := s.Ever(), s.imbalance(nodes+1)
@@ -259,10 +259,10 @@ func measureMoves(ctx context.Context, s *inProcessStage) ([]row, error) {
 		return nil, err
 	}
 	return []row{
-		valueRow(fmt.Sprintf("join of a fourth node: moves (%d) beyond the least possible", join), s.n, float64(join-s.n/(nodes+1)), "").exactly(0),
-		valueRow("  most of a node less least of one", s.n, float64(spread), "").atMost(1),
-		valueRow(fmt.Sprintf("its leave: moves (%d) beyond the least possible", leave), s.n, float64(leave-held), "").exactly(0),
-		valueRow("  most of a node less least of one", s.n, float64(s.imbalance(nodes)), "").atMost(1),
+		valueRow(fmt.Sprintf("join of a fourth node: moves (%d) above the minimum", join), s.n, float64(join-s.n/(nodes+1)), "").exactly(0),
+		valueRow("  largest share minus smallest", s.n, float64(spread), "").atMost(1),
+		valueRow(fmt.Sprintf("its leave: moves (%d) above the minimum", leave), s.n, float64(leave-held), "").exactly(0),
+		valueRow("  largest share minus smallest", s.n, float64(s.imbalance(nodes)), "").atMost(1),
 		secondsRow("  it had left after", s.n, took),
 		secondsRow(fmt.Sprintf("hand-off, %d in all: time without a runner, p99", gaps.Count), s.n, gaps.P99).atMost(0.05),
 		secondsRow("  longest", s.n, gaps.Max),
@@ -270,7 +270,7 @@ func measureMoves(ctx context.Context, s *inProcessStage) ([]row, error) {
 	}, nil
 }
 
-// imbalance returns by how much what nodes hold differs.
+// imbalance returns the difference between the largest and the smallest share of the nodes.
 func (s *inProcessStage) imbalance(nodes int) int {
 	least, most := s.n, 0
 	for i := range nodes {
@@ -280,13 +280,13 @@ func (s *inProcessStage) imbalance(nodes int) int {
 	return most - least
 }
 
-// measureSteadyState watches etcd while nothing happens: renewals and writes as etcd itself counts them.
+// measureSteadyState measures the lease renewals and writes of an idle cluster, as etcd counts them.
 func measureSteadyState(ctx context.Context, s *inProcessStage) ([]row, error) {
 	const span = 15 * time.Second
 	if err := s.fill(ctx); err != nil {
 		return nil, err
 	}
-	if err := sleep(ctx, 5*time.Second); err != nil { // balancing, intake leases
+	if err := sleep(ctx, 5*time.Second); err != nil { // let balancing finish and intake leases expire
 		return nil, err
 	}
 	renewed, rev, err := s.readCounters(ctx)
@@ -297,7 +297,7 @@ func measureSteadyState(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list leases: %w", err)
 	}
-	own := len(leases.Leases) - (s.n+999)/1000 // the others are those of the resources, which nobody renews
+	own := len(leases.Leases) - (s.n+999)/1000 // exclude the specs' leases, which are not renewed
 	began := time.Now()
 	if err := sleep(ctx, span); err != nil {
 		return nil, err
@@ -308,12 +308,13 @@ func measureSteadyState(ctx context.Context, s *inProcessStage) ([]row, error) {
 	}
 	rate := (renewedThen - renewed) / float64(own) / time.Since(began).Seconds()
 	return []row{
-		valueRow(fmt.Sprintf("nothing happens: keepalives for each of %d leases of three nodes", own), s.n, rate, "/s").atMost(2.02), // a round more fits into the span
+		// the span may contain one extra round
+		valueRow(fmt.Sprintf("idle: keepalives for each of %d leases of three nodes", own), s.n, rate, "/s").atMost(2.02),
 		valueRow("  writes in 15 s", s.n, float64(revThen-rev), "").exactly(0),
 	}, nil
 }
 
-// readCounters returns how many leases etcd has renewed, and its revision.
+// readCounters returns etcd's count of lease renewals, and its revision.
 func (s *inProcessStage) readCounters(ctx context.Context) (renewed float64, rev int64, err error) {
 	answer, err := s.client.Get(ctx, s.scratch.Prefix)
 	if err != nil {
@@ -337,7 +338,8 @@ func (s *inProcessStage) readCounters(ctx context.Context) (renewed float64, rev
 	return 0, 0, fmt.Errorf("read etcd's metrics: it does not count renewals")
 }
 
-// measureViewMemory compares this process's heap before and after one more node has listed what others hold.
+// measureViewMemory measures the heap that a node uses for each resource that other nodes hold. It compares this
+// process's heap before and after it starts a node that only watches.
 func measureViewMemory(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err := s.fill(ctx); err != nil {
 		return nil, err
@@ -362,10 +364,10 @@ func measureViewMemory(ctx context.Context, s *inProcessStage) ([]row, error) {
 	return []row{valueRow("memory per resource held elsewhere, on one node's heap", s.n, each, "B").atMost(400)}, nil
 }
 
-// heapInUse returns the bytes in use on this process's heap.
+// heapInUse collects garbage, and returns the bytes allocated on this process's heap.
 func heapInUse() int64 {
 	runtime.GC()
-	runtime.GC() // what finalizers and pools let go of
+	runtime.GC() // also collect what finalizers and pools released
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)

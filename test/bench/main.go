@@ -1,24 +1,23 @@
 //go:build linux
 
-// Command bench measures drm as it runs, each figure beside its goal and beside what others do on the same etcd in the
-// same run.
+// Command bench measures drm, and prints each figure beside its goal, if it has one, and beside baselines that use the
+// same etcd in the same run.
 //
-//	go run ./test/bench                  every figure, as a table (some minutes)
-//	go run ./test/bench -list            what there is to measure
+//	go run ./test/bench                  print every figure as a table (takes minutes)
+//	go run ./test/bench -list            list the parts
 //	go run ./test/bench -only claims,kill -resources 1000
-//	go run ./test/bench -beside fab449e  each figure beside that of an earlier commit
-//	go run ./test/bench -json            for programs
-//	go run ./test/bench -plot DIR        also pictures, SVG: takeover, balance, stall
+//	go run ./test/bench -beside fab449e  compare with an earlier commit
+//	go run ./test/bench -json            print JSON
+//	go run ./test/bench -plot DIR        also write SVG charts: takeover, balance, stall
 //
-// Some parts run "drm run" processes whose websockets go to a server that is a process of its own and remembers who was
-// connected to what, and when (package recorder). Others run nodes inside this process whose runners only wait (package
-// measure): these are about claims, plans and etcd. etcd is a process of its own each time, with all syncs that it
-// makes.
+// Some parts start "drm run" processes, whose websockets connect to a server in a separate process that records every
+// connection (package recorder). Other parts measure claims, plans and etcd with nodes in this process, whose runners
+// only wait (package measure). Each part gets a new etcd process, with fsync enabled.
 //
 // The parts on drm exec and drm work need flock and python3. They use the etcdctl on PATH, or else build one.
 //
-// All of it shares one machine's cores: only ratios within one run mean something, and a shortage of cores shows as
-// time.
+// All processes share one machine's cores, so a shortage of cores shows as time. Only ratios within one run are
+// meaningful.
 package main
 
 import (
@@ -51,7 +50,7 @@ func main() {
 	}
 }
 
-// options are what the command line says.
+// options holds the command-line flags.
 type options struct {
 	json, list bool
 	only       []string
@@ -64,12 +63,12 @@ type options struct {
 func parseFlags() (options, error) {
 	var o options
 	var only, resources string
-	flag.BoolVar(&o.list, "list", false, "say what there is to measure, and end")
+	flag.BoolVar(&o.list, "list", false, "list the parts and exit")
 	flag.BoolVar(&o.json, "json", false, "print JSON instead of a table")
-	flag.StringVar(&only, "only", "", "parts to measure, with commas between them (default: all)")
-	flag.StringVar(&resources, "resources", "", "how many resources, in place of each part's own numbers")
+	flag.StringVar(&only, "only", "", "comma-separated parts to measure (default: all)")
+	flag.StringVar(&resources, "resources", "", "comma-separated numbers of resources (default: each part's own)")
 	flag.DurationVar(&o.ttl, "ttl", 8*time.Second, "--ttl of the nodes")
-	flag.StringVar(&o.plot, "plot", "", "directory to write pictures into")
+	flag.StringVar(&o.plot, "plot", "", "directory for SVG charts")
 	flag.StringVar(&o.beside, "beside", "", "a commit whose \"drm run\" is measured too, in the parts that start processes")
 	flag.Parse()
 	o.only = splitList(only)
@@ -84,7 +83,7 @@ func parseFlags() (options, error) {
 	for _, text := range splitList(resources) {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
-			return o, fmt.Errorf("-resources: %q is no positive number", text)
+			return o, fmt.Errorf("-resources: %q is not a positive number", text)
 		}
 		o.resources = append(o.resources, n)
 	}
@@ -98,6 +97,7 @@ func splitList(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
+// run measures the selected parts and prints their rows.
 func run(ctx context.Context) (err error) {
 	o, err := parseFlags()
 	if err != nil {
@@ -140,17 +140,18 @@ func run(ctx context.Context) (err error) {
 	return printTable(os.Stdout, rows)
 }
 
-// part is one thing to measure, with nodes of one sort.
+// part is one benchmark, as selected by -only. Exactly one of its three functions is set.
 type part struct {
 	name, description string
 	sizes             []int  // numbers of resources
-	rounds            int    // how often it is measured, where once says little; each row is the median
+	rounds            int    // repetitions of a noisy part; each row is the median
 	command           string // the subcommand of drm that it needs, if earlier builds may lack it
 
-	fleet     func(context.Context, *stage) ([]row, error)          // "drm run" processes and websockets
-	inProcess func(context.Context, *inProcessStage) ([]row, error) // nodes in this process that only hold
-	webhooks  func(context.Context, *webhookStage) ([]row, error)   // "drm run" processes and webhooks
-	members   int                                                   // of etcd, when it needs some of its own
+	fleet     func(context.Context, *stage) ([]row, error)          // uses "drm run" processes and websockets
+	inProcess func(context.Context, *inProcessStage) ([]row, error) // uses in-process nodes with idle runners
+	webhooks  func(context.Context, *webhookStage) ([]row, error)   // uses "drm run" processes and webhooks
+	// number of etcd members, if the part needs its own cluster
+	members int
 }
 
 var parts = []part{
@@ -165,16 +166,16 @@ var parts = []part{
 	{name: "kill", description: "kill -9 of a worker: its websockets open elsewhere", sizes: []int{1_000, 10_000}, rounds: 7, fleet: measureKill},
 	{name: "heavy", description: "the same, of a worker that held nearly all", sizes: []int{10_000}, fleet: measureHeavyKill},
 	{name: "lost", description: "kill -9 of worker and supervisor, as when a machine is lost, beside mutexes and elections", sizes: []int{1_000}, fleet: measureMachineLoss},
-	{name: "budget", description: "the worker dies that held nearly all of a group with a connect_limit", sizes: []int{1_000}, fleet: measureConnectLimit},
+	{name: "budget", description: "kill -9 of the worker that held nearly all of a connect_limit group", sizes: []int{1_000}, fleet: measureConnectLimit},
 	{name: "leave", description: "SIGTERM: time without a connection", sizes: []int{1_000}, rounds: 7, fleet: measureShutdown},
 	{name: "pause", description: "SIGSTOP of a worker", sizes: []int{1_000}, fleet: measureFrozenWorker},
 	{name: "join", description: "a fourth node gets its share of the websockets", sizes: []int{1_000}, fleet: measureJoin},
 	{name: "rolling", description: "each node is restarted in turn", sizes: []int{1_000}, fleet: measureRollingRestart},
-	{name: "moves", description: "a node joins and leaves: moves beyond the least, spread, hand-off gaps", sizes: []int{10_000}, inProcess: measureMoves},
+	{name: "moves", description: "a node joins and leaves: extra moves, imbalance, hand-off gaps", sizes: []int{10_000}, inProcess: measureMoves},
 	{name: "leader", description: "etcd's leader is killed, of three members: what stops", sizes: []int{10_000}, inProcess: measureLeaderLoss, members: 3},
-	{name: "steady", description: "keepalives and writes while nothing happens", sizes: []int{10_000}, inProcess: measureSteadyState},
+	{name: "steady", description: "keepalives and writes while idle", sizes: []int{10_000}, inProcess: measureSteadyState},
 	{
-		name: "redis", description: "resources that follow channels of one redis server: connections; messages a second, beside a bare loop", sizes: []int{5_000},
+		name: "redis", description: "resources that subscribe to channels of one redis server: connections; messages a second, beside a bare loop", sizes: []int{5_000},
 		fleet: measureRedis,
 	},
 	{
@@ -186,7 +187,7 @@ var parts = []part{
 	{name: "streams", description: "memory for each idle stream of server-sent events, all on one node", sizes: []int{5_000}, fleet: measureStreamMemory},
 	{name: "elsewhere", description: "memory for each resource that others hold", sizes: []int{100_000}, inProcess: measureViewMemory},
 	{
-		name: "deliveries", description: "guarded deliveries of webhooks a second, beside a loop of plain POSTs; lag at half of that", sizes: []int{1_000},
+		name: "deliveries", description: "webhook deliveries a second, beside a loop of plain POSTs; lag at half of that", sizes: []int{1_000},
 		webhooks: measureDeliveries,
 	},
 	{name: "hooks", description: "writes and memory of webhooks for which nothing is published", sizes: []int{10_000}, webhooks: measureIdleWebhooks},
@@ -211,7 +212,7 @@ func partNames() []string {
 	return all
 }
 
-// printParts says what there is to measure.
+// printParts prints the name, description and sizes of each part.
 func printParts(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, p := range parts {

@@ -18,19 +18,19 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// idleDelay is how long a node is left alone before its memory is looked at: the garbage of its start is collected by then.
+// idleDelay is how long a node idles before its memory is measured. Its start-up garbage has been collected by then.
 const idleDelay = 20 * time.Second
 
-// baseConnections is how many connections there are before memory is looked at: with them come the parts of the program that all
-// of them use.
+// baseConnections is the number of connections at the first memory measurement. It is enough to load the code and state
+// that all connections share.
 const baseConnections = 500
 
-// measureMemory is what a node has in use for each plain connection.
+// measureMemory measures a node's memory for each idle ws:// connection.
 func measureMemory(ctx context.Context, s *stage) ([]row, error) {
 	return s.measureWebsocketMemory(ctx, "ws://", memoryGoals{alone: 10, node: 45, each: 9}, func(id string) string { return fmt.Sprintf(`{"url": %q}`, recorder.URL(s.recorded.Address, id)) })
 }
 
-// measureTLSMemory does the same with connections over TLS.
+// measureTLSMemory measures a node's memory for each idle wss:// connection.
 func measureTLSMemory(ctx context.Context, s *stage) ([]row, error) {
 	return s.measureWebsocketMemory(ctx, "wss://", memoryGoals{alone: 22, node: 60, each: 22}, func(id string) string {
 		return fmt.Sprintf(`{"url": "wss://%s/hold/%s", "tls": {"ca_file": %q}}`, s.tlsAddress, id, s.caFile)
@@ -44,7 +44,7 @@ func measureStreamMemory(ctx context.Context, s *stage) ([]row, error) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/event-stream")
 		fmt.Fprint(w, "id: 1\ndata: {}\n\n")
-		_ = http.NewResponseController(w).Flush() // a failure shows as a stream too many
+		_ = http.NewResponseController(w).Flush() // a failure shows as an extra stream
 		open.Add(1)
 		<-ctx.Done()
 	}))
@@ -62,8 +62,8 @@ func measureStreamMemory(ctx context.Context, s *stage) ([]row, error) {
 	}, err
 }
 
-// measureGrowth starts a node and gives it the first resources, then all. It returns the bytes in use with the first,
-// and the bytes for each further one. awaitOpen returns when s.n of them are open.
+// measureGrowth starts a node and gives it baseConnections resources, then s.n. It returns the bytes in use after the
+// first step, and the bytes for each additional resource. awaitOpen must return when s.n resources are open.
 func (s *stage) measureGrowth(ctx context.Context, kind string, spec func(id string) string, awaitOpen func() error) (base, each float64, err error) {
 	if _, err := s.Start(ctx, nodeID(0)); err != nil {
 		return 0, 0, err
@@ -91,10 +91,11 @@ func (s *stage) measureGrowth(ctx context.Context, kind string, spec func(id str
 	return float64(used[0]), float64(used[1]-used[0]) / float64(s.n-baseConnections), nil
 }
 
-// memoryGoals are for a connection in a process that does nothing else, in KiB, for a node with the first connections,
-// in MiB, and for each connection more, in KiB.
+// memoryGoals holds the limits for a connection without a node (alone, KiB), for a node with baseConnections
+// connections (node, MiB), and for each additional connection (each, KiB).
 type memoryGoals struct{ alone, node, each float64 }
 
+// measureWebsocketMemory measures the memory of idle websockets, with and without a node.
 func (s *stage) measureWebsocketMemory(ctx context.Context, scheme string, goal memoryGoals, spec func(id string) string) ([]row, error) {
 	all := s.n
 	base, each, err := s.measureGrowth(ctx, "websocket", spec, func() error { return s.awaitConnections(ctx, 0) })
@@ -112,7 +113,7 @@ func (s *stage) measureWebsocketMemory(ctx context.Context, scheme string, goal 
 	}, nil
 }
 
-// idleRSS returns the memory that all processes of all nodes have in use after a while of nothing.
+// idleRSS waits for idleDelay, and returns the total resident memory of all workers and supervisors.
 func (s *stage) idleRSS(ctx context.Context) (int64, error) {
 	if err := sleep(ctx, idleDelay); err != nil {
 		return 0, err
@@ -124,7 +125,8 @@ func (s *stage) idleRSS(ctx context.Context) (int64, error) {
 	return sum, nil
 }
 
-// measureMemoryWithoutNode has the benchmark of the kind say what a connection costs without all that a node does besides, in KiB.
+// measureMemoryWithoutNode runs the websocket package's benchmark, and returns the KiB that a connection uses without a
+// node.
 func measureMemoryWithoutNode(ctx context.Context, scheme string, n int) (float64, error) {
 	cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-bench", "Idle/"+scheme+"$", "-benchtime", fmt.Sprint(n, "x"),
 		"github.com/drm-cluster/drm/resources/websocket")
@@ -135,7 +137,7 @@ func measureMemoryWithoutNode(ctx context.Context, scheme string, n int) (float6
 	fields := strings.Fields(string(text))
 	at := slices.Index(fields, "KiB/conn")
 	if at < 1 {
-		return 0, fmt.Errorf("measure websockets alone: the benchmark says no KiB/conn:\n%s", text)
+		return 0, fmt.Errorf("measure websockets alone: the benchmark printed no KiB/conn:\n%s", text)
 	}
 	return strconv.ParseFloat(fields[at-1], 64)
 }

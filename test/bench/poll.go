@@ -16,19 +16,19 @@ import (
 )
 
 const (
-	// pollSpacing is how often a poll of any resource is due: with 10,000 of them, each has its turn once a minute. Fewer
-	// have shorter intervals, so that as many requests come in a second however many resources there are.
+	// pollSpacing is the mean time between two polls of all resources together, so 10,000 resources have an interval of
+	// one minute. Fewer resources get shorter intervals, which keeps the request rate constant.
 	pollSpacing = 6 * time.Millisecond
-	// pollSettleDelay is after which time polls that begin at once have come to their own times.
+	// pollSettleDelay is how long resources that start together take to reach their regular schedule.
 	pollSettleDelay = 11 * time.Second
 )
 
-// pollTarget is an API that has nothing new. It shares its process with what measures, which does nothing meanwhile.
+// pollTarget is an HTTP API whose content never changes. It runs in the benchmark's process, which is otherwise idle.
 type pollTarget struct {
 	mu       sync.Mutex
 	arrivals []time.Time
 	inFlight map[string]bool
-	overlaps int // requests for what was being asked for already
+	overlaps int // requests for a path that already had one in flight
 }
 
 func (p *pollTarget) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -50,7 +50,7 @@ func (p *pollTarget) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mu.Unlock()
 }
 
-// countsPerSecond returns how many requests came in each whole second from a moment on.
+// countsPerSecond returns the number of requests in each of the given seconds after from.
 func (p *pollTarget) countsPerSecond(from time.Time, seconds int) []int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -63,7 +63,8 @@ func (p *pollTarget) countsPerSecond(from time.Time, seconds int) []int {
 	return counts
 }
 
-// polls: resources that are polled at one interval are polled evenly over it, before a worker dies and after.
+// measurePolls checks that the polls of resources with the same interval are spread evenly, before and after a worker
+// is killed.
 func measurePolls(ctx context.Context, s *stage) (rows []row, err error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -72,7 +73,7 @@ func measurePolls(ctx context.Context, s *stage) (rows []row, err error) {
 	api := &pollTarget{inFlight: map[string]bool{}}
 	server := &http.Server{Handler: api}
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = server.Serve(l) }) // it ends when it is closed
+	serving.Go(func() { _ = server.Serve(l) }) // returns on Close
 	defer func() {
 		err = errors.Join(err, server.Close())
 		serving.Wait()
@@ -108,8 +109,8 @@ func measurePolls(ctx context.Context, s *stage) (rows []row, err error) {
 	return append(append(rows, after...), valueRow("polls of one resource that overlapped, ever", s.n, float64(api.overlaps), "").exactly(0)), err
 }
 
-// measurePollSpread measures how evenly requests come over whole intervals, at least twenty seconds, once all have come to their
-// times.
+// measurePollSpread waits for the schedule to settle, and measures how evenly requests arrive over whole intervals that
+// total at least 20 seconds.
 func (s *stage) measurePollSpread(ctx context.Context, api *pollTarget, interval time.Duration, what string) ([]row, error) {
 	span := interval
 	for span < 20*time.Second {
@@ -134,7 +135,7 @@ func (s *stage) measurePollSpread(ctx context.Context, api *pollTarget, interval
 	due := span.Seconds() / interval.Seconds() * float64(s.n) * float64(len(counts)) / span.Seconds()
 	return []row{
 		valueRow(what+": of those due", s.n, 100*float64(sum)/due, "%").atLeast(97),
-		valueRow("  most in a second, for each in the mean", s.n, float64(most)/mean, "").atMost(1.3),
+		valueRow("  busiest second / mean", s.n, float64(most)/mean, "").atMost(1.3),
 		valueRow("  χ² of the seconds, for each degree of freedom; 1 is pure chance", s.n, chi/float64(len(counts)-1), "").atMost(2),
 	}, nil
 }

@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	flood     = "flood"   // the channel of the messages that are counted
-	floodSize = 150_000   // of them
-	floodEnd  = "the end" // the last
+	flood     = "flood"   // the channel of the throughput measurement
+	floodSize = 150_000   // number of messages
+	floodEnd  = "the end" // the last message
 )
 
-// measureRedis puts resources that follow channels of one redis server, and counts connections; then one more resource is
-// sent many messages, which it writes to standard output, and a loop with nothing but the library is sent as many.
+// measureRedis creates resources that subscribe to channels of one Redis server, and counts their connections. It then
+// floods one resource that writes to standard output, and compares it with a plain subscriber.
 func measureRedis(ctx context.Context, s *stage) ([]row, error) {
 	dir := filepath.Join(s.b.dir, "redis")
 	if err := os.Mkdir(dir, 0o755); err != nil {
@@ -66,7 +66,7 @@ func measureRedis(ctx context.Context, s *stage) ([]row, error) {
 	}, nil
 }
 
-// redisSpecs are the specs of n resources with a channel each, and of the one that is flooded.
+// redisSpecs returns the specs of n resources with one channel each, and of the flooded resource.
 func redisSpecs(addr string, n int) map[string]string {
 	specs := map[string]string{}
 	put := func(id, more string) {
@@ -79,7 +79,7 @@ func redisSpecs(addr string, n int) map[string]string {
 	return specs
 }
 
-// awaitSubscriptions returns once so many channels are subscribed to.
+// awaitSubscriptions waits until the server has subscribers on the given number of channels.
 func awaitSubscriptions(ctx context.Context, server *redistest.Process, channels int) error {
 	return waitFor(ctx, fmt.Sprintf("%d channels", channels), func() (bool, error) {
 		found, err := redis.Strings(server.Do("PUBSUB", "CHANNELS"))
@@ -87,7 +87,7 @@ func awaitSubscriptions(ctx context.Context, server *redistest.Process, channels
 	})
 }
 
-// timeFlood returns how long it takes until a node has written the last message.
+// timeFlood publishes the flood, and returns how long a node takes to write its last message.
 func (s *stage) timeFlood(ctx context.Context, addr string) (time.Duration, error) {
 	began := time.Now()
 	if err := publishFlood(addr); err != nil {
@@ -111,7 +111,7 @@ func (s *stage) timeFlood(ctx context.Context, addr string) (time.Duration, erro
 	return took, err
 }
 
-// publishFlood sends all messages without waiting for answers in between.
+// publishFlood publishes floodSize messages, pipelined in batches of 1,000.
 func publishFlood(addr string) error {
 	conn, err := redis.Dial("tcp", addr)
 	if err != nil {
@@ -136,7 +136,7 @@ func publishFlood(addr string) error {
 	return err
 }
 
-// timeBareSubscriber returns how long it takes until a loop has received the last message.
+// timeBareSubscriber publishes the flood, and returns how long a plain subscriber takes to receive its last message.
 func timeBareSubscriber(ctx context.Context, addr string) (time.Duration, error) {
 	conn, err := redis.DialContext(ctx, "tcp", addr)
 	if err != nil {

@@ -19,14 +19,14 @@ type row struct {
 	Resources int     `json:"resources"`
 	Value     float64 `json:"value"`
 	Unit      string  `json:"unit"`
-	// Range is the least and the most of several rounds, whose median Value is.
+	// Range is the minimum and maximum of several rounds. Value is their median.
 	Range []float64 `json:"range,omitempty"`
 	// Earlier is the same figure with the build that -beside names.
 	Earlier *float64 `json:"earlier,omitempty"`
-	// Baseline marks a figure of something else than drm; Ratio is then drm's figure divided by it.
+	// Baseline is set if the figure is not drm's. Ratio is then drm's figure divided by this one.
 	Baseline bool    `json:"baseline,omitempty"`
 	Ratio    float64 `json:"ratio,omitempty"`
-	// Sense is how the goal is to be reached: ≤, ≥ or =; without it there is no goal.
+	// Sense is the comparison with Goal: ≤, ≥ or =. It is empty if there is no goal.
 	Sense string  `json:"sense,omitempty"`
 	Goal  float64 `json:"goal"`
 	// Column, if set, puts the figure into a table of its own, where Cell is its text and What names its line.
@@ -46,7 +46,7 @@ func (r row) atMost(goal float64) row  { r.Goal, r.Sense = goal, "≤"; return r
 func (r row) atLeast(goal float64) row { r.Goal, r.Sense = goal, "≥"; return r }
 func (r row) exactly(goal float64) row { r.Goal, r.Sense = goal, "="; return r }
 
-// baselineOf says that the figure is something else's, beside drm's own.
+// baselineOf marks r as a baseline, and sets its ratio to drm's figure.
 func (r row) baselineOf(drm row) row {
 	r.Baseline = true
 	if r.Value != 0 {
@@ -55,7 +55,7 @@ func (r row) baselineOf(drm row) row {
 	return r
 }
 
-// met tells whether the goal was reached.
+// met reports whether the row reaches its goal, or has none.
 func (r row) met() bool {
 	switch r.Sense {
 	case "≤":
@@ -68,13 +68,13 @@ func (r row) met() bool {
 	return true
 }
 
-// MarshalJSON adds to a row with a goal whether it was met; one without says nothing of either.
+// MarshalJSON adds the field "met" to a row with a goal, and omits "goal" from a row without one.
 func (r row) MarshalJSON() ([]byte, error) {
 	type plain row
 	if r.Sense == "" {
 		return json.Marshal(struct {
 			plain
-			Goal bool `json:"goal,omitempty"` // hides the number
+			Goal bool `json:"goal,omitempty"` // shadows plain.Goal
 		}{plain: plain(r)})
 	}
 	return json.Marshal(struct {
@@ -83,7 +83,7 @@ func (r row) MarshalJSON() ([]byte, error) {
 	}{plain(r), r.met()})
 }
 
-// printTable prints the rows for people, as Markdown does.
+// printTable prints the rows as Markdown tables.
 func printTable(out io.Writer, rows []row) error {
 	if _, err := io.WriteString(out, formatCells(rows)); err != nil {
 		return err
@@ -153,7 +153,7 @@ func formatQuantity(v float64, unit string) string {
 	return formatNumber(v) + " " + unit
 }
 
-// formatNumber prints three digits that count.
+// formatNumber formats v with about three significant digits.
 func formatNumber(v float64) string {
 	switch {
 	case v == float64(int64(v)):

@@ -15,17 +15,17 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// stage is a cluster of its own for one part: nodes, a prefix in etcd, a recorder.
+// stage is the cluster of one part: "drm run" processes, an etcd prefix and a recorder.
 type stage struct {
 	*fleet.Fleet
 	b        *bench
-	n        int // resources
+	n        int // number of resources
 	recorder *helper
 	recorded recorder.Remote
 
-	tlsAddress, caFile string // where the recorder listens with TLS, and the file by which to check that
+	tlsAddress, caFile string // the recorder's TLS listener, and the CA that verifies it
 
-	bidsWon, bidsLost float64 // bids of nodes that were asked
+	bidsWon, bidsLost float64 // summed by collectBids
 }
 
 func (s *stage) close() {
@@ -33,7 +33,7 @@ func (s *stage) close() {
 	s.recorder.close()
 }
 
-// collectBids adds what a node says of its bids; it is asked once in its life, at the end.
+// collectBids adds a node's bid counters to the stage's totals. Call it once per node, just before the node exits.
 func (s *stage) collectBids(ctx context.Context, node *fleet.Node) error {
 	m, err := node.Metrics(ctx)
 	if err != nil {
@@ -44,7 +44,8 @@ func (s *stage) collectBids(ctx context.Context, node *fleet.Node) error {
 	return nil
 }
 
-// startNodes starts the nodes, all at once, with flags for the first and for the others.
+// startNodes starts all nodes concurrently and waits until they are ready. The first node gets the flags in first, the
+// rest those in others.
 func (s *stage) startNodes(ctx context.Context, first, others []string) error {
 	for i := range nodes {
 		flags := others
@@ -63,7 +64,7 @@ func (s *stage) startNodes(ctx context.Context, first, others []string) error {
 	return nil
 }
 
-// putWebsockets puts the resources, to be connected to an address.
+// putWebsockets creates s.n websocket resources that connect to the recorder at address.
 func (s *stage) putWebsockets(ctx context.Context, address string) error {
 	specs := map[string]string{}
 	for i := range s.n {
@@ -74,7 +75,7 @@ func (s *stage) putWebsockets(ctx context.Context, address string) error {
 	return s.PutAll(ctx, specs)
 }
 
-// populate starts the nodes, puts the resources and returns when all are held and spread evenly.
+// populate starts the nodes, creates the resources, and waits until all are held and evenly spread.
 func (s *stage) populate(ctx context.Context) error {
 	if err := s.startNodes(ctx, nil, nil); err != nil {
 		return err
@@ -85,7 +86,7 @@ func (s *stage) populate(ctx context.Context) error {
 	return s.awaitBalance(ctx, nodes)
 }
 
-// settle comes before what is timed: what earlier steps have left to do is not part of that.
+// settle lets the work of earlier steps finish, so that it doesn't count in the next measurement.
 func (s *stage) settle(ctx context.Context) error {
 	if err := s.recorded.Collect(ctx); err != nil {
 		return err
@@ -93,18 +94,19 @@ func (s *stage) settle(ctx context.Context) error {
 	return sleep(ctx, 2*time.Second)
 }
 
-// awaitConnections returns once all resources are held and there have been so many connections.
+// awaitConnections waits until all resources are connected and the recorder has seen at least ever connections in
+// total.
 func (s *stage) awaitConnections(ctx context.Context, ever int) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	return s.recorded.Wait(ctx, s.n, ever)
 }
 
-// awaitBalance returns once all is held, and no two nodes differ by more than one.
+// awaitBalance waits until the given number of nodes hold all resources, and their shares differ by at most one.
 func (s *stage) awaitBalance(ctx context.Context, nodes int) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	again := time.NewTicker(100 * time.Millisecond) // a sum over many keys: nothing tells of the moment
+	again := time.NewTicker(100 * time.Millisecond) // poll: the condition is a sum over many keys
 	defer again.Stop()
 	for {
 		held, err := s.Held(ctx)
@@ -126,6 +128,7 @@ func (s *stage) awaitBalance(ctx context.Context, nodes int) error {
 	}
 }
 
+// newStage starts a recorder and prepares a fleet for n resources. It starts no nodes.
 func (b *bench) newStage(n int) (*stage, error) {
 	b.stageCount++
 	s := &stage{b: b, n: n}
@@ -152,7 +155,7 @@ func (b *bench) newStage(n int) (*stage, error) {
 	return s, nil
 }
 
-// measureFleet runs one part on a stage of its own.
+// measureFleet runs one part on a new stage, and appends rows for overlapping connections and lost bids.
 func (b *bench) measureFleet(ctx context.Context, p part, n int) (rows []row, err error) {
 	s, err := b.newStage(n)
 	if err != nil {
@@ -174,7 +177,7 @@ func (b *bench) measureFleet(ctx context.Context, p part, n int) (rows []row, er
 	if err != nil {
 		return nil, err
 	}
-	if record.Ever > 0 { // websockets: the recorder has seen no others
+	if record.Ever > 0 { // the recorder sees only websockets
 		rows = append(rows, valueRow(p.name+": held twice, ever", n, float64(len(record.Overlaps)), "").exactly(0))
 	}
 	if all := s.bidsWon + s.bidsLost; all > 0 {
@@ -185,8 +188,8 @@ func (b *bench) measureFleet(ctx context.Context, p part, n int) (rows []row, er
 
 func nodeID(i int) string { return fmt.Sprintf("n%d", i+1) }
 
-// populateFirstNode starts the nodes, puts the resources and returns when all are held, nearly all of them by the first node:
-// what is measured is how long a dead node's resources take.
+// populateFirstNode starts the nodes with weights that give the first node nearly all resources, creates the resources,
+// and waits until all are held.
 func (s *stage) populateFirstNode(ctx context.Context) error {
 	if err := s.startNodes(ctx, []string{fmt.Sprintf("--weight=%d", cluster.MaxWeight)}, []string{"--weight=1"}); err != nil {
 		return err

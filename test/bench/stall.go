@@ -12,20 +12,21 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// putSample is one put and how long it took.
+// putSample is the start time and the latency of one put.
 type putSample struct {
 	at   time.Time
 	took time.Duration
 }
 
-// revocation is what became of somebody else's puts while leases were revoked.
+// revocation holds the puts of another client that were sampled while leases were revoked.
 type revocation struct {
 	puts         []putSample
-	began, ended time.Time // of the revoking
+	began, ended time.Time // of the revocation
 }
 
-// measureStall measures etcd alone: as many keys as there are resources are deleted by revoking their leases, while somebody
-// puts and three nodes watch. On one lease they go in one step that stops all else; drm puts a thousand on each.
+// measureStall measures etcd alone. It revokes the leases of s.n keys while one client puts and three watch. etcd
+// deletes all keys of a lease in one step that blocks other writes, which is why drm puts at most 1,000 claims on a
+// lease.
 func measureStall(ctx context.Context, s *inProcessStage) ([]row, error) {
 	many, err := s.measureRevocation(ctx, "many", 1000)
 	if err != nil {
@@ -38,11 +39,11 @@ func measureStall(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err := s.b.writeChart("stall", func() chart { return stallChart(s.n, many, one) }); err != nil {
 		return nil, err
 	}
-	own := secondsRow(fmt.Sprintf("%d claims vanish, 1,000 on a lease: slowest put of another", s.n), s.n, many.slowestPut())
+	own := secondsRow(fmt.Sprintf("%d claims vanish, 1,000 on a lease: slowest put of another client", s.n), s.n, many.slowestPut())
 	return []row{own, secondsRow("  all of them on one lease", s.n, one.slowestPut()).baselineOf(own)}, nil
 }
 
-// slowestPut returns how long the slowest put took that was under way meanwhile.
+// slowestPut returns the highest latency of the puts that overlapped the revocation.
 func (r revocation) slowestPut() (most time.Duration) {
 	for _, p := range r.puts {
 		if p.at.Before(r.ended) && p.at.Add(p.took).After(r.began) {
@@ -52,7 +53,7 @@ func (r revocation) slowestPut() (most time.Duration) {
 	return most
 }
 
-// measureRevocation puts the keys, so many on a lease, and revokes the leases.
+// measureRevocation creates the keys, perLease on each lease, and samples put latency while it revokes the leases.
 func (s *inProcessStage) measureRevocation(ctx context.Context, name string, perLease int) (r revocation, err error) {
 	prefix := s.scratch.Prefix + name + "/"
 	leases, err := s.putOnLeases(ctx, prefix, perLease)
@@ -92,7 +93,7 @@ func (s *inProcessStage) measureRevocation(ctx context.Context, name string, per
 	return r, nil
 }
 
-// revokeAll revokes leases as drm does: eight at a time.
+// revokeAll revokes the leases eight at a time, as drm does.
 func (s *inProcessStage) revokeAll(ctx context.Context, leases []clientv3.LeaseID) error {
 	errs := make([]error, len(leases))
 	slots := make(chan struct{}, 8)
@@ -110,7 +111,7 @@ func (s *inProcessStage) revokeAll(ctx context.Context, leases []clientv3.LeaseI
 	return errors.Join(errs...)
 }
 
-// putOnLeases puts the keys on leases.
+// putOnLeases creates s.n keys under prefix, perLease on each lease, and returns the leases.
 func (s *inProcessStage) putOnLeases(ctx context.Context, prefix string, perLease int) (leases []clientv3.LeaseID, err error) {
 	for from := 0; from < s.n; from += perLease {
 		granted, err := s.client.Grant(ctx, 600)
@@ -131,14 +132,14 @@ func (s *inProcessStage) putOnLeases(ctx context.Context, prefix string, perLeas
 	return leases, nil
 }
 
-// probePuts puts one key again and again, about each millisecond, until ctx ends.
+// probePuts puts one key about every millisecond until ctx ends, and returns the samples.
 func (s *inProcessStage) probePuts(ctx context.Context) (puts []putSample) {
 	again := time.NewTicker(time.Millisecond)
 	defer again.Stop()
 	for {
 		at := time.Now()
 		if _, err := s.client.Put(ctx, s.scratch.Prefix+"along", ""); err != nil {
-			return puts // ctx has ended, or the part fails otherwise too
+			return puts // ctx has ended, or the caller will fail too
 		}
 		puts = append(puts, putSample{at, time.Since(at)})
 		select {

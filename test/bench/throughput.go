@@ -23,15 +23,16 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// feedRounds is how often each way is measured, in turns: others use the machine as well, and the middle one counts.
+// feedRounds is the number of measurements of each variant. The variants alternate and the median counts, because the
+// machine may be shared.
 const feedRounds = 5
 
-// feedResult is how one feed went.
+// feedResult holds the elapsed time and the CPU time of one feed.
 type feedResult struct {
 	took, cpu time.Duration
 }
 
-// measureThroughput sends a feed through a websocket to each of two sinks, and to a program that does nothing but read it.
+// measureThroughput sends a feed through a websocket to each of two sinks, and to a baseline that only reads it.
 func measureThroughput(ctx context.Context, s *stage) ([]row, error) {
 	h, address, err := startListener(roleFeeder)
 	if err != nil {
@@ -68,7 +69,7 @@ func measureThroughput(ctx context.Context, s *stage) ([]row, error) {
 	return rows, nil
 }
 
-// throughputRows returns the rate of messages, and the processor time for each.
+// throughputRows returns rows for the message rate and the CPU time per message.
 func throughputRows(what string, r feedResult) []row {
 	return []row{
 		rateRow(what, 1, feedSize, r.took),
@@ -76,30 +77,31 @@ func throughputRows(what string, r feedResult) []row {
 	}
 }
 
-// medianResult sorts the trips by duration and returns the median.
+// medianResult sorts runs by duration and returns the median.
 func medianResult(runs []feedResult) feedResult {
 	slices.SortFunc(runs, func(a, b feedResult) int { return int(a.took - b.took) })
 	return runs[len(runs)/2]
 }
 
-// feedRunner is a node between a feeder and where the feed goes.
+// feedRunner passes feeds from a feeder through a node, or through the baseline reader.
 type feedRunner struct {
 	*stage
 	node    *fleet.Node
 	address string // of the feeder
-	feeds   int    // that were opened so far
+	feeds   int    // number of feeds opened so far
 }
 
 func (p *feedRunner) nextFeedName() string { p.feeds++; return fmt.Sprint("feed-", p.feeds) }
 
 func (p *feedRunner) url(name string) string { return "ws://" + p.address + "/feed/" + name }
 
-// fetchArrivals asks the feeder what has come of a feed; with whole, once all of it has.
+// fetchArrivals requests the arrivals of a feed from the feeder. If whole is not empty, it waits until the feed is
+// complete.
 func (p *feedRunner) fetchArrivals(ctx context.Context, name, whole string) (a arrivals, err error) {
 	return a, receiverClient{p.address}.call(ctx, http.MethodGet, "/arrivals/"+name+"?whole="+whole, &a)
 }
 
-// runBareReader has the plain program read a feed.
+// runBareReader measures one feed with the baseline reader.
 func (p *feedRunner) runBareReader(ctx context.Context) (r feedResult, err error) {
 	name := p.nextFeedName()
 	h, err := startHelper(roleReader, p.url(name))
@@ -109,7 +111,7 @@ func (p *feedRunner) runBareReader(ctx context.Context) (r feedResult, err error
 	defer h.close()
 	var came arrivals
 	if err := json.NewDecoder(h.stdout).Decode(&came); err != nil {
-		return r, fmt.Errorf("read what the plain program says: %w", err)
+		return r, fmt.Errorf("read the baseline reader's output: %w", err)
 	}
 	r.cpu = fleet.ProcessorTime(h.cmd.Process.Pid)
 	fed, err := p.fetchArrivals(ctx, name, "")
@@ -117,7 +119,7 @@ func (p *feedRunner) runBareReader(ctx context.Context) (r feedResult, err error
 	return r, errors.Join(err, came.checkComplete())
 }
 
-// runStdoutSink has the node write a feed to its standard output, which is a file.
+// runStdoutSink measures one feed that the node writes to its standard output, which is a file.
 func (p *feedRunner) runStdoutSink(ctx context.Context) (feedResult, error) {
 	name, log := p.nextFeedName(), p.node.LogPath()
 	info, err := os.Stat(log)
@@ -141,14 +143,14 @@ func (p *feedRunner) runStdoutSink(ctx context.Context) (feedResult, error) {
 	})
 }
 
-// runHTTPSink has the node post a feed back to the feeder.
+// runHTTPSink measures one feed that the node posts back to the feeder.
 func (p *feedRunner) runHTTPSink(ctx context.Context) (feedResult, error) {
 	name := p.nextFeedName()
 	sink := fmt.Sprintf(`{"type": "http", "url": "http://%s/take/%s", "batch": {"max": 100}}`, p.address, name)
 	return p.runResource(ctx, name, sink, func() (arrivals, error) { return p.fetchArrivals(ctx, name, "yes") })
 }
 
-// runResource puts a resource that opens a feed, and deletes it when all has arrived.
+// runResource creates a websocket resource for a feed, waits until arrived returns, and deletes the resource.
 func (p *feedRunner) runResource(ctx context.Context, name, sink string, arrived func() (arrivals, error)) (r feedResult, err error) {
 	path := cluster.ResourcePath(cluster.Key{Kind: "websocket", ID: name})
 	before := fleet.ProcessorTime(p.node.Worker.PID)
@@ -164,25 +166,26 @@ func (p *feedRunner) runResource(ctx context.Context, name, sink string, arrived
 }
 
 const (
-	feedSize  = 500_000 // messages of a feed
-	feedBytes = 256     // of each
+	feedSize  = 500_000 // messages per feed
+	feedBytes = 256     // bytes per message
 )
 
-// feedMessage is the one of a number, JSON of feedBytes.
+// feedMessage returns the message with the given number, as feedBytes bytes of JSON.
 func feedMessage(number int) []byte {
-	head := fmt.Appendf(nil, `{"number":%07d,"pad":"`, number+1_000_000) // as JSON has no leading zeros
+	// the offset avoids leading zeros, which JSON forbids
+	head := fmt.Appendf(nil, `{"number":%07d,"pad":"`, number+1_000_000)
 	return append(append(head, bytes.Repeat([]byte("x"), feedBytes-len(head)-2)...), `"}`...)
 }
 
-// arrivals is which messages of a feed have come, and when.
+// arrivals records which messages of a feed have arrived.
 type arrivals struct {
-	Began, Ended time.Time // the feeder had its first message to send; the last of all came
-	Came, Twice  int       // different ones, and those that had come before
+	Began, Ended time.Time // when the feeder started to send; when the last message arrived
+	Came, Twice  int       // distinct messages; duplicates
 
 	seen [feedSize]bool
 }
 
-// record notes all messages of a text, whatever they are wrapped in.
+// record counts every feed message in text, regardless of its envelope.
 func (a *arrivals) record(text []byte) {
 	for {
 		_, rest, found := bytes.Cut(text, []byte(`{"number":`))
@@ -202,7 +205,7 @@ func (a *arrivals) record(text []byte) {
 	}
 }
 
-// checkComplete tells what is wrong unless each message has come once.
+// checkComplete returns an error unless each message has arrived exactly once.
 func (a *arrivals) checkComplete() error {
 	if a.Came != feedSize || a.Twice != 0 {
 		return fmt.Errorf("%d of %d messages came, %d of them twice", a.Came, feedSize, a.Twice)
@@ -227,13 +230,13 @@ type feeder struct {
 	body  bytes.Buffer // of the last POST; the feeder shares the cores with the node, so it makes no garbage
 }
 
-// feedState is a feed by its name, known from the first time that somebody speaks of it.
+// feedState is the state of one named feed. It is created by the first request that names the feed.
 type feedState struct {
 	arrivals
-	done chan struct{} // closed when all has come by POST
+	done chan struct{} // closed when all messages have arrived by POST
 }
 
-// stateOf returns the feed that a request is about; the caller holds the mutex.
+// stateOf returns the state of the feed that q names. The caller must hold f.mu.
 func (f *feeder) stateOf(q *http.Request) *feedState {
 	name := q.PathValue("name")
 	if f.feeds[name] == nil {
@@ -246,7 +249,7 @@ func (f *feeder) serveFeed(w http.ResponseWriter, q *http.Request) {
 	upgrader := websocket.Upgrader{}
 	conn, err := upgrader.Upgrade(w, q, nil)
 	if err != nil {
-		return // Upgrade has answered
+		return // Upgrade has sent the response
 	}
 	defer conn.Close()
 	frames := feedFrames()
@@ -254,7 +257,7 @@ func (f *feeder) serveFeed(w http.ResponseWriter, q *http.Request) {
 	f.stateOf(q).Began = time.Now()
 	f.mu.Unlock()
 	_, err = conn.NetConn().Write(frames)
-	for err == nil { // whoever has opened it closes it
+	for err == nil { // wait for the client to close
 		_, _, err = conn.NextReader()
 	}
 }
@@ -275,7 +278,7 @@ func (f *feeder) servePost(_ http.ResponseWriter, q *http.Request) {
 	}
 }
 
-// serveArrivals tells what has come of a feed; with ?whole once all of it has.
+// serveArrivals responds with the arrivals of a feed. With ?whole it first waits until the feed is complete.
 func (f *feeder) serveArrivals(w http.ResponseWriter, q *http.Request) {
 	f.mu.Lock()
 	fed := f.stateOf(q)
@@ -289,10 +292,10 @@ func (f *feeder) serveArrivals(w http.ResponseWriter, q *http.Request) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_ = json.NewEncoder(w).Encode(&fed.arrivals) // who asked may be gone
+	_ = json.NewEncoder(w).Encode(&fed.arrivals) // the client may be gone
 }
 
-// serveFeeder listens until its standard input ends.
+// serveFeeder runs a feeder, passes its address to the callback, and returns when until reaches EOF.
 func serveFeeder(address func(string), until io.Reader) error {
 	f := &feeder{feeds: map[string]*feedState{}}
 	mux := http.NewServeMux()
@@ -306,14 +309,14 @@ func serveFeeder(address func(string), until io.Reader) error {
 	address(l.Addr().String())
 	server := &http.Server{Handler: mux}
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = server.Serve(l) }) // it ends when it is closed
+	serving.Go(func() { _ = server.Serve(l) }) // returns on Close
 	_, _ = io.Copy(io.Discard, until)
 	err = server.Close()
 	serving.Wait()
 	return err
 }
 
-// readFeed is the plainest program that reads a feed; it prints when it had all of it, and how many messages that was.
+// readFeed is the baseline that only reads a feed. It prints the message count and the time of the last message.
 func readFeed(args []string) error {
 	if len(args) != 1 {
 		return errors.New("read: want URL")
@@ -334,6 +337,6 @@ func readFeed(args []string) error {
 	if err := json.NewEncoder(os.Stdout).Encode(&came); err != nil {
 		return fmt.Errorf("read: %w", err)
 	}
-	_, _ = io.Copy(io.Discard, os.Stdin) // it is asked how much processor time it took
+	_, _ = io.Copy(io.Discard, os.Stdin) // stay alive, so that the parent can read our CPU time
 	return nil
 }

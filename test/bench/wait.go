@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// sleep waits, while nothing is to happen.
+// sleep waits for d. It returns an error if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -22,7 +22,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// waitFor asks again and again for what nothing tells of.
+// waitFor calls reached every 5 ms until it returns true or an error, for at most waitTimeout.
 func waitFor(ctx context.Context, what string, reached func() (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
@@ -40,7 +40,7 @@ func waitFor(ctx context.Context, what string, reached func() (bool, error)) err
 	}
 }
 
-// tailContains tells whether a text is what a node has written last, of what follows an offset.
+// tailContains reports whether text is in the last 4 KiB of the file at path. It ignores the bytes before offset from.
 func tailContains(path string, from int64, text []byte) (bool, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -51,7 +51,7 @@ func tailContains(path string, from int64, text []byte) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	const tail = 4 << 10 // nothing but a few lines of the log comes after the last message
+	const tail = 4 << 10 // only a few log lines follow the last message
 	last := make([]byte, min(tail, info.Size()-from))
 	if _, err := f.ReadAt(last, info.Size()-int64(len(last))); err != nil {
 		return false, err

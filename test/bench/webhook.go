@@ -24,22 +24,22 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// webhookStage is a cluster of its own for one part about webhooks: "drm run" processes, a prefix in etcd, and a receiver, a
-// process as well. Every webhook has a topic of its own.
+// webhookStage is the cluster of one webhook part: "drm run" processes, an etcd prefix and a receiver process. Each
+// webhook has its own topic.
 type webhookStage struct {
 	*fleet.Fleet
 	b        *bench
-	n        int // webhooks
+	n        int // number of webhooks
 	receiver receiverClient
 	load     *loader
 
-	connection string // of the specs; empty: the default
+	connection string // the specs' "connection" field; empty for the default
 
-	process *helper // the receiver
+	process *helper // runs the receiver
 }
 
-// measureWebhooks runs one part on a stage of its own. Whatever it does, no event may come twice: only etcd and nodes are
-// troubled.
+// measureWebhooks runs one part on a new webhookStage, and appends a row for duplicate deliveries. There must be none,
+// because no part disturbs the receiver.
 func (b *bench) measureWebhooks(ctx context.Context, p part, n int) (rows []row, err error) {
 	h, err := b.newWebhookStage(n)
 	if err != nil {
@@ -55,9 +55,10 @@ func (b *bench) measureWebhooks(ctx context.Context, p part, n int) (rows []row,
 		return nil, fmt.Errorf("%w\n%s", err, strings.Join(tails, "\n"))
 	}
 	seen, err := h.receiver.awaitPosts(ctx, 0)
-	return append(rows, valueRow(p.name+": events that came twice", n, float64(seen.Twice), "").exactly(0)), err
+	return append(rows, valueRow(p.name+": duplicate deliveries", n, float64(seen.Twice), "").exactly(0)), err
 }
 
+// newWebhookStage starts a receiver and prepares a fleet for n webhooks. It starts no nodes.
 func (b *bench) newWebhookStage(n int) (h *webhookStage, err error) {
 	b.stageCount++
 	h = &webhookStage{b: b, n: n}
@@ -95,7 +96,7 @@ func (h *webhookStage) close() error {
 
 func hookKey(i int) cluster.Key { return cluster.Key{Kind: webhook.Kind, ID: fmt.Sprintf("h%d", i)} }
 
-// putWebhooks puts the webhooks, with the defaults of a spec: effectively_once, four requests at a time.
+// putWebhooks creates the webhooks with the default settings: effectively_once, and four concurrent requests.
 func (h *webhookStage) putWebhooks(ctx context.Context) error {
 	_, port, _ := strings.Cut(h.receiver.address, ":")
 	specs, more := map[string]string{}, ""
@@ -109,11 +110,11 @@ func (h *webhookStage) putWebhooks(ctx context.Context) error {
 	return h.PutAll(ctx, specs)
 }
 
-// webhookClaims is what the claims on webhooks begin with. There are others: a node that holds a webhook has another
-// resource trim the log.
+// webhookClaims is the key prefix of the claims on webhooks. It excludes the claim on the resource that trims the event
+// log.
 const webhookClaims = "claims/webhook/"
 
-// awaitClaims returns once all webhooks are held.
+// awaitClaims waits until all webhooks are claimed.
 func (h *webhookStage) awaitClaims(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
@@ -130,14 +131,14 @@ func (h *webhookStage) awaitClaims(ctx context.Context) error {
 }
 
 const (
-	// postConcurrency is how many requests the plain program has under way at a time: as many as a node to one host, at the
-	// most.
+	// postConcurrency is the number of concurrent requests of the plain POST loop. It equals a node's limit for one
+	// host.
 	postConcurrency = 256
-	// eventsPerWebhook is how many events a webhook is given to deliver as fast as it can.
+	// eventsPerWebhook is the size of each webhook's backlog in the throughput measurement.
 	eventsPerWebhook = 50
 )
 
-// measureDeliveries measures both connection modes, each with a cluster and a receiver of its own.
+// measureDeliveries measures both connection modes, each with its own cluster and receiver.
 func measureDeliveries(ctx context.Context, h *webhookStage) ([]row, error) {
 	reuse, err := h.measureMode(ctx, post.Reuse, "a plain keep-alive POST loop", 0.45)
 	if err != nil {
@@ -185,8 +186,8 @@ func (h *webhookStage) measureMode(ctx context.Context, mode, baseline string, g
 	}, nil
 }
 
-// measurePortUse delivers 2,000 events a second to one host for two minutes, each on a fresh connection, and counts the node's
-// ports that wait in TIME_WAIT at the end. Linux has 28,000 for one host, and holds each for a minute.
+// measurePortUse delivers 2,000 events a second to one host for two minutes, each on a new connection, and then counts
+// the node's ports in TIME_WAIT. Linux has 28,000 ports for one host, and holds each for a minute.
 func measurePortUse(ctx context.Context, h *webhookStage) ([]row, error) {
 	if err := h.putWebhooks(ctx); err != nil {
 		return nil, err
@@ -214,7 +215,7 @@ func measurePortUse(ctx context.Context, h *webhookStage) ([]row, error) {
 	}, nil
 }
 
-// measureNode has one node deliver what was published before it started, and tells how fast that went and what it used.
+// measureNode publishes a backlog, starts one node, and returns its delivery rate and CPU time per delivery.
 func (h *webhookStage) measureNode(ctx context.Context, posts int) (rate, use row, err error) {
 	if err := h.load.fill(ctx, posts, h.n); err != nil {
 		return rate, use, err
@@ -229,7 +230,8 @@ func (h *webhookStage) measureNode(ctx context.Context, posts int) (rate, use ro
 	return h.measureRate(ctx, "connection "+h.connection+": deliveries, effectively_once, 1 KiB, one node", "  the node's processor time for each", posts, node.Worker.PID)
 }
 
-// measurePlainLoop has the plain program call the receiver as often as the webhooks will.
+// measurePlainLoop runs the plain POST loop with as many requests as the webhooks send, and returns its rate and CPU
+// time per request.
 func (h *webhookStage) measurePlainLoop(ctx context.Context, what string) (rate, use row, err error) {
 	posts := eventsPerWebhook * h.n
 	poster, err := startHelper(rolePoster, h.receiver.address, fmt.Sprint(postConcurrency), fmt.Sprint(posts), fmt.Sprint(h.connection == post.Fresh))
@@ -240,9 +242,8 @@ func (h *webhookStage) measurePlainLoop(ctx context.Context, what string) (rate,
 	return h.measureRate(ctx, what, "  the plain program's processor time for each", posts, poster.cmd.Process.Pid)
 }
 
-// measureRate tells how many POSTs a second come from a process, and how much processor time it uses for each, once a tenth of
-// them has come: what a program does to start, and a node to take a thousand webhooks, is no part of a POST. The
-// receiver begins anew afterwards.
+// measureRate returns the POST rate of the process pid and its CPU time per POST, and then resets the receiver. It
+// skips the first tenth of the POSTs, to exclude start-up and the claiming of the webhooks.
 func (h *webhookStage) measureRate(ctx context.Context, what, uses string, posts, pid int) (rate, use row, err error) {
 	begun, err := h.receiver.awaitPosts(ctx, posts/10)
 	if err != nil {
@@ -257,11 +258,11 @@ func (h *webhookStage) measureRate(ctx context.Context, what, uses string, posts
 	if all.Twice > 0 {
 		return rate, use, fmt.Errorf("%s: %d events came twice", what, all.Twice)
 	}
-	what = fmt.Sprintf("%s; %d at a time at the most", what, all.Most)
+	what = fmt.Sprintf("%s; %d in flight at the peak", what, all.Most)
 	return rateRow(what, h.n, done, all.Last.Sub(begun.Last)), valueRow(uses, h.n, float64(used.Microseconds())/float64(done), "µs"), h.receiver.reset(ctx)
 }
 
-// idleHooks: what webhooks cost for which nothing is published.
+// measureIdleWebhooks measures the etcd writes and the memory of webhooks that receive no events.
 func measureIdleWebhooks(ctx context.Context, h *webhookStage) ([]row, error) {
 	const span = 15 * time.Second
 	if _, err := h.Start(ctx, nodeID(0)); err != nil {
@@ -305,10 +306,11 @@ func (h *webhookStage) rss() (sum int64) {
 	return sum
 }
 
-// backlog is how many undelivered events a holder leaves behind when it dies.
+// backlog is the number of undelivered events when the holder is killed.
 const backlog = 10_000
 
-// resume: the holder dies with undelivered events, some of them on their way: what it has sent was answered by nobody.
+// measureResume kills the holder of webhooks that have a backlog and unanswered requests in flight, and measures how
+// soon another node resumes delivery.
 func measureResume(ctx context.Context, h *webhookStage) ([]row, error) {
 	if err := errors.Join(h.receiver.mute(ctx), h.putWebhooks(ctx)); err != nil {
 		return nil, err
@@ -326,7 +328,8 @@ func measureResume(ctx context.Context, h *webhookStage) ([]row, error) {
 	if _, err := h.Start(ctx, nodeID(1), "--weight=1"); err != nil {
 		return nil, err
 	}
-	// No more than a client's connections carry. A webhook gets several at once, so that up to three may be left over.
+	// The client's connection limit caps the requests in flight. A webhook takes several connections at a time, so up
+	// to three may stay unused.
 	if _, err := h.receiver.awaitPosts(ctx, min(4*h.n, postConcurrency-3)); err != nil {
 		return nil, err
 	}
@@ -358,8 +361,8 @@ func measureResume(ctx context.Context, h *webhookStage) ([]row, error) {
 	return h.resumeRows(all, doubt, before.Posts, claimed), nil
 }
 
-// awaitResumed returns once all is delivered but what was on its way when its holder died: that is in doubt, and stays so.
-// Some of it had arrived before.
+// awaitResumed waits until every event is delivered or in doubt. Events that were in flight at the kill stay in doubt.
+// before is the number of POSTs that had arrived by then.
 func (h *webhookStage) awaitResumed(ctx context.Context, before int) (all receiverStats, doubt int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
@@ -370,7 +373,7 @@ func (h *webhookStage) awaitResumed(ctx context.Context, before int) (all receiv
 		if all, err = h.receiver.awaitPosts(ctx, 0); err != nil || all.Posts-all.Twice+doubt-before == backlog {
 			break
 		}
-		err = sleep(ctx, 50*time.Millisecond) // two that move: when the last one came is known afterwards
+		err = sleep(ctx, 50*time.Millisecond) // poll both counts; the receiver records the exact times
 	}
 	return all, doubt, err
 }
@@ -388,8 +391,8 @@ func (h *webhookStage) countInDoubt(ctx context.Context) (n int, err error) {
 	return n, nil
 }
 
-// resumeRows tells how long after its claim each webhook went on, and when all was done. A webhook of which nothing was
-// left, or all in doubt, has no first POST.
+// resumeRows returns rows for the time from each webhook's claim to its first POST, and for the whole backlog. Webhooks
+// without a POST, because no event was left or all were in doubt, are skipped.
 func (h *webhookStage) resumeRows(all receiverStats, doubt, before int, claimed map[string]time.Time) []row {
 	var late []time.Duration
 	began := all.Last

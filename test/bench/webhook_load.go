@@ -29,12 +29,12 @@ type loader struct {
 	next      int // the number of the next event
 }
 
-// eventData is what an event carries, and what the plain program posts.
+// eventData is the payload of each event, and the request body of the plain POST loop.
 var eventData = json.RawMessage(`"` + strings.Repeat("x", 1<<10-2) + `"`)
 
 func topic(i int) string { return fmt.Sprintf("t%d", i) }
 
-// nextEvents returns the next events, dealt to so many topics in turn.
+// nextEvents returns the next n events, assigned round-robin to the given number of topics.
 func (l *loader) nextEvents(n, topics int) []events.Event {
 	es := make([]events.Event, n)
 	for i := range es {
@@ -53,7 +53,7 @@ func (l *loader) publish(ctx context.Context, es []events.Event) error {
 	return nil
 }
 
-// fill publishes events as fast as etcd takes them from a few publishers.
+// fill publishes n events as fast as four concurrent publishers can.
 func (l *loader) fill(ctx context.Context, n, topics int) error {
 	const publishers, batch = 4, 1000
 	var filling sync.WaitGroup
@@ -74,8 +74,8 @@ func (l *loader) fill(ctx context.Context, n, topics int) error {
 	return errors.Join(failed...)
 }
 
-// publishAtRate publishes events at a rate, for a while, and returns how many: what is due each hundredth of a second goes
-// together, and waits for nothing before it.
+// publishAtRate publishes rate events a second for span, and returns their number. It sends a batch every 10 ms,
+// without waiting for earlier batches.
 func (l *loader) publishAtRate(ctx context.Context, rate float64, topics int, span time.Duration) (n int, err error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -104,8 +104,8 @@ func (l *loader) publishAtRate(ctx context.Context, rate float64, topics int, sp
 	return n, err
 }
 
-// postInLoop is the plainest program that makes POSTs, in a process of its own: so many at a time, each response read to
-// its end, and nothing recorded. With FRESH, each request has a connection of its own.
+// postInLoop is the baseline for webhooks, and runs in its own process. It sends POSTs concurrently, reads each
+// response to its end, and records nothing. With FRESH, each request uses a new connection.
 func postInLoop(args []string) error {
 	if len(args) != 4 {
 		return errors.New("post: want ADDRESS AT-ONCE POSTS FRESH")
@@ -149,26 +149,26 @@ func postOne(client *http.Client, url, id string) error {
 	return nil
 }
 
-// receiver is called by webhooks, in a process of its own: it takes every POST, and remembers when which came.
+// receiver is the target of the webhooks, and runs in its own process. It accepts and records every POST.
 type receiver struct {
 	mu      sync.Mutex
 	stats   receiverStats
-	seen    map[string]bool // path and webhook-id
-	goal    int             // POSTs that somebody waits for
+	seen    map[string]bool // keyed by path and webhook-id
+	goal    int             // the POST count that serveStats waits for
 	reached chan struct{}
-	mute    chan struct{} // while it is not nil and not closed, nobody is answered
+	mute    chan struct{} // if not nil, responses are held until it is closed
 }
 
-// receiverStats is what a receiver has seen since it was last reset.
+// receiverStats counts what a receiver has seen since its last reset.
 type receiverStats struct {
-	Posts, Twice int // Twice: those of an event that had come before
-	AtOnce, Most int // under way, and at the most
+	Posts, Twice int // all POSTs; duplicates
+	AtOnce, Most int // POSTs in flight: now, and at the peak
 	First, Last  time.Time
-	Runs         map[string]time.Time // when the first POST of each run came
-	Lags         []time.Duration      // from the time of an event to its POST
+	Runs         map[string]time.Time // time of each run's first POST, by runKey
+	Lags         []time.Duration      // from each event's timestamp to its POST
 }
 
-// serveReceiver listens until its standard input ends.
+// serveReceiver runs a receiver, passes its address to the callback, and returns when until reaches EOF.
 func serveReceiver(address func(string), until io.Reader) error {
 	r := &receiver{}
 	r.reset()
@@ -184,7 +184,7 @@ func serveReceiver(address func(string), until io.Reader) error {
 	}
 	server := &http.Server{Handler: mux}
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = server.Serve(l) }) // it ends when it is closed
+	serving.Go(func() { _ = server.Serve(l) }) // returns on Close
 	address(l.Addr().String())
 	_, _ = io.Copy(io.Discard, until)
 	err = server.Close()
@@ -198,7 +198,7 @@ func (r *receiver) reset() {
 	r.stats, r.seen = receiverStats{Runs: map[string]time.Time{}}, map[string]bool{}
 }
 
-// setMute has those who POST from now on wait until another call; nil lets all go that wait.
+// setMute releases the responses held so far. If mute is not nil, later responses are held until the next call.
 func (r *receiver) setMute(mute chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -225,6 +225,7 @@ func (r *receiver) servePost(_ http.ResponseWriter, q *http.Request) {
 	r.mu.Unlock()
 }
 
+// record counts a POST, and returns the channel that holds back its response, or nil.
 func (r *receiver) record(q *http.Request, body []byte) (mute chan struct{}) {
 	now, at := time.Now(), eventTime(body)
 	event, fence := q.URL.Path+" "+q.Header.Get("Webhook-Id"), runKey(path.Base(q.URL.Path), q.Header.Get("Drm-Fence"))
@@ -255,10 +256,10 @@ func (r *receiver) record(q *http.Request, body []byte) (mute chan struct{}) {
 	return r.mute
 }
 
-// runKey names one run of a webhook.
+// runKey identifies one run of a webhook.
 func runKey(id, epoch string) string { return id + " " + epoch }
 
-// eventTime finds the time of an event near the beginning of a standard payload; zero if it has none.
+// eventTime returns the timestamp near the start of a standard payload, or zero if there is none.
 func eventTime(body []byte) (at time.Time) {
 	_, rest, _ := bytes.Cut(body[:min(len(body), 200)], []byte(`"timestamp":"`))
 	text, _, _ := bytes.Cut(rest, []byte(`"`))
@@ -266,7 +267,8 @@ func eventTime(body []byte) (at time.Time) {
 	return at
 }
 
-// serveStats answers with the tally once so many POSTs have come as the request says. One may wait at a time.
+// serveStats responds with the stats once the requested number of POSTs has arrived. Only one request may wait at a
+// time.
 func (r *receiver) serveStats(w http.ResponseWriter, q *http.Request) {
 	goal, err := strconv.Atoi(q.FormValue("posts"))
 	if err != nil {
@@ -288,13 +290,13 @@ func (r *receiver) serveStats(w http.ResponseWriter, q *http.Request) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	_ = json.NewEncoder(w).Encode(r.stats) // who asked may be gone
+	_ = json.NewEncoder(w).Encode(r.stats) // the client may be gone
 }
 
-// receiverClient is a receiver in another process.
+// receiverClient is the client of a receiver, or of a feeder, in another process.
 type receiverClient struct{ address string }
 
-// url returns the url of a webhook.
+// url returns the URL to which the webhook id delivers.
 func (r receiverClient) url(id string) string { return "http://" + r.address + "/in/" + id }
 
 func (r receiverClient) reset(ctx context.Context) error {
@@ -309,31 +311,32 @@ func (r receiverClient) unmute(ctx context.Context) error {
 	return r.call(ctx, http.MethodDelete, "/mute", nil)
 }
 
-// awaitPosts returns once so many POSTs have come.
+// awaitPosts waits until the receiver has seen the given number of POSTs, and returns its stats.
 func (r receiverClient) awaitPosts(ctx context.Context, posts int) (t receiverStats, err error) {
 	return t, r.call(ctx, http.MethodGet, fmt.Sprintf("/tally?posts=%d", posts), &t)
 }
 
+// call sends a request, and decodes the JSON response into answer unless that is nil.
 func (r receiverClient) call(ctx context.Context, method, path string, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, method, "http://"+r.address+path, nil)
 	if err != nil {
-		return fmt.Errorf("ask receiver: %w", err)
+		return fmt.Errorf("call receiver: %w", err)
 	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return fmt.Errorf("ask receiver: %w", err)
+		return fmt.Errorf("call receiver: %w", err)
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("ask receiver for %s: %s", path, response.Status)
+		return fmt.Errorf("call receiver for %s: %s", path, response.Status)
 	}
 	if answer == nil {
 		return nil
 	}
 	if err := json.NewDecoder(response.Body).Decode(answer); err != nil {
-		return fmt.Errorf("read what came to the receiver: %w", err)
+		return fmt.Errorf("decode the receiver's response: %w", err)
 	}
 	return nil
 }

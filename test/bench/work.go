@@ -38,7 +38,8 @@ func measurePythonWork(ctx context.Context, s *stage) ([]row, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find python3: %w", err)
 	}
-	// So would the start-up hooks of installed packages, which -S skips. -I ignores variables such as PYTHONUNBUFFERED.
+	// -S skips the start-up hooks of installed packages, which would also hide drm's cost. -I ignores variables such as
+	// PYTHONUNBUFFERED.
 	return s.measureWork(ctx, "Python", strings.TrimSpace(string(python)), "-I", "-S", "-c", pythonWorker)
 }
 

@@ -15,7 +15,7 @@ import (
 type lock struct {
 	*elections
 	key, node string
-	seen      int64 // mod revision of the key; 0: it was not there
+	seen      int64 // last seen mod revision of the key; 0 if it did not exist
 }
 
 func (l *lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
@@ -48,7 +48,7 @@ func (l *lock) Update(ctx context.Context, record resourcelock.LeaderElectionRec
 		return err
 	}
 	if !answer.Succeeded {
-		return errors.New("update record: another has")
+		return errors.New("update record: concurrent update")
 	}
 	l.seen = answer.Header.Revision
 	return nil

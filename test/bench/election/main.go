@@ -1,7 +1,8 @@
-// Command election measures client-go's leader election, one for each resource, when the machine that leads all of them
-// is lost. test/bench runs it; it is a module of its own, so that drm doesn't depend on Kubernetes.
+// Command election measures the failover of client-go's leader election, with one election per resource, when the
+// machine that leads all of them is lost. test/bench runs it. It is a separate module so that drm doesn't depend on
+// Kubernetes.
 //
-// Its records lie in etcd as an API server would put them there. What the API server itself costs is left out.
+// It stores the election records directly in etcd, so the cost of an API server is not included.
 package main
 
 import (
@@ -21,10 +22,10 @@ import (
 )
 
 var (
-	endpoint  = flag.String("endpoint", "", "of etcd")
-	prefix    = flag.String("prefix", "/election/", "of the keys")
-	resources = flag.Int("resources", 333, "how many elections")
-	ttl       = flag.Duration("ttl", 8*time.Second, "the lease duration; the other times are to it as by default")
+	endpoint  = flag.String("endpoint", "", "etcd endpoint")
+	prefix    = flag.String("prefix", "/election/", "key prefix")
+	resources = flag.Int("resources", 333, "number of elections")
+	ttl       = flag.Duration("ttl", 8*time.Second, "the lease duration; the other timeouts keep their default ratios to it")
 )
 
 func main() {
@@ -37,25 +38,26 @@ func main() {
 	}
 	e := &elections{client: client}
 	first, lose := context.WithCancel(context.Background())
-	e.stand(first, "n1").Wait()
-	others := e.stand(context.Background(), "n2", "n3")
+	e.campaign(first, "n1").Wait()
+	others := e.campaign(context.Background(), "n2", "n3")
 	e.writes.Store(0)
 	time.Sleep(*ttl)
 	writes, lost := e.writes.Load(), time.Now()
-	lose() // it releases nothing
+	lose() // releases no locks
 	others.Wait()
-	// Seconds until all are led again, and writes a second while nothing happened.
+	// Print the failover time in seconds, and the writes per second while idle.
 	fmt.Println(time.Since(lost).Seconds(), float64(writes)/ttl.Seconds())
 }
 
-// elections are those of all resources.
+// elections runs one election per resource, and counts the writes.
 type elections struct {
 	client *clientv3.Client
 	writes atomic.Int64
 }
 
-// stand has nodes stand in every election until ctx ends, and returns what waits until they have won them all.
-func (e *elections) stand(ctx context.Context, nodes ...string) *sync.WaitGroup {
+// campaign enters the nodes in every election until ctx ends. The returned WaitGroup is done when one of them has won
+// each election.
+func (e *elections) campaign(ctx context.Context, nodes ...string) *sync.WaitGroup {
 	var open sync.WaitGroup
 	for i := range *resources {
 		open.Add(1)
