@@ -26,96 +26,98 @@ const (
 	resources   = 50 // that are there all the time
 )
 
-// settings say what a campaign is to be.
-type settings struct {
-	program string // drm, as build returned it
-	dir     string // for logs
-	seed    uint64
-	lasts   time.Duration // hands are dealt for this long; 0: one deck
-	only    []string      // the faults to make, as often as they are named; none: all, once
-	losses  int           // machines to lose before it ends; 0: it goes by time, or by the deck
-	ttl     time.Duration // of the nodes
-	// stretch is how many times as long as it should all may take to be held again. Only who asks for a campaign, on a
+// config say what a campaign is to be.
+type config struct {
+	program  string // drm, as build returned it
+	dir      string // for logs
+	seed     uint64
+	duration time.Duration // hands are dealt for this long; 0: one deck
+	only     []string      // the faults to make, as often as they are named; none: all, once
+	losses   int           // machines to lose before it ends; 0: it goes by time, or by the deck
+	ttl      time.Duration // of the nodes
+	// boundFactor is how many times as long as it should all may take to be held again. Only who asks for a campaign, on a
 	// machine that has time for it, wants to hear that it took too long.
-	stretch time.Duration
+	boundFactor time.Duration
 }
 
 // campaign is a cluster, all that surrounds it, and what was seen of it. Its methods are for the test's goroutine.
 type campaign struct {
-	settings
-	*judge
+	config
+	*checker
 	t   testing.TB
 	ctx context.Context
 
-	network *network // nil where there is none
-	disks   *disks   // nil where they can't be slowed down
-	etcd    *etcdtest.Cluster
-	ids     []uint64           // of the members
-	clients []*clientv3.Client // one for each member
-	ill     map[int]bool       // members that don't answer
-	rec     *recorder.Server
-	fleet   *fleet.Fleet
-	nodes   [nodeCount]*fleet.Node // as they run now
-	clocks  []clock
-	watch   *claimWatch
+	network    *network // nil where there is none
+	disks      *disks   // nil where they can't be slowed down
+	etcd       *etcdtest.Cluster
+	memberIDs  []uint64           // of the members
+	clients    []*clientv3.Client // one for each member
+	memberDown map[int]bool       // members that don't answer
+	rec        *recorder.Server
+	fleet      *fleet.Fleet
+	nodes      [nodeCount]*fleet.Node // as they run now
+	clocks     []clock
+	watch      *claimWatch
 
 	stopContenders func()
 
-	hidden map[string]bool         // nodes that are frozen or cut off
-	cuts   map[string][]freeze     // when nodes were
-	own    map[string][]*operation // what the campaign itself did to claims
-	since  map[string]time.Time    // when each resource that isn't held as it should be last was
-	looked time.Time               // when that was last looked at
-	sizes  sizes
-	report report
-	began  time.Time
+	unreachable map[string]bool         // nodes that are frozen or cut off
+	outages     map[string][]interval   // when nodes were
+	ownOps      map[string][]*operation // what the campaign itself did to claims
+	wrongSince  map[string]time.Time    // when each resource that isn't held as it should be last was
+	checkedAt   time.Time               // when that was last looked at
+	leaks       leakDetector
+	report      report
+	began       time.Time
 }
 
-// start brings everything up, with all resources held.
-func start(t testing.TB, s settings) *campaign {
+// startCampaign brings everything up, with all resources held.
+func startCampaign(t testing.TB, s config) *campaign {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
 	c := &campaign{
-		settings: s, judge: newJudge(), t: t, ctx: ctx, ill: map[int]bool{}, hidden: map[string]bool{}, cuts: map[string][]freeze{},
-		own: map[string][]*operation{}, since: map[string]time.Time{}, report: report{}, began: time.Now(),
+		config: s, checker: newChecker(), t: t, ctx: ctx, memberDown: map[int]bool{}, unreachable: map[string]bool{}, outages: map[string][]interval{},
+		ownOps: map[string][]*operation{}, wrongSince: map[string]time.Time{}, report: report{}, began: time.Now(),
 	}
-	ip := c.wire()
+	ip := c.setUpNetwork()
 	c.startEtcd(ip)
 	var err error
 	c.rec, err = recorder.Start(ip)
 	c.must(err)
 	t.Cleanup(c.rec.Close)
 	if c.network != nil {
-		c.rec.Ask(c.reachable)
+		c.rec.Ask(c.isOpenAtNode)
 	}
 	c.startFleet()
 	c.startContenders()
-	c.must(c.put(c.base(), ""))
-	c.must(c.untilCalm("the start", time.Now(), 0, rejoining))
-	c.must(c.sizes.measure(c))
+	c.must(c.putResources(c.baseResources(), ""))
+	c.must(c.requireConverged("the start", time.Now(), 0, boundRejoin))
+	c.must(c.leaks.measureLoaded(c))
 	return c
 }
 
-// wire lays the network, where one can be had, and returns where to listen.
-func (c *campaign) wire() (ip string) {
-	if missing := lacking(); len(missing) > 0 {
-		c.say("NO NETWORK OF ITS OWN, so no packets are dropped; it needs %v", missing)
+// setUpNetwork lays the network, where one can be had, and returns where to listen.
+func (c *campaign) setUpNetwork() (ip string) {
+	if missing := missingNetworkTools(); len(missing) > 0 {
+		c.logf("NO NETWORK OF ITS OWN, so no packets are dropped; it needs %v", missing)
 		return "127.0.0.1"
 	}
 	var err error
-	if c.network, err = newNetwork(nodeCount); err != nil {
-		c.say("NO NETWORK OF ITS OWN, so no packets are dropped: %v", err)
+	c.network, err = newNetwork(nodeCount)
+	if err != nil {
+		c.logf("NO NETWORK OF ITS OWN, so no packets are dropped: %v", err)
 		return "127.0.0.1"
 	}
 	c.t.Cleanup(func() { c.must(c.network.close()) })
-	return hubIP
+	return hostIP
 }
 
 func (c *campaign) startEtcd(ip string) {
 	var err error
-	if c.disks, err = newDisks(c.dir, memberCount); err != nil {
-		c.say("NO DISK IS SLOWED DOWN: %v", err)
+	c.disks, err = newDisks(c.dir, memberCount)
+	if err != nil {
+		c.logf("NO DISK IS SLOWED DOWN: %v", err)
 	} else {
 		c.t.Cleanup(func() { c.must(c.disks.close()) })
 	}
@@ -124,7 +126,7 @@ func (c *campaign) startEtcd(ip string) {
 		client := etcdtest.Client(c.t, []string{m.Endpoint})
 		status, err := client.Status(c.ctx, m.Endpoint)
 		c.must(err)
-		c.ids, c.clients = append(c.ids, status.Header.MemberId), append(c.clients, client)
+		c.memberIDs, c.clients = append(c.memberIDs, status.Header.MemberId), append(c.clients, client)
 	}
 }
 
@@ -138,7 +140,7 @@ func (c *campaign) startFleet() {
 	c.fleet, err = fleet.New(fleet.Config{
 		Program: c.program, Dir: c.dir, Client: c.clients[0], Prefix: "/drm/", Endpoints: c.etcd.Endpoints(),
 		Flags:   []string{"--ttl=" + c.ttl.String(), "--log-format=json", "--egress-allow-private"},
-		Prepare: c.prepare,
+		Prepare: c.prepareNode,
 	})
 	c.must(err)
 	c.t.Cleanup(c.fleet.Close)
@@ -146,29 +148,29 @@ func (c *campaign) startFleet() {
 	c.must(err)
 	c.watch = watchClaims(c.clients, c.fleet.Prefix, response.Header.Revision+1)
 	c.t.Cleanup(c.watch.close)
-	c.must(c.keepUp())
-	c.must(c.sizes.empty(c))
+	c.must(c.restartNodes())
+	c.must(c.leaks.measureEmpty(c))
 }
 
-// prepare gives a node its clock and its end of the network.
-func (c *campaign) prepare(node string, cmd *exec.Cmd) {
-	i := number(node)
-	cmd.Env = append(cmd.Env, c.clocks[i-1].variable())
+// prepareNode gives a node its clock and its end of the network.
+func (c *campaign) prepareNode(node string, cmd *exec.Cmd) {
+	i := nodeNumber(node)
+	cmd.Env = append(cmd.Env, c.clocks[i-1].envVar())
 	if c.network != nil {
 		cmd.Args = append(cmd.Args, "--listen="+nodeIP(i)+":0")
 		c.network.prepare(i, cmd)
 	}
 }
 
-func nodeID(i int) string             { return "n" + strconv.Itoa(i) }
-func number(node string) int          { i, _ := strconv.Atoi(node[1:]); return i }
-func resourceID(i int) string         { return "r" + strconv.Itoa(i) }
-func key(resource string) cluster.Key { return cluster.Key{Kind: "websocket", ID: resource} }
+func nodeID(i int) string                     { return "n" + strconv.Itoa(i) }
+func nodeNumber(node string) int              { i, _ := strconv.Atoi(node[1:]); return i }
+func resourceID(i int) string                 { return "r" + strconv.Itoa(i) }
+func resourceKey(resource string) cluster.Key { return cluster.Key{Kind: "websocket", ID: resource} }
 
 func (c *campaign) node(i int) *fleet.Node { return c.nodes[i-1] }
 
-// base returns the resources that are there all the time.
-func (c *campaign) base() []string {
+// baseResources returns the resources that are there all the time.
+func (c *campaign) baseResources() []string {
 	all := make([]string, resources)
 	for i := range all {
 		all[i] = resourceID(i)
@@ -176,8 +178,8 @@ func (c *campaign) base() []string {
 	return all
 }
 
-// say prints a line, with the time since the beginning.
-func (c *campaign) say(format string, args ...any) {
+// logf prints a line, with the time since the beginning.
+func (c *campaign) logf(format string, args ...any) {
 	c.t.Helper()
 	c.t.Logf("%8.2fs  %s", time.Since(c.began).Seconds(), fmt.Sprintf(format, args...))
 }
@@ -185,33 +187,33 @@ func (c *campaign) say(format string, args ...any) {
 func (c *campaign) must(err error) {
 	c.t.Helper()
 	if err != nil {
-		c.t.Fatalf("%v\n%s", err, c.repeat())
+		c.t.Fatalf("%v\n%s", err, c.reproHint())
 	}
 }
 
-// repeat says how to run the same schedule again, and where the logs lie.
-func (c *campaign) repeat() string {
+// reproHint says how to run the same schedule again, and where the logs lie.
+func (c *campaign) reproHint() string {
 	length := ""
 	switch {
 	case c.losses > 0:
 		length = fmt.Sprint(" -campaign.losses ", c.losses)
-	case c.lasts > 0:
-		length = " -campaign " + c.lasts.String()
+	case c.duration > 0:
+		length = " -campaign " + c.duration.String()
 	}
 	return fmt.Sprintf("again: go test ./test/campaign -run 'TestCampaign$' -v -count=1 -timeout 0 -args%s -campaign.seed %d\nlogs: %s", length, c.seed, c.dir)
 }
 
 const (
-	patience = 10 * time.Second // for one attempt of an operator's request
-	insists  = 3 * time.Minute  // for all
+	attemptTimeout = 10 * time.Second // for one attempt of an operator's request
+	retryTimeout   = 3 * time.Minute  // for all
 )
 
-// retried does what an operator does, on one member that is well after the other, until it works.
-func retried[T any](c *campaign, do func(context.Context, *clientv3.Client) (T, error)) (value T, err error) {
-	deadline := time.Now().Add(insists)
+// retry does what an operator does, on one member that is well after the other, until it works.
+func retry[T any](c *campaign, do func(context.Context, *clientv3.Client) (T, error)) (value T, err error) {
+	deadline := time.Now().Add(retryTimeout)
 	for i := 0; ; i++ {
-		if member := i % memberCount; !c.ill[member] {
-			ctx, cancel := context.WithTimeout(c.ctx, patience)
+		if member := i % memberCount; !c.memberDown[member] {
+			ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
 			value, err = do(ctx, c.clients[member])
 			cancel()
 			if err == nil {
@@ -221,37 +223,37 @@ func retried[T any](c *campaign, do func(context.Context, *clientv3.Client) (T, 
 		if time.Now().After(deadline) {
 			return value, err
 		}
-		c.tick()
+		c.pollDelay()
 	}
 }
 
-// operate is retried for what is done with a fleet.
-func (c *campaign) operate(do func(context.Context) error) error {
-	_, err := retried(c, func(ctx context.Context, client *clientv3.Client) (struct{}, error) {
+// retryOnFleet is retried for what is done with a fleet.
+func (c *campaign) retryOnFleet(do func(context.Context) error) error {
+	_, err := retry(c, func(ctx context.Context, client *clientv3.Client) (struct{}, error) {
 		c.fleet.Client = client
 		return struct{}{}, do(ctx)
 	})
 	return err
 }
 
-// put puts resources, each with something more in its spec. They show life often, so that one that should be silent and
+// putResources puts resources, each with something more in its spec. They show life often, so that one that should be silent and
 // isn't is found out, and give up on nothing by themselves: a connection that ends was ended by the cluster.
-func (c *campaign) put(ids []string, more string) error {
+func (c *campaign) putResources(ids []string, more string) error {
 	specs := map[string]string{}
 	for _, id := range ids {
-		specs[cluster.ResourcePath(key(id))] = fmt.Sprintf(
+		specs[cluster.ResourcePath(resourceKey(id))] = fmt.Sprintf(
 			`{"url": %q, "ping": {"interval": "500ms", "timeout": "1h"}, "reconnect": {"initial": "100ms", "max": "1s"}%s}`, c.rec.URL(id), more)
 	}
-	return c.operate(func(ctx context.Context) error { return c.fleet.PutAll(ctx, specs) })
+	return c.retryOnFleet(func(ctx context.Context) error { return c.fleet.PutAll(ctx, specs) })
 }
 
-func (c *campaign) remove(ids []string) error {
-	return c.operate(func(ctx context.Context) error {
+func (c *campaign) removeResources(ids []string) error {
+	return c.retryOnFleet(func(ctx context.Context) error {
 		for len(ids) > 0 {
 			n := min(len(ids), 100)
 			ops := make([]clientv3.Op, n)
 			for i, id := range ids[:n] {
-				ops[i] = clientv3.OpDelete(c.fleet.Prefix + cluster.ResourcePath(key(id)))
+				ops[i] = clientv3.OpDelete(c.fleet.Prefix + cluster.ResourcePath(resourceKey(id)))
 			}
 			if _, err := c.fleet.Client.Txn(ctx).Then(ops...).Commit(); err != nil {
 				return fmt.Errorf("remove %d resources: %w", n, err)
@@ -262,17 +264,17 @@ func (c *campaign) remove(ids []string) error {
 	})
 }
 
-func (c *campaign) claims() (claims map[cluster.Key]fleet.Claim, err error) {
-	err = c.operate(func(ctx context.Context) (err error) {
+func (c *campaign) listClaims() (claims map[cluster.Key]fleet.Claim, err error) {
+	err = c.retryOnFleet(func(ctx context.Context) (err error) {
 		claims, err = c.fleet.Claims(ctx)
 		return err
 	})
 	return claims, err
 }
 
-// revoke revokes a lease; one that is gone already is as good.
-func (c *campaign) revoke(lease cluster.LeaseID) error {
-	_, err := retried(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.LeaseTimeToLiveResponse, error) {
+// revokeLease revokes a lease; one that is gone already is as good.
+func (c *campaign) revokeLease(lease cluster.LeaseID) error {
+	_, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.LeaseTimeToLiveResponse, error) {
 		_, revokeErr := client.Revoke(ctx, clientv3.LeaseID(lease))
 		left, err := client.TimeToLive(ctx, clientv3.LeaseID(lease))
 		if err == nil && left.TTL > 0 {
@@ -283,9 +285,9 @@ func (c *campaign) revoke(lease cluster.LeaseID) error {
 	return err
 }
 
-// remaining returns how long etcd would still wait for a renewal of a lease; negative when it is gone.
-func (c *campaign) remaining(lease cluster.LeaseID) (time.Duration, error) {
-	left, err := retried(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.LeaseTimeToLiveResponse, error) {
+// remainingTTL returns how long etcd would still wait for a renewal of a lease; negative when it is gone.
+func (c *campaign) remainingTTL(lease cluster.LeaseID) (time.Duration, error) {
+	left, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.LeaseTimeToLiveResponse, error) {
 		return client.TimeToLive(ctx, clientv3.LeaseID(lease))
 	})
 	if err != nil {
@@ -294,26 +296,26 @@ func (c *campaign) remaining(lease cluster.LeaseID) (time.Duration, error) {
 	return time.Duration(left.TTL) * time.Second, nil
 }
 
-// reachable asks the kernel at a node's end of a connection.
-func (c *campaign) reachable(client netip.AddrPort) bool {
-	return c.network.open(client, netip.MustParseAddrPort(c.rec.Address()).Port())
+// isOpenAtNode asks the kernel at a node's end of a connection.
+func (c *campaign) isOpenAtNode(client netip.AddrPort) bool {
+	return c.network.isOpen(client, netip.MustParseAddrPort(c.rec.Address()).Port())
 }
 
-// hide has a node's connections not count as holding anything: it is frozen or cut off.
-func (c *campaign) hide(node string) {
-	c.hidden[node] = true
-	c.cuts[node] = append(c.cuts[node], freeze{from: time.Now()})
+// markUnreachable has a node's connections not count as holding anything: it is frozen or cut off.
+func (c *campaign) markUnreachable(node string) {
+	c.unreachable[node] = true
+	c.outages[node] = append(c.outages[node], interval{from: time.Now()})
 }
 
-func (c *campaign) unhide(node string) {
-	delete(c.hidden, node)
-	c.cuts[node][len(c.cuts[node])-1].woken = time.Now()
+func (c *campaign) markReachable(node string) {
+	delete(c.unreachable, node)
+	c.outages[node][len(c.outages[node])-1].until = time.Now()
 }
 
-// cutOff tells whether a connection came from a node that was cut off then, or had just been.
-func (c *campaign) cutOff(conn recorder.Conn) bool {
-	for _, cut := range c.cuts[c.holder(conn.Resource, conn.Epoch)] {
-		if conn.Opened.After(cut.from) && conn.Opened.Before(cut.woken.Add(patience)) {
+// openedDuringOutage tells whether a connection came from a node that was cut off then, or had just been.
+func (c *campaign) openedDuringOutage(conn recorder.Conn) bool {
+	for _, cut := range c.outages[c.holder(conn.Resource, conn.Epoch)] {
+		if conn.Opened.After(cut.from) && conn.Opened.Before(cut.until.Add(attemptTimeout)) {
 			return true
 		}
 	}
@@ -321,22 +323,22 @@ func (c *campaign) cutOff(conn recorder.Conn) bool {
 }
 
 func (c *campaign) holder(resource string, epoch int64) string {
-	return c.watch.holder(key(resource).String(), epoch)
+	return c.watch.holder(resourceKey(resource).String(), epoch)
 }
 
-// shown returns the connections that are open at both ends, but for those of nodes that are hidden.
-func (c *campaign) shown() []recorder.Conn {
+// liveConns returns the connections that are open at both ends, but for those of nodes that are hidden.
+func (c *campaign) liveConns() []recorder.Conn {
 	var shown []recorder.Conn
 	for _, conn := range c.rec.Alive() {
-		if !c.hidden[c.holder(conn.Resource, conn.Epoch)] {
+		if !c.unreachable[c.holder(conn.Resource, conn.Epoch)] {
 			shown = append(shown, conn)
 		}
 	}
 	return shown
 }
 
-// tick waits a moment before something is looked at again that tells of no change.
-func (c *campaign) tick() {
+// pollDelay waits a moment before something is looked at again that tells of no change.
+func (c *campaign) pollDelay() {
 	timer := time.NewTimer(50 * time.Millisecond)
 	defer timer.Stop()
 	select {

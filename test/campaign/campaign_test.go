@@ -19,28 +19,28 @@ import (
 )
 
 var (
-	lasts   = flag.Duration("campaign", 0, "deal hands for this long, instead of a few faults")
-	whole   = flag.Bool("campaign.deck", false, "make every fault once; it needs the machine to itself")
-	lose    = flag.Int("campaign.losses", 0, "lose machines in every way, among elections of etcd, until it were so many")
-	broken  = flag.Bool("campaign.broken", false, "build drm with one rule broken at a time, and require that a check notices")
-	events  = flag.String("campaign.ordinary", "", "make the ordinary events: exact, one by one at the default TTL; or quick, side by side at twice that")
-	stall   = flag.Bool("campaign.stall", false, "stall etcd's disks and leave them slow; it needs the machine to itself")
-	rewrite = flag.Bool("campaign.write", false, "write docs/internals/faults.md")
-	seed    = flag.Uint64("campaign.seed", 0, "decides the schedule; 0: always the same for the short form, so that it fails only by a change, and a random one otherwise")
+	durationFlag = flag.Duration("campaign", 0, "deal hands for this long, instead of a few faults")
+	deckFlag     = flag.Bool("campaign.deck", false, "make every fault once; it needs the machine to itself")
+	lossesFlag   = flag.Int("campaign.losses", 0, "lose machines in every way, among elections of etcd, until it were so many")
+	brokenFlag   = flag.Bool("campaign.broken", false, "build drm with one rule broken at a time, and require that a check notices")
+	ordinaryFlag = flag.String("campaign.ordinary", "", "make the ordinary events: exact, one by one at the default TTL; or quick, side by side at twice that")
+	stallFlag    = flag.Bool("campaign.stall", false, "stall etcd's disks and leave them slow; it needs the machine to itself")
+	writeFlag    = flag.Bool("campaign.write", false, "write docs/internals/faults.md")
+	seedFlag     = flag.Uint64("campaign.seed", 0, "decides the schedule; 0: always the same for the short form, so that it fails only by a change, and a random one otherwise")
 )
 
 // shortSeed deals every fault in six hands, the fewest there can be.
 const shortSeed = 2
 
-// oneHand are a few faults of different sorts, all over at once, for who has no time for more. They need no clock that
+// shortConfig are a few faults of different sorts, all over at once, for who has no time for more. They need no clock that
 // can be stepped, for which a C compiler is needed.
-var oneHand = settings{
+var shortConfig = config{
 	seed: shortSeed, only: []string{"worker killed", "etcd leader killed"},
-	ttl: 20 * time.Second, stretch: 10,
+	ttl: 20 * time.Second, boundFactor: 10,
 }
 
 func TestMain(m *testing.M) {
-	if code, ran := ownNetwork(); ran {
+	if code, ran := runInNetNamespace(); ran {
 		os.Exit(code)
 	}
 	long.Together(4)
@@ -48,40 +48,40 @@ func TestMain(m *testing.M) {
 }
 
 func TestCampaign(t *testing.T) {
-	s := settings{seed: *seed, lasts: *lasts, losses: *lose, ttl: ttl, stretch: 1}
+	s := config{seed: *seedFlag, duration: *durationFlag, losses: *lossesFlag, ttl: ttl, boundFactor: 1}
 	if s.losses > 0 {
 		// Where elections are rare a lost machine is found out early; right after one its leases are left to expire.
-		s.only = slices.Concat(losses, losses, losses, []string{"etcd leader killed", "etcd leader frozen"})
+		s.only = slices.Concat(machineLossFaults, machineLossFaults, machineLossFaults, []string{"etcd leader killed", "etcd leader frozen"})
 	}
 	switch {
-	case s.seed == 0 && s.lasts == 0 && s.losses == 0 && !*whole:
-		campaignWith(t, oneHand, nil).verdict()
+	case s.seed == 0 && s.duration == 0 && s.losses == 0 && !*deckFlag:
+		runCampaign(t, shortConfig, nil).reportViolations()
 		return
-	case s.lasts == 0 && s.losses == 0:
-		s.seed, s.stretch = cmp.Or(s.seed, shortSeed), oneHand.stretch
+	case s.duration == 0 && s.losses == 0:
+		s.seed, s.boundFactor = cmp.Or(s.seed, shortSeed), shortConfig.boundFactor
 	case s.seed == 0:
 		s.seed = rand.Uint64N(1_000_000) + 1
 	}
 	if s.losses > 0 {
-		campaignWith(t, s, nil).verdict() // no clock is stepped
+		runCampaign(t, s, nil).reportViolations() // no clock is stepped
 		return
 	}
 	clock, err := steppableClock()
 	if err != nil {
 		t.Fatal(err)
 	}
-	campaignWith(t, s, clock).verdict()
+	runCampaign(t, s, clock).reportViolations()
 }
 
 // Ordinary events close no connection. An overloaded machine fences nodes by itself, so no other test may run meanwhile.
 // The default TTL leaves a fifth of a second to spare, so the quick form doubles it. That form also makes a second
 // attempt, because an election may take a second round by chance.
 func TestOrdinaryEvents(t *testing.T) {
-	exact := *events == "exact"
-	if *events == "" {
+	exact := *ordinaryFlag == "exact"
+	if *ordinaryFlag == "" {
 		t.Skip("needs the machine to itself: -run Ordinary -args -campaign.ordinary quick")
-	} else if !exact && *events != "quick" {
-		t.Fatalf("-campaign.ordinary is %q, want exact or quick", *events)
+	} else if !exact && *ordinaryFlag != "quick" {
+		t.Fatalf("-campaign.ordinary is %q, want exact or quick", *ordinaryFlag)
 	}
 	program, err := fleet.Build(t.TempDir())
 	if err != nil {
@@ -96,10 +96,10 @@ func TestOrdinaryEvents(t *testing.T) {
 			if !exact {
 				t.Parallel()
 			}
-			err := playOrdinary(t, program, event, ttl)
+			err := runOrdinaryEvent(t, program, event, ttl)
 			if err != nil && !exact {
 				t.Logf("first attempt: %v", err)
-				err = playOrdinary(t, program, event, ttl)
+				err = runOrdinaryEvent(t, program, event, ttl)
 			}
 			if err != nil {
 				t.Error(err)
@@ -111,69 +111,71 @@ func TestOrdinaryEvents(t *testing.T) {
 // A stall ends every term at once. Half of the resources must run again while the disks stay slow; the rest and the
 // locks are checked once the disks are fast.
 func TestRecoveryFromADiskStall(t *testing.T) {
-	if !*stall {
+	if !*stallFlag {
 		t.Skip("needs the machine to itself: -run DiskStall -args -campaign.stall")
 	}
-	c := buildAndStart(t, settings{seed: shortSeed, ttl: ttl, stretch: 1}, nil)
+	c := buildAndStart(t, config{seed: shortSeed, ttl: ttl, boundFactor: 1}, nil)
 	if c.disks == nil {
 		t.Fatal("this machine can't slow down a disk")
 	}
 	defer func() { c.must(c.limitDisks(0)) }()
 	c.must(c.limitDisks(1))
-	c.rest(time.Now(), 3*ttl)
-	if open := len(c.shown()); open > 0 {
+	c.sleepUntil(time.Now(), 3*ttl)
+	if open := len(c.liveConns()); open > 0 {
 		t.Fatalf("%d connections have outlasted the stall, so there is nothing to recover from", open)
 	}
-	c.must(c.limitDisks(writesASecond))
+	c.must(c.limitDisks(slowWriteRate))
 	// Nodes rejoin one by one, and the moves to them are slow, so a few connections may be closed at any time.
 	var open []int // each second
-	for since := time.Now(); len(open) < 10 || slices.Min(open[len(open)-10:]) < resources/2; open = append(open, len(c.shown())) {
+	for since := time.Now(); len(open) < 10 || slices.Min(open[len(open)-10:]) < resources/2; open = append(open, len(c.liveConns())) {
 		if time.Since(since) > 90*time.Second {
 			t.Fatalf("most resources have not run for ten seconds in a row; open connections: %v", open)
 		}
-		c.rest(time.Now(), time.Second)
+		c.sleepUntil(time.Now(), time.Second)
 	}
-	c.say("open connections after the stall: %v", open)
+	c.logf("open connections after the stall: %v", open)
 	c.must(c.limitDisks(0))
-	c.recover()
-	c.conclude()
-	c.verdict()
+	c.restoreAndCheck()
+	c.finish()
+	c.reportViolations()
 }
 
-// campaignWith builds drm with files replaced, and runs a campaign on it.
-func campaignWith(t *testing.T, s settings, replaced []replacement) *campaign {
+// runCampaign builds drm with files replaced, and runs a campaign on it.
+func runCampaign(t *testing.T, s config, replaced []replacement) *campaign {
 	t.Helper()
 	c := buildAndStart(t, s, replaced)
-	c.play()
+	c.runSchedule()
 	return c
 }
 
 // buildAndStart builds drm with files replaced, and starts a cluster of it.
-func buildAndStart(t *testing.T, s settings, replaced []replacement) *campaign {
+func buildAndStart(t *testing.T, s config, replaced []replacement) *campaign {
 	t.Helper()
 	var err error
 	//nolint:usetesting // the logs of a campaign that failed are to stay
-	if s.dir, err = os.MkdirTemp("", fmt.Sprintf("drm-campaign-%d-", s.seed)); err != nil {
+	s.dir, err = os.MkdirTemp("", fmt.Sprintf("drm-campaign-%d-", s.seed))
+	if err != nil {
 		t.Fatal(err)
 	}
 	log, err := applyEdits(synchronousLog)
 	if err != nil {
 		t.Fatal(err)
 	}
-	overlayFlag, err := overlay(s.dir, append(replaced, log...))
+	overlayFlag, err := writeOverlay(s.dir, append(replaced, log...))
 	if err != nil {
 		t.Fatal(err)
 	}
 	flags := append(long.RaceFlags(), overlayFlag)
 	began := time.Now()
-	if s.program, err = fleet.Build(s.dir, flags...); err != nil {
+	s.program, err = fleet.Build(s.dir, flags...)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if err := buildContender(s.dir, flags); err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("drm built in %v", time.Since(began).Round(time.Second))
-	return start(t, s)
+	return startCampaign(t, s)
 }
 
 // Each check has been seen to fail: on a build in which one rule is broken it must notice, when the faults named are
@@ -189,18 +191,18 @@ func TestBrokenBuildsAreNoticed(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !*broken {
+			if !*brokenFlag {
 				t.Skip("its text is there; run with -campaign.broken to see it noticed")
 			}
-			c := campaignWith(t, settings{seed: 1, only: b.faults, ttl: ttl, stretch: 1}, append(replaced, clock...))
-			for _, v := range c.broken() {
+			c := runCampaign(t, config{seed: 1, only: b.faults, ttl: ttl, boundFactor: 1}, append(replaced, clock...))
+			for _, v := range c.allViolations() {
 				if v.check == b.check {
 					t.Logf("noticed: %v", v.err)
-					c.discard()
+					c.removeDir()
 					return
 				}
 			}
-			t.Errorf("%s: not noticed when %s; noticed instead: %v\n%s", b.check, b.broken, c.broken(), c.repeat())
+			t.Errorf("%s: not noticed when %s; noticed instead: %v\n%s", b.check, b.broken, c.allViolations(), c.reproHint())
 		})
 	}
 }
@@ -216,8 +218,8 @@ func TestFaultsAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := page()
-	if *rewrite {
+	want := faultsPage()
+	if *writeFlag {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}

@@ -26,53 +26,53 @@ const (
 
 // fault is one way in which things go wrong.
 type fault struct {
-	name string
-	does string
-	hits target
+	name        string
+	description string
+	target      target
 	// bound is how long after it was made all must be held again, by nodes that are well; it is made of the TTL and of
 	// slack for a busy machine. Where writes are impossible meanwhile it counts from the end of the fault.
-	bound time.Duration
-	least time.Duration // it lasts as long as this, and until all is held
-	fatal bool          // while it lasts nothing can be held
-	needs need
+	bound        time.Duration
+	minDuration  time.Duration // it lasts as long as this, and until all is held
+	blocksWrites bool          // while it lasts nothing can be held
+	needs        requirement
 	// starts: nodes start by it, or begin a new term. rests: claims vanish under living holders, which is safe only if
 	// no node starts within the next TTL; see what README.md says is not promised.
-	starts, rests bool
+	startsNodes, dropsClaims bool
 	// endsFirst: claims may vanish when the fault ends, so it ends before the other faults, whose ends start nodes.
-	endsFirst bool
-	// make makes it and returns what ends it, nil if it is over by itself.
-	make func(c *campaign, card card, chance *rand.Rand) (heal func() error, err error)
+	healsFirst bool
+	// inject makes it and returns what ends it, nil if it is over by itself.
+	inject func(c *campaign, card injection, chance *rand.Rand) (heal func() error, err error)
 }
 
-// need is what the machine must allow for a fault.
-type need int
+// requirement is what the machine must allow for a fault.
+type requirement int
 
 const (
-	needsNothing need = iota
+	needsNothing requirement = iota
 	needsNetwork
 	needsDisks
 )
 
 const (
-	ttl       = 6 * time.Second
-	claimTTL  = ttl + time.Second
-	election  = time.Second
-	slack     = 6 * time.Second // for a machine that is busy with other things as well
-	atOnce    = slack
-	expired   = claimTTL + 2*election + slack // a lease is left to expire, perhaps just after an election, which lets it count anew
-	blind     = ttl/2 + expired               // renewals that nobody reads go on for half a TTL
-	rested    = ttl*5/4 + slack               // a claim deleted under a living holder
-	rejoining = expired + slack               // every node begins a new term
+	ttl             = 6 * time.Second
+	claimTTL        = ttl + time.Second
+	electionTimeout = time.Second
+	slack           = 6 * time.Second // for a machine that is busy with other things as well
+	boundImmediate  = slack
+	boundExpiry     = claimTTL + 2*electionTimeout + slack // a lease is left to expire, perhaps just after an election, which lets it count anew
+	boundOneWayCut  = ttl/2 + boundExpiry                  // renewals that nobody reads go on for half a TTL
+	boundCooldown   = ttl*5/4 + slack                      // a claim deleted under a living holder
+	boundRejoin     = boundExpiry + slack                  // every node begins a new term
 )
 
-// faults are all that there are.
-func faults() []fault {
+// allFaults are all that there are.
+func allFaults() []fault {
 	all := append(nodeFaults(), etcdFaults()...)
 	return append(all, keyFaults()...)
 }
 
-// page returns docs/internals/faults.md.
-func page() string {
+// faultsPage returns docs/internals/faults.md.
+func faultsPage() string {
 	var text strings.Builder
 	text.WriteString(`# What is survived
 
@@ -83,12 +83,12 @@ nodes hold everything again in time. The times are for a TTL of ` + ttl.String()
 | fault | what is done | all held again within |
 | --- | --- | --- |
 `)
-	for _, f := range faults() {
+	for _, f := range allFaults() {
 		from := ""
-		if f.fatal {
+		if f.blocksWrites {
 			from = " of its end"
 		}
-		fmt.Fprintf(&text, "| %s | %s | %v%s |\n", f.name, f.does, f.bound, from)
+		fmt.Fprintf(&text, "| %s | %s | %v%s |\n", f.name, f.description, f.bound, from)
 	}
 	text.WriteString(`
 With ` + "`-args -campaign 30m`" + ` it goes on for that long, in random order, and with ` + "`-campaign.losses 50`" + ` until so many
@@ -106,7 +106,7 @@ which makes them side by side at 16 s.
 | --- | --- |
 `)
 	for _, e := range ordinaryEvents() {
-		fmt.Fprintf(&text, "| %s | %s |\n", e.name, e.does)
+		fmt.Fprintf(&text, "| %s | %s |\n", e.name, e.description)
 	}
 	return text.String()
 }
@@ -114,39 +114,39 @@ which makes them side by side at 16 s.
 func keyFaults() []fault {
 	return []fault{
 		{
-			name: "claim lease revoked", does: "`etcdctl lease revoke` of a lease that claims are on, while their holder lives",
-			hits: hitsKeys, rests: true, bound: rested, make: revokeClaimLease,
+			name: "claim lease revoked", description: "`etcdctl lease revoke` of a lease that claims are on, while their holder lives",
+			target: hitsKeys, dropsClaims: true, bound: boundCooldown, inject: revokeClaimLease,
 		},
 		{
-			name: "claims deleted by hand", does: "`etcdctl del` of some claims, while their holders live",
-			hits: hitsKeys, rests: true, bound: rested, make: deleteClaims,
+			name: "claims deleted by hand", description: "`etcdctl del` of some claims, while their holders live",
+			target: hitsKeys, dropsClaims: true, bound: boundCooldown, inject: deleteClaims,
 		},
 		{
-			name: "ten times the resources", does: "ten times as many more are put, changed and removed as fast as etcd takes them",
-			hits: hitsKeys, bound: 2 * atOnce, make: churn,
+			name: "ten times the resources", description: "ten times as many more are put, changed and removed as fast as etcd takes them",
+			target: hitsKeys, bound: 2 * boundImmediate, inject: churn,
 		},
 	}
 }
 
-func revokeClaimLease(c *campaign, _ card, chance *rand.Rand) (func() error, error) {
-	claims, err := c.claims()
+func revokeClaimLease(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
+	claims, err := c.listClaims()
 	if err != nil {
 		return nil, err
 	}
-	victim, ok := claims[key(resourceID(chance.IntN(resources)))]
+	victim, ok := claims[resourceKey(resourceID(rng.IntN(resources)))]
 	if !ok {
 		return nil, nil // it is on its way from one holder to the next
 	}
-	return nil, c.revoke(victim.Lease)
+	return nil, c.revokeLease(victim.Lease)
 }
 
 // deleteClaims deletes some claims, and takes down that it did.
-func deleteClaims(c *campaign, _ card, chance *rand.Rand) (func() error, error) {
-	for _, i := range chance.Perm(resources)[:5] {
-		k := key(resourceID(i))
+func deleteClaims(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
+	for _, i := range rng.Perm(resources)[:5] {
+		k := resourceKey(resourceID(i))
 		path := c.fleet.Prefix + cluster.ClaimPath(k)
-		o := &operation{by: "etcdctl", call: lease.Boottime(), outcome: vanished}
-		response, err := retried(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.DeleteResponse, error) {
+		o := &operation{by: "etcdctl", callAt: lease.Boottime(), outcome: vanished}
+		response, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.DeleteResponse, error) {
 			return client.Delete(ctx, path, clientv3.WithPrevKV())
 		})
 		if err != nil {
@@ -154,47 +154,47 @@ func deleteClaims(c *campaign, _ card, chance *rand.Rand) (func() error, error) 
 		}
 		if response.Deleted == 1 {
 			was := response.PrevKvs[0]
-			o.back, o.rev = lease.Boottime(), response.Header.Revision
+			o.returnAt, o.rev = lease.Boottime(), response.Header.Revision
 			o.write = write{cluster.LeaseID(was.Lease), was.ModRevision}
-			c.own[k.String()] = append(c.own[k.String()], o)
+			c.ownOps[k.String()] = append(c.ownOps[k.String()], o)
 		}
 	}
 	return nil, nil
 }
 
-// churned is how the ids of resources begin that come and go.
-const churned = "churn-"
+// churnPrefix is how the ids of resources begin that come and go.
+const churnPrefix = "churn-"
 
-// tidy removes what churn has put once more: a put that was given up may be done yet when the leader that it was sent
+// removeChurned removes what churn has put once more: a put that was given up may be done yet when the leader that it was sent
 // to wakes up.
-func (c *campaign) tidy() error {
-	_, err := retried(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.DeleteResponse, error) {
-		return client.Delete(ctx, c.fleet.Prefix+cluster.ResourcePath(key(churned)), clientv3.WithPrefix())
+func (c *campaign) removeChurned() error {
+	_, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.DeleteResponse, error) {
+		return client.Delete(ctx, c.fleet.Prefix+cluster.ResourcePath(resourceKey(churnPrefix)), clientv3.WithPrefix())
 	})
 	return err
 }
 
 // churn puts many more resources, changes all, and removes what it has put.
-func churn(c *campaign, _ card, chance *rand.Rand) (func() error, error) {
+func churn(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
 	var more []string
 	for i := range 10 * resources {
-		more = append(more, fmt.Sprintf("%s%d", churned, i))
+		more = append(more, fmt.Sprintf("%s%d", churnPrefix, i))
 	}
 	half := len(more) / 2
-	other := fmt.Sprintf(`, "subscribe": ["%d"]`, chance.Uint32())
+	other := fmt.Sprintf(`, "subscribe": ["%d"]`, rng.Uint32())
 	steps := []func() error{
-		func() error { return c.put(more[:half], "") },
-		func() error { return c.put(c.base(), other) },
-		func() error { return c.put(more[half:], "") },
-		func() error { return c.put(more[:half], other) },
-		func() error { return c.remove(more[:half]) },
-		func() error { return c.remove(more[half:]) },
+		func() error { return c.putResources(more[:half], "") },
+		func() error { return c.putResources(c.baseResources(), other) },
+		func() error { return c.putResources(more[half:], "") },
+		func() error { return c.putResources(more[:half], other) },
+		func() error { return c.removeResources(more[:half]) },
+		func() error { return c.removeResources(more[half:]) },
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
 			return nil, err
 		}
-		c.tick()
+		c.pollDelay()
 	}
 	return nil, nil
 }

@@ -18,43 +18,43 @@ import (
 func etcdFaults() []fault {
 	return []fault{
 		{
-			name: "etcd follower frozen", does: "SIGSTOP to a member that doesn't lead, for longer than the TTL",
-			hits: hitsEtcd, bound: atOnce, least: ttl + time.Second, make: freezeFollower,
+			name: "etcd follower frozen", description: "SIGSTOP to a member that doesn't lead, for longer than the TTL",
+			target: hitsEtcd, bound: boundImmediate, minDuration: ttl + time.Second, inject: freezeFollower,
 		},
 		{
-			name: "etcd leader frozen", does: "SIGSTOP to the leader, for longer than the TTL; it wakes up believing that it still leads, " +
+			name: "etcd leader frozen", description: "SIGSTOP to the leader, for longer than the TTL; it wakes up believing that it still leads, " +
 				"and often revokes live leases. No node starts until that is over",
-			hits: hitsEtcd, starts: true, endsFirst: true, bound: expired, least: ttl + time.Second, make: freezeLeader,
+			target: hitsEtcd, startsNodes: true, healsFirst: true, bound: boundExpiry, minDuration: ttl + time.Second, inject: freezeLeader,
 		},
 		{
-			name: "etcd leader killed", does: "SIGKILL to the leader, which is started again at the end",
-			hits: hitsEtcd, starts: true, bound: expired, make: killLeader,
+			name: "etcd leader killed", description: "SIGKILL to the leader, which is started again at the end",
+			target: hitsEtcd, startsNodes: true, bound: boundExpiry, inject: killLeader,
 		},
 		{
-			name: "etcd without a majority", does: "SIGKILL to two of three members, for longer than the TTL, before which nodes must let go of everything",
-			hits: hitsEtcd, starts: true, bound: rejoining, least: ttl + 2*time.Second, fatal: true, make: killMajority,
+			name: "etcd without a majority", description: "SIGKILL to two of three members, for longer than the TTL, before which nodes must let go of everything",
+			target: hitsEtcd, startsNodes: true, bound: boundRejoin, minDuration: ttl + 2*time.Second, blocksWrites: true, inject: killMajority,
 		},
 		{
-			name: "etcd's disks slow", does: "every member can write thirty times a second only, for longer than the TTL",
-			hits: hitsEtcd, starts: true, bound: 2 * rejoining, least: ttl + 2*time.Second, needs: needsDisks, make: slowDisks,
+			name: "etcd's disks slow", description: "every member can write thirty times a second only, for longer than the TTL",
+			target: hitsEtcd, startsNodes: true, bound: 2 * boundRejoin, minDuration: ttl + 2*time.Second, needs: needsDisks, inject: slowDisks,
 		},
 		{
-			name: "compacted behind a watch", does: "the follower that most nodes watch is frozen while much is written and compacted, and another member defragmented",
-			hits: hitsEtcd, bound: 2 * atOnce, least: 3 * time.Second, make: compact,
+			name: "compacted behind a watch", description: "the follower that most nodes watch is frozen while much is written and compacted, and another member defragmented",
+			target: hitsEtcd, bound: 2 * boundImmediate, minDuration: 3 * time.Second, inject: compactBehindWatch,
 		},
 	}
 }
 
-func freezeFollower(c *campaign, _ card, chance *rand.Rand) (func() error, error) {
-	follower, err := c.follower(chance)
+func freezeFollower(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
+	follower, err := c.pickFollower(rng)
 	if err != nil {
 		return nil, err
 	}
 	return c.freezeMember(follower), nil
 }
 
-func freezeLeader(c *campaign, _ card, _ *rand.Rand) (func() error, error) {
-	leader, err := c.leader()
+func freezeLeader(c *campaign, _ injection, _ *rand.Rand) (func() error, error) {
+	leader, err := c.findLeader()
 	if err != nil {
 		return nil, err
 	}
@@ -66,8 +66,8 @@ func freezeLeader(c *campaign, _ card, _ *rand.Rand) (func() error, error) {
 			return err
 		}
 		after, err := c.readMemberMetric(leader, expiries)
-		c.say("the old leader has revoked %d leases", after-before)
-		_ = c.untilCalm("the old leader resumed", time.Now(), 0, rested) // it records a violation itself
+		c.logf("the old leader has revoked %d leases", after-before)
+		_ = c.requireConverged("the old leader resumed", time.Now(), 0, boundCooldown) // it records a violation itself
 		return err
 	}, err
 }
@@ -76,7 +76,7 @@ func freezeLeader(c *campaign, _ card, _ *rand.Rand) (func() error, error) {
 // and the rest follow then.
 func (c *campaign) awaitProposals(member int) error {
 	for c.ctx.Err() == nil {
-		c.tick()
+		c.pollDelay()
 		if pending, err := c.readMemberMetric(member, "etcd_server_proposals_pending"); err != nil || pending == 0 {
 			return err
 		}
@@ -103,17 +103,17 @@ func (c *campaign) readMemberMetric(member int, name string) (value int, err err
 }
 
 func (c *campaign) freezeMember(i int) (thaw func() error) {
-	c.say("member %d is frozen", i)
-	c.ill[i] = true
+	c.logf("member %d is frozen", i)
+	c.memberDown[i] = true
 	c.etcd.Members[i].Stop()
 	return func() error {
 		c.etcd.Members[i].Cont()
-		return c.recovered(i)
+		return c.awaitMembers(i)
 	}
 }
 
-func killLeader(c *campaign, _ card, _ *rand.Rand) (func() error, error) {
-	leader, err := c.leader()
+func killLeader(c *campaign, _ injection, _ *rand.Rand) (func() error, error) {
+	leader, err := c.findLeader()
 	if err != nil {
 		return nil, err
 	}
@@ -122,68 +122,68 @@ func killLeader(c *campaign, _ card, _ *rand.Rand) (func() error, error) {
 
 func (c *campaign) killMembers(members ...int) (restart func() error) {
 	for _, i := range members {
-		c.say("member %d is killed", i)
-		c.ill[i] = true
+		c.logf("member %d is killed", i)
+		c.memberDown[i] = true
 		c.etcd.Members[i].Kill()
 	}
 	return func() error {
 		for _, i := range members {
 			c.etcd.Members[i].Restart()
 		}
-		return c.recovered(members...)
+		return c.awaitMembers(members...)
 	}
 }
 
-// recovered waits until members answer again.
-func (c *campaign) recovered(members ...int) error {
+// awaitMembers waits until members answer again.
+func (c *campaign) awaitMembers(members ...int) error {
 	for _, i := range members {
 		c.etcd.Members[i].WaitReady()
-		delete(c.ill, i)
+		delete(c.memberDown, i)
 	}
 	return nil
 }
 
-func killMajority(c *campaign, _ card, chance *rand.Rand) (func() error, error) {
-	dead := chance.Perm(len(c.etcd.Members))[:2]
+func killMajority(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
+	dead := rng.Perm(len(c.etcd.Members))[:2]
 	restart := c.killMembers(dead...)
 	began := time.Now()
-	for since := time.Duration(0); len(c.shown()) > 0; since = time.Since(began) {
+	for since := time.Duration(0); len(c.liveConns()) > 0; since = time.Since(began) {
 		if since > ttl {
-			c.violated(checkTrust, fmt.Errorf("%d connections are open %v after etcd had lost its majority", len(c.shown()), since))
+			c.addViolation(checkTrust, fmt.Errorf("%d connections are open %v after etcd had lost its majority", len(c.liveConns()), since))
 			break
 		}
-		c.tick()
+		c.pollDelay()
 	}
-	c.say("all was let go %v after the majority was lost", time.Since(began).Round(time.Millisecond))
+	c.logf("all was let go %v after the majority was lost", time.Since(began).Round(time.Millisecond))
 	return restart, nil
 }
 
-// writesASecond is below the fifty that the makers of etcd ask of a disk at least: etcd then takes a quarter of a second
+// slowWriteRate is below the fifty that the makers of etcd ask of a disk at least: etcd then takes a quarter of a second
 // to delete a lease.
-const writesASecond = 30
+const slowWriteRate = 30
 
-func slowDisks(c *campaign, _ card, _ *rand.Rand) (func() error, error) {
+func slowDisks(c *campaign, _ injection, _ *rand.Rand) (func() error, error) {
 	heal := func() error { return c.limitDisks(0) }
-	if err := c.limitDisks(writesASecond); err != nil {
+	if err := c.limitDisks(slowWriteRate); err != nil {
 		return heal, err
 	}
-	return heal, c.slowly()
+	return heal, c.verifySlowDisks()
 }
 
 // limitDisks limits every member to a number of writes a second; 0 lifts the limit.
 func (c *campaign) limitDisks(writes int) error {
 	var errs []error
 	for i, m := range c.etcd.Members {
-		errs = append(errs, c.disks.slow(i, m.PID(), writes))
+		errs = append(errs, c.disks.limitWrites(i, m.PID(), writes))
 	}
 	return errors.Join(errs...)
 }
 
-// slowly sees to it that etcd has become slow.
-func (c *campaign) slowly() error {
+// verifySlowDisks sees to it that etcd has become slow.
+func (c *campaign) verifySlowDisks() error {
 	began := time.Now()
 	for range 5 {
-		_, err := retried(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.PutResponse, error) {
+		_, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.PutResponse, error) {
 			return client.Put(ctx, "/campaign", "")
 		})
 		if err != nil {
@@ -191,16 +191,16 @@ func (c *campaign) slowly() error {
 		}
 	}
 	took := time.Since(began) / 5
-	c.say("a put takes %v now", took.Round(time.Millisecond))
-	if took < time.Second/writesASecond {
+	c.logf("a put takes %v now", took.Round(time.Millisecond))
+	if took < time.Second/slowWriteRate {
 		return fmt.Errorf("slow down disks: a put takes %v all the same", took)
 	}
 	return nil
 }
 
-// leader returns the member that leads, as those that answer say.
-func (c *campaign) leader() (int, error) {
-	status, err := retried(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.StatusResponse, error) {
+// findLeader returns the member that leads, as those that answer say.
+func (c *campaign) findLeader() (int, error) {
+	status, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.StatusResponse, error) {
 		status, err := client.Status(ctx, client.Endpoints()[0])
 		if err == nil && status.Leader == 0 {
 			err = errors.New("there is no leader")
@@ -210,7 +210,7 @@ func (c *campaign) leader() (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("find leader: %w", err)
 	}
-	for i, id := range c.ids {
+	for i, id := range c.memberIDs {
 		if id == status.Leader {
 			return i, nil
 		}
@@ -218,60 +218,61 @@ func (c *campaign) leader() (int, error) {
 	return 0, fmt.Errorf("find leader: no member has the id %x", status.Leader)
 }
 
-func (c *campaign) follower(chance *rand.Rand) (int, error) {
-	leader, err := c.leader()
-	return (leader + 1 + chance.IntN(len(c.etcd.Members)-1)) % len(c.etcd.Members), err
+func (c *campaign) pickFollower(rng *rand.Rand) (int, error) {
+	leader, err := c.findLeader()
+	return (leader + 1 + rng.IntN(len(c.etcd.Members)-1)) % len(c.etcd.Members), err
 }
 
-func compact(c *campaign, _ card, chance *rand.Rand) (func() error, error) {
-	watched, err := c.watched()
+func compactBehindWatch(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
+	watched, err := c.mostWatchedMember()
 	if err == nil {
-		err = c.follow(watched)
+		err = c.ensureFollower(watched)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("find whom nodes watch: %w", err)
 	}
 	thaw := c.freezeMember(watched)
 	return func() error {
-		c.say("%v times, so far, a node found that what it watched was compacted", c.sum(`drm_watch_restarts_total{reason="compacted"}`))
+		c.logf("%v times, so far, a node found that what it watched was compacted", c.sumMetric(`drm_watch_restarts_total{reason="compacted"}`))
 		return thaw()
-	}, c.compactAll(chance)
+	}, c.compactAll(rng)
 }
 
-// watched returns the member with the most watches on it, as the members say.
-func (c *campaign) watched() (most int, err error) {
+// mostWatchedMember returns the member with the most watches on it, as the members say.
+func (c *campaign) mostWatchedMember() (most int, err error) {
 	counts := make([]int, memberCount)
 	for i := range counts {
-		if counts[i], err = c.readMemberMetric(i, "etcd_debugging_mvcc_watcher_total"); err != nil {
+		counts[i], err = c.readMemberMetric(i, "etcd_debugging_mvcc_watcher_total")
+		if err != nil {
 			return 0, err
 		}
 		if counts[i] > counts[most] {
 			most = i
 		}
 	}
-	c.say("watches on the members: %v", counts)
+	c.logf("watches on the members: %v", counts)
 	return most, nil
 }
 
-// follow sees to it that a member doesn't lead.
-func (c *campaign) follow(member int) error {
-	leader, err := c.leader()
+// ensureFollower sees to it that a member doesn't lead.
+func (c *campaign) ensureFollower(member int) error {
+	leader, err := c.findLeader()
 	if err != nil || leader != member {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, patience)
+	ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
 	defer cancel()
-	_, err = c.clients[leader].MoveLeader(ctx, c.ids[(leader+1)%memberCount])
+	_, err = c.clients[leader].MoveLeader(ctx, c.memberIDs[(leader+1)%memberCount])
 	return err
 }
 
-// sum adds a metric up over the nodes that answer.
-func (c *campaign) sum(metric string) (sum float64) {
+// sumMetric adds a metric up over the nodes that answer.
+func (c *campaign) sumMetric(metric string) (sum float64) {
 	for _, n := range c.nodes {
-		if !c.hidden[n.ID] && runs(n) {
+		if !c.unreachable[n.ID] && isRunning(n) {
 			m, err := n.Metrics(c.ctx)
 			if err != nil {
-				c.say("%v", err) // it ends at this moment
+				c.logf("%v", err) // it ends at this moment
 			}
 			sum += m[metric]
 		}
@@ -280,13 +281,13 @@ func (c *campaign) sum(metric string) (sum float64) {
 }
 
 // compactAll changes every resource, compacts all revisions, and defragments a member.
-func (c *campaign) compactAll(chance *rand.Rand) error {
-	if err := c.put(c.base(), fmt.Sprintf(`, "subscribe": ["%d"]`, chance.Uint32())); err != nil {
+func (c *campaign) compactAll(rng *rand.Rand) error {
+	if err := c.putResources(c.baseResources(), fmt.Sprintf(`, "subscribe": ["%d"]`, rng.Uint32())); err != nil {
 		return err
 	}
 	var last int64
 	for range 3 { // what is watched from the revision compacted is still there
-		response, err := retried(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.PutResponse, error) {
+		response, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.PutResponse, error) {
 			return client.Put(ctx, "/campaign", "")
 		})
 		if err != nil {
@@ -294,9 +295,9 @@ func (c *campaign) compactAll(chance *rand.Rand) error {
 		}
 		last = response.Header.Revision
 	}
-	_, err := retried(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.DefragmentResponse, error) {
+	_, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.DefragmentResponse, error) {
 		if _, err := client.Compact(ctx, last, clientv3.WithCompactPhysical()); err != nil {
-			c.say("compact: %v", err) // it was done by an attempt whose answer was lost, or follows here
+			c.logf("compact: %v", err) // it was done by an attempt whose answer was lost, or follows here
 		}
 		return client.Defragment(ctx, client.Endpoints()[0])
 	})

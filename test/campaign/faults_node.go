@@ -16,148 +16,148 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// losses are the faults by which a machine is lost: others have to find out when what it held is free.
-var losses = []string{"machine lost", "machine frozen", "packets from a node dropped", "packets to a node dropped"}
+// machineLossFaults are the faults by which a machine is lost: others have to find out when what it held is free.
+var machineLossFaults = []string{"machine lost", "machine frozen", "packets from a node dropped", "packets to a node dropped"}
 
 func nodeFaults() []fault {
 	return []fault{
 		{
-			name: "worker killed", does: "SIGKILL to the process that holds the resources; its supervisor gives its leases back",
-			hits: hitsNode, starts: true, bound: atOnce, make: signals(func(n *fleet.Node) { n.Worker.Kill() }),
+			name: "worker killed", description: "SIGKILL to the process that holds the resources; its supervisor gives its leases back",
+			target: hitsNode, startsNodes: true, bound: boundImmediate, inject: killFault(func(n *fleet.Node) { n.Worker.Kill() }),
 		},
 		{
-			name: "supervisor killed", does: "SIGKILL to the supervisor; its worker hands everything off and ends",
-			hits: hitsNode, starts: true, bound: 2 * atOnce, make: signals(func(n *fleet.Node) { n.Supervisor.Kill() }),
+			name: "supervisor killed", description: "SIGKILL to the supervisor; its worker hands everything off and ends",
+			target: hitsNode, startsNodes: true, bound: 2 * boundImmediate, inject: killFault(func(n *fleet.Node) { n.Supervisor.Kill() }),
 		},
 		{
-			name: "machine lost", does: "SIGKILL to worker and supervisor at once; others find out when it was last heard of",
-			hits: hitsNode, starts: true, bound: expired, make: signals((*fleet.Node).Lose),
+			name: "machine lost", description: "SIGKILL to worker and supervisor at once; others find out when it was last heard of",
+			target: hitsNode, startsNodes: true, bound: boundExpiry, inject: killFault((*fleet.Node).Lose),
 		},
 		{
-			name: "worker frozen", does: "SIGSTOP to the worker, for longer than its leases last; its supervisor ends it first",
-			hits: hitsNode, starts: true, bound: expired, make: freezeWorker,
+			name: "worker frozen", description: "SIGSTOP to the worker, for longer than its leases last; its supervisor ends it first",
+			target: hitsNode, startsNodes: true, bound: boundExpiry, inject: freezeWorker,
 		},
 		{
-			name: "machine frozen", does: "SIGSTOP to worker and supervisor, SIGCONT when all it held has been taken over: the one case of two open connections, on the older of which nothing may be sent",
-			hits: hitsNode, starts: true, bound: expired, make: freezeNode,
+			name: "machine frozen", description: "SIGSTOP to worker and supervisor, SIGCONT when all it held has been taken over: the one case of two open connections, on the older of which nothing may be sent",
+			target: hitsNode, startsNodes: true, bound: boundExpiry, inject: freezeNode,
 		},
 		{
-			name: "packets from a node dropped", does: "what it sends is lost, without a reset; what is sent to it arrives",
-			hits: hitsNode, starts: true, bound: expired, needs: needsNetwork, make: cut(from),
+			name: "packets from a node dropped", description: "what it sends is lost, without a reset; what is sent to it arrives",
+			target: hitsNode, startsNodes: true, bound: boundExpiry, needs: needsNetwork, inject: dropPackets(fromNode),
 		},
 		{
-			name: "packets to a node dropped", does: "etcd gets its renewals and answers them; the node hears nothing",
-			hits: hitsNode, starts: true, bound: blind, needs: needsNetwork, make: cut(to),
+			name: "packets to a node dropped", description: "etcd gets its renewals and answers them; the node hears nothing",
+			target: hitsNode, startsNodes: true, bound: boundOneWayCut, needs: needsNetwork, inject: dropPackets(toNode),
 		},
 		{
-			name: "wall clock stepped", does: "a node's date is set, forth or back, by up to a day",
-			hits: hitsNode, bound: atOnce, make: stepClock,
+			name: "wall clock stepped", description: "a node's date is set, forth or back, by up to a day",
+			target: hitsNode, bound: boundImmediate, inject: stepClock,
 		},
 		{
-			name: "node lease revoked", does: "`etcdctl lease revoke` of the lease that a node's key is on; the node begins a new term",
-			hits: hitsNode, starts: true, bound: 2 * atOnce, make: revokeNodeLease,
+			name: "node lease revoked", description: "`etcdctl lease revoke` of the lease that a node's key is on; the node begins a new term",
+			target: hitsNode, startsNodes: true, bound: 2 * boundImmediate, inject: revokeNodeLease,
 		},
 	}
 }
 
-// signals makes a fault of what is over as soon as it is done: the campaign starts what has ended again, when the hand
+// killFault makes a fault of what is over as soon as it is done: the campaign starts what has ended again, when the hand
 // is over.
-func signals(kill func(*fleet.Node)) func(*campaign, card, *rand.Rand) (func() error, error) {
-	return func(c *campaign, card card, _ *rand.Rand) (func() error, error) {
-		kill(c.node(card.node))
+func killFault(kill func(*fleet.Node)) func(*campaign, injection, *rand.Rand) (func() error, error) {
+	return func(c *campaign, f injection, _ *rand.Rand) (func() error, error) {
+		kill(c.node(f.node))
 		return nil, nil
 	}
 }
 
 // freezeWorker lets the worker go on when the hand is over: one that had no leases at that moment, since it had just
 // been cut off, is not ended by its supervisor.
-func freezeWorker(c *campaign, card card, _ *rand.Rand) (func() error, error) {
-	w := c.node(card.node).Worker
+func freezeWorker(c *campaign, f injection, _ *rand.Rand) (func() error, error) {
+	w := c.node(f.node).Worker
 	return func() error { w.Cont(); return nil }, w.Stop(c.ctx)
 }
 
-func freezeNode(c *campaign, card card, chance *rand.Rand) (func() error, error) {
-	n := c.node(card.node)
+func freezeNode(c *campaign, f injection, rng *rand.Rand) (func() error, error) {
+	n := c.node(f.node)
 	if err := n.Supervisor.Stop(c.ctx); err != nil {
 		return nil, err
 	}
 	if err := n.Worker.Stop(c.ctx); err != nil {
 		return nil, err
 	}
-	c.judge.froze(n.ID)
-	c.hide(n.ID)
+	c.checker.recordFreeze(n.ID)
+	c.markUnreachable(n.ID)
 	first, second := n.Supervisor, n.Worker
-	if chance.IntN(2) == 0 {
+	if rng.IntN(2) == 0 {
 		first, second = second, first
 	}
 	return func() error {
 		c.rec.Send("are you there?") // whoever wakes up is asked for an answer that it must not give
-		c.judge.woke(n.ID)
+		c.checker.recordResume(n.ID)
 		first.Cont()
 		second.Cont()
-		c.unhide(n.ID)
+		c.markReachable(n.ID)
 		return nil
 	}, nil
 }
 
 // The two directions in which packets are dropped, as seen from here.
 const (
-	from = "from"
-	to   = "to"
+	fromNode = "from"
+	toNode   = "to"
 )
 
-// cut drops packets in one direction, and tells what etcd, not the node, says of the renewals that still got through.
-func cut(direction string) func(*campaign, card, *rand.Rand) (func() error, error) {
-	return func(c *campaign, card card, _ *rand.Rand) (func() error, error) {
-		id := nodeID(card.node)
+// dropPackets drops packets in one direction, and tells what etcd, not the node, says of the renewals that still got through.
+func dropPackets(direction string) func(*campaign, injection, *rand.Rand) (func() error, error) {
+	return func(c *campaign, f injection, _ *rand.Rand) (func() error, error) {
+		id := nodeID(f.node)
 		lease, err := c.nodeLease(id)
 		if err != nil {
 			return nil, err
 		}
-		if err := c.network.drop(card.node, direction); err != nil {
+		if err := c.network.drop(f.node, direction); err != nil {
 			return nil, err
 		}
-		c.hide(id)
+		c.markUnreachable(id)
 		return func() error {
-			left, err := c.remaining(lease)
-			c.say("the lease that %s had when it was cut off has %v left in etcd (below 0: it is gone)", id, left)
-			c.unhide(id)
-			return errors.Join(err, c.network.pass(card.node, direction))
+			left, err := c.remainingTTL(lease)
+			c.logf("the lease that %s had when it was cut off has %v left in etcd (below 0: it is gone)", id, left)
+			c.markReachable(id)
+			return errors.Join(err, c.network.restore(f.node, direction))
 		}, nil
 	}
 }
 
 // stepClock sets a node's date, and sees that the node goes by it: it dates its answers.
-func stepClock(c *campaign, card card, chance *rand.Rand) (func() error, error) {
-	by := time.Duration(chance.IntN(2*24*3600)-24*3600) * time.Second
-	if err := c.clocks[card.node-1].set(by); err != nil { // it stays so until it is set again
+func stepClock(c *campaign, f injection, rng *rand.Rand) (func() error, error) {
+	by := time.Duration(rng.IntN(2*24*3600)-24*3600) * time.Second
+	if err := c.clocks[f.node-1].set(by); err != nil { // it stays so until it is set again
 		return nil, err
 	}
-	response, err := http.Get("http://" + c.node(card.node).Address + "/metrics")
+	response, err := http.Get("http://" + c.node(f.node).Address + "/metrics")
 	if err != nil {
-		return nil, fmt.Errorf("ask node %s for the time: %w", nodeID(card.node), err)
+		return nil, fmt.Errorf("ask node %s for the time: %w", nodeID(f.node), err)
 	}
 	defer response.Body.Close()
 	date, err := http.ParseTime(response.Header.Get("Date"))
 	if off := time.Until(date) - by; err != nil || off.Abs() > slack {
-		return nil, fmt.Errorf("step clock of node %s by %v: it answers at %v: %w", nodeID(card.node), by, date, err)
+		return nil, fmt.Errorf("step clock of node %s by %v: it answers at %v: %w", nodeID(f.node), by, date, err)
 	}
-	c.say("the clock of %s is off by %v now", nodeID(card.node), by)
+	c.logf("the clock of %s is off by %v now", nodeID(f.node), by)
 	return nil, nil
 }
 
-func revokeNodeLease(c *campaign, card card, _ *rand.Rand) (func() error, error) {
-	lease, err := c.nodeLease(nodeID(card.node))
+func revokeNodeLease(c *campaign, f injection, _ *rand.Rand) (func() error, error) {
+	lease, err := c.nodeLease(nodeID(f.node))
 	if err != nil {
 		return nil, err
 	}
-	return nil, c.revoke(lease)
+	return nil, c.revokeLease(lease)
 }
 
 // nodeLease returns the lease that a node's key is on, once it is there: what was made before may have the node begin a
 // new term.
 func (c *campaign) nodeLease(id string) (cluster.LeaseID, error) {
-	response, err := retried(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.GetResponse, error) {
+	response, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.GetResponse, error) {
 		response, err := client.Get(ctx, c.fleet.Prefix+cluster.NodePath(id))
 		if err == nil && len(response.Kvs) == 0 {
 			err = errors.New("it has no key")

@@ -28,13 +28,13 @@ const never = cluster.Instant(math.MaxInt64)
 
 // operation is what somebody did, or tried to do, to the claim of one resource.
 type operation struct {
-	by         string
-	call, back cluster.Instant
-	write      write
-	outcome    outcome
-	rev        int64 // of the change, once done
-	found      found // what was there instead, when it was not
-	others     bool  // other keys were guarded too: it may fail though the claim is as it was expected to be
+	by               string
+	callAt, returnAt cluster.Instant
+	write            write
+	outcome          outcome
+	rev              int64 // of the change, once done
+	found            found // what was there instead, when it was not
+	hasOtherGuards   bool  // other keys were guarded too: it may fail though the claim is as it was expected to be
 }
 
 // write is what was to be done: to put the claim on a lease, or to delete it, while its revision is as expected. A put
@@ -55,13 +55,13 @@ type outcome int
 const (
 	unknown outcome = iota // it may have been done, and may yet be
 	done
-	undone   // its guards did not hold
-	refused  // nothing was done, and nothing of the claim is told by that
-	vanished // the claim went with its lease, or by hand, whatever its revision was; etcd told afterwards
+	guardFailed // its guards did not hold
+	refused     // nothing was done, and nothing of the claim is told by that
+	vanished    // the claim went with its lease, or by hand, whatever its revision was; etcd told afterwards
 )
 
-// logged is a line of a node's log, as far as it matters here. See lease/trace.go.
-type logged struct {
+// logLine is a line of a node's log, as far as it matters here. See lease/trace.go.
+type logLine struct {
 	Msg      string
 	Commit   int64
 	Boottime cluster.Instant
@@ -101,34 +101,34 @@ func (h histories) readLog(path, node string) error {
 		if err != nil {
 			return nil // what a killed node did not end to write was never sent
 		}
-		var line logged
+		var line logLine
 		if json.Unmarshal(text, &line) != nil {
 			continue // not of the log: a panic, or the race detector
 		}
 		switch line.Msg {
 		case "commit sent":
-			sent[line.Commit] = h.sent(line, node)
+			sent[line.Commit] = h.addCommit(line, node)
 		case "commit answered":
-			line.answer(sent[line.Commit])
+			line.applyResults(sent[line.Commit])
 			delete(sent, line.Commit)
 		}
 	}
 }
 
-// sent adds the operations of a Commit and returns one for each of its ops: nil for those that don't write a claim.
-func (h histories) sent(line logged, node string) []*operation {
+// addCommit adds the operations of a Commit and returns one for each of its ops: nil for those that don't write a claim.
+func (h histories) addCommit(line logLine, node string) []*operation {
 	all := make([]*operation, len(line.Ops))
 	for i, op := range line.Ops {
-		resource, ok := strings.CutPrefix(op.Path, claims)
+		resource, ok := strings.CutPrefix(op.Path, claimsPrefix)
 		if !ok {
 			continue
 		}
-		o := &operation{by: node, call: line.Boottime, back: never, write: write{lease: op.Lease}}
+		o := &operation{by: node, callAt: line.Boottime, returnAt: never, write: write{lease: op.Lease}}
 		for _, guard := range op.If {
 			if guard.Path == op.Path {
 				o.write.expected = guard.Rev
 			} else {
-				o.others = true
+				o.hasOtherGuards = true
 			}
 		}
 		all[i] = o
@@ -137,13 +137,13 @@ func (h histories) sent(line logged, node string) []*operation {
 	return all
 }
 
-// answer takes down what became of the operations of a Commit.
-func (l logged) answer(ops []*operation) {
+// applyResults takes down what became of the operations of a Commit.
+func (l logLine) applyResults(ops []*operation) {
 	for i, o := range ops {
 		if o == nil || l.Unknown {
 			continue
 		}
-		o.back = l.Boottime
+		o.returnAt = l.Boottime
 		switch {
 		case l.Err != "":
 			o.outcome = refused
@@ -152,16 +152,16 @@ func (l logged) answer(ops []*operation) {
 		default:
 			o.outcome = refused // unless it says what the claim was instead
 			for _, f := range l.Results[i].Found {
-				if strings.HasPrefix(f.Path, claims) {
-					o.outcome, o.found = undone, found{f.Rev, f.Lease}
+				if strings.HasPrefix(f.Path, claimsPrefix) {
+					o.outcome, o.found = guardFailed, found{f.Rev, f.Lease}
 				}
 			}
 		}
 	}
 }
 
-// claims is where the claims lie below a cluster's prefix.
-const claims = "claims/"
+// claimsPrefix is where the claims lie below a cluster's prefix.
+const claimsPrefix = "claims/"
 
 // change is one change of a claim, as etcd tells of it.
 type change struct {
@@ -188,7 +188,7 @@ func watchClaims(clients []*clientv3.Client, prefix string, from int64) *claimWa
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &claimWatch{cancel: cancel, changes: map[string]map[int64]change{}}
 	for _, client := range clients {
-		w.group.Go(func() { w.follow(ctx, client, prefix+claims, from) })
+		w.group.Go(func() { w.follow(ctx, client, prefix+claimsPrefix, from) })
 	}
 	return w
 }
@@ -203,7 +203,7 @@ func (w *claimWatch) follow(ctx context.Context, client *clientv3.Client, below 
 		for answer := range client.Watch(ctx, below, clientv3.WithPrefix(), clientv3.WithRev(from)) {
 			seen := lease.Boottime()
 			for _, e := range answer.Events {
-				w.note(changeOf(e, below, seen))
+				w.record(changeOf(e, below, seen))
 				from = e.Kv.ModRevision + 1
 			}
 			if errors.Is(answer.Err(), rpctypes.ErrCompacted) {
@@ -225,7 +225,7 @@ func changeOf(e *clientv3.Event, below string, seen cluster.Instant) change {
 	return c
 }
 
-func (w *claimWatch) note(c change) {
+func (w *claimWatch) record(c change) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.changes[c.resource] == nil {
@@ -257,16 +257,16 @@ func (w *claimWatch) all() map[string][]change {
 	return all
 }
 
-// until waits until the watch has told of everything up to the last change of a claim that a list shows.
-func (w *claimWatch) until(ctx context.Context, client *clientv3.Client, prefix string) error {
-	response, err := client.Get(ctx, prefix+claims, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+// catchUp waits until the watch has told of everything up to the last change of a claim that a list shows.
+func (w *claimWatch) catchUp(ctx context.Context, client *clientv3.Client, prefix string) error {
+	response, err := client.Get(ctx, prefix+claimsPrefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
 		return fmt.Errorf("list claims: %w", err)
 	}
 	look := time.NewTicker(20 * time.Millisecond)
 	defer look.Stop()
 	for _, kv := range response.Kvs {
-		for resource := strings.TrimPrefix(string(kv.Key), prefix+claims); !w.knows(resource, kv.ModRevision); {
+		for resource := strings.TrimPrefix(string(kv.Key), prefix+claimsPrefix); !w.hasChange(resource, kv.ModRevision); {
 			select {
 			case <-look.C:
 			case <-ctx.Done():
@@ -277,7 +277,7 @@ func (w *claimWatch) until(ctx context.Context, client *clientv3.Client, prefix 
 	return nil
 }
 
-func (w *claimWatch) knows(resource string, rev int64) bool {
+func (w *claimWatch) hasChange(resource string, rev int64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	_, known := w.changes[resource][rev]
@@ -290,23 +290,23 @@ type register struct {
 	epoch int64           // of the claim, or the last one known before it if unsure
 	last  int64           // the highest revision known of any change: revisions only grow
 	// unsure: the claim was put by a write whose answer never came, at some revision above last.
-	unsure bool
+	revUnknown bool
 }
 
-// is tells whether the claim is at a revision, 0 for none, as far as can be said.
-func (r register) is(rev int64) bool {
+// isAt tells whether the claim is at a revision, 0 for none, as far as can be said.
+func (r register) isAt(rev int64) bool {
 	switch {
 	case rev == 0 || r.lease == 0:
 		return rev == 0 && r.lease == 0
-	case r.unsure:
+	case r.revUnknown:
 		return rev > r.last
 	}
 	return rev == r.epoch
 }
 
-// at returns the register once its revision has been told.
-func (r register) at(rev int64) register {
-	if r.unsure && rev != 0 {
+// withRevision returns the register once its revision has been told.
+func (r register) withRevision(rev int64) register {
+	if r.revUnknown && rev != 0 {
 		return register{lease: r.lease, epoch: rev, last: rev}
 	}
 	return r
@@ -318,26 +318,26 @@ func step(state, input, output any) (bool, any) {
 	w := input.(write)
 	switch o.outcome {
 	case done:
-		if !r.is(w.expected) || o.rev <= max(r.last, w.expected) {
+		if !r.isAt(w.expected) || o.rev <= max(r.last, w.expected) {
 			return false, r
 		}
 		return true, register{lease: w.lease, epoch: o.rev, last: o.rev}
-	case undone:
-		if !r.is(o.found.rev) || o.found.rev != 0 && o.found.lease != r.lease {
+	case guardFailed:
+		if !r.isAt(o.found.rev) || o.found.rev != 0 && o.found.lease != r.lease {
 			return false, r
 		}
-		return o.others || o.found.rev != w.expected, r.at(o.found.rev)
+		return o.hasOtherGuards || o.found.rev != w.expected, r.withRevision(o.found.rev)
 	case vanished:
-		if r.lease != w.lease || !r.is(w.expected) || o.rev <= max(r.last, w.expected) {
+		if r.lease != w.lease || !r.isAt(w.expected) || o.rev <= max(r.last, w.expected) {
 			return false, r
 		}
 		return true, register{last: o.rev}
 	default: // It was done if it could be; one that never was is put behind everything else, where that harms nothing.
-		if !r.is(w.expected) {
+		if !r.isAt(w.expected) {
 			return true, r
 		}
-		r = r.at(w.expected)
-		return true, register{lease: w.lease, last: r.last, unsure: w.lease != 0}
+		r = r.withRevision(w.expected)
+		return true, register{lease: w.lease, last: r.last, revUnknown: w.lease != 0}
 	}
 }
 
@@ -359,20 +359,20 @@ func (o *operation) String() string {
 	switch o.outcome {
 	case done:
 		return fmt.Sprintf("%s: done at %d", what, o.rev)
-	case undone:
+	case guardFailed:
 		return fmt.Sprintf("%s: not done, it is at %d on %s", what, o.found.rev, o.found.lease)
 	}
 	return what + ": unknown"
 }
 
-// linearizable tells whether the operations on one claim can have been done one after the other, each at some moment
+// checkLinearizable tells whether the operations on one claim can have been done one after the other, each at some moment
 // between its call and its return. Claims don't share anything, so each is judged alone. The error has them in the
 // order of their calls.
-func linearizable(resource string, ops []*operation) error {
+func checkLinearizable(resource string, ops []*operation) error {
 	history := make([]porcupine.Operation, 0, len(ops))
 	for _, o := range ops {
 		if o.outcome != refused {
-			history = append(history, porcupine.Operation{Input: o.write, Call: int64(o.call), Output: o, Return: int64(o.back)})
+			history = append(history, porcupine.Operation{Input: o.write, Call: int64(o.callAt), Output: o, Return: int64(o.returnAt)})
 		}
 	}
 	switch result := porcupine.CheckOperationsTimeout(model, history, 30*time.Second); result {
@@ -381,19 +381,19 @@ func linearizable(resource string, ops []*operation) error {
 	case porcupine.Unknown:
 		return fmt.Errorf("%s: whether its %d operations are linearizable was not found out in 30 s", resource, len(history))
 	}
-	return fmt.Errorf("%s: its operations are not linearizable:\n%s", resource, listing(ops))
+	return fmt.Errorf("%s: its operations are not linearizable:\n%s", resource, formatOperations(ops))
 }
 
-func listing(ops []*operation) string {
+func formatOperations(ops []*operation) string {
 	ops = slices.Clone(ops)
-	slices.SortStableFunc(ops, func(a, b *operation) int { return int(a.call - b.call) })
+	slices.SortStableFunc(ops, func(a, b *operation) int { return int(a.callAt - b.callAt) })
 	var text strings.Builder
 	for _, o := range ops {
 		back := "never"
-		if o.back != never {
-			back = o.back.Sub(o.call).String()
+		if o.returnAt != never {
+			back = o.returnAt.Sub(o.callAt).String()
 		}
-		fmt.Fprintf(&text, "  at %v, for %s: %v\n", time.Duration(o.call), back, o)
+		fmt.Fprintf(&text, "  at %v, for %s: %v\n", time.Duration(o.callAt), back, o)
 	}
 	return text.String()
 }
@@ -423,7 +423,7 @@ func accountFor(resource string, ops []*operation, changes []change) ([]*operati
 			errs = append(errs, fmt.Errorf("%s: it is on lease %s at %d, and %v", resource, c.lease, c.rev, o))
 		case c.lease == 0 && o == nil:
 			ops = append(ops, &operation{
-				by: "etcd", back: c.seen, write: write{before.lease, before.rev}, outcome: vanished, rev: c.rev,
+				by: "etcd", returnAt: c.seen, write: write{before.lease, before.rev}, outcome: vanished, rev: c.rev,
 			})
 		}
 		if c.lease != 0 && c.version != 1 && c.version != before.version+1 {

@@ -11,10 +11,10 @@ import (
 
 // op is an operation of a history that is written by hand: from one time to another.
 func op(call, back cluster.Instant, w write, o outcome, rev int64) *operation {
-	return &operation{by: "n", call: call, back: back, write: w, outcome: o, rev: rev}
+	return &operation{by: "n", callAt: call, returnAt: back, write: w, outcome: o, rev: rev}
 }
 
-func (o *operation) saw(rev int64, on cluster.LeaseID) *operation {
+func (o *operation) withFound(rev int64, on cluster.LeaseID) *operation {
 	o.found = found{rev, on}
 	return o
 }
@@ -29,7 +29,7 @@ func TestLinearizable(t *testing.T) {
 			op(1, 2, write{10, 0}, done, 5), op(3, 4, write{20, 5}, done, 6), op(5, 6, write{0, 6}, done, 7),
 		}, true},
 		"a bid that was lost": {[]*operation{
-			op(1, 2, write{10, 0}, done, 5), op(1, 3, write{20, 0}, undone, 0).saw(5, 10),
+			op(1, 2, write{10, 0}, done, 5), op(1, 3, write{20, 0}, guardFailed, 0).withFound(5, 10),
 		}, true},
 		"two bids won": {[]*operation{
 			op(1, 2, write{10, 0}, done, 5), op(1, 3, write{20, 0}, done, 6),
@@ -41,13 +41,13 @@ func TestLinearizable(t *testing.T) {
 			op(5, 6, write{10, 0}, done, 5), op(0, 4, write{10, 5}, vanished, 6),
 		}, false},
 		"it was seen to be there after it had been won by somebody else": {[]*operation{
-			op(1, 2, write{10, 0}, done, 5), op(3, 4, write{20, 5}, done, 6), op(5, 6, write{30, 0}, undone, 0).saw(5, 10),
+			op(1, 2, write{10, 0}, done, 5), op(3, 4, write{20, 5}, done, 6), op(5, 6, write{30, 0}, guardFailed, 0).withFound(5, 10),
 		}, false},
 		"a write on an epoch that is over": {[]*operation{
 			op(1, 2, write{10, 0}, done, 5), op(3, 4, write{20, 5}, done, 6), op(5, 6, write{30, 5}, done, 7),
 		}, false},
 		"a guard held and the write was not made": {[]*operation{
-			op(1, 2, write{10, 0}, done, 5), op(3, 4, write{20, 5}, undone, 0).saw(5, 10),
+			op(1, 2, write{10, 0}, done, 5), op(3, 4, write{20, 5}, guardFailed, 0).withFound(5, 10),
 		}, false},
 		"a write without an answer was done late": {[]*operation{
 			op(1, 2, write{10, 0}, done, 5), op(3, never, write{20, 5}, unknown, 0), op(9, 10, write{30, 8}, done, 9),
@@ -62,7 +62,7 @@ func TestLinearizable(t *testing.T) {
 			op(1, 2, write{10, 0}, done, 5), op(3, 4, write{20, 5}, done, 4),
 		}, false},
 	} {
-		if err := linearizable("r", c.ops); (err == nil) != c.want {
+		if err := checkLinearizable("r", c.ops); (err == nil) != c.want {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -46,7 +46,7 @@ func (c *campaign) startContenders() {
 		cmd := exec.Command(filepath.Join(c.dir, "contender"), nodeID(i), c.ttl.String(), nodeID(i), nodeID(i%nodeCount+1))
 		cmd.Env = []string{"ETCDCTL_ENDPOINTS=" + strings.Join(c.etcd.Endpoints(), ",")}
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = lifeline, events, log
-		c.prepare(nodeID(i), cmd)
+		c.prepareNode(nodeID(i), cmd)
 		c.must(cmd.Start())
 		running.Go(func() { _ = cmd.Wait() })
 	}
@@ -60,13 +60,13 @@ func (c *campaign) lockEvents() string {
 	return string(text)
 }
 
-// judgeLocks checks that locks are still passed on after all faults, and that none ever had two holders.
-func (c *campaign) judgeLocks() {
+// checkLockHistory checks that locks are still passed on after all faults, and that none ever had two holders.
+func (c *campaign) checkLockHistory() {
 	turns := func() int { return strings.Count(c.lockEvents(), "enter busy ") }
 	before, since := turns(), time.Now()
-	for ; turns() == before; c.tick() {
-		if time.Since(since) > rejoining*c.stretch {
-			c.violated(checkLocks, errors.New("nobody gets a lock any more"))
+	for ; turns() == before; c.pollDelay() {
+		if time.Since(since) > boundRejoin*c.boundFactor {
+			c.addViolation(checkLocks, errors.New("nobody gets a lock any more"))
 			break
 		}
 	}
@@ -82,9 +82,9 @@ func (c *campaign) judgeLocks() {
 			continue
 		}
 		if inside[name] > 0 || epoch <= last[name] {
-			c.violated(checkLocks, fmt.Errorf("lock %s: epoch %d began after epoch %d, with %d still inside", name, epoch, last[name], inside[name]))
+			c.addViolation(checkLocks, fmt.Errorf("lock %s: epoch %d began after epoch %d, with %d still inside", name, epoch, last[name], inside[name]))
 		}
 		inside[name], last[name] = inside[name]+1, epoch
 	}
-	c.say("locks were taken %d times", strings.Count(c.lockEvents(), "enter "))
+	c.logf("locks were taken %d times", strings.Count(c.lockEvents(), "enter "))
 }

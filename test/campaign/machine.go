@@ -40,8 +40,8 @@ func steppableClock() ([]replacement, error) {
 	}, nil
 }
 
-// overlay writes the files that stand in for others below a directory, and returns the flag for "go build".
-func overlay(dir string, all []replacement) (flag string, err error) {
+// writeOverlay writes the files that stand in for others below a directory, and returns the flag for "go build".
+func writeOverlay(dir string, all []replacement) (flag string, err error) {
 	replace := map[string]string{}
 	for i, r := range all {
 		replace[r.path] = filepath.Join(dir, fmt.Sprintf("%d-%s", i, filepath.Base(r.path)))
@@ -82,8 +82,8 @@ func (c clock) set(by time.Duration) error {
 	return nil
 }
 
-// variable is what a node is told of its clock.
-func (c clock) variable() string { return clockVariable + "=" + c.path }
+// envVar is what a node is told of its clock.
+func (c clock) envVar() string { return clockVariable + "=" + c.path }
 
 // disks make the disk of single processes slow: the kernel lets through so many of their writes a second and holds up
 // the rest, as it does for a container with a limit. Each fsync of etcd is one or two writes.
@@ -92,7 +92,7 @@ type disks struct {
 	device string // major:minor of the disk that the data is on
 }
 
-const throttle = "blkio.throttle.write_iops_device"
+const throttleFile = "blkio.throttle.write_iops_device"
 
 // newDisks makes a group for each of a number of members whose data is in a directory. The error says what this machine
 // lacks. close must be called.
@@ -104,25 +104,25 @@ func newDisks(dir string, members int) (*disks, error) {
 	const controller = "/sys/fs/cgroup/blkio"
 	d := &disks{group: filepath.Join(controller, fmt.Sprintf("drm-campaign-%d", os.Getpid())), device: device}
 	for i := range members {
-		if err := os.MkdirAll(d.of(i), 0o755); err != nil {
+		if err := os.MkdirAll(d.cgroupOf(i), 0o755); err != nil {
 			return nil, fmt.Errorf("the kernel's controller blkio (of cgroups v1) is needed to slow a disk down: %w", err)
 		}
 	}
-	if _, err := os.Stat(filepath.Join(d.of(0), throttle)); err != nil {
+	if _, err := os.Stat(filepath.Join(d.cgroupOf(0), throttleFile)); err != nil {
 		return nil, errors.Join(fmt.Errorf("a kernel with CONFIG_BLK_DEV_THROTTLING is needed to slow a disk down: %w", err), d.close())
 	}
 	return d, nil
 }
 
-func (d *disks) of(member int) string { return filepath.Join(d.group, strconv.Itoa(member)) }
+func (d *disks) cgroupOf(member int) string { return filepath.Join(d.group, strconv.Itoa(member)) }
 
-// slow holds the writes of a member's process down to a number a second; 0 lifts the limit.
-func (d *disks) slow(member, pid, writes int) error {
-	if err := os.WriteFile(filepath.Join(d.of(member), "cgroup.procs"), []byte(strconv.Itoa(pid)), 0); err != nil {
+// limitWrites holds the writes of a member's process down to a number a second; 0 lifts the limit.
+func (d *disks) limitWrites(member, pid, writes int) error {
+	if err := os.WriteFile(filepath.Join(d.cgroupOf(member), "cgroup.procs"), []byte(strconv.Itoa(pid)), 0); err != nil {
 		return fmt.Errorf("slow down disk of process %d: %w", pid, err)
 	}
 	limit := fmt.Sprintf("%s %d", d.device, writes)
-	if err := os.WriteFile(filepath.Join(d.of(member), throttle), []byte(limit), 0); err != nil {
+	if err := os.WriteFile(filepath.Join(d.cgroupOf(member), throttleFile), []byte(limit), 0); err != nil {
 		return fmt.Errorf("slow down disk of process %d: %w", pid, err)
 	}
 	return nil

@@ -25,12 +25,12 @@ import (
 )
 
 const (
-	siteNodes     = 3
-	siteResources = 12
+	eventNodes     = 3
+	eventResources = 12
 )
 
-// site is a cluster for one ordinary event. Each event needs an etcd that is set up in its own way.
-type site struct {
+// eventCluster is a cluster for one ordinary event. Each event needs an etcd that is set up in its own way.
+type eventCluster struct {
 	t      testing.TB
 	dir    string
 	ttl    time.Duration
@@ -44,14 +44,14 @@ type site struct {
 	hosts     string   // the nodes' /etc/hosts; empty: the machine's
 }
 
-// playOrdinary makes an event on a new site, and returns an error if a connection was closed.
-func playOrdinary(t testing.TB, program string, event ordinaryEvent, ttl time.Duration) error {
+// runOrdinaryEvent makes an event on a new site, and returns an error if a connection was closed.
+func runOrdinaryEvent(t testing.TB, program string, event ordinaryEvent, ttl time.Duration) error {
 	t.Helper()
-	s := &site{t: t, dir: t.TempDir(), ttl: ttl, flags: []string{fleet.Patient, "--ttl=" + ttl.String()}}
+	s := &eventCluster{t: t, dir: t.TempDir(), ttl: ttl, flags: []string{fleet.Patient, "--ttl=" + ttl.String()}}
 	if os.Getenv(insideVariable) != "" {
-		s.must(run("ip", "link set lo up"))
+		s.must(runCommands("ip", "link set lo up"))
 	} else if event.needsNetwork {
-		t.Skipf("LEFT OUT: it needs a network of its own, and that needs %v", lacking())
+		t.Skipf("LEFT OUT: it needs a network of its own, and that needs %v", missingNetworkTools())
 	}
 	var err error
 	s.rec, err = recorder.Start("127.0.0.1")
@@ -59,8 +59,8 @@ func playOrdinary(t testing.TB, program string, event ordinaryEvent, ttl time.Du
 	t.Cleanup(s.rec.Close)
 	s.etcd = etcdtest.Processes(t, memberCount, event.etcdFlags...)
 	s.endpoints, s.client = s.etcd.Endpoints(), etcdtest.Client(t, s.etcd.Endpoints())
-	for i := range siteResources {
-		_, err := s.client.Put(t.Context(), "/drm/"+cluster.ResourcePath(key(resourceID(i))), fmt.Sprintf(`{"url": %q}`, s.rec.URL(resourceID(i))))
+	for i := range eventResources {
+		_, err := s.client.Put(t.Context(), "/drm/"+cluster.ResourcePath(resourceKey(resourceID(i))), fmt.Sprintf(`{"url": %q}`, s.rec.URL(resourceID(i))))
 		s.must(err)
 	}
 	if event.prepare != nil {
@@ -70,7 +70,7 @@ func playOrdinary(t testing.TB, program string, event ordinaryEvent, ttl time.Du
 	defer nodes.Close()
 
 	began := time.Now()
-	event.happen(s)
+	event.run(s)
 	s.pause(ttl / 2) // a node that has not recovered loses its trust by then
 	closed := 0
 	for _, conn := range s.rec.Record().Conns {
@@ -85,33 +85,33 @@ func playOrdinary(t testing.TB, program string, event ordinaryEvent, ttl time.Du
 }
 
 // startNodes returns when the nodes hold all resources, and balancing has come to rest.
-func (s *site) startNodes(program string) *fleet.Fleet {
+func (s *eventCluster) startNodes(program string) *fleet.Fleet {
 	nodes, err := fleet.New(fleet.Config{
 		Program: program, Dir: s.dir, Client: s.client, Prefix: "/drm/", Endpoints: s.endpoints, Flags: s.flags, Prepare: s.mountHosts,
 	})
 	s.must(err)
 	s.t.Cleanup(nodes.Close)
-	for i := range siteNodes {
+	for i := range eventNodes {
 		_, err := nodes.Launch(nodeID(i+1), "--log-level=info")
 		s.must(err)
 	}
-	ctx, cancel := context.WithTimeout(s.t.Context(), insists)
+	ctx, cancel := context.WithTimeout(s.t.Context(), retryTimeout)
 	defer cancel()
 	for ever := -1; ever != s.rec.Record().Ever; s.pause(3 * time.Second) {
-		s.must(s.rec.Wait(ctx, func(r recorder.Record) bool { return r.Held == siteResources }))
+		s.must(s.rec.Wait(ctx, func(r recorder.Record) bool { return r.Held == eventResources }))
 		ever = s.rec.Record().Ever
 	}
 	return nodes
 }
 
-func (s *site) clientOf(m *etcdtest.Member) *clientv3.Client {
+func (s *eventCluster) clientOf(m *etcdtest.Member) *clientv3.Client {
 	return etcdtest.Client(s.t, []string{m.Endpoint})
 }
 
 // pause lets a fault last.
-func (s *site) pause(d time.Duration) { s.must(times.Pause(s.t.Context(), d)) }
+func (s *eventCluster) pause(d time.Duration) { s.must(times.Pause(s.t.Context(), d)) }
 
-func (s *site) must(err error) {
+func (s *eventCluster) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
@@ -120,14 +120,14 @@ func (s *site) must(err error) {
 
 // ordinaryEvent is something that happens to a healthy etcd, and must close no connection.
 type ordinaryEvent struct {
-	name string
-	does string
+	name        string
+	description string
 	// etcdFlags are added to the members' command lines.
 	etcdFlags []string
 	// prepare changes the site before its nodes start; nil: nothing.
-	prepare func(*site)
-	// happen makes the event, and returns when it is over.
-	happen func(*site)
+	prepare func(*eventCluster)
+	// run makes the event, and returns when it is over.
+	run func(*eventCluster)
 	// needsNetwork: it takes root and a network namespace.
 	needsNetwork bool
 }
@@ -135,40 +135,40 @@ type ordinaryEvent struct {
 func ordinaryEvents() []ordinaryEvent {
 	return []ordinaryEvent{
 		{
-			name: "network blip", does: "etcd asks for a login, and all packets to and from it are dropped for 3.2 s, three times",
-			prepare: (*site).requireLogin, needsNetwork: true,
-			happen: func(s *site) { s.filterClients("drop", 3200*time.Millisecond) },
+			name: "network blip", description: "etcd asks for a login, and all packets to and from it are dropped for 3.2 s, three times",
+			prepare: (*eventCluster).requireLogin, needsNetwork: true,
+			run: func(s *eventCluster) { s.filterClients("drop", 3200*time.Millisecond) },
 		},
 		{
-			name: "connections refused", does: "all connections to etcd are reset and refused for 3 s, three times",
+			name: "connections refused", description: "all connections to etcd are reset and refused for 3 s, three times",
 			needsNetwork: true,
-			happen:       func(s *site) { s.filterClients("reject with tcp reset", 3*time.Second) },
+			run:          func(s *eventCluster) { s.filterClients("reject with tcp reset", 3*time.Second) },
 		},
 		{
-			name: "etcd moves to new addresses", does: "each member is restarted under its name at another address, as pods are",
-			prepare: (*site).useNames, happen: (*site).rollToNewAddresses, needsNetwork: true,
+			name: "etcd moves to new addresses", description: "each member is restarted under its name at another address, as pods are",
+			prepare: (*eventCluster).useNames, run: (*eventCluster).rollToNewAddresses, needsNetwork: true,
 		},
 		{
-			name: "follower frozen behind a load balancer", does: "HAProxy is the one endpoint, and each follower in turn gets SIGSTOP for longer than the TTL",
-			prepare: (*site).useLoadBalancer, happen: (*site).freezeFollowers,
+			name: "follower frozen behind a load balancer", description: "HAProxy is the one endpoint, and each follower in turn gets SIGSTOP for longer than the TTL",
+			prepare: (*eventCluster).useLoadBalancer, run: (*eventCluster).freezeFollowers,
 		},
 		{
-			name: "leader lost with an election timeout of 2 s", does: "SIGSTOP to the leader; the nodes have raised their TTL",
-			etcdFlags: []string{"--election-timeout=2000"}, happen: (*site).freezeLeader,
+			name: "leader lost with an election timeout of 2 s", description: "SIGSTOP to the leader; the nodes have raised their TTL",
+			etcdFlags: []string{"--election-timeout=2000"}, run: (*eventCluster).freezeLeader,
 		},
 		{
-			name: "leader lost with an election timeout of 5 s", does: "the same",
-			etcdFlags: []string{"--election-timeout=5000"}, happen: (*site).freezeLeader,
+			name: "leader lost with an election timeout of 5 s", description: "the same",
+			etcdFlags: []string{"--election-timeout=5000"}, run: (*eventCluster).freezeLeader,
 		},
 		{
-			name: "defragmentation", does: "each member is defragmented after it has given up the lead, while leases are granted",
-			happen: (*site).defragmentFollowers,
+			name: "defragmentation", description: "each member is defragmented after it has given up the lead, while leases are granted",
+			run: (*eventCluster).defragmentFollowers,
 		},
 	}
 }
 
 // requireLogin turns authentication on, with a role on the prefix for the nodes.
-func (s *site) requireLogin() {
+func (s *eventCluster) requireLogin() {
 	ctx, c := s.t.Context(), s.client
 	keep := func(_ any, err error) { s.must(err) }
 	for _, name := range []string{"root", "drm"} {
@@ -183,21 +183,21 @@ func (s *site) requireLogin() {
 
 // filterClients applies a verdict of nft to the packets of etcd's clients for a while, at three moments between two
 // renewals. The members still reach each other.
-func (s *site) filterClients(verdict string, length time.Duration) {
+func (s *eventCluster) filterClients(verdict string, length time.Duration) {
 	var clientPorts []string
 	for _, endpoint := range s.etcd.Endpoints() {
 		clientPorts = append(clientPorts, portOf(endpoint))
 	}
 	table, set := "inet clients"+clientPorts[0], "{ "+strings.Join(clientPorts, ", ")+" }"
-	s.must(run("nft", "add table "+table, "add chain "+table+" in { type filter hook input priority 0; }"))
+	s.must(runCommands("nft", "add table "+table, "add chain "+table+" in { type filter hook input priority 0; }"))
 	rules := fmt.Sprintf("add rule %s in tcp dport %s %s", table, set, verdict)
 	if verdict == "drop" {
 		rules += fmt.Sprintf(" ; add rule %s in tcp sport %s drop", table, set)
 	}
 	for i := range 3 {
-		s.must(run("nft", rules))
+		s.must(runCommands("nft", rules))
 		s.pause(length)
-		s.must(run("nft", "flush table "+table))
+		s.must(runCommands("nft", "flush table "+table))
 		s.pause(2*time.Second + time.Duration(i)*170*time.Millisecond)
 	}
 }
@@ -205,7 +205,7 @@ func (s *site) filterClients(verdict string, length time.Duration) {
 func portOf(endpoint string) string { return endpoint[strings.LastIndex(endpoint, ":")+1:] }
 
 // useNames gives the members names, in a hosts file that only the nodes see.
-func (s *site) useNames() {
+func (s *eventCluster) useNames() {
 	s.hosts = filepath.Join(s.dir, "hosts")
 	s.writeHosts()
 	for i, m := range s.etcd.Members {
@@ -214,7 +214,7 @@ func (s *site) useNames() {
 	}
 }
 
-func (s *site) writeHosts() {
+func (s *eventCluster) writeHosts() {
 	hosts := "127.0.0.1 localhost\n"
 	for i, m := range s.etcd.Members {
 		ip, _, _ := net.SplitHostPort(strings.TrimPrefix(m.Endpoint, "http://"))
@@ -224,14 +224,14 @@ func (s *site) writeHosts() {
 }
 
 // mountHosts has a node started with the site's hosts file, if it has one.
-func (s *site) mountHosts(_ string, cmd *exec.Cmd) {
+func (s *eventCluster) mountHosts(_ string, cmd *exec.Cmd) {
 	if s.hosts != "" {
 		cmd.Args = append([]string{"unshare", "--mount", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, s.hosts}, cmd.Args...)
 		cmd.Path, cmd.Err = exec.LookPath("unshare")
 	}
 }
 
-func (s *site) rollToNewAddresses() {
+func (s *eventCluster) rollToNewAddresses() {
 	for _, m := range s.etcd.Members {
 		m.Kill()
 		s.pause(2 * time.Second)
@@ -244,7 +244,7 @@ func (s *site) rollToNewAddresses() {
 
 // useLoadBalancer puts HAProxy in front of the members, which publish its address only. It gives no new connections to
 // a member that doesn't answer, and leaves the old ones open.
-func (s *site) useLoadBalancer() {
+func (s *eventCluster) useLoadBalancer() {
 	address := ports.Take(s.t, "127.0.0.1")
 	config := "defaults\n mode tcp\n timeout connect 1s\n timeout client 1h\n timeout server 1h\n" +
 		"listen etcd\n bind " + address + "\n balance roundrobin\n option httpchk GET /version\n"
@@ -260,7 +260,7 @@ func (s *site) useLoadBalancer() {
 	s.endpoints = []string{"http://" + address}
 }
 
-func (s *site) freezeFollowers() {
+func (s *eventCluster) freezeFollowers() {
 	leader := s.etcd.Leader()
 	for i, m := range s.etcd.Members {
 		if i != leader {
@@ -273,14 +273,14 @@ func (s *site) freezeFollowers() {
 }
 
 // freezeLeader returns when the other members have a new leader.
-func (s *site) freezeLeader() {
+func (s *eventCluster) freezeLeader() {
 	leader := s.etcd.Leader()
 	s.etcd.Members[leader].Stop()
 	s.etcd.Members[(leader+1)%memberCount].WaitReady()
 }
 
 // defragmentFollowers does what docs/etcd.md tells operators to do.
-func (s *site) defragmentFollowers() {
+func (s *eventCluster) defragmentFollowers() {
 	ctx, stop := context.WithCancel(s.t.Context())
 	granting := make(chan struct{})
 	go func() {

@@ -22,12 +22,12 @@ type row struct {
 // report has a row for each fault, by name.
 type report map[string]*row
 
-func (r report) add(cards []card, took, bound time.Duration) {
-	for _, card := range cards {
-		if r[card.name] == nil {
-			r[card.name] = &row{}
+func (r report) add(faults []injection, took, bound time.Duration) {
+	for _, f := range faults {
+		if r[f.name] == nil {
+			r[f.name] = &row{}
 		}
-		entry := r[card.name]
+		entry := r[f.name]
 		entry.times++
 		if took >= entry.worst {
 			entry.worst, entry.bound = took, bound
@@ -46,18 +46,18 @@ func (r report) String() string {
 	return text.String()
 }
 
-// conclude ends all processes, judges what can only be judged then, and prints what there is to tell.
-func (c *campaign) conclude() {
-	c.judgeLocks()
-	c.watchAll()
+// finish ends all processes, judges what can only be judged then, and prints what there is to tell.
+func (c *campaign) finish() {
+	c.checkLockHistory()
+	c.syncWatch()
 	c.fleet.Close()
 	c.watch.close()
 	r := c.rec.Record()
-	operations := c.judgeHistory()
-	c.judgeLogs()
+	operations := c.checkHistory()
+	c.scanLogs()
 	c.t.Logf("seed %d, %v, %d connections, %d operations on claims\n%s", c.seed, time.Since(c.began).Round(time.Second), r.Ever, operations, c.report)
 	twice := 0
-	for _, v := range c.broken() {
+	for _, v := range c.allViolations() {
 		if v.check == checkHeldTwice {
 			twice++
 		}
@@ -70,19 +70,19 @@ func (c *campaign) conclude() {
 	c.t.Logf("held twice: %d (and %d times an open connection of a node that was frozen, on which nothing was sent)", twice, c.excused)
 }
 
-// watchAll waits until the campaign's own watch has told of all that there is.
-func (c *campaign) watchAll() {
-	ctx, cancel := context.WithTimeout(c.ctx, insists)
+// syncWatch waits until the campaign's own watch has told of all that there is.
+func (c *campaign) syncWatch() {
+	ctx, cancel := context.WithTimeout(c.ctx, retryTimeout)
 	defer cancel()
-	client, err := c.well()
+	client, err := c.healthyClient()
 	c.must(err)
-	c.must(c.watch.until(ctx, client, c.fleet.Prefix))
+	c.must(c.watch.catchUp(ctx, client, c.fleet.Prefix))
 }
 
-// judgeHistory judges what was done to claims, and returns how many operations that were.
-func (c *campaign) judgeHistory() (operations int) {
+// checkHistory judges what was done to claims, and returns how many operations that were.
+func (c *campaign) checkHistory() (operations int) {
 	all := histories{}
-	for resource, ops := range c.own {
+	for resource, ops := range c.ownOps {
 		all[resource] = slices.Clone(ops)
 	}
 	for _, n := range c.fleet.Nodes() {
@@ -96,42 +96,43 @@ func (c *campaign) judgeHistory() (operations int) {
 		ops, errs := accountFor(resource, all[resource], changes[resource])
 		operations += len(ops)
 		for _, err := range errs {
-			c.violated(checkAccount, err)
+			c.addViolation(checkAccount, err)
 		}
-		if err := linearizable(resource, ops); err != nil {
-			c.violated(checkLinear, err)
+		if err := checkLinearizable(resource, ops); err != nil {
+			c.addViolation(checkLinear, err)
 		}
 	}
 	return operations
 }
 
-// judgeLogs looks for what no node may write.
-func (c *campaign) judgeLogs() {
+// scanLogs looks for what no node may write.
+func (c *campaign) scanLogs() {
 	for _, n := range c.fleet.Nodes() {
 		log := n.Log()
 		for _, bad := range []string{"DATA RACE", "panic:", "fatal error:"} {
 			if at := strings.Index(log, bad); at >= 0 {
-				c.violated(checkLogs, fmt.Errorf("node %s:\n%s", n.ID, log[at:min(len(log), at+4000)]))
+				c.addViolation(checkLogs, fmt.Errorf("node %s:\n%s", n.ID, log[at:min(len(log), at+4000)]))
 			}
 		}
 	}
 }
 
-// discard removes the logs, and drm as it was built.
-func (c *campaign) discard() { c.must(os.RemoveAll(c.dir)) }
+// removeDir removes the logs, and drm as it was built.
+func (c *campaign) removeDir() { c.must(os.RemoveAll(c.dir)) }
 
-// verdict fails the test with all that was violated, and removes the logs if nothing was.
-func (c *campaign) verdict() {
-	broken := c.broken()
+// reportViolations fails the test with all that was violated, and removes the logs if nothing was.
+func (c *campaign) reportViolations() {
+	broken := c.allViolations()
 	if len(broken) == 0 {
-		c.discard()
+		c.removeDir()
 		return
 	}
 	counts := map[string]int{}
 	for _, v := range broken {
-		if counts[v.check]++; counts[v.check] <= 3 {
+		counts[v.check]++
+		if counts[v.check] <= 3 {
 			c.t.Errorf("%s: %v", v.check, v.err)
 		}
 	}
-	c.t.Errorf("%v\n%s", counts, c.repeat())
+	c.t.Errorf("%v\n%s", counts, c.reproHint())
 }

@@ -11,30 +11,30 @@ import (
 // bear.
 func TestDeck(t *testing.T) {
 	for seed := range uint64(20) {
-		a, b := newDeck(seed, faults()), newDeck(seed, faults())
+		a, b := newDeck(seed, allFaults()), newDeck(seed, allFaults())
 		for range 3 {
 			dealt := map[string]int{}
-			for more := true; more; more = len(a.cards) > 0 {
-				hand := a.deal()
-				if again := fmt.Sprint(b.deal()); again != fmt.Sprint(hand) {
-					t.Fatalf("seed %d deals %v and %v", seed, hand, again)
+			for more := true; more; more = len(a.remaining) > 0 {
+				round := a.nextRound()
+				if again := fmt.Sprint(b.nextRound()); again != fmt.Sprint(round) {
+					t.Fatalf("seed %d deals %v and %v", seed, round, again)
 				}
 				nodes, etcd, starts, rests := map[int]bool{}, 0, false, false
-				for _, card := range hand {
-					dealt[card.name]++
-					starts, rests = starts || card.starts, rests || card.rests
-					switch card.hits {
+				for _, f := range round {
+					dealt[f.name]++
+					starts, rests = starts || f.startsNodes, rests || f.dropsClaims
+					switch f.target {
 					case hitsNode:
-						nodes[card.node] = true
+						nodes[f.node] = true
 					case hitsEtcd:
 						etcd++
 					}
 				}
-				if etcd > 1 || len(nodes) > mostNodes || nodes[0] || starts && rests {
-					t.Fatalf("seed %d deals %v", seed, hand)
+				if etcd > 1 || len(nodes) > maxNodesHit || nodes[0] || starts && rests {
+					t.Fatalf("seed %d deals %v", seed, round)
 				}
 			}
-			for _, f := range faults() {
+			for _, f := range allFaults() {
 				if dealt[f.name] != 1 {
 					t.Errorf("seed %d deals %q %d times in one deck", seed, f.name, dealt[f.name])
 				}
