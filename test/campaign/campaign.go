@@ -23,55 +23,56 @@ import (
 const (
 	nodeCount   = 5
 	memberCount = 3
-	resources   = 50 // that are there all the time
+	resources   = 50 // permanent resources
 )
 
-// config say what a campaign is to be.
+// config configures a campaign.
 type config struct {
-	program  string // drm, as build returned it
+	program  string // path of the drm binary
 	dir      string // for logs
 	seed     uint64
-	duration time.Duration // hands are dealt for this long; 0: one deck
-	only     []string      // the faults to make, as often as they are named; none: all, once
-	losses   int           // machines to lose before it ends; 0: it goes by time, or by the deck
+	duration time.Duration // how long to run rounds; 0: one deck
+	only     []string      // the deck's faults, with repeats; empty: each fault once
+	losses   int           // stop after this many machine losses; 0: use duration
 	ttl      time.Duration // of the nodes
-	// boundFactor is how many times as long as it should all may take to be held again. Only who asks for a campaign, on a
-	// machine that has time for it, wants to hear that it took too long.
+	// boundFactor multiplies every recovery bound. It is 1 only for campaigns that are requested explicitly, on an
+	// otherwise idle machine.
 	boundFactor time.Duration
 }
 
-// campaign is a cluster, all that surrounds it, and what was seen of it. Its methods are for the test's goroutine.
+// campaign holds a cluster, its environment, and the observations of it. Call its methods only from the test's
+// goroutine.
 type campaign struct {
 	config
 	*checker
 	t   testing.TB
 	ctx context.Context
 
-	network    *network // nil where there is none
-	disks      *disks   // nil where they can't be slowed down
+	network    *network // nil without network namespaces
+	disks      *disks   // nil if disks can't be throttled
 	etcd       *etcdtest.Cluster
-	memberIDs  []uint64           // of the members
+	memberIDs  []uint64           // by member index
 	clients    []*clientv3.Client // one for each member
-	memberDown map[int]bool       // members that don't answer
+	memberDown map[int]bool       // members that are frozen or killed
 	rec        *recorder.Server
 	fleet      *fleet.Fleet
-	nodes      [nodeCount]*fleet.Node // as they run now
+	nodes      [nodeCount]*fleet.Node // the current process of each node
 	clocks     []clock
 	watch      *claimWatch
 
 	stopContenders func()
 
 	unreachable map[string]bool         // nodes that are frozen or cut off
-	outages     map[string][]interval   // when nodes were
-	ownOps      map[string][]*operation // what the campaign itself did to claims
-	wrongSince  map[string]time.Time    // when each resource that isn't held as it should be last was
-	checkedAt   time.Time               // when that was last looked at
+	outages     map[string][]interval   // when each node was unreachable
+	ownOps      map[string][]*operation // the campaign's own operations on claims
+	wrongSince  map[string]time.Time    // when each mismatched resource was last correct
+	checkedAt   time.Time               // time of the last convergence check
 	leaks       leakDetector
 	report      report
 	began       time.Time
 }
 
-// startCampaign brings everything up, with all resources held.
+// startCampaign starts the network, etcd, the recorder and the nodes, and waits until all resources are held.
 func startCampaign(t testing.TB, s config) *campaign {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -97,22 +98,24 @@ func startCampaign(t testing.TB, s config) *campaign {
 	return c
 }
 
-// setUpNetwork lays the network, where one can be had, and returns where to listen.
+// setUpNetwork creates the nodes' network namespaces if possible, and returns the IP on which etcd and the recorder
+// must listen.
 func (c *campaign) setUpNetwork() (ip string) {
 	if missing := missingNetworkTools(); len(missing) > 0 {
-		c.logf("NO NETWORK OF ITS OWN, so no packets are dropped; it needs %v", missing)
+		c.logf("NO NETWORK NAMESPACE, so no packets are dropped; it needs %v", missing)
 		return "127.0.0.1"
 	}
 	var err error
 	c.network, err = newNetwork(nodeCount)
 	if err != nil {
-		c.logf("NO NETWORK OF ITS OWN, so no packets are dropped: %v", err)
+		c.logf("NO NETWORK NAMESPACE, so no packets are dropped: %v", err)
 		return "127.0.0.1"
 	}
 	c.t.Cleanup(func() { c.must(c.network.close()) })
 	return hostIP
 }
 
+// startEtcd starts the members on ip, with a client for each.
 func (c *campaign) startEtcd(ip string) {
 	var err error
 	c.disks, err = newDisks(c.dir, memberCount)
@@ -130,6 +133,7 @@ func (c *campaign) startEtcd(ip string) {
 	}
 }
 
+// startFleet starts the claim watch and the nodes, and measures their base usage.
 func (c *campaign) startFleet() {
 	for i := range nodeCount {
 		clock, err := newClock(filepath.Join(c.dir, nodeID(i+1)+".clock"))
@@ -152,7 +156,7 @@ func (c *campaign) startFleet() {
 	c.must(c.leaks.measureEmpty(c))
 }
 
-// prepareNode gives a node its clock and its end of the network.
+// prepareNode sets up cmd to run with the node's clock and in its network namespace.
 func (c *campaign) prepareNode(node string, cmd *exec.Cmd) {
 	i := nodeNumber(node)
 	cmd.Env = append(cmd.Env, c.clocks[i-1].envVar())
@@ -169,7 +173,7 @@ func resourceKey(resource string) cluster.Key { return cluster.Key{Kind: "websoc
 
 func (c *campaign) node(i int) *fleet.Node { return c.nodes[i-1] }
 
-// baseResources returns the resources that are there all the time.
+// baseResources returns the IDs of the permanent resources.
 func (c *campaign) baseResources() []string {
 	all := make([]string, resources)
 	for i := range all {
@@ -178,7 +182,7 @@ func (c *campaign) baseResources() []string {
 	return all
 }
 
-// logf prints a line, with the time since the beginning.
+// logf logs a line, prefixed with the time since the campaign started.
 func (c *campaign) logf(format string, args ...any) {
 	c.t.Helper()
 	c.t.Logf("%8.2fs  %s", time.Since(c.began).Seconds(), fmt.Sprintf(format, args...))
@@ -191,7 +195,7 @@ func (c *campaign) must(err error) {
 	}
 }
 
-// reproHint says how to run the same schedule again, and where the logs lie.
+// reproHint returns the command that repeats this schedule, and the log directory.
 func (c *campaign) reproHint() string {
 	length := ""
 	switch {
@@ -204,11 +208,11 @@ func (c *campaign) reproHint() string {
 }
 
 const (
-	attemptTimeout = 10 * time.Second // for one attempt of an operator's request
-	retryTimeout   = 3 * time.Minute  // for all
+	attemptTimeout = 10 * time.Second // for one attempt of an etcd request
+	retryTimeout   = 3 * time.Minute  // for all attempts
 )
 
-// retry does what an operator does, on one member that is well after the other, until it works.
+// retry calls do with each healthy member's client in turn, until it succeeds or retryTimeout has passed.
 func retry[T any](c *campaign, do func(context.Context, *clientv3.Client) (T, error)) (value T, err error) {
 	deadline := time.Now().Add(retryTimeout)
 	for i := 0; ; i++ {
@@ -227,7 +231,7 @@ func retry[T any](c *campaign, do func(context.Context, *clientv3.Client) (T, er
 	}
 }
 
-// retryOnFleet is retried for what is done with a fleet.
+// retryOnFleet is like retry, for requests that go through c.fleet.
 func (c *campaign) retryOnFleet(do func(context.Context) error) error {
 	_, err := retry(c, func(ctx context.Context, client *clientv3.Client) (struct{}, error) {
 		c.fleet.Client = client
@@ -236,8 +240,8 @@ func (c *campaign) retryOnFleet(do func(context.Context) error) error {
 	return err
 }
 
-// putResources puts resources, each with something more in its spec. They show life often, so that one that should be silent and
-// isn't is found out, and give up on nothing by themselves: a connection that ends was ended by the cluster.
+// putResources creates or updates websocket resources, with more appended to each spec. They ping often, which exposes
+// a runner that should be silent. They never time out, so only the cluster closes a connection.
 func (c *campaign) putResources(ids []string, more string) error {
 	specs := map[string]string{}
 	for _, id := range ids {
@@ -272,7 +276,7 @@ func (c *campaign) listClaims() (claims map[cluster.Key]fleet.Claim, err error) 
 	return claims, err
 }
 
-// revokeLease revokes a lease; one that is gone already is as good.
+// revokeLease revokes a lease. It succeeds if the lease is already gone.
 func (c *campaign) revokeLease(lease cluster.LeaseID) error {
 	_, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.LeaseTimeToLiveResponse, error) {
 		_, revokeErr := client.Revoke(ctx, clientv3.LeaseID(lease))
@@ -285,23 +289,23 @@ func (c *campaign) revokeLease(lease cluster.LeaseID) error {
 	return err
 }
 
-// remainingTTL returns how long etcd would still wait for a renewal of a lease; negative when it is gone.
+// remainingTTL returns the time until a lease expires, or a negative duration if it is gone.
 func (c *campaign) remainingTTL(lease cluster.LeaseID) (time.Duration, error) {
 	left, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.LeaseTimeToLiveResponse, error) {
 		return client.TimeToLive(ctx, clientv3.LeaseID(lease))
 	})
 	if err != nil {
-		return 0, fmt.Errorf("look at lease %s: %w", lease, err)
+		return 0, fmt.Errorf("read TTL of lease %s: %w", lease, err)
 	}
 	return time.Duration(left.TTL) * time.Second, nil
 }
 
-// isOpenAtNode asks the kernel at a node's end of a connection.
+// isOpenAtNode reports whether a connection to the recorder is established in the node's own kernel.
 func (c *campaign) isOpenAtNode(client netip.AddrPort) bool {
 	return c.network.isOpen(client, netip.MustParseAddrPort(c.rec.Address()).Port())
 }
 
-// markUnreachable has a node's connections not count as holding anything: it is frozen or cut off.
+// markUnreachable records that a node is frozen or cut off, so that its connections don't count as live.
 func (c *campaign) markUnreachable(node string) {
 	c.unreachable[node] = true
 	c.outages[node] = append(c.outages[node], interval{from: time.Now()})
@@ -312,7 +316,7 @@ func (c *campaign) markReachable(node string) {
 	c.outages[node][len(c.outages[node])-1].until = time.Now()
 }
 
-// openedDuringOutage tells whether a connection came from a node that was cut off then, or had just been.
+// openedDuringOutage reports whether conn was opened while its node was unreachable, or shortly after.
 func (c *campaign) openedDuringOutage(conn recorder.Conn) bool {
 	for _, cut := range c.outages[c.holder(conn.Resource, conn.Epoch)] {
 		if conn.Opened.After(cut.from) && conn.Opened.Before(cut.until.Add(attemptTimeout)) {
@@ -326,7 +330,7 @@ func (c *campaign) holder(resource string, epoch int64) string {
 	return c.watch.holder(resourceKey(resource).String(), epoch)
 }
 
-// liveConns returns the connections that are open at both ends, but for those of nodes that are hidden.
+// liveConns returns the connections that are open at both ends, except those of unreachable nodes.
 func (c *campaign) liveConns() []recorder.Conn {
 	var shown []recorder.Conn
 	for _, conn := range c.rec.Alive() {
@@ -337,7 +341,7 @@ func (c *campaign) liveConns() []recorder.Conn {
 	return shown
 }
 
-// pollDelay waits a moment before something is looked at again that tells of no change.
+// pollDelay waits 50 ms, the interval of all polling loops.
 func (c *campaign) pollDelay() {
 	timer := time.NewTimer(50 * time.Millisecond)
 	defer timer.Stop()

@@ -19,21 +19,21 @@ import (
 )
 
 var (
-	durationFlag = flag.Duration("campaign", 0, "deal hands for this long, instead of a few faults")
-	deckFlag     = flag.Bool("campaign.deck", false, "make every fault once; it needs the machine to itself")
-	lossesFlag   = flag.Int("campaign.losses", 0, "lose machines in every way, among elections of etcd, until it were so many")
+	durationFlag = flag.Duration("campaign", 0, "run rounds of faults for this long, instead of one short round")
+	deckFlag     = flag.Bool("campaign.deck", false, "inject every fault once; needs an idle machine")
+	lossesFlag   = flag.Int("campaign.losses", 0, "inject machine losses and etcd elections until this many machines have been lost")
 	brokenFlag   = flag.Bool("campaign.broken", false, "build drm with one rule broken at a time, and require that a check notices")
-	ordinaryFlag = flag.String("campaign.ordinary", "", "make the ordinary events: exact, one by one at the default TTL; or quick, side by side at twice that")
+	ordinaryFlag = flag.String("campaign.ordinary", "", "run the ordinary events: exact (sequentially, at the default TTL) or quick (in parallel, at twice the TTL)")
 	stallFlag    = flag.Bool("campaign.stall", false, "stall etcd's disks and leave them slow; it needs the machine to itself")
 	writeFlag    = flag.Bool("campaign.write", false, "write docs/internals/faults.md")
-	seedFlag     = flag.Uint64("campaign.seed", 0, "decides the schedule; 0: always the same for the short form, so that it fails only by a change, and a random one otherwise")
+	seedFlag     = flag.Uint64("campaign.seed", 0, "seed of the schedule; 0: a fixed seed for the short forms, a random one otherwise")
 )
 
-// shortSeed deals every fault in six hands, the fewest there can be.
+// shortSeed schedules all faults in six rounds, which is the minimum.
 const shortSeed = 2
 
-// shortConfig are a few faults of different sorts, all over at once, for who has no time for more. They need no clock that
-// can be stepped, for which a C compiler is needed.
+// shortConfig is the default campaign: one quick round with a node fault and an etcd fault. It steps no clock, so it
+// needs no C compiler.
 var shortConfig = config{
 	seed: shortSeed, only: []string{"worker killed", "etcd leader killed"},
 	ttl: 20 * time.Second, boundFactor: 10,
@@ -50,7 +50,8 @@ func TestMain(m *testing.M) {
 func TestCampaign(t *testing.T) {
 	s := config{seed: *seedFlag, duration: *durationFlag, losses: *lossesFlag, ttl: ttl, boundFactor: 1}
 	if s.losses > 0 {
-		// Where elections are rare a lost machine is found out early; right after one its leases are left to expire.
+		// A lost machine is detected early while etcd's leader is stable, but right after an election its leases must
+		// expire. Elections are included to cover both cases.
 		s.only = slices.Concat(machineLossFaults, machineLossFaults, machineLossFaults, []string{"etcd leader killed", "etcd leader frozen"})
 	}
 	switch {
@@ -73,9 +74,9 @@ func TestCampaign(t *testing.T) {
 	runCampaign(t, s, clock).reportViolations()
 }
 
-// Ordinary events close no connection. An overloaded machine fences nodes by itself, so no other test may run meanwhile.
-// The default TTL leaves a fifth of a second to spare, so the quick form doubles it. That form also makes a second
-// attempt, because an election may take a second round by chance.
+// Ordinary events close no connection. An overloaded machine fences nodes by itself, so no other test may run
+// meanwhile. The default TTL leaves a margin of only 200 ms, so the quick form doubles the TTL. That form also retries
+// once, because an election may take a second round by chance.
 func TestOrdinaryEvents(t *testing.T) {
 	exact := *ordinaryFlag == "exact"
 	if *ordinaryFlag == "" {
@@ -126,7 +127,7 @@ func TestRecoveryFromADiskStall(t *testing.T) {
 	}
 	c.must(c.limitDisks(slowWriteRate))
 	// Nodes rejoin one by one, and the moves to them are slow, so a few connections may be closed at any time.
-	var open []int // each second
+	var open []int // sampled every second
 	for since := time.Now(); len(open) < 10 || slices.Min(open[len(open)-10:]) < resources/2; open = append(open, len(c.liveConns())) {
 		if time.Since(since) > 90*time.Second {
 			t.Fatalf("most resources have not run for ten seconds in a row; open connections: %v", open)
@@ -140,7 +141,7 @@ func TestRecoveryFromADiskStall(t *testing.T) {
 	c.reportViolations()
 }
 
-// runCampaign builds drm with files replaced, and runs a campaign on it.
+// runCampaign builds drm with the given files replaced, and runs a campaign on it.
 func runCampaign(t *testing.T, s config, replaced []replacement) *campaign {
 	t.Helper()
 	c := buildAndStart(t, s, replaced)
@@ -178,8 +179,7 @@ func buildAndStart(t *testing.T, s config, replaced []replacement) *campaign {
 	return startCampaign(t, s)
 }
 
-// Each check has been seen to fail: on a build in which one rule is broken it must notice, when the faults named are
-// made.
+// Every check can fail: given a build with one rule broken, and the listed faults, the check reports a violation.
 func TestBrokenBuildsAreNoticed(t *testing.T) {
 	clock, err := steppableClock()
 	if err != nil {
@@ -207,7 +207,7 @@ func TestBrokenBuildsAreNoticed(t *testing.T) {
 	}
 }
 
-// docs/internals/faults.md says what is in the tables here.
+// docs/internals/faults.md matches the tables in this package.
 func TestFaultsAreDocumented(t *testing.T) {
 	root, err := fleet.Root()
 	if err != nil {
@@ -224,6 +224,6 @@ func TestFaultsAreDocumented(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if string(text) != want {
-		t.Errorf("%s is not what the tables say; run: go test ./test/campaign -run Documented -campaign.write", path)
+		t.Errorf("%s does not match the tables; run: go test ./test/campaign -run Documented -campaign.write", path)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// The checks. broken.go has a build for each that must fail it.
+// The names of the checks. For each, broken.go has a build that must fail it.
 const (
 	checkHeldTwice = "no resource is held twice"
 	checkLocks     = "a lock has one holder at a time"
@@ -29,24 +29,24 @@ const (
 	checkLogs      = "no node panics or races"
 )
 
-// violation is a promise that was broken.
+// violation is one failure of a check.
 type violation struct {
 	check string
 	err   error
 }
 
-// checker gathers violations. Its methods are for the test's goroutine.
+// checker collects violations. Call its methods only from the test's goroutine.
 type checker struct {
 	violations      []violation
 	frozen          map[string][]interval // by node
-	excused         int                   // overlaps that a frozen node can't help
-	checkedOverlaps int                   // overlaps looked into
+	excused         int                   // overlaps excused because the node was frozen
+	checkedOverlaps int                   // number of overlaps checked so far
 }
 
-// interval is a time in which a node stood still.
+// interval is a period in which a node was frozen or cut off.
 type interval struct{ from, until time.Time }
 
-// resumeGrace is how long after it was woken up a node may take to hang up.
+// resumeGrace is how long a frozen node may take to disconnect after it resumes.
 const resumeGrace = 5 * time.Second
 
 func newChecker() *checker { return &checker{frozen: map[string][]interval{}} }
@@ -62,8 +62,8 @@ func (j *checker) recordFreeze(node string) {
 }
 func (j *checker) recordResume(node string) { j.frozen[node][len(j.frozen[node])-1].until = time.Now() }
 
-// checkOverlaps judges what the recorder has seen since it was heard last, once every node that was frozen has been awake for a
-// while. holder names the node that an epoch of a resource belonged to.
+// checkOverlaps checks the overlaps recorded since the last call. Call it only after all frozen nodes have had time to
+// disconnect. holder returns the node that held an epoch of a resource.
 func (j *checker) checkOverlaps(r recorder.Record, holder func(resource string, epoch int64) string) {
 	ended := map[string]recorder.Conn{}
 	for _, c := range r.Conns {
@@ -81,7 +81,7 @@ func (j *checker) checkOverlaps(r recorder.Record, holder func(resource string, 
 			j.addViolation(checkFrozen, fmt.Errorf("%s: node %s was frozen and replaced, and sent %d bytes more",
 				o.Older.Resource, node, end.Received-o.Older.Received))
 		case end.Open() || end.Closed.After(f.until.Add(resumeGrace)):
-			j.addViolation(checkFrozen, fmt.Errorf("%s: node %s was woken up at %v and hung up at %v", o.Older.Resource, node, f.until, end.Closed))
+			j.addViolation(checkFrozen, fmt.Errorf("%s: node %s resumed at %v and disconnected at %v", o.Older.Resource, node, f.until, end.Closed))
 		default:
 			j.excused++
 		}
@@ -89,12 +89,13 @@ func (j *checker) checkOverlaps(r recorder.Record, holder func(resource string, 
 	j.checkedOverlaps = len(r.Overlaps)
 }
 
-// connKey tells the connections of a record apart.
+// connKey identifies a connection within a record.
 func connKey(c recorder.Conn) string {
 	return fmt.Sprintf("%s %d %d", c.Resource, c.Epoch, c.Opened.UnixNano())
 }
 
-// findFreeze tells whether the older of two connections belonged to a node that was frozen, or had just been woken up.
+// findFreeze returns the freeze of node that excuses an overlap. The older connection must predate the freeze, and the
+// newer one must have opened under a higher epoch during the freeze or within resumeGrace of its end.
 func (j *checker) findFreeze(node string, o recorder.Overlap) (interval, bool) {
 	for _, f := range j.frozen[node] {
 		if o.Newer.Opened.After(f.from) && o.Newer.Opened.Before(f.until.Add(resumeGrace)) && o.Older.Opened.Before(f.from) && o.Newer.Epoch > o.Older.Epoch {
@@ -104,8 +105,8 @@ func (j *checker) findFreeze(node string, o recorder.Overlap) (interval, bool) {
 	return interval{}, false
 }
 
-// checkEpochOrder judges the epochs of all that the recorder has seen. During a cut a dial may have arrived whose answer was
-// lost; it is repeated under its epoch, by the runner whose epoch it is.
+// checkEpochOrder checks that every connection had an epoch, and that epochs only grew. An epoch may repeat if cutOff
+// reports true: a runner redials under the same epoch when the response to its dial was lost.
 func (j *checker) checkEpochOrder(r recorder.Record, cutOff func(c recorder.Conn) bool) {
 	for _, c := range r.Stale {
 		j.addViolation(checkEpochs, fmt.Errorf("%s: epoch %d came after a higher one", c.Resource, c.Epoch))
@@ -121,15 +122,15 @@ func (j *checker) checkEpochOrder(r recorder.Record, cutOff func(c recorder.Conn
 }
 
 const (
-	// maxGap is how long a resource may be without a connection, or have one that it should not have, and all still count
-	// as calm: as long as a planned move takes on a busy machine.
+	// maxGap is how long a resource may lack a connection, or have a wrong one, while the cluster still counts as
+	// converged. A planned move takes that long on a busy machine.
 	maxGap = 500 * time.Millisecond
-	// stablePeriod is how long it must have been calm.
+	// stablePeriod is how long the cluster must stay converged.
 	stablePeriod = time.Second
 )
 
-// requireConverged returns once it has been calm for a while, and for at least as long as least since a moment. What takes
-// longer than bound counts as a violation, and is waited for no longer.
+// requireConverged is awaitConverged with bound scaled by boundFactor. It logs the result, and records a violation if
+// the bound is exceeded.
 func (c *campaign) requireConverged(what string, since time.Time, least, bound time.Duration) error {
 	bound *= c.boundFactor
 	took, err := c.awaitConverged(since, least, bound)
@@ -138,11 +139,12 @@ func (c *campaign) requireConverged(what string, since time.Time, least, bound t
 		c.addViolation(checkCalm, err)
 		return err
 	}
-	c.logf("calm %v after %s (bound %v)", took.Round(10*time.Millisecond), what, bound)
+	c.logf("converged %v after %s (bound %v)", took.Round(10*time.Millisecond), what, bound)
 	return nil
 }
 
-// awaitConverged returns how long after a moment it was last not calm.
+// awaitConverged waits until the cluster has been converged for stablePeriod, and least has passed since since. It
+// returns the time from since to the last failed check, and an error if a check fails after bound.
 func (c *campaign) awaitConverged(since time.Time, least, bound time.Duration) (took time.Duration, err error) {
 	clear(c.wrongSince)
 	c.checkedAt = since
@@ -164,7 +166,8 @@ func (c *campaign) awaitConverged(since time.Time, least, bound time.Duration) (
 	}
 }
 
-// checkConverged says what isn't as it should be, and hasn't been for longer than a gap.
+// checkConverged compares the live connections with the claims. It returns an error for each mismatch that has lasted
+// longer than maxGap.
 func (c *campaign) checkConverged() error {
 	ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
 	defer cancel()
@@ -193,7 +196,8 @@ func (c *campaign) checkConverged() error {
 	return c.persistentErrors(wrong)
 }
 
-// persistentErrors tells of what has been wrong for longer than a gap: since it was last seen not to be.
+// persistentErrors returns the entries of wrong that have lasted longer than maxGap, counted from the last check that
+// they passed.
 func (c *campaign) persistentErrors(wrong map[string]string) error {
 	now := time.Now()
 	maps.DeleteFunc(c.wrongSince, func(id string, _ time.Time) bool { _, still := wrong[id]; return !still })
@@ -213,27 +217,27 @@ func (c *campaign) persistentErrors(wrong map[string]string) error {
 	return errors.Join(errs...)
 }
 
-// healthyClient returns a client of a member that is well.
+// healthyClient returns the client of an etcd member that is not down.
 func (c *campaign) healthyClient() (*clientv3.Client, error) {
 	for i, client := range c.clients {
 		if !c.memberDown[i] {
 			return client, nil
 		}
 	}
-	return nil, errors.New("no member of etcd is well")
+	return nil, errors.New("all etcd members are down")
 }
 
-// leakMargin is by how much a process may be larger than it should be: connections to etcd come and go, and have goroutines
-// and descriptors too, some tens of them. A leak in what faults set off grows with every hand.
+// leakMargin is how many goroutines or descriptors a process may have above the expected number. Connections to etcd
+// vary by some tens, whereas a real leak grows with every round.
 const leakMargin = 60
 
-// usage is what a process has of what can leak.
+// usage is a process's count of goroutines and file descriptors.
 type usage struct{ goroutines, descriptors float64 }
 
-// leakDetector are how large a node's process is that holds nothing, and what each resource costs it.
+// leakDetector holds the usage of a node without resources, and the additional usage for each resource.
 type leakDetector struct{ base, perResource usage }
 
-// measureEmpty measures the nodes while they hold nothing.
+// measureEmpty sets the base usage. Call it while the nodes hold nothing.
 func (s *leakDetector) measureEmpty(c *campaign) error {
 	for i := range c.nodes {
 		now, err := readUsage(c, i)
@@ -246,7 +250,7 @@ func (s *leakDetector) measureEmpty(c *campaign) error {
 	return nil
 }
 
-// measureLoaded finds out what a resource costs, now that all are held.
+// measureLoaded sets the usage per resource. Call it once all resources are held.
 func (s *leakDetector) measureLoaded(c *campaign) error {
 	claims, err := c.listClaims()
 	if err != nil {
@@ -272,7 +276,7 @@ func (s *leakDetector) measureLoaded(c *campaign) error {
 	return nil
 }
 
-// check compares every process with what it should be. What faults have left may take a while to go.
+// check records a violation if a node's usage stays too high. It retries, because cleanup after a fault takes a while.
 func (s *leakDetector) check(c *campaign) {
 	deadline := time.Now().Add(2 * slack)
 	for {
@@ -288,6 +292,7 @@ func (s *leakDetector) check(c *campaign) {
 	}
 }
 
+// findLeak returns an error if a node's usage exceeds what its resources explain by more than leakMargin.
 func (s *leakDetector) findLeak(c *campaign) error {
 	claims, err := c.listClaims()
 	if err != nil {
@@ -308,14 +313,15 @@ func (s *leakDetector) findLeak(c *campaign) error {
 			s.base.descriptors + held[n.ID]*s.perResource.descriptors + leakMargin,
 		}
 		if now.goroutines > most.goroutines || now.descriptors > most.descriptors {
-			return fmt.Errorf("node %s (pid %d) holds %.0f resources and has %.0f goroutines and %.0f descriptors; %.0f and %.0f are the most",
+			return fmt.Errorf("node %s (pid %d) holds %.0f resources and has %.0f goroutines and %.0f descriptors; the limits are %.0f and %.0f",
 				n.ID, n.Worker.PID, held[n.ID], now.goroutines, now.descriptors, most.goroutines, most.descriptors)
 		}
 	}
 	return nil
 }
 
-// readUsage asks a node, which may have to start again before it answers: on a busy machine leases run out at any time.
+// readUsage reads the usage of node i from its metrics. It restarts exited nodes first, because on a busy machine
+// leases can expire at any time.
 func readUsage(c *campaign, i int) (usage, error) {
 	for deadline := time.Now().Add(retryTimeout); ; c.pollDelay() {
 		if err := c.restartNodes(); err != nil {

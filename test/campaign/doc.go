@@ -1,39 +1,39 @@
-// Package campaign puts drm through every fault that can be made on one machine, in a random order that a seed decides,
-// and judges from outside what becomes of its promises.
+// Package campaign injects every fault that one machine can simulate into a drm cluster, in a seeded random order, and
+// checks drm's guarantees from outside.
 //
-// Three etcd members and five nodes are real processes; each node has a network of its own, a wall clock of its own,
-// and a supervisor of its own, and is started again when it has ended, as systemd would. The schedule is dealt like a
-// deck of cards: every fault once, shuffled, in hands of several at a time, of which one at most hits etcd and two at
-// most hit nodes. Claims are not taken from living holders in a hand by which nodes start: that is not promised to be
-// safe. When the deck is used up, it is shuffled again.
+// The three etcd members and five nodes are real processes. Each node has its own network namespace, wall clock and
+// supervisor, and is restarted when it exits, as under systemd. The schedule is a shuffled list of all faults, the
+// deck. Faults are drawn from it in rounds of several at a time, of which at most one hits etcd and at most two hit
+// nodes. A round that starts nodes never removes the claims of live holders, because drm does not guarantee safety in
+// that case. An empty deck is reshuffled.
 //
-//	for each hand:  inject all ──▶ calm while they last? ──▶ heal all ──▶ calm again? ──▶ leaks?
+//	for each round:  inject all ──▶ converged during the faults? ──▶ heal all ──▶ converged again? ──▶ leaks?
 //
-// Calm is: every resource has one connection, under the epoch of its claim, from a node that isn't frozen or cut off,
-// and no other resource has one. Nothing is asked of the nodes themselves: the witnesses are the server at the other
-// end of the connections (package recorder), the kernels at both ends, and etcd.
+// The cluster has converged when every resource has one connection, under its claim's epoch, from a node that is not
+// frozen or cut off, and there are no other connections. The nodes are not consulted: the evidence comes from the
+// server at the other end (package recorder), the kernel's socket tables at both ends, and etcd.
 //
-// What must hold, and what notices:
+// The checks are:
 //
-//   - at most one live runner, always: no second connection comes in while the first is open at the node's own end.
-//     Only a node that is frozen with its supervisor is excused, and only while it sends nothing and hangs up on
-//     waking;
-//   - a lock has one holder: beside each node, on its network, a program takes locks and records when it has them;
-//   - epochs only grow: the server sees none twice, and none below one that it has seen;
-//   - all is held again in time: each fault has its bound;
-//   - no process grows: goroutines and file descriptors of those that survived are as they were;
-//   - what was done to claims is linearizable (porcupine), every change that a node was told of is in etcd, and every
-//     change in etcd is accounted for by a node.
+//   - A resource has at most one live runner: no second connection arrives while the first is open on its node. The
+//     only exception is a node frozen with its supervisor, which must send nothing and disconnect when it resumes.
+//   - A lock has one holder. A program in each node's network namespace takes locks and records when it holds them.
+//   - Epochs only grow: the server sees no epoch twice, and none below one that it has seen.
+//   - All resources are held again within the bound of the faults.
+//   - Nothing leaks: the goroutine and descriptor counts of surviving processes stay level.
+//   - Operations on claims are linearizable (porcupine), every acknowledged write is in etcd, and every change in etcd
+//     is explained by a node's log.
 //
-// Ordinary events of etcd (ordinary.go) are made one at a time, and judged more strictly: nothing may be closed.
+// Ordinary etcd events (ordinary.go) run one at a time under a stricter check: no connection may close.
 //
-// "go test" plays a single hand. More needs the machine to itself: slow disks stall other writers on their file system.
+// Plain "go test" runs one round. The longer forms need an idle machine, because throttled disks stall other writers on
+// the same file system.
 //
-//	go test ./test/campaign -v -args -campaign.deck                         every fault once, as CI does
-//	go test ./test/campaign -v -timeout 0 -args -campaign 30m               for half an hour, with a seed that it prints
-//	go test ./test/campaign -v -timeout 0 -args -campaign 30m -campaign.seed 7   the same schedule again
-//	go test ./test/campaign -v -timeout 0 -args -campaign.broken            one fault in each build: must be noticed
+//	go test ./test/campaign -v -args -campaign.deck                              every fault once, as in CI
+//	go test ./test/campaign -v -timeout 0 -args -campaign 30m                    half an hour; prints its seed
+//	go test ./test/campaign -v -timeout 0 -args -campaign 30m -campaign.seed 7   repeat a schedule
+//	go test ./test/campaign -v -timeout 0 -args -campaign.broken                 each check must catch a planted bug
 //
-// Networks, slow disks and builds of their own take root, ip, nft, nsenter and cgroups; what is missing is left out,
-// loudly. Stepping a clock needs cgo, so all of the commands above need a C compiler.
+// Network and disk faults need root, ip, nft, nsenter and cgroups. If these are missing, the faults are skipped with a
+// warning. Stepping a clock needs cgo, so all of the commands above need a C compiler.
 package campaign

@@ -15,36 +15,37 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// target is what a fault hits, since a cluster bears only so much at a time.
+// target is the component that a fault hits. A round has a limit for each target.
 type target int
 
 const (
-	hitsKeys target = iota // what is in etcd
+	hitsKeys target = iota // the keys in etcd
 	hitsNode
 	hitsEtcd
 )
 
-// fault is one way in which things go wrong.
+// fault describes one type of failure and how to inject it.
 type fault struct {
 	name        string
 	description string
 	target      target
-	// bound is how long after it was made all must be held again, by nodes that are well; it is made of the TTL and of
-	// slack for a busy machine. Where writes are impossible meanwhile it counts from the end of the fault.
+	// bound is the time from the injection until healthy nodes must hold all resources again. It derives from the TTL,
+	// plus slack for a busy machine. With blocksWrites it counts from the end of the fault.
 	bound        time.Duration
-	minDuration  time.Duration // it lasts as long as this, and until all is held
-	blocksWrites bool          // while it lasts nothing can be held
+	minDuration  time.Duration // the fault lasts this long, and until the cluster converges
+	blocksWrites bool          // no resource can be held during the fault
 	needs        requirement
-	// starts: nodes start by it, or begin a new term. rests: claims vanish under living holders, which is safe only if
-	// no node starts within the next TTL; see what README.md says is not promised.
+	// startsNodes is set if the fault restarts nodes or makes them begin a new term. dropsClaims is set if it removes
+	// the claims of live holders, which is safe only if no node starts within the next TTL. A round never has both.
 	startsNodes, dropsClaims bool
-	// endsFirst: claims may vanish when the fault ends, so it ends before the other faults, whose ends start nodes.
+	// healsFirst is set if claims may vanish when the fault ends. It is then healed before the other faults, whose
+	// healing starts nodes.
 	healsFirst bool
-	// inject makes it and returns what ends it, nil if it is over by itself.
-	inject func(c *campaign, card injection, chance *rand.Rand) (heal func() error, err error)
+	// inject causes the fault. It returns a function that ends the fault, or nil if there is nothing to undo.
+	inject func(c *campaign, f injection, rng *rand.Rand) (heal func() error, err error)
 }
 
-// requirement is what the machine must allow for a fault.
+// requirement is a capability of the machine that a fault needs.
 type requirement int
 
 const (
@@ -57,52 +58,51 @@ const (
 	ttl             = 6 * time.Second
 	claimTTL        = ttl + time.Second
 	electionTimeout = time.Second
-	slack           = 6 * time.Second // for a machine that is busy with other things as well
+	slack           = 6 * time.Second // for a busy machine
 	boundImmediate  = slack
-	boundExpiry     = claimTTL + 2*electionTimeout + slack // a lease is left to expire, perhaps just after an election, which lets it count anew
-	boundOneWayCut  = ttl/2 + boundExpiry                  // renewals that nobody reads go on for half a TTL
-	boundCooldown   = ttl*5/4 + slack                      // a claim deleted under a living holder
+	boundExpiry     = claimTTL + 2*electionTimeout + slack // a lease must expire, and an election may restart its TTL
+	boundOneWayCut  = ttl/2 + boundExpiry                  // unacknowledged renewals continue for half a TTL
+	boundCooldown   = ttl*5/4 + slack                      // cooldown of a claim deleted under a live holder
 	boundRejoin     = boundExpiry + slack                  // every node begins a new term
 )
 
-// allFaults are all that there are.
+// allFaults returns every fault of the campaign.
 func allFaults() []fault {
 	all := append(nodeFaults(), etcdFaults()...)
 	return append(all, keyFaults()...)
 }
 
-// faultsPage returns docs/internals/faults.md.
+// faultsPage returns the text of docs/internals/faults.md.
 func faultsPage() string {
 	var text strings.Builder
-	text.WriteString(`# What is survived
+	text.WriteString(`# Fault injection
 
-` + "`go test ./test/campaign -args -campaign.deck`" + ` makes each fault once, several at a time, on three etcd members and
-five nodes. From outside it judges that no resource or lock is ever held twice, that epochs only grow, and that healthy
-nodes hold everything again in time. The times are for a TTL of ` + ttl.String() + `, with ` + slack.String() + ` of slack for a busy machine.
+` + "`go test ./test/campaign -args -campaign.deck`" + ` injects each fault once, several at a time, into three etcd members and
+five nodes. It checks from outside that no resource or lock ever has two holders, that epochs only grow, and that healthy
+nodes hold all resources again in time. The limits are for a TTL of ` + ttl.String() + `, with ` + slack.String() + ` of slack for a busy machine.
 
-| fault | what is done | all held again within |
+| fault | injection | recovery limit |
 | --- | --- | --- |
 `)
 	for _, f := range allFaults() {
 		from := ""
 		if f.blocksWrites {
-			from = " of its end"
+			from = " after the fault ends"
 		}
 		fmt.Fprintf(&text, "| %s | %s | %v%s |\n", f.name, f.description, f.bound, from)
 	}
-	text.WriteString(`
-With ` + "`-args -campaign 30m`" + ` it goes on for that long, in random order, and with ` + "`-campaign.losses 50`" + ` until so many
-machines were lost. With ` + "`-campaign.broken`" + ` it [breaks a rule](../../test/campaign/broken.go) for each check, which must
-notice. ` + "`-run DiskStall -args -campaign.stall`" + ` stalls etcd's disks until all nodes have stopped their resources, and
+	text.WriteString("\n`-args -campaign 30m`" + ` runs faults in random order for that long, and ` + "`-campaign.losses 50`" + ` until that many machines
+have been lost. ` + "`-campaign.broken`" + ` [plants a bug](../../test/campaign/broken.go) for each check, which the check must
+detect. ` + "`-run DiskStall -args -campaign.stall`" + ` stalls etcd's disks until all nodes have stopped their resources, and
 requires that they recover while the disks stay slow.
 
 ## Ordinary events
 
-Each of these is made on a cluster of its own, and must close no connection. They need the machine to themselves.
-` + "`-run Ordinary -args -campaign.ordinary exact`" + ` makes one after the other at the default TTL of 8 s. CI uses ` + "`quick`" + `,
-which makes them side by side at 16 s.
+Each event runs on its own cluster, and must not close any connection. These tests need an idle machine.
+` + "`-run Ordinary -args -campaign.ordinary exact`" + ` runs them sequentially at the default TTL of 8 s. CI uses ` + "`quick`" + `,
+which runs them in parallel at 16 s.
 
-| event | what is done |
+| event | injection |
 | --- | --- |
 `)
 	for _, e := range ordinaryEvents() {
@@ -114,20 +114,21 @@ which makes them side by side at 16 s.
 func keyFaults() []fault {
 	return []fault{
 		{
-			name: "claim lease revoked", description: "`etcdctl lease revoke` of a lease that claims are on, while their holder lives",
+			name: "claim lease revoked", description: "`etcdctl lease revoke` of a lease with claims, while their holder is running",
 			target: hitsKeys, dropsClaims: true, bound: boundCooldown, inject: revokeClaimLease,
 		},
 		{
-			name: "claims deleted by hand", description: "`etcdctl del` of some claims, while their holders live",
+			name: "claims deleted by hand", description: "`etcdctl del` of some claims, while their holders are running",
 			target: hitsKeys, dropsClaims: true, bound: boundCooldown, inject: deleteClaims,
 		},
 		{
-			name: "ten times the resources", description: "ten times as many more are put, changed and removed as fast as etcd takes them",
+			name: "ten times the resources", description: "ten times as many resources are created, updated and deleted as fast as etcd allows",
 			target: hitsKeys, bound: 2 * boundImmediate, inject: churn,
 		},
 	}
 }
 
+// revokeClaimLease revokes the lease of a random claim.
 func revokeClaimLease(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
 	claims, err := c.listClaims()
 	if err != nil {
@@ -135,12 +136,12 @@ func revokeClaimLease(c *campaign, _ injection, rng *rand.Rand) (func() error, e
 	}
 	victim, ok := claims[resourceKey(resourceID(rng.IntN(resources)))]
 	if !ok {
-		return nil, nil // it is on its way from one holder to the next
+		return nil, nil // the resource is between holders
 	}
 	return nil, c.revokeLease(victim.Lease)
 }
 
-// deleteClaims deletes some claims, and takes down that it did.
+// deleteClaims deletes five claims, and records the deletions for the history check.
 func deleteClaims(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
 	for _, i := range rng.Perm(resources)[:5] {
 		k := resourceKey(resourceID(i))
@@ -162,11 +163,11 @@ func deleteClaims(c *campaign, _ injection, rng *rand.Rand) (func() error, error
 	return nil, nil
 }
 
-// churnPrefix is how the ids of resources begin that come and go.
+// churnPrefix is the ID prefix of the temporary resources that churn creates.
 const churnPrefix = "churn-"
 
-// removeChurned removes what churn has put once more: a put that was given up may be done yet when the leader that it was sent
-// to wakes up.
+// removeChurned deletes churn's resources again. An abandoned put may still commit when the frozen leader that received
+// it resumes.
 func (c *campaign) removeChurned() error {
 	_, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.DeleteResponse, error) {
 		return client.Delete(ctx, c.fleet.Prefix+cluster.ResourcePath(resourceKey(churnPrefix)), clientv3.WithPrefix())
@@ -174,7 +175,8 @@ func (c *campaign) removeChurned() error {
 	return err
 }
 
-// churn puts many more resources, changes all, and removes what it has put.
+// churn creates ten times as many resources, updates the permanent ones and half of the new ones, and deletes the new
+// ones.
 func churn(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
 	var more []string
 	for i := range 10 * resources {

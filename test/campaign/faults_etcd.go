@@ -18,28 +18,28 @@ import (
 func etcdFaults() []fault {
 	return []fault{
 		{
-			name: "etcd follower frozen", description: "SIGSTOP to a member that doesn't lead, for longer than the TTL",
+			name: "etcd follower frozen", description: "SIGSTOP to a follower, for longer than the TTL",
 			target: hitsEtcd, bound: boundImmediate, minDuration: ttl + time.Second, inject: freezeFollower,
 		},
 		{
-			name: "etcd leader frozen", description: "SIGSTOP to the leader, for longer than the TTL; it wakes up believing that it still leads, " +
-				"and often revokes live leases. No node starts until that is over",
+			name: "etcd leader frozen", description: "SIGSTOP to the leader, for longer than the TTL; it resumes as a stale leader " +
+				"and often revokes live leases. No node starts until the cluster has recovered",
 			target: hitsEtcd, startsNodes: true, healsFirst: true, bound: boundExpiry, minDuration: ttl + time.Second, inject: freezeLeader,
 		},
 		{
-			name: "etcd leader killed", description: "SIGKILL to the leader, which is started again at the end",
+			name: "etcd leader killed", description: "SIGKILL to the leader, which is restarted afterwards",
 			target: hitsEtcd, startsNodes: true, bound: boundExpiry, inject: killLeader,
 		},
 		{
-			name: "etcd without a majority", description: "SIGKILL to two of three members, for longer than the TTL, before which nodes must let go of everything",
+			name: "etcd without a majority", description: "SIGKILL to two of three members, so quorum is lost for longer than the TTL. Nodes must stop all resources within the TTL",
 			target: hitsEtcd, startsNodes: true, bound: boundRejoin, minDuration: ttl + 2*time.Second, blocksWrites: true, inject: killMajority,
 		},
 		{
-			name: "etcd's disks slow", description: "every member can write thirty times a second only, for longer than the TTL",
+			name: "etcd's disks slow", description: "every member is limited to 30 disk writes a second, for longer than the TTL",
 			target: hitsEtcd, startsNodes: true, bound: 2 * boundRejoin, minDuration: ttl + 2*time.Second, needs: needsDisks, inject: slowDisks,
 		},
 		{
-			name: "compacted behind a watch", description: "the follower that most nodes watch is frozen while much is written and compacted, and another member defragmented",
+			name: "compacted behind a watch", description: "the follower with the most watches is frozen while all resources are updated, the history is compacted and another member is defragmented",
 			target: hitsEtcd, bound: 2 * boundImmediate, minDuration: 3 * time.Second, inject: compactBehindWatch,
 		},
 	}
@@ -53,6 +53,8 @@ func freezeFollower(c *campaign, _ injection, rng *rand.Rand) (func() error, err
 	return c.freezeMember(follower), nil
 }
 
+// freezeLeader stops etcd's leader with SIGSTOP. Healing waits for the cluster to converge, because the resumed member
+// may revoke live leases.
 func freezeLeader(c *campaign, _ injection, _ *rand.Rand) (func() error, error) {
 	leader, err := c.findLeader()
 	if err != nil {
@@ -72,7 +74,7 @@ func freezeLeader(c *campaign, _ injection, _ *rand.Rand) (func() error, error) 
 	}, err
 }
 
-// awaitProposals returns when a member has no write under way. A resumed leader's first revocations may hang for 7 s,
+// awaitProposals waits until a member has no pending proposals. A resumed leader's first revocations may hang for 7 s,
 // and the rest follow then.
 func (c *campaign) awaitProposals(member int) error {
 	for c.ctx.Err() == nil {
@@ -88,7 +90,7 @@ func (c *campaign) awaitProposals(member int) error {
 func (c *campaign) readMemberMetric(member int, name string) (value int, err error) {
 	response, err := http.Get(c.etcd.Members[member].Endpoint + "/metrics")
 	if err != nil {
-		return 0, fmt.Errorf("ask member %d: %w", member, err)
+		return 0, fmt.Errorf("read metrics of member %d: %w", member, err)
 	}
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
@@ -134,7 +136,7 @@ func (c *campaign) killMembers(members ...int) (restart func() error) {
 	}
 }
 
-// awaitMembers waits until members answer again.
+// awaitMembers waits until the members respond, and marks them as up.
 func (c *campaign) awaitMembers(members ...int) error {
 	for _, i := range members {
 		c.etcd.Members[i].WaitReady()
@@ -143,6 +145,7 @@ func (c *campaign) awaitMembers(members ...int) error {
 	return nil
 }
 
+// killMajority kills two members, and checks that all connections close within the TTL.
 func killMajority(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
 	dead := rng.Perm(len(c.etcd.Members))[:2]
 	restart := c.killMembers(dead...)
@@ -154,12 +157,12 @@ func killMajority(c *campaign, _ injection, rng *rand.Rand) (func() error, error
 		}
 		c.pollDelay()
 	}
-	c.logf("all was let go %v after the majority was lost", time.Since(began).Round(time.Millisecond))
+	c.logf("all resources stopped %v after quorum was lost", time.Since(began).Round(time.Millisecond))
 	return restart, nil
 }
 
-// slowWriteRate is below the fifty that the makers of etcd ask of a disk at least: etcd then takes a quarter of a second
-// to delete a lease.
+// slowWriteRate is the writes per second of a throttled disk. It is below etcd's recommended minimum of 50, and makes
+// revoking a lease take about 250 ms.
 const slowWriteRate = 30
 
 func slowDisks(c *campaign, _ injection, _ *rand.Rand) (func() error, error) {
@@ -179,7 +182,7 @@ func (c *campaign) limitDisks(writes int) error {
 	return errors.Join(errs...)
 }
 
-// verifySlowDisks sees to it that etcd has become slow.
+// verifySlowDisks returns an error unless the throttling has slowed down etcd's puts.
 func (c *campaign) verifySlowDisks() error {
 	began := time.Now()
 	for range 5 {
@@ -193,12 +196,12 @@ func (c *campaign) verifySlowDisks() error {
 	took := time.Since(began) / 5
 	c.logf("a put takes %v now", took.Round(time.Millisecond))
 	if took < time.Second/slowWriteRate {
-		return fmt.Errorf("slow down disks: a put takes %v all the same", took)
+		return fmt.Errorf("slow down disks: a put still takes only %v", took)
 	}
 	return nil
 }
 
-// findLeader returns the member that leads, as those that answer say.
+// findLeader returns the index of the leader, according to the members that are up.
 func (c *campaign) findLeader() (int, error) {
 	status, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.StatusResponse, error) {
 		status, err := client.Status(ctx, client.Endpoints()[0])
@@ -223,22 +226,23 @@ func (c *campaign) pickFollower(rng *rand.Rand) (int, error) {
 	return (leader + 1 + rng.IntN(len(c.etcd.Members)-1)) % len(c.etcd.Members), err
 }
 
+// compactBehindWatch freezes the member with the most watchers, and compacts the revisions that they miss.
 func compactBehindWatch(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
 	watched, err := c.mostWatchedMember()
 	if err == nil {
 		err = c.ensureFollower(watched)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("find whom nodes watch: %w", err)
+		return nil, fmt.Errorf("find the most watched member: %w", err)
 	}
 	thaw := c.freezeMember(watched)
 	return func() error {
-		c.logf("%v times, so far, a node found that what it watched was compacted", c.sumMetric(`drm_watch_restarts_total{reason="compacted"}`))
+		c.logf("watches restarted after a compaction so far: %v", c.sumMetric(`drm_watch_restarts_total{reason="compacted"}`))
 		return thaw()
 	}, c.compactAll(rng)
 }
 
-// mostWatchedMember returns the member with the most watches on it, as the members say.
+// mostWatchedMember returns the member whose metrics report the most watchers.
 func (c *campaign) mostWatchedMember() (most int, err error) {
 	counts := make([]int, memberCount)
 	for i := range counts {
@@ -254,7 +258,7 @@ func (c *campaign) mostWatchedMember() (most int, err error) {
 	return most, nil
 }
 
-// ensureFollower sees to it that a member doesn't lead.
+// ensureFollower moves the leadership to the next member if member is the leader.
 func (c *campaign) ensureFollower(member int) error {
 	leader, err := c.findLeader()
 	if err != nil || leader != member {
@@ -266,13 +270,13 @@ func (c *campaign) ensureFollower(member int) error {
 	return err
 }
 
-// sumMetric adds a metric up over the nodes that answer.
+// sumMetric returns the sum of a metric over the nodes that are running and reachable.
 func (c *campaign) sumMetric(metric string) (sum float64) {
 	for _, n := range c.nodes {
 		if !c.unreachable[n.ID] && isRunning(n) {
 			m, err := n.Metrics(c.ctx)
 			if err != nil {
-				c.logf("%v", err) // it ends at this moment
+				c.logf("%v", err) // the node is just exiting
 			}
 			sum += m[metric]
 		}
@@ -280,13 +284,13 @@ func (c *campaign) sumMetric(metric string) (sum float64) {
 	return sum
 }
 
-// compactAll changes every resource, compacts all revisions, and defragments a member.
+// compactAll updates every resource, compacts all revisions, and defragments a member.
 func (c *campaign) compactAll(rng *rand.Rand) error {
 	if err := c.putResources(c.baseResources(), fmt.Sprintf(`, "subscribe": ["%d"]`, rng.Uint32())); err != nil {
 		return err
 	}
 	var last int64
-	for range 3 { // what is watched from the revision compacted is still there
+	for range 3 { // a watch can still start at the compacted revision, so move past it
 		response, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.PutResponse, error) {
 			return client.Put(ctx, "/campaign", "")
 		})
@@ -297,7 +301,7 @@ func (c *campaign) compactAll(rng *rand.Rand) error {
 	}
 	_, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.DefragmentResponse, error) {
 		if _, err := client.Compact(ctx, last, clientv3.WithCompactPhysical()); err != nil {
-			c.logf("compact: %v", err) // it was done by an attempt whose answer was lost, or follows here
+			c.logf("compact: %v", err) // an earlier attempt may have succeeded, but its response was lost
 		}
 		return client.Defragment(ctx, client.Endpoints()[0])
 	})

@@ -16,52 +16,53 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// machineLossFaults are the faults by which a machine is lost: others have to find out when what it held is free.
+// machineLossFaults names the faults after which the other nodes must detect by themselves that a node's resources are
+// free.
 var machineLossFaults = []string{"machine lost", "machine frozen", "packets from a node dropped", "packets to a node dropped"}
 
 func nodeFaults() []fault {
 	return []fault{
 		{
-			name: "worker killed", description: "SIGKILL to the process that holds the resources; its supervisor gives its leases back",
+			name: "worker killed", description: "SIGKILL to the worker; its supervisor revokes its leases",
 			target: hitsNode, startsNodes: true, bound: boundImmediate, inject: killFault(func(n *fleet.Node) { n.Worker.Kill() }),
 		},
 		{
-			name: "supervisor killed", description: "SIGKILL to the supervisor; its worker hands everything off and ends",
+			name: "supervisor killed", description: "SIGKILL to the supervisor; its worker hands off its resources and exits",
 			target: hitsNode, startsNodes: true, bound: 2 * boundImmediate, inject: killFault(func(n *fleet.Node) { n.Supervisor.Kill() }),
 		},
 		{
-			name: "machine lost", description: "SIGKILL to worker and supervisor at once; others find out when it was last heard of",
+			name: "machine lost", description: "SIGKILL to worker and supervisor together; the other nodes must detect the loss",
 			target: hitsNode, startsNodes: true, bound: boundExpiry, inject: killFault((*fleet.Node).Lose),
 		},
 		{
-			name: "worker frozen", description: "SIGSTOP to the worker, for longer than its leases last; its supervisor ends it first",
+			name: "worker frozen", description: "SIGSTOP to the worker, for longer than the TTL; its supervisor kills it before its leases expire",
 			target: hitsNode, startsNodes: true, bound: boundExpiry, inject: freezeWorker,
 		},
 		{
-			name: "machine frozen", description: "SIGSTOP to worker and supervisor, SIGCONT when all it held has been taken over: the one case of two open connections, on the older of which nothing may be sent",
+			name: "machine frozen", description: "SIGSTOP to worker and supervisor, SIGCONT after the failover. Only here may a resource have two open connections, and the older one must send nothing",
 			target: hitsNode, startsNodes: true, bound: boundExpiry, inject: freezeNode,
 		},
 		{
-			name: "packets from a node dropped", description: "what it sends is lost, without a reset; what is sent to it arrives",
+			name: "packets from a node dropped", description: "the node's outgoing packets are dropped silently; incoming packets arrive",
 			target: hitsNode, startsNodes: true, bound: boundExpiry, needs: needsNetwork, inject: dropPackets(fromNode),
 		},
 		{
-			name: "packets to a node dropped", description: "etcd gets its renewals and answers them; the node hears nothing",
+			name: "packets to a node dropped", description: "the node's renewals reach etcd, but no response reaches the node",
 			target: hitsNode, startsNodes: true, bound: boundOneWayCut, needs: needsNetwork, inject: dropPackets(toNode),
 		},
 		{
-			name: "wall clock stepped", description: "a node's date is set, forth or back, by up to a day",
+			name: "wall clock stepped", description: "a node's clock is set forward or back by up to a day",
 			target: hitsNode, bound: boundImmediate, inject: stepClock,
 		},
 		{
-			name: "node lease revoked", description: "`etcdctl lease revoke` of the lease that a node's key is on; the node begins a new term",
+			name: "node lease revoked", description: "`etcdctl lease revoke` of a node's own lease; the node begins a new term",
 			target: hitsNode, startsNodes: true, bound: 2 * boundImmediate, inject: revokeNodeLease,
 		},
 	}
 }
 
-// killFault makes a fault of what is over as soon as it is done: the campaign starts what has ended again, when the hand
-// is over.
+// killFault returns an inject function that calls kill on the chosen node. There is nothing to heal: the campaign
+// restarts exited nodes after each round.
 func killFault(kill func(*fleet.Node)) func(*campaign, injection, *rand.Rand) (func() error, error) {
 	return func(c *campaign, f injection, _ *rand.Rand) (func() error, error) {
 		kill(c.node(f.node))
@@ -69,13 +70,14 @@ func killFault(kill func(*fleet.Node)) func(*campaign, injection, *rand.Rand) (f
 	}
 }
 
-// freezeWorker lets the worker go on when the hand is over: one that had no leases at that moment, since it had just
-// been cut off, is not ended by its supervisor.
+// freezeWorker stops the worker with SIGSTOP. Healing sends SIGCONT, because the supervisor doesn't kill a worker that
+// had no leases, for example just after it was cut off.
 func freezeWorker(c *campaign, f injection, _ *rand.Rand) (func() error, error) {
 	w := c.node(f.node).Worker
 	return func() error { w.Cont(); return nil }, w.Stop(c.ctx)
 }
 
+// freezeNode stops a node's supervisor and worker with SIGSTOP. Healing resumes them in random order.
 func freezeNode(c *campaign, f injection, rng *rand.Rand) (func() error, error) {
 	n := c.node(f.node)
 	if err := n.Supervisor.Stop(c.ctx); err != nil {
@@ -91,7 +93,7 @@ func freezeNode(c *campaign, f injection, rng *rand.Rand) (func() error, error) 
 		first, second = second, first
 	}
 	return func() error {
-		c.rec.Send("are you there?") // whoever wakes up is asked for an answer that it must not give
+		c.rec.Send("are you there?") // prompt a reply that the resumed node must not send
 		c.checker.recordResume(n.ID)
 		first.Cont()
 		second.Cont()
@@ -100,13 +102,14 @@ func freezeNode(c *campaign, f injection, rng *rand.Rand) (func() error, error) 
 	}, nil
 }
 
-// The two directions in which packets are dropped, as seen from here.
+// The directions in which packets can be dropped. The values name nftables sets.
 const (
 	fromNode = "from"
 	toNode   = "to"
 )
 
-// dropPackets drops packets in one direction, and tells what etcd, not the node, says of the renewals that still got through.
+// dropPackets returns an inject function that drops a node's packets in one direction. Healing logs the remaining TTL
+// of the node's lease, which shows whether renewals still reached etcd.
 func dropPackets(direction string) func(*campaign, injection, *rand.Rand) (func() error, error) {
 	return func(c *campaign, f injection, _ *rand.Rand) (func() error, error) {
 		id := nodeID(f.node)
@@ -127,10 +130,10 @@ func dropPackets(direction string) func(*campaign, injection, *rand.Rand) (func(
 	}
 }
 
-// stepClock sets a node's date, and sees that the node goes by it: it dates its answers.
+// stepClock offsets a node's wall clock, and verifies the effect by the Date header of the node's responses.
 func stepClock(c *campaign, f injection, rng *rand.Rand) (func() error, error) {
 	by := time.Duration(rng.IntN(2*24*3600)-24*3600) * time.Second
-	if err := c.clocks[f.node-1].set(by); err != nil { // it stays so until it is set again
+	if err := c.clocks[f.node-1].set(by); err != nil { // the offset stays until the next step
 		return nil, err
 	}
 	response, err := http.Get("http://" + c.node(f.node).Address + "/metrics")
@@ -154,8 +157,8 @@ func revokeNodeLease(c *campaign, f injection, _ *rand.Rand) (func() error, erro
 	return nil, c.revokeLease(lease)
 }
 
-// nodeLease returns the lease that a node's key is on, once it is there: what was made before may have the node begin a
-// new term.
+// nodeLease returns the lease of a node's key. It waits for the key, because an earlier fault may have made the node
+// begin a new term.
 func (c *campaign) nodeLease(id string) (cluster.LeaseID, error) {
 	response, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.GetResponse, error) {
 		response, err := client.Get(ctx, c.fleet.Prefix+cluster.NodePath(id))

@@ -23,28 +23,28 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// never is when an operation returned whose outcome nobody learned: its effect may come at any time.
+// never is the return time of an operation with an unknown outcome, which may take effect at any later time.
 const never = cluster.Instant(math.MaxInt64)
 
-// operation is what somebody did, or tried to do, to the claim of one resource.
+// operation is one attempted write to the claim of a resource.
 type operation struct {
 	by               string
 	callAt, returnAt cluster.Instant
 	write            write
 	outcome          outcome
-	rev              int64 // of the change, once done
-	found            found // what was there instead, when it was not
-	hasOtherGuards   bool  // other keys were guarded too: it may fail though the claim is as it was expected to be
+	rev              int64 // revision of the write, if it took effect
+	found            found // the claim as it was, if the guard failed
+	hasOtherGuards   bool  // the write may fail even if the claim is as expected
 }
 
-// write is what was to be done: to put the claim on a lease, or to delete it, while its revision is as expected. A put
-// that expects nothing takes the claim to be free, whether it says so or not.
+// write is a compare-and-swap on a claim: it puts the claim on a lease, or deletes it, if its revision is as expected.
+// A put without a guard is treated as expecting no claim.
 type write struct {
-	lease    cluster.LeaseID // 0: to delete
-	expected int64           // 0: that there is no claim
+	lease    cluster.LeaseID // 0 for a delete
+	expected int64           // 0 if no claim is expected
 }
 
-// found is a claim as it was read: its revision, 0 for none, and the lease that it was on.
+// found is the revision and the lease of a claim as it was read. The revision is 0 if there was no claim.
 type found struct {
 	rev   int64
 	lease cluster.LeaseID
@@ -53,14 +53,14 @@ type found struct {
 type outcome int
 
 const (
-	unknown outcome = iota // it may have been done, and may yet be
+	unknown outcome = iota // may have taken effect, or may still
 	done
-	guardFailed // its guards did not hold
-	refused     // nothing was done, and nothing of the claim is told by that
-	vanished    // the claim went with its lease, or by hand, whatever its revision was; etcd told afterwards
+	guardFailed // a guard did not hold
+	refused     // had no effect, and reveals nothing about the claim
+	vanished    // deleted unconditionally, by its lease or by an operator
 )
 
-// logLine is a line of a node's log, as far as it matters here. See lease/trace.go.
+// logLine holds the fields of a node's log line that the history needs. Package lease writes these lines.
 type logLine struct {
 	Msg      string
 	Commit   int64
@@ -84,26 +84,26 @@ type logLine struct {
 	}
 }
 
-// histories are the operations on claims, by resource.
+// histories holds the operations on claims, by resource.
 type histories map[string][]*operation
 
-// readLog adds what the log of a node tells of.
+// readLog adds the operations that a node's log records.
 func (h histories) readLog(path, node string) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return fmt.Errorf("read log of node %s: %w", node, err)
 	}
 	defer file.Close()
-	sent := map[int64][]*operation{} // by the number of the Commit
+	sent := map[int64][]*operation{} // by commit number
 	lines := bufio.NewReaderSize(file, 1<<20)
 	for {
 		text, err := lines.ReadBytes('\n')
 		if err != nil {
-			return nil // what a killed node did not end to write was never sent
+			return nil // a killed node never sent the commit of an unfinished line
 		}
 		var line logLine
 		if json.Unmarshal(text, &line) != nil {
-			continue // not of the log: a panic, or the race detector
+			continue // not JSON: output of a panic or the race detector
 		}
 		switch line.Msg {
 		case "commit sent":
@@ -115,7 +115,8 @@ func (h histories) readLog(path, node string) error {
 	}
 }
 
-// addCommit adds the operations of a Commit and returns one for each of its ops: nil for those that don't write a claim.
+// addCommit adds the claim writes of a logged commit. The result has one element for each op, which is nil if the op
+// doesn't write a claim.
 func (h histories) addCommit(line logLine, node string) []*operation {
 	all := make([]*operation, len(line.Ops))
 	for i, op := range line.Ops {
@@ -137,7 +138,7 @@ func (h histories) addCommit(line logLine, node string) []*operation {
 	return all
 }
 
-// applyResults takes down what became of the operations of a Commit.
+// applyResults sets the outcome of a commit's operations from its logged response.
 func (l logLine) applyResults(ops []*operation) {
 	for i, o := range ops {
 		if o == nil || l.Unknown {
@@ -150,7 +151,7 @@ func (l logLine) applyResults(ops []*operation) {
 		case l.Results[i].Done:
 			o.outcome, o.rev = done, l.Rev
 		default:
-			o.outcome = refused // unless it says what the claim was instead
+			o.outcome = refused // unless the response includes the claim
 			for _, f := range l.Results[i].Found {
 				if strings.HasPrefix(f.Path, claimsPrefix) {
 					o.outcome, o.found = guardFailed, found{f.Rev, f.Lease}
@@ -160,21 +161,21 @@ func (l logLine) applyResults(ops []*operation) {
 	}
 }
 
-// claimsPrefix is where the claims lie below a cluster's prefix.
+// claimsPrefix is the key prefix of claims, relative to the cluster's prefix.
 const claimsPrefix = "claims/"
 
-// change is one change of a claim, as etcd tells of it.
+// change is one watch event of a claim.
 type change struct {
 	resource string
 	rev      int64
-	lease    cluster.LeaseID // 0: the claim was deleted
+	lease    cluster.LeaseID // 0 if the claim was deleted
 	node     string
-	version  int64 // how often it has been put since it was created, this time included
+	version  int64 // etcd's version: the number of puts since the key was created
 	seen     cluster.Instant
 }
 
-// claimWatch follows the claims on every member at once, so that what one misses, because it is frozen, killed or has
-// compacted it away, another tells.
+// claimWatch watches the claims on all members concurrently. If one member misses a change, because it is frozen,
+// killed or compacted, another reports it.
 type claimWatch struct {
 	cancel context.CancelFunc
 	group  sync.WaitGroup
@@ -183,7 +184,7 @@ type claimWatch struct {
 	changes map[string]map[int64]change // by resource and revision
 }
 
-// watchClaims follows from the revision given until close is called. Each client is one of a single member.
+// watchClaims watches from revision from until close is called. Each client must be connected to a single member.
 func watchClaims(clients []*clientv3.Client, prefix string, from int64) *claimWatch {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &claimWatch{cancel: cancel, changes: map[string]map[int64]change{}}
@@ -198,6 +199,7 @@ func (w *claimWatch) close() {
 	w.group.Wait()
 }
 
+// follow records the changes that one member reports, and restarts the watch until ctx ends.
 func (w *claimWatch) follow(ctx context.Context, client *clientv3.Client, below string, from int64) {
 	for ctx.Err() == nil {
 		for answer := range client.Watch(ctx, below, clientv3.WithPrefix(), clientv3.WithRev(from)) {
@@ -207,7 +209,7 @@ func (w *claimWatch) follow(ctx context.Context, client *clientv3.Client, below 
 				from = e.Kv.ModRevision + 1
 			}
 			if errors.Is(answer.Err(), rpctypes.ErrCompacted) {
-				from = max(from, answer.CompactRevision) // the others have told of what is missing, or whole says that they have not
+				from = max(from, answer.CompactRevision) // other members fill the gap, or accountFor reports it
 			}
 		}
 	}
@@ -236,14 +238,14 @@ func (w *claimWatch) record(c change) {
 	}
 }
 
-// holder returns the node to which an epoch of a resource belonged.
+// holder returns the node that held an epoch of a resource.
 func (w *claimWatch) holder(resource string, epoch int64) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.changes[resource][epoch].node
 }
 
-// all returns the changes of each resource in the order of their revisions.
+// all returns the changes of each resource, sorted by revision.
 func (w *claimWatch) all() map[string][]change {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -257,7 +259,7 @@ func (w *claimWatch) all() map[string][]change {
 	return all
 }
 
-// catchUp waits until the watch has told of everything up to the last change of a claim that a list shows.
+// catchUp lists the claims, and waits until the watch has seen the latest change of each.
 func (w *claimWatch) catchUp(ctx context.Context, client *clientv3.Client, prefix string) error {
 	response, err := client.Get(ctx, prefix+claimsPrefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
@@ -270,7 +272,7 @@ func (w *claimWatch) catchUp(ctx context.Context, client *clientv3.Client, prefi
 			select {
 			case <-look.C:
 			case <-ctx.Done():
-				return fmt.Errorf("watch claims: revision %d of %s was not told: %w", kv.ModRevision, resource, ctx.Err())
+				return fmt.Errorf("watch claims: revision %d of %s was not seen: %w", kv.ModRevision, resource, ctx.Err())
 			}
 		}
 	}
@@ -284,16 +286,16 @@ func (w *claimWatch) hasChange(resource string, rev int64) bool {
 	return known
 }
 
-// register is what the model knows of a claim: who holds it by its lease, and at which epoch.
+// register is the model's state of a claim: its lease and its epoch.
 type register struct {
-	lease cluster.LeaseID // 0: nobody
-	epoch int64           // of the claim, or the last one known before it if unsure
-	last  int64           // the highest revision known of any change: revisions only grow
-	// unsure: the claim was put by a write whose answer never came, at some revision above last.
+	lease cluster.LeaseID // 0 if there is no claim
+	epoch int64           // the claim's revision; unused if revUnknown
+	last  int64           // highest known revision of any change
+	// revUnknown is set if the claim was put by an unacknowledged write, at some revision above last.
 	revUnknown bool
 }
 
-// isAt tells whether the claim is at a revision, 0 for none, as far as can be said.
+// isAt reports whether the claim can be at revision rev, where 0 means no claim.
 func (r register) isAt(rev int64) bool {
 	switch {
 	case rev == 0 || r.lease == 0:
@@ -304,7 +306,7 @@ func (r register) isAt(rev int64) bool {
 	return rev == r.epoch
 }
 
-// withRevision returns the register once its revision has been told.
+// withRevision returns the register with an unknown revision resolved to rev.
 func (r register) withRevision(rev int64) register {
 	if r.revUnknown && rev != 0 {
 		return register{lease: r.lease, epoch: rev, last: rev}
@@ -312,7 +314,8 @@ func (r register) withRevision(rev int64) register {
 	return r
 }
 
-// step is the sequential specification: what one operation may do and see, given what was done before.
+// step is porcupine's sequential specification. It reports whether an operation is legal in a state, and returns the
+// next state.
 func step(state, input, output any) (bool, any) {
 	r, o := state.(register), output.(*operation)
 	w := input.(write)
@@ -332,7 +335,7 @@ func step(state, input, output any) (bool, any) {
 			return false, r
 		}
 		return true, register{last: o.rev}
-	default: // It was done if it could be; one that never was is put behind everything else, where that harms nothing.
+	default: // Assume that it took effect if it could. If it never did, porcupine orders it last, where it is harmless.
 		if !r.isAt(w.expected) {
 			return true, r
 		}
@@ -365,9 +368,8 @@ func (o *operation) String() string {
 	return what + ": unknown"
 }
 
-// checkLinearizable tells whether the operations on one claim can have been done one after the other, each at some moment
-// between its call and its return. Claims don't share anything, so each is judged alone. The error has them in the
-// order of their calls.
+// checkLinearizable returns an error unless the operations on one claim are linearizable. Claims are independent, so
+// each is checked alone. The error lists the operations in call order.
 func checkLinearizable(resource string, ops []*operation) error {
 	history := make([]porcupine.Operation, 0, len(ops))
 	for _, o := range ops {
@@ -379,7 +381,7 @@ func checkLinearizable(resource string, ops []*operation) error {
 	case porcupine.Ok:
 		return nil
 	case porcupine.Unknown:
-		return fmt.Errorf("%s: whether its %d operations are linearizable was not found out in 30 s", resource, len(history))
+		return fmt.Errorf("%s: the linearizability check of %d operations timed out after 30 s", resource, len(history))
 	}
 	return fmt.Errorf("%s: its operations are not linearizable:\n%s", resource, formatOperations(ops))
 }
@@ -398,12 +400,13 @@ func formatOperations(ops []*operation) string {
 	return text.String()
 }
 
-// accountFor brings the operations on one claim together with the changes that etcd told of: what was acknowledged must
-// be there, and what is there must have been asked for. What went with its lease is added to the operations.
+// accountFor matches the operations on one claim with the changes that etcd reported. Every acknowledged write must be
+// a change, and every put must have been requested. It returns ops plus an operation for each unexplained deletion,
+// such as a lease's expiry.
 func accountFor(resource string, ops []*operation, changes []change) ([]*operation, []error) {
 	var errs []error
 	acknowledged := map[int64]*operation{}
-	tried := map[cluster.LeaseID]bool{} // leases of puts whose answer never came
+	tried := map[cluster.LeaseID]bool{} // leases of unacknowledged puts
 	for _, o := range ops {
 		switch o.outcome {
 		case done, vanished:
@@ -418,7 +421,7 @@ func accountFor(resource string, ops []*operation, changes []change) ([]*operati
 		delete(acknowledged, c.rev)
 		switch {
 		case c.lease != 0 && o == nil && !tried[c.lease]:
-			errs = append(errs, fmt.Errorf("%s: it was put on lease %s at %d, and nobody says so", resource, c.lease, c.rev))
+			errs = append(errs, fmt.Errorf("%s: it was put on lease %s at %d, and no node logged that write", resource, c.lease, c.rev))
 		case c.lease != 0 && o != nil && o.write.lease != c.lease:
 			errs = append(errs, fmt.Errorf("%s: it is on lease %s at %d, and %v", resource, c.lease, c.rev, o))
 		case c.lease == 0 && o == nil:

@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// op is an operation of a history that is written by hand: from one time to another.
+// op returns an operation that is called at call and returns at back.
 func op(call, back cluster.Instant, w write, o outcome, rev int64) *operation {
 	return &operation{by: "n", callAt: call, returnAt: back, write: w, outcome: o, rev: rev}
 }
@@ -19,7 +19,7 @@ func (o *operation) withFound(rev int64, on cluster.LeaseID) *operation {
 	return o
 }
 
-// What can have happened passes, and what can't is told.
+// Possible histories pass, and impossible ones are rejected.
 func TestLinearizable(t *testing.T) {
 	for name, c := range map[string]struct {
 		ops  []*operation
@@ -68,7 +68,7 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-// What nodes say and what etcd tells are brought together.
+// accountFor matches the nodes' operations with etcd's changes.
 func TestEveryChangeIsAccountedFor(t *testing.T) {
 	put := func(rev, version int64, on cluster.LeaseID) change {
 		return change{rev: rev, version: version, lease: on}
@@ -76,8 +76,8 @@ func TestEveryChangeIsAccountedFor(t *testing.T) {
 	for name, c := range map[string]struct {
 		ops     []*operation
 		changes []change
-		want    string // "": all is well
-		vanish  int    // operations that are made of changes
+		want    string // empty if no error is expected
+		vanish  int    // expected number of added deletions
 	}{
 		"all is known": {
 			[]*operation{op(1, 2, write{10, 0}, done, 5), op(3, 4, write{0, 5}, done, 6)},
@@ -88,7 +88,7 @@ func TestEveryChangeIsAccountedFor(t *testing.T) {
 			[]*operation{op(1, 2, write{10, 0}, done, 5)}, []change{put(5, 1, 10), {rev: 6, seen: 9}}, "", 1,
 		},
 		"without an answer": {[]*operation{op(1, never, write{10, 0}, unknown, 0)}, []change{put(5, 1, 10)}, "", 0},
-		"by nobody":         {nil, []change{put(5, 1, 10)}, "nobody says so", 0},
+		"by nobody":         {nil, []change{put(5, 1, 10)}, "no node logged that write", 0},
 		"lost":              {[]*operation{op(1, 2, write{10, 0}, done, 5)}, nil, "etcd knows of no change", 0},
 		"elsewhere":         {[]*operation{op(1, 2, write{10, 0}, done, 5)}, []change{put(5, 1, 11)}, "it is on lease b", 0},
 		"not seen by us": {

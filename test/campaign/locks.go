@@ -23,9 +23,9 @@ func buildContender(dir string, flags []string) error {
 	return nil
 }
 
-// startContenders starts a program that takes locks beside each node, with that node's network and clock. Each keeps a
-// lock of its own, for which its neighbour waits, and all take turns at one more. They append to one file, whose order
-// is that of the events.
+// startContenders starts a lock contender with each node's network namespace and clock. Each contender holds a lock of
+// its own, for which its neighbour waits, and all take turns at one shared lock. They append to one file, so its lines
+// are in the order of the events.
 func (c *campaign) startContenders() {
 	events, err := os.OpenFile(c.lockEventsPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	c.must(err)
@@ -60,13 +60,13 @@ func (c *campaign) lockEvents() string {
 	return string(text)
 }
 
-// checkLockHistory checks that locks are still passed on after all faults, and that none ever had two holders.
+// checkLockHistory checks that locks are still handed over after all faults, and that no lock ever had two holders.
 func (c *campaign) checkLockHistory() {
 	turns := func() int { return strings.Count(c.lockEvents(), "enter busy ") }
 	before, since := turns(), time.Now()
 	for ; turns() == before; c.pollDelay() {
 		if time.Since(since) > boundRejoin*c.boundFactor {
-			c.addViolation(checkLocks, errors.New("nobody gets a lock any more"))
+			c.addViolation(checkLocks, errors.New("locks are no longer handed over"))
 			break
 		}
 	}

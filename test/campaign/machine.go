@@ -18,9 +18,9 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// The kernel has one wall clock for the whole machine, and time namespaces only for the other clocks. So nodes are built
-// with testdata/steppedclock, which adds the offset in a file to each reading. The monotonic clock, which timers and
-// deadlines use, is unaffected, as when somebody sets the date.
+// clockVariable names the file that holds a node's clock offset. The kernel has one wall clock, which time namespaces
+// don't cover, so nodes are built with testdata/steppedclock, which adds the offset to each reading. As when an
+// operator sets the date, the monotonic clock of timers and deadlines is unaffected.
 
 const clockVariable = "CAMPAIGN_CLOCK"
 
@@ -40,7 +40,7 @@ func steppableClock() ([]replacement, error) {
 	}, nil
 }
 
-// writeOverlay writes the files that stand in for others below a directory, and returns the flag for "go build".
+// writeOverlay writes the replacement files to dir, and returns the -overlay flag for "go build".
 func writeOverlay(dir string, all []replacement) (flag string, err error) {
 	replace := map[string]string{}
 	for i, r := range all {
@@ -60,16 +60,16 @@ func writeOverlay(dir string, all []replacement) (flag string, err error) {
 	return "-overlay=" + path, nil
 }
 
-// clock is the wall clock of one node: by how much it differs from the machine's.
+// clock is a node's wall clock: a file that holds its offset from the machine's clock.
 type clock struct{ path string }
 
-// newClock returns a clock that is right.
+// newClock creates a clock with an offset of zero.
 func newClock(path string) (clock, error) {
 	c := clock{path}
 	return c, c.set(0)
 }
 
-// set steps the clock, in one write, to differ by so much from the machine's.
+// set changes the offset to by, in a single write.
 func (c clock) set(by time.Duration) error {
 	file, err := os.OpenFile(c.path, os.O_WRONLY|os.O_CREATE, 0o644)
 	if err != nil {
@@ -82,20 +82,20 @@ func (c clock) set(by time.Duration) error {
 	return nil
 }
 
-// envVar is what a node is told of its clock.
+// envVar returns the environment entry that makes a node use this clock.
 func (c clock) envVar() string { return clockVariable + "=" + c.path }
 
-// disks make the disk of single processes slow: the kernel lets through so many of their writes a second and holds up
-// the rest, as it does for a container with a limit. Each fsync of etcd is one or two writes.
+// disks throttles the disk writes of single processes with cgroups, like a container's I/O limit. Each fsync of etcd is
+// one or two writes.
 type disks struct {
-	group  string // a directory of the controller blkio, one level above the groups of the members
-	device string // major:minor of the disk that the data is on
+	group  string // blkio cgroup that is the parent of the members' cgroups
+	device string // major:minor of the data's disk
 }
 
 const throttleFile = "blkio.throttle.write_iops_device"
 
-// newDisks makes a group for each of a number of members whose data is in a directory. The error says what this machine
-// lacks. close must be called.
+// newDisks creates a cgroup for each etcd member, whose data is under dir. The error names what this machine lacks. The
+// caller must call close.
 func newDisks(dir string, members int) (*disks, error) {
 	device, err := deviceOf(dir)
 	if err != nil {
@@ -116,7 +116,7 @@ func newDisks(dir string, members int) (*disks, error) {
 
 func (d *disks) cgroupOf(member int) string { return filepath.Join(d.group, strconv.Itoa(member)) }
 
-// limitWrites holds the writes of a member's process down to a number a second; 0 lifts the limit.
+// limitWrites limits a member's process to the given writes per second. 0 lifts the limit.
 func (d *disks) limitWrites(member, pid, writes int) error {
 	if err := os.WriteFile(filepath.Join(d.cgroupOf(member), "cgroup.procs"), []byte(strconv.Itoa(pid)), 0); err != nil {
 		return fmt.Errorf("slow down disk of process %d: %w", pid, err)
@@ -128,7 +128,7 @@ func (d *disks) limitWrites(member, pid, writes int) error {
 	return nil
 }
 
-// close removes the groups. Their processes must have ended.
+// close removes the cgroups. Their processes must have exited.
 func (d *disks) close() error {
 	groups, err := filepath.Glob(filepath.Join(d.group, "[0-9]*"))
 	errs := []error{err}
@@ -140,7 +140,7 @@ func (d *disks) close() error {
 	return errors.Join(errs...)
 }
 
-// deviceOf returns the disk that a directory is on. Limits are for whole disks, not for partitions.
+// deviceOf returns major:minor of the whole disk that holds dir, because limits don't apply to partitions.
 func deviceOf(dir string) (string, error) {
 	var stat syscall.Stat_t
 	if err := syscall.Stat(dir, &stat); err != nil {

@@ -15,12 +15,12 @@ import (
 	"syscall"
 )
 
-// insideVariable is set for the process that runs in the campaign's own network.
+// insideVariable is set in the process that runs in the campaign's network namespace.
 const insideVariable = "CAMPAIGN_INSIDE"
 
-// runInNetNamespace runs this program again in a network of its own and returns its exit code, with ran true; or false where
-// it is to go on, because it is that one, or because none can be made here. In there all ports are free, addresses and
-// rules disturb nobody, and all is gone with the last process.
+// runInNetNamespace runs this program again in a new network namespace, and returns its exit code and true. It returns
+// false if this process is already the child, or if no namespace can be created. Inside, all ports are free, addresses
+// and rules don't affect the machine, and everything vanishes with the last process.
 func runInNetNamespace() (code int, ran bool) {
 	if os.Getenv(insideVariable) != "" {
 		return 0, false
@@ -28,7 +28,7 @@ func runInNetNamespace() (code int, ran bool) {
 	if len(missingNetworkTools()) > 0 {
 		return 0, false
 	}
-	runtime.LockOSThread() // the signal below comes when the thread ends that has started the process
+	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
 	defer runtime.UnlockOSThread()
 	cmd := exec.Command(os.Args[0], os.Args[1:]...)
 	cmd.Env = append(os.Environ(), insideVariable+"=1")
@@ -45,7 +45,7 @@ func runInNetNamespace() (code int, ran bool) {
 	return 0, false
 }
 
-// missingNetworkTools says what a network of its own needs and this machine doesn't have.
+// missingNetworkTools returns the prerequisites for network namespaces that this machine lacks.
 func missingNetworkTools() []string {
 	var missing []string
 	if os.Geteuid() != 0 {
@@ -59,29 +59,29 @@ func missingNetworkTools() []string {
 	return missing
 }
 
-// hostIP is where etcd and the recorder listen.
+// hostIP is the address on which etcd and the recorder listen.
 const hostIP = "10.210.0.1"
 
-// network is a hub with a cable to each node:
+// network connects the campaign's namespace to one namespace per node, with a veth pair each:
 //
 //	  etcd, recorder, campaign            node n1            node n2
-//	┌──── hub: 10.210.0.1 ────┐      ┌─ 10.210.1.2 ─┐   ┌─ 10.210.2.2 ─┐
+//	┌─── host: 10.210.0.1 ────┐      ┌─ 10.210.1.2 ─┐   ┌─ 10.210.2.2 ─┐
 //	│     cable1   cable2     │      │    eth0      │   │    eth0      │
 //	└───────┼─────────┼───────┘      └─────┼────────┘   └─────┼────────┘
 //	        └─────────┼────────────────────┘                  │
 //	                  └───────────────────────────────────────┘
 //
-// Packets are dropped where they come out of a cable or go into it, in one direction or the other, and nobody is told:
-// there is no reset, no closed port, only silence.
+// nftables drops packets at the host's end of a pair, in either direction. The drops are silent: there is no reset.
 type network struct {
-	holders []*exec.Cmd // one process for each node that keeps its network namespace
+	holders []*exec.Cmd // one process per node that keeps its namespace alive
 	stdins  []io.Closer
 }
 
-// newNetwork lays cables for a number of nodes. This process must be in a network of its own. close must be called.
+// newNetwork creates the namespaces of the nodes. This process must be in a namespace of its own. The caller must call
+// close.
 func newNetwork(nodes int) (*network, error) {
 	if os.Getenv(insideVariable) == "" {
-		return nil, errors.New("lay network: this is the machine's own, which is to be left as it is")
+		return nil, errors.New("create network: refusing to change the machine's own network namespace")
 	}
 	n := &network{}
 	err := runCommands("ip", "link set lo up", "address replace "+hostIP+"/32 dev lo")
@@ -95,14 +95,14 @@ func newNetwork(nodes int) (*network, error) {
 		err = n.addNode(i)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("lay network: %w", err), n.close())
+		return nil, errors.Join(fmt.Errorf("create network: %w", err), n.close())
 	}
 	return n, nil
 }
 
-// addNode lays the cable of node i, counted from 1.
+// addNode creates the namespace and the veth pair of node i, counted from 1.
 func (n *network) addNode(i int) error {
-	holder := exec.Command("cat") // it ends when its input does, which is when this process is gone
+	holder := exec.Command("cat") // exits with this process, when its input closes
 	holder.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	in, err := holder.StdinPipe()
 	if err == nil {
@@ -139,13 +139,13 @@ func nodeIP(i int) string        { return fmt.Sprintf("10.210.%d.2", i) }
 func nsenterFlag(pid int) string { return fmt.Sprintf("--net=/proc/%d/ns/net", pid) }
 func (n *network) pid(i int) int { return n.holders[i-1].Process.Pid }
 
-// prepare has a node started at its end of the cable.
+// prepare makes cmd run in the namespace of node i.
 func (n *network) prepare(i int, cmd *exec.Cmd) {
 	cmd.Args = append([]string{"nsenter", nsenterFlag(n.pid(i)), "--", cmd.Path}, cmd.Args[1:]...)
 	cmd.Path, cmd.Err = exec.LookPath("nsenter")
 }
 
-// drop drops what comes from a node, or what goes to it, until pass is called.
+// drop drops the packets from or to node i until restore is called.
 func (n *network) drop(i int, direction string) error {
 	return runCommands("nft", fmt.Sprintf("add element inet cut %s { %s }", direction, vethName(i)))
 }
@@ -154,13 +154,13 @@ func (n *network) restore(i int, direction string) error {
 	return runCommands("nft", fmt.Sprintf("delete element inet cut %s { %s }", direction, vethName(i)))
 }
 
-// isOpen asks the kernel at a node's end whether it has a connection open from an address there to a port here.
+// isOpen reports whether the node's kernel has an established connection from client to the port server.
 func (n *network) isOpen(client netip.AddrPort, server uint16) bool {
 	i := int(client.Addr().Unmap().As4()[2])
 	for _, table := range []string{"tcp", "tcp6"} {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", n.pid(i), table))
 		if err != nil {
-			return true // not to be told: it counts as open, and is looked into
+			return true // unknown: count it as open, so that it gets checked
 		}
 		for line := range strings.Lines(string(text)) {
 			fields := strings.Fields(line)
@@ -173,14 +173,14 @@ func (n *network) isOpen(client netip.AddrPort, server uint16) bool {
 	return false
 }
 
-// parseProcPort is that of an address as /proc/net/tcp writes it, such as 0201D20A:1F90.
+// parseProcPort returns the port of an address in the format of /proc/net/tcp, such as 0201D20A:1F90.
 func parseProcPort(address string) uint16 {
 	_, text, _ := strings.Cut(address, ":")
 	number, _ := strconv.ParseUint(text, 16, 16)
 	return uint16(number)
 }
 
-// runCommands runs a command once for each line of arguments.
+// runCommands runs command once for each line of arguments, and stops at the first failure.
 func runCommands(command string, lines ...string) error {
 	for _, line := range lines {
 		out, err := exec.Command(command, strings.Fields(line)...).CombinedOutput()

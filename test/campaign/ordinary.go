@@ -29,7 +29,7 @@ const (
 	eventResources = 12
 )
 
-// eventCluster is a cluster for one ordinary event. Each event needs an etcd that is set up in its own way.
+// eventCluster is the cluster for one ordinary event. Each event needs an etcd with its own settings.
 type eventCluster struct {
 	t      testing.TB
 	dir    string
@@ -38,20 +38,20 @@ type eventCluster struct {
 	client *clientv3.Client
 	rec    *recorder.Server
 
-	// What prepare may change.
-	endpoints []string // as the nodes are told
+	// Fields that ordinaryEvent.prepare may change.
+	endpoints []string // passed to the nodes
 	flags     []string // of the nodes
 	hosts     string   // the nodes' /etc/hosts; empty: the machine's
 }
 
-// runOrdinaryEvent makes an event on a new site, and returns an error if a connection was closed.
+// runOrdinaryEvent runs an event on a new cluster, and returns an error if a connection was closed.
 func runOrdinaryEvent(t testing.TB, program string, event ordinaryEvent, ttl time.Duration) error {
 	t.Helper()
 	s := &eventCluster{t: t, dir: t.TempDir(), ttl: ttl, flags: []string{fleet.Patient, "--ttl=" + ttl.String()}}
 	if os.Getenv(insideVariable) != "" {
 		s.must(runCommands("ip", "link set lo up"))
 	} else if event.needsNetwork {
-		t.Skipf("LEFT OUT: it needs a network of its own, and that needs %v", missingNetworkTools())
+		t.Skipf("LEFT OUT: it needs a network namespace, which requires %v", missingNetworkTools())
 	}
 	var err error
 	s.rec, err = recorder.Start("127.0.0.1")
@@ -71,7 +71,7 @@ func runOrdinaryEvent(t testing.TB, program string, event ordinaryEvent, ttl tim
 
 	began := time.Now()
 	event.run(s)
-	s.pause(ttl / 2) // a node that has not recovered loses its trust by then
+	s.pause(ttl / 2) // the trust window of a node that has not recovered ends by then
 	closed := 0
 	for _, conn := range s.rec.Record().Conns {
 		if conn.Closed.After(began) {
@@ -84,7 +84,7 @@ func runOrdinaryEvent(t testing.TB, program string, event ordinaryEvent, ttl tim
 	return nil
 }
 
-// startNodes returns when the nodes hold all resources, and balancing has come to rest.
+// startNodes starts the nodes, and waits until they hold all resources and have finished rebalancing.
 func (s *eventCluster) startNodes(program string) *fleet.Fleet {
 	nodes, err := fleet.New(fleet.Config{
 		Program: program, Dir: s.dir, Client: s.client, Prefix: "/drm/", Endpoints: s.endpoints, Flags: s.flags, Prepare: s.mountHosts,
@@ -108,7 +108,7 @@ func (s *eventCluster) clientOf(m *etcdtest.Member) *clientv3.Client {
 	return etcdtest.Client(s.t, []string{m.Endpoint})
 }
 
-// pause lets a fault last.
+// pause sleeps for d, and fails the test if its context ends first.
 func (s *eventCluster) pause(d time.Duration) { s.must(times.Pause(s.t.Context(), d)) }
 
 func (s *eventCluster) must(err error) {
@@ -118,24 +118,24 @@ func (s *eventCluster) must(err error) {
 	}
 }
 
-// ordinaryEvent is something that happens to a healthy etcd, and must close no connection.
+// ordinaryEvent is a routine event in a healthy etcd cluster. It must not close any connection.
 type ordinaryEvent struct {
 	name        string
 	description string
 	// etcdFlags are added to the members' command lines.
 	etcdFlags []string
-	// prepare changes the site before its nodes start; nil: nothing.
+	// prepare, if not nil, adjusts the cluster before its nodes start.
 	prepare func(*eventCluster)
-	// run makes the event, and returns when it is over.
+	// run causes the event, and returns when it has ended.
 	run func(*eventCluster)
-	// needsNetwork: it takes root and a network namespace.
+	// needsNetwork is set if the event needs root and a network namespace.
 	needsNetwork bool
 }
 
 func ordinaryEvents() []ordinaryEvent {
 	return []ordinaryEvent{
 		{
-			name: "network blip", description: "etcd asks for a login, and all packets to and from it are dropped for 3.2 s, three times",
+			name: "network blip", description: "etcd requires authentication, and all its client packets are dropped for 3.2 s, three times",
 			prepare: (*eventCluster).requireLogin, needsNetwork: true,
 			run: func(s *eventCluster) { s.filterClients("drop", 3200*time.Millisecond) },
 		},
@@ -145,15 +145,15 @@ func ordinaryEvents() []ordinaryEvent {
 			run:          func(s *eventCluster) { s.filterClients("reject with tcp reset", 3*time.Second) },
 		},
 		{
-			name: "etcd moves to new addresses", description: "each member is restarted under its name at another address, as pods are",
+			name: "etcd moves to new addresses", description: "each member restarts with the same host name and a new IP address, like a pod",
 			prepare: (*eventCluster).useNames, run: (*eventCluster).rollToNewAddresses, needsNetwork: true,
 		},
 		{
-			name: "follower frozen behind a load balancer", description: "HAProxy is the one endpoint, and each follower in turn gets SIGSTOP for longer than the TTL",
+			name: "follower frozen behind a load balancer", description: "HAProxy is the only endpoint, and each follower in turn gets SIGSTOP for longer than the TTL",
 			prepare: (*eventCluster).useLoadBalancer, run: (*eventCluster).freezeFollowers,
 		},
 		{
-			name: "leader lost with an election timeout of 2 s", description: "SIGSTOP to the leader; the nodes have raised their TTL",
+			name: "leader lost with an election timeout of 2 s", description: "SIGSTOP to the leader; the nodes have raised their TTL to match",
 			etcdFlags: []string{"--election-timeout=2000"}, run: (*eventCluster).freezeLeader,
 		},
 		{
@@ -161,7 +161,7 @@ func ordinaryEvents() []ordinaryEvent {
 			etcdFlags: []string{"--election-timeout=5000"}, run: (*eventCluster).freezeLeader,
 		},
 		{
-			name: "defragmentation", description: "each member is defragmented after it has given up the lead, while leases are granted",
+			name: "defragmentation", description: "each member is defragmented as a follower, while leases are being granted",
 			run: (*eventCluster).defragmentFollowers,
 		},
 	}
@@ -181,8 +181,8 @@ func (s *eventCluster) requireLogin() {
 	s.flags = append(s.flags, "--user=drm:password")
 }
 
-// filterClients applies a verdict of nft to the packets of etcd's clients for a while, at three moments between two
-// renewals. The members still reach each other.
+// filterClients applies an nft verdict to the traffic of etcd's clients three times, for length each, at different
+// offsets from the renewals. The members still reach each other.
 func (s *eventCluster) filterClients(verdict string, length time.Duration) {
 	var clientPorts []string
 	for _, endpoint := range s.etcd.Endpoints() {
@@ -204,7 +204,7 @@ func (s *eventCluster) filterClients(verdict string, length time.Duration) {
 
 func portOf(endpoint string) string { return endpoint[strings.LastIndex(endpoint, ":")+1:] }
 
-// useNames gives the members names, in a hosts file that only the nodes see.
+// useNames gives the members host names, in a hosts file that only the nodes see.
 func (s *eventCluster) useNames() {
 	s.hosts = filepath.Join(s.dir, "hosts")
 	s.writeHosts()
@@ -220,10 +220,10 @@ func (s *eventCluster) writeHosts() {
 		ip, _, _ := net.SplitHostPort(strings.TrimPrefix(m.Endpoint, "http://"))
 		hosts += fmt.Sprintf("%s etcd-%d.etcd\n", ip, i)
 	}
-	s.must(os.WriteFile(s.hosts, []byte(hosts), 0o644)) // in place: the nodes have this very file mounted
+	s.must(os.WriteFile(s.hosts, []byte(hosts), 0o644)) // write in place: the nodes have bind-mounted this file
 }
 
-// mountHosts has a node started with the site's hosts file, if it has one.
+// mountHosts makes cmd run with s.hosts as its /etc/hosts, if s.hosts is set.
 func (s *eventCluster) mountHosts(_ string, cmd *exec.Cmd) {
 	if s.hosts != "" {
 		cmd.Args = append([]string{"unshare", "--mount", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, s.hosts}, cmd.Args...)
@@ -231,6 +231,7 @@ func (s *eventCluster) mountHosts(_ string, cmd *exec.Cmd) {
 	}
 }
 
+// rollToNewAddresses restarts each member in turn on another IP, under the same host name.
 func (s *eventCluster) rollToNewAddresses() {
 	for _, m := range s.etcd.Members {
 		m.Kill()
@@ -242,8 +243,8 @@ func (s *eventCluster) rollToNewAddresses() {
 	}
 }
 
-// useLoadBalancer puts HAProxy in front of the members, which publish its address only. It gives no new connections to
-// a member that doesn't answer, and leaves the old ones open.
+// useLoadBalancer puts HAProxy in front of the members, which then advertise only its address. HAProxy sends no new
+// connections to an unresponsive member, but leaves existing ones open.
 func (s *eventCluster) useLoadBalancer() {
 	address := ports.Take(s.t, "127.0.0.1")
 	config := "defaults\n mode tcp\n timeout connect 1s\n timeout client 1h\n timeout server 1h\n" +
@@ -256,10 +257,11 @@ func (s *eventCluster) useLoadBalancer() {
 	s.must(os.WriteFile(path, []byte(config), 0o644))
 	haproxy := exec.CommandContext(s.t.Context(), servertest.FindProgram(s.t, "haproxy", "haproxy"), "-db", "-f", path)
 	s.must(haproxy.Start())
-	s.t.Cleanup(func() { _ = haproxy.Wait() }) // it was killed with the test's context
+	s.t.Cleanup(func() { _ = haproxy.Wait() }) // killed by the test's context
 	s.endpoints = []string{"http://" + address}
 }
 
+// freezeFollowers stops each follower in turn for longer than the TTL.
 func (s *eventCluster) freezeFollowers() {
 	leader := s.etcd.Leader()
 	for i, m := range s.etcd.Members {
@@ -272,21 +274,22 @@ func (s *eventCluster) freezeFollowers() {
 	}
 }
 
-// freezeLeader returns when the other members have a new leader.
+// freezeLeader stops the leader with SIGSTOP, and waits until the other members have elected a new one.
 func (s *eventCluster) freezeLeader() {
 	leader := s.etcd.Leader()
 	s.etcd.Members[leader].Stop()
 	s.etcd.Members[(leader+1)%memberCount].WaitReady()
 }
 
-// defragmentFollowers does what docs/etcd.md tells operators to do.
+// defragmentFollowers defragments each member while it is a follower, as docs/etcd.md recommends, under a load of lease
+// grants.
 func (s *eventCluster) defragmentFollowers() {
 	ctx, stop := context.WithCancel(s.t.Context())
 	granting := make(chan struct{})
 	go func() {
 		defer close(granting)
 		for tick := time.Tick(20 * time.Millisecond); ctx.Err() == nil; <-tick {
-			_, _ = s.client.Grant(ctx, 5) // one that a busy member refuses is as good
+			_, _ = s.client.Grant(ctx, 5) // only load, so failures don't matter
 		}
 	}()
 	for i, m := range s.etcd.Members {

@@ -13,10 +13,10 @@ import (
 	"time"
 )
 
-// row is what became of one fault, in all hands that it was in.
+// row summarizes one fault over all rounds that included it.
 type row struct {
 	times        int
-	worst, bound time.Duration // to calm, and what was allowed then, of the hand that took longest
+	worst, bound time.Duration // the slowest round's time to converge, and its bound
 }
 
 // report has a row for each fault, by name.
@@ -38,15 +38,15 @@ func (r report) add(faults []injection, took, bound time.Duration) {
 func (r report) String() string {
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "FAULT\tTIMES\tWORST TIME TO CALM\tBOUND OF THAT HAND")
+	fmt.Fprintln(table, "FAULT\tTIMES\tWORST TIME TO CONVERGE\tBOUND OF THAT ROUND")
 	for _, name := range slices.Sorted(maps.Keys(r)) {
 		fmt.Fprintf(table, "%s\t%d\t%v\t%v\n", name, r[name].times, r[name].worst.Round(10*time.Millisecond), r[name].bound)
 	}
-	_ = table.Flush() // into memory
+	_ = table.Flush() // writes to memory
 	return text.String()
 }
 
-// finish ends all processes, judges what can only be judged then, and prints what there is to tell.
+// finish stops all processes, runs the final checks on locks, history and logs, and logs a summary.
 func (c *campaign) finish() {
 	c.checkLockHistory()
 	c.syncWatch()
@@ -66,11 +66,11 @@ func (c *campaign) finish() {
 	for _, n := range c.fleet.Nodes() {
 		found += strings.Count(n.Log(), `"msg":"found lost"`)
 	}
-	c.t.Logf("lost nodes that were found out before their leases expired: %d", found)
+	c.t.Logf("lost nodes that were detected before their leases expired: %d", found)
 	c.t.Logf("held twice: %d (and %d times an open connection of a node that was frozen, on which nothing was sent)", twice, c.excused)
 }
 
-// syncWatch waits until the campaign's own watch has told of all that there is.
+// syncWatch waits until the campaign's watch has caught up with the current claims.
 func (c *campaign) syncWatch() {
 	ctx, cancel := context.WithTimeout(c.ctx, retryTimeout)
 	defer cancel()
@@ -79,7 +79,7 @@ func (c *campaign) syncWatch() {
 	c.must(c.watch.catchUp(ctx, client, c.fleet.Prefix))
 }
 
-// checkHistory judges what was done to claims, and returns how many operations that were.
+// checkHistory checks that the operations on claims are linearizable and match etcd's changes. It returns their number.
 func (c *campaign) checkHistory() (operations int) {
 	all := histories{}
 	for resource, ops := range c.ownOps {
@@ -105,7 +105,7 @@ func (c *campaign) checkHistory() (operations int) {
 	return operations
 }
 
-// scanLogs looks for what no node may write.
+// scanLogs records a violation for each panic or data race in a node's log.
 func (c *campaign) scanLogs() {
 	for _, n := range c.fleet.Nodes() {
 		log := n.Log()
@@ -117,10 +117,10 @@ func (c *campaign) scanLogs() {
 	}
 }
 
-// removeDir removes the logs, and drm as it was built.
+// removeDir removes the logs and the drm binary.
 func (c *campaign) removeDir() { c.must(os.RemoveAll(c.dir)) }
 
-// reportViolations fails the test with all that was violated, and removes the logs if nothing was.
+// reportViolations fails the test if there are violations, and otherwise removes the logs.
 func (c *campaign) reportViolations() {
 	broken := c.allViolations()
 	if len(broken) == 0 {

@@ -14,33 +14,33 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// A hand holds no more faults than a cluster of three members and five nodes must be able to bear at once.
+// Limits on one round, so that three etcd members and five nodes must be able to survive it.
 const (
 	maxFaults   = 4
-	maxNodesHit = 2 // that are hit
+	maxNodesHit = 2 // nodes hit by a fault
 )
 
-// injection is one fault that is due, and all that chance decides about it.
+// injection is a scheduled fault with its random parameters.
 type injection struct {
 	fault
-	node  int           // that it hits, counted from 1; 0: none
-	delay time.Duration // the one before it in its hand
-	seed  uint64        // for what it decides by itself
+	node  int           // the node to hit, from 1; 0 for none
+	delay time.Duration // after the previous injection of the round
+	seed  uint64        // for the fault's own random choices
 }
 
-// deck deals hands of faults, the same from the same seed.
+// deck is a shuffled list of faults from which rounds are drawn. The same seed gives the same rounds.
 type deck struct {
 	rand      *rand.Rand
-	faults    []fault // that can be made here
-	remaining []fault // left of the present shuffle
+	faults    []fault // all faults that are possible on this machine
+	remaining []fault // not yet drawn since the last shuffle
 }
 
 func newDeck(seed uint64, faults []fault) *deck {
 	return &deck{rand: rand.New(rand.NewPCG(seed, seed)), faults: faults}
 }
 
-// nextRound returns the next hand: the first card that hits etcd, since there is only one of these to a hand, and from the
-// top of the deck each further one that fits; they are made in any order.
+// nextRound draws the next round, and reshuffles first if the deck is empty. It takes the first etcd fault, because a
+// round can have only one, then every other fault that fits, and returns them in random order.
 func (d *deck) nextRound() []injection {
 	if len(d.remaining) == 0 {
 		d.remaining = append(d.remaining, d.faults...)
@@ -70,7 +70,7 @@ func (d *deck) nextRound() []injection {
 	return round
 }
 
-// fitsRound tells whether a cluster can bear a fault besides those of a hand.
+// fitsRound reports whether f can be added to round without exceeding what the cluster must survive.
 func fitsRound(f fault, round []injection) bool {
 	nodes := 0
 	for _, c := range round {
@@ -84,7 +84,7 @@ func fitsRound(f fault, round []injection) bool {
 	return len(round) < maxFaults && (f.target != hitsNode || nodes < maxNodesHit)
 }
 
-// runSchedule deals hands until the time is up, or the deck, and stops at the first promise that was broken.
+// runSchedule runs rounds until the configured end or the first violation, and then runs the final checks.
 func (c *campaign) runSchedule() {
 	d := newDeck(c.seed, c.availableFaults())
 	c.logf("seed %d: %d nodes, %d members of etcd, %d resources, a TTL of %v; logs in %s", c.seed, nodeCount, memberCount, resources, c.ttl, c.dir)
@@ -111,7 +111,7 @@ func (c *campaign) runSchedule() {
 	c.finish()
 }
 
-// availableFaults returns the faults that can be made here, of those that are wanted.
+// availableFaults returns the configured faults that this machine can inject.
 func (c *campaign) availableFaults() []fault {
 	var all []fault
 	for _, f := range allFaults() {
@@ -137,13 +137,14 @@ func countOf(names []string, name string) (n int) {
 	return n
 }
 
-// runRound makes the faults of a hand, and returns when all is as it should be again, or that was waited for in vain.
+// runRound injects the faults, waits for the cluster to converge or the bound to pass, heals the faults, and runs the
+// checks.
 func (c *campaign) runRound(number int, faults []injection) {
 	names := make([]string, len(faults))
 	for i, f := range faults {
 		names[i] = f.String()
 	}
-	what := fmt.Sprintf("hand %d (%s)", number, strings.Join(names, "; "))
+	what := fmt.Sprintf("round %d (%s)", number, strings.Join(names, "; "))
 	c.logf("%s", what)
 	heals, err := c.inject(faults)
 	since := time.Now()
@@ -154,7 +155,7 @@ func (c *campaign) runRound(number int, faults []injection) {
 	}
 	if fatal && err == nil {
 		c.sleepUntil(since, least)
-		last := len(heals) - 1 // what is fatal was made last
+		last := len(heals) - 1 // the fault that blocks writes was injected last
 		since, least = time.Now(), 0
 		err = errors.Join(err, heals[last]())
 		heals = heals[:last]
@@ -167,7 +168,7 @@ func (c *campaign) runRound(number int, faults []injection) {
 	if err != nil {
 		c.addViolation(checkCalm, fmt.Errorf("%s: not within %v: %w", what, bound, err))
 	} else {
-		c.logf("hand %d: calm after %v of %v at most", number, took.Round(10*time.Millisecond), bound)
+		c.logf("round %d: converged after %v (bound %v)", number, took.Round(10*time.Millisecond), bound)
 	}
 	c.report.add(faults, took, bound)
 	for _, heal := range heals {
@@ -176,7 +177,8 @@ func (c *campaign) runRound(number int, faults []injection) {
 	c.restoreAndCheck()
 }
 
-// inject makes faults, one after the other. What is fatal comes last: operators can do nothing any more after it.
+// inject injects the faults in sequence, and returns their heal functions in the order in which to call them. A fault
+// that blocks writes comes last, because the others may need to write to etcd.
 func (c *campaign) inject(faults []injection) (heals []func() error, err error) {
 	slices.SortStableFunc(faults, func(a, b injection) int { return injectionOrder(a) - injectionOrder(b) })
 	for _, f := range faults {
@@ -204,8 +206,8 @@ func injectionOrder(c injection) int {
 	return 0
 }
 
-// boundOf is within what all must be held again after several faults: what befalls nodes and keys runs out side by
-// side, but what has to do with leases may count anew from an election.
+// boundOf returns the recovery bound of a round. Node and key faults recover concurrently, so the longest counts. The
+// etcd fault's bound is added, because an election may restart the TTLs.
 func boundOf(faults []injection) time.Duration {
 	var most, etcd time.Duration
 	for _, f := range faults {
@@ -218,9 +220,9 @@ func boundOf(faults []injection) time.Duration {
 	return most + etcd
 }
 
-// restoreAndCheck starts what has ended again, and looks at everything once all is well.
+// restoreAndCheck restarts exited nodes, waits for the cluster to converge, and checks connections and leaks.
 func (c *campaign) restoreAndCheck() {
-	for again := true; again; again = !c.allRunning() { // one that was frozen may be ended by its supervisor a moment after it woke up
+	for again := true; again; again = !c.allRunning() { // a supervisor may kill a frozen worker just after it resumes
 		since := time.Now()
 		c.must(c.restartNodes())
 		c.must(c.removeChurned())
@@ -232,6 +234,7 @@ func (c *campaign) restoreAndCheck() {
 	c.leaks.check(c)
 }
 
+// checkConnections checks the recorder's connections for overlaps and epoch order.
 func (c *campaign) checkConnections() {
 	ctx, cancel := context.WithTimeout(c.ctx, retryTimeout)
 	defer cancel()
@@ -243,7 +246,7 @@ func (c *campaign) checkConnections() {
 	c.checkEpochOrder(r, c.openedDuringOutage)
 }
 
-// restartNodes starts every node that has ended, as systemd does, until all take part in the cluster.
+// restartNodes restarts every exited node, as systemd would, and retries until all have joined the cluster.
 func (c *campaign) restartNodes() error {
 	deadline := time.Now().Add(retryTimeout)
 	for i := 0; i < nodeCount; {
@@ -260,6 +263,7 @@ func (c *campaign) restartNodes() error {
 	return nil
 }
 
+// restartNode starts the node with index i unless it is running. It first waits for both of its old processes to exit.
 func (c *campaign) restartNode(i int) error {
 	ctx, cancel := context.WithTimeout(c.ctx, retryTimeout)
 	defer cancel()
@@ -274,7 +278,7 @@ func (c *campaign) restartNode(i int) error {
 			select {
 			case <-p.Ended():
 			case <-ctx.Done():
-				return fmt.Errorf("wait for what is left of node %s to end: %w", n.ID, ctx.Err())
+				return fmt.Errorf("wait for the processes of node %s to exit: %w", n.ID, ctx.Err())
 			}
 		}
 	}
@@ -293,7 +297,7 @@ func (c *campaign) allRunning() bool {
 	return !slices.ContainsFunc(c.nodes[:], func(n *fleet.Node) bool { return !isRunning(n) })
 }
 
-// sleepUntil waits until a time has passed since a moment.
+// sleepUntil waits until d has passed since since.
 func (c *campaign) sleepUntil(since time.Time, d time.Duration) {
 	for time.Since(since) < d && c.ctx.Err() == nil {
 		c.pollDelay()

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// The same seed deals the same, every fault comes once before any comes twice, and no hand is more than a cluster can
-// bear.
+// The same seed gives the same rounds, every fault occurs once per deck, and no round exceeds the limits.
 func TestDeck(t *testing.T) {
 	for seed := range uint64(20) {
 		a, b := newDeck(seed, allFaults()), newDeck(seed, allFaults())

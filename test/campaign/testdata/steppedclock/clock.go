@@ -1,4 +1,4 @@
-// Package steppedclock offsets the wall clock of the program that imports it: see ../../clock.go. The offset is a
+// Package steppedclock offsets the wall clock of the program that imports it: see ../../machine.go. The offset is a
 // native-endian count of seconds in the file that CAMPAIGN_CLOCK names, and may change at any time.
 package steppedclock
 
