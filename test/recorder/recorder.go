@@ -4,17 +4,24 @@ package recorder
 
 import (
 	"context"
+	"crypto/tls"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
+	"os"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/internal/tcp"
 )
 
 // fenceHeader is spelt out: a third party knows drm by what it sends, not by its source.
@@ -280,4 +287,92 @@ func (c *conn) send(text string) {
 	// A connection that can't be written to is seen to end by its reader.
 	_ = c.ws.WriteMessage(websocket.TextMessage, []byte(text))
 	_ = c.ws.WriteControl(websocket.PingMessage, []byte(strings.Repeat("?", 4)), soon)
+}
+
+// Secure listens with TLS as well, on a free port of the same address, which it returns. The authority that vouches for
+// the certificate is written to a file.
+func (s *Server) Secure(authority string) (address string, err error) {
+	ip, _, err := net.SplitHostPort(s.address)
+	if err != nil {
+		return "", fmt.Errorf("listen with TLS: %w", err)
+	}
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.ParseIP(ip)})
+	if err != nil {
+		return "", fmt.Errorf("listen with TLS: %w", err)
+	}
+	lender := httptest.NewTLSServer(nil) // the standard library has a certificate for tests
+	defer lender.Close()
+	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: lender.Certificate().Raw})
+	if err := os.WriteFile(authority, text, 0o600); err != nil {
+		return "", errors.Join(fmt.Errorf("listen with TLS: %w", err), l.Close())
+	}
+	config := &tls.Config{Certificates: lender.TLS.Certificates, NextProtos: []string{"http/1.1"}}
+	s.group.Go(func() { _ = s.server.Serve(tls.NewListener(listener{l}, config)) }) // it ends with Close
+	return l.Addr().String(), nil
+}
+
+// Ask has the other side's kernel asked too whether it has a connection open that ours has: when packets are lost, ours
+// does not learn of an end. To be called before anything connects.
+func (s *Server) Ask(other func(client netip.AddrPort) (open bool)) { s.other = other }
+
+// alive tells whether both sides have a connection open, now.
+func (s *Server) alive(c *conn) bool {
+	return c.link.alive() && (s.other == nil || s.other(c.link.client()))
+}
+
+// Alive returns the connections that both sides have open, now; a Record may still show one whose end was lost on the
+// way.
+func (s *Server) Alive() []Conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var all []Conn
+	for _, res := range s.resources {
+		for _, c := range res.open {
+			if s.alive(c) {
+				all = append(all, c.seen())
+			}
+		}
+	}
+	return all
+}
+
+// link is a TCP connection that counts what it received and can say whether the other side has closed it.
+type link struct {
+	*net.TCPConn
+	received atomic.Int64
+}
+
+// Read implements net.Conn.
+func (l *link) Read(b []byte) (int, error) {
+	n, err := l.TCPConn.Read(b)
+	l.received.Add(int64(n))
+	return n, err
+}
+
+// alive tells whether both sides still have the connection open.
+func (l *link) alive() bool { return tcp.Established(l.TCPConn) }
+
+// client is the other side's address.
+func (l *link) client() netip.AddrPort { return l.RemoteAddr().(*net.TCPAddr).AddrPort() }
+
+// listener makes links of what it accepts.
+type listener struct{ *net.TCPListener }
+
+// Accept implements net.Listener.
+func (l listener) Accept() (net.Conn, error) {
+	conn, err := l.AcceptTCP()
+	if err != nil {
+		return nil, fmt.Errorf("accept connection: %w", err)
+	}
+	return &link{TCPConn: conn}, nil
+}
+
+type linkKey struct{}
+
+// withLink lets a handler find the link that a request came on.
+func withLink(ctx context.Context, conn net.Conn) context.Context {
+	if secured, ok := conn.(*tls.Conn); ok {
+		conn = secured.NetConn()
+	}
+	return context.WithValue(ctx, linkKey{}, conn)
 }
