@@ -19,7 +19,7 @@ func Client(t testing.TB, endpoints []string, configure ...func(*clientv3.Config
 	t.Helper()
 	cfg := clientv3.Config{
 		Endpoints: endpoints, DialTimeout: long.Patience(), Logger: zap.NewNop(),
-		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(insist)},
+		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(retryOnTimeout)},
 	}
 	for _, c := range configure {
 		c(&cfg)
@@ -32,8 +32,8 @@ func Client(t testing.TB, endpoints []string, configure ...func(*clientv3.Config
 	return client
 }
 
-// insist repeats what etcd has given up because the machine is busy: that is no trouble of the test's.
-func insist(ctx context.Context, method string, req, reply any, c *grpc.ClientConn, call grpc.UnaryInvoker, options ...grpc.CallOption) error {
+// retryOnTimeout repeats what etcd has given up because the machine is busy: that is no trouble of the test's.
+func retryOnTimeout(ctx context.Context, method string, req, reply any, c *grpc.ClientConn, call grpc.UnaryInvoker, options ...grpc.CallOption) error {
 	for end := time.Now().Add(long.Patience()); ; {
 		err := call(ctx, method, req, reply, c, options...)
 		if !strings.HasPrefix(status.Convert(err).Message(), "etcdserver: request timed out") || ctx.Err() != nil || time.Now().After(end) {

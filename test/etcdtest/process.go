@@ -88,7 +88,7 @@ func (c *Cluster) Endpoints() []string {
 func (c *Cluster) Leader() int {
 	t := c.Members[0].t
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), startWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	client := Client(t, c.Endpoints())
 	for i, m := range c.Members {
@@ -115,7 +115,8 @@ func (m *Member) Restart() {
 		m.t.Fatal(err)
 	}
 	m.cmd = newCommand(cmp.Or(Other(), program), m.args)
-	if m.stdin, err = m.cmd.StdinPipe(); err == nil {
+	m.stdin, err = m.cmd.StdinPipe()
+	if err == nil {
 		err = m.cmd.Start()
 	}
 	if err != nil {
@@ -135,7 +136,7 @@ func (m *Member) Reconfigure(flags ...string) {
 // WaitReady returns once the member answers a linearizable read.
 func (m *Member) WaitReady() {
 	m.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), startWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	client := Client(m.t, []string{m.Endpoint})
 	for {
@@ -175,7 +176,7 @@ func (m *Member) Kill() {
 // that are removed are to be killed by the test.
 func (c *Cluster) Add(t testing.TB, learner bool) *Member {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), startWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	client := Client(t, c.Endpoints())
 	peer, name := "http://"+ports.Take(t, "127.0.0.1"), fmt.Sprintf("added%d", len(c.Members))
@@ -205,7 +206,7 @@ func (c *Cluster) Add(t testing.TB, learner bool) *Member {
 	c.Members = append(c.Members, m)
 	m.Restart()
 	t.Cleanup(m.Kill)
-	for !m.says(ctx, client) {
+	for !m.responds(ctx, client) {
 		if ctx.Err() != nil {
 			log, _ := os.ReadFile(m.log)
 			t.Fatalf("start added member: %v\n%s", ctx.Err(), log)
@@ -214,8 +215,8 @@ func (c *Cluster) Add(t testing.TB, learner bool) *Member {
 	return m
 }
 
-// says tells whether the member answers for itself.
-func (m *Member) says(ctx context.Context, client *clientv3.Client) bool {
+// responds tells whether the member answers for itself.
+func (m *Member) responds(ctx context.Context, client *clientv3.Client) bool {
 	once, stop := context.WithTimeout(ctx, time.Second)
 	defer stop()
 	_, err := client.Status(once, m.Endpoint)

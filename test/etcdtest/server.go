@@ -16,7 +16,7 @@ import (
 	"github.com/drm-cluster/drm/test/ports"
 )
 
-const startWithin = time.Minute
+const startTimeout = time.Minute
 
 // Server is a one-member etcd cluster in a child process. Its methods must not be called concurrently.
 type Server struct {
@@ -91,10 +91,10 @@ func (s *Server) sendCommand(command string) error {
 // awaitReply waits for the member to confirm an action, and kills the member if it doesn't.
 func (s *Server) awaitReply(action string) error {
 	process := s.cmd.Process
-	defer time.AfterFunc(startWithin, func() { _ = process.Kill() }).Stop()
+	defer time.AfterFunc(startTimeout, func() { _ = process.Kill() }).Stop()
 	if _, err := fmt.Fscanf(s.replies, "ok\n"); err != nil {
 		s.kill()
-		return fmt.Errorf("%s etcd: it exited, or didn't reply within %v: %w\n%s", action, startWithin, err, &s.log)
+		return fmt.Errorf("%s etcd: it exited, or didn't reply within %v: %w\n%s", action, startTimeout, err, &s.log)
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func (f *Fleet) Close() {
 		n.kill()
 	}
 	for _, n := range f.nodes {
-		n.gone()
+		n.awaitExit()
 	}
 	_ = f.lifeline[0].Close()
 	_ = f.lifeline[1].Close()
@@ -76,7 +76,7 @@ type Node struct {
 
 	fleet  *Fleet
 	log    string
-	joined sync.WaitGroup
+	reaped sync.WaitGroup
 	err    error // of the supervisor, once it has ended
 }
 
@@ -118,11 +118,11 @@ func (f *Fleet) launchCommand(id string, first, last []string) (*Node, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start node %s: %w", id, err)
 	}
-	n.Supervisor, err = open(cmd.Process.Pid)
+	n.Supervisor, err = openProcess(cmd.Process.Pid)
 	if err != nil {
 		return nil, errors.Join(err, cmd.Process.Kill(), cmd.Wait())
 	}
-	n.joined.Go(func() { n.err = cmd.Wait() })
+	n.reaped.Go(func() { n.err = cmd.Wait() })
 	f.nodes = append(f.nodes, n)
 	return n, nil
 }
@@ -149,7 +149,7 @@ func (n *Node) Ready(ctx context.Context) error {
 	defer cancel()
 	failed := make(chan error, 1)
 	go func() {
-		address, err := n.fleet.registered(ctx, n.ID, n.Supervisor.PID)
+		address, err := n.fleet.awaitRegistration(ctx, n.ID, n.Supervisor.PID)
 		if err == nil {
 			n.Address = address
 		}
@@ -174,13 +174,13 @@ func (n *Node) findWorker() error {
 		return fmt.Errorf("find worker of node %s: its supervisor has %d children", n.ID, len(children))
 	}
 	var err error
-	n.Worker, err = open(children[0])
+	n.Worker, err = openProcess(children[0])
 	return err
 }
 
 // Code waits for the supervisor to end and returns its exit code, 128 + the signal's number when one killed it.
 func (n *Node) Code() int {
-	n.joined.Wait()
+	n.reaped.Wait()
 	var exit *exec.ExitError
 	if !errors.As(n.err, &exit) {
 		return 0
@@ -233,13 +233,13 @@ func (n *Node) kill() {
 	}
 }
 
-// gone waits for what kill has ended.
-func (n *Node) gone() {
+// awaitExit waits for what kill has ended.
+func (n *Node) awaitExit() {
 	<-n.Supervisor.Ended()
 	if n.Worker != nil {
 		<-n.Worker.Ended()
 	}
-	n.joined.Wait()
+	n.reaped.Wait()
 }
 
 // LogPath returns the file that the node logs into.
@@ -342,8 +342,8 @@ func (f *Fleet) Held(ctx context.Context) (map[string]int, error) {
 	return held, err
 }
 
-// registered waits until a node's key is there that the supervisor's worker has put, and returns its HTTP address.
-func (f *Fleet) registered(ctx context.Context, id string, supervisor int) (string, error) {
+// awaitRegistration waits until a node's key is there that the supervisor's worker has put, and returns its HTTP address.
+func (f *Fleet) awaitRegistration(ctx context.Context, id string, supervisor int) (string, error) {
 	key := f.Prefix + cluster.NodePath(id)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -353,13 +353,13 @@ func (f *Fleet) registered(ctx context.Context, id string, supervisor int) (stri
 	}
 	watch := f.Client.Watch(clientv3.WithRequireLeader(ctx), key, clientv3.WithRev(response.Header.Revision+1))
 	for _, kv := range response.Kvs {
-		if address, ok := ours(kv.Value, supervisor); ok {
+		if address, ok := addressIfWorkerOf(kv.Value, supervisor); ok {
 			return address, nil
 		}
 	}
 	for answer := range watch {
 		for _, event := range answer.Events {
-			if address, ok := ours(event.Kv.Value, supervisor); ok && event.Type == clientv3.EventTypePut {
+			if address, ok := addressIfWorkerOf(event.Kv.Value, supervisor); ok && event.Type == clientv3.EventTypePut {
 				return address, nil
 			}
 		}
@@ -370,9 +370,9 @@ func (f *Fleet) registered(ctx context.Context, id string, supervisor int) (stri
 	return "", fmt.Errorf("watch %s: %w", key, context.Cause(ctx))
 }
 
-// ours tells whether a node's key was put by the worker of a supervisor: an earlier life of the node may still be
+// addressIfWorkerOf tells whether a node's key was put by the worker of a supervisor: an earlier life of the node may still be
 // there.
-func ours(value []byte, supervisor int) (address string, ok bool) {
+func addressIfWorkerOf(value []byte, supervisor int) (address string, ok bool) {
 	var node cluster.Node
 	if json.Unmarshal(value, &node) != nil {
 		return "", false

@@ -14,12 +14,12 @@ import (
 	"time"
 )
 
-// patience bounds the questions to a node's HTTP server. It is no promise: a machine may be busy.
-const patience = 3 * time.Minute
+// requestTimeout bounds the questions to a node's HTTP server. It is no promise: a machine may be busy.
+const requestTimeout = 3 * time.Minute
 
 // Get asks the node's HTTP server for a path and decodes its JSON into answer.
 func (n *Node) Get(ctx context.Context, path string, answer any) error {
-	body, err := n.get(ctx, path)
+	body, err := n.getWithRetry(ctx, path)
 	if err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func (n *Node) Get(ctx context.Context, path string, answer any) error {
 
 // Metrics returns the node's metrics by series, as they are written: name{label="value"}.
 func (n *Node) Metrics(ctx context.Context) (map[string]float64, error) {
-	body, err := n.get(ctx, "/metrics")
+	body, err := n.getWithRetry(ctx, "/metrics")
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,8 @@ func (n *Node) Metrics(ctx context.Context) (map[string]float64, error) {
 		if !ok || strings.HasPrefix(line, "#") {
 			continue
 		}
-		if series[name], err = strconv.ParseFloat(value, 64); err != nil {
+		series[name], err = strconv.ParseFloat(value, 64)
+		if err != nil {
 			return nil, fmt.Errorf("read metrics of node %s: %w", n.ID, err)
 		}
 	}
@@ -56,14 +57,14 @@ func cutLast(s, sep string) (before, after string, ok bool) {
 	return s[:i], s[i+len(sep):], true
 }
 
-// get asks until there is an answer: a node that is busy wants to be asked again.
-func (n *Node) get(ctx context.Context, path string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// getWithRetry asks until there is an answer: a node that is busy wants to be asked again.
+func (n *Node) getWithRetry(ctx context.Context, path string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	again := time.NewTicker(100 * time.Millisecond)
 	defer again.Stop()
 	for {
-		body, status, err := n.ask(ctx, path)
+		body, status, err := n.getOnce(ctx, path)
 		switch {
 		case status == http.StatusOK && err == nil:
 			return body, nil
@@ -83,7 +84,7 @@ func (n *Node) get(ctx context.Context, path string) ([]byte, error) {
 	}
 }
 
-func (n *Node) ask(ctx context.Context, path string) (body []byte, status int, err error) {
+func (n *Node) getOnce(ctx context.Context, path string) (body []byte, status int, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Address+path, nil)
 	if err != nil {
 		return nil, 0, err

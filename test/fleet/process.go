@@ -23,31 +23,31 @@ type Process struct {
 	PID   int
 	ended chan struct{}
 
-	mu     sync.Mutex
-	handle int // a pidfd; -1 once the process has ended
+	mu    sync.Mutex
+	pidfd int // a pidfd; -1 once the process has ended
 }
 
-// open returns the process that runs under a pid.
-func open(pid int) (*Process, error) {
+// openProcess returns the process that runs under a pid.
+func openProcess(pid int) (*Process, error) {
 	handle, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open process %d: %w", pid, err)
 	}
-	p := &Process{PID: pid, handle: handle, ended: make(chan struct{})}
+	p := &Process{PID: pid, pidfd: handle, ended: make(chan struct{})}
 	go p.wait() // ends with the process, which Fleet.Close sees to
 	return p, nil
 }
 
 func (p *Process) wait() {
-	fds := []unix.PollFd{{Fd: int32(p.handle), Events: unix.POLLIN}}
+	fds := []unix.PollFd{{Fd: int32(p.pidfd), Events: unix.POLLIN}}
 	for {
 		if _, err := unix.Poll(fds, -1); !errors.Is(err, unix.EINTR) {
 			break
 		}
 	}
 	p.mu.Lock()
-	_ = unix.Close(p.handle)
-	p.handle = -1
+	_ = unix.Close(p.pidfd)
+	p.pidfd = -1
 	p.mu.Unlock()
 	close(p.ended)
 }
@@ -59,10 +59,10 @@ func (p *Process) Ended() <-chan struct{} { return p.ended }
 func (p *Process) Running() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.handle < 0 {
+	if p.pidfd < 0 {
 		return false
 	}
-	n, err := unix.Poll([]unix.PollFd{{Fd: int32(p.handle), Events: unix.POLLIN}}, 0)
+	n, err := unix.Poll([]unix.PollFd{{Fd: int32(p.pidfd), Events: unix.POLLIN}}, 0)
 	return n == 0 || err != nil
 }
 
@@ -70,8 +70,8 @@ func (p *Process) Running() bool {
 func (p *Process) Signal(s syscall.Signal) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.handle >= 0 {
-		_ = unix.PidfdSendSignal(p.handle, s, nil, 0) // it fails only if the process has just ended
+	if p.pidfd >= 0 {
+		_ = unix.PidfdSendSignal(p.pidfd, s, nil, 0) // it fails only if the process has just ended
 	}
 }
 
@@ -84,11 +84,11 @@ func (p *Process) Kill() {
 // Stop freezes the process with SIGSTOP and returns when all of its threads stand still.
 func (p *Process) Stop(ctx context.Context) error {
 	p.Signal(syscall.SIGSTOP)
-	look := time.NewTicker(time.Millisecond) // the kernel tells only a parent of it
-	defer look.Stop()
-	for !p.still() {
+	ticker := time.NewTicker(time.Millisecond) // the kernel tells only a parent of it
+	defer ticker.Stop()
+	for !p.isStopped() {
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-p.ended:
 			return fmt.Errorf("stop process %d: it has ended", p.PID)
 		case <-ctx.Done():
@@ -101,15 +101,15 @@ func (p *Process) Stop(ctx context.Context) error {
 // Cont lets a frozen process go on.
 func (p *Process) Cont() { p.Signal(syscall.SIGCONT) }
 
-// still tells whether every thread is in state T, stopped.
-func (p *Process) still() bool {
+// isStopped tells whether every thread is in state T, stopped.
+func (p *Process) isStopped() bool {
 	dir := "/proc/" + strconv.Itoa(p.PID) + "/task/"
 	threads, err := os.ReadDir(dir)
 	if err != nil {
 		return false
 	}
 	for _, thread := range threads {
-		if state, _ := stat(dir + thread.Name() + "/stat"); state != 'T' {
+		if state, _ := readStat(dir + thread.Name() + "/stat"); state != 'T' {
 			return false
 		}
 	}
@@ -142,7 +142,7 @@ func ProcessorTime(pid int) time.Duration {
 
 // Running returns the pids of the processes that run a program, by its path.
 func Running(program string) []int {
-	return processes(func(pid string) bool {
+	return findProcesses(func(pid string) bool {
 		path, err := os.Readlink("/proc/" + pid + "/exe")
 		return err == nil && path == program
 	})
@@ -150,13 +150,13 @@ func Running(program string) []int {
 
 // childrenOf returns the pids of a process's children that have not ended.
 func childrenOf(parent int) []int {
-	return processes(func(pid string) bool {
-		state, ppid := stat("/proc/" + pid + "/stat")
+	return findProcesses(func(pid string) bool {
+		state, ppid := readStat("/proc/" + pid + "/stat")
 		return ppid == parent && state != 'Z'
 	})
 }
 
-func processes(which func(pid string) bool) []int {
+func findProcesses(which func(pid string) bool) []int {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
 		return nil
@@ -170,8 +170,8 @@ func processes(which func(pid string) bool) []int {
 	return pids
 }
 
-// stat reads the state and the parent of a process or thread; the name before them may hold spaces and parentheses.
-func stat(path string) (state byte, ppid int) {
+// readStat reads the state and the parent of a process or thread; the name before them may hold spaces and parentheses.
+func readStat(path string) (state byte, ppid int) {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return 0, 0

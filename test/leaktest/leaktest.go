@@ -13,8 +13,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// patience is how long goroutines may take to end after the last test.
-var patience = long.Patience()
+// exitTimeout is how long goroutines may take to end after the last test.
+var exitTimeout = long.Patience()
 
 // Run runs the tests of a package and returns the code to exit with. If they pass, every goroutine that is in a
 // function of one of the packages named, such as resources/post, or was begun there, has to end.
@@ -23,11 +23,11 @@ func Run(m *testing.M, packages ...string) int {
 	if code != 0 {
 		return code
 	}
-	deadline := time.After(patience)
+	deadline := time.After(exitTimeout)
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		left := others()
+		left := otherStacks()
 		if !slices.ContainsFunc(packages, func(name string) bool { return strings.Contains(left, "drm-cluster/drm/"+name+".") }) {
 			return 0
 		}
@@ -40,8 +40,8 @@ func Run(m *testing.M, packages ...string) int {
 	}
 }
 
-// others returns the stacks of all goroutines but this one, whose comes first.
-func others() string {
+// otherStacks returns the stacks of all goroutines but this one, whose comes first.
+func otherStacks() string {
 	stacks := make([]byte, 1<<20)
 	stacks = stacks[:runtime.Stack(stacks, true)]
 	_, rest, _ := strings.Cut(string(stacks), "\n\n")

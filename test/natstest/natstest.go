@@ -17,7 +17,7 @@ import (
 	"github.com/drm-cluster/drm/test/ports"
 )
 
-const readyWithin = 20 * time.Second
+const readyTimeout = 20 * time.Second
 
 // Server is one NATS server.
 type Server struct {
@@ -47,13 +47,14 @@ func Start(t testing.TB, configure ...func(*server.Options)) *Server {
 func (s *Server) Start(t testing.TB) {
 	t.Helper()
 	var err error
-	if s.server, err = server.NewServer(s.Options); err != nil {
+	s.server, err = server.NewServer(s.Options)
+	if err != nil {
 		t.Fatalf("make a NATS server: %v", err)
 	}
 	s.server.Start()
-	if !s.server.ReadyForConnections(readyWithin) {
+	if !s.server.ReadyForConnections(readyTimeout) {
 		s.Stop()
-		t.Fatalf("the NATS server on %v was not ready within %s", s.server.Addr(), readyWithin)
+		t.Fatalf("the NATS server on %v was not ready within %s", s.server.Addr(), readyTimeout)
 	}
 	s.URL = "nats://" + s.server.Addr().String()
 	if s.Options.TLSConfig != nil {
@@ -102,7 +103,7 @@ func (s *Server) JetStream(t testing.TB, options ...nats.Option) jetstream.JetSt
 // Stream makes a stream of the subjects, on disk.
 func Stream(t testing.TB, js jetstream.JetStream, name string, subjects ...string) jetstream.Stream {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), readyWithin)
+	ctx, cancel := context.WithTimeout(t.Context(), readyTimeout)
 	defer cancel()
 	stream, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: subjects})
 	if err != nil {
@@ -159,7 +160,7 @@ func Elected(t testing.TB, js jetstream.JetStream, name string) {
 // eventually tries something again and again, since servers tell nobody when they have a leader.
 func eventually(t testing.TB, what string, try func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), readyWithin)
+	ctx, cancel := context.WithTimeout(t.Context(), readyTimeout)
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()

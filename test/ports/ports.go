@@ -14,11 +14,11 @@ import (
 // Take returns an address with an IP of this machine on which nobody else will listen until the test ends.
 func Take(t testing.TB, ip string) (address string) {
 	t.Helper()
-	address, giveBack, err := Reserve(ip)
+	address, release, err := Reserve(ip)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(giveBack)
+	t.Cleanup(release)
 	return address
 }
 
@@ -26,23 +26,23 @@ func Take(t testing.TB, ip string) (address string) {
 //
 // A UDP socket marks the port as taken for all who ask here, in other processes too. The port lies below those that
 // systems give to outgoing connections and to who listens on any.
-func Reserve(ip string) (address string, giveBack func(), err error) {
+func Reserve(ip string) (address string, release func(), err error) {
 	for range 100 {
 		port := strconv.Itoa(10_000 + rand.IntN(22_000))
-		mark, failed := net.ListenPacket("udp", "127.0.0.1:"+port)
+		marker, failed := net.ListenPacket("udp", "127.0.0.1:"+port)
 		if failed != nil {
 			err = failed
 			continue
 		}
 		l, failed := net.Listen("tcp", net.JoinHostPort(ip, port))
 		if failed != nil {
-			_ = mark.Close()
+			_ = marker.Close()
 			err = failed
 			continue
 		}
 		address = l.Addr().String()
 		stopListening(l.(*net.TCPListener))
-		return address, func() { _ = mark.Close() }, nil
+		return address, func() { _ = marker.Close() }, nil
 	}
 	return "", nil, fmt.Errorf("find a free port: %w", err)
 }

@@ -33,7 +33,7 @@ type Server struct {
 	server  http.Server
 	group   sync.WaitGroup
 
-	other func(client netip.AddrPort) (open bool) // nil: our own kernel's word is enough
+	isOpenAtClient func(client netip.AddrPort) (open bool) // nil: our own kernel's word is enough
 
 	mu        sync.Mutex
 	changed   chan struct{} // closed and replaced with every change
@@ -53,11 +53,11 @@ type resource struct {
 // conn is a Conn while it is open; the server's mutex guards its fields.
 type conn struct {
 	Conn
-	link      *link
-	handshake int64 // bytes
-	byUs      bool  // the recorder hung up
+	link           *link
+	handshake      int64 // bytes
+	closedByServer bool  // the recorder hung up
 
-	writing sync.Mutex
+	writeMu sync.Mutex
 	ws      *websocket.Conn
 }
 
@@ -100,18 +100,18 @@ func URL(address, resource string) string { return "ws://" + address + "/hold/" 
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	epoch, err := strconv.ParseInt(r.Header.Get(fenceHeader), 10, 64)
 	if err != nil {
-		s.change(func() { s.record.Unfenced++ })
+		s.update(func() { s.record.Unfenced++ })
 		http.Error(w, "no epoch", http.StatusBadRequest)
 		return
 	}
 	l := r.Context().Value(linkKey{}).(*link)
 	c := &conn{Conn: Conn{Resource: r.PathValue("resource"), Epoch: epoch}, link: l, handshake: l.received.Load()}
-	if !s.enter(c) {
+	if !s.admit(c) {
 		http.Error(w, "this epoch is over", http.StatusConflict)
 		return
 	}
 	defer s.group.Done()
-	defer s.leave(c)
+	defer s.unregister(c)
 	upgrader := websocket.Upgrader{ReadBufferSize: 512, WriteBufferSize: 512}
 	ws, err := upgrader.Upgrade(w, r, nil)
 	if err != nil {
@@ -123,23 +123,23 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		_ = ws.WriteControl(websocket.PongMessage, []byte(text), time.Now().Add(time.Minute)) // the reader sees the end
 		return nil
 	})
-	s.change(func() { c.ws = ws })
+	s.update(func() { c.ws = ws })
 	for {
 		if _, _, err := ws.NextReader(); err != nil {
 			return
 		}
-		s.change(func() {}) // what came is counted by the link
+		s.update(func() {}) // what came is counted by the link
 	}
 }
 
-// enter judges a dial and takes it up, unless it is to be refused.
-func (s *Server) enter(c *conn) bool {
+// admit judges a dial and takes it up, unless it is to be refused.
+func (s *Server) admit(c *conn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || !c.link.alive() {
+	if s.closed || !c.link.isEstablished() {
 		return false // a dial that was given up before it was looked at proves nothing
 	}
-	defer s.tell()
+	defer s.notify()
 	res := s.resources[c.Resource]
 	if res == nil {
 		res = &resource{}
@@ -151,13 +151,13 @@ func (s *Server) enter(c *conn) bool {
 		return false
 	}
 	for _, other := range res.open {
-		if s.alive(other) {
-			s.record.Overlaps = append(s.record.Overlaps, Overlap{Older: other.seen(), Newer: c.Conn})
+		if s.isAlive(other) {
+			s.record.Overlaps = append(s.record.Overlaps, Overlap{Older: other.snapshot(), Newer: c.Conn})
 		} else if other.Open() {
 			other.Closed = c.Opened // at the latest; its reader has not had its turn yet
 		}
 	}
-	if c.Epoch == res.highest && !res.last.byUs {
+	if c.Epoch == res.highest && !res.last.closedByServer {
 		s.record.Repeated = append(s.record.Repeated, c.Conn)
 	}
 	if len(res.open) == 0 {
@@ -172,8 +172,8 @@ func (s *Server) enter(c *conn) bool {
 	return true
 }
 
-func (s *Server) leave(c *conn) {
-	s.change(func() {
+func (s *Server) unregister(c *conn) {
+	s.update(func() {
 		if c.Open() {
 			c.Closed = time.Now()
 		}
@@ -191,21 +191,21 @@ func (s *Server) leave(c *conn) {
 	})
 }
 
-// change changes what is guarded by the mutex, and tells those who wait for it.
-func (s *Server) change(f func()) {
+// update changes what is guarded by the mutex, and tells those who wait for it.
+func (s *Server) update(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
-	s.tell()
+	s.notify()
 }
 
-func (s *Server) tell() {
+func (s *Server) notify() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
-// seen returns the connection as of now.
-func (c *conn) seen() Conn {
+// snapshot returns the connection as of now.
+func (c *conn) snapshot() Conn {
 	seen := c.Conn
 	seen.Received = c.link.received.Load() - c.handshake
 	return seen
@@ -215,20 +215,20 @@ func (c *conn) seen() Conn {
 func (s *Server) Record() Record {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.full()
+	return s.fullRecord()
 }
 
-func (s *Server) full() Record {
+func (s *Server) fullRecord() Record {
 	r := s.record
 	r.Conns = make([]Conn, len(s.conns))
 	for i, c := range s.conns {
-		r.Conns[i] = c.seen()
+		r.Conns[i] = c.snapshot()
 	}
 	return r
 }
 
-// errWaited tells what was there instead of what was waited for.
-var errWaited = errors.New("it did not come to that")
+// errNotReached tells what was there instead of what was waited for.
+var errNotReached = errors.New("it did not come to that")
 
 // Wait returns once cond holds; it is asked after every change, with a Record whose Conns are left out.
 func (s *Server) Wait(ctx context.Context, cond func(Record) bool) error {
@@ -242,7 +242,7 @@ func (s *Server) Wait(ctx context.Context, cond func(Record) bool) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("wait with %d connections open for %d resources: %w: %w", r.Open, r.Held, errWaited, ctx.Err())
+			return fmt.Errorf("wait with %d connections open for %d resources: %w: %w", r.Open, r.Held, errNotReached, ctx.Err())
 		}
 	}
 }
@@ -258,7 +258,7 @@ func (s *Server) HangUp(which func(Conn) bool) {
 	defer s.mu.Unlock()
 	for _, c := range s.conns {
 		if c.Open() && which(c.Conn) {
-			c.byUs = true
+			c.closedByServer = true
 			_ = c.link.Close() // its reader sees the end
 		}
 	}
@@ -280,8 +280,8 @@ func (s *Server) Send(text string) {
 }
 
 func (c *conn) send(text string) {
-	c.writing.Lock()
-	defer c.writing.Unlock()
+	c.writeMu.Lock()
+	defer c.writeMu.Unlock()
 	soon := time.Now().Add(time.Second)
 	_ = c.ws.SetWriteDeadline(soon)
 	// A connection that can't be written to is seen to end by its reader.
@@ -291,7 +291,7 @@ func (c *conn) send(text string) {
 
 // Secure listens with TLS as well, on a free port of the same address, which it returns. The authority that vouches for
 // the certificate is written to a file.
-func (s *Server) Secure(authority string) (address string, err error) {
+func (s *Server) Secure(caFile string) (address string, err error) {
 	ip, _, err := net.SplitHostPort(s.address)
 	if err != nil {
 		return "", fmt.Errorf("listen with TLS: %w", err)
@@ -300,24 +300,24 @@ func (s *Server) Secure(authority string) (address string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("listen with TLS: %w", err)
 	}
-	lender := httptest.NewTLSServer(nil) // the standard library has a certificate for tests
-	defer lender.Close()
-	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: lender.Certificate().Raw})
-	if err := os.WriteFile(authority, text, 0o600); err != nil {
+	donor := httptest.NewTLSServer(nil) // the standard library has a certificate for tests
+	defer donor.Close()
+	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: donor.Certificate().Raw})
+	if err := os.WriteFile(caFile, text, 0o600); err != nil {
 		return "", errors.Join(fmt.Errorf("listen with TLS: %w", err), l.Close())
 	}
-	config := &tls.Config{Certificates: lender.TLS.Certificates, NextProtos: []string{"http/1.1"}}
+	config := &tls.Config{Certificates: donor.TLS.Certificates, NextProtos: []string{"http/1.1"}}
 	s.group.Go(func() { _ = s.server.Serve(tls.NewListener(listener{l}, config)) }) // it ends with Close
 	return l.Addr().String(), nil
 }
 
 // Ask has the other side's kernel asked too whether it has a connection open that ours has: when packets are lost, ours
 // does not learn of an end. To be called before anything connects.
-func (s *Server) Ask(other func(client netip.AddrPort) (open bool)) { s.other = other }
+func (s *Server) Ask(isOpen func(client netip.AddrPort) (open bool)) { s.isOpenAtClient = isOpen }
 
-// alive tells whether both sides have a connection open, now.
-func (s *Server) alive(c *conn) bool {
-	return c.link.alive() && (s.other == nil || s.other(c.link.client()))
+// isAlive tells whether both sides have a connection open, now.
+func (s *Server) isAlive(c *conn) bool {
+	return c.link.isEstablished() && (s.isOpenAtClient == nil || s.isOpenAtClient(c.link.clientAddr()))
 }
 
 // Alive returns the connections that both sides have open, now; a Record may still show one whose end was lost on the
@@ -328,8 +328,8 @@ func (s *Server) Alive() []Conn {
 	var all []Conn
 	for _, res := range s.resources {
 		for _, c := range res.open {
-			if s.alive(c) {
-				all = append(all, c.seen())
+			if s.isAlive(c) {
+				all = append(all, c.snapshot())
 			}
 		}
 	}
@@ -349,11 +349,11 @@ func (l *link) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// alive tells whether both sides still have the connection open.
-func (l *link) alive() bool { return tcp.Established(l.TCPConn) }
+// isEstablished tells whether both sides still have the connection open.
+func (l *link) isEstablished() bool { return tcp.Established(l.TCPConn) }
 
-// client is the other side's address.
-func (l *link) client() netip.AddrPort { return l.RemoteAddr().(*net.TCPAddr).AddrPort() }
+// clientAddr is the other side's address.
+func (l *link) clientAddr() netip.AddrPort { return l.RemoteAddr().(*net.TCPAddr).AddrPort() }
 
 // listener makes links of what it accepts.
 type listener struct{ *net.TCPListener }

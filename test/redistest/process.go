@@ -23,13 +23,13 @@ import (
 
 const (
 	program = "redis-server"
-	// startWithin is for a machine on which many tests run at once.
-	startWithin = time.Minute
+	// startTimeout is for a machine on which many tests run at once.
+	startTimeout = time.Minute
 )
 
-// guardian runs the server and ends it when its own standard input ends: however the starting process ends, no server
+// guardScript runs the server and ends it when its own standard input ends: however the starting process ends, no server
 // is left.
-const guardian = `"$@" </dev/null >/dev/null & echo $!; cat >/dev/null; kill -9 $!; wait $!`
+const guardScript = `"$@" </dev/null >/dev/null & echo $!; cat >/dev/null; kill -9 $!; wait $!`
 
 // Process is a redis server as a process. Its methods are for one goroutine at a time.
 type Process struct {
@@ -68,7 +68,7 @@ func (p *Process) Launch() error {
 	if err != nil {
 		return err
 	}
-	args := []string{"-c", guardian, "sh", program}
+	args := []string{"-c", guardScript, "sh", program}
 	args = append(args, p.args...)
 	args = append(args, "--repl-diskless-sync-delay", "0", "--port", port, "--bind", "127.0.0.1", "--dir", p.dir, "--logfile", p.log())
 	p.cmd = exec.Command("sh", args...)
@@ -97,7 +97,7 @@ func (p *Process) Restart() error {
 	if err := p.Launch(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), startWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	again := time.NewTicker(10 * time.Millisecond)
 	defer again.Stop()
@@ -120,7 +120,7 @@ func (p *Process) log() string { return filepath.Join(p.dir, "log") }
 
 // Do sends one command on a connection of its own.
 func (p *Process) Do(command string, args ...any) (any, error) {
-	conn, err := redis.Dial("tcp", p.Addr, redis.DialConnectTimeout(startWithin), redis.DialReadTimeout(startWithin))
+	conn, err := redis.Dial("tcp", p.Addr, redis.DialConnectTimeout(startTimeout), redis.DialReadTimeout(startTimeout))
 	if err != nil {
 		return nil, err
 	}

@@ -114,12 +114,12 @@ func (s *Server) Until(what string, reached func() bool) {
 	s.t.Helper()
 	again := time.NewTicker(10 * time.Millisecond)
 	defer again.Stop()
-	late := time.After(startWithin)
+	late := time.After(startTimeout)
 	for !reached() {
 		select {
 		case <-again.C:
 		case <-late:
-			s.t.Fatalf("%s: it has not come to that within %s", what, startWithin)
+			s.t.Fatalf("%s: it has not come to that within %s", what, startTimeout)
 		}
 	}
 }
@@ -196,5 +196,5 @@ func (s *Server) MoveKey(key string, to *Server) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.Do("MIGRATE", host, port, key, 0, startWithin.Milliseconds())
+	s.Do("MIGRATE", host, port, key, 0, startTimeout.Milliseconds())
 }

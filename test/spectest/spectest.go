@@ -23,25 +23,25 @@ type Page struct {
 
 var (
 	example = regexp.MustCompile("(?s)```json\n(.*?)```")
-	// elsewhere is a row such as "| `auth`, `tls` | see [common fields](README.md#common-fields) |".
-	elsewhere = regexp.MustCompile("(?m)^\\| (`[^|]*`) \\| see \\[[^]]*\\]\\(([^)#]+)[^)]*\\) \\|$")
-	quoted    = regexp.MustCompile("`(\\w+)`")
+	// seeAlsoRow is a row such as "| `auth`, `tls` | see [common fields](README.md#common-fields) |".
+	seeAlsoRow = regexp.MustCompile("(?m)^\\| (`[^|]*`) \\| see \\[[^]]*\\]\\(([^)#]+)[^)]*\\) \\|$")
+	quoted     = regexp.MustCompile("`(\\w+)`")
 )
 
 // Read reads the page of a kind.
 func Read(t *testing.T, kind string) Page {
 	t.Helper()
-	return ReadPage(t, filepath.Join(docs(t), "kinds", kind+".md"))
+	return ReadPage(t, filepath.Join(docsDir(t), "kinds", kind+".md"))
 }
 
 // ReadSinks reads the page on sinks. Its first example has what all sinks share, and the others have it too.
 func ReadSinks(t *testing.T) Page {
 	t.Helper()
-	p := ReadPage(t, filepath.Join(docs(t), "sinks.md"))
-	shared := object(t, p.Examples[0])
+	p := ReadPage(t, filepath.Join(docsDir(t), "sinks.md"))
+	shared := parseObject(t, p.Examples[0])
 	p.Examples = p.Examples[1:]
 	for i, text := range p.Examples {
-		p.Examples[i] = with(t, text, shared)
+		p.Examples[i] = addMissingFields(t, text, shared)
 	}
 	return p
 }
@@ -61,8 +61,8 @@ func ReadPage(t *testing.T, path string) Page {
 			end = found[i+1][0]
 		}
 		shown := p.Text[at[2]:at[3]]
-		for _, row := range elsewhere.FindAllStringSubmatch(p.Text[at[1]:end], -1) {
-			there, more := object(t, ReadPage(t, filepath.Join(filepath.Dir(path), row[2])).Examples[0]), map[string]any{}
+		for _, row := range seeAlsoRow.FindAllStringSubmatch(p.Text[at[1]:end], -1) {
+			there, more := parseObject(t, ReadPage(t, filepath.Join(filepath.Dir(path), row[2])).Examples[0]), map[string]any{}
 			for _, name := range quoted.FindAllStringSubmatch(row[1], -1) {
 				value, ok := there[name[1]]
 				if !ok {
@@ -70,15 +70,15 @@ func ReadPage(t *testing.T, path string) Page {
 				}
 				more[name[1]] = value
 			}
-			shown = with(t, shown, more)
+			shown = addMissingFields(t, shown, more)
 		}
 		p.Examples = append(p.Examples, shown)
 	}
 	return p
 }
 
-// docs finds the directory from whichever package is tested.
-func docs(t *testing.T) string {
+// docsDir finds the directory from whichever package is tested.
+func docsDir(t *testing.T) string {
 	t.Helper()
 	for dir := ".."; len(dir) < 20; dir += "/.." {
 		if _, err := os.Stat(dir + "/go.mod"); err == nil {
@@ -89,7 +89,7 @@ func docs(t *testing.T) string {
 	return ""
 }
 
-func object(t *testing.T, text string) (o map[string]any) {
+func parseObject(t *testing.T, text string) (o map[string]any) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
 		t.Fatalf("%v in %s", err, text)
@@ -97,10 +97,10 @@ func object(t *testing.T, text string) (o map[string]any) {
 	return o
 }
 
-// with returns an object with further members. Those that it has stay as they are.
-func with(t *testing.T, text string, more map[string]any) string {
+// addMissingFields returns an object with further members. Those that it has stay as they are.
+func addMissingFields(t *testing.T, text string, more map[string]any) string {
 	t.Helper()
-	o := object(t, text)
+	o := parseObject(t, text)
 	for name, value := range more {
 		if _, ok := o[name]; !ok {
 			o[name] = value
@@ -115,13 +115,13 @@ func with(t *testing.T, text string, more map[string]any) string {
 
 // ShowsDefaults expects the first example of a page to say the same as a spec with nothing but what has no default, and
 // the examples together to have every field of S.
-func ShowsDefaults[S any](t *testing.T, p Page, read func([]byte) (*S, error), least string) {
+func ShowsDefaults[S any](t *testing.T, p Page, read func([]byte) (*S, error), minimal string) {
 	t.Helper()
 	shown, err := read([]byte(p.Examples[0]))
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := read([]byte(least))
+	want, err := read([]byte(minimal))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,7 +135,7 @@ func ShowsDefaults[S any](t *testing.T, p Page, read func([]byte) (*S, error), l
 // Names expects the examples of a page to have every field of a type.
 func (p Page) Names(t *testing.T, of reflect.Type) {
 	t.Helper()
-	for _, name := range names(of) {
+	for _, name := range jsonFieldNames(of) {
 		if !strings.Contains(strings.Join(p.Examples, "\n"), `"`+name+`":`) {
 			t.Errorf("no example has %s", name)
 		}
@@ -152,8 +152,8 @@ func (p Page) States(t *testing.T, states ...string) {
 	}
 }
 
-// names lists the names of a struct's fields in JSON, and those of the structs in it.
-func names(of reflect.Type) (all []string) {
+// jsonFieldNames lists the names of a struct's fields in JSON, and those of the structs in it.
+func jsonFieldNames(of reflect.Type) (all []string) {
 	for of.Kind() == reflect.Slice || of.Kind() == reflect.Pointer {
 		of = of.Elem()
 	}
@@ -162,7 +162,7 @@ func names(of reflect.Type) (all []string) {
 	}
 	for _, f := range reflect.VisibleFields(of) {
 		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" {
-			all = append(append(all, name), names(f.Type)...)
+			all = append(append(all, name), jsonFieldNames(f.Type)...)
 		}
 	}
 	return all
