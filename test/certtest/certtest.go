@@ -1,4 +1,4 @@
-// Package certtest makes real certificates for tests, in files as drm is given them.
+// Package certtest creates real certificates for tests, as PEM files that drm can load.
 package certtest
 
 import (
@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// Authority signs certificates. It belongs to one test.
+// Authority is a CA that belongs to one test.
 type Authority struct {
 	t    testing.TB
 	dir  string
@@ -25,8 +25,8 @@ type Authority struct {
 	key  *ecdsa.PrivateKey
 }
 
-// New makes an authority whose files are in dir: ca.crt, and all that it signs. In the directory of an earlier one it
-// takes that one's place.
+// New creates a CA that writes ca.crt and all issued certificates to dir. It overwrites the files of an earlier CA
+// there.
 func New(t testing.TB, dir string) *Authority {
 	t.Helper()
 	a := &Authority{t: t, dir: dir}
@@ -37,13 +37,14 @@ func New(t testing.TB, dir string) *Authority {
 	return a
 }
 
-// Leaf writes NAME.crt and NAME.key: a certificate for a client called so, and for a server of that name on 127.0.0.1.
+// Leaf writes NAME.crt and NAME.key, valid for an hour. The certificate identifies a client called name, and a server
+// at that host name or at 127.0.0.1.
 func (a *Authority) Leaf(name string) {
 	a.t.Helper()
 	a.LeafUntil(name, time.Now().Add(time.Hour))
 }
 
-// LeafUntil does as Leaf, with a certificate that is valid until a time of the caller's, which may be over.
+// LeafUntil is like Leaf, but the certificate expires at end, which may be in the past.
 func (a *Authority) LeafUntil(name string, end time.Time) {
 	a.t.Helper()
 	a.issue(name, &x509.Certificate{
@@ -53,14 +54,14 @@ func (a *Authority) LeafUntil(name string, end time.Time) {
 	})
 }
 
-// Cert is the path of the certificate of a leaf, or of the authority itself, which is called ca.
+// Cert returns the path of a certificate. The CA's own is named "ca".
 func (a *Authority) Cert(name string) string { return filepath.Join(a.dir, name+".crt") }
 
-// Key is the path of a leaf's key.
+// Key returns the path of a private key.
 func (a *Authority) Key(name string) string { return filepath.Join(a.dir, name+".key") }
 
-// Server returns what a server needs that has the certificate of a leaf and demands one of this authority's from
-// clients.
+// Server returns a server's TLS configuration that presents the named certificate, and requires client certificates
+// from this CA.
 func (a *Authority) Server(name string) *tls.Config {
 	a.t.Helper()
 	pair, err := tls.LoadX509KeyPair(a.Cert(name), a.Key(name))
@@ -72,7 +73,7 @@ func (a *Authority) Server(name string) *tls.Config {
 	return &tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: clients, ClientAuth: tls.RequireAndVerifyClientCert}
 }
 
-// issue signs a certificate, by itself when there is no authority yet, and writes it and its key.
+// issue signs c, and writes the certificate and its key. The first certificate is the CA's, and is self-signed.
 func (a *Authority) issue(name string, c *x509.Certificate) (*x509.Certificate, *ecdsa.PrivateKey) {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -1,5 +1,5 @@
-// Package clocked has the context of a process that wakes up from a pause: by the clock it is over, and nobody has been
-// told yet.
+// Package clocked simulates the context of a process that resumes from a pause: its trust deadline has passed, but no
+// timer has cancelled it yet.
 package clocked
 
 import (
@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Context is over as soon as Over is set, though its Done doesn't know.
+// Context is a context whose Err returns cluster.ErrTrustEnded once Over is set. Setting Over does not close Done.
 type Context struct {
 	context.Context
 	Over atomic.Bool

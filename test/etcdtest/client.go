@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// Client returns a client of the endpoints for the test's own look at etcd, closed when the test ends.
+// Client returns an etcd client for the test's own requests. It is closed when the test ends.
 func Client(t testing.TB, endpoints []string, configure ...func(*clientv3.Config)) *clientv3.Client {
 	t.Helper()
 	cfg := clientv3.Config{
@@ -32,7 +32,7 @@ func Client(t testing.TB, endpoints []string, configure ...func(*clientv3.Config
 	return client
 }
 
-// retryOnTimeout repeats what etcd has given up because the machine is busy: that is no trouble of the test's.
+// retryOnTimeout is a gRPC interceptor that retries requests that etcd has timed out, which happens on a busy machine.
 func retryOnTimeout(ctx context.Context, method string, req, reply any, c *grpc.ClientConn, call grpc.UnaryInvoker, options ...grpc.CallOption) error {
 	for end := time.Now().Add(long.Patience()); ; {
 		err := call(ctx, method, req, reply, c, options...)
@@ -42,12 +42,12 @@ func retryOnTimeout(ctx context.Context, method string, req, reply any, c *grpc.
 	}
 }
 
-// Until returns a context that is over once a key that begins with a prefix has been put.
+// Until returns a context that is cancelled by the next put of a key with the given prefix.
 func Until(t testing.TB, endpoints []string, prefix string) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	changes := Client(t, endpoints).Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithFilterDelete(), clientv3.WithCreatedNotify())
-	<-changes // the watch has begun
+	<-changes // wait until the watch is created
 	go func() {
 		<-changes
 		cancel()

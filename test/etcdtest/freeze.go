@@ -7,13 +7,13 @@ import (
 	"syscall"
 )
 
-// Stop freezes the member with SIGSTOP, and returns when it stands still: its connections stay open and nothing
-// answers.
+// Stop freezes the member with SIGSTOP, and waits until it has stopped. Its connections stay open, but it doesn't
+// respond.
 func (m *Member) Stop() {
 	m.t.Helper()
 	m.signal(syscall.SIGSTOP)
 	for {
-		// The signal is sent before all threads have taken it; a parent is told when they have.
+		// The signal is asynchronous. Wait4 returns when all threads have stopped.
 		if _, err := syscall.Wait4(m.cmd.Process.Pid, nil, syscall.WUNTRACED, nil); err == nil {
 			return
 		} else if !errors.Is(err, syscall.EINTR) {
@@ -22,7 +22,7 @@ func (m *Member) Stop() {
 	}
 }
 
-// Cont lets a frozen member go on.
+// Cont resumes a frozen member.
 func (m *Member) Cont() { m.signal(syscall.SIGCONT) }
 
 func (m *Member) signal(s syscall.Signal) {

@@ -18,16 +18,16 @@ import (
 	"github.com/drm-cluster/drm/test/ports"
 )
 
-// Other is the etcd, by its path, that members run in place of the one in this module: to test with other versions. It
-// comes from DRM_TEST_ETCD, and is "" when that is not set. Such a member outlives a test process that is killed.
+// Other returns DRM_TEST_ETCD: the path of another etcd version for members to run, or "" for this module's own. Such a
+// member outlives a test process that is killed.
 func Other() string { return os.Getenv("DRM_TEST_ETCD") }
 
-// Cluster is etcd as processes.
+// Cluster is an etcd cluster whose members are child processes.
 type Cluster struct {
 	Members []*Member
 }
 
-// Member is one etcd process. Its methods are for the test's goroutine.
+// Member is one etcd process. Call its methods only from the test's goroutine.
 type Member struct {
 	Endpoint string // http://127.0.0.1:port
 
@@ -38,14 +38,14 @@ type Member struct {
 	stdin io.WriteCloser
 }
 
-// Processes runs n members as processes until the test ends, and returns when they have a leader and answer.
-// args are added to etcd's command line, such as --election-timeout=500.
+// Processes starts a cluster of n members that runs until the test ends, and waits until all of them respond. args are
+// additional etcd flags, such as --election-timeout=500.
 func Processes(t testing.TB, n int, args ...string) *Cluster {
 	t.Helper()
 	return ProcessesOn(t, "127.0.0.1", n, args...)
 }
 
-// ProcessesOn is Processes on another address of this machine.
+// ProcessesOn is like Processes, but the members listen on the given local IP.
 func ProcessesOn(t testing.TB, ip string, n int, args ...string) *Cluster {
 	t.Helper()
 	dir := t.TempDir()
@@ -84,7 +84,7 @@ func (c *Cluster) Endpoints() []string {
 	return all
 }
 
-// Leader returns the index in Members of the leader, as the first member that answers sees it.
+// Leader returns the index in Members of the first running member that reports itself as the leader.
 func (c *Cluster) Leader() int {
 	t := c.Members[0].t
 	t.Helper()
@@ -107,7 +107,7 @@ func (c *Cluster) Leader() int {
 	return -1
 }
 
-// Restart starts a killed member again, on the data and the ports that it had. It doesn't wait for it.
+// Restart starts a killed member with its previous data and ports. It doesn't wait until the member is ready.
 func (m *Member) Restart() {
 	m.t.Helper()
 	program, err := Build()
@@ -124,7 +124,7 @@ func (m *Member) Restart() {
 	}
 }
 
-// Reconfigure restarts the member with more flags, which override earlier ones, and returns when it answers.
+// Reconfigure restarts the member with additional flags, which override earlier ones, and waits until it is ready.
 func (m *Member) Reconfigure(flags ...string) {
 	m.t.Helper()
 	m.Kill()
@@ -133,7 +133,7 @@ func (m *Member) Reconfigure(flags ...string) {
 	m.WaitReady()
 }
 
-// WaitReady returns once the member answers a linearizable read.
+// WaitReady waits until the member serves a linearizable read.
 func (m *Member) WaitReady() {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
@@ -153,7 +153,7 @@ func (m *Member) WaitReady() {
 	}
 }
 
-// PID returns the process id, 0 when the member doesn't run.
+// PID returns the process ID, or 0 if the member is not running.
 func (m *Member) PID() int {
 	if m.cmd == nil {
 		return 0
@@ -161,19 +161,19 @@ func (m *Member) PID() int {
 	return m.cmd.Process.Pid
 }
 
-// Kill ends the member with SIGKILL and returns when it has ended. Killing a killed member does nothing.
+// Kill sends SIGKILL to the member and waits for it to exit. It does nothing if the member is not running.
 func (m *Member) Kill() {
 	if m.cmd == nil {
 		return
 	}
 	_ = m.cmd.Process.Kill()
 	_ = m.stdin.Close()
-	_ = m.cmd.Wait() // It was killed: the exit status says nothing more.
+	_ = m.cmd.Wait() // the exit status of a killed process is irrelevant
 	m.cmd = nil
 }
 
-// Add adds a member to the cluster and starts it; it returns when the member runs, which a learner says itself. Members
-// that are removed are to be killed by the test.
+// Add adds a member to the cluster, starts it, and waits until it responds to a status request, as a learner also does.
+// A test that removes a member must kill it itself.
 func (c *Cluster) Add(t testing.TB, learner bool) *Member {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
@@ -215,7 +215,7 @@ func (c *Cluster) Add(t testing.TB, learner bool) *Member {
 	return m
 }
 
-// responds tells whether the member answers for itself.
+// responds reports whether the member responds to a status request within a second.
 func (m *Member) responds(ctx context.Context, client *clientv3.Client) bool {
 	once, stop := context.WithTimeout(ctx, time.Second)
 	defer stop()
@@ -223,7 +223,7 @@ func (m *Member) responds(ctx context.Context, client *clientv3.Client) bool {
 	return err == nil
 }
 
-// Proxy runs etcd's grpc-proxy in front of members until the test ends, and returns its endpoint once it answers.
+// Proxy runs etcd's grpc-proxy in front of endpoints until the test ends, and returns its endpoint once it is ready.
 func Proxy(t testing.TB, endpoints []string) string {
 	t.Helper()
 	return StartProxy(t, endpoints).Endpoint

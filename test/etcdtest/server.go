@@ -150,7 +150,7 @@ func (s *Server) SetAlarm(t testing.TB, action pb.AlarmRequest_AlarmAction, alar
 	}
 }
 
-// Main runs the tests of a package beside an etcd member, which examples find through ETCDCTL_ENDPOINTS.
+// Main runs a package's tests with an etcd member, which examples find through ETCDCTL_ENDPOINTS.
 func Main(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "drm-examples-")
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/drm-cluster/drm/test/builddir"
 )
 
-// Build builds the command drm into a directory and returns its path. It is to be called inside the repository;
-// flags are for "go build", such as -race.
+// Build builds cmd/drm into dir and returns the binary's path. The working directory must be inside the repository.
+// flags are passed to "go build".
 func Build(dir string, flags ...string) (string, error) {
 	root, err := Root()
 	if err != nil {
@@ -29,10 +29,10 @@ func Build(dir string, flags ...string) (string, error) {
 	return build(root, dir, flags)
 }
 
-// ErrNoHistory tells that the repository lacks a commit, as a shallow clone does.
+// ErrNoHistory means that the repository lacks a commit, for example in a shallow clone.
 var ErrNoHistory = errors.New("the commit is not in this repository; git fetch --unshallow may bring it")
 
-// BuildOf does as Build with the sources of an earlier commit.
+// BuildOf is like Build, but uses the sources of an earlier commit.
 func BuildOf(commit, dir string, flags ...string) (string, error) {
 	root, err := Root()
 	if err != nil {
@@ -46,7 +46,7 @@ func BuildOf(commit, dir string, flags ...string) (string, error) {
 		return "", err
 	}
 	defer unlock()
-	// Always at the same place: the compiler's cache goes by it.
+	// The path is fixed because the build cache is keyed by it.
 	unpack := exec.Command("sh", "-c", `git -C "$0" archive "$1" | tar -x -C "$2"`, root, commit, sources)
 	if out, err := unpack.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("unpack drm of %s: %w\n%s", commit, err, out)
@@ -54,12 +54,12 @@ func BuildOf(commit, dir string, flags ...string) (string, error) {
 	return build(sources, dir, flags)
 }
 
-// build builds the drm whose sources are below root. To link it takes seconds, and several packages test the same one:
-// so it is kept, "go build" leaves alone what is up to date, and dir gets a link to it.
+// build builds drm from the sources at root. Linking takes seconds and several packages test the same binary, so it is
+// cached, rebuilt only if stale, and hard-linked into dir.
 func build(root, dir string, flags []string) (string, error) {
 	program := filepath.Join(dir, "drm")
 	if slices.ContainsFunc(flags, func(f string) bool { return strings.HasPrefix(f, "-overlay") }) {
-		return program, compile(root, program, flags) // nobody else wants that one
+		return program, compile(root, program, flags) // an overlay build is not shared
 	}
 	kept, unlock, err := builddir.Lock(fmt.Sprintf("drm-%.8x", sha256.Sum256([]byte(root+"\x00"+strings.Join(flags, "\x00")))))
 	if err != nil {
@@ -84,8 +84,7 @@ func build(root, dir string, flags []string) (string, error) {
 }
 
 func compile(root, program string, flags []string) error {
-	// Without what only a debugger needs, and the state of the repository, it is linked in half the time, and less
-	// often.
+	// Omitting debug information halves the link time, and omitting VCS information avoids relinking.
 	args := slices.Concat([]string{"build", "-ldflags=-s -w", "-buildvcs=false", "-o", program}, flags, []string{"./cmd/drm"})
 	cmd := exec.Command("go", args...)
 	cmd.Dir = root
@@ -95,8 +94,8 @@ func compile(root, program string, flags []string) error {
 	return nil
 }
 
-// dependOnSources makes "go test" run the tests again after any change to the module. It remembers good results, and
-// knows of the files that a test opened, but not of those that a compiler did which the test has started.
+// dependOnSources walks the module, so that any change invalidates the cached result of "go test". That cache tracks
+// the files that a test opens, but not those of a compiler that the test starts.
 func dependOnSources(root string) error {
 	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() && d.Name() == ".git" {

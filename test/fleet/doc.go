@@ -1,9 +1,9 @@
 //go:build linux
 
-// Package fleet runs drm nodes as the processes that operators run, for the integration tests and the benchmark: it
-// starts "drm run" or "drm work", finds the worker under each supervisor, kills, stops and continues either, and puts
-// into etcd what an operator would put there.
+// Package fleet runs drm nodes as real processes, for the integration tests and the benchmark. It starts "drm run" or
+// "drm work", finds the worker under each supervisor, kills, freezes and resumes either, and writes to etcd as an
+// operator would.
 //
-// Everything that a Fleet starts ends with it: Close kills what is left, and every node holds a pipe of ours, so
-// that it leaves by itself when this process is gone, however that ended.
+// No process outlives its Fleet. Close kills the remaining nodes, and each node has a lifeline pipe that makes it shut
+// down when this process exits for any reason.
 package fleet

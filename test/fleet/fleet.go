@@ -21,22 +21,22 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Config says how the nodes of a fleet are run. The first four fields are required.
+// Config configures the nodes of a fleet. The first four fields are required.
 type Config struct {
-	Program string           // what Build returned
-	Dir     string           // for their logs
-	Client  *clientv3.Client // of the etcd that they use
+	Program string           // the path that Build returned
+	Dir     string           // for the nodes' logs
+	Client  *clientv3.Client // a client of the nodes' etcd
 	Prefix  string
-	Flags   []string // for every node's command line
+	Flags   []string // added to every node's command line
 
-	Endpoints []string                         // of that etcd, as the nodes are told; default: the client's
-	Prepare   func(node string, cmd *exec.Cmd) // may change how a node is started
+	Endpoints []string                         // passed to the nodes; default: the client's
+	Prepare   func(node string, cmd *exec.Cmd) // may modify a node's command before it starts
 }
 
-// Patient is the flag for nodes whose etcd may be slow to answer because the machine is busy.
+// Patient is a flag that makes a node wait longer for etcd at start-up, for busy machines.
 const Patient = "--wait-for-etcd=3m"
 
-// Fleet is the nodes of one cluster. Its methods are for one goroutine.
+// Fleet is the set of nodes of one cluster. It is not safe for concurrent use.
 type Fleet struct {
 	Config
 	nodes    []*Node
@@ -52,7 +52,7 @@ func New(cfg Config) (*Fleet, error) {
 	return &Fleet{Config: cfg, lifeline: [2]*os.File{r, w}}, nil
 }
 
-// Close kills every node that still runs and returns when their processes have ended.
+// Close kills all nodes and waits for their processes to exit.
 func (f *Fleet) Close() {
 	for _, n := range f.nodes {
 		n.kill()
@@ -64,20 +64,20 @@ func (f *Fleet) Close() {
 	_ = f.lifeline[1].Close()
 }
 
-// Nodes returns the nodes in the order in which they were started; a node started twice is there twice.
+// Nodes returns the nodes in start order. A restarted node appears once for each start.
 func (f *Fleet) Nodes() []*Node { return f.nodes }
 
 // Node is one "drm run" or "drm work": a supervisor, which is our child, and its worker.
 type Node struct {
 	ID         string
-	Address    string // of its HTTP listener, once Ready has returned
+	Address    string // of its HTTP listener; set by Ready
 	Supervisor *Process
-	Worker     *Process // once Ready has returned
+	Worker     *Process // set by Ready
 
 	fleet  *Fleet
 	log    string
 	reaped sync.WaitGroup
-	err    error // of the supervisor, once it has ended
+	err    error // the result of waiting for the supervisor
 }
 
 // Launch starts a node and doesn't wait for it.
@@ -107,7 +107,7 @@ func (f *Fleet) launchCommand(id string, first, last []string) (*Node, error) {
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = log, log, []*os.File{f.lifeline[0]}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	for _, v := range os.Environ() {
-		// The fleet is the same whatever cluster the shell is set up for.
+		// Ignore the cluster that the user's shell is configured for.
 		if !strings.HasPrefix(v, "DRM_") && !strings.HasPrefix(v, "ETCDCTL_") {
 			cmd.Env = append(cmd.Env, v)
 		}
@@ -134,7 +134,7 @@ func (f *Fleet) endpoints() []string {
 	return f.Client.Endpoints()
 }
 
-// Start starts a node and returns when it takes part in the cluster.
+// Start starts a node and waits until it has joined the cluster.
 func (f *Fleet) Start(ctx context.Context, id string, flags ...string) (*Node, error) {
 	n, err := f.Launch(id, flags...)
 	if err != nil {
@@ -143,7 +143,7 @@ func (f *Fleet) Start(ctx context.Context, id string, flags ...string) (*Node, e
 	return n, n.Ready(ctx)
 }
 
-// Ready returns once the node has registered and its worker is known.
+// Ready waits until the node has registered in etcd, and sets Address and Worker.
 func (n *Node) Ready(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -163,7 +163,7 @@ func (n *Node) Ready(ctx context.Context) error {
 	case <-n.Supervisor.Ended():
 		cancel()
 		<-failed
-		return fmt.Errorf("wait for node %s: it has ended with code %d\n%s", n.ID, n.Code(), n.Tail())
+		return fmt.Errorf("wait for node %s: it exited with code %d\n%s", n.ID, n.Code(), n.Tail())
 	}
 	return n.findWorker()
 }
@@ -178,7 +178,7 @@ func (n *Node) findWorker() error {
 	return err
 }
 
-// Code waits for the supervisor to end and returns its exit code, 128 + the signal's number when one killed it.
+// Code waits for the supervisor to exit and returns its exit code, or 128 plus the number of the signal that killed it.
 func (n *Node) Code() int {
 	n.reaped.Wait()
 	var exit *exec.ExitError
@@ -191,7 +191,7 @@ func (n *Node) Code() int {
 	return exit.ExitCode()
 }
 
-// End waits for the node to end by itself and returns its exit code.
+// End waits for the node to exit by itself and returns its exit code.
 func (n *Node) End(ctx context.Context) (int, error) {
 	select {
 	case <-n.Supervisor.Ended():
@@ -201,16 +201,16 @@ func (n *Node) End(ctx context.Context) (int, error) {
 	}
 }
 
-// Leave asks the node to leave, and returns when it has, with its exit code.
+// Leave sends SIGTERM to the node, waits for it to exit, and returns its exit code.
 func (n *Node) Leave(ctx context.Context) (int, error) {
 	n.Supervisor.Signal(syscall.SIGTERM)
 	return n.End(ctx)
 }
 
-// Lose ends worker and supervisor as the loss of their machine does: neither gets to act on the end of the other,
-// however long a busy machine takes between two signals.
+// Lose simulates the loss of the node's machine. It freezes the supervisor before killing both processes, so that
+// neither can react to the other's death, even on a busy machine.
 func (n *Node) Lose() {
-	_ = n.Supervisor.Stop(context.Background()) // fails only if it has ended
+	_ = n.Supervisor.Stop(context.Background()) // fails only if it has exited
 	n.Worker.Signal(syscall.SIGKILL)
 	n.Supervisor.Kill()
 	<-n.Worker.Ended()
@@ -221,11 +221,10 @@ func (n *Node) Freeze(ctx context.Context) error {
 	return errors.Join(n.Supervisor.Stop(ctx), n.Worker.Stop(ctx))
 }
 
-// kill ends what is left of the node, both processes at once: either alone would see to an orderly end, which takes its
-// time.
+// kill sends SIGKILL to both processes. A survivor would start a graceful shutdown, which takes time.
 func (n *Node) kill() {
 	if n.Worker == nil && n.Supervisor.Running() {
-		_ = n.findWorker() // it may have none
+		_ = n.findWorker() // there may be no worker
 	}
 	n.Supervisor.Signal(syscall.SIGKILL)
 	if n.Worker != nil {
@@ -233,7 +232,7 @@ func (n *Node) kill() {
 	}
 }
 
-// awaitExit waits for what kill has ended.
+// awaitExit waits for the supervisor and the worker to exit.
 func (n *Node) awaitExit() {
 	<-n.Supervisor.Ended()
 	if n.Worker != nil {
@@ -242,10 +241,10 @@ func (n *Node) awaitExit() {
 	n.reaped.Wait()
 }
 
-// LogPath returns the file that the node logs into.
+// LogPath returns the path of the node's log file.
 func (n *Node) LogPath() string { return n.log }
 
-// Log returns all that the node has logged.
+// Log returns the node's whole log.
 func (n *Node) Log() string {
 	text, err := os.ReadFile(n.log)
 	if err != nil {
@@ -261,10 +260,8 @@ func (n *Node) Tail() string {
 	return text[max(len(text)-most, 0):]
 }
 
-// What an operator does, with etcdctl, and sees there.
-
-// write writes to etcd, again if etcd has run out of time: on a busy machine it may, and what is written twice here is
-// as if it were once.
+// write commits ops in one transaction, and retries if etcd times out, as it may on a busy machine. The ops must be
+// idempotent.
 func (f *Fleet) write(ctx context.Context, ops ...clientv3.Op) error {
 	for {
 		if _, err := f.Client.Txn(ctx).Then(ops...).Commit(); !errors.Is(err, rpctypes.ErrTimeout) {
@@ -273,7 +270,7 @@ func (f *Fleet) write(ctx context.Context, ops ...clientv3.Op) error {
 	}
 }
 
-// Put puts a value at a path below the prefix.
+// Put writes a value at a path relative to the prefix.
 func (f *Fleet) Put(ctx context.Context, path, value string) error {
 	if err := f.write(ctx, clientv3.OpPut(f.Prefix+path, value)); err != nil {
 		return fmt.Errorf("put %.100q: %w", path, err)
@@ -281,13 +278,13 @@ func (f *Fleet) Put(ctx context.Context, path, value string) error {
 	return nil
 }
 
-// PutAll puts many values by path, as fast as etcd takes them.
+// PutAll writes values, keyed by path, in as few transactions as possible.
 func (f *Fleet) PutAll(ctx context.Context, values map[string]string) error {
 	var ops []clientv3.Op
 	for path, value := range values {
 		ops = append(ops, clientv3.OpPut(f.Prefix+path, value))
 	}
-	const most = 128 // operations that etcd takes in a transaction
+	const most = 128 // etcd's limit on operations per transaction
 	for len(ops) > 0 {
 		n := min(most, len(ops))
 		if err := f.write(ctx, ops[:n]...); err != nil {
@@ -298,7 +295,7 @@ func (f *Fleet) PutAll(ctx context.Context, values map[string]string) error {
 	return nil
 }
 
-// Delete deletes what is at a path below the prefix.
+// Delete deletes the key at a path relative to the prefix.
 func (f *Fleet) Delete(ctx context.Context, path string) error {
 	if err := f.write(ctx, clientv3.OpDelete(f.Prefix+path)); err != nil {
 		return fmt.Errorf("delete %q: %w", path, err)
@@ -306,7 +303,7 @@ func (f *Fleet) Delete(ctx context.Context, path string) error {
 	return nil
 }
 
-// Claim is a claim as etcd has it.
+// Claim is a claim as stored in etcd.
 type Claim struct {
 	Node  string
 	Epoch int64
@@ -342,7 +339,8 @@ func (f *Fleet) Held(ctx context.Context) (map[string]int, error) {
 	return held, err
 }
 
-// awaitRegistration waits until a node's key is there that the supervisor's worker has put, and returns its HTTP address.
+// awaitRegistration waits until the supervisor's worker has written the node's key, and returns the node's HTTP
+// address.
 func (f *Fleet) awaitRegistration(ctx context.Context, id string, supervisor int) (string, error) {
 	key := f.Prefix + cluster.NodePath(id)
 	ctx, cancel := context.WithCancel(ctx)
@@ -370,8 +368,8 @@ func (f *Fleet) awaitRegistration(ctx context.Context, id string, supervisor int
 	return "", fmt.Errorf("watch %s: %w", key, context.Cause(ctx))
 }
 
-// addressIfWorkerOf tells whether a node's key was put by the worker of a supervisor: an earlier life of the node may still be
-// there.
+// addressIfWorkerOf returns the address in a node key's value, and reports whether a child of supervisor wrote it. The
+// key of an earlier process with the same node ID may still exist.
 func addressIfWorkerOf(value []byte, supervisor int) (address string, ok bool) {
 	var node cluster.Node
 	if json.Unmarshal(value, &node) != nil {

@@ -14,22 +14,23 @@ import (
 	"time"
 )
 
-// requestTimeout bounds the questions to a node's HTTP server. It is no promise: a machine may be busy.
+// requestTimeout bounds a request to a node's HTTP server, including retries. It is generous, because the machine may
+// be busy.
 const requestTimeout = 3 * time.Minute
 
-// Get asks the node's HTTP server for a path and decodes its JSON into answer.
+// Get requests a path from the node's HTTP server, and decodes the JSON response into answer.
 func (n *Node) Get(ctx context.Context, path string, answer any) error {
 	body, err := n.getWithRetry(ctx, path)
 	if err != nil {
 		return err
 	}
 	if err := json.Unmarshal(body, answer); err != nil {
-		return fmt.Errorf("read answer of node %s to %s: %w\n%s", n.ID, path, err, body)
+		return fmt.Errorf("decode response of node %s to %s: %w\n%s", n.ID, path, err, body)
 	}
 	return nil
 }
 
-// Metrics returns the node's metrics by series, as they are written: name{label="value"}.
+// Metrics returns the node's metrics, keyed by series in the exposition format: name{label="value"}.
 func (n *Node) Metrics(ctx context.Context) (map[string]float64, error) {
 	body, err := n.getWithRetry(ctx, "/metrics")
 	if err != nil {
@@ -57,7 +58,7 @@ func cutLast(s, sep string) (before, after string, ok bool) {
 	return s[:i], s[i+len(sep):], true
 }
 
-// getWithRetry asks until there is an answer: a node that is busy wants to be asked again.
+// getWithRetry returns the response body for path. It retries while the node is overloaded.
 func (n *Node) getWithRetry(ctx context.Context, path string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -69,11 +70,12 @@ func (n *Node) getWithRetry(ctx context.Context, path string) ([]byte, error) {
 		case status == http.StatusOK && err == nil:
 			return body, nil
 		case err == nil:
-			err = fmt.Errorf("ask node %s for %s: %d\n%s", n.ID, path, status, body)
+			err = fmt.Errorf("request to node %s for %s: %d\n%s", n.ID, path, status, body)
 		default:
-			err = fmt.Errorf("ask node %s: %w", n.ID, err)
+			err = fmt.Errorf("request to node %s: %w", n.ID, err)
 		}
-		if status != http.StatusServiceUnavailable && !errors.Is(err, io.EOF) { // it hangs up when an answer takes it too long
+		// the server closes the connection when a response takes too long
+		if status != http.StatusServiceUnavailable && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
 		select {

@@ -17,24 +17,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Process is a running process, child of ours or not. It is known by a handle of the kernel's, so that a
-// signal never reaches another process that was given the same pid.
+// Process is a running process, which need not be our child. It is addressed by a pidfd, so a signal never reaches a
+// later process with the same pid.
 type Process struct {
 	PID   int
 	ended chan struct{}
 
 	mu    sync.Mutex
-	pidfd int // a pidfd; -1 once the process has ended
+	pidfd int // -1 once the process has exited
 }
 
-// openProcess returns the process that runs under a pid.
+// openProcess returns a handle to the process with the given pid.
 func openProcess(pid int) (*Process, error) {
 	handle, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open process %d: %w", pid, err)
 	}
 	p := &Process{PID: pid, pidfd: handle, ended: make(chan struct{})}
-	go p.wait() // ends with the process, which Fleet.Close sees to
+	go p.wait() // returns when the process exits, at the latest in Fleet.Close
 	return p, nil
 }
 
@@ -52,10 +52,11 @@ func (p *Process) wait() {
 	close(p.ended)
 }
 
-// Ended is closed once the process has ended: the kernel has closed all that it had open.
+// Ended returns a channel that is closed once the process has exited and the kernel has closed its files.
 func (p *Process) Ended() <-chan struct{} { return p.ended }
 
-// Running tells whether the process has not ended, at this very moment: Ended may be closed a little later.
+// Running reports whether the process is still running. It queries the kernel, so it may return false before Ended is
+// closed.
 func (p *Process) Running() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,25 +67,25 @@ func (p *Process) Running() bool {
 	return n == 0 || err != nil
 }
 
-// Signal sends a signal; a process that has ended is left alone.
+// Signal sends a signal. It does nothing if the process has exited.
 func (p *Process) Signal(s syscall.Signal) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.pidfd >= 0 {
-		_ = unix.PidfdSendSignal(p.pidfd, s, nil, 0) // it fails only if the process has just ended
+		_ = unix.PidfdSendSignal(p.pidfd, s, nil, 0) // fails only if the process has just exited
 	}
 }
 
-// Kill ends the process as a crash does, and returns when it has ended.
+// Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() {
 	p.Signal(syscall.SIGKILL)
 	<-p.ended
 }
 
-// Stop freezes the process with SIGSTOP and returns when all of its threads stand still.
+// Stop freezes the process with SIGSTOP, and waits until all its threads have stopped.
 func (p *Process) Stop(ctx context.Context) error {
 	p.Signal(syscall.SIGSTOP)
-	ticker := time.NewTicker(time.Millisecond) // the kernel tells only a parent of it
+	ticker := time.NewTicker(time.Millisecond) // poll: the kernel notifies only the parent
 	defer ticker.Stop()
 	for !p.isStopped() {
 		select {
@@ -98,10 +99,10 @@ func (p *Process) Stop(ctx context.Context) error {
 	return nil
 }
 
-// Cont lets a frozen process go on.
+// Cont resumes a frozen process.
 func (p *Process) Cont() { p.Signal(syscall.SIGCONT) }
 
-// isStopped tells whether every thread is in state T, stopped.
+// isStopped reports whether every thread is in state T (stopped).
 func (p *Process) isStopped() bool {
 	dir := "/proc/" + strconv.Itoa(p.PID) + "/task/"
 	threads, err := os.ReadDir(dir)
@@ -116,7 +117,7 @@ func (p *Process) isStopped() bool {
 	return true
 }
 
-// RSS returns the memory that the process has in use, in bytes; 0 when it has ended.
+// RSS returns the resident memory of the process in bytes, or 0 if it has exited.
 func (p *Process) RSS() int64 {
 	text, err := os.ReadFile("/proc/" + strconv.Itoa(p.PID) + "/status")
 	if err != nil {
@@ -131,16 +132,16 @@ func (p *Process) RSS() int64 {
 	return 0
 }
 
-// ProcessorTime returns how much processor time a process has used so far; 0 when it has ended.
+// ProcessorTime returns the CPU time that a process has used, or 0 if it has exited.
 func ProcessorTime(pid int) time.Duration {
 	var used unix.Timespec
-	if unix.ClockGettime(int32(^pid<<3|2), &used) != nil { // the clock that clock_getcpuclockid(3) names
+	if unix.ClockGettime(int32(^pid<<3|2), &used) != nil { // the clock ID of clock_getcpuclockid(3)
 		return 0
 	}
 	return time.Duration(used.Nano())
 }
 
-// Running returns the pids of the processes that run a program, by its path.
+// Running returns the pids of the processes whose executable is at the path program.
 func Running(program string) []int {
 	return findProcesses(func(pid string) bool {
 		path, err := os.Readlink("/proc/" + pid + "/exe")
@@ -148,7 +149,7 @@ func Running(program string) []int {
 	})
 }
 
-// childrenOf returns the pids of a process's children that have not ended.
+// childrenOf returns the pids of a process's children, excluding zombies.
 func childrenOf(parent int) []int {
 	return findProcesses(func(pid string) bool {
 		state, ppid := readStat("/proc/" + pid + "/stat")
@@ -170,7 +171,8 @@ func findProcesses(which func(pid string) bool) []int {
 	return pids
 }
 
-// readStat reads the state and the parent of a process or thread; the name before them may hold spaces and parentheses.
+// readStat returns the state and the parent's pid from a stat file in /proc. The command name before these fields may
+// contain spaces and parentheses.
 func readStat(path string) (state byte, ppid int) {
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package leaktest expects tests to leave no goroutine behind.
+// Package leaktest checks that tests leak no goroutines.
 package leaktest
 
 import (
@@ -13,11 +13,11 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// exitTimeout is how long goroutines may take to end after the last test.
+// exitTimeout is how long goroutines may take to exit after the last test.
 var exitTimeout = long.Patience()
 
-// Run runs the tests of a package and returns the code to exit with. If they pass, every goroutine that is in a
-// function of one of the packages named, such as resources/post, or was begun there, has to end.
+// Run runs a package's tests and returns the exit code. It fails if a goroutine remains that runs in, or was created
+// by, one of the given packages, such as resources/post.
 func Run(m *testing.M, packages ...string) int {
 	code := m.Run()
 	if code != 0 {
@@ -40,7 +40,7 @@ func Run(m *testing.M, packages ...string) int {
 	}
 }
 
-// otherStacks returns the stacks of all goroutines but this one, whose comes first.
+// otherStacks returns the stacks of all goroutines except the caller's, which runtime.Stack prints first.
 func otherStacks() string {
 	stacks := make([]byte, 1<<20)
 	stacks = stacks[:runtime.Stack(stacks, true)]

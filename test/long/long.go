@@ -1,7 +1,7 @@
-// Package long tells tests how much time they have.
+// Package long controls how much time tests may take.
 //
-// "go test ./..." is for whoever changes something, and runs every kind of test in a few minutes. With LONG_TESTS=1 in
-// its environment each of them does all that it can: CI runs it so.
+// By default, "go test ./..." runs every kind of test in a few minutes. With LONG_TESTS=1, as in CI, each test runs in
+// full.
 package long
 
 import (
@@ -14,19 +14,18 @@ import (
 	"time"
 )
 
-// Wanted tells whether the long form is asked for.
+// Wanted reports whether LONG_TESTS=1 is set.
 func Wanted() bool { return os.Getenv("LONG_TESTS") == "1" }
 
-// Only leaves a test to the long form, and to whoever asks for it with -run: one that takes many seconds, and has
-// quicker ones of its kind beside it.
+// Only skips the test unless LONG_TESTS=1 or -run is set. Use it for slow tests that have quicker counterparts.
 func Only(t *testing.T) {
 	t.Helper()
 	if !Wanted() && flag.Lookup("test.run").Value.String() == "" {
-		t.Skip("it takes long; name it with -run, or set LONG_TESTS=1")
+		t.Skip("slow test; name it with -run, or set LONG_TESTS=1")
 	}
 }
 
-// Count returns how many of something to try: a few, or all when the long form is asked for.
+// Count returns all if LONG_TESTS=1 is set, and otherwise few.
 func Count(few, all int) int {
 	if Wanted() {
 		return all
@@ -34,12 +33,12 @@ func Count(few, all int) int {
 	return few
 }
 
-// Impatient in the environment has tests wait for less: where a rule is broken on purpose, what they wait for
-// never comes.
+// Impatient is the environment variable that shortens Patience. Mutation tests set it, because a broken build may never
+// reach the awaited state.
 const Impatient = "IMPATIENT_TESTS"
 
-// Patience is how long a test waits for what must come to pass by itself. It is no promise but the point where waiting
-// is pointless: on a machine that is busy with something else all takes ten times as long.
+// Patience returns the timeout for an event that must eventually happen. It is not a performance limit, and allows for
+// a busy machine that is ten times slower.
 func Patience() time.Duration {
 	if os.Getenv(Impatient) != "" {
 		return 40 * time.Second
@@ -47,8 +46,8 @@ func Patience() time.Duration {
 	return 3 * time.Minute
 }
 
-// AtBest requires that something can be done within a limit; do returns what it took. A machine that is busy adds to
-// that, now and then or often, so it is tried again.
+// AtBest fails the test unless do returns a duration within limit in one of 50 attempts. The retries filter out the
+// delays of a busy machine.
 func AtBest(t *testing.T, limit time.Duration, do func() time.Duration) {
 	t.Helper()
 	best := do()
@@ -60,8 +59,8 @@ func AtBest(t *testing.T, limit time.Duration, do func() time.Duration) {
 	}
 }
 
-// Once requires that one of many attempts comes out well; each returns what is wrong. It is for short time limits that
-// a busy machine misses now and then, though nothing is wrong with what is tested: that would fail every time.
+// Once fails the test unless one of 20 attempts returns nil. Use it for tight time limits that a busy machine sometimes
+// misses, whereas a real bug would fail every attempt.
 func Once(t *testing.T, attempt func() error) {
 	t.Helper()
 	var wrong error
@@ -73,8 +72,8 @@ func Once(t *testing.T, attempt func() error) {
 	t.Errorf("in each attempt: %v", wrong)
 }
 
-// Together has the tests of a package that mostly wait run beside each other, however few processors there are. It is
-// for TestMain; the flag -parallel goes before it.
+// Together sets the default of -parallel, so that tests that mostly wait run concurrently even on few CPUs. Call it
+// from TestMain. An explicit -parallel flag overrides it.
 func Together(tests int) {
 	if err := flag.Set("test.parallel", strconv.Itoa(tests)); err != nil {
 		panic(err)

@@ -1,5 +1,5 @@
-// Package natstest starts real NATS servers with JetStream for tests, inside the test's own process. Everything listens
-// on 127.0.0.1, lives in t.TempDir and ends with the test.
+// Package natstest runs real NATS servers with JetStream inside the test process. They listen on 127.0.0.1, store their
+// data in t.TempDir, and stop when the test ends.
 package natstest
 
 import (
@@ -21,9 +21,9 @@ const readyTimeout = 20 * time.Second
 
 // Server is one NATS server.
 type Server struct {
-	// URL is nats://127.0.0.1:port, or tls:// when Options.TLSConfig is set, and stays so over Stop and Start.
+	// URL is nats://127.0.0.1:port, or tls:// if Options.TLSConfig is set. It stays the same across Stop and Start.
 	URL string
-	// Options are what it starts with. They may be changed while it is stopped.
+	// Options configure the server. They may be changed while it is stopped.
 	Options *server.Options
 
 	server *server.Server
@@ -43,7 +43,7 @@ func Start(t testing.TB, configure ...func(*server.Options)) *Server {
 	return s
 }
 
-// Start runs a stopped server again, on its data and its port.
+// Start restarts a stopped server with its previous data and port.
 func (s *Server) Start(t testing.TB) {
 	t.Helper()
 	var err error
@@ -62,7 +62,7 @@ func (s *Server) Start(t testing.TB) {
 	}
 }
 
-// Stop ends the server as SIGTERM does, and returns when it has ended.
+// Stop shuts the server down gracefully, and waits until it has stopped.
 func (s *Server) Stop() {
 	if s.server != nil {
 		s.server.Shutdown()
@@ -70,10 +70,10 @@ func (s *Server) Stop() {
 	}
 }
 
-// Clients is how many connections there are.
+// Clients returns the number of open connections.
 func (s *Server) Clients() int { return s.server.NumClients() }
 
-// Connects is how many connections there have been since it started.
+// Connects returns the total number of connections since the server started.
 func (s *Server) Connects(t testing.TB) int {
 	t.Helper()
 	v, err := s.server.Varz(nil)
@@ -83,8 +83,8 @@ func (s *Server) Connects(t testing.TB) int {
 	return int(v.TotalConnections)
 }
 
-// JetStream connects to the server as a publisher or an administrator would, until the test ends, and by itself again
-// after a restart.
+// JetStream returns a client for publishing and administration. It reconnects after a restart, and is closed when the
+// test ends.
 func (s *Server) JetStream(t testing.TB, options ...nats.Option) jetstream.JetStream {
 	t.Helper()
 	options = append(options, nats.MaxReconnects(-1), nats.ReconnectWait(10*time.Millisecond))
@@ -100,19 +100,19 @@ func (s *Server) JetStream(t testing.TB, options ...nats.Option) jetstream.JetSt
 	return js
 }
 
-// Stream makes a stream of the subjects, on disk.
+// Stream creates a file-backed stream for the subjects.
 func Stream(t testing.TB, js jetstream.JetStream, name string, subjects ...string) jetstream.Stream {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), readyTimeout)
 	defer cancel()
 	stream, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: subjects})
 	if err != nil {
-		t.Fatalf("make stream %s: %v", name, err)
+		t.Fatalf("create stream %s: %v", name, err)
 	}
 	return stream
 }
 
-// StartCluster runs so many servers that know each other, until the test ends. Streams come from Replicated.
+// StartCluster runs a cluster of n servers until the test ends. Create its streams with Replicated.
 func StartCluster(t testing.TB, n int) []*Server {
 	t.Helper()
 	routes := make([]*url.URL, n)
@@ -139,25 +139,26 @@ func portOf(t testing.TB, address string) int {
 	return int(at.Port())
 }
 
-// Replicated makes a stream on so many servers, as soon as they have elected a leader among them.
+// Replicated creates a stream with n replicas, retrying until the servers have elected a leader.
 func Replicated(t testing.TB, js jetstream.JetStream, n int, name string, subjects ...string) {
 	t.Helper()
-	eventually(t, "make stream "+name, func(ctx context.Context) error {
+	eventually(t, "create stream "+name, func(ctx context.Context) error {
 		_, err := js.CreateOrUpdateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: subjects, Replicas: n})
 		return err
 	})
 }
 
-// Elected waits until a stream answers.
+// Elected waits until a stream has a leader and responds.
 func Elected(t testing.TB, js jetstream.JetStream, name string) {
 	t.Helper()
-	eventually(t, "look at stream "+name, func(ctx context.Context) error {
+	eventually(t, "read stream "+name, func(ctx context.Context) error {
 		_, err := js.Stream(ctx, name)
 		return err
 	})
 }
 
-// eventually tries something again and again, since servers tell nobody when they have a leader.
+// eventually retries try until it succeeds, or fails the test after readyTimeout. Servers don't announce a new leader,
+// so it must poll.
 func eventually(t testing.TB, what string, try func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), readyTimeout)

@@ -1,5 +1,4 @@
-// Package ports gives tests ports of this machine that stay theirs: a server that is stopped finds its own still free
-// when it starts again.
+// Package ports reserves local ports for tests, so that a stopped server can restart on the same port.
 package ports
 
 import (
@@ -11,7 +10,7 @@ import (
 	"testing"
 )
 
-// Take returns an address with an IP of this machine on which nobody else will listen until the test ends.
+// Take returns an address on the local IP whose port is reserved until the test ends.
 func Take(t testing.TB, ip string) (address string) {
 	t.Helper()
 	address, release, err := Reserve(ip)
@@ -22,10 +21,10 @@ func Take(t testing.TB, ip string) (address string) {
 	return address
 }
 
-// Reserve does as Take, until giveBack is called.
+// Reserve is like Take, but the reservation lasts until release is called.
 //
-// A UDP socket marks the port as taken for all who ask here, in other processes too. The port lies below those that
-// systems give to outgoing connections and to who listens on any.
+// A UDP socket on the same port marks it as reserved for all users of this package, in any process. The port is below
+// the ephemeral range, so the kernel doesn't assign it.
 func Reserve(ip string) (address string, release func(), err error) {
 	for range 100 {
 		port := strconv.Itoa(10_000 + rand.IntN(22_000))
@@ -47,8 +46,8 @@ func Reserve(ip string) (address string, release func(), err error) {
 	return "", nil, fmt.Errorf("find a free port: %w", err)
 }
 
-// stopListening frees a port at once. Closing alone doesn't: a process that another test is just starting has a copy of
-// the socket until it runs its own program.
+// stopListening frees a port immediately. Close alone is not enough: a process that another test has just forked holds
+// a copy of the socket until it calls exec.
 func stopListening(l *net.TCPListener) {
 	if raw, err := l.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RD) })

@@ -1,14 +1,13 @@
 //go:build linux
 
-// Package recorder is a websocket server that stands for another company's cloud and remembers who was connected
-// to what, and when. It is the witness of the integration tests and of the benchmark: whatever nodes
-// believe of themselves, what counts is what the other side sees.
+// Package recorder is a websocket server that plays a third-party service and records every connection. The integration
+// tests and the benchmark judge drm by this record, not by what the nodes report.
 //
-// A connection counts as open for as long as it is open in the kernel. A process that is killed has its connections
-// closed by the kernel before anybody can learn of its death; one that is stopped keeps them. So when a second
-// connection for a resource comes in, the state of the first one's socket is asked for: our own goroutine that reads it
-// may not have had its turn, and would make a clean hand-off look like an overlap.
+// A connection counts as open while it is open in the kernel. The kernel closes the connections of a killed process
+// before its death can be observed, whereas a frozen process keeps them. When a second connection for a resource
+// arrives, the recorder therefore queries the state of the first socket. Its reader goroutine may not have run yet,
+// which would make a clean hand-off look like an overlap.
 //
-// The recorder also is what a well-made third party is: it refuses a dial whose epoch is below the highest it
-// has seen for the resource.
+// The recorder also enforces fencing tokens: it refuses a dial whose epoch is below the highest that it has seen for
+// the resource.
 package recorder

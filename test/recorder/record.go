@@ -7,45 +7,45 @@ import (
 	"time"
 )
 
-// Conn is one connection as it was seen.
+// Conn is the record of one connection.
 type Conn struct {
 	Resource string    `json:"resource"`
 	Epoch    int64     `json:"epoch"`
-	Opened   time.Time `json:"opened"`          // when its request had come
-	Closed   time.Time `json:"closed,omitzero"` // when its end was seen; zero while it is open
+	Opened   time.Time `json:"opened"`          // when its request arrived
+	Closed   time.Time `json:"closed,omitzero"` // when its close was seen; zero while it is open
 	Received int64     `json:"received"`        // bytes after the handshake
 }
 
-// Open tells whether the connection is open.
+// Open reports whether the connection is open.
 func (c Conn) Open() bool { return c.Closed.IsZero() }
 
 // Overlap is two connections that were open for one resource at the same moment.
 type Overlap struct {
-	Older Conn `json:"older"` // as it was when the newer one came
+	Older Conn `json:"older"` // as it was when the newer one arrived
 	Newer Conn `json:"newer"`
 }
 
-// Record is all that was seen up to a moment.
+// Record is a snapshot of everything that the recorder has seen.
 type Record struct {
-	Open int `json:"open"` // connections
+	Open int `json:"open"` // open connections
 	Held int `json:"held"` // resources with a connection
-	Ever int `json:"ever"` // connections that there were
+	Ever int `json:"ever"` // connections in total
 
 	Conns    []Conn    `json:"conns"` // in the order in which they were opened
 	Overlaps []Overlap `json:"overlaps"`
 	Stale    []Conn    `json:"stale"`    // dials whose epoch was below the highest seen; they were refused
-	Repeated []Conn    `json:"repeated"` // dials whose epoch had been seen, though it was not the recorder that hung up
+	Repeated []Conn    `json:"repeated"` // dials that reused an epoch, except after HangUp
 	Unfenced int       `json:"unfenced"` // dials without an epoch; they were refused
 }
 
-// Gap is a time in which nobody was connected for a resource.
+// Gap is a period in which a resource had no connection.
 type Gap struct {
 	Resource string
 	From     time.Time
 	Length   time.Duration
 }
 
-// Gaps returns the gaps that ended after a moment, the longest first.
+// Gaps returns the gaps that ended after since, longest first.
 func (r Record) Gaps(since time.Time) []Gap {
 	last := map[string]Conn{}
 	var gaps []Gap
@@ -59,7 +59,7 @@ func (r Record) Gaps(since time.Time) []Gap {
 	return gaps
 }
 
-// Since returns the connections that were opened after a moment.
+// Since returns the connections that were opened after at.
 func (r Record) Since(at time.Time) []Conn {
 	return slices.DeleteFunc(slices.Clone(r.Conns), func(c Conn) bool { return !c.Opened.After(at) })
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/drm-cluster/drm/internal/tcp"
 )
 
-// fenceHeader is spelt out: a third party knows drm by what it sends, not by its source.
+// fenceHeader repeats drm's constant on purpose, so that a change of the wire format fails the tests.
 const fenceHeader = "drm-fence"
 
 // Server is a running recorder. Its methods may be called concurrently.
@@ -33,7 +33,7 @@ type Server struct {
 	server  http.Server
 	group   sync.WaitGroup
 
-	isOpenAtClient func(client netip.AddrPort) (open bool) // nil: our own kernel's word is enough
+	isOpenAtClient func(client netip.AddrPort) (open bool) // set by Ask; may be nil
 
 	mu        sync.Mutex
 	changed   chan struct{} // closed and replaced with every change
@@ -43,19 +43,19 @@ type Server struct {
 	resources map[string]*resource
 }
 
-// resource is what is remembered of one.
+// resource is the recorder's state for one resource.
 type resource struct {
 	highest int64 // epoch
 	open    []*conn
 	last    *conn
 }
 
-// conn is a Conn while it is open; the server's mutex guards its fields.
+// conn is a Conn with its socket. Server.mu guards its fields.
 type conn struct {
 	Conn
 	link           *link
-	handshake      int64 // bytes
-	closedByServer bool  // the recorder hung up
+	handshake      int64 // size of the handshake in bytes
+	closedByServer bool  // set by HangUp
 
 	writeMu sync.Mutex
 	ws      *websocket.Conn
@@ -74,11 +74,11 @@ func Start(ip string) (*Server, error) {
 	mux.HandleFunc("GET /collect", serveCollect)
 	mux.HandleFunc("GET /wait", s.serveWait)
 	s.server = http.Server{Handler: mux, ConnContext: withLink, ReadHeaderTimeout: time.Minute}
-	s.group.Go(func() { _ = s.server.Serve(listener{l}) }) // it ends with Close
+	s.group.Go(func() { _ = s.server.Serve(listener{l}) }) // returns on Close
 	return s, nil
 }
 
-// Close ends all connections and joins all goroutines.
+// Close closes all connections and waits for all goroutines.
 func (s *Server) Close() {
 	s.mu.Lock()
 	s.closed = true
@@ -88,13 +88,13 @@ func (s *Server) Close() {
 	s.group.Wait()
 }
 
-// Address returns where the recorder listens.
+// Address returns the address on which the recorder listens.
 func (s *Server) Address() string { return s.address }
 
-// URL returns what to connect to for a resource.
+// URL returns the websocket URL for a resource.
 func (s *Server) URL(resource string) string { return URL(s.address, resource) }
 
-// URL returns what to connect to for a resource on the recorder that listens on an address.
+// URL returns the websocket URL for a resource on the recorder at address.
 func URL(address, resource string) string { return "ws://" + address + "/hold/" + resource }
 
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
@@ -115,12 +115,12 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	upgrader := websocket.Upgrader{ReadBufferSize: 512, WriteBufferSize: 512}
 	ws, err := upgrader.Upgrade(w, r, nil)
 	if err != nil {
-		return // Upgrade has answered
+		return // Upgrade has sent the response
 	}
 	defer ws.Close()
-	// The library hangs up when a pong takes it a second, as one may on a busy machine.
+	// The default handler closes the connection if a pong takes a second, which can happen on a busy machine.
 	ws.SetPingHandler(func(text string) error {
-		_ = ws.WriteControl(websocket.PongMessage, []byte(text), time.Now().Add(time.Minute)) // the reader sees the end
+		_ = ws.WriteControl(websocket.PongMessage, []byte(text), time.Now().Add(time.Minute)) // the reader sees any failure
 		return nil
 	})
 	s.update(func() { c.ws = ws })
@@ -128,16 +128,17 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		if _, _, err := ws.NextReader(); err != nil {
 			return
 		}
-		s.update(func() {}) // what came is counted by the link
+		s.update(func() {}) // wake waiters; the link has counted the bytes
 	}
 }
 
-// admit judges a dial and takes it up, unless it is to be refused.
+// admit records a new connection, along with any overlap or repeated epoch. It returns false if the dial must be
+// refused.
 func (s *Server) admit(c *conn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed || !c.link.isEstablished() {
-		return false // a dial that was given up before it was looked at proves nothing
+		return false // an abandoned dial proves nothing
 	}
 	defer s.notify()
 	res := s.resources[c.Resource]
@@ -154,7 +155,7 @@ func (s *Server) admit(c *conn) bool {
 		if s.isAlive(other) {
 			s.record.Overlaps = append(s.record.Overlaps, Overlap{Older: other.snapshot(), Newer: c.Conn})
 		} else if other.Open() {
-			other.Closed = c.Opened // at the latest; its reader has not had its turn yet
+			other.Closed = c.Opened // at the latest; its reader has not run yet
 		}
 	}
 	if c.Epoch == res.highest && !res.last.closedByServer {
@@ -191,7 +192,7 @@ func (s *Server) unregister(c *conn) {
 	})
 }
 
-// update changes what is guarded by the mutex, and tells those who wait for it.
+// update calls f with s.mu held, and then wakes the waiters.
 func (s *Server) update(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,14 +205,14 @@ func (s *Server) notify() {
 	s.changed = make(chan struct{})
 }
 
-// snapshot returns the connection as of now.
+// snapshot returns the connection's record with the current byte count.
 func (c *conn) snapshot() Conn {
 	seen := c.Conn
 	seen.Received = c.link.received.Load() - c.handshake
 	return seen
 }
 
-// Record returns all that was seen so far.
+// Record returns everything seen so far.
 func (s *Server) Record() Record {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -227,10 +228,10 @@ func (s *Server) fullRecord() Record {
 	return r
 }
 
-// errNotReached tells what was there instead of what was waited for.
-var errNotReached = errors.New("it did not come to that")
+// errNotReached is wrapped by Wait when its context ends first.
+var errNotReached = errors.New("condition not reached")
 
-// Wait returns once cond holds; it is asked after every change, with a Record whose Conns are left out.
+// Wait waits until cond returns true. It calls cond after every change, with a Record that has no Conns.
 func (s *Server) Wait(ctx context.Context, cond func(Record) bool) error {
 	for {
 		s.mu.Lock()
@@ -247,24 +248,24 @@ func (s *Server) Wait(ctx context.Context, cond func(Record) bool) error {
 	}
 }
 
-// WaitFull is Wait with the whole Record: dearer, for conditions on single connections.
+// WaitFull is like Wait, but the Record includes Conns, which costs more.
 func (s *Server) WaitFull(ctx context.Context, cond func(Record) bool) error {
 	return s.Wait(ctx, func(Record) bool { return cond(s.Record()) })
 }
 
-// HangUp closes the connections that which says, as a server does that restarts.
+// HangUp closes the connections for which the predicate returns true, as a restarting server would.
 func (s *Server) HangUp(which func(Conn) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.conns {
 		if c.Open() && which(c.Conn) {
 			c.closedByServer = true
-			_ = c.link.Close() // its reader sees the end
+			_ = c.link.Close() // its reader records the close
 		}
 	}
 }
 
-// Send sends a text message and a ping on every open connection: both want something done at the other side.
+// Send sends a text message and a ping on every open connection, to provoke a reaction from the client.
 func (s *Server) Send(text string) {
 	s.mu.Lock()
 	var open []*conn
@@ -284,13 +285,12 @@ func (c *conn) send(text string) {
 	defer c.writeMu.Unlock()
 	soon := time.Now().Add(time.Second)
 	_ = c.ws.SetWriteDeadline(soon)
-	// A connection that can't be written to is seen to end by its reader.
+	// The reader sees any failure.
 	_ = c.ws.WriteMessage(websocket.TextMessage, []byte(text))
 	_ = c.ws.WriteControl(websocket.PingMessage, []byte(strings.Repeat("?", 4)), soon)
 }
 
-// Secure listens with TLS as well, on a free port of the same address, which it returns. The authority that vouches for
-// the certificate is written to a file.
+// Secure adds a TLS listener on the same IP and returns its address. It writes the CA certificate to caFile.
 func (s *Server) Secure(caFile string) (address string, err error) {
 	ip, _, err := net.SplitHostPort(s.address)
 	if err != nil {
@@ -300,28 +300,28 @@ func (s *Server) Secure(caFile string) (address string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("listen with TLS: %w", err)
 	}
-	donor := httptest.NewTLSServer(nil) // the standard library has a certificate for tests
+	donor := httptest.NewTLSServer(nil) // only for its test certificate
 	defer donor.Close()
 	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: donor.Certificate().Raw})
 	if err := os.WriteFile(caFile, text, 0o600); err != nil {
 		return "", errors.Join(fmt.Errorf("listen with TLS: %w", err), l.Close())
 	}
 	config := &tls.Config{Certificates: donor.TLS.Certificates, NextProtos: []string{"http/1.1"}}
-	s.group.Go(func() { _ = s.server.Serve(tls.NewListener(listener{l}, config)) }) // it ends with Close
+	s.group.Go(func() { _ = s.server.Serve(tls.NewListener(listener{l}, config)) }) // returns on Close
 	return l.Addr().String(), nil
 }
 
-// Ask has the other side's kernel asked too whether it has a connection open that ours has: when packets are lost, ours
-// does not learn of an end. To be called before anything connects.
+// Ask sets a callback that reports whether a connection is open in the client's kernel. When packets are dropped, our
+// kernel doesn't learn of a close. Call Ask before any client connects.
 func (s *Server) Ask(isOpen func(client netip.AddrPort) (open bool)) { s.isOpenAtClient = isOpen }
 
-// isAlive tells whether both sides have a connection open, now.
+// isAlive reports whether c is open at both ends.
 func (s *Server) isAlive(c *conn) bool {
 	return c.link.isEstablished() && (s.isOpenAtClient == nil || s.isOpenAtClient(c.link.clientAddr()))
 }
 
-// Alive returns the connections that both sides have open, now; a Record may still show one whose end was lost on the
-// way.
+// Alive returns the connections that are open at both ends. A Record may also show connections whose close was lost in
+// transit.
 func (s *Server) Alive() []Conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -336,7 +336,7 @@ func (s *Server) Alive() []Conn {
 	return all
 }
 
-// link is a TCP connection that counts what it received and can say whether the other side has closed it.
+// link is a TCP connection that counts the bytes received.
 type link struct {
 	*net.TCPConn
 	received atomic.Int64
@@ -349,13 +349,13 @@ func (l *link) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// isEstablished tells whether both sides still have the connection open.
+// isEstablished reports whether neither side has closed the connection, according to our kernel.
 func (l *link) isEstablished() bool { return tcp.Established(l.TCPConn) }
 
-// clientAddr is the other side's address.
+// clientAddr returns the remote address.
 func (l *link) clientAddr() netip.AddrPort { return l.RemoteAddr().(*net.TCPAddr).AddrPort() }
 
-// listener makes links of what it accepts.
+// listener wraps each accepted connection in a link.
 type listener struct{ *net.TCPListener }
 
 // Accept implements net.Listener.
@@ -369,7 +369,7 @@ func (l listener) Accept() (net.Conn, error) {
 
 type linkKey struct{}
 
-// withLink lets a handler find the link that a request came on.
+// withLink stores a connection's link in the context of its requests.
 func withLink(ctx context.Context, conn net.Conn) context.Context {
 	if secured, ok := conn.(*tls.Conn); ok {
 		conn = secured.NetConn()

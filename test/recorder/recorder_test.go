@@ -63,7 +63,7 @@ func TestSecondConnectionIsAnOverlap(t *testing.T) {
 	}
 }
 
-// A clean hand-off must never look like an overlap, however late the recorder's own goroutines are.
+// A clean hand-off never looks like an overlap, even if the recorder's goroutines are delayed.
 func TestHandOffIsNoOverlap(t *testing.T) {
 	s := start(t)
 	for epoch := int64(1); epoch <= 200; epoch++ {
@@ -133,7 +133,7 @@ func TestCountsBytesAndWaits(t *testing.T) {
 	}
 }
 
-// Connections by TLS are recorded as the others are.
+// TLS connections are recorded like plain ones.
 func TestSecure(t *testing.T) {
 	s := start(t)
 	authority := filepath.Join(t.TempDir(), "ca.crt")

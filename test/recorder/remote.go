@@ -14,7 +14,7 @@ import (
 
 func (s *Server) serveRecord(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(s.Record()) // who asked may be gone
+	_ = json.NewEncoder(w).Encode(s.Record()) // the client may be gone
 }
 
 func serveCollect(w http.ResponseWriter, _ *http.Request) {
@@ -22,8 +22,7 @@ func serveCollect(w http.ResponseWriter, _ *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// serveWait answers once as many resources are held as the request says, by as many connections, and there have been
-// as many connections as it says.
+// serveWait responds once "held" resources have one connection each, and there have been at least "ever" connections.
 func (s *Server) serveWait(w http.ResponseWriter, r *http.Request) {
 	held, err := strconv.Atoi(r.FormValue("held"))
 	ever, err2 := strconv.Atoi(r.FormValue("ever"))
@@ -33,15 +32,15 @@ func (s *Server) serveWait(w http.ResponseWriter, r *http.Request) {
 	}
 	err = s.Wait(r.Context(), func(r Record) bool { return r.Held == held && r.Open == held && r.Ever >= ever })
 	if err != nil {
-		return // who asked is gone
+		return // the client is gone
 	}
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// Remote is a recorder in another process.
+// Remote is the client of a recorder in another process.
 type Remote struct{ Address string }
 
-// Record returns all that was seen so far.
+// Record returns everything seen so far.
 func (r Remote) Record(ctx context.Context) (Record, error) {
 	var record Record
 	response, err := r.get(ctx, "/record")
@@ -55,14 +54,14 @@ func (r Remote) Record(ctx context.Context) (Record, error) {
 	return record, nil
 }
 
-// Wait returns once that many resources are held, each by one connection, and there have been so many connections: one
-// that is dead may not have been noticed yet, so only its successor proves that it was replaced.
+// Wait waits until held resources have one connection each, and there have been at least ever connections in total. A
+// dead connection may not have been noticed yet, so only the total proves that it was replaced.
 func (r Remote) Wait(ctx context.Context, held, ever int) error {
 	return r.call(ctx, fmt.Sprintf("/wait?held=%d&ever=%d", held, ever))
 }
 
-// Collect has the recorder collect its garbage now. With thousands of connections that takes a tenth of a second, which
-// would fall into one measurement and not into the next.
+// Collect makes the recorder run a garbage collection. With thousands of connections one takes 100 ms, which would
+// distort a measurement.
 func (r Remote) Collect(ctx context.Context) error { return r.call(ctx, "/collect") }
 
 func (r Remote) call(ctx context.Context, path string) error {
@@ -76,15 +75,15 @@ func (r Remote) call(ctx context.Context, path string) error {
 func (r Remote) get(ctx context.Context, path string) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.Address+path, nil)
 	if err != nil {
-		return nil, fmt.Errorf("ask recorder: %w", err)
+		return nil, fmt.Errorf("call recorder: %w", err)
 	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return nil, fmt.Errorf("ask recorder: %w", err)
+		return nil, fmt.Errorf("call recorder: %w", err)
 	}
 	if response.StatusCode >= http.StatusBadRequest {
 		response.Body.Close()
-		return nil, fmt.Errorf("ask recorder: %s", response.Status)
+		return nil, fmt.Errorf("call recorder: %s", response.Status)
 	}
 	return response, nil
 }

@@ -1,4 +1,4 @@
-// Package redistest runs real redis servers, Debian's redis-server, for tests and benchmarks.
+// Package redistest runs real Redis servers (Debian's redis-server) for tests and benchmarks.
 package redistest
 
 import (
@@ -23,15 +23,15 @@ import (
 
 const (
 	program = "redis-server"
-	// startTimeout is for a machine on which many tests run at once.
+	// startTimeout allows for a machine that runs many tests concurrently.
 	startTimeout = time.Minute
 )
 
-// guardScript runs the server and ends it when its own standard input ends: however the starting process ends, no server
-// is left.
+// guardScript runs the server and kills it when the script's standard input is closed, so no server outlives the test
+// process.
 const guardScript = `"$@" </dev/null >/dev/null & echo $!; cat >/dev/null; kill -9 $!; wait $!`
 
-// Process is a redis server as a process. Its methods are for one goroutine at a time.
+// Process is a Redis server process. It is not safe for concurrent use.
 type Process struct {
 	Addr string // 127.0.0.1:port, the same after Restart
 
@@ -42,17 +42,17 @@ type Process struct {
 	pid   int
 }
 
-// Run starts a server that keeps its files in dir, and returns when it answers. args are added to the command line,
-// such as --appendonly yes; a first one that is a path is its configuration file.
+// Run starts a server with its files in dir, and waits until it responds. args are additional arguments, such as
+// --appendonly yes. The first may be the path of a configuration file.
 func Run(dir string, args ...string) (*Process, error) {
-	addr, _, err := ports.Reserve("127.0.0.1") // until this process ends: the server may be started again
+	addr, _, err := ports.Reserve("127.0.0.1") // never released, because the server may restart
 	if err != nil {
 		return nil, err
 	}
 	return RunAt(addr, dir, args...)
 }
 
-// RunAt does as Run, at an address that the test can't choose freely.
+// RunAt is like Run, but listens on addr.
 func RunAt(addr, dir string, args ...string) (*Process, error) {
 	p := &Process{Addr: addr, dir: dir, args: args}
 	if err := p.Restart(); err != nil {
@@ -62,7 +62,7 @@ func RunAt(addr, dir string, args ...string) (*Process, error) {
 	return p, nil
 }
 
-// Launch starts a killed server again, on the port and the files that it had, without waiting until it answers.
+// Launch starts a killed server with its previous port and files. It doesn't wait until the server responds.
 func (p *Process) Launch() error {
 	_, port, err := net.SplitHostPort(p.Addr)
 	if err != nil {
@@ -92,7 +92,8 @@ func (p *Process) Launch() error {
 	return err
 }
 
-// Restart does as Launch and returns when the server has loaded its data and answers, be it that it wants a password.
+// Restart is like Launch, but waits until the server has loaded its data and responds. An authentication error counts
+// as a response.
 func (p *Process) Restart() error {
 	if err := p.Launch(); err != nil {
 		return err
@@ -118,7 +119,7 @@ func (p *Process) Restart() error {
 
 func (p *Process) log() string { return filepath.Join(p.dir, "log") }
 
-// Do sends one command on a connection of its own.
+// Do sends one command on a new connection.
 func (p *Process) Do(command string, args ...any) (any, error) {
 	conn, err := redis.Dial("tcp", p.Addr, redis.DialConnectTimeout(startTimeout), redis.DialReadTimeout(startTimeout))
 	if err != nil {
@@ -128,18 +129,18 @@ func (p *Process) Do(command string, args ...any) (any, error) {
 	return conn.Do(command, args...)
 }
 
-// Kill ends the server with SIGKILL and returns when it has ended. Killing a killed one does nothing.
+// Kill sends SIGKILL to the server and waits for it to exit. It does nothing if the server is not running.
 func (p *Process) Kill() {
 	if p.cmd == nil {
 		return
 	}
 	_ = p.stdin.Close()
-	_ = p.cmd.Wait() // it was killed: the exit status says nothing more
+	_ = p.cmd.Wait() // the exit status of a killed process is irrelevant
 	p.cmd = nil
 }
 
-// Stop freezes the server: its connections stay open and nothing answers.
+// Stop freezes the server with SIGSTOP. Its connections stay open, but it doesn't respond.
 func (p *Process) Stop() error { return syscall.Kill(p.pid, syscall.SIGSTOP) }
 
-// Cont lets a frozen server go on.
+// Cont resumes a frozen server.
 func (p *Process) Cont() error { return syscall.Kill(p.pid, syscall.SIGCONT) }

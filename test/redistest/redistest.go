@@ -21,8 +21,7 @@ type Server struct {
 	t testing.TB
 }
 
-// Start runs a server until the test ends. Without redis-server on this machine the test is skipped, but where CI=true,
-// which promises that nothing is left out.
+// Start runs a server until the test ends. If redis-server is not installed, it skips the test, or fails it if CI=true.
 func Start(t testing.TB, args ...string) *Server {
 	t.Helper()
 	if _, err := exec.LookPath(program); err != nil {
@@ -39,7 +38,7 @@ func Start(t testing.TB, args ...string) *Server {
 	return &Server{Process: p, t: t}
 }
 
-// URL is that of the server.
+// URL returns the server's redis:// URL.
 func (s *Server) URL() string { return "redis://" + s.Addr }
 
 // Do sends a command, which must succeed.
@@ -52,7 +51,7 @@ func (s *Server) Do(command string, args ...any) any {
 	return reply
 }
 
-// Restart starts the killed server again, and returns when it answers.
+// Restart starts the killed server, and waits until it responds.
 func (s *Server) Restart() {
 	s.t.Helper()
 	if err := s.Process.Restart(); err != nil {
@@ -68,7 +67,7 @@ func (s *Server) Stop() {
 	}
 }
 
-// Cont lets the frozen server go on.
+// Cont resumes the frozen server.
 func (s *Server) Cont() {
 	s.t.Helper()
 	if err := s.Process.Cont(); err != nil {
@@ -76,14 +75,14 @@ func (s *Server) Cont() {
 	}
 }
 
-// TLSServer is a server that also listens for TLS, and wants a certificate of every client there.
+// TLSServer is a server with an additional TLS port, which requires client certificates.
 type TLSServer struct {
 	*Server
 	TLSAddr string
 }
 
-// StartTLS runs a server until the test ends that has a certificate, and takes those of an authority, all by their
-// files.
+// StartTLS runs a TLSServer until the test ends. ca, cert and key are the paths of the clients' CA, and of the server's
+// certificate and key.
 func StartTLS(t testing.TB, ca, cert, key string) *TLSServer {
 	t.Helper()
 	addr := ports.Take(t, "127.0.0.1")
@@ -95,7 +94,7 @@ func StartTLS(t testing.TB, ca, cert, key string) *TLSServer {
 	return &TLSServer{Server: s, TLSAddr: addr}
 }
 
-// Follow makes the server a replica of another, and returns when it has copied its data.
+// Follow makes the server a replica of master, and waits until it has synchronized.
 func (s *Server) Follow(master *Server) {
 	s.t.Helper()
 	host, port, err := net.SplitHostPort(master.Addr)
@@ -109,7 +108,7 @@ func (s *Server) Follow(master *Server) {
 	})
 }
 
-// Until waits for what nothing tells of: it asks again and again.
+// Until polls reached until it returns true, and fails the test after startTimeout.
 func (s *Server) Until(what string, reached func() bool) {
 	s.t.Helper()
 	again := time.NewTicker(10 * time.Millisecond)
@@ -119,13 +118,12 @@ func (s *Server) Until(what string, reached func() bool) {
 		select {
 		case <-again.C:
 		case <-late:
-			s.t.Fatalf("%s: it has not come to that within %s", what, startTimeout)
+			s.t.Fatalf("%s: not reached within %s", what, startTimeout)
 		}
 	}
 }
 
-// StartSentinel runs a sentinel until the test ends that watches a master under a name, and takes 200 ms of silence for
-// its end.
+// StartSentinel runs a sentinel until the test ends. It monitors master under name, and considers it down after 200 ms.
 func StartSentinel(t testing.TB, name string, master *Server) *Server {
 	t.Helper()
 	host, port, err := net.SplitHostPort(master.Addr)
@@ -173,9 +171,9 @@ func StartCluster(t testing.TB) (first, second *Server) {
 	return first, second
 }
 
-// MoveSlot begins to move a slot of a cluster, as redis-cli does: a key in it is then moved by MoveKey, and done gives
-// the slot to its new server. Without such a beginning both may say for ever that the other has it: only a slot that is
-// awaited comes with an epoch that counts.
+// MoveSlot starts migrating a cluster slot, as redis-cli does. Move its keys with MoveKey, then call done to assign the
+// slot to its new server. The IMPORTING step is required: it bumps the new owner's epoch, and without that each server
+// may redirect to the other forever.
 func MoveSlot(slot any, from, to *Server) (done func()) {
 	from.t.Helper()
 	here, there := from.Do("CLUSTER", "MYID"), to.Do("CLUSTER", "MYID")
@@ -189,7 +187,7 @@ func MoveSlot(slot any, from, to *Server) (done func()) {
 	}
 }
 
-// MoveKey moves a key to the server that awaits its slot.
+// MoveKey moves a key to the server that is importing its slot.
 func (s *Server) MoveKey(key string, to *Server) {
 	s.t.Helper()
 	host, port, err := net.SplitHostPort(to.Addr)

@@ -1,4 +1,4 @@
-// Package spectest compares what the docs say of a kind's spec with the type that reads it.
+// Package spectest checks the documentation of a kind's spec against the type that parses it.
 package spectest
 
 import (
@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// Page is a page of the docs, with its examples in JSON. Fields that a table leaves to another page are in the example
-// before that table, as the other page has them.
+// Page is a documentation page and its JSON examples. If a table refers to another page for some fields, their values
+// from that page are merged into the example before the table.
 type Page struct {
 	Text     string
 	Examples []string
@@ -23,7 +23,7 @@ type Page struct {
 
 var (
 	example = regexp.MustCompile("(?s)```json\n(.*?)```")
-	// seeAlsoRow is a row such as "| `auth`, `tls` | see [common fields](README.md#common-fields) |".
+	// seeAlsoRow matches a row such as "| `auth`, `tls` | see [common fields](README.md#common-fields) |".
 	seeAlsoRow = regexp.MustCompile("(?m)^\\| (`[^|]*`) \\| see \\[[^]]*\\]\\(([^)#]+)[^)]*\\) \\|$")
 	quoted     = regexp.MustCompile("`(\\w+)`")
 )
@@ -34,7 +34,7 @@ func Read(t *testing.T, kind string) Page {
 	return ReadPage(t, filepath.Join(docsDir(t), "kinds", kind+".md"))
 }
 
-// ReadSinks reads the page on sinks. Its first example has what all sinks share, and the others have it too.
+// ReadSinks reads the page on sinks. Its first example holds the common fields, and is merged into the others.
 func ReadSinks(t *testing.T) Page {
 	t.Helper()
 	p := ReadPage(t, filepath.Join(docsDir(t), "sinks.md"))
@@ -46,7 +46,7 @@ func ReadSinks(t *testing.T) Page {
 	return p
 }
 
-// ReadPage reads any page.
+// ReadPage reads the page at path.
 func ReadPage(t *testing.T, path string) Page {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -77,7 +77,7 @@ func ReadPage(t *testing.T, path string) Page {
 	return p
 }
 
-// docsDir finds the directory from whichever package is tested.
+// docsDir returns the path of docs/, relative to the package under test.
 func docsDir(t *testing.T) string {
 	t.Helper()
 	for dir := ".."; len(dir) < 20; dir += "/.." {
@@ -97,7 +97,7 @@ func parseObject(t *testing.T, text string) (o map[string]any) {
 	return o
 }
 
-// addMissingFields returns an object with further members. Those that it has stay as they are.
+// addMissingFields returns the JSON object text, extended by the fields of more that it lacks.
 func addMissingFields(t *testing.T, text string, more map[string]any) string {
 	t.Helper()
 	o := parseObject(t, text)
@@ -113,8 +113,8 @@ func addMissingFields(t *testing.T, text string, more map[string]any) string {
 	return string(all)
 }
 
-// ShowsDefaults expects the first example of a page to say the same as a spec with nothing but what has no default, and
-// the examples together to have every field of S.
+// ShowsDefaults checks that the page's first example parses to the same value as minimal, a spec with only the required
+// fields, and that the examples cover every field of S.
 func ShowsDefaults[S any](t *testing.T, p Page, read func([]byte) (*S, error), minimal string) {
 	t.Helper()
 	shown, err := read([]byte(p.Examples[0]))
@@ -132,7 +132,7 @@ func ShowsDefaults[S any](t *testing.T, p Page, read func([]byte) (*S, error), m
 	p.Names(t, reflect.TypeFor[S]())
 }
 
-// Names expects the examples of a page to have every field of a type.
+// Names checks that the page's examples cover every JSON field of a type.
 func (p Page) Names(t *testing.T, of reflect.Type) {
 	t.Helper()
 	for _, name := range jsonFieldNames(of) {
@@ -142,7 +142,7 @@ func (p Page) Names(t *testing.T, of reflect.Type) {
 	}
 }
 
-// States expects the page to have a row for each state.
+// States checks that the page has a table row for each state.
 func (p Page) States(t *testing.T, states ...string) {
 	t.Helper()
 	for _, state := range states {
@@ -152,7 +152,7 @@ func (p Page) States(t *testing.T, states ...string) {
 	}
 }
 
-// jsonFieldNames lists the names of a struct's fields in JSON, and those of the structs in it.
+// jsonFieldNames returns the JSON names of a struct's fields, including those of nested structs.
 func jsonFieldNames(of reflect.Type) (all []string) {
 	for of.Kind() == reflect.Slice || of.Kind() == reflect.Pointer {
 		of = of.Elem()

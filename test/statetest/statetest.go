@@ -1,4 +1,4 @@
-// Package statetest gives tests of resources a place to keep their state: a store on a real etcd, and a book on it.
+// Package statetest provides a state.Book on a real etcd for the tests of resources.
 package statetest
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// Open opens a store, and a book on it, until the test ends.
+// Open opens a store and runs a state.Book on it until the test ends.
 func Open(t testing.TB, c lease.Config) (*lease.Store, *state.Book) {
 	t.Helper()
 	store, err := lease.Open(c)
@@ -31,7 +31,7 @@ func Open(t testing.TB, c lease.Config) (*lease.Store, *state.Book) {
 	return store, book
 }
 
-// Put writes keys together, each followed by its value, and returns their revision; "" deletes.
+// Put writes alternating keys and values in one commit, and returns its revision. An empty value deletes the key.
 func Put(t testing.TB, store *lease.Store, pairs ...string) int64 {
 	t.Helper()
 	var ops []cluster.Op

@@ -1,5 +1,6 @@
-// Command contender takes locks until its standard input ends, and prints when it enters and leaves each: see locks.go.
-// Its arguments are its id, the TTL, a lock that it keeps for as long as it can, and a lock that it keeps briefly.
+// Command contender takes locks until its standard input is closed, and prints each acquisition and release (see
+// locks.go). Its arguments are its node ID, the TTL, a lock to hold for as long as possible, and a lock to hold
+// briefly.
 package main
 
 import (
