@@ -3,14 +3,25 @@
 package integration
 
 import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
 	"fmt"
+	"net/http"
+	"os/exec"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/recorder"
 )
 
 // revoke revokes a lease as "etcdctl lease revoke" does.
@@ -123,4 +134,162 @@ func (w *world) state(asked, about string) string {
 		}
 	}
 	return ""
+}
+
+// A machine that is lost is handed resources until that is noticed. A drain must not take them for running.
+func TestDrainOntoALostMachine(t *testing.T) {
+	t.Parallel()
+	w := onEtcd(t, 1, 3, noExpiry)
+	w.must(w.Put(w.ctx, "cordons/n2", ""))
+	w.start("n2").Lose()
+	w.must(w.Delete(w.ctx, "cordons/n2"))
+	ctx, cancel := context.WithTimeout(w.ctx, within)
+	defer cancel()
+	drain := exec.CommandContext(ctx, program, "drain", "n1", "--endpoints="+w.Client.Endpoints()[0])
+	progress, err := drain.StderrPipe()
+	w.must(err)
+	w.must(drain.Start())
+	waits := false
+	for lines := bufio.NewScanner(progress); !waits && lines.Scan(); {
+		waits = strings.Contains(lines.Text(), "no recent lease renewal from n2")
+	}
+	_ = drain.Process.Kill()
+	if err := drain.Wait(); !waits {
+		t.Errorf("the drain has not waited for a live holder: %v", err)
+	}
+}
+
+func TestLocksAreListed(t *testing.T) {
+	t.Parallel()
+	w := onEtcd(t, 1, 1)
+	var listed struct{ Items []control.Lock }
+	for waiters, id := range []string{"first", "second", "third"} {
+		node, err := drm.Open(w.ctx, drm.Options{ID: id, Endpoints: w.Client.Endpoints(), TTL: time.Hour})
+		w.must(err)
+		defer node.Close()
+		go func() {
+			_ = node.Lock(w.ctx, "migrate", func(ctx context.Context, _ int64) error { <-ctx.Done(); return nil })
+		}()
+		w.eventually("the API lists "+id, func() (bool, string) {
+			w.must(w.node(0).Get(w.ctx, "/v1/locks", &listed))
+			return len(listed.Items) == 1 && len(listed.Items[0].Waiters) == waiters, "it is missing"
+		})
+	}
+	if lock := listed.Items[0]; lock.Name != "migrate" || lock.Holder.Node != "first" || lock.Waiters[1].Node != "third" {
+		t.Errorf("the API lists %+v", lock)
+	}
+	for _, args := range []string{"get", "get locks", "get lock/migrate"} {
+		out, code := w.operate(strings.Fields(args)...)
+		if code != 0 || !regexp.MustCompile(`(?m)^LOCK +HOLDER +ASKED +WAITERS\nmigrate +first +.+ second, third$`).MatchString(out) {
+			t.Errorf("drm %s: code %d\n%s", args, code, out)
+		}
+	}
+}
+
+// noted waits until the status of a resource is one that is looked for.
+func (w *world) noted(id string, want func(cluster.Status) bool) (s cluster.Status) {
+	w.t.Helper()
+	path := "/drm/" + cluster.StatusPath(key(id))
+	answer, err := w.Client.Get(w.ctx, path)
+	w.must(err)
+	changes := w.Client.Watch(w.ctx, path, clientv3.WithRev(answer.Header.Revision+1))
+	read := func(value []byte) bool {
+		s = cluster.Status{}
+		return (len(value) == 0 || json.Unmarshal(value, &s) == nil) && want(s) // nothing once it is deleted
+	}
+	if len(answer.Kvs) == 0 && read(nil) || len(answer.Kvs) > 0 && read(answer.Kvs[0].Value) {
+		return s
+	}
+	for change := range changes {
+		for _, event := range change.Events {
+			if read(event.Kv.Value) {
+				return s
+			}
+		}
+	}
+	w.t.Fatalf("the status of %s is never what it should be; last %+v", id, s)
+	return s
+}
+
+// A resource that waits for its next attempt goes on waiting when its holder is killed, and when it is handed off: the
+// count and the time stay, and nobody dials. An operator's retry ends it at once, on whichever node is asked.
+func TestTroubleIsRemembered(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	w := onEtcd(t, 2, 4)
+	w.put("sick", `{"url": "ws://127.0.0.1:1/", "reconnect": {"initial": "1h", "max": "1h"}}`)
+	first := w.noted("sick", func(s cluster.Status) bool { return s.Attempts == 1 && !s.NextTry.IsZero() })
+	same := func(now cluster.Status) {
+		t.Helper()
+		if now.Attempts != 1 || now.NextTry.Sub(first.NextTry).Abs() > time.Minute || !now.Since.Equal(first.Since) {
+			t.Errorf("the trouble is %+v after %s had it, before that %+v", now, now.Node, first)
+		}
+	}
+	holder := w.node(0)
+	other := w.node(1)
+	if first.Node == other.ID {
+		holder, other = other, holder
+	}
+	holder.Lose()
+	moved := w.noted("sick", func(s cluster.Status) bool { return s.Node == other.ID })
+	same(moved)
+
+	third := w.start("n3")
+	if code, err := other.Leave(w.ctx); err != nil || code != 0 {
+		t.Fatalf("%s left with %d, %v", other.ID, code, err)
+	}
+	same(w.noted("sick", func(s cluster.Status) bool { return s.Node == third.ID }))
+	w.allHeld(4)
+
+	request, err := http.NewRequestWithContext(w.ctx, http.MethodPost,
+		fmt.Sprintf("http://%s/v1/resources/websocket/sick/retry", third.Address), new(bytes.Buffer))
+	w.must(err)
+	answer, err := http.DefaultClient.Do(request)
+	w.must(err)
+	answer.Body.Close()
+	if answer.StatusCode != http.StatusOK {
+		t.Fatalf("retry is answered with %s", answer.Status)
+	}
+	again := w.noted("sick", func(s cluster.Status) bool { return !s.NextTry.Equal(moved.NextTry) && !s.NextTry.IsZero() })
+	if again.Attempts != 1 || again.Since.Equal(first.Since) {
+		t.Errorf("after the retry the trouble is %+v; want it to begin anew", again)
+	}
+	w.put("sick", w.spec("sick", ""))
+	w.wait("it to connect", func(recorder.Record) bool { return len(w.rec.Record().Of("sick")) == 1 })
+	w.noted("sick", func(s cluster.Status) bool { return s.Node == "" })
+}
+
+// Whichever node is asked to send a message, and from the command line too, it goes out once, on the one connection
+// that there is.
+func TestSendThroughAnyNode(t *testing.T) {
+	t.Parallel()
+	w := onEtcd(t, 3, 0)
+	w.ping = time.Hour // pings would count as well
+	w.putResources(0, 1)
+	w.allHeld(1)
+	target := key(resourceID(0)).String()
+	sent := int64(0)
+	expect := func(message string) {
+		t.Helper()
+		sent += int64(len(message)) + 6 // its head and mask
+		w.eventually("a message received", func() (bool, string) {
+			got := int64(0)
+			for _, c := range w.rec.Record().Of(resourceID(0)) {
+				got += c.Received
+			}
+			return got == sent, fmt.Sprintf("%d bytes came, want %d", got, sent)
+		})
+	}
+	for _, n := range w.Nodes() {
+		// The recorder has seen the connection before its node knows that it is open.
+		w.eventually("a message sent by "+n.ID, func() (bool, string) {
+			status, said := w.post(n, "/v1/resources/"+target+"/send", "hello")
+			return status == http.StatusOK, said
+		})
+		expect("hello")
+	}
+	w.says(0, target+": sent by n", "send", target, "from the command line")
+	expect("from the command line")
+	w.says(1, "no resource websocket/other", "send", "websocket/other", "x")
+	w.says(2, "only resources of kind websocket can send", "send", "webhook/shop", "x")
 }

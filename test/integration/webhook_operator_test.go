@@ -3,53 +3,17 @@
 package integration
 
 import (
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
-	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/drm-cluster/drm/resources/trim"
 	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
 )
-
-// operate gives a command of an operator, and returns what it says and its exit code.
-func (w *world) operate(args ...string) (said string, code int) {
-	w.t.Helper()
-	cmd := exec.CommandContext(w.ctx, program, args...)
-	cmd.Env = append(cmd.Environ(), "ETCDCTL_ENDPOINTS="+strings.Join(w.Client.Endpoints(), ","))
-	out, err := cmd.CombinedOutput()
-	exit := (*exec.ExitError)(nil)
-	if err != nil && !errors.As(err, &exit) {
-		w.t.Fatalf("drm %s: %v", strings.Join(args, " "), err)
-	}
-	return string(out), cmd.ProcessState.ExitCode()
-}
-
-// says expects of a command that it says something, and ends with a code.
-func (w *world) says(code int, text string, args ...string) {
-	w.t.Helper()
-	if said, got := w.operate(args...); got != code || !strings.Contains(said, text) {
-		w.t.Fatalf("drm %s: code %d: %s\nwant code %d, and %q", strings.Join(args, " "), got, said, code, text)
-	}
-}
-
-// post posts to a node's API, and returns the status and the answer.
-func (w *world) post(n *fleet.Node, path, body string) (status int, answer string) {
-	w.t.Helper()
-	request, err := http.NewRequestWithContext(w.ctx, http.MethodPost, "http://"+n.Address+path, strings.NewReader(body))
-	w.must(err)
-	response, err := http.DefaultClient.Do(request)
-	w.must(err)
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	w.must(err)
-	return response.StatusCode, string(text)
-}
 
 // Operators see what is in doubt and decide about it, from the command line and over HTTP; the holder does it once, and
 // says so.
@@ -135,4 +99,69 @@ func TestRetryEnablesADisabledWebhook(t *testing.T) {
 	if bodies := r.bodies["/gone e1"]; bodies[0] != bodies[1] || !strings.Contains(bodies[0], `"timestamp":"20`) {
 		t.Errorf("the attempts have the bodies %q; want the same, with a timestamp", bodies)
 	}
+}
+
+// A node that holds a webhook provides for its events to go when they are delivered, and for what it has kept to go
+// after it was removed; one that keeps nothing does not.
+func TestNodesKeepTheStoreTidy(t *testing.T) {
+	t.Parallel()
+	w := onEtcd(t, 1, 1)
+	r := newReceiver(t)
+	resource := w.Prefix + "resources/" + trim.Key.String()
+	w.keys("no trimming", resource, func(kv map[string]string) bool {
+		if len(kv) > 0 {
+			t.Errorf("a node that holds a websocket has put %v", kv)
+		}
+		return true
+	})
+	w.webhook("shop", r.URL+"/taken", "effectively_once")
+	w.keys("trimming", resource, func(kv map[string]string) bool { return kv[resource] == string(trim.Default()) })
+	w.must(w.Put(w.ctx, "resources/"+trim.Key.String(), `{"retention":"0s","grace":"0s","every":"1s"}`))
+	for i := range 3 {
+		w.must(w.Put(w.ctx, fmt.Sprintf("topics/t/e%d", i), `{"n":1}`))
+		w.came(r, fmt.Sprintf("/taken e%d", i), 1)
+	}
+	gone := func(kv map[string]string) bool { return len(kv) == 0 }
+	w.keys("no events", w.Prefix+"topics/", gone)
+	w.must(w.Delete(w.ctx, "resources/webhook/shop"))
+	w.keys("nothing of the webhook", w.Prefix+"state/webhook/", gone)
+}
+
+// Publishers are told to wait while no webhook keeps up, and may go on when one does.
+func TestPublishersWaitForWebhooks(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, etcdtest.Start(t).Endpoints())
+	r := newReceiver(t)
+	w.webhook("shop", r.URL+"/slow", "at_least_once")
+	n := w.start(nodeID(0), "--max-backlog=3")
+	publish := func() *http.Response {
+		response, err := http.Post("http://"+n.Address+"/v1/events/t", "application/json", strings.NewReader("{}"))
+		w.must(err)
+		response.Body.Close()
+		return response
+	}
+	full := func(want bool) (tries int) {
+		tick := time.NewTicker(20 * time.Millisecond)
+		defer tick.Stop()
+		for {
+			response := publish()
+			tries++
+			if told := response.StatusCode == http.StatusTooManyRequests; told == want {
+				if told && response.Header.Get("Retry-After") == "" {
+					t.Error("they are not told for how long")
+				}
+				return tries
+			}
+			select {
+			case <-tick.C:
+			case <-w.ctx.Done():
+				t.Fatalf("after %d tries: full is not %v", tries, want)
+			}
+		}
+	}
+	if tries := full(true); tries < 4 {
+		t.Errorf("told to wait at the event number %d; 3 may be behind", tries)
+	}
+	close(r.mended)
+	full(false)
 }

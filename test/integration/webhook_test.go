@@ -5,18 +5,24 @@ package integration
 import (
 	"context"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/url"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/natstest"
 )
 
 // came returns once so many POSTs of an event have come to a path.
@@ -261,4 +267,236 @@ func TestLeavingWaitsForAnswers(t *testing.T) {
 	if r.count("/slow e1") != 1 || r.count("/slow e2") != 1 {
 		t.Errorf("%d and %d POSTs; want 1 each", r.count("/slow e1"), r.count("/slow e2"))
 	}
+}
+
+// receiver counts the POSTs that arrive, by path and event, and answers them as its script says.
+type receiver struct {
+	*httptest.Server
+	mu      sync.Mutex
+	posts   map[string]int // "path event", whole requests
+	bodies  map[string][]string
+	fences  map[string][]string
+	off     map[string]time.Time // when an unanswered POST was called off
+	changed chan struct{}
+	mended  chan struct{} // closed: from now on everything is taken
+}
+
+func newReceiver(t *testing.T) *receiver {
+	r := &receiver{posts: map[string]int{}, bodies: map[string][]string{}, fences: map[string][]string{}, off: map[string]time.Time{}, changed: make(chan struct{}), mended: make(chan struct{})}
+	r.Server = httptest.NewServer(r)
+	t.Cleanup(r.Close)
+	t.Cleanup(r.CloseClientConnections)
+	return r
+}
+
+// ServeHTTP implements http.Handler.
+func (r *receiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
+	body, err := io.ReadAll(q.Body)
+	if err != nil {
+		return
+	}
+	name := q.URL.Path + " " + q.Header.Get("Webhook-Id")
+	// What becomes of a POST is decided before it is counted: a test that has seen it may mend the receiver at once.
+	taken := false
+	select {
+	case <-r.mended:
+		taken = true
+	default:
+	}
+	r.note(func() {
+		r.posts[name]++
+		r.bodies[name] = append(r.bodies[name], string(body))
+		r.fences[name] = append(r.fences[name], q.Header.Get("Drm-Fence"))
+	})
+	switch {
+	case taken:
+	case strings.Contains(q.URL.Path, "unanswered"):
+		<-q.Context().Done()
+		r.note(func() { r.off[name] = time.Now() })
+	case strings.Contains(q.URL.Path, "refused"):
+		w.WriteHeader(http.StatusServiceUnavailable)
+	case strings.Contains(q.URL.Path, "gone"):
+		w.WriteHeader(http.StatusGone)
+	case strings.Contains(q.URL.Path, "slow"):
+		select {
+		case <-r.mended:
+		case <-q.Context().Done():
+		}
+	}
+}
+
+func (r *receiver) note(what func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	what()
+	close(r.changed)
+	r.changed = make(chan struct{})
+}
+
+// count returns how many POSTs of an event have come to a path.
+func (r *receiver) count(name string) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.posts[name]
+}
+
+// unanswered puts a webhook of each mode, starts a node, publishes an event, and returns once the node has called them
+// all: none has an answer.
+func (w *world) unanswered(r *receiver) (modes []string) {
+	w.t.Helper()
+	modes = []string{"once", "effectively_once", "at_least_once"}
+	for _, mode := range modes {
+		w.webhook(mode, r.URL+"/"+mode+"/unanswered", mode)
+	}
+	w.start(nodeID(0))
+	w.must(w.Put(w.ctx, "topics/t/e1", `{"n":1}`))
+	for _, mode := range modes {
+		w.came(r, "/"+mode+"/unanswered e1", 1)
+	}
+	close(r.mended) // what comes from now on is taken
+	return modes
+}
+
+// decided returns once the holder after the one that had no answer has gone on: the event is in doubt, or was sent
+// again under a greater fence, as the mode says.
+func (w *world) decided(r *receiver, modes []string) {
+	w.t.Helper()
+	w.must(w.Put(w.ctx, "topics/t/e2", `{"n":2}`))
+	for _, mode := range modes {
+		w.came(r, "/"+mode+"/unanswered e2", 1)
+		w.delivered(mode, "t/e2")
+	}
+	w.came(r, "/at_least_once/unanswered e1", 2)
+	for _, mode := range modes[:2] {
+		w.kept(mode, "doubt/", "~e1")
+		if n := r.count("/" + mode + "/unanswered e1"); n != 1 {
+			w.t.Errorf("%s: %d POSTs; want 1", mode, n)
+		}
+	}
+	for name, fences := range r.fences {
+		last := int64(0)
+		for _, text := range fences {
+			fence, err := strconv.ParseInt(text, 10, 64)
+			if err != nil || fence <= last {
+				w.t.Errorf("%s came with the fences %v", name, fences)
+			}
+			last = fence
+		}
+	}
+}
+
+// A node that stands still in the middle of a POST, for longer than its leases last, is followed by another, whose
+// fence is greater. When it wakes up it sends nothing more.
+func TestAHolderThatSleepsInTheMiddleOfARequest(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	w := newWorld(t, etcdtest.Start(t).Endpoints())
+	r := newReceiver(t)
+	modes := w.unanswered(r)
+	sleeper := w.node(0)
+	w.must(sleeper.Supervisor.Stop(w.ctx))
+	w.must(sleeper.Worker.Stop(w.ctx))
+	w.start(nodeID(1))
+	w.decided(r, modes)
+	sleeper.Supervisor.Cont()
+	sleeper.Worker.Cont()
+	w.woke(sleeper)
+	for _, mode := range modes {
+		want := map[string]int{"at_least_once": 2}[mode]
+		if n := r.count("/" + mode + "/unanswered e1"); n != max(want, 1) {
+			t.Errorf("%s: %d POSTs after it woke up", mode, n)
+		}
+	}
+}
+
+// When etcd can't be reached a POST that has no answer goes on for as long as the node's leases are trusted, and is
+// called off before anybody else could hold the webhook.
+func TestEtcdIsGoneInTheMiddleOfARequest(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	e := etcdtest.Processes(t, 1)
+	w := newWorld(t, e.Endpoints())
+	r := newReceiver(t)
+	modes := w.unanswered(r)
+	at := time.Now()
+	e.Members[0].Stop()
+	w.received(r, "all called off", func() bool { return len(r.off) == len(modes) })
+	for name, off := range r.off {
+		if took := off.Sub(at); took > ttl {
+			t.Errorf("%s was called off after %v; the leases lasted for %v", name, took, ttl)
+		}
+	}
+	e.Members[0].Cont()
+	w.decided(r, modes)
+}
+
+// With events of a stream of NATS the same holds as with topics, at the points where they differ: a holder that is
+// killed while an event is on its way leaves it in doubt, and one that is killed when it is taken, or waits, doesn't
+// send it again too soon or never, whatever the server takes to be unacknowledged.
+func TestKillsWithAStream(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	w := newWorld(t, etcdtest.Start(t).Endpoints())
+	r := newReceiver(t)
+	srv := natstest.Start(t)
+	js := srv.JetStream(t)
+	natstest.Stream(t, js, "EVENTS", "t")
+	publish := func(id string) {
+		_, err := js.Publish(w.ctx, "t", []byte(`{"n":1}`), jetstream.WithMsgID(id))
+		w.must(err)
+	}
+	points := []string{"unanswered", "refused", "taken"}
+	modes := []string{"effectively_once", "at_least_once"}
+	for _, mode := range modes {
+		for _, point := range points {
+			w.streamed(r.URL, mode, point, srv.URL)
+		}
+	}
+	publish("e1")
+	first := w.start(nodeID(0))
+	for _, mode := range modes {
+		for _, point := range points {
+			w.came(r, "/"+mode+"/"+point+" e1", 1)
+		}
+		w.delivered(mode+"-taken", "t/e1")
+		w.kept(mode+"-refused", "waiting/", "~e1")
+	}
+	first.Worker.Kill()
+	w.ended(first.Worker)
+	close(r.mended)
+	publish("e2")
+	w.start(nodeID(1))
+	for _, mode := range modes {
+		for _, point := range points {
+			w.came(r, "/"+mode+"/"+point+" e2", 1)
+		}
+		w.says(0, "1 event", "replay", "webhook/"+mode+"-refused", "--all-waiting")
+		w.came(r, "/"+mode+"/refused e1", 2)
+	}
+	w.kept("effectively_once-unanswered", "doubt/", "~e1")
+	w.came(r, "/at_least_once/unanswered e1", 2)
+	for _, mode := range modes {
+		for _, point := range points {
+			w.delivered(mode+"-"+point, "t/e2")
+			if n := r.count("/" + mode + "/" + point + " e2"); n != 1 {
+				t.Errorf("%s, %s: %d POSTs of e2; want 1", mode, point, n)
+			}
+		}
+		if n := r.count("/" + mode + "/taken e1"); n != 1 {
+			t.Errorf("%s: %d POSTs of what was taken at once; want 1", mode, n)
+		}
+	}
+	if n := r.count("/effectively_once/unanswered e1"); n != 1 {
+		t.Errorf("effectively_once: %d POSTs of what was not answered; want 1", n)
+	}
+}
+
+// streamed puts a webhook that delivers the stream EVENTS to a url.
+func (w *world) streamed(receiver, mode, point, nats string) {
+	w.t.Helper()
+	u, err := url.Parse(receiver)
+	w.must(err)
+	w.must(w.Put(w.ctx, "resources/webhook/"+mode+"-"+point, fmt.Sprintf(`{"url": %q, "source": {"type": "jetstream", "url": %q, "stream": "EVENTS"}, "start": "oldest",
+		"delivery": %q, "timeout": "5m", "connect_timeout": "5m", "retry": {"schedule": %s}, "breaker": {"failures": 0},
+		"network": {"allow_http": true, "ports": [%s]}}`, receiver+"/"+mode+"/"+point, nats, mode, after(point), u.Port())))
 }

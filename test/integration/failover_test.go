@@ -3,13 +3,70 @@
 package integration
 
 import (
+	"os/exec"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/recorder"
 )
+
+const killed = 128 + 9
+
+// The supervisor gives the dead worker's leases back, so nobody waits for a TTL, and ends itself.
+func TestKilledWorker(t *testing.T) {
+	t.Parallel()
+	w := onEtcd(t, 3, 100, noExpiry)
+	victim := w.node(0)
+	lost := w.heldBy(victim.ID)
+	at := time.Now()
+	victim.Worker.Kill()
+	w.reopened(lost, 100, at)
+	w.left(victim, killed)
+	for _, c := range w.rec.Record().Conns {
+		if !c.Open() && c.Closed.Before(at) {
+			t.Errorf("%+v was closed before anything was killed", c)
+		}
+	}
+}
+
+// A worker without its supervisor hands everything off and ends.
+func TestKilledSupervisor(t *testing.T) {
+	t.Parallel()
+	w := onEtcd(t, 3, 100, noExpiry)
+	victim := w.node(0)
+	lost := w.heldBy(victim.ID)
+	at := time.Now()
+	victim.Supervisor.Kill()
+	w.reopened(lost, 100, at)
+	w.ended(victim.Worker)
+}
+
+// When both are gone, as with the loss of a machine, the leases expire.
+func TestKilledWorkerAndSupervisor(t *testing.T) {
+	t.Parallel()
+	w := onEtcd(t, 3, 100)
+	victim := w.node(0)
+	lost := w.heldBy(victim.ID)
+	at := time.Now()
+	victim.Lose()
+	w.reopened(lost, 100, at)
+}
+
+// A node that comes back proves that its earlier life is over, and doesn't wait for the old leases to expire.
+func TestReturnAfterKill(t *testing.T) {
+	t.Parallel()
+	w := onEtcd(t, 1, 20, noExpiry)
+	victim := w.node(0)
+	lost := w.heldBy(victim.ID)
+	at := time.Now()
+	victim.Lose()
+	w.start(victim.ID)
+	w.reopened(lost, 20, at)
+}
 
 const fenced = 70
 
@@ -123,4 +180,23 @@ func (w *world) excuse(r recorder.Record, frozen map[string]recorder.Conn) {
 		}
 	}
 	w.excused = len(r.Overlaps)
+}
+
+// A node whose standard error is a full pipe reconnects, and its supervisor gives its leases back and exits.
+func TestALogThatNobodyReads(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, etcdtest.Start(t).Endpoints(), noExpiry)
+	w.Prepare = func(_ string, cmd *exec.Cmd) { cmd.Stderr = fullPipe(t) }
+	w.populate(1, 5)
+	at := time.Now()
+	w.rec.HangUp(func(recorder.Conn) bool { return true })
+	w.wait("all are open again", func(r recorder.Record) bool { return r.Ever >= 10 && r.Open == 5 })
+	w.redialled = 5
+	w.start("n2")
+	lost := w.heldBy("n1")
+	w.node(0).Worker.Kill()
+	w.reopened(lost, 5, at)
+	if code, err := w.node(0).End(w.ctx); err != nil || code != 128+int(syscall.SIGKILL) {
+		t.Errorf("the supervisor ended with code %d: %v", code, err)
+	}
 }
