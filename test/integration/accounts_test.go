@@ -281,7 +281,7 @@ func TestLinkedAccounts(t *testing.T) {
 	}
 	c := newCloud(t, accounts)
 	t.Cleanup(func() { c.forEachAccount((*account).disconnect) })
-	w := onEtcd(t, 3, 0, noExpiry, "--access-file", access, "--log-level=info")
+	w := newPopulatedWorld(t, 3, 0, noExpiry, "--access-file", access, "--log-level=info")
 	w.linkAccounts(c, token)
 	if t.Failed() {
 		return
@@ -309,13 +309,13 @@ func TestLinkedAccounts(t *testing.T) {
 
 	drained := w.findHolder(revoked.key)
 	c.forEachAccount((*account).sendMessage)
-	w.says(0, drained.ID, "drain", drained.ID)
+	w.expectDrm(0, drained.ID, "drain", drained.ID)
 	w.awaitAccounts(c, "drain", drained.ID, 1)
 
 	c.forEachAccount((*account).expireToken)
 	w.awaitAccounts(c, "token expiry", drained.ID, 2)
 
-	if malformed := w.ask(drained).Malformed; len(malformed) > 0 {
+	if malformed := w.clusterInfo(drained).Malformed; len(malformed) > 0 {
 		t.Errorf("nodes report a key of drm as malformed: %v", malformed[0])
 	}
 	// On a slow machine other accounts take so long to reconnect that they are rightly failing, but never auth_failed.

@@ -45,7 +45,7 @@ func TestCronRunsNoTimeTwiceUnderKills(t *testing.T) {
 	start()
 	for kills, last := 0, int64(0); kills < 4; {
 		pid, due, hangs := 0, int64(0), false
-		w.must(runs.SetReadDeadline(time.Now().Add(within)))
+		w.must(runs.SetReadDeadline(time.Now().Add(waitTimeout)))
 		_, err := fmt.Fscanln(runs, &pid, &due, &hangs)
 		w.must(err)
 		if due <= last {
@@ -75,13 +75,13 @@ func TestSchedulesAreListed(t *testing.T) {
 	defer node.Close()
 	expect := func(args, pattern string) {
 		t.Helper()
-		if out, code := w.operate(strings.Fields(args)...); code != 0 || !regexp.MustCompile(pattern).MatchString(out) {
+		if out, code := w.runDrm(strings.Fields(args)...); code != 0 || !regexp.MustCompile(pattern).MatchString(out) {
 			t.Errorf("drm %s: code %d, want %s in\n%s", args, code, pattern, out)
 		}
 	}
 	for want, result := range map[string]error{"succeeded": nil, "failed: disk full": errors.New("disk full"), "interrupted": context.Canceled} {
 		w.must(w.Put(w.ctx, "schedules/report", `{"due":"2020-01-01T00:00:00Z"}`))
-		ctx, cancel := context.WithTimeout(w.ctx, within)
+		ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 		w.must(node.Cron(ctx, "report", "@yearly", func(context.Context, time.Time) error {
 			expect("get locks", `(?s)LOCK.*report +web.*SCHEDULE.*web +running`)
 			cancel()

@@ -11,8 +11,8 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// quiet checks that no connection was closed or opened since a moment.
-func (w *world) quiet(since time.Time) {
+// expectNoChurn checks that no connection was closed or opened since a moment.
+func (w *world) expectNoChurn(since time.Time) {
 	w.t.Helper()
 	r := w.rec.Record()
 	closed := 0
@@ -26,11 +26,11 @@ func (w *world) quiet(since time.Time) {
 	}
 }
 
-// proveAlive puts more resources and waits until they are held: the nodes have not only gone on, they work.
-func (w *world) proveAlive(from, to int) {
+// expectNewResourcesHeld puts more resources and waits until they are held: the nodes have not only gone on, they work.
+func (w *world) expectNewResourcesHeld(from, to int) {
 	w.t.Helper()
 	w.putResources(from, to)
-	w.allHeld(to)
+	w.awaitAllHeld(to)
 }
 
 func TestEtcdRestarted(t *testing.T) {
@@ -43,7 +43,7 @@ func TestEtcdRestarted(t *testing.T) {
 	etcd.Members[0].Restart()
 	etcd.Members[0].WaitReady()
 	t.Logf("etcd was away for %v", time.Since(at).Round(time.Millisecond))
-	w.proveAlive(100, 110)
+	w.expectNewResourcesHeld(100, 110)
 	w.logGaps(at)
 }
 
@@ -59,8 +59,8 @@ func TestEtcdLeaderKilled(t *testing.T) {
 	etcd.Members[leader].Kill()
 	etcd.Members[(leader+1)%3].WaitReady()
 	t.Logf("a new leader answered %v later", time.Since(at).Round(time.Millisecond))
-	w.proveAlive(100, 110)
-	w.expire(at, ttl)
+	w.expectNewResourcesHeld(100, 110)
+	w.sleepUntil(at, ttl)
 	for _, c := range w.rec.Record().Conns {
 		if !c.Open() {
 			t.Errorf("a connection was closed: %+v", c)
@@ -81,9 +81,9 @@ func TestEtcdFollowerFrozen(t *testing.T) {
 	w.Client = etcdtest.Client(t, []string{etcd.Members[leader].Endpoint})
 	at := time.Now()
 	follower.Stop()
-	w.expire(at, 2*ttl)
-	w.quiet(at)
-	w.proveAlive(100, 110)
+	w.sleepUntil(at, 2*ttl)
+	w.expectNoChurn(at)
+	w.expectNewResourcesHeld(100, 110)
 	follower.Cont()
 }
 
@@ -95,25 +95,25 @@ func TestEtcdAway(t *testing.T) {
 	etcd := etcdtest.Processes(t, 1)
 	w := newWorld(t, etcd.Endpoints())
 	w.populate(3, 100)
-	held := open(w.rec.Record())
+	held := openConns(w.rec.Record())
 	at := time.Now()
 	etcd.Members[0].Kill()
-	w.allHeld(0)
+	w.awaitAllHeld(0)
 	t.Logf("all was let go %v after etcd had gone", time.Since(at).Round(time.Millisecond))
 	if late := time.Since(at); late > ttl {
 		t.Errorf("it took %v, longer than the TTL", late)
 	}
-	w.expire(at, ttl+time.Second)
+	w.sleepUntil(at, ttl+time.Second)
 	for _, n := range w.Nodes() {
 		if !n.Worker.Running() {
 			t.Errorf("node %s has ended with code %d", n.ID, n.Code())
 		}
 	}
 	etcd.Members[0].Restart()
-	w.reopened(held, 100, at)
+	w.awaitReconnect(held, 100, at)
 }
 
-func open(r recorder.Record) []recorder.Conn {
+func openConns(r recorder.Record) []recorder.Conn {
 	var all []recorder.Conn
 	for _, c := range r.Last() {
 		if c.Open() {
@@ -123,8 +123,8 @@ func open(r recorder.Record) []recorder.Conn {
 	return all
 }
 
-// expire returns when a time has passed since a moment: time itself is what is tested here.
-func (w *world) expire(since time.Time, d time.Duration) {
+// sleepUntil returns when a time has passed since a moment: time itself is what is tested here.
+func (w *world) sleepUntil(since time.Time, d time.Duration) {
 	timer := time.NewTimer(time.Until(since.Add(d)))
 	defer timer.Stop()
 	select {

@@ -119,7 +119,7 @@ func (w execWorld) awaitTTL() {
 	w.must(err)
 	_, err = w.Client.Put(w.ctx, w.Prefix+"timer", "", clientv3.WithLease(lease.ID))
 	w.must(err)
-	w.deleted("timer")
+	w.awaitDeleted("timer")
 }
 
 func testExecLongGrace(w execWorld) {

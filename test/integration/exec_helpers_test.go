@@ -83,7 +83,7 @@ func (w execWorld) startShell(cmd *exec.Cmd, input io.Writer) *execScript {
 	cmd.Env = []string{
 		"PATH=" + filepath.Dir(program) + ":" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0",
 		"DRM_ENDPOINTS=" + w.Client.Endpoints()[0], "DRM_PREFIX=" + w.Prefix,
-		"DRM_TTL=1h", "DRM_GRACE=1h", "DRM_WAIT_FOR_ETCD=" + within.String(),
+		"DRM_TTL=1h", "DRM_GRACE=1h", "DRM_WAIT_FOR_ETCD=" + waitTimeout.String(),
 	}
 	s := &execScript{startSupervised(w.t, cmd), w, input, stderr.Name()}
 	w.t.Cleanup(func() {
@@ -133,7 +133,7 @@ func (w execWorld) awaitContenders(n int64) {
 func (w execWorld) awaitListing(pattern string) {
 	w.t.Helper()
 	w.eventually("drm get shows "+pattern, func() (bool, string) {
-		out, _ := w.operate("get", "--prefix", w.Prefix)
+		out, _ := w.runDrm("get", "--prefix", w.Prefix)
 		return regexp.MustCompile(pattern).MatchString(out), out
 	})
 }
@@ -176,7 +176,7 @@ func (s *execScript) awaitStderr(pattern string) {
 func (s *execScript) drainOutput() string {
 	s.t.Helper()
 	var lines []string
-	for late := time.After(within); ; {
+	for late := time.After(waitTimeout); ; {
 		select {
 		case line, open := <-s.lines:
 			if !open {

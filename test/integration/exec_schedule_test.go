@@ -36,7 +36,7 @@ func TestExecOnceIn(t *testing.T) {
 			w.t.Errorf("the mark lasts %v, want 2h", got)
 		}
 		w.awaitListing(`job +once in 2h.* web`)
-		if malformed := w.ask(w.start("n1")).Malformed; len(malformed) > 0 {
+		if malformed := w.clusterInfo(w.start("n1")).Malformed; len(malformed) > 0 {
 			w.t.Errorf("a node reports malformed keys: %v", malformed)
 		}
 	})
@@ -49,7 +49,7 @@ func TestExecOnceIn(t *testing.T) {
 
 func testExecRunOutlastsThePeriod(w execWorld) {
 	holder := w.startHolder("--node first --once-in " + ttl.String())
-	w.deleted(execOnceMark)
+	w.awaitDeleted(execOnceMark)
 	w.startExec("--once-in 1h -- echo ran").expectExit(75, "", "drm: not started.* first")
 	w.startExec("--once-in 1h -- echo ran").expectExit(0, "", "")
 	w.must(w.Delete(w.ctx, execOnceMark))

@@ -14,18 +14,18 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-const killed = 128 + 9
+const exitKilled = 128 + 9
 
 // The supervisor gives the dead worker's leases back, so nobody waits for a TTL, and ends itself.
 func TestKilledWorker(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 3, 100, noExpiry)
+	w := newPopulatedWorld(t, 3, 100, noExpiry)
 	victim := w.node(0)
 	lost := w.heldBy(victim.ID)
 	at := time.Now()
 	victim.Worker.Kill()
-	w.reopened(lost, 100, at)
-	w.left(victim, killed)
+	w.awaitReconnect(lost, 100, at)
+	w.expectNodeExit(victim, exitKilled)
 	for _, c := range w.rec.Record().Conns {
 		if !c.Open() && c.Closed.Before(at) {
 			t.Errorf("%+v was closed before anything was killed", c)
@@ -36,64 +36,64 @@ func TestKilledWorker(t *testing.T) {
 // A worker without its supervisor hands everything off and ends.
 func TestKilledSupervisor(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 3, 100, noExpiry)
+	w := newPopulatedWorld(t, 3, 100, noExpiry)
 	victim := w.node(0)
 	lost := w.heldBy(victim.ID)
 	at := time.Now()
 	victim.Supervisor.Kill()
-	w.reopened(lost, 100, at)
-	w.ended(victim.Worker)
+	w.awaitReconnect(lost, 100, at)
+	w.awaitProcessExit(victim.Worker)
 }
 
 // When both are gone, as with the loss of a machine, the leases expire.
 func TestKilledWorkerAndSupervisor(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 3, 100)
+	w := newPopulatedWorld(t, 3, 100)
 	victim := w.node(0)
 	lost := w.heldBy(victim.ID)
 	at := time.Now()
 	victim.Lose()
-	w.reopened(lost, 100, at)
+	w.awaitReconnect(lost, 100, at)
 }
 
 // A node that comes back proves that its earlier life is over, and doesn't wait for the old leases to expire.
 func TestReturnAfterKill(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 1, 20, noExpiry)
+	w := newPopulatedWorld(t, 1, 20, noExpiry)
 	victim := w.node(0)
 	lost := w.heldBy(victim.ID)
 	at := time.Now()
 	victim.Lose()
 	w.start(victim.ID)
-	w.reopened(lost, 20, at)
+	w.awaitReconnect(lost, 20, at)
 }
 
-const fenced = 70
+const exitFenced = 70
 
 // A worker that stands still is ended by its supervisor before etcd can give its resources to others.
 func TestPausedWorker(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := onEtcd(t, 3, 100)
+	w := newPopulatedWorld(t, 3, 100)
 	victim := w.node(0)
 	lost := w.heldBy(victim.ID)
 	at := time.Now()
 	w.must(victim.Worker.Stop(w.ctx))
 	w.rec.Send("are you there?")
-	w.reopened(lost, 100, at)
-	w.left(victim, fenced)
+	w.awaitReconnect(lost, 100, at)
+	w.expectNodeExit(victim, exitFenced)
 }
 
 // A pause that is over before trust is, costs nothing.
 func TestShortPause(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 2, 50)
+	w := newPopulatedWorld(t, 2, 50)
 	victim := w.node(0)
 	w.must(victim.Worker.Stop(w.ctx))
 	victim.Worker.Cont()
 	w.rec.Send("are you there?")
 	w.putResources(50, 60)
-	w.allHeld(60)
+	w.awaitAllHeld(60)
 	if anew := len(w.rec.Record().Conns) - 60; anew != 0 {
 		t.Errorf("%d connections were opened anew", anew)
 	}
@@ -112,11 +112,11 @@ func TestPausedWorkerAndSupervisor(t *testing.T) {
 		"supervisor wakes first": func(w *world, n *fleet.Node) {
 			n.Supervisor.Cont()
 			n.Worker.Cont()
-			w.woke(n)
+			w.awaitFencing(n)
 		},
 		"worker wakes first": func(w *world, n *fleet.Node) {
 			n.Worker.Cont()
-			w.allHeld(100) // by the others: what it had is closed
+			w.awaitAllHeld(100) // by the others: what it had is closed
 			n.Supervisor.Cont()
 		},
 	} {
@@ -128,7 +128,7 @@ func TestPausedWorkerAndSupervisor(t *testing.T) {
 }
 
 func pauseBoth(t *testing.T, wake func(*world, *fleet.Node)) {
-	w := onEtcd(t, 3, 100)
+	w := newPopulatedWorld(t, 3, 100)
 	victim := w.node(0)
 	lost := w.heldBy(victim.ID)
 	at := time.Now()
@@ -138,7 +138,7 @@ func pauseBoth(t *testing.T, wake func(*world, *fleet.Node)) {
 	for _, c := range lost {
 		frozen[c.Resource] = c
 	}
-	w.wait("connections opened elsewhere", func(r recorder.Record) bool {
+	w.awaitRecord("connections opened elsewhere", func(r recorder.Record) bool {
 		return r.Held == 100 && r.Open == 100+len(lost)
 	})
 	t.Logf("taken over %v after the pause began", time.Since(at).Round(time.Millisecond))
@@ -146,7 +146,7 @@ func pauseBoth(t *testing.T, wake func(*world, *fleet.Node)) {
 	w.rec.Send("are you there?") // what waits for the sleeper to be answered
 	woken := time.Now()
 	wake(w, victim)
-	w.allHeld(100)
+	w.awaitAllHeld(100)
 
 	r, latest := w.rec.Record(), time.Duration(0)
 	for _, c := range r.Conns {
@@ -155,11 +155,11 @@ func pauseBoth(t *testing.T, wake func(*world, *fleet.Node)) {
 		}
 	}
 	t.Logf("the old connections were closed %v after waking up", latest.Round(time.Millisecond))
-	w.excuse(r, frozen)
+	w.checkFrozenOverlaps(r, frozen)
 }
 
-// excuse takes the overlaps out of the record that a frozen node can't help, and judges those.
-func (w *world) excuse(r recorder.Record, frozen map[string]recorder.Conn) {
+// checkFrozenOverlaps takes the overlaps out of the record that a frozen node can't help, and judges those.
+func (w *world) checkFrozenOverlaps(r recorder.Record, frozen map[string]recorder.Conn) {
 	w.t.Helper()
 	sent := map[string]int64{}
 	for _, c := range r.Conns {
@@ -190,12 +190,12 @@ func TestALogThatNobodyReads(t *testing.T) {
 	w.populate(1, 5)
 	at := time.Now()
 	w.rec.HangUp(func(recorder.Conn) bool { return true })
-	w.wait("all are open again", func(r recorder.Record) bool { return r.Ever >= 10 && r.Open == 5 })
+	w.awaitRecord("all are open again", func(r recorder.Record) bool { return r.Ever >= 10 && r.Open == 5 })
 	w.redialled = 5
 	w.start("n2")
 	lost := w.heldBy("n1")
 	w.node(0).Worker.Kill()
-	w.reopened(lost, 5, at)
+	w.awaitReconnect(lost, 5, at)
 	if code, err := w.node(0).End(w.ctx); err != nil || code != 128+int(syscall.SIGKILL) {
 		t.Errorf("the supervisor ended with code %d: %v", code, err)
 	}

@@ -31,20 +31,20 @@ const (
 	ttl = 20 * time.Second
 	// noExpiry is for nodes whose leases must be given back: who waits for one to expire has not done so within within.
 	noExpiry = "--ttl=1h"
-	// within bounds all that should come to pass by itself: it is no promise, but the point where waiting is pointless.
-	within = 3 * time.Minute
+	// waitTimeout bounds all that should come to pass by itself: it is no promise, but the point where waiting is pointless.
+	waitTimeout = 3 * time.Minute
 )
 
-// atOnce is how many tests run at a time: mostly they wait, but those of the long form have more to do.
-var atOnce = long.Count(16, 4)
+// parallelism is how many tests run at a time: mostly they wait, but those of the long form have more to do.
+var parallelism = long.Count(16, 4)
 
 var program string // drm, built once
 
 func TestMain(m *testing.M) {
-	os.Exit(run(m))
+	os.Exit(runTests(m))
 }
 
-func run(m *testing.M) int {
+func runTests(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "drm-integration-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -57,10 +57,10 @@ func run(m *testing.M) int {
 	}
 	// The race detector delays each exit by a second, so supervisor and worker would look like a node that ends slowly.
 	os.Setenv("GORACE", "atexit_sleep_ms=0")
-	long.Together(atOnce)
+	long.Together(parallelism)
 	// The recorders of all tests are in this process. The kernel shares time by threads: with two of them
 	// against those of fifty nodes, a busy machine would leave them next to none.
-	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), atOnce/2))
+	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), parallelism/2))
 	code := m.Run()
 	if left := fleet.Running(program); len(left) > 0 {
 		fmt.Fprintln(os.Stderr, "processes left behind:", left)
@@ -76,20 +76,21 @@ type world struct {
 	ctx context.Context // ends before the test's own time is up
 	rec *recorder.Server
 
-	ping      time.Duration // how often each websocket pings
-	redialled int           // connections that the test has hung up, and whose node has no log to say so
-	excused   int           // overlaps that the test has judged itself
+	pingInterval time.Duration // how often each websocket pings
+	redialled    int           // connections that the test has hung up, and whose node has no log to say so
+	excused      int           // overlaps that the test has judged itself
 }
 
 // newWorld returns a world on an etcd, without nodes. When the test ends it checks the promises that hold for all.
 func newWorld(t *testing.T, endpoints []string, flags ...string) *world {
 	t.Helper()
-	w := &world{t: t, ping: 2 * time.Second}
+	w := &world{t: t, pingInterval: 2 * time.Second}
 	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Minute)
 	t.Cleanup(cancel)
 	w.ctx = ctx
 	var err error
-	if w.rec, err = recorder.Start("127.0.0.1"); err != nil {
+	w.rec, err = recorder.Start("127.0.0.1")
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(w.rec.Close)
@@ -100,13 +101,13 @@ func newWorld(t *testing.T, endpoints []string, flags ...string) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(w.end)
+	t.Cleanup(w.checkInvariants)
 	return w
 }
 
-// onEtcd returns a world on an etcd of its own, with nodes n1, n2, … and resources r0, r1, …, all
+// newPopulatedWorld returns a world on an etcd of its own, with nodes n1, n2, … and resources r0, r1, …, all
 // held.
-func onEtcd(t *testing.T, nodes, resources int, flags ...string) *world {
+func newPopulatedWorld(t *testing.T, nodes, resources int, flags ...string) *world {
 	t.Helper()
 	w := newWorld(t, etcdtest.Start(t).Endpoints(), flags...)
 	w.populate(nodes, resources)
@@ -123,11 +124,11 @@ func (w *world) populate(nodes, resources int) {
 		w.must(n.Ready(w.ctx))
 	}
 	w.putResources(0, resources)
-	w.allHeld(resources)
+	w.awaitAllHeld(resources)
 }
 
-// end checks what every test promises, after all nodes were killed: so nothing can come later.
-func (w *world) end() {
+// checkInvariants checks what every test promises, after all nodes were killed: so nothing can come later.
+func (w *world) checkInvariants() {
 	w.Close()
 	r := w.rec.Record()
 	if len(r.Overlaps) > w.excused {
@@ -136,7 +137,7 @@ func (w *world) end() {
 	if len(r.Stale) > 0 {
 		w.t.Errorf("%d dials carried an epoch below one seen before, first: %+v", len(r.Stale), r.Stale[0])
 	}
-	if repeated := slices.DeleteFunc(r.Repeated, w.lost); len(repeated) > w.redialled {
+	if repeated := slices.DeleteFunc(r.Repeated, w.loggedConnectionLoss); len(repeated) > w.redialled {
 		w.t.Errorf("%d dials repeated an epoch, first: %+v", len(repeated), repeated[0])
 	}
 	if r.Unfenced > 0 {
@@ -151,9 +152,9 @@ func (w *world) end() {
 	}
 }
 
-// lost tells whether a node says that it had lost a connection of the same run, as one that is too busy does. It dials
+// loggedConnectionLoss tells whether a node says that it had lost a connection of the same run, as one that is too busy does. It dials
 // again then, under the same epoch.
-func (w *world) lost(c recorder.Conn) bool {
+func (w *world) loggedConnectionLoss(c recorder.Conn) bool {
 	run := fmt.Sprintf(" resource=%s epoch=%d ", c.Resource, c.Epoch)
 	for _, n := range w.Nodes() {
 		for line := range strings.Lines(n.Log()) {
@@ -172,11 +173,11 @@ func (w *world) must(err error) {
 	}
 }
 
-func nodeID(i int) string               { return fmt.Sprintf("n%d", i+1) }
-func resourceID(i int) string           { return fmt.Sprintf("r%d", i) }
-func key(id string) cluster.Key         { return cluster.Key{Kind: "websocket", ID: id} }
-func path(id string) string             { return cluster.ResourcePath(key(id)) }
-func (w *world) node(i int) *fleet.Node { return w.Nodes()[i] }
+func nodeID(i int) string                { return fmt.Sprintf("n%d", i+1) }
+func resourceID(i int) string            { return fmt.Sprintf("r%d", i) }
+func websocketKey(id string) cluster.Key { return cluster.Key{Kind: "websocket", ID: id} }
+func websocketPath(id string) string     { return cluster.ResourcePath(websocketKey(id)) }
+func (w *world) node(i int) *fleet.Node  { return w.Nodes()[i] }
 
 func (w *world) launch(id string, flags ...string) *fleet.Node {
 	w.t.Helper()
@@ -196,38 +197,38 @@ func (w *world) start(id string, flags ...string) *fleet.Node {
 // on nothing by itself, however slow the machine: a connection that ends was ended by the cluster.
 func (w *world) spec(id, more string) string {
 	return fmt.Sprintf(`{"url": %q, "ping": {"interval": %q, "timeout": "1h"}, "handshake_timeout": "5m", "reconnect": {"initial": "100ms", "max": "1s"}%s}`,
-		w.rec.URL(id), w.ping, more)
+		w.rec.URL(id), w.pingInterval, more)
 }
 
 func (w *world) putResources(from, to int) {
 	w.t.Helper()
 	specs := map[string]string{}
 	for i := from; i < to; i++ {
-		specs[path(resourceID(i))] = w.spec(resourceID(i), "")
+		specs[websocketPath(resourceID(i))] = w.spec(resourceID(i), "")
 	}
 	w.must(w.PutAll(w.ctx, specs))
 }
 
-// wait returns once cond holds for what the recorder has seen; it fails the test when that takes too long.
-func (w *world) wait(what string, cond func(recorder.Record) bool) {
+// awaitRecord returns once cond holds for what the recorder has seen; it fails the test when that takes too long.
+func (w *world) awaitRecord(what string, cond func(recorder.Record) bool) {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.ctx, within)
+	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 	defer cancel()
 	if err := w.rec.Wait(ctx, cond); err != nil {
 		w.t.Fatalf("%s: %v", what, err)
 	}
 }
 
-// allHeld returns once each of n resources has a connection, and none has two.
-func (w *world) allHeld(n int) {
+// awaitAllHeld returns once each of n resources has a connection, and none has two.
+func (w *world) awaitAllHeld(n int) {
 	w.t.Helper()
-	w.wait(fmt.Sprintf("%d resources held", n), func(r recorder.Record) bool { return r.Held == n && r.Open == n })
+	w.awaitRecord(fmt.Sprintf("%d resources held", n), func(r recorder.Record) bool { return r.Held == n && r.Open == n })
 }
 
-// reopened returns once each of these connections has a successor, all resources are held, and logs the longest gap.
-func (w *world) reopened(lost []recorder.Conn, all int, since time.Time) {
+// awaitReconnect returns once each of these connections has a successor, all resources are held, and logs the longest gap.
+func (w *world) awaitReconnect(lost []recorder.Conn, all int, since time.Time) {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.ctx, within)
+	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 	defer cancel()
 	err := w.rec.Wait(ctx, func(r recorder.Record) bool {
 		if r.Held != all || r.Open != all {
@@ -277,7 +278,7 @@ func (w *world) heldBy(node string) []recorder.Conn {
 	w.must(err)
 	var conns []recorder.Conn
 	for id, c := range w.rec.Record().Last() {
-		if claim := claims[key(id)]; c.Open() && claim.Node == node && claim.Epoch == c.Epoch {
+		if claim := claims[websocketKey(id)]; c.Open() && claim.Node == node && claim.Epoch == c.Epoch {
 			conns = append(conns, c)
 		}
 	}
@@ -287,8 +288,8 @@ func (w *world) heldBy(node string) []recorder.Conn {
 	return conns
 }
 
-// balanced waits until the claims are spread over nodes so that no two differ by more than one.
-func (w *world) balanced(nodes, resources int) {
+// awaitBalance waits until the claims are spread over nodes so that no two differ by more than one.
+func (w *world) awaitBalance(nodes, resources int) {
 	w.t.Helper()
 	w.eventually("even spread", func() (bool, string) {
 		held, err := w.Held(w.ctx)
@@ -299,11 +300,11 @@ func (w *world) balanced(nodes, resources int) {
 		}
 		return len(held) == nodes && sum == resources && most-least <= 1, fmt.Sprint(held)
 	})
-	w.allHeld(resources)
+	w.awaitAllHeld(resources)
 }
 
-// whole is what a node tells of the whole cluster.
-type whole struct {
+// clusterInfo is what a node tells of the whole cluster.
+type clusterInfo struct {
 	Held  int
 	Nodes []struct {
 		ID, State string
@@ -312,12 +313,12 @@ type whole struct {
 	Pending  map[string]struct{ Count int }
 	Examples []struct{ Kind, ID, Reason, Detail string }
 
-	Malformed []malformed
+	Malformed []malformedKey
 }
 
-type malformed struct{ Path, Error string }
+type malformedKey struct{ Path, Error string }
 
-func (w *world) ask(n *fleet.Node) (info whole) {
+func (w *world) clusterInfo(n *fleet.Node) (info clusterInfo) {
 	w.t.Helper()
 	w.must(n.Get(w.ctx, "/v1/cluster", &info))
 	return info
@@ -329,7 +330,7 @@ func (w *world) eventually(what string, cond func() (ok bool, now string)) {
 	w.t.Helper()
 	again := time.NewTicker(50 * time.Millisecond)
 	defer again.Stop()
-	deadline := time.NewTimer(within)
+	deadline := time.NewTimer(waitTimeout)
 	defer deadline.Stop()
 	for {
 		ok, now := cond()
@@ -339,15 +340,15 @@ func (w *world) eventually(what string, cond func() (ok bool, now string)) {
 		select {
 		case <-again.C:
 		case <-deadline.C:
-			w.t.Fatalf("%s: not within %v; now: %s", what, within, now)
+			w.t.Fatalf("%s: not within %v; now: %s", what, waitTimeout, now)
 		}
 	}
 }
 
-// deleted returns once a key of the cluster is gone.
-func (w *world) deleted(path string) {
+// awaitDeleted returns once a key of the cluster is gone.
+func (w *world) awaitDeleted(path string) {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.ctx, within)
+	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 	defer cancel()
 	response, err := w.Client.Get(ctx, w.Prefix+path)
 	w.must(err)
@@ -363,35 +364,35 @@ func (w *world) deleted(path string) {
 	w.t.Fatalf("%s was not deleted", path)
 }
 
-// ended returns once a process that is no child of ours has ended.
-func (w *world) ended(p *fleet.Process) {
+// awaitProcessExit returns once a process that is no child of ours has ended.
+func (w *world) awaitProcessExit(p *fleet.Process) {
 	w.t.Helper()
-	late := time.NewTimer(within)
+	late := time.NewTimer(waitTimeout)
 	defer late.Stop()
 	select {
 	case <-p.Ended():
 	case <-late.C:
-		w.t.Fatalf("process %d still runs after %v", p.PID, within)
+		w.t.Fatalf("process %d still runs after %v", p.PID, waitTimeout)
 	}
 }
 
-// woke returns once a node that slept for too long has noticed. Its supervisor ends it then, unless its worker was
+// awaitFencing returns once a node that slept for too long has noticed. Its supervisor ends it then, unless its worker was
 // faster, has stopped everything, and takes part anew.
-func (w *world) woke(n *fleet.Node) {
+func (w *world) awaitFencing(n *fleet.Node) {
 	w.t.Helper()
 	w.eventually("node "+n.ID+" has noticed that it slept", func() (bool, string) {
 		if !n.Supervisor.Running() {
-			w.left(n, fenced)
+			w.expectNodeExit(n, exitFenced)
 			return true, ""
 		}
 		return strings.Contains(n.Log(), `msg="term ended"`), "it goes on"
 	})
 }
 
-// left checks that a node has ended, with a code, and its worker with it.
-func (w *world) left(n *fleet.Node, code int) {
+// expectNodeExit checks that a node has ended, with a code, and its worker with it.
+func (w *world) expectNodeExit(n *fleet.Node, code int) {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.ctx, within)
+	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 	defer cancel()
 	got, err := n.End(ctx)
 	w.must(err)
@@ -403,8 +404,8 @@ func (w *world) left(n *fleet.Node, code int) {
 	}
 }
 
-// operate gives a command of an operator, and returns what it says and its exit code.
-func (w *world) operate(args ...string) (said string, code int) {
+// runDrm gives a command of an operator, and returns what it says and its exit code.
+func (w *world) runDrm(args ...string) (output string, code int) {
 	w.t.Helper()
 	cmd := exec.CommandContext(w.ctx, program, args...)
 	cmd.Env = append(cmd.Environ(), "ETCDCTL_ENDPOINTS="+strings.Join(w.Client.Endpoints(), ","))
@@ -416,11 +417,11 @@ func (w *world) operate(args ...string) (said string, code int) {
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
-// says expects of a command that it says something, and ends with a code.
-func (w *world) says(code int, text string, args ...string) {
+// expectDrm expects of a command that it says something, and ends with a code.
+func (w *world) expectDrm(code int, text string, args ...string) {
 	w.t.Helper()
-	if said, got := w.operate(args...); got != code || !strings.Contains(said, text) {
-		w.t.Fatalf("drm %s: code %d: %s\nwant code %d, and %q", strings.Join(args, " "), got, said, code, text)
+	if output, got := w.runDrm(args...); got != code || !strings.Contains(output, text) {
+		w.t.Fatalf("drm %s: code %d: %s\nwant code %d, and %q", strings.Join(args, " "), got, output, code, text)
 	}
 }
 

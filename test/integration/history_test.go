@@ -16,8 +16,8 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// remembered is what drm history says.
-func (w *world) remembered(args ...string) (entries []history.Entry) {
+// readHistory is what drm history says.
+func (w *world) readHistory(args ...string) (entries []history.Entry) {
 	w.t.Helper()
 	args = append([]string{"history", "-o", "json", "--endpoints", strings.Join(w.Client.Endpoints(), ",")}, args...)
 	cmd := exec.CommandContext(w.ctx, program, args...)
@@ -33,12 +33,12 @@ func (w *world) remembered(args ...string) (entries []history.Entry) {
 	return entries
 }
 
-// entry waits until it is told of something that happened to a node with so many moves, each of them done no sooner
+// awaitHistoryEntry waits until it is told of something that happened to a node with so many moves, each of them done no sooner
 // than the other side saw it connected. The new holders tell that some moments after they have claimed.
-func (w *world) entry(what, node string, moves int) (found history.Entry) {
+func (w *world) awaitHistoryEntry(what, node string, moves int) (found history.Entry) {
 	w.t.Helper()
 	w.eventually(what+" "+node, func() (bool, string) {
-		entries := w.remembered("--since", "10m")
+		entries := w.readHistory("--since", "10m")
 		at := slices.IndexFunc(entries, func(e history.Entry) bool { return e.What == what && e.Node == node })
 		if at < 0 {
 			return false, "nothing of the kind"
@@ -49,18 +49,18 @@ func (w *world) entry(what, node string, moves int) (found history.Entry) {
 		return found.Count == moves && !slices.ContainsFunc(found.Moves, func(m history.Move) bool {
 			conns := seen.Of(strings.TrimPrefix(m.Resource, "websocket/"))
 			at := slices.IndexFunc(conns, func(c recorder.Conn) bool { return c.Epoch == m.Rev })
-			return m.To == "" || at >= 0 && m.At.Before(conns[at].Opened.Add(-clocks))
+			return m.To == "" || at >= 0 && m.At.Before(conns[at].Opened.Add(-clockTolerance))
 		}), string(text)
 	})
 	return found
 }
 
-// clocks is how far times may be apart that two processes tell in milliseconds.
-const clocks = 2 * time.Millisecond
+// clockTolerance is how far times may be apart that two processes tell in milliseconds.
+const clockTolerance = 2 * time.Millisecond
 
-// sawToo checks an entry against what the other side has seen: each resource was connected anew under the epoch of its
+// checkAgainstRecorder checks an entry against what the other side has seen: each resource was connected anew under the epoch of its
 // move, and nobody is said to have run it from a moment after the cause until then.
-func (w *world) sawToo(e history.Entry, cause time.Time) {
+func (w *world) checkAgainstRecorder(e history.Entry, cause time.Time) {
 	w.t.Helper()
 	seen := w.rec.Record()
 	var told, truly []time.Duration
@@ -72,7 +72,7 @@ func (w *world) sawToo(e history.Entry, cause time.Time) {
 			continue
 		}
 		gap := time.Duration(*m.Gap) * time.Millisecond
-		if began := m.At.Add(-gap); began.Before(cause.Add(-clocks)) {
+		if began := m.At.Add(-gap); began.Before(cause.Add(-clockTolerance)) {
 			w.t.Errorf("nobody ran %s from %v to %v; the cause was at %v", m.Resource, began, m.At, cause)
 		}
 		told, truly = append(told, gap), append(truly, conns[at].Opened.Sub(conns[at-1].Closed))
@@ -87,40 +87,40 @@ func (w *world) sawToo(e history.Entry, cause time.Time) {
 func TestHistory(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := onEtcd(t, 3, 30, noExpiry)
-	w.balanced(3, 30)
+	w := newPopulatedWorld(t, 3, 30, noExpiry)
+	w.awaitBalance(3, 30)
 
 	victim := w.node(0)
 	lost, killed := w.heldBy(victim.ID), time.Now()
 	victim.Worker.Kill()
-	w.reopened(lost, 30, killed)
-	died := w.entry(history.Died, victim.ID, len(lost))
-	w.sawToo(died, killed)
+	w.awaitReconnect(lost, 30, killed)
+	died := w.awaitHistoryEntry(history.Died, victim.ID, len(lost))
+	w.checkAgainstRecorder(died, killed)
 	if !strings.Contains(died.Why, "killed") {
 		t.Errorf("it died since %q", died.Why)
 	}
 
-	w.balanced(2, 30)
+	w.awaitBalance(2, 30)
 	second := w.node(1)
 	moved, drained := w.heldBy(second.ID), time.Now()
 	w.must(w.Put(w.ctx, cluster.CordonPath(second.ID), `{"drain":true,"reason":"new kernel"}`))
-	w.reopened(moved, 30, drained)
-	e := w.entry(history.Drained, second.ID, len(moved))
-	w.sawToo(e, drained)
+	w.awaitReconnect(moved, 30, drained)
+	e := w.awaitHistoryEntry(history.Drained, second.ID, len(moved))
+	w.checkAgainstRecorder(e, drained)
 	if e.Why != "new kernel" {
 		t.Errorf("it was drained since %q", e.Why)
 	}
 
 	w.start("n4")
-	w.entry(history.Joined, "n4", 0)
-	w.balanced(2, 30)
+	w.awaitHistoryEntry(history.Joined, "n4", 0)
+	w.awaitBalance(2, 30)
 	for _, n := range w.Nodes()[1:3] {
 		n.Supervisor.Signal(15)
-		w.left(n, 0)
+		w.expectNodeExit(n, 0)
 	}
-	w.allHeld(30)
-	w.sawToo(w.entry(history.Died, victim.ID, len(lost)), killed)
-	if of := w.remembered("websocket/" + lost[0].Resource); !slices.ContainsFunc(of, func(e history.Entry) bool { return e.ID == died.ID && e.Count == 1 }) {
+	w.awaitAllHeld(30)
+	w.checkAgainstRecorder(w.awaitHistoryEntry(history.Died, victim.ID, len(lost)), killed)
+	if of := w.readHistory("websocket/" + lost[0].Resource); !slices.ContainsFunc(of, func(e history.Entry) bool { return e.ID == died.ID && e.Count == 1 }) {
 		t.Errorf("of %s it tells %+v", lost[0].Resource, of)
 	}
 }

@@ -115,17 +115,17 @@ func (c *interfaces) call(node int, method, path, body string, into any) (status
 	return response.StatusCode
 }
 
-// run runs drm, decodes its standard output and returns its standard error.
-func (c *interfaces) run(into any, args ...string) (stderr string) {
+// runJSON runs drm, decodes its standard output and returns its standard error.
+func (c *interfaces) runJSON(into any, args ...string) (stderr string) {
 	c.t.Helper()
 	cmd := exec.CommandContext(c.ctx, program, append(args, "-o", "json", "--endpoints", strings.Join(c.Client.Endpoints(), ","))...)
-	var said strings.Builder
-	cmd.Stderr = &said
+	var output strings.Builder
+	cmd.Stderr = &output
 	out, err := cmd.Output()
 	if err := cmp.Or(err, json.Unmarshal(out, into)); err != nil {
-		c.t.Fatalf("drm %s: %v: %s", args, err, &said)
+		c.t.Fatalf("drm %s: %v: %s", args, err, &output)
 	}
-	return said.String()
+	return output.String()
 }
 
 // report is a resource as any interface has it.
@@ -144,10 +144,10 @@ func (c *interfaces) reports(name string) map[string]report {
 		}
 	}
 	var list []report
-	c.run(&list, "get")
+	c.runJSON(&list, "get")
 	pick("drm get", list)
 	var one report
-	c.run(&one, "explain", name)
+	c.runJSON(&one, "explain", name)
 	all["drm explain"] = one
 	for i, n := range c.nodes {
 		for _, path := range []string{"/v1/resources/" + name, "/v1/resources/" + name + "/explain"} {
@@ -213,14 +213,14 @@ var situations = []struct {
 func TestInterfacesAgree(t *testing.T) {
 	c := newInterfaces(t)
 	doomed := c.start("doomed", "--ttl=60s", "--balance=off") // its claims outlive it
-	c.says(0, "cordoned", "cordon", "a")
-	c.says(0, "cordoned", "cordon", "b")
+	c.expectDrm(0, "cordoned", "cordon", "a")
+	c.expectDrm(0, "cordoned", "cordon", "b")
 	crashed := situations[len(situations)-1]
 	c.must(c.Put(c.ctx, "resources/"+crashed.name, crashed.spec))
 	c.await(crashed.name, "running")
 	doomed.Worker.Kill()
-	c.says(0, "uncordoned", "uncordon", "a")
-	c.says(0, "uncordoned", "uncordon", "b")
+	c.expectDrm(0, "uncordoned", "uncordon", "a")
+	c.expectDrm(0, "uncordoned", "uncordon", "b")
 	for _, s := range situations {
 		c.must(c.Put(c.ctx, "resources/"+s.name, s.spec))
 	}
@@ -249,7 +249,7 @@ func TestInterfacesAgree(t *testing.T) {
 		"runnnig":     "warning",
 	} {
 		c.eventually("all filters agree on "+word, func() (bool, string) {
-			for from, got := range c.selected(word) {
+			for from, got := range c.filterResults(word) {
 				if got != want {
 					return false, fmt.Sprintf("%s selects %q, want %q", from, got, want)
 				}
@@ -259,8 +259,8 @@ func TestInterfacesAgree(t *testing.T) {
 	}
 }
 
-// selected returns the resources that each interface selects by a word, followed by "warning" if it warns.
-func (c *interfaces) selected(word string) map[string]string {
+// filterResults returns the resources that each interface selects by a word, followed by "warning" if it warns.
+func (c *interfaces) filterResults(word string) map[string]string {
 	c.t.Helper()
 	all := map[string]string{}
 	add := func(from string, list []report, warns bool) {
@@ -276,7 +276,7 @@ func (c *interfaces) selected(word string) map[string]string {
 		all[from] = strings.Join(names, " ")
 	}
 	var list []report
-	stderr := c.run(&list, "get", "--state", word)
+	stderr := c.runJSON(&list, "get", "--state", word)
 	add("drm get", list, strings.Contains(stderr, "unknown state"))
 	for i, n := range c.nodes {
 		for _, path := range []string{"/v1/resources?state=", "/v1/board?q=state:"} {
@@ -299,7 +299,7 @@ func TestInterfacesRemoveAlike(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "spec.json")
 		kind, id, _ := strings.Cut(name, "/")
 		c.must(os.WriteFile(file, fmt.Appendf(nil, `{"kind":%q,"id":%q,"spec":%s}`, kind, id, spec), 0o600))
-		c.says(0, "", append([]string{"apply", "-f", file, "--wait=0"}, flags...)...)
+		c.expectDrm(0, "", append([]string{"apply", "-f", file, "--wait=0"}, flags...)...)
 	}
 	put := func(name, spec string) {
 		if strings.Contains(name, "prune") {
@@ -309,7 +309,7 @@ func TestInterfacesRemoveAlike(t *testing.T) {
 		}
 	}
 	removers := map[string]func(name string){
-		"command": func(name string) { c.says(0, "is removed", "remove", name) },
+		"command": func(name string) { c.expectDrm(0, "is removed", "remove", name) },
 		"library": func(name string) { c.must(c.nodes[1].Remove(c.ctx, "job", strings.TrimPrefix(name, "job/"))) },
 		"etcdctl": func(name string) { c.must(c.Delete(c.ctx, "resources/"+name)) },
 		"prune":   func(name string) { apply(name+"-other", `{"paused":true}`, "--prune", "--owner", name) },
@@ -350,7 +350,7 @@ func TestInterfacesRemoveAlike(t *testing.T) {
 	})
 
 	// The values are deleted too, not only hidden.
-	c.says(0, "is paused", "pause", "job/command-paused")
+	c.expectDrm(0, "is paused", "pause", "job/command-paused")
 	c.await("job/command-paused", "paused")
 	removers["command"]("job/command-paused")
 	left, err := c.Client.Get(c.ctx, "/drm/state/job/command-paused/saved/", clientv3.WithPrefix())
@@ -363,11 +363,11 @@ func TestInterfacesRemoveAlike(t *testing.T) {
 func (c *interfaces) retriers() map[string]func(name string) (retried bool) {
 	return map[string]func(name string) (retried bool){
 		"command": func(name string) bool {
-			said, code := c.operate("retry", name)
+			output, code := c.runDrm("retry", name)
 			if code != 0 {
-				c.t.Errorf("drm retry %s: %s", name, said)
+				c.t.Errorf("drm retry %s: %s", name, output)
 			}
-			return strings.Contains(said, "is tried again") || strings.Contains(said, "tried now: 1")
+			return strings.Contains(output, "is tried again") || strings.Contains(output, "tried now: 1")
 		},
 		"HTTP": func(name string) bool {
 			var answer struct{ Retried bool }
@@ -407,18 +407,18 @@ func TestInterfacesRetryAlike(t *testing.T) {
 		}
 		refuse.Store(true)
 		before := taken.Load()
-		c.says(0, "", "publish", "orders", "--data", `"late"`)
+		c.expectDrm(0, "", "publish", "orders", "--data", `"late"`)
 		waits := func() (bool, string) {
 			var d struct {
 				Phase  string
 				Events []struct{ Next time.Time }
 			}
-			c.run(&d, "deliveries", "webhook/shop", "--waiting")
+			c.runJSON(&d, "deliveries", "webhook/shop", "--waiting")
 			return d.Phase == "running" && len(d.Events) == 1 && time.Until(d.Events[0].Next) > 10*time.Minute, fmt.Sprint(d)
 		}
 		for range 2 { // the first success after a failure has the waiting event tried once more
 			sent := others.Load()
-			c.says(0, "", "publish", "orders", "--data", `"fine"`)
+			c.expectDrm(0, "", "publish", "orders", "--data", `"fine"`)
 			c.eventually("another event is delivered", func() (bool, string) { return others.Load() > sent, "" })
 			c.eventually("an event waits, and the webhook is well", waits)
 		}
@@ -431,12 +431,12 @@ func TestInterfacesRetryAlike(t *testing.T) {
 
 	// Neither waits for the holder of a webhook that is paused.
 	refuse.Store(true)
-	c.says(0, "", "publish", "orders", "--data", `"late"`)
+	c.expectDrm(0, "", "publish", "orders", "--data", `"late"`)
 	c.eventually("an event waits", func() (bool, string) {
-		said, _ := c.operate("deliveries", "webhook/shop")
-		return strings.Contains(said, " 1 waiting"), said
+		output, _ := c.runDrm("deliveries", "webhook/shop")
+		return strings.Contains(output, " 1 waiting"), output
 	})
-	c.says(0, "is paused", "pause", "webhook/shop")
+	c.expectDrm(0, "is paused", "pause", "webhook/shop")
 	c.await("webhook/shop", "paused")
 	for _, retry := range retriers {
 		retry("webhook/shop")
@@ -452,7 +452,7 @@ func TestInterfacesCordonAlike(t *testing.T) {
 	for via, do := range map[string]func(verb, node string, force bool) (accepted bool){
 		"command": func(verb, node string, force bool) bool {
 			args := map[string][]string{"cordon": {fmt.Sprint("--force=", force)}, "drain": {fmt.Sprint("--force=", force), "--wait=false"}}[verb]
-			_, code := c.operate(append([]string{verb, node}, args...)...)
+			_, code := c.runDrm(append([]string{verb, node}, args...)...)
 			return code == 0
 		},
 		"HTTP": func(verb, node string, force bool) bool {
@@ -506,7 +506,7 @@ func TestInterfacesPublishAlike(t *testing.T) {
 		status := c.call(0, "POST", "/v1/events/orders", "1", nil)
 		return status == http.StatusTooManyRequests, fmt.Sprint(status)
 	})
-	c.says(0, "", "publish", "orders", "--data", "1") // the command has no node, so no limit
+	c.expectDrm(0, "", "publish", "orders", "--data", "1") // the command has no node, so no limit
 	receipts, err := c.nodes[0].Publish(c.ctx, batch[0], events.Event{Topic: "other", Data: []byte("1")})
 	if !errors.Is(err, events.ErrFull) || receipts[1].Err != nil {
 		t.Errorf("HTTP refuses the topic, and Publish returns %+v", receipts)

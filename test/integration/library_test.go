@@ -26,11 +26,11 @@ import (
 // counters are processes of a program that somebody has written with package drm, in a module of its own: none has been
 // given an ID. Each writes its epoch to one file again and again, as long as Resource.Err lets it, and saves it.
 type counters struct {
-	t       *testing.T
-	program string
-	etcd    *etcdtest.Server
-	wrote   string
-	logs    []string
+	t          *testing.T
+	program    string
+	etcd       *etcdtest.Server
+	outputPath string
+	logs       []string
 }
 
 func buildCounter(t *testing.T) (program string) {
@@ -39,7 +39,7 @@ func buildCounter(t *testing.T) (program string) {
 	program = filepath.Join(dir, "counter")
 	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", program, "./testdata/counter")
 	if long.Wanted() { // for another module all that it uses is compiled anew
-		ownModule(t, dir)
+		writeModule(t, dir)
 		build.Args = []string{"go", "build", "-mod=mod", "-ldflags=-s -w", "-o", program, "."}
 		build.Dir = dir
 	}
@@ -49,8 +49,8 @@ func buildCounter(t *testing.T) (program string) {
 	return program
 }
 
-// ownModule makes a module of the program, as it is with somebody who uses the library.
-func ownModule(t *testing.T, dir string) {
+// writeModule makes a module of the program, as it is with somebody who uses the library.
+func writeModule(t *testing.T, dir string) {
 	t.Helper()
 	root, err := filepath.Abs("../..")
 	if err != nil {
@@ -75,13 +75,13 @@ func ownModule(t *testing.T, dir string) {
 }
 
 // start starts a process and returns it once it takes part, with the pid of the one that holds resources.
-func (c *counters) start(args ...string) (cmd *exec.Cmd, holds int) {
+func (c *counters) start(args ...string) (cmd *exec.Cmd, workerPID int) {
 	c.t.Helper()
 	log := filepath.Join(c.t.TempDir(), "log")
 	c.logs = append(c.logs, log)
 	cmd = exec.Command(c.program, args...)
 	cmd.Env = append(os.Environ(), "ETCDCTL_ENDPOINTS="+c.etcd.Endpoint)
-	for name, to := range map[string]*io.Writer{c.wrote: &cmd.Stdout, log: &cmd.Stderr} {
+	for name, to := range map[string]*io.Writer{c.outputPath: &cmd.Stdout, log: &cmd.Stderr} {
 		file, err := os.OpenFile(name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 		if err != nil {
 			c.t.Fatal(err)
@@ -95,45 +95,45 @@ func (c *counters) start(args ...string) (cmd *exec.Cmd, holds int) {
 	ended := make(chan struct{})
 	go func() { defer close(ended); _ = cmd.Wait() }()
 	c.t.Cleanup(func() { _ = cmd.Process.Kill(); <-ended })
-	holds = cmd.Process.Pid
+	workerPID = cmd.Process.Pid
 	worker := regexp.MustCompile(`worker started worker=(\d+)`)
 	unreached := false
-	c.until("a process takes part", func() bool {
+	c.waitFor("a process takes part", func() bool {
 		text, _ := os.ReadFile(log)
 		if unreached = bytes.Contains(text, []byte("etcd can't be reached")); unreached {
 			return true
 		}
 		if found := worker.FindSubmatch(text); found != nil {
-			holds, _ = strconv.Atoi(string(found[1]))
+			workerPID, _ = strconv.Atoi(string(found[1]))
 		}
 		return bytes.Contains(text, []byte("term started"))
 	})
 	if unreached { // etcd is busy: whatever starts programs on a server would start it again
 		return c.start(args...)
 	}
-	return cmd, holds
+	return cmd, workerPID
 }
 
-func (c *counters) until(what string, so func() bool) {
+func (c *counters) waitFor(what string, cond func() bool) {
 	c.t.Helper()
-	look := time.NewTicker(5 * time.Millisecond)
-	defer look.Stop()
-	for late := time.After(within); !so(); {
+	ticker := time.NewTicker(5 * time.Millisecond)
+	defer ticker.Stop()
+	for late := time.After(waitTimeout); !cond(); {
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-late:
 			for _, log := range c.logs {
 				text, _ := os.ReadFile(log)
 				c.t.Logf("%s", text)
 			}
-			c.t.Fatalf("not within %v: %s", within, what)
+			c.t.Fatalf("not within %v: %s", waitTimeout, what)
 		}
 	}
 }
 
 // epochs are those written so far.
 func (c *counters) epochs() (all []int64) {
-	text, _ := os.ReadFile(c.wrote)
+	text, _ := os.ReadFile(c.outputPath)
 	for line := range strings.Lines(string(text)) {
 		epoch, _ := strconv.ParseInt(strings.TrimSpace(line), 10, 64)
 		all = append(all, epoch)
@@ -141,19 +141,19 @@ func (c *counters) epochs() (all []int64) {
 	return all
 }
 
-// taken waits until somebody writes under a higher epoch than any before, and returns how long that took.
-func (c *counters) taken() time.Duration {
+// awaitTakeover waits until somebody writes under a higher epoch than any before, and returns how long that took.
+func (c *counters) awaitTakeover() time.Duration {
 	c.t.Helper()
 	began, before := time.Now(), int64(0)
 	if all := c.epochs(); len(all) > 0 {
 		before = all[len(all)-1]
 	}
-	c.until("it is taken over", func() bool { all := c.epochs(); return len(all) > 0 && all[len(all)-1] > before })
+	c.waitFor("it is taken over", func() bool { all := c.epochs(); return len(all) > 0 && all[len(all)-1] > before })
 	return time.Since(began)
 }
 
-// holder returns which of the processes has the counter.
-func (c *counters) holder(client *clientv3.Client) (host string) {
+// holderRecord returns which of the processes has the counter.
+func (c *counters) holderRecord(client *clientv3.Client) (host string) {
 	c.t.Helper()
 	claim, err := client.Get(c.t.Context(), "/drm/claims/counter/only")
 	if err != nil || len(claim.Kvs) == 0 {
@@ -183,7 +183,7 @@ func TestAProgramOfTheLibrary(t *testing.T) {
 	for _, args := range [][]string{nil, {"supervised"}} {
 		t.Run("args "+strings.Join(args, " "), func(t *testing.T) {
 			t.Parallel()
-			c := &counters{t: t, program: program, etcd: etcdtest.Start(t), wrote: filepath.Join(t.TempDir(), "wrote")}
+			c := &counters{t: t, program: program, etcd: etcdtest.Start(t), outputPath: filepath.Join(t.TempDir(), "wrote")}
 			client := etcdtest.Client(t, c.etcd.Endpoints())
 			if _, err := client.Put(t.Context(), "/drm/resources/counter/only", "{}"); err != nil {
 				t.Fatal(err)
@@ -194,10 +194,10 @@ func TestAProgramOfTheLibrary(t *testing.T) {
 				cmd, pid := c.start(args...)
 				pids[pid] = cmd
 			}
-			c.until("it is held", func() bool { return len(c.epochs()) > 0 })
+			c.waitFor("it is held", func() bool { return len(c.epochs()) > 0 })
 			victim := func() int {
 				for pid := range pids {
-					if strings.Contains(c.holder(client), `"pid":`+strconv.Itoa(pid)+",") {
+					if strings.Contains(c.holderRecord(client), `"pid":`+strconv.Itoa(pid)+",") {
 						return pid
 					}
 				}
@@ -206,25 +206,25 @@ func TestAProgramOfTheLibrary(t *testing.T) {
 			}
 			pid := victim()
 			_ = syscall.Kill(pid, syscall.SIGKILL)
-			t.Logf("kill -9: taken over after %v", c.taken())
+			t.Logf("kill -9: taken over after %v", c.awaitTakeover())
 			delete(pids, pid)
 			if args == nil {
-				c.pause(victim())
+				c.pauseAndResume(victim())
 				// Others wait for its trust to end, 4.9 s after its last renewal. The first gap is unknown: they had just started.
-				if gap := c.gap(); gap < 4*time.Second {
+				if gap := c.loggedGap(); gap < 4*time.Second {
 					t.Errorf("the next holder tells of %v without one", gap)
 				}
 			}
-			c.inOrder(saves)
+			c.checkEpochOrder(saves)
 		})
 	}
 }
 
-// gap is for how long nobody ran the counter, as the last holder's log has it.
-func (c *counters) gap() (last time.Duration) {
+// loggedGap is for how long nobody ran the counter, as the last holder's log has it.
+func (c *counters) loggedGap() (last time.Duration) {
 	c.t.Helper()
 	told := regexp.MustCompile(`reason=takeover gap=(\S+)`)
-	c.until("the next holder tells how long there was none", func() bool {
+	c.waitFor("the next holder tells how long there was none", func() bool {
 		for _, log := range c.logs {
 			text, _ := os.ReadFile(log)
 			if found := told.FindSubmatch(text); found != nil {
@@ -236,13 +236,13 @@ func (c *counters) gap() (last time.Duration) {
 	return last
 }
 
-// pause stops a process for 12 s, longer than its leases live.
-func (c *counters) pause(pid int) {
+// pauseAndResume stops a process for 12 s, longer than its leases live.
+func (c *counters) pauseAndResume(pid int) {
 	c.t.Helper()
 	_ = syscall.Kill(pid, syscall.SIGSTOP)
 	woken := time.AfterFunc(12*time.Second, func() { _ = syscall.Kill(pid, syscall.SIGCONT) })
 	defer woken.Stop()
-	c.t.Logf("paused: taken over after %v", c.taken())
+	c.t.Logf("paused: taken over after %v", c.awaitTakeover())
 	rejoined := func() (n int) {
 		for _, log := range c.logs {
 			text, _ := os.ReadFile(log)
@@ -250,14 +250,14 @@ func (c *counters) pause(pid int) {
 		}
 		return n
 	}
-	c.until("it goes on and takes part again", func() bool { return rejoined() == 2 })
+	c.waitFor("it goes on and takes part again", func() bool { return rejoined() == 2 })
 	if err := syscall.Kill(pid, 0); err != nil {
 		c.t.Errorf("the process that was paused is gone: %v", err)
 	}
 }
 
-// inOrder judges what was written and saved: by each holder until the next began, and never after.
-func (c *counters) inOrder(saves clientv3.WatchChan) {
+// checkEpochOrder judges what was written and saved: by each holder until the next began, and never after.
+func (c *counters) checkEpochOrder(saves clientv3.WatchChan) {
 	c.t.Helper()
 	last, late := int64(0), 0
 	for _, epoch := range c.epochs() {
@@ -280,7 +280,7 @@ func (c *counters) inOrder(saves clientv3.WatchChan) {
 				}
 				newest = max(newest, epoch)
 			}
-		case <-time.After(within):
+		case <-time.After(waitTimeout):
 			c.t.Fatalf("epoch %d was never saved", last)
 		}
 	}

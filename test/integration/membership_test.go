@@ -16,11 +16,11 @@ import (
 
 func TestStart(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 3, 30)
-	w.balanced(3, 30)
+	w := newPopulatedWorld(t, 3, 30)
+	w.awaitBalance(3, 30)
 	for _, n := range w.Nodes() {
 		w.eventually("the same view everywhere", func() (bool, string) {
-			info := w.ask(n)
+			info := w.clusterInfo(n)
 			return info.Held == 30 && len(info.Nodes) == 3, n.Tail()
 		})
 	}
@@ -28,22 +28,22 @@ func TestStart(t *testing.T) {
 
 func TestResourcesBeforeNodes(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 0, 0)
+	w := newPopulatedWorld(t, 0, 0)
 	w.putResources(0, 50)
 	w.start("n1")
-	w.allHeld(50)
+	w.awaitAllHeld(50)
 }
 
 func TestTwoThousandAtOnce(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := onEtcd(t, 3, 0)
-	w.ping = 10 * time.Second // 4,000 pings a second would be more than nodes under the race detector have time for beside other tests
+	w := newPopulatedWorld(t, 3, 0)
+	w.pingInterval = 10 * time.Second // 4,000 pings a second would be more than nodes under the race detector have time for beside other tests
 	began := time.Now()
 	w.putResources(0, 2000)
-	w.allHeld(2000)
+	w.awaitAllHeld(2000)
 	t.Logf("2,000 resources put and held in %v", time.Since(began).Round(time.Millisecond))
-	w.balanced(3, 2000)
+	w.awaitBalance(3, 2000)
 	// On a machine too busy for a node to claim within a second, others claim for it, and balance sets that right. That
 	// nothing moves when nobody is late is for the simulation of the plan, where time is not the machine's.
 	t.Logf("%d connections were opened anew", len(w.rec.Record().Conns)-2000)
@@ -53,12 +53,12 @@ func TestTwoThousandAtOnce(t *testing.T) {
 func TestJoin(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := onEtcd(t, 3, 200, noExpiry)
-	w.balanced(3, 200)
+	w := newPopulatedWorld(t, 3, 200, noExpiry)
+	w.awaitBalance(3, 200)
 	before := len(w.rec.Record().Conns)
 	at := time.Now()
 	w.start("n4")
-	w.balanced(4, 200)
+	w.awaitBalance(4, 200)
 	w.logGaps(at)
 	if moved := w.movedSince(before); len(moved) != 50 {
 		t.Errorf("%d resources were moved, want 50", len(moved))
@@ -81,14 +81,14 @@ func (w *world) movedSince(before int) map[string]bool {
 // More nodes than resources: nobody holds more than one, and a node with nothing is no trouble.
 func TestFewResources(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 3, 2)
-	w.balanced(2, 2)
+	w := newPopulatedWorld(t, 3, 2)
+	w.awaitBalance(2, 2)
 }
 
 // The second of two processes with one node id refuses, and says where the first one is; the first isn't disturbed.
 func TestOneIDTwice(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 1, 10)
+	w := newPopulatedWorld(t, 1, 10)
 	first := w.node(0)
 	second := w.launch(first.ID)
 	code, err := second.End(w.ctx)
@@ -96,7 +96,7 @@ func TestOneIDTwice(t *testing.T) {
 	if code == 0 || code > 128 || !strings.Contains(second.Log(), first.Address) {
 		t.Errorf("the second ended with code %d; want an error that names %s\n%s", code, first.Address, second.Tail())
 	}
-	w.proveAlive(10, 15)
+	w.expectNewResourcesHeld(10, 15)
 	if r := w.rec.Record(); len(r.Conns) != 15 {
 		t.Errorf("there were %d connections, want 15: the first was disturbed", len(r.Conns))
 	}
@@ -109,7 +109,7 @@ func TestUnreachableEtcd(t *testing.T) {
 	w := newWorld(t, etcd.Endpoints())
 	w.Flags = nil // as people start it
 	n := w.launch("n1")
-	w.left(n, 69)
+	w.expectNodeExit(n, 69)
 	if !strings.Contains(n.Log(), strings.TrimPrefix(etcd.Members[0].Endpoint, "http://")) {
 		t.Errorf("it doesn't say what it tried to reach:\n%s", n.Tail())
 	}
@@ -117,13 +117,13 @@ func TestUnreachableEtcd(t *testing.T) {
 
 func TestLeave(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 3, 200, noExpiry)
+	w := newPopulatedWorld(t, 3, 200, noExpiry)
 	leaver := w.node(0)
 	lost := w.heldBy(leaver.ID)
 	at := time.Now()
 	leaver.Supervisor.Signal(syscall.SIGTERM)
-	w.reopened(lost, 200, at)
-	w.left(leaver, 0)
+	w.awaitReconnect(lost, 200, at)
+	w.expectNodeExit(leaver, 0)
 	if moved := len(w.rec.Record().Conns) - 200; moved != len(lost) {
 		t.Errorf("%d connections were opened anew, want only the leaver's %d", moved, len(lost))
 	}
@@ -132,11 +132,11 @@ func TestLeave(t *testing.T) {
 // The last node has nobody to hand anything to, and doesn't wait for somebody.
 func TestLastNodeLeaves(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 1, 20)
+	w := newPopulatedWorld(t, 1, 20)
 	at := time.Now()
 	w.node(0).Supervisor.Signal(syscall.SIGTERM)
-	w.left(w.node(0), 0)
-	w.allHeld(0)
+	w.expectNodeExit(w.node(0), 0)
+	w.awaitAllHeld(0)
 	t.Logf("it left in %v", time.Since(at).Round(time.Millisecond))
 	held, err := w.Held(w.ctx)
 	w.must(err)
@@ -162,12 +162,12 @@ func TestSecondSignal(t *testing.T) {
 	}
 	at := time.Now()
 	leaver.Supervisor.Signal(syscall.SIGTERM)
-	w.allHeld(50 - held)
+	w.awaitAllHeld(50 - held)
 	t.Logf("its connections were closed %v after the second signal", time.Since(at).Round(time.Millisecond))
-	w.left(leaver, 0)
+	w.expectNodeExit(leaver, 0)
 	t.Logf("it ended %v after the second signal", time.Since(at).Round(time.Millisecond))
 	etcd.Members[0].Cont()
-	w.allHeld(50)
+	w.awaitAllHeld(50)
 }
 
 // One node after the other is replaced, as an upgrade does it, and in the end each has its share again. That nothing
@@ -176,16 +176,16 @@ func TestSecondSignal(t *testing.T) {
 func TestRollingRestart(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := onEtcd(t, 3, 100)
-	w.balanced(3, 100)
+	w := newPopulatedWorld(t, 3, 100)
+	w.awaitBalance(3, 100)
 	before, at := len(w.rec.Record().Conns), time.Now()
 	for i := range 3 {
 		old := w.node(i)
 		old.Supervisor.Signal(syscall.SIGTERM)
-		w.left(old, 0)
-		w.allHeld(100)
+		w.expectNodeExit(old, 0)
+		w.awaitAllHeld(100)
 		w.start(old.ID)
-		w.balanced(3, 100)
+		w.awaitBalance(3, 100)
 	}
 	w.logGaps(at)
 	all := w.rec.Record().Conns

@@ -36,20 +36,20 @@ func (w *world) revoke(lease cluster.LeaseID) {
 func TestClaimLeaseRevoked(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := onEtcd(t, 3, 100)
+	w := newPopulatedWorld(t, 3, 100)
 	lost := w.heldBy("n1")
 	claims, err := w.Claims(w.ctx)
 	w.must(err)
-	lease := claims[key(lost[0].Resource)].Lease
+	lease := claims[websocketKey(lost[0].Resource)].Lease
 	on := lost[:0]
 	for _, c := range lost {
-		if claims[key(c.Resource)].Lease == lease {
+		if claims[websocketKey(c.Resource)].Lease == lease {
 			on = append(on, c)
 		}
 	}
 	at := time.Now()
 	w.revoke(lease)
-	w.reopened(on, 100, at)
+	w.awaitReconnect(on, 100, at)
 	t.Logf("%d claims were on the lease", len(on))
 }
 
@@ -57,15 +57,15 @@ func TestClaimLeaseRevoked(t *testing.T) {
 func TestNodeLeaseRevoked(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := onEtcd(t, 3, 100)
+	w := newPopulatedWorld(t, 3, 100)
 	victim := w.node(0)
 	lost := w.heldBy(victim.ID)
 	response, err := w.Client.Get(w.ctx, w.Prefix+cluster.NodePath(victim.ID))
 	w.must(err)
 	at := time.Now()
 	w.revoke(cluster.LeaseID(response.Kvs[0].Lease))
-	w.reopened(lost, 100, at)
-	w.balanced(3, 100) // it is back, as the same process
+	w.awaitReconnect(lost, 100, at)
+	w.awaitBalance(3, 100) // it is back, as the same process
 	if !victim.Worker.Running() {
 		t.Errorf("node %s has ended", victim.ID)
 	}
@@ -74,15 +74,15 @@ func TestNodeLeaseRevoked(t *testing.T) {
 func TestClaimDeleted(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := onEtcd(t, 3, 30)
+	w := newPopulatedWorld(t, 3, 30)
 	at := time.Now()
 	victim := w.rec.Record().Conns[0]
-	w.must(w.Delete(w.ctx, cluster.ClaimPath(key(victim.Resource))))
+	w.must(w.Delete(w.ctx, cluster.ClaimPath(websocketKey(victim.Resource))))
 	w.eventually("the reason is shown", func() (bool, string) {
-		info := w.ask(w.node(1))
+		info := w.clusterInfo(w.node(1))
 		return info.Pending[cluster.UnheldDeleted].Count == 1, fmt.Sprintf("%+v", info.Pending)
 	})
-	w.reopened(w.rec.Record().Of(victim.Resource)[:1], 30, at)
+	w.awaitReconnect(w.rec.Record().Of(victim.Resource)[:1], 30, at)
 	if anew := len(w.rec.Record().Conns) - 30; anew != 1 {
 		t.Errorf("%d connections were opened anew, want 1", anew)
 	}
@@ -95,12 +95,12 @@ func TestClaimDeleted(t *testing.T) {
 func TestCordon(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := onEtcd(t, 3, 30)
-	w.balanced(3, 30)
+	w := newPopulatedWorld(t, 3, 30)
+	w.awaitBalance(3, 30)
 	w.must(w.Put(w.ctx, cluster.CordonPath("n1"), "disk to be replaced"))
 	w.eventually("every node knows", func() (bool, string) {
 		for _, n := range w.Nodes() {
-			if w.state(n.ID, "n1") != "cordoned" {
+			if w.nodeState(n.ID, "n1") != "cordoned" {
 				return false, n.ID
 			}
 		}
@@ -108,25 +108,25 @@ func TestCordon(t *testing.T) {
 	})
 	at := time.Now()
 	w.putResources(30, 90)
-	w.allHeld(90)
+	w.awaitAllHeld(90)
 	held, err := w.Held(w.ctx)
 	w.must(err)
 	if held["n1"] != 10 || held["n2"]+held["n3"] != 80 {
 		t.Errorf("held: %v; want 10 on n1 as before and 80 on the others", held)
 	}
 	w.must(w.Delete(w.ctx, cluster.CordonPath("n1")))
-	w.balanced(3, 90)
+	w.awaitBalance(3, 90)
 	w.logGaps(at)
 }
 
-// state returns how a node is, as another one sees it.
-func (w *world) state(asked, about string) string {
+// nodeState returns how a node is, as another one sees it.
+func (w *world) nodeState(asked, about string) string {
 	w.t.Helper()
 	for _, n := range w.Nodes() {
 		if n.ID != asked {
 			continue
 		}
-		info := w.ask(n)
+		info := w.clusterInfo(n)
 		for _, seen := range info.Nodes {
 			if seen.ID == about {
 				return seen.State
@@ -139,11 +139,11 @@ func (w *world) state(asked, about string) string {
 // A machine that is lost is handed resources until that is noticed. A drain must not take them for running.
 func TestDrainOntoALostMachine(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 1, 3, noExpiry)
+	w := newPopulatedWorld(t, 1, 3, noExpiry)
 	w.must(w.Put(w.ctx, "cordons/n2", ""))
 	w.start("n2").Lose()
 	w.must(w.Delete(w.ctx, "cordons/n2"))
-	ctx, cancel := context.WithTimeout(w.ctx, within)
+	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 	defer cancel()
 	drain := exec.CommandContext(ctx, program, "drain", "n1", "--endpoints="+w.Client.Endpoints()[0])
 	progress, err := drain.StderrPipe()
@@ -161,7 +161,7 @@ func TestDrainOntoALostMachine(t *testing.T) {
 
 func TestLocksAreListed(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 1, 1)
+	w := newPopulatedWorld(t, 1, 1)
 	var listed struct{ Items []control.Lock }
 	for waiters, id := range []string{"first", "second", "third"} {
 		node, err := drm.Open(w.ctx, drm.Options{ID: id, Endpoints: w.Client.Endpoints(), TTL: time.Hour})
@@ -179,17 +179,17 @@ func TestLocksAreListed(t *testing.T) {
 		t.Errorf("the API lists %+v", lock)
 	}
 	for _, args := range []string{"get", "get locks", "get lock/migrate"} {
-		out, code := w.operate(strings.Fields(args)...)
+		out, code := w.runDrm(strings.Fields(args)...)
 		if code != 0 || !regexp.MustCompile(`(?m)^LOCK +HOLDER +ASKED +WAITERS\nmigrate +first +.+ second, third$`).MatchString(out) {
 			t.Errorf("drm %s: code %d\n%s", args, code, out)
 		}
 	}
 }
 
-// noted waits until the status of a resource is one that is looked for.
-func (w *world) noted(id string, want func(cluster.Status) bool) (s cluster.Status) {
+// awaitStatus waits until the status of a resource is one that is looked for.
+func (w *world) awaitStatus(id string, want func(cluster.Status) bool) (s cluster.Status) {
 	w.t.Helper()
-	path := "/drm/" + cluster.StatusPath(key(id))
+	path := "/drm/" + cluster.StatusPath(websocketKey(id))
 	answer, err := w.Client.Get(w.ctx, path)
 	w.must(err)
 	changes := w.Client.Watch(w.ctx, path, clientv3.WithRev(answer.Header.Revision+1))
@@ -216,9 +216,9 @@ func (w *world) noted(id string, want func(cluster.Status) bool) (s cluster.Stat
 func TestTroubleIsRemembered(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := onEtcd(t, 2, 4)
+	w := newPopulatedWorld(t, 2, 4)
 	w.put("sick", `{"url": "ws://127.0.0.1:1/", "reconnect": {"initial": "1h", "max": "1h"}}`)
-	first := w.noted("sick", func(s cluster.Status) bool { return s.Attempts == 1 && !s.NextTry.IsZero() })
+	first := w.awaitStatus("sick", func(s cluster.Status) bool { return s.Attempts == 1 && !s.NextTry.IsZero() })
 	same := func(now cluster.Status) {
 		t.Helper()
 		if now.Attempts != 1 || now.NextTry.Sub(first.NextTry).Abs() > time.Minute || !now.Since.Equal(first.Since) {
@@ -231,15 +231,15 @@ func TestTroubleIsRemembered(t *testing.T) {
 		holder, other = other, holder
 	}
 	holder.Lose()
-	moved := w.noted("sick", func(s cluster.Status) bool { return s.Node == other.ID })
+	moved := w.awaitStatus("sick", func(s cluster.Status) bool { return s.Node == other.ID })
 	same(moved)
 
 	third := w.start("n3")
 	if code, err := other.Leave(w.ctx); err != nil || code != 0 {
 		t.Fatalf("%s left with %d, %v", other.ID, code, err)
 	}
-	same(w.noted("sick", func(s cluster.Status) bool { return s.Node == third.ID }))
-	w.allHeld(4)
+	same(w.awaitStatus("sick", func(s cluster.Status) bool { return s.Node == third.ID }))
+	w.awaitAllHeld(4)
 
 	request, err := http.NewRequestWithContext(w.ctx, http.MethodPost,
 		fmt.Sprintf("http://%s/v1/resources/websocket/sick/retry", third.Address), new(bytes.Buffer))
@@ -250,24 +250,24 @@ func TestTroubleIsRemembered(t *testing.T) {
 	if answer.StatusCode != http.StatusOK {
 		t.Fatalf("retry is answered with %s", answer.Status)
 	}
-	again := w.noted("sick", func(s cluster.Status) bool { return !s.NextTry.Equal(moved.NextTry) && !s.NextTry.IsZero() })
+	again := w.awaitStatus("sick", func(s cluster.Status) bool { return !s.NextTry.Equal(moved.NextTry) && !s.NextTry.IsZero() })
 	if again.Attempts != 1 || again.Since.Equal(first.Since) {
 		t.Errorf("after the retry the trouble is %+v; want it to begin anew", again)
 	}
 	w.put("sick", w.spec("sick", ""))
-	w.wait("it to connect", func(recorder.Record) bool { return len(w.rec.Record().Of("sick")) == 1 })
-	w.noted("sick", func(s cluster.Status) bool { return s.Node == "" })
+	w.awaitRecord("it to connect", func(recorder.Record) bool { return len(w.rec.Record().Of("sick")) == 1 })
+	w.awaitStatus("sick", func(s cluster.Status) bool { return s.Node == "" })
 }
 
 // Whichever node is asked to send a message, and from the command line too, it goes out once, on the one connection
 // that there is.
 func TestSendThroughAnyNode(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 3, 0)
-	w.ping = time.Hour // pings would count as well
+	w := newPopulatedWorld(t, 3, 0)
+	w.pingInterval = time.Hour // pings would count as well
 	w.putResources(0, 1)
-	w.allHeld(1)
-	target := key(resourceID(0)).String()
+	w.awaitAllHeld(1)
+	target := websocketKey(resourceID(0)).String()
 	sent := int64(0)
 	expect := func(message string) {
 		t.Helper()
@@ -283,13 +283,13 @@ func TestSendThroughAnyNode(t *testing.T) {
 	for _, n := range w.Nodes() {
 		// The recorder has seen the connection before its node knows that it is open.
 		w.eventually("a message sent by "+n.ID, func() (bool, string) {
-			status, said := w.post(n, "/v1/resources/"+target+"/send", "hello")
-			return status == http.StatusOK, said
+			status, output := w.post(n, "/v1/resources/"+target+"/send", "hello")
+			return status == http.StatusOK, output
 		})
 		expect("hello")
 	}
-	w.says(0, target+": sent by n", "send", target, "from the command line")
+	w.expectDrm(0, target+": sent by n", "send", target, "from the command line")
 	expect("from the command line")
-	w.says(1, "no resource websocket/other", "send", "websocket/other", "x")
-	w.says(2, "only resources of kind websocket can send", "send", "webhook/shop", "x")
+	w.expectDrm(1, "no resource websocket/other", "send", "websocket/other", "x")
+	w.expectDrm(2, "only resources of kind websocket can send", "send", "webhook/shop", "x")
 }

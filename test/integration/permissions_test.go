@@ -23,9 +23,9 @@ import (
 // nobody is a user who owns nothing; its number is that on Linux.
 const nobody = 65534
 
-// guarded starts an etcd with authentication switched on by the commands of docs/etcd.md: user drm may use the
+// startEtcdWithAuth starts an etcd with authentication switched on by the commands of docs/etcd.md: user drm may use the
 // prefix /drm/, and nothing else. It returns a client that may do all.
-func guarded(t *testing.T) (*etcdtest.Server, *clientv3.Client) {
+func startEtcdWithAuth(t *testing.T) (*etcdtest.Server, *clientv3.Client) {
 	t.Helper()
 	e := etcdtest.Start(t, "--bcrypt-cost=4")
 	ctx, c := t.Context(), etcdtest.Client(t, e.Endpoints())
@@ -48,14 +48,14 @@ func guarded(t *testing.T) (*etcdtest.Server, *clientv3.Client) {
 	return e, etcdtest.Client(t, e.Endpoints(), func(c *clientv3.Config) { c.Username, c.Password = "root", "mighty" })
 }
 
-// onGuarded returns a world whose nodes have no rights: with etcd none beyond the prefix, and on the machine those of
+// newUnprivilegedWorld returns a world whose nodes have no rights: with etcd none beyond the prefix, and on the machine those of
 // nobody.
-func onGuarded(t *testing.T, nodes, resources int) *world {
+func newUnprivilegedWorld(t *testing.T, nodes, resources int) *world {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("only root can start a process as somebody else")
 	}
-	e, root := guarded(t)
+	e, root := startEtcdWithAuth(t)
 	dir := t.TempDir()
 	text, err := os.ReadFile(program)
 	if err != nil {
@@ -81,38 +81,38 @@ func onGuarded(t *testing.T, nodes, resources int) *world {
 func TestNodesWithoutRights(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := onGuarded(t, 2, 60)
+	w := newUnprivilegedWorld(t, 2, 60)
 	killedNode, stopped := w.start("n3", noExpiry), w.node(0)
-	w.balanced(3, 60)
+	w.awaitBalance(3, 60)
 	for _, n := range w.Nodes() {
 		for _, p := range []*fleet.Process{n.Supervisor, n.Worker} {
-			if uid := status(t, p.PID, "Uid"); strings.Fields(uid)[0] != fmt.Sprint(nobody) {
+			if uid := procStatus(t, p.PID, "Uid"); strings.Fields(uid)[0] != fmt.Sprint(nobody) {
 				t.Errorf("process %d runs as %s", p.PID, uid)
 			}
-			if caps := status(t, p.PID, "CapEff"); strings.Trim(caps, "0") != "" {
+			if caps := procStatus(t, p.PID, "CapEff"); strings.Trim(caps, "0") != "" {
 				t.Errorf("process %d may do %s", p.PID, caps)
 			}
 		}
 	}
 	lost, at := w.heldBy(killedNode.ID), time.Now()
 	killedNode.Worker.Kill()
-	w.reopened(lost, 60, at)
-	w.left(killedNode, killed)
+	w.awaitReconnect(lost, 60, at)
+	w.expectNodeExit(killedNode, exitKilled)
 	lost, at = w.heldBy(stopped.ID), time.Now()
 	w.must(stopped.Worker.Stop(w.ctx))
-	w.reopened(lost, 60, at)
-	w.ended(stopped.Worker)
+	w.awaitReconnect(lost, 60, at)
+	w.awaitProcessExit(stopped.Worker)
 	// What the role doesn't cover is refused, in words that help.
 	drm := etcdtest.Client(t, w.Client.Endpoints(), func(c *clientv3.Config) { c.Username, c.Password = "drm", "secret" })
-	ctx, cancel := context.WithTimeout(w.ctx, within)
+	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 	defer cancel()
 	if _, err := drm.Get(ctx, "/other/key"); err == nil {
 		t.Error("the role reads beyond its prefix")
 	}
 }
 
-// status is a line of /proc/PID/status.
-func status(t *testing.T, pid int, name string) string {
+// procStatus is a line of /proc/PID/status.
+func procStatus(t *testing.T, pid int, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 // and some of them is killed. Then the next holder follows the list, and what was on record does not come again.
 func TestASourceOfPolls(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 2, 0)
+	w := newPopulatedWorld(t, 2, 0)
 	r := newReceiver(t)
 	var later atomic.Bool // another list, and another item in each API
 	api := httptest.NewServer(http.HandlerFunc(func(a http.ResponseWriter, q *http.Request) {
@@ -46,7 +46,7 @@ func TestASourceOfPolls(t *testing.T) {
 	w.must(w.Put(w.ctx, cluster.ResourcePath(source), fmt.Sprintf(`{"url": "%s/list", "kind": "http_poll", "spec": %q, %s}`, api.URL, template, usual)))
 	arrived := func(items string) {
 		t.Helper()
-		w.received(r, items, func() bool {
+		w.awaitReceiver(r, items, func() bool {
 			var all []string
 			for _, bodies := range r.bodies {
 				for _, body := range bodies {
@@ -61,19 +61,19 @@ func TestASourceOfPolls(t *testing.T) {
 	}
 	arrived("/0 early, /1 early, /2 early, /3 early")
 	for _, id := range []string{"0", "1", "2", "3"} {
-		w.keys(id+" on record", w.Prefix+"state/http_poll/"+id+"/poll", func(kv map[string]string) bool { return len(kv) == 1 })
+		w.awaitKeys(id+" on record", w.Prefix+"state/http_poll/"+id+"/poll", func(kv map[string]string) bool { return len(kv) == 1 })
 	}
 	claims, err := w.Claims(w.ctx)
 	w.must(err)
 	for _, n := range w.Nodes() {
 		if n.ID == claims[source].Node {
 			n.Worker.Kill()
-			w.ended(n.Worker)
+			w.awaitProcessExit(n.Worker)
 		}
 	}
 	later.Store(true)
 	arrived("/0 early, /1 early, /1 late, /2 early, /2 late, /3 early, /3 late, /4 early, /4 late")
-	w.keys("four polls", w.Prefix+"resources/http_poll/", func(kv map[string]string) bool {
+	w.awaitKeys("four polls", w.Prefix+"resources/http_poll/", func(kv map[string]string) bool {
 		return len(kv) == 4 && kv[w.Prefix+"resources/http_poll/0"] == ""
 	})
 }
@@ -83,20 +83,20 @@ func TestASourceOfPolls(t *testing.T) {
 func TestAWebsocketFeedsAWebhook(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	w := onEtcd(t, 2, 0, "--sink-dir="+dir)
+	w := newPopulatedWorld(t, 2, 0, "--sink-dir="+dir)
 	r := newReceiver(t)
 	w.must(w.Put(w.ctx, cluster.ResourcePath(cluster.Key{Kind: "webhook", ID: "hook"}),
 		fmt.Sprintf(`{"url": %q, "topics": ["feed"], "start": "oldest", "delivery": "at_least_once", "network": {"allow_http": true, "ports": [%s]}}`,
 			r.URL+"/in", r.Listener.Addr().String()[len("127.0.0.1:"):])))
 	specs := map[string]string{
-		path("r0"): w.spec("r0", `, "subscribe": ["here"], "emit_gaps": false, "sink": {"type": "event", "topic": "feed", "batch": {"max": 50, "linger": "10ms"}}`),
-		path("r1"): w.spec("r1", `, "subscribe": ["here"], "sink": {"type": "file", "path": "{kind}/{id}.jsonl"}`),
+		websocketPath("r0"): w.spec("r0", `, "subscribe": ["here"], "emit_gaps": false, "sink": {"type": "event", "topic": "feed", "batch": {"max": 50, "linger": "10ms"}}`),
+		websocketPath("r1"): w.spec("r1", `, "subscribe": ["here"], "sink": {"type": "file", "path": "{kind}/{id}.jsonl"}`),
 	}
 	w.must(w.PutAll(w.ctx, specs))
-	w.allHeld(2)
+	w.awaitAllHeld(2)
 	arrived := func(texts ...string) {
 		t.Helper()
-		w.received(r, fmt.Sprint(texts), func() bool {
+		w.awaitReceiver(r, fmt.Sprint(texts), func() bool {
 			missing := len(texts)
 			for _, bodies := range r.bodies {
 				for _, text := range texts {
@@ -110,7 +110,7 @@ func TestAWebsocketFeedsAWebhook(t *testing.T) {
 	}
 	listening := func() {
 		t.Helper()
-		w.wait("both listen", func(r recorder.Record) bool {
+		w.awaitRecord("both listen", func(r recorder.Record) bool {
 			last := w.rec.Record().Last()
 			return r.Open == 2 && last["r0"].Received > 0 && last["r1"].Received > 0
 		})
@@ -122,11 +122,11 @@ func TestAWebsocketFeedsAWebhook(t *testing.T) {
 	claims, err := w.Claims(w.ctx)
 	w.must(err)
 	for _, n := range w.Nodes() {
-		if n.ID == claims[key("r0")].Node {
+		if n.ID == claims[websocketKey("r0")].Node {
 			at := time.Now()
 			lost := w.heldBy(n.ID)
 			n.Worker.Kill()
-			w.reopened(lost, 2, at)
+			w.awaitReconnect(lost, 2, at)
 		}
 	}
 	listening()

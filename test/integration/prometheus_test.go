@@ -31,8 +31,8 @@ type monitor struct {
 	targets string // the file that says what to scrape
 }
 
-// hasten shortens a time in the rules, in seconds, to no less than three scrapes.
-func hasten(seconds int) int { return max(seconds/long.Count(100, 20), 3) }
+// shortenSeconds shortens a time in the rules, in seconds, to no less than three scrapes.
+func shortenSeconds(seconds int) int { return max(seconds/long.Count(100, 20), 3) }
 
 const (
 	monitorConfig = `
@@ -58,7 +58,7 @@ func startMonitor(w *world) *monitor {
 	m := &monitor{w: w, targets: filepath.Join(dir, "targets.json")}
 	config := filepath.Join(dir, "prometheus.yml")
 	w.must(os.WriteFile(config, []byte(monitorConfig), 0o600))
-	w.must(os.WriteFile(filepath.Join(dir, "rules.yml"), hastened(w.t), 0o600))
+	w.must(os.WriteFile(filepath.Join(dir, "rules.yml"), shortenedRules(w.t), 0o600))
 	log, err := os.Create(filepath.Join(dir, "log"))
 	w.must(err)
 	defer log.Close()
@@ -74,11 +74,11 @@ func startMonitor(w *world) *monitor {
 	})
 	listens := regexp.MustCompile(`msg="Listening on" address=(\S+)`)
 	w.eventually("Prometheus is ready", func() (bool, string) {
-		said, err := os.ReadFile(log.Name())
+		output, err := os.ReadFile(log.Name())
 		w.must(err)
-		found := listens.FindSubmatch(said)
+		found := listens.FindSubmatch(output)
 		if found == nil {
-			return false, string(said)
+			return false, string(output)
 		}
 		m.address = string(found[1])
 		status, answer := m.get("/-/ready")
@@ -87,8 +87,8 @@ func startMonitor(w *world) *monitor {
 	return m
 }
 
-// hastened returns the rules as shipped, but for their times.
-func hastened(t *testing.T) []byte {
+// shortenedRules returns the rules as shipped, but for their times.
+func shortenedRules(t *testing.T) []byte {
 	t.Helper()
 	rules, err := os.ReadFile("../../deploy/prometheus/rules.yml")
 	if err != nil {
@@ -99,18 +99,18 @@ func hastened(t *testing.T) []byte {
 	rules = times.ReplaceAllFunc(rules, func(found []byte) []byte {
 		part := times.FindSubmatch(found)
 		n, _ := strconv.Atoi(string(part[1])) // it is made of digits
-		return fmt.Appendf(nil, "%ds", hasten(n*units[string(part[2])]))
+		return fmt.Appendf(nil, "%ds", shortenSeconds(n*units[string(part[2])]))
 	})
 	ages := regexp.MustCompile(`(troubled_resources_oldest_seconds.* > )(\d+)`)
 	return ages.ReplaceAllFunc(rules, func(found []byte) []byte {
 		part := ages.FindSubmatch(found)
 		n, _ := strconv.Atoi(string(part[2]))
-		return fmt.Appendf(nil, "%s%d", part[1], hasten(n))
+		return fmt.Appendf(nil, "%s%d", part[1], shortenSeconds(n))
 	})
 }
 
-// scrape has the nodes scraped, by id. A node that is gone stays a target.
-func (m *monitor) scrape(addresses map[string]string) {
+// setTargets has the nodes scraped, by id. A node that is gone stays a target.
+func (m *monitor) setTargets(addresses map[string]string) {
 	m.w.t.Helper()
 	type group struct {
 		Targets []string          `json:"targets"`
@@ -161,8 +161,8 @@ func (m *monitor) firing() []string {
 	return fires
 }
 
-// fires returns once an alert fires, or doesn't any more.
-func (m *monitor) fires(alert string, want bool) {
+// awaitAlert returns once an alert fires, or doesn't any more.
+func (m *monitor) awaitAlert(alert string, want bool) {
 	m.w.t.Helper()
 	m.w.eventually(fmt.Sprintf("%s fires: %t", alert, want), func() (bool, string) {
 		now := m.firing()
@@ -174,40 +174,40 @@ func (m *monitor) fires(alert string, want bool) {
 // well.
 func TestAlertsFireAndEnd(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 3, 3)
+	w := newPopulatedWorld(t, 3, 3)
 	m := startMonitor(w)
 	nodes, addresses := map[string]*fleet.Node{}, map[string]string{}
 	for _, n := range w.Nodes() {
 		nodes[n.ID], addresses[n.ID] = n, n.Address
 	}
-	m.scrape(addresses)
+	m.setTargets(addresses)
 	restart := func(id string) {
 		nodes[id] = w.start(id)
 		addresses[id] = nodes[id].Address
-		m.scrape(addresses)
+		m.setTargets(addresses)
 	}
 	die := func(id string) { nodes[id].Lose() }
 
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
-	w.must(w.Put(w.ctx, path("refused"), fmt.Sprintf(`{"url": %q}`, strings.Replace(server.URL, "http", "ws", 1))))
-	m.fires("DrmResourceFailing websocket", true)
+	w.must(w.Put(w.ctx, websocketPath("refused"), fmt.Sprintf(`{"url": %q}`, strings.Replace(server.URL, "http", "ws", 1))))
+	m.awaitAlert("DrmResourceFailing websocket", true)
 	long.Only(t) // the rest waits for leases to expire
 	die("n3")
-	m.fires("DrmNodeGone n3", true)
+	m.awaitAlert("DrmNodeGone n3", true)
 	restart("n3")
-	m.fires("DrmNodeGone n3", false)
-	w.must(w.Delete(w.ctx, path("refused")))
-	m.fires("DrmResourceFailing websocket", false)
+	m.awaitAlert("DrmNodeGone n3", false)
+	w.must(w.Delete(w.ctx, websocketPath("refused")))
+	m.awaitAlert("DrmResourceFailing websocket", false)
 
 	for id := range nodes {
 		die(id)
 	}
-	m.fires("DrmAllNodesGone ", true)
+	m.awaitAlert("DrmAllNodesGone ", true)
 	for id := range nodes {
 		restart(id)
 	}
-	w.allHeld(3)
+	w.awaitAllHeld(3)
 	w.eventually("no alert fires", func() (bool, string) {
 		now := m.firing()
 		return len(now) == 0, fmt.Sprint(now)

@@ -16,8 +16,8 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// about is what a node tells of a resource.
-type about struct {
+// resourceInfo is what a node tells of a resource.
+type resourceInfo struct {
 	Holder  string
 	State   string
 	Error   string `json:"last_error"`
@@ -28,7 +28,7 @@ type about struct {
 	}
 }
 
-func (w *world) about(node int, id string) (a about) {
+func (w *world) resourceInfo(node int, id string) (a resourceInfo) {
 	w.t.Helper()
 	w.must(w.node(node).Get(w.ctx, "/v1/resources/websocket/"+id, &a))
 	return a
@@ -36,14 +36,14 @@ func (w *world) about(node int, id string) (a about) {
 
 func (w *world) put(id, spec string) {
 	w.t.Helper()
-	w.must(w.Put(w.ctx, path(id), spec))
+	w.must(w.Put(w.ctx, websocketPath(id), spec))
 }
 
-// connected waits for the next connection for a resource, after the first n.
-func (w *world) connected(id string, n int) recorder.Conn {
+// awaitConnection waits for the next connection for a resource, after the first n.
+func (w *world) awaitConnection(id string, n int) recorder.Conn {
 	w.t.Helper()
 	var all []recorder.Conn
-	w.wait(fmt.Sprintf("connection %d for %s", n+1, id), func(recorder.Record) bool {
+	w.awaitRecord(fmt.Sprintf("connection %d for %s", n+1, id), func(recorder.Record) bool {
 		all = w.rec.Record().Of(id)
 		return len(all) > n && all[n].Open()
 	})
@@ -52,34 +52,34 @@ func (w *world) connected(id string, n int) recorder.Conn {
 
 func TestResourceAddedChangedPausedRemoved(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 3, 10)
+	w := newPopulatedWorld(t, 3, 10)
 	w.put("a", w.spec("a", ""))
-	first := w.connected("a", 0)
-	w.allHeld(11)
+	first := w.awaitConnection("a", 0)
+	w.awaitAllHeld(11)
 
 	w.put("a", w.spec("a", `, "subscribe": ["changed"]`))
-	second := w.connected("a", 1)
+	second := w.awaitConnection("a", 1)
 	if second.Epoch <= first.Epoch {
 		t.Errorf("after the change its epoch is %d, before it was %d", second.Epoch, first.Epoch)
 	}
-	w.wait("what it subscribes to", func(recorder.Record) bool { return w.rec.Record().Of("a")[1].Received > 0 })
+	w.awaitRecord("what it subscribes to", func(recorder.Record) bool { return w.rec.Record().Of("a")[1].Received > 0 })
 
 	w.put("a", w.spec("a", `, "paused": true`))
-	w.allHeld(10)
+	w.awaitAllHeld(10)
 	w.eventually("it is said to be paused", func() (bool, string) {
-		a := w.about(0, "a")
+		a := w.resourceInfo(0, "a")
 		return a.Pending != nil && a.Pending.Reason == "paused", fmt.Sprintf("%+v", a)
 	})
 	w.put("a", w.spec("a", ""))
-	w.connected("a", 2)
-	w.allHeld(11)
+	w.awaitConnection("a", 2)
+	w.awaitAllHeld(11)
 
-	w.must(w.Delete(w.ctx, path("a")))
-	w.allHeld(10)
-	w.deleted("claims/websocket/a")
+	w.must(w.Delete(w.ctx, websocketPath("a")))
+	w.awaitAllHeld(10)
+	w.awaitDeleted("claims/websocket/a")
 
 	w.put("a", w.spec("a", ""))
-	w.connected("a", 3)
+	w.awaitConnection("a", 3)
 	if anew := len(w.rec.Record().Conns); anew != 14 {
 		t.Errorf("there were %d connections, want 14: the others had nothing to do with it", anew)
 	}
@@ -88,10 +88,10 @@ func TestResourceAddedChangedPausedRemoved(t *testing.T) {
 // Changing what only planning cares for disturbs nothing.
 func TestWeightChanged(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 2, 10)
+	w := newPopulatedWorld(t, 2, 10)
 	at := time.Now()
 	w.put("r0", w.spec("r0", `, "weight": 2`))
-	w.proveAlive(10, 11)
+	w.expectNewResourcesHeld(10, 11)
 	for _, c := range w.rec.Record().Of("r0") {
 		if !c.Open() {
 			t.Errorf("%+v was closed", c)
@@ -104,31 +104,31 @@ func TestWeightChanged(t *testing.T) {
 // wrong with it; also after the resource has moved.
 func TestInvalidSpec(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 2, 10)
+	w := newPopulatedWorld(t, 2, 10)
 	at := time.Now()
 	w.put("r0", w.spec("r0", `, "subscribee": ["x"]`))
-	holder := w.told("r0", "subscribee", 0)
-	w.quiet(at)
+	holder := w.awaitInvalidSpec("r0", "subscribee", 0)
+	w.expectNoChurn(at)
 
 	next := w.node(1 - holder)
 	_, err := w.node(holder).Leave(w.ctx)
 	w.must(err)
-	w.allHeld(10)
-	w.told("r0", "subscribee", 1-holder)
+	w.awaitAllHeld(10)
+	w.awaitInvalidSpec("r0", "subscribee", 1-holder)
 
 	w.put("r0", w.spec("r0", ""))
 	w.eventually("all is well again", func() (bool, string) {
-		a := w.about(1-holder, "r0")
+		a := w.resourceInfo(1-holder, "r0")
 		m, err := next.Metrics(w.ctx)
 		w.must(err)
 		return a.Error == "" && a.Status == nil && m[`drm_invalid_specs{kind="websocket"}`] == 0, fmt.Sprintf("%+v", a)
 	})
-	w.deleted("status/websocket/r0")
+	w.awaitDeleted("status/websocket/r0")
 }
 
-// told waits until a resource that is held is said to have an invalid spec everywhere, and returns the holder; only
+// awaitInvalidSpec waits until a resource that is held is said to have an invalid spec everywhere, and returns the holder; only
 // nodes from the first one given on are asked.
-func (w *world) told(id, word string, first int) int {
+func (w *world) awaitInvalidSpec(id, word string, first int) int {
 	w.t.Helper()
 	holder := -1
 	w.eventually("it is said to be invalid", func() (bool, string) {
@@ -136,7 +136,7 @@ func (w *world) told(id, word string, first int) int {
 			if i += first; !w.node(i).Supervisor.Running() {
 				continue
 			}
-			a := w.about(i, id)
+			a := w.resourceInfo(i, id)
 			trouble := a.Error
 			if a.Status != nil {
 				trouble += a.Status.Error
@@ -161,7 +161,7 @@ func (w *world) told(id, word string, first int) int {
 // A resource whose very first spec is invalid is held by nobody's connection, and says why.
 func TestInvalidFromTheStart(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 2, 5)
+	w := newPopulatedWorld(t, 2, 5)
 	for id, c := range map[string]struct{ spec, word string }{
 		"text":     {`{"url": "ws://`, "JSON"},
 		"unknown":  {w.spec("unknown", `, "urll": "x"`), "urll"},
@@ -176,16 +176,16 @@ func TestInvalidFromTheStart(t *testing.T) {
 	} {
 		w.put(id, c.spec)
 		w.eventually(id+" is said to be invalid", func() (bool, string) {
-			a := w.about(0, id)
-			said := fmt.Sprintf("%+v %+v %+v", a, a.Status, a.Pending)
-			return strings.Contains(said, c.word) && strings.Contains(said, "invalid"), said
+			a := w.resourceInfo(0, id)
+			output := fmt.Sprintf("%+v %+v %+v", a, a.Status, a.Pending)
+			return strings.Contains(output, c.word) && strings.Contains(output, "invalid"), output
 		})
-		if strings.Contains(fmt.Sprint(w.about(0, id)), "secret") {
+		if strings.Contains(fmt.Sprint(w.resourceInfo(0, id)), "secret") {
 			t.Errorf("%s: a password is shown", id)
 		}
 	}
 	w.put("text", w.spec("text", ""))
-	w.connected("text", 0)
+	w.awaitConnection("text", 0)
 	if r := w.rec.Record(); len(r.Conns) != 6 {
 		t.Errorf("%d connections were made, want 6", len(r.Conns))
 	}
@@ -194,7 +194,7 @@ func TestInvalidFromTheStart(t *testing.T) {
 // Keys that drm can't use are shown by every node, with what is wrong, and disturb nothing.
 func TestMalformedKeys(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 2, 5)
+	w := newPopulatedWorld(t, 2, 5)
 	for key, word := range map[string]string{
 		"resources/websocket/" + strings.Repeat("x", 5<<10): "256",
 		"resources/websocket/with space":                    "not allowed",
@@ -207,20 +207,20 @@ func TestMalformedKeys(t *testing.T) {
 		w.must(w.Put(w.ctx, key, w.spec("never", "")))
 		w.eventually(fmt.Sprintf("%.40q is shown", key), func() (bool, string) {
 			for _, n := range w.Nodes() {
-				info := w.ask(n)
-				if !shown(info.Malformed, key, word) {
+				info := w.clusterInfo(n)
+				if !listsMalformed(info.Malformed, key, word) {
 					return false, fmt.Sprintf("%s: %.1000q", n.ID, info.Malformed)
 				}
 			}
 			return true, ""
 		})
 	}
-	w.proveAlive(5, 10)
+	w.expectNewResourcesHeld(5, 10)
 }
 
-// shown tells whether a key is among those told of. What isn't UTF-8 can't be told as it is, and what is long may be
+// listsMalformed tells whether a key is among those told of. What isn't UTF-8 can't be told as it is, and what is long may be
 // cut.
-func shown(all []malformed, key, word string) bool {
+func listsMalformed(all []malformedKey, key, word string) bool {
 	for _, m := range all {
 		want := strings.ToValidUTF8(key, "\uFFFD")
 		if (m.Path == want || strings.HasPrefix(want, strings.TrimSuffix(m.Path, "…")) && len(m.Path) > 100) &&
@@ -233,22 +233,22 @@ func shown(all []malformed, key, word string) bool {
 
 func TestUnknownKind(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 2, 5)
+	w := newPopulatedWorld(t, 2, 5)
 	w.must(w.Put(w.ctx, "resources/carrier-pigeon/a", `{}`))
-	w.pending("a", cluster.UnheldKind)
+	w.awaitPending("a", cluster.UnheldKind)
 	w.must(w.Delete(w.ctx, "resources/carrier-pigeon/a"))
-	w.proveAlive(5, 10)
+	w.expectNewResourcesHeld(5, 10)
 }
 
 // A label that no node has keeps a resource waiting, with that reason, until a node comes that has it.
 func TestRequires(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 2, 5)
+	w := newPopulatedWorld(t, 2, 5)
 	w.put("gpu", w.spec("gpu", `, "requires": {"gpu": "yes"}`))
-	w.pending("gpu", cluster.UnheldRequires)
+	w.awaitPending("gpu", cluster.UnheldRequires)
 	w.start("n3", "--label=gpu=yes")
-	w.connected("gpu", 0)
-	if a := w.about(0, "gpu"); a.Holder != "n3" {
+	w.awaitConnection("gpu", 0)
+	if a := w.resourceInfo(0, "gpu"); a.Holder != "n3" {
 		t.Errorf("it is held by %q, want n3", a.Holder)
 	}
 }
@@ -261,25 +261,25 @@ func TestHugeValue(t *testing.T) {
 	w := newWorld(t, etcd.Endpoints())
 	w.Client = etcdtest.Client(t, etcd.Endpoints(), func(c *clientv3.Config) { c.MaxCallSendMsgSize = 8 << 20 })
 	w.populate(2, 5)
-	w.must(w.Put(w.ctx, path("huge"), `{"url": "`+strings.Repeat("x", 2<<20)+`"}`))
+	w.must(w.Put(w.ctx, websocketPath("huge"), `{"url": "`+strings.Repeat("x", 2<<20)+`"}`))
 	w.eventually("it is said to be invalid", func() (bool, string) {
-		a := w.about(0, "huge")
-		said := fmt.Sprintf("%+v %+v %+v", a, a.Status, a.Pending)
-		return strings.Contains(said, "invalid"), fmt.Sprintf("%.500s", said)
+		a := w.resourceInfo(0, "huge")
+		output := fmt.Sprintf("%+v %+v %+v", a, a.Status, a.Pending)
+		return strings.Contains(output, "invalid"), fmt.Sprintf("%.500s", output)
 	})
-	w.must(w.Put(w.ctx, path("r0"), w.spec("r0", `, "subscribe": ["`+strings.Repeat("x", 2<<20)+`"]`)))
-	w.proveAlive(5, 10)
+	w.must(w.Put(w.ctx, websocketPath("r0"), w.spec("r0", `, "subscribe": ["`+strings.Repeat("x", 2<<20)+`"]`)))
+	w.expectNewResourcesHeld(5, 10)
 	if size := len(w.node(0).Log()); size > 1<<20 {
 		t.Errorf("the log of a node has %d bytes: values are written into it", size)
 	}
 }
 
-// pending waits until every node says that a resource waits, and why.
-func (w *world) pending(id, reason string) {
+// awaitPending waits until every node says that a resource waits, and why.
+func (w *world) awaitPending(id, reason string) {
 	w.t.Helper()
 	w.eventually(id+" is said to wait", func() (bool, string) {
 		for _, n := range w.Nodes() {
-			info := w.ask(n)
+			info := w.clusterInfo(n)
 			found := false
 			for _, p := range info.Examples {
 				found = found || p.ID == id && p.Reason == reason && p.Detail != ""

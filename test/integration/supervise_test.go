@@ -60,7 +60,7 @@ func (p *supervised) expect(prefix string) string {
 			p.t.Fatalf("the program printed %q, want %q", line, prefix)
 		}
 		return strings.TrimSpace(rest)
-	case <-time.After(within):
+	case <-time.After(waitTimeout):
 		p.t.Fatalf("the program has not printed %q", prefix)
 		return ""
 	}
@@ -77,7 +77,7 @@ func (p *supervised) expectNumber(prefix string) int {
 
 // status waits for the supervisor to end.
 func (p *supervised) status() syscall.WaitStatus {
-	defer time.AfterFunc(within, func() { _ = p.Process.Kill() }).Stop()
+	defer time.AfterFunc(waitTimeout, func() { _ = p.Process.Kill() }).Stop()
 	_ = p.Wait()
 	return p.ProcessState.Sys().(syscall.WaitStatus)
 }
@@ -183,9 +183,9 @@ func testWorkerGetsEachSignalOnce(t *testing.T, program string) {
 // awaitSignalWait waits until the main thread of a supervisor sleeps in sigtimedwait, where that can be seen.
 func awaitSignalWait(t *testing.T, pid int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), within)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	for look := time.Tick(time.Millisecond); ; <-look {
+	for tick := time.Tick(time.Millisecond); ; <-tick {
 		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", pid))
 		switch {
 		case err != nil:

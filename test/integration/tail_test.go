@@ -85,10 +85,10 @@ func TestTailDuringAWorkerKill(t *testing.T) {
 	if err := os.WriteFile(access, []byte("anonymous read\nnodes operate "+operator+"\ngrafana read "+reader), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	w := onEtcd(t, 2, 1, noExpiry, "--access-file", access)
+	w := newPopulatedWorld(t, 2, 1, noExpiry, "--access-file", access)
 	at := slices.IndexFunc(w.Nodes(), func(n *fleet.Node) bool { return len(w.heldBy(n.ID)) > 0 })
 	victim, survivor := w.node(at), w.node(1-at)
-	w.says(1, "operate", "tail", feed, "--token", reader)
+	w.expectDrm(1, "operate", "tail", feed, "--token", reader)
 	w.startHTTPTail(survivor, feed, reader).await("403 Forbidden")
 	w.startHTTPTail(survivor, "websocket/other", operator).await("404 Not Found")
 
@@ -107,14 +107,14 @@ func TestTailDuringAWorkerKill(t *testing.T) {
 	expect("attached to node " + survivor.ID)
 	w.sendWhenConnected(survivor, "two")
 	expect("two")
-	w.says(0, "removed", "remove", feed)
+	w.expectDrm(0, "removed", "remove", feed)
 	expect("the resource was removed")
 }
 
 func TestTailOfEachKind(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w, receiver, redis := onEtcd(t, 1, 0, noExpiry), newReceiver(t), redistest.Start(t)
+	w, receiver, redis := newPopulatedWorld(t, 1, 0, noExpiry), newReceiver(t), redistest.Start(t)
 	for resource, c := range map[string]struct {
 		spec, want string
 		send       func()
@@ -123,25 +123,25 @@ func TestTailOfEachKind(t *testing.T) {
 		"http_poll/up": {fmt.Sprintf(`{"url":"http://%s/v1/locks","emit":"always","interval":"1s"}`, w.node(0).Address), `"data":"\{`, func() {}},
 		"redis/jobs":   {fmt.Sprintf(`{"url":%q,"mode":"list","list":{"key":"jobs"}}`, redis.URL()), `"subject":"jobs","data_base64":"/w=="`, func() { redis.Do("LPUSH", "jobs", "\xff") }},
 	} {
-		w.says(0, "is put", "put", resource, c.spec)
+		w.expectDrm(0, "is put", "put", resource, c.spec)
 		tail, cmd := w.startTail(resource, "-o", "json", "--limit", "1")
 		tail.await("attached")
 		c.send()
 		tail.await(c.want)
 		w.must(cmd.Wait())
 	}
-	w.says(1, "resources of kind trim have no messages", "tail", "trim/topics")
+	w.expectDrm(1, "resources of kind trim have no messages", "tail", "trim/topics")
 }
 
 func TestLastMessageAndRestart(t *testing.T) {
 	t.Parallel()
 	const feed = "websocket/r0"
-	w := onEtcd(t, 1, 1, noExpiry, "--resource-metrics", "websocket/r*")
+	w := newPopulatedWorld(t, 1, 1, noExpiry, "--resource-metrics", "websocket/r*")
 	shows := func(pattern string, args ...string) {
 		t.Helper()
 		w.eventually(fmt.Sprint(args, " shows ", pattern), func() (bool, string) {
-			said, _ := w.operate(args...)
-			return regexp.MustCompile(pattern).MatchString(said), said
+			output, _ := w.runDrm(args...)
+			return regexp.MustCompile(pattern).MatchString(output), output
 		})
 	}
 	shows(`running +none`, "get")
@@ -166,18 +166,18 @@ func TestLastMessageAndRestart(t *testing.T) {
 			return len(all) == n, fmt.Sprint(all)
 		})
 	}
-	w.says(0, feed+" is restarted on n1 under epoch", "restart", feed)
+	w.expectDrm(0, feed+" is restarted on n1 under epoch", "restart", feed)
 	awaitConnections(2)
 	status, answer := w.post(w.node(0), "/v1/resources/"+feed+"/restart", "")
 	awaitConnections(3)
 	if epoch := w.rec.Record().Of("r0")[2].Epoch; status != http.StatusOK || !strings.Contains(answer, fmt.Sprintf(`"epoch": "%d"`, epoch)) {
 		t.Errorf("the new connection has epoch %d; the API answered %d %s", epoch, status, answer)
 	}
-	w.deleted("asks/" + feed + "/restart")
-	w.says(1, "did you mean "+feed, "restart", "websocket/r00", feed)
+	w.awaitDeleted("asks/" + feed + "/restart")
+	w.expectDrm(1, "did you mean "+feed, "restart", "websocket/r00", feed)
 	awaitConnections(4) // the first argument's failure doesn't skip the second
-	w.says(0, "paused", "pause", feed)
-	w.deleted("claims/" + feed)
+	w.expectDrm(0, "paused", "pause", feed)
+	w.awaitDeleted("claims/" + feed)
 	if status, answer := w.post(w.node(0), "/v1/resources/"+feed+"/restart", ""); status != http.StatusConflict {
 		t.Errorf("restart of a paused resource: %d %s", status, answer)
 	}

@@ -21,11 +21,11 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// oldest is the first release that users may come from.
-const oldest = "fab449e"
+// oldestRelease is the first release that users may come from.
+const oldestRelease = "fab449e"
 
 // releases are the commits that users may upgrade from.
-var releases = []string{oldest, "698f37b"}
+var releases = []string{oldestRelease, "698f37b"}
 
 // A cluster under load is rolled from each release to this version, and back. No resource is held twice, and each
 // version continues from the state that the other stored.
@@ -52,19 +52,19 @@ func rollCluster(t *testing.T, release string) {
 	const sockets, nodes = 60, 3
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	w.Program = before
-	if release == oldest { // that release has no --wait-for-etcd
+	if release == oldestRelease { // that release has no --wait-for-etcd
 		w.Flags = slices.DeleteFunc(w.Flags, func(f string) bool { return f == fleet.Patient })
 	}
 	w.populate(nodes, sockets)
-	l := w.load()
-	w.must(w.Put(w.ctx, path(resourceID(0)), `{"url": 1}`)) // its last good spec keeps running
+	l := w.startLoad()
+	w.must(w.Put(w.ctx, websocketPath(resourceID(0)), `{"url": 1}`)) // its last good spec keeps running
 	for _, next := range []string{program, before} {
 		w.Program = next
 		for range nodes {
 			leaver := w.node(len(w.Nodes()) - nodes)
 			leaver.Supervisor.Signal(syscall.SIGTERM)
-			w.left(leaver, 0)
-			w.allHeld(sockets)
+			w.expectNodeExit(leaver, 0)
+			w.awaitAllHeld(sockets)
 			w.start(leaver.ID)
 			w.eventually("the node that has joined bears a part", func() (bool, string) {
 				held, err := w.Held(w.ctx)
@@ -73,7 +73,7 @@ func rollCluster(t *testing.T, release string) {
 			})
 		}
 	}
-	l.end(2 * nodes)
+	l.verify(2 * nodes)
 }
 
 // load is events for a webhook and items for a poll.
@@ -84,7 +84,7 @@ type load struct {
 	stop         func()
 }
 
-func (w *world) load() *load {
+func (w *world) startLoad() *load {
 	w.t.Helper()
 	l := &load{w: w, r: newReceiver(w.t)}
 	api := httptest.NewServer(http.HandlerFunc(func(a http.ResponseWriter, _ *http.Request) {
@@ -99,7 +99,7 @@ func (w *world) load() *load {
 	w.must(w.Put(w.ctx, "resources/http_poll/items", fmt.Sprintf(`{"url": %q, "interval": "200ms", "min_interval": "100ms",
 		"emit": "items", "id": "data.item", "sink": {"type": "http", "url": "%s/items"},
 		"network": {"allow_http": true, "ports": [%s]}}`, api.URL, l.r.URL, port)))
-	w.webhook("events", l.r.URL+"/events", "effectively_once")
+	w.putWebhook("events", l.r.URL+"/events", "effectively_once")
 	done := make(chan struct{})
 	var sending sync.WaitGroup
 	sending.Go(func() {
@@ -125,9 +125,9 @@ func (w *world) load() *load {
 
 var itemInBody = regexp.MustCompile(`"item": ?(\d+)`)
 
-// end ends the load, and expects all of it to have come, and once. Only the item that is on its way to the sink when
+// verify ends the load, and expects all of it to have come, and once. Only the item that is on its way to the sink when
 // its holder has to stop may come again.
-func (l *load) end(stops int) {
+func (l *load) verify(stops int) {
 	l.w.t.Helper()
 	l.stop()
 	sent, listed := int(l.sent.Load()), int(l.listed.Load())
@@ -142,7 +142,7 @@ func (l *load) end(stops int) {
 		}
 		return came
 	}
-	l.w.received(l.r, fmt.Sprintf("%d events and %d items", sent, listed), func() bool {
+	l.w.awaitReceiver(l.r, fmt.Sprintf("%d events and %d items", sent, listed), func() bool {
 		for n := 1; n <= sent; n++ {
 			if l.r.posts[fmt.Sprintf("/events e%d", n)] == 0 {
 				return false

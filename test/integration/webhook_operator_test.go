@@ -31,41 +31,41 @@ func TestOperatorsDecideWhatIsInDoubt(t *testing.T) {
 		w.must(w.Put(w.ctx, "topics/t/"+id, `{"n":1}`))
 	}
 	for _, id := range []string{"e1", "e2", "e3"} {
-		w.kept("shop", "doubt/", "~"+id)
+		w.awaitWebhookState("shop", "doubt/", "~"+id)
 	}
-	w.says(0, "0 sending, 0 waiting, 3 in doubt, 0 dead", "deliveries", "webhook/shop")
-	w.says(0, `"error": "call `+r.URL, "deliveries", "webhook/shop", "-o", "json", "--in-doubt")
-	w.says(1, "no resource webhook/shpo", "deliveries", "webhook/shpo")
-	w.says(1, "did you mean e3?", "drop", "webhook/shop", "e33")
-	w.says(2, "only resources of kind webhook", "replay", "websocket/shop", "e1")
-	w.says(2, "say which events", "replay", "webhook/shop")
-	w.says(0, "would forget 1 event", "drop", "webhook/shop", "e1", "--dry-run")
-	w.says(0, "1 event forgotten", "drop", "webhook/shop", "e1")
-	w.says(1, "no such event", "drop", "webhook/shop", "e1")
-	w.says(0, "dropped by an operator", "deliveries", "webhook/shop", "e1")
-	close(r.mended)
+	w.expectDrm(0, "0 sending, 0 waiting, 3 in doubt, 0 dead", "deliveries", "webhook/shop")
+	w.expectDrm(0, `"error": "call `+r.URL, "deliveries", "webhook/shop", "-o", "json", "--in-doubt")
+	w.expectDrm(1, "no resource webhook/shpo", "deliveries", "webhook/shpo")
+	w.expectDrm(1, "did you mean e3?", "drop", "webhook/shop", "e33")
+	w.expectDrm(2, "only resources of kind webhook", "replay", "websocket/shop", "e1")
+	w.expectDrm(2, "say which events", "replay", "webhook/shop")
+	w.expectDrm(0, "would forget 1 event", "drop", "webhook/shop", "e1", "--dry-run")
+	w.expectDrm(0, "1 event forgotten", "drop", "webhook/shop", "e1")
+	w.expectDrm(1, "no such event", "drop", "webhook/shop", "e1")
+	w.expectDrm(0, "dropped by an operator", "deliveries", "webhook/shop", "e1")
+	close(r.fixed)
 	if status, answer := w.post(n, "/v1/resources/webhook/shop/replay", `{"events": ["t/e2"]}`); status != http.StatusOK || !strings.Contains(answer, `"done": 1`) {
 		t.Errorf("replay over HTTP: %d %s", status, answer)
 	}
-	w.came(r, "/unanswered e2", 2)
-	w.says(0, "1 event to be sent now", "replay", "webhook/shop", "--all-doubt")
-	w.came(r, "/unanswered e3", 2)
-	w.delivered("shop", "t/e3")
-	w.says(1, "the log is taken up to", "replay", "webhook/shop", "--since", "1000000")
-	w.says(0, "3 events, as far as it is wanted", "replay", "webhook/shop", "--since", "1")
-	w.came(r, "/unanswered e1", 2)
-	w.came(r, "/unanswered e2", 3)
-	w.came(r, "/unanswered e3", 3)
-	w.delivered("shop", "t/e3")
-	w.says(0, "0 in doubt, 0 dead", "deliveries", "webhook/shop")
-	w.says(0, `"state": "delivered"`, "deliveries", "webhook/shop", "t/e1", "-o", "json")
-	w.says(0, `"delivered": true`, "test", "webhook/shop", "-o", "json")
+	w.awaitPosts(r, "/unanswered e2", 2)
+	w.expectDrm(0, "1 event to be sent now", "replay", "webhook/shop", "--all-doubt")
+	w.awaitPosts(r, "/unanswered e3", 2)
+	w.awaitDelivered("shop", "t/e3")
+	w.expectDrm(1, "the log is taken up to", "replay", "webhook/shop", "--since", "1000000")
+	w.expectDrm(0, "3 events, as far as it is wanted", "replay", "webhook/shop", "--since", "1")
+	w.awaitPosts(r, "/unanswered e1", 2)
+	w.awaitPosts(r, "/unanswered e2", 3)
+	w.awaitPosts(r, "/unanswered e3", 3)
+	w.awaitDelivered("shop", "t/e3")
+	w.expectDrm(0, "0 in doubt, 0 dead", "deliveries", "webhook/shop")
+	w.expectDrm(0, `"state": "delivered"`, "deliveries", "webhook/shop", "t/e1", "-o", "json")
+	w.expectDrm(0, `"delivered": true`, "test", "webhook/shop", "-o", "json")
 	if status, answer := w.post(n, "/v1/resources/webhook/shop/test", ""); status != http.StatusOK || !strings.Contains(answer, `"delivered": true`) {
 		t.Errorf("a test event over HTTP: %d %s", status, answer)
 	}
 
 	w.must(w.Put(w.ctx, "resources/webhook/shop", `{"paused": true}`))
-	w.says(1, "nothing was asked: nobody holds webhook/shop: paused", "replay", "webhook/shop", "e1")
+	w.expectDrm(1, "nothing was asked: nobody holds webhook/shop: paused", "replay", "webhook/shop", "e1")
 	if count := r.count("/unanswered e1"); count != 2 {
 		t.Errorf("e1 came %d times", count)
 	}
@@ -77,23 +77,23 @@ func TestRetryEnablesADisabledWebhook(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)
-	w.webhook("shop", r.URL+"/gone", "effectively_once")
+	w.putWebhook("shop", r.URL+"/gone", "effectively_once")
 	first := w.start(nodeID(0))
 	w.must(w.Put(w.ctx, "topics/t/e1", `{"n":1}`))
-	w.kept("shop", "cursor", `"disabled":`)
+	w.awaitWebhookState("shop", "cursor", `"disabled":`)
 	first.Worker.Kill()
-	w.ended(first.Worker)
+	w.awaitProcessExit(first.Worker)
 	w.start(nodeID(1))
-	w.keys("the trouble of the second node", w.Prefix+"status/webhook/shop", func(kv map[string]string) bool {
+	w.awaitKeys("the trouble of the second node", w.Prefix+"status/webhook/shop", func(kv map[string]string) bool {
 		noted := kv[w.Prefix+"status/webhook/shop"]
 		return strings.Contains(noted, `"state":"disabled"`) && strings.Contains(noted, "drm retry webhook/shop") && strings.Contains(noted, nodeID(1))
 	})
-	w.says(0, "nothing will be sent while webhook/shop is disabled", "replay", "webhook/shop", "e1")
-	w.says(1, "it answered 410", "test", "webhook/shop")
-	close(r.mended)
-	w.says(0, "tried again; it was disabled on "+nodeID(1), "retry", "webhook/shop")
-	w.came(r, "/gone e1", 2)
-	w.delivered("shop", "t/e1")
+	w.expectDrm(0, "nothing will be sent while webhook/shop is disabled", "replay", "webhook/shop", "e1")
+	w.expectDrm(1, "it answered 410", "test", "webhook/shop")
+	close(r.fixed)
+	w.expectDrm(0, "tried again; it was disabled on "+nodeID(1), "retry", "webhook/shop")
+	w.awaitPosts(r, "/gone e1", 2)
+	w.awaitDelivered("shop", "t/e1")
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if bodies := r.bodies["/gone e1"]; bodies[0] != bodies[1] || !strings.Contains(bodies[0], `"timestamp":"20`) {
@@ -105,26 +105,26 @@ func TestRetryEnablesADisabledWebhook(t *testing.T) {
 // after it was removed; one that keeps nothing does not.
 func TestNodesKeepTheStoreTidy(t *testing.T) {
 	t.Parallel()
-	w := onEtcd(t, 1, 1)
+	w := newPopulatedWorld(t, 1, 1)
 	r := newReceiver(t)
 	resource := w.Prefix + "resources/" + trim.Key.String()
-	w.keys("no trimming", resource, func(kv map[string]string) bool {
+	w.awaitKeys("no trimming", resource, func(kv map[string]string) bool {
 		if len(kv) > 0 {
 			t.Errorf("a node that holds a websocket has put %v", kv)
 		}
 		return true
 	})
-	w.webhook("shop", r.URL+"/taken", "effectively_once")
-	w.keys("trimming", resource, func(kv map[string]string) bool { return kv[resource] == string(trim.Default()) })
+	w.putWebhook("shop", r.URL+"/taken", "effectively_once")
+	w.awaitKeys("trimming", resource, func(kv map[string]string) bool { return kv[resource] == string(trim.Default()) })
 	w.must(w.Put(w.ctx, "resources/"+trim.Key.String(), `{"retention":"0s","grace":"0s","every":"1s"}`))
 	for i := range 3 {
 		w.must(w.Put(w.ctx, fmt.Sprintf("topics/t/e%d", i), `{"n":1}`))
-		w.came(r, fmt.Sprintf("/taken e%d", i), 1)
+		w.awaitPosts(r, fmt.Sprintf("/taken e%d", i), 1)
 	}
 	gone := func(kv map[string]string) bool { return len(kv) == 0 }
-	w.keys("no events", w.Prefix+"topics/", gone)
+	w.awaitKeys("no events", w.Prefix+"topics/", gone)
 	w.must(w.Delete(w.ctx, "resources/webhook/shop"))
-	w.keys("nothing of the webhook", w.Prefix+"state/webhook/", gone)
+	w.awaitKeys("nothing of the webhook", w.Prefix+"state/webhook/", gone)
 }
 
 // Publishers are told to wait while no webhook keeps up, and may go on when one does.
@@ -132,7 +132,7 @@ func TestPublishersWaitForWebhooks(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)
-	w.webhook("shop", r.URL+"/slow", "at_least_once")
+	w.putWebhook("shop", r.URL+"/slow", "at_least_once")
 	n := w.start(nodeID(0), "--max-backlog=3")
 	publish := func() *http.Response {
 		response, err := http.Post("http://"+n.Address+"/v1/events/t", "application/json", strings.NewReader("{}"))
@@ -162,6 +162,6 @@ func TestPublishersWaitForWebhooks(t *testing.T) {
 	if tries := full(true); tries < 4 {
 		t.Errorf("told to wait at the event number %d; 3 may be behind", tries)
 	}
-	close(r.mended)
+	close(r.fixed)
 	full(false)
 }

@@ -25,16 +25,16 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// came returns once so many POSTs of an event have come to a path.
-func (w *world) came(r *receiver, name string, n int) {
+// awaitPosts returns once so many POSTs of an event have come to a path.
+func (w *world) awaitPosts(r *receiver, name string, n int) {
 	w.t.Helper()
-	w.received(r, fmt.Sprintf("%d POSTs of %s", n, name), func() bool { return r.posts[name] >= n })
+	w.awaitReceiver(r, fmt.Sprintf("%d POSTs of %s", n, name), func() bool { return r.posts[name] >= n })
 }
 
-// received returns once what the receiver has seen is as it should be.
-func (w *world) received(r *receiver, what string, ok func() bool) {
+// awaitReceiver returns once what the receiver has seen is as it should be.
+func (w *world) awaitReceiver(r *receiver, what string, ok func() bool) {
 	w.t.Helper()
-	late := time.After(within)
+	late := time.After(waitTimeout)
 	for {
 		r.mu.Lock()
 		there, changed := ok(), r.changed
@@ -45,17 +45,17 @@ func (w *world) received(r *receiver, what string, ok func() bool) {
 		select {
 		case <-changed:
 		case <-late:
-			r.note(func() { what += fmt.Sprintf(": not within the time; there are %v", r.posts) })
+			r.update(func() { what += fmt.Sprintf(": not within the time; there are %v", r.posts) })
 			w.t.Fatal(what)
 		}
 	}
 }
 
-// kept returns once something is kept of a webhook under a name that has a text in it, below a directory of its state.
-func (w *world) kept(id, dir, text string) {
+// awaitWebhookState returns once something is kept of a webhook under a name that has a text in it, below a directory of its state.
+func (w *world) awaitWebhookState(id, dir, text string) {
 	w.t.Helper()
 	below := w.Prefix + "state/webhook/" + id + "/" + dir
-	w.keys(fmt.Sprintf("%s with %s", below, text), below, func(kv map[string]string) bool {
+	w.awaitKeys(fmt.Sprintf("%s with %s", below, text), below, func(kv map[string]string) bool {
 		for name, value := range kv {
 			if strings.Contains(name+value, text) {
 				return true
@@ -65,10 +65,10 @@ func (w *world) kept(id, dir, text string) {
 	})
 }
 
-// delivered returns once the cursor of a webhook has come to an event and nothing is on its way.
-func (w *world) delivered(id, at string) {
+// awaitDelivered returns once the cursor of a webhook has come to an event and nothing is on its way.
+func (w *world) awaitDelivered(id, at string) {
 	w.t.Helper()
-	w.keys(id+" at "+at, w.Prefix+"state/webhook/"+id+"/cursor", func(kv map[string]string) bool {
+	w.awaitKeys(id+" at "+at, w.Prefix+"state/webhook/"+id+"/cursor", func(kv map[string]string) bool {
 		for _, cursor := range kv {
 			return strings.Contains(cursor, at) && !strings.Contains(cursor, "flight")
 		}
@@ -76,10 +76,10 @@ func (w *world) delivered(id, at string) {
 	})
 }
 
-// keys returns once the keys that begin with a text are as they should be.
-func (w *world) keys(what, below string, ok func(map[string]string) bool) {
+// awaitKeys returns once the keys that begin with a text are as they should be.
+func (w *world) awaitKeys(what, below string, ok func(map[string]string) bool) {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.ctx, within)
+	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 	defer cancel()
 	for {
 		response, err := w.Client.Get(ctx, below, clientv3.WithPrefix())
@@ -100,8 +100,8 @@ func (w *world) keys(what, below string, ok func(map[string]string) bool) {
 	}
 }
 
-// silent is an address where connections are taken and nothing is said, as by a TLS handshake that hangs.
-func silent(t *testing.T) string {
+// silentListener is an address where connections are taken and nothing is said, as by a TLS handshake that hangs.
+func silentListener(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -121,25 +121,25 @@ func silent(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// closed is an address where nobody listens, nor will.
-const closed = "127.0.0.1:1"
+// closedAddress is an address where nobody listens, nor will.
+const closedAddress = "127.0.0.1:1"
 
-// after says when events are sent again to such a receiver. What was refused waits for an operator: else another
+// retrySchedule says when events are sent again to such a receiver. What was refused waits for an operator: else another
 // attempt might be on its way when the holder is killed, or the last one be over.
-func after(point string) (schedule string) {
+func retrySchedule(point string) (schedule string) {
 	if point == "refused" {
 		return `["24h"]`
 	}
 	return `["500ms", "500ms", "5s", "5s", "5s", "5s", "5s", "5s"]`
 }
 
-// webhook puts a webhook that delivers the topic t to a url.
-func (w *world) webhook(id, to, mode string) {
+// putWebhook puts a webhook that delivers the topic t to a url.
+func (w *world) putWebhook(id, to, mode string) {
 	w.t.Helper()
-	w.retrying(after(""), id, to, mode)
+	w.putWebhookWithSchedule(retrySchedule(""), id, to, mode)
 }
 
-func (w *world) retrying(schedule, id, to, mode string) {
+func (w *world) putWebhookWithSchedule(schedule, id, to, mode string) {
 	w.t.Helper()
 	u, err := url.Parse(to)
 	if err != nil {
@@ -157,54 +157,54 @@ func TestKillsAtEachPointOfADelivery(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)
-	hanging, absent := "https://"+silent(t)+"/", "http://"+closed+"/"
+	hanging, absent := "https://"+silentListener(t)+"/", "http://"+closedAddress+"/"
 	modes := []string{"once", "effectively_once", "at_least_once"}
 	for _, mode := range modes {
 		for _, point := range []string{"unanswered", "refused", "taken"} {
-			w.retrying(after(point), mode+"-"+point, r.URL+"/"+mode+"/"+point, mode)
+			w.putWebhookWithSchedule(retrySchedule(point), mode+"-"+point, r.URL+"/"+mode+"/"+point, mode)
 		}
-		w.webhook(mode+"-hanging", hanging, mode)
-		w.retrying(after("refused"), mode+"-absent", absent, mode)
+		w.putWebhook(mode+"-hanging", hanging, mode)
+		w.putWebhookWithSchedule(retrySchedule("refused"), mode+"-absent", absent, mode)
 	}
 	first := w.start(nodeID(0))
 	w.must(w.Put(w.ctx, "topics/t/e1", `{"n":1}`))
 	for _, mode := range modes {
-		w.came(r, "/"+mode+"/unanswered e1", 1)
-		w.came(r, "/"+mode+"/refused e1", 1)
-		w.came(r, "/"+mode+"/taken e1", 1)
-		w.delivered(mode+"-taken", "t/e1")
-		w.kept(mode+"-hanging", "cursor", `"flight":[`)
-		w.kept(mode+"-absent", "waiting/", "~e1")
+		w.awaitPosts(r, "/"+mode+"/unanswered e1", 1)
+		w.awaitPosts(r, "/"+mode+"/refused e1", 1)
+		w.awaitPosts(r, "/"+mode+"/taken e1", 1)
+		w.awaitDelivered(mode+"-taken", "t/e1")
+		w.awaitWebhookState(mode+"-hanging", "cursor", `"flight":[`)
+		w.awaitWebhookState(mode+"-absent", "waiting/", "~e1")
 	}
-	w.kept("once-refused", "dead/", "~e1")
-	w.kept("effectively_once-refused", "waiting/", "~e1")
-	w.kept("at_least_once-refused", "waiting/", "~e1")
+	w.awaitWebhookState("once-refused", "dead/", "~e1")
+	w.awaitWebhookState("effectively_once-refused", "waiting/", "~e1")
+	w.awaitWebhookState("at_least_once-refused", "waiting/", "~e1")
 	first.Worker.Kill()
-	w.ended(first.Worker)
-	close(r.mended)
+	w.awaitProcessExit(first.Worker)
+	close(r.fixed)
 	w.must(w.Put(w.ctx, "topics/t/e2", `{"n":2}`)) // before any intent
 	w.start(nodeID(1))
 	for _, mode := range modes {
 		for _, point := range []string{"unanswered", "refused", "taken"} {
-			w.came(r, "/"+mode+"/"+point+" e2", 1)
+			w.awaitPosts(r, "/"+mode+"/"+point+" e2", 1)
 		}
 	}
 	for _, mode := range modes[:2] {
-		w.kept(mode+"-unanswered", "doubt/", "~e1")
-		w.kept(mode+"-hanging", "doubt/", "~e1")
-		w.kept(mode+"-absent", "waiting/", "~e1")
+		w.awaitWebhookState(mode+"-unanswered", "doubt/", "~e1")
+		w.awaitWebhookState(mode+"-hanging", "doubt/", "~e1")
+		w.awaitWebhookState(mode+"-absent", "waiting/", "~e1")
 	}
-	w.came(r, "/at_least_once/unanswered e1", 2)
+	w.awaitPosts(r, "/at_least_once/unanswered e1", 2)
 	for _, mode := range modes[1:] {
-		w.says(0, "1 event", "replay", "webhook/"+mode+"-refused", "--all-waiting")
-		w.came(r, "/"+mode+"/refused e1", 2)
+		w.expectDrm(0, "1 event", "replay", "webhook/"+mode+"-refused", "--all-waiting")
+		w.awaitPosts(r, "/"+mode+"/refused e1", 2)
 	}
-	w.kept("at_least_once-hanging", "", "~e1")
-	w.kept("at_least_once-absent", "waiting/", "~e1")
+	w.awaitWebhookState("at_least_once-hanging", "", "~e1")
+	w.awaitWebhookState("at_least_once-absent", "waiting/", "~e1")
 	for _, mode := range modes {
 		for _, point := range []string{"unanswered", "refused", "taken"} {
 			id := mode + "-" + point
-			w.delivered(id, "t/e2")
+			w.awaitDelivered(id, "t/e2")
 			for _, e := range []string{"e1", "e2"} {
 				t.Logf("%-17s %-11s %s: %d POSTs", mode, point, e, r.count("/"+mode+"/"+point+" "+e))
 			}
@@ -230,11 +230,11 @@ func TestLeavingWaitsForAnswers(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)
-	w.webhook("slow", r.URL+"/slow", "effectively_once")
+	w.putWebhook("slow", r.URL+"/slow", "effectively_once")
 	leaving := w.start(nodeID(0))
 	w.start(nodeID(1))
 	w.must(w.Put(w.ctx, "topics/t/e1", `{"n":1}`))
-	w.came(r, "/slow e1", 1)
+	w.awaitPosts(r, "/slow e1", 1)
 	claims, err := w.Claims(w.ctx)
 	w.must(err)
 	for _, n := range w.Nodes() {
@@ -248,15 +248,15 @@ func TestLeavingWaitsForAnswers(t *testing.T) {
 			t.Errorf("left with %d, %v", code, err)
 		}
 	})
-	w.keys("the mark of leaving", w.Prefix+"nodes/"+leaving.ID, func(kv map[string]string) bool {
+	w.awaitKeys("the mark of leaving", w.Prefix+"nodes/"+leaving.ID, func(kv map[string]string) bool {
 		return strings.Contains(kv[w.Prefix+"nodes/"+leaving.ID], `"leaving":true`)
 	})
-	close(r.mended)
+	close(r.fixed)
 	left.Wait()
 	w.must(w.Put(w.ctx, "topics/t/e2", `{"n":2}`))
-	w.came(r, "/slow e2", 1)
-	w.delivered("slow", "t/e2")
-	w.keys("no event on record", w.Prefix+"state/webhook/slow/", func(kv map[string]string) bool {
+	w.awaitPosts(r, "/slow e2", 1)
+	w.awaitDelivered("slow", "t/e2")
+	w.awaitKeys("no event on record", w.Prefix+"state/webhook/slow/", func(kv map[string]string) bool {
 		for name := range kv {
 			if !strings.HasSuffix(name, "/cursor") && !strings.HasSuffix(name, "/selections") && !strings.HasSuffix(name, "/fence") { // the fence is there after a write was repeated
 				return false
@@ -272,17 +272,17 @@ func TestLeavingWaitsForAnswers(t *testing.T) {
 // receiver counts the POSTs that arrive, by path and event, and answers them as its script says.
 type receiver struct {
 	*httptest.Server
-	mu      sync.Mutex
-	posts   map[string]int // "path event", whole requests
-	bodies  map[string][]string
-	fences  map[string][]string
-	off     map[string]time.Time // when an unanswered POST was called off
-	changed chan struct{}
-	mended  chan struct{} // closed: from now on everything is taken
+	mu          sync.Mutex
+	posts       map[string]int // "path event", whole requests
+	bodies      map[string][]string
+	fences      map[string][]string
+	cancelledAt map[string]time.Time // when an unanswered POST was called off
+	changed     chan struct{}
+	fixed       chan struct{} // closed: from now on everything is taken
 }
 
 func newReceiver(t *testing.T) *receiver {
-	r := &receiver{posts: map[string]int{}, bodies: map[string][]string{}, fences: map[string][]string{}, off: map[string]time.Time{}, changed: make(chan struct{}), mended: make(chan struct{})}
+	r := &receiver{posts: map[string]int{}, bodies: map[string][]string{}, fences: map[string][]string{}, cancelledAt: map[string]time.Time{}, changed: make(chan struct{}), fixed: make(chan struct{})}
 	r.Server = httptest.NewServer(r)
 	t.Cleanup(r.Close)
 	t.Cleanup(r.CloseClientConnections)
@@ -299,11 +299,11 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	// What becomes of a POST is decided before it is counted: a test that has seen it may mend the receiver at once.
 	taken := false
 	select {
-	case <-r.mended:
+	case <-r.fixed:
 		taken = true
 	default:
 	}
-	r.note(func() {
+	r.update(func() {
 		r.posts[name]++
 		r.bodies[name] = append(r.bodies[name], string(body))
 		r.fences[name] = append(r.fences[name], q.Header.Get("Drm-Fence"))
@@ -312,20 +312,20 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	case taken:
 	case strings.Contains(q.URL.Path, "unanswered"):
 		<-q.Context().Done()
-		r.note(func() { r.off[name] = time.Now() })
+		r.update(func() { r.cancelledAt[name] = time.Now() })
 	case strings.Contains(q.URL.Path, "refused"):
 		w.WriteHeader(http.StatusServiceUnavailable)
 	case strings.Contains(q.URL.Path, "gone"):
 		w.WriteHeader(http.StatusGone)
 	case strings.Contains(q.URL.Path, "slow"):
 		select {
-		case <-r.mended:
+		case <-r.fixed:
 		case <-q.Context().Done():
 		}
 	}
 }
 
-func (r *receiver) note(what func()) {
+func (r *receiver) update(what func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	what()
@@ -340,35 +340,35 @@ func (r *receiver) count(name string) int {
 	return r.posts[name]
 }
 
-// unanswered puts a webhook of each mode, starts a node, publishes an event, and returns once the node has called them
+// startUnansweredPosts puts a webhook of each mode, starts a node, publishes an event, and returns once the node has called them
 // all: none has an answer.
-func (w *world) unanswered(r *receiver) (modes []string) {
+func (w *world) startUnansweredPosts(r *receiver) (modes []string) {
 	w.t.Helper()
 	modes = []string{"once", "effectively_once", "at_least_once"}
 	for _, mode := range modes {
-		w.webhook(mode, r.URL+"/"+mode+"/unanswered", mode)
+		w.putWebhook(mode, r.URL+"/"+mode+"/unanswered", mode)
 	}
 	w.start(nodeID(0))
 	w.must(w.Put(w.ctx, "topics/t/e1", `{"n":1}`))
 	for _, mode := range modes {
-		w.came(r, "/"+mode+"/unanswered e1", 1)
+		w.awaitPosts(r, "/"+mode+"/unanswered e1", 1)
 	}
-	close(r.mended) // what comes from now on is taken
+	close(r.fixed) // what comes from now on is taken
 	return modes
 }
 
-// decided returns once the holder after the one that had no answer has gone on: the event is in doubt, or was sent
+// expectResolved returns once the holder after the one that had no answer has gone on: the event is in doubt, or was sent
 // again under a greater fence, as the mode says.
-func (w *world) decided(r *receiver, modes []string) {
+func (w *world) expectResolved(r *receiver, modes []string) {
 	w.t.Helper()
 	w.must(w.Put(w.ctx, "topics/t/e2", `{"n":2}`))
 	for _, mode := range modes {
-		w.came(r, "/"+mode+"/unanswered e2", 1)
-		w.delivered(mode, "t/e2")
+		w.awaitPosts(r, "/"+mode+"/unanswered e2", 1)
+		w.awaitDelivered(mode, "t/e2")
 	}
-	w.came(r, "/at_least_once/unanswered e1", 2)
+	w.awaitPosts(r, "/at_least_once/unanswered e1", 2)
 	for _, mode := range modes[:2] {
-		w.kept(mode, "doubt/", "~e1")
+		w.awaitWebhookState(mode, "doubt/", "~e1")
 		if n := r.count("/" + mode + "/unanswered e1"); n != 1 {
 			w.t.Errorf("%s: %d POSTs; want 1", mode, n)
 		}
@@ -392,15 +392,15 @@ func TestAHolderThatSleepsInTheMiddleOfARequest(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)
-	modes := w.unanswered(r)
+	modes := w.startUnansweredPosts(r)
 	sleeper := w.node(0)
 	w.must(sleeper.Supervisor.Stop(w.ctx))
 	w.must(sleeper.Worker.Stop(w.ctx))
 	w.start(nodeID(1))
-	w.decided(r, modes)
+	w.expectResolved(r, modes)
 	sleeper.Supervisor.Cont()
 	sleeper.Worker.Cont()
-	w.woke(sleeper)
+	w.awaitFencing(sleeper)
 	for _, mode := range modes {
 		want := map[string]int{"at_least_once": 2}[mode]
 		if n := r.count("/" + mode + "/unanswered e1"); n != max(want, 1) {
@@ -417,17 +417,17 @@ func TestEtcdIsGoneInTheMiddleOfARequest(t *testing.T) {
 	e := etcdtest.Processes(t, 1)
 	w := newWorld(t, e.Endpoints())
 	r := newReceiver(t)
-	modes := w.unanswered(r)
+	modes := w.startUnansweredPosts(r)
 	at := time.Now()
 	e.Members[0].Stop()
-	w.received(r, "all called off", func() bool { return len(r.off) == len(modes) })
-	for name, off := range r.off {
+	w.awaitReceiver(r, "all called off", func() bool { return len(r.cancelledAt) == len(modes) })
+	for name, off := range r.cancelledAt {
 		if took := off.Sub(at); took > ttl {
 			t.Errorf("%s was called off after %v; the leases lasted for %v", name, took, ttl)
 		}
 	}
 	e.Members[0].Cont()
-	w.decided(r, modes)
+	w.expectResolved(r, modes)
 }
 
 // With events of a stream of NATS the same holds as with topics, at the points where they differ: a holder that is
@@ -449,35 +449,35 @@ func TestKillsWithAStream(t *testing.T) {
 	modes := []string{"effectively_once", "at_least_once"}
 	for _, mode := range modes {
 		for _, point := range points {
-			w.streamed(r.URL, mode, point, srv.URL)
+			w.putStreamWebhook(r.URL, mode, point, srv.URL)
 		}
 	}
 	publish("e1")
 	first := w.start(nodeID(0))
 	for _, mode := range modes {
 		for _, point := range points {
-			w.came(r, "/"+mode+"/"+point+" e1", 1)
+			w.awaitPosts(r, "/"+mode+"/"+point+" e1", 1)
 		}
-		w.delivered(mode+"-taken", "t/e1")
-		w.kept(mode+"-refused", "waiting/", "~e1")
+		w.awaitDelivered(mode+"-taken", "t/e1")
+		w.awaitWebhookState(mode+"-refused", "waiting/", "~e1")
 	}
 	first.Worker.Kill()
-	w.ended(first.Worker)
-	close(r.mended)
+	w.awaitProcessExit(first.Worker)
+	close(r.fixed)
 	publish("e2")
 	w.start(nodeID(1))
 	for _, mode := range modes {
 		for _, point := range points {
-			w.came(r, "/"+mode+"/"+point+" e2", 1)
+			w.awaitPosts(r, "/"+mode+"/"+point+" e2", 1)
 		}
-		w.says(0, "1 event", "replay", "webhook/"+mode+"-refused", "--all-waiting")
-		w.came(r, "/"+mode+"/refused e1", 2)
+		w.expectDrm(0, "1 event", "replay", "webhook/"+mode+"-refused", "--all-waiting")
+		w.awaitPosts(r, "/"+mode+"/refused e1", 2)
 	}
-	w.kept("effectively_once-unanswered", "doubt/", "~e1")
-	w.came(r, "/at_least_once/unanswered e1", 2)
+	w.awaitWebhookState("effectively_once-unanswered", "doubt/", "~e1")
+	w.awaitPosts(r, "/at_least_once/unanswered e1", 2)
 	for _, mode := range modes {
 		for _, point := range points {
-			w.delivered(mode+"-"+point, "t/e2")
+			w.awaitDelivered(mode+"-"+point, "t/e2")
 			if n := r.count("/" + mode + "/" + point + " e2"); n != 1 {
 				t.Errorf("%s, %s: %d POSTs of e2; want 1", mode, point, n)
 			}
@@ -491,12 +491,12 @@ func TestKillsWithAStream(t *testing.T) {
 	}
 }
 
-// streamed puts a webhook that delivers the stream EVENTS to a url.
-func (w *world) streamed(receiver, mode, point, nats string) {
+// putStreamWebhook puts a webhook that delivers the stream EVENTS to a url.
+func (w *world) putStreamWebhook(receiver, mode, point, nats string) {
 	w.t.Helper()
 	u, err := url.Parse(receiver)
 	w.must(err)
 	w.must(w.Put(w.ctx, "resources/webhook/"+mode+"-"+point, fmt.Sprintf(`{"url": %q, "source": {"type": "jetstream", "url": %q, "stream": "EVENTS"}, "start": "oldest",
 		"delivery": %q, "timeout": "5m", "connect_timeout": "5m", "retry": {"schedule": %s}, "breaker": {"failures": 0},
-		"network": {"allow_http": true, "ports": [%s]}}`, receiver+"/"+mode+"/"+point, nats, mode, after(point), u.Port())))
+		"network": {"allow_http": true, "ports": [%s]}}`, receiver+"/"+mode+"/"+point, nats, mode, retrySchedule(point), u.Port())))
 }

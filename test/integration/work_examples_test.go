@@ -30,7 +30,7 @@ func TestWorkExamples(t *testing.T) {
 	for _, id := range ids {
 		w.checkCounting(id, w.awaitEvent(id, "n1", "start").epoch, true)
 	}
-	moveTo("n2", true, func() { w.says(0, "n1 is drained", "drain", "n1") })
+	moveTo("n2", true, func() { w.expectDrm(0, "n1 is drained", "drain", "n1") })
 	moveTo("n3", false, w.node(1).Worker.Kill, "--ttl="+ttl.String())
 	moveTo("n4", false, func() { w.must(w.node(2).Freeze(w.ctx)) })
 	for _, id := range ids {
@@ -90,7 +90,7 @@ func (w *workWorld) checkCounting(id string, epoch int64, planned bool) {
 		w.t.Errorf("%s continues %v with %d (planned: %t)", id, previous, first, planned)
 	}
 	name := w.awaitCursor(id, "{")
-	w.keys("a new cursor of "+id, name, func(kv map[string]string) bool {
+	w.awaitKeys("a new cursor of "+id, name, func(kv map[string]string) bool {
 		var n int
 		_, err := fmt.Sscanf(kv[name], `{"n":%d}`, &n)
 		return err == nil && n >= first

@@ -102,7 +102,7 @@ func (w *workWorld) putSpec(id, spec string) {
 func (w *workWorld) removeResource(id string) {
 	w.t.Helper()
 	w.must(w.Delete(w.ctx, cluster.ResourcePath(workKey(id))))
-	w.deleted(cluster.ClaimPath(workKey(id)))
+	w.awaitDeleted(cluster.ClaimPath(workKey(id)))
 	if w.hasProcesses(id) {
 		w.t.Errorf("the claim of %s was released before its processes had exited", id)
 	}
@@ -182,9 +182,9 @@ func (w *workWorld) checkCount(id, prefix string, want int) {
 func (w *workWorld) awaitRow(id, text string) (row string) {
 	w.t.Helper()
 	// Watching etcd first is much cheaper than running drm get many times.
-	w.keys("status "+text, w.Prefix+"status", func(kv map[string]string) bool { return strings.Contains(fmt.Sprint(kv), text) })
+	w.awaitKeys("status "+text, w.Prefix+"status", func(kv map[string]string) bool { return strings.Contains(fmt.Sprint(kv), text) })
 	w.eventually("drm get shows "+text, func() (bool, string) {
-		row, _ = w.operate("get", workKey(id).String())
+		row, _ = w.runDrm("get", workKey(id).String())
 		return strings.Contains(row, text), row
 	})
 	return row
@@ -194,7 +194,7 @@ func (w *workWorld) awaitRow(id, text string) (row string) {
 func (w *workWorld) awaitCursor(id, prefix string) string {
 	w.t.Helper()
 	name := w.Prefix + cluster.StatePath(workKey(id), "saved/cursor")
-	w.keys("cursor "+prefix, name, func(kv map[string]string) bool { return strings.HasPrefix(kv[name], prefix) })
+	w.awaitKeys("cursor "+prefix, name, func(kv map[string]string) bool { return strings.HasPrefix(kv[name], prefix) })
 	return name
 }
 

@@ -33,7 +33,7 @@ func TestWorkPlannedStop(t *testing.T) {
 	w.awaitRow("slow", "stopping")
 	w.awaitRow("parent", "stopping")
 	w.writeFile("finish", "")
-	w.left(n, 0)
+	w.expectNodeExit(n, 0)
 	if input := w.awaitEvent("slow", "n2", "input").text; !strings.HasSuffix(input, `"saved":{}}`) {
 		t.Errorf("the cursor that was saved during the grace period is lost: %s", input)
 	}
@@ -58,7 +58,7 @@ func TestWorkShutdownIsNotDone(t *testing.T) {
 		w.awaitNoProcesses("a")
 		n.Worker.Signal(syscall.SIGTERM)
 		n.Supervisor.Signal(syscall.SIGTERM)
-		w.ended(n.Supervisor)
+		w.awaitProcessExit(n.Supervisor)
 		if strings.Contains(n.Log(), "reason=done") || n.Code() != 0 {
 			return fmt.Errorf("the resource is done, or the node failed (code %d)", n.Code())
 		}
@@ -142,7 +142,7 @@ func TestWorkLostClaimCutsGrace(t *testing.T) {
 		defer w.Close()
 		n := w.startNode("n1")
 		w.startStubbornPair()
-		w.says(0, "", "cordon", "n1") // so that nothing starts again
+		w.expectDrm(0, "", "cordon", "n1") // so that nothing starts again
 		claims, err := w.Claims(w.ctx)
 		w.must(err)
 		for _, claim := range claims {
@@ -212,10 +212,10 @@ func testWorkLongGrace(w *workWorld, n *fleet.Node) {
 	w.startNode("n2")
 	n.Supervisor.Signal(syscall.SIGTERM)
 	w.awaitEvent("a", "n1", "term")
-	w.expire(time.Now(), ttl)
+	w.sleepUntil(time.Now(), ttl)
 	w.checkCount("a", "start", 1)
 	w.writeFile("finish", "")
-	w.left(n, 0)
+	w.expectNodeExit(n, 0)
 	w.checkCount("a", "finished", 1)
 	w.awaitEvent("a", "n2", "ready")
 	if strings.Contains(n.Log(), string(cluster.Stuck)) {

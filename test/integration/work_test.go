@@ -29,8 +29,8 @@ func TestWorkInputAndNewSpec(t *testing.T) {
 	w.runScript("a", `record "input $(cat)"; trap 'save "{}"; sleep 0.02; save "{\"n\": 2}"; exit' TERM; idle`)
 	w.putSpec("a", "{\n \"n\": 9223372036854775809, \"text\": \"<ä>\"\n}")
 	w.awaitCount("a", "ready", 2)
-	w.says(0, "", "delete", "job/a")
-	w.deleted(cluster.ClaimPath(workKey("a")))
+	w.expectDrm(0, "", "delete", "job/a")
+	w.awaitDeleted(cluster.ClaimPath(workKey("a")))
 	w.putSpec("a", "{}")
 	inputs := w.awaitCount("a", "input", 3)
 	for i, rest := range []string{`{},"saved":null`, `{"n":9223372036854775809,"text":"<ä>"},"saved":{"n":2}`, `{},"saved":null`} {
@@ -151,7 +151,7 @@ func TestWorkBadCommandsHoldNobodyUp(t *testing.T) {
 	w.addScript("flood", `exec yes '{"n":1}{"n":2}' >$DRM_SAVE`)
 	w.awaitCursor("flood", `{"n":`)
 	w.awaitRow("flood", "writes to $DRM_SAVE faster than drm reads")
-	w.says(0, "throttled", "get", "job/flood")
+	w.expectDrm(0, "throttled", "get", "job/flood")
 
 	w.checkCount("healthy", "start", 1)
 	w.putSpec("healthy", `{"version":2}`)
@@ -172,10 +172,10 @@ func TestWorkReportsASuspendedCommand(t *testing.T) {
 	pid, err := strconv.Atoi(strings.TrimPrefix(w.awaitEvent("a", "n1", "pid").text, "pid "))
 	w.must(err)
 	w.awaitRow("a", fmt.Sprintf("kill -CONT -%d", pid))
-	w.says(0, "suspended", "get", "job/a")
+	w.expectDrm(0, "suspended", "get", "job/a")
 
 	w.must(syscall.Kill(-pid, syscall.SIGCONT))
-	w.deleted(cluster.StatusPath(workKey("a")))
+	w.awaitDeleted(cluster.StatusPath(workKey("a")))
 	w.checkCount("a", "start", 1)
 	w.removeResource("prompt")
 }
@@ -206,13 +206,13 @@ func TestWorkDefaults(t *testing.T) {
 		cmd.Args = slices.DeleteFunc(cmd.Args, func(arg string) bool { return arg == "--node="+id })
 	}
 	n := w.startNode(id)
-	w.says(0, " 0 of 500 ", "nodes")
+	w.expectDrm(0, " 0 of 500 ", "nodes")
 	if w.hasListener(n) || n.Address != "" {
 		t.Errorf("a node without --listen has a port; its address is %q", n.Address)
 	}
 	n = w.startNode("n2", "--listen=127.0.0.1:0", "--capacity=7")
 	w.eventually("a port with --listen", func() (bool, string) { return w.hasListener(n), "none" })
-	w.says(0, " 0 of 7 ", "nodes")
+	w.expectDrm(0, " 0 of 7 ", "nodes")
 }
 
 // hasListener reports whether the supervisor or the worker of n has a listening TCP socket.
@@ -243,28 +243,28 @@ func TestWorkOperatorCommands(t *testing.T) {
 	w := newWorkWorld(t)
 	first := w.startNode("n1")
 	w.runScript("a", "idle")
-	w.says(2, "built in", "work", "trim", "--", "true")
-	w.says(1, "--listen", "history")
+	w.expectDrm(2, "built in", "work", "trim", "--", "true")
+	w.expectDrm(1, "--listen", "history")
 	second := w.startNode("n2", "--listen=127.0.0.1:0")
 	for text, args := range map[string][]string{"1 node without an HTTP port": {"doctor"}, "SPEC": {"describe", "job/a"}} {
-		if output, _ := w.operate(args...); !strings.Contains(output, text) || strings.Contains(output, "no HTTP address") {
+		if output, _ := w.runDrm(args...); !strings.Contains(output, text) || strings.Contains(output, "no HTTP address") {
 			t.Errorf("drm %s, with a node that has no port:\n%s", args[0], output)
 		}
 	}
 	first.Supervisor.Signal(syscall.SIGTERM)
-	w.left(first, 0)
+	w.expectNodeExit(first, 0)
 	w.awaitEvent("a", "n2", "ready")
 	w.eventually("the move in the API and the history", func() (bool, string) {
 		var info struct{ Holder, Phase string }
 		w.must(second.Get(w.ctx, "/v1/resources/job/a", &info))
-		entries, err := json.Marshal(w.remembered("--since=10m"))
+		entries, err := json.Marshal(w.readHistory("--since=10m"))
 		w.must(err)
 		return info.Holder == "n2" && info.Phase == "running" && strings.Contains(string(entries), `"to":"n2"`), fmt.Sprint(info, string(entries))
 	})
-	w.says(0, "restarted", "restart", "job/a")
+	w.expectDrm(0, "restarted", "restart", "job/a")
 	w.awaitCount("a", "ready", 3)
-	w.says(0, "paused", "pause", "job/a")
+	w.expectDrm(0, "paused", "pause", "job/a")
 	w.awaitNoProcesses("a")
-	w.says(0, "resumed", "resume", "job/a")
+	w.expectDrm(0, "resumed", "resume", "job/a")
 	w.awaitCount("a", "ready", 4)
 }
