@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// expectNoChurn checks that no connection was closed or opened since a moment.
+// expectNoChurn checks that no connection was closed or opened after since.
 func (w *world) expectNoChurn(since time.Time) {
 	w.t.Helper()
 	r := w.rec.Record()
@@ -26,7 +26,8 @@ func (w *world) expectNoChurn(since time.Time) {
 	}
 }
 
-// expectNewResourcesHeld puts more resources and waits until they are held: the nodes have not only gone on, they work.
+// expectNewResourcesHeld creates the resources numbered from to to-1 and waits until all are held, which shows that the
+// nodes still work.
 func (w *world) expectNewResourcesHeld(from, to int) {
 	w.t.Helper()
 	w.putResources(from, to)
@@ -47,7 +48,7 @@ func TestEtcdRestarted(t *testing.T) {
 	w.logGaps(at)
 }
 
-// An election costs nobody anything.
+// An etcd leader election closes no connection.
 func TestEtcdLeaderKilled(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -68,7 +69,7 @@ func TestEtcdLeaderKilled(t *testing.T) {
 	}
 }
 
-// A member that is neither dead nor alive costs nobody anything, for however long.
+// A frozen etcd follower closes no connection, even after more than a TTL.
 func TestEtcdFollowerFrozen(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -77,7 +78,7 @@ func TestEtcdFollowerFrozen(t *testing.T) {
 	w.populate(3, 100)
 	leader := etcd.Leader()
 	follower := etcd.Members[(leader+1)%3]
-	// The operator asks a member that answers; etcd's own client would wait for the frozen one.
+	// Use a live member for the test's own requests: etcd's client would wait for the frozen one.
 	w.Client = etcdtest.Client(t, []string{etcd.Members[leader].Endpoint})
 	at := time.Now()
 	follower.Stop()
@@ -87,8 +88,7 @@ func TestEtcdFollowerFrozen(t *testing.T) {
 	follower.Cont()
 }
 
-// Without etcd nobody can know that it still holds anything: all stop by themselves, and all is held again when it is
-// back.
+// Without etcd, nodes stop all resources within the TTL. They hold them again when etcd is back.
 func TestEtcdAway(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -123,7 +123,7 @@ func openConns(r recorder.Record) []recorder.Conn {
 	return all
 }
 
-// sleepUntil returns when a time has passed since a moment: time itself is what is tested here.
+// sleepUntil waits until d has passed since since. Use it only where the passage of time is under test.
 func (w *world) sleepUntil(since time.Time, d time.Duration) {
 	timer := time.NewTimer(time.Until(since.Add(d)))
 	defer timer.Stop()

@@ -16,7 +16,7 @@ import (
 
 const exitKilled = 128 + 9
 
-// The supervisor gives the dead worker's leases back, so nobody waits for a TTL, and ends itself.
+// The supervisor revokes a killed worker's leases, so that failover doesn't wait for the TTL, and exits.
 func TestKilledWorker(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 100, noExpiry)
@@ -33,7 +33,7 @@ func TestKilledWorker(t *testing.T) {
 	}
 }
 
-// A worker without its supervisor hands everything off and ends.
+// A worker whose supervisor is killed hands off its resources and exits.
 func TestKilledSupervisor(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 100, noExpiry)
@@ -45,7 +45,7 @@ func TestKilledSupervisor(t *testing.T) {
 	w.awaitProcessExit(victim.Worker)
 }
 
-// When both are gone, as with the loss of a machine, the leases expire.
+// If both processes are killed, as when a machine is lost, failover happens without their help.
 func TestKilledWorkerAndSupervisor(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 100)
@@ -56,7 +56,7 @@ func TestKilledWorkerAndSupervisor(t *testing.T) {
 	w.awaitReconnect(lost, 100, at)
 }
 
-// A node that comes back proves that its earlier life is over, and doesn't wait for the old leases to expire.
+// A restarted node proves that its previous process is dead, and doesn't wait for the old leases to expire.
 func TestReturnAfterKill(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 1, 20, noExpiry)
@@ -70,7 +70,7 @@ func TestReturnAfterKill(t *testing.T) {
 
 const exitFenced = 70
 
-// A worker that stands still is ended by its supervisor before etcd can give its resources to others.
+// The supervisor kills a frozen worker before its leases expire.
 func TestPausedWorker(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -84,7 +84,7 @@ func TestPausedWorker(t *testing.T) {
 	w.expectNodeExit(victim, exitFenced)
 }
 
-// A pause that is over before trust is, costs nothing.
+// A pause that is shorter than the trust window closes no connection.
 func TestShortPause(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 2, 50)
@@ -99,11 +99,11 @@ func TestShortPause(t *testing.T) {
 	}
 }
 
-// Where worker and supervisor stand still, nobody can close their sockets, and others take over when the leases have
-// expired: so for a while there are two connections in the kernel. That is the one exception. Then nothing may be sent
-// on the old ones, they close as soon as it wakes up, and a dial from there carries the older epoch.
+// If worker and supervisor are both frozen, their sockets stay open while other nodes take over. This is the only case
+// in which a resource has two connections. The old ones must carry the older epoch, send nothing, and close as soon as
+// the node resumes.
 //
-// It matters who wakes up first: a supervisor ends its worker if it is the faster, a worker alone has to find out by
+// The order of resuming matters: a supervisor that resumes first kills its worker, whereas a worker must notice by
 // itself.
 func TestPausedWorkerAndSupervisor(t *testing.T) {
 	long.Only(t)
@@ -116,7 +116,7 @@ func TestPausedWorkerAndSupervisor(t *testing.T) {
 		},
 		"worker wakes first": func(w *world, n *fleet.Node) {
 			n.Worker.Cont()
-			w.awaitAllHeld(100) // by the others: what it had is closed
+			w.awaitAllHeld(100) // by the other nodes; the old connections are closed
 			n.Supervisor.Cont()
 		},
 	} {
@@ -143,7 +143,7 @@ func pauseBoth(t *testing.T, wake func(*world, *fleet.Node)) {
 	})
 	t.Logf("taken over %v after the pause began", time.Since(at).Round(time.Millisecond))
 
-	w.rec.Send("are you there?") // what waits for the sleeper to be answered
+	w.rec.Send("are you there?") // prompt a reply that the resumed node must not send
 	woken := time.Now()
 	wake(w, victim)
 	w.awaitAllHeld(100)
@@ -158,7 +158,8 @@ func pauseBoth(t *testing.T, wake func(*world, *fleet.Node)) {
 	w.checkFrozenOverlaps(r, frozen)
 }
 
-// checkFrozenOverlaps takes the overlaps out of the record that a frozen node can't help, and judges those.
+// checkFrozenOverlaps checks that every overlap involves a silent connection of the frozen node, and exempts these
+// overlaps from checkInvariants.
 func (w *world) checkFrozenOverlaps(r recorder.Record, frozen map[string]recorder.Conn) {
 	w.t.Helper()
 	sent := map[string]int64{}
@@ -182,7 +183,7 @@ func (w *world) checkFrozenOverlaps(r recorder.Record, frozen map[string]recorde
 	w.excused = len(r.Overlaps)
 }
 
-// A node whose standard error is a full pipe reconnects, and its supervisor gives its leases back and exits.
+// A node whose standard error is a full pipe still reconnects, and its supervisor still revokes its leases and exits.
 func TestALogThatNobodyReads(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints(), noExpiry)

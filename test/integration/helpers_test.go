@@ -26,19 +26,19 @@ import (
 )
 
 const (
-	// ttl is long enough for nobody to be taken for dead because the machine is busy. Tests that wait for leases to
-	// expire do so side by side.
+	// ttl is long enough that no node is declared dead just because the machine is busy. Tests that wait for leases to
+	// expire run in parallel.
 	ttl = 20 * time.Second
-	// noExpiry is for nodes whose leases must be given back: who waits for one to expire has not done so within within.
+	// noExpiry is a flag for tests in which leases must be revoked. Waiting for one to expire would exceed waitTimeout.
 	noExpiry = "--ttl=1h"
-	// waitTimeout bounds all that should come to pass by itself: it is no promise, but the point where waiting is pointless.
+	// waitTimeout bounds each wait for something that must eventually happen. It is not a performance limit.
 	waitTimeout = 3 * time.Minute
 )
 
-// parallelism is how many tests run at a time: mostly they wait, but those of the long form have more to do.
+// parallelism is the number of concurrent tests. Most tests only wait, but those of the long form need more CPU.
 var parallelism = long.Count(16, 4)
 
-var program string // drm, built once
+var program string // path of drm, built once
 
 func TestMain(m *testing.M) {
 	os.Exit(runTests(m))
@@ -58,8 +58,8 @@ func runTests(m *testing.M) int {
 	// The race detector delays each exit by a second, so supervisor and worker would look like a node that ends slowly.
 	os.Setenv("GORACE", "atexit_sleep_ms=0")
 	long.Together(parallelism)
-	// The recorders of all tests are in this process. The kernel shares time by threads: with two of them
-	// against those of fifty nodes, a busy machine would leave them next to none.
+	// The recorders of all tests run in this process. The kernel shares CPU time per thread, so on a busy machine two
+	// threads would starve against those of fifty nodes.
 	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), parallelism/2))
 	code := m.Run()
 	if left := fleet.Running(program); len(left) > 0 {
@@ -69,19 +69,19 @@ func runTests(m *testing.M) int {
 	return code
 }
 
-// world is a cluster with what is around it: etcd, the nodes, and the recorder that they connect to.
+// world is a test's environment: etcd, the nodes, and the recorder to which they connect.
 type world struct {
 	*fleet.Fleet
 	t   *testing.T
-	ctx context.Context // ends before the test's own time is up
+	ctx context.Context // ends before the test times out
 	rec *recorder.Server
 
 	pingInterval time.Duration // how often each websocket pings
-	redialled    int           // connections that the test has hung up, and whose node has no log to say so
-	excused      int           // overlaps that the test has judged itself
+	redialled    int           // tolerated redials, of nodes whose log can't show the loss
+	excused      int           // overlaps that the test has checked itself
 }
 
-// newWorld returns a world on an etcd, without nodes. When the test ends it checks the promises that hold for all.
+// newWorld returns a world without nodes on the given etcd. It checks the common invariants when the test ends.
 func newWorld(t *testing.T, endpoints []string, flags ...string) *world {
 	t.Helper()
 	w := &world{t: t, pingInterval: 2 * time.Second}
@@ -105,8 +105,7 @@ func newWorld(t *testing.T, endpoints []string, flags ...string) *world {
 	return w
 }
 
-// newPopulatedWorld returns a world on an etcd of its own, with nodes n1, n2, … and resources r0, r1, …, all
-// held.
+// newPopulatedWorld returns a world on a new etcd, in which nodes n1, n2, … hold the resources r0, r1, ….
 func newPopulatedWorld(t *testing.T, nodes, resources int, flags ...string) *world {
 	t.Helper()
 	w := newWorld(t, etcdtest.Start(t).Endpoints(), flags...)
@@ -114,7 +113,7 @@ func newPopulatedWorld(t *testing.T, nodes, resources int, flags ...string) *wor
 	return w
 }
 
-// populate starts nodes and puts resources, and returns when all are held.
+// populate starts nodes, creates resources, and waits until all are held.
 func (w *world) populate(nodes, resources int) {
 	w.t.Helper()
 	for i := range nodes {
@@ -127,7 +126,8 @@ func (w *world) populate(nodes, resources int) {
 	w.awaitAllHeld(resources)
 }
 
-// checkInvariants checks what every test promises, after all nodes were killed: so nothing can come later.
+// checkInvariants kills all nodes, so that the record is final, and checks it for overlaps and bad epochs. It also
+// scans the logs for panics and data races.
 func (w *world) checkInvariants() {
 	w.Close()
 	r := w.rec.Record()
@@ -152,8 +152,8 @@ func (w *world) checkInvariants() {
 	}
 }
 
-// loggedConnectionLoss tells whether a node says that it had lost a connection of the same run, as one that is too busy does. It dials
-// again then, under the same epoch.
+// loggedConnectionLoss reports whether a node logged a lost connection in the same run as c. An overloaded node can
+// lose one, and then redials under the same epoch.
 func (w *world) loggedConnectionLoss(c recorder.Conn) bool {
 	run := fmt.Sprintf(" resource=%s epoch=%d ", c.Resource, c.Epoch)
 	for _, n := range w.Nodes() {
@@ -193,8 +193,8 @@ func (w *world) start(id string, flags ...string) *fleet.Node {
 	return n
 }
 
-// spec is of a websocket that shows life often, so that one which should be silent and isn't is found out. It gives up
-// on nothing by itself, however slow the machine: a connection that ends was ended by the cluster.
+// spec returns a websocket spec, with more appended. It pings often, which exposes a runner that should be silent. Its
+// timeouts are long, so only the cluster closes a connection, even on a slow machine.
 func (w *world) spec(id, more string) string {
 	return fmt.Sprintf(`{"url": %q, "ping": {"interval": %q, "timeout": "1h"}, "handshake_timeout": "5m", "reconnect": {"initial": "100ms", "max": "1s"}%s}`,
 		w.rec.URL(id), w.pingInterval, more)
@@ -209,7 +209,7 @@ func (w *world) putResources(from, to int) {
 	w.must(w.PutAll(w.ctx, specs))
 }
 
-// awaitRecord returns once cond holds for what the recorder has seen; it fails the test when that takes too long.
+// awaitRecord waits until cond is true of the recorder's record, and fails the test after waitTimeout.
 func (w *world) awaitRecord(what string, cond func(recorder.Record) bool) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
@@ -219,13 +219,14 @@ func (w *world) awaitRecord(what string, cond func(recorder.Record) bool) {
 	}
 }
 
-// awaitAllHeld returns once each of n resources has a connection, and none has two.
+// awaitAllHeld waits until n resources have exactly one connection each.
 func (w *world) awaitAllHeld(n int) {
 	w.t.Helper()
 	w.awaitRecord(fmt.Sprintf("%d resources held", n), func(r recorder.Record) bool { return r.Held == n && r.Open == n })
 }
 
-// awaitReconnect returns once each of these connections has a successor, all resources are held, and logs the longest gap.
+// awaitReconnect waits until each connection in lost has a successor and all resources are held. It logs the gaps after
+// since.
 func (w *world) awaitReconnect(lost []recorder.Conn, all int, since time.Time) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
@@ -248,7 +249,7 @@ func (w *world) awaitReconnect(lost []recorder.Conn, all int, since time.Time) {
 	w.logGaps(since)
 }
 
-// logGaps tells how long resources had no connection.
+// logGaps logs how long resources were without a connection.
 func (w *world) logGaps(since time.Time) {
 	w.t.Helper()
 	gaps := w.rec.Record().Gaps(since)
@@ -271,7 +272,7 @@ func lastEnd(gaps []recorder.Gap) time.Time {
 	return last
 }
 
-// heldBy returns the open connections whose claims are a node's.
+// heldBy returns the open connections of the resources that a node has claimed.
 func (w *world) heldBy(node string) []recorder.Conn {
 	w.t.Helper()
 	claims, err := w.Claims(w.ctx)
@@ -288,7 +289,7 @@ func (w *world) heldBy(node string) []recorder.Conn {
 	return conns
 }
 
-// awaitBalance waits until the claims are spread over nodes so that no two differ by more than one.
+// awaitBalance waits until the given number of nodes hold all resources, and their shares differ by at most one.
 func (w *world) awaitBalance(nodes, resources int) {
 	w.t.Helper()
 	w.eventually("even spread", func() (bool, string) {
@@ -303,7 +304,7 @@ func (w *world) awaitBalance(nodes, resources int) {
 	w.awaitAllHeld(resources)
 }
 
-// clusterInfo is what a node tells of the whole cluster.
+// clusterInfo is the response of GET /v1/cluster.
 type clusterInfo struct {
 	Held  int
 	Nodes []struct {
@@ -324,8 +325,8 @@ func (w *world) clusterInfo(n *fleet.Node) (info clusterInfo) {
 	return info
 }
 
-// eventually asks again and again, where nothing tells of the moment: what nodes say of themselves over HTTP, and sums
-// over many keys.
+// eventually polls cond until it returns true, and fails the test after waitTimeout. Use it for conditions that can't
+// be watched, such as HTTP responses and sums over many keys.
 func (w *world) eventually(what string, cond func() (ok bool, now string)) {
 	w.t.Helper()
 	again := time.NewTicker(50 * time.Millisecond)
@@ -345,7 +346,7 @@ func (w *world) eventually(what string, cond func() (ok bool, now string)) {
 	}
 }
 
-// awaitDeleted returns once a key of the cluster is gone.
+// awaitDeleted waits until the key at path, relative to the prefix, doesn't exist.
 func (w *world) awaitDeleted(path string) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
@@ -364,7 +365,7 @@ func (w *world) awaitDeleted(path string) {
 	w.t.Fatalf("%s was not deleted", path)
 }
 
-// awaitProcessExit returns once a process that is no child of ours has ended.
+// awaitProcessExit waits for a process to exit. It need not be our child.
 func (w *world) awaitProcessExit(p *fleet.Process) {
 	w.t.Helper()
 	late := time.NewTimer(waitTimeout)
@@ -376,8 +377,8 @@ func (w *world) awaitProcessExit(p *fleet.Process) {
 	}
 }
 
-// awaitFencing returns once a node that slept for too long has noticed. Its supervisor ends it then, unless its worker was
-// faster, has stopped everything, and takes part anew.
+// awaitFencing waits until a resumed node has noticed that its trust ended. Either its supervisor kills the worker, or
+// the worker ends its term first.
 func (w *world) awaitFencing(n *fleet.Node) {
 	w.t.Helper()
 	w.eventually("node "+n.ID+" has noticed that it slept", func() (bool, string) {
@@ -389,7 +390,7 @@ func (w *world) awaitFencing(n *fleet.Node) {
 	})
 }
 
-// expectNodeExit checks that a node has ended, with a code, and its worker with it.
+// expectNodeExit waits for a node to exit, and checks its exit code and that its worker is gone too.
 func (w *world) expectNodeExit(n *fleet.Node, code int) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
@@ -404,7 +405,7 @@ func (w *world) expectNodeExit(n *fleet.Node, code int) {
 	}
 }
 
-// runDrm gives a command of an operator, and returns what it says and its exit code.
+// runDrm runs a drm command against the world's etcd, and returns its combined output and exit code.
 func (w *world) runDrm(args ...string) (output string, code int) {
 	w.t.Helper()
 	cmd := exec.CommandContext(w.ctx, program, args...)
@@ -417,7 +418,7 @@ func (w *world) runDrm(args ...string) (output string, code int) {
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
-// expectDrm expects of a command that it says something, and ends with a code.
+// expectDrm runs a drm command, and fails the test unless it exits with code and its output contains text.
 func (w *world) expectDrm(code int, text string, args ...string) {
 	w.t.Helper()
 	if output, got := w.runDrm(args...); got != code || !strings.Contains(output, text) {
@@ -425,7 +426,7 @@ func (w *world) expectDrm(code int, text string, args ...string) {
 	}
 }
 
-// post posts to a node's API, and returns the status and the answer.
+// post sends a POST to a node's API, and returns the status and the response body.
 func (w *world) post(n *fleet.Node, path, body string) (status int, answer string) {
 	w.t.Helper()
 	request, err := http.NewRequestWithContext(w.ctx, http.MethodPost, "http://"+n.Address+path, strings.NewReader(body))

@@ -16,7 +16,7 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// readHistory is what drm history says.
+// readHistory returns the entries that "drm history" prints.
 func (w *world) readHistory(args ...string) (entries []history.Entry) {
 	w.t.Helper()
 	args = append([]string{"history", "-o", "json", "--endpoints", strings.Join(w.Client.Endpoints(), ",")}, args...)
@@ -33,8 +33,8 @@ func (w *world) readHistory(args ...string) (entries []history.Entry) {
 	return entries
 }
 
-// awaitHistoryEntry waits until it is told of something that happened to a node with so many moves, each of them done no sooner
-// than the other side saw it connected. The new holders tell that some moments after they have claimed.
+// awaitHistoryEntry waits for a history entry of the given type and node with the given number of moves, none of them
+// dated before the recorder saw its connection. New holders report that time shortly after they claim.
 func (w *world) awaitHistoryEntry(what, node string, moves int) (found history.Entry) {
 	w.t.Helper()
 	w.eventually(what+" "+node, func() (bool, string) {
@@ -55,11 +55,11 @@ func (w *world) awaitHistoryEntry(what, node string, moves int) (found history.E
 	return found
 }
 
-// clockTolerance is how far times may be apart that two processes tell in milliseconds.
+// clockTolerance allows for timestamps that are rounded to milliseconds.
 const clockTolerance = 2 * time.Millisecond
 
-// checkAgainstRecorder checks an entry against what the other side has seen: each resource was connected anew under the epoch of its
-// move, and nobody is said to have run it from a moment after the cause until then.
+// checkAgainstRecorder checks that each move of an entry matches a new connection under the move's epoch, and that its
+// reported gap did not begin before cause.
 func (w *world) checkAgainstRecorder(e history.Entry, cause time.Time) {
 	w.t.Helper()
 	seen := w.rec.Record()
@@ -82,8 +82,7 @@ func (w *world) checkAgainstRecorder(e history.Entry, cause time.Time) {
 	}
 }
 
-// One command tells the last ten minutes, whoever is asked: a crash, a drain and a node that joined; also when every
-// node that saw them is gone.
+// "drm history" reports a crash, a drain and a join, even after all nodes that observed them are gone.
 func TestHistory(t *testing.T) {
 	long.Only(t)
 	t.Parallel()

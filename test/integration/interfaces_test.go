@@ -58,7 +58,7 @@ func newInterfaces(t *testing.T) *interfaces {
 		kinds.Add(n, kinds.Options{AllowLoopback: true, MaxBacklog: maxBacklog, Stdout: io.Discard})
 		n.HandleFunc("job", holdJob)
 		var running sync.WaitGroup
-		running.Go(func() { _ = n.Run(context.Background()) }) // Close ends it
+		running.Go(func() { _ = n.Run(context.Background()) }) // returns on Close
 		running.Go(func() { _ = n.Serve(t.Context(), listener) })
 		t.Cleanup(func() { _ = n.Close(); running.Wait() })
 		c.nodes, c.urls = append(c.nodes, n), append(c.urls, "http://"+listener.Addr().String())
@@ -71,7 +71,7 @@ func newInterfaces(t *testing.T) *interfaces {
 	return c
 }
 
-// holdJob does what the spec's "do" says.
+// holdJob is a handler whose behaviour is selected by the spec's field "do".
 func holdJob(ctx context.Context, r *drm.Resource) error {
 	var spec struct{ Do, Word string }
 	if err := json.Unmarshal(r.Spec, &spec); err != nil {
@@ -94,13 +94,13 @@ func holdJob(ctx context.Context, r *drm.Resource) error {
 			return err
 		}
 		r.Report(fmt.Sprint(cmp.Or(spec.Word, "run"), "-", runs+1), nil)
-		defer func() { _ = r.Save(ctx, "runs", runs+1) }() // as handlers do that save when they stop
+		defer func() { _ = r.Save(ctx, "runs", runs+1) }() // like a handler that saves when it stops
 	}
 	<-ctx.Done()
 	return nil
 }
 
-// call sends a request to the HTTP API of a node, and decodes the answer unless into is nil.
+// call sends a request to a node's HTTP API, and decodes the response unless into is nil.
 func (c *interfaces) call(node int, method, path, body string, into any) (status int) {
 	c.t.Helper()
 	request, err := http.NewRequestWithContext(c.ctx, method, c.urls[node]+path, strings.NewReader(body))
@@ -128,12 +128,12 @@ func (c *interfaces) runJSON(into any, args ...string) (stderr string) {
 	return output.String()
 }
 
-// report is a resource as any interface has it.
+// report holds the fields of a resource that all interfaces return.
 type report struct{ Resource, Kind, ID, Phase, State, Holder string }
 
 func (r report) name() string { return cmp.Or(r.Resource, r.Kind+"/"+r.ID) }
 
-// reports returns what each interface says of a resource, by the interface's name.
+// reports returns each interface's report of a resource, keyed by the interface's name.
 func (c *interfaces) reports(name string) map[string]report {
 	c.t.Helper()
 	all := map[string]report{}
@@ -259,14 +259,15 @@ func TestInterfacesAgree(t *testing.T) {
 	}
 }
 
-// filterResults returns the resources that each interface selects by a word, followed by "warning" if it warns.
+// filterResults returns, for each interface, the resources that match the state filter word, followed by "warning" if
+// it warns.
 func (c *interfaces) filterResults(word string) map[string]string {
 	c.t.Helper()
 	all := map[string]string{}
 	add := func(from string, list []report, warns bool) {
 		var names []string
 		for _, r := range list {
-			if r.name() != "trim/topics" { // drm get leaves it out while it is well
+			if r.name() != "trim/topics" { // drm get omits it while it is healthy
 				names = append(names, r.name())
 			}
 		}
@@ -291,7 +292,8 @@ func (c *interfaces) filterResults(word string) map[string]string {
 	return all
 }
 
-// A resource that is put again after its removal starts without saved values, whatever removed it in whatever state.
+// A resource that is recreated after its removal starts without saved values, regardless of the interface that removed
+// it and of its phase.
 func TestInterfacesRemoveAlike(t *testing.T) {
 	long.Only(t)
 	c := newInterfaces(t)
@@ -328,7 +330,7 @@ func TestInterfacesRemoveAlike(t *testing.T) {
 	each(func(name, _, _ string) { put(name, specs["running"]) })
 	each(func(name, _, _ string) { c.await(name, "run-1") })
 	each(func(name, _, phase string) {
-		put(name, specs["paused"]) // a held resource stays where it is, whatever it requires
+		put(name, specs["paused"]) // a held resource would stay on its node despite new requirements
 		c.await(name, "paused")
 		put(name, specs[phase])
 	})
@@ -359,7 +361,7 @@ func TestInterfacesRemoveAlike(t *testing.T) {
 	}
 }
 
-// retriers returns, for each interface that can, a function that retries a resource and fails the test on an error.
+// retriers returns a function for each interface that can retry a resource. The functions fail the test on an error.
 func (c *interfaces) retriers() map[string]func(name string) (retried bool) {
 	return map[string]func(name string) (retried bool){
 		"command": func(name string) bool {
@@ -379,7 +381,7 @@ func (c *interfaces) retriers() map[string]func(name string) (retried bool) {
 	}
 }
 
-// Both interfaces that can retry do the same for a resource that was given up and for a webhook whose event waits.
+// The command and the HTTP API behave alike when they retry a quarantined resource, or a webhook with a waiting event.
 func TestInterfacesRetryAlike(t *testing.T) {
 	long.Only(t)
 	c := newInterfaces(t)
@@ -416,7 +418,7 @@ func TestInterfacesRetryAlike(t *testing.T) {
 			c.runJSON(&d, "deliveries", "webhook/shop", "--waiting")
 			return d.Phase == "running" && len(d.Events) == 1 && time.Until(d.Events[0].Next) > 10*time.Minute, fmt.Sprint(d)
 		}
-		for range 2 { // the first success after a failure has the waiting event tried once more
+		for range 2 { // the first success after a failure triggers one more attempt of the waiting event
 			sent := others.Load()
 			c.expectDrm(0, "", "publish", "orders", "--data", `"fine"`)
 			c.eventually("another event is delivered", func() (bool, string) { return others.Load() > sent, "" })
@@ -429,7 +431,7 @@ func TestInterfacesRetryAlike(t *testing.T) {
 		c.eventually(via+" has the event sent", func() (bool, string) { return taken.Load() > before, "" })
 	}
 
-	// Neither waits for the holder of a webhook that is paused.
+	// Neither interface waits for a holder if the webhook is paused.
 	refuse.Store(true)
 	c.expectDrm(0, "", "publish", "orders", "--data", `"late"`)
 	c.eventually("an event waits", func() (bool, string) {

@@ -23,8 +23,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// counters are processes of a program that somebody has written with package drm, in a module of its own: none has been
-// given an ID. Each writes its epoch to one file again and again, as long as Resource.Err lets it, and saves it.
+// counters runs processes of testdata/counter, a program that uses package drm without setting a node ID. The holder
+// keeps appending its epoch to a shared file, and saving it, while Resource.Err returns nil.
 type counters struct {
 	t          *testing.T
 	program    string
@@ -38,7 +38,7 @@ func buildCounter(t *testing.T) (program string) {
 	dir := t.TempDir()
 	program = filepath.Join(dir, "counter")
 	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", program, "./testdata/counter")
-	if long.Wanted() { // for another module all that it uses is compiled anew
+	if long.Wanted() { // a separate module recompiles all dependencies
 		writeModule(t, dir)
 		build.Args = []string{"go", "build", "-mod=mod", "-ldflags=-s -w", "-o", program, "."}
 		build.Dir = dir
@@ -49,7 +49,7 @@ func buildCounter(t *testing.T) (program string) {
 	return program
 }
 
-// writeModule makes a module of the program, as it is with somebody who uses the library.
+// writeModule copies the program into dir as a separate module that imports drm.
 func writeModule(t *testing.T, dir string) {
 	t.Helper()
 	root, err := filepath.Abs("../..")
@@ -74,7 +74,7 @@ func writeModule(t *testing.T, dir string) {
 	})
 }
 
-// start starts a process and returns it once it takes part, with the pid of the one that holds resources.
+// start starts a process and waits until it has joined. It also returns the pid of the process that holds resources.
 func (c *counters) start(args ...string) (cmd *exec.Cmd, workerPID int) {
 	c.t.Helper()
 	log := filepath.Join(c.t.TempDir(), "log")
@@ -108,7 +108,7 @@ func (c *counters) start(args ...string) (cmd *exec.Cmd, workerPID int) {
 		}
 		return bytes.Contains(text, []byte("term started"))
 	})
-	if unreached { // etcd is busy: whatever starts programs on a server would start it again
+	if unreached { // etcd is busy: restart, as a service manager would
 		return c.start(args...)
 	}
 	return cmd, workerPID
@@ -131,7 +131,7 @@ func (c *counters) waitFor(what string, cond func() bool) {
 	}
 }
 
-// epochs are those written so far.
+// epochs returns the epochs written so far.
 func (c *counters) epochs() (all []int64) {
 	text, _ := os.ReadFile(c.outputPath)
 	for line := range strings.Lines(string(text)) {
@@ -141,7 +141,7 @@ func (c *counters) epochs() (all []int64) {
 	return all
 }
 
-// awaitTakeover waits until somebody writes under a higher epoch than any before, and returns how long that took.
+// awaitTakeover waits until a higher epoch is written, and returns how long that took.
 func (c *counters) awaitTakeover() time.Duration {
 	c.t.Helper()
 	began, before := time.Now(), int64(0)
@@ -152,7 +152,7 @@ func (c *counters) awaitTakeover() time.Duration {
 	return time.Since(began)
 }
 
-// holderRecord returns which of the processes has the counter.
+// holderRecord returns the value of the node key of the counter's holder.
 func (c *counters) holderRecord(client *clientv3.Client) (host string) {
 	c.t.Helper()
 	claim, err := client.Get(c.t.Context(), "/drm/claims/counter/only")
@@ -174,9 +174,9 @@ func (c *counters) holderRecord(client *clientv3.Client) (host string) {
 	return ""
 }
 
-// A program of few lines, three times on one host: whoever holds the counter is killed, and another takes over, at once
-// if it was supervised; one that is paused for longer than its lease lasts goes on, and neither writes nor saves
-// anything after the next holder has begun.
+// Three processes of a small library program run on one host. When the holder is killed another takes over, immediately
+// if it was supervised. A holder that is frozen for longer than the TTL resumes, but neither writes nor saves after its
+// successor has started.
 func TestAProgramOfTheLibrary(t *testing.T) {
 	t.Parallel()
 	program := buildCounter(t)
@@ -210,7 +210,8 @@ func TestAProgramOfTheLibrary(t *testing.T) {
 			delete(pids, pid)
 			if args == nil {
 				c.pauseAndResume(victim())
-				// Others wait for its trust to end, 4.9 s after its last renewal. The first gap is unknown: they had just started.
+				// The others wait for its trust window to end, 4.9 s after its last renewal. The first gap is unknown,
+				// because they had just started.
 				if gap := c.loggedGap(); gap < 4*time.Second {
 					t.Errorf("the next holder tells of %v without one", gap)
 				}
@@ -220,7 +221,7 @@ func TestAProgramOfTheLibrary(t *testing.T) {
 	}
 }
 
-// loggedGap is for how long nobody ran the counter, as the last holder's log has it.
+// loggedGap returns the counter's downtime, as logged by the node that took it over.
 func (c *counters) loggedGap() (last time.Duration) {
 	c.t.Helper()
 	told := regexp.MustCompile(`reason=takeover gap=(\S+)`)
@@ -236,7 +237,7 @@ func (c *counters) loggedGap() (last time.Duration) {
 	return last
 }
 
-// pauseAndResume stops a process for 12 s, longer than its leases live.
+// pauseAndResume freezes a process for 12 s, which is longer than the TTL, and waits until it has rejoined.
 func (c *counters) pauseAndResume(pid int) {
 	c.t.Helper()
 	_ = syscall.Kill(pid, syscall.SIGSTOP)
@@ -256,7 +257,7 @@ func (c *counters) pauseAndResume(pid int) {
 	}
 }
 
-// checkEpochOrder judges what was written and saved: by each holder until the next began, and never after.
+// checkEpochOrder checks that no holder wrote or saved after its successor had started.
 func (c *counters) checkEpochOrder(saves clientv3.WatchChan) {
 	c.t.Helper()
 	last, late := int64(0), 0
@@ -266,7 +267,7 @@ func (c *counters) checkEpochOrder(saves clientv3.WatchChan) {
 		}
 		last = max(last, epoch)
 	}
-	if late > 1 { // one may have been between its check and its write when it was stopped
+	if late > 1 { // the freeze may have come between one check and its write
 		c.t.Errorf("%d writes followed those of a later holder", late)
 	}
 	saved, newest := 0, int64(0)

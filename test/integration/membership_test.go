@@ -38,18 +38,18 @@ func TestTwoThousandAtOnce(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 0)
-	w.pingInterval = 10 * time.Second // 4,000 pings a second would be more than nodes under the race detector have time for beside other tests
+	w.pingInterval = 10 * time.Second // under the race detector, nodes can't keep up with frequent pings
 	began := time.Now()
 	w.putResources(0, 2000)
 	w.awaitAllHeld(2000)
 	t.Logf("2,000 resources put and held in %v", time.Since(began).Round(time.Millisecond))
 	w.awaitBalance(3, 2000)
-	// On a machine too busy for a node to claim within a second, others claim for it, and balance sets that right. That
-	// nothing moves when nobody is late is for the simulation of the plan, where time is not the machine's.
+	// If a node is too busy to claim within a second, others claim in its place and a rebalance follows. The plan's
+	// simulation checks that nothing moves when no node is late.
 	t.Logf("%d connections were opened anew", len(w.rec.Record().Conns)-2000)
 }
 
-// A fourth node gets its share, each resource moves once at most, and none that needn't.
+// A fourth node gets its share, with the minimum number of moves.
 func TestJoin(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -65,7 +65,7 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-// movedSince returns what was connected to after so many connections, and sees to it that it was once each.
+// movedSince returns the resources of all connections after the first before, and checks that none occurs twice.
 func (w *world) movedSince(before int) map[string]bool {
 	w.t.Helper()
 	moved := map[string]bool{}
@@ -78,14 +78,14 @@ func (w *world) movedSince(before int) map[string]bool {
 	return moved
 }
 
-// More nodes than resources: nobody holds more than one, and a node with nothing is no trouble.
+// With more nodes than resources, no node holds more than one.
 func TestFewResources(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 2)
 	w.awaitBalance(2, 2)
 }
 
-// The second of two processes with one node id refuses, and says where the first one is; the first isn't disturbed.
+// A second process with the same node ID refuses to start, and prints the address of the first, which is not disturbed.
 func TestOneIDTwice(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 1, 10)
@@ -107,7 +107,7 @@ func TestUnreachableEtcd(t *testing.T) {
 	etcd := etcdtest.Processes(t, 1)
 	etcd.Members[0].Kill()
 	w := newWorld(t, etcd.Endpoints())
-	w.Flags = nil // as people start it
+	w.Flags = nil // use the defaults
 	n := w.launch("n1")
 	w.expectNodeExit(n, 69)
 	if !strings.Contains(n.Log(), strings.TrimPrefix(etcd.Members[0].Endpoint, "http://")) {
@@ -129,7 +129,7 @@ func TestLeave(t *testing.T) {
 	}
 }
 
-// The last node has nobody to hand anything to, and doesn't wait for somebody.
+// The last node exits without waiting for a hand-off target.
 func TestLastNodeLeaves(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 1, 20)
@@ -145,8 +145,8 @@ func TestLastNodeLeaves(t *testing.T) {
 	}
 }
 
-// With etcd frozen nothing can be handed off, so the node waits; a second signal ends that. The two differ because two
-// of the same may reach the process as one.
+// With etcd frozen, a leaving node can't hand off and waits, until a second signal forces it to stop. The signals
+// differ because two identical ones may be merged.
 func TestSecondSignal(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -157,7 +157,7 @@ func TestSecondSignal(t *testing.T) {
 	held := len(w.heldBy(leaver.ID))
 	etcd.Members[0].Stop()
 	leaver.Supervisor.Signal(syscall.SIGINT)
-	if open := w.rec.Record().Open; open != 50 { // nothing tells when the signal has arrived, but never may it close anything
+	if open := w.rec.Record().Open; open != 50 { // the signal may not have arrived yet, but must never close anything
 		t.Errorf("%d connections are open after the first signal, want 50", open)
 	}
 	at := time.Now()
@@ -170,9 +170,8 @@ func TestSecondSignal(t *testing.T) {
 	w.awaitAllHeld(50)
 }
 
-// One node after the other is replaced, as an upgrade does it, and in the end each has its share again. That nothing
-// moves more than twice is for the simulation of the same name, where time is not the machine's: who is too busy to
-// take what it is given has others take it.
+// After a rolling restart, the resources are balanced again. The simulation of the same name checks that none moves
+// more than twice. That can't be checked in real time, where other nodes take over from an overloaded one.
 func TestRollingRestart(t *testing.T) {
 	long.Only(t)
 	t.Parallel()

@@ -21,7 +21,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// apiCall is a request to an operation, and the status that it must get, if need be after some attempts.
+// apiCall is a request to an operation, and the status that it must eventually return.
 type apiCall struct {
 	operation, path, body string
 	status                int
@@ -85,7 +85,7 @@ type apiNode struct {
 	url string
 }
 
-// The OpenAPI document has the routes, permissions, query parameters and answers of a real node.
+// The OpenAPI document matches the routes, permissions, query parameters and responses of a real node.
 func TestOpenAPI(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
@@ -122,7 +122,7 @@ func TestOpenAPI(t *testing.T) {
 	}
 }
 
-// send returns the answer to a request, with its body unless that is a stream.
+// send returns the response to a request, and its body if that is JSON.
 func (n apiNode) send(method, path, body, permission string) (*http.Response, []byte) {
 	request, err := http.NewRequestWithContext(n.ctx, method, n.url+path, strings.NewReader(body))
 	n.must(err)
@@ -230,7 +230,7 @@ func (n apiNode) checkRefusals(op apiOperation, path string) {
 	}
 }
 
-// checkCall makes a call, and checks its body and the answer against the document.
+// checkCall makes a call, and validates the request body and the response against the document.
 func (n apiNode) checkCall(op apiOperation, call apiCall) {
 	var answer *http.Response
 	var body []byte

@@ -31,8 +31,8 @@ func (w *world) revoke(lease cluster.LeaseID) {
 	w.must(err)
 }
 
-// The claims on a revoked lease vanish while their holder lives: it must stop at once, and nobody may bid until it has
-// surely.
+// Revoking a claim lease deletes the claims of a live holder. The holder must stop immediately, and no node may bid
+// until it is certain to have stopped.
 func TestClaimLeaseRevoked(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -53,7 +53,8 @@ func TestClaimLeaseRevoked(t *testing.T) {
 	t.Logf("%d claims were on the lease", len(on))
 }
 
-// With its node lease a node loses its term. Its claims stand until it has stopped everything and revoked them itself.
+// Revoking a node's own lease ends its term. Its claims remain until it has stopped its resources and revoked their
+// leases.
 func TestNodeLeaseRevoked(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -65,7 +66,7 @@ func TestNodeLeaseRevoked(t *testing.T) {
 	at := time.Now()
 	w.revoke(cluster.LeaseID(response.Kvs[0].Lease))
 	w.awaitReconnect(lost, 100, at)
-	w.awaitBalance(3, 100) // it is back, as the same process
+	w.awaitBalance(3, 100) // the same process has rejoined
 	if !victim.Worker.Running() {
 		t.Errorf("node %s has ended", victim.ID)
 	}
@@ -91,7 +92,7 @@ func TestClaimDeleted(t *testing.T) {
 	}
 }
 
-// A cordoned node keeps what it has and is given nothing.
+// A cordoned node keeps its resources and gets no new ones.
 func TestCordon(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -119,7 +120,7 @@ func TestCordon(t *testing.T) {
 	w.logGaps(at)
 }
 
-// nodeState returns how a node is, as another one sees it.
+// nodeState returns the state of the node about, as reported by the node asked.
 func (w *world) nodeState(asked, about string) string {
 	w.t.Helper()
 	for _, n := range w.Nodes() {
@@ -136,7 +137,7 @@ func (w *world) nodeState(asked, about string) string {
 	return ""
 }
 
-// A machine that is lost is handed resources until that is noticed. A drain must not take them for running.
+// A lost machine receives hand-offs until the loss is detected. A drain must not count those resources as running.
 func TestDrainOntoALostMachine(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 1, 3, noExpiry)
@@ -186,7 +187,7 @@ func TestLocksAreListed(t *testing.T) {
 	}
 }
 
-// awaitStatus waits until the status of a resource is one that is looked for.
+// awaitStatus watches a resource's stored status until want returns true, and returns that status.
 func (w *world) awaitStatus(id string, want func(cluster.Status) bool) (s cluster.Status) {
 	w.t.Helper()
 	path := "/drm/" + cluster.StatusPath(websocketKey(id))
@@ -195,7 +196,7 @@ func (w *world) awaitStatus(id string, want func(cluster.Status) bool) (s cluste
 	changes := w.Client.Watch(w.ctx, path, clientv3.WithRev(answer.Header.Revision+1))
 	read := func(value []byte) bool {
 		s = cluster.Status{}
-		return (len(value) == 0 || json.Unmarshal(value, &s) == nil) && want(s) // nothing once it is deleted
+		return (len(value) == 0 || json.Unmarshal(value, &s) == nil) && want(s) // a deleted status is the zero value
 	}
 	if len(answer.Kvs) == 0 && read(nil) || len(answer.Kvs) > 0 && read(answer.Kvs[0].Value) {
 		return s
@@ -211,8 +212,8 @@ func (w *world) awaitStatus(id string, want func(cluster.Status) bool) (s cluste
 	return s
 }
 
-// A resource that waits for its next attempt goes on waiting when its holder is killed, and when it is handed off: the
-// count and the time stay, and nobody dials. An operator's retry ends it at once, on whichever node is asked.
+// A resource's backoff survives a crash and a hand-off: the attempt count and the next retry time stay the same. An
+// operator's retry ends the backoff immediately.
 func TestTroubleIsRemembered(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -259,19 +260,18 @@ func TestTroubleIsRemembered(t *testing.T) {
 	w.awaitStatus("sick", func(s cluster.Status) bool { return s.Node == "" })
 }
 
-// Whichever node is asked to send a message, and from the command line too, it goes out once, on the one connection
-// that there is.
+// A message that is sent through any node, or from the command line, goes out once on the resource's connection.
 func TestSendThroughAnyNode(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 0)
-	w.pingInterval = time.Hour // pings would count as well
+	w.pingInterval = time.Hour // pings would add to the byte count
 	w.putResources(0, 1)
 	w.awaitAllHeld(1)
 	target := websocketKey(resourceID(0)).String()
 	sent := int64(0)
 	expect := func(message string) {
 		t.Helper()
-		sent += int64(len(message)) + 6 // its head and mask
+		sent += int64(len(message)) + 6 // frame header and mask
 		w.eventually("a message received", func() (bool, string) {
 			got := int64(0)
 			for _, c := range w.rec.Record().Of(resourceID(0)) {
@@ -281,7 +281,7 @@ func TestSendThroughAnyNode(t *testing.T) {
 		})
 	}
 	for _, n := range w.Nodes() {
-		// The recorder has seen the connection before its node knows that it is open.
+		// The recorder sees the connection before its node knows that it is open.
 		w.eventually("a message sent by "+n.ID, func() (bool, string) {
 			status, output := w.post(n, "/v1/resources/"+target+"/send", "hello")
 			return status == http.StatusOK, output

@@ -20,11 +20,11 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// nobody is a user who owns nothing; its number is that on Linux.
+// nobody is the uid of Linux's unprivileged user.
 const nobody = 65534
 
-// startEtcdWithAuth starts an etcd with authentication switched on by the commands of docs/etcd.md: user drm may use the
-// prefix /drm/, and nothing else. It returns a client that may do all.
+// startEtcdWithAuth starts an etcd with authentication enabled as in docs/etcd.md, where user drm may use only the
+// prefix /drm/. It also returns a root client.
 func startEtcdWithAuth(t *testing.T) (*etcdtest.Server, *clientv3.Client) {
 	t.Helper()
 	e := etcdtest.Start(t, "--bcrypt-cost=4")
@@ -48,8 +48,8 @@ func startEtcdWithAuth(t *testing.T) (*etcdtest.Server, *clientv3.Client) {
 	return e, etcdtest.Client(t, e.Endpoints(), func(c *clientv3.Config) { c.Username, c.Password = "root", "mighty" })
 }
 
-// newUnprivilegedWorld returns a world whose nodes have no rights: with etcd none beyond the prefix, and on the machine those of
-// nobody.
+// newUnprivilegedWorld returns a populated world whose nodes run as the user nobody, and may use only their prefix in
+// etcd.
 func newUnprivilegedWorld(t *testing.T, nodes, resources int) *world {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -61,7 +61,7 @@ func newUnprivilegedWorld(t *testing.T, nodes, resources int) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The directories of tests are closed to others.
+	// Other users can't enter a test's directories by default.
 	for _, err := range []error{os.Chmod(filepath.Dir(dir), 0o755), os.WriteFile(filepath.Join(dir, "drm"), text, 0o755)} {
 		if err != nil {
 			t.Fatal(err)
@@ -76,8 +76,8 @@ func newUnprivilegedWorld(t *testing.T, nodes, resources int) *world {
 	return w
 }
 
-// A node needs the prefix in etcd and no rights on its machine: not to hold, not to end a worker that was stopped, and
-// not to give back what one leaves that was killed.
+// A node needs only its prefix in etcd, and no privileges on its machine, to hold resources, to kill a frozen worker,
+// and to revoke the leases of a killed one.
 func TestNodesWithoutRights(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -102,7 +102,7 @@ func TestNodesWithoutRights(t *testing.T) {
 	w.must(stopped.Worker.Stop(w.ctx))
 	w.awaitReconnect(lost, 60, at)
 	w.awaitProcessExit(stopped.Worker)
-	// What the role doesn't cover is refused, in words that help.
+	// etcd refuses access outside the role's prefix.
 	drm := etcdtest.Client(t, w.Client.Endpoints(), func(c *clientv3.Config) { c.Username, c.Password = "drm", "secret" })
 	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 	defer cancel()
@@ -111,7 +111,7 @@ func TestNodesWithoutRights(t *testing.T) {
 	}
 }
 
-// procStatus is a line of /proc/PID/status.
+// procStatus returns the value of a field in /proc/PID/status.
 func procStatus(t *testing.T, pid int, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))

@@ -17,18 +17,18 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// A source lists APIs to poll, and each item of theirs comes to the sink once: also when the node that holds the source
-// and some of them is killed. Then the next holder follows the list, and what was on record does not come again.
+// A source lists APIs to poll, and each of their items reaches the sink once, even if the node that holds the source
+// and some polls is killed. The next holder follows changes to the list, and doesn't repeat recorded items.
 func TestASourceOfPolls(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 2, 0)
 	r := newReceiver(t)
-	var later atomic.Bool // another list, and another item in each API
+	var later atomic.Bool // switches to another list, and adds an item to each API
 	api := httptest.NewServer(http.HandlerFunc(func(a http.ResponseWriter, q *http.Request) {
 		ids, items := "0123", fmt.Sprintf(`["%s early"`, q.URL.Path)
 		if later.Load() {
 			ids = "1234"
-			if q.URL.Path != "/0" { // which may still be polled for a moment
+			if q.URL.Path != "/0" { // /0 may still be polled for a moment
 				items += fmt.Sprintf(`, "%s late"`, q.URL.Path)
 			}
 		}
@@ -78,8 +78,8 @@ func TestASourceOfPolls(t *testing.T) {
 	})
 }
 
-// What a websocket receives becomes events, and a webhook delivers each once, with no other engine in between: also
-// when the node that holds both is killed. A second websocket writes to a file.
+// A websocket's messages become events, and a webhook delivers each once, even if the websocket's holder is killed. A
+// second websocket writes to a file.
 func TestAWebsocketFeedsAWebhook(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

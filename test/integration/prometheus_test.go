@@ -23,15 +23,14 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// monitor is a Prometheus that scrapes the nodes it is told of and judges the rules that are shipped, with all of
-// their times shortened.
+// monitor is a Prometheus that scrapes nodes and evaluates the shipped alert rules, with all durations shortened.
 type monitor struct {
 	w       *world
 	address string
-	targets string // the file that says what to scrape
+	targets string // the file_sd file
 }
 
-// shortenSeconds shortens a time in the rules, in seconds, to no less than three scrapes.
+// shortenSeconds scales down a duration of the rules, to at least three scrape intervals.
 func shortenSeconds(seconds int) int { return max(seconds/long.Count(100, 20), 3) }
 
 const (
@@ -40,12 +39,13 @@ global: {scrape_interval: 1s, evaluation_interval: 1s}
 rule_files: [rules.yml]
 scrape_configs: [{job_name: drm, file_sd_configs: [{files: [targets.json]}]}]
 `
-	// lifeline ends Prometheus when its own standard input ends: however this process ends, none is left.
+	// lifeline runs Prometheus and kills it when the script's standard input is closed, so that it never outlives the
+	// test process.
 	lifeline = `"$@" </dev/null & cat >/dev/null; kill -9 $!; wait $!`
 )
 
-// startMonitor runs Prometheus until the test ends. Without one on this machine the test is skipped, but where CI=true,
-// which promises that nothing is left out.
+// startMonitor runs Prometheus until the test ends. If Prometheus is not installed, it skips the test, or fails it if
+// CI=true.
 func startMonitor(w *world) *monitor {
 	w.t.Helper()
 	if _, err := exec.LookPath("prometheus"); err != nil {
@@ -87,7 +87,7 @@ func startMonitor(w *world) *monitor {
 	return m
 }
 
-// shortenedRules returns the rules as shipped, but for their times.
+// shortenedRules returns the shipped rules with their durations scaled down.
 func shortenedRules(t *testing.T) []byte {
 	t.Helper()
 	rules, err := os.ReadFile("../../deploy/prometheus/rules.yml")
@@ -98,7 +98,7 @@ func shortenedRules(t *testing.T) []byte {
 	times := regexp.MustCompile(`\b(\d+)([mh])\b`)
 	rules = times.ReplaceAllFunc(rules, func(found []byte) []byte {
 		part := times.FindSubmatch(found)
-		n, _ := strconv.Atoi(string(part[1])) // it is made of digits
+		n, _ := strconv.Atoi(string(part[1])) // the pattern matches only digits
 		return fmt.Appendf(nil, "%ds", shortenSeconds(n*units[string(part[2])]))
 	})
 	ages := regexp.MustCompile(`(troubled_resources_oldest_seconds.* > )(\d+)`)
@@ -109,7 +109,7 @@ func shortenedRules(t *testing.T) []byte {
 	})
 }
 
-// setTargets has the nodes scraped, by id. A node that is gone stays a target.
+// setTargets sets the addresses to scrape, keyed by node ID. Dead nodes remain targets.
 func (m *monitor) setTargets(addresses map[string]string) {
 	m.w.t.Helper()
 	type group struct {
@@ -126,7 +126,7 @@ func (m *monitor) setTargets(addresses map[string]string) {
 	m.w.must(os.Rename(m.targets+".new", m.targets))
 }
 
-// get asks Prometheus for a path.
+// get requests a path from Prometheus.
 func (m *monitor) get(path string) (status int, body []byte) {
 	m.w.t.Helper()
 	client := http.Client{Timeout: time.Minute}
@@ -138,7 +138,7 @@ func (m *monitor) get(path string) (status int, body []byte) {
 	return response.StatusCode, body
 }
 
-// firing returns the alerts that fire, each with what it is about.
+// firing returns the firing alerts, each as its name followed by its instance or kind.
 func (m *monitor) firing() []string {
 	m.w.t.Helper()
 	_, body := m.get("/api/v1/alerts")
@@ -161,7 +161,7 @@ func (m *monitor) firing() []string {
 	return fires
 }
 
-// awaitAlert returns once an alert fires, or doesn't any more.
+// awaitAlert waits until an alert is firing or, if want is false, has stopped.
 func (m *monitor) awaitAlert(alert string, want bool) {
 	m.w.t.Helper()
 	m.w.eventually(fmt.Sprintf("%s fires: %t", alert, want), func() (bool, string) {
@@ -170,8 +170,8 @@ func (m *monitor) awaitAlert(alert string, want bool) {
 	})
 }
 
-// A node that is gone, all of them, and a websocket that is answered 404 for long have alerts, which end once all is
-// well.
+// Alerts fire for a lost node, for the loss of all nodes, and for a websocket that keeps getting 404. They resolve
+// after recovery.
 func TestAlertsFireAndEnd(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 3)
@@ -214,7 +214,7 @@ func TestAlertsFireAndEnd(t *testing.T) {
 	})
 }
 
-// Nodes tell how full etcd is, before it takes no more claims.
+// Nodes export etcd's database size and quota, so that an alert can fire before etcd refuses claims.
 func TestHowFullEtcdIs(t *testing.T) {
 	t.Parallel()
 	const quota = 1 << 30

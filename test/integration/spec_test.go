@@ -16,7 +16,7 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// resourceInfo is what a node tells of a resource.
+// resourceInfo is the response of GET /v1/resources/KIND/ID.
 type resourceInfo struct {
 	Holder  string
 	State   string
@@ -39,7 +39,7 @@ func (w *world) put(id, spec string) {
 	w.must(w.Put(w.ctx, websocketPath(id), spec))
 }
 
-// awaitConnection waits for the next connection for a resource, after the first n.
+// awaitConnection waits until a resource's connection with index n, counted from 0, is open.
 func (w *world) awaitConnection(id string, n int) recorder.Conn {
 	w.t.Helper()
 	var all []recorder.Conn
@@ -85,7 +85,7 @@ func TestResourceAddedChangedPausedRemoved(t *testing.T) {
 	}
 }
 
-// Changing what only planning cares for disturbs nothing.
+// Changing a resource's weight doesn't restart it.
 func TestWeightChanged(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 2, 10)
@@ -100,8 +100,8 @@ func TestWeightChanged(t *testing.T) {
 	w.logGaps(at)
 }
 
-// The last good spec keeps running, and the log, the metrics and the API all say that there is a newer one and what is
-// wrong with it; also after the resource has moved.
+// After an invalid update, the last good spec keeps running, and the log, the metrics and the API report the error,
+// even after the resource has moved.
 func TestInvalidSpec(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 2, 10)
@@ -126,8 +126,8 @@ func TestInvalidSpec(t *testing.T) {
 	w.awaitDeleted("status/websocket/r0")
 }
 
-// awaitInvalidSpec waits until a resource that is held is said to have an invalid spec everywhere, and returns the holder; only
-// nodes from the first one given on are asked.
+// awaitInvalidSpec waits until the running nodes from index first on report an error that contains word, and the
+// holder's metrics and log show it. It returns the holder's index.
 func (w *world) awaitInvalidSpec(id, word string, first int) int {
 	w.t.Helper()
 	holder := -1
@@ -158,7 +158,7 @@ func (w *world) awaitInvalidSpec(id, word string, first int) int {
 	return holder
 }
 
-// A resource whose very first spec is invalid is held by nobody's connection, and says why.
+// A resource whose first spec is invalid opens no connection, and reports why.
 func TestInvalidFromTheStart(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 2, 5)
@@ -191,7 +191,7 @@ func TestInvalidFromTheStart(t *testing.T) {
 	}
 }
 
-// Keys that drm can't use are shown by every node, with what is wrong, and disturb nothing.
+// Every node reports malformed keys with the reason, and keeps working.
 func TestMalformedKeys(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 2, 5)
@@ -218,8 +218,8 @@ func TestMalformedKeys(t *testing.T) {
 	w.expectNewResourcesHeld(5, 10)
 }
 
-// listsMalformed tells whether a key is among those told of. What isn't UTF-8 can't be told as it is, and what is long may be
-// cut.
+// listsMalformed reports whether all contains key with an error that mentions word. The reported key may be truncated,
+// and has invalid UTF-8 replaced.
 func listsMalformed(all []malformedKey, key, word string) bool {
 	for _, m := range all {
 		want := strings.ToValidUTF8(key, "\uFFFD")
@@ -240,7 +240,7 @@ func TestUnknownKind(t *testing.T) {
 	w.expectNewResourcesHeld(5, 10)
 }
 
-// A label that no node has keeps a resource waiting, with that reason, until a node comes that has it.
+// A resource that requires a label stays pending, with that reason, until a node with the label joins.
 func TestRequires(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 2, 5)
@@ -253,7 +253,7 @@ func TestRequires(t *testing.T) {
 	}
 }
 
-// etcd refuses what is above 1.5 MiB unless it is told otherwise; if it is, nodes must live with it.
+// Nodes tolerate values above etcd's default limit of 1.5 MiB, if that limit has been raised.
 func TestHugeValue(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -274,7 +274,7 @@ func TestHugeValue(t *testing.T) {
 	}
 }
 
-// awaitPending waits until every node says that a resource waits, and why.
+// awaitPending waits until every node reports the resource as pending for the given reason.
 func (w *world) awaitPending(id, reason string) {
 	w.t.Helper()
 	w.eventually(id+" is said to wait", func() (bool, string) {

@@ -24,7 +24,7 @@ import (
 type supervised struct {
 	*exec.Cmd
 	t     *testing.T
-	lines chan string // of its standard output
+	lines chan string // from its standard output
 }
 
 func startSupervised(t *testing.T, cmd *exec.Cmd) *supervised {
@@ -46,7 +46,7 @@ func startSupervised(t *testing.T, cmd *exec.Cmd) *supervised {
 			p.lines <- lines.Text()
 		}
 	}()
-	t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() }) // the worker ends with its supervisor
+	t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() }) // the worker exits with its supervisor
 	return p
 }
 
@@ -75,14 +75,14 @@ func (p *supervised) expectNumber(prefix string) int {
 	return n
 }
 
-// status waits for the supervisor to end.
+// status waits for the supervisor to exit, and returns its wait status.
 func (p *supervised) status() syscall.WaitStatus {
 	defer time.AfterFunc(waitTimeout, func() { _ = p.Process.Kill() }).Stop()
 	_ = p.Wait()
 	return p.ProcessState.Sys().(syscall.WaitStatus)
 }
 
-// fullPipe returns the writing end of a pipe that takes no more.
+// fullPipe returns the write end of a pipe whose buffer is full.
 func fullPipe(t *testing.T) *os.File {
 	t.Helper()
 	r, w, err := os.Pipe()

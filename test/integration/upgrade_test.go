@@ -21,7 +21,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// oldestRelease is the first release that users may come from.
+// oldestRelease is the oldest release from which users may upgrade.
 const oldestRelease = "fab449e"
 
 // releases are the commits that users may upgrade from.
@@ -76,7 +76,7 @@ func rollCluster(t *testing.T, release string) {
 	l.verify(2 * nodes)
 }
 
-// load is events for a webhook and items for a poll.
+// load generates events for a webhook and items for a poll.
 type load struct {
 	w            *world
 	r            *receiver
@@ -125,8 +125,8 @@ func (w *world) startLoad() *load {
 
 var itemInBody = regexp.MustCompile(`"item": ?(\d+)`)
 
-// verify ends the load, and expects all of it to have come, and once. Only the item that is on its way to the sink when
-// its holder has to stop may come again.
+// verify stops the load, and checks that everything arrived exactly once. As an exception, one item in flight to the
+// sink may be repeated for each of the given stops.
 func (l *load) verify(stops int) {
 	l.w.t.Helper()
 	l.stop()

@@ -15,8 +15,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// Operators see what is in doubt and decide about it, from the command line and over HTTP; the holder does it once, and
-// says so.
+// Operators can list, drop and replay events that are in doubt, from the command line and over HTTP. The holder
+// executes each request once, and reports the result.
 func TestOperatorsDecideWhatIsInDoubt(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -71,8 +71,8 @@ func TestOperatorsDecideWhatIsInDoubt(t *testing.T) {
 	}
 }
 
-// A webhook whose receiver said that it is gone is disabled, on whichever node, until drm retry; then what waits is
-// delivered, and says the same of its time as the first attempt.
+// A 410 response disables a webhook, even across a failover, until "drm retry". The waiting event is then delivered
+// with the timestamp of its first attempt.
 func TestRetryEnablesADisabledWebhook(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
@@ -101,8 +101,8 @@ func TestRetryEnablesADisabledWebhook(t *testing.T) {
 	}
 }
 
-// A node that holds a webhook provides for its events to go when they are delivered, and for what it has kept to go
-// after it was removed; one that keeps nothing does not.
+// A node that holds a webhook creates the trim resource, which deletes delivered events and the state of removed
+// webhooks. A node that stores nothing doesn't create it.
 func TestNodesKeepTheStoreTidy(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 1, 1)
@@ -127,7 +127,7 @@ func TestNodesKeepTheStoreTidy(t *testing.T) {
 	w.awaitKeys("nothing of the webhook", w.Prefix+"state/webhook/", gone)
 }
 
-// Publishers are told to wait while no webhook keeps up, and may go on when one does.
+// Publishers get 429 while the backlog exceeds --max-backlog, and succeed again once a webhook catches up.
 func TestPublishersWaitForWebhooks(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())

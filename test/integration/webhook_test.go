@@ -25,13 +25,13 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// awaitPosts returns once so many POSTs of an event have come to a path.
+// awaitPosts waits until the receiver has n POSTs for name, which is "path event".
 func (w *world) awaitPosts(r *receiver, name string, n int) {
 	w.t.Helper()
 	w.awaitReceiver(r, fmt.Sprintf("%d POSTs of %s", n, name), func() bool { return r.posts[name] >= n })
 }
 
-// awaitReceiver returns once what the receiver has seen is as it should be.
+// awaitReceiver waits until ok returns true. It calls ok with r.mu held, after every change.
 func (w *world) awaitReceiver(r *receiver, what string, ok func() bool) {
 	w.t.Helper()
 	late := time.After(waitTimeout)
@@ -51,7 +51,7 @@ func (w *world) awaitReceiver(r *receiver, what string, ok func() bool) {
 	}
 }
 
-// awaitWebhookState returns once something is kept of a webhook under a name that has a text in it, below a directory of its state.
+// awaitWebhookState waits until a key or a value under dir in a webhook's state contains text.
 func (w *world) awaitWebhookState(id, dir, text string) {
 	w.t.Helper()
 	below := w.Prefix + "state/webhook/" + id + "/" + dir
@@ -65,7 +65,7 @@ func (w *world) awaitWebhookState(id, dir, text string) {
 	})
 }
 
-// awaitDelivered returns once the cursor of a webhook has come to an event and nothing is on its way.
+// awaitDelivered waits until a webhook's cursor has reached the event at, with nothing in flight.
 func (w *world) awaitDelivered(id, at string) {
 	w.t.Helper()
 	w.awaitKeys(id+" at "+at, w.Prefix+"state/webhook/"+id+"/cursor", func(kv map[string]string) bool {
@@ -76,7 +76,7 @@ func (w *world) awaitDelivered(id, at string) {
 	})
 }
 
-// awaitKeys returns once the keys that begin with a text are as they should be.
+// awaitKeys waits until ok returns true for the keys and values with the prefix below.
 func (w *world) awaitKeys(what, below string, ok func(map[string]string) bool) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
@@ -100,7 +100,7 @@ func (w *world) awaitKeys(what, below string, ok func(map[string]string) bool) {
 	}
 }
 
-// silentListener is an address where connections are taken and nothing is said, as by a TLS handshake that hangs.
+// silentListener returns an address that accepts connections and never responds, so a TLS handshake hangs.
 func silentListener(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -121,11 +121,11 @@ func silentListener(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// closedAddress is an address where nobody listens, nor will.
+// closedAddress refuses connections.
 const closedAddress = "127.0.0.1:1"
 
-// retrySchedule says when events are sent again to such a receiver. What was refused waits for an operator: else another
-// attempt might be on its way when the holder is killed, or the last one be over.
+// retrySchedule returns the retry schedule for a receiver behaviour. Refused events wait for an operator. Otherwise a
+// retry might be in flight, or all retries be used up, when the holder is killed.
 func retrySchedule(point string) (schedule string) {
 	if point == "refused" {
 		return `["24h"]`
@@ -133,7 +133,7 @@ func retrySchedule(point string) (schedule string) {
 	return `["500ms", "500ms", "5s", "5s", "5s", "5s", "5s", "5s"]`
 }
 
-// putWebhook puts a webhook that delivers the topic t to a url.
+// putWebhook creates a webhook that delivers the topic t to the URL to.
 func (w *world) putWebhook(id, to, mode string) {
 	w.t.Helper()
 	w.putWebhookWithSchedule(retrySchedule(""), id, to, mode)
@@ -150,8 +150,8 @@ func (w *world) putWebhookWithSchedule(schedule, id, to, mode string) {
 		"network": {"allow_http": true, "ports": [%s]}}`, to, mode, schedule, u.Port())))
 }
 
-// At whatever point the holder is killed, no mode but at_least_once sends an event a second time that may have arrived,
-// at_least_once sends it until it is taken, and none loses it.
+// Wherever in a delivery the holder is killed, no mode loses the event. Only at_least_once resends an event that may
+// have arrived, and does so until it is accepted.
 func TestKillsAtEachPointOfADelivery(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -225,7 +225,7 @@ func TestKillsAtEachPointOfADelivery(t *testing.T) {
 	}
 }
 
-// A POST that is under way when its node is to leave is waited for, so that it is not in doubt.
+// A leaving node waits for a POST in flight, so that the event doesn't become in doubt.
 func TestLeavingWaitsForAnswers(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
@@ -258,7 +258,8 @@ func TestLeavingWaitsForAnswers(t *testing.T) {
 	w.awaitDelivered("slow", "t/e2")
 	w.awaitKeys("no event on record", w.Prefix+"state/webhook/slow/", func(kv map[string]string) bool {
 		for name := range kv {
-			if !strings.HasSuffix(name, "/cursor") && !strings.HasSuffix(name, "/selections") && !strings.HasSuffix(name, "/fence") { // the fence is there after a write was repeated
+			// the fence key exists after a retried write
+			if !strings.HasSuffix(name, "/cursor") && !strings.HasSuffix(name, "/selections") && !strings.HasSuffix(name, "/fence") {
 				return false
 			}
 		}
@@ -269,16 +270,17 @@ func TestLeavingWaitsForAnswers(t *testing.T) {
 	}
 }
 
-// receiver counts the POSTs that arrive, by path and event, and answers them as its script says.
+// receiver is a webhook target that counts POSTs by path and event. A word in the path selects its behaviour:
+// "unanswered", "refused", "gone" or "slow".
 type receiver struct {
 	*httptest.Server
 	mu          sync.Mutex
-	posts       map[string]int // "path event", whole requests
+	posts       map[string]int // complete requests, keyed by "path event"
 	bodies      map[string][]string
 	fences      map[string][]string
-	cancelledAt map[string]time.Time // when an unanswered POST was called off
+	cancelledAt map[string]time.Time // when each unanswered POST was cancelled
 	changed     chan struct{}
-	fixed       chan struct{} // closed: from now on everything is taken
+	fixed       chan struct{} // once closed, every POST is accepted
 }
 
 func newReceiver(t *testing.T) *receiver {
@@ -296,7 +298,7 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 		return
 	}
 	name := q.URL.Path + " " + q.Header.Get("Webhook-Id")
-	// What becomes of a POST is decided before it is counted: a test that has seen it may mend the receiver at once.
+	// Decide the response before counting the POST, because a test may close r.fixed as soon as it sees the count.
 	taken := false
 	select {
 	case <-r.fixed:
@@ -333,15 +335,15 @@ func (r *receiver) update(what func()) {
 	r.changed = make(chan struct{})
 }
 
-// count returns how many POSTs of an event have come to a path.
+// count returns the number of POSTs for name, which is "path event".
 func (r *receiver) count(name string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.posts[name]
 }
 
-// startUnansweredPosts puts a webhook of each mode, starts a node, publishes an event, and returns once the node has called them
-// all: none has an answer.
+// startUnansweredPosts creates a webhook for each delivery mode, starts a node and publishes an event. It returns the
+// modes once each webhook has a POST in flight without a response.
 func (w *world) startUnansweredPosts(r *receiver) (modes []string) {
 	w.t.Helper()
 	modes = []string{"once", "effectively_once", "at_least_once"}
@@ -353,12 +355,12 @@ func (w *world) startUnansweredPosts(r *receiver) (modes []string) {
 	for _, mode := range modes {
 		w.awaitPosts(r, "/"+mode+"/unanswered e1", 1)
 	}
-	close(r.fixed) // what comes from now on is taken
+	close(r.fixed) // accept all later POSTs
 	return modes
 }
 
-// expectResolved returns once the holder after the one that had no answer has gone on: the event is in doubt, or was sent
-// again under a greater fence, as the mode says.
+// expectResolved waits until the next holder has resumed delivery. Depending on the mode, the unanswered event must be
+// in doubt, or have been sent again with a higher fencing token.
 func (w *world) expectResolved(r *receiver, modes []string) {
 	w.t.Helper()
 	w.must(w.Put(w.ctx, "topics/t/e2", `{"n":2}`))
@@ -385,8 +387,8 @@ func (w *world) expectResolved(r *receiver, modes []string) {
 	}
 }
 
-// A node that stands still in the middle of a POST, for longer than its leases last, is followed by another, whose
-// fence is greater. When it wakes up it sends nothing more.
+// A node that is frozen during a POST for longer than the TTL is replaced by one with a higher fencing token. It sends
+// nothing after it resumes.
 func TestAHolderThatSleepsInTheMiddleOfARequest(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -409,8 +411,8 @@ func TestAHolderThatSleepsInTheMiddleOfARequest(t *testing.T) {
 	}
 }
 
-// When etcd can't be reached a POST that has no answer goes on for as long as the node's leases are trusted, and is
-// called off before anybody else could hold the webhook.
+// If etcd is unreachable, an unanswered POST continues during the trust window, and is cancelled before another node
+// could hold the webhook.
 func TestEtcdIsGoneInTheMiddleOfARequest(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -430,9 +432,9 @@ func TestEtcdIsGoneInTheMiddleOfARequest(t *testing.T) {
 	w.expectResolved(r, modes)
 }
 
-// With events of a stream of NATS the same holds as with topics, at the points where they differ: a holder that is
-// killed while an event is on its way leaves it in doubt, and one that is killed when it is taken, or waits, doesn't
-// send it again too soon or never, whatever the server takes to be unacknowledged.
+// A JetStream source gives the same guarantees as topics when the holder is killed. An event in flight becomes in
+// doubt, and a delivered or waiting event is neither resent early nor lost, regardless of what NATS considers
+// unacknowledged.
 func TestKillsWithAStream(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -491,7 +493,7 @@ func TestKillsWithAStream(t *testing.T) {
 	}
 }
 
-// putStreamWebhook puts a webhook that delivers the stream EVENTS to a url.
+// putStreamWebhook creates a webhook that delivers the stream EVENTS to the receiver.
 func (w *world) putStreamWebhook(receiver, mode, point, nats string) {
 	w.t.Helper()
 	u, err := url.Parse(receiver)

@@ -1,4 +1,4 @@
-// Command counter counts, in exactly one of its processes: see library_test.go.
+// Command counter writes its epoch in a loop, in exactly one of its processes. See library_test.go.
 package main
 
 import (
@@ -15,7 +15,7 @@ func main() {
 	var o drm.Options
 	if len(os.Args) > 1 {
 		drm.Supervise()
-		o.TTL = time.Hour // nothing is taken over in time that was not given back
+		o.TTL = time.Hour // failover must come from revocation, not expiry
 	}
 	node, err := drm.Open(context.Background(), o)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Command program is a supervised user of the library, whose first argument says what it does: see supervise_test.go.
+// Command program is a supervised user of the library, whose first argument selects a mode. See supervise_test.go.
 package main
 
 import (
