@@ -6,10 +6,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"errors"
-	"log/slog"
-	"os"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -17,72 +14,8 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
-
-// page is a log that can be read while it is written.
-type page struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (p *page) Write(b []byte) (int, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.text.Write(b)
-}
-
-// until waits for a line that has all parts.
-func (p *page) until(t *testing.T, parts ...string) {
-	t.Helper()
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
-	for late := time.After(long.Patience()); ; {
-		p.mu.Lock()
-		text := p.text.String()
-		p.mu.Unlock()
-		for line := range strings.Lines(text) {
-			missing := false
-			for _, part := range parts {
-				missing = missing || !strings.Contains(line, part)
-			}
-			if !missing {
-				return
-			}
-		}
-		select {
-		case <-look.C:
-		case <-late:
-			t.Fatalf("no line with %q in\n%s", parts, text)
-		}
-	}
-}
-
-// run runs a node under a prefix of its own until the test ends.
-func run(t *testing.T, o drm.Options, handle func(*drm.Node)) (*drm.Node, *page) {
-	t.Helper()
-	log := &page{}
-	o.Log, o.TTL = slog.New(slog.NewTextHandler(log, nil)), time.Minute // for a machine that is busy
-	node, err := drm.Open(t.Context(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	handle(node)
-	ended := make(chan error, 1)
-	go func() { ended <- node.Run(context.Background()) }()
-	t.Cleanup(func() {
-		if err := errors.Join(node.Close(), <-ended); err != nil {
-			t.Error(err)
-		}
-	})
-	return node, log
-}
-
-func wait(ctx context.Context, _ *drm.Resource) error {
-	<-ctx.Done()
-	return nil
-}
 
 // choosy holds resources whose spec says so.
 type choosy struct{ drm.HandlerFunc }
@@ -173,12 +106,6 @@ func TestWhatWasRemovedIsForgotten(t *testing.T) {
 	}
 }
 
-// client returns a client of the tests' etcd.
-func client(t *testing.T) *clientv3.Client {
-	t.Helper()
-	return etcdtest.Client(t, []string{os.Getenv("ETCDCTL_ENDPOINTS")})
-}
-
 // What can't work is said at once, in words for who writes a program.
 func TestMistakesAreTold(t *testing.T) {
 	t.Parallel()
@@ -243,12 +170,4 @@ func TestListSaysWhy(t *testing.T) {
 			return
 		}
 	}
-}
-
-func opened(t *testing.T, o drm.Options) error {
-	node, err := drm.Open(t.Context(), o)
-	if err == nil {
-		t.Cleanup(func() { node.Close() })
-	}
-	return err
 }

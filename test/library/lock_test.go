@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/drm-cluster/drm"
 )
 
@@ -53,5 +55,42 @@ func TestSimultaneousTryLocksHaveOneWinner(t *testing.T) {
 			}
 		}
 		<-ended
+	}
+}
+
+func TestALockWhoseKeyIsDeletedIsLost(t *testing.T) {
+	t.Parallel()
+	err := openNode(t, drm.Options{Prefix: "/deleted/"}).Lock(patient(t), "x", func(ctx context.Context, _ int64) error {
+		_, err := client(t).Delete(t.Context(), "/deleted/turns/", clientv3.WithPrefix())
+		<-ctx.Done()
+		return err
+	})
+	if !errors.Is(err, drm.ErrFenced) || !strings.Contains(err.Error(), "key is gone") {
+		t.Errorf("the holder has not noticed that its key was deleted: %v", err)
+	}
+}
+
+func TestLockAfterARestore(t *testing.T) {
+	t.Parallel()
+	e, restore := startWithBackup(t)
+	node := openNode(t, drm.Options{Endpoints: e.Endpoints()})
+	for i := range 10 {
+		if err := node.Put(patient(t), "job", "x", map[string]int{"n": i}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := node.List(patient(t), ""); err != nil { // it follows the store for a moment, which begins no term
+		t.Fatal(err)
+	}
+	err := node.Lock(patient(t), "x", func(ctx context.Context, _ int64) error {
+		restore()
+		<-ctx.Done()
+		return nil
+	})
+	if !errors.Is(err, drm.ErrFenced) {
+		t.Errorf("the holder got %v", err)
+	}
+	if err := node.Lock(patient(t), "x", func(context.Context, int64) error { return nil }); err != nil {
+		t.Errorf("after the restore: %v", err)
 	}
 }

@@ -5,89 +5,13 @@ import (
 	"crypto/rand"
 	"errors"
 	"log/slog"
-	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
 )
-
-func openNode(t *testing.T, o drm.Options) *drm.Node {
-	t.Helper()
-	o.TTL = time.Hour // nothing is lost by expiry
-	node, err := drm.Open(t.Context(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { node.Close() })
-	return node
-}
-
-func patient(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func TestALockWhoseKeyIsDeletedIsLost(t *testing.T) {
-	t.Parallel()
-	err := openNode(t, drm.Options{Prefix: "/deleted/"}).Lock(patient(t), "x", func(ctx context.Context, _ int64) error {
-		_, err := client(t).Delete(t.Context(), "/deleted/turns/", clientv3.WithPrefix())
-		<-ctx.Done()
-		return err
-	})
-	if !errors.Is(err, drm.ErrFenced) || !strings.Contains(err.Error(), "key is gone") {
-		t.Errorf("the holder has not noticed that its key was deleted: %v", err)
-	}
-}
-
-// startWithBackup starts an etcd, and returns a function that restores it to its empty state.
-func startWithBackup(t *testing.T) (e *etcdtest.Server, restore func()) {
-	t.Helper()
-	e = etcdtest.Start(t)
-	e.Stop()
-	backup := t.TempDir()
-	if err := os.CopyFS(backup, os.DirFS(e.Dir)); err != nil {
-		t.Fatal(err)
-	}
-	e.Start(t)
-	return e, func() {
-		e.Stop()
-		e.Dir = backup
-		e.Start(t)
-	}
-}
-
-func TestLockAfterARestore(t *testing.T) {
-	t.Parallel()
-	e, restore := startWithBackup(t)
-	node := openNode(t, drm.Options{Endpoints: e.Endpoints()})
-	for i := range 10 {
-		if err := node.Put(patient(t), "job", "x", map[string]int{"n": i}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if _, err := node.List(patient(t), ""); err != nil { // it follows the store for a moment, which begins no term
-		t.Fatal(err)
-	}
-	err := node.Lock(patient(t), "x", func(ctx context.Context, _ int64) error {
-		restore()
-		<-ctx.Done()
-		return nil
-	})
-	if !errors.Is(err, drm.ErrFenced) {
-		t.Errorf("the holder got %v", err)
-	}
-	if err := node.Lock(patient(t), "x", func(context.Context, int64) error { return nil }); err != nil {
-		t.Errorf("after the restore: %v", err)
-	}
-}
 
 // blockedLog is a handler that takes no line before the test ends.
 type blockedLog struct{ ctx context.Context }

@@ -1,0 +1,147 @@
+// Package library_test tests package drm against etcd. Unlike the tests beside that package, these may import any module
+// without adding it to users' go.sum.
+package library_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
+)
+
+func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
+
+// page is a log that can be read while it is written.
+type page struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (p *page) Write(b []byte) (int, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.text.Write(b)
+}
+
+// until waits for a line that has all parts.
+func (p *page) until(t *testing.T, parts ...string) {
+	t.Helper()
+	look := time.NewTicker(10 * time.Millisecond)
+	defer look.Stop()
+	for late := time.After(long.Patience()); ; {
+		p.mu.Lock()
+		text := p.text.String()
+		p.mu.Unlock()
+		for line := range strings.Lines(text) {
+			missing := false
+			for _, part := range parts {
+				missing = missing || !strings.Contains(line, part)
+			}
+			if !missing {
+				return
+			}
+		}
+		select {
+		case <-look.C:
+		case <-late:
+			t.Fatalf("no line with %q in\n%s", parts, text)
+		}
+	}
+}
+
+// run runs a node under a prefix of its own until the test ends.
+func run(t *testing.T, o drm.Options, handle func(*drm.Node)) (*drm.Node, *page) {
+	t.Helper()
+	log := &page{}
+	o.Log, o.TTL = slog.New(slog.NewTextHandler(log, nil)), time.Minute // for a machine that is busy
+	node, err := drm.Open(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	handle(node)
+	ended := make(chan error, 1)
+	go func() { ended <- node.Run(context.Background()) }()
+	t.Cleanup(func() {
+		if err := errors.Join(node.Close(), <-ended); err != nil {
+			t.Error(err)
+		}
+	})
+	return node, log
+}
+
+func wait(ctx context.Context, _ *drm.Resource) error {
+	<-ctx.Done()
+	return nil
+}
+
+// client returns a client of the tests' etcd.
+func client(t *testing.T) *clientv3.Client {
+	t.Helper()
+	return etcdtest.Client(t, []string{os.Getenv("ETCDCTL_ENDPOINTS")})
+}
+
+func opened(t *testing.T, o drm.Options) error {
+	node, err := drm.Open(t.Context(), o)
+	if err == nil {
+		t.Cleanup(func() { node.Close() })
+	}
+	return err
+}
+
+func openNode(t *testing.T, o drm.Options) *drm.Node {
+	t.Helper()
+	o.TTL = time.Hour // nothing is lost by expiry
+	node, err := drm.Open(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { node.Close() })
+	return node
+}
+
+func patient(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// startWithBackup starts an etcd, and returns a function that restores it to its empty state.
+func startWithBackup(t *testing.T) (e *etcdtest.Server, restore func()) {
+	t.Helper()
+	e = etcdtest.Start(t)
+	e.Stop()
+	backup := t.TempDir()
+	if err := os.CopyFS(backup, os.DirFS(e.Dir)); err != nil {
+		t.Fatal(err)
+	}
+	e.Start(t)
+	return e, func() {
+		e.Stop()
+		e.Dir = backup
+		e.Start(t)
+	}
+}
+
+// openLogged opens a node with a readable log, and closes it when the test ends.
+func openLogged(t *testing.T, o drm.Options) (*drm.Node, *page) {
+	t.Helper()
+	log := &page{}
+	o.Log = slog.New(slog.NewTextHandler(log, nil))
+	node, err := drm.Open(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = node.Close() })
+	return node, log
+}
