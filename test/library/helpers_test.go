@@ -22,23 +22,23 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
 
-// page is a log that can be read while it is written.
-type page struct {
+// logBuffer is a log that can be read while it is written.
+type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (p *page) Write(b []byte) (int, error) {
+func (p *logBuffer) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.text.Write(b)
 }
 
-// until waits for a line that has all parts.
-func (p *page) until(t *testing.T, parts ...string) {
+// awaitLine waits for a line that has all parts.
+func (p *logBuffer) awaitLine(t *testing.T, parts ...string) {
 	t.Helper()
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(10 * time.Millisecond)
+	defer ticker.Stop()
 	for late := time.After(long.Patience()); ; {
 		p.mu.Lock()
 		text := p.text.String()
@@ -53,17 +53,17 @@ func (p *page) until(t *testing.T, parts ...string) {
 			}
 		}
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-late:
 			t.Fatalf("no line with %q in\n%s", parts, text)
 		}
 	}
 }
 
-// run runs a node under a prefix of its own until the test ends.
-func run(t *testing.T, o drm.Options, handle func(*drm.Node)) (*drm.Node, *page) {
+// runNode runs a node under a prefix of its own until the test ends.
+func runNode(t *testing.T, o drm.Options, handle func(*drm.Node)) (*drm.Node, *logBuffer) {
 	t.Helper()
-	log := &page{}
+	log := &logBuffer{}
 	o.Log, o.TTL = slog.New(slog.NewTextHandler(log, nil)), time.Minute // for a machine that is busy
 	node, err := drm.Open(t.Context(), o)
 	if err != nil {
@@ -80,18 +80,18 @@ func run(t *testing.T, o drm.Options, handle func(*drm.Node)) (*drm.Node, *page)
 	return node, log
 }
 
-func wait(ctx context.Context, _ *drm.Resource) error {
+func holdUntilDone(ctx context.Context, _ *drm.Resource) error {
 	<-ctx.Done()
 	return nil
 }
 
-// client returns a client of the tests' etcd.
-func client(t *testing.T) *clientv3.Client {
+// etcdClient returns a client of the tests' etcd.
+func etcdClient(t *testing.T) *clientv3.Client {
 	t.Helper()
 	return etcdtest.Client(t, []string{os.Getenv("ETCDCTL_ENDPOINTS")})
 }
 
-func opened(t *testing.T, o drm.Options) error {
+func tryOpen(t *testing.T, o drm.Options) error {
 	node, err := drm.Open(t.Context(), o)
 	if err == nil {
 		t.Cleanup(func() { node.Close() })
@@ -110,7 +110,7 @@ func openNode(t *testing.T, o drm.Options) *drm.Node {
 	return node
 }
 
-func patient(t *testing.T) context.Context {
+func timeoutContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
 	t.Cleanup(cancel)
 	return ctx
@@ -134,9 +134,9 @@ func startWithBackup(t *testing.T) (e *etcdtest.Server, restore func()) {
 }
 
 // openLogged opens a node with a readable log, and closes it when the test ends.
-func openLogged(t *testing.T, o drm.Options) (*drm.Node, *page) {
+func openLogged(t *testing.T, o drm.Options) (*drm.Node, *logBuffer) {
 	t.Helper()
-	log := &page{}
+	log := &logBuffer{}
 	o.Log = slog.New(slog.NewTextHandler(log, nil))
 	node, err := drm.Open(t.Context(), o)
 	if err != nil {

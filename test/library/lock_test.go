@@ -60,8 +60,8 @@ func TestSimultaneousTryLocksHaveOneWinner(t *testing.T) {
 
 func TestALockWhoseKeyIsDeletedIsLost(t *testing.T) {
 	t.Parallel()
-	err := openNode(t, drm.Options{Prefix: "/deleted/"}).Lock(patient(t), "x", func(ctx context.Context, _ int64) error {
-		_, err := client(t).Delete(t.Context(), "/deleted/turns/", clientv3.WithPrefix())
+	err := openNode(t, drm.Options{Prefix: "/deleted/"}).Lock(timeoutContext(t), "x", func(ctx context.Context, _ int64) error {
+		_, err := etcdClient(t).Delete(t.Context(), "/deleted/turns/", clientv3.WithPrefix())
 		<-ctx.Done()
 		return err
 	})
@@ -75,14 +75,14 @@ func TestLockAfterARestore(t *testing.T) {
 	e, restore := startWithBackup(t)
 	node := openNode(t, drm.Options{Endpoints: e.Endpoints()})
 	for i := range 10 {
-		if err := node.Put(patient(t), "job", "x", map[string]int{"n": i}); err != nil {
+		if err := node.Put(timeoutContext(t), "job", "x", map[string]int{"n": i}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := node.List(patient(t), ""); err != nil { // it follows the store for a moment, which begins no term
+	if _, err := node.List(timeoutContext(t), ""); err != nil { // it follows the store for a moment, which begins no term
 		t.Fatal(err)
 	}
-	err := node.Lock(patient(t), "x", func(ctx context.Context, _ int64) error {
+	err := node.Lock(timeoutContext(t), "x", func(ctx context.Context, _ int64) error {
 		restore()
 		<-ctx.Done()
 		return nil
@@ -90,7 +90,7 @@ func TestLockAfterARestore(t *testing.T) {
 	if !errors.Is(err, drm.ErrFenced) {
 		t.Errorf("the holder got %v", err)
 	}
-	if err := node.Lock(patient(t), "x", func(context.Context, int64) error { return nil }); err != nil {
+	if err := node.Lock(timeoutContext(t), "x", func(context.Context, int64) error { return nil }); err != nil {
 		t.Errorf("after the restore: %v", err)
 	}
 }

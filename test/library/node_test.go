@@ -17,10 +17,10 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// choosy holds resources whose spec says so.
-type choosy struct{ drm.HandlerFunc }
+// validatingHandler holds resources whose spec says so.
+type validatingHandler struct{ drm.HandlerFunc }
 
-func (choosy) Check(spec json.RawMessage) error {
+func (validatingHandler) Check(spec json.RawMessage) error {
 	if !bytes.Contains(spec, []byte("good")) {
 		return errors.New("it is no good")
 	}
@@ -31,7 +31,7 @@ func (choosy) Check(spec json.RawMessage) error {
 func TestTheLogSaysWhatIsNotHeld(t *testing.T) {
 	t.Parallel()
 	const prefix = "/silence/"
-	etcd := client(t)
+	etcd := etcdClient(t)
 	put := func(path, value string) int64 {
 		answer, err := etcd.Put(t.Context(), prefix+path, value)
 		if err != nil {
@@ -49,10 +49,10 @@ func TestTheLogSaysWhatIsNotHeld(t *testing.T) {
 		t.Fatal(err)
 	}
 	put("status/job/failed", string(trouble))
-	_, log := run(t, drm.Options{ID: "a", Prefix: prefix}, func(n *drm.Node) { n.Handle("job", choosy{wait}) })
-	log.until(t, "no node can hold a resource", "kind=jbo", "resource=lost", "the nodes run job")
-	log.until(t, "level=WARN", "resource=refused", "it is no good")
-	log.until(t, "it failed before", "resource=failed", "attempts=9", "the database is away")
+	_, log := runNode(t, drm.Options{ID: "a", Prefix: prefix}, func(n *drm.Node) { n.Handle("job", validatingHandler{holdUntilDone}) })
+	log.awaitLine(t, "no node can hold a resource", "kind=jbo", "resource=lost", "the nodes run job")
+	log.awaitLine(t, "level=WARN", "resource=refused", "it is no good")
+	log.awaitLine(t, "it failed before", "resource=failed", "attempts=9", "the database is away")
 }
 
 // A resource that was removed is forgotten, whether it was held or not: one that is put under its name begins anew.
@@ -60,7 +60,7 @@ func TestWhatWasRemovedIsForgotten(t *testing.T) {
 	t.Parallel()
 	found := make(chan int)
 	prefix := "/forget/" + rand.Text() + "/"
-	node, _ := run(t, drm.Options{ID: "a", Prefix: prefix}, func(n *drm.Node) {
+	node, _ := runNode(t, drm.Options{ID: "a", Prefix: prefix}, func(n *drm.Node) {
 		n.HandleFunc("job", func(ctx context.Context, r *drm.Resource) error {
 			saved := 0
 			if err := r.Load(ctx, "n", &saved); err != nil {
@@ -70,7 +70,7 @@ func TestWhatWasRemovedIsForgotten(t *testing.T) {
 				return err
 			}
 			found <- saved
-			return wait(ctx, r)
+			return holdUntilDone(ctx, r)
 		})
 	})
 	must := func(err error) {
@@ -88,7 +88,7 @@ func TestWhatWasRemovedIsForgotten(t *testing.T) {
 		t.Errorf("listed %+v, %v", all, err)
 	}
 	must(node.Remove(t.Context(), "job", "x"))
-	etcd := client(t)
+	etcd := etcdClient(t)
 	// Until it is let go of, what is put under its name is the same resource.
 	for late := time.Now().Add(long.Patience()); ; {
 		claim, err := etcd.Get(t.Context(), prefix+"claims/job/x")
@@ -121,10 +121,10 @@ func TestMistakesAreTold(t *testing.T) {
 		"weight is 0":                 node.Put(t.Context(), "job", "x", map[string]int{"weight": 0}),
 		"fenced":                      new(drm.Resource).Err(), // none that drm has given
 		`'/' is not allowed`:          node.Lock(t.Context(), "a/b", nil),
-		"ETCDCTL_ENDPOINTS":           opened(t, drm.Options{Endpoints: []string{"127.0.0.1:1"}}),
-		"needs an Options.TTL of 21s": opened(t, drm.Options{TakeoverSlack: 10 * time.Second}),
-		"must end in /":               opened(t, drm.Options{Prefix: "/drm"}),
-		"Token is not supported":      opened(t, drm.Options{Etcd: clientv3.Config{Token: "x"}}),
+		"ETCDCTL_ENDPOINTS":           tryOpen(t, drm.Options{Endpoints: []string{"127.0.0.1:1"}}),
+		"needs an Options.TTL of 21s": tryOpen(t, drm.Options{TakeoverSlack: 10 * time.Second}),
+		"must end in /":               tryOpen(t, drm.Options{Prefix: "/drm"}),
+		"Token is not supported":      tryOpen(t, drm.Options{Etcd: clientv3.Config{Token: "x"}}),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v; want it to say %q", err, want)
@@ -139,7 +139,7 @@ func TestAClosedNodeSaysSo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	node.HandleFunc("job", wait)
+	node.HandleFunc("job", holdUntilDone)
 	if err := errors.Join(node.Close(), node.Close()); err != nil {
 		t.Error(err)
 	}
@@ -157,7 +157,7 @@ func TestAClosedNodeSaysSo(t *testing.T) {
 // List says why nobody holds a resource.
 func TestListSaysWhy(t *testing.T) {
 	t.Parallel()
-	node, _ := run(t, drm.Options{ID: "a", Prefix: "/why/"}, func(n *drm.Node) { n.HandleFunc("job", wait) })
+	node, _ := runNode(t, drm.Options{ID: "a", Prefix: "/why/"}, func(n *drm.Node) { n.HandleFunc("job", holdUntilDone) })
 	if err := node.Put(t.Context(), "jbo", "x", nil); err != nil {
 		t.Fatal(err)
 	}

@@ -34,7 +34,7 @@ func TestABlockedLogStopsNothing(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-patient(t).Done():
+	case <-timeoutContext(t).Done():
 		t.Error("the node waits for its log")
 	}
 }
@@ -62,7 +62,7 @@ func TestNodesShareARegisterer(t *testing.T) {
 	nodes(0)
 	openNode(t, labelled("a"))
 	nodes(1)
-	if err := opened(t, labelled("a")); err == nil || !strings.Contains(err.Error(), "WrapRegistererWith") {
+	if err := tryOpen(t, labelled("a")); err == nil || !strings.Contains(err.Error(), "WrapRegistererWith") {
 		t.Errorf("a second node with the same labels: %v", err)
 	}
 	openNode(t, labelled("b"))
@@ -72,7 +72,7 @@ func TestNodesShareARegisterer(t *testing.T) {
 func TestAnErrorWhileStoppingIsLoggedAndCounted(t *testing.T) {
 	t.Parallel()
 	registry, started := prometheus.NewRegistry(), make(chan struct{})
-	node, log := run(t, drm.Options{Prefix: "/stopping/", Registerer: registry}, func(n *drm.Node) {
+	node, log := runNode(t, drm.Options{Prefix: "/stopping/", Registerer: registry}, func(n *drm.Node) {
 		n.HandleFunc("job", func(ctx context.Context, _ *drm.Resource) error {
 			close(started)
 			<-ctx.Done()
@@ -86,7 +86,7 @@ func TestAnErrorWhileStoppingIsLoggedAndCounted(t *testing.T) {
 	if err := node.Remove(t.Context(), "job", "x"); err != nil {
 		t.Fatal(err)
 	}
-	log.until(t, "level=WARN", "msg=stopped", "the disk is full")
+	log.awaitLine(t, "level=WARN", "msg=stopped", "the disk is full")
 	families, err := registry.Gather()
 	for _, f := range families {
 		if f.GetName() == "drm_runner_stop_errors_total" && f.GetMetric()[0].GetCounter().GetValue() == 1 {

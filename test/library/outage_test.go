@@ -39,10 +39,10 @@ func TestWaitForEtcd(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	etcd.Stop()
 	o := drm.Options{Endpoints: etcd.Endpoints(), Prefix: "/waits/", WaitForEtcd: true}
-	handle := func(n *drm.Node) { n.HandleFunc("job", wait) }
-	node, log := run(t, o, handle)
-	expect := startEtcdCalls(patient(t), t, node)
-	log.until(t, "waiting for etcd")
+	handle := func(n *drm.Node) { n.HandleFunc("job", holdUntilDone) }
+	node, log := runNode(t, o, handle)
+	expect := startEtcdCalls(timeoutContext(t), t, node)
+	log.awaitLine(t, "waiting for etcd")
 	probe := httptest.NewRecorder()
 	node.Probes().ServeHTTP(probe, httptest.NewRequest(http.MethodGet, "http://localhost/livez", nil))
 	if probe.Code != http.StatusOK {
@@ -53,7 +53,7 @@ func TestWaitForEtcd(t *testing.T) {
 	if other.ID() == node.ID() {
 		t.Errorf("two nodes are named %s", node.ID())
 	}
-	expectOfOther := startEtcdCalls(patient(t), t, other)
+	expectOfOther := startEtcdCalls(timeoutContext(t), t, other)
 	brief, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	if err := other.Put(brief, "job", "x", nil); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "wait for etcd") {
@@ -64,11 +64,11 @@ func TestWaitForEtcd(t *testing.T) {
 
 	etcd.Start(t)
 	expect(nil)
-	log.until(t, "msg=started", "resource=x")
+	log.awaitLine(t, "msg=started", "resource=x")
 }
 
 func TestWaitForEtcdReportsWrongCredentials(t *testing.T) {
-	etcd, ctx := etcdtest.Start(t), patient(t)
+	etcd, ctx := etcdtest.Start(t), timeoutContext(t)
 	admin := etcdtest.Client(t, etcd.Endpoints())
 	_, errUser := admin.UserAdd(ctx, "root", "right")
 	_, errRole := admin.UserGrantRole(ctx, "root", "root")
@@ -81,7 +81,7 @@ func TestWaitForEtcdReportsWrongCredentials(t *testing.T) {
 	untrusted := httptest.NewTLSServer(nil)
 	defer untrusted.Close()
 	node, _ = openLogged(t, drm.Options{ID: "a", WaitForEtcd: true, Etcd: clientv3.Config{Endpoints: []string{untrusted.URL}, TLS: &tls.Config{}}})
-	node.HandleFunc("job", wait)
+	node.HandleFunc("job", holdUntilDone)
 	if err := node.Run(ctx); err == nil || !strings.Contains(err.Error(), "tls:") {
 		t.Errorf("Run returns %v, want a TLS error", err)
 	}
@@ -90,13 +90,13 @@ func TestWaitForEtcdReportsWrongCredentials(t *testing.T) {
 func TestHandlersGetTheValuesOfRun(t *testing.T) {
 	type key struct{}
 	node, _ := openLogged(t, drm.Options{Endpoints: etcdtest.Start(t).Endpoints(), TTL: time.Minute})
-	ctx, leave := context.WithCancel(context.WithValue(patient(t), key{}, "value"))
+	ctx, leave := context.WithCancel(context.WithValue(timeoutContext(t), key{}, "value"))
 	defer leave()
 	var got context.Context
 	node.HandleFunc("job", func(ctx context.Context, r *drm.Resource) error {
 		got = ctx
 		leave()
-		return wait(ctx, r)
+		return holdUntilDone(ctx, r)
 	})
 	if err := errors.Join(node.Put(ctx, "job", "x", nil), node.Run(ctx)); err != nil || got == nil {
 		t.Fatalf("the handler has not run: %v", err)
@@ -118,14 +118,14 @@ func TestAnOutageIsLoggedOnce(t *testing.T) {
 		return err
 	})
 	go func() { _ = node.Run(context.Background()) }()
-	startEtcdCalls(patient(t), t, node)(nil)
-	log.until(t, "msg=started")
+	startEtcdCalls(timeoutContext(t), t, node)(nil)
+	log.awaitLine(t, "msg=started")
 	etcd.Stop()
-	log.until(t, "term ended")
-	idleLog.until(t, "etcd is unreachable")
+	log.awaitLine(t, "term ended")
+	idleLog.awaitLine(t, "etcd is unreachable")
 	etcd.Start(t)
-	for _, log := range []*page{log, idleLog} {
-		log.until(t, "etcd is back")
+	for _, log := range []*logBuffer{log, idleLog} {
+		log.awaitLine(t, "etcd is back")
 		log.mu.Lock()
 		text, _, _ := strings.Cut(log.text.String(), "etcd is back")
 		log.mu.Unlock()
@@ -143,7 +143,7 @@ func TestKeysMoveToNewLeasesAfterAnElection(t *testing.T) {
 	etcd := etcdtest.Client(t, e.Endpoints())
 	awaitPut := func(below, what string, matches func(*mvccpb.KeyValue) bool) *mvccpb.KeyValue {
 		t.Helper()
-		for changes := range etcd.Watch(patient(t), "/election/"+below, clientv3.WithPrefix(), clientv3.WithRev(1)) {
+		for changes := range etcd.Watch(timeoutContext(t), "/election/"+below, clientv3.WithPrefix(), clientv3.WithRev(1)) {
 			for _, change := range changes.Events {
 				if change.Type == clientv3.EventTypePut && matches(change.Kv) {
 					return change.Kv
@@ -154,7 +154,7 @@ func TestKeysMoveToNewLeasesAfterAnElection(t *testing.T) {
 		return nil
 	}
 	o := drm.Options{Endpoints: e.Endpoints(), Prefix: "/election/"}
-	node, _ := run(t, o, func(n *drm.Node) { n.Handle("job", drm.HandlerFunc(wait)) })
+	node, _ := runNode(t, o, func(n *drm.Node) { n.Handle("job", drm.HandlerFunc(holdUntilDone)) })
 	awaitPut("nodes/", "was created", func(*mvccpb.KeyValue) bool { return true })
 	ctx, stop := context.WithCancel(t.Context())
 	finish, ended := make(chan struct{}), make(chan error, 1)

@@ -12,15 +12,15 @@ import (
 
 func TestGetSeesTheNodesOwnWrites(t *testing.T) {
 	t.Parallel()
-	ctx, inHandler := patient(t), make(chan error, 1)
-	node, _ := run(t, drm.Options{Prefix: "/own-writes/", Address: "host:80"}, func(n *drm.Node) {
+	ctx, inHandler := timeoutContext(t), make(chan error, 1)
+	node, _ := runNode(t, drm.Options{Prefix: "/own-writes/", Address: "host:80"}, func(n *drm.Node) {
 		n.HandleFunc("job", func(ctx context.Context, r *drm.Resource) error {
 			s, err := n.Get(ctx, r.Kind, r.ID)
 			if err == nil && (s.Epoch != r.Epoch || s.Address != "host:80") {
 				err = fmt.Errorf("Get lags behind the handler: %+v", s)
 			}
 			inHandler <- err
-			return wait(ctx, r)
+			return holdUntilDone(ctx, r)
 		})
 	})
 	for i := range 20 {
@@ -44,11 +44,11 @@ func TestWatchAcrossARestoreAndClose(t *testing.T) {
 	t.Parallel()
 	e, restore := startWithBackup(t)
 	node := openNode(t, drm.Options{Endpoints: e.Endpoints()})
-	next, stop := iter.Pull2(node.Watch(patient(t), "job"))
+	next, stop := iter.Pull2(node.Watch(timeoutContext(t), "job"))
 	defer stop()
 	putAndWatch := func(spec string) {
 		t.Helper()
-		if err := node.Put(patient(t), "job", "x", spec); err != nil {
+		if err := node.Put(timeoutContext(t), "job", "x", spec); err != nil {
 			t.Fatal(err)
 		}
 		if s, err, _ := next(); err != nil || string(s.Spec) != spec || s.Phase != "pending" {
@@ -67,7 +67,7 @@ func TestWatchAcrossARestoreAndClose(t *testing.T) {
 	if _, err, _ := next(); !errors.Is(err, drm.ErrClosed) {
 		t.Errorf("after Close: %v", err)
 	}
-	if _, err := node.Get(patient(t), "job", "x"); !errors.Is(err, drm.ErrClosed) {
+	if _, err := node.Get(timeoutContext(t), "job", "x"); !errors.Is(err, drm.ErrClosed) {
 		t.Errorf("Get after Close: %v", err)
 	}
 }
@@ -76,12 +76,12 @@ func TestASingletonThatStopsWithItsProgramIsNotDone(t *testing.T) {
 	t.Parallel()
 	for deployment := range 5 {
 		node := openNode(t, drm.Options{Prefix: "/deployments/"})
-		program, stop := context.WithCancel(patient(t))
+		program, stop := context.WithCancel(timeoutContext(t))
 		node.Singleton("worker", func(context.Context, *drm.Resource) error { stop(); return nil })
 		if err := node.Run(program); err != nil {
 			t.Fatal(err)
 		}
-		if status, err := client(t).Get(patient(t), "/deployments/status/singleton/worker"); err != nil || status.Count > 0 {
+		if status, err := etcdClient(t).Get(timeoutContext(t), "/deployments/status/singleton/worker"); err != nil || status.Count > 0 {
 			t.Fatalf("deployment %d has left a status: %v, %v", deployment, status, err)
 		}
 	}

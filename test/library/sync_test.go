@@ -31,14 +31,14 @@ func interceptKV(t *testing.T, before func(isWrite bool)) drm.Options {
 
 func mustSync(t *testing.T, n *drm.Node, specs map[string]any) {
 	t.Helper()
-	if err := n.Sync(patient(t), "tenant", specs); err != nil {
+	if err := n.Sync(timeoutContext(t), "tenant", specs); err != nil {
 		t.Error(err)
 	}
 }
 
 func putKey(t *testing.T, path, value string) {
 	t.Helper()
-	if _, err := client(t).Put(patient(t), "/"+t.Name()+"/"+path, value); err != nil {
+	if _, err := etcdClient(t).Put(timeoutContext(t), "/"+t.Name()+"/"+path, value); err != nil {
 		t.Error(err)
 	}
 }
@@ -47,7 +47,7 @@ func putKey(t *testing.T, path, value string) {
 func wantKeys(t *testing.T, want map[string]string) {
 	t.Helper()
 	prefix, got := "/"+t.Name()+"/", map[string]string{}
-	answer, err := client(t).Get(patient(t), prefix, clientv3.WithPrefix())
+	answer, err := etcdClient(t).Get(timeoutContext(t), prefix, clientv3.WithPrefix())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,11 +147,11 @@ func TestInvalidSyncWritesNothing(t *testing.T) {
 		"": nil, "x/y": nil, "text": "plain", "list": []int{}, "channel": make(chan int), "heavy": `{"weight":5000}`,
 		"refused": tenantSpec{"gold"}, "huge": map[string]string{"a": strings.Repeat("a", 1<<20)},
 	} {
-		if err := node.Sync(patient(t), "tenant", map[string]any{"a": nil, id: spec}); err == nil || !strings.Contains(err.Error(), `"`+id+`"`) {
+		if err := node.Sync(timeoutContext(t), "tenant", map[string]any{"a": nil, id: spec}); err == nil || !strings.Contains(err.Error(), `"`+id+`"`) {
 			t.Errorf("Sync with %q: %v", id, err)
 		}
 	}
-	if err := node.Sync(patient(t), "", nil); err == nil {
+	if err := node.Sync(timeoutContext(t), "", nil); err == nil {
 		t.Error("Sync accepts an empty kind")
 	}
 	wantKeys(t, map[string]string{"resources/tenant/old": `{}`})

@@ -26,11 +26,11 @@ type checker struct {
 	imports types.Importer
 }
 
-func newChecker(t *testing.T, folders []string) *checker {
+func newChecker(t *testing.T, dirs []string) *checker {
 	t.Helper()
 	args := []string{"list", "-export", "-deps", "-json=Dir,ImportPath,Export,GoFiles"}
-	for _, folder := range folders {
-		args = append(args, "./"+folder)
+	for _, dir := range dirs {
+		args = append(args, "./"+dir)
 	}
 	cmd := exec.CommandContext(t.Context(), "go", args...)
 	cmd.Dir, cmd.Env = root(t), builddir.EnvWithoutRace()

@@ -11,21 +11,21 @@ import (
 // confine has a command run where there is no network but the loopback, so that nothing a mutant lets pass reaches
 // anybody. It tells whether this system can do so.
 func confine(cmd *exec.Cmd) bool {
-	if !confines() {
+	if !canConfine() {
 		return false
 	}
-	within(cmd)
+	inNetNamespace(cmd)
 	return true
 }
 
-// confines tries it once: containers and some distributions forbid it, and ip may be missing.
-var confines = sync.OnceValue(func() bool {
+// canConfine tries it once: containers and some distributions forbid it, and ip may be missing.
+var canConfine = sync.OnceValue(func() bool {
 	probe := exec.Command("true") //nolint:noctx // ends at once
-	within(probe)
+	inNetNamespace(probe)
 	return probe.Run() == nil
 })
 
-func within(cmd *exec.Cmd) {
+func inNetNamespace(cmd *exec.Cmd) {
 	up := []string{"sh", "-c", `ip link set lo up && exec "$0" "$@"`, cmd.Path}
 	cmd.Args = slices.Concat(up, cmd.Args[1:])
 	cmd.Path = "/bin/sh"

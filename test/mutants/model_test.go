@@ -32,15 +32,15 @@ func TestTheModelNamesTestsOfTheCode(t *testing.T) {
 			t.Errorf("%s: no test is named below it", name)
 		}
 		for _, test := range tests {
-			if !shown(t, test[1], test[2], test[3]) {
+			if !testExists(t, test[1], test[2], test[3]) {
 				t.Errorf("%s: there is no such test, or no mutant that it catches: %s", name, test[0])
 			}
 		}
 	}
 }
 
-// shown tells whether a test catches a mutant, the one named if one is, or stands in another package.
-func shown(t *testing.T, test, broken, pkg string) bool {
+// testExists tells whether a test catches a mutant, the one named if one is, or stands in another package.
+func testExists(t *testing.T, test, broken, pkg string) bool {
 	if pkg == "" {
 		return slices.ContainsFunc(mutants(), func(m mutant) bool {
 			return slices.Contains(strings.Split(m.test, "|"), test) && (broken == "" || m.broken == broken)

@@ -50,8 +50,8 @@ func (e edit) path() string {
 // overlap is what the ledger says when a runner runs under a claim that is not its own any more, or beside another.
 const overlap = `though its claim in the store|runs on .* and on`
 
-// enough is how long a mutant's tests may take: far more than they need, however busy the machine is.
-const enough = 10 * time.Minute
+// testTimeout is how long a mutant's tests may take: far more than they need, however busy the machine is.
+const testTimeout = 10 * time.Minute
 
 func mutants() []mutant {
 	return slices.Concat(
@@ -72,7 +72,7 @@ func TestMutantsAreCaught(t *testing.T) {
 			if !*all && !m.first && !(m.short && long.Wanted()) {
 				t.Skip("its text is there; run with -mutants.all to see it caught")
 			}
-			if !regexp.MustCompile(*in).MatchString(m.folder()) {
+			if !regexp.MustCompile(*in).MatchString(m.testDir()) {
 				t.Skip("-mutants.in leaves it out")
 			}
 			t.Parallel()
@@ -82,7 +82,7 @@ func TestMutantsAreCaught(t *testing.T) {
 			case !failed:
 				t.Errorf("%s\nsurvived: %s\nthough %s passed:\n%s", m.rule, m.broken, m.test, output)
 			case !regexp.MustCompile(m.says).Match(output):
-				t.Errorf("%s\n%s: it was caught, but not with %q:\n%s", m.rule, m.broken, m.says, head(output))
+				t.Errorf("%s\n%s: it was caught, but not with %q:\n%s", m.rule, m.broken, m.says, truncateOutput(output))
 			}
 		})
 	}
@@ -91,14 +91,14 @@ func TestMutantsAreCaught(t *testing.T) {
 // A mutant that the compiler refuses shows nothing.
 func TestMutantsCompile(t *testing.T) {
 	long.Only(t)
-	var folders []string
+	var dirs []string
 	for _, m := range mutants() {
 		for _, e := range m.edits {
-			folders = append(folders, filepath.Dir(e.path()))
+			dirs = append(dirs, filepath.Dir(e.path()))
 		}
 	}
-	slices.Sort(folders)
-	c := newChecker(t, slices.Compact(folders))
+	slices.Sort(dirs)
+	c := newChecker(t, slices.Compact(dirs))
 	for _, m := range mutants() {
 		replaced := map[string]string{}
 		text := read(t, mutate(t, m))
@@ -139,12 +139,12 @@ func mutate(t *testing.T, m mutant) (overlay string) {
 	return overlay
 }
 
-// folder is where the tests of a mutant are.
-func (m mutant) folder() string { return cmp.Or(m.in, "cluster") }
+// testDir is where the tests of a mutant are.
+func (m mutant) testDir() string { return cmp.Or(m.in, "cluster") }
 
-// opensTheNetwork tells whether a mutant breaks the guard of what specs may connect to. Its tests dial this machine
+// breaksEgressGuard tells whether a mutant breaks the guard of what specs may connect to. Its tests dial this machine
 // alone; no mistake in them may reach anybody else's.
-func (m mutant) opensTheNetwork() bool {
+func (m mutant) breaksEgressGuard() bool {
 	return slices.ContainsFunc(m.edits, func(e edit) bool { return e.file == "resources/guard.go" })
 }
 
@@ -152,7 +152,7 @@ func (m mutant) opensTheNetwork() bool {
 func build(t *testing.T, overlay string, m mutant) (program string) {
 	t.Helper()
 	program = filepath.Join(filepath.Dir(overlay), "mutant.test")
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-overlay", overlay, "-o", program, "./"+m.folder())
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-overlay", overlay, "-o", program, "./"+m.testDir())
 	cmd.Dir = root(t)
 	cmd.Env = builddir.EnvWithoutRace()
 	if output, err := cmd.CombinedOutput(); err != nil {
@@ -164,33 +164,33 @@ func build(t *testing.T, overlay string, m mutant) (program string) {
 // run runs the tests that must fail.
 func run(t *testing.T, program, overlay string, m mutant) (output []byte, failed bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), enough)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	args := []string{"-test.failfast", "-test.run", m.test}
-	if m.folder() == "cluster" {
+	if m.testDir() == "cluster" {
 		args = append(args, "-sim.seeds", "60")
 	} else {
 		args = append(args, "-test.timeout", "1m") // one of them never ends by itself
 	}
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Dir = filepath.Join(root(t), m.folder())
+	cmd.Dir = filepath.Join(root(t), m.testDir())
 	cmd.Env = builddir.EnvWithoutRace("-overlay=" + overlay)       // for tests that build drm
 	cmd.Env = append(cmd.Env, "LONG_TESTS=1", long.Impatient+"=1") // a mutant may survive a short form
 	// The tests of a mutant have neither the time nor the network to build etcd.
 	if _, err := etcdtest.Build(); err != nil {
 		t.Fatal(err)
 	}
-	if !confine(cmd) && m.opensTheNetwork() {
+	if !confine(cmd) && m.breaksEgressGuard() {
 		t.Skip("it breaks what keeps specs from the network, and nothing else here would; run it on Linux, with ip installed")
 	}
 	output, err := cmd.CombinedOutput()
 	if ctx.Err() != nil {
-		t.Fatalf("%s: %s has not failed after %v, nor ended:\n%s", m.broken, m.test, enough, head(output))
+		t.Fatalf("%s: %s has not failed after %v, nor ended:\n%s", m.broken, m.test, testTimeout, truncateOutput(output))
 	}
 	return output, err != nil
 }
 
-func head(output []byte) []byte { return output[:min(len(output), 3000)] }
+func truncateOutput(output []byte) []byte { return output[:min(len(output), 3000)] }
 
 func root(t *testing.T) string {
 	t.Helper()

@@ -27,8 +27,8 @@ func releases(t *testing.T) []string {
 	return found
 }
 
-// lines returns those of a file that says what a release offered.
-func lines(t *testing.T, release, file string) []string {
+// readLines returns those of a file that says what a release offered.
+func readLines(t *testing.T, release, file string) []string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(release, "outside", file))
 	if err != nil {
@@ -37,8 +37,8 @@ func lines(t *testing.T, release, file string) []string {
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
-// drm runs a command line and returns its exit code and all that it printed.
-func drm(t *testing.T, args ...string) (code int, said string) {
+// runDrm runs a command line and returns its exit code and all that it printed.
+func runDrm(t *testing.T, args ...string) (code int, said string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, args...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0"} // no pause of a second at exit
@@ -63,10 +63,10 @@ func TestGoNames(t *testing.T) {
 func TestFlags(t *testing.T) {
 	for _, release := range releases(t) {
 		help := map[string]string{}
-		for _, line := range lines(t, release, "flags") {
+		for _, line := range readLines(t, release, "flags") {
 			command, flag, _ := strings.Cut(line, " ")
 			if help[command] == "" {
-				_, help[command] = drm(t, command, "--help")
+				_, help[command] = runDrm(t, command, "--help")
 			}
 			if !strings.Contains(help[command], " --"+flag+" ") {
 				t.Errorf("%s: drm %s has no flag --%s", release, command, flag)
@@ -79,9 +79,9 @@ func TestFlags(t *testing.T) {
 func TestExitCodes(t *testing.T) {
 	t.Parallel()
 	for _, release := range releases(t) {
-		for _, line := range lines(t, release, "codes") {
+		for _, line := range readLines(t, release, "codes") {
 			want, command, _ := strings.Cut(line, " ")
-			if code, said := drm(t, strings.Fields(command)...); strconv.Itoa(code) != want {
+			if code, said := runDrm(t, strings.Fields(command)...); strconv.Itoa(code) != want {
 				t.Errorf("%s: drm %s ends with %d, not %s:\n%s", release, command, code, want, said)
 			}
 		}
@@ -95,7 +95,7 @@ func TestSpecs(t *testing.T) {
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s has no specs: %v", release, err)
 		}
-		if code, said := drm(t, append([]string{"validate"}, files...)...); code != 0 {
+		if code, said := runDrm(t, append([]string{"validate"}, files...)...); code != 0 {
 			t.Errorf("%s:\n%s", release, said)
 		}
 	}
@@ -128,26 +128,26 @@ func TestRoutesAndMetrics(t *testing.T) {
 		there[strings.TrimSuffix(name, "_bucket")] = true
 	}
 	for _, release := range releases(t) {
-		for _, name := range lines(t, release, "metrics") {
+		for _, name := range readLines(t, release, "metrics") {
 			if !there[name] {
 				t.Errorf("%s: the metric %s is gone", release, name)
 			}
 		}
-		for _, line := range lines(t, release, "routes") {
+		for _, line := range readLines(t, release, "routes") {
 			method, path, _ := strings.Cut(line, " ")
 			server := node
 			if path == "/v1/nodes/{node}/kill" { // only the nodes of "drm dev" serve this route
 				server = devNode
 			}
-			if allowed := methods(t, server, path); !strings.Contains(allowed, method) {
+			if allowed := allowedMethods(t, server, path); !strings.Contains(allowed, method) {
 				t.Errorf("%s: %s is served with %q, not with %s", release, path, allowed, method)
 			}
 		}
 	}
 }
 
-// methods returns those that a path is served with, as the node answers to one that no path has.
-func methods(t *testing.T, node *fleet.Node, path string) string {
+// allowedMethods returns those that a path is served with, as the node answers to one that no path has.
+func allowedMethods(t *testing.T, node *fleet.Node, path string) string {
 	t.Helper()
 	path = strings.NewReplacer("{kind}", "websocket", "{id}", "a", "{topic}", "orders", "{node}", "a").Replace(path)
 	request, err := http.NewRequestWithContext(t.Context(), "WHICH", "http://"+node.Address+path, nil)

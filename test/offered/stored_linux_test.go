@@ -34,27 +34,27 @@ func TestStoredOpensWhole(t *testing.T) {
 		t.Fatalf("no release is here: %v", err)
 	}
 	for _, archive := range releases {
-		t.Run(filepath.Dir(archive), func(t *testing.T) { opens(t, archive) })
+		t.Run(filepath.Dir(archive), func(t *testing.T) { checkArchive(t, archive) })
 	}
 }
 
-func opens(t *testing.T, archive string) {
-	o := surround(t)
+func checkArchive(t *testing.T, archive string) {
+	o := startPeers(t)
 	f := restoreCluster(t, archive)
 	// The second of each kind comes after all that the first could have brought with it.
 	for _, id := range []string{"o-new", "o-last"} {
 		if err := f.Put(t.Context(), "topics/orders/"+id, `{"type":"order.paid","data":{"n":9}}`); err != nil {
 			t.Fatal(err)
 		}
-		o.list(t)
-		o.until(t, id+" is not delivered", func() bool {
-			return o.took("/hook/ok", id) && o.took("/hook/dead", id) && o.took("/hook/wait", id)
+		o.addItem(t)
+		o.waitFor(t, id+" is not delivered", func() bool {
+			return o.hasReceived("/hook/ok", id) && o.hasReceived("/hook/dead", id) && o.hasReceived("/hook/wait", id)
 		})
-		o.until(t, "what is new at the poll and in the stream does not come", func() bool {
-			return len(o.got["/sink/items"]) >= o.news && len(o.got["/sink/ledger"]) >= o.news
+		o.waitFor(t, "what is new at the poll and in the stream does not come", func() bool {
+			return len(o.got["/sink/items"]) >= o.added && len(o.got["/sink/ledger"]) >= o.added
 		})
 	}
-	o.until(t, "websockets are not held", func() bool {
+	o.waitFor(t, "websockets are not held", func() bool {
 		return o.open["/one"] == 1 && o.open["/two"] == 1 && o.open["/plain"] == 1
 	})
 
@@ -65,11 +65,11 @@ func opens(t *testing.T, archive string) {
 		"/sink/items":  {"6", "7"},
 		"/sink/ledger": {"4", "5"},
 	} {
-		got := o.all(path)
+		got := o.received(path)
 		if path == "/hook/dead" { // it refuses them, so they come again
 			got = slices.Compact(slices.Sorted(slices.Values(got)))
 		}
-		if !same(got, want) {
+		if !equalUnordered(got, want) {
 			t.Errorf("%s got %v, want %v", path, got, want)
 		}
 	}
@@ -85,8 +85,8 @@ func opens(t *testing.T, archive string) {
 		checkSavedValue(t, f)
 		checkAppliedResources(t, f, o)
 	}
-	if o.twice != "" {
-		t.Errorf("%s was held twice", o.twice)
+	if o.overlapPath != "" {
+		t.Errorf("%s was held twice", o.overlapPath)
 	}
 }
 
@@ -154,7 +154,7 @@ func readValues(t *testing.T, f *fleet.Fleet, dir string) map[string]string {
 // runCommand runs a drm command against the etcd of f and returns the exit code and the output.
 func runCommand(t *testing.T, f *fleet.Fleet, args ...string) (code int, output string) {
 	t.Helper()
-	return drm(t, append(args, "--endpoints", f.Client.Endpoints()[0])...)
+	return runDrm(t, append(args, "--endpoints", f.Client.Endpoints()[0])...)
 }
 
 // checkDeadLetters checks that "drm deliveries" lists the five stored events as dead letters of webhook/dead.
@@ -213,7 +213,7 @@ func listKeys(t *testing.T, f *fleet.Fleet, dir string) []string {
 func checkSavedValue(t *testing.T, f *fleet.Fleet) {
 	t.Helper()
 	const want int64 = 1<<53 + 1 // a float64 cannot represent this value
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	node, err := library.Open(ctx, library.Options{
 		ID: "reader", Etcd: clientv3.Config{Endpoints: f.Client.Endpoints()}, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
@@ -237,7 +237,7 @@ func checkSavedValue(t *testing.T, f *fleet.Fleet) {
 		t.Fatal(err)
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		t.Errorf("the handler of counter/c loaded no value within %v", patience)
+		t.Errorf("the handler of counter/c loaded no value within %v", waitTimeout)
 	} else if got.Load() != want {
 		t.Errorf("the handler of counter/c loaded %d, want %d", got.Load(), want)
 	}
@@ -245,15 +245,15 @@ func checkSavedValue(t *testing.T, f *fleet.Fleet) {
 
 // checkAppliedResources checks that the three applied websockets run and that "drm apply" still owns them: --prune
 // removes the one that has no file, and no resource of another owner.
-func checkAppliedResources(t *testing.T, f *fleet.Fleet, o *surroundings) {
+func checkAppliedResources(t *testing.T, f *fleet.Fleet, o *peers) {
 	t.Helper()
-	o.until(t, "the applied websockets are not connected", func() bool {
+	o.waitFor(t, "the applied websockets are not connected", func() bool {
 		return o.open["/filed-1"] == 1 && o.open["/filed-2"] == 1 && o.open["/filed-3"] == 1
 	})
 	dir := t.TempDir()
 	files := fstest.MapFS{}
 	for _, id := range []string{"filed-1", "filed-2"} {
-		files["websocket/"+id+".yaml"] = &fstest.MapFile{Data: []byte("url: ws://" + feed + "/" + id + "\n")}
+		files["websocket/"+id+".yaml"] = &fstest.MapFile{Data: []byte("url: ws://" + feedAddress + "/" + id + "\n")}
 	}
 	if err := os.CopyFS(dir, files); err != nil {
 		t.Fatal(err)
@@ -265,7 +265,7 @@ func checkAppliedResources(t *testing.T, f *fleet.Fleet, o *surroundings) {
 	}
 }
 
-func same(a, b []string) bool {
+func equalUnordered(a, b []string) bool {
 	a, b = slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b))
 	return slices.Equal(a, b)
 }
@@ -284,16 +284,16 @@ func unpack(t *testing.T, archive, dir string) (modified time.Time) {
 	plain, err := gzip.NewReader(file)
 	must(err)
 	for files := tar.NewReader(plain); ; {
-		head, err := files.Next()
+		header, err := files.Next()
 		if errors.Is(err, io.EOF) {
 			return modified
 		}
 		must(err)
-		if head.ModTime.After(modified) {
-			modified = head.ModTime
+		if header.ModTime.After(modified) {
+			modified = header.ModTime
 		}
-		path := filepath.Join(dir, filepath.FromSlash(head.Name))
-		if head.FileInfo().IsDir() {
+		path := filepath.Join(dir, filepath.FromSlash(header.Name))
+		if header.FileInfo().IsDir() {
 			must(os.MkdirAll(path, 0o700))
 			continue
 		}

@@ -19,39 +19,40 @@ import (
 
 // The stored specs name these addresses.
 const (
-	site  = "127.0.0.1:38431"
-	redis = "127.0.0.1:38432"
-	feed  = "127.0.0.1:38433"
+	siteAddress  = "127.0.0.1:38431"
+	redisAddress = "127.0.0.1:38432"
+	feedAddress  = "127.0.0.1:38433"
 )
 
-// patience is how long a test waits for what must happen; it is no promise.
-const patience = 2 * time.Minute
+// waitTimeout is how long a test waits for what must happen; it is no promise.
+const waitTimeout = 2 * time.Minute
 
-// surroundings are the other sides of the stored resources, and what came there.
-type surroundings struct {
+// peers are the other sides of the stored resources, and what came there.
+type peers struct {
 	redis *redistest.Process
 
-	mu      sync.Mutex
-	changed *sync.Cond
-	news    int                 // items and entries added since
-	got     map[string][]string // by path: the ids of events, items and entries
-	open    map[string]int      // websockets, by path
-	twice   string              // a path that was open twice at once
+	mu          sync.Mutex
+	changed     *sync.Cond
+	added       int                 // items and entries added since
+	got         map[string][]string // by path: the ids of events, items and entries
+	open        map[string]int      // websockets, by path
+	overlapPath string              // a path that was open twice at once
 }
 
-// surround starts them at the addresses that they had. Whoever has one of these ports now is waited for: another run of
+// startPeers starts them at the addresses that they had. Whoever has one of these ports now is waited for: another run of
 // this test, or an outgoing connection that was given it.
-func surround(t *testing.T) *surroundings {
+func startPeers(t *testing.T) *peers {
 	t.Helper()
-	o := &surroundings{got: map[string][]string{}, open: map[string]int{}}
+	o := &peers{got: map[string][]string{}, open: map[string]int{}}
 	o.changed = sync.NewCond(&o.mu)
-	serve(t, site, o.answer)
-	serve(t, feed, o.hold)
+	serve(t, siteAddress, o.serveSite)
+	serve(t, feedAddress, o.serveFeed)
 	var err error
-	for end := time.Now().Add(patience); ; {
-		listener := listen(t, redis) // which redis-server would not wait for
+	for end := time.Now().Add(waitTimeout); ; {
+		listener := listen(t, redisAddress) // which redis-server would not wait for
 		_ = listener.Close()
-		if o.redis, err = redistest.RunAt(redis, t.TempDir()); err == nil {
+		o.redis, err = redistest.RunAt(redisAddress, t.TempDir())
+		if err == nil {
 			break
 		}
 		if time.Now().After(end) {
@@ -60,13 +61,13 @@ func surround(t *testing.T) *surroundings {
 	}
 	t.Cleanup(o.redis.Kill)
 	for n := 1; n <= 3; n++ { // as it was; the cursor is behind them
-		o.enter(t, n)
+		o.addStreamEntry(t, n)
 	}
 	return o
 }
 
-// enter adds an entry to the stream that is followed.
-func (o *surroundings) enter(t *testing.T, n int) {
+// addStreamEntry adds an entry to the stream that is followed.
+func (o *peers) addStreamEntry(t *testing.T, n int) {
 	t.Helper()
 	if _, err := o.redis.Do("XADD", "ledger", fmt.Sprintf("%d-0", n), "id", n); err != nil {
 		t.Fatal(err)
@@ -77,7 +78,7 @@ func listen(t *testing.T, address string) net.Listener {
 	t.Helper()
 	again := time.NewTicker(50 * time.Millisecond)
 	defer again.Stop()
-	for end := time.Now().Add(patience); ; <-again.C {
+	for end := time.Now().Add(waitTimeout); ; <-again.C {
 		listener, err := net.Listen("tcp", address)
 		if err == nil {
 			return listener
@@ -97,43 +98,43 @@ func serve(t *testing.T, address string, handle http.HandlerFunc) {
 	t.Cleanup(func() { _ = server.Close(); <-done })
 }
 
-// list adds an item to what is polled, and an entry to the stream.
-func (o *surroundings) list(t *testing.T) {
+// addItem adds an item to what is polled, and an entry to the stream.
+func (o *peers) addItem(t *testing.T) {
 	t.Helper()
 	o.mu.Lock()
-	o.news++
-	n := o.news
+	o.added++
+	n := o.added
 	o.mu.Unlock()
-	o.enter(t, 3+n)
+	o.addStreamEntry(t, 3+n)
 }
 
-// answer is the site that is polled and posted to.
-func (o *surroundings) answer(w http.ResponseWriter, r *http.Request) {
+// serveSite is the site that is polled and posted to.
+func (o *peers) serveSite(w http.ResponseWriter, r *http.Request) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	defer o.changed.Broadcast()
 	w.Header().Set("Content-Type", "application/json")
 	switch {
 	case r.URL.Path == "/items":
-		items := make([]string, 5+o.news)
+		items := make([]string, 5+o.added)
 		for i := range items {
 			items[i] = fmt.Sprintf(`{"id": %d, "n": %d}`, i+1, (i+1)*(i+1))
 		}
 		_, _ = io.WriteString(w, "["+strings.Join(items, ",")+"]")
 	case r.URL.Path == "/list":
-		fmt.Fprintf(w, `{"data": [{"id": "one", "url": "ws://%s/one"}, {"id": "two", "url": "ws://%[1]s/two"}]}`, feed)
+		fmt.Fprintf(w, `{"data": [{"id": "one", "url": "ws://%s/one"}, {"id": "two", "url": "ws://%[1]s/two"}]}`, feedAddress)
 	case strings.HasPrefix(r.URL.Path, "/hook/"):
 		o.got[r.URL.Path] = append(o.got[r.URL.Path], r.Header.Get("webhook-id"))
 		if r.URL.Path == "/hook/dead" {
 			w.WriteHeader(http.StatusBadRequest)
 		}
 	default:
-		o.sink(r)
+		o.recordSinkRequest(r)
 	}
 }
 
-// sink takes a message, or several at once.
-func (o *surroundings) sink(r *http.Request) {
+// recordSinkRequest takes a message, or several at once.
+func (o *peers) recordSinkRequest(r *http.Request) {
 	var all []json.RawMessage
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -153,8 +154,8 @@ func (o *surroundings) sink(r *http.Request) {
 	}
 }
 
-// hold keeps a websocket open until the other side ends it.
-func (o *surroundings) hold(w http.ResponseWriter, r *http.Request) {
+// serveFeed keeps a websocket open until the other side ends it.
+func (o *peers) serveFeed(w http.ResponseWriter, r *http.Request) {
 	conn, err := (&websocket.Upgrader{}).Upgrade(w, r, nil)
 	if err != nil {
 		return
@@ -164,8 +165,9 @@ func (o *surroundings) hold(w http.ResponseWriter, r *http.Request) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		defer o.changed.Broadcast()
-		if o.open[r.URL.Path] += by; o.open[r.URL.Path] > 1 {
-			o.twice = r.URL.Path
+		o.open[r.URL.Path] += by
+		if o.open[r.URL.Path] > 1 {
+			o.overlapPath = r.URL.Path
 		}
 	}
 	count(1)
@@ -175,11 +177,11 @@ func (o *surroundings) hold(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// until waits for something to have come.
-func (o *surroundings) until(t *testing.T, otherwise string, come func() bool) {
+// waitFor waits for something to have come.
+func (o *peers) waitFor(t *testing.T, otherwise string, come func() bool) {
 	t.Helper()
 	late := false
-	defer time.AfterFunc(patience, func() {
+	defer time.AfterFunc(waitTimeout, func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		late = true
@@ -195,10 +197,10 @@ func (o *surroundings) until(t *testing.T, otherwise string, come func() bool) {
 	}
 }
 
-// took tells whether an event came to a path; it is for until.
-func (o *surroundings) took(path, id string) bool { return slices.Contains(o.got[path], id) }
+// hasReceived tells whether an event came to a path; it is for until.
+func (o *peers) hasReceived(path, id string) bool { return slices.Contains(o.got[path], id) }
 
-func (o *surroundings) all(path string) []string {
+func (o *peers) received(path string) []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Clone(o.got[path])

@@ -30,30 +30,30 @@ func TestNodeAmongMany(t *testing.T) {
 	s := newStage(t)
 	n := max(*resources, 10_000) // with fewer, chance decides what one takes
 	began := time.Now()
-	s.put("websocket", `{"url":"wss://127.0.0.1:1/feed/of/things"}`, n)
+	s.putResources("websocket", `{"url":"wss://127.0.0.1:1/feed/of/things"}`, n)
 	for i := range holders {
-		s.strange(cluster.TermID(i+1), "websocket", i*n/holders, (i+1)*n/holders)
+		s.putFakeNode(cluster.TermID(i+1), "websocket", i*n/holders, (i+1)*n/holders)
 	}
-	t.Logf("%d resources and as many claims: put in %.1f s; %s", n, time.Since(began).Seconds(), s.sizes())
+	t.Logf("%d resources and as many claims: put in %.1f s; %s", n, time.Since(began).Seconds(), s.describeEtcdSize())
 	t.Setenv("CGO_ENABLED", "0") // the program as it is shipped
 	t.Setenv("GOFLAGS", strings.ReplaceAll(os.Getenv("GOFLAGS"), "-race", ""))
 	program, err := fleet.Build(t.TempDir())
 	s.must(err)
-	few := s.node(program, "few", "/few/")
-	empty := few.use(s)
+	few := s.startProcess(program, "few", "/few/")
+	empty := few.readUsage(s)
 	_, err = few.Leave(s.ctx)
 	s.must(err)
 	began = time.Now()
-	node := s.node(program, "many", prefix)
+	node := s.startProcess(program, "many", prefix)
 	took := time.Since(began)
-	peak := node.use(s)
-	t.Logf("started, listed and registered in %.1f s; %s", took.Seconds(), s.sizes())
+	peak := node.readUsage(s)
+	t.Logf("started, listed and registered in %.1f s; %s", took.Seconds(), s.describeEtcdSize())
 	t.Logf("in use, with no resources:   %v", empty)
 	t.Logf("in use, right after listing: %v", peak)
-	node.await(s, s.churn(n/20))
-	t.Logf("in use, after changes:       %v", node.use(s))
-	s.pass(*rest) // Go gives memory back little by little
-	settled := node.use(s)
+	node.awaitRevision(s, s.churn(n/20))
+	t.Logf("in use, after changes:       %v", node.readUsage(s))
+	s.sleep(*rest) // Go gives memory back little by little
+	settled := node.readUsage(s)
 	t.Logf("in use, %v later:            %v", *rest, settled)
 	each := float64(settled.live-empty.live) / float64(n)
 	t.Logf("a resource held elsewhere: %.0f B of live heap, %.0f B of memory in use, %.0f B at most", each,
@@ -70,8 +70,8 @@ type process struct {
 	debug string // where it serves profiles
 }
 
-// node starts a real node and returns when it takes part in the cluster.
-func (s *stage) node(program, id, prefix string) process {
+// startProcess starts a real node and returns when it takes part in the cluster.
+func (s *stage) startProcess(program, id, prefix string) process {
 	s.t.Helper()
 	dir := s.t.TempDir()
 	f, err := fleet.New(fleet.Config{Program: program, Dir: dir, Client: s.client, Prefix: prefix, Flags: []string{"--log-level=info", fleet.Patient}})
@@ -83,19 +83,19 @@ func (s *stage) node(program, id, prefix string) process {
 	return process{n, debug}
 }
 
-// use is what a process has in use, in bytes.
-type use struct {
+// memoryUsage is what a process has in use, in bytes.
+type memoryUsage struct {
 	rss, peak  int64 // of the kernel
 	heap, live int64 // of Go's heap, and what of it is left when all garbage is collected
 }
 
-func (u use) String() string {
+func (u memoryUsage) String() string {
 	return fmt.Sprintf("%d MiB of memory (%d at most), %d of heap, %d of it live", u.rss>>20, u.peak>>20, u.heap>>20, u.live>>20)
 }
 
-func (n process) use(s *stage) use {
+func (n process) readUsage(s *stage) memoryUsage {
 	s.t.Helper()
-	u := use{rss: memory(n.Worker.PID, "VmRSS"), peak: memory(n.Worker.PID, "VmHWM")}
+	u := memoryUsage{rss: procMemory(n.Worker.PID, "VmRSS"), peak: procMemory(n.Worker.PID, "VmHWM")}
 	before, err := n.Metrics(s.ctx)
 	s.must(err)
 	answer, err := http.Get("http://" + n.debug + "/debug/pprof/heap?gc=1") // collects first
@@ -111,18 +111,18 @@ func (n process) use(s *stage) use {
 func (s *stage) churn(n int) int64 {
 	s.t.Helper()
 	began := time.Now()
-	s.puts(n, func(i int) clientv3.Op {
-		return clientv3.OpDelete(prefix + cluster.ResourcePath(thing("websocket", i)))
+	s.applyOps(n, func(i int) clientv3.Op {
+		return clientv3.OpDelete(prefix + cluster.ResourcePath(resourceKey("websocket", i)))
 	})
-	s.put("websocket", `{"url":"wss://127.0.0.1:1/feed/of/things"}`, n)
+	s.putResources("websocket", `{"url":"wss://127.0.0.1:1/feed/of/things"}`, n)
 	s.t.Logf("%d resources removed and put again in %.1f s", n, time.Since(began).Seconds())
 	status, err := s.client.Status(s.ctx, s.etcd.Endpoints()[0])
 	s.must(err)
 	return status.Header.Revision
 }
 
-// await returns once a node has seen everything up to a revision.
-func (n process) await(s *stage, rev int64) {
+// awaitRevision returns once a node has seen everything up to a revision.
+func (n process) awaitRevision(s *stage, rev int64) {
 	s.t.Helper()
 	began := time.Now()
 	for {
@@ -134,20 +134,20 @@ func (n process) await(s *stage, rev int64) {
 			s.t.Logf("the node had seen all of it %.2f s later", time.Since(began).Seconds())
 			return
 		}
-		s.pass(10 * time.Millisecond)
+		s.sleep(10 * time.Millisecond)
 	}
 }
 
-// sizes tells what etcd has in use.
-func (s *stage) sizes() string {
+// describeEtcdSize tells what etcd has in use.
+func (s *stage) describeEtcdSize() string {
 	s.t.Helper()
 	text := "etcd:"
 	for _, m := range s.etcd.Members {
-		ctx, cancel := context.WithTimeout(s.ctx, within)
+		ctx, cancel := context.WithTimeout(s.ctx, waitTimeout)
 		status, err := s.client.Status(ctx, m.Endpoint)
 		cancel()
 		s.must(err)
-		text += fmt.Sprintf(" %d MiB of file, %d of memory (%d at most);", status.DbSize>>20, memory(m.PID(), "VmRSS")>>20, memory(m.PID(), "VmHWM")>>20)
+		text += fmt.Sprintf(" %d MiB of file, %d of memory (%d at most);", status.DbSize>>20, procMemory(m.PID(), "VmRSS")>>20, procMemory(m.PID(), "VmHWM")>>20)
 	}
 	return text
 }

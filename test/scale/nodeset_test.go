@@ -17,33 +17,33 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// crew is the nodes of a cluster, as loops in this process, and what they tell. Their runners do nothing: what is
+// nodeSet is the nodes of a cluster, as loops in this process, and what they tell. Their runners do nothing: what is
 // measured is what it takes to have resources held.
-type crew struct {
+type nodeSet struct {
 	s     *stage
 	group sync.WaitGroup
 
 	mu      sync.Mutex
 	changed *sync.Cond
-	tally   tally
+	stats   nodeStats
 	runs    map[cluster.Key]string // who runs what now
 	held    map[string]int         // how much each node runs
 	ready   int                    // nodes that have registered
 }
 
-// tally counts what nodes have told since it was last reset.
-type tally struct {
-	gone, last    time.Time // when the first of them saw a node go, and the last started something
-	started       int
-	handed        int // hand-offs
-	won, lost     int // bids
-	leases, terms int // that were lost
-	trouble       []string
-	renewals      []time.Duration
+// nodeStats counts what nodes have told since it was last reset.
+type nodeStats struct {
+	firstGoneAt, lastStartAt time.Time // when the first of them saw a node go, and the last started something
+	started                  int
+	handOffs                 int // hand-offs
+	bidsWon, bidsLost        int // bids
+	leasesLost, termsLost    int // that were lost
+	problems                 []string
+	renewals                 []time.Duration
 }
 
-func newCrew(s *stage) *crew {
-	c := &crew{s: s, runs: map[cluster.Key]string{}, held: map[string]int{}}
+func newNodeSet(s *stage) *nodeSet {
+	c := &nodeSet{s: s, runs: map[cluster.Key]string{}, held: map[string]int{}}
 	c.changed = sync.NewCond(&c.mu)
 	s.t.Cleanup(c.group.Wait)
 	return c
@@ -58,18 +58,18 @@ type member struct {
 }
 
 // start starts a node and doesn't wait for it.
-func (c *crew) start(id string) *member {
+func (c *nodeSet) start(id string) *member {
 	c.s.t.Helper()
 	ctx, leave := context.WithCancel(context.Background())
 	m := &member{id: id, leave: leave, ended: make(chan struct{})}
 	var err error
 	m.Node, err = node.Open(ctx, node.Config{
-		Self: cluster.Node{ID: id}, Etcd: lease.Config{Endpoints: c.s.etcd.Endpoints(), Prefix: prefix, Observe: c.asked},
+		Self: cluster.Node{ID: id}, Etcd: lease.Config{Endpoints: c.s.etcd.Endpoints(), Prefix: prefix, Observe: c.observeRequest},
 		SkipCheck: true, TTL: *ttl, Log: slog.New(slog.DiscardHandler), Observe: c.observe,
 	})
 	c.s.must(err)
-	m.Handle("nothing", nothing{c, id})
-	c.s.t.Cleanup(func() { m.die(); <-m.ended })
+	m.Handle("nothing", idleKind{c, id})
+	c.s.t.Cleanup(func() { m.crash(); <-m.ended })
 	c.group.Go(func() {
 		defer close(m.ended)
 		if err := m.Run(ctx); err != nil {
@@ -79,81 +79,81 @@ func (c *crew) start(id string) *member {
 	return m
 }
 
-// die ends a node with nothing handed off: it gives its leases back at once, as the supervisor of a crashed worker
+// crash ends a node with nothing handed off: it gives its leases back at once, as the supervisor of a crashed worker
 // does.
-func (m *member) die() { go func() { _ = m.Close() }() }
+func (m *member) crash() { go func() { _ = m.Close() }() }
 
-func (c *crew) asked(op string, took time.Duration, err error) {
+func (c *nodeSet) observeRequest(op string, took time.Duration, err error) {
 	if op != "renew" || errors.Is(err, lease.ErrClosed) {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.tally.renewals = append(c.tally.renewals, took)
+	c.stats.renewals = append(c.stats.renewals, took)
 }
 
-func (c *crew) observe(e cluster.Event) {
+func (c *nodeSet) observe(e cluster.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	t := &c.tally
+	t := &c.stats
 	switch e.Type {
 	case cluster.NodeGone:
-		if t.gone.IsZero() {
-			t.gone = e.Time
+		if t.firstGoneAt.IsZero() {
+			t.firstGoneAt = e.Time
 		}
 	case cluster.TermStarted:
 		c.ready++
 	case cluster.TermEnded:
 		c.ready--
 		if e.Reason != "leaving" {
-			t.terms++
-			t.note(e)
+			t.termsLost++
+			t.recordProblem(e)
 		}
 	case cluster.Stuck:
-		t.note(e)
+		t.recordProblem(e)
 	case cluster.BidWon:
-		t.won++
+		t.bidsWon++
 	case cluster.BidLost:
-		t.lost++
+		t.bidsLost++
 	case cluster.HandedOff:
-		t.handed++
+		t.handOffs++
 	case cluster.LostLease:
-		t.leases++
-		t.note(e)
+		t.leasesLost++
+		t.recordProblem(e)
 	case cluster.Started:
 		t.started++
-		t.last = e.Time
+		t.lastStartAt = e.Time
 	default:
 		return
 	}
 	c.changed.Broadcast()
 }
 
-// note keeps the first troubles, for people to read.
-func (t *tally) note(e cluster.Event) {
-	if len(t.trouble) < 10 {
-		t.trouble = append(t.trouble, fmt.Sprintf("%s %s %s %v", e.Time.Format("05.000"), e.Type, e.Reason, e.Err))
+// recordProblem keeps the first troubles, for people to read.
+func (t *nodeStats) recordProblem(e cluster.Event) {
+	if len(t.problems) < 10 {
+		t.problems = append(t.problems, fmt.Sprintf("%s %s %s %v", e.Time.Format("05.000"), e.Type, e.Reason, e.Err))
 	}
 }
 
-// fresh begins a new tally.
-func (c *crew) fresh() {
+// resetStats begins a new tally.
+func (c *nodeSet) resetStats() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.tally = tally{}
+	c.stats = nodeStats{}
 }
 
-// read returns the tally as it is now.
-func (c *crew) read() tally {
+// snapshot returns the tally as it is now.
+func (c *nodeSet) snapshot() nodeStats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	t := c.tally
+	t := c.stats
 	t.renewals = slices.Sorted(slices.Values(t.renewals))
 	return t
 }
 
 // await returns once something holds that an event brings about. It is called with the crew locked.
-func (c *crew) await(what string, holds func() bool) {
+func (c *nodeSet) await(what string, holds func() bool) {
 	c.s.t.Helper()
 	stop := context.AfterFunc(c.s.ctx, c.changed.Broadcast)
 	defer stop()
@@ -161,20 +161,20 @@ func (c *crew) await(what string, holds func() bool) {
 	defer c.mu.Unlock()
 	for !holds() {
 		if c.s.ctx.Err() != nil {
-			c.s.t.Fatalf("waiting for %s: %v; %d run, the tally is %+v", what, c.s.ctx.Err(), len(c.runs), c.tally)
+			c.s.t.Fatalf("waiting for %s: %v; %d run, the tally is %+v", what, c.s.ctx.Err(), len(c.runs), c.stats)
 		}
 		c.changed.Wait()
 	}
 }
 
-// running waits until so many resources run on so many nodes.
-func (c *crew) running(resources, nodes int) {
+// awaitRunning waits until so many resources run on so many nodes.
+func (c *nodeSet) awaitRunning(resources, nodes int) {
 	c.s.t.Helper()
 	c.await("all to run", func() bool { return len(c.runs) == resources && c.ready == nodes })
 }
 
-// even waits until no node runs more than one resource more than another.
-func (c *crew) even(resources, nodes int) {
+// awaitBalance waits until no node runs more than one resource more than another.
+func (c *nodeSet) awaitBalance(resources, nodes int) {
 	c.s.t.Helper()
 	c.await("an even spread", func() bool {
 		least, most := resources, 0
@@ -192,22 +192,22 @@ func percentile(sorted []time.Duration, share float64) time.Duration {
 	return sorted[min(int(share*float64(len(sorted))), len(sorted)-1)]
 }
 
-// nothing is a kind that is held by waiting. It notices when something is held twice.
-type nothing struct {
-	c    *crew
+// idleKind is a kind that is held by waiting. It notices when something is held twice.
+type idleKind struct {
+	c    *nodeSet
 	node string
 }
 
-func (nothing) Check(json.RawMessage) error { return nil }
+func (idleKind) Check(json.RawMessage) error { return nil }
 
-func (n nothing) Run(ctx context.Context, claim cluster.Claim) error {
-	n.c.begun(claim.Key, n.node)
+func (n idleKind) Run(ctx context.Context, claim cluster.Claim) error {
+	n.c.recordStart(claim.Key, n.node)
 	<-ctx.Done()
-	n.c.over(claim.Key, n.node)
+	n.c.recordStop(claim.Key, n.node)
 	return nil
 }
 
-func (c *crew) begun(key cluster.Key, node string) {
+func (c *nodeSet) recordStart(key cluster.Key, node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if other, twice := c.runs[key]; twice {
@@ -218,11 +218,12 @@ func (c *crew) begun(key cluster.Key, node string) {
 	c.changed.Broadcast()
 }
 
-func (c *crew) over(key cluster.Key, node string) {
+func (c *nodeSet) recordStop(key cluster.Key, node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.runs, key)
-	if c.held[node]--; c.held[node] == 0 {
+	c.held[node]--
+	if c.held[node] == 0 {
 		delete(c.held, node)
 	}
 	c.changed.Broadcast()

@@ -42,10 +42,10 @@ var (
 
 const (
 	prefix = "/drm/"
-	// within bounds what is waited for: no promise, but the point where waiting is pointless.
-	within = 5 * time.Minute
-	// onLease is how many claims drm puts on a lease.
-	onLease = 1000
+	// waitTimeout bounds what is waited for: no promise, but the point where waiting is pointless.
+	waitTimeout = 5 * time.Minute
+	// claimsPerLease is how many claims drm puts on a lease.
+	claimsPerLease = 1000
 )
 
 func TestMain(m *testing.M) {
@@ -64,16 +64,16 @@ type stage struct {
 
 func newStage(t *testing.T) *stage {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), within)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	t.Cleanup(cancel)
 	etcd := etcdtest.Processes(t, 3, fmt.Sprintf("--quota-backend-bytes=%d", *quota))
 	s := &stage{t: t, ctx: ctx, etcd: etcd, client: etcdtest.Client(t, etcd.Endpoints())}
-	s.store = s.open(lease.Config{})
+	s.store = s.openStore(lease.Config{})
 	return s
 }
 
-// open returns a connection to etcd as a node has it, closed when the test ends.
-func (s *stage) open(cfg lease.Config) *lease.Store {
+// openStore returns a connection to etcd as a node has it, closed when the test ends.
+func (s *stage) openStore(cfg lease.Config) *lease.Store {
 	s.t.Helper()
 	cfg.Endpoints, cfg.Prefix = s.etcd.Endpoints(), prefix
 	store, err := lease.Open(cfg)
@@ -89,13 +89,13 @@ func (s *stage) must(err error) {
 	}
 }
 
-// thing is a resource with an id of a usual length.
-func thing(kind string, i int) cluster.Key {
+// resourceKey is a resource with an id of a usual length.
+func resourceKey(kind string, i int) cluster.Key {
 	return cluster.Key{Kind: kind, ID: fmt.Sprintf("customer-%09d", i)}
 }
 
-// puts makes n puts, as many in a request as etcd takes.
-func (s *stage) puts(n int, put func(i int) clientv3.Op) {
+// applyOps makes n puts, as many in a request as etcd takes.
+func (s *stage) applyOps(n int, put func(i int) clientv3.Op) {
 	s.t.Helper()
 	const each = 128
 	starts := make(chan int)
@@ -129,43 +129,45 @@ func (s *stage) puts(n int, put func(i int) clientv3.Op) {
 	}
 }
 
-// put puts n resources of a kind.
-func (s *stage) put(kind, spec string, n int) {
+// putResources puts n resources of a kind.
+func (s *stage) putResources(kind, spec string, n int) {
 	s.t.Helper()
-	s.puts(n, func(i int) clientv3.Op { return clientv3.OpPut(prefix+cluster.ResourcePath(thing(kind, i)), spec) })
+	s.applyOps(n, func(i int) clientv3.Op {
+		return clientv3.OpPut(prefix+cluster.ResourcePath(resourceKey(kind, i)), spec)
+	})
 }
 
-// stranger is a node that only etcd knows: its keys are there, as drm writes them, and nobody runs it.
-type stranger struct {
+// fakeNode is a node that only etcd knows: its keys are there, as drm writes them, and nobody runs it.
+type fakeNode struct {
 	cluster.Guarded // what its supervisor knows
 }
 
-// strange puts a node with the claims on resources from one number up to another. Its leases outlive the test.
-func (s *stage) strange(term cluster.TermID, kind string, from, to int) stranger {
+// putFakeNode puts a node with the claims on resources from one number up to another. Its leases outlive the test.
+func (s *stage) putFakeNode(term cluster.TermID, kind string, from, to int) fakeNode {
 	s.t.Helper()
 	id := fmt.Sprintf("stranger-%d", term)
-	last := (to - from + onLease - 1) / onLease // of its leases
+	last := (to - from + claimsPerLease - 1) / claimsPerLease // of its leases
 	for n := range 1 + last {
 		_, err := s.store.Grant(s.ctx, term.Lease(n), time.Hour)
 		s.must(err)
 	}
 	node, err := json.Marshal(cluster.Node{
 		Term: term, Planners: []int{1}, Kinds: []string{kind}, Weight: 1, TTL: cluster.Duration(8 * time.Second),
-		Intake: cluster.Intake{Lease: term.Lease(1), Quota: onLease},
+		Intake: cluster.Intake{Lease: term.Lease(1), Quota: claimsPerLease},
 	})
 	s.must(err)
 	_, err = s.client.Put(s.ctx, prefix+cluster.NodePath(id), string(node), clientv3.WithLease(clientv3.LeaseID(term.Lease(0))))
 	s.must(err)
 	value := fmt.Sprintf(`{"node":%q}`, id)
-	s.puts(to-from, func(i int) clientv3.Op {
-		on := clientv3.WithLease(clientv3.LeaseID(term.Lease(1 + i/onLease)))
-		return clientv3.OpPut(prefix+cluster.ClaimPath(thing(kind, from+i)), value, on)
+	s.applyOps(to-from, func(i int) clientv3.Op {
+		on := clientv3.WithLease(clientv3.LeaseID(term.Lease(1 + i/claimsPerLease)))
+		return clientv3.OpPut(prefix+cluster.ClaimPath(resourceKey(kind, from+i)), value, on)
 	})
-	return stranger{cluster.Guarded{Node: id, Term: term, Live: []cluster.Span{{Last: last}}}}
+	return fakeNode{cluster.Guarded{Node: id, Term: term, Live: []cluster.Span{{Last: last}}}}
 }
 
-// dies ends its term as the supervisor of a crashed worker does.
-func (g stranger) dies(s *stage) {
+// crash ends its term as the supervisor of a crashed worker does.
+func (g fakeNode) crash(s *stage) {
 	s.t.Helper()
 	if *revoked {
 		g.Node = ""
@@ -173,8 +175,8 @@ func (g stranger) dies(s *stage) {
 	s.must(cluster.EndTerm(s.ctx, s.store, g.Guarded, "killed", 0))
 }
 
-// pass lets time pass in which nothing is waited for: what is measured is that nothing happens.
-func (s *stage) pass(d time.Duration) {
+// sleep lets time pass in which nothing is waited for: what is measured is that nothing happens.
+func (s *stage) sleep(d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-s.ctx.Done():
@@ -200,14 +202,14 @@ type load struct {
 	rss     []int64 // bytes
 }
 
-// load looks at all processes.
-func (s *stage) load() load {
+// readLoad looks at all processes.
+func (s *stage) readLoad() load {
 	var u syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
 	l := load{own: time.Duration(u.Utime.Nano() + u.Stime.Nano())}
 	for _, m := range s.etcd.Members {
 		l.members = append(l.members, fleet.ProcessorTime(m.PID()))
-		l.rss = append(l.rss, memory(m.PID(), "VmRSS"))
+		l.rss = append(l.rss, procMemory(m.PID(), "VmRSS"))
 	}
 	return l
 }
@@ -228,8 +230,8 @@ func (l load) String() string {
 	return text
 }
 
-// memory is a figure of /proc/PID/status in bytes, such as VmRSS, or VmHWM for the most it has been.
-func memory(pid int, name string) int64 {
+// procMemory is a figure of /proc/PID/status in bytes, such as VmRSS, or VmHWM for the most it has been.
+func procMemory(pid int, name string) int64 {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0
@@ -249,7 +251,7 @@ type traffic struct {
 	events float64 // events to watches
 }
 
-func (s *stage) traffic() (all traffic) {
+func (s *stage) readTraffic() (all traffic) {
 	s.t.Helper()
 	for _, m := range s.etcd.Members {
 		answer, err := http.Get(m.Endpoint + "/metrics")
