@@ -33,6 +33,7 @@ type mutexBaseline struct {
 // maxMutexes limits the number of locked resources. Each costs every node a goroutine, and a watch while it waits.
 const maxMutexes = 2000
 
+// newMutexBaseline opens a client and a session for each node. The caller must call close.
 func (s *inProcessStage) newMutexBaseline(ctx context.Context, name string) (*mutexBaseline, error) {
 	m := &mutexBaseline{prefix: s.scratch.Prefix + name + "/", n: min(s.n, maxMutexes)}
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
@@ -190,6 +191,7 @@ type racer struct {
 	queue  chan int           // resources to try to claim
 }
 
+// newRaceBaseline starts the racers, each with its own client and leases. The caller must call close.
 func (s *inProcessStage) newRaceBaseline(ctx context.Context, name string) (*raceBaseline, error) {
 	r := &raceBaseline{s: s, prefix: s.scratch.Prefix + name + "/", wanted: int64(s.n), reached: make(chan struct{})}
 	r.ctx, r.cancel = context.WithCancelCause(ctx)
@@ -224,6 +226,7 @@ func (r *raceBaseline) close() error {
 	return errors.Join(errs...)
 }
 
+// revoke revokes the racer's leases through client, which deletes its claims.
 func (n *racer) revoke(client *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
@@ -251,6 +254,7 @@ func (n *racer) run() {
 	}
 }
 
+// tryClaim makes one attempt to create the claim of resource i, and counts the result.
 func (n *racer) tryClaim(i int) error {
 	key := fmt.Sprintf("%sr%d", n.prefix, i)
 	answer, err := n.client.Txn(n.ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).

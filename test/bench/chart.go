@@ -98,6 +98,7 @@ text { fill: currentColor } .title { font-size: 17px; font-weight: 600 } .faint 
 	return out.Bytes()
 }
 
+// writeGrid writes the grid lines, the tick labels and the axis labels.
 func (c chart) writeGrid(out *bytes.Buffer) {
 	for _, v := range c.x.ticks(ticksAcross) {
 		x := left + c.x.position(v)*plotWidth

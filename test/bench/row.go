@@ -29,7 +29,7 @@ type row struct {
 	// Sense is the comparison with Goal: ≤, ≥ or =. It is empty if there is no goal.
 	Sense string  `json:"sense,omitempty"`
 	Goal  float64 `json:"goal"`
-	// Column, if set, puts the figure into a table of its own, where Cell is its text and What names its line.
+	// Column, if set, puts the figure into a separate table, with Cell as its text and What as its row heading.
 	Column string `json:"column,omitempty"`
 	Cell   string `json:"cell,omitempty"`
 }
@@ -134,6 +134,7 @@ func (r row) formatValue() string {
 	return text
 }
 
+// formatGoal returns the table's last column: the goal and its result, or the ratio to a baseline.
 func (r row) formatGoal() string {
 	switch {
 	case r.Baseline:

@@ -245,6 +245,7 @@ func (f *feeder) stateOf(q *http.Request) *feedState {
 	return f.feeds[name]
 }
 
+// serveFeed sends a whole feed on a websocket, and records when it started.
 func (f *feeder) serveFeed(w http.ResponseWriter, q *http.Request) {
 	upgrader := websocket.Upgrader{}
 	conn, err := upgrader.Upgrade(w, q, nil)
@@ -262,6 +263,7 @@ func (f *feeder) serveFeed(w http.ResponseWriter, q *http.Request) {
 	}
 }
 
+// servePost records the feed messages in the body of a sink's POST.
 func (f *feeder) servePost(_ http.ResponseWriter, q *http.Request) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -378,6 +378,7 @@ func (h *webhookStage) awaitResumed(ctx context.Context, before int) (all receiv
 	return all, doubt, err
 }
 
+// countInDoubt returns the number of events that etcd records as in doubt.
 func (h *webhookStage) countInDoubt(ctx context.Context) (n int, err error) {
 	answer, err := h.Client.Get(ctx, h.Prefix+"state/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {

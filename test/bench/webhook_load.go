@@ -131,6 +131,7 @@ func postInLoop(args []string) error {
 	return errors.Join(failed...)
 }
 
+// postOne sends one POST, and reads the whole response.
 func postOne(client *http.Client, url, id string) error {
 	request, err := http.NewRequest(http.MethodPost, url, bytes.NewReader(eventData))
 	if err != nil {
@@ -208,6 +209,7 @@ func (r *receiver) setMute(mute chan struct{}) {
 	r.mute = mute
 }
 
+// servePost records a POST, and responds once the receiver is not muted.
 func (r *receiver) servePost(_ http.ResponseWriter, q *http.Request) {
 	body, err := io.ReadAll(q.Body)
 	if err != nil {

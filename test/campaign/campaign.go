@@ -251,6 +251,7 @@ func (c *campaign) putResources(ids []string, more string) error {
 	return c.retryOnFleet(func(ctx context.Context) error { return c.fleet.PutAll(ctx, specs) })
 }
 
+// removeResources deletes the websocket resources with the given IDs.
 func (c *campaign) removeResources(ids []string) error {
 	return c.retryOnFleet(func(ctx context.Context) error {
 		for len(ids) > 0 {

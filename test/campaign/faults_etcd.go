@@ -104,6 +104,7 @@ func (c *campaign) readMemberMetric(member int, name string) (value int, err err
 	return value, nil
 }
 
+// freezeMember stops an etcd member with SIGSTOP, and returns a function that resumes it.
 func (c *campaign) freezeMember(i int) (thaw func() error) {
 	c.logf("member %d is frozen", i)
 	c.memberDown[i] = true
@@ -122,6 +123,7 @@ func killLeader(c *campaign, _ injection, _ *rand.Rand) (func() error, error) {
 	return c.killMembers(leader), nil
 }
 
+// killMembers kills etcd members, and returns a function that restarts them.
 func (c *campaign) killMembers(members ...int) (restart func() error) {
 	for _, i := range members {
 		c.logf("member %d is killed", i)

@@ -215,6 +215,7 @@ func (w *claimWatch) follow(ctx context.Context, client *clientv3.Client, below 
 	}
 }
 
+// changeOf converts a watch event of a key under the prefix below.
 func changeOf(e *clientv3.Event, below string, seen cluster.Instant) change {
 	c := change{
 		resource: strings.TrimPrefix(string(e.Kv.Key), below), rev: e.Kv.ModRevision, lease: cluster.LeaseID(e.Kv.Lease),
@@ -386,6 +387,7 @@ func checkLinearizable(resource string, ops []*operation) error {
 	return fmt.Errorf("%s: its operations are not linearizable:\n%s", resource, formatOperations(ops))
 }
 
+// formatOperations lists the operations in call order, one per line.
 func formatOperations(ops []*operation) string {
 	ops = slices.Clone(ops)
 	slices.SortStableFunc(ops, func(a, b *operation) int { return int(a.callAt - b.callAt) })

@@ -22,6 +22,7 @@ type row struct {
 // report has a row for each fault, by name.
 type report map[string]*row
 
+// add counts a round for each of its faults, and keeps the slowest.
 func (r report) add(faults []injection, took, bound time.Duration) {
 	for _, f := range faults {
 		if r[f.name] == nil {

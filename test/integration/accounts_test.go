@@ -25,7 +25,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// account is a user's account at the cloud, with what the platform has received of it.
+// account is a user's account at the cloud, and the platform's record of its messages.
 type account struct {
 	key       cluster.Key
 	issued    int  // token responses; only the last one's tokens are valid

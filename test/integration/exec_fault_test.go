@@ -92,7 +92,7 @@ func TestExecWithBothProcessesKilled(t *testing.T) {
 	w.awaitContenders(1) // the command is gone while its lease still runs
 }
 
-// Each case waits for a TTL, so all run at once, whatever the limit on parallel tests.
+// Each case waits for a TTL, so all run concurrently, regardless of -parallel.
 func TestExecBeyondTheTTL(t *testing.T) {
 	long.Only(t)
 	t.Parallel()

@@ -34,7 +34,7 @@ func (p *logBuffer) Write(b []byte) (int, error) {
 	return p.text.Write(b)
 }
 
-// awaitLine waits for a line that has all parts.
+// awaitLine waits for a line that contains all parts.
 func (p *logBuffer) awaitLine(t *testing.T, parts ...string) {
 	t.Helper()
 	ticker := time.NewTicker(10 * time.Millisecond)
@@ -60,11 +60,11 @@ func (p *logBuffer) awaitLine(t *testing.T, parts ...string) {
 	}
 }
 
-// runNode runs a node under a prefix of its own until the test ends.
+// runNode opens a node, lets handle register its handlers, and runs it until the test ends.
 func runNode(t *testing.T, o drm.Options, handle func(*drm.Node)) (*drm.Node, *logBuffer) {
 	t.Helper()
 	log := &logBuffer{}
-	o.Log, o.TTL = slog.New(slog.NewTextHandler(log, nil)), time.Minute // for a machine that is busy
+	o.Log, o.TTL = slog.New(slog.NewTextHandler(log, nil)), time.Minute // allows for a busy machine
 	node, err := drm.Open(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
@@ -85,12 +85,13 @@ func holdUntilDone(ctx context.Context, _ *drm.Resource) error {
 	return nil
 }
 
-// etcdClient returns a client of the tests' etcd.
+// etcdClient returns a client of the package's shared etcd.
 func etcdClient(t *testing.T) *clientv3.Client {
 	t.Helper()
 	return etcdtest.Client(t, []string{os.Getenv("ETCDCTL_ENDPOINTS")})
 }
 
+// tryOpen returns the error of opening a node with o.
 func tryOpen(t *testing.T, o drm.Options) error {
 	node, err := drm.Open(t.Context(), o)
 	if err == nil {
@@ -101,7 +102,7 @@ func tryOpen(t *testing.T, o drm.Options) error {
 
 func openNode(t *testing.T, o drm.Options) *drm.Node {
 	t.Helper()
-	o.TTL = time.Hour // nothing is lost by expiry
+	o.TTL = time.Hour // no lease expires during the test
 	node, err := drm.Open(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
@@ -110,6 +111,7 @@ func openNode(t *testing.T, o drm.Options) *drm.Node {
 	return node
 }
 
+// timeoutContext returns a context that ends after long.Patience.
 func timeoutContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
 	t.Cleanup(cancel)

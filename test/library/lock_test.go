@@ -79,7 +79,7 @@ func TestLockAfterARestore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := node.List(timeoutContext(t), ""); err != nil { // it follows the store for a moment, which begins no term
+	if _, err := node.List(timeoutContext(t), ""); err != nil { // List watches the store briefly, but begins no term
 		t.Fatal(err)
 	}
 	err := node.Lock(timeoutContext(t), "x", func(ctx context.Context, _ int64) error {

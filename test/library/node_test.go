@@ -17,7 +17,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// validatingHandler holds resources whose spec says so.
+// validatingHandler accepts only specs that contain "good".
 type validatingHandler struct{ drm.HandlerFunc }
 
 func (validatingHandler) Check(spec json.RawMessage) error {
@@ -27,7 +27,8 @@ func (validatingHandler) Check(spec json.RawMessage) error {
 	return nil
 }
 
-// What is not held, and what waits since an earlier process failed with it, is told in the log, with the reason.
+// The log explains why a resource is not running: an unknown kind, an invalid spec, or a backoff inherited from an
+// earlier process.
 func TestTheLogSaysWhatIsNotHeld(t *testing.T) {
 	t.Parallel()
 	const prefix = "/silence/"
@@ -55,7 +56,7 @@ func TestTheLogSaysWhatIsNotHeld(t *testing.T) {
 	log.awaitLine(t, "it failed before", "resource=failed", "attempts=9", "the database is away")
 }
 
-// A resource that was removed is forgotten, whether it was held or not: one that is put under its name begins anew.
+// Removing a resource deletes its saved values, so a new resource with the same name starts without them.
 func TestWhatWasRemovedIsForgotten(t *testing.T) {
 	t.Parallel()
 	found := make(chan int)
@@ -89,7 +90,7 @@ func TestWhatWasRemovedIsForgotten(t *testing.T) {
 	}
 	must(node.Remove(t.Context(), "job", "x"))
 	etcd := etcdClient(t)
-	// Until it is let go of, what is put under its name is the same resource.
+	// Until the claim is released, a Put would update the old resource.
 	for late := time.Now().Add(long.Patience()); ; {
 		claim, err := etcd.Get(t.Context(), prefix+"claims/job/x")
 		must(err)
@@ -106,7 +107,7 @@ func TestWhatWasRemovedIsForgotten(t *testing.T) {
 	}
 }
 
-// What can't work is said at once, in words for who writes a program.
+// Misuse of the API returns an error immediately, which tells the programmer what to fix.
 func TestMistakesAreTold(t *testing.T) {
 	t.Parallel()
 	node, err := drm.Open(t.Context(), drm.Options{ID: "m", Prefix: "/mistakes/"})
@@ -119,7 +120,7 @@ func TestMistakesAreTold(t *testing.T) {
 		"is not JSON":                 node.Put(t.Context(), "job", "x", []byte("{")),
 		"is not allowed":              node.Put(t.Context(), "job", "a/b", nil),
 		"weight is 0":                 node.Put(t.Context(), "job", "x", map[string]int{"weight": 0}),
-		"fenced":                      new(drm.Resource).Err(), // none that drm has given
+		"fenced":                      new(drm.Resource).Err(), // not created by drm
 		`'/' is not allowed`:          node.Lock(t.Context(), "a/b", nil),
 		"ETCDCTL_ENDPOINTS":           tryOpen(t, drm.Options{Endpoints: []string{"127.0.0.1:1"}}),
 		"needs an Options.TTL of 21s": tryOpen(t, drm.Options{TakeoverSlack: 10 * time.Second}),
@@ -132,7 +133,7 @@ func TestMistakesAreTold(t *testing.T) {
 	}
 }
 
-// A node that was closed says so, whatever it is asked.
+// The methods of a closed node return ErrClosed.
 func TestAClosedNodeSaysSo(t *testing.T) {
 	t.Parallel()
 	node, err := drm.Open(t.Context(), drm.Options{ID: "c", Prefix: "/closed/"})
@@ -154,7 +155,7 @@ func TestAClosedNodeSaysSo(t *testing.T) {
 	}
 }
 
-// List says why nobody holds a resource.
+// List reports why a resource is pending.
 func TestListSaysWhy(t *testing.T) {
 	t.Parallel()
 	node, _ := runNode(t, drm.Options{ID: "a", Prefix: "/why/"}, func(n *drm.Node) { n.HandleFunc("job", holdUntilDone) })

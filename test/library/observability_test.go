@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm"
 )
 
-// blockedLog is a handler that takes no line before the test ends.
+// blockedLog is a writer that blocks until ctx ends.
 type blockedLog struct{ ctx context.Context }
 
 func (l blockedLog) Write(b []byte) (int, error) {

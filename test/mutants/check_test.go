@@ -18,10 +18,10 @@ import (
 	"github.com/drm-cluster/drm/test/builddir"
 )
 
-// checker tells whether packages of the tree can be compiled with some of their files changed, without doing so.
+// checker type-checks packages with some of their files replaced, which is faster than compiling them.
 type checker struct {
 	files   *token.FileSet
-	sources map[string][]string // of each package, by its folder
+	sources map[string][]string // the files of each package, by directory
 	parsed  map[string]*ast.File
 	imports types.Importer
 }
@@ -59,7 +59,7 @@ func newChecker(t *testing.T, dirs []string) *checker {
 	return c
 }
 
-// check returns what the compiler would say of a package in whose place these files are.
+// check returns the first type error of the package in dir. replaced maps source paths to their replacements.
 func (c *checker) check(dir string, replaced map[string]string) error {
 	var files []*ast.File
 	for _, path := range c.sources[dir] {

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// confine has a command run where there is no network but the loopback, so that nothing a mutant lets pass reaches
-// anybody. It tells whether this system can do so.
+// confine makes cmd run in a network namespace with only loopback, so that a mutant can't reach other machines. It
+// reports whether this system supports that.
 func confine(cmd *exec.Cmd) bool {
 	if !canConfine() {
 		return false
@@ -18,9 +18,9 @@ func confine(cmd *exec.Cmd) bool {
 	return true
 }
 
-// canConfine tries it once: containers and some distributions forbid it, and ip may be missing.
+// canConfine probes once for namespace support. Containers and some distributions forbid it, and ip may be missing.
 var canConfine = sync.OnceValue(func() bool {
-	probe := exec.Command("true") //nolint:noctx // ends at once
+	probe := exec.Command("true") //nolint:noctx // exits immediately
 	inNetNamespace(probe)
 	return probe.Run() == nil
 })

@@ -4,5 +4,5 @@ package mutants
 
 import "os/exec"
 
-// confine tells that this system can't keep a command from the network.
+// confine returns false: only Linux can isolate a command from the network.
 func confine(*exec.Cmd) bool { return false }

@@ -1,11 +1,10 @@
-// Package mutants breaks the rules of the protocol, one at a time, and requires that a test notices.
+// Package mutants is drm's mutation test: it breaks one rule of the protocol at a time, and requires that a test fails.
 //
-// A promise is only as good as the test that would fail without it. Each mutant names a rule, the few characters of
-// package cluster that keep it, what they become, and the test that must fail then, saying what. The mutant is compiled
-// by "go test -overlay": the tree is never touched. A mutant whose text is not found exactly once is an error, so that
-// the table follows the code.
+// Each mutant names a rule, the source text that implements it, a replacement for that text, the test that must then
+// fail, and a pattern for that test's output. Mutants are compiled with "go test -overlay", so the tree is never
+// modified. It is an error if a mutant's text is not found exactly once, which keeps the tables in step with the code.
 //
-//	go test ./test/mutants                  one, with LONG_TESTS=1 a dozen
-//	go test ./test/mutants -mutants.all     every one: some minutes on two cores
-//	… -mutants.all -mutants.in sink         those whose tests are in a folder
+//	go test ./test/mutants                  one mutant, or a dozen with LONG_TESTS=1
+//	go test ./test/mutants -mutants.all     all mutants (minutes on two cores)
+//	… -mutants.all -mutants.in sink         the mutants whose tests are in a matching directory
 package mutants

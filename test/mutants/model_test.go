@@ -9,14 +9,14 @@ import (
 )
 
 var (
-	// modelCheck is a check that must fail, with the lines below it: the rule that it removes, and what else notices
-	// that.
+	// modelCheck matches a model check that must fail, and the indented lines below it. Those name the rule that it
+	// removes, and the tests that cover the rule.
 	modelCheck = regexp.MustCompile(`(?m)^(?:bad|dead) +[*-] +(\S+).*\n((?: +.*\n)*)`)
 	modelTest  = regexp.MustCompile(`(Test[\w/-]+)(?: \(([^)]+)\)| in ([\w/]+))?`)
 )
 
-// Each rule that the model shows to be needed is shown so by a test of the code, too: docs/internals/model/check names
-// it, and what it names exists.
+// Each rule that the model proves necessary is also covered by a Go test: docs/internals/model/check names that test,
+// and the test exists.
 func TestTheModelNamesTestsOfTheCode(t *testing.T) {
 	checks := modelCheck.FindAllStringSubmatch(read(t, filepath.Join(root(t), "docs", "internals", "model", "check")), -1)
 	if len(checks) < 40 {
@@ -39,7 +39,8 @@ func TestTheModelNamesTestsOfTheCode(t *testing.T) {
 	}
 }
 
-// testExists tells whether a test catches a mutant, the one named if one is, or stands in another package.
+// testExists reports whether test is declared in pkg. If pkg is empty, it reports whether test catches a mutant, which
+// must be the one named broken if that is set.
 func testExists(t *testing.T, test, broken, pkg string) bool {
 	if pkg == "" {
 		return slices.ContainsFunc(mutants(), func(m mutant) bool {

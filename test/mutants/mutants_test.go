@@ -21,25 +21,25 @@ import (
 
 var (
 	all = flag.Bool("mutants.all", false, "build and run every mutant, not only a handful")
-	in  = flag.String("mutants.in", "", "with -mutants.all: only those whose tests are in folders that match this")
+	in  = flag.String("mutants.in", "", "with -mutants.all: only those whose tests are in directories that match this pattern")
 )
 
-// mutant is one rule broken.
+// mutant is a change to the source that breaks one rule.
 type mutant struct {
-	rule   string // what must hold, in a sentence
-	broken string // what was done to it
+	rule   string // the rule, as a sentence
+	broken string // how the mutant breaks the rule
 	edits  []edit
 	test   string // the tests that must fail: a pattern for -run
-	says   string // what their output must match
-	short  bool   // also run without -mutants.all, where there is time
+	says   string // a pattern that their output must match
+	short  bool   // also run with LONG_TESTS=1
 	first  bool   // always run
-	in     string // the folder whose tests these are; empty: cluster
+	in     string // the directory of the tests; empty for cluster
 }
 
-// edit is one change to a file: of package cluster, or of a folder that it names.
+// edit replaces text in a file. A file name without a directory is in package cluster.
 type edit struct{ file, from, to string }
 
-// path is where the file is in the tree.
+// path returns the file's path relative to the repository root.
 func (e edit) path() string {
 	if strings.Contains(e.file, "/") {
 		return e.file
@@ -47,10 +47,10 @@ func (e edit) path() string {
 	return "cluster/" + e.file
 }
 
-// overlap is what the ledger says when a runner runs under a claim that is not its own any more, or beside another.
+// overlap matches the simulation's report of a runner that has lost its claim, or that runs beside another.
 const overlap = `though its claim in the store|runs on .* and on`
 
-// testTimeout is how long a mutant's tests may take: far more than they need, however busy the machine is.
+// testTimeout bounds a mutant's tests. It is generous, to allow for a busy machine.
 const testTimeout = 10 * time.Minute
 
 func mutants() []mutant {
@@ -64,16 +64,16 @@ func mutants() []mutant {
 	)
 }
 
-// Whoever breaks a rule is told by the test named in the table.
+// Each mutant makes the test in its row fail with the expected output.
 func TestMutantsAreCaught(t *testing.T) {
 	for _, m := range mutants() {
 		t.Run(strings.ReplaceAll(m.broken, " ", "_"), func(t *testing.T) {
 			overlay := mutate(t, m)
 			if !*all && !m.first && !(m.short && long.Wanted()) {
-				t.Skip("its text is there; run with -mutants.all to see it caught")
+				t.Skip("the edit applies; run with -mutants.all to see it caught")
 			}
 			if !regexp.MustCompile(*in).MatchString(m.testDir()) {
-				t.Skip("-mutants.in leaves it out")
+				t.Skip("excluded by -mutants.in")
 			}
 			t.Parallel()
 			program := build(t, overlay, m)
@@ -88,7 +88,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	}
 }
 
-// A mutant that the compiler refuses shows nothing.
+// Every mutant compiles. One that did not would prove nothing.
 func TestMutantsCompile(t *testing.T) {
 	long.Only(t)
 	var dirs []string
@@ -113,7 +113,7 @@ func TestMutantsCompile(t *testing.T) {
 	}
 }
 
-// mutate writes the files of package cluster that a mutant changes, and the overlay that puts them in place.
+// mutate writes a mutant's edited files to a temporary directory, and returns the path of their overlay file.
 func mutate(t *testing.T, m mutant) (overlay string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -126,7 +126,7 @@ func mutate(t *testing.T, m mutant) (overlay string) {
 		}
 		text := read(t, replace[path])
 		if n := strings.Count(text, e.from); n != 1 {
-			t.Fatalf("%s holds this text %d times, and not once:\n%s", e.file, n, e.from)
+			t.Fatalf("%s contains this text %d times, want once:\n%s", e.file, n, e.from)
 		}
 		save(t, replace[path], strings.Replace(text, e.from, e.to, 1))
 	}
@@ -139,11 +139,11 @@ func mutate(t *testing.T, m mutant) (overlay string) {
 	return overlay
 }
 
-// testDir is where the tests of a mutant are.
+// testDir returns the directory of the mutant's tests.
 func (m mutant) testDir() string { return cmp.Or(m.in, "cluster") }
 
-// breaksEgressGuard tells whether a mutant breaks the guard of what specs may connect to. Its tests dial this machine
-// alone; no mistake in them may reach anybody else's.
+// breaksEgressGuard reports whether a mutant breaks the guard that limits where specs may connect. Such a mutant runs
+// only without a network, so that a mistake in its tests can't reach another machine.
 func (m mutant) breaksEgressGuard() bool {
 	return slices.ContainsFunc(m.edits, func(e edit) bool { return e.file == "resources/guard.go" })
 }
@@ -170,18 +170,18 @@ func run(t *testing.T, program, overlay string, m mutant) (output []byte, failed
 	if m.testDir() == "cluster" {
 		args = append(args, "-sim.seeds", "60")
 	} else {
-		args = append(args, "-test.timeout", "1m") // one of them never ends by itself
+		args = append(args, "-test.timeout", "1m") // one mutant makes its test hang
 	}
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = filepath.Join(root(t), m.testDir())
 	cmd.Env = builddir.EnvWithoutRace("-overlay=" + overlay)       // for tests that build drm
-	cmd.Env = append(cmd.Env, "LONG_TESTS=1", long.Impatient+"=1") // a mutant may survive a short form
+	cmd.Env = append(cmd.Env, "LONG_TESTS=1", long.Impatient+"=1") // the short forms may miss a mutant
 	// The tests of a mutant have neither the time nor the network to build etcd.
 	if _, err := etcdtest.Build(); err != nil {
 		t.Fatal(err)
 	}
 	if !confine(cmd) && m.breaksEgressGuard() {
-		t.Skip("it breaks what keeps specs from the network, and nothing else here would; run it on Linux, with ip installed")
+		t.Skip("it breaks the egress guard, and this system can't isolate the network; run it on Linux, with ip installed")
 	}
 	output, err := cmd.CombinedOutput()
 	if ctx.Err() != nil {

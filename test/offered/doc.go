@@ -1,14 +1,14 @@
-// Package offered holds what each release offered to users and what it stored for them, so that neither breaks unseen.
+// Package offered checks that drm stays compatible with the interfaces and the stored data of each release.
 //
-// There is a folder for each release, named after its commit or version:
+// Each release has a directory, named after its commit or version:
 //
-//	PACKAGE/surface.go   a Go program that uses every exported name as it was: "go vet" must compile it for ever
-//	outside/             flags by command, routes, metrics, exit codes, and specs from the pages and examples of then
-//	stored.tar.gz        the data of an etcd whose drm nodes were killed: events delivered, waiting and given up,
-//	                     cursors of a poll and of a redis stream, a source's own resources, a cordon, a last good spec
-//	                     beside an invalid one; since 698f37b also a taken event id, a value saved through the library,
-//	                     and resources owned by "drm apply"
+//	PACKAGE/surface.go   a Go program that uses every exported name of the release; it must always compile
+//	outside/             flags by command, routes, metrics, exit codes, and the specs of its docs and examples
+//	stored.tar.gz        the data of an etcd whose drm nodes were killed: delivered, waiting and dead events,
+//	                     cursors of a poll and of a Redis stream, a source's resources, a cordon, and a last good
+//	                     spec beside an invalid one; since 698f37b also a reserved event ID, a value saved through
+//	                     the library, and resources owned by "drm apply"
 //
-// The tests run today's drm beside them. Nothing in a release's folder is ever edited: a test that fails here tells
-// that users' programs or data would break.
+// The tests run the current drm against these files. Never edit a release's directory: a failure here means that users'
+// programs or data would break.
 package offered

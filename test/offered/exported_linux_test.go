@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// An exported name is promised for ever, so each one must be added to exported.txt on purpose.
+// An exported name must be supported forever, so each one must be added to exported.txt deliberately.
 func TestExportedNamesAreListed(t *testing.T) {
 	text, err := os.ReadFile("exported.txt")
 	if err != nil {
@@ -76,7 +76,7 @@ func exportedNames(t *testing.T) (names []string) {
 	return slices.Compact(names)
 }
 
-// members returns the exported methods and fields of a type, also those that it has by embedding or as an alias.
+// members returns the exported methods and fields of a type, including those from embedding or an alias.
 func members(typ types.Type) (names []string) {
 	for _, receiver := range []types.Type{typ, types.NewPointer(typ)} {
 		for method := range types.NewMethodSet(receiver).Methods() {

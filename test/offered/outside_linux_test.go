@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// releases are the folders of this package.
+// releases returns the names of the release directories.
 func releases(t *testing.T) []string {
 	t.Helper()
 	found, err := filepath.Glob("*/outside")
@@ -27,7 +27,7 @@ func releases(t *testing.T) []string {
 	return found
 }
 
-// readLines returns those of a file that says what a release offered.
+// readLines returns the lines of a file in a release's directory "outside".
 func readLines(t *testing.T, release, file string) []string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(release, "outside", file))
@@ -37,16 +37,16 @@ func readLines(t *testing.T, release, file string) []string {
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
-// runDrm runs a command line and returns its exit code and all that it printed.
-func runDrm(t *testing.T, args ...string) (code int, said string) {
+// runDrm runs drm and returns its exit code and combined output.
+func runDrm(t *testing.T, args ...string) (code int, output string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, args...)
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0"} // no pause of a second at exit
-	output, err := cmd.CombinedOutput()
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0"} // skip the race detector's pause at exit
+	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
 		t.Fatal(err)
 	}
-	return cmd.ProcessState.ExitCode(), string(output)
+	return cmd.ProcessState.ExitCode(), string(out)
 }
 
 // Code that uses the exported Go names of a release still compiles.
@@ -59,7 +59,7 @@ func TestGoNames(t *testing.T) {
 	}
 }
 
-// Each command still has the flags that it had.
+// Each command still has the flags of each release.
 func TestFlags(t *testing.T) {
 	for _, release := range releases(t) {
 		help := map[string]string{}
@@ -75,7 +75,7 @@ func TestFlags(t *testing.T) {
 	}
 }
 
-// Each mistake still ends a command with the code that scripts and service managers know.
+// Each failing command still exits with the same code, on which scripts and service managers rely.
 func TestExitCodes(t *testing.T) {
 	t.Parallel()
 	for _, release := range releases(t) {
@@ -88,7 +88,7 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-// Specs that were right are right.
+// The specs of each release are still valid.
 func TestSpecs(t *testing.T) {
 	for _, release := range releases(t) {
 		files, err := filepath.Glob(filepath.Join(release, "outside", "specs", "*.json"))
@@ -101,7 +101,7 @@ func TestSpecs(t *testing.T) {
 	}
 }
 
-// A node still serves the routes and the metrics that it did.
+// A node still serves the routes and the metrics of each release.
 func TestRoutesAndMetrics(t *testing.T) {
 	f, err := fleet.New(fleet.Config{
 		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcdtest.Start(t).Endpoints()), Prefix: "/drm/", Flags: []string{fleet.Patient},
@@ -146,7 +146,7 @@ func TestRoutesAndMetrics(t *testing.T) {
 	}
 }
 
-// allowedMethods returns those that a path is served with, as the node answers to one that no path has.
+// allowedMethods returns the Allow header that the node sends for an unknown method on path.
 func allowedMethods(t *testing.T, node *fleet.Node, path string) string {
 	t.Helper()
 	path = strings.NewReplacer("{kind}", "websocket", "{id}", "a", "{topic}", "orders", "{node}", "a").Replace(path)

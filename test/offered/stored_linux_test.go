@@ -26,7 +26,8 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// What an etcd held when all nodes of a release were killed opens whole: nothing is lost, repeated or misread.
+// The current version continues from the etcd data of a release's killed nodes, without losing, repeating or misreading
+// anything.
 func TestStoredOpensWhole(t *testing.T) {
 	t.Parallel()
 	releases, err := filepath.Glob("*/stored.tar.gz")
@@ -41,7 +42,7 @@ func TestStoredOpensWhole(t *testing.T) {
 func checkArchive(t *testing.T, archive string) {
 	o := startPeers(t)
 	f := restoreCluster(t, archive)
-	// The second of each kind comes after all that the first could have brought with it.
+	// The second round arrives after any duplicates that the first could have caused.
 	for _, id := range []string{"o-new", "o-last"} {
 		if err := f.Put(t.Context(), "topics/orders/"+id, `{"type":"order.paid","data":{"n":9}}`); err != nil {
 			t.Fatal(err)
@@ -60,13 +61,13 @@ func checkArchive(t *testing.T, archive string) {
 
 	for path, want := range map[string][]string{
 		"/hook/ok":     {"o-new", "o-last"},
-		"/hook/dead":   {"o-new", "o-last"}, // the others were given up, and stay so
+		"/hook/dead":   {"o-new", "o-last"}, // the stored events remain dead letters
 		"/hook/wait":   {"o-1", "o-2", "o-3", "o-4", "o-5", "o-new", "o-last"},
 		"/sink/items":  {"6", "7"},
 		"/sink/ledger": {"4", "5"},
 	} {
 		got := o.received(path)
-		if path == "/hook/dead" { // it refuses them, so they come again
+		if path == "/hook/dead" { // this receiver refuses events, so they are retried
 			got = slices.Compact(slices.Sorted(slices.Values(got)))
 		}
 		if !equalUnordered(got, want) {
@@ -270,7 +271,7 @@ func equalUnordered(a, b []string) bool {
 	return slices.Equal(a, b)
 }
 
-// unpack writes the files of an archive below a folder and returns their latest modification time.
+// unpack extracts an archive into dir, and returns the latest modification time of its files.
 func unpack(t *testing.T, archive, dir string) (modified time.Time) {
 	t.Helper()
 	must := func(err error) {

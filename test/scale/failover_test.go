@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// survivors is how many nodes take over what the dead one held.
+// survivors is the number of nodes that take over the dead node's resources.
 const survivors = 4
 
-// TestDeathOfALargeNode has one node hold very much and die. What it held runs elsewhere soon after the others have
-// seen that, and what they hold themselves doesn't suffer: no lease is lost.
+// TestDeathOfALargeNode crashes a node that holds many resources. The other nodes must take them over without losing a
+// lease of their own.
 func TestDeathOfALargeNode(t *testing.T) {
 	s := newStage(t)
 	n := max(*resources, *dead)
@@ -38,7 +38,7 @@ func TestDeathOfALargeNode(t *testing.T) {
 	used := s.readLoad().since(before)
 	t.Logf("%d resources, %d of them of the node that died, %d nodes to take them", n, *dead, survivors)
 	t.Logf("its death seen → all run elsewhere: %.2f s", after.lastStartAt.Sub(after.firstGoneAt).Seconds())
-	t.Logf("a round of renewals: p50 %v, p99 %v, longest %v; in calm before: p50 %v, p99 %v, longest %v",
+	t.Logf("a round of renewals: p50 %v, p99 %v, longest %v; while idle before: p50 %v, p99 %v, longest %v",
 		percentile(after.renewals, 0.5), percentile(after.renewals, 0.99), percentile(after.renewals, 1),
 		percentile(idle.renewals, 0.5), percentile(idle.renewals, 0.99), percentile(idle.renewals, 1))
 	t.Logf("bids lost: %d of %d; processor time: %s", after.bidsLost, after.bidsLost+after.bidsWon, used)
@@ -50,8 +50,8 @@ func TestDeathOfALargeNode(t *testing.T) {
 	}
 }
 
-// TestManyNodes takes a cluster of many nodes through all that changes who holds what, and tells what each step cost.
-// Nothing ever runs twice, and no node loses its term.
+// TestManyNodes takes a large cluster through every kind of membership change, and logs the cost of each. No resource
+// may run twice, and no node may lose its term.
 func TestManyNodes(t *testing.T) {
 	if *nodes == 0 {
 		t.Skip("it needs the machine to itself; run it with -nodes 10")
@@ -80,7 +80,8 @@ func TestManyNodes(t *testing.T) {
 		}
 		return chosen
 	}
-	c.measureStep("all start", n, n, func() { join(size); c.awaitBalance(n, size) }) // one after the other on a busy machine: each that comes gets its share
+	// on a busy machine nodes join one by one, and each join moves resources
+	c.measureStep("all start", n, n, func() { join(size); c.awaitBalance(n, size) })
 	t.Logf("memory: %d KiB of live heap for each node, of which it runs %d resources and knows %d", (liveHeap()-before)>>10/size, n/size, n)
 	tenth := max(1, size/5)
 	c.measureStep("one dies", 0, n/size, func() { takeMembers(1)[0].crash(); c.awaitBalance(n, size-1) })
@@ -103,8 +104,8 @@ func TestManyNodes(t *testing.T) {
 	c.measureStep(fmt.Sprintf("nothing, for %v", *rest), 0, 0, func() { s.sleep(*rest) })
 }
 
-// measureStep does something and tells what it took: how much was moved and started, of which so much was needed, and what it
-// cost.
+// measureStep calls do, and logs its duration, cost, hand-offs and claims. moves and starts are the necessary numbers
+// of hand-offs and claims. It fails the test if a term was lost, or if there were too many hand-offs or lost bids.
 func (c *nodeSet) measureStep(what string, moves, starts int, do func()) {
 	c.s.t.Helper()
 	c.resetStats()
@@ -132,7 +133,7 @@ func (c *nodeSet) measureStep(what string, moves, starts int, do func()) {
 	}
 }
 
-// liveHeap is what is reachable in this process, in bytes.
+// liveHeap collects garbage, and returns the bytes allocated on this process's heap.
 func liveHeap() int {
 	var m runtime.MemStats
 	runtime.GC()

@@ -19,8 +19,8 @@ import (
 	"github.com/drm-cluster/drm/test/ports"
 )
 
-// TestNodeAmongMany starts a real node in a cluster whose resources all are held elsewhere: how long it takes until the
-// node takes part, what it has in use then and had at most, and how it keeps up with changes.
+// TestNodeAmongMany starts a node process in a cluster whose resources are all held elsewhere. It measures the time to
+// join, the current and peak memory, and how quickly the node follows changes.
 func TestNodeAmongMany(t *testing.T) {
 	long.Only(t)
 	if err := dependOnSources("../.."); err != nil {
@@ -28,14 +28,14 @@ func TestNodeAmongMany(t *testing.T) {
 	}
 	const holders = 20
 	s := newStage(t)
-	n := max(*resources, 10_000) // with fewer, chance decides what one takes
+	n := max(*resources, 10_000) // with fewer, noise dominates the memory per resource
 	began := time.Now()
 	s.putResources("websocket", `{"url":"wss://127.0.0.1:1/feed/of/things"}`, n)
 	for i := range holders {
 		s.putFakeNode(cluster.TermID(i+1), "websocket", i*n/holders, (i+1)*n/holders)
 	}
 	t.Logf("%d resources and as many claims: put in %.1f s; %s", n, time.Since(began).Seconds(), s.describeEtcdSize())
-	t.Setenv("CGO_ENABLED", "0") // the program as it is shipped
+	t.Setenv("CGO_ENABLED", "0") // measure drm as it is released
 	t.Setenv("GOFLAGS", strings.ReplaceAll(os.Getenv("GOFLAGS"), "-race", ""))
 	program, err := fleet.Build(t.TempDir())
 	s.must(err)
@@ -52,25 +52,25 @@ func TestNodeAmongMany(t *testing.T) {
 	t.Logf("in use, right after listing: %v", peak)
 	node.awaitRevision(s, s.churn(n/20))
 	t.Logf("in use, after changes:       %v", node.readUsage(s))
-	s.sleep(*rest) // Go gives memory back little by little
+	s.sleep(*rest) // Go returns memory to the OS gradually
 	settled := node.readUsage(s)
 	t.Logf("in use, %v later:            %v", *rest, settled)
 	each := float64(settled.live-empty.live) / float64(n)
 	t.Logf("a resource held elsewhere: %.0f B of live heap, %.0f B of memory in use, %.0f B at most", each,
 		float64(settled.rss-empty.rss)/float64(n), float64(settled.peak-empty.rss)/float64(n))
-	const most = 800 // the cluster's view and the history keep about 500 of it; the process itself varies by a MB or two
+	const most = 800 // bytes; the view and the history need about 500, and the process varies by 1 or 2 MB
 	if each > most {
 		t.Errorf("a resource held elsewhere takes %.0f B; %d are the most", each, most)
 	}
 }
 
-// process is a node as a process.
+// process is a node in a separate process.
 type process struct {
 	*fleet.Node
-	debug string // where it serves profiles
+	debug string // address of its pprof listener
 }
 
-// startProcess starts a real node and returns when it takes part in the cluster.
+// startProcess starts a node process and waits until it has joined the cluster.
 func (s *stage) startProcess(program, id, prefix string) process {
 	s.t.Helper()
 	dir := s.t.TempDir()
@@ -83,10 +83,10 @@ func (s *stage) startProcess(program, id, prefix string) process {
 	return process{n, debug}
 }
 
-// memoryUsage is what a process has in use, in bytes.
+// memoryUsage is the memory of a process, in bytes.
 type memoryUsage struct {
-	rss, peak  int64 // of the kernel
-	heap, live int64 // of Go's heap, and what of it is left when all garbage is collected
+	rss, peak  int64 // resident memory: current and peak
+	heap, live int64 // Go heap: before and after a collection
 }
 
 func (u memoryUsage) String() string {
@@ -98,7 +98,7 @@ func (n process) readUsage(s *stage) memoryUsage {
 	u := memoryUsage{rss: procMemory(n.Worker.PID, "VmRSS"), peak: procMemory(n.Worker.PID, "VmHWM")}
 	before, err := n.Metrics(s.ctx)
 	s.must(err)
-	answer, err := http.Get("http://" + n.debug + "/debug/pprof/heap?gc=1") // collects first
+	answer, err := http.Get("http://" + n.debug + "/debug/pprof/heap?gc=1") // forces a collection
 	s.must(err)
 	_ = answer.Body.Close()
 	after, err := n.Metrics(s.ctx)
@@ -107,7 +107,7 @@ func (n process) readUsage(s *stage) memoryUsage {
 	return u
 }
 
-// churn removes n resources and puts them again, and returns etcd's revision then.
+// churn deletes and recreates n resources, and returns etcd's revision afterwards.
 func (s *stage) churn(n int) int64 {
 	s.t.Helper()
 	began := time.Now()
@@ -121,7 +121,7 @@ func (s *stage) churn(n int) int64 {
 	return status.Header.Revision
 }
 
-// awaitRevision returns once a node has seen everything up to a revision.
+// awaitRevision waits until the node's view has reached rev.
 func (n process) awaitRevision(s *stage, rev int64) {
 	s.t.Helper()
 	began := time.Now()
@@ -138,7 +138,7 @@ func (n process) awaitRevision(s *stage, rev int64) {
 	}
 }
 
-// describeEtcdSize tells what etcd has in use.
+// describeEtcdSize returns the database size and the memory of each member, for the log.
 func (s *stage) describeEtcdSize() string {
 	s.t.Helper()
 	text := "etcd:"

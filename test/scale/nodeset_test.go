@@ -17,8 +17,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// nodeSet is the nodes of a cluster, as loops in this process, and what they tell. Their runners do nothing: what is
-// measured is what it takes to have resources held.
+// nodeSet runs the nodes of a cluster in this process, and collects their events. Their runners only wait, so the
+// measurements show the cost of holding resources.
 type nodeSet struct {
 	s     *stage
 	group sync.WaitGroup
@@ -26,18 +26,18 @@ type nodeSet struct {
 	mu      sync.Mutex
 	changed *sync.Cond
 	stats   nodeStats
-	runs    map[cluster.Key]string // who runs what now
-	held    map[string]int         // how much each node runs
+	runs    map[cluster.Key]string // the node of each running resource
+	held    map[string]int         // running resources per node
 	ready   int                    // nodes that have registered
 }
 
-// nodeStats counts what nodes have told since it was last reset.
+// nodeStats counts the nodes' events since the last reset.
 type nodeStats struct {
-	firstGoneAt, lastStartAt time.Time // when the first of them saw a node go, and the last started something
+	firstGoneAt, lastStartAt time.Time // of the first NodeGone event, and the last Started event
 	started                  int
-	handOffs                 int // hand-offs
-	bidsWon, bidsLost        int // bids
-	leasesLost, termsLost    int // that were lost
+	handOffs                 int
+	bidsWon, bidsLost        int
+	leasesLost, termsLost    int
 	problems                 []string
 	renewals                 []time.Duration
 }
@@ -49,7 +49,7 @@ func newNodeSet(s *stage) *nodeSet {
 	return c
 }
 
-// member is one node of a crew.
+// member is one node of a nodeSet.
 type member struct {
 	*node.Node
 	id    string
@@ -79,8 +79,7 @@ func (c *nodeSet) start(id string) *member {
 	return m
 }
 
-// crash ends a node with nothing handed off: it gives its leases back at once, as the supervisor of a crashed worker
-// does.
+// crash closes a node without hand-offs. Its leases are revoked immediately, as a supervisor does for a crashed worker.
 func (m *member) crash() { go func() { _ = m.Close() }() }
 
 func (c *nodeSet) observeRequest(op string, took time.Duration, err error) {
@@ -129,21 +128,21 @@ func (c *nodeSet) observe(e cluster.Event) {
 	c.changed.Broadcast()
 }
 
-// recordProblem keeps the first troubles, for people to read.
+// recordProblem keeps the first ten problem events for the log.
 func (t *nodeStats) recordProblem(e cluster.Event) {
 	if len(t.problems) < 10 {
 		t.problems = append(t.problems, fmt.Sprintf("%s %s %s %v", e.Time.Format("05.000"), e.Type, e.Reason, e.Err))
 	}
 }
 
-// resetStats begins a new tally.
+// resetStats clears the statistics.
 func (c *nodeSet) resetStats() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.stats = nodeStats{}
 }
 
-// snapshot returns the tally as it is now.
+// snapshot returns a copy of the statistics, with the renewal times sorted.
 func (c *nodeSet) snapshot() nodeStats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,7 +151,7 @@ func (c *nodeSet) snapshot() nodeStats {
 	return t
 }
 
-// await returns once something holds that an event brings about. It is called with the crew locked.
+// await waits until holds returns true. It calls holds with c.mu held, after every event.
 func (c *nodeSet) await(what string, holds func() bool) {
 	c.s.t.Helper()
 	stop := context.AfterFunc(c.s.ctx, c.changed.Broadcast)
@@ -167,13 +166,13 @@ func (c *nodeSet) await(what string, holds func() bool) {
 	}
 }
 
-// awaitRunning waits until so many resources run on so many nodes.
+// awaitRunning waits until the given numbers of resources are running and nodes are registered.
 func (c *nodeSet) awaitRunning(resources, nodes int) {
 	c.s.t.Helper()
 	c.await("all to run", func() bool { return len(c.runs) == resources && c.ready == nodes })
 }
 
-// awaitBalance waits until no node runs more than one resource more than another.
+// awaitBalance is like awaitRunning, but also waits until the nodes' shares differ by at most one.
 func (c *nodeSet) awaitBalance(resources, nodes int) {
 	c.s.t.Helper()
 	c.await("an even spread", func() bool {
@@ -192,7 +191,7 @@ func percentile(sorted []time.Duration, share float64) time.Duration {
 	return sorted[min(int(share*float64(len(sorted))), len(sorted)-1)]
 }
 
-// idleKind is a kind that is held by waiting. It notices when something is held twice.
+// idleKind is a kind whose runner only waits. It fails the test if a resource runs twice.
 type idleKind struct {
 	c    *nodeSet
 	node string

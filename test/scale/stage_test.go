@@ -32,19 +32,19 @@ import (
 var (
 	resources = flag.Int("resources", long.ForRace(200, 2_000), "resources in the cluster")
 	nodes     = flag.Int("nodes", 0, "nodes in TestManyNodes, which is skipped without them")
-	ttl       = flag.Duration("ttl", 20*time.Second, "the nodes' TTL; the default is for machines that do other things as well")
+	ttl       = flag.Duration("ttl", 20*time.Second, "the nodes' TTL; the default allows for a busy machine")
 	rolled    = flag.Int("rolled", 1, "nodes that TestManyNodes restarts in turn")
-	rest      = flag.Duration("rest", time.Second, "how long is looked on while nothing happens")
+	rest      = flag.Duration("rest", time.Second, "how long to observe the idle cluster")
 	dead      = flag.Int("dead", long.ForRace(200, 2_000), "resources of the node that dies in TestDeathOfALargeNode")
-	revoked   = flag.Bool("revoked", false, "its leases are revoked, so that etcd deletes its claims before others take them")
+	revoked   = flag.Bool("revoked", false, "revoke the dead node's leases, so that etcd deletes its claims before others take them")
 	quota     = flag.Int("quota", 2<<30, "etcd's --quota-backend-bytes")
 )
 
 const (
 	prefix = "/drm/"
-	// waitTimeout bounds what is waited for: no promise, but the point where waiting is pointless.
+	// waitTimeout bounds a whole test. It is not a performance limit.
 	waitTimeout = 5 * time.Minute
-	// claimsPerLease is how many claims drm puts on a lease.
+	// claimsPerLease is the number of claims that drm puts on one lease.
 	claimsPerLease = 1000
 )
 
@@ -53,13 +53,13 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// stage is an etcd of three members, and what is done to it.
+// stage is a three-member etcd, with clients to set it up.
 type stage struct {
 	t      *testing.T
 	ctx    context.Context
 	etcd   *etcdtest.Cluster
 	client *clientv3.Client
-	store  *lease.Store // to do what a node or its supervisor does
+	store  *lease.Store // for acting as a node or a supervisor
 }
 
 func newStage(t *testing.T) *stage {
@@ -72,7 +72,7 @@ func newStage(t *testing.T) *stage {
 	return s
 }
 
-// openStore returns a connection to etcd as a node has it, closed when the test ends.
+// openStore returns a lease.Store like a node's. It is closed when the test ends.
 func (s *stage) openStore(cfg lease.Config) *lease.Store {
 	s.t.Helper()
 	cfg.Endpoints, cfg.Prefix = s.etcd.Endpoints(), prefix
@@ -89,12 +89,12 @@ func (s *stage) must(err error) {
 	}
 }
 
-// resourceKey is a resource with an id of a usual length.
+// resourceKey returns the key of resource i, with an ID of realistic length.
 func resourceKey(kind string, i int) cluster.Key {
 	return cluster.Key{Kind: kind, ID: fmt.Sprintf("customer-%09d", i)}
 }
 
-// applyOps makes n puts, as many in a request as etcd takes.
+// applyOps commits n operations, in concurrent transactions of the maximum size.
 func (s *stage) applyOps(n int, put func(i int) clientv3.Op) {
 	s.t.Helper()
 	const each = 128
@@ -129,7 +129,7 @@ func (s *stage) applyOps(n int, put func(i int) clientv3.Op) {
 	}
 }
 
-// putResources puts n resources of a kind.
+// putResources creates n resources of a kind.
 func (s *stage) putResources(kind, spec string, n int) {
 	s.t.Helper()
 	s.applyOps(n, func(i int) clientv3.Op {
@@ -137,16 +137,16 @@ func (s *stage) putResources(kind, spec string, n int) {
 	})
 }
 
-// fakeNode is a node that only etcd knows: its keys are there, as drm writes them, and nobody runs it.
+// fakeNode is a node that exists only as keys in etcd. No process runs it.
 type fakeNode struct {
-	cluster.Guarded // what its supervisor knows
+	cluster.Guarded // the state that its supervisor would have
 }
 
-// putFakeNode puts a node with the claims on resources from one number up to another. Its leases outlive the test.
+// putFakeNode writes a node with claims on the resources numbered from to to-1. Its leases outlive the test.
 func (s *stage) putFakeNode(term cluster.TermID, kind string, from, to int) fakeNode {
 	s.t.Helper()
 	id := fmt.Sprintf("stranger-%d", term)
-	last := (to - from + claimsPerLease - 1) / claimsPerLease // of its leases
+	last := (to - from + claimsPerLease - 1) / claimsPerLease // index of its last lease
 	for n := range 1 + last {
 		_, err := s.store.Grant(s.ctx, term.Lease(n), time.Hour)
 		s.must(err)
@@ -166,7 +166,7 @@ func (s *stage) putFakeNode(term cluster.TermID, kind string, from, to int) fake
 	return fakeNode{cluster.Guarded{Node: id, Term: term, Live: []cluster.Span{{Last: last}}}}
 }
 
-// crash ends its term as the supervisor of a crashed worker does.
+// crash ends the node's term, as a supervisor does for a crashed worker.
 func (g fakeNode) crash(s *stage) {
 	s.t.Helper()
 	if *revoked {
@@ -175,7 +175,7 @@ func (g fakeNode) crash(s *stage) {
 	s.must(cluster.EndTerm(s.ctx, s.store, g.Guarded, "killed", 0))
 }
 
-// sleep lets time pass in which nothing is waited for: what is measured is that nothing happens.
+// sleep waits for d. Use it only to observe an idle cluster or to poll.
 func (s *stage) sleep(d time.Duration) {
 	select {
 	case <-time.After(d):
@@ -184,8 +184,8 @@ func (s *stage) sleep(d time.Duration) {
 	}
 }
 
-// dependOnSources has the tests run again after any change to the module: "go test" remembers good results, and doesn't
-// know of the files that a compiler opened which a test has started.
+// dependOnSources walks the module, so that any change invalidates the cached result of "go test". That cache doesn't
+// track the files of a compiler that a test starts.
 func dependOnSources(root string) error {
 	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() && d.Name() == ".git" {
@@ -195,14 +195,14 @@ func dependOnSources(root string) error {
 	})
 }
 
-// load is how much processor time has been used, and what etcd's members have in use.
+// load is the CPU time of this process and of etcd's members, and the members' resident memory.
 type load struct {
 	own     time.Duration
 	members []time.Duration
 	rss     []int64 // bytes
 }
 
-// readLoad looks at all processes.
+// readLoad returns the current load.
 func (s *stage) readLoad() load {
 	var u syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
@@ -230,7 +230,7 @@ func (l load) String() string {
 	return text
 }
 
-// procMemory is a figure of /proc/PID/status in bytes, such as VmRSS, or VmHWM for the most it has been.
+// procMemory returns a field of /proc/PID/status in bytes, such as VmRSS, or VmHWM for the peak.
 func procMemory(pid int, name string) int64 {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -245,7 +245,7 @@ func procMemory(pid int, name string) int64 {
 	return 0
 }
 
-// traffic is what etcd's members have sent so far.
+// traffic is the total that etcd's members have sent.
 type traffic struct {
 	sent   float64 // bytes to clients
 	events float64 // events to watches

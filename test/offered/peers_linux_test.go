@@ -24,23 +24,23 @@ const (
 	feedAddress  = "127.0.0.1:38433"
 )
 
-// waitTimeout is how long a test waits for what must happen; it is no promise.
+// waitTimeout bounds each wait. It is not a performance limit.
 const waitTimeout = 2 * time.Minute
 
-// peers are the other sides of the stored resources, and what came there.
+// peers runs the servers to which the stored resources connect, and records their requests.
 type peers struct {
 	redis *redistest.Process
 
 	mu          sync.Mutex
 	changed     *sync.Cond
-	added       int                 // items and entries added since
-	got         map[string][]string // by path: the ids of events, items and entries
-	open        map[string]int      // websockets, by path
-	overlapPath string              // a path that was open twice at once
+	added       int                 // items and entries added by addItem
+	got         map[string][]string // IDs of the events, items and entries, by path
+	open        map[string]int      // open websockets, by path
+	overlapPath string              // a path that had two connections at the same time
 }
 
-// startPeers starts them at the addresses that they had. Whoever has one of these ports now is waited for: another run of
-// this test, or an outgoing connection that was given it.
+// startPeers starts the servers at their stored addresses. If a port is in use, by another run of this test or by an
+// outgoing connection, it waits.
 func startPeers(t *testing.T) *peers {
 	t.Helper()
 	o := &peers{got: map[string][]string{}, open: map[string]int{}}
@@ -49,7 +49,7 @@ func startPeers(t *testing.T) *peers {
 	serve(t, feedAddress, o.serveFeed)
 	var err error
 	for end := time.Now().Add(waitTimeout); ; {
-		listener := listen(t, redisAddress) // which redis-server would not wait for
+		listener := listen(t, redisAddress) // wait for the port, which redis-server would not do
 		_ = listener.Close()
 		o.redis, err = redistest.RunAt(redisAddress, t.TempDir())
 		if err == nil {
@@ -60,13 +60,13 @@ func startPeers(t *testing.T) *peers {
 		}
 	}
 	t.Cleanup(o.redis.Kill)
-	for n := 1; n <= 3; n++ { // as it was; the cursor is behind them
+	for n := 1; n <= 3; n++ { // the original entries; the stored cursor is past them
 		o.addStreamEntry(t, n)
 	}
 	return o
 }
 
-// addStreamEntry adds an entry to the stream that is followed.
+// addStreamEntry adds entry n to the Redis stream.
 func (o *peers) addStreamEntry(t *testing.T, n int) {
 	t.Helper()
 	if _, err := o.redis.Do("XADD", "ledger", fmt.Sprintf("%d-0", n), "id", n); err != nil {
@@ -98,7 +98,7 @@ func serve(t *testing.T, address string, handle http.HandlerFunc) {
 	t.Cleanup(func() { _ = server.Close(); <-done })
 }
 
-// addItem adds an item to what is polled, and an entry to the stream.
+// addItem adds an item to the polled list, and an entry to the stream.
 func (o *peers) addItem(t *testing.T) {
 	t.Helper()
 	o.mu.Lock()
@@ -108,7 +108,7 @@ func (o *peers) addItem(t *testing.T) {
 	o.addStreamEntry(t, 3+n)
 }
 
-// serveSite is the site that is polled and posted to.
+// serveSite serves the polled URLs, and receives the requests of webhooks and sinks.
 func (o *peers) serveSite(w http.ResponseWriter, r *http.Request) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -133,12 +133,12 @@ func (o *peers) serveSite(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// recordSinkRequest takes a message, or several at once.
+// recordSinkRequest records the message, or the batch of messages, in a sink's request.
 func (o *peers) recordSinkRequest(r *http.Request) {
 	var all []json.RawMessage
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
-		return // it comes again
+		return // the sink retries
 	}
 	if json.Unmarshal(body, &all) != nil {
 		all = []json.RawMessage{body}
@@ -154,7 +154,7 @@ func (o *peers) recordSinkRequest(r *http.Request) {
 	}
 }
 
-// serveFeed keeps a websocket open until the other side ends it.
+// serveFeed keeps a websocket open until the client closes it.
 func (o *peers) serveFeed(w http.ResponseWriter, r *http.Request) {
 	conn, err := (&websocket.Upgrader{}).Upgrade(w, r, nil)
 	if err != nil {
@@ -177,7 +177,8 @@ func (o *peers) serveFeed(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// waitFor waits for something to have come.
+// waitFor waits until come, which is called with o.mu held, returns true. On timeout it fails the test with the message
+// otherwise.
 func (o *peers) waitFor(t *testing.T, otherwise string, come func() bool) {
 	t.Helper()
 	late := false
@@ -197,7 +198,7 @@ func (o *peers) waitFor(t *testing.T, otherwise string, come func() bool) {
 	}
 }
 
-// hasReceived tells whether an event came to a path; it is for until.
+// hasReceived reports whether the event id has arrived at path. The caller must hold o.mu.
 func (o *peers) hasReceived(path, id string) bool { return slices.Contains(o.got[path], id) }
 
 func (o *peers) received(path string) []string {
