@@ -118,7 +118,7 @@ func (s *Server) Until(what string, reached func() bool) {
 		select {
 		case <-again.C:
 		case <-late:
-			s.t.Fatalf("%s: not reached within %s", what, startTimeout)
+			s.t.Fatalf("%s: it has not come to that within %s", what, startTimeout)
 		}
 	}
 }
