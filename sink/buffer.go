@@ -1,9 +1,12 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -305,4 +308,301 @@ func (b *Buffer[T]) dropOldest() bool {
 		}
 	}
 	return false
+}
+
+// deliver hands everything to the sink, in order, and ends when nothing is left or ctx ends.
+func (b *Buffer[T]) deliver(ctx context.Context) {
+	var made []Message
+	for batch := b.next(ctx, nil); len(batch) > 0; batch = b.next(ctx, batch) {
+		made = b.messages(slices.Grow(made[:0], len(batch)), batch)
+		if err := b.send(ctx, made); err != nil {
+			b.abandon(batch)
+			return
+		}
+		clear(made)
+		b.owner.Sent(b.seq)
+	}
+}
+
+// send hands messages to the sink. It is no error when the sink gives up on some of them: it has counted them.
+func (b *Buffer[T]) send(ctx context.Context, made []Message) error {
+	if len(made) == 0 {
+		return resources.Cause(ctx)
+	}
+	err := b.Sink.Send(ctx, made)
+	refused := (*RefusedError)(nil)
+	if err != nil && !errors.As(err, &refused) {
+		return err
+	}
+	if refused != nil {
+		for _, m := range *refused.lost {
+			b.reportLost(m.Seq, m.Seq)
+		}
+	}
+	b.judgeSink(len(made), refused)
+	return nil
+}
+
+// messages appends what the sink is to get of a batch, numbered.
+func (b *Buffer[T]) messages(made []Message, batch []element[T]) []Message {
+	origin := b.owner.Origin()
+	id := append(strconv.AppendInt(make([]byte, 0, 48), origin.Epoch, 10), '-')
+	var m Message // it escapes, so it is declared once
+	for i := range batch {
+		e := &batch[i]
+		m = origin
+		if e.gap != nil {
+			b.reportLost(b.seq+1, b.seq+e.gap.numbers)
+			b.seq += e.gap.numbers
+			if g := e.gap.told(); b.owner.Missed(g) {
+				tell(&m, g, b.seq)
+				made = append(made, m)
+			}
+			continue
+		}
+		m.Time = e.at
+		if b.owner.Fill(&m, &e.item) {
+			b.seq++
+			m.Seq = b.seq
+			if m.ID == "" {
+				m.ID = string(strconv.AppendUint(id, m.Seq, 10))
+			}
+			made = append(made, m)
+		}
+	}
+	return made
+}
+
+// Pass hands a gap (if not nil) and items to the sink, and returns when the sink has them or the run is over. It is for
+// resources that can read again what the sink has not taken, and so need no buffer: they use neither Push nor Note.
+func (b *Buffer[T]) Pass(ctx context.Context, g *resources.Gap, items []T) error {
+	batch := make([]element[T], 0, len(items)+1)
+	if g != nil {
+		batch = append(batch, element[T]{gap: &gap{Gap: *g, numbers: 1}})
+	}
+	now := time.Now()
+	for _, item := range items {
+		batch = append(batch, element[T]{item: item, at: now})
+	}
+	return b.send(ctx, b.messages(make([]Message, 0, len(batch)), batch))
+}
+
+// next frees the room of what was delivered, waits for batch.linger if the sink takes batches, and returns what is
+// there by then. An empty answer means that nothing is left.
+func (b *Buffer[T]) next(ctx context.Context, delivered []element[T]) []element[T] {
+	if waiting, enough := b.release(delivered); enough != nil {
+		b.Sink.Linger(ctx, waiting, enough)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.enough = nil
+	n := min(len(b.waiting), b.Sink.of.Batch.Max) // one batch at a time, so that the owner learns of each when the sink has it
+	batch := b.waiting[:n:n]
+	b.waiting = b.waiting[n:]
+	if n == 0 {
+		b.waiting, b.cut = nil, nil
+	}
+	return batch
+}
+
+// release frees the room of what was delivered. It returns how many items wait, and a channel that is closed when there
+// are enough for a batch, or little room is left; nil: don't wait for more.
+func (b *Buffer[T]) release(delivered []element[T]) (waiting int, enough <-chan struct{}) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i := range delivered {
+		if e := &delivered[i]; e.gap == nil {
+			b.held--
+			b.bytes -= int64(b.owner.Size(&e.item))
+		}
+	}
+	clear(delivered) // let go of the data
+	b.setFull(b.full && b.crowded())
+	b.wake()
+	if b.Sink.of.Batch.Linger > 0 && !b.crowded() && !b.closed {
+		b.enough = make(chan struct{})
+	}
+	return len(b.waiting), b.enough
+}
+
+// hurry ends the wait for a full batch.
+func (b *Buffer[T]) hurry() {
+	if b.enough != nil {
+		close(b.enough)
+		b.enough = nil
+	}
+}
+
+// wake lets every push that waits for room try again.
+func (b *Buffer[T]) wake() {
+	if b.room != nil {
+		close(b.room)
+		b.room = nil
+	}
+}
+
+// abandon drops a batch and everything after it: the claim is lost, or the time to deliver is over.
+func (b *Buffer[T]) abandon(batch []element[T]) {
+	since := batch[0].since()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.lost = &since
+	b.owner.Dropped(resources.DropStopped, int(b.held))
+	b.waiting, b.held, b.bytes, b.cut, b.closed = nil, 0, 0, nil, true
+	b.wake()
+}
+
+// gap stands in a Buffer for messages that are missing at that place.
+type gap struct {
+	resources.Gap // the reason is that of what was noted; empty: nothing was
+
+	dropped int    // messages, for want of room
+	numbers uint64 // that it stands for: of those, and one for each that was noted
+}
+
+// add merges the next gap into this one, when no message lies between them.
+func (g *gap) add(next *gap) {
+	g.To = next.To
+	g.Reason = cmp.Or(g.Reason, next.Reason)
+	g.dropped += next.dropped
+	g.numbers += next.numbers
+}
+
+// told is the gap as the receiver gets it.
+func (g *gap) told() resources.Gap {
+	t := g.Gap
+	if g.dropped > 0 {
+		t.Reason = fmt.Sprintf("the sink is too slow: %d dropped (buffer.on_full)", g.dropped)
+		if g.Reason != "" {
+			t.Reason = g.Reason + "; " + t.Reason
+		}
+	}
+	t.From, t.To = t.From.UTC(), t.To.UTC()
+	return t
+}
+
+// tell completes the message that tells a receiver of a gap.
+func tell(m *Message, g resources.Gap, seq uint64) {
+	m.ID = fmt.Sprintf("gap-%d-%d", m.Epoch, seq)
+	m.Type = fill("drm.{kind}.gap", *m)
+	m.Time = g.To
+	m.Seq = seq
+	m.Data, _ = resources.EncodeJSON(g) // two times and a text: never fails
+}
+
+// Show sets the state of the connection. Trouble with the sink or with expressions shows only while the connection is
+// fine.
+func (b *Buffer[T]) Show(c cluster.Condition) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.shows = c
+	b.report()
+}
+
+// ShowTrying shows that the connection is being made. why is the reason if that takes long; with nil, the last trouble
+// stays until the attempt ends.
+func (b *Buffer[T]) ShowTrying(state string, why error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.shows.State, b.shows.NextTry = state, time.Time{}
+	if why != nil {
+		b.shows.Err = why
+	}
+	b.report()
+}
+
+// uselessAfter is how long every message must have been dropped before people are told. It is usual that expressions
+// fail on some of them, which are of another sort.
+const uselessAfter = time.Minute
+
+// dropStreak tracks whether every message is dropped, from the first one on or for a while. Only the goroutine that
+// delivers uses it, except for shown, which the buffer's mutex protects.
+type dropStreak struct {
+	since *time.Time // since when every message was dropped; nil: the last one was not
+	shown error      // why; nil: people are not told
+}
+
+// ever is the since of a dropStreak before the first message, so that it shows at once if that is dropped.
+var ever time.Time
+
+// Judge is called with the result of the spec's expressions for each message, by one goroutine at a time. A message on
+// which they fail is dropped and counted. When they fail on every message, the resource's status says so until they
+// work again.
+func (b *Buffer[T]) Judge(err error) {
+	if err != nil {
+		b.owner.Dropped(resources.DropExpression, 1)
+		err = fmt.Errorf("all that comes in is dropped: %w", err)
+	}
+	b.noteDrop(&b.useless, err)
+}
+
+// noteDrop records why a message was dropped; nil: it was not.
+func (b *Buffer[T]) noteDrop(w *dropStreak, err error) {
+	switch {
+	case err == nil && w.since == nil:
+		return
+	case err == nil:
+		w.since = nil
+	case w.since == nil:
+		w.since = new(time.Now())
+		return
+	case time.Since(*w.since) < uselessAfter:
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if (err == nil) != (w.shown == nil) {
+		w.shown = err
+		b.report()
+	}
+}
+
+// refusedAgain is how often at the most a resource says that its sink refuses messages.
+const refusedAgain = 10 * time.Minute
+
+// judgeSink records how many messages of a batch the sink has refused, and why. They are lost, so the owner logs it now
+// and then. When the sink refuses every message, the resource's status says so.
+func (b *Buffer[T]) judgeSink(sent int, refused *RefusedError) {
+	if refused != nil && (b.complained == nil || time.Since(*b.complained) >= refusedAgain) {
+		b.complained = new(time.Now())
+		b.owner.Refused(refused)
+	}
+	if refused == nil || refused.Messages < sent {
+		b.noteDrop(&b.refused, nil)
+		return
+	}
+	b.noteDrop(&b.refused, fmt.Errorf("the sink refuses all that is sent: %w", refused.Err))
+}
+
+// tried records the result of an attempt to send.
+func (b *Buffer[T]) tried(err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if err != nil || b.failed != nil {
+		b.failed = err
+		b.report()
+	}
+}
+
+// setFull records whether there is too little room. The caller holds the lock, as does that of report.
+func (b *Buffer[T]) setFull(full bool) {
+	if b.full != full {
+		b.full = full
+		b.report()
+	}
+}
+
+func (b *Buffer[T]) report() {
+	c := b.shows
+	if c.State == resources.StateConnected {
+		switch {
+		case b.failed != nil:
+			c.State, c.Err = resources.StateSinkBlocked, b.failed
+		case b.full:
+			c.State, c.Err = resources.StateSinkBlocked, ErrFull
+		default:
+			c.Err = cmp.Or(c.Err, b.useless.shown, b.refused.shown)
+		}
+	}
+	b.owner.Report(c)
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -242,3 +243,145 @@ func TestAGapThatMayWait(t *testing.T) {
 		})
 	}
 }
+
+// Expressions that fail on all that comes are told of: from the first message on, or once none has got through for a
+// minute; and no more when one does. Those that fail on some are not.
+func TestUselessExpressionsAreTold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newValve(t, `{"type": "stdout"}`, BufferSpec{})
+		defer v.buffer.Close(nil)
+		fails := errors.New("cannot fetch price")
+		for i, step := range []struct {
+			after time.Duration
+			err   error
+			told  bool
+		}{
+			{0, fails, true},
+			{0, fails, true},
+			{0, nil, false},
+			{time.Hour, fails, false},
+			{59 * time.Second, fails, false},
+			{0, nil, false},
+			{59 * time.Second, fails, false},
+			{time.Minute, fails, true},
+			{time.Hour, nil, false},
+		} {
+			time.Sleep(step.after)
+			v.buffer.Judge(step.err)
+			if last := v.trouble[len(v.trouble)-1]; errors.Is(last, fails) != step.told {
+				t.Errorf("after message %d people are told of %v", i, last)
+			}
+		}
+		if len(v.trouble) != 5 || v.dropped[resources.DropExpression] != 6 {
+			t.Errorf("told %q, and dropped %v", v.trouble, v.dropped)
+		}
+	})
+}
+
+// A sink that refuses all that it is sent is told of, as are expressions that drop everything; one that refuses some is
+// not. Each is logged, but not again and again.
+func TestRefusalsAreTold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := &valve{dropped: map[string]int{}}
+		set := NewSet(Options{Publish: func(_ context.Context, all []events.Event) []events.Receipt {
+			receipts := make([]events.Receipt, len(all))
+			if string(all[0].Data) == `"bad"` {
+				receipts[0].Err = events.ErrInvalid
+			}
+			return receipts
+		}})
+		v.buffer.Open(set, readSpec(t, `{"type": "event", "topic": "t"}`), &BufferSpec{MaxMessages: 9}, cluster.Claim{Held: t.Context()}, v)
+		v.buffer.Show(cluster.Condition{State: resources.StateConnected})
+		for i, step := range []struct {
+			after      time.Duration
+			message    string
+			told       bool
+			complaints int
+		}{
+			{0, `"bad"`, true, 1},
+			{0, `"good"`, false, 1},
+			{0, `"bad"`, false, 1},
+			{time.Minute, `"bad"`, true, 1},
+			{refusedAgain, `"bad"`, true, 2},
+			{0, `"good"`, false, 2},
+		} {
+			time.Sleep(step.after)
+			if err := v.buffer.Push(t.Context(), step.message); err != nil {
+				t.Error(err)
+			}
+			synctest.Wait()
+			if errors.Is(v.last.Err, events.ErrInvalid) != step.told || v.complaints != step.complaints {
+				t.Errorf("after message %d people are told of %v, and %d are logged", i, v.last.Err, v.complaints)
+			}
+		}
+		v.buffer.Close(nil)
+	})
+}
+
+// What waits when a run ends, be it for more or for room, is delivered at once: nothing is missing up to the end.
+func TestWhatWaitsAtTheEndIsDelivered(t *testing.T) {
+	for _, room := range []int{2, 10} {
+		synctest.Test(t, func(t *testing.T) {
+			v := newValve(t, `{"type": "stdout", "batch": {"linger": "1m"}}`, BufferSpec{MaxMessages: room, MaxBytes: 100, OnFull: FullBlock})
+			run, end := context.WithTimeout(t.Context(), time.Second)
+			defer end()
+			for range 3 {
+				if err := v.buffer.Push(run, "x"); err != nil {
+					t.Error(err)
+				}
+			}
+			synctest.Wait()
+			close(v.open)
+			heard := time.Now()
+			v.buffer.Close(&heard)
+			if len(v.lines) != 3 || len(v.dropped) != 0 || !v.last.Complete.Equal(heard) || time.Since(heard) != 0 {
+				t.Errorf("%q came after %s, %v dropped; complete until %s, want %s", v.lines, time.Since(heard), v.dropped, v.last.Complete, heard)
+			}
+		})
+	}
+}
+
+// What the sink doesn't take in the time that there is when a run ends is missing from its oldest message on, which the
+// next run is told. One that has just taken nothing is given no time.
+func TestWhatIsDroppedAtTheEndIsTold(t *testing.T) {
+	for to, patience := range map[string]time.Duration{
+		`{"type": "stdout"}`: parting, // it hangs
+		`{"type": "event", "topic": "t", "retry": {"initial": "5m", "max": "5m", "jitter": "none"}}`: 0,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			v := newValve(t, to, BufferSpec{MaxMessages: 10, MaxBytes: 100, OnFull: FullBlock})
+			defer close(v.open)
+			oldest := time.Now()
+			for range 3 {
+				if err := v.buffer.Push(t.Context(), "x"); err != nil {
+					t.Error(err)
+				}
+				time.Sleep(time.Second)
+			}
+			heard := time.Now()
+			v.buffer.Close(&heard)
+			if took := time.Since(heard); took != patience || v.dropped[resources.DropStopped] != 3 || !v.last.Complete.Equal(oldest) {
+				t.Errorf("%s: closed after %s, %v dropped; complete until %s, want %s", to, took, v.dropped, v.last.Complete, oldest)
+			}
+		})
+	}
+}
+
+// Nothing is sent once the claim is no longer held.
+func TestNothingIsSentOnceTheClaimIsLost(t *testing.T) {
+	v := &valve{begun: make(chan struct{}), open: make(chan struct{}), dropped: map[string]int{}}
+	close(v.open)
+	v.buffer.Open(NewSet(Options{Stdout: v}), readSpec(t, `{"type": "stdout"}`), &BufferSpec{MaxMessages: 9}, cluster.Claim{Held: awoken{t.Context()}}, v)
+	if err := v.buffer.Push(t.Context(), ""); err != nil {
+		t.Error(err)
+	}
+	v.buffer.Close(nil)
+	if len(v.lines) != 0 || v.dropped[resources.DropStopped] != 1 {
+		t.Errorf("%q came, and %v dropped", v.lines, v.dropped)
+	}
+}
+
+// awoken is the context of a process that was stopped: it is over, and has told nobody yet.
+type awoken struct{ context.Context }
+
+func (awoken) Err() error { return cluster.ErrTrustEnded }

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -263,5 +265,178 @@ func expectOrder(t *testing.T, stream jetstream.Stream, first, n uint64) {
 	}
 	if !slices.IsSorted(order) {
 		t.Errorf("stored in the order %v", order)
+	}
+}
+
+// A stream that allows it takes none of the messages behind one that it refuses for now, be it the first trouble there
+// is.
+func TestJetStreamKeepsOrderFromTheFirstTrouble(t *testing.T) {
+	srv := natstest.Start(t)
+	js := srv.JetStream(t)
+	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{
+		Name: "FEED", Subjects: []string{"feed"}, MaxBytes: 100_000, Discard: jetstream.DiscardNew, AllowBatchPublish: true,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := js.Publish(t.Context(), "feed", make([]byte, 60_000)); err != nil {
+		t.Fatal(err)
+	}
+	var told []error
+	s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "retry": {"initial": "10ms"}}`), func(err error) {
+		if told = append(told, err); len(told) == 1 {
+			if err := stream.DeleteMsg(t.Context(), 1); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	defer s.Close()
+	messages := sample(5)
+	messages[2].Data = []byte(strings.Repeat("x", 50_000))
+	if err := s.Send(t.Context(), messages); err != nil {
+		t.Fatal(err)
+	}
+	expectOrder(t, stream, 2, 5)
+	if len(told) != 2 || !strings.Contains(fmt.Sprint(told[0]), "maximum bytes") {
+		t.Errorf("told %v", told)
+	}
+}
+
+// A server that doesn't know of chains takes the first message of one as any other, and says so. Then all are sent as
+// it is used to, and what follows is at once.
+func TestJetStreamOfAnOldServer(t *testing.T) {
+	srv := natstest.Start(t)
+	conn, err := nats.Connect(srv.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	stored := make(chan string, 100)
+	if _, err := conn.Subscribe("feed", func(m *nats.Msg) {
+		stored <- strings.TrimPrefix(m.Header.Get(nats.MsgIdHdr), "drm/websocket/feed/7-")
+		if err := m.Respond([]byte(`{"stream": "FEED", "seq": 1}`)); err != nil {
+			t.Error(err)
+		}
+	}); err != nil || conn.Flush() != nil {
+		t.Fatal(err)
+	}
+	s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "batch": {"max": 3}}`), ignore)
+	defer s.Close()
+	if err := s.Send(t.Context(), sample(6)); err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for range len(stored) { // each was answered by now
+		got = append(got, <-stored)
+	}
+	if fmt.Sprint(got) != "[1 1 2 3 4 5 6]" {
+		t.Errorf("stored were %v", got)
+	}
+}
+
+// A stream of JetStream has each message once and in order, however often it is sent, and all resources share a
+// connection.
+func TestJetStream(t *testing.T) {
+	t.Parallel()
+	srv := natstest.Start(t)
+	js := srv.JetStream(t)
+	for _, chained := range []bool{false, true} {
+		name := fmt.Sprint("FEED-", chained)
+		stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}, AllowBatchPublish: chained})
+		if err != nil {
+			t.Fatal(err)
+		}
+		before := srv.Connects(t)
+		set := local(Options{})
+		spec := readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "`+name+`.{kind}.{id}"}`)
+		var senders sync.WaitGroup
+		for i := range 5 {
+			s := set.Open(spec, func(err error) {
+				if err != nil {
+					t.Errorf("%s: %v", name, err)
+				}
+			})
+			defer s.Close()
+			messages := sample(300)
+			for j := range messages {
+				messages[j].Source = fmt.Sprint("drm/websocket/a.", i)
+			}
+			senders.Go(func() {
+				for _, part := range [][]Message{messages[:150], messages[50:], messages} {
+					send(t, s, part)
+				}
+			})
+		}
+		senders.Wait()
+		info, err := stream.Info(t.Context())
+		if err != nil || info.State.Msgs != 1500 || info.State.NumSubjects != 5 {
+			t.Fatalf("%+v (%v)", info, err)
+		}
+		last, err := stream.GetLastMsgForSubject(t.Context(), name+".websocket.a_3")
+		if err != nil || last.Header.Get("drm-fence") != "7" || !strings.Contains(string(last.Data), `"id":"7-300"`) {
+			t.Errorf("the last is %+v (%v)", last, err)
+		}
+		if n := srv.Connects(t) - before; n != 1 {
+			t.Errorf("%d connections", n)
+		}
+	}
+}
+
+// While no stream keeps the subject, or the server is away, the sink says so and sends when it is there. A message that
+// is larger than the server takes is given up.
+func TestJetStreamIsAway(t *testing.T) {
+	srv := natstest.Start(t)
+	js := srv.JetStream(t)
+	var once sync.Once
+	s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "2s", "retry": {"max": "200ms"}}`), func(err error) {
+		if err != nil && strings.Contains(err.Error(), "no stream keeps this subject") {
+			once.Do(func() { natstest.Stream(t, js, "FEED", "feed") })
+		}
+	})
+	defer s.Close()
+	if err := s.Send(t.Context(), sample(2)); err != nil {
+		t.Fatal(err)
+	}
+	srv.Stop()
+	done := make(chan error)
+	go func() { done <- s.Send(t.Context(), sample(4)[2:]) }()
+	srv.Start(t)
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	stream, err := js.Stream(t.Context(), "FEED")
+	if err != nil || stream.CachedInfo().State.Msgs != 4 {
+		t.Errorf("%+v (%v)", stream, err)
+	}
+	big := sample(2)
+	big[0].Data = make([]byte, 2<<20)
+	var refused *RefusedError
+	if err := s.Send(t.Context(), big); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "max_payload") {
+		t.Errorf("Send returned %v", err)
+	}
+}
+
+// Plain NATS hands messages to whoever listens, raw if asked to.
+func TestPlainNATS(t *testing.T) {
+	srv := natstest.Start(t)
+	conn, err := nats.Connect(srv.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	sub, err := conn.SubscribeSync("feed.*")
+	if err != nil || conn.Flush() != nil {
+		t.Fatal(err)
+	}
+	s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed.{id}", "jetstream": false, "format": "raw"}`), ignore)
+	defer s.Close()
+	if err := s.Send(t.Context(), sample(3)); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 3 {
+		m, err := sub.NextMsg(patience)
+		if err != nil || m.Subject != "feed.feed" || string(m.Data) != fmt.Sprint("m", i) {
+			t.Fatalf("message %d: %+v (%v)", i, m, err)
+		}
 	}
 }

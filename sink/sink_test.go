@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"runtime"
 	"strings"
@@ -15,9 +16,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/natsconn"
+	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/resources/redisconn"
 	"github.com/drm-cluster/drm/test/leaktest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/natstest"
 )
 
 // patience is how long a test waits for what should happen at once.
@@ -206,5 +212,76 @@ func TestStdoutRecovers(t *testing.T) {
 	}
 	if len(told) != 2 || told[0] == nil || told[1] != nil {
 		t.Errorf("told %v, want the trouble and its end", told)
+	}
+}
+
+func local(o Options) *Set {
+	guard := &resources.Guard{AllowLoopback: true}
+	o.NATS, o.Redis = natsconn.New(natsconn.Options{Guard: guard}), redisconn.NewDialer(guard)
+	return NewSet(o)
+}
+
+// late is over before anybody is told, as for a process that was paused.
+type late struct {
+	context.Context
+	over atomic.Bool
+	once bool // it is over when it was asked once
+}
+
+func (l *late) Err() error {
+	if l.over.Load() {
+		return context.Canceled
+	}
+	l.over.Store(l.once)
+	return l.Context.Err()
+}
+
+// Nothing is sent when the right to do so has ended while the sink waited for a connection, or asked whether there is
+// room.
+func TestEndsWhileWaiting(t *testing.T) {
+	srv := natstest.Start(t)
+	stream := natstest.Stream(t, srv.JetStream(t), "FEED", "feed")
+	set := local(Options{
+		Full: func(context.Context, string) error { return nil },
+		Publish: func(_ context.Context, es []events.Event) []events.Receipt {
+			t.Error("an event was published")
+			return make([]events.Receipt, len(es))
+		},
+	})
+	for _, spec := range []string{`{"type": "nats", "url": "` + srv.URL + `", "subject": "feed"}`, `{"type": "event", "topic": "feed"}`} {
+		s := set.Open(readSpec(t, spec), ignore)
+		if err := s.Send(&late{Context: t.Context(), once: true}, sample(1)); !errors.Is(err, context.Canceled) {
+			t.Errorf("%s: Send returned %v", spec, err)
+		}
+		s.Close()
+	}
+	if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs != 0 {
+		t.Errorf("the stream has %+v (%v)", info, err)
+	}
+}
+
+// Who is stopped while it sends is told how far that came, and what was refused before is counted: it is not sent
+// again.
+func TestEndedSendSaysHowFarItCame(t *testing.T) {
+	moved := errors.New("moved")
+	ctx, move := context.WithCancelCause(t.Context())
+	rec := receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {
+		switch n {
+		case 1:
+			w.WriteHeader(http.StatusBadRequest)
+		case 3:
+			move(moved)
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	})
+	clients := post.NewClients(&resources.Guard{AllowLoopback: true})
+	defer clients.Close()
+	dropped := 0
+	set := NewSet(Options{Stdout: io.Discard, Clients: clients, Meter: resources.Meter{Dropped: func(_, _ string, n int) { dropped += n }}})
+	s := set.Open(readSpec(t, `{"type": "http", "url": "`+rec.URL+`"}`), ignore)
+	defer s.Close()
+	var ended *EndedError
+	if err := s.Send(ctx, sample(5)); !errors.As(err, &ended) || !errors.Is(err, moved) || ended.Done != 2 || dropped != 1 {
+		t.Errorf("Send returned %#v and has counted %d as dropped", err, dropped)
 	}
 }

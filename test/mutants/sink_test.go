@@ -14,12 +14,12 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A panic in a callback is an error.", broken: "Receive may panic",
-		edits: []edit{{"sink/receive.go", `callback.Call("Receive", func() error { return f(ctx, m) })`, `errors.Join(f(ctx, m), callback.Call("", func() error { return nil }))`}},
+		edits: []edit{{"sink/stdout.go", `callback.Call("Receive", func() error { return f(ctx, m) })`, `errors.Join(f(ctx, m), callback.Call("", func() error { return nil }))`}},
 		test:  "TestReceiveThatPanicsOrRefuses", says: `panic: a bug`, in: "kinds",
 	},
 	{
 		rule: "A permanent error of Receive refuses the message.", broken: "the message comes again",
-		edits: []edit{{"sink/receive.go", "if cluster.IsPermanent(err) {", "if false {"}},
+		edits: []edit{{"sink/stdout.go", "if cluster.IsPermanent(err) {", "if false {"}},
 		test:  "TestReceiveThatPanicsOrRefuses", says: `poison poison`, in: "kinds",
 	},
 	{

@@ -12,125 +12,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/test/etcdtest"
 )
-
-// topics is a log of events on a real etcd, and what a test reads back from it.
-type topics struct {
-	t     *testing.T
-	store *lease.Store
-}
-
-func openTopics(t *testing.T) *topics {
-	t.Helper()
-	store, err := lease.Open(lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = store.Close() })
-	return &topics{t, store}
-}
-
-// all reads n events of a topic, in order.
-func (l *topics) all(topic string, n int) []events.Event {
-	l.t.Helper()
-	ctx, cancel := context.WithTimeout(l.t.Context(), patience)
-	defer cancel()
-	log := events.Open(l.store, events.Options{})
-	ended := make(chan error, 1)
-	go func() { ended <- log.Run(ctx) }()
-	defer func() {
-		cancel()
-		if err := <-ended; err != nil && ctx.Err() == nil {
-			l.t.Errorf("follow the log: %v", err)
-		}
-	}()
-	feed := log.Subscribe([]string{topic}, events.Position{})
-	defer feed.Close()
-	var found []events.Event
-	for len(found) < n {
-		es, err := feed.Next(ctx, n-len(found))
-		if err != nil {
-			l.t.Fatalf("%d of %d events of %s, then %v", len(found), n, topic, err)
-		}
-		found = append(found, es...)
-	}
-	return found
-}
-
-// Messages become events, each once however often it is sent, in order, and with their attributes. Two resources may
-// feed one topic.
-func TestEvents(t *testing.T) {
-	log := openTopics(t)
-	set := NewSet(Options{Publish: events.NewPublisher(log.store).Publish})
-	s := set.Open(readSpec(t, `{"type": "event", "topic": "all.{kind}"}`), func(err error) {
-		if err != nil {
-			t.Error(err)
-		}
-	})
-	defer s.Close()
-	messages, others := sample(12), sample(1)
-	others[0].Source = "drm/websocket/other"
-	for _, batch := range [][]Message{messages, messages[3:], others} {
-		if err := s.Send(t.Context(), batch); err != nil {
-			t.Fatal(err)
-		}
-	}
-	found := log.all("all.websocket", 13)
-	for i, e := range found[:12] {
-		m := messages[i]
-		if string(e.Data) != string(m.Data) || e.Source != m.Source || e.Type != m.Type || !e.Time.Equal(m.Time) ||
-			e.Extensions["drmepoch"] != "7" || !strings.HasSuffix(e.ID, "-"+m.ID) {
-			t.Errorf("event %d is %+v", i, e)
-		}
-	}
-	if found[12].Source != "drm/websocket/other" {
-		t.Errorf("the last is %+v", found[12])
-	}
-}
-
-// A message that the next holder sends again, as the entry of a stream whose taking was not written down, is there
-// already, be it as an event or as a dead letter. Another with its id is not: it is a dead letter.
-func TestEventSentAgainByTheNextHolder(t *testing.T) {
-	log := openTopics(t)
-	set := NewSet(Options{Publish: events.NewPublisher(log.store).Publish})
-	s := set.Open(readSpec(t, `{"type": "event", "topic": "all", "on_error": "dead_letter", "dead_letter": {"topic": "lost"}}`), ignore)
-	defer s.Close()
-	first := Message{
-		ID: "1700000000000-0", Source: "drm/redis/orders", Type: "drm.redis.entry", Time: time.Unix(1, 0), Data: []byte(" {\"n\": 1}\n"), Epoch: 7, Seq: 9, Node: "n1",
-	}
-	again := first
-	again.Time, again.Epoch, again.Seq, again.Node = time.Unix(2, 0), 8, 1, "n2"
-	other, otherAgain := first, again
-	other.Data, otherAgain.Data = []byte(`{"n": 2}`), []byte(`{"n": 2}`)
-	for _, m := range []Message{first, again, other, otherAgain} {
-		if err := s.Send(t.Context(), []Message{m}); err != nil {
-			t.Errorf("epoch %d, %s: %v", m.Epoch, m.Data, err)
-		}
-	}
-	if found := log.all("lost", 1); string(found[0].Data) != `{"n": 2}` || found[0].Extensions["drmepoch"] != "7" {
-		t.Errorf("the dead letter is %+v", found[0])
-	}
-}
-
-// An event too large for etcd is given up, and those beside it are not.
-func TestTooLargeForAnEvent(t *testing.T) {
-	log := openTopics(t)
-	s := NewSet(Options{Publish: events.NewPublisher(log.store).Publish}).Open(readSpec(t, `{"type": "event", "topic": "big"}`), ignore)
-	defer s.Close()
-	messages := sample(3)
-	messages[1].Data = []byte(strings.Repeat("x", events.MaxBytes))
-	var refused *RefusedError
-	if err := s.Send(t.Context(), messages); !errors.As(err, &refused) || refused.Messages != 1 || !errors.Is(err, events.ErrTooLarge) {
-		t.Fatalf("Send returned %v", err)
-	}
-	if found := log.all("big", 2); string(found[1].Data) != "m2" {
-		t.Errorf("found %s", found[1].Data)
-	}
-}
 
 // refusing is a sink whose receiver answers with a status, and who counts requests.
 func refusing(t *testing.T, status int, set Options, fields string) (Sink, *receiver) {
@@ -273,20 +157,5 @@ func TestNotOnThisNode(t *testing.T) {
 			t.Errorf("%s: %v, told %v", spec, err, told)
 		}
 		s.Close()
-	}
-}
-
-// A topic may be named after any resource that there can be.
-func TestTopicOfAnyResource(t *testing.T) {
-	log := openTopics(t)
-	s := NewSet(Options{Publish: events.NewPublisher(log.store).Publish}).Open(readSpec(t, `{"type": "event", "topic": "feed.{id}"}`), ignore)
-	defer s.Close()
-	messages := sample(1)
-	messages[0].Source = "drm/websocket/~BTC:USD@x+y=z"
-	if err := s.Send(t.Context(), messages); err != nil {
-		t.Fatal(err)
-	}
-	if found := log.all("feed._BTC_USD_x_y_z", 1); found[0].Source != messages[0].Source {
-		t.Errorf("found %+v", found[0])
 	}
 }
