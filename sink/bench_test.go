@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// BenchmarkHTTP is what a message of 256 bytes costs on its way to an http sink, 100 in a request. The receiver does
-// next to nothing.
+// BenchmarkHTTP measures the cost of sending a 256-byte message to an http sink, in batches of 100. The receiver does
+// almost nothing.
 func BenchmarkHTTP(b *testing.B) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -41,7 +41,7 @@ func BenchmarkHTTP(b *testing.B) {
 		b.Fatal(err)
 	}
 	s := NewSet(Options{Clients: clients}).Open(spec, ignore)
-	messages := sample(100)
+	messages := sampleMessages(100)
 	for i := range messages {
 		messages[i].Data = append(append([]byte(`{"pad":"`), bytes.Repeat([]byte("x"), 246)...), `"}`...)
 	}

@@ -22,117 +22,121 @@ type BufferSpec struct {
 	OnFull      string         `json:"on_full" oneof:"block drop_oldest drop_newest disconnect"`
 }
 
-// What to do with a message when the buffer is full.
+// Values of BufferSpec.OnFull, the policy for a message that arrives while the buffer is full.
 const (
-	FullBlock      = "block"       // wait until there is room: whoever pushes reads no more
-	FullDropOldest = "drop_oldest" // make room
-	FullDropNewest = "drop_newest" // leave it out
-	FullDisconnect = "disconnect"  // leave it out; whoever has pushed it hangs up and connects again later
+	FullBlock      = "block"       // Push blocks until there is room, so its caller stops reading
+	FullDropOldest = "drop_oldest" // drop the oldest queued message
+	FullDropNewest = "drop_newest" // drop the new message
+	FullDisconnect = "disconnect"  // drop the new message; the caller disconnects and reconnects later
 )
 
-// Owner is a resource as its Buffer sees it. None of its methods may push, and none may block while the Buffer is
-// locked.
+// Owner is the interface through which a Buffer calls back into its resource. No method may call Push, and a method
+// that is called with the Buffer locked must not block.
 type Owner[T any] interface {
-	Size(*T) int                       // bytes that an item takes while it waits
-	Origin() Message                   // Source, Epoch and Node, the same for all
-	Fill(*Message, *T) bool            // completes the message; false: the sink doesn't get it
-	Missed(resources.Gap) bool         // is told of a gap; false: the sink is not told of it
-	Dropped(reason string, number int) // counts, and does nothing else: the Buffer may be locked
-	Refused(*RefusedError)             // logs what the sink refuses; called now and then
-	Report(cluster.Condition)          // tells people how the resource is, and does nothing else: the Buffer is locked
-	Sent(seq uint64)                   // all messages up to this one are delivered or given up
+	Size(*T) int                       // returns the bytes that a queued item occupies
+	Origin() Message                   // returns the Source, Epoch and Node common to all messages
+	Fill(*Message, *T) bool            // completes the message from the item; false skips the item
+	Missed(resources.Gap) bool         // is notified of a gap; false hides the gap from the sink
+	Dropped(reason string, number int) // must only count: the Buffer may be locked
+	Refused(*RefusedError)             // logs messages that the sink refused; calls are rate limited
+	Report(cluster.Condition)          // must only publish the resource's condition: the Buffer is locked
+	Sent(seq uint64)                   // is notified that all messages up to seq are delivered or abandoned
 }
 
 // lossTracker is implemented by an Owner that acknowledges messages.
 type lossTracker interface {
-	// Lost receives the numbers of messages that the buffer dropped or the sink gave up, before Sent passes them.
+	// Lost receives the sequence numbers of messages that the buffer dropped or the sink abandoned. It is called before
+	// Sent covers those numbers.
 	Lost(first, last uint64)
 }
 
+// reportLost passes a range of lost sequence numbers to the owner, if the owner is a lossTracker.
 func (b *Buffer[T]) reportLost(first, last uint64) {
 	if tracker, ok := b.owner.(lossTracker); ok {
 		tracker.Lost(first, last)
 	}
 }
 
-// Buffer lies between a connection and the sink of one resource, so that the connection is read on while the sink is
-// slow. It outlives connections. Messages count as held until the sink has them. The goroutine that delivers lives only
-// while there is something to deliver, since most resources are idle.
+// Buffer queues messages between a connection and the sink of one resource, so that reading continues while the sink is
+// slow. A Buffer outlives reconnects. A message counts against the limits until the sink has accepted it. The delivery
+// goroutine runs only while the queue is not empty, because most resources are idle.
 //
-// When the run ends, what waits is delivered at once, while the claim is held and for half a second at most. The next
-// run is told since when messages are missing that were not delivered by then.
+// When the run ends, Close flushes the queue while the claim is still held, for at most half a second. If messages
+// remain undelivered, the next run learns the time at which they begin.
 //
-// Messages are numbered as they are delivered. Dropped messages and gaps have numbers too, so a receiver sees that
-// something is missing; the message of the gap says from when to when.
+// Messages get their sequence numbers on delivery. Dropped messages and gaps consume numbers too, so a receiver can
+// detect a loss. The gap message gives the time range of the loss.
 type Buffer[T any] struct {
-	Sink  Sink // where it all goes, from Open to Close
-	spec  *BufferSpec
-	owner Owner[T]
-	right context.Context // ends with the claim, and with it the right to send
-	seq   uint64          // of the last message; only the goroutine that delivers uses it
+	Sink    Sink // the destination; valid from Open to Close
+	spec    *BufferSpec
+	owner   Owner[T]
+	sendCtx context.Context // ends with the claim; nothing may be sent afterwards
+	seq     uint64          // last sequence number; used only by the delivery goroutine
 
-	useless    dropStreak // what expressions drop
-	refused    dropStreak // what the sink refuses; only the goroutine that delivers uses it, and
-	complained *time.Time // when the owner last logged that; nil: never
+	exprDrops       dropStreak // messages dropped by failing expressions
+	sinkDrops       dropStreak // messages refused by the sink; used only by the delivery goroutine
+	refusalLoggedAt *time.Time // last call of Owner.Refused, or nil; used only by the delivery goroutine
 
-	mu      sync.Mutex
-	waiting []element[T]
-	bytes   int64 // of the messages that are held
-	held    int32 // messages, waiting or taken: gaps don't count
-	closed  bool
-	full    bool              // a message had no room, and since then more than half has been in use
-	room    chan struct{}     // closed when there is room again; nil: nobody waits
-	enough  chan struct{}     // closed when there is enough for a batch; nil: nobody waits
-	cut     func()            // interrupts the delivering goroutine; nil: there is none
-	lost    *time.Time        // since when messages are missing that the end of the run has dropped; nil: none are
-	failed  error             // why the last attempt to send failed; nil: it did not
-	waited  *time.Time        // when a push last had to wait for room; nil: none had to
-	shows   cluster.Condition // of the connection
-	joined  sync.WaitGroup
+	mu             sync.Mutex
+	queue          []element[T]
+	heldBytes      int64 // total size of the messages in heldCount
+	heldCount      int32 // messages queued or being sent, excluding gaps
+	closed         bool
+	full           bool              // a message did not fit, and usage has stayed above half since
+	roomFreed      chan struct{}     // closed when room is freed; nil if no Push is blocked
+	batchReady     chan struct{}     // closed to end the linger; nil if delivery is not lingering
+	cancelDelivery func()            // cancels the delivery goroutine; nil if none is running
+	lostSince      *time.Time        // start of the messages dropped at the end of the run, or nil
+	sendErr        error             // error of the last send attempt, or nil
+	blockedAt      *time.Time        // when a Push last waited for room, or nil
+	connCondition  cluster.Condition // condition of the connection, as set by Show
+	deliveryWG     sync.WaitGroup
 }
 
-// element is an item, or a gap in the place of some.
+// element is an entry of the queue: an item, or a gap that stands for missing items.
 type element[T any] struct {
 	item T
 	at   time.Time
 	gap  *gap
 }
 
-// since is when the element came in, or, for a gap, when the first missing message did; the zero time if nobody knows.
-func (e *element[T]) since() time.Time {
+// startTime returns the arrival time of the item or, for a gap, of the first missing message. It returns the zero time
+// if that is unknown.
+func (e *element[T]) startTime() time.Time {
 	if e.gap != nil {
 		return e.gap.From
 	}
 	return e.at
 }
 
-// parting is how long the sink may take, at most, for what waits when the run ends. The next holder can't start before,
-// and a runner has a second to stop.
-const parting = 500 * time.Millisecond
+// closeFlushTimeout limits how long Close waits for the sink to accept the queued messages. The next holder cannot
+// start until then, and a runner has one second to stop.
+const closeFlushTimeout = 500 * time.Millisecond
 
-// ErrFull tells that a message was left out for want of room.
+// ErrFull is returned by Push when it drops the new message because the buffer is full.
 var ErrFull = errors.New("the sink is too slow: the buffer is full (buffer.on_full)")
 
 var errClosed = errors.New("the run is over")
 
-// Open opens the sink that a spec describes, and must be called first. The trouble that an earlier run had is shown
-// until the first attempt to send.
+// Open opens the sink described by to. It must be called before any other method. An error inherited from the previous
+// run stays in the condition until the first send attempt.
 func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner Owner[T]) {
-	b.spec, b.owner, b.right = spec, owner, c.Held
-	b.useless.since, b.refused.since = &ever, &ever
+	b.spec, b.owner, b.sendCtx = spec, owner, c.Held
+	b.exprDrops.since, b.sinkDrops.since = &streakOrigin, &streakOrigin
 	if c.Past != nil && c.Past.Attempts > 0 {
-		b.shows.Err, b.shows.Attempts = c.Past.Err, c.Past.Attempts
+		b.connCondition.Err, b.connCondition.Attempts = c.Past.Err, c.Past.Attempts
 	}
-	b.Sink = set.Open(to, b.tried)
+	b.Sink = set.Open(to, b.recordAttempt)
 }
 
-// Push adds an item. When there is no room it does what buffer.on_full says, which may be to wait. Once ctx, that of
-// the run, has ended, the item is kept although there is no room, since hardly any will follow. An error says why the
-// item was not kept: ErrFull, or that the Buffer is closed.
+// Push queues an item. If the buffer is full, Push applies buffer.on_full, and may block. Once ctx, the run's context,
+// has ended, the item is queued even beyond the limits, because few more can follow.
+//
+// Push returns an error if the item was not queued: ErrFull, or an error that the Buffer is closed.
 func (b *Buffer[T]) Push(ctx context.Context, item T) error {
 	e := element[T]{item: item, at: time.Now()}
 	for {
-		room, err := b.offer(ctx, &e)
+		room, err := b.tryPush(ctx, &e)
 		if room == nil {
 			return err
 		}
@@ -141,92 +145,95 @@ func (b *Buffer[T]) Push(ctx context.Context, item T) error {
 		case <-ctx.Done():
 		}
 		b.mu.Lock()
-		b.waited = new(time.Now())
+		b.blockedAt = new(time.Now())
 		b.mu.Unlock()
 	}
 }
 
-// Note adds a gap. There is always room for one, because gaps between the same two messages become one.
+// Note queues a gap. A gap always fits, because adjacent gaps are merged.
 func (b *Buffer[T]) Note(g resources.Gap) { b.NoteWithin(g, 0) }
 
-// NoteWithin does as Note, for a node that has more urgent work: the gap waits for so long, unless a message follows
-// it or the Buffer is closed before.
+// NoteWithin is like Note, but delays delivery of the gap by up to wait, for a node that has more urgent work. The gap
+// is delivered earlier if a message follows it or the Buffer is closed.
 func (b *Buffer[T]) NoteWithin(g resources.Gap, wait time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed {
 		return
 	}
-	b.miss(&gap{Gap: g, numbers: 1})
+	b.enqueueGap(&gap{Gap: g, seqCount: 1})
 	if wait == 0 {
-		b.start()
+		b.startDelivery()
 		return
 	}
 	time.AfterFunc(wait, func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.start()
+		b.startDelivery()
 	})
 }
 
-// Waited returns when a push last had to wait for room; zero: none ever had to.
+// Waited returns the last time that Push had to wait for room, or the zero time if it never had to.
 func (b *Buffer[T]) Waited() time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.waited == nil {
+	if b.blockedAt == nil {
 		return time.Time{}
 	}
-	return *b.waited
+	return *b.blockedAt
 }
 
-// Close delivers what waits and closes the sink. What is pushed later is dropped and counted as "stopped". heard is the
-// time up to which everything that the server sent has been pushed; the zero time if nobody knows. The next run begins
-// its gap there, or earlier if something was dropped here. nil: the next run finds out by itself what is missing.
-func (b *Buffer[T]) Close(heard *time.Time) {
+// Close flushes the queue and closes the sink. Items pushed afterwards are dropped and counted as "stopped".
+//
+// completeUntil is the time up to which everything that the server sent has been pushed, or the zero time if that is
+// unknown. The next run starts its gap at that time, or earlier if this Buffer dropped messages on closing. Pass nil if
+// the next run detects missing messages by itself.
+func (b *Buffer[T]) Close(completeUntil *time.Time) {
 	b.mu.Lock()
-	b.start()
+	b.startDelivery()
 	b.closed = true
-	b.hurry()
-	if b.cut != nil {
-		patience := parting
-		if b.failed != nil {
-			patience = 0 // the sink has just refused or not answered, and the next holder waits
+	b.endLinger()
+	if b.cancelDelivery != nil {
+		timeout := closeFlushTimeout
+		if b.sendErr != nil {
+			timeout = 0 // the last attempt failed, so do not keep the next holder waiting
 		}
-		defer time.AfterFunc(patience, b.cut).Stop()
+		defer time.AfterFunc(timeout, b.cancelDelivery).Stop()
 	}
 	b.mu.Unlock()
-	b.joined.Wait()
+	b.deliveryWG.Wait()
 	b.Sink.Close()
-	if heard == nil {
+	if completeUntil == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.lost != nil && b.lost.Before(*heard) {
-		heard = b.lost
+	if b.lostSince != nil && b.lostSince.Before(*completeUntil) {
+		completeUntil = b.lostSince
 	}
-	b.shows.Complete = heard
-	b.report()
+	b.connCondition.Complete = completeUntil
+	b.reportCondition()
 }
 
-// offer adds an item, or drops one, or returns what to wait for.
-func (b *Buffer[T]) offer(ctx context.Context, e *element[T]) (room chan struct{}, err error) {
+// tryPush queues e or drops a message according to buffer.on_full. If the caller must block instead, tryPush returns a
+// channel that is closed when room is freed.
+func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struct{}, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.waiting = slices.Grow(b.waiting, 1)
-	spare := append(b.waiting, *e) //nolint:gocritic // Size makes its argument escape, and this slot is on the heap already
-	size := int64(b.owner.Size(&spare[len(b.waiting)].item))
-	for !b.closed && !b.fits(size) && ctx.Err() == nil {
+	b.queue = slices.Grow(b.queue, 1)
+	spare := append(b.queue, *e) //nolint:gocritic // Size makes its argument escape, and this slot is on the heap already
+	size := int64(b.owner.Size(&spare[len(b.queue)].item))
+	for !b.closed && !b.hasRoom(size) && ctx.Err() == nil {
 		b.setFull(true)
 		switch {
 		case b.spec.OnFull == FullBlock:
-			if b.room == nil {
-				b.room = make(chan struct{})
+			if b.roomFreed == nil {
+				b.roomFreed = make(chan struct{})
 			}
-			return b.room, nil
+			return b.roomFreed, nil
 		case b.spec.OnFull == FullDropOldest && b.dropOldest():
 		default:
-			b.miss(b.drop(e))
+			b.enqueueGap(b.dropItem(e))
 			return nil, ErrFull
 		}
 	}
@@ -234,102 +241,107 @@ func (b *Buffer[T]) offer(ctx context.Context, e *element[T]) (room chan struct{
 		b.owner.Dropped(resources.DropStopped, 1)
 		return nil, errClosed
 	}
-	b.held++
-	b.bytes += size
-	b.add(*e)
-	b.start()
+	b.heldCount++
+	b.heldBytes += size
+	b.enqueue(*e)
+	b.startDelivery()
 	return nil, nil
 }
 
-// fits tells whether there is room. An empty buffer takes anything: what is too long for it would wait for ever.
-func (b *Buffer[T]) fits(size int64) bool {
-	return b.held == 0 || int(b.held) < b.spec.MaxMessages && b.bytes+size <= int64(b.spec.MaxBytes)
+// hasRoom reports whether a message of the given size fits. An empty buffer accepts any size, because an oversized
+// message would otherwise block forever.
+func (b *Buffer[T]) hasRoom(size int64) bool {
+	return b.heldCount == 0 || int(b.heldCount) < b.spec.MaxMessages && b.heldBytes+size <= int64(b.spec.MaxBytes)
 }
 
-// crowded tells whether more than half of the buffer is full.
-func (b *Buffer[T]) crowded() bool {
-	return 2*int(b.held) > b.spec.MaxMessages || 2*b.bytes > int64(b.spec.MaxBytes)
+// isOverHalfFull reports whether more than half of the message or byte limit is in use.
+func (b *Buffer[T]) isOverHalfFull() bool {
+	return 2*int(b.heldCount) > b.spec.MaxMessages || 2*b.heldBytes > int64(b.spec.MaxBytes)
 }
 
-func (b *Buffer[T]) add(e element[T]) {
-	if b.waiting = append(b.waiting, e); len(b.waiting) >= b.Sink.of.Batch.Max || b.crowded() {
-		b.hurry()
+// enqueue appends e to the queue, and ends the linger if a batch is complete or the buffer is over half full.
+func (b *Buffer[T]) enqueue(e element[T]) {
+	b.queue = append(b.queue, e)
+	if len(b.queue) >= b.Sink.spec.Batch.Max || b.isOverHalfFull() {
+		b.endLinger()
 	}
 }
 
-// start sees to it that what waits is being delivered.
-func (b *Buffer[T]) start() {
-	if b.cut == nil && len(b.waiting) > 0 && !b.closed {
-		ctx, cut := resources.WithCancel(b.right)
-		b.cut = cut
-		b.joined.Go(func() {
-			defer cut()
+// startDelivery starts the delivery goroutine if the queue is not empty and none is running. The caller holds b.mu.
+func (b *Buffer[T]) startDelivery() {
+	if b.cancelDelivery == nil && len(b.queue) > 0 && !b.closed {
+		ctx, cancel := resources.WithCancel(b.sendCtx)
+		b.cancelDelivery = cancel
+		b.deliveryWG.Go(func() {
+			defer cancel()
 			footprint.GrowStack()
 			b.deliver(ctx)
 		})
 	}
 }
 
-// miss adds a gap, or extends the one before it if no message lies between them.
-func (b *Buffer[T]) miss(g *gap) {
-	if last := len(b.waiting) - 1; last >= 0 && b.waiting[last].gap != nil {
-		b.waiting[last].gap.add(g)
+// enqueueGap queues g, or merges it into the last element if that is a gap.
+func (b *Buffer[T]) enqueueGap(g *gap) {
+	if last := len(b.queue) - 1; last >= 0 && b.queue[last].gap != nil {
+		b.queue[last].gap.merge(g)
 		return
 	}
-	b.add(element[T]{gap: g})
+	b.enqueue(element[T]{gap: g})
 }
 
-// drop counts an item for which there is no room, and returns the gap that it leaves.
-func (b *Buffer[T]) drop(e *element[T]) *gap {
+// dropItem counts e as dropped because the buffer is full, and returns the gap that replaces it.
+func (b *Buffer[T]) dropItem(e *element[T]) *gap {
 	b.owner.Dropped(resources.DropBufferFull, 1)
-	return &gap{Gap: resources.Gap{From: e.at, To: e.at}, dropped: 1, numbers: 1}
+	return &gap{Gap: resources.Gap{From: e.at, To: e.at}, dropped: 1, seqCount: 1}
 }
 
-// dropOldest replaces the first item, and all gaps around it, by one gap. It returns false if no item waits.
+// dropOldest replaces the oldest queued item and the gaps before it with a single gap. It returns false if no item is
+// queued.
 func (b *Buffer[T]) dropOldest() bool {
-	var before *gap
-	for i := range b.waiting {
-		e := &b.waiting[i]
+	var merged *gap
+	for i := range b.queue {
+		e := &b.queue[i]
 		g, found := e.gap, e.gap == nil
 		if found {
-			g = b.drop(e)
-			b.held--
-			b.bytes -= int64(b.owner.Size(&e.item))
+			g = b.dropItem(e)
+			b.heldCount--
+			b.heldBytes -= int64(b.owner.Size(&e.item))
 		}
-		if before != nil {
-			before.add(g)
-			g = before
+		if merged != nil {
+			merged.merge(g)
+			g = merged
 		}
-		if before = g; found {
-			clear(b.waiting[:i+1]) // let go of the data
-			b.waiting[i].gap = g
-			b.waiting = b.waiting[i:]
+		if merged = g; found {
+			clear(b.queue[:i+1]) // release the data to the garbage collector
+			b.queue[i].gap = g
+			b.queue = b.queue[i:]
 			return true
 		}
 	}
 	return false
 }
 
-// deliver hands everything to the sink, in order, and ends when nothing is left or ctx ends.
+// deliver sends the queue to the sink, in order, until the queue is empty or ctx ends.
 func (b *Buffer[T]) deliver(ctx context.Context) {
-	var made []Message
-	for batch := b.next(ctx, nil); len(batch) > 0; batch = b.next(ctx, batch) {
-		made = b.messages(slices.Grow(made[:0], len(batch)), batch)
-		if err := b.send(ctx, made); err != nil {
-			b.abandon(batch)
+	var messages []Message
+	for batch := b.nextBatch(ctx, nil); len(batch) > 0; batch = b.nextBatch(ctx, batch) {
+		messages = b.appendMessages(slices.Grow(messages[:0], len(batch)), batch)
+		if err := b.send(ctx, messages); err != nil {
+			b.dropRemaining(batch)
 			return
 		}
-		clear(made)
+		clear(messages)
 		b.owner.Sent(b.seq)
 	}
 }
 
-// send hands messages to the sink. It is no error when the sink gives up on some of them: it has counted them.
-func (b *Buffer[T]) send(ctx context.Context, made []Message) error {
-	if len(made) == 0 {
+// send passes messages to the sink. Messages that the sink abandons are not an error, because the sink has counted
+// them.
+func (b *Buffer[T]) send(ctx context.Context, messages []Message) error {
+	if len(messages) == 0 {
 		return resources.Cause(ctx)
 	}
-	err := b.Sink.Send(ctx, made)
+	err := b.Sink.Send(ctx, messages)
 	refused := (*RefusedError)(nil)
 	if err != nil && !errors.As(err, &refused) {
 		return err
@@ -339,24 +351,24 @@ func (b *Buffer[T]) send(ctx context.Context, made []Message) error {
 			b.reportLost(m.Seq, m.Seq)
 		}
 	}
-	b.judgeSink(len(made), refused)
+	b.recordRefusals(len(messages), refused)
 	return nil
 }
 
-// messages appends what the sink is to get of a batch, numbered.
-func (b *Buffer[T]) messages(made []Message, batch []element[T]) []Message {
+// appendMessages converts the items and gaps of batch into numbered messages and appends them to messages.
+func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Message {
 	origin := b.owner.Origin()
 	id := append(strconv.AppendInt(make([]byte, 0, 48), origin.Epoch, 10), '-')
-	var m Message // it escapes, so it is declared once
+	var m Message // escapes to the heap, so it is declared outside the loop
 	for i := range batch {
 		e := &batch[i]
 		m = origin
 		if e.gap != nil {
-			b.reportLost(b.seq+1, b.seq+e.gap.numbers)
-			b.seq += e.gap.numbers
-			if g := e.gap.told(); b.owner.Missed(g) {
-				tell(&m, g, b.seq)
-				made = append(made, m)
+			b.reportLost(b.seq+1, b.seq+e.gap.seqCount)
+			b.seq += e.gap.seqCount
+			if g := e.gap.toReport(); b.owner.Missed(g) {
+				fillGapMessage(&m, g, b.seq)
+				messages = append(messages, m)
 			}
 			continue
 		}
@@ -367,109 +379,111 @@ func (b *Buffer[T]) messages(made []Message, batch []element[T]) []Message {
 			if m.ID == "" {
 				m.ID = string(strconv.AppendUint(id, m.Seq, 10))
 			}
-			made = append(made, m)
+			messages = append(messages, m)
 		}
 	}
-	return made
+	return messages
 }
 
-// Pass hands a gap (if not nil) and items to the sink, and returns when the sink has them or the run is over. It is for
-// resources that can read again what the sink has not taken, and so need no buffer: they use neither Push nor Note.
+// Pass sends the gap g, if not nil, and items directly to the sink. It returns when the sink has accepted them or ctx
+// ends. Pass is for resources that can read undelivered messages again and so need no queue; they must not use Push or
+// Note.
 func (b *Buffer[T]) Pass(ctx context.Context, g *resources.Gap, items []T) error {
 	batch := make([]element[T], 0, len(items)+1)
 	if g != nil {
-		batch = append(batch, element[T]{gap: &gap{Gap: *g, numbers: 1}})
+		batch = append(batch, element[T]{gap: &gap{Gap: *g, seqCount: 1}})
 	}
 	now := time.Now()
 	for _, item := range items {
 		batch = append(batch, element[T]{item: item, at: now})
 	}
-	return b.send(ctx, b.messages(make([]Message, 0, len(batch)), batch))
+	return b.send(ctx, b.appendMessages(make([]Message, 0, len(batch)), batch))
 }
 
-// next frees the room of what was delivered, waits for batch.linger if the sink takes batches, and returns what is
-// there by then. An empty answer means that nothing is left.
-func (b *Buffer[T]) next(ctx context.Context, delivered []element[T]) []element[T] {
-	if waiting, enough := b.release(delivered); enough != nil {
+// nextBatch releases the delivered batch, waits up to batch.linger for more messages, and dequeues the next batch. An
+// empty result means that the queue is empty and the delivery goroutine must exit.
+func (b *Buffer[T]) nextBatch(ctx context.Context, delivered []element[T]) []element[T] {
+	if waiting, enough := b.releaseBatch(delivered); enough != nil {
 		b.Sink.Linger(ctx, waiting, enough)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.enough = nil
-	n := min(len(b.waiting), b.Sink.of.Batch.Max) // one batch at a time, so that the owner learns of each when the sink has it
-	batch := b.waiting[:n:n]
-	b.waiting = b.waiting[n:]
+	b.batchReady = nil
+	n := min(len(b.queue), b.Sink.spec.Batch.Max) // one batch at a time, so that the owner is notified after each
+	batch := b.queue[:n:n]
+	b.queue = b.queue[n:]
 	if n == 0 {
-		b.waiting, b.cut = nil, nil
+		b.queue, b.cancelDelivery = nil, nil
 	}
 	return batch
 }
 
-// release frees the room of what was delivered. It returns how many items wait, and a channel that is closed when there
-// are enough for a batch, or little room is left; nil: don't wait for more.
-func (b *Buffer[T]) release(delivered []element[T]) (waiting int, enough <-chan struct{}) {
+// releaseBatch frees the room of the delivered elements. It returns the queue length and, if delivery should linger, a
+// channel that is closed when a batch is complete or the buffer is over half full.
+func (b *Buffer[T]) releaseBatch(delivered []element[T]) (waiting int, enough <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i := range delivered {
 		if e := &delivered[i]; e.gap == nil {
-			b.held--
-			b.bytes -= int64(b.owner.Size(&e.item))
+			b.heldCount--
+			b.heldBytes -= int64(b.owner.Size(&e.item))
 		}
 	}
-	clear(delivered) // let go of the data
-	b.setFull(b.full && b.crowded())
-	b.wake()
-	if b.Sink.of.Batch.Linger > 0 && !b.crowded() && !b.closed {
-		b.enough = make(chan struct{})
+	clear(delivered) // release the data to the garbage collector
+	b.setFull(b.full && b.isOverHalfFull())
+	b.wakePushers()
+	if b.Sink.spec.Batch.Linger > 0 && !b.isOverHalfFull() && !b.closed {
+		b.batchReady = make(chan struct{})
 	}
-	return len(b.waiting), b.enough
+	return len(b.queue), b.batchReady
 }
 
-// hurry ends the wait for a full batch.
-func (b *Buffer[T]) hurry() {
-	if b.enough != nil {
-		close(b.enough)
-		b.enough = nil
-	}
-}
-
-// wake lets every push that waits for room try again.
-func (b *Buffer[T]) wake() {
-	if b.room != nil {
-		close(b.room)
-		b.room = nil
+// endLinger ends the wait for a full batch. The caller holds b.mu.
+func (b *Buffer[T]) endLinger() {
+	if b.batchReady != nil {
+		close(b.batchReady)
+		b.batchReady = nil
 	}
 }
 
-// abandon drops a batch and everything after it: the claim is lost, or the time to deliver is over.
-func (b *Buffer[T]) abandon(batch []element[T]) {
-	since := batch[0].since()
+// wakePushers wakes every Push that is blocked on a full buffer. The caller holds b.mu.
+func (b *Buffer[T]) wakePushers() {
+	if b.roomFreed != nil {
+		close(b.roomFreed)
+		b.roomFreed = nil
+	}
+}
+
+// dropRemaining drops batch and the rest of the queue and marks the Buffer closed. It is called when the claim is lost
+// or closeFlushTimeout has expired.
+func (b *Buffer[T]) dropRemaining(batch []element[T]) {
+	since := batch[0].startTime()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.lost = &since
-	b.owner.Dropped(resources.DropStopped, int(b.held))
-	b.waiting, b.held, b.bytes, b.cut, b.closed = nil, 0, 0, nil, true
-	b.wake()
+	b.lostSince = &since
+	b.owner.Dropped(resources.DropStopped, int(b.heldCount))
+	b.queue, b.heldCount, b.heldBytes, b.cancelDelivery, b.closed = nil, 0, 0, nil, true
+	b.wakePushers()
 }
 
-// gap stands in a Buffer for messages that are missing at that place.
+// gap marks the place of missing messages in a Buffer's queue.
 type gap struct {
-	resources.Gap // the reason is that of what was noted; empty: nothing was
+	resources.Gap // Reason is that of the first gap passed to Note, or empty
 
-	dropped int    // messages, for want of room
-	numbers uint64 // that it stands for: of those, and one for each that was noted
+	dropped  int    // messages dropped because the buffer was full
+	seqCount uint64 // sequence numbers consumed: one per dropped message and per call of Note
 }
 
-// add merges the next gap into this one, when no message lies between them.
-func (g *gap) add(next *gap) {
+// merge extends g to cover next, the gap that directly follows it.
+func (g *gap) merge(next *gap) {
 	g.To = next.To
 	g.Reason = cmp.Or(g.Reason, next.Reason)
 	g.dropped += next.dropped
-	g.numbers += next.numbers
+	g.seqCount += next.seqCount
 }
 
-// told is the gap as the receiver gets it.
-func (g *gap) told() resources.Gap {
+// toReport returns the gap as the receiver sees it: in UTC, with the number of dropped messages in the reason.
+func (g *gap) toReport() resources.Gap {
 	t := g.Gap
 	if g.dropped > 0 {
 		t.Reason = fmt.Sprintf("the sink is too slow: %d dropped (buffer.on_full)", g.dropped)
@@ -481,127 +495,132 @@ func (g *gap) told() resources.Gap {
 	return t
 }
 
-// tell completes the message that tells a receiver of a gap.
-func tell(m *Message, g resources.Gap, seq uint64) {
+// fillGapMessage turns m into the message that notifies a receiver of the gap g.
+func fillGapMessage(m *Message, g resources.Gap, seq uint64) {
 	m.ID = fmt.Sprintf("gap-%d-%d", m.Epoch, seq)
-	m.Type = fill("drm.{kind}.gap", *m)
+	m.Type = expandName("drm.{kind}.gap", *m)
 	m.Time = g.To
 	m.Seq = seq
-	m.Data, _ = resources.EncodeJSON(g) // two times and a text: never fails
+	m.Data, _ = resources.EncodeJSON(g) // cannot fail for two times and a string
 }
 
-// Show sets the state of the connection. Trouble with the sink or with expressions shows only while the connection is
-// fine.
+// Show sets the condition of the connection. Errors of the sink or of expressions are reported only while the state is
+// connected.
 func (b *Buffer[T]) Show(c cluster.Condition) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.shows = c
-	b.report()
+	b.connCondition = c
+	b.reportCondition()
 }
 
-// ShowTrying shows that the connection is being made. why is the reason if that takes long; with nil, the last trouble
-// stays until the attempt ends.
-func (b *Buffer[T]) ShowTrying(state string, why error) {
+// ShowTrying reports that a connection attempt is in progress. reason explains an attempt that is taking long. If
+// reason is nil, the previous error stays visible until the attempt ends.
+func (b *Buffer[T]) ShowTrying(state string, reason error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.shows.State, b.shows.NextTry = state, time.Time{}
-	if why != nil {
-		b.shows.Err = why
+	b.connCondition.State, b.connCondition.NextTry = state, time.Time{}
+	if reason != nil {
+		b.connCondition.Err = reason
 	}
-	b.report()
+	b.reportCondition()
 }
 
-// uselessAfter is how long every message must have been dropped before people are told. It is usual that expressions
-// fail on some of them, which are of another sort.
-const uselessAfter = time.Minute
+// dropStreakDelay is how long every message must have been dropped before the status reports it. It is normal for
+// expressions to fail on some messages, such as those of another type.
+const dropStreakDelay = time.Minute
 
-// dropStreak tracks whether every message is dropped, from the first one on or for a while. Only the goroutine that
-// delivers uses it, except for shown, which the buffer's mutex protects.
+// dropStreak tracks an unbroken series of dropped messages. Only the delivery goroutine uses it, except for
+// reportedErr, which Buffer.mu protects.
 type dropStreak struct {
-	since *time.Time // since when every message was dropped; nil: the last one was not
-	shown error      // why; nil: people are not told
+	since       *time.Time // start of the series; nil if the last message was not dropped
+	reportedErr error      // error shown in the status, or nil
 }
 
-// ever is the since of a dropStreak before the first message, so that it shows at once if that is dropped.
-var ever time.Time
+// streakOrigin is the initial dropStreak.since. It lies far in the past, so that a drop of the very first message is
+// reported immediately.
+var streakOrigin time.Time
 
-// Judge is called with the result of the spec's expressions for each message, by one goroutine at a time. A message on
-// which they fail is dropped and counted. When they fail on every message, the resource's status says so until they
-// work again.
+// Judge records the result of evaluating the spec's expressions on one message. A non-nil err counts the message as
+// dropped. If the expressions fail on every message, the resource's status reports the error until they succeed again.
+// Judge must not be called concurrently.
 func (b *Buffer[T]) Judge(err error) {
 	if err != nil {
 		b.owner.Dropped(resources.DropExpression, 1)
 		err = fmt.Errorf("all that comes in is dropped: %w", err)
 	}
-	b.noteDrop(&b.useless, err)
+	b.updateStreak(&b.exprDrops, err)
 }
 
-// noteDrop records why a message was dropped; nil: it was not.
-func (b *Buffer[T]) noteDrop(w *dropStreak, err error) {
+// updateStreak extends streak if err is not nil and ends it otherwise. It puts err in the status once the streak has
+// lasted dropStreakDelay, and clears it when the streak ends.
+func (b *Buffer[T]) updateStreak(streak *dropStreak, err error) {
 	switch {
-	case err == nil && w.since == nil:
+	case err == nil && streak.since == nil:
 		return
 	case err == nil:
-		w.since = nil
-	case w.since == nil:
-		w.since = new(time.Now())
+		streak.since = nil
+	case streak.since == nil:
+		streak.since = new(time.Now())
 		return
-	case time.Since(*w.since) < uselessAfter:
+	case time.Since(*streak.since) < dropStreakDelay:
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if (err == nil) != (w.shown == nil) {
-		w.shown = err
-		b.report()
+	if (err == nil) != (streak.reportedErr == nil) {
+		streak.reportedErr = err
+		b.reportCondition()
 	}
 }
 
-// refusedAgain is how often at the most a resource says that its sink refuses messages.
-const refusedAgain = 10 * time.Minute
+// refusalLogInterval is the minimum time between two log messages of a resource about refused messages.
+const refusalLogInterval = 10 * time.Minute
 
-// judgeSink records how many messages of a batch the sink has refused, and why. They are lost, so the owner logs it now
-// and then. When the sink refuses every message, the resource's status says so.
-func (b *Buffer[T]) judgeSink(sent int, refused *RefusedError) {
-	if refused != nil && (b.complained == nil || time.Since(*b.complained) >= refusedAgain) {
-		b.complained = new(time.Now())
+// recordRefusals records the outcome of sending a batch of sent messages; refused is nil if the sink accepted all.
+// Refused messages are lost, so the owner logs them, at most once per refusalLogInterval. If the sink refuses every
+// message, the resource's status reports it.
+func (b *Buffer[T]) recordRefusals(sent int, refused *RefusedError) {
+	if refused != nil && (b.refusalLoggedAt == nil || time.Since(*b.refusalLoggedAt) >= refusalLogInterval) {
+		b.refusalLoggedAt = new(time.Now())
 		b.owner.Refused(refused)
 	}
 	if refused == nil || refused.Messages < sent {
-		b.noteDrop(&b.refused, nil)
+		b.updateStreak(&b.sinkDrops, nil)
 		return
 	}
-	b.noteDrop(&b.refused, fmt.Errorf("the sink refuses all that is sent: %w", refused.Err))
+	b.updateStreak(&b.sinkDrops, fmt.Errorf("the sink refuses all that is sent: %w", refused.Err))
 }
 
-// tried records the result of an attempt to send.
-func (b *Buffer[T]) tried(err error) {
+// recordAttempt records the result of a send attempt and updates the condition.
+func (b *Buffer[T]) recordAttempt(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if err != nil || b.failed != nil {
-		b.failed = err
-		b.report()
+	if err != nil || b.sendErr != nil {
+		b.sendErr = err
+		b.reportCondition()
 	}
 }
 
-// setFull records whether there is too little room. The caller holds the lock, as does that of report.
+// setFull sets b.full and reports the condition if it changed. The caller holds b.mu.
 func (b *Buffer[T]) setFull(full bool) {
 	if b.full != full {
 		b.full = full
-		b.report()
+		b.reportCondition()
 	}
 }
 
-func (b *Buffer[T]) report() {
-	c := b.shows
+// reportCondition combines the connection's condition with errors of the sink, the buffer and the expressions, and
+// passes the result to the owner. The caller holds b.mu.
+func (b *Buffer[T]) reportCondition() {
+	c := b.connCondition
 	if c.State == resources.StateConnected {
 		switch {
-		case b.failed != nil:
-			c.State, c.Err = resources.StateSinkBlocked, b.failed
+		case b.sendErr != nil:
+			c.State, c.Err = resources.StateSinkBlocked, b.sendErr
 		case b.full:
 			c.State, c.Err = resources.StateSinkBlocked, ErrFull
 		default:
-			c.Err = cmp.Or(c.Err, b.useless.shown, b.refused.shown)
+			c.Err = cmp.Or(c.Err, b.exprDrops.reportedErr, b.sinkDrops.reportedErr)
 		}
 	}
 	b.owner.Report(c)

@@ -19,8 +19,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// valve is standard output that hangs until it is opened, and the owner of a buffer before it.
-type valve struct {
+// gatedStdout is a standard output that blocks until it is opened. It is also the Owner of the Buffer that feeds it.
+type gatedStdout struct {
 	begun, open chan struct{}
 	first       sync.Once
 
@@ -31,19 +31,19 @@ type valve struct {
 	sent    atomic.Uint64
 	last    cluster.Condition
 
-	complaints int
-	buffer     Buffer[string]
+	refusalLogs int
+	buffer      Buffer[string]
 }
 
-func newValve(t *testing.T, to string, spec BufferSpec) *valve {
+func newGatedStdout(t *testing.T, to string, spec BufferSpec) *gatedStdout {
 	t.Helper()
-	v := &valve{begun: make(chan struct{}), open: make(chan struct{}), dropped: map[string]int{}}
+	v := &gatedStdout{begun: make(chan struct{}), open: make(chan struct{}), dropped: map[string]int{}}
 	v.buffer.Open(NewSet(Options{Stdout: v}), readSpec(t, to), &spec, cluster.Claim{Held: t.Context()}, v)
 	v.buffer.Show(cluster.Condition{State: resources.StateConnected})
 	return v
 }
 
-func (v *valve) Write(b []byte) (int, error) {
+func (v *gatedStdout) Write(b []byte) (int, error) {
 	v.first.Do(func() { close(v.begun) })
 	<-v.open
 	v.mu.Lock()
@@ -64,32 +64,32 @@ func (v *valve) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (v *valve) Size(s *string) int           { return len(*s) }
-func (v *valve) Origin() Message              { return Message{Source: "drm/test/x", Epoch: 7, Node: "n1"} }
-func (v *valve) Missed(resources.Gap) bool    { return true }
-func (v *valve) Dropped(reason string, n int) { v.dropped[reason] += n }
-func (v *valve) Sent(seq uint64)              { v.sent.Store(seq) }
-func (v *valve) Refused(*RefusedError)        { v.complaints++ }
+func (v *gatedStdout) Size(s *string) int           { return len(*s) }
+func (v *gatedStdout) Origin() Message              { return Message{Source: "drm/test/x", Epoch: 7, Node: "n1"} }
+func (v *gatedStdout) Missed(resources.Gap) bool    { return true }
+func (v *gatedStdout) Dropped(reason string, n int) { v.dropped[reason] += n }
+func (v *gatedStdout) Sent(seq uint64)              { v.sent.Store(seq) }
+func (v *gatedStdout) Refused(*RefusedError)        { v.refusalLogs++ }
 
-func (v *valve) Fill(m *Message, s *string) bool {
+func (v *gatedStdout) Fill(m *Message, s *string) bool {
 	m.Type, m.Data = "drm.test.message", []byte(*s)
 	return *s != "unwanted"
 }
 
-func (v *valve) Report(c cluster.Condition) {
+func (v *gatedStdout) Report(c cluster.Condition) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.trouble, v.last = append(v.trouble, c.Err), c
 }
 
-// What has no room leaves a gap in its place and a hole in the numbers; gaps that are noted always have room. Being
-// full is told once, until there is room again.
+// Dropped messages leave a gap message and skipped sequence numbers. Gaps from Note always fit. A full buffer is
+// reported once, until there is room again.
 func TestFullBufferTellsWhatIsMissing(t *testing.T) {
 	for policy, want := range map[string][]string{
 		FullDropOldest: {"1 message m0", "7 gap cut off; the sink is too slow: 5 dropped (buffer.on_full)", "8 message m6", "9 message m7", "10 message end"},
 		FullDropNewest: {"1 message m0", "2 message m1", "3 message m2", "9 gap cut off; the sink is too slow: 5 dropped (buffer.on_full)", "10 message end"},
 	} {
-		v := newValve(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 3, MaxBytes: 100, OnFull: policy})
+		v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 3, MaxBytes: 100, OnFull: policy})
 		full := 0
 		push := func(s string) {
 			if err := v.buffer.Push(t.Context(), s); errors.Is(err, ErrFull) {
@@ -110,7 +110,7 @@ func TestFullBufferTellsWhatIsMissing(t *testing.T) {
 			t.Errorf("%s: %d left out, %v dropped; want %d and 5", policy, full, v.dropped, left)
 		}
 		close(v.open)
-		v.buffer.joined.Wait()
+		v.buffer.deliveryWG.Wait()
 		push("unwanted")
 		push("end")
 		v.buffer.Close(nil)
@@ -123,9 +123,10 @@ func TestFullBufferTellsWhatIsMissing(t *testing.T) {
 	}
 }
 
-// An empty buffer takes what is too long for it, which would wait for ever; and a closed one nothing, which is counted.
+// An empty buffer accepts an oversized message, which would otherwise block forever. A closed buffer drops and counts
+// every message.
 func TestBufferTakesWhatIsTooLong(t *testing.T) {
-	v := newValve(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 3, MaxBytes: 10, OnFull: FullBlock})
+	v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 3, MaxBytes: 10, OnFull: FullBlock})
 	close(v.open)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -140,23 +141,23 @@ func TestBufferTakesWhatIsTooLong(t *testing.T) {
 	}
 }
 
-// waits tells whether the buffer waits for more.
-func (v *valve) waits() bool {
+// isLingering reports whether the buffer is waiting for a batch to fill.
+func (v *gatedStdout) isLingering() bool {
 	v.buffer.mu.Lock()
 	defer v.buffer.mu.Unlock()
-	return v.buffer.enough != nil
+	return v.buffer.batchReady != nil
 }
 
-// batch.linger is a wait for a batch: it ends when there is one, and when little room is left.
+// The linger ends early when a batch is complete or the buffer is over half full.
 func TestLingerEndsWithEnough(t *testing.T) {
 	for batch, room := range map[int]int{5: 1000, 100: 8} {
-		v := newValve(t, fmt.Sprintf(`{"type": "stdout", "batch": {"max": %d, "linger": "1m"}}`, batch), BufferSpec{MaxMessages: room, MaxBytes: 100})
+		v := newGatedStdout(t, fmt.Sprintf(`{"type": "stdout", "batch": {"max": %d, "linger": "1m"}}`, batch), BufferSpec{MaxMessages: room, MaxBytes: 100})
 		close(v.open)
 		for i := range 5 {
 			if err := v.buffer.Push(t.Context(), "x"); err != nil {
 				t.Fatal(err)
 			}
-			for i == 0 && !v.waits() { // it is about to
+			for i == 0 && !v.isLingering() { // wait until the linger has started
 				runtime.Gosched()
 			}
 		}
@@ -169,9 +170,9 @@ func TestLingerEndsWithEnough(t *testing.T) {
 	}
 }
 
-// A batch is handed over whole, however large it is.
+// A batch is not split, however large it is.
 func TestLargeBatchesStayWhole(t *testing.T) {
-	v := newValve(t, `{"type": "stdout", "batch": {"max": 500, "linger": "1m"}}`, BufferSpec{MaxMessages: 2000, MaxBytes: 2000})
+	v := newGatedStdout(t, `{"type": "stdout", "batch": {"max": 500, "linger": "1m"}}`, BufferSpec{MaxMessages: 2000, MaxBytes: 2000})
 	close(v.open)
 	for range 500 {
 		if err := v.buffer.Push(t.Context(), "x"); err != nil {
@@ -180,7 +181,7 @@ func TestLargeBatchesStayWhole(t *testing.T) {
 	}
 	done := make(chan struct{})
 	go func() {
-		v.buffer.joined.Wait()
+		v.buffer.deliveryWG.Wait()
 		close(done)
 	}()
 	select {
@@ -192,11 +193,11 @@ func TestLargeBatchesStayWhole(t *testing.T) {
 	<-done
 }
 
-// When a run ends, its owner knows what the sink has, to the batch: only the rest counts as dropped, and is asked for
-// again where that can be done.
+// The owner is notified after each batch. When a run ends, only the remaining messages count as dropped, and only they
+// need a replay.
 func TestSentIsToldOfEachBatch(t *testing.T) {
 	t.Parallel()
-	v := newValve(t, `{"type": "stdout", "batch": {"max": 1}}`, BufferSpec{MaxMessages: 10, MaxBytes: 100})
+	v := newGatedStdout(t, `{"type": "stdout", "batch": {"max": 1}}`, BufferSpec{MaxMessages: 10, MaxBytes: 100})
 	for i := range 4 {
 		if err := v.buffer.Push(t.Context(), "x"); err != nil {
 			t.Fatal(err)
@@ -207,7 +208,7 @@ func TestSentIsToldOfEachBatch(t *testing.T) {
 	}
 	v.open <- struct{}{}
 	v.open <- struct{}{}
-	for begun := time.Now(); v.sent.Load() < 2 && time.Since(begun) < patience; { // it is about to be told
+	for begun := time.Now(); v.sent.Load() < 2 && time.Since(begun) < patience; { // wait for the call of Sent
 		runtime.Gosched()
 	}
 	v.buffer.Close(nil)
@@ -217,18 +218,18 @@ func TestSentIsToldOfEachBatch(t *testing.T) {
 	}
 }
 
-// A gap that may wait does so until its time is over, a message follows, or the run ends.
+// A delayed gap is delivered when its delay expires, a message follows, or the run ends.
 func TestAGapThatMayWait(t *testing.T) {
 	for name, test := range map[string]struct {
-		then func(*valve)
+		then func(*gatedStdout)
 		want []string
 	}{
-		"its time":  {func(*valve) { time.Sleep(time.Second) }, []string{"1 gap away"}},
-		"a message": {func(v *valve) { _ = v.buffer.Push(context.Background(), "x") }, []string{"1 gap away", "2 message x"}},
-		"the end":   {func(v *valve) { v.buffer.Close(nil) }, []string{"1 gap away"}},
+		"its time":  {func(*gatedStdout) { time.Sleep(time.Second) }, []string{"1 gap away"}},
+		"a message": {func(v *gatedStdout) { _ = v.buffer.Push(context.Background(), "x") }, []string{"1 gap away", "2 message x"}},
+		"the end":   {func(v *gatedStdout) { v.buffer.Close(nil) }, []string{"1 gap away"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			v := newValve(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 10, MaxBytes: 100})
+			v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 10, MaxBytes: 100})
 			close(v.open)
 			v.buffer.NoteWithin(resources.Gap{To: time.Now(), Reason: "away"}, time.Second)
 			synctest.Wait()
@@ -244,11 +245,11 @@ func TestAGapThatMayWait(t *testing.T) {
 	}
 }
 
-// Expressions that fail on all that comes are told of: from the first message on, or once none has got through for a
-// minute; and no more when one does. Those that fail on some are not.
+// The status reports expressions that fail on every message, either from the first message on or for a minute, until
+// one succeeds. Occasional failures are not reported.
 func TestUselessExpressionsAreTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := newValve(t, `{"type": "stdout"}`, BufferSpec{})
+		v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{})
 		defer v.buffer.Close(nil)
 		fails := errors.New("cannot fetch price")
 		for i, step := range []struct {
@@ -278,11 +279,11 @@ func TestUselessExpressionsAreTold(t *testing.T) {
 	})
 }
 
-// A sink that refuses all that it is sent is told of, as are expressions that drop everything; one that refuses some is
-// not. Each is logged, but not again and again.
+// The status reports a sink that refuses every message, but not one that refuses only some. Both are logged, with a
+// rate limit.
 func TestRefusalsAreTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := &valve{dropped: map[string]int{}}
+		v := &gatedStdout{dropped: map[string]int{}}
 		set := NewSet(Options{Publish: func(_ context.Context, all []events.Event) []events.Receipt {
 			receipts := make([]events.Receipt, len(all))
 			if string(all[0].Data) == `"bad"` {
@@ -302,7 +303,7 @@ func TestRefusalsAreTold(t *testing.T) {
 			{0, `"good"`, false, 1},
 			{0, `"bad"`, false, 1},
 			{time.Minute, `"bad"`, true, 1},
-			{refusedAgain, `"bad"`, true, 2},
+			{refusalLogInterval, `"bad"`, true, 2},
 			{0, `"good"`, false, 2},
 		} {
 			time.Sleep(step.after)
@@ -310,19 +311,19 @@ func TestRefusalsAreTold(t *testing.T) {
 				t.Error(err)
 			}
 			synctest.Wait()
-			if errors.Is(v.last.Err, events.ErrInvalid) != step.told || v.complaints != step.complaints {
-				t.Errorf("after message %d people are told of %v, and %d are logged", i, v.last.Err, v.complaints)
+			if errors.Is(v.last.Err, events.ErrInvalid) != step.told || v.refusalLogs != step.complaints {
+				t.Errorf("after message %d people are told of %v, and %d are logged", i, v.last.Err, v.refusalLogs)
 			}
 		}
 		v.buffer.Close(nil)
 	})
 }
 
-// What waits when a run ends, be it for more or for room, is delivered at once: nothing is missing up to the end.
+// When a run ends, messages that linger or wait for room are flushed immediately, so the run is complete up to its end.
 func TestWhatWaitsAtTheEndIsDelivered(t *testing.T) {
 	for _, room := range []int{2, 10} {
 		synctest.Test(t, func(t *testing.T) {
-			v := newValve(t, `{"type": "stdout", "batch": {"linger": "1m"}}`, BufferSpec{MaxMessages: room, MaxBytes: 100, OnFull: FullBlock})
+			v := newGatedStdout(t, `{"type": "stdout", "batch": {"linger": "1m"}}`, BufferSpec{MaxMessages: room, MaxBytes: 100, OnFull: FullBlock})
 			run, end := context.WithTimeout(t.Context(), time.Second)
 			defer end()
 			for range 3 {
@@ -341,15 +342,15 @@ func TestWhatWaitsAtTheEndIsDelivered(t *testing.T) {
 	}
 }
 
-// What the sink doesn't take in the time that there is when a run ends is missing from its oldest message on, which the
-// next run is told. One that has just taken nothing is given no time.
+// If the sink does not accept the queue within the flush timeout, the next run's gap starts at the oldest dropped
+// message. A sink whose last attempt failed gets no time to flush.
 func TestWhatIsDroppedAtTheEndIsTold(t *testing.T) {
 	for to, patience := range map[string]time.Duration{
-		`{"type": "stdout"}`: parting, // it hangs
+		`{"type": "stdout"}`: closeFlushTimeout, // the sink blocks
 		`{"type": "event", "topic": "t", "retry": {"initial": "5m", "max": "5m", "jitter": "none"}}`: 0,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			v := newValve(t, to, BufferSpec{MaxMessages: 10, MaxBytes: 100, OnFull: FullBlock})
+			v := newGatedStdout(t, to, BufferSpec{MaxMessages: 10, MaxBytes: 100, OnFull: FullBlock})
 			defer close(v.open)
 			oldest := time.Now()
 			for range 3 {
@@ -369,9 +370,9 @@ func TestWhatIsDroppedAtTheEndIsTold(t *testing.T) {
 
 // Nothing is sent once the claim is no longer held.
 func TestNothingIsSentOnceTheClaimIsLost(t *testing.T) {
-	v := &valve{begun: make(chan struct{}), open: make(chan struct{}), dropped: map[string]int{}}
+	v := &gatedStdout{begun: make(chan struct{}), open: make(chan struct{}), dropped: map[string]int{}}
 	close(v.open)
-	v.buffer.Open(NewSet(Options{Stdout: v}), readSpec(t, `{"type": "stdout"}`), &BufferSpec{MaxMessages: 9}, cluster.Claim{Held: awoken{t.Context()}}, v)
+	v.buffer.Open(NewSet(Options{Stdout: v}), readSpec(t, `{"type": "stdout"}`), &BufferSpec{MaxMessages: 9}, cluster.Claim{Held: expiredContext{t.Context()}}, v)
 	if err := v.buffer.Push(t.Context(), ""); err != nil {
 		t.Error(err)
 	}
@@ -381,7 +382,7 @@ func TestNothingIsSentOnceTheClaimIsLost(t *testing.T) {
 	}
 }
 
-// awoken is the context of a process that was stopped: it is over, and has told nobody yet.
-type awoken struct{ context.Context }
+// expiredContext simulates the context of a paused process: Err is set, but Done is not closed yet.
+type expiredContext struct{ context.Context }
 
-func (awoken) Err() error { return cluster.ErrTrustEnded }
+func (expiredContext) Err() error { return cluster.ErrTrustEnded }

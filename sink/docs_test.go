@@ -11,9 +11,9 @@ import (
 	"github.com/drm-cluster/drm/test/spectest"
 )
 
-// The page on sinks shows each type with all its fields and their defaults.
+// The manual's page on sinks shows each type with all its fields and their defaults.
 func TestDocsShowTheDefaults(t *testing.T) {
-	// What a spec must say, without which there is none to have defaults.
+	// Required fields, which have no defaults.
 	needed := map[string][]string{
 		resources.SinkFile: {"path"}, resources.SinkHTTP: {"url"}, resources.SinkEvent: {"topic"}, resources.SinkNATS: {"url", "subject"},
 		resources.SinkRedis: {"url", "password", "stream"},
@@ -35,10 +35,10 @@ func TestDocsShowTheDefaults(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, want := readSpec(t, example), readSpec(t, string(text))
-		if g, w := written(got.of()), written(want.of()); g != w {
+		if g, w := normalizedJSON(got.resolved()), normalizedJSON(want.resolved()); g != w {
 			t.Errorf("the page has for %s\n%s\nand the defaults are\n%s", name, g, w)
 		}
-		for _, field := range fields(reflect.TypeOf(got.of()).Elem()) {
+		for _, field := range jsonFieldNames(reflect.TypeOf(got.resolved()).Elem()) {
 			if _, ok := all[field]; !ok {
 				t.Errorf("the page has no %s of %s", field, name)
 			}
@@ -49,14 +49,15 @@ func TestDocsShowTheDefaults(t *testing.T) {
 	}
 }
 
-// written is what a spec says, with empty lists and none alike, and the version of TLS that goes without saying.
-func written(k kind) string {
+// normalizedJSON encodes a spec for comparison. It treats empty and missing lists alike, and ignores the default TLS
+// version.
+func normalizedJSON(k targetSpec) string {
 	text, _ := json.Marshal(k)
 	return strings.NewReplacer("[]", "null", "{}", "null", `"min_version":""`, `"min_version":"1.2"`).Replace(string(text))
 }
 
-// fields are the names of a struct's fields in JSON, but for those of structs in it.
-func fields(t reflect.Type) (names []string) {
+// jsonFieldNames returns the JSON names of a struct's fields, without those of nested structs.
+func jsonFieldNames(t reflect.Type) (names []string) {
 	for _, f := range reflect.VisibleFields(t) {
 		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && len(f.Index) <= 4 {
 			names = append(names, name)

@@ -12,14 +12,16 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// envelope encodes messages as CloudEvents. The extensions name the claim (drmepoch), the message's number within it
-// (drmseq) and the holder (drmnode). Both numbers are strings: a CloudEvents integer has 32 bits, and many JSON readers
-// keep no more than 53. The attributes that consecutive messages share are encoded once.
+// envelope encodes messages as CloudEvents. The extension attributes carry the claim's epoch (drmepoch), the message's
+// sequence number within the epoch (drmseq) and the holder (drmnode). Both numbers are strings, because a CloudEvents
+// integer has 32 bits and many JSON parsers preserve only 53. Attributes that consecutive messages share are encoded
+// once.
 type envelope struct {
 	last           *Message
-	origin, holder []byte // the attributes before and after time
+	origin, holder []byte // cached encodings of the attributes before and after "time"
 }
 
+// appendEvent appends m to b as one CloudEvent in JSON.
 func (e *envelope) appendEvent(b []byte, m *Message) ([]byte, error) {
 	if l := e.last; l == nil || l.Source != m.Source || l.Type != m.Type || l.Subject != m.Subject || l.Epoch != m.Epoch {
 		e.origin = appendAttribute(appendAttribute(e.origin[:0], `,"source":`, m.Source), `,"type":`, m.Type)
@@ -34,7 +36,7 @@ func (e *envelope) appendEvent(b []byte, m *Message) ([]byte, error) {
 	return resources.CloudEvent{ContentType: m.ContentType, Data: m.Data}.AppendData(b)
 }
 
-// appendAttribute leaves an empty value out, as CloudEvents requires.
+// appendAttribute appends prefix and the JSON-quoted value. It omits an empty value, as CloudEvents requires.
 func appendAttribute(b []byte, prefix, value string) []byte {
 	if value == "" {
 		return b
@@ -42,11 +44,11 @@ func appendAttribute(b []byte, prefix, value string) []byte {
 	return scan.AppendText(append(b, prefix...), value)
 }
 
-// appendEvents appends messages as CloudEvents, each in one line of JSON and followed by a byte.
-func appendEvents(b []byte, batch []Message, then byte) ([]byte, error) {
+// appendEvents appends each message as a single-line JSON CloudEvent, followed by separator.
+func appendEvents(b []byte, batch []Message, separator byte) ([]byte, error) {
 	size := 0
 	for _, m := range batch {
-		size += len(m.Data) + 400 // as much as attributes take, most often
+		size += len(m.Data) + 400 // enough for the attributes in most cases
 	}
 	b = slices.Grow(b, size)
 	e := envelope{origin: make([]byte, 0, 128), holder: make([]byte, 0, 48)}
@@ -55,38 +57,39 @@ func appendEvents(b []byte, batch []Message, then byte) ([]byte, error) {
 		if b, err = e.appendEvent(b, &batch[i]); err != nil {
 			return nil, err
 		}
-		b = append(b, then)
+		b = append(b, separator)
 	}
 	return b, nil
 }
 
-// What requests are made of, beside the data of messages.
+// Content types of CloudEvents in structured mode.
 const (
-	contentOne   = "application/cloudevents+json; charset=utf-8"
-	contentBatch = "application/cloudevents-batch+json; charset=utf-8"
+	contentTypeEvent = "application/cloudevents+json; charset=utf-8"
+	contentTypeBatch = "application/cloudevents-batch+json; charset=utf-8"
 )
 
-// encode writes a message in the format of the spec, and says what that is.
-func (c *common) encode(m Message) (content string, body []byte, err error) {
+// encode returns the content type and the body of m in the spec's format.
+func (c *commonSpec) encode(m Message) (content string, body []byte, err error) {
 	if c.Format == formatCloudEvents {
 		body, err = appendEvents(nil, []Message{m}, '\n')
-		return contentOne, bytes.TrimSuffix(body, []byte("\n")), err
+		return contentTypeEvent, bytes.TrimSuffix(body, []byte("\n")), err
 	}
 	return resources.ContentOf(m.ContentType, m.Data), m.Data, nil
 }
 
-// appendLines appends a line for each message. JSON is compacted; other raw data keeps its line breaks.
-func (c *common) appendLines(b []byte, batch []Message) ([]byte, error) {
+// appendLines appends one line for each message in the spec's format.
+func (c *commonSpec) appendLines(b []byte, batch []Message) ([]byte, error) {
 	if c.Format == formatRaw {
 		return appendRawLines(b, batch), nil
 	}
 	lines, err := appendEvents(b, batch, '\n')
 	if err != nil {
-		return nil, &refusal{err: err}
+		return nil, &refusalError{err: err}
 	}
 	return lines, nil
 }
 
+// appendRawLines appends the data of each message and a newline. JSON is compacted; other data keeps its line breaks.
 func appendRawLines(to []byte, batch []Message) []byte {
 	b := bytes.NewBuffer(to)
 	for _, m := range batch {
@@ -98,8 +101,8 @@ func appendRawLines(to []byte, batch []Message) []byte {
 	return b.Bytes()
 }
 
-// fill puts the kind and the id of the resource into a name such as feed.{kind}.{id}.
-func fill(name string, m Message) string {
+// expandName replaces the placeholders in a name such as feed.{kind}.{id} with the kind and ID of m's resource.
+func expandName(name string, m Message) string {
 	if !strings.Contains(name, "{") {
 		return name
 	}
@@ -107,8 +110,8 @@ func fill(name string, m Message) string {
 	return strings.ReplaceAll(strings.ReplaceAll(name, "{kind}", kind), "{id}", id)
 }
 
-// checkFill says what is wrong with a name that fill is to complete.
-func checkFill(field, name string) error {
+// checkPlaceholders returns an error if name has braces other than the placeholders {kind} and {id}.
+func checkPlaceholders(field, name string) error {
 	rest := strings.NewReplacer("{kind}", "", "{id}", "").Replace(name)
 	if strings.ContainsAny(rest, "{}") {
 		return resources.Wrong(field, "has braces; only {kind} and {id} may be left open")

@@ -15,27 +15,29 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// eventSpec is {"type": "event", …}.
+// eventSpec is the spec of a sink of type "event".
 type eventSpec struct {
-	remote
+	remoteSpec
 
-	Topic string `json:"topic"` // may hold {kind} and {id}
+	Topic string `json:"topic"` // may contain {kind} and {id}
 }
 
-func defaultEvent() *eventSpec { return &eventSpec{remote: defaultRemote(resources.SinkEvent, 100)} }
+func defaultEvent() *eventSpec {
+	return &eventSpec{remoteSpec: defaultRemote(resources.SinkEvent, 100)}
+}
 
 func (e *eventSpec) check() error {
-	topic := checkFill("topic", e.Topic)
+	topic := checkPlaceholders("topic", e.Topic)
 	switch {
 	case e.Topic == "":
 		topic = resources.Wrong("topic", "is missing; it names the topic to publish to")
 	case topic == nil:
-		topic = checkTopic("topic", fill(e.Topic, Message{Source: "drm/kind/id"}))
+		topic = checkTopic("topic", expandName(e.Topic, Message{Source: "drm/kind/id"}))
 	}
 	return errors.Join(topic, resources.WrongIf(e.Format == formatRaw, "format", `is "raw", but an event is what it is; leave it out`))
 }
 
-// checkTopic says what is wrong with the name of a topic that a field has.
+// checkTopic validates a topic name and attributes the error to the given spec field.
 func checkTopic(field, name string) error {
 	err := events.CheckTopic(name)
 	if err == nil {
@@ -45,56 +47,60 @@ func checkTopic(field, name string) error {
 	return resources.Wrong(field, problem)
 }
 
-func (e *eventSpec) open(set *Set) target { return &topic{set, e} }
+func (e *eventSpec) open(set *Set) target { return &eventTarget{set, e} }
 
 var errNoEvents = errors.New("publish events: this program has not been given a log of events")
 
-// topic publishes messages as events, which webhooks deliver.
-type topic struct {
+// eventTarget publishes messages as events, for delivery by webhooks.
+type eventTarget struct {
 	set  *Set
 	spec *eventSpec
 }
 
-func (t *topic) close() {}
+func (t *eventTarget) close() {}
 
-func (t *topic) send(ctx context.Context, batch []Message) error {
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.late())
+// send implements target. It fails while the topic is full, and otherwise publishes the batch as events.
+func (t *eventTarget) send(ctx context.Context, batch []Message) error {
+	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
 	defer cancel()
-	if t.set.full != nil {
-		if err := t.set.full(ctx, topicOf(t.spec.Topic, batch[0])); err != nil {
+	if t.set.checkTopicFull != nil {
+		if err := t.set.checkTopicFull(ctx, topicOf(t.spec.Topic, batch[0])); err != nil {
 			return err
 		}
-		if err := resources.Cause(ctx); err != nil { // that may have taken a while
+		if err := resources.Cause(ctx); err != nil { // the check may have taken a while
 			return err
 		}
 	}
 	all := make([]events.Event, len(batch))
 	for i, m := range batch {
-		all[i] = event(topicOf(t.spec.Topic, m), m)
+		all[i] = newEvent(topicOf(t.spec.Topic, m), m)
 	}
-	return t.set.announce(ctx, all, batch)
+	return t.set.publishEvents(ctx, all, batch)
 }
 
-// topicOf fills the name of a topic. What ids of resources may have and topics may not becomes an underscore.
-func topicOf(name string, m Message) string { return events.TopicOf(fill(name, m)) }
+// topicOf expands the placeholders in a topic name. Characters that are valid in resource IDs but not in topics become
+// underscores.
+func topicOf(name string, m Message) string { return events.TopicOf(expandName(name, m)) }
 
-// announce publishes events, each made of the message beside it. What can't be published, ever, is refused.
-func (s *Set) announce(ctx context.Context, all []events.Event, batch []Message) error {
+// publishEvents publishes all, where all[i] was made from batch[i]. It returns a *refusalError for events that can
+// never be published: invalid ones, oversized ones, and those whose ID belongs to a different event.
+func (s *Set) publishEvents(ctx context.Context, all []events.Event, batch []Message) error {
 	if s.publish == nil {
 		return errNoEvents
 	}
-	var refused *refusal
+	var refused *refusalError
 	for i, r := range s.publish(ctx, all) {
 		switch {
 		case r.Err == nil, errors.Is(r.Err, events.ErrConflict) && sameMessage(r.Found, all[i]):
 		case errors.Is(r.Err, events.ErrInvalid), errors.Is(r.Err, events.ErrTooLarge), errors.Is(r.Err, events.ErrConflict):
 			if refused == nil {
-				refused = &refusal{}
+				refused = &refusalError{}
 			}
 			refused.messages = append(refused.messages, batch[i])
 			refused.err = fmt.Errorf("publish message %s of %s: %w", batch[i].ID, batch[i].Source, r.Err)
 		default:
-			return fmt.Errorf("publish to topic %s: %w", all[i].Topic, r.Err) // those that were published are duplicates the next time
+			// a retry deduplicates the events already published
+			return fmt.Errorf("publish to topic %s: %w", all[i].Topic, r.Err)
 		}
 	}
 	if refused != nil {
@@ -103,22 +109,23 @@ func (s *Set) announce(ctx context.Context, all []events.Event, batch []Message)
 	return nil
 }
 
-// sameMessage tells whether two events with one id are the same message. After a takeover the next holder may have sent
-// it again, at another time and under another epoch, or given it up for another reason.
+// sameMessage reports whether two events with the same ID carry the same message. It ignores the time and the
+// extensions: after a failover, the next holder may resend a message later and under another epoch, or dead-letter it
+// for another reason.
 func sameMessage(a, b events.Event) bool {
 	return a.Type == b.Type && a.Source == b.Source && a.Subject == b.Subject && a.ContentType == b.ContentType &&
-		bytes.Equal(bytes.TrimSpace(a.Data), bytes.TrimSpace(b.Data)) // white space around JSON is not kept
+		bytes.Equal(bytes.TrimSpace(a.Data), bytes.TrimSpace(b.Data)) // white space around JSON is not stored
 }
 
-// idOf returns an id that includes the resource, since many may feed one receiver, and that every receiver can take,
-// whatever the server has called the message.
+// idOf returns the ID under which m is delivered. The ID includes a hash of the resource, because many resources may
+// feed one receiver. It is valid for every receiver, whatever ID the server gave the message.
 func idOf(m Message) string {
 	sum := sha256.Sum256([]byte(m.Source))
 	return events.IDOf(strings.ToLower(base32.StdEncoding.EncodeToString(sum[:])[:12]) + "-" + m.ID)
 }
 
-// event makes an event of a message.
-func event(topic string, m Message) events.Event {
+// newEvent converts m into an event of the given topic.
+func newEvent(topic string, m Message) events.Event {
 	return events.Event{
 		Topic: topic, ID: idOf(m), Type: m.Type, Source: m.Source, Subject: m.Subject, Time: m.Time,
 		ContentType: resources.ContentOf(m.ContentType, m.Data), Data: m.Data,
@@ -126,24 +133,24 @@ func event(topic string, m Message) events.Event {
 	}
 }
 
-// bury publishes messages that were given up, with the reason, until etcd has them or ctx ends. It returns those that
-// can't even be published.
-func (s Sink) bury(ctx context.Context, lost []Message, why error) ([]Message, error) {
+// deadLetter publishes abandoned messages to the dead-letter topic, with reason in the drmerror extension. It retries
+// until etcd has stored them or ctx ends, and returns the messages that can never be published.
+func (s Sink) deadLetter(ctx context.Context, lost []Message, reason error) ([]Message, error) {
 	all := make([]events.Event, len(lost))
 	for i, m := range lost {
-		all[i] = event(s.of.DeadLetter.Topic, m)
-		all[i].Extensions["drmerror"] = why.Error()
+		all[i] = newEvent(s.spec.DeadLetter.Topic, m)
+		all[i].Extensions["drmerror"] = reason.Error()
 	}
-	backoff := s.of.backoff()
+	backoff := s.spec.backoff()
 	for resources.Cause(ctx) == nil {
-		err := s.set.announce(ctx, all, lost)
+		err := s.set.publishEvents(ctx, all, lost)
 		if err == nil {
 			return nil, nil
 		}
-		if r, ok := err.(*refusal); ok { //nolint:errorlint // it is never wrapped
+		if r, ok := err.(*refusalError); ok { //nolint:errorlint // it is never wrapped
 			return r.messages, r.err
 		}
-		s.trouble(fmt.Errorf("publish what was given up: %w", err))
+		s.onAttempt(fmt.Errorf("publish what was given up: %w", err))
 		if err := resources.Wait(ctx, backoff.Next(0)); err != nil {
 			return nil, err
 		}

@@ -12,24 +12,24 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// topics is a log of events on a real etcd, and what a test reads back from it.
-type topics struct {
+// eventLog is an event log on a real etcd, with helpers to read it back.
+type eventLog struct {
 	t     *testing.T
 	store *lease.Store
 }
 
-func openTopics(t *testing.T) *topics {
+func openEventLog(t *testing.T) *eventLog {
 	t.Helper()
 	store, err := lease.Open(lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = store.Close() })
-	return &topics{t, store}
+	return &eventLog{t, store}
 }
 
 // all reads n events of a topic, in order.
-func (l *topics) all(topic string, n int) []events.Event {
+func (l *eventLog) all(topic string, n int) []events.Event {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeout(l.t.Context(), patience)
 	defer cancel()
@@ -55,10 +55,10 @@ func (l *topics) all(topic string, n int) []events.Event {
 	return found
 }
 
-// Messages become events, each once however often it is sent, in order, and with their attributes. Two resources may
+// Messages become events in order, with their attributes, and once each however often they are sent. Two resources may
 // feed one topic.
 func TestEvents(t *testing.T) {
-	log := openTopics(t)
+	log := openEventLog(t)
 	set := NewSet(Options{Publish: events.NewPublisher(log.store).Publish})
 	s := set.Open(readSpec(t, `{"type": "event", "topic": "all.{kind}"}`), func(err error) {
 		if err != nil {
@@ -66,7 +66,7 @@ func TestEvents(t *testing.T) {
 		}
 	})
 	defer s.Close()
-	messages, others := sample(12), sample(1)
+	messages, others := sampleMessages(12), sampleMessages(1)
 	others[0].Source = "drm/websocket/other"
 	for _, batch := range [][]Message{messages, messages[3:], others} {
 		if err := s.Send(t.Context(), batch); err != nil {
@@ -86,10 +86,10 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// A message that the next holder sends again, as the entry of a stream whose taking was not written down, is there
-// already, be it as an event or as a dead letter. Another with its id is not: it is a dead letter.
+// A message that the next holder resends, such as a stream entry whose cursor was not saved, is deduplicated as an
+// event and as a dead letter. A different message with the same ID becomes a dead letter.
 func TestEventSentAgainByTheNextHolder(t *testing.T) {
-	log := openTopics(t)
+	log := openEventLog(t)
 	set := NewSet(Options{Publish: events.NewPublisher(log.store).Publish})
 	s := set.Open(readSpec(t, `{"type": "event", "topic": "all", "on_error": "dead_letter", "dead_letter": {"topic": "lost"}}`), ignore)
 	defer s.Close()
@@ -110,12 +110,12 @@ func TestEventSentAgainByTheNextHolder(t *testing.T) {
 	}
 }
 
-// An event too large for etcd is given up, and those beside it are not.
+// An event that is too large for etcd is abandoned. The rest of its batch is published.
 func TestTooLargeForAnEvent(t *testing.T) {
-	log := openTopics(t)
+	log := openEventLog(t)
 	s := NewSet(Options{Publish: events.NewPublisher(log.store).Publish}).Open(readSpec(t, `{"type": "event", "topic": "big"}`), ignore)
 	defer s.Close()
-	messages := sample(3)
+	messages := sampleMessages(3)
 	messages[1].Data = []byte(strings.Repeat("x", events.MaxBytes))
 	var refused *RefusedError
 	if err := s.Send(t.Context(), messages); !errors.As(err, &refused) || refused.Messages != 1 || !errors.Is(err, events.ErrTooLarge) {
@@ -126,12 +126,12 @@ func TestTooLargeForAnEvent(t *testing.T) {
 	}
 }
 
-// A topic may be named after any resource that there can be.
+// Every valid resource name expands to a valid topic.
 func TestTopicOfAnyResource(t *testing.T) {
-	log := openTopics(t)
+	log := openEventLog(t)
 	s := NewSet(Options{Publish: events.NewPublisher(log.store).Publish}).Open(readSpec(t, `{"type": "event", "topic": "feed.{id}"}`), ignore)
 	defer s.Close()
-	messages := sample(1)
+	messages := sampleMessages(1)
 	messages[0].Source = "drm/websocket/~BTC:USD@x+y=z"
 	if err := s.Send(t.Context(), messages); err != nil {
 		t.Fatal(err)

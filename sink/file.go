@@ -16,51 +16,53 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// fileSpec is {"type": "file", …}.
+// fileSpec is the spec of a sink of type "file".
 type fileSpec struct {
-	common
+	commonSpec
 
-	Path   string `json:"path"` // below the directory that the operator allows; may hold {kind} and {id}
-	Rotate rotate `json:"rotate"`
-	Sync   bool   `json:"sync"` // wait until the disk has what was written
+	Path   string     `json:"path"` // relative to --sink-dir; may contain {kind} and {id}
+	Rotate rotateSpec `json:"rotate"`
+	Sync   bool       `json:"sync"` // fsync after each write
 }
 
-// rotate says when a file is put aside and a new one begun.
-type rotate struct {
-	Size  resources.Size   `json:"size" min:"0B" max:"1024GiB"` // before it grows beyond; 0: any size
-	Every cluster.Duration `json:"every" min:"0s" max:"8760h"`  // at the multiples of it since 1970, UTC; 0: never
-	Keep  int              `json:"keep" min:"0" max:"10000"`    // how many that were put aside stay; 0: all
+// rotateSpec configures file rotation.
+type rotateSpec struct {
+	Size resources.Size `json:"size" min:"0B" max:"1024GiB"` // rotate before exceeding this size; 0 means no limit
+	// rotate at multiples of this interval since 1970 UTC; 0 means never
+	Every cluster.Duration `json:"every" min:"0s" max:"8760h"`
+	Keep  int              `json:"keep" min:"0" max:"10000"` // rotated files to retain; 0 means all
 }
 
 func defaultFile() *fileSpec {
-	return &fileSpec{common: defaultCommon(resources.SinkFile, 1000), Rotate: rotate{Size: 100 << 20, Keep: 7}}
+	return &fileSpec{commonSpec: defaultCommon(resources.SinkFile, 1000), Rotate: rotateSpec{Size: 100 << 20, Keep: 7}}
 }
 
 func (f *fileSpec) check() error {
-	example := fill(f.Path, Message{Source: "drm/kind/id"})
+	example := expandName(f.Path, Message{Source: "drm/kind/id"})
 	return errors.Join(
 		resources.WrongIf(f.Path == "", "path", "is missing; it is below the directory of --sink-dir"),
 		resources.WrongIf(f.Path != "" && (!filepath.IsLocal(example) || filepath.Clean(example) != example || example == "."), "path",
 			fmt.Sprintf("is %q; it must be relative to the directory of --sink-dir, and not leave it", f.Path)),
 		resources.WrongIf(f.Rotate.Every > 0 && f.Rotate.Every < cluster.Duration(time.Second), "rotate.every", "is below 1s"),
-		checkFill("path", f.Path),
+		checkPlaceholders("path", f.Path),
 	)
 }
 
-func (f *fileSpec) open(set *Set) target { return &toFile{set: set, spec: f} }
+func (f *fileSpec) open(set *Set) target { return &fileTarget{set: set, spec: f} }
 
 var errNoDir = errors.New("write to file: this node writes none; start it with --sink-dir DIR")
 
-// toFile writes each message as a line to a file that all on the node who name it share. What rotates it are the
-// settings of the first.
-type toFile struct {
+// fileTarget writes each message as one line of a file. All sinks on a node that name the same path share the file, and
+// the first sink's rotation settings apply.
+type fileTarget struct {
 	set  *Set
 	spec *fileSpec
-	path string // "": not open
-	file *pool.Share[string, *file]
+	path string // empty until the file is opened
+	file *pool.Share[string, *sharedFile]
 }
 
-func (t *toFile) send(ctx context.Context, batch []Message) error {
+// send implements target. It opens the shared file on first use and appends the batch with one write.
+func (t *fileTarget) send(ctx context.Context, batch []Message) error {
 	if t.set.dir == "" {
 		return errNoDir
 	}
@@ -68,9 +70,9 @@ func (t *toFile) send(ctx context.Context, batch []Message) error {
 	if err != nil {
 		return err
 	}
-	if t.path == "" { // all messages of a sink are of one resource, and so of one file
-		t.path = fill(t.spec.Path, batch[0])
-		t.file = t.set.files.Open(t.path, func() *file { return newFile(t.set.dir, t.path, t.spec) })
+	if t.path == "" { // all messages of a sink belong to one resource, so the path never changes
+		t.path = expandName(t.spec.Path, batch[0])
+		t.file = t.set.files.Open(t.path, func() *sharedFile { return newSharedFile(t.set.dir, t.path, t.spec) })
 	}
 	if err := t.file.Value.write(ctx, lines); err != nil {
 		return fmt.Errorf("write to file %s: %w", t.path, err)
@@ -78,47 +80,48 @@ func (t *toFile) send(ctx context.Context, batch []Message) error {
 	return nil
 }
 
-func (t *toFile) close() {
+func (t *fileTarget) close() {
 	if t.path != "" {
-		t.set.files.Close(t.file, (*file).end)
+		t.set.files.Close(t.file, (*sharedFile).closeIfIdle)
 	}
 }
 
-// file is a file that lines are added to, one caller at a time.
-type file struct {
-	*writer
+// sharedFile is a logFile whose writes are serialized, so that several sinks can share it.
+type sharedFile struct {
+	*lineWriter
 	log *logFile
 }
 
-func newFile(dir, path string, spec *fileSpec) *file {
+func newSharedFile(dir, path string, spec *fileSpec) *sharedFile {
 	log := &logFile{dir: dir, path: path, rotate: spec.Rotate, sync: spec.Sync}
-	return &file{newWriter(log), log}
+	return &sharedFile{newLineWriter(log), log}
 }
 
-// end closes the file, unless a write hangs: then whatever ends that does, or the end of the process.
-func (f *file) end() {
+// closeIfIdle closes the file unless a write is still blocked. In that case the file is left to be closed later, at the
+// latest when the process exits.
+func (f *sharedFile) closeIfIdle() {
 	select {
-	case f.turn <- struct{}{}: // and keeps it: nobody writes any more
+	case f.lock <- struct{}{}: // never released, so no write can follow
 		f.log.close()
 	default:
 	}
 }
 
-// logFile is a file that is begun anew as its spec says, and when somebody else has put it aside or deleted it. It is
-// for one goroutine at a time. Nothing outside dir is touched, wherever symbolic links below it lead.
+// logFile is an append-only file. It is rotated according to its spec, and reopened if another process renames or
+// deletes it. It never touches anything outside dir, even through symbolic links. It is not safe for concurrent use.
 type logFile struct {
 	dir, path string
-	rotate    rotate
+	rotate    rotateSpec
 	sync      bool
 
-	current *os.File // nil: not open
-	size    int64
-	written time.Time // when the last line was
+	current   *os.File // nil if not open
+	size      int64
+	writtenAt time.Time // time of the last write
 }
 
-// Write implements io.Writer. What was written in part is taken back, if the disk lets us.
+// Write implements io.Writer. It tries to undo a partial write by truncating the file.
 func (l *logFile) Write(lines []byte) (int, error) {
-	if err := l.ready(int64(len(lines)), time.Now()); err != nil {
+	if err := l.prepareWrite(int64(len(lines)), time.Now()); err != nil {
 		return 0, err
 	}
 	n, err := l.current.Write(lines)
@@ -130,7 +133,7 @@ func (l *logFile) Write(lines []byte) (int, error) {
 		return n, err
 	}
 	l.size += int64(n)
-	l.written = time.Now()
+	l.writtenAt = time.Now()
 	if l.sync {
 		if err := l.current.Sync(); err != nil {
 			l.close()
@@ -140,9 +143,9 @@ func (l *logFile) Write(lines []byte) (int, error) {
 	return n, nil
 }
 
-// ready opens the file, and begins it anew if it is to be before so many more bytes are added.
-func (l *logFile) ready(more int64, now time.Time) error {
-	if l.current != nil && l.gone() {
+// prepareWrite opens or reopens the file, and rotates it if that is due before more bytes are appended.
+func (l *logFile) prepareWrite(more int64, now time.Time) error {
+	if l.current != nil && l.wasReplaced() {
 		l.close()
 	}
 	if l.current == nil {
@@ -150,29 +153,30 @@ func (l *logFile) ready(more int64, now time.Time) error {
 			return err
 		}
 	}
-	if l.size == 0 || !l.full(more) && !l.old(now) {
+	if l.size == 0 || !l.exceedsSize(more) && !l.periodEnded(now) {
 		return nil
 	}
-	if err := l.setAside(now); err != nil {
+	if err := l.rotateFile(now); err != nil {
 		return err
 	}
 	l.close()
 	return l.open()
 }
 
-func (l *logFile) full(more int64) bool {
+// exceedsSize reports whether appending more bytes would exceed rotate.size.
+func (l *logFile) exceedsSize(more int64) bool {
 	return l.rotate.Size > 0 && l.size+more > int64(l.rotate.Size)
 }
 
-// old tells whether the last line belongs to a period that is over.
-func (l *logFile) old(now time.Time) bool {
+// periodEnded reports whether the last write lies in an earlier rotate.every period than now.
+func (l *logFile) periodEnded(now time.Time) bool {
 	every := time.Duration(l.rotate.Every)
-	return every > 0 && !now.Truncate(every).Equal(l.written.Truncate(every))
+	return every > 0 && !now.Truncate(every).Equal(l.writtenAt.Truncate(every))
 }
 
-// gone tells whether the path leads to another file by now, or to none. If not, it looks how large the file is: others
-// may write to it, too.
-func (l *logFile) gone() bool {
+// wasReplaced reports whether the path now refers to another file or to none. It also refreshes l.size, because other
+// processes may append to the file.
+func (l *logFile) wasReplaced() bool {
 	here, err := l.current.Stat()
 	if err != nil {
 		return true
@@ -182,8 +186,8 @@ func (l *logFile) gone() bool {
 	return err != nil || !os.SameFile(here, there)
 }
 
-// root opens the directory. That is not kept: somebody may put another in its place.
-func (l *logFile) root() (*os.Root, error) {
+// openRoot opens l.dir. The handle is not cached, because the directory may be replaced.
+func (l *logFile) openRoot() (*os.Root, error) {
 	root, err := os.OpenRoot(l.dir)
 	if err != nil {
 		return nil, fmt.Errorf("open the directory of --sink-dir: %w", err)
@@ -191,8 +195,9 @@ func (l *logFile) root() (*os.Root, error) {
 	return root, nil
 }
 
+// open opens the file for appending, creating it and its directories if necessary.
 func (l *logFile) open() (err error) {
-	root, err := l.root()
+	root, err := l.openRoot()
 	if err != nil {
 		return err
 	}
@@ -200,7 +205,8 @@ func (l *logFile) open() (err error) {
 	if err := root.MkdirAll(filepath.Dir(l.path), 0o755); err != nil {
 		return err
 	}
-	if l.current, err = root.OpenFile(l.path, os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o640); err != nil {
+	l.current, err = root.OpenFile(l.path, os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o640)
+	if err != nil {
 		return err
 	}
 	defer func() {
@@ -215,11 +221,11 @@ func (l *logFile) open() (err error) {
 	if !info.Mode().IsRegular() {
 		return errors.New("it is no regular file")
 	}
-	l.size, l.written = info.Size(), info.ModTime()
+	l.size, l.writtenAt = info.Size(), info.ModTime()
 	return l.finishLine()
 }
 
-// finishLine ends the line in whose middle somebody was ended.
+// finishLine appends a newline if a previous writer was interrupted in the middle of a line.
 func (l *logFile) finishLine() error {
 	if l.size == 0 {
 		return nil
@@ -233,21 +239,22 @@ func (l *logFile) finishLine() error {
 	return err
 }
 
-// setAside renames the file by the time, and removes those that are too many. Names sort by age.
-func (l *logFile) setAside(now time.Time) error {
-	root, err := l.root()
+// rotateFile renames the file with a timestamp suffix, and deletes the oldest rotated files beyond rotate.keep. The
+// names sort by age.
+func (l *logFile) rotateFile(now time.Time) error {
+	root, err := l.openRoot()
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	aside := l.path + "." + now.UTC().Format("20060102T150405.000000000Z")
-	if err := root.Rename(l.path, aside); err != nil {
+	rotated := l.path + "." + now.UTC().Format("20060102T150405.000000000Z")
+	if err := root.Rename(l.path, rotated); err != nil {
 		return err
 	}
 	if l.rotate.Keep == 0 {
 		return nil
 	}
-	old, err := l.aside(root)
+	old, err := l.listRotated(root)
 	if err != nil {
 		return err
 	}
@@ -260,8 +267,8 @@ func (l *logFile) setAside(now time.Time) error {
 	return nil
 }
 
-// aside lists what was put aside, the oldest first.
-func (l *logFile) aside(root *os.Root) ([]string, error) {
+// listRotated returns the paths of the rotated files, oldest first.
+func (l *logFile) listRotated(root *os.Root) ([]string, error) {
 	dir, err := root.Open(filepath.Dir(l.path))
 	if err != nil {
 		return nil, err

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// openFile opens a sink that writes below dir and reports trouble as an error of the test.
+// openFile opens a file sink whose failed attempts fail the test.
 func openFile(t *testing.T, set *Set, fields string) Sink {
 	t.Helper()
 	s := set.Open(readSpec(t, `{"type": "file", `+fields+`}`), func(err error) {
@@ -36,8 +36,8 @@ func send(t *testing.T, s Sink, messages []Message) {
 	}
 }
 
-// ids are those in a file, whose lines must be whole.
-func ids(t *testing.T, path string) (found []string) {
+// readIDs returns the event IDs in a file, which must consist of whole lines.
+func readIDs(t *testing.T, path string) (found []string) {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -53,7 +53,7 @@ func ids(t *testing.T, path string) (found []string) {
 	return found
 }
 
-// Many resources that name one file share it: whole lines, none lost, and each resource's in order.
+// Resources that name the same file share it. Lines are whole, none is lost, and each resource's lines are in order.
 func TestFileIsShared(t *testing.T) {
 	dir := t.TempDir()
 	set := NewSet(Options{Dir: dir})
@@ -62,7 +62,7 @@ func TestFileIsShared(t *testing.T) {
 		s := openFile(t, set, `"path": "sub/{kind}.jsonl", "rotate": {"size": "8KiB", "keep": 0}`)
 		senders.Go(func() {
 			for i := range 20 {
-				send(t, s, sample(20)[i:i+1])
+				send(t, s, sampleMessages(20)[i:i+1])
 			}
 		})
 	}
@@ -76,7 +76,7 @@ func TestFileIsShared(t *testing.T) {
 		if info, err := os.Stat(f); err != nil || info.Size() > 8<<10 {
 			t.Errorf("%s: %v (%v)", f, info.Size(), err)
 		}
-		for _, id := range ids(t, f) {
+		for _, id := range readIDs(t, f) {
 			count[id]++
 		}
 	}
@@ -85,7 +85,7 @@ func TestFileIsShared(t *testing.T) {
 	}
 }
 
-// Only so many that were put aside are kept, the newest.
+// Only the newest rotate.keep rotated files are retained.
 func TestFileKeeps(t *testing.T) {
 	dir := t.TempDir()
 	s := openFile(t, NewSet(Options{Dir: dir}), `"path": "a", "rotate": {"size": "1KiB", "keep": 2}`)
@@ -93,14 +93,14 @@ func TestFileKeeps(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 60 {
-		send(t, s, sample(60)[i:i+1])
+		send(t, s, sampleMessages(60)[i:i+1])
 	}
 	files, _ := filepath.Glob(filepath.Join(dir, "a.2*"))
 	if len(files) != 2 {
 		t.Fatalf("kept %v", files)
 	}
 	slices.Sort(files)
-	all := slices.Concat(ids(t, files[0]), ids(t, files[1]), ids(t, filepath.Join(dir, "a")))
+	all := slices.Concat(readIDs(t, files[0]), readIDs(t, files[1]), readIDs(t, filepath.Join(dir, "a")))
 	for i, id := range all {
 		if want := fmt.Sprint("7-", 61-len(all)+i); id != want {
 			t.Errorf("line %d is %s, want %s", i, id, want)
@@ -111,7 +111,7 @@ func TestFileKeeps(t *testing.T) {
 	}
 }
 
-// A file that somebody renamed or deleted is begun anew, and one that ends within a line is gone on with on the next.
+// A renamed or deleted file is recreated. If a file ends in the middle of a line, writing continues on a new line.
 func TestFileIsTakenAway(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "a")
@@ -119,12 +119,12 @@ func TestFileIsTakenAway(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := openFile(t, NewSet(Options{Dir: dir}), `"path": "a", "sync": true`)
-	send(t, s, sample(1))
+	send(t, s, sampleMessages(1))
 	if err := os.Rename(path, path+".old"); err != nil {
 		t.Fatal(err)
 	}
-	send(t, s, sample(2)[1:])
-	if got := ids(t, path); fmt.Sprint(got) != "[7-2]" {
+	send(t, s, sampleMessages(2)[1:])
+	if got := readIDs(t, path); fmt.Sprint(got) != "[7-2]" {
 		t.Errorf("after it was renamed: %v", got)
 	}
 	old, _ := os.ReadFile(path + ".old")
@@ -134,13 +134,13 @@ func TestFileIsTakenAway(t *testing.T) {
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	send(t, s, sample(3)[2:])
-	if got := ids(t, path); fmt.Sprint(got) != "[7-3]" {
+	send(t, s, sampleMessages(3)[2:])
+	if got := readIDs(t, path); fmt.Sprint(got) != "[7-3]" {
 		t.Errorf("after it was deleted: %v", got)
 	}
 }
 
-// A directory that somebody renamed or deleted is the one that has its name by now.
+// After the directory is renamed or deleted, the sink writes to the directory that now has its name.
 func TestDirectoryIsTakenAway(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "sink")
 	var s Sink
@@ -155,14 +155,14 @@ func TestDirectoryIsTakenAway(t *testing.T) {
 		if i == 0 {
 			s = openFile(t, NewSet(Options{Dir: dir}), `"path": "sub/a"`)
 		}
-		send(t, s, sample(3)[i:i+1])
-		if got := ids(t, filepath.Join(dir, "sub", "a")); fmt.Sprint(got) != fmt.Sprintf("[7-%d]", i+1) {
+		send(t, s, sampleMessages(3)[i:i+1])
+		if got := readIDs(t, filepath.Join(dir, "sub", "a")); fmt.Sprint(got) != fmt.Sprintf("[7-%d]", i+1) {
 			t.Errorf("the directory %d has %v", i, got)
 		}
 	}
 }
 
-// What has no room on the disk is taken back and written later, and nothing that others have written to the file.
+// A partial write to a full disk is undone and retried later. Data that other processes wrote is preserved.
 func TestFileOnAFullDisk(t *testing.T) {
 	signal.Ignore(syscall.SIGXFSZ)
 	defer signal.Reset(syscall.SIGXFSZ)
@@ -184,7 +184,7 @@ func TestFileOnAFullDisk(t *testing.T) {
 		limit(usual)
 	})
 	defer s.Close()
-	send(t, s, sample(1))
+	send(t, s, sampleMessages(1))
 	other, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -193,9 +193,9 @@ func TestFileOnAFullDisk(t *testing.T) {
 	if _, err := fmt.Fprintf(other, "{\"id\":\"other\",\"data\":%q}\n", strings.Repeat("x", long)); err != nil || other.Close() != nil {
 		t.Fatal(err)
 	}
-	limit(syscall.Rlimit{Cur: long + 2000, Max: usual.Max}) // of a file stands for the room that a disk has
-	send(t, s, sample(21)[1:])
-	if got := ids(t, path); len(got) != 22 || got[1] != "other" || got[2] != "7-2" || got[21] != "7-21" {
+	limit(syscall.Rlimit{Cur: long + 2000, Max: usual.Max}) // the file size limit simulates a full disk
+	send(t, s, sampleMessages(21)[1:])
+	if got := readIDs(t, path); len(got) != 22 || got[1] != "other" || got[2] != "7-2" || got[21] != "7-21" {
 		t.Errorf("the file has %v", got)
 	}
 	if len(told) != 3 || told[1] == nil || told[2] != nil {
@@ -203,7 +203,7 @@ func TestFileOnAFullDisk(t *testing.T) {
 	}
 }
 
-// A symbolic link does not lead out of the directory.
+// A symbolic link cannot redirect writes out of the directory.
 func TestFileStaysBelow(t *testing.T) {
 	dir, outside := t.TempDir(), t.TempDir()
 	if err := os.Symlink(outside, filepath.Join(dir, "link")); err != nil {
@@ -219,19 +219,20 @@ func TestFileStaysBelow(t *testing.T) {
 	}
 }
 
-// A file is put aside when its period is over, which its last line tells, so that a restart in between changes nothing.
+// A file is rotated when the period of its last write has ended, even across a restart.
 func TestFileIsRotatedByTime(t *testing.T) {
 	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) { // its clock begins at the first second of 2000
+	synctest.Test(t, func(t *testing.T) { // the fake clock starts on 2000-01-01
 		open := func() *logFile {
-			return &logFile{dir: dir, path: "a", rotate: rotate{Every: 3_600_000_000_000}}
+			return &logFile{dir: dir, path: "a", rotate: rotateSpec{Every: 3_600_000_000_000}}
 		}
 		write := func(l *logFile) {
 			t.Helper()
 			if _, err := l.Write([]byte("x\n")); err != nil {
 				t.Fatal(err)
 			}
-			if err := os.Chtimes(filepath.Join(dir, "a"), time.Now(), time.Now()); err != nil { // the kernel's clock is another
+			// the kernel does not use the fake clock
+			if err := os.Chtimes(filepath.Join(dir, "a"), time.Now(), time.Now()); err != nil {
 				t.Fatal(err)
 			}
 		}

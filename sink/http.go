@@ -14,16 +14,16 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// httpSpec is {"type": "http", …}.
+// httpSpec is the spec of a sink of type "http".
 type httpSpec struct {
-	remote
+	remoteSpec
 	post.Target
 
 	Network resources.Network `json:"network"`
 }
 
 func defaultHTTP() *httpSpec {
-	return &httpSpec{remote: defaultRemote(resources.SinkHTTP, 1), Target: post.DefaultTarget()}
+	return &httpSpec{remoteSpec: defaultRemote(resources.SinkHTTP, 1), Target: post.DefaultTarget()}
 }
 
 func (h *httpSpec) check() error {
@@ -37,44 +37,45 @@ func (h *httpSpec) check() error {
 }
 
 func (h *httpSpec) open(set *Set) target {
-	return &poster{poster: set.clients.Open(&h.Target, h.Network, 0), spec: h}
+	return &httpTarget{poster: set.clients.Open(&h.Target, h.Network, 0), spec: h}
 }
 
-// UseTokens makes an http sink share the tokens of its resource's run. Call it before Send.
+// UseTokens makes an http sink share the token cache of its resource's run. Call it before Send.
 func (s Sink) UseTokens(cache *tokens.Cache) {
-	if p, ok := s.target.(*poster); ok {
+	if p, ok := s.target.(*httpTarget); ok {
 		p.poster.UseTokens(cache)
 	}
 }
 
-// poster sends messages by HTTP, as CloudEvents in structured mode, one or a batch a request.
-type poster struct {
+// httpTarget sends messages over HTTP as CloudEvents in structured mode, one message or one batch per request.
+type httpTarget struct {
 	poster *post.Poster
 	spec   *httpSpec
 
-	// The receiver has asked, by Retry-After, for no requests until then. That holds for later messages too.
-	quiet time.Time
-	asked answerError
+	// retryAt is the time before which the receiver wants no requests, according to Retry-After. It also applies to
+	// later messages.
+	retryAt time.Time
+	lastErr responseError
 }
 
-func (p *poster) close() {}
+func (p *httpTarget) close() {}
 
-// send makes one request. A message is refused for good by the answers 400, 413, 415 and 422, which are about what it
-// says; every other failure, redirects and 401 to 404 among them, can be mended at the receiver. A batch is taken or
-// refused as a whole.
-func (p *poster) send(ctx context.Context, batch []Message) error {
-	if left := time.Until(p.quiet); left > 0 {
-		failed := p.asked
+// send makes one request. The statuses 400, 413, 415 and 422 concern the content, so they refuse the messages
+// permanently. Every other failure, including redirects and 401 to 404, can be fixed at the receiver and is retried. A
+// batch is accepted or refused as a whole.
+func (p *httpTarget) send(ctx context.Context, batch []Message) error {
+	if left := time.Until(p.retryAt); left > 0 {
+		failed := p.lastErr
 		failed.retryAfter = left
 		return &failed
 	}
-	buffer := bodies.Get().(*[]byte)
-	defer bodies.Put(buffer)
-	content, body, err := p.body(buffer, batch)
+	buffer := bodyPool.Get().(*[]byte)
+	defer bodyPool.Put(buffer)
+	content, body, err := p.encodeBody(buffer, batch)
 	if err != nil {
-		return &refusal{err: err}
+		return &refusalError{err: err}
 	}
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(p.spec.Timeout), p.spec.late())
+	ctx, cancel := resources.WithTimeout(ctx, time.Duration(p.spec.Timeout), p.spec.timeoutError())
 	defer cancel()
 	header := http.Header{}
 	if !p.spec.Headers.Has("Content-Type") {
@@ -82,36 +83,36 @@ func (p *poster) send(ctx context.Context, batch []Message) error {
 	}
 	header.Set(resources.FenceHeader, strconv.FormatInt(batch[0].Epoch, 10))
 	named := batch[0]
-	if len(batch) > 1 { // sent again, the batch may be another one
+	if len(batch) > 1 { // a retry may batch the messages differently, so the ID names both ends
 		named.ID += "-" + batch[len(batch)-1].ID
 	}
-	answer, err := p.poster.Post(ctx, post.Message{ID: idOf(named), Header: header, Body: body})
+	resp, err := p.poster.Post(ctx, post.Message{ID: idOf(named), Header: header, Body: body})
 	switch {
-	case err != nil || answer.Accepted:
+	case err != nil || resp.Accepted:
 		return err
-	case answer.Unclear != nil:
-		return fmt.Errorf("call %s: it answered %d: %w", resources.RedactURL(p.spec.URL), answer.Status, answer.Unclear)
+	case resp.Unclear != nil:
+		return fmt.Errorf("call %s: it answered %d: %w", resources.RedactURL(p.spec.URL), resp.Status, resp.Unclear)
 	}
-	failed := &answerError{
+	failed := &responseError{
 		target:     resources.RedactURL(p.spec.URL),
-		status:     answer.Status,
-		retryAfter: resources.RetryAfter(answer.Header, time.Now(), time.Hour),
+		status:     resp.Status,
+		retryAfter: resources.RetryAfter(resp.Header, time.Now(), time.Hour),
 	}
-	switch answer.Status {
-	case http.StatusUnsupportedMediaType: // all have the same
-		return &refusal{messages: batch, err: failed}
+	switch resp.Status {
+	case http.StatusUnsupportedMediaType: // all messages have the same content type, so bisecting is pointless
+		return &refusalError{messages: batch, err: failed}
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity:
-		return &refusal{err: failed}
+		return &refusalError{err: failed}
 	}
-	p.quiet, p.asked = time.Now().Add(failed.retryAfter), *failed
+	p.retryAt, p.lastErr = time.Now().Add(failed.retryAfter), *failed
 	return failed
 }
 
-// bodies are buffers for what is sent: with a busy feed, new ones are most of what the garbage collector has to do.
-var bodies = sync.Pool{New: func() any { return new([]byte) }}
+// bodyPool holds buffers for encoded messages. Without it, these buffers are most of a busy feed's garbage.
+var bodyPool = sync.Pool{New: func() any { return new([]byte) }}
 
-// body writes a batch into a buffer, which grows as needed.
-func (p *poster) body(buffer *[]byte, batch []Message) (content string, body []byte, err error) {
+// encodeBody returns the content type and request body for batch. It encodes into buffer, which grows as needed.
+func (p *httpTarget) encodeBody(buffer *[]byte, batch []Message) (content string, body []byte, err error) {
 	if p.spec.Format == formatRaw {
 		return resources.ContentOf(batch[0].ContentType, batch[0].Data), batch[0].Data, nil
 	}
@@ -120,21 +121,21 @@ func (p *poster) body(buffer *[]byte, batch []Message) (content string, body []b
 	}
 	*buffer = body
 	if p.spec.Batch.Max == 1 {
-		return contentOne, body[1 : len(body)-1], nil
+		return contentTypeEvent, body[1 : len(body)-1], nil
 	}
 	body[len(body)-1] = ']'
-	return contentBatch, body, nil
+	return contentTypeBatch, body, nil
 }
 
-// answerError is an answer that did not accept the messages.
-type answerError struct {
+// responseError describes an HTTP response that did not accept the messages.
+type responseError struct {
 	target     string
 	status     int
 	retryAfter time.Duration
 }
 
-// Error names the target and the status.
-func (e *answerError) Error() string {
+// Error returns a message with the target and the status.
+func (e *responseError) Error() string {
 	text := fmt.Sprintf("call %s: it answered %d %s", e.target, e.status, http.StatusText(e.status))
 	if e.status/100 == 2 {
 		text += ", but success is false"
@@ -142,10 +143,10 @@ func (e *answerError) Error() string {
 	return text
 }
 
-// retryAfter is how long the target asked to be left alone.
+// retryAfter returns the delay that the receiver requested with Retry-After, or 0.
 func retryAfter(err error) time.Duration {
-	if answer := (*answerError)(nil); errors.As(err, &answer) {
-		return answer.retryAfter
+	if respErr := (*responseError)(nil); errors.As(err, &respErr) {
+		return respErr.retryAfter
 	}
 	return 0
 }

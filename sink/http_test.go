@@ -19,7 +19,7 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// receiver records requests; answer decides on each, by its number from 1.
+// receiver is an HTTP server that records requests. A callback responds to each, given its number starting at 1.
 type receiver struct {
 	*httptest.Server
 	mu       sync.Mutex
@@ -59,12 +59,12 @@ func openHTTP(t *testing.T, url, fields string, trouble func(error)) Sink {
 
 func ok(int, http.ResponseWriter, *http.Request) {}
 
-// One event a request by default, in order, with the epoch as a header and secrets read at each use.
+// By default each request carries one event, in order, with the epoch in a header. Secrets are read at each use.
 func TestHTTPSingle(t *testing.T) {
 	t.Setenv("SINK_KEY", "k1")
 	rec := receive(t, ok)
 	s := openHTTP(t, rec.URL+"/in?x=1", `, "headers": {"Authorization": {"from_env": "SINK_KEY"}}`, ignore)
-	if err := s.Send(t.Context(), sample(3)); err != nil {
+	if err := s.Send(t.Context(), sampleMessages(3)); err != nil {
 		t.Fatal(err)
 	}
 	for i, body := range rec.bodies {
@@ -74,7 +74,7 @@ func TestHTTPSingle(t *testing.T) {
 			t.Errorf("request %d is %s", i, body)
 		}
 		if r.Method != http.MethodPost || r.URL.RawQuery != "x=1" || r.Header.Get("drm-fence") != "7" ||
-			r.Header.Get("Authorization") != "k1" || r.Header.Get("Content-Type") != contentOne || r.Header.Get("Idempotency-Key") != "" {
+			r.Header.Get("Authorization") != "k1" || r.Header.Get("Content-Type") != contentTypeEvent || r.Header.Get("Idempotency-Key") != "" {
 			t.Errorf("request %d: %s %s %v", i, r.Method, r.URL, r.Header)
 		}
 	}
@@ -86,13 +86,13 @@ func TestHTTPSingle(t *testing.T) {
 // A batch is a JSON array.
 func TestHTTPBatch(t *testing.T) {
 	rec := receive(t, ok)
-	if err := openHTTP(t, rec.URL, `, "batch": {"max": 2}`, ignore).Send(t.Context(), sample(5)); err != nil {
+	if err := openHTTP(t, rec.URL, `, "batch": {"max": 2}`, ignore).Send(t.Context(), sampleMessages(5)); err != nil {
 		t.Fatal(err)
 	}
 	var sizes []int
 	for i, body := range rec.bodies {
 		var batch []received
-		if err := json.Unmarshal([]byte(body), &batch); err != nil || rec.requests[i].Header.Get("Content-Type") != contentBatch {
+		if err := json.Unmarshal([]byte(body), &batch); err != nil || rec.requests[i].Header.Get("Content-Type") != contentTypeBatch {
 			t.Errorf("request %d: %s", i, body)
 		}
 		sizes = append(sizes, len(batch))
@@ -102,8 +102,8 @@ func TestHTTPBatch(t *testing.T) {
 	}
 }
 
-// Whatever can be mended at the receiver is tried again until it is taken: redirects too, which are not followed, and a
-// connection cut without an answer.
+// Failures that can be fixed at the receiver are retried until the message is accepted. They include redirects, which
+// are not followed, and connections closed without a response.
 func TestHTTPRetries(t *testing.T) {
 	rec := receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {
 		switch n {
@@ -122,7 +122,7 @@ func TestHTTPRetries(t *testing.T) {
 	})
 	var told []error
 	s := openHTTP(t, rec.URL+"/in?key=hush", "", func(err error) { told = append(told, err) })
-	if err := s.Send(t.Context(), sample(1)); err != nil {
+	if err := s.Send(t.Context(), sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 	if rec.count() != 6 {
@@ -143,7 +143,7 @@ func TestHTTPRetries(t *testing.T) {
 	}
 }
 
-// Retry-After is waited for.
+// Retry-After delays the next attempt.
 func TestHTTPRetryAfter(t *testing.T) {
 	t.Parallel()
 	var first atomic.Int64
@@ -158,12 +158,12 @@ func TestHTTPRetryAfter(t *testing.T) {
 			t.Errorf("came again after %s", waited)
 		}
 	})
-	if err := openHTTP(t, rec.URL, "", ignore).Send(t.Context(), sample(1)); err != nil {
+	if err := openHTTP(t, rec.URL, "", ignore).Send(t.Context(), sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// An answer that success refuses is tried again, with the method and content type of the spec.
+// A response that fails the success expression is retried, with the spec's method and content type.
 func TestHTTPSuccess(t *testing.T) {
 	t.Parallel()
 	rec := receive(t, func(n int, w http.ResponseWriter, r *http.Request) {
@@ -174,26 +174,26 @@ func TestHTTPSuccess(t *testing.T) {
 	})
 	var trouble error
 	s := openHTTP(t, rec.URL, `, "success": "data.ok", "method": "PUT", "headers": {"content-type": "text/x-own"}`, func(err error) { trouble = cmp.Or(trouble, err) })
-	if err := s.Send(t.Context(), sample(1)); err != nil || rec.count() != 2 || !strings.Contains(fmt.Sprint(trouble), "success is false") {
+	if err := s.Send(t.Context(), sampleMessages(1)); err != nil || rec.count() != 2 || !strings.Contains(fmt.Sprint(trouble), "success is false") {
 		t.Errorf("%v after %d requests; the trouble was %v", err, rec.count(), trouble)
 	}
 }
 
-// A message that the receiver can't take is refused for good, and the others go on.
+// A message that the receiver refuses permanently is dropped, and later messages are delivered.
 func TestHTTPRefused(t *testing.T) {
 	rec := receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {
 		if n == 2 {
 			w.WriteHeader(http.StatusUnprocessableEntity)
 		}
 	})
-	err := openHTTP(t, rec.URL, "", ignore).Send(t.Context(), sample(3))
+	err := openHTTP(t, rec.URL, "", ignore).Send(t.Context(), sampleMessages(3))
 	var refused *RefusedError
 	if !errors.As(err, &refused) || refused.Messages != 1 || rec.count() != 3 {
 		t.Errorf("error %v after %d requests", err, rec.count())
 	}
 }
 
-// A receiver that doesn't answer costs one timeout an attempt; Send blocks for as long, and ends with its context.
+// An unresponsive receiver costs one timeout per attempt. Send blocks meanwhile, and returns when its context ends.
 func TestHTTPTimeoutAndEnd(t *testing.T) {
 	release := make(chan struct{})
 	rec := receive(t, func(_ int, _ http.ResponseWriter, r *http.Request) {
@@ -212,19 +212,19 @@ func TestHTTPTimeoutAndEnd(t *testing.T) {
 			cancel(cause)
 		}
 	})
-	if err := s.Send(ctx, sample(1)); !errors.Is(err, cause) {
+	if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, cause) {
 		t.Errorf("Send returned %v", err)
 	}
 	if !strings.Contains(fmt.Sprint(told[0]), "no answer within 100ms") {
 		t.Errorf("told %v", told[0])
 	}
 	before := rec.count()
-	if err := s.Send(ctx, sample(1)); !errors.Is(err, cause) || rec.count() != before {
+	if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, cause) || rec.count() != before {
 		t.Errorf("after the end Send returned %v and made %d requests", err, rec.count()-before)
 	}
 }
 
-// An answer without end is not read: the status has said it all.
+// An endless response body is not read, because the status is sufficient.
 func TestHTTPEndlessAnswer(t *testing.T) {
 	rec := receive(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
 		var err error
@@ -232,12 +232,12 @@ func TestHTTPEndlessAnswer(t *testing.T) {
 			_, err = w.Write(make([]byte, 32<<10))
 		}
 	})
-	if err := openHTTP(t, rec.URL, "", ignore).Send(t.Context(), sample(1)); err != nil {
+	if err := openHTTP(t, rec.URL, "", ignore).Send(t.Context(), sampleMessages(1)); err != nil {
 		t.Error(err)
 	}
 }
 
-// The guard applies to sinks as to resources.
+// The egress guard applies to sinks as it does to resources.
 func TestHTTPGuard(t *testing.T) {
 	rec := receive(t, ok)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -247,12 +247,12 @@ func TestHTTPGuard(t *testing.T) {
 		told = err
 		cancel()
 	})
-	if err := s.Send(ctx, sample(1)); err == nil || !resources.IsBlocked(told) || rec.count() != 0 {
+	if err := s.Send(ctx, sampleMessages(1)); err == nil || !resources.IsBlocked(told) || rec.count() != 0 {
 		t.Errorf("error %v, told %v", err, told)
 	}
 }
 
-// TLS files are read for each connection, and a private authority is trusted when the spec says so.
+// TLS files are read for each connection, and a private CA is trusted if the spec names it.
 func TestHTTPS(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
@@ -264,24 +264,23 @@ func TestHTTPS(t *testing.T) {
 		}
 		cancel()
 	})
-	if err := untrusted.Send(ctx, sample(1)); err == nil {
+	if err := untrusted.Send(ctx, sampleMessages(1)); err == nil {
 		t.Error("an unknown authority was trusted")
 	}
-	if err := openHTTP(t, server.URL, `, "tls": {"ca_file": "`+writeCA(t, server)+`"}`, ignore).Send(t.Context(), sample(1)); err != nil {
+	if err := openHTTP(t, server.URL, `, "tls": {"ca_file": "`+writeCA(t, server)+`"}`, ignore).Send(t.Context(), sampleMessages(1)); err != nil {
 		t.Error(err)
 	}
 }
 
-// Receivers ignore a request whose webhook-id they have seen, so the half of a batch has another than the whole, and
-// the message of another resource another than one that is called alike. What a server has called it can't keep it from
-// being sent.
+// Receivers deduplicate by webhook-id. So half of a batch must have a different ID than the whole, and equal message
+// IDs of different resources must differ too. No ID that a server assigns can prevent delivery.
 func TestHTTPRequestsAreToldApart(t *testing.T) {
 	rec := receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {
 		if n == 1 {
 			w.WriteHeader(http.StatusBadRequest)
 		}
 	})
-	messages := sample(3)
+	messages := sampleMessages(3)
 	messages[0].ID, messages[2].ID, messages[2].Source = "a\nb", "a\nb", "drm/websocket/other"
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -297,7 +296,7 @@ func TestHTTPRequestsAreToldApart(t *testing.T) {
 	}
 }
 
-// A receiver may be reached through a proxy, which is asked for it by name.
+// A receiver can be reached through a proxy, which is given the receiver's host name.
 func TestHTTPThroughAProxy(t *testing.T) {
 	through := receive(t, func(_ int, w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusProxyAuthRequired) })
 	ctx, stop := context.WithCancel(t.Context())
@@ -307,7 +306,7 @@ func TestHTTPThroughAProxy(t *testing.T) {
 		told = err
 		stop()
 	})
-	if err := s.Send(ctx, sample(1)); err == nil || told == nil || !strings.Contains(told.Error(), "network.proxy: it answered 407") {
+	if err := s.Send(ctx, sampleMessages(1)); err == nil || told == nil || !strings.Contains(told.Error(), "network.proxy: it answered 407") {
 		t.Errorf("%v, %v", err, told)
 	}
 	if r := through.requests[0]; r.Method != http.MethodConnect || r.Host != "feed.invalid:80" {

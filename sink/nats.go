@@ -18,102 +18,104 @@ import (
 	"github.com/drm-cluster/drm/resources/natsconn"
 )
 
-// natsSpec is {"type": "nats", …}.
+// natsSpec is the spec of a sink of type "nats".
 type natsSpec struct {
-	remote
+	remoteSpec
 	natsconn.Target
 
-	Subject   string `json:"subject"`   // may hold {kind} and {id}
-	JetStream bool   `json:"jetstream"` // a stream keeps it, and says so, before it counts as taken
+	Subject   string `json:"subject"`   // may contain {kind} and {id}
+	JetStream bool   `json:"jetstream"` // a message counts as delivered only when a stream has acknowledged it
 }
 
 func defaultNATS() *natsSpec {
-	return &natsSpec{remote: defaultRemote(resources.SinkNATS, 100), JetStream: true}
+	return &natsSpec{remoteSpec: defaultRemote(resources.SinkNATS, 100), JetStream: true}
 }
 
 func (n *natsSpec) check() error {
-	example := fill(n.Subject, Message{Source: "drm/kind/id"})
+	example := expandName(n.Subject, Message{Source: "drm/kind/id"})
 	return errors.Join(
 		resources.WrongIf(n.Subject == "", "subject", "is missing; it says where in NATS to publish, such as feed.{id}"),
 		resources.WrongIf(strings.ContainsAny(example, " \t\r\n*>") || strings.Contains("."+example+".", "..") && example != "", "subject",
 			fmt.Sprintf("is %q; it must be words with dots between, without wildcards", n.Subject)),
-		checkFill("subject", n.Subject),
+		checkPlaceholders("subject", n.Subject),
 		n.Target.Check(),
 	)
 }
 
-func (n *natsSpec) open(set *Set) target { return &subject{conn: set.nats.Open(n.Target), spec: n} }
+func (n *natsSpec) open(set *Set) target { return &natsTarget{conn: set.nats.Open(n.Target), spec: n} }
 
-// subject publishes messages to NATS.
-type subject struct {
+// natsTarget publishes messages to a NATS subject.
+type natsTarget struct {
 	conn *natsconn.Conn
 	spec *natsSpec
-	// loose: the stream may refuse one message of a batch for now (it is full, or has no leader) and take those behind
-	// it. After such a refusal, careful is set until a batch has got through: each message then waits for the one
-	// before, which keeps the order.
-	loose, careful bool
-	chained        bool // the stream has shown that it is not loose
+	// chainUnsupported means that the stream may temporarily reject one message of a batch (it is full or has no
+	// leader) and still store later ones. After a temporary failure, sendSingly is set until a batch succeeds. Each
+	// message then waits for the previous acknowledgement, which preserves the order.
+	chainUnsupported, sendSingly bool
+	chainConfirmed               bool // the stream has shown that it supports chains
 }
 
-func (s *subject) close() { s.conn.Close() }
+func (s *natsTarget) close() { s.conn.Close() }
 
-func (s *subject) send(ctx context.Context, batch []Message) error {
+// send implements target. It publishes the batch as a chain if the stream supports that, and otherwise pipelined, or
+// singly after a failure.
+func (s *natsTarget) send(ctx context.Context, batch []Message) error {
 	defer s.conn.Bind(ctx)()
-	if s.spec.JetStream && !s.loose && !s.careful && len(batch) > 1 {
-		stored, err := s.chain(ctx, batch)
+	if s.spec.JetStream && !s.chainUnsupported && !s.sendSingly && len(batch) > 1 {
+		stored, err := s.publishChain(ctx, batch)
 		if err != nil {
 			return fmt.Errorf("publish to NATS subject %s: %w", s.spec.Subject, err)
 		}
-		batch, s.careful = batch[stored:], !s.loose // the rest is sent one by one, which shows what is wrong
+		batch, s.sendSingly = batch[stored:], !s.chainUnsupported // send the rest singly, to find the cause
 	}
-	together := max(1, len(batch))
-	if s.careful {
-		together = 1
+	chunkSize := max(1, len(batch))
+	if s.sendSingly {
+		chunkSize = 1
 	}
-	var open []Message // that were not taken
+	var unsent []Message // messages that were not accepted
 	var refused, failed error
-	for part := range slices.Chunk(batch, together) {
+	for chunk := range slices.Chunk(batch, chunkSize) {
 		if failed != nil {
-			open = append(open, part...)
+			unsent = append(unsent, chunk...)
 			continue
 		}
-		for i, err := range s.publish(ctx, part) {
+		for i, err := range s.publish(ctx, chunk) {
 			if err == nil {
 				continue
 			}
-			open = append(open, part[i])
-			if r, ok := err.(*refusal); ok { //nolint:errorlint // it is never wrapped
-				refused = fmt.Errorf("publish message %s: %w", part[i].ID, r.err)
+			unsent = append(unsent, chunk[i])
+			if r, ok := err.(*refusalError); ok { //nolint:errorlint // it is never wrapped
+				refused = fmt.Errorf("publish message %s: %w", chunk[i].ID, r.err)
 			} else if failed == nil {
 				failed = fmt.Errorf("publish to NATS subject %s: %w", s.spec.Subject, err)
 			}
 		}
 	}
-	s.careful = failed != nil
+	s.sendSingly = failed != nil
 	switch {
 	case failed != nil:
-		return &rest{open, failed}
+		return &partialError{unsent, failed}
 	case refused != nil:
-		return &refusal{messages: open, err: refused}
+		return &refusalError{messages: unsent, err: refused}
 	}
 	return nil
 }
 
-// client waits for the connection.
-func (s *subject) client(ctx context.Context) (jetstream.JetStream, error) {
+// awaitClient waits for the connection and returns its JetStream client.
+func (s *natsTarget) awaitClient(ctx context.Context) (jetstream.JetStream, error) {
 	js, err := s.conn.JetStream(ctx)
 	if err == nil {
-		err = resources.Cause(ctx) // it may have ended while there was no connection
+		err = resources.Cause(ctx) // ctx may have ended during the wait
 	}
 	return js, err
 }
 
-// publish makes one attempt, and returns what has become of each message. All are on their way before the first answer
-// is awaited.
-func (s *subject) publish(ctx context.Context, batch []Message) []error {
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(s.spec.Timeout), s.spec.late())
+// publish makes one attempt and returns the result for each message. It sends all messages before it waits for the
+// first acknowledgement.
+func (s *natsTarget) publish(ctx context.Context, batch []Message) []error {
+	ctx, cancel := resources.WithTimeout(ctx, time.Duration(s.spec.Timeout), s.spec.timeoutError())
 	defer cancel()
-	js, err := s.client(ctx)
+	js, err := s.awaitClient(ctx)
 	if err != nil {
 		return slices.Repeat([]error{err}, len(batch))
 	}
@@ -121,14 +123,16 @@ func (s *subject) publish(ctx context.Context, batch []Message) []error {
 	results := make([]error, len(batch))
 	acks := make([]jetstream.PubAckFuture, len(batch))
 	for i, m := range batch {
-		if results[i] = resources.Cause(ctx); results[i] != nil { // the messages before may have taken long
+		results[i] = resources.Cause(ctx)
+		if results[i] != nil { // the previous messages may have taken long
 			continue
 		}
-		message, err := s.message(m)
+		message, err := s.newMsg(m)
 		switch {
 		case err != nil:
-			err = &refusal{err: err}
-		case s.spec.JetStream && len(batch) == 1: // when ctx ends the client forgets this one at once, but async ones late: attempts would add up
+			err = &refusalError{err: err}
+		// synchronous: the client frees an async publish long after ctx ends, so retries would pile up
+		case s.spec.JetStream && len(batch) == 1:
 			if _, err = js.PublishMsg(ctx, message, jetstream.WithRetryAttempts(0)); err != nil {
 				err = cmp.Or(resources.Cause(ctx), err)
 			}
@@ -137,32 +141,33 @@ func (s *subject) publish(ctx context.Context, batch []Message) []error {
 		default:
 			err = js.Conn().PublishMsg(message)
 		}
-		results[i] = explain(err)
+		results[i] = classifyNATSError(err)
 	}
-	var unread error
+	var flushErr error
 	if !s.spec.JetStream {
-		if err := js.Conn().FlushWithContext(ctx); err != nil { // without an error the server has read them; plain NATS can't say more
-			unread = cmp.Or(resources.Cause(ctx), err)
+		// success means that the server has read them; core NATS confirms no more
+		if err := js.Conn().FlushWithContext(ctx); err != nil {
+			flushErr = cmp.Or(resources.Cause(ctx), err)
 		}
 	}
 	for i, ack := range acks {
 		switch {
 		case results[i] != nil:
 		case ack != nil:
-			results[i] = explain(answer(ctx, ack))
+			results[i] = classifyNATSError(awaitAck(ctx, ack))
 		default:
-			results[i] = unread
+			results[i] = flushErr
 		}
 	}
-	if err := s.denied(js.Conn(), before, batch[0]); err != nil {
+	if err := s.permissionError(js.Conn(), before, batch[0]); err != nil {
 		return slices.Repeat([]error{err}, len(batch))
 	}
 	return results
 }
 
-// denied returns the server's complaint, if it is a new one since before, that we may not publish to this subject. The
-// server drops such messages without an answer, and complains to the connection, which others use too.
-func (s *subject) denied(conn *nats.Conn, before error, m Message) error {
+// permissionError returns the connection's last error if it differs from before and denies publishing to m's subject.
+// The server drops such messages without a reply, and reports the violation only on the connection, which is shared.
+func (s *natsTarget) permissionError(conn *nats.Conn, before error, m Message) error {
 	err := conn.LastError()
 	if errors.Is(err, nats.ErrPermissionViolation) && err != before && //nolint:errorlint // each complaint is another
 		strings.Contains(err.Error(), fmt.Sprintf("Publish to %q", subjectOf(s.spec.Subject, m))) {
@@ -171,8 +176,8 @@ func (s *subject) denied(conn *nats.Conn, before error, m Message) error {
 	return nil
 }
 
-// answer returns what a stream has said of a message: nil if it keeps it.
-func answer(ctx context.Context, ack jetstream.PubAckFuture) error {
+// awaitAck waits for the stream's acknowledgement of a message. It returns nil if the message was stored.
+func awaitAck(ctx context.Context, ack jetstream.PubAckFuture) error {
 	select {
 	case <-ack.Ok():
 		return nil
@@ -183,8 +188,8 @@ func answer(ctx context.Context, ack jetstream.PubAckFuture) error {
 	}
 }
 
-// message makes a message of NATS, whose id lets a stream tell that it has it.
-func (s *subject) message(m Message) (*nats.Msg, error) {
+// newMsg converts m into a NATS message, with an ID header by which a stream deduplicates.
+func (s *natsTarget) newMsg(m Message) (*nats.Msg, error) {
 	content, body, err := s.spec.encode(m)
 	if err != nil {
 		return nil, err
@@ -197,7 +202,8 @@ func (s *subject) message(m Message) (*nats.Msg, error) {
 	return n, nil
 }
 
-// subjectOf fills the subject. What NATS would take for more words or a wildcard becomes an underline.
+// subjectOf expands the placeholders in a subject. Characters of the resource's name that NATS treats as separators or
+// wildcards become underscores.
 func subjectOf(name string, m Message) string {
 	m.Source = strings.Map(func(r rune) rune {
 		if strings.ContainsRune(". \t\r\n*>", r) {
@@ -205,91 +211,91 @@ func subjectOf(name string, m Message) string {
 		}
 		return r
 	}, m.Source)
-	return fill(name, m)
+	return expandName(name, m)
 }
 
-// tooLarge is the code of JetStream for a message that is larger than its stream takes.
-const tooLarge jetstream.ErrorCode = 10054
+// errCodeTooLarge is JetStream's error code for a message that exceeds the stream's size limit.
+const errCodeTooLarge jetstream.ErrorCode = 10054
 
-// explain says what to do about an error, and makes a refusal of one that is about the message and will not go away.
-func explain(err error) error {
-	var answered *jetstream.APIError
+// classifyNATSError adds advice to known errors, and wraps permanent errors about the message in a *refusalError.
+func classifyNATSError(err error) error {
+	var apiErr *jetstream.APIError
 	switch {
 	case errors.Is(err, nats.ErrMaxPayload):
-		return &refusal{err: fmt.Errorf("it is larger than the server takes (max_payload): %w", err)}
-	case errors.As(err, &answered) && answered.ErrorCode == tooLarge:
-		return &refusal{err: fmt.Errorf("it is larger than the stream takes (max_msg_size): %w", err)}
+		return &refusalError{err: fmt.Errorf("it is larger than the server takes (max_payload): %w", err)}
+	case errors.As(err, &apiErr) && apiErr.ErrorCode == errCodeTooLarge:
+		return &refusalError{err: fmt.Errorf("it is larger than the stream takes (max_msg_size): %w", err)}
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, jetstream.ErrNoStreamResponse):
 		return errors.New(`no stream keeps this subject; make one, or set "jetstream": false`)
 	}
 	return err
 }
 
-// chain publishes a batch without waiting between its messages, and still in order: the stream takes a message only if
-// it has the one before (NATS calls this fast ingest). It returns how many messages the stream has stored, or why there
-// was no answer, and sets s.loose if the stream doesn't support it. NATS has flow control for longer chains; ours are
-// never longer than a batch.
-func (s *subject) chain(ctx context.Context, batch []Message) (stored int, err error) {
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(s.spec.Timeout), s.spec.late())
+// publishChain publishes a batch as a chain, which NATS calls fast ingest: the messages are pipelined, and the stream
+// stores each only if it has stored its predecessor. It returns the number of messages stored, or an error if there was
+// no response. It sets s.chainUnsupported if the stream does not support chains. The flow control that NATS has for
+// long chains is not needed, because a chain is at most one batch.
+func (s *natsTarget) publishChain(ctx context.Context, batch []Message) (stored int, err error) {
+	ctx, cancel := resources.WithTimeout(ctx, time.Duration(s.spec.Timeout), s.spec.timeoutError())
 	defer cancel()
-	js, err := s.client(ctx)
+	js, err := s.awaitClient(ctx)
 	if err != nil {
 		return 0, err
 	}
 	before := js.Conn().LastError()
 	defer func() {
 		if err != nil {
-			err = explain(cmp.Or(s.denied(js.Conn(), before, batch[0]), err))
+			err = classifyNATSError(cmp.Or(s.permissionError(js.Conn(), before, batch[0]), err))
 		}
 	}()
-	inbox := js.Conn().NewInbox() // its last word names the chain
-	answers, err := js.Conn().SubscribeSync(inbox + ".>")
+	inbox := js.Conn().NewInbox() // the last token of the inbox identifies the chain
+	acks, err := js.Conn().SubscribeSync(inbox + ".>")
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = answers.Unsubscribe() }() // it fails when the connection is lost, and all with it
-	over := false
+	defer func() { _ = acks.Unsubscribe() }() // fails only if the connection is lost, which also ends the subscription
+	done := false
 	for i, m := range batch {
-		place := 1 // between the ends
+		position := 1 // neither first nor last
 		switch i {
 		case 0:
-			place = 0
+			position = 0
 		case len(batch) - 1:
-			place = 2
+			position = 2
 		}
-		if err := resources.Cause(ctx); err != nil { // of a chain without its end the stream keeps nothing
+		if err := resources.Cause(ctx); err != nil { // the stream discards an unfinished chain
 			return 0, err
 		}
-		message, err := s.message(m)
+		message, err := s.newMsg(m)
 		if err == nil {
-			message.Reply = fmt.Sprintf("%s.%d.fail.%d.%d.$FI", inbox, len(batch), i+1, place)
+			message.Reply = fmt.Sprintf("%s.%d.fail.%d.%d.$FI", inbox, len(batch), i+1, position)
 			err = js.Conn().PublishMsg(message)
 		}
 		if err != nil {
 			return 0, nil //nolint:nilerr // it is sent again alone, which shows what is wrong with it
 		}
-		if !s.chained { // if the stream doesn't support chains, the rest is useless
-			if stored, over, err = s.hear(ctx, answers); over {
+		if !s.chainConfirmed { // check the first ack: without support for chains, sending the rest is pointless
+			if stored, done, err = s.readChainAck(ctx, acks); done {
 				return stored, err
 			}
-			s.chained = true
+			s.chainConfirmed = true
 		}
 	}
-	for !over {
-		stored, over, err = s.hear(ctx, answers)
+	for !done {
+		stored, done, err = s.readChainAck(ctx, acks)
 	}
 	return stored, err
 }
 
-// hear waits for the next answer to a chain. The last one says how many messages are stored. No answer ends the chain
-// as well.
-func (s *subject) hear(ctx context.Context, answers *nats.Subscription) (stored int, over bool, err error) {
-	m, err := answers.NextMsgWithContext(ctx)
+// readChainAck waits for the next response to a chain. done is true for the final response, which carries the number of
+// stored messages, and on any error.
+func (s *natsTarget) readChainAck(ctx context.Context, acks *nats.Subscription) (stored int, done bool, err error) {
+	m, err := acks.NextMsgWithContext(ctx)
 	if err != nil {
 		return 0, true, cmp.Or(resources.Cause(ctx), err)
 	}
 	var a struct {
-		Type  string // of those before the last
+		Type  string // empty in the final response
 		Batch string
 		Count int
 		Error jetstream.APIError
@@ -300,10 +306,10 @@ func (s *subject) hear(ctx context.Context, answers *nats.Subscription) (stored 
 	if a.Type != "" {
 		return 0, false, nil
 	}
-	s.loose = a.Error.ErrorCode == notChained || a.Error.ErrorCode == 0 && a.Batch == ""
+	s.chainUnsupported = a.Error.ErrorCode == errCodeBatchDisabled || a.Error.ErrorCode == 0 && a.Batch == ""
 	return a.Count, true, nil
 }
 
-// notChained is JetStream's error code for a stream without allow_batched. Servers before 2.14 know no chains: they
-// store each message by itself and answer each.
-const notChained jetstream.ErrorCode = 10205
+// errCodeBatchDisabled is JetStream's error code for a stream without allow_batched. Servers before 2.14 do not support
+// chains, and store and acknowledge each message separately.
+const errCodeBatchDisabled jetstream.ErrorCode = 10205

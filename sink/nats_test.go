@@ -20,7 +20,7 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// A message that is too large, be it by its headers alone, is given up, and those beside it are not.
+// An oversized message is abandoned, even if only its headers make it too large. The rest of its batch is delivered.
 func TestTooLargeForNATS(t *testing.T) {
 	srv := natstest.Start(t)
 	js := srv.JetStream(t)
@@ -35,12 +35,12 @@ func TestTooLargeForNATS(t *testing.T) {
 		`"subject": "wide", "jetstream": false`: 1<<20 - 20,
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
-		s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "format": "raw", `+fields+`}`), func(err error) {
+		s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "format": "raw", `+fields+`}`), func(err error) {
 			if err != nil {
 				cancel(err)
 			}
 		})
-		messages := sample(3)
+		messages := sampleMessages(3)
 		messages[1].Data = make([]byte, size)
 		var refused *RefusedError
 		if err := s.Send(ctx, messages); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "7-2: it is larger than") {
@@ -56,7 +56,8 @@ func TestTooLargeForNATS(t *testing.T) {
 	}
 }
 
-// What the server drops, since the user may not publish there, doesn't count as taken, and the sink says why.
+// Messages that the server drops for lack of publish permission do not count as accepted, and the sink reports the
+// reason.
 func TestNATSForbidsToPublish(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t, func(o *server.Options) {
@@ -64,9 +65,9 @@ func TestNATSForbidsToPublish(t *testing.T) {
 		o.Users = []*server.User{{Username: "drm", Password: "secret", Permissions: may}}
 	})
 	for _, jetStream := range []bool{false, true} {
-		for _, messages := range [][]Message{sample(1), sample(3)} {
+		for _, messages := range [][]Message{sampleMessages(1), sampleMessages(3)} {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
-			s := local(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": "feed", "jetstream": %t, "timeout": "200ms",
+			s := newLocalSet(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": "feed", "jetstream": %t, "timeout": "200ms",
 				"auth": {"type": "password", "username": "drm", "password": "secret"}}`, srv.URL, jetStream)), func(err error) {
 				if strings.Contains(fmt.Sprint(err), `Publish to "feed"; see auth`) {
 					cancel()
@@ -80,20 +81,20 @@ func TestNATSForbidsToPublish(t *testing.T) {
 	}
 }
 
-// brief is a context that is over by the clock after it has been asked some times, and tells nobody.
-type brief struct {
+// countdownContext is a context whose Err is set after a number of calls, without Done being closed.
+type countdownContext struct {
 	context.Context
 	left atomic.Int64
 }
 
-func (b *brief) Err() error {
+func (b *countdownContext) Err() error {
 	if b.left.Add(-1) < 0 {
 		return cluster.ErrTrustEnded
 	}
 	return nil
 }
 
-// Trust may end amid a batch: what was not published by then isn't any more.
+// If trust ends in the middle of a batch, the remaining messages are not published.
 func TestNATSTrustEndsAmidABatch(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
@@ -105,13 +106,13 @@ func TestNATSTrustEndsAmidABatch(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := local(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": %q, "jetstream": %t}`, srv.URL, subject, kept)), ignore)
-		if err := s.Send(t.Context(), sample(1)); err != nil { // it is connected
+		s := newLocalSet(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": %q, "jetstream": %t}`, srv.URL, subject, kept)), ignore)
+		if err := s.Send(t.Context(), sampleMessages(1)); err != nil { // connect first
 			t.Fatal(err)
 		}
-		ctx := &brief{Context: t.Context()}
+		ctx := &countdownContext{Context: t.Context()}
 		ctx.left.Store(50)
-		if err := s.Send(ctx, sample(200)); !errors.Is(err, cluster.ErrTrustEnded) {
+		if err := s.Send(ctx, sampleMessages(200)); !errors.Is(err, cluster.ErrTrustEnded) {
 			t.Errorf("jetstream %t: Send returned %v", kept, err)
 		}
 		s.Close()
@@ -131,31 +132,31 @@ func TestNATSTrustEndsAmidABatch(t *testing.T) {
 	}
 }
 
-// A server that reads nothing holds up nobody who is to stop: with the time that a Buffer gives its sink, it is over
-// within the stop budget. On a busy machine one time of many has to be.
+// A server that stops reading does not delay shutdown: Send returns within the stop budget, including the Buffer's
+// flush timeout. Because the machine may be busy, one of several tries must meet the limit.
 func TestNATSServerReadsNothing(t *testing.T) {
 	srv := natstest.Start(t)
 	natstest.Stream(t, srv.JetStream(t), "FEED", "feed")
 	for _, jetStream := range []bool{false, true} {
-		took := parting
-		for try := 0; try < 30 && took >= parting; try++ {
-			took = unread(t, srv, jetStream)
+		took := closeFlushTimeout
+		for try := 0; try < 30 && took >= closeFlushTimeout; try++ {
+			took = measureStopDelay(t, srv, jetStream)
 		}
-		if took >= parting {
+		if took >= closeFlushTimeout {
 			t.Errorf("jetstream %t: it took %s to stop", jetStream, took)
 		}
 	}
 }
 
-// unread sends what the server doesn't read, and returns how long that went on after it was to stop.
-func unread(t *testing.T, srv *natstest.Server, jetStream bool) time.Duration {
+// measureStopDelay sends to a server that does not read, and returns how long Send continued after it was canceled.
+func measureStopDelay(t *testing.T, srv *natstest.Server, jetStream bool) time.Duration {
 	moved := errors.New("moved")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	r := relayTo(t, strings.TrimPrefix(srv.URL, "nats://"))
 	over := make(chan struct{})
 	defer close(over)
 	var stopped time.Time
-	r.heard = func(b []byte) {
+	r.onRequest = func(b []byte) {
 		if ctx.Err() == nil && bytes.Contains(b, []byte("xxx")) {
 			stopped = time.Now()
 			cancel(moved)
@@ -163,11 +164,11 @@ func unread(t *testing.T, srv *natstest.Server, jetStream bool) time.Duration {
 		}
 	}
 	r.run(t)
-	s := local(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": "nats://%s", "subject": "feed", "jetstream": %t}`, r.Addr(), jetStream)), ignore)
+	s := newLocalSet(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": "nats://%s", "subject": "feed", "jetstream": %t}`, r.Addr(), jetStream)), ignore)
 	defer s.Close()
-	messages := sample(20)
+	messages := sampleMessages(20)
 	for i := range messages {
-		messages[i].Data = bytes.Repeat([]byte("x"), 900_000) // more than the buffers in between hold
+		messages[i].Data = bytes.Repeat([]byte("x"), 900_000) // more than the socket buffers hold
 	}
 	if err := s.Send(ctx, messages); !errors.Is(err, moved) {
 		t.Fatalf("Send returned %v", err)
@@ -175,24 +176,24 @@ func unread(t *testing.T, srv *natstest.Server, jetStream bool) time.Duration {
 	return time.Since(stopped)
 }
 
-// However many batches are sent, the connection that all share has one subscription for the answers.
+// The shared connection has one subscription for acknowledgements, however many batches are sent.
 func TestJetStreamLeavesNothingBehind(t *testing.T) {
 	srv := natstest.Start(t)
 	natstest.Stream(t, srv.JetStream(t), "FEED", "feed")
-	s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed"}`), ignore)
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed"}`), ignore)
 	defer s.Close()
 	for range 5 {
-		if err := s.Send(t.Context(), sample(1)); err != nil {
+		if err := s.Send(t.Context(), sampleMessages(1)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	conn, err := s.target.(*subject).conn.Get(t.Context())
+	conn, err := s.target.(*natsTarget).conn.Get(t.Context())
 	if err != nil || conn.NumSubscriptions() != 1 {
 		t.Errorf("%d subscriptions (%v)", conn.NumSubscriptions(), err)
 	}
 }
 
-// A stream that doesn't answer costs no memory for each attempt.
+// Retries against an unresponsive stream do not leak memory.
 func TestJetStreamIsSilent(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
@@ -202,7 +203,7 @@ func TestJetStreamIsSilent(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	silent := 0
-	s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "100ms", "retry": {"initial": "10ms"}}`), func(err error) {
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "100ms", "retry": {"initial": "10ms"}}`), func(err error) {
 		if strings.Contains(fmt.Sprint(err), "no answer within 100ms") {
 			silent++
 		}
@@ -211,16 +212,16 @@ func TestJetStreamIsSilent(t *testing.T) {
 		}
 	})
 	defer s.Close()
-	if err := s.Send(ctx, sample(1)); !errors.Is(err, context.Canceled) {
+	if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, context.Canceled) {
 		t.Errorf("Send returned %v", err)
 	}
-	client, err := s.target.(*subject).conn.JetStream(t.Context())
+	client, err := s.target.(*natsTarget).conn.JetStream(t.Context())
 	if err != nil || client.PublishAsyncPending() != 0 {
 		t.Errorf("%d wait for an answer (%v)", client.PublishAsyncPending(), err)
 	}
 }
 
-// While a full stream has room for small messages and not for the large one before them, these wait.
+// If a nearly full stream rejects a large message, the small messages behind it wait although they would fit.
 func TestJetStreamKeepsOrderInTrouble(t *testing.T) {
 	srv := natstest.Start(t)
 	js := srv.JetStream(t)
@@ -235,7 +236,7 @@ func TestJetStreamKeepsOrderInTrouble(t *testing.T) {
 		}
 	}
 	ballast := []uint64{2, 1}
-	s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "retry": {"initial": "10ms"}}`), func(err error) {
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "retry": {"initial": "10ms"}}`), func(err error) {
 		if err != nil && len(ballast) > 0 {
 			if err := stream.DeleteMsg(t.Context(), ballast[0]); err != nil {
 				t.Error(err)
@@ -244,7 +245,7 @@ func TestJetStreamKeepsOrderInTrouble(t *testing.T) {
 		}
 	})
 	defer s.Close()
-	messages := sample(4)
+	messages := sampleMessages(4)
 	messages[0].Data = []byte(strings.Repeat("x", 50_000))
 	if err := s.Send(t.Context(), messages); err != nil {
 		t.Fatal(err)
@@ -252,7 +253,7 @@ func TestJetStreamKeepsOrderInTrouble(t *testing.T) {
 	expectOrder(t, stream, 3, 4)
 }
 
-// expectOrder makes sure that n messages of a stream, from the first on, are there in the order of their ids.
+// expectOrder checks that the n messages of stream starting at first are in the order of their IDs.
 func expectOrder(t *testing.T, stream jetstream.Stream, first, n uint64) {
 	t.Helper()
 	var order []string
@@ -268,8 +269,8 @@ func expectOrder(t *testing.T, stream jetstream.Stream, first, n uint64) {
 	}
 }
 
-// A stream that allows it takes none of the messages behind one that it refuses for now, be it the first trouble there
-// is.
+// A stream that supports chains stores no message after one that it temporarily rejects, even on the very first
+// failure.
 func TestJetStreamKeepsOrderFromTheFirstTrouble(t *testing.T) {
 	srv := natstest.Start(t)
 	js := srv.JetStream(t)
@@ -283,7 +284,7 @@ func TestJetStreamKeepsOrderFromTheFirstTrouble(t *testing.T) {
 		t.Fatal(err)
 	}
 	var told []error
-	s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "retry": {"initial": "10ms"}}`), func(err error) {
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "retry": {"initial": "10ms"}}`), func(err error) {
 		if told = append(told, err); len(told) == 1 {
 			if err := stream.DeleteMsg(t.Context(), 1); err != nil {
 				t.Error(err)
@@ -291,7 +292,7 @@ func TestJetStreamKeepsOrderFromTheFirstTrouble(t *testing.T) {
 		}
 	})
 	defer s.Close()
-	messages := sample(5)
+	messages := sampleMessages(5)
 	messages[2].Data = []byte(strings.Repeat("x", 50_000))
 	if err := s.Send(t.Context(), messages); err != nil {
 		t.Fatal(err)
@@ -302,8 +303,8 @@ func TestJetStreamKeepsOrderFromTheFirstTrouble(t *testing.T) {
 	}
 }
 
-// A server that doesn't know of chains takes the first message of one as any other, and says so. Then all are sent as
-// it is used to, and what follows is at once.
+// A server without chains stores and acknowledges the first message of a chain like any other. The sink then falls back
+// to ordinary publishing, and uses that directly for later batches.
 func TestJetStreamOfAnOldServer(t *testing.T) {
 	srv := natstest.Start(t)
 	conn, err := nats.Connect(srv.URL)
@@ -320,13 +321,13 @@ func TestJetStreamOfAnOldServer(t *testing.T) {
 	}); err != nil || conn.Flush() != nil {
 		t.Fatal(err)
 	}
-	s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "batch": {"max": 3}}`), ignore)
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "batch": {"max": 3}}`), ignore)
 	defer s.Close()
-	if err := s.Send(t.Context(), sample(6)); err != nil {
+	if err := s.Send(t.Context(), sampleMessages(6)); err != nil {
 		t.Fatal(err)
 	}
 	var got []string
-	for range len(stored) { // each was answered by now
+	for range len(stored) { // all were acknowledged by now
 		got = append(got, <-stored)
 	}
 	if fmt.Sprint(got) != "[1 1 2 3 4 5 6]" {
@@ -334,8 +335,7 @@ func TestJetStreamOfAnOldServer(t *testing.T) {
 	}
 }
 
-// A stream of JetStream has each message once and in order, however often it is sent, and all resources share a
-// connection.
+// A JetStream stream stores each message once and in order, however often it is sent. All resources share a connection.
 func TestJetStream(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
@@ -347,7 +347,7 @@ func TestJetStream(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := srv.Connects(t)
-		set := local(Options{})
+		set := newLocalSet(Options{})
 		spec := readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "`+name+`.{kind}.{id}"}`)
 		var senders sync.WaitGroup
 		for i := range 5 {
@@ -357,7 +357,7 @@ func TestJetStream(t *testing.T) {
 				}
 			})
 			defer s.Close()
-			messages := sample(300)
+			messages := sampleMessages(300)
 			for j := range messages {
 				messages[j].Source = fmt.Sprint("drm/websocket/a.", i)
 			}
@@ -382,24 +382,24 @@ func TestJetStream(t *testing.T) {
 	}
 }
 
-// While no stream keeps the subject, or the server is away, the sink says so and sends when it is there. A message that
-// is larger than the server takes is given up.
+// While no stream matches the subject or the server is down, the sink reports the error and retries. A message above
+// the server's size limit is abandoned.
 func TestJetStreamIsAway(t *testing.T) {
 	srv := natstest.Start(t)
 	js := srv.JetStream(t)
 	var once sync.Once
-	s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "2s", "retry": {"max": "200ms"}}`), func(err error) {
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "2s", "retry": {"max": "200ms"}}`), func(err error) {
 		if err != nil && strings.Contains(err.Error(), "no stream keeps this subject") {
 			once.Do(func() { natstest.Stream(t, js, "FEED", "feed") })
 		}
 	})
 	defer s.Close()
-	if err := s.Send(t.Context(), sample(2)); err != nil {
+	if err := s.Send(t.Context(), sampleMessages(2)); err != nil {
 		t.Fatal(err)
 	}
 	srv.Stop()
 	done := make(chan error)
-	go func() { done <- s.Send(t.Context(), sample(4)[2:]) }()
+	go func() { done <- s.Send(t.Context(), sampleMessages(4)[2:]) }()
 	srv.Start(t)
 	if err := <-done; err != nil {
 		t.Fatal(err)
@@ -408,7 +408,7 @@ func TestJetStreamIsAway(t *testing.T) {
 	if err != nil || stream.CachedInfo().State.Msgs != 4 {
 		t.Errorf("%+v (%v)", stream, err)
 	}
-	big := sample(2)
+	big := sampleMessages(2)
 	big[0].Data = make([]byte, 2<<20)
 	var refused *RefusedError
 	if err := s.Send(t.Context(), big); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "max_payload") {
@@ -416,7 +416,7 @@ func TestJetStreamIsAway(t *testing.T) {
 	}
 }
 
-// Plain NATS hands messages to whoever listens, raw if asked to.
+// Core NATS delivers messages to current subscribers, in raw format if configured.
 func TestPlainNATS(t *testing.T) {
 	srv := natstest.Start(t)
 	conn, err := nats.Connect(srv.URL)
@@ -428,9 +428,9 @@ func TestPlainNATS(t *testing.T) {
 	if err != nil || conn.Flush() != nil {
 		t.Fatal(err)
 	}
-	s := local(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed.{id}", "jetstream": false, "format": "raw"}`), ignore)
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed.{id}", "jetstream": false, "format": "raw"}`), ignore)
 	defer s.Close()
-	if err := s.Send(t.Context(), sample(3)); err != nil {
+	if err := s.Send(t.Context(), sampleMessages(3)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3 {

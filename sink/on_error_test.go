@@ -16,8 +16,8 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// refusing is a sink whose receiver answers with a status, and who counts requests.
-func refusing(t *testing.T, status int, set Options, fields string) (Sink, *receiver) {
+// openRefusingSink opens an http sink whose receiver always responds with status, and returns both.
+func openRefusingSink(t *testing.T, status int, set Options, fields string) (Sink, *receiver) {
 	t.Helper()
 	rec := receive(t, func(_ int, w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
 	set.Clients = post.NewClients(&resources.Guard{AllowLoopback: true})
@@ -26,12 +26,12 @@ func refusing(t *testing.T, status int, set Options, fields string) (Sink, *rece
 	return NewSet(set).Open(spec, ignore), rec
 }
 
-// With on_error drop what isn't taken in time is given up, after more than one attempt.
+// With on_error drop, messages that are not accepted in time are abandoned after more than one attempt.
 func TestGivesUp(t *testing.T) {
 	t.Parallel()
-	s, rec := refusing(t, http.StatusServiceUnavailable, Options{}, `, "on_error": "drop"`)
+	s, rec := openRefusingSink(t, http.StatusServiceUnavailable, Options{}, `, "on_error": "drop"`)
 	var refused *RefusedError
-	if err := s.Send(t.Context(), sample(1)); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "503") {
+	if err := s.Send(t.Context(), sampleMessages(1)); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "503") {
 		t.Fatalf("Send returned %v", err)
 	}
 	if rec.count() < 2 {
@@ -39,8 +39,8 @@ func TestGivesUp(t *testing.T) {
 	}
 }
 
-// A batch that is refused is taken but for the messages that are to blame, in order: those that are malformed, and
-// those that are too large, as is the whole.
+// A refused batch is delivered in order, except for the offending messages: malformed ones, and oversized ones that
+// made the whole batch too large.
 func TestOnlyWhatIsToBlameIsGivenUp(t *testing.T) {
 	var taken []string
 	var rec *receiver
@@ -61,12 +61,12 @@ func TestOnlyWhatIsToBlameIsGivenUp(t *testing.T) {
 		}
 	})
 	var refused *RefusedError
-	err := openHTTP(t, rec.URL, `, "batch": {"max": 100}`, ignore).Send(t.Context(), sample(50))
+	err := openHTTP(t, rec.URL, `, "batch": {"max": 100}`, ignore).Send(t.Context(), sampleMessages(50))
 	if !errors.As(err, &refused) || refused.Messages != 2 {
 		t.Errorf("Send returned %v", err)
 	}
 	var want []string
-	for _, m := range sample(50) {
+	for _, m := range sampleMessages(50) {
 		if m.ID != "7-3" && m.ID != "7-41" {
 			want = append(want, m.ID)
 		}
@@ -76,8 +76,7 @@ func TestOnlyWhatIsToBlameIsGivenUp(t *testing.T) {
 	}
 }
 
-// The parts of a batch that was refused have no more time than the whole: when the first has taken it up, each other is
-// tried once.
+// The halves of a refused batch share its time limit. If the first half uses it up, each other part gets one attempt.
 func TestHalvesShareTheTime(t *testing.T) {
 	attempts := map[string]int{}
 	var rec *receiver
@@ -94,9 +93,9 @@ func TestHalvesShareTheTime(t *testing.T) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	})
 	s := openHTTP(t, rec.URL, `, "on_error": "drop", "batch": {"max": 4}`, ignore)
-	s.of.Retry.GiveUp = cluster.Duration(200 * time.Millisecond)
+	s.spec.Retry.GiveUp = cluster.Duration(200 * time.Millisecond)
 	var refused *RefusedError
-	if err := s.Send(t.Context(), sample(4)); !errors.As(err, &refused) || refused.Messages != 4 {
+	if err := s.Send(t.Context(), sampleMessages(4)); !errors.As(err, &refused) || refused.Messages != 4 {
 		t.Errorf("Send returned %v", err)
 	}
 	if attempts["7-2"] != 1 || attempts["7-3"] != 1 || attempts["7-4"] != 1 {
@@ -104,17 +103,17 @@ func TestHalvesShareTheTime(t *testing.T) {
 	}
 }
 
-// A receiver that asks to be left alone is, while messages are given up, too.
+// Retry-After is honored even while messages are being abandoned.
 func TestGivesUpInSilence(t *testing.T) {
 	rec := receive(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Retry-After", "60")
 		w.WriteHeader(http.StatusTooManyRequests)
 	})
 	s := openHTTP(t, rec.URL, `, "on_error": "drop"`, ignore)
-	s.of.Retry.GiveUp = cluster.Duration(20 * time.Millisecond)
+	s.spec.Retry.GiveUp = cluster.Duration(20 * time.Millisecond)
 	begun := time.Now()
 	var refused *RefusedError
-	if err := s.Send(t.Context(), sample(5)); !errors.As(err, &refused) || refused.Messages != 5 || !strings.Contains(err.Error(), "429") {
+	if err := s.Send(t.Context(), sampleMessages(5)); !errors.As(err, &refused) || refused.Messages != 5 || !strings.Contains(err.Error(), "429") {
 		t.Errorf("Send returned %v", err)
 	}
 	if took := time.Since(begun); rec.count() != 1 || took < 5*20*time.Millisecond {
@@ -122,26 +121,26 @@ func TestGivesUpInSilence(t *testing.T) {
 	}
 }
 
-// What is refused, and what isn't taken in time, is published with the reason.
+// Messages that are refused or not accepted in time are dead-lettered with the reason.
 func TestDeadLetters(t *testing.T) {
 	t.Parallel()
-	log := openTopics(t)
+	log := openEventLog(t)
 	set := Options{Publish: events.NewPublisher(log.store).Publish}
 	for i, status := range []int{http.StatusBadRequest, http.StatusServiceUnavailable} {
-		s, _ := refusing(t, status, set, `, "on_error": "dead_letter", "dead_letter": {"topic": "lost"}`)
-		messages := sample(i + 1)[i:]
+		s, _ := openRefusingSink(t, status, set, `, "on_error": "dead_letter", "dead_letter": {"topic": "lost"}`)
+		messages := sampleMessages(i + 1)[i:]
 		if err := s.Send(t.Context(), messages); err != nil {
 			t.Fatalf("Send returned %v", err)
 		}
 	}
 	for i, e := range log.all("lost", 2) {
-		if want := []string{"400", "503"}[i]; string(e.Data) != string(sample(2)[i].Data) || !strings.Contains(e.Extensions["drmerror"], want) {
+		if want := []string{"400", "503"}[i]; string(e.Data) != string(sampleMessages(2)[i].Data) || !strings.Contains(e.Extensions["drmerror"], want) {
 			t.Errorf("dead letter %d: %s, %v", i, e.Data, e.Extensions)
 		}
 	}
 }
 
-// A sink that the node can't serve says what to do, and goes on trying.
+// A sink that the node cannot serve reports how to fix that, and keeps retrying.
 func TestNotOnThisNode(t *testing.T) {
 	for spec, want := range map[string]string{
 		`{"type": "file", "path": "a"}`:   "--sink-dir",
@@ -153,7 +152,7 @@ func TestNotOnThisNode(t *testing.T) {
 			told = err
 			cancel()
 		})
-		if err := s.Send(ctx, sample(1)); !errors.Is(err, context.Canceled) || told == nil || !strings.Contains(told.Error(), want) {
+		if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, context.Canceled) || told == nil || !strings.Contains(told.Error(), want) {
 			t.Errorf("%s: %v, told %v", spec, err, told)
 		}
 		s.Close()

@@ -14,83 +14,84 @@ import (
 	"github.com/drm-cluster/drm/resources/redisconn"
 )
 
-// redisSpec is {"type": "redis", …}.
+// redisSpec is the spec of a sink of type "redis". Exactly one of Stream and Channel is set; either may contain {kind},
+// {id} and a hash tag.
 type redisSpec struct {
-	remote
+	remoteSpec
 	redisconn.Target
 
-	Stream  string `json:"stream"`                              // the key of a stream to add to, or
-	Channel string `json:"channel"`                             // a channel to publish to; both may hold {kind}, {id} and a hash tag
-	MaxLen  int64  `json:"max_len" min:"0" max:"1000000000000"` // about how many entries the stream keeps; 0: all
+	Stream  string `json:"stream"`                              // key of the stream to append to
+	Channel string `json:"channel"`                             // channel to publish to
+	MaxLen  int64  `json:"max_len" min:"0" max:"1000000000000"` // approximate length limit of the stream; 0 means none
 }
 
 func defaultRedis() *redisSpec {
-	return &redisSpec{remote: defaultRemote(resources.SinkRedis, 100), Target: redisconn.DefaultTarget(), MaxLen: 1_000_000}
+	return &redisSpec{remoteSpec: defaultRemote(resources.SinkRedis, 100), Target: redisconn.DefaultTarget(), MaxLen: 1_000_000}
 }
 
 func (r *redisSpec) check() error {
 	return errors.Join(
 		resources.WrongIf(r.Stream == "" && r.Channel == "", "stream", "is missing, and so is channel; give one of them"),
 		resources.WrongIf(r.Stream != "" && r.Channel != "", "channel", "is given, and so is stream; give one of them"),
-		checkTagged("stream", r.Stream),
-		checkTagged("channel", r.Channel),
+		checkTaggedName("stream", r.Stream),
+		checkTaggedName("channel", r.Channel),
 		r.Target.Check(),
 	)
 }
 
-// checkTagged says what is wrong with a name that fill is to complete. Its other braces are a hash tag, by which a
-// cluster keeps keys together.
-func checkTagged(field, name string) error {
-	for _, hole := range []string{"{kind}", "{id}"} {
-		if at := strings.Index(strings.ToLower(name), hole); at >= 0 && !strings.Contains(name, hole) {
-			return resources.Wrong(field, fmt.Sprintf("has %s; write %s", name[at:at+len(hole)], hole))
+// checkTaggedName returns an error if name spells {kind} or {id} in the wrong case. Other braces are allowed, because
+// they form a Redis Cluster hash tag.
+func checkTaggedName(field, name string) error {
+	for _, placeholder := range []string{"{kind}", "{id}"} {
+		if at := strings.Index(strings.ToLower(name), placeholder); at >= 0 && !strings.Contains(name, placeholder) {
+			return resources.Wrong(field, fmt.Sprintf("has %s; write %s", name[at:at+len(placeholder)], placeholder))
 		}
 	}
 	return nil
 }
 
 func (r *redisSpec) open(set *Set) target {
-	t := &toRedis{set: set, spec: r}
-	t.turnTo("", false)
+	t := &redisTarget{set: set, spec: r}
+	t.switchServer("", false)
 	return t
 }
 
-// toRedis adds messages to a stream, or publishes them.
-type toRedis struct {
-	set    *Set
-	spec   *redisSpec
-	site   site
-	line   *pool.Share[site, *line] // nil: not open yet
-	asking bool                     // the stream is moving to the site, which takes commands for it only after ASKING
-	known  string                   // the last server of the cluster that took something; "": none has
+// redisTarget appends messages to a Redis stream or publishes them to a channel.
+type redisTarget struct {
+	set          *Set
+	spec         *redisSpec
+	server       redisServer
+	conn         *pool.Share[redisServer, *sharedConn] // nil until opened
+	asking       bool                                  // the slot is migrating to server, which requires ASKING first
+	lastGoodAddr string                                // the last cluster member that accepted a batch, or empty
 }
 
-// turnTo sends the next messages to another server of the cluster, or with "" to the one that the spec names.
-func (t *toRedis) turnTo(addr string, asking bool) {
-	if t.line != nil {
+// switchServer directs further messages to the cluster member at addr, or to the server in the spec if addr is empty.
+func (t *redisTarget) switchServer(addr string, asking bool) {
+	if t.conn != nil {
 		t.close()
 	}
-	t.site, t.asking = site{t.spec.Place(), addr, t.spec.Timeout}, asking
-	t.line = t.set.lines.Open(t.site, func() *line {
-		return &line{dialer: t.set.redis, addr: addr, turn: make(chan struct{}, 1)}
+	t.server, t.asking = redisServer{t.spec.Place(), addr, t.spec.Timeout}, asking
+	t.conn = t.set.redisConns.Open(t.server, func() *sharedConn {
+		return &sharedConn{dialer: t.set.redis, addr: addr, sendLock: make(chan struct{}, 1)}
 	})
 }
 
-func (t *toRedis) close() { t.set.lines.Close(t.line, (*line).end) }
+func (t *redisTarget) close() { t.set.redisConns.Close(t.conn, (*sharedConn).close) }
 
-// maxHops is how often in a row a cluster may send us on.
-const maxHops = 5
+// maxRedirects limits consecutive MOVED and ASK redirects.
+const maxRedirects = 5
 
-// send sends a batch as one transaction: if this ends in between, nothing was done, and sending it again keeps the
-// order. Its messages are of one resource, so they have one key and one server of a cluster.
-func (t *toRedis) send(ctx context.Context, batch []Message) error {
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.late())
+// send sends a batch as one transaction, so an interrupted attempt has no effect and a retry preserves the order. All
+// messages belong to one resource, and therefore to one key and one cluster member.
+func (t *redisTarget) send(ctx context.Context, batch []Message) error {
+	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
 	defer cancel()
 	commands := [][]any{{"ASKING"}, {"MULTI"}}
 	for _, m := range batch {
 		_, body, err := t.spec.encode(m)
 		if err != nil {
-			return &refusal{err: err}
+			return &refusalError{err: err}
 		}
 		commands = append(commands, t.command(m, body))
 	}
@@ -100,105 +101,109 @@ func (t *toRedis) send(ctx context.Context, batch []Message) error {
 		if t.asking {
 			wanted = commands
 		}
-		from, err := t.line.Value.do(ctx, t.spec, wanted)
-		if t.spec.Channel != "" && redisconn.Code(err) == "OOM" { // a full server refuses the transaction, but not PUBLISH
-			from, err = t.line.Value.do(ctx, t.spec, commands[2:len(commands)-1])
+		from, err := t.conn.Value.do(ctx, t.spec, wanted)
+		// a server that is out of memory rejects the transaction, but not a plain PUBLISH
+		if t.spec.Channel != "" && redisconn.Code(err) == "OOM" {
+			from, err = t.conn.Value.do(ctx, t.spec, commands[2:len(commands)-1])
 		}
 		if err == nil {
-			t.known = t.site.addr
+			t.lastGoodAddr = t.server.addr
 			return nil
 		}
-		if addr, asking := redisconn.Elsewhere(err, from); addr != "" && hops < maxHops {
-			t.turnTo(addr, asking)
+		if addr, asking := redisconn.Elsewhere(err, from); addr != "" && hops < maxRedirects {
+			t.switchServer(addr, asking)
 			continue
 		}
-		switch { // ask another server next time
-		case t.site.addr != "":
-			t.turnTo("", false)
-		case t.known != "":
-			t.turnTo(t.known, false)
+		switch { // try another server next time
+		case t.server.addr != "":
+			t.switchServer("", false)
+		case t.lastGoodAddr != "":
+			t.switchServer(t.lastGoodAddr, false)
 		}
 		return fmt.Errorf("send to redis %s: %w", t.spec.Target.String(), err)
 	}
 }
 
-// command is what adds one message. The id and the epoch stand beside it, so that a reader can drop what it has seen
-// without looking inside.
-func (t *toRedis) command(m Message, body []byte) []any {
+// command returns the XADD or PUBLISH command for m. A stream entry has the ID and the epoch as separate fields, so
+// that a reader can deduplicate without parsing the data.
+func (t *redisTarget) command(m Message, body []byte) []any {
 	if t.spec.Channel != "" {
-		return []any{"PUBLISH", fill(t.spec.Channel, m), body}
+		return []any{"PUBLISH", expandName(t.spec.Channel, m), body}
 	}
-	add := []any{"XADD", fill(t.spec.Stream, m)}
+	add := []any{"XADD", expandName(t.spec.Stream, m)}
 	if t.spec.MaxLen > 0 {
 		add = append(add, "MAXLEN", "~", t.spec.MaxLen)
 	}
 	return append(add, "*", "id", m.Source+"/"+m.ID, "epoch", m.Epoch, "data", body)
 }
 
-// site is a redis server that sinks send to: the one that the spec names, or another of its cluster.
-type site struct {
+// redisServer is the pool key of a connection to a Redis server: the server in the spec, or another member of its
+// cluster.
+type redisServer struct {
 	redisconn.Place
-	addr    string           // "": where the spec leads
-	timeout cluster.Duration // part of the key: one late answer ends the connection for all
+	addr    string           // empty for the server in the spec
+	timeout cluster.Duration // part of the key, because a timeout may close the connection for all its users
 }
 
-// line is the connection that all sinks of a node with the same site share. Commands are pipelined: a sink takes its
-// turn to send, and passes it on before the answer comes. So nobody waits for the round trips of others.
-type line struct {
-	dialer *redisconn.Dialer
-	addr   string // as that of site
-	turn   chan struct{}
-	call   *call // nil: there is none; owned by whose turn it is
+// sharedConn is the connection shared by all sinks of a node that use the same redisServer. Commands are pipelined: a
+// sink holds sendLock only while writing, so no sink waits for another's round trip.
+type sharedConn struct {
+	dialer   *redisconn.Dialer
+	addr     string // same as redisServer.addr
+	sendLock chan struct{}
+	pipeline *pipeline // nil if not connected; guarded by sendLock
 }
 
-// do sends commands in order and returns when each was answered well. from is the address of who answered.
-func (l *line) do(ctx context.Context, spec *redisSpec, commands [][]any) (from string, err error) {
-	asked := &question{answers: len(commands), result: make(chan error, 1)}
-	if from, err = l.send(ctx, spec, commands, asked); err != nil {
+// do sends commands in order, waits for all replies and returns the first error. from is the address of the server that
+// replied.
+func (l *sharedConn) do(ctx context.Context, spec *redisSpec, commands [][]any) (from string, err error) {
+	pending := &pendingBatch{replyCount: len(commands), result: make(chan error, 1)}
+	if from, err = l.send(ctx, spec, commands, pending); err != nil {
 		return "", err
 	}
 	select {
-	case err := <-asked.result:
+	case err := <-pending.result:
 		return from, err
 	case <-ctx.Done():
 		return "", resources.Cause(ctx)
 	}
 }
 
-// send sends commands when it is its turn.
-func (l *line) send(ctx context.Context, spec *redisSpec, commands [][]any, asked *question) (to string, err error) {
+// send acquires sendLock, connects if necessary, queues pending for the replies and writes commands. It returns the
+// server's address.
+func (l *sharedConn) send(ctx context.Context, spec *redisSpec, commands [][]any, pending *pendingBatch) (to string, err error) {
 	select {
-	case l.turn <- struct{}{}:
-		defer func() { <-l.turn }()
+	case l.sendLock <- struct{}{}:
+		defer func() { <-l.sendLock }()
 	case <-ctx.Done():
 		return "", resources.Cause(ctx)
 	}
-	if over := resources.Cause(ctx); over != nil { // its turn came when ctx had ended already
-		return "", over
+	if cause := resources.Cause(ctx); cause != nil { // select may have taken the lock although ctx had ended
+		return "", cause
 	}
-	if l.call != nil && l.call.over.Load() {
-		l.end()
+	if l.pipeline != nil && l.pipeline.unusable.Load() {
+		l.close()
 	}
-	if l.call == nil {
+	if l.pipeline == nil {
 		conn, err := l.dial(ctx, spec)
 		if err != nil {
 			return "", err
 		}
-		l.call = begin(conn)
+		l.pipeline = startPipeline(conn)
 	}
-	if err := resources.Cause(ctx); err != nil { // it may have ended while others had the turn, or while dialling
+	if err := resources.Cause(ctx); err != nil { // ctx may have ended while waiting for the lock or dialing
 		return "", err
 	}
-	c := l.call
+	c := l.pipeline
 	select {
-	case c.asked <- asked:
+	case c.pending <- pending:
 	case <-ctx.Done():
 		return "", resources.Cause(ctx)
 	}
-	unbind := context.AfterFunc(ctx, func() { _ = c.conn.Close() }) // nothing more is written after that
-	err = say(c.conn, commands)
+	unbind := context.AfterFunc(ctx, func() { _ = c.conn.Close() }) // nothing may be written after ctx ends
+	err = writeCommands(c.conn, commands)
 	if bound := unbind(); err != nil || !bound {
-		c.hangUp()
+		c.abort()
 	}
 	if cause := resources.Cause(ctx); err != nil && cause != nil {
 		return "", cause
@@ -206,14 +211,15 @@ func (l *line) send(ctx context.Context, spec *redisSpec, commands [][]any, aske
 	return c.conn.Addr, err
 }
 
-func (l *line) dial(ctx context.Context, spec *redisSpec) (*redisconn.Conn, error) {
+func (l *sharedConn) dial(ctx context.Context, spec *redisSpec) (*redisconn.Conn, error) {
 	if l.addr == "" {
 		return l.dialer.Dial(ctx, &spec.Target, time.Duration(spec.Timeout))
 	}
 	return l.dialer.DialAt(ctx, &spec.Target, l.addr, time.Duration(spec.Timeout))
 }
 
-func say(conn *redisconn.Conn, commands [][]any) error {
+// writeCommands writes commands to conn and flushes it.
+func writeCommands(conn *redisconn.Conn, commands [][]any) error {
 	for _, c := range commands {
 		if err := conn.Send(c[0].(string), c[1:]...); err != nil {
 			return err
@@ -222,71 +228,75 @@ func say(conn *redisconn.Conn, commands [][]any) error {
 	return conn.Flush()
 }
 
-// end closes the connection, if there is one. Only the sink whose turn it is may call it, or the last one.
-func (l *line) end() {
-	if l.call == nil {
+// close closes the connection, if any, and waits for its reader. The caller must hold sendLock or be the last user.
+func (l *sharedConn) close() {
+	if l.pipeline == nil {
 		return
 	}
-	l.call.hangUp()
-	close(l.call.asked)
-	<-l.call.done
-	l.call = nil
+	l.pipeline.abort()
+	close(l.pipeline.pending)
+	<-l.pipeline.done
+	l.pipeline = nil
 }
 
-// call is one connection, with a goroutine that reads the answers, even if the asker has gone.
-type call struct {
-	conn  *redisconn.Conn
-	asked chan *question // what waits for an answer, in the order in which it was sent
-	over  atomic.Bool    // nothing more is to be sent
-	done  chan struct{}
+// pipeline is one Redis connection with a goroutine that reads the replies, even those whose sender has stopped
+// waiting.
+type pipeline struct {
+	conn     *redisconn.Conn
+	pending  chan *pendingBatch // batches awaiting replies, in the order sent
+	unusable atomic.Bool        // nothing more may be sent on conn
+	done     chan struct{}
 }
 
-// question is what was sent at once.
-type question struct {
-	answers int        // how many there will be
-	result  chan error // has room for it
+// pendingBatch is a group of commands that were sent together and await their replies.
+type pendingBatch struct {
+	replyCount int        // one for each command
+	result     chan error // buffered, so the reader never blocks
 }
 
-// maxAsked is how many batches may wait for their answers on one connection.
-const maxAsked = 1024
+// maxPendingBatches limits the batches that await replies on one connection.
+const maxPendingBatches = 1024
 
-func begin(conn *redisconn.Conn) *call {
-	c := &call{conn: conn, asked: make(chan *question, maxAsked), done: make(chan struct{})}
-	go c.read()
+// startPipeline wraps conn in a pipeline and starts its reader.
+func startPipeline(conn *redisconn.Conn) *pipeline {
+	c := &pipeline{conn: conn, pending: make(chan *pendingBatch, maxPendingBatches), done: make(chan struct{})}
+	go c.readLoop()
 	return c
 }
 
-func (c *call) hangUp() {
-	c.over.Store(true)
+// abort marks the pipeline unusable and closes its connection.
+func (c *pipeline) abort() {
+	c.unusable.Store(true)
 	_ = c.conn.Close()
 }
 
-// read answers questions until there will be no more.
-func (c *call) read() {
+// readLoop delivers the result of each pending batch until c.pending is closed.
+func (c *pipeline) readLoop() {
 	defer close(c.done)
-	for q := range c.asked {
-		q.result <- c.answer(q)
+	for q := range c.pending {
+		q.result <- c.readReplies(q)
 	}
 }
 
-// answer reads the answers to a question, and returns the first that is an error. After the end of the connection all
-// are.
-func (c *call) answer(q *question) (first error) {
-	for range q.answers {
+// readReplies reads the replies to q and returns the first error among them. Once the connection is lost, every call
+// fails.
+func (c *pipeline) readReplies(q *pendingBatch) (first error) {
+	for range q.replyCount {
 		reply, err := c.conn.Receive()
 		if err != nil && redisconn.Code(err) == "" {
-			c.hangUp()
+			c.abort()
 			return fmt.Errorf("connection lost: %w", err)
 		}
-		if all, ok := reply.([]any); ok && err == nil { // of a transaction
+		if all, ok := reply.([]any); ok && err == nil { // the reply to EXEC
 			err = firstError(all)
 		}
 		if first == nil {
 			first = err
 		}
 	}
-	if redisconn.Code(first) == "READONLY" || redisconn.IsLogin(first) { // there may be a new master, or a new password
-		c.over.Store(true)
+	// reconnect: the master or the password may have changed
+	if redisconn.Code(first) == "READONLY" || redisconn.IsLogin(first) {
+		c.unusable.Store(true)
 	}
 	return first
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// A stream is found on whichever server of a cluster it is.
+// The sink finds the stream on any member of a cluster.
 func TestRedisCluster(t *testing.T) {
 	t.Parallel()
 	first, second := redistest.StartCluster(t)
-	set := local(Options{})
+	set := newLocalSet(Options{})
 	for i, server := range []*redistest.Server{first, second} {
 		name := ""
 		for n := 0; name == ""; n++ {
@@ -33,7 +33,7 @@ func TestRedisCluster(t *testing.T) {
 			}
 		})
 		for range 2 {
-			if err := s.Send(t.Context(), sample(2)); err != nil {
+			if err := s.Send(t.Context(), sampleMessages(2)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -43,19 +43,19 @@ func TestRedisCluster(t *testing.T) {
 	}
 }
 
-// The server of a cluster that url names may go, when another is known by then.
+// The cluster member in url may go down once the sink knows another member.
 func TestRedisClusterWithoutTheOneNamed(t *testing.T) {
 	t.Parallel()
 	first, second := redistest.StartCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	s := openRedis(t, local(Options{}), first.Addr, `"stream": "a"`, ignore) // it is on the second
-	if err := s.Send(ctx, sample(1)); err != nil {
+	s := openRedis(t, newLocalSet(Options{}), first.Addr, `"stream": "a"`, ignore) // the key is on the second member
+	if err := s.Send(ctx, sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 	first.Kill()
 	second.Do("CLIENT", "KILL", "TYPE", "normal")
-	if err := s.Send(ctx, sample(2)[1:]); err != nil {
+	if err := s.Send(ctx, sampleMessages(2)[1:]); err != nil {
 		t.Fatal(err)
 	}
 	if n, err := redis.Int(second.Do("XLEN", "a"), nil); n != 2 {
@@ -63,14 +63,13 @@ func TestRedisClusterWithoutTheOneNamed(t *testing.T) {
 	}
 }
 
-// While a cluster moves a slot, the stream is followed: from where it still is, to where it has been moved already, and
-// there when that is done.
+// The sink follows a slot migration: before the key has moved, after it has moved, and after the migration completes.
 func TestRedisClusterMovesASlot(t *testing.T) {
 	t.Parallel()
 	first, second := redistest.StartCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	s := openRedis(t, local(Options{}), first.Addr, `"stream": "{a}.feed"`, func(err error) {
+	s := openRedis(t, newLocalSet(Options{}), first.Addr, `"stream": "{a}.feed"`, func(err error) {
 		if err != nil {
 			t.Error(err)
 		}
@@ -85,7 +84,7 @@ func TestRedisClusterMovesASlot(t *testing.T) {
 		func() { done() },
 	} {
 		step()
-		if err := s.Send(ctx, sample(2)); err != nil {
+		if err := s.Send(ctx, sampleMessages(2)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -94,16 +93,16 @@ func TestRedisClusterMovesASlot(t *testing.T) {
 	}
 }
 
-// Braces that are no hole are a hash tag; one around a hole gives each resource its own. A hole that is misspelt is
-// told.
+// Braces that are not a placeholder form a hash tag. A tag around a placeholder differs for each resource. A misspelled
+// placeholder is an error.
 func TestRedisHashTags(t *testing.T) {
 	message := Message{Source: "drm/redis/a"}
 	for name, want := range map[string]string{"{user1}.feed": "{user1}.feed", "{{id}}.feed": "{a}.feed", "{x}.{kind}.{id}": "{x}.redis.a"} {
-		if got := fill(name, message); got != want || checkTagged("stream", name) != nil {
-			t.Errorf("%s becomes %s (%v), want %s", name, got, checkTagged("stream", name), want)
+		if got := expandName(name, message); got != want || checkTaggedName("stream", name) != nil {
+			t.Errorf("%s becomes %s (%v), want %s", name, got, checkTaggedName("stream", name), want)
 		}
 	}
-	if err := checkTagged("stream", "feed.{ID}"); err == nil || !strings.HasSuffix(err.Error(), "stream has {ID}; write {id}") {
+	if err := checkTaggedName("stream", "feed.{ID}"); err == nil || !strings.HasSuffix(err.Error(), "stream has {ID}; write {id}") {
 		t.Errorf("error %v", err)
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// A stream of redis has all messages in order, no longer than it may be, over one connection, and a channel's
-// subscribers hear them. While the server takes none, the sink says why and tries again.
+// A Redis stream receives all messages in order over one connection and is trimmed to max_len. A channel's subscribers
+// receive them too. While the server rejects messages, the sink reports the error and retries.
 func TestRedis(t *testing.T) {
 	server := redistest.Start(t)
 	conn, err := redis.Dial("tcp", server.Addr)
@@ -27,7 +27,7 @@ func TestRedis(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	set := local(Options{})
+	set := newLocalSet(Options{})
 	url := `"url": "redis://` + server.Addr + `", "retry": {"max": "100ms"}`
 	var mended sync.Once
 	stream := set.Open(readSpec(t, `{"type": "redis", "stream": "feed.{id}", `+url+`}`), func(err error) {
@@ -39,7 +39,7 @@ func TestRedis(t *testing.T) {
 	if _, err := conn.Do("SET", "feed.feed", "x"); err != nil {
 		t.Fatal(err)
 	}
-	if err := stream.Send(t.Context(), sample(250)); err != nil {
+	if err := stream.Send(t.Context(), sampleMessages(250)); err != nil {
 		t.Fatal(err)
 	}
 	entries, err := redis.Values(conn.Do("XRANGE", "feed.feed", "-", "+"))
@@ -58,39 +58,39 @@ func TestRedis(t *testing.T) {
 	listener.Receive()
 	channel := set.Open(readSpec(t, `{"type": "redis", "channel": "feed", "format": "raw", `+url+`}`), ignore)
 	defer channel.Close()
-	if err := channel.Send(t.Context(), sample(1)); err != nil {
+	if err := channel.Send(t.Context(), sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 	if m, ok := listener.ReceiveWithTimeout(patience).(redis.Message); !ok || string(m.Data) != "m0" {
 		t.Errorf("heard %v", m)
 	}
-	if n := set.lines.Len(); n != 1 {
+	if n := set.redisConns.Len(); n != 1 {
 		t.Errorf("%d connections", n)
 	}
 }
 
-// A server that hangs is given up on after the timeout, and asked again; with the end of ctx at once.
+// An attempt against a hanging server times out and is retried. It ends immediately when ctx ends.
 func TestRedisHangs(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	s := local(Options{}).Open(readSpec(t, `{"type": "redis", "url": "redis://`+server.Addr+`", "stream": "a", "timeout": "100ms"}`), ignore)
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "redis", "url": "redis://`+server.Addr+`", "stream": "a", "timeout": "100ms"}`), ignore)
 	defer s.Close()
-	if err := s.Send(t.Context(), sample(1)); err != nil {
+	if err := s.Send(t.Context(), sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 	server.Stop()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 500*time.Millisecond, errors.New("moved"))
 	defer cancel()
-	if err := s.Send(ctx, sample(1)); err == nil || err.Error() != "moved" {
+	if err := s.Send(ctx, sampleMessages(1)); err == nil || err.Error() != "moved" {
 		t.Errorf("Send returned %v", err)
 	}
 }
 
-// Who gives up on a slow server early has a connection of his own: the others go on waiting for their answers.
+// A sink with a shorter timeout has its own connection, so its timeout does not fail the other sinks.
 func TestRedisImpatienceIsNotShared(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	set := local(Options{})
+	set := newLocalSet(Options{})
 	patient := openRedis(t, set, server.Addr, `"stream": "a"`, func(err error) {
 		if err != nil {
 			t.Error(err)
@@ -105,22 +105,22 @@ func TestRedisImpatienceIsNotShared(t *testing.T) {
 			server.Cont()
 		}
 	})
-	send(t, hasty, sample(1))
+	send(t, hasty, sampleMessages(1))
 	server.Stop()
 	var sending sync.WaitGroup
 	for _, s := range []Sink{patient, hasty} {
-		sending.Go(func() { send(t, s, sample(2)[1:]) })
+		sending.Go(func() { send(t, s, sampleMessages(2)[1:]) })
 	}
 	sending.Wait()
 }
 
-// relay is a name for a server: it may lead to another one day, and a test hears what is said.
+// relay is a TCP proxy whose upstream can be changed and whose traffic a test can observe.
 type relay struct {
 	net.Listener
-	leads atomic.Value    // string; where the next connections go
-	heard func(to []byte) // is told what comes from clients before the server is
-	told  chan struct{}   // answers pass when it is closed; nil: always
-	calls atomic.Int64
+	upstream  atomic.Value    // string; the address that new connections are forwarded to
+	onRequest func(to []byte) // called with client data before it is forwarded
+	replyGate chan struct{}   // if not nil, replies are held until it is closed
+	calls     atomic.Int64
 }
 
 func relayTo(t *testing.T, addr string) *relay {
@@ -128,12 +128,12 @@ func relayTo(t *testing.T, addr string) *relay {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &relay{Listener: l, heard: func([]byte) {}}
-	r.leads.Store(addr)
+	r := &relay{Listener: l, onRequest: func([]byte) {}}
+	r.upstream.Store(addr)
 	return r
 }
 
-// run passes on until the test ends.
+// run forwards connections until the test ends.
 func (r *relay) run(t *testing.T) {
 	var passing sync.WaitGroup
 	t.Cleanup(passing.Wait)
@@ -145,19 +145,19 @@ func (r *relay) run(t *testing.T) {
 				return
 			}
 			r.calls.Add(1)
-			to, err := net.Dial("tcp", r.leads.Load().(string))
+			to, err := net.Dial("tcp", r.upstream.Load().(string))
 			if err != nil {
 				t.Error(err)
 				return
 			}
 			passing.Go(func() {
 				defer to.Close()
-				_, _ = io.Copy(to, io.TeeReader(from, ear(r.heard)))
+				_, _ = io.Copy(to, io.TeeReader(from, writerFunc(r.onRequest)))
 			})
 			passing.Go(func() {
 				defer from.Close()
-				if r.told != nil {
-					<-r.told
+				if r.replyGate != nil {
+					<-r.replyGate
 				}
 				_, _ = io.Copy(from, to)
 			})
@@ -165,9 +165,9 @@ func (r *relay) run(t *testing.T) {
 	})
 }
 
-type ear func([]byte)
+type writerFunc func([]byte)
 
-func (e ear) Write(b []byte) (int, error) { e(b); return len(b), nil }
+func (e writerFunc) Write(b []byte) (int, error) { e(b); return len(b), nil }
 
 func openRedis(t *testing.T, set *Set, addr, fields string, trouble func(error)) Sink {
 	t.Helper()
@@ -176,22 +176,22 @@ func openRedis(t *testing.T, set *Set, addr, fields string, trouble func(error))
 	return s
 }
 
-// Many resources send over one connection without waiting for each other's answers: all batches arrive before the first
-// is answered. One that is let go meanwhile costs the others nothing.
+// Resources pipeline over one connection: all batches arrive before the first reply. Canceling one resource does not
+// affect the others.
 func TestRedisFarAway(t *testing.T) {
 	const senders = 10
 	server := redistest.Start(t)
 	r := relayTo(t, server.Addr)
-	r.told = make(chan struct{})
+	r.replyGate = make(chan struct{})
 	leaving, leave := context.WithCancel(t.Context())
 	var commands []byte
-	r.heard = func(b []byte) {
+	r.onRequest = func(b []byte) {
 		if commands = append(commands, b...); bytes.Count(commands, []byte("EXEC")) == senders {
 			leave()
 		}
 	}
 	r.run(t)
-	set := local(Options{})
+	set := newLocalSet(Options{})
 	var sending sync.WaitGroup
 	for i := range senders {
 		s := openRedis(t, set, r.Addr().String(), fmt.Sprintf(`"stream": "feed%d"`, i), func(err error) {
@@ -201,15 +201,15 @@ func TestRedisFarAway(t *testing.T) {
 		})
 		sending.Go(func() {
 			if i > 0 {
-				if err := s.Send(t.Context(), sample(3)); err != nil {
+				if err := s.Send(t.Context(), sampleMessages(3)); err != nil {
 					t.Error(err)
 				}
 				return
 			}
-			if err := s.Send(leaving, sample(3)); !errors.Is(err, context.Canceled) {
+			if err := s.Send(leaving, sampleMessages(3)); !errors.Is(err, context.Canceled) {
 				t.Errorf("who left: %v", err)
 			}
-			close(r.told)
+			close(r.replyGate)
 		})
 	}
 	sending.Wait()
@@ -223,7 +223,8 @@ func TestRedisFarAway(t *testing.T) {
 	}
 }
 
-// A master that has become a replica keeps its connections. The sink leaves it, and finds the new one by the same name.
+// A master that was demoted to a replica keeps its connections open. The sink disconnects and finds the new master
+// under the same name.
 func TestRedisFailover(t *testing.T) {
 	before, after := redistest.Start(t), redistest.Start(t)
 	r := relayTo(t, before.Addr)
@@ -231,17 +232,17 @@ func TestRedisFailover(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	var told []string
-	s := openRedis(t, local(Options{}), r.Addr().String(), `"stream": "feed"`, func(err error) {
+	s := openRedis(t, newLocalSet(Options{}), r.Addr().String(), `"stream": "feed"`, func(err error) {
 		if err != nil {
 			told = append(told, err.Error())
 		}
 	})
-	if err := s.Send(ctx, sample(1)); err != nil {
+	if err := s.Send(ctx, sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 	before.Follow(after)
-	r.leads.Store(after.Addr)
-	if err := s.Send(ctx, sample(2)[1:]); err != nil {
+	r.upstream.Store(after.Addr)
+	if err := s.Send(ctx, sampleMessages(2)[1:]); err != nil {
 		t.Fatal(err)
 	}
 	if len(told) != 1 || !strings.Contains(told[0], "READONLY") {
@@ -252,19 +253,19 @@ func TestRedisFailover(t *testing.T) {
 	}
 }
 
-// Nothing is sent when the right to do so has ended while connecting.
+// Nothing is sent if the claim ended while connecting.
 func TestRedisEndsWhileConnecting(t *testing.T) {
 	server := redistest.Start(t)
 	r := relayTo(t, server.Addr)
-	ctx := &late{Context: t.Context()}
-	r.heard = func(b []byte) {
+	ctx := &lateExpiryContext{Context: t.Context()}
+	r.onRequest = func(b []byte) {
 		if bytes.Contains(b, []byte("SELECT")) {
 			ctx.over.Store(true)
 		}
 	}
 	r.run(t)
-	s := openRedis(t, local(Options{}), r.Addr().String()+"/1", `"stream": "feed"`, ignore)
-	if err := s.Send(ctx, sample(1)); !errors.Is(err, context.Canceled) {
+	s := openRedis(t, newLocalSet(Options{}), r.Addr().String()+"/1", `"stream": "feed"`, ignore)
+	if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, context.Canceled) {
 		t.Errorf("Send returned %v", err)
 	}
 	if info := fmt.Sprintf("%s", server.Do("INFO", "commandstats")); strings.Contains(info, "xadd") {
@@ -276,9 +277,9 @@ func TestRedisChannelOfAFullServer(t *testing.T) {
 	server := redistest.Start(t, "--maxmemory", "1")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
-	s := local(Options{}).Open(readSpec(t, `{"type": "redis", "channel": "c", "url": "`+server.URL()+`"}`), cancel)
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "redis", "channel": "c", "url": "`+server.URL()+`"}`), cancel)
 	defer s.Close()
-	_ = s.Send(ctx, sample(3))
+	_ = s.Send(ctx, sampleMessages(3))
 	if stats := fmt.Sprintf("%s", server.Do("INFO", "commandstats")); !strings.Contains(stats, "publish:calls=3,") {
 		t.Errorf("not published: %v", context.Cause(ctx))
 	}

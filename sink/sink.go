@@ -1,4 +1,4 @@
-// Package sink is where what resources receive is sent.
+// Package sink delivers the messages that resources receive.
 //
 //	websocket ─┐                        ┌─ stdout: lines, one writer for the process
 //	redis      │                        ├─ file:   lines, rotated, one writer for each file
@@ -8,16 +8,16 @@
 //	                                    ├─ redis:  a stream, or a channel
 //	                                    └─ receive: a callback of the program
 //
-// What is promised:
+// Guarantees:
 //
-//   - Send blocks until the messages are taken, which is the backpressure. Who has to read on meanwhile has a Buffer
-//     before it, whose bounds a spec sets.
-//   - Delivery is at least once and in order: a message whose answer was lost is sent again with the same id. A
-//     receiver drops what it has seen by id, and an older holder's messages by drmepoch.
-//   - What the target refuses for good, and what it doesn't take in time where the spec sets one, goes where on_error
-//     says, counted.
-//   - Once ctx has ended nothing more is sent; ctx.Err is asked before every attempt, as a process that was paused may
-//     wake up with its right to send gone and its timers due.
+//   - Send blocks until the target has accepted the messages, which provides backpressure. A resource that must keep
+//     reading meanwhile puts a Buffer, bounded by its spec, in front of the sink.
+//   - Delivery is at least once and in order. If a response is lost, the message is resent with the same ID. A receiver
+//     deduplicates by ID, and discards a previous holder's messages by drmepoch.
+//   - Messages that the target refuses permanently, or does not accept within the spec's time limit if it has one, are
+//     counted and handled according to on_error.
+//   - Nothing is sent after ctx has ended. ctx.Err is checked before every attempt, because a paused process may resume
+//     with its claim lost and its timers due.
 //   - Resources with the same target share a connection.
 package sink
 
@@ -40,54 +40,54 @@ import (
 	"github.com/drm-cluster/drm/resources/redisconn"
 )
 
-// Message is one thing that a resource received.
+// Message is one message that a resource received.
 type Message struct {
 	ID          string // unique within Source; the same in every attempt
 	Source      string // drm/<kind>/<id>, such as drm/websocket/trades
 	Type        string // such as drm.websocket.message
 	Subject     string
-	Time        time.Time // when it came in
+	Time        time.Time // arrival time
 	Data        []byte
-	ContentType string // of Data; empty: what it looks like
-	Epoch       int64  // the claim under which it was received
-	Seq         uint64 // counts the messages of one epoch, from 1
-	Node        string // the holder
+	ContentType string // media type of Data; detected from Data if empty
+	Epoch       int64  // epoch of the claim under which the message was received
+	Seq         uint64 // sequence number within the epoch, starting at 1
+	Node        string // ID of the holder
 }
 
-// Options say what the sinks of a node share. Stdout is required.
+// Options holds the dependencies that all sinks of a node share. Stdout is required.
 type Options struct {
 	Stdout io.Writer
-	// Receive, if set, takes each message of sinks of type receive and stdout. After an error or a panic the message
-	// comes again; an error marked by cluster.Permanent refuses it.
+	// Receive, if set, is called for each message of the sinks of type receive and stdout. After an error or a panic
+	// the message is retried. An error marked with cluster.Permanent refuses the message.
 	Receive func(context.Context, Message) error
-	Clients *post.Clients                                 // nil: own ones, under the strictest guard
-	Publish publishFunc                                   // nil: sinks that need it say so
-	Full    func(ctx context.Context, topic string) error // says that a topic takes no more for now; nil: none does
-	NATS    *natsconn.Conns                               // nil: own ones, under the strictest guard
-	Redis   *redisconn.Dialer                             // nil: an own one, under the strictest guard
-	Dir     string                                        // the directory that files are written below; "": none are
+	Clients *post.Clients                                 // if nil, created with the strictest egress guard
+	Publish publishFunc                                   // if nil, sinks that publish events return an error
+	Full    func(ctx context.Context, topic string) error // optional; returns an error while the topic is full
+	NATS    *natsconn.Conns                               // if nil, created with the strictest egress guard
+	Redis   *redisconn.Dialer                             // if nil, created with the strictest egress guard
+	Dir     string                                        // root directory of file sinks; empty disables them
 	Meter   resources.Meter
 }
 
-// Set opens the sinks of a node and owns what they share. It may be used concurrently.
+// Set opens the sinks of a node and owns their shared connections and files. It is safe for concurrent use.
 type Set struct {
-	clients *post.Clients
-	publish publishFunc
-	full    func(context.Context, string) error
-	nats    *natsconn.Conns
-	redis   *redisconn.Dialer
-	dir     string
-	meter   resources.Meter
-	stdout  *writer
-	receive func(context.Context, Message) error
-	files   pool.Pool[string, *file]
-	lines   pool.Pool[site, *line]
+	clients        *post.Clients
+	publish        publishFunc
+	checkTopicFull func(context.Context, string) error
+	nats           *natsconn.Conns
+	redis          *redisconn.Dialer
+	dir            string
+	meter          resources.Meter
+	stdout         *lineWriter
+	receive        func(context.Context, Message) error
+	files          pool.Pool[string, *sharedFile]
+	redisConns     pool.Pool[redisServer, *sharedConn]
 }
 
-// publishFunc publishes events, as that of an events.Publisher does.
+// publishFunc has the signature of events.Publisher's Publish method.
 type publishFunc = func(context.Context, []events.Event) []events.Receipt
 
-// NewSet returns a Set; close it when no sink of it is used any more.
+// NewSet returns a Set. Close it after all of its sinks are closed.
 func NewSet(o Options) *Set {
 	if o.Clients == nil {
 		o.Clients = post.NewClients(nil)
@@ -99,18 +99,18 @@ func NewSet(o Options) *Set {
 		o.Redis = redisconn.NewDialer(nil)
 	}
 	return &Set{
-		clients: o.Clients, publish: o.Publish, full: o.Full, nats: o.NATS, redis: o.Redis, dir: o.Dir, meter: o.Meter, stdout: newWriter(o.Stdout), receive: o.Receive,
+		clients: o.Clients, publish: o.Publish, checkTopicFull: o.Full, nats: o.NATS, redis: o.Redis, dir: o.Dir, meter: o.Meter, stdout: newLineWriter(o.Stdout), receive: o.Receive,
 	}
 }
 
-// Open returns the sink that a spec describes, to be closed by the caller. trouble is told after each attempt why it
-// was in vain, nil if it was not; it is called from within Send.
-func (s *Set) Open(spec Spec, trouble func(error)) Sink {
-	k := spec.of()
-	return Sink{set: s, of: k.shared(), target: k.open(s), trouble: trouble}
+// Open returns the sink that spec describes. The caller must close it. Send calls onAttempt after each attempt, with
+// the error if the attempt failed and with nil otherwise.
+func (s *Set) Open(spec Spec, onAttempt func(error)) Sink {
+	k := spec.resolved()
+	return Sink{set: s, spec: k.shared(), target: k.open(s), onAttempt: onAttempt}
 }
 
-// Close waits, until ctx ends, for a write to standard output that is under way.
+// Close waits until a write to standard output that is in progress has finished, or until ctx ends.
 func (s *Set) Close(ctx context.Context) error {
 	if err := s.stdout.acquire(ctx); err != nil {
 		return fmt.Errorf("close sinks: standard output takes nothing: %w", err)
@@ -119,28 +119,28 @@ func (s *Set) Close(ctx context.Context) error {
 	return nil
 }
 
-// target is what messages are handed to.
+// target is the destination of a Sink. There is one implementation for each sink type.
 type target interface {
-	// send makes one attempt. nil: all were taken. A *refusal or a *rest: all but those that it names. Any other error:
-	// none, or nobody knows how many, and all are sent again in the next.
+	// send makes one attempt and returns nil if all messages were accepted. A *refusalError or *partialError lists the
+	// messages that were not accepted. After any other error the outcome is unknown, and the whole batch is retried.
 	send(ctx context.Context, batch []Message) error
-	// close gives up what was opened. It is called once, and not while send runs.
+	// close releases the target's connections and files. It is called once, and never concurrently with send.
 	close()
 }
 
-// Sink takes the messages of one resource, from one goroutine at a time.
+// Sink delivers the messages of one resource. It is not safe for concurrent use.
 type Sink struct {
-	set     *Set
-	of      *common
-	target  target
-	trouble func(error)
+	set       *Set
+	spec      *commonSpec
+	target    target
+	onAttempt func(error)
 }
 
-// Linger waits for batch.linger, or until ctx ends or there is enough, so that more comes together; not if what is
-// waiting makes a batch already, or is nothing at all.
+// Linger waits up to batch.linger for a batch to fill. It returns early when enough is closed or ctx ends. It returns
+// immediately if waiting, the number of queued messages, is zero or already a full batch.
 func (s Sink) Linger(ctx context.Context, waiting int, enough <-chan struct{}) {
-	linger := time.Duration(s.of.Batch.Linger)
-	if linger <= 0 || waiting == 0 || waiting >= s.of.Batch.Max {
+	linger := time.Duration(s.spec.Batch.Linger)
+	if linger <= 0 || waiting == 0 || waiting >= s.spec.Batch.Max {
 		return
 	}
 	timer := time.NewTimer(linger)
@@ -148,81 +148,82 @@ func (s Sink) Linger(ctx context.Context, waiting int, enough <-chan struct{}) {
 	select {
 	case <-timer.C:
 	case <-enough:
-	case <-ctx.Done(): // whoever sends asks it
+	case <-ctx.Done(): // Send checks ctx
 	}
 }
 
-// Close gives up the sink. A connection that nobody else uses is closed.
+// Close releases the sink, and closes its connection unless another sink uses it.
 func (s Sink) Close() { s.target.close() }
 
-// Send returns when all messages were taken, in order, or given up (*RefusedError, and they are counted), or ctx ended
-// (*EndedError). It doesn't keep the messages.
+// Send delivers messages in order and blocks until each is accepted or abandoned. It counts abandoned messages and
+// reports them in a *RefusedError. If ctx ends first, it returns an *EndedError. Send does not retain the messages.
 func (s Sink) Send(ctx context.Context, messages []Message) error {
-	var given *RefusedError
+	var refused *RefusedError
 	done := 0
-	for batch := range slices.Chunk(messages, s.of.Batch.Max) {
-		lost, err := s.persist(ctx, batch, time.Now())
-		if len(lost) > 0 && s.of.OnError == errorDeadLetter {
-			lost, err = s.bury(ctx, lost, err)
+	for batch := range slices.Chunk(messages, s.spec.Batch.Max) {
+		lost, err := s.sendWithRetry(ctx, batch, time.Now())
+		if len(lost) > 0 && s.spec.OnError == errorDeadLetter {
+			lost, err = s.deadLetter(ctx, lost, err)
 		}
 		switch {
 		case err != nil && resources.Cause(ctx) != nil:
 			return &EndedError{Done: done, Err: resources.Cause(ctx)}
 		case len(lost) > 0:
-			if given == nil {
-				given = &RefusedError{lost: new([]Message)}
+			if refused == nil {
+				refused = &RefusedError{lost: new([]Message)}
 			}
-			given.Messages += len(lost)
-			*given.lost = append(*given.lost, lost...)
-			given.Err = err
-			s.set.meter.Drop(fill("{kind}", batch[0]), resources.DropRefused, len(lost))
+			refused.Messages += len(lost)
+			*refused.lost = append(*refused.lost, lost...)
+			refused.Err = err
+			s.set.meter.Drop(expandName("{kind}", batch[0]), resources.DropRefused, len(lost))
 		}
 		done += len(batch)
 	}
-	if given != nil {
-		return given
+	if refused != nil {
+		return refused
 	}
 	return nil
 }
 
-// persist makes attempts until the batch is taken, or what is left of it is given up, with the reason. It has begun
-// when the first was made.
-func (s Sink) persist(ctx context.Context, batch []Message, begun time.Time) (lost []Message, err error) {
-	backoff := s.of.backoff()
+// sendWithRetry retries batch with backoff until it is accepted or abandoned. It returns the abandoned messages and the
+// reason, or the cause of ctx if that ends. start is the time of the first attempt, from which retry.give_up is
+// measured.
+func (s Sink) sendWithRetry(ctx context.Context, batch []Message, start time.Time) (lost []Message, err error) {
+	backoff := s.spec.backoff()
 	for {
-		if over := resources.Cause(ctx); over != nil {
-			return nil, over
+		if cause := resources.Cause(ctx); cause != nil {
+			return nil, cause
 		}
 		err := s.attempt(ctx, batch)
 		if err == nil {
-			s.trouble(nil)
+			s.onAttempt(nil)
 			return nil, nil
 		}
-		if over := resources.Cause(ctx); over != nil {
-			return nil, over
+		if cause := resources.Cause(ctx); cause != nil {
+			return nil, cause
 		}
 		switch e := err.(type) { //nolint:errorlint // they are never wrapped
-		case *refusal:
-			s.trouble(nil)
+		case *refusalError:
+			s.onAttempt(nil)
 			switch {
 			case len(e.untried) > 0:
-				more, why := s.persist(ctx, e.untried, begun)
-				return slices.Concat(e.messages, more), cmp.Or(why, e.err)
+				more, restErr := s.sendWithRetry(ctx, e.untried, start)
+				return slices.Concat(e.messages, more), cmp.Or(restErr, e.err)
 			case e.messages != nil:
 				return e.messages, e.err
 			case len(batch) > 1:
-				return s.halves(ctx, batch, begun)
+				return s.bisectBatch(ctx, batch, start)
 			}
 			return batch, e.err
-		case *rest:
+		case *partialError:
 			batch, err = e.messages, e.err
 		}
-		s.trouble(err)
+		s.onAttempt(err)
 		delay := max(backoff.Next(0), retryAfter(err))
-		if s.of.OnError != errorBlock {
-			left := time.Duration(s.of.Retry.GiveUp) - time.Since(begun)
+		if s.spec.OnError != errorBlock {
+			left := time.Duration(s.spec.Retry.GiveUp) - time.Since(start)
 			if left <= 0 {
-				return batch, fmt.Errorf("not taken within %s (retry.give_up): %w", time.Duration(s.of.Retry.GiveUp), err)
+				return batch, fmt.Errorf("not taken within %s (retry.give_up): %w", time.Duration(s.spec.Retry.GiveUp), err)
 			}
 			delay = min(delay, left)
 		}
@@ -232,90 +233,90 @@ func (s Sink) persist(ctx context.Context, batch []Message, begun time.Time) (lo
 	}
 }
 
-// halves persists with a batch that was refused as a whole, in two parts: what the target won't take is alone in the
-// end, and all else is taken.
-func (s Sink) halves(ctx context.Context, batch []Message, begun time.Time) (lost []Message, err error) {
+// bisectBatch sends the two halves of a batch that was refused as a whole. The recursion through sendWithRetry isolates
+// the offending messages and delivers all others.
+func (s Sink) bisectBatch(ctx context.Context, batch []Message, start time.Time) (lost []Message, err error) {
 	middle := len(batch) / 2
 	for _, half := range [][]Message{batch[:middle], batch[middle:]} {
-		more, why := s.persist(ctx, half, begun)
-		if why != nil {
-			lost, err = append(lost, more...), why
+		more, halfErr := s.sendWithRetry(ctx, half, start)
+		if halfErr != nil {
+			lost, err = append(lost, more...), halfErr
 		}
 	}
 	return lost, err
 }
 
-// attempt makes one attempt and measures it.
+// attempt makes one send attempt and records its metrics.
 func (s Sink) attempt(ctx context.Context, batch []Message) error {
 	start := time.Now()
 	err := s.target.send(ctx, batch)
-	s.set.meter.Send(s.of.Type, time.Since(start), err == nil)
-	s.count(batch, err)
+	s.set.meter.Send(s.spec.Type, time.Since(start), err == nil)
+	s.recordRates(batch, err)
 	return err
 }
 
-// count counts for the resource what the target has taken, or that it hasn't.
-func (s Sink) count(batch []Message, err error) {
+// recordRates adds the accepted messages and the failure, if any, of one attempt to the resource's rates.
+func (s Sink) recordRates(batch []Message, err error) {
 	if s.set.meter.Rates == nil {
 		return
 	}
 	kind, id, _ := strings.Cut(strings.TrimPrefix(batch[0].Source, "drm/"), "/")
-	taken, failed := 0, 1
+	accepted, failed := 0, 1
 	switch e := err.(type) { //nolint:errorlint // they are never wrapped
 	case nil:
-		taken, failed = len(batch), 0
-	case *refusal:
+		accepted, failed = len(batch), 0
+	case *refusalError:
 		if e.messages != nil {
-			taken = len(batch) - len(e.messages) - len(e.untried)
+			accepted = len(batch) - len(e.messages) - len(e.untried)
 		}
-	case *rest:
-		taken = len(batch) - len(e.messages)
+	case *partialError:
+		accepted = len(batch) - len(e.messages)
 	}
-	s.set.meter.Rates.Count(cluster.Key{Kind: kind, ID: id}, rates.Deliveries, taken)
+	s.set.meter.Rates.Count(cluster.Key{Kind: kind, ID: id}, rates.Deliveries, accepted)
 	s.set.meter.Rates.Count(cluster.Key{Kind: kind, ID: id}, rates.Errors, failed)
 }
 
-// refusal tells that the target has taken a batch but for some messages that it will never take.
-type refusal struct {
-	messages []Message // nil: it has taken none, and doesn't say which it won't
-	untried  []Message // after those, to be sent next
-	err      error     // why, of the last one
+// refusalError reports that the target permanently refused some messages of a batch and accepted the others.
+type refusalError struct {
+	messages []Message // the refused messages; nil if the whole batch was refused without naming any
+	untried  []Message // messages after the refused ones, still to be sent
+	err      error     // the reason for the last of the messages
 }
 
-func (r *refusal) Error() string { return r.err.Error() }
+func (r *refusalError) Error() string { return r.err.Error() }
 
-// rest tells that the target has taken a batch but for some messages, which are to be sent again.
-type rest struct {
+// partialError reports that the target accepted only part of a batch. The listed messages must be retried.
+type partialError struct {
 	messages []Message
-	err      error // why, of the first one
+	err      error // the reason for the first of the messages
 }
 
-func (r *rest) Error() string { return r.err.Error() }
+func (r *partialError) Error() string { return r.err.Error() }
 
-// RefusedError tells that everything was taken but some messages, which were given up.
+// RefusedError is returned by Send when some messages were abandoned and all others were accepted.
 type RefusedError struct {
 	Messages int
-	Err      error // why, of the last one
+	Err      error // the reason for the last of the messages
 
 	lost *[]Message // a pointer keeps the type comparable
 }
 
-// Error says how many and why.
+// Error returns the number of abandoned messages and the reason.
 func (e *RefusedError) Error() string {
 	return fmt.Sprintf("send to sink: %d given up: %v", e.Messages, e.Err)
 }
 
-// Unwrap returns why.
+// Unwrap returns e.Err.
 func (e *RefusedError) Unwrap() error { return e.Err }
 
-// EndedError tells that ctx ended before everything was taken.
+// EndedError is returned by Send when ctx ended before all messages were accepted.
 type EndedError struct {
-	Done int   // how many were taken, or given up, from the first on; of those behind them nobody knows
+	Done int   // leading messages that were accepted or abandoned; the outcome of the rest is unknown
 	Err  error // the cause of ctx
 }
 
-// Error says why.
+// Error returns the text of e.Err.
 func (e *EndedError) Error() string { return e.Err.Error() }
 
-// Unwrap returns why.
+// Unwrap returns e.Err.
 func (e *EndedError) Unwrap() error { return e.Err }

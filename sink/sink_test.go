@@ -26,7 +26,7 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// patience is how long a test waits for what should happen at once.
+// patience is how long a test waits for something that should happen immediately.
 var patience = long.Patience()
 
 // TestMain runs the tests and then expects the goroutines of this package to have ended.
@@ -35,8 +35,8 @@ func TestMain(m *testing.M) {
 	os.Exit(leaktest.Run(m, "sink"))
 }
 
-// sample makes n messages of one epoch.
-func sample(n int) []Message {
+// sampleMessages returns n messages of one epoch.
+func sampleMessages(n int) []Message {
 	messages := make([]Message, n)
 	for i := range messages {
 		messages[i] = Message{
@@ -58,7 +58,8 @@ func readSpec(t *testing.T, text string) Spec {
 
 func ignore(error) {}
 
-// The envelope is CloudEvents 1.0: JSON data as it came, but on one line, other text as a string, the rest as base64.
+// The envelope is CloudEvents 1.0. JSON data is embedded on one line, other text as a string, and binary data as
+// base64.
 func TestEnvelope(t *testing.T) {
 	m := Message{ID: "7-1", Source: "s", Type: "t", Subject: "j", Time: time.Unix(1, 500), Epoch: 1 << 60, Seq: 3, Node: "n"}
 	head := `{"specversion":"1.0","id":"7-1","source":"s","type":"t","subject":"j","time":"1970-01-01T00:00:01.0000005Z",` +
@@ -92,13 +93,13 @@ func TestMessagesOfABatchKeepTheirOwnAttributes(t *testing.T) {
 	}
 }
 
-// received is what a test looks at in an event.
+// received holds the fields of an event that tests check.
 type received struct {
 	ID string `json:"id"`
 }
 
-// lines is a writer that takes each call apart into lines, which must be whole. Calls must not overlap.
-type lines struct {
+// lineRecorder is a writer that splits each write into lines, which must be whole. Writes must not overlap.
+type lineRecorder struct {
 	t     *testing.T
 	busy  atomic.Bool
 	mu    sync.Mutex
@@ -106,7 +107,7 @@ type lines struct {
 	ids   map[string]int
 }
 
-func (l *lines) Write(b []byte) (int, error) {
+func (l *lineRecorder) Write(b []byte) (int, error) {
 	if !l.busy.CompareAndSwap(false, true) {
 		l.t.Error("two writes at once")
 	}
@@ -125,9 +126,9 @@ func (l *lines) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Many resources write at once; each batch is one write and no line is torn.
+// When many resources write concurrently, each batch is one write and lines do not interleave.
 func TestStdoutLinesDoNotMix(t *testing.T) {
-	out := &lines{t: t, ids: map[string]int{}}
+	out := &lineRecorder{t: t, ids: map[string]int{}}
 	var sent int
 	set := NewSet(Options{Stdout: out, Meter: resources.Meter{Sent: func(sink string, _ time.Duration, ok bool) {
 		out.mu.Lock()
@@ -139,7 +140,7 @@ func TestStdoutLinesDoNotMix(t *testing.T) {
 	var senders sync.WaitGroup
 	for range 20 {
 		senders.Go(func() {
-			if err := set.Open(Spec{}, ignore).Send(t.Context(), sample(50)); err != nil {
+			if err := set.Open(Spec{}, ignore).Send(t.Context(), sampleMessages(50)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -153,15 +154,15 @@ func TestStdoutLinesDoNotMix(t *testing.T) {
 	}
 }
 
-// While standard output hangs, a sender returns with its context, and Close with its own.
+// While standard output is blocked, Send and Close each return when their context ends.
 func TestStdoutHangs(t *testing.T) {
 	r, w := io.Pipe()
 	set := NewSet(Options{Stdout: w})
 	cause := errors.New("moved")
-	for range 2 { // the one that writes, and one that waits for its turn
+	for range 2 { // one that writes, and one that waits for the lock
 		ctx, cancel := context.WithCancelCause(t.Context())
 		result := make(chan error)
-		go func() { result <- set.Open(Spec{}, ignore).Send(ctx, sample(1)) }()
+		go func() { result <- set.Open(Spec{}, ignore).Send(ctx, sampleMessages(1)) }()
 		cancel(cause)
 		if err := <-result; !errors.Is(err, cause) {
 			t.Errorf("Send returned %v", err)
@@ -169,8 +170,8 @@ func TestStdoutHangs(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	result := make(chan error)
-	go func() { result <- set.Open(Spec{}, ignore).Send(ctx, sample(1)) }()
-	if _, err := r.Read(make([]byte, 1)); err != nil { // now one is in the middle of a line
+	go func() { result <- set.Open(Spec{}, ignore).Send(ctx, sampleMessages(1)) }()
+	if _, err := r.Read(make([]byte, 1)); err != nil { // a write is now in the middle of a line
 		t.Fatal(err)
 	}
 	cancel()
@@ -184,13 +185,13 @@ func TestStdoutHangs(t *testing.T) {
 	}
 }
 
-// failing fails within the first line, then works.
-type failing struct {
+// failOnceWriter fails in the middle of the first line, and then succeeds.
+type failOnceWriter struct {
 	bytes.Buffer
 	failed bool
 }
 
-func (f *failing) Write(b []byte) (int, error) {
+func (f *failOnceWriter) Write(b []byte) (int, error) {
 	if f.failed {
 		return f.Buffer.Write(b)
 	}
@@ -199,12 +200,12 @@ func (f *failing) Write(b []byte) (int, error) {
 	return 5, errors.New("disk full")
 }
 
-// After a write that failed within a line, the next begins a new one, and nothing is lost.
+// After a write that failed in the middle of a line, the next write starts a new line, and nothing is lost.
 func TestStdoutRecovers(t *testing.T) {
-	out := &failing{}
+	out := &failOnceWriter{}
 	var told []error
 	set := NewSet(Options{Stdout: out})
-	if err := set.Open(Spec{}, func(err error) { told = append(told, err) }).Send(t.Context(), sample(2)); err != nil {
+	if err := set.Open(Spec{}, func(err error) { told = append(told, err) }).Send(t.Context(), sampleMessages(2)); err != nil {
 		t.Fatal(err)
 	}
 	if got := strings.Count(out.String(), "\n"); got != 3 || !strings.HasPrefix(out.String(), "{\"spe\n{\"specversion") {
@@ -215,20 +216,20 @@ func TestStdoutRecovers(t *testing.T) {
 	}
 }
 
-func local(o Options) *Set {
+func newLocalSet(o Options) *Set {
 	guard := &resources.Guard{AllowLoopback: true}
 	o.NATS, o.Redis = natsconn.New(natsconn.Options{Guard: guard}), redisconn.NewDialer(guard)
 	return NewSet(o)
 }
 
-// late is over before anybody is told, as for a process that was paused.
-type late struct {
+// lateExpiryContext is a context whose Err is set without Done being closed, as in a paused process.
+type lateExpiryContext struct {
 	context.Context
 	over atomic.Bool
-	once bool // it is over when it was asked once
+	once bool // expire after the first call of Err
 }
 
-func (l *late) Err() error {
+func (l *lateExpiryContext) Err() error {
 	if l.over.Load() {
 		return context.Canceled
 	}
@@ -236,12 +237,11 @@ func (l *late) Err() error {
 	return l.Context.Err()
 }
 
-// Nothing is sent when the right to do so has ended while the sink waited for a connection, or asked whether there is
-// room.
+// Nothing is sent if the claim ended while the sink waited for a connection or checked whether the topic is full.
 func TestEndsWhileWaiting(t *testing.T) {
 	srv := natstest.Start(t)
 	stream := natstest.Stream(t, srv.JetStream(t), "FEED", "feed")
-	set := local(Options{
+	set := newLocalSet(Options{
 		Full: func(context.Context, string) error { return nil },
 		Publish: func(_ context.Context, es []events.Event) []events.Receipt {
 			t.Error("an event was published")
@@ -250,7 +250,7 @@ func TestEndsWhileWaiting(t *testing.T) {
 	})
 	for _, spec := range []string{`{"type": "nats", "url": "` + srv.URL + `", "subject": "feed"}`, `{"type": "event", "topic": "feed"}`} {
 		s := set.Open(readSpec(t, spec), ignore)
-		if err := s.Send(&late{Context: t.Context(), once: true}, sample(1)); !errors.Is(err, context.Canceled) {
+		if err := s.Send(&lateExpiryContext{Context: t.Context(), once: true}, sampleMessages(1)); !errors.Is(err, context.Canceled) {
 			t.Errorf("%s: Send returned %v", spec, err)
 		}
 		s.Close()
@@ -260,8 +260,8 @@ func TestEndsWhileWaiting(t *testing.T) {
 	}
 }
 
-// Who is stopped while it sends is told how far that came, and what was refused before is counted: it is not sent
-// again.
+// An interrupted Send reports how many messages are done. Messages refused earlier are counted and included, so they
+// are not resent.
 func TestEndedSendSaysHowFarItCame(t *testing.T) {
 	moved := errors.New("moved")
 	ctx, move := context.WithCancelCause(t.Context())
@@ -281,7 +281,7 @@ func TestEndedSendSaysHowFarItCame(t *testing.T) {
 	s := set.Open(readSpec(t, `{"type": "http", "url": "`+rec.URL+`"}`), ignore)
 	defer s.Close()
 	var ended *EndedError
-	if err := s.Send(ctx, sample(5)); !errors.As(err, &ended) || !errors.Is(err, moved) || ended.Done != 2 || dropped != 1 {
+	if err := s.Send(ctx, sampleMessages(5)); !errors.As(err, &ended) || !errors.Is(err, moved) || ended.Done != 2 || dropped != 1 {
 		t.Errorf("Send returned %#v and has counted %d as dropped", err, dropped)
 	}
 }

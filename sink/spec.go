@@ -15,42 +15,43 @@ import (
 
 // Spec is the "sink" field of a resource's spec. The zero Spec is {"type": "stdout"}. Call Check after decoding.
 type Spec struct {
-	target kind // nil: stdout
+	target targetSpec // nil means stdout with its defaults
 }
 
-// kind is what a spec says of one type of sink.
-type kind interface {
-	shared() *common
+// targetSpec is the spec of one sink type.
+type targetSpec interface {
+	shared() *commonSpec
 	check() error
 	open(s *Set) target
 }
 
-// What is done with messages that the target refuses, or doesn't take in time.
+// Values of on_error, the policy for messages that the target refuses or does not accept within retry.give_up.
 const (
-	errorBlock      = "block"       // the first are dropped; there is any time
-	errorDrop       = "drop"        // dropped
-	errorDeadLetter = "dead_letter" // published to a topic
+	errorBlock      = "block"       // drop refused messages, and retry all others without a time limit
+	errorDrop       = "drop"        // drop them
+	errorDeadLetter = "dead_letter" // publish them to a topic
 )
 
-// How a message is written.
+// Values of format, the encoding of a message.
 const (
 	formatCloudEvents = "cloudevents"
-	formatRaw         = "raw" // its data as it came
+	formatRaw         = "raw" // the data unchanged
 )
 
-// common are the fields of every type of sink.
-type common struct {
+// commonSpec holds the fields that every sink type has.
+type commonSpec struct {
 	Type   string `json:"type"`
 	Format string `json:"format" oneof:"cloudevents raw"`
 	Batch  struct {
-		Max    int              `json:"max" min:"1" max:"1000"`   // messages in one attempt
-		Linger cluster.Duration `json:"linger" min:"0s" max:"1m"` // what one that is not full waits for more
+		Max    int              `json:"max" min:"1" max:"1000"`   // messages per attempt
+		Linger cluster.Duration `json:"linger" min:"0s" max:"1m"` // how long a partial batch waits for more messages
 	} `json:"batch"`
 	Retry struct {
 		Initial cluster.Duration `json:"initial" min:"10ms" max:"10m"`
 		Max     cluster.Duration `json:"max" min:"10ms" max:"1h"`
 		Jitter  string           `json:"jitter" oneof:"full equal none"`
-		GiveUp  cluster.Duration `json:"give_up" min:"1s" max:"168h"` // after that much time, but never with on_error block
+		// time limit for retries; ignored if on_error is block
+		GiveUp cluster.Duration `json:"give_up" min:"1s" max:"168h"`
 	} `json:"retry"`
 	OnError    string `json:"on_error" oneof:"block drop dead_letter"`
 	DeadLetter struct {
@@ -58,8 +59,8 @@ type common struct {
 	} `json:"dead_letter"`
 }
 
-func defaultCommon(sink string, batch int) common {
-	c := common{Type: sink, Format: formatCloudEvents, OnError: errorBlock}
+func defaultCommon(sink string, batch int) commonSpec {
+	c := commonSpec{Type: sink, Format: formatCloudEvents, OnError: errorBlock}
 	c.Batch.Max = batch
 	c.Retry.Initial = cluster.Duration(200 * time.Millisecond)
 	c.Retry.Max = cluster.Duration(30 * time.Second)
@@ -68,14 +69,16 @@ func defaultCommon(sink string, batch int) common {
 	return c
 }
 
-// backoff are the pauses between attempts.
-func (c *common) backoff() resources.Backoff {
+// backoff returns a new backoff with the spec's retry settings.
+func (c *commonSpec) backoff() resources.Backoff {
 	return resources.Backoff{Initial: time.Duration(c.Retry.Initial), Max: time.Duration(c.Retry.Max), Jitter: c.Retry.Jitter}
 }
 
-func (c *common) shared() *common { return c }
+// shared implements targetSpec for the types that embed commonSpec.
+func (c *commonSpec) shared() *commonSpec { return c }
 
-func (c *common) check() error {
+// check validates on_error and dead_letter against each other.
+func (c *commonSpec) check() error {
 	switch topic := c.DeadLetter.Topic; {
 	case c.OnError != errorDeadLetter && topic != "":
 		return resources.Wrong("dead_letter", `is given, but on_error is not "dead_letter"`)
@@ -87,56 +90,58 @@ func (c *common) check() error {
 	return nil
 }
 
-// remote are the fields of those that send over a network.
-type remote struct {
-	common
+// remoteSpec holds the fields of the sink types that send over a network.
+type remoteSpec struct {
+	commonSpec
 
-	Timeout cluster.Duration `json:"timeout" min:"100ms" max:"10m"` // of one attempt
+	Timeout cluster.Duration `json:"timeout" min:"100ms" max:"10m"` // per attempt
 }
 
-func defaultRemote(sink string, batch int) remote {
-	return remote{common: defaultCommon(sink, batch), Timeout: cluster.Duration(10 * time.Second)}
+func defaultRemote(sink string, batch int) remoteSpec {
+	return remoteSpec{commonSpec: defaultCommon(sink, batch), Timeout: cluster.Duration(10 * time.Second)}
 }
 
-// late is why an attempt was ended.
-func (r *remote) late() error {
+// timeoutError returns the error for an attempt that exceeded the timeout.
+func (r *remoteSpec) timeoutError() error {
 	return fmt.Errorf("no answer within %s (timeout)", time.Duration(r.Timeout))
 }
 
-// kinds make the specs of each type, with its defaults.
-var kinds = map[string]func() kind{
-	resources.SinkStdout:  func() kind { return defaultStdout() },
-	resources.SinkFile:    func() kind { return defaultFile() },
-	resources.SinkHTTP:    func() kind { return defaultHTTP() },
-	resources.SinkEvent:   func() kind { return defaultEvent() },
-	resources.SinkNATS:    func() kind { return defaultNATS() },
-	resources.SinkReceive: func() kind { return defaultReceive() },
-	resources.SinkRedis:   func() kind { return defaultRedis() },
+// specDefaults maps each sink type to a constructor of its spec with default values.
+var specDefaults = map[string]func() targetSpec{
+	resources.SinkStdout:  func() targetSpec { return defaultStdout() },
+	resources.SinkFile:    func() targetSpec { return defaultFile() },
+	resources.SinkHTTP:    func() targetSpec { return defaultHTTP() },
+	resources.SinkEvent:   func() targetSpec { return defaultEvent() },
+	resources.SinkNATS:    func() targetSpec { return defaultNATS() },
+	resources.SinkReceive: func() targetSpec { return defaultReceive() },
+	resources.SinkRedis:   func() targetSpec { return defaultRedis() },
 }
 
-// usual is what is not written in a spec at all, of which there are many.
-var usual = defaultStdout()
+// zeroSpec is the sink of every resource whose spec has no "sink" field. It is shared, because there are many such
+// resources.
+var zeroSpec = defaultStdout()
 
-func (s Spec) of() kind {
+// resolved returns the type-specific spec, which is zeroSpec for the zero Spec.
+func (s Spec) resolved() targetSpec {
 	if s.target == nil {
-		return usual
+		return zeroSpec
 	}
 	return s.target
 }
 
 // Type returns the name of the sink, one of resources.SinkNames.
-func (s Spec) Type() string { return s.of().shared().Type }
+func (s Spec) Type() string { return s.resolved().shared().Type }
 
-// Check says what is wrong with the fields, without looking at files or the network.
+// Check validates the fields without accessing files or the network.
 func (s *Spec) Check() error {
-	k := s.of()
+	k := s.resolved()
 	return resources.Within("sink", errors.Join(k.shared().check(), k.check()))
 }
 
-// SpecTypes names the types, for the schema.
-func (*Spec) SpecTypes() []string { return slices.Sorted(maps.Keys(kinds)) }
+// SpecTypes returns the sorted names of the sink types, for the schema.
+func (*Spec) SpecTypes() []string { return slices.Sorted(maps.Keys(specDefaults)) }
 
-// UnmarshalJSON reads the spec strictly: which fields there are depends on "type".
+// UnmarshalJSON decodes the spec strictly. The allowed fields depend on "type".
 func (s *Spec) UnmarshalJSON(b []byte) error {
 	var head struct {
 		Type any `json:"type"`
@@ -145,17 +150,18 @@ func (s *Spec) UnmarshalJSON(b []byte) error {
 		return resources.Wrong("", `is not an object; give it one, such as {"type": "stdout"}`)
 	}
 	name, _ := head.Type.(string)
-	known := strings.Join(slices.Sorted(maps.Keys(kinds)), ", ")
+	known := strings.Join(slices.Sorted(maps.Keys(specDefaults)), ", ")
 	switch {
 	case head.Type == nil:
 		return resources.Wrong("type", "is missing; known types are "+known)
-	case kinds[name] == nil:
+	case specDefaults[name] == nil:
 		return resources.Wrong("type", fmt.Sprintf("is %q; known types are %s", fmt.Sprint(head.Type), known))
 	}
-	k := kinds[name]()
+	k := specDefaults[name]()
 	s.target = nil
 	err := resources.Decode(b, k)
-	if out, ok := k.(*stdoutSpec); !ok || *out != *usual { // what says no more than the zero Spec is that, and costs as little
+	// a spec equal to the default stays the zero Spec, which saves memory
+	if out, ok := k.(*stdoutSpec); !ok || *out != *zeroSpec {
 		s.target = k
 	}
 	return err

@@ -21,7 +21,7 @@ func writeCA(t *testing.T, server *httptest.Server) string {
 	return path
 }
 
-// A sink's mistakes are told with their place in the whole spec of the resource.
+// Errors in a sink's spec are reported with their full path in the resource's spec.
 func TestSpec(t *testing.T) {
 	for text, want := range map[string]string{
 		`"stdout"`:                          `sink is not an object`,

@@ -11,8 +11,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// stdoutSpec is {"type": "stdout", …}.
-type stdoutSpec struct{ common }
+// stdoutSpec is the spec of a sink of type "stdout".
+type stdoutSpec struct{ commonSpec }
 
 func defaultStdout() *stdoutSpec { return &stdoutSpec{defaultCommon(resources.SinkStdout, 1000)} }
 
@@ -22,17 +22,18 @@ func (s *stdoutSpec) open(set *Set) target {
 	if set.receive != nil {
 		return receiveTarget(set.receive)
 	}
-	return &stdout{s, set.stdout}
+	return &stdoutTarget{s, set.stdout}
 }
 
-// stdout writes each message as a line; lines of different resources never mix.
-type stdout struct {
+// stdoutTarget writes each message as one line. Lines of different resources never interleave.
+type stdoutTarget struct {
 	spec   *stdoutSpec
-	writer *writer
+	writer *lineWriter
 }
 
-func (s *stdout) send(ctx context.Context, batch []Message) error {
-	buffer := bodies.Get().(*[]byte)
+// send implements target. It writes the batch with one write.
+func (s *stdoutTarget) send(ctx context.Context, batch []Message) error {
+	buffer := bodyPool.Get().(*[]byte)
 	lines, err := s.spec.appendLines((*buffer)[:0], batch)
 	if err != nil {
 		return err
@@ -41,52 +42,52 @@ func (s *stdout) send(ctx context.Context, batch []Message) error {
 		return fmt.Errorf("write to standard output: %w", err)
 	}
 	*buffer = lines
-	bodies.Put(buffer) // not after an error: an abandoned write may still read it
+	bodyPool.Put(buffer) // only on success: an abandoned write may still read the buffer
 	return nil
 }
 
-func (s *stdout) close() {}
+func (s *stdoutTarget) close() {}
 
-// writer lets one caller at a time write. A turn outlives the caller that gives up, when the write itself hangs (a pipe
-// that nobody reads): so no more than one goroutine ever hangs, and who takes the turn joins it.
-type writer struct {
-	w    io.Writer
-	turn chan struct{} // holds one token while somebody writes
-	cut  bool          // the last write ended within a line; owned by whose turn it is
+// lineWriter serializes writes to w. If a write blocks, as on a pipe without a reader, the lock stays held after the
+// caller has abandoned it. So at most one goroutine is ever blocked, and acquiring the lock waits for that goroutine.
+type lineWriter struct {
+	w       io.Writer
+	lock    chan struct{} // holds one token during a write
+	midLine bool          // the last write stopped in the middle of a line; guarded by lock
 }
 
-func newWriter(w io.Writer) *writer { return &writer{w: w, turn: make(chan struct{}, 1)} }
+func newLineWriter(w io.Writer) *lineWriter { return &lineWriter{w: w, lock: make(chan struct{}, 1)} }
 
-func (w *writer) acquire(ctx context.Context) error {
+func (w *lineWriter) acquire(ctx context.Context) error {
 	select {
-	case w.turn <- struct{}{}:
+	case w.lock <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return resources.Cause(ctx)
 	}
 }
 
-func (w *writer) release() { <-w.turn }
+func (w *lineWriter) release() { <-w.lock }
 
-// write writes whole lines in one call and returns when that is done, or ctx ends.
-func (w *writer) write(ctx context.Context, lines []byte) error {
+// write writes whole lines with a single Write call. It returns when that call returns or ctx ends.
+func (w *lineWriter) write(ctx context.Context, lines []byte) error {
 	if err := w.acquire(ctx); err != nil {
 		return err
 	}
-	if over := resources.Cause(ctx); over != nil { // its turn came when ctx had ended already
+	if cause := resources.Cause(ctx); cause != nil { // select may have taken the lock although ctx had ended
 		w.release()
-		return over
+		return cause
 	}
 	done := make(chan error, 1)
 	go func() {
 		defer w.release()
-		if w.cut {
+		if w.midLine {
 			lines = append([]byte("\n"), lines...)
 		}
 		done <- callback.Call("Stdout", func() error {
 			n, err := w.w.Write(lines)
 			if n > 0 {
-				w.cut = lines[n-1] != '\n'
+				w.midLine = lines[n-1] != '\n'
 			}
 			return err
 		})
@@ -99,9 +100,9 @@ func (w *writer) write(ctx context.Context, lines []byte) error {
 	}
 }
 
-// receiveSpec is {"type": "receive", …}. Package cluster places such a resource only on nodes that have
+// receiveSpec is the spec of a sink of type "receive". Package cluster places such a resource only on nodes that have
 // cluster.ReceiveLabel.
-type receiveSpec struct{ common }
+type receiveSpec struct{ commonSpec }
 
 func defaultReceive() *receiveSpec { return &receiveSpec{defaultCommon(resources.SinkReceive, 1000)} }
 
@@ -121,10 +122,11 @@ func (s *receiveSpec) open(set *Set) target {
 
 var errNoReceive = errors.New("this node has no Receive callback; remove its label " + cluster.ReceiveLabel)
 
-// receiveTarget passes messages to a callback of the program, one after the other. An error or a panic has the message sent
-// again; a permanent error refuses it.
+// receiveTarget passes messages to the program's callback, one at a time. After an error or a panic the message is
+// retried. A permanent error refuses the message.
 type receiveTarget func(context.Context, Message) error
 
+// send implements target. It stops at the first message for which the callback fails.
 func (f receiveTarget) send(ctx context.Context, batch []Message) error {
 	for i, m := range batch {
 		err := resources.Cause(ctx)
@@ -136,9 +138,9 @@ func (f receiveTarget) send(ctx context.Context, batch []Message) error {
 		}
 		err = fmt.Errorf("receive %s of %s: %w", m.ID, m.Source, err)
 		if cluster.IsPermanent(err) {
-			return &refusal{messages: batch[i : i+1 : i+1], untried: batch[i+1:], err: err}
+			return &refusalError{messages: batch[i : i+1 : i+1], untried: batch[i+1:], err: err}
 		}
-		return &rest{messages: batch[i:], err: err}
+		return &partialError{messages: batch[i:], err: err}
 	}
 	return nil
 }

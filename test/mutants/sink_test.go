@@ -9,7 +9,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "What is lost as a run ends is within the gap that the next one tells.", broken: "the gap begins at the end",
-		edits: []edit{{"sink/buffer.go", "heard = b.lost", "_ = b.lost"}},
+		edits: []edit{{"sink/buffer.go", "completeUntil = b.lostSince", "_ = b.lostSince"}},
 		in:    "sink", test: "TestWhatIsDroppedAtTheEndIsTold", says: `complete until`,
 	},
 	{
@@ -34,7 +34,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A gap that waits is told before its run ends.", broken: "closing forgets a gap that waits",
-		edits: []edit{{"sink/buffer.go", "	b.start()\n	b.closed = true", "	b.closed = true"}},
+		edits: []edit{{"sink/buffer.go", "	b.startDelivery()\n	b.closed = true", "	b.closed = true"}},
 		in:    "sink", test: "TestAGapThatMayWait", says: `after the end the sink has \[\]`,
 	},
 }
