@@ -2,6 +2,8 @@ package redis
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -223,4 +225,339 @@ func (u *hub) giveUp(why error) {
 	u.gone = why
 	u.each(func(s *sub) { s.refuse(why, u.heard) })
 	clear(u.topics)
+}
+
+// What is said over the connection of a hub.
+const (
+	subscribe = iota
+	unsubscribe
+	ping
+)
+
+// command is sent and answered by itself: a common answer for several channels would not tell which one failed.
+type command struct {
+	verb int
+	topic
+	at       time.Time     // of a ping
+	answered chan struct{} // closed when it is; nil: nobody waits for that
+}
+
+// words are the command as redis knows it.
+func (c command) words() (name string, args []any) {
+	if c.verb == ping {
+		return "PING", nil
+	}
+	name = map[string]string{modePubsub: "SUBSCRIBE", modePattern: "PSUBSCRIBE", modeSharded: "SSUBSCRIBE"}[c.mode]
+	if c.verb == unsubscribe {
+		name = map[string]string{modePubsub: "UNSUBSCRIBE", modePattern: "PUNSUBSCRIBE", modeSharded: "SUNSUBSCRIBE"}[c.mode]
+	}
+	return name, []any{c.name}
+}
+
+// line is what is said over one connection, and what of it is not answered yet. All but conn and wake is protected by
+// the hub's mutex.
+type line struct {
+	conn    *redisconn.Conn
+	wake    chan struct{}
+	queue   []command // to be sent
+	awaited []command // that were; answers come in this order
+	// ending counts the unanswered unsubscribes of each topic. An answer to a subscribe that comes before theirs is
+	// outdated.
+	ending map[topic]int
+}
+
+// say puts a command into the queue.
+func (l *line) say(c command) {
+	l.queue = append(l.queue, c)
+	if c.verb == unsubscribe {
+		l.ending[c.topic]++
+	}
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+// connect makes one connection, when it is its turn, and reads it until it is over. It returns why, and how long it
+// worked.
+func (u *hub) connect(ctx context.Context) (*ended, time.Duration) {
+	leave, err := u.budgets.Enter(ctx, u.group, u.limit, func(why error) { u.trying(resources.StateWaiting, why) })
+	if err != nil {
+		return judge(err), 0
+	}
+	defer leave()
+	u.trying(resources.StateConnecting, nil)
+	conn, err := u.dial(ctx)
+	if err != nil {
+		why := judge(err)
+		u.meter.Connect(Kind, why.result)
+		return why, 0
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	u.meter.Connect(Kind, resources.ConnectOK)
+	u.meterAs(resources.StateConnected)
+	u.logged().Info("connected", "address", conn.Addr)
+	since := time.Now()
+	err = u.serve(conn)
+	return judge(fmt.Errorf("connection lost: %w", err)), time.Since(since)
+}
+
+// dial makes a connection to a server that answers.
+func (u *hub) dial(ctx context.Context) (conn *redisconn.Conn, err error) {
+	patience := time.Duration(u.ping.Timeout)
+	if u.site.addr == "" {
+		conn, err = u.dialer.Dial(ctx, &u.target, patience)
+	} else {
+		conn, err = u.dialer.DialAt(ctx, &u.target, u.site.addr, patience)
+	}
+	if err != nil {
+		return nil, err
+	}
+	unbind := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer unbind()
+	if _, err := conn.Do("PING"); err != nil { // rather than that each subscription is refused for want of a password
+		_ = conn.Close()
+		return nil, fmt.Errorf("connect to %s: %w", conn.Addr, err)
+	}
+	return conn, nil
+}
+
+// serve subscribes to everything, and reads until the connection is over.
+func (u *hub) serve(conn *redisconn.Conn) error {
+	l := &line{conn: conn, wake: make(chan struct{}, 1), ending: map[topic]int{}}
+	u.mu.Lock()
+	u.line, u.heard = l, time.Now()
+	u.pinged = u.heard // dial has
+	conn.SetLimits(u.limits)
+	for topic := range u.topics {
+		l.say(command{verb: subscribe, topic: topic})
+	}
+	u.mu.Unlock()
+	quit := make(chan struct{})
+	var writing sync.WaitGroup
+	writing.Go(func() { u.write(l, quit) })
+	err := u.read(l)
+	_ = conn.Close() // so that a write ends
+	close(quit)
+	writing.Wait()
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.line = nil
+	clear(u.live)
+	return err
+}
+
+// write sends what there is to say, and pings, until quit.
+func (u *hub) write(l *line, quit <-chan struct{}) {
+	timer := time.NewTimer(u.untilPing())
+	defer timer.Stop()
+	for {
+		select {
+		case <-l.wake:
+		case <-timer.C:
+			u.mu.Lock()
+			l.say(command{verb: ping, at: time.Now()})
+			u.mu.Unlock()
+			timer.Reset(u.untilPing())
+		case <-quit:
+			return
+		}
+		u.mu.Lock()
+		batch := l.queue
+		l.queue = nil
+		l.awaited = append(l.awaited, batch...)
+		u.mu.Unlock()
+		if err := sendAll(l.conn, batch); err != nil {
+			_ = l.conn.Close() // so that the reading ends
+			return
+		}
+	}
+}
+
+func sendAll(conn *redisconn.Conn, batch []command) error {
+	for _, c := range batch {
+		name, args := c.words()
+		if err := conn.Send(name, args...); err != nil {
+			return err
+		}
+	}
+	return conn.Flush()
+}
+
+// untilPing is an interval, shortened at random: many nodes don't ping together for ever.
+func (u *hub) untilPing() time.Duration {
+	interval := time.Duration(u.ping.Interval)
+	return resources.Jitter(interval-interval/10, interval)
+}
+
+var (
+	errUnasked   = errors.New("the server answered what was not asked")
+	errSlotMoved = errors.New("the channel is no longer this node's")
+)
+
+// read takes what comes until the connection is over, and returns why it is.
+func (u *hub) read(l *line) error {
+	patience := time.Duration(u.ping.Interval + u.ping.Timeout)
+	for {
+		reply, err := l.conn.ReceiveWithTimeout(patience)
+		refused := redisconn.Code(err) != ""
+		if err != nil && !refused {
+			return err
+		}
+		now := time.Now()
+		p, pushed := pushed(reply)
+		switch {
+		case refused:
+			err = u.refused(l, err, now)
+		case pushed && p.isMessage():
+			u.pass(p, now)
+		default:
+			err = u.answered(l, p, now)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// push is what a server sends to subscribers.
+type push struct {
+	kind    string // message, subscribe, pong …
+	channel string // or the pattern, of a confirmation
+	pattern string
+	data    []byte // nil: it was too long
+}
+
+// pushed reads an array that was pushed; ok is false if the reply is something else, such as the answer to a ping.
+func pushed(reply any) (p push, ok bool) {
+	parts, ok := reply.([]any)
+	if !ok || len(parts) < 2 {
+		return push{}, false
+	}
+	text := func(i int) string {
+		b, _ := parts[i].([]byte)
+		return string(b)
+	}
+	p = push{kind: text(0), channel: text(1)}
+	switch {
+	case p.kind == "pmessage" && len(parts) == 4:
+		p.pattern, p.channel = p.channel, text(2)
+		p.data, _ = parts[3].([]byte)
+	case p.isMessage() && len(parts) == 3:
+		p.data, _ = parts[2].([]byte)
+	}
+	return p, true
+}
+
+func (p push) isMessage() bool {
+	return p.kind == "message" || p.kind == "pmessage" || p.kind == "smessage"
+}
+
+// topic is what a push belongs to.
+func (p push) topic() topic {
+	switch p.kind {
+	case "pmessage":
+		return topic{modePattern, p.pattern}
+	case "psubscribe", "punsubscribe":
+		return topic{modePattern, p.channel}
+	case "smessage", "ssubscribe", "sunsubscribe":
+		return topic{modeSharded, p.channel}
+	}
+	return topic{modePubsub, p.channel}
+}
+
+// hear notes that the server is there, as far as what has come tells. The caller has locked.
+func (u *hub) hear(now time.Time) {
+	if !u.behind() {
+		u.heard = now
+	}
+}
+
+// behind tells whether what is being read may be old: while a message waited for room in a buffer, the server may have
+// hung up. The answer to a later ping proves that it has not. The caller has locked.
+func (u *hub) behind() bool { return u.own != nil && u.own.buffer.Waited().After(u.pinged) }
+
+// pass hands a message to all who follow its topic.
+func (u *hub) pass(p push, now time.Time) {
+	u.mu.Lock()
+	u.hear(now)
+	subs := u.topics[p.topic()]
+	u.mu.Unlock()
+	i := item{channel: p.channel, pattern: p.pattern, data: p.data}
+	for _, s := range subs {
+		s.feed.receive(i)
+	}
+}
+
+// answered takes an answer to the oldest command that has none yet.
+func (u *hub) answered(l *line, p push, now time.Time) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.hear(now)
+	if p.kind == "sunsubscribe" && (len(l.awaited) == 0 || l.awaited[0] != command{verb: unsubscribe, topic: p.topic()}) {
+		u.sendAway(p.topic(), errSlotMoved) // unasked: the channel is another node's from now on
+		return nil
+	}
+	c, err := l.next()
+	if err != nil {
+		return err
+	}
+	if c.verb == ping {
+		u.pinged = c.at
+		if c.answered != nil {
+			close(c.answered)
+		}
+	}
+	if subs := u.topics[c.topic]; c.verb == subscribe {
+		if p.topic() != c.topic {
+			return errUnasked
+		}
+		if l.ending[c.topic] == 0 && len(subs) > 0 { // else those for whom it was sent have left
+			u.live[c.topic] = true
+			for _, s := range subs {
+				s.went(now)
+			}
+		}
+	}
+	return nil
+}
+
+// refused takes an error that answers the oldest command.
+func (u *hub) refused(l *line, why error, now time.Time) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.hear(now)
+	c, err := l.next()
+	if err != nil || c.verb == ping {
+		return why
+	}
+	if c.verb == subscribe && l.ending[c.topic] == 0 {
+		u.sendAway(c.topic, why)
+	}
+	return nil
+}
+
+// sendAway tells the followers of a topic that the server refuses it. Other topics go on. The caller has locked.
+func (u *hub) sendAway(t topic, why error) {
+	for _, s := range u.topics[t] {
+		s.refuse(why, u.heard)
+	}
+	delete(u.topics, t)
+	delete(u.live, t)
+}
+
+// next takes the oldest command that has no answer yet.
+func (l *line) next() (command, error) {
+	if len(l.awaited) == 0 {
+		return command{}, errUnasked
+	}
+	c := l.awaited[0]
+	l.awaited = l.awaited[1:]
+	if c.verb == unsubscribe {
+		if l.ending[c.topic]--; l.ending[c.topic] == 0 {
+			delete(l.ending, c.topic)
+		}
+	}
+	return c, nil
 }

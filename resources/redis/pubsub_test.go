@@ -1,9 +1,12 @@
 package redis
 
 import (
+	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -214,5 +217,122 @@ func TestOneChannelIsForbidden(t *testing.T) {
 	closed.data("2")
 	if got := n.count.of(n.count.connects, resources.ConnectOK); got != 1 {
 		t.Errorf("%d connections were made, want 1", got)
+	}
+}
+
+// Five thousand resources on one server share one connection, before and after it was lost; each gets what is its own.
+func TestManyShareOneConnection(t *testing.T) {
+	t.Parallel()
+	const many = 5000
+	s := redistest.Start(t)
+	n := newNode(t, nil)
+	ctx, stop := context.WithCancel(t.Context())
+	connected := make(chan struct{}, 10*many)
+	var running sync.WaitGroup
+	for i := range many {
+		claim := cluster.Claim{
+			Key: cluster.Key{Kind: Kind, ID: fmt.Sprint(i)}, Epoch: 77, Held: ctx, Change: cluster.ChangeNew,
+			Spec: json.RawMessage(fmt.Sprintf(`{"url": "%s", "channels": ["c%d", "all"], "emit_gaps": false, %s}`, s.URL(), i, soon)),
+			Report: func(c cluster.Condition) {
+				if c.State == resources.StateConnected {
+					connected <- struct{}{}
+				}
+			},
+		}
+		running.Go(func() { _ = n.runner.Run(ctx, claim) })
+	}
+	defer running.Wait()
+	defer stop()
+	for round := range 2 {
+		for range many {
+			receive(t, connected, "not all are connected")
+		}
+		if got := subscribers(s); got != 1 {
+			t.Errorf("%d connections subscribe, want 1", got)
+		}
+		s.Do("PUBLISH", "all", fmt.Sprint(round))
+		for i := range many {
+			e := receive(t, n.from(fmt.Sprint("drm/redis/", i)), "not all get it")
+			if fmt.Sprint(e["data"]) != fmt.Sprint(round) {
+				t.Fatalf("resource %d got %v", i, e)
+			}
+		}
+		s.Do("PUBLISH", "c321", "mine")
+		if e := receive(t, n.from("drm/redis/321"), "nothing"); e["data"] != "mine" {
+			t.Errorf("got %v", e)
+		}
+		if round == 0 {
+			s.Do("CLIENT", "KILL", "TYPE", "pubsub")
+		}
+	}
+	if got := n.count.of(n.count.connects, resources.ConnectOK); got != 2 {
+		t.Errorf("%d connections were made, want 2", got)
+	}
+}
+
+// heardBy publishes until somebody hears it.
+func heardBy(s *redistest.Server, command, channel, data string) {
+	s.Until("have a subscriber of "+channel, func() bool {
+		n, err := redis.Int64(s.Do(command, channel, data), nil)
+		return err == nil && n > 0
+	})
+}
+
+// One channel that a user may not read takes nothing from the others of the resource: after a lost connection they are
+// told of the gap, and receive again, and the state says again what is wrong.
+func TestGapBesideForbidden(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	s.Do("ACL", "SETUSER", "me", "on", ">hush", "~*", "resetchannels", "&open", "+@all")
+	n := newNode(t, nil)
+	h := n.hold("x", `{"url": "redis://me@`+s.Addr+`", "password": "hush", "channels": ["open", "closed"], `+soon+`}`)
+	h.until(resources.StateAuthFailed)
+	heardBy(s, "PUBLISH", "open", "1")
+	h.data("1")
+	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
+	h.until(resources.StateBackingOff)
+	h.until(resources.StateAuthFailed)
+	heardBy(s, "PUBLISH", "open", "2")
+	h.gap("connection lost")
+	h.data("2")
+}
+
+// A channel that is forbidden does not keep the resource from following another whose slot moves.
+func TestMovedBesideForbidden(t *testing.T) {
+	t.Parallel()
+	first, second := redistest.StartCluster(t)
+	for _, s := range []*redistest.Server{first, second} {
+		s.Do("ACL", "SETUSER", "me", "on", ">hush", "~*", "resetchannels", "&{good*", "+@all")
+	}
+	name, slot := nameOn(t, first, "good")
+	n := newNode(t, nil)
+	h := n.hold("x", `{"url": "redis://me@`+second.Addr+`", "password": "hush", "mode": "sharded", "channels": ["`+name+`", "bad"], `+soon+`}`)
+	h.until(resources.StateAuthFailed)
+	heardBy(second, "SPUBLISH", name, "1")
+	redistest.MoveSlot(slot, second, first)()
+	heardBy(first, "SPUBLISH", name, "2")
+	h.data("1")
+	h.gap("no longer this node's")
+	h.data("2")
+}
+
+// What comes on one channel before the next is confirmed comes after the gap, and so does what comes on the next.
+func TestMessageBetweenConfirmations(t *testing.T) {
+	t.Parallel()
+	answers := map[string]string{"PING": pong}
+	for _, c := range []string{"a", "b"} {
+		answers["SUBSCRIBE "+c] = strings.NewReplacer("\nc\r", "\n"+c+"\r").Replace(confirmed + "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$4\r\nnews\r\n")
+	}
+	n := newNode(t, nil)
+	h := n.hold("x", `{"url": "redis://`+fake(t, answers)+`", "channels": ["a", "b"]}`,
+		func(ctx context.Context, c *cluster.Claim) context.Context {
+			c.Change = cluster.ChangeHandOff
+			return ctx
+		})
+	for i := range 2 {
+		h.gap("moved here")
+		if e := h.event(); fmt.Sprint(e["data"]) != "news" {
+			t.Errorf("message %d is %v", i, e)
+		}
 	}
 }

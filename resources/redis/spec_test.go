@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/test/spectest"
 )
 
 // What is wrong with a spec is told by field, and what to do.
@@ -87,4 +88,10 @@ func TestReconnectJitter(t *testing.T) {
 	if got := judge(io.EOF).delay(&pauses, 0); got != 16*time.Second {
 		t.Errorf("the second pause is %s, want 16s", got)
 	}
+}
+
+// The page on this kind shows every field with its default.
+func TestDocsShowTheDefaults(t *testing.T) {
+	spectest.ShowsDefaults(t, spectest.Read(t, Kind), readSpec, `{"url": "rediss://user@redis.example.com:6379/0", "password": {"from_env": "REDIS_PASSWORD"},
+		"channels": ["orders"], "sink": {"type": "stdout"}, "tls": {"min_version": "1.2"}, "weight": 1}`)
 }

@@ -4,17 +4,17 @@ package mutants
 var redisMutants = []mutant{
 	{
 		rule: "A full server loses no element of a list.", broken: "elements are removed by position",
-		edits: []edit{{"resources/redis/queue_full.go", `commands[i] = []any{"LREM", list, direction, element}`, `commands[i], _ = []any{"LPOP", list}, element`}},
+		edits: []edit{{"resources/redis/list.go", `commands[i] = []any{"LREM", list, direction, element}`, `commands[i], _ = []any{"LPOP", list}, element`}},
 		in:    "resources/redis", test: "TestFullServerKeepsUndeliveredElements", says: `want 2`,
 	},
 	{
 		rule: "Nothing is put back into a list once trust is over by the clock.", broken: "trust is not asked about",
-		edits: []edit{{"resources/redis/queue.go", "if err := resources.Cause(q.claim.Held); err != nil {", "if err := error(nil); err != nil {"}},
+		edits: []edit{{"resources/redis/list.go", "if err := resources.Cause(q.claim.Held); err != nil {", "if err := error(nil); err != nil {"}},
 		in:    "resources/redis", test: "TestListAfterAnEnd", says: `a holder whose trust was over left`,
 	},
 	{
 		rule: "A redis channel that may not be read troubles its resource alone.", broken: "an error answer ends the connection",
-		edits: []edit{{"resources/redis/line.go", "err = u.refused(l, err, now)", "_ = u.refused"}},
+		edits: []edit{{"resources/redis/hub.go", "err = u.refused(l, err, now)", "_ = u.refused"}},
 		in:    "resources/redis", test: "TestOneChannelIsForbidden", says: `connections were made, want 1`,
 	},
 	{
@@ -24,27 +24,27 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "Who subscribes is live by its own confirmation.", broken: "that of the one before counts",
-		edits: []edit{{"resources/redis/push.go", "if l.ending[c.topic] == 0 && len(subs) > 0 {", "if len(subs) > 0 {"}},
+		edits: []edit{{"resources/redis/hub.go", "if l.ending[c.topic] == 0 && len(subs) > 0 {", "if len(subs) > 0 {"}},
 		in:    "resources/redis", test: "TestConfirmationOutOfDate", says: `after answer 1 it is live: true`, short: true,
 	},
 	{
 		rule: "A silent server is noticed.", broken: "reading waits for ever",
-		edits: []edit{{"resources/redis/line.go", "patience := time.Duration(u.ping.Interval + u.ping.Timeout)", "patience := 0 * time.Duration(u.ping.Interval+u.ping.Timeout)"}},
+		edits: []edit{{"resources/redis/hub.go", "patience := time.Duration(u.ping.Interval + u.ping.Timeout)", "patience := 0 * time.Duration(u.ping.Interval+u.ping.Timeout)"}},
 		in:    "resources/redis", test: "TestSilence", says: `never silent`,
 	},
 	{
 		rule: "A stream is read on from where the sink has it.", broken: "the cursor is not written at the end",
-		edits: []edit{{"resources/redis/tail.go", "if h.claim.Held.Err() == nil {", "if h.claim.Held.Err() != nil {"}},
+		edits: []edit{{"resources/redis/stream.go", "if h.claim.Held.Err() == nil {", "if h.claim.Held.Err() != nil {"}},
 		in:    "resources/redis", test: "TestStreamAfterAnEnd", says: `want entry`,
 	},
 	{
 		rule: "A stream is read on from where the sink has it: also by whom nothing has come to.", broken: "where it begins is not kept",
-		edits: []edit{{"resources/redis/tail.go", "	c.move(at, passed)\n	return c.persist(writing, true)", "	c.move(at, passed)\n	c.dirty = false\n	return nil"}},
+		edits: []edit{{"resources/redis/stream.go", "	c.move(at, passed)\n	return c.persist(writing, true)", "	c.move(at, passed)\n	c.dirty = false\n	return nil"}},
 		in:    "resources/redis", test: "TestStreamIsReadOn", says: `no event`,
 	},
 	{
 		rule: "An element of a list is removed only by who has handed it on.", broken: "changes by others are not noticed",
-		edits: []edit{{"resources/redis/queue.go", `[]any{"WATCH", q.processing}, []any{"LRANGE"`, `[]any{"PING"}, []any{"LRANGE"`}},
+		edits: []edit{{"resources/redis/list.go", `[]any{"WATCH", q.processing}, []any{"LRANGE"`, `[]any{"PING"}, []any{"LRANGE"`}},
 		in:    "resources/redis", test: "TestListIsChangedByAnother", says: `no event`,
 	},
 	{
@@ -54,7 +54,7 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "Trimmed entries of a stream are told.", broken: "a stream that is trimmed counts as whole",
-		edits: []edit{{"resources/redis/cursor.go", "case s.first.compare(c.at) > 0 &&", "case s.first.compare(c.at) > 99 &&"}},
+		edits: []edit{{"resources/redis/stream.go", "case s.first.compare(c.at) > 0 &&", "case s.first.compare(c.at) > 99 &&"}},
 		in:    "resources/redis", test: "TestMissing", says: `want "may have been trimmed"`, short: true,
 	},
 	{

@@ -1,0 +1,471 @@
+package redis
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/natstest"
+	"github.com/drm-cluster/drm/test/redistest"
+)
+
+// A server that is down when the resource starts, that is killed and that comes back: each time the resource is there
+// again, and the loss is told, from when to when. There is no gap before the first connection.
+func TestServerDownAndKilled(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	s.Kill()
+	n := newNode(t, nil)
+	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], `+soon+`}`)
+	h.troubled(resources.StateBackingOff, "refused")
+	s.Restart()
+	h.connected()
+	s.Do("PUBLISH", "c", "1")
+	h.data("1")
+	before := time.Now()
+	s.Kill()
+	h.troubled(resources.StateBackingOff, "connection lost")
+	down := time.Now()
+	s.Restart()
+	h.connected()
+	from, to := h.gap("connection lost")
+	if from.After(down) || from.Before(before.Add(-5*time.Second)) || to.Before(down) {
+		t.Errorf("the gap goes from %s to %s; the server was killed at %s", from, to, before)
+	}
+	s.Do("PUBLISH", "c", "2")
+	h.data("2")
+	n.count.mu.Lock()
+	defer n.count.mu.Unlock()
+	if n.count.gaps != 1 || (n.count.gapTime-to.Sub(from)).Abs() > time.Second { // by two clocks
+		t.Errorf("%d gaps of %s counted, want one of %s", n.count.gaps, n.count.gapTime, to.Sub(from))
+	}
+}
+
+// An operator ends all subscribers' connections, again and again. Each loss is told once, and nothing is received
+// twice.
+func TestClientKill(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	n := newNode(t, nil)
+	spec := `{"url": "` + s.URL() + `", "channels": ["c"], ` + soon + `}`
+	a, b := n.hold("a", spec).connected(), n.hold("b", spec).connected()
+	quiet := n.hold("quiet", `{"url": "`+s.URL()+`", "channels": ["c"], "emit_gaps": false, `+soon+`}`).connected()
+	for i := range 3 {
+		s.Do("CLIENT", "KILL", "TYPE", "pubsub")
+		for _, h := range []*held{a, b, quiet} {
+			h.until(resources.StateBackingOff)
+			h.connected()
+		}
+		s.Do("PUBLISH", "c", fmt.Sprint(i))
+		for _, h := range []*held{a, b} {
+			h.gap("connection lost: EOF")
+			h.data(fmt.Sprint(i))
+		}
+		quiet.data(fmt.Sprint(i))
+	}
+}
+
+// A server that stands still, its connections open, is noticed by its silence.
+func TestSilence(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	s := redistest.Start(t)
+	n := newNode(t, nil)
+	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "ping": {"interval": "200ms", "timeout": "300ms"}, "dial_timeout": "500ms", `+soon+`}`).connected()
+	s.Stop()
+	h.until(resources.StateSilent)
+	s.Cont()
+	h.connected()
+	h.gap("i/o timeout")
+	s.Do("CLIENT", "PAUSE", "3000", "ALL") // clients are connected, and get no answer
+	h.until(resources.StateSilent)
+	s.Do("CLIENT", "UNPAUSE")
+	h.connected()
+	h.gap("i/o timeout")
+}
+
+// A quiet server that answers pings keeps its connection.
+func TestQuiet(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	n := newNode(t, nil)
+	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "ping": {"interval": "100ms", "timeout": "10s"}}`).connected()
+	calls := func() bool {
+		info := fmt.Sprintf("%s", s.Do("INFO", "commandstats"))
+		_, rest, _ := strings.Cut(info, "cmdstat_ping:calls=")
+		count, _, _ := strings.Cut(rest, ",")
+		return len(count) > 1 // ten and more
+	}
+	s.Until("answer pings", calls)
+	if got := n.count.of(n.count.connects, resources.ConnectOK); got != 1 {
+		t.Errorf("%d connections were made, want 1", got)
+	}
+	s.Do("PUBLISH", "c", "1")
+	h.data("1")
+}
+
+// What was missed while the resource moved is told as a gap, as far as it is known; whoever never ran has none.
+func TestGapOverAMove(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	n := newNode(t, nil)
+	last := time.Now().Add(-time.Minute).Round(0)
+	claimed := func(change string, past *cluster.Condition) func(context.Context, *cluster.Claim) context.Context {
+		return func(ctx context.Context, c *cluster.Claim) context.Context {
+			c.Change, c.LastRun, c.Past = change, last, past
+			return ctx
+		}
+	}
+	spec := `{"url": "` + s.URL() + `", "channels": ["c"]}`
+	moved := n.hold("moved", spec, claimed(cluster.ChangeHandOff, nil))
+	if from, to := moved.gap("the resource has moved here"); !from.Equal(last) || time.Since(to) > time.Minute {
+		t.Errorf("the gap goes from %s to %s, want it from %s", from, to, last)
+	}
+	// Its holder was in trouble, so nobody knows since when it received nothing.
+	ill := n.hold("ill", spec, claimed(cluster.ChangeTakeover, &cluster.Condition{State: resources.StateBackingOff, Err: errors.New("x"), Attempts: 3}))
+	if from, _ := ill.gap("is gone"); !from.IsZero() {
+		t.Errorf("the gap goes from %s, which nobody knows", from)
+	}
+	blocked := n.hold("blocked", spec, claimed(cluster.ChangeTakeover, &cluster.Condition{State: resources.StateSinkBlocked, Err: errors.New("x")}))
+	if from, _ := blocked.gap("is gone"); !from.IsZero() {
+		t.Errorf("the gap goes from %s, though older messages were lost with the buffer", from)
+	}
+	for _, state := range []string{resources.StateSinkBlocked, resources.StateConnected} { // the trouble was with the sink, or with an expression
+		h := n.hold(state, spec, claimed(cluster.ChangeHandOff, &cluster.Condition{State: state, Err: errors.New("x")}))
+		if from, _ := h.gap("moved here"); !from.Equal(last) {
+			t.Errorf("after %s the gap goes from %s, want %s", state, from, last)
+		}
+	}
+	fresh := n.hold("fresh", spec, claimed(cluster.ChangeNew, nil)).connected()
+	s.Do("PUBLISH", "c", "1")
+	fresh.data("1")
+}
+
+// Refused credentials are not tried again at full speed: neither by the connection that all share, nor by each
+// resource. But soon at first, for they may have been rotated.
+func TestWrongPassword(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t, "--requirepass", "right")
+	n := newNode(t, nil)
+	var all []*held
+	for i := range 20 {
+		all = append(all, n.hold(fmt.Sprint(i), `{"url": "`+s.URL()+`", "password": "wrong", "channels": ["c"], `+soon+`}`))
+	}
+	for _, h := range all {
+		c := h.until(resources.StateAuthFailed)
+		if wait := time.Until(c.NextTry); c.Err == nil || !strings.Contains(c.Err.Error(), "WRONGPASS") || wait > 10*time.Second {
+			t.Errorf("%s: %v, next try in %s", h.id, c.Err, wait)
+		}
+	}
+	none := n.hold("none", `{"url": "`+s.URL()+`", "channels": ["c"], `+soon+`}`)
+	none.troubled(resources.StateAuthFailed, "NOAUTH Authentication required.; give it a password")
+	if got := n.count.of(n.count.connects, resources.ConnectAuth); got < 2 || got > 10 {
+		t.Errorf("%d attempts to log in, want 2", got)
+	}
+}
+
+// Once the context's Err is not nil not a byte more reaches the sink, though the context has told nobody yet: so it is
+// when a process is woken up after its trust has ended.
+func TestFence(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	n := newNode(t, nil)
+	over := make(chan struct{})
+	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"]}`, func(ctx context.Context, c *cluster.Claim) context.Context {
+		c.Held = lateContext{c.Held, over}
+		return lateContext{ctx, over}
+	}).connected()
+	s.Do("PUBLISH", "c", "1")
+	h.data("1")
+	close(over)
+	other := n.hold("other", `{"url": "`+s.URL()+`", "channels": ["c"]}`).connected()
+	s.Do("PUBLISH", "c", "2")
+	other.data("2")
+	h.end()
+	if left := len(n.from("drm/redis/x")); left != 0 {
+		t.Errorf("%d events after the end", left)
+	}
+}
+
+// lateContext is over before it tells.
+type lateContext struct {
+	context.Context
+	over chan struct{}
+}
+
+func (c lateContext) Err() error {
+	select {
+	case <-c.over:
+		return cluster.ErrTrustEnded
+	default:
+		return c.Context.Err()
+	}
+}
+
+// completed ends a run and returns until when it had passed on all that came in.
+func (h *held) completed() time.Time {
+	h.t.Helper()
+	h.end()
+	var last cluster.Condition
+	for len(h.conditions) > 0 {
+		last = <-h.conditions
+	}
+	if last.Complete == nil {
+		h.t.Fatalf("%s: the run has not told until when it was complete", h.id)
+	}
+	return *last.Complete
+}
+
+// A run that ends in order gives the sink what waits for a batch, and says until when nothing is missing: where the
+// sink hangs, until the first message that it has not got; without a connection, until that was lost; and never, where
+// there was none.
+func TestEndTellsWhatIsMissing(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	n := newNode(t, nil)
+	n.runner.lastWords = patience // what is late on a busy machine counts as missing else
+	spec := `{"url": "` + s.URL() + `", "channels": ["c"], "reconnect": {"initial": "1m", "max": "1m"}, "sink": {"type": "stdout", "batch": {"linger": "1m"}}}`
+	lingers := n.hold("lingers", spec).connected()
+	cut := n.hold("cut", spec).connected()
+	v := shut(n)
+	n.runner.lastWords = patience
+	hangs := n.hold("hangs", `{"url": "`+s.URL()+`", "channels": ["c"]}`).connected()
+	begun := time.Now()
+	s.Do("PUBLISH", "c", "1")
+	receive(t, v.gates, "nothing is written")
+	received := time.Now()
+	if until := lingers.completed(); until.Before(received) {
+		t.Errorf("complete until %s, though nothing was missed by %s", until, received)
+	}
+	lingers.data("1")
+	if until := hangs.completed(); until.Before(begun) || until.After(received) {
+		t.Errorf("complete until %s, though what came between %s and %s is lost", until, begun, received)
+	}
+	v.release()
+	s.Kill()
+	cut.until(resources.StateBackingOff)
+	down := time.Now()
+	if until := cut.completed(); until.Before(begun) || until.After(down) {
+		t.Errorf("complete until %s; the connection was lost between %s and %s", until, begun, down)
+	}
+	never := n.hold("never", spec)
+	never.until(resources.StateBackingOff)
+	if until := never.completed(); !until.IsZero() {
+		t.Errorf("complete until %s, though there never was a connection", until)
+	}
+}
+
+// What the server has sent by the end of a run, and is still on its way, is handed on.
+func TestEndHearsTheServerOut(t *testing.T) {
+	t.Parallel()
+	addr := fake(t, map[string]string{
+		"PING": pong, "SUBSCRIBE": confirmed, "PING 2": "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$4\r\nlast\r\n" + pong,
+	})
+	n := newNode(t, nil)
+	n.runner.lastWords = patience
+	h := n.hold("x", `{"url": "redis://`+addr+`", "channels": ["c"]}`).connected()
+	ended := time.Now()
+	if until := h.completed(); until.Before(ended) {
+		t.Errorf("complete until %s, and ended after %s", until, ended)
+	}
+	h.data("last")
+}
+
+const (
+	confirmed = "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n"
+	pong      = "+PONG\r\n"
+)
+
+// fake answers commands as a test says, by their first two words, by the first and how often it came ("PING 2"), or by
+// the first alone; it says nothing to others. It returns its address.
+func fake(t *testing.T, answers map[string]string) string {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var running sync.WaitGroup
+	running.Go(func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			running.Go(func() { answer(conn, answers) })
+		}
+	})
+	t.Cleanup(func() {
+		listener.Close()
+		running.Wait() // the resource has ended by then, and its connections with it
+	})
+	return listener.Addr().String()
+}
+
+// answer reads commands until the connection ends.
+func answer(conn net.Conn, answers map[string]string) {
+	defer conn.Close()
+	in := bufio.NewReader(conn)
+	seen := map[string]int{}
+	for {
+		var words, length int
+		if _, err := fmt.Fscanf(in, "*%d\r\n", &words); err != nil {
+			return
+		}
+		var name, both string
+		for i := range words {
+			if _, err := fmt.Fscanf(in, "$%d\r\n", &length); err != nil {
+				return
+			}
+			word := make([]byte, length+2)
+			if _, err := io.ReadFull(in, word); err != nil {
+				return
+			}
+			switch i {
+			case 0:
+				name = string(word[:length])
+			case 1:
+				both = name + " " + string(word[:length])
+			}
+		}
+		seen[name]++
+		text := cmp.Or(answers[both], answers[fmt.Sprint(name, " ", seen[name])], answers[name])
+		if _, err := io.WriteString(conn, text); err != nil || strings.HasSuffix(text, "…") {
+			return // as said, and the connection is cut within an answer
+		}
+	}
+}
+
+// Whatever a server answers, the resource says what is wrong and tries again after a while; it doesn't panic.
+func TestServerMisbehaves(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ ping, subscribe, state, text string }{
+		"loading":     {"-LOADING Redis is loading the dataset in memory\r\n", "", resources.StateBackingOff, "LOADING Redis is loading the dataset in memory; it has just started"},
+		"master down": {"-MASTERDOWN Link with MASTER is down\r\n", "", resources.StateBackingOff, "it is a replica that has lost its master"},
+		"read only":   {"-READONLY You can't write against a read only replica.\r\n", "", resources.StateBackingOff, "use sentinel"},
+		"too many":    {"-ERR max number of clients reached\r\n", "", resources.StateBackingOff, "max number of clients"},
+		"no auth":     {"-NOAUTH Authentication required.\r\n", "", resources.StateAuthFailed, "give it a password"},
+		"http":        {"HTTP/1.1 400 Bad Request\r\n\r\n", "", resources.StateBackingOff, `it sent "HTTP/1.1 400 Bad Request`},
+		"dumb":        {"", "", resources.StateSilent, "i/o timeout"},
+		"garbage":     {pong, "\x00\xff\r\n", resources.StateBackingOff, "does not speak redis"},
+		"huge array":  {pong, "*99999999999\r\n", resources.StateBackingOff, "elements"},
+		"deep array":  {pong, strings.Repeat("*1\r\n", 100), resources.StateBackingOff, "arrays in arrays"},
+		"long line":   {pong, "+" + strings.Repeat("x", 1<<20), resources.StateBackingOff, "line of more than"},
+		"half":        {pong, "*3\r\n$9\r\nsubscr…", resources.StateBackingOff, "EOF"},
+		"half gigabyte announced": {
+			pong, confirmed + "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$536870912\r\n…", resources.StateBackingOff, "EOF",
+		},
+		"unasked":      {pong, confirmed + confirmed, resources.StateBackingOff, "not asked"},
+		"misplaced":    {pong, strings.Replace(confirmed, "\nc\r", "\nd\r", 1), resources.StateBackingOff, "not asked"},
+		"error later":  {pong, confirmed + "-ERR no\r\n", resources.StateBackingOff, "ERR no"},
+		"empty array":  {pong, "*0\r\n", resources.StateBackingOff, "not asked"},
+		"cluster down": {pong, "-CLUSTERDOWN Hash slot not served\r\n", resources.StateBackingOff, "Hash slot not served"},
+		"moved nowhere": {
+			pong, "-MOVED 1 nowhere\r\n", resources.StateBackingOff, "MOVED 1 nowhere",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			addr := fake(t, map[string]string{"PING": c.ping, "SUBSCRIBE": c.subscribe})
+			n, timeout := newNode(t, nil), "5m"
+			if c.state == resources.StateSilent {
+				timeout = "200ms"
+			}
+			h := n.hold("x", `{"url": "redis://`+addr+`", "channels": ["c"], "ping": {"interval": "200ms", "timeout": "`+timeout+`"},
+					"reconnect": {"initial": "1m", "max": "1m"}}`)
+			h.troubled(c.state, c.text)
+		})
+	}
+}
+
+// Servers that send each other's clients back and forth are left alone for a while.
+func TestMovedInCircles(t *testing.T) {
+	t.Parallel()
+	var addr string
+	answers := map[string]string{"PING": pong}
+	addr = fake(t, answers)
+	_, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	answers["SSUBSCRIBE"] = "-MOVED 7 :" + port + "\r\n"
+	n := newNode(t, nil)
+	h := n.hold("x", `{"url": "redis://`+addr+`", "mode": "sharded", "channels": ["c"], "reconnect": {"initial": "1m", "max": "1m"}}`)
+	h.troubled(resources.StateBackingOff, "MOVED 7")
+	if got := n.count.of(n.count.connects, resources.ConnectOK); got > maxHops+1 {
+		t.Errorf("%d connections were made", got)
+	}
+}
+
+// Ids above 2^53 and long decimals keep their digits on the way from a channel, a stream and a list, through filter and
+// transform, to redis and NATS; objects that are passed on whole keep their bytes.
+func TestEveryDigitSurvives(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	hub := natstest.Start(t)
+	kept := natstest.Stream(t, hub.JetStream(t), "OUT", "out.>")
+	const trade = `{"price":123456789012.123456789012,"id":9007199254740993,"total":1.50}`
+	const shape = `"filter": "%[1]s.id == 9007199254740993", "transform": "{'id': %[1]s.id, 'price': %[1]s.price, 'trade': %[1]s}", `
+	const made = `{"id":9007199254740993,"price":123456789012.123456789012,"trade":%s}`
+	for id, c := range map[string]struct{ follow, data, trade string }{
+		"channel": {`"channels": ["c"]`, "data", trade},
+		"stream":  {`"mode": "stream", "stream": {"key": "s", "start": "0"}`, "fromJSON(data.v)", `{"id":9007199254740993,"price":123456789012.123456789012,"total":1.50}`},
+		"list":    {`"mode": "list", "list": {"key": "l"}`, "data", trade},
+	} {
+		for to, sink := range map[string]string{
+			"redis": `"type": "redis", "url": "` + w.URL() + `", "stream": "out.{id}"`,
+			"nats":  `"type": "nats", "url": "` + hub.URL + `", "subject": "out.{id}"`,
+		} {
+			name := id + "-" + to
+			h := w.node.hold(name, `{"url": "`+w.URL()+`", `+c.follow+`, `+fmt.Sprintf(shape, c.data)+soon+`, "emit_gaps": false, "sink": {"format": "raw", `+sink+`}}`, w.claimed(name)).connected()
+			switch id {
+			case "channel":
+				w.Do("PUBLISH", "c", trade)
+			case "stream":
+				w.Do("XADD", "s", "*", "v", trade)
+			case "list":
+				w.Do("RPUSH", "l", trade)
+			}
+			got := ""
+			w.Until("have "+name, func() bool {
+				if to == "nats" {
+					m, err := kept.GetLastMsgForSubject(t.Context(), "out."+name)
+					if err == nil {
+						got = string(m.Data)
+					}
+					return err == nil
+				}
+				if w.Do("XLEN", "out."+name) == int64(0) {
+					return false
+				}
+				entries, err := redis.Values(w.Do("XRANGE", "out."+name, "-", "+"), nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				var id string
+				var fields []string
+				if _, err := redis.Scan(entries[0].([]any), &id, &fields); err != nil {
+					t.Fatal(err)
+				}
+				got = fields[len(fields)-1] // data
+				return true
+			})
+			if want := fmt.Sprintf(made, c.trade); got != want {
+				t.Errorf("%s:\n got %s\nwant %s", name, got, want)
+			}
+			h.end()
+		}
+	}
+}
