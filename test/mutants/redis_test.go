@@ -14,7 +14,7 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "A redis channel that may not be read troubles its resource alone.", broken: "an error answer ends the connection",
-		edits: []edit{{"resources/redis/hub.go", "err = u.refused(l, err, now)", "_ = u.refused"}},
+		edits: []edit{{"resources/redis/hub.go", "err = h.handleErrorReply(l, err, now)", "_ = h.handleErrorReply"}},
 		in:    "resources/redis", test: "TestOneChannelIsForbidden", says: `connections were made, want 1`,
 	},
 	{
@@ -24,22 +24,22 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "Who subscribes is live by its own confirmation.", broken: "that of the one before counts",
-		edits: []edit{{"resources/redis/hub.go", "if l.ending[c.topic] == 0 && len(subs) > 0 {", "if len(subs) > 0 {"}},
+		edits: []edit{{"resources/redis/hub.go", "if l.unsubscribing[c.topic] == 0 && len(subs) > 0 {", "if len(subs) > 0 {"}},
 		in:    "resources/redis", test: "TestConfirmationOutOfDate", says: `after answer 1 it is live: true`, short: true,
 	},
 	{
 		rule: "A silent server is noticed.", broken: "reading waits for ever",
-		edits: []edit{{"resources/redis/hub.go", "patience := time.Duration(u.ping.Interval + u.ping.Timeout)", "patience := 0 * time.Duration(u.ping.Interval+u.ping.Timeout)"}},
+		edits: []edit{{"resources/redis/hub.go", "timeout := time.Duration(h.ping.Interval + h.ping.Timeout)", "timeout := 0 * time.Duration(h.ping.Interval+h.ping.Timeout)"}},
 		in:    "resources/redis", test: "TestSilence", says: `never silent`,
 	},
 	{
 		rule: "A stream is read on from where the sink has it.", broken: "the cursor is not written at the end",
-		edits: []edit{{"resources/redis/stream.go", "if h.claim.Held.Err() == nil {", "if h.claim.Held.Err() != nil {"}},
+		edits: []edit{{"resources/redis/stream.go", "if f.claim.Held.Err() == nil {", "if f.claim.Held.Err() != nil {"}},
 		in:    "resources/redis", test: "TestStreamAfterAnEnd", says: `want entry`,
 	},
 	{
 		rule: "A stream is read on from where the sink has it: also by whom nothing has come to.", broken: "where it begins is not kept",
-		edits: []edit{{"resources/redis/stream.go", "	c.move(at, passed)\n	return c.persist(writing, true)", "	c.move(at, passed)\n	c.dirty = false\n	return nil"}},
+		edits: []edit{{"resources/redis/stream.go", "	c.moveTo(at, added)\n	return c.persist(writeCtx, true)", "	c.moveTo(at, added)\n	c.dirty = false\n	return nil"}},
 		in:    "resources/redis", test: "TestStreamIsReadOn", says: `no event`,
 	},
 	{
@@ -59,7 +59,7 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "What a redis server announces is judged before it is allocated.", broken: "arrays may have any number of elements",
-		edits: []edit{{"resources/redisconn/wire.go", " || n > int64(maxElements-w.elements)", ""}},
+		edits: []edit{{"resources/redisconn/conn.go", " || n > int64(maxElements-w.elements)", ""}},
 		in:    "resources/redisconn", test: "TestWireRefuses", says: `want elements`,
 	},
 	{
