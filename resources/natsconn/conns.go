@@ -23,6 +23,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
+	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -144,4 +147,228 @@ func (c *Conn) Close() {
 			<-c.share.Value.done
 		}
 	})
+}
+
+const (
+	connectTimeout = 5 * time.Second       // of one server, for each of: dialling, shaking hands
+	writeTimeout   = 10 * time.Second      // of what the server doesn't take
+	parting        = 50 * time.Millisecond // how long publishing may go on after its context has ended
+	// A server that is silent for this long, asked as often as this, is given up.
+	pingEvery, pingsOut = 10 * time.Second, 2
+
+	// There is no common bound on messages to JetStream that wait for an answer: a stream that doesn't answer would use
+	// it up for all others. Each publisher has bounds of its own and waits for less than maxPublish, after which the
+	// client forgets what was never answered.
+	maxPending, maxPublish = math.MaxInt, 15 * time.Minute
+)
+
+// inbox is where answers come to.
+const inbox = "_INBOX."
+
+// errPending is why there is no connection as long as nothing has gone wrong.
+var errPending = errors.New("no answer yet")
+
+// link keeps the connection to one target.
+type link struct {
+	Options
+	target   Target
+	refusals refusals
+	cancel   context.CancelFunc
+	done     chan struct{} // closed when run has returned
+
+	mu  sync.Mutex
+	now state
+}
+
+// state is what a link has for its users.
+type state struct {
+	js   jetstream.JetStream // of the connection; nil: there is none
+	wire net.Conn            // below it
+	err  error               // why there is none
+	over chan struct{}       // closed when another state has taken its place
+}
+
+func (l *link) state() state {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.now
+}
+
+func (l *link) set(next state) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	close(l.now.over)
+	next.over = make(chan struct{})
+	l.now = next
+}
+
+// run connects until ctx ends. The client's own reconnecting is not used: it keeps what is published meanwhile and
+// sends it later, reads neither certificates nor seeds again, and doesn't come back from all errors.
+func (l *link) run(ctx context.Context) {
+	defer close(l.done)
+	defer func() { l.set(state{err: ErrClosed}) }()
+	backoff := resources.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second, StableAfter: 30 * time.Second}
+	for {
+		worked, err := l.hold(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		l.set(state{err: err})
+		pause := backoff.Next(worked)
+		l.Log.Warn("no connection to NATS; trying again", "url", l.target.URL, "in", pause.Round(time.Millisecond), "err", err)
+		if resources.Wait(ctx, pause) != nil {
+			return
+		}
+	}
+}
+
+// hold connects, and keeps the connection until it is lost or ctx ends. It returns how long there was one, and why
+// there is none.
+func (l *link) hold(ctx context.Context) (time.Duration, error) {
+	lost := make(chan struct{})
+	conn, wire, err := l.connect(ctx, func(*nats.Conn) { close(lost) })
+	if err != nil {
+		return 0, err
+	}
+	js, err := jetstream.New(conn, jetstream.WithPublishAsyncMaxPending(maxPending), jetstream.WithPublishAsyncTimeout(maxPublish))
+	if err != nil {
+		conn.Close()
+		return 0, err
+	}
+	began := time.Now()
+	l.set(state{js: js, wire: wire})
+	select {
+	case <-lost:
+		err = explain(conn.LastError())
+	case <-ctx.Done():
+		conn.Close()
+		<-lost
+		err = resources.Cause(ctx)
+	}
+	return time.Since(began), err
+}
+
+// connect makes a connection, which calls lost when it has ended, and returns what lies below it, too.
+func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, net.Conn, error) {
+	o := nats.GetDefaultOptions()
+	for server := range strings.SplitSeq(l.target.URL, ",") {
+		o.Servers = append(o.Servers, resources.ASCIIURL(strings.TrimSpace(server)))
+	}
+	o.Name = l.Name
+	o.AllowReconnect, o.IgnoreDiscoveredServers = false, true
+	o.Timeout, o.FlusherTimeout = connectTimeout, writeTimeout
+	o.PingInterval, o.MaxPingsOut = pingEvery, pingsOut
+	o.ClosedCB = lost
+	o.AsyncErrorCB = func(conn *nats.Conn, _ *nats.Subscription, err error) {
+		l.Log.Warn("NATS complains", "url", l.target.URL, "err", err)
+		if subject := l.refusals.tell(err); strings.HasPrefix(subject, inbox) {
+			conn.Close() // the client subscribes to its inbox once, and without it hears no answer
+		}
+	}
+	if err := l.target.Auth.apply(&o); err != nil {
+		return nil, nil, err
+	}
+	config, err := l.target.TLS.Config("") // the client knows by itself which of the servers it talks to
+	if err != nil {
+		return nil, nil, err
+	}
+	o.TLSConfig, o.Secure = config, l.target.secure()
+	d := &dialer{ctx: ctx, plain: l.Guard.Dialer()}
+	o.SkipHostLookup, o.CustomDialer = true, d // the dialer looks names up itself, and the guard judges what it finds
+	conn, err := o.Connect()
+	d.release()
+	switch {
+	case err == nil:
+		return conn, d.last, nil
+	case errors.Is(err, nats.ErrNoServers) && d.err != nil:
+		err = d.err // the client says no more of a connection that was refused
+	}
+	return nil, nil, explain(err)
+}
+
+// dialer makes the connections for one attempt to reach any of the servers.
+type dialer struct {
+	ctx      context.Context // of the attempt: the client calls Dial without one
+	plain    *net.Dialer
+	err      error
+	last     net.Conn // that it has made
+	releases []func() bool
+}
+
+// Dial implements nats.CustomDialer. Until release, what it returns is closed when ctx ends.
+func (d *dialer) Dial(network, address string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeoutCause(d.ctx, connectTimeout, fmt.Errorf("no connection to %s within %s", address, connectTimeout))
+	defer cancel()
+	conn, err := d.plain.DialContext(ctx, network, address)
+	if err != nil {
+		if ctx.Err() != nil {
+			err = context.Cause(ctx)
+		}
+		d.err = err
+		return nil, err
+	}
+	d.last = conn
+	d.releases = append(d.releases, context.AfterFunc(d.ctx, func() { _ = conn.Close() }))
+	return conn, nil
+}
+
+// release has connections outlive the attempt.
+func (d *dialer) release() {
+	for _, r := range d.releases {
+		r()
+	}
+}
+
+// explain adds to an error what to look at.
+func explain(err error) error {
+	switch {
+	case err == nil:
+		return errors.New("the server hung up")
+	case errors.Is(err, nats.ErrAuthorization), errors.Is(err, nats.ErrAuthExpired), errors.Is(err, nats.ErrAuthRevoked),
+		errors.Is(err, nats.ErrAccountAuthExpired):
+		return fmt.Errorf("%w; see auth", err)
+	case errors.Is(err, nats.ErrPermissionViolation):
+		return fmt.Errorf("the user lacks a right that it needs: %w", err)
+	case errors.Is(err, nats.ErrSecureConnWanted):
+		return fmt.Errorf("%w; it speaks no TLS: see url", err)
+	}
+	return resources.ExplainTLS(err)
+}
+
+// refusals are those who want to know which rights the server refuses a connection.
+type refusals struct {
+	mu   sync.Mutex
+	next int
+	told map[int]func(subject string, err error)
+}
+
+func (r *refusals) add(f func(string, error)) (remove func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.told == nil {
+		r.told = map[int]func(string, error){}
+	}
+	n := r.next
+	r.next++
+	r.told[n] = f
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.told, n)
+	}
+}
+
+// tell passes on what the server complains of, if it is about a right, and returns the subject, which stands in quotes.
+func (r *refusals) tell(err error) (subject string) {
+	_, after, quoted := strings.Cut(err.Error(), `"`)
+	if !quoted || !errors.Is(err, nats.ErrPermissionViolation) {
+		return ""
+	}
+	subject, _, _ = strings.Cut(after, `"`)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, f := range r.told {
+		f(subject, err)
+	}
+	return subject
 }
