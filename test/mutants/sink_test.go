@@ -24,7 +24,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "Nothing is sent once trust is over by the clock.", broken: "a batch for NATS is sent to its end",
-		edits: []edit{{"sink/nats.go", "if results[i] = resources.Cause(ctx); results[i] != nil {", "if results[i] = nil; results[i] != nil {"}},
+		edits: []edit{{"sink/nats.go", "results[i] = resources.Cause(ctx)", "results[i] = nil"}},
 		in:    "sink", test: "TestNATSTrustEndsAmidABatch", says: `messages were published`,
 	},
 	{
