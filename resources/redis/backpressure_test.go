@@ -13,8 +13,8 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// valve is a standard output that can be shut.
-type valve struct {
+// gatedStdout is a standard output that can be shut.
+type gatedStdout struct {
 	node  *node
 	gates chan chan struct{} // one for each write that waits
 	open  chan struct{}
@@ -22,11 +22,11 @@ type valve struct {
 }
 
 // release lets everything through from now on.
-func (v *valve) release() { v.once.Do(func() { close(v.open) }) }
+func (v *gatedStdout) release() { v.once.Do(func() { close(v.open) }) }
 
-// shut makes a node's output wait until the test lets it go on.
-func shut(n *node) *valve {
-	v := &valve{node: n, gates: make(chan chan struct{}), open: make(chan struct{})}
+// blockStdout makes a node's output wait until the test lets it go on.
+func blockStdout(n *node) *gatedStdout {
+	v := &gatedStdout{node: n, gates: make(chan chan struct{}), open: make(chan struct{})}
 	n.runner = n.newRunner(n.runner.book, func(b []byte) {
 		gate := make(chan struct{})
 		select {
@@ -49,10 +49,10 @@ func TestSlowSinkDrops(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	v := shut(n)
+	v := blockStdout(n)
 	spec := `{"url": "` + s.URL() + `", "channels": ["%s"], "buffer": {"max_messages": 3, "on_full": "%s"}}`
-	oldest := n.hold("oldest", fmt.Sprintf(spec, "o", sink.FullDropOldest)).connected()
-	newest := n.hold("newest", fmt.Sprintf(spec, "n", sink.FullDropNewest)).connected()
+	oldest := n.hold("oldest", fmt.Sprintf(spec, "o", sink.FullDropOldest)).awaitConnected()
+	newest := n.hold("newest", fmt.Sprintf(spec, "n", sink.FullDropNewest)).awaitConnected()
 	s.Do("PUBLISH", "o", "first")
 	receive(t, v.gates, "nothing is written")
 	for i := range 10 { // "first" is on its way and counts
@@ -60,22 +60,22 @@ func TestSlowSinkDrops(t *testing.T) {
 		s.Do("PUBLISH", "n", fmt.Sprint(i))
 	}
 	s.Until("drop", func() bool { return n.count.of(n.count.dropped, resources.DropBufferFull) == 8+7 })
-	oldest.troubled(resources.StateSinkBlocked, "too slow")
+	oldest.awaitError(resources.StateSinkBlocked, "too slow")
 	v.release()
-	oldest.connected()
-	oldest.data("first")
-	from, to := oldest.gap("8 dropped")
+	oldest.awaitConnected()
+	oldest.expectData("first")
+	from, to := oldest.expectGap("8 dropped")
 	if from.IsZero() || to.Before(from) {
 		t.Errorf("the gap goes from %s to %s", from, to)
 	}
-	oldest.data("8")
-	oldest.data("9")
+	oldest.expectData("8")
+	oldest.expectData("9")
 	for i := range 3 {
-		newest.data(fmt.Sprint(i))
+		newest.expectData(fmt.Sprint(i))
 	}
-	newest.gap("7 dropped")
+	newest.expectGap("7 dropped")
 	s.Do("PUBLISH", "o", "last")
-	oldest.data("last")
+	oldest.expectData("last")
 }
 
 // What waits is bounded in bytes, too.
@@ -83,8 +83,8 @@ func TestSlowSinkBytes(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	v := shut(n)
-	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "max_payload": "1KiB", "buffer": {"max_bytes": "3KiB"}}`).connected()
+	v := blockStdout(n)
+	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "max_payload": "1KiB", "buffer": {"max_bytes": "3KiB"}}`).awaitConnected()
 	long := func(i int) string { return fmt.Sprint(i, strings.Repeat("x", 1000)) }
 	s.Do("PUBLISH", "c", long(0))
 	receive(t, v.gates, "nothing is written")
@@ -93,10 +93,10 @@ func TestSlowSinkBytes(t *testing.T) {
 	}
 	s.Until("drop", func() bool { return n.count.of(n.count.dropped, resources.DropBufferFull) == 7 })
 	v.release()
-	h.data(long(0))
-	h.gap("7 dropped")
-	h.data(long(8))
-	h.data(long(9))
+	h.expectData(long(0))
+	h.expectGap("7 dropped")
+	h.expectData(long(8))
+	h.expectData(long(9))
 }
 
 // A resource with a connection of its own can leave it to the server to hold what the sink does not take. The server
@@ -105,11 +105,11 @@ func TestSlowSinkBlocks(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "--client-output-buffer-limit", "pubsub 1mb 1mb 1")
 	n := newNode(t, nil)
-	v := shut(n)
-	own := n.hold("own", `{"url": "`+s.URL()+`", "channels": ["c"], "share_connection": false, `+soon+`,
-		"buffer": {"max_messages": 2, "on_full": "block"}, "ping": {"interval": "100ms", "timeout": "20s"}}`).connected()
-	n.hold("shares", `{"url": "`+s.URL()+`", "channels": ["other"], `+soon+`, "ping": {"interval": "100ms", "timeout": "20s"}}`).connected()
-	if got := subscribers(s); got != 2 {
+	v := blockStdout(n)
+	own := n.hold("own", `{"url": "`+s.URL()+`", "channels": ["c"], "share_connection": false, `+fastReconnect+`,
+		"buffer": {"max_messages": 2, "on_full": "block"}, "ping": {"interval": "100ms", "timeout": "20s"}}`).awaitConnected()
+	n.hold("shares", `{"url": "`+s.URL()+`", "channels": ["other"], `+fastReconnect+`, "ping": {"interval": "100ms", "timeout": "20s"}}`).awaitConnected()
+	if got := countSubscribers(s); got != 2 {
 		t.Errorf("%d connections subscribe, want 2", got)
 	}
 	s.Do("PUBLISH", "c", "0")
@@ -117,18 +117,18 @@ func TestSlowSinkBlocks(t *testing.T) {
 	for i := 1; i < 3; i++ { // one more may be unread when the connection ends, and is in the gap then
 		s.Do("PUBLISH", "c", fmt.Sprint(i))
 	}
-	own.troubled(resources.StateSinkBlocked, "on_full")
+	own.awaitError(resources.StateSinkBlocked, "on_full")
 	payload := string(bytes.Repeat([]byte("x"), 256<<10))
-	for subscribers(s) == 2 { // what the kernel holds comes first
+	for countSubscribers(s) == 2 { // what the kernel holds comes first
 		s.Do("PUBLISH", "c", payload)
 	}
 	cut := time.Now()
 	v.release()
 	for i := range 3 {
-		own.data(fmt.Sprint(i))
+		own.expectData(fmt.Sprint(i))
 	}
 	for {
-		e := own.event()
+		e := own.nextEvent()
 		if e["data"] == payload {
 			continue
 		}
@@ -141,7 +141,7 @@ func TestSlowSinkBlocks(t *testing.T) {
 		}
 		break
 	}
-	own.connected()
+	own.awaitConnected()
 	s.Do("PUBLISH", "c", "last")
-	own.data("last")
+	own.expectData("last")
 }

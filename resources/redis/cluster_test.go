@@ -9,8 +9,8 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// nameOn returns a name, with a hash tag, whose slot the second of two nodes has.
-func nameOn(t *testing.T, s *redistest.Server, of string) (name string, slot int64) {
+// nameOnSecondNode returns a name, with a hash tag, whose slot the second of two nodes has.
+func nameOnSecondNode(t *testing.T, s *redistest.Server, of string) (name string, slot int64) {
 	t.Helper()
 	for i := 0; ; i++ {
 		name = fmt.Sprintf("{%s%d}.feed", of, i)
@@ -29,30 +29,30 @@ func nameOn(t *testing.T, s *redistest.Server, of string) (name string, slot int
 func TestShardedChannelsOfACluster(t *testing.T) {
 	t.Parallel()
 	first, second := redistest.StartCluster(t)
-	moved, slot := nameOn(t, first, "there")
+	moved, slot := nameOnSecondNode(t, first, "there")
 	n := newNode(t, nil)
-	h := n.hold("x", `{"url": "`+first.URL()+`", "mode": "sharded", "channels": ["`+moved+`", "bar"], `+soon+`}`).connected()
+	h := n.hold("x", `{"url": "`+first.URL()+`", "mode": "sharded", "channels": ["`+moved+`", "bar"], `+fastReconnect+`}`).awaitConnected()
 	second.Do("SPUBLISH", moved, "1")
-	h.data("1")
+	h.expectData("1")
 	first.Do("SPUBLISH", "bar", "2") // slot 5061
-	h.data("2")
+	h.expectData("2")
 	redistest.MoveSlot(slot, second, first)()
-	h.gap("no longer this node's")
+	h.expectGap("no longer this node's")
 	first.Do("SPUBLISH", moved, "3")
-	h.data("3")
+	h.expectData("3")
 }
 
 // A stream is followed to the node that has its slot: also while that is being moved, and after.
 func TestStreamOfACluster(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	first, second := redistest.StartCluster(t)
-	key, slot := nameOn(t, first, "stream")
+	key, slot := nameOnSecondNode(t, first, "stream")
 	second.Do("XADD", key, "1-0", "v", "a")
-	h := w.node.hold("x", `{"url": "`+first.URL()+`", "mode": "stream", "stream": {"key": "`+key+`", "start": "0", "block": "100ms"}, `+soon+`}`, w.claimed("x"))
+	h := w.node.hold("x", `{"url": "`+first.URL()+`", "mode": "stream", "stream": {"key": "`+key+`", "start": "0", "block": "100ms"}, `+fastReconnect+`}`, w.newClaim("x"))
 	next := func(id string) {
 		t.Helper()
-		if e := h.event(); e["id"] != id || e["subject"] != key {
+		if e := h.nextEvent(); e["id"] != id || e["subject"] != key {
 			t.Errorf("got %v, want entry %s", e, id)
 		}
 	}
@@ -86,20 +86,20 @@ func TestFailover(t *testing.T) {
 		replicas, err := redis.Values(sentinel.Do("SENTINEL", "REPLICAS", "main"), nil)
 		return err == nil && len(replicas) == 1
 	})
-	w := newWorld(t)
-	server := `{"url": "redis://", "sentinel": {"master": "main", "addrs": ["` + sentinel.Addr + `"]}, ` + soon
-	h := w.node.hold("x", server+`, "channels": ["c"]}`).connected()
-	tail := w.node.hold("tail", server+`, "mode": "stream", "stream": {"key": "s", "start": "0", "block": "100ms"}}`, w.claimed("tail"))
+	w := newStreamFixture(t)
+	server := `{"url": "redis://", "sentinel": {"master": "main", "addrs": ["` + sentinel.Addr + `"]}, ` + fastReconnect
+	h := w.node.hold("x", server+`, "channels": ["c"]}`).awaitConnected()
+	tail := w.node.hold("tail", server+`, "mode": "stream", "stream": {"key": "s", "start": "0", "block": "100ms"}}`, w.newClaim("tail"))
 	master.Do("PUBLISH", "c", "1")
-	h.data("1")
+	h.expectData("1")
 	master.Do("XADD", "s", "1-0", "v", "a")
-	tail.entry("1-0", "a")
+	tail.expectEntry("1-0", "a")
 	replica.Until("have the entry", func() bool { return replica.Do("XLEN", "s") == int64(1) })
 	master.Kill()
-	h.connected()
-	h.gap("connection lost")
+	h.awaitConnected()
+	h.expectGap("connection lost")
 	replica.Do("PUBLISH", "c", "2")
-	h.data("2")
+	h.expectData("2")
 	replica.Do("XADD", "s", "2-0", "v", "b")
-	tail.entry("2-0", "b")
+	tail.expectEntry("2-0", "b")
 }

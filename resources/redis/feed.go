@@ -18,73 +18,73 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// heldFeed is one resource for the time of one run.
-type heldFeed struct {
+// feed is one resource for the time of one run.
+type feed struct {
 	*Runner
-	ctx    context.Context
-	spec   *spec
-	claim  cluster.Claim // without its spec
-	buffer sink.Buffer[item]
-	pauses resources.Pauses
-	subs   []*sub
+	ctx     context.Context
+	spec    *spec
+	claim   cluster.Claim // without its spec
+	buffer  sink.Buffer[item]
+	backoff resources.Pauses
+	subs    []*subscription
 
 	refusals chan struct{} // one or more subs were refused
 
-	mu      sync.Mutex        // protects what follows; only that of the buffer is locked after it
-	refusal cluster.Condition // of the subs that were refused last
-	stand   [standings]int    // how many subs stand so
-	since   time.Time         // all are live
-	over    resources.Gap     // that the sink is still to be told of; no reason: none
+	mu         sync.Mutex        // protects what follows; only that of the buffer is locked after it
+	refusal    cluster.Condition // of the subs that were refused last
+	subCounts  [numSubStates]int // how many subs stand so
+	liveSince  time.Time         // all are live
+	pendingGap resources.Gap     // that the sink is still to be told of; no reason: none
 
-	heard   *time.Time // until when nothing is missing, when the run has ended; nil: the cursor of a stream tells
-	counted string     // the state in the figures, of a stream; owned by the goroutine of Run
+	completeUntil *time.Time // until when nothing is missing, when the run has ended; nil: the cursor of a stream tells
+	meteredState  string     // the state in the figures, of a stream; owned by the goroutine of Run
 }
 
-func (r *Runner) newHold(ctx context.Context, c cluster.Claim) (*heldFeed, error) {
+func (r *Runner) newFeed(ctx context.Context, c cluster.Claim) (*feed, error) {
 	spec, err := readSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, err
 	}
-	h := &heldFeed{Runner: r, ctx: ctx, spec: spec, claim: c, pauses: spec.Reconnect.Pauses(0), refusals: make(chan struct{}, 1)}
+	f := &feed{Runner: r, ctx: ctx, spec: spec, claim: c, backoff: spec.Reconnect.Pauses(0), refusals: make(chan struct{}, 1)}
 	if c.Past != nil {
-		h.pauses.Failures = c.Past.Attempts
+		f.backoff.Failures = c.Past.Attempts
 	}
-	h.claim.Spec = nil // it is read; thousands of specs are not to be kept in memory twice
-	h.buffer.Open(r.sinks, spec.Sink, &spec.Buffer, c, h)
-	h.buffer.Sink.UseTokens(tokens.NewCache(ctx, r.book, c))
-	return h, nil
+	f.claim.Spec = nil // it is read; thousands of specs are not to be kept in memory twice
+	f.buffer.Open(r.sinks, spec.Sink, &spec.Buffer, c, f)
+	f.buffer.Sink.UseTokens(tokens.NewCache(ctx, r.book, c))
+	return f, nil
 }
 
-// logged returns the logger with what tells the resources apart. It is made anew each time: kept, it would cost each
+// logger returns the logger with what tells the resources apart. It is made anew each time: kept, it would cost each
 // resource some hundred bytes.
-func (h *heldFeed) logged() *slog.Logger {
-	return h.log.With("kind", Kind, "resource", h.claim.Key.ID, "epoch", h.claim.Epoch, "server", h.spec.Target.String())
+func (f *feed) logger() *slog.Logger {
+	return f.log.With("kind", Kind, "resource", f.claim.Key.ID, "epoch", f.claim.Epoch, "server", f.spec.Target.String())
 }
 
-// tooLong counts something that came in and is longer than the spec allows, and returns the gap that it leaves.
-func (h *heldFeed) tooLong(at time.Time) *resources.Gap {
-	h.meter.Drop(Kind, resources.DropTooBig, 1)
-	return &resources.Gap{From: at, To: at, Reason: fmt.Sprintf("what came was longer than %d bytes (max_payload)", h.spec.MaxPayload)}
+// dropTooLong counts something that came in and is longer than the spec allows, and returns the gap that it leaves.
+func (f *feed) dropTooLong(at time.Time) *resources.Gap {
+	f.meter.Drop(Kind, resources.DropTooBig, 1)
+	return &resources.Gap{From: at, To: at, Reason: fmt.Sprintf("what came was longer than %d bytes (max_payload)", f.spec.MaxPayload)}
 }
 
 // countMessage counts a message that was read from a channel or key, and passes it to tails.
-func (h *heldFeed) countMessage(source string, data []byte) {
-	h.meter.Receive(Kind)
-	h.meter.Rates.Count(h.claim.Key, rates.Messages, 1)
-	h.meter.Rates.Record(h.claim.Key, h.claim.Epoch, time.Now(), source, data)
+func (f *feed) countMessage(source string, data []byte) {
+	f.meter.Receive(Kind)
+	f.meter.Rates.Count(f.claim.Key, rates.Messages, 1)
+	f.meter.Rates.Record(f.claim.Key, f.claim.Epoch, time.Now(), source, data)
 }
 
-// receive takes a message that came in. It blocks only if the connection is this resource's own.
-func (h *heldFeed) receive(i item) {
-	h.countMessage(i.channel, i.data)
-	h.mu.Lock()
-	h.tellGap() // this may come before other channels are confirmed
-	h.mu.Unlock()
-	if i.data == nil || len(i.data) > int(h.spec.MaxPayload) {
-		h.buffer.Note(*h.tooLong(time.Now()))
+// handleMessage takes a message that came in. It blocks only if the connection is this resource's own.
+func (f *feed) handleMessage(i item) {
+	f.countMessage(i.channel, i.data)
+	f.mu.Lock()
+	f.flushGap() // this may come before other channels are confirmed
+	f.mu.Unlock()
+	if i.data == nil || len(i.data) > int(f.spec.MaxPayload) {
+		f.buffer.Note(*f.dropTooLong(time.Now()))
 		return
 	}
-	_ = h.buffer.Push(h.ctx, i) // what is not kept is counted, and told as a gap
+	_ = f.buffer.Push(f.ctx, i) // what is not kept is counted, and told as a gap
 }
 
 // item is a message of a channel, an entry of a stream or an element of a list. Its expressions are evaluated only when
@@ -96,8 +96,8 @@ type item struct {
 	data    []byte
 }
 
-// terms are what the expressions of a spec may name.
-type terms struct {
+// exprEnv are what the expressions of a spec may name.
+type exprEnv struct {
 	Channel string    `expr:"channel"` // or the key of the stream
 	Pattern string    `expr:"pattern"` // that the channel matched, of mode pattern
 	ID      string    `expr:"id"`      // of an entry, of mode stream
@@ -105,17 +105,17 @@ type terms struct {
 	Data    any       `expr:"data"`    // as JSON has it; text when it is none
 }
 
-func termsOf(i *item, at time.Time) terms {
-	return terms{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: at, Data: resources.ParseData(i.data)}
+func newExprEnv(i *item, at time.Time) exprEnv {
+	return exprEnv{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: at, Data: resources.ParseData(i.data)}
 }
 
-// shape completes what is to be passed on of an item, if anything is.
-func (s *spec) shape(i *item, m *sink.Message) (wanted bool, err error) {
+// evaluate completes what is to be passed on of an item, if anything is.
+func (s *spec) evaluate(i *item, m *sink.Message) (wanted bool, err error) {
 	m.Data = i.data
 	if s.Filter.Empty() && s.Transform.Empty() {
 		return true, nil
 	}
-	values := termsOf(i, m.Time)
+	values := newExprEnv(i, m.Time)
 	if wanted, err := s.Wants(values); !wanted {
 		return false, err
 	}
@@ -126,64 +126,64 @@ func (s *spec) shape(i *item, m *sink.Message) (wanted bool, err error) {
 // What the buffer asks of its owner: see sink.Owner.
 
 // Size implements sink.Owner.
-func (h *heldFeed) Size(i *item) int { return len(i.data) }
+func (f *feed) Size(i *item) int { return len(i.data) }
 
 // Origin implements sink.Owner.
-func (h *heldFeed) Origin() sink.Message {
-	return sink.Message{Source: "drm/" + h.claim.Key.String(), Epoch: h.claim.Epoch, Node: h.claim.Node}
+func (f *feed) Origin() sink.Message {
+	return sink.Message{Source: "drm/" + f.claim.Key.String(), Epoch: f.claim.Epoch, Node: f.claim.Node}
 }
 
 // Fill implements sink.Owner. An entry keeps the id that redis gave it: it is the same in every attempt, of every
 // holder.
-func (h *heldFeed) Fill(m *sink.Message, i *item) bool {
+func (f *feed) Fill(m *sink.Message, i *item) bool {
 	m.ID, m.Type, m.Subject = i.id, "drm.redis.message", i.channel
-	wanted, err := h.spec.shape(i, m)
-	h.buffer.Judge(err)
+	wanted, err := f.spec.evaluate(i, m)
+	f.buffer.Judge(err)
 	if err != nil {
-		h.logged().Warn("message dropped", "subject", i.channel, "err", err)
+		f.logger().Warn("message dropped", "subject", i.channel, "err", err)
 	}
 	return wanted
 }
 
 // Missed implements sink.Owner.
-func (h *heldFeed) Missed(g resources.Gap) bool {
-	h.meter.Miss(Kind, g)
-	return h.spec.EmitGaps
+func (f *feed) Missed(g resources.Gap) bool {
+	f.meter.Miss(Kind, g)
+	return f.spec.EmitGaps
 }
 
 // Dropped implements sink.Owner.
-func (h *heldFeed) Dropped(reason string, n int) { h.meter.Drop(Kind, reason, n) }
+func (f *feed) Dropped(reason string, n int) { f.meter.Drop(Kind, reason, n) }
 
 // Refused implements sink.Owner.
-func (h *heldFeed) Refused(err *sink.RefusedError) {
-	h.logged().Warn("messages refused by the sink", "err", err)
+func (f *feed) Refused(err *sink.RefusedError) {
+	f.logger().Warn("messages refused by the sink", "err", err)
 }
 
 // Report implements sink.Owner.
-func (h *heldFeed) Report(c cluster.Condition) { h.claim.Report(c) }
+func (f *feed) Report(c cluster.Condition) { f.claim.Report(c) }
 
 // Sent implements sink.Owner.
-func (h *heldFeed) Sent(uint64) {}
+func (f *feed) Sent(uint64) {}
 
-// ended says why an attempt, a connection or a subscription is over, and what follows from it.
-type ended struct {
-	state  string // to report while waiting
-	lasts  bool   // trying again will hardly help
-	result string // of an attempt to connect: one of resources.ConnectResults
-	err    error
+// failure says why an attempt, a connection or a subscription is over, and what follows from it.
+type failure struct {
+	state      string // to report while waiting
+	persistent bool   // trying again will hardly help
+	result     string // of an attempt to connect: one of resources.ConnectResults
+	err        error
 }
 
-// judge says what follows from an error.
-func judge(err error) *ended {
-	e := &ended{state: resources.StateBackingOff, result: resources.ConnectFailed, err: err}
+// classifyError says what follows from an error.
+func classifyError(err error) *failure {
+	e := &failure{state: resources.StateBackingOff, result: resources.ConnectFailed, err: err}
 	code := redisconn.Code(err)
 	switch {
 	case redisconn.IsLogin(err) || code == "NOPERM":
 		e.state, e.result = resources.StateAuthFailed, resources.ConnectAuth
 	case resources.IsBlocked(err):
-		e.lasts, e.result = true, resources.ConnectBlocked
+		e.persistent, e.result = true, resources.ConnectBlocked
 	case code == "WRONGTYPE":
-		e.lasts, e.result = true, resources.ConnectRejected
+		e.persistent, e.result = true, resources.ConnectRejected
 	case code == "LOADING" || code == "MASTERDOWN" || code == "CLUSTERDOWN" || code == "BUSY":
 		e.result = resources.ConnectThrottled
 	case code != "":
@@ -194,31 +194,31 @@ func judge(err error) *ended {
 	return e
 }
 
-// delay is how long to wait after something is over that had worked for a while.
-func (e *ended) delay(pauses *resources.Pauses, worked time.Duration) time.Duration {
-	d := pauses.Next(worked)
+// retryDelay is how long to wait after something is over that had worked for a while.
+func (e *failure) retryDelay(backoff *resources.Pauses, uptime time.Duration) time.Duration {
+	d := backoff.Next(uptime)
 	switch {
 	case e.state == resources.StateAuthFailed:
-		return pauses.Unauthorized()
-	case e.lasts:
-		return pauses.Long()
+		return backoff.Unauthorized()
+	case e.persistent:
+		return backoff.Long()
 	}
 	return d
 }
 
-// server is the connection of one resource alone, to the server that has its key.
-type server struct {
+// ownConn is the connection of one resource alone, to the server that has its key.
+type ownConn struct {
 	*redisconn.Conn
-	asking  bool   // the key is on its way there: a command for it is taken only after ASKING
-	awaited []bool // of each answer to come: that to ASKING comes before
+	asking     bool   // the key is on its way there: a command for it is taken only after ASKING
+	askingSent []bool // of each answer to come: that to ASKING comes before
 }
 
-// ask sends commands together. Each is to be followed by one call of answer.
-func (s *server) ask(commands ...[]any) error {
-	within := false // a transaction, for all of which one ASKING will do
+// send sends commands together. Each is to be followed by one call of answer.
+func (s *ownConn) send(commands ...[]any) error {
+	inTx := false // a transaction, for all of which one ASKING will do
 	for _, c := range commands {
-		first := s.asking && !within
-		if first {
+		needsAsking := s.asking && !inTx
+		if needsAsking {
 			if err := s.Send("ASKING"); err != nil {
 				return err
 			}
@@ -227,17 +227,17 @@ func (s *server) ask(commands ...[]any) error {
 		if err := s.Send(name, c[1:]...); err != nil {
 			return err
 		}
-		s.awaited = append(s.awaited, first)
-		within = name == "MULTI" || within && name != "EXEC"
+		s.askingSent = append(s.askingSent, needsAsking)
+		inTx = name == "MULTI" || inTx && name != "EXEC"
 	}
 	return s.Flush()
 }
 
-// answer returns the next answer.
-func (s *server) answer() (any, error) {
-	first := s.awaited[0]
-	s.awaited = s.awaited[1:]
-	if first {
+// receive returns the next answer.
+func (s *ownConn) receive() (any, error) {
+	askingSent := s.askingSent[0]
+	s.askingSent = s.askingSent[1:]
+	if askingSent {
 		if _, err := s.Receive(); err != nil {
 			return nil, err
 		}
@@ -246,101 +246,101 @@ func (s *server) answer() (any, error) {
 }
 
 // do sends one command and returns its answer.
-func (s *server) do(command ...any) (any, error) {
-	if err := s.ask(command); err != nil {
+func (s *ownConn) do(command ...any) (any, error) {
+	if err := s.send(command); err != nil {
 		return nil, err
 	}
-	return s.answer()
+	return s.receive()
 }
 
-// elsewhere is where a cluster has sent us; the zero value is where the spec leads.
-type elsewhere struct {
+// redirect is where a cluster has sent us; the zero value is where the spec leads.
+type redirect struct {
 	addr   string
 	asking bool
 }
 
 // keepConnected makes one connection after the other and has each used, until the run is over. A connection is closed
 // at the latest when until ends. An error that is not ctx's comes from the state, which no redis server can mend.
-func (h *heldFeed) keepConnected(until context.Context, use func(*server) error) error {
-	defer func() { h.countAs("") }()
-	var at elsewhere
-	for hops := 0; ; {
-		why, worked, to := h.connectOnce(until, at, use)
-		if err := resources.Cause(h.ctx); err != nil {
+func (f *feed) keepConnected(connCtx context.Context, use func(*ownConn) error) error {
+	defer func() { f.setMeteredState("") }()
+	var at redirect
+	for redirects := 0; ; {
+		cause, uptime, to := f.connectOnce(connCtx, at, use)
+		if err := resources.Cause(f.ctx); err != nil {
 			return err
 		}
-		if errors.Is(why.err, state.ErrFenced) || errors.Is(why.err, state.ErrUnsettled) {
-			return why.err
+		if errors.Is(cause.err, state.ErrFenced) || errors.Is(cause.err, state.ErrUnsettled) {
+			return cause.err
 		}
-		if to.addr != "" && hops < maxHops {
-			at, hops = to, hops+1
+		if to.addr != "" && redirects < maxRedirects {
+			at, redirects = to, redirects+1
 			continue
 		}
-		at, hops = elsewhere{}, 0
-		h.countAs(why.state)
-		c := h.retry(why, worked)
-		h.buffer.Show(c)
-		if err := resources.Wait(h.ctx, time.Until(c.NextTry)); err != nil {
+		at, redirects = redirect{}, 0
+		f.setMeteredState(cause.state)
+		c := f.scheduleRetry(cause, uptime)
+		f.buffer.Show(c)
+		if err := resources.Wait(f.ctx, time.Until(c.NextTry)); err != nil {
 			return err
 		}
 	}
 }
 
-// countAs shows the connection, which is this resource's alone, in the figures.
-func (h *heldFeed) countAs(state string) {
-	h.meter.Connection(Kind, h.counted, state)
-	h.counted = state
+// setMeteredState shows the connection, which is this resource's alone, in the figures.
+func (f *feed) setMeteredState(state string) {
+	f.meter.Connection(Kind, f.meteredState, state)
+	f.meteredState = state
 }
 
 // connectOnce makes one connection, when it is its turn, and has it used until it is over. It returns why, how long it
 // worked, and where the cluster says that the key is.
-func (h *heldFeed) connectOnce(until context.Context, at elsewhere, use func(*server) error) (why *ended, worked time.Duration, to elsewhere) {
-	try := func(state string, why error) {
-		h.countAs(state)
-		h.buffer.ShowTrying(state, why)
+func (f *feed) connectOnce(connCtx context.Context, at redirect, use func(*ownConn) error) (cause *failure, uptime time.Duration, to redirect) {
+	reportTrying := func(state string, cause error) {
+		f.setMeteredState(state)
+		f.buffer.ShowTrying(state, cause)
 	}
-	leave, err := h.budgets.Enter(h.ctx, h.spec.group(), h.spec.ConnectLimit, func(why error) { try(resources.StateWaiting, why) })
+	release, err := f.budgets.Enter(f.ctx, f.spec.limitGroup(), f.spec.ConnectLimit, func(cause error) { reportTrying(resources.StateWaiting, cause) })
 	if err != nil {
-		return judge(err), 0, to
+		return classifyError(err), 0, to
 	}
-	defer leave()
-	try(resources.StateConnecting, nil)
-	patience := time.Duration(h.spec.block() + h.spec.Ping.Timeout)
+	defer release()
+	reportTrying(resources.StateConnecting, nil)
+	timeout := time.Duration(f.spec.blockTimeout() + f.spec.Ping.Timeout)
 	var conn *redisconn.Conn
 	if at.addr == "" {
-		conn, err = h.dialer.Dial(h.ctx, &h.spec.Target, patience)
+		conn, err = f.dialer.Dial(f.ctx, &f.spec.Target, timeout)
 	} else {
-		conn, err = h.dialer.DialAt(h.ctx, &h.spec.Target, at.addr, patience)
+		conn, err = f.dialer.DialAt(f.ctx, &f.spec.Target, at.addr, timeout)
 	}
 	if err != nil {
-		why := judge(err)
-		h.meter.Connect(Kind, why.result)
-		h.meter.Rates.Count(h.claim.Key, rates.Errors, 1)
-		return why, 0, to
+		cause := classifyError(err)
+		f.meter.Connect(Kind, cause.result)
+		f.meter.Rates.Count(f.claim.Key, rates.Errors, 1)
+		return cause, 0, to
 	}
 	defer conn.Close()
-	defer context.AfterFunc(until, func() { _ = conn.Close() })()
-	h.meter.Connect(Kind, resources.ConnectOK)
-	conn.SetLimits(h.spec.limits())
+	defer context.AfterFunc(connCtx, func() { _ = conn.Close() })()
+	f.meter.Connect(Kind, resources.ConnectOK)
+	conn.SetLimits(f.spec.limits())
 	since := time.Now()
-	err = use(&server{Conn: conn, asking: at.asking})
+	err = use(&ownConn{Conn: conn, asking: at.asking})
 	to.addr, to.asking = redisconn.Elsewhere(err, conn.Addr)
-	return judge(err), time.Since(since), to
+	return classifyError(err), time.Since(since), to
 }
 
-// works tells, once for each connection, that it can be used.
-func (h *heldFeed) works(s *server, more ...any) {
-	if h.counted != resources.StateConnected {
-		h.countAs(resources.StateConnected)
-		h.buffer.Show(cluster.Condition{State: resources.StateConnected})
-		h.logged().Info("connected", append([]any{"address", s.Addr}, more...)...)
+// reportConnected tells, once for each connection, that it can be used.
+func (f *feed) reportConnected(s *ownConn, more ...any) {
+	if f.meteredState != resources.StateConnected {
+		f.setMeteredState(resources.StateConnected)
+		f.buffer.Show(cluster.Condition{State: resources.StateConnected})
+		f.logger().Info("connected", append([]any{"address", s.Addr}, more...)...)
 	}
 }
 
-// writing returns a context for what is written as the run ends: it goes on for a moment after the run's own, so that
+// shutdownContext returns a context for what is written as the run ends: it goes on for a moment after the run's own, so that
 // the next holder need not do again what the sink has taken.
-func (h *heldFeed) writing() (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(h.claim.Held)
-	unbind := context.AfterFunc(h.ctx, func() { time.AfterFunc(partingWrite, cancel) })
+func (f *feed) shutdownContext() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(f.claim.Held)
+	unbind := context.AfterFunc(f.ctx, func() { time.AfterFunc(finalWriteTimeout, cancel) })
 	return ctx, func() { unbind(); cancel() }
 }

@@ -29,24 +29,24 @@ func TestServerDownAndKilled(t *testing.T) {
 	s := redistest.Start(t)
 	s.Kill()
 	n := newNode(t, nil)
-	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], `+soon+`}`)
-	h.troubled(resources.StateBackingOff, "refused")
+	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], `+fastReconnect+`}`)
+	h.awaitError(resources.StateBackingOff, "refused")
 	s.Restart()
-	h.connected()
+	h.awaitConnected()
 	s.Do("PUBLISH", "c", "1")
-	h.data("1")
+	h.expectData("1")
 	before := time.Now()
 	s.Kill()
-	h.troubled(resources.StateBackingOff, "connection lost")
+	h.awaitError(resources.StateBackingOff, "connection lost")
 	down := time.Now()
 	s.Restart()
-	h.connected()
-	from, to := h.gap("connection lost")
+	h.awaitConnected()
+	from, to := h.expectGap("connection lost")
 	if from.After(down) || from.Before(before.Add(-5*time.Second)) || to.Before(down) {
 		t.Errorf("the gap goes from %s to %s; the server was killed at %s", from, to, before)
 	}
 	s.Do("PUBLISH", "c", "2")
-	h.data("2")
+	h.expectData("2")
 	n.count.mu.Lock()
 	defer n.count.mu.Unlock()
 	if n.count.gaps != 1 || (n.count.gapTime-to.Sub(from)).Abs() > time.Second { // by two clocks
@@ -60,21 +60,21 @@ func TestClientKill(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	spec := `{"url": "` + s.URL() + `", "channels": ["c"], ` + soon + `}`
-	a, b := n.hold("a", spec).connected(), n.hold("b", spec).connected()
-	quiet := n.hold("quiet", `{"url": "`+s.URL()+`", "channels": ["c"], "emit_gaps": false, `+soon+`}`).connected()
+	spec := `{"url": "` + s.URL() + `", "channels": ["c"], ` + fastReconnect + `}`
+	a, b := n.hold("a", spec).awaitConnected(), n.hold("b", spec).awaitConnected()
+	quiet := n.hold("quiet", `{"url": "`+s.URL()+`", "channels": ["c"], "emit_gaps": false, `+fastReconnect+`}`).awaitConnected()
 	for i := range 3 {
 		s.Do("CLIENT", "KILL", "TYPE", "pubsub")
-		for _, h := range []*held{a, b, quiet} {
-			h.until(resources.StateBackingOff)
-			h.connected()
+		for _, h := range []*testRun{a, b, quiet} {
+			h.awaitState(resources.StateBackingOff)
+			h.awaitConnected()
 		}
 		s.Do("PUBLISH", "c", fmt.Sprint(i))
-		for _, h := range []*held{a, b} {
-			h.gap("connection lost: EOF")
-			h.data(fmt.Sprint(i))
+		for _, h := range []*testRun{a, b} {
+			h.expectGap("connection lost: EOF")
+			h.expectData(fmt.Sprint(i))
 		}
-		quiet.data(fmt.Sprint(i))
+		quiet.expectData(fmt.Sprint(i))
 	}
 }
 
@@ -84,17 +84,17 @@ func TestSilence(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "ping": {"interval": "200ms", "timeout": "300ms"}, "dial_timeout": "500ms", `+soon+`}`).connected()
+	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "ping": {"interval": "200ms", "timeout": "300ms"}, "dial_timeout": "500ms", `+fastReconnect+`}`).awaitConnected()
 	s.Stop()
-	h.until(resources.StateSilent)
+	h.awaitState(resources.StateSilent)
 	s.Cont()
-	h.connected()
-	h.gap("i/o timeout")
+	h.awaitConnected()
+	h.expectGap("i/o timeout")
 	s.Do("CLIENT", "PAUSE", "3000", "ALL") // clients are connected, and get no answer
-	h.until(resources.StateSilent)
+	h.awaitState(resources.StateSilent)
 	s.Do("CLIENT", "UNPAUSE")
-	h.connected()
-	h.gap("i/o timeout")
+	h.awaitConnected()
+	h.expectGap("i/o timeout")
 }
 
 // A quiet server that answers pings keeps its connection.
@@ -102,7 +102,7 @@ func TestQuiet(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "ping": {"interval": "100ms", "timeout": "10s"}}`).connected()
+	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "ping": {"interval": "100ms", "timeout": "10s"}}`).awaitConnected()
 	calls := func() bool {
 		info := fmt.Sprintf("%s", s.Do("INFO", "commandstats"))
 		_, rest, _ := strings.Cut(info, "cmdstat_ping:calls=")
@@ -114,7 +114,7 @@ func TestQuiet(t *testing.T) {
 		t.Errorf("%d connections were made, want 1", got)
 	}
 	s.Do("PUBLISH", "c", "1")
-	h.data("1")
+	h.expectData("1")
 }
 
 // What was missed while the resource moved is told as a gap, as far as it is known; whoever never ran has none.
@@ -131,27 +131,27 @@ func TestGapOverAMove(t *testing.T) {
 	}
 	spec := `{"url": "` + s.URL() + `", "channels": ["c"]}`
 	moved := n.hold("moved", spec, claimed(cluster.ChangeHandOff, nil))
-	if from, to := moved.gap("the resource has moved here"); !from.Equal(last) || time.Since(to) > time.Minute {
+	if from, to := moved.expectGap("the resource has moved here"); !from.Equal(last) || time.Since(to) > time.Minute {
 		t.Errorf("the gap goes from %s to %s, want it from %s", from, to, last)
 	}
 	// Its holder was in trouble, so nobody knows since when it received nothing.
 	ill := n.hold("ill", spec, claimed(cluster.ChangeTakeover, &cluster.Condition{State: resources.StateBackingOff, Err: errors.New("x"), Attempts: 3}))
-	if from, _ := ill.gap("is gone"); !from.IsZero() {
+	if from, _ := ill.expectGap("is gone"); !from.IsZero() {
 		t.Errorf("the gap goes from %s, which nobody knows", from)
 	}
 	blocked := n.hold("blocked", spec, claimed(cluster.ChangeTakeover, &cluster.Condition{State: resources.StateSinkBlocked, Err: errors.New("x")}))
-	if from, _ := blocked.gap("is gone"); !from.IsZero() {
+	if from, _ := blocked.expectGap("is gone"); !from.IsZero() {
 		t.Errorf("the gap goes from %s, though older messages were lost with the buffer", from)
 	}
 	for _, state := range []string{resources.StateSinkBlocked, resources.StateConnected} { // the trouble was with the sink, or with an expression
 		h := n.hold(state, spec, claimed(cluster.ChangeHandOff, &cluster.Condition{State: state, Err: errors.New("x")}))
-		if from, _ := h.gap("moved here"); !from.Equal(last) {
+		if from, _ := h.expectGap("moved here"); !from.Equal(last) {
 			t.Errorf("after %s the gap goes from %s, want %s", state, from, last)
 		}
 	}
-	fresh := n.hold("fresh", spec, claimed(cluster.ChangeNew, nil)).connected()
+	fresh := n.hold("fresh", spec, claimed(cluster.ChangeNew, nil)).awaitConnected()
 	s.Do("PUBLISH", "c", "1")
-	fresh.data("1")
+	fresh.expectData("1")
 }
 
 // Refused credentials are not tried again at full speed: neither by the connection that all share, nor by each
@@ -160,18 +160,18 @@ func TestWrongPassword(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "--requirepass", "right")
 	n := newNode(t, nil)
-	var all []*held
+	var all []*testRun
 	for i := range 20 {
-		all = append(all, n.hold(fmt.Sprint(i), `{"url": "`+s.URL()+`", "password": "wrong", "channels": ["c"], `+soon+`}`))
+		all = append(all, n.hold(fmt.Sprint(i), `{"url": "`+s.URL()+`", "password": "wrong", "channels": ["c"], `+fastReconnect+`}`))
 	}
 	for _, h := range all {
-		c := h.until(resources.StateAuthFailed)
+		c := h.awaitState(resources.StateAuthFailed)
 		if wait := time.Until(c.NextTry); c.Err == nil || !strings.Contains(c.Err.Error(), "WRONGPASS") || wait > 10*time.Second {
 			t.Errorf("%s: %v, next try in %s", h.id, c.Err, wait)
 		}
 	}
-	none := n.hold("none", `{"url": "`+s.URL()+`", "channels": ["c"], `+soon+`}`)
-	none.troubled(resources.StateAuthFailed, "NOAUTH Authentication required.; give it a password")
+	none := n.hold("none", `{"url": "`+s.URL()+`", "channels": ["c"], `+fastReconnect+`}`)
+	none.awaitError(resources.StateAuthFailed, "NOAUTH Authentication required.; give it a password")
 	if got := n.count.of(n.count.connects, resources.ConnectAuth); got < 2 || got > 10 {
 		t.Errorf("%d attempts to log in, want 2", got)
 	}
@@ -187,15 +187,15 @@ func TestFence(t *testing.T) {
 	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"]}`, func(ctx context.Context, c *cluster.Claim) context.Context {
 		c.Held = lateContext{c.Held, over}
 		return lateContext{ctx, over}
-	}).connected()
+	}).awaitConnected()
 	s.Do("PUBLISH", "c", "1")
-	h.data("1")
+	h.expectData("1")
 	close(over)
-	other := n.hold("other", `{"url": "`+s.URL()+`", "channels": ["c"]}`).connected()
+	other := n.hold("other", `{"url": "`+s.URL()+`", "channels": ["c"]}`).awaitConnected()
 	s.Do("PUBLISH", "c", "2")
-	other.data("2")
-	h.end()
-	if left := len(n.from("drm/redis/x")); left != 0 {
+	other.expectData("2")
+	h.stop()
+	if left := len(n.linesOf("drm/redis/x")); left != 0 {
 		t.Errorf("%d events after the end", left)
 	}
 }
@@ -215,10 +215,10 @@ func (c lateContext) Err() error {
 	}
 }
 
-// completed ends a run and returns until when it had passed on all that came in.
-func (h *held) completed() time.Time {
+// stopAndGetComplete ends a run and returns until when it had passed on all that came in.
+func (h *testRun) stopAndGetComplete() time.Time {
 	h.t.Helper()
-	h.end()
+	h.stop()
 	var last cluster.Condition
 	for len(h.conditions) > 0 {
 		last = <-h.conditions
@@ -236,34 +236,34 @@ func TestEndTellsWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	n.runner.lastWords = patience // what is late on a busy machine counts as missing else
+	n.runner.drainTimeout = patience // what is late on a busy machine counts as missing else
 	spec := `{"url": "` + s.URL() + `", "channels": ["c"], "reconnect": {"initial": "1m", "max": "1m"}, "sink": {"type": "stdout", "batch": {"linger": "1m"}}}`
-	lingers := n.hold("lingers", spec).connected()
-	cut := n.hold("cut", spec).connected()
-	v := shut(n)
-	n.runner.lastWords = patience
-	hangs := n.hold("hangs", `{"url": "`+s.URL()+`", "channels": ["c"]}`).connected()
+	lingers := n.hold("lingers", spec).awaitConnected()
+	cut := n.hold("cut", spec).awaitConnected()
+	v := blockStdout(n)
+	n.runner.drainTimeout = patience
+	hangs := n.hold("hangs", `{"url": "`+s.URL()+`", "channels": ["c"]}`).awaitConnected()
 	begun := time.Now()
 	s.Do("PUBLISH", "c", "1")
 	receive(t, v.gates, "nothing is written")
 	received := time.Now()
-	if until := lingers.completed(); until.Before(received) {
+	if until := lingers.stopAndGetComplete(); until.Before(received) {
 		t.Errorf("complete until %s, though nothing was missed by %s", until, received)
 	}
-	lingers.data("1")
-	if until := hangs.completed(); until.Before(begun) || until.After(received) {
+	lingers.expectData("1")
+	if until := hangs.stopAndGetComplete(); until.Before(begun) || until.After(received) {
 		t.Errorf("complete until %s, though what came between %s and %s is lost", until, begun, received)
 	}
 	v.release()
 	s.Kill()
-	cut.until(resources.StateBackingOff)
+	cut.awaitState(resources.StateBackingOff)
 	down := time.Now()
-	if until := cut.completed(); until.Before(begun) || until.After(down) {
+	if until := cut.stopAndGetComplete(); until.Before(begun) || until.After(down) {
 		t.Errorf("complete until %s; the connection was lost between %s and %s", until, begun, down)
 	}
 	never := n.hold("never", spec)
-	never.until(resources.StateBackingOff)
-	if until := never.completed(); !until.IsZero() {
+	never.awaitState(resources.StateBackingOff)
+	if until := never.stopAndGetComplete(); !until.IsZero() {
 		t.Errorf("complete until %s, though there never was a connection", until)
 	}
 }
@@ -271,17 +271,17 @@ func TestEndTellsWhatIsMissing(t *testing.T) {
 // What the server has sent by the end of a run, and is still on its way, is handed on.
 func TestEndHearsTheServerOut(t *testing.T) {
 	t.Parallel()
-	addr := fake(t, map[string]string{
+	addr := startFakeServer(t, map[string]string{
 		"PING": pong, "SUBSCRIBE": confirmed, "PING 2": "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$4\r\nlast\r\n" + pong,
 	})
 	n := newNode(t, nil)
-	n.runner.lastWords = patience
-	h := n.hold("x", `{"url": "redis://`+addr+`", "channels": ["c"]}`).connected()
+	n.runner.drainTimeout = patience
+	h := n.hold("x", `{"url": "redis://`+addr+`", "channels": ["c"]}`).awaitConnected()
 	ended := time.Now()
-	if until := h.completed(); until.Before(ended) {
+	if until := h.stopAndGetComplete(); until.Before(ended) {
 		t.Errorf("complete until %s, and ended after %s", until, ended)
 	}
-	h.data("last")
+	h.expectData("last")
 }
 
 const (
@@ -289,9 +289,9 @@ const (
 	pong      = "+PONG\r\n"
 )
 
-// fake answers commands as a test says, by their first two words, by the first and how often it came ("PING 2"), or by
+// startFakeServer answers commands as a test says, by their first two words, by the first and how often it came ("PING 2"), or by
 // the first alone; it says nothing to others. It returns its address.
-func fake(t *testing.T, answers map[string]string) string {
+func startFakeServer(t *testing.T, answers map[string]string) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -304,7 +304,7 @@ func fake(t *testing.T, answers map[string]string) string {
 			if err != nil {
 				return
 			}
-			running.Go(func() { answer(conn, answers) })
+			running.Go(func() { serveFake(conn, answers) })
 		}
 	})
 	t.Cleanup(func() {
@@ -314,8 +314,8 @@ func fake(t *testing.T, answers map[string]string) string {
 	return listener.Addr().String()
 }
 
-// answer reads commands until the connection ends.
-func answer(conn net.Conn, answers map[string]string) {
+// serveFake reads commands until the connection ends.
+func serveFake(conn net.Conn, answers map[string]string) {
 	defer conn.Close()
 	in := bufio.NewReader(conn)
 	seen := map[string]int{}
@@ -378,14 +378,14 @@ func TestServerMisbehaves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			addr := fake(t, map[string]string{"PING": c.ping, "SUBSCRIBE": c.subscribe})
+			addr := startFakeServer(t, map[string]string{"PING": c.ping, "SUBSCRIBE": c.subscribe})
 			n, timeout := newNode(t, nil), "5m"
 			if c.state == resources.StateSilent {
 				timeout = "200ms"
 			}
 			h := n.hold("x", `{"url": "redis://`+addr+`", "channels": ["c"], "ping": {"interval": "200ms", "timeout": "`+timeout+`"},
 					"reconnect": {"initial": "1m", "max": "1m"}}`)
-			h.troubled(c.state, c.text)
+			h.awaitError(c.state, c.text)
 		})
 	}
 }
@@ -395,7 +395,7 @@ func TestMovedInCircles(t *testing.T) {
 	t.Parallel()
 	var addr string
 	answers := map[string]string{"PING": pong}
-	addr = fake(t, answers)
+	addr = startFakeServer(t, answers)
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		t.Fatal(err)
@@ -403,8 +403,8 @@ func TestMovedInCircles(t *testing.T) {
 	answers["SSUBSCRIBE"] = "-MOVED 7 :" + port + "\r\n"
 	n := newNode(t, nil)
 	h := n.hold("x", `{"url": "redis://`+addr+`", "mode": "sharded", "channels": ["c"], "reconnect": {"initial": "1m", "max": "1m"}}`)
-	h.troubled(resources.StateBackingOff, "MOVED 7")
-	if got := n.count.of(n.count.connects, resources.ConnectOK); got > maxHops+1 {
+	h.awaitError(resources.StateBackingOff, "MOVED 7")
+	if got := n.count.of(n.count.connects, resources.ConnectOK); got > maxRedirects+1 {
 		t.Errorf("%d connections were made", got)
 	}
 }
@@ -413,7 +413,7 @@ func TestMovedInCircles(t *testing.T) {
 // transform, to redis and NATS; objects that are passed on whole keep their bytes.
 func TestEveryDigitSurvives(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	hub := natstest.Start(t)
 	kept := natstest.Stream(t, hub.JetStream(t), "OUT", "out.>")
 	const trade = `{"price":123456789012.123456789012,"id":9007199254740993,"total":1.50}`
@@ -429,7 +429,7 @@ func TestEveryDigitSurvives(t *testing.T) {
 			"nats":  `"type": "nats", "url": "` + hub.URL + `", "subject": "out.{id}"`,
 		} {
 			name := id + "-" + to
-			h := w.node.hold(name, `{"url": "`+w.URL()+`", `+c.follow+`, `+fmt.Sprintf(shape, c.data)+soon+`, "emit_gaps": false, "sink": {"format": "raw", `+sink+`}}`, w.claimed(name)).connected()
+			h := w.node.hold(name, `{"url": "`+w.URL()+`", `+c.follow+`, `+fmt.Sprintf(shape, c.data)+fastReconnect+`, "emit_gaps": false, "sink": {"format": "raw", `+sink+`}}`, w.newClaim(name)).awaitConnected()
 			switch id {
 			case "channel":
 				w.Do("PUBLISH", "c", trade)
@@ -465,7 +465,7 @@ func TestEveryDigitSurvives(t *testing.T) {
 			if want := fmt.Sprintf(made, c.trade); got != want {
 				t.Errorf("%s:\n got %s\nwant %s", name, got, want)
 			}
-			h.end()
+			h.stop()
 		}
 	}
 }

@@ -53,15 +53,15 @@ func newNode(t *testing.T, book *state.Book) *node {
 	return n
 }
 
-// write makes a test's channels of lines out of standard output.
-type write func([]byte)
+// writerFunc makes a test's channels of lines out of standard output.
+type writerFunc func([]byte)
 
-func (w write) Write(b []byte) (int, error) {
+func (w writerFunc) Write(b []byte) (int, error) {
 	w(b)
 	return len(b), nil
 }
 
-func (n *node) newRunner(book *state.Book, stdout write) *Runner {
+func (n *node) newRunner(book *state.Book, stdout writerFunc) *Runner {
 	guard := &resources.Guard{AllowLoopback: true}
 	dialer := redisconn.NewDialer(guard)
 	sinks := sink.NewSet(sink.Options{Stdout: stdout, Redis: dialer, NATS: natsconn.New(natsconn.Options{Guard: guard})})
@@ -87,12 +87,12 @@ func (n *node) write(b []byte) {
 			n.t.Errorf("standard output got %q: %v", line, err)
 			continue
 		}
-		n.from(event["source"].(string)) <- event
+		n.linesOf(event["source"].(string)) <- event
 	}
 }
 
-// from returns the channel of a source.
-func (n *node) from(source string) chan map[string]any {
+// linesOf returns the channel of a source.
+func (n *node) linesOf(source string) chan map[string]any {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.lines[source] == nil {
@@ -101,25 +101,25 @@ func (n *node) from(source string) chan map[string]any {
 	return n.lines[source]
 }
 
-// held is a resource that a test runs.
-type held struct {
+// testRun is a resource that a test runs.
+type testRun struct {
 	t          *testing.T
 	node       *node
 	id         string
-	stop       context.CancelCauseFunc
+	cancel     context.CancelCauseFunc
 	conditions chan cluster.Condition
 	result     chan error
 }
 
 // hold runs a resource until the test ends. change adapts the claim, and may wrap the context of the run.
-func (n *node) hold(id, spec string, change ...func(context.Context, *cluster.Claim) context.Context) *held {
+func (n *node) hold(id, spec string, change ...func(context.Context, *cluster.Claim) context.Context) *testRun {
 	n.t.Helper()
-	h := &held{t: n.t, node: n, id: id, conditions: make(chan cluster.Condition, 10_000), result: make(chan error, 1)}
+	h := &testRun{t: n.t, node: n, id: id, conditions: make(chan cluster.Condition, 10_000), result: make(chan error, 1)}
 	if err := n.runner.Check(json.RawMessage(spec)); err != nil {
 		n.t.Fatalf("%s: %v", spec, err)
 	}
 	ctx, stop := context.WithCancelCause(context.Background())
-	h.stop = stop
+	h.cancel = stop
 	claim := cluster.Claim{
 		Key: cluster.Key{Kind: Kind, ID: id}, Spec: json.RawMessage(spec), Epoch: 77, Node: "n1",
 		Held: context.Background(), Change: cluster.ChangeNew, Report: func(c cluster.Condition) { h.conditions <- c },
@@ -129,14 +129,14 @@ func (n *node) hold(id, spec string, change ...func(context.Context, *cluster.Cl
 		run = f(run, &claim)
 	}
 	go func() { h.result <- n.runner.Run(run, claim) }()
-	n.t.Cleanup(func() { h.end() })
+	n.t.Cleanup(func() { h.stop() })
 	return h
 }
 
-// end ends the run and waits for that.
-func (h *held) end() {
+// stop ends the run and waits for that.
+func (h *testRun) stop() {
 	h.t.Helper()
-	h.stop(cluster.ErrMoving)
+	h.cancel(cluster.ErrMoving)
 	err := receive(h.t, h.result, h.id+": Run did not return")
 	h.result <- err
 	if err == nil {
@@ -144,8 +144,8 @@ func (h *held) end() {
 	}
 }
 
-// until waits for a state to be reported, and returns the condition.
-func (h *held) until(state string) cluster.Condition {
+// awaitState waits for a state to be reported, and returns the condition.
+func (h *testRun) awaitState(state string) cluster.Condition {
 	h.t.Helper()
 	deadline := time.After(patience)
 	for {
@@ -160,40 +160,40 @@ func (h *held) until(state string) cluster.Condition {
 	}
 }
 
-// connected waits until the resource receives, and returns it.
-func (h *held) connected() *held {
+// awaitConnected waits until the resource receives, and returns it.
+func (h *testRun) awaitConnected() *testRun {
 	h.t.Helper()
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	return h
 }
 
-// troubled waits for a state whose error says something.
-func (h *held) troubled(state, text string) {
+// awaitError waits for a state whose error says something.
+func (h *testRun) awaitError(state, text string) {
 	h.t.Helper()
-	c := h.until(state)
+	c := h.awaitState(state)
 	if c.Err == nil || !strings.Contains(c.Err.Error(), text) {
 		h.t.Errorf("%s: %s with error %v, want %q", h.id, state, c.Err, text)
 	}
 }
 
-// event returns the next event that reached standard output.
-func (h *held) event() map[string]any {
+// nextEvent returns the next event that reached standard output.
+func (h *testRun) nextEvent() map[string]any {
 	h.t.Helper()
-	return receive(h.t, h.node.from("drm/redis/"+h.id), h.id+": no event")
+	return receive(h.t, h.node.linesOf("drm/redis/"+h.id), h.id+": no event")
 }
 
-// data expects the next event to hold some data.
-func (h *held) data(want string) {
+// expectData expects the next event to hold some data.
+func (h *testRun) expectData(want string) {
 	h.t.Helper()
-	if e := h.event(); fmt.Sprint(e["data"]) != want {
+	if e := h.nextEvent(); fmt.Sprint(e["data"]) != want {
 		h.t.Errorf("%s: got %v, want %s", h.id, e, want)
 	}
 }
 
-// gap expects the next event to tell of a gap, and returns its times. from is zero if it is not known.
-func (h *held) gap(reason string) (from, to time.Time) {
+// expectGap expects the next event to tell of a gap, and returns its times. from is zero if it is not known.
+func (h *testRun) expectGap(reason string) (from, to time.Time) {
 	h.t.Helper()
-	e := h.event()
+	e := h.nextEvent()
 	raw, err := json.Marshal(e["data"])
 	if err != nil {
 		h.t.Fatal(err)
@@ -257,24 +257,24 @@ func (c *counts) of(from map[string]int, key string) int {
 	return from[key]
 }
 
-// world is a redis, an etcd and the book of a node.
-type world struct {
+// streamFixture is a redis, an etcd and the book of a node.
+type streamFixture struct {
 	*redistest.Server
-	t     *testing.T
-	store *lease.Store
-	node  *node
-	more  string // fields of specs
+	t           *testing.T
+	store       *lease.Store
+	node        *node
+	extraFields string // fields of specs
 }
 
-func newWorld(t *testing.T, args ...string) *world {
+func newStreamFixture(t *testing.T, args ...string) *streamFixture {
 	t.Helper()
 	s := redistest.Start(t, args...)
 	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), FreshEvery: 50 * time.Millisecond, RequestTimeout: 30 * time.Second})
-	return &world{Server: s, t: t, store: store, node: newNode(t, book)}
+	return &streamFixture{Server: s, t: t, store: store, node: newNode(t, book)}
 }
 
-// claimed puts a claim into etcd, and returns what runs a resource under it: under a new epoch each time.
-func (w *world) claimed(id string) func(context.Context, *cluster.Claim) context.Context {
+// newClaim puts a claim into etcd, and returns what runs a resource under it: under a new epoch each time.
+func (w *streamFixture) newClaim(id string) func(context.Context, *cluster.Claim) context.Context {
 	w.t.Helper()
 	epoch := statetest.Put(w.t, w.store, cluster.ClaimPath(cluster.Key{Kind: Kind, ID: id}), `{"node":"n1"}`)
 	return func(ctx context.Context, c *cluster.Claim) context.Context {
@@ -283,17 +283,17 @@ func (w *world) claimed(id string) func(context.Context, *cluster.Claim) context
 	}
 }
 
-// tail holds a stream.
-func (w *world) tail(fields string, change ...func(context.Context, *cluster.Claim) context.Context) *held {
+// runStream holds a stream.
+func (w *streamFixture) runStream(fields string, change ...func(context.Context, *cluster.Claim) context.Context) *testRun {
 	w.t.Helper()
 	if !strings.Contains(fields, "block") {
 		fields += `, "block": "100ms"`
 	}
-	spec := `{"url": "` + w.URL() + `", "mode": "stream", "stream": {"key": "s"` + fields + `}, ` + soon + w.more + `}`
-	return w.node.hold("tail", spec, append(change, w.claimed("tail"))...)
+	spec := `{"url": "` + w.URL() + `", "mode": "stream", "stream": {"key": "s"` + fields + `}, ` + fastReconnect + w.extraFields + `}`
+	return w.node.hold("tail", spec, append(change, w.newClaim("tail"))...)
 }
 
-func (w *world) add(id, value string) string {
+func (w *streamFixture) add(id, value string) string {
 	w.t.Helper()
 	added, err := redis.String(w.Do("XADD", "s", id, "v", value), nil)
 	if err != nil {
@@ -302,16 +302,16 @@ func (w *world) add(id, value string) string {
 	return added
 }
 
-// entry expects the next event to be an entry.
-func (h *held) entry(id, value string) {
+// expectEntry expects the next event to be an entry.
+func (h *testRun) expectEntry(id, value string) {
 	h.t.Helper()
-	if e := h.event(); e["id"] != id || e["subject"] != "s" || fmt.Sprint(e["data"]) != "map[v:"+value+"]" {
+	if e := h.nextEvent(); e["id"] != id || e["subject"] != "s" || fmt.Sprint(e["data"]) != "map[v:"+value+"]" {
 		h.t.Errorf("got %v, want entry %s with %s", e, id, value)
 	}
 }
 
-// settled waits until the cursor is on record.
-func (w *world) settled(id string) {
+// awaitCursor waits until the cursor is on record.
+func (w *streamFixture) awaitCursor(id string) {
 	w.t.Helper()
 	w.Until("write the cursor", func() bool {
 		records, err := state.Load(w.t.Context(), w.store, cluster.Key{Kind: Kind, ID: "tail"})
@@ -322,8 +322,8 @@ func (w *world) settled(id string) {
 	})
 }
 
-// waited waits until a reading does, for what is added next.
-func (w *world) waited() {
+// awaitBlockedRead waits until a reading does, for what is added next.
+func (w *streamFixture) awaitBlockedRead() {
 	w.t.Helper()
 	w.Until("have a reading wait", func() bool {
 		info, err := redis.String(w.Do("INFO", "clients"), nil)

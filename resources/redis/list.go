@@ -16,7 +16,7 @@ import (
 	"github.com/drm-cluster/drm/resources/redisconn"
 )
 
-// queue takes elements from a list that others fill.
+// listReader takes elements from a list that others fill.
 //
 //	list ──BLMOVE──▶ processing: a list of this resource alone ──▶ sink ──▶ gone
 //
@@ -24,54 +24,54 @@ import (
 // which may go on with what that one had asked for. It is removed when the sink has it, in a transaction that fails if
 // anybody has changed processing since it was read. So a holder that wakes up after its claim has ended removes nothing
 // that the next one is still to hand on.
-type queue struct {
-	*heldFeed
-	server                *server
+type listReader struct {
+	*feed
+	conn                  *ownConn
 	key, processing, from string
-	usual                 int // bytes of an element, in the last reading; 0: not known
+	avgSize               int // bytes of an element, in the last reading; 0: not known
 }
 
-// consume hands on what is in a list until ctx ends. What the sink has not taken by then goes back to where it was.
-func (h *heldFeed) consume() error {
-	writing, cancel := h.writing()
+// runList hands on what is in a list until ctx ends. What the sink has not taken by then goes back to where it was.
+func (f *feed) runList() error {
+	writeCtx, cancel := f.shutdownContext()
 	defer cancel()
-	h.buffer.ShowTrying(resources.StateConnecting, nil)
-	list := h.spec.List
-	return h.keepConnected(writing, func(s *server) error {
-		q := &queue{
-			heldFeed: h, server: s, key: list.Key, from: strings.ToUpper(list.From),
-			processing: cmp.Or(list.Processing, besides(list.Key, h.claim.Key.ID)),
+	f.buffer.ShowTrying(resources.StateConnecting, nil)
+	list := f.spec.List
+	return f.keepConnected(writeCtx, func(s *ownConn) error {
+		q := &listReader{
+			feed: f, conn: s, key: list.Key, from: strings.ToUpper(list.From),
+			processing: cmp.Or(list.Processing, processingKey(list.Key, f.claim.Key.ID)),
 		}
-		err := q.work()
-		if h.ctx.Err() != nil {
-			err = q.giveBack()
+		err := q.run()
+		if f.ctx.Err() != nil {
+			err = q.requeue()
 		}
 		return err
 	})
 }
 
-// besides names the list of a resource that belongs to a key. In a cluster both are in the same slot.
-func besides(key, id string) string {
+// processingKey names the list of a resource that belongs to a key. In a cluster both are in the same slot.
+func processingKey(key, id string) string {
 	if _, rest, open := strings.Cut(key, "{"); !open || strings.IndexByte(rest, '}') < 1 {
 		key = "{" + key + "}"
 	}
 	return key + ":drm:" + id
 }
 
-// work returns when the run is over, or the connection.
-func (q *queue) work() error {
+// run returns when the run is over, or the connection.
+func (q *listReader) run() error {
 	for q.ctx.Err() == nil {
-		if err := q.fill(); err != nil {
+		if err := q.fillProcessing(); err != nil {
 			return fmt.Errorf("take from the list: %w", err)
 		}
-		elements, err := q.read()
+		elements, err := q.readProcessing()
 		if err != nil {
 			return fmt.Errorf("read what was taken from the list: %w", err)
 		}
 		if len(elements) == 0 {
 			continue
 		}
-		if err := q.passOn(elements); err != nil {
+		if err := q.deliverAndRemove(elements); err != nil {
 			return err
 		}
 		q.buffer.Sink.Linger(q.ctx, len(elements), nil) // what comes meanwhile is taken together
@@ -79,41 +79,41 @@ func (q *queue) work() error {
 	return resources.Cause(q.ctx)
 }
 
-// fill takes what there is, beside what was taken before. If there is nothing of either, it waits.
-func (q *queue) fill() error {
-	lengths, err := redis.Ints(q.all([]any{"LLEN", q.processing}, []any{"LLEN", q.key}))
+// fillProcessing takes what there is, beside what was taken before. If there is nothing of either, it waits.
+func (q *listReader) fillProcessing() error {
+	lengths, err := redis.Ints(q.doAll([]any{"LLEN", q.processing}, []any{"LLEN", q.key}))
 	if err != nil {
 		return err
 	}
-	q.works(q.server)
-	taken, there := lengths[0], lengths[1]
-	if taken+there == 0 {
-		defer context.AfterFunc(q.ctx, func() { _ = q.server.Close() })()
-		_, err := q.server.do("BLMOVE", q.key, q.processing, q.from, "RIGHT", time.Duration(q.spec.List.Block).Seconds())
+	q.reportConnected(q.conn)
+	taken, available := lengths[0], lengths[1]
+	if taken+available == 0 {
+		defer context.AfterFunc(q.ctx, func() { _ = q.conn.Close() })()
+		_, err := q.conn.do("BLMOVE", q.key, q.processing, q.from, "RIGHT", time.Duration(q.spec.List.Block).Seconds())
 		if isOutOfMemory(err) {
 			return resources.Wait(q.ctx, fullPollInterval)
 		}
 		return err
 	}
-	m := move{count: min(there, q.count()-taken), from: q.key, fromEnd: q.from, to: q.processing, toEnd: "RIGHT"}
-	if _, err = q.all(m.commands()...); !isOutOfMemory(err) {
+	m := listMove{count: min(available, q.batchSize()-taken), from: q.key, fromEnd: q.from, to: q.processing, toEnd: "RIGHT"}
+	if _, err = q.doAll(m.commands()...); !isOutOfMemory(err) {
 		return err
 	}
 	if err = q.moveByScript(m); !errors.Is(err, errFull) {
 		return err
 	}
-	if older, err := q.read(); err != nil || len(older) > 0 {
+	if older, err := q.readProcessing(); err != nil || len(older) > 0 {
 		return err // elements in processing come first
 	}
 	return q.deliverInPlace()
 }
 
-// count is how many elements to have at once.
-func (q *queue) count() int { return q.spec.atOnce(q.spec.List.Count, q.usual) }
+// batchSize is how many elements to have at once.
+func (q *listReader) batchSize() int { return q.spec.batchSize(q.spec.List.Count, q.avgSize) }
 
-// read returns the first elements of processing, and watches that. Only the first of them may be too long.
-func (q *queue) read() (elements [][]byte, err error) {
-	replies, err := q.all([]any{"UNWATCH"}, []any{"WATCH", q.processing}, []any{"LRANGE", q.processing, 0, q.count() - 1})
+// readProcessing returns the first elements of processing, and watches that. Only the first of them may be too long.
+func (q *listReader) readProcessing() (elements [][]byte, err error) {
+	replies, err := q.doAll([]any{"UNWATCH"}, []any{"WATCH", q.processing}, []any{"LRANGE", q.processing, 0, q.batchSize() - 1})
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +125,7 @@ func (q *queue) read() (elements [][]byte, err error) {
 			break // or it was the one too many for a single reading; the next begins with it
 		}
 		elements, size = append(elements, data), size+len(data)
-		q.usual = size / len(elements)
+		q.avgSize = size / len(elements)
 		if q.isTooLong(data) {
 			break
 		}
@@ -133,31 +133,33 @@ func (q *queue) read() (elements [][]byte, err error) {
 	return elements, err
 }
 
-func (q *queue) isTooLong(data []byte) bool { return data == nil || len(data) > int(q.spec.MaxPayload) }
+func (q *listReader) isTooLong(data []byte) bool {
+	return data == nil || len(data) > int(q.spec.MaxPayload)
+}
 
-// passOn hands elements to the sink, and removes them when it has them. One that is too long is put aside, with a gap
+// deliverAndRemove hands elements to the sink, and removes them when it has them. One that is too long is put aside, with a gap
 // in its place.
-func (q *queue) passOn(elements [][]byte) error {
+func (q *listReader) deliverAndRemove(elements [][]byte) error {
 	if q.isTooLong(elements[0]) {
-		aside := q.processing + ":too_long"
-		gap := q.tooLong(time.Now())
-		gap.Reason += "; it was put into the list " + aside
+		tooLongKey := q.processing + ":too_long"
+		gap := q.dropTooLong(time.Now())
+		gap.Reason += "; it was put into the list " + tooLongKey
 		if err := q.buffer.Pass(q.ctx, gap, nil); err != nil {
 			return err
 		}
-		return q.moveWatched(move{count: 1, from: q.processing, fromEnd: "LEFT", to: aside, toEnd: "RIGHT", minSize: int(q.spec.MaxPayload) + 1})
+		return q.moveWatched(listMove{count: 1, from: q.processing, fromEnd: "LEFT", to: tooLongKey, toEnd: "RIGHT", minSize: int(q.spec.MaxPayload) + 1})
 	}
 	if err := q.deliverElements(elements); err != nil {
 		return err
 	}
-	if err := q.change([]any{"LTRIM", q.processing, len(elements), -1}); !isOutOfMemory(err) {
+	if err := q.execWatched([]any{"LTRIM", q.processing, len(elements), -1}); !isOutOfMemory(err) {
 		return err
 	}
 	return q.removeByValue(q.processing, 1, elements)
 }
 
 // deliverElements returns when the sink has the elements.
-func (q *queue) deliverElements(elements [][]byte) error {
+func (q *listReader) deliverElements(elements [][]byte) error {
 	items := make([]item, len(elements))
 	for i, data := range elements {
 		q.countMessage(q.key, data)
@@ -166,9 +168,9 @@ func (q *queue) deliverElements(elements [][]byte) error {
 	return q.buffer.Pass(q.ctx, nil, items)
 }
 
-// giveBack puts what the sink has not taken back to where it was taken from.
-func (q *queue) giveBack() error {
-	replies, err := q.all([]any{"UNWATCH"}, []any{"WATCH", q.processing}, []any{"LLEN", q.processing})
+// requeue puts what the sink has not taken back to where it was taken from.
+func (q *listReader) requeue() error {
+	replies, err := q.doAll([]any{"UNWATCH"}, []any{"WATCH", q.processing}, []any{"LLEN", q.processing})
 	if err != nil {
 		return err
 	}
@@ -176,38 +178,38 @@ func (q *queue) giveBack() error {
 	if err != nil || n == 0 {
 		return err
 	}
-	return q.moveWatched(move{count: n, from: q.processing, fromEnd: "RIGHT", to: q.key, toEnd: q.from})
+	return q.moveWatched(listMove{count: n, from: q.processing, fromEnd: "RIGHT", to: q.key, toEnd: q.from})
 }
 
-// move describes moving count elements from one end of a list to an end of another.
-type move struct {
+// listMove describes moving count elements from one end of a list to an end of another.
+type listMove struct {
 	from, fromEnd, to, toEnd string
 	count                    int
 	minSize                  int // the script, which WATCH doesn't protect, stops at a shorter element
 }
 
-func (m move) commands() [][]any {
+func (m listMove) commands() [][]any {
 	return slices.Repeat([][]any{{"LMOVE", m.from, m.to, m.fromEnd, m.toEnd}}, max(m.count, 0))
 }
 
 // moveWatched executes m in a transaction, or by script if the server is full.
-func (q *queue) moveWatched(m move) error {
-	if err := q.change(m.commands()...); !isOutOfMemory(err) {
+func (q *listReader) moveWatched(m listMove) error {
+	if err := q.execWatched(m.commands()...); !isOutOfMemory(err) {
 		return err
 	}
 	return q.moveByScript(m)
 }
 
-// change does all of the commands, or none if somebody else has changed processing since it was read. Then what it
+// execWatched does all of the commands, or none if somebody else has changed processing since it was read. Then what it
 // holds is handed on again: it may be another's by now.
-func (q *queue) change(commands ...[]any) error {
-	replies, err := q.all(append(append([][]any{{"MULTI"}}, commands...), []any{"EXEC"})...)
+func (q *listReader) execWatched(commands ...[]any) error {
+	replies, err := q.doAll(append(append([][]any{{"MULTI"}}, commands...), []any{"EXEC"})...)
 	if err != nil {
 		return fmt.Errorf("remove what the sink has taken from the list: %w", err)
 	}
 	done, _ := replies[len(replies)-1].([]any)
 	if done == nil {
-		q.logged().Warn("another has changed the list too: what the sink has just taken may come again", "list", q.processing)
+		q.logger().Warn("another has changed the list too: what the sink has just taken may come again", "list", q.processing)
 	}
 	for _, reply := range done {
 		if err, failed := reply.(error); failed {
@@ -217,18 +219,18 @@ func (q *queue) change(commands ...[]any) error {
 	return nil
 }
 
-// all has commands done together, and returns their answers, or all errors among them. Once trust is over nothing is
+// doAll has commands done together, and returns their answers, or all errors among them. Once trust is over nothing is
 // asked for: what is in the lists may be another's by then.
-func (q *queue) all(commands ...[]any) (replies []any, err error) {
+func (q *listReader) doAll(commands ...[]any) (replies []any, err error) {
 	if err := resources.Cause(q.claim.Held); err != nil {
 		return nil, err
 	}
-	if err := q.server.ask(commands...); err != nil {
+	if err := q.conn.send(commands...); err != nil {
 		return nil, err
 	}
 	var failed []error
 	for range commands {
-		reply, err := q.server.answer()
+		reply, err := q.conn.receive()
 		replies, failed = append(replies, reply), append(failed, err)
 	}
 	return replies, errors.Join(failed...)
@@ -260,8 +262,8 @@ func isOutOfMemory(err error) bool {
 }
 
 // runSubstitutes is like all, but returns errFull if a command is forbidden or disabled.
-func (q *queue) runSubstitutes(commands ...[]any) ([]any, error) {
-	replies, err := q.all(commands...)
+func (q *listReader) runSubstitutes(commands ...[]any) ([]any, error) {
+	replies, err := q.doAll(commands...)
 	switch code := redisconn.Code(err); code {
 	case "NOPERM", "ERR", "OOM": // the rest of the error may quote an element
 		return nil, fmt.Errorf("%w (it answered %s to %s)", errFull, code, commands[0][0])
@@ -270,14 +272,14 @@ func (q *queue) runSubstitutes(commands ...[]any) ([]any, error) {
 }
 
 // moveByScript executes m on a full server.
-func (q *queue) moveByScript(m move) error {
+func (q *listReader) moveByScript(m listMove) error {
 	_, err := q.runSubstitutes([]any{"EVAL", moveScript, 2, m.from, m.to, m.fromEnd, m.toEnd, m.count, m.minSize})
 	return err
 }
 
 // removeByValue removes one occurrence of each element, searching from the left (direction 1) or the right (-1). Unlike
 // removal by position, it needs no transaction: it can only remove values that the sink has.
-func (q *queue) removeByValue(list string, direction int, elements [][]byte) error {
+func (q *listReader) removeByValue(list string, direction int, elements [][]byte) error {
 	commands := make([][]any, len(elements))
 	for i, element := range elements {
 		commands[i] = []any{"LREM", list, direction, element}
@@ -288,7 +290,7 @@ func (q *queue) removeByValue(list string, direction int, elements [][]byte) err
 
 // deliverInPlace delivers the next element without moving it to processing, for users who may not run scripts. Another
 // worker on the list may take the same element meanwhile.
-func (q *queue) deliverInPlace() error {
+func (q *listReader) deliverInPlace() error {
 	at, direction := 0, 1
 	if q.from == "RIGHT" {
 		at, direction = -1, -1

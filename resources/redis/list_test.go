@@ -15,15 +15,15 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// queued runs a resource that takes elements from a list.
-func queued(n *node, s *redistest.Server, list, more string, change ...func(context.Context, *cluster.Claim) context.Context) *held {
+// runList runs a resource that takes elements from a list.
+func runList(n *node, s *redistest.Server, list, more string, change ...func(context.Context, *cluster.Claim) context.Context) *testRun {
 	n.t.Helper()
-	spec := `{"url": "` + s.URL() + `", "mode": "list", "list": {"block": "100ms", ` + list + `}, ` + soon + more + `}`
+	spec := `{"url": "` + s.URL() + `", "mode": "list", "list": {"block": "100ms", ` + list + `}, ` + fastReconnect + more + `}`
 	return n.hold("q", spec, change...)
 }
 
-// holds waits until a list has these elements.
-func holds(s *redistest.Server, key string, want ...string) {
+// awaitList waits until a list has these elements.
+func awaitList(s *redistest.Server, key string, want ...string) {
 	s.Until(fmt.Sprintf("have %s in %s", want, key), func() bool {
 		got, err := redis.Strings(s.Do("LRANGE", key, 0, -1), nil)
 		return err == nil && slices.Equal(got, want)
@@ -36,18 +36,18 @@ func TestList(t *testing.T) {
 	s := redistest.Start(t)
 	n := newNode(t, nil)
 	s.Do("RPUSH", "jobs", "1", `{"id":9007199254740993}`, "3", "", "5")
-	h := queued(n, s, `"key": "jobs", "count": 2`, "")
+	h := runList(n, s, `"key": "jobs", "count": 2`, "")
 	for _, want := range []string{"1", "map[id:9.007199254740992e+15]", "3", "", "5"} { // as the test reads the event
-		h.data(want)
+		h.expectData(want)
 	}
 	s.Do("RPUSH", "jobs", "6") // it waits for that
-	h.data("6")
-	holds(s, "{jobs}:drm:q")
-	h.end()
+	h.expectData("6")
+	awaitList(s, "{jobs}:drm:q")
+	h.stop()
 	s.Do("LPUSH", "more", "7", "8") // redis may not have dropped the first run's blocked pop on jobs yet
-	h = queued(n, s, `"key": "more", "from": "right"`, "")
-	h.data("7")
-	h.data("8")
+	h = runList(n, s, `"key": "more", "from": "right"`, "")
+	h.expectData("7")
+	h.expectData("8")
 }
 
 // What the sink has not taken when a run ends is back in its place; after a crash it is handed on by the next holder,
@@ -57,41 +57,41 @@ func TestListAfterAnEnd(t *testing.T) {
 	for _, from := range []string{"left", "right"} {
 		s := redistest.Start(t)
 		n := newNode(t, nil)
-		v := shut(n)
+		v := blockStdout(n)
 		all := []string{"1", "2", "3"}
 		if s.Do("RPUSH", "jobs", "1", "2", "3"); from == "right" {
 			slices.Reverse(all)
 		}
 		list := `"key": "jobs", "count": 2, "from": "` + from + `"`
-		h := queued(n, s, list, "")
+		h := runList(n, s, list, "")
 		receive(t, v.gates, "nothing is written")
-		holds(s, "{jobs}:drm:q", all[:2]...)
-		h.end()
-		holds(s, "jobs", "1", "2", "3")
+		awaitList(s, "{jobs}:drm:q", all[:2]...)
+		h.stop()
+		awaitList(s, "jobs", "1", "2", "3")
 		trust := &clocked.Context{Context: context.Background()}
-		h = queued(n, s, list, "", func(ctx context.Context, c *cluster.Claim) context.Context {
+		h = runList(n, s, list, "", func(ctx context.Context, c *cluster.Claim) context.Context {
 			c.Held = trust
 			return ctx
 		})
-		holds(s, "{jobs}:drm:q", all[:2]...)
+		awaitList(s, "{jobs}:drm:q", all[:2]...)
 		trust.Over.Store(true)
-		h.end()
+		h.stop()
 		if left := fmt.Sprintf("%s", s.Do("LRANGE", "{jobs}:drm:q", 0, -1)); left != fmt.Sprint(all[:2]) {
 			t.Errorf("a holder whose trust was over left %s of %s", left, all[:2])
 		}
 		v.release()
-		h = queued(n, s, list, "")
-		h.data(all[0]) // it was being written when the first run ended, and the second with it, if that was there in time
-		next := fmt.Sprint(h.event()["data"])
+		h = runList(n, s, list, "")
+		h.expectData(all[0]) // it was being written when the first run ended, and the second with it, if that was there in time
+		next := fmt.Sprint(h.nextEvent()["data"])
 		if next == all[1] {
-			next = fmt.Sprint(h.event()["data"])
+			next = fmt.Sprint(h.nextEvent()["data"])
 		}
 		if next != all[0] {
 			t.Errorf("from the %s: got %s, want %s", from, next, all[0])
 		}
-		h.data(all[1])
-		h.data(all[2])
-		holds(s, "jobs")
+		h.expectData(all[1])
+		h.expectData(all[2])
+		awaitList(s, "jobs")
 	}
 }
 
@@ -101,17 +101,17 @@ func TestListIsChangedByAnother(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	v := shut(n)
+	v := blockStdout(n)
 	s.Do("RPUSH", "jobs", "1", "2")
-	h := queued(n, s, `"key": "jobs"`, "")
+	h := runList(n, s, `"key": "jobs"`, "")
 	receive(t, v.gates, "nothing is written")
 	s.Do("LPOP", "{jobs}:drm:q")
 	s.Do("RPUSH", "{jobs}:drm:q", "3")
 	v.release()
 	for _, want := range []string{"1", "2", "2", "3"} {
-		h.data(want)
+		h.expectData(want)
 	}
-	holds(s, "{jobs}:drm:q")
+	awaitList(s, "{jobs}:drm:q")
 }
 
 // An element that is too long is put aside, with a gap in its place.
@@ -121,12 +121,12 @@ func TestListOfLongElements(t *testing.T) {
 	n := newNode(t, nil)
 	long := strings.Repeat("x", 20<<10)
 	s.Do("RPUSH", "jobs", "1", long, strings.Repeat("y", 9000), "4")
-	h := queued(n, s, `"key": "jobs", "processing": "mine"`, `, "max_payload": "10KiB", "buffer": {"max_bytes": "10KiB"}`)
-	h.data("1")
-	h.gap("put into the list mine:too_long")
-	h.data(strings.Repeat("y", 9000))
-	h.data("4")
-	holds(s, "mine:too_long", long)
+	h := runList(n, s, `"key": "jobs", "processing": "mine"`, `, "max_payload": "10KiB", "buffer": {"max_bytes": "10KiB"}`)
+	h.expectData("1")
+	h.expectGap("put into the list mine:too_long")
+	h.expectData(strings.Repeat("y", 9000))
+	h.expectData("4")
+	awaitList(s, "mine:too_long", long)
 	if got := n.count.of(n.count.dropped, resources.DropTooBig); got != 1 {
 		t.Errorf("%d dropped as too big, want 1", got)
 	}
@@ -137,14 +137,14 @@ func TestListOfACluster(t *testing.T) {
 	t.Parallel()
 	first, second := redistest.StartCluster(t)
 	n := newNode(t, nil)
-	tagged, _ := nameOn(t, first, "user")
+	tagged, _ := nameOnSecondNode(t, first, "user")
 	plain := strings.Trim(strings.TrimSuffix(tagged, ".feed"), "{}")
 	for _, key := range []string{tagged, plain} {
 		second.Do("RPUSH", key, key)
-		h := queued(n, first, `"key": "`+key+`"`, "")
-		h.data(key)
-		holds(second, key)
-		h.end()
+		h := runList(n, first, `"key": "`+key+`"`, "")
+		h.expectData(key)
+		awaitList(second, key)
+		h.stop()
 	}
 }
 
@@ -162,14 +162,14 @@ func TestFullServerIsDrained(t *testing.T) {
 				s.Do(push, "jobs", "1", "2", "", "1", "3")
 				s.Do("ACL", "SETUSER", "default", acl)
 				exhaustMemory(s)
-				h := queued(newNode(t, nil), s, `"key": "jobs", "count": 2, "from": "`+from+`"`, "")
+				h := runList(newNode(t, nil), s, `"key": "jobs", "count": 2, "from": "`+from+`"`, "")
 				for _, want := range []string{"left over", "1", "2", "", "1", "3"} {
-					h.data(want)
+					h.expectData(want)
 				}
 				s.Until("refuse BLMOVE", func() bool { return strings.Contains(string(s.Do("INFO", "commandstats").([]byte)), "blmove") })
 				s.Do("CONFIG", "SET", "maxmemory", 0)
 				s.Do(push, "jobs", "4")
-				h.data("4")
+				h.expectData("4")
 				for len(h.conditions) > 0 {
 					if c := <-h.conditions; c.Err != nil {
 						t.Errorf("reported %v", c.Err)
@@ -185,18 +185,18 @@ func TestFullServerKeepsUndeliveredElements(t *testing.T) {
 	for acl, list := range map[string]string{"+eval": "{jobs}:drm:q", "-eval": "jobs"} {
 		s := redistest.Start(t)
 		n := newNode(t, nil)
-		v := shut(n)
+		v := blockStdout(n)
 		s.Do("RPUSH", "jobs", "1", "3")
 		s.Do("ACL", "SETUSER", "default", acl)
 		exhaustMemory(s)
-		h := queued(n, s, `"key": "jobs", "count": 1`, "")
+		h := runList(n, s, `"key": "jobs", "count": 1`, "")
 		receive(t, v.gates, "nothing is written")
 		s.Do("CONFIG", "SET", "maxmemory", 0)
 		s.Do("LSET", list, 0, "2") // another client takes the element, and a new one is in its place
 		exhaustMemory(s)
 		v.release()
 		for _, want := range []string{"1", "2", "3"} {
-			h.data(want)
+			h.expectData(want)
 		}
 	}
 }
@@ -205,28 +205,28 @@ func TestFullServerTakesElementsBackAndAside(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	v := shut(n)
+	v := blockStdout(n)
 	long := strings.Repeat("x", 2000)
 	s.Do("RPUSH", "jobs", "1", long, "3")
 	exhaustMemory(s)
-	h := queued(n, s, `"key": "jobs"`, "")
+	h := runList(n, s, `"key": "jobs"`, "")
 	receive(t, v.gates, "nothing is written")
-	h.end()
-	holds(s, "jobs", "1", long, "3")
+	h.stop()
+	awaitList(s, "jobs", "1", long, "3")
 	v.release()
-	h = queued(newNode(t, nil), s, `"key": "jobs"`, `, "max_payload": "1KiB"`)
-	h.data("1")
-	h.gap("too_long")
-	h.data("3")
-	holds(s, "{jobs}:drm:q:too_long", long)
+	h = runList(newNode(t, nil), s, `"key": "jobs"`, `, "max_payload": "1KiB"`)
+	h.expectData("1")
+	h.expectGap("too_long")
+	h.expectData("3")
+	awaitList(s, "{jobs}:drm:q:too_long", long)
 }
 
 func TestFullServerStreamIsRead(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	w.add("1-0", "a")
 	exhaustMemory(w.Server)
-	w.tail(`, "start": "0"`).entry("1-0", "a")
+	w.runStream(`, "start": "0"`).expectEntry("1-0", "a")
 }
 
 func TestFullServerNamesMissingPermissions(t *testing.T) {
@@ -236,8 +236,8 @@ func TestFullServerNamesMissingPermissions(t *testing.T) {
 	s.Do("ACL", "SETUSER", "default", "-eval", "-lrem")
 	exhaustMemory(s)
 	n := newNode(t, nil)
-	queued(n, s, `"key": "jobs"`, "").troubled(resources.StateBackingOff, "allow the user EVAL and LREM")
-	if len(n.from("drm/redis/q")) > 0 {
+	runList(n, s, `"key": "jobs"`, "").awaitError(resources.StateBackingOff, "allow the user EVAL and LREM")
+	if len(n.linesOf("drm/redis/q")) > 0 {
 		t.Error("an element was delivered that can't be removed")
 	}
 }

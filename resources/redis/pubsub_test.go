@@ -18,11 +18,11 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// soon is for specs of tests: attempts follow each other closely.
-const soon = `"reconnect": {"initial": "100ms", "max": "200ms"}`
+// fastReconnect is for specs of tests: attempts follow each other closely.
+const fastReconnect = `"reconnect": {"initial": "100ms", "max": "200ms"}`
 
-// subscribers is how many connections a server has that subscribe to something.
-func subscribers(s *redistest.Server) int {
+// countSubscribers is how many connections a server has that subscribe to something.
+func countSubscribers(s *redistest.Server) int {
 	list, err := redis.String(s.Do("CLIENT", "LIST", "TYPE", "PUBSUB"), nil)
 	if err != nil {
 		panic(err)
@@ -36,10 +36,10 @@ func TestMessagesBecomeEvents(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	plain := n.hold("plain", `{"url": "`+s.URL()+`", "channels": ["a", "`+strings.Repeat("long", 500)+`", "line\nfeed \"ü\""]}`).connected()
-	pattern := n.hold("pattern", `{"url": "`+s.URL()+`", "mode": "pattern", "patterns": ["news.*", "news.?", "h[ae]llo"]}`).connected()
-	sharded := n.hold("sharded", `{"url": "`+s.URL()+`", "mode": "sharded", "channels": ["a", "b"]}`).connected()
-	if got := subscribers(s); got != 1 {
+	plain := n.hold("plain", `{"url": "`+s.URL()+`", "channels": ["a", "`+strings.Repeat("long", 500)+`", "line\nfeed \"ü\""]}`).awaitConnected()
+	pattern := n.hold("pattern", `{"url": "`+s.URL()+`", "mode": "pattern", "patterns": ["news.*", "news.?", "h[ae]llo"]}`).awaitConnected()
+	sharded := n.hold("sharded", `{"url": "`+s.URL()+`", "mode": "sharded", "channels": ["a", "b"]}`).awaitConnected()
+	if got := countSubscribers(s); got != 1 {
 		t.Errorf("%d connections subscribe, want 1", got)
 	}
 	s.Do("PUBLISH", "a", `{"n": 12.50}`)
@@ -52,7 +52,7 @@ func TestMessagesBecomeEvents(t *testing.T) {
 		{"line\nfeed \"ü\"", "data_base64", "/wA=", "application/octet-stream"},
 		{"a", "data", "", "text/plain; charset=utf-8"},
 	} {
-		e := plain.event()
+		e := plain.nextEvent()
 		id := fmt.Sprintf("77-%d", i+1)
 		if e["subject"] != want.subject || fmt.Sprint(e[want.member]) != want.value || e["datacontenttype"] != want.content ||
 			e["id"] != id || e["type"] != "drm.redis.message" || e["drmepoch"] != "77" || e["drmnode"] != "n1" {
@@ -62,10 +62,10 @@ func TestMessagesBecomeEvents(t *testing.T) {
 	s.Do("PUBLISH", "news.x", "twice")
 	s.Do("PUBLISH", "hallo", "once")
 	for _, want := range []string{"twice", "twice", "once"} {
-		pattern.data(want)
+		pattern.expectData(want)
 	}
 	s.Do("SPUBLISH", "b", "shard")
-	sharded.data("shard")
+	sharded.expectData("shard")
 }
 
 // Expressions see what came in, and what they fail on is dropped and counted.
@@ -74,28 +74,28 @@ func TestExpressions(t *testing.T) {
 	s := redistest.Start(t)
 	n := newNode(t, nil)
 	h := n.hold("x", `{"url": "`+s.URL()+`", "mode": "pattern", "patterns": ["p.*"],
-		"filter": "data.price > 10 and channel != 'p.no'", "transform": "{'p': data.price * 2, 'of': pattern}"}`).connected()
+		"filter": "data.price > 10 and channel != 'p.no'", "transform": "{'p': data.price * 2, 'of': pattern}"}`).awaitConnected()
 	for _, m := range [][2]string{{"p.a", `{"price": 1}`}, {"p.no", `{"price": 100}`}, {"p.a", `nonsense`}, {"p.a", `{"price": 11}`}} {
 		s.Do("PUBLISH", m[0], m[1])
 	}
-	h.data("map[of:p.* p:22]")
+	h.expectData("map[of:p.* p:22]")
 	if got := n.count.of(n.count.dropped, resources.DropExpression); got != 1 {
 		t.Errorf("%d dropped by an expression, want 1", got)
 	}
-	text := n.hold("text", `{"url": "`+s.URL()+`", "channels": ["c"], "transform": "upper(data)"}`).connected()
+	text := n.hold("text", `{"url": "`+s.URL()+`", "channels": ["c"], "transform": "upper(data)"}`).awaitConnected()
 	s.Do("PUBLISH", "c", "loud")
-	text.data("LOUD")
+	text.expectData("LOUD")
 }
 
 // An expression that fails on all that comes is shown, with why, until it works.
 func TestUselessTransformIsShown(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	h := newNode(t, nil).hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "transform": "upper(data)"}`).connected()
+	h := newNode(t, nil).hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "transform": "upper(data)"}`).awaitConnected()
 	s.Do("PUBLISH", "c", "1")
-	h.troubled(resources.StateConnected, "all that comes in is dropped: evaluate transform: ")
+	h.awaitError(resources.StateConnected, "all that comes in is dropped: evaluate transform: ")
 	s.Do("PUBLISH", "c", "a")
-	if c := h.until(resources.StateConnected); c.Err != nil {
+	if c := h.awaitState(resources.StateConnected); c.Err != nil {
 		t.Errorf("still shown: %v", c.Err)
 	}
 }
@@ -107,25 +107,25 @@ func TestSharedChannel(t *testing.T) {
 	s := redistest.Start(t)
 	n := newNode(t, nil)
 	spec := `{"url": "` + s.URL() + `", "channels": ["c"]}`
-	a, b := n.hold("a", spec).connected(), n.hold("b", spec).connected()
-	other := n.hold("other", `{"url": "`+s.URL()+`/1", "channels": ["c"]}`).connected()
+	a, b := n.hold("a", spec).awaitConnected(), n.hold("b", spec).awaitConnected()
+	other := n.hold("other", `{"url": "`+s.URL()+`/1", "channels": ["c"]}`).awaitConnected()
 	s.Do("PUBLISH", "c", "1")
-	for _, h := range []*held{a, b, other} {
-		h.data("1")
+	for _, h := range []*testRun{a, b, other} {
+		h.expectData("1")
 	}
-	if got := subscribers(s); got != 2 {
+	if got := countSubscribers(s); got != 2 {
 		t.Errorf("%d connections subscribe, want 2", got)
 	}
-	a.end()
+	a.stop()
 	s.Do("PUBLISH", "c", "2")
-	b.data("2")
-	a = n.hold("a", spec).connected()
-	b.end()
-	other.end()
+	b.expectData("2")
+	a = n.hold("a", spec).awaitConnected()
+	b.stop()
+	other.stop()
 	s.Do("PUBLISH", "c", "3")
-	a.data("3")
-	a.end()
-	s.Until("unsubscribe", func() bool { return subscribers(s) == 0 })
+	a.expectData("3")
+	a.stop()
+	s.Until("unsubscribe", func() bool { return countSubscribers(s) == 0 })
 }
 
 // Subscriptions come and go in quick succession on a connection that others keep open: whoever comes last receives.
@@ -133,17 +133,17 @@ func TestComingAndGoing(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	n.hold("stays", `{"url": "`+s.URL()+`", "channels": ["other"]}`).connected()
+	n.hold("stays", `{"url": "`+s.URL()+`", "channels": ["other"]}`).awaitConnected()
 	for i := range 30 {
 		h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"]}`)
 		if i%3 == 0 {
-			h.end() // without waiting for the confirmation
+			h.stop() // without waiting for the confirmation
 			continue
 		}
-		h.connected()
+		h.awaitConnected()
 		s.Do("PUBLISH", "c", fmt.Sprint(i))
-		h.data(fmt.Sprint(i))
-		h.end()
+		h.expectData(fmt.Sprint(i))
+		h.stop()
 	}
 }
 
@@ -152,22 +152,22 @@ func TestComingAndGoing(t *testing.T) {
 func TestConfirmationOutOfDate(t *testing.T) {
 	t.Parallel()
 	c := topic{modePubsub, "c"}
-	h := &heldFeed{spec: &spec{}, claim: cluster.Claim{Report: func(cluster.Condition) {}}}
+	h := &feed{spec: &spec{}, claim: cluster.Claim{Report: func(cluster.Condition) {}}}
 	h.buffer.Open(sink.NewSet(sink.Options{Stdout: io.Discard}), sink.Spec{}, &h.spec.Buffer, cluster.Claim{}, h)
-	after := &sub{feed: h, topic: c}
-	h.subs, h.stand[standAsked] = []*sub{after}, 1
-	u := &hub{topics: map[topic][]*sub{c: h.subs}, live: map[topic]bool{}}
-	l := &line{wake: make(chan struct{}, 1), ending: map[topic]int{}}
-	for _, verb := range []int{subscribe, unsubscribe, subscribe} {
-		l.say(command{verb: verb, topic: c})
+	after := &subscription{feed: h, topic: c}
+	h.subs, h.subCounts[subPending] = []*subscription{after}, 1
+	u := &hub{topics: map[topic][]*subscription{c: h.subs}, live: map[topic]bool{}}
+	l := &hubConn{wake: make(chan struct{}, 1), unsubscribing: map[topic]int{}}
+	for _, verb := range []int{verbSubscribe, verbUnsubscribe, verbSubscribe} {
+		l.enqueue(command{verb: verb, topic: c})
 	}
 	l.awaited, l.queue = l.queue, nil
 	for i, kind := range []string{"subscribe", "unsubscribe", "subscribe"} {
-		if err := u.answered(l, push{kind: kind, channel: "c"}, time.Now()); err != nil {
+		if err := u.handleReply(l, push{kind: kind, channel: "c"}, time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		if (after.is == standLive) != (i == 2) {
-			t.Errorf("after answer %d it is live: %v", i+1, after.is == standLive)
+		if (after.state == subLive) != (i == 2) {
+			t.Errorf("after answer %d it is live: %v", i+1, after.state == subLive)
 		}
 	}
 }
@@ -178,14 +178,14 @@ func TestTooBig(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	small := n.hold("small", `{"url": "`+s.URL()+`", "channels": ["c"], "max_payload": "1KiB", "emit_gaps": false, `+soon+`}`).connected()
-	big := n.hold("big", `{"url": "`+s.URL()+`", "channels": ["c"], "max_payload": "3MiB", "emit_gaps": false, `+soon+`}`).connected()
+	small := n.hold("small", `{"url": "`+s.URL()+`", "channels": ["c"], "max_payload": "1KiB", "emit_gaps": false, `+fastReconnect+`}`).awaitConnected()
+	big := n.hold("big", `{"url": "`+s.URL()+`", "channels": ["c"], "max_payload": "3MiB", "emit_gaps": false, `+fastReconnect+`}`).awaitConnected()
 	s.Do("PUBLISH", "c", strings.Repeat("x", 5<<20))
 	s.Do("PUBLISH", "c", strings.Repeat("y", 2<<20))
 	s.Do("PUBLISH", "c", "z")
-	small.data("z")
-	big.data(strings.Repeat("y", 2<<20))
-	big.data("z")
+	small.expectData("z")
+	big.expectData(strings.Repeat("y", 2<<20))
+	big.expectData("z")
 	if got := n.count.of(n.count.dropped, resources.DropTooBig); got != 3 {
 		t.Errorf("%d dropped as too big, want 3", got)
 	}
@@ -193,9 +193,9 @@ func TestTooBig(t *testing.T) {
 		t.Errorf("%d connections were made, want 1", got)
 	}
 	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
-	big.connected()
+	big.awaitConnected()
 	s.Do("PUBLISH", "c", strings.Repeat("y", 2<<20))
-	big.data(strings.Repeat("y", 2<<20))
+	big.expectData(strings.Repeat("y", 2<<20))
 }
 
 // A user who may not read a channel is told so; those that share the connection go on, and so does the resource once it
@@ -206,15 +206,15 @@ func TestOneChannelIsForbidden(t *testing.T) {
 	s.Do("ACL", "SETUSER", "me", "on", ">hush", "~*", "resetchannels", "&open", "+@all")
 	n := newNode(t, nil)
 	spec := `{"url": "redis://me@` + s.Addr + `", "password": "hush", "reconnect": {"on_auth_failure": "1s"}, "channels": ["%s"]}`
-	open := n.hold("open", fmt.Sprintf(spec, "open")).connected()
+	open := n.hold("open", fmt.Sprintf(spec, "open")).awaitConnected()
 	closed := n.hold("closed", fmt.Sprintf(spec, "closed"))
-	closed.troubled(resources.StateAuthFailed, "NOPERM this user has no permissions to access one of the channels")
+	closed.awaitError(resources.StateAuthFailed, "NOPERM this user has no permissions to access one of the channels")
 	s.Do("PUBLISH", "open", "1")
-	open.data("1")
+	open.expectData("1")
 	s.Do("ACL", "SETUSER", "me", "&closed") // ends no connection
-	closed.connected()
+	closed.awaitConnected()
 	s.Do("PUBLISH", "closed", "2")
-	closed.data("2")
+	closed.expectData("2")
 	if got := n.count.of(n.count.connects, resources.ConnectOK); got != 1 {
 		t.Errorf("%d connections were made, want 1", got)
 	}
@@ -232,7 +232,7 @@ func TestManyShareOneConnection(t *testing.T) {
 	for i := range many {
 		claim := cluster.Claim{
 			Key: cluster.Key{Kind: Kind, ID: fmt.Sprint(i)}, Epoch: 77, Held: ctx, Change: cluster.ChangeNew,
-			Spec: json.RawMessage(fmt.Sprintf(`{"url": "%s", "channels": ["c%d", "all"], "emit_gaps": false, %s}`, s.URL(), i, soon)),
+			Spec: json.RawMessage(fmt.Sprintf(`{"url": "%s", "channels": ["c%d", "all"], "emit_gaps": false, %s}`, s.URL(), i, fastReconnect)),
 			Report: func(c cluster.Condition) {
 				if c.State == resources.StateConnected {
 					connected <- struct{}{}
@@ -247,18 +247,18 @@ func TestManyShareOneConnection(t *testing.T) {
 		for range many {
 			receive(t, connected, "not all are connected")
 		}
-		if got := subscribers(s); got != 1 {
+		if got := countSubscribers(s); got != 1 {
 			t.Errorf("%d connections subscribe, want 1", got)
 		}
 		s.Do("PUBLISH", "all", fmt.Sprint(round))
 		for i := range many {
-			e := receive(t, n.from(fmt.Sprint("drm/redis/", i)), "not all get it")
+			e := receive(t, n.linesOf(fmt.Sprint("drm/redis/", i)), "not all get it")
 			if fmt.Sprint(e["data"]) != fmt.Sprint(round) {
 				t.Fatalf("resource %d got %v", i, e)
 			}
 		}
 		s.Do("PUBLISH", "c321", "mine")
-		if e := receive(t, n.from("drm/redis/321"), "nothing"); e["data"] != "mine" {
+		if e := receive(t, n.linesOf("drm/redis/321"), "nothing"); e["data"] != "mine" {
 			t.Errorf("got %v", e)
 		}
 		if round == 0 {
@@ -270,8 +270,8 @@ func TestManyShareOneConnection(t *testing.T) {
 	}
 }
 
-// heardBy publishes until somebody hears it.
-func heardBy(s *redistest.Server, command, channel, data string) {
+// publishUntilHeard publishes until somebody hears it.
+func publishUntilHeard(s *redistest.Server, command, channel, data string) {
 	s.Until("have a subscriber of "+channel, func() bool {
 		n, err := redis.Int64(s.Do(command, channel, data), nil)
 		return err == nil && n > 0
@@ -285,16 +285,16 @@ func TestGapBesideForbidden(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do("ACL", "SETUSER", "me", "on", ">hush", "~*", "resetchannels", "&open", "+@all")
 	n := newNode(t, nil)
-	h := n.hold("x", `{"url": "redis://me@`+s.Addr+`", "password": "hush", "channels": ["open", "closed"], `+soon+`}`)
-	h.until(resources.StateAuthFailed)
-	heardBy(s, "PUBLISH", "open", "1")
-	h.data("1")
+	h := n.hold("x", `{"url": "redis://me@`+s.Addr+`", "password": "hush", "channels": ["open", "closed"], `+fastReconnect+`}`)
+	h.awaitState(resources.StateAuthFailed)
+	publishUntilHeard(s, "PUBLISH", "open", "1")
+	h.expectData("1")
 	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
-	h.until(resources.StateBackingOff)
-	h.until(resources.StateAuthFailed)
-	heardBy(s, "PUBLISH", "open", "2")
-	h.gap("connection lost")
-	h.data("2")
+	h.awaitState(resources.StateBackingOff)
+	h.awaitState(resources.StateAuthFailed)
+	publishUntilHeard(s, "PUBLISH", "open", "2")
+	h.expectGap("connection lost")
+	h.expectData("2")
 }
 
 // A channel that is forbidden does not keep the resource from following another whose slot moves.
@@ -304,16 +304,16 @@ func TestMovedBesideForbidden(t *testing.T) {
 	for _, s := range []*redistest.Server{first, second} {
 		s.Do("ACL", "SETUSER", "me", "on", ">hush", "~*", "resetchannels", "&{good*", "+@all")
 	}
-	name, slot := nameOn(t, first, "good")
+	name, slot := nameOnSecondNode(t, first, "good")
 	n := newNode(t, nil)
-	h := n.hold("x", `{"url": "redis://me@`+second.Addr+`", "password": "hush", "mode": "sharded", "channels": ["`+name+`", "bad"], `+soon+`}`)
-	h.until(resources.StateAuthFailed)
-	heardBy(second, "SPUBLISH", name, "1")
+	h := n.hold("x", `{"url": "redis://me@`+second.Addr+`", "password": "hush", "mode": "sharded", "channels": ["`+name+`", "bad"], `+fastReconnect+`}`)
+	h.awaitState(resources.StateAuthFailed)
+	publishUntilHeard(second, "SPUBLISH", name, "1")
 	redistest.MoveSlot(slot, second, first)()
-	heardBy(first, "SPUBLISH", name, "2")
-	h.data("1")
-	h.gap("no longer this node's")
-	h.data("2")
+	publishUntilHeard(first, "SPUBLISH", name, "2")
+	h.expectData("1")
+	h.expectGap("no longer this node's")
+	h.expectData("2")
 }
 
 // What comes on one channel before the next is confirmed comes after the gap, and so does what comes on the next.
@@ -324,14 +324,14 @@ func TestMessageBetweenConfirmations(t *testing.T) {
 		answers["SUBSCRIBE "+c] = strings.NewReplacer("\nc\r", "\n"+c+"\r").Replace(confirmed + "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$4\r\nnews\r\n")
 	}
 	n := newNode(t, nil)
-	h := n.hold("x", `{"url": "redis://`+fake(t, answers)+`", "channels": ["a", "b"]}`,
+	h := n.hold("x", `{"url": "redis://`+startFakeServer(t, answers)+`", "channels": ["a", "b"]}`,
 		func(ctx context.Context, c *cluster.Claim) context.Context {
 			c.Change = cluster.ChangeHandOff
 			return ctx
 		})
 	for i := range 2 {
-		h.gap("moved here")
-		if e := h.event(); fmt.Sprint(e["data"]) != "news" {
+		h.expectGap("moved here")
+		if e := h.nextEvent(); fmt.Sprint(e["data"]) != "news" {
 			t.Errorf("message %d is %v", i, e)
 		}
 	}

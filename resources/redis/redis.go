@@ -70,9 +70,9 @@ type Runner struct {
 	log      *slog.Logger
 	notifier *notice.Notifier
 
-	hubs pool.Pool[site, *hub]
-	// lastWords is how long the end of a run may wait for what servers have sent already.
-	lastWords time.Duration
+	hubs pool.Pool[hubKey, *hub]
+	// drainTimeout is how long the end of a run may wait for what servers have sent already.
+	drainTimeout time.Duration
 }
 
 // New returns a Runner.
@@ -88,7 +88,7 @@ func New(o Options) *Runner {
 	}
 	return &Runner{
 		sinks: o.Sinks, book: o.Book, dialer: o.Dialer, budgets: o.Budgets, meter: o.Meter, log: o.Log,
-		notifier: o.Notices, lastWords: 200 * time.Millisecond,
+		notifier: o.Notices, drainTimeout: 200 * time.Millisecond,
 	}
 }
 
@@ -104,17 +104,17 @@ func (r *Runner) Opens(state string) bool { return resources.IsOpen(state) }
 // Run implements cluster.Runner: it follows the channels or the stream until ctx ends. It returns a permanent error
 // when the spec is wrong; every other trouble it reports and tries again.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
-	h, err := r.newHold(ctx, c)
+	f, err := r.newFeed(ctx, c)
 	if err != nil {
 		return cluster.Permanent(err)
 	}
-	defer r.notifier.Watch(ctx, &h.claim, h.spec.Notify).Close(nil)
-	defer func() { h.buffer.Close(h.heard) }()
-	switch h.spec.Mode {
+	defer r.notifier.Watch(ctx, &f.claim, f.spec.Notify).Close(nil)
+	defer func() { f.buffer.Close(f.completeUntil) }()
+	switch f.spec.Mode {
 	case modeStream:
-		return h.tail()
+		return f.runStream()
 	case modeList:
-		return h.consume()
+		return f.runList()
 	}
-	return h.follow()
+	return f.runSubscriptions()
 }

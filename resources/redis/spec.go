@@ -36,7 +36,7 @@ type spec struct {
 	Stream   streamSpec `json:"stream"`   // of mode stream
 	List     listSpec   `json:"list"`     // of mode list
 
-	resources.Shape[terms]
+	resources.Shape[exprEnv]
 	EmitGaps bool      `json:"emit_gaps"`
 	Sink     sink.Spec `json:"sink"`
 
@@ -136,7 +136,7 @@ func checkNames(field string, names []string) error {
 		wrong = append(wrong,
 			resources.WrongIf(name == "", at, "is empty"),
 			resources.WrongIf(name != "" && seen[name], at, "is there twice; keep one"),
-			resources.WrongIf(len(name) > maxNames, at, fmt.Sprintf("has %d bytes; %d is the most", len(name), maxNames)))
+			resources.WrongIf(len(name) > maxNameLen, at, fmt.Sprintf("has %d bytes; %d is the most", len(name), maxNameLen)))
 		seen[name] = true
 	}
 	return errors.Join(wrong...)
@@ -167,7 +167,7 @@ func (s *spec) check() error {
 			fmt.Sprintf("has no room for one message of %d bytes; raise it, or lower max_payload", s.MaxPayload)),
 		resources.WrongIf(s.Buffer.OnFull == sink.FullDisconnect, "buffer.on_full",
 			`is "disconnect", which is for a websocket; it must be "drop_oldest", "drop_newest" or "block"`),
-		resources.WrongIf(s.Buffer.OnFull == sink.FullBlock && s.ShareConnection && !s.asks(), "buffer.on_full",
+		resources.WrongIf(s.Buffer.OnFull == sink.FullBlock && s.ShareConnection && !s.isPullMode(), "buffer.on_full",
 			`is "block", which would hold up all others on the connection; set share_connection to false`),
 	)
 }
@@ -180,35 +180,35 @@ func (s *spec) names() []string {
 	return s.Channels
 }
 
-// asks tells whether the resource asks for what it gets, over a connection of its own, instead of being sent it.
-func (s *spec) asks() bool { return s.Mode == modeStream || s.Mode == modeList }
+// isPullMode tells whether the resource asks for what it gets, over a connection of its own, instead of being sent it.
+func (s *spec) isPullMode() bool { return s.Mode == modeStream || s.Mode == modeList }
 
-// block is how long one question may wait at the server.
-func (s *spec) block() cluster.Duration {
+// blockTimeout is how long one question may wait at the server.
+func (s *spec) blockTimeout() cluster.Duration {
 	if s.Mode == modeList {
 		return s.List.Block
 	}
 	return s.Stream.Block
 }
 
-// atOnce is how many entries or elements to ask for, up to count: no more than there is room for at once, or they would
+// batchSize is how many entries or elements to ask for, up to count: no more than there is room for at once, or they would
 // be sent in vain. usual is how long one is; the first ones, 0, may be as long as any.
-func (s *spec) atOnce(count, usual int) int {
-	return min(count, max(1, int(s.Buffer.MaxBytes)/cmp.Or(usual, int(s.MaxPayload))))
+func (s *spec) batchSize(count, avgSize int) int {
+	return min(count, max(1, int(s.Buffer.MaxBytes)/cmp.Or(avgSize, int(s.MaxPayload))))
 }
 
-// group names those that a connect_limit is shared with.
-func (s *spec) group() string {
+// limitGroup names those that a connect_limit is shared with.
+func (s *spec) limitGroup() string {
 	if s.ConnectLimit.Group != "" {
 		return s.ConnectLimit.Group
 	}
 	return s.Target.String()
 }
 
-// maxNames bounds names of channels, keys and ids: they come beside what max_payload and buffer.max_bytes count.
-const maxNames = 8 << 10
+// maxNameLen bounds names of channels, keys and ids: they come beside what max_payload and buffer.max_bytes count.
+const maxNameLen = 8 << 10
 
 // limits bound one reply: a message, or what is read of a stream at once.
 func (s *spec) limits() redisconn.Limits {
-	return redisconn.Limits{String: max(int64(s.MaxPayload), maxNames), Reply: int64(s.Buffer.MaxBytes) + maxNames}
+	return redisconn.Limits{String: max(int64(s.MaxPayload), maxNameLen), Reply: int64(s.Buffer.MaxBytes) + maxNameLen}
 }

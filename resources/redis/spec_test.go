@@ -85,7 +85,7 @@ func TestReconnectJitter(t *testing.T) {
 		t.Fatal(err)
 	}
 	pauses := s.Reconnect.Pauses(1)
-	if got := judge(io.EOF).delay(&pauses, 0); got != 16*time.Second {
+	if got := classifyError(io.EOF).retryDelay(&pauses, 0); got != 16*time.Second {
 		t.Errorf("the second pause is %s, want 16s", got)
 	}
 }

@@ -19,167 +19,167 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// tail reads the stream on from where its cursor is, until ctx ends. An error that is not ctx's comes from the state,
+// runStream reads the stream on from where its cursor is, until ctx ends. An error that is not ctx's comes from the state,
 // which no redis server can mend.
-func (h *heldFeed) tail() error {
-	page := h.book.Page(h.claim)
+func (f *feed) runStream() error {
+	page := f.book.Page(f.claim)
 	defer page.Close()
-	h.buffer.ShowTrying(resources.StateConnecting, nil)
-	c := &cursor{key: h.spec.Stream.Key, page: page, passed: unknown}
-	if err := c.load(h.ctx); err != nil {
-		return cmp.Or(resources.Cause(h.ctx), err)
+	f.buffer.ShowTrying(resources.StateConnecting, nil)
+	c := &cursor{key: f.spec.Stream.Key, page: page, added: unknownCount}
+	if err := c.load(f.ctx); err != nil {
+		return cmp.Or(resources.Cause(f.ctx), err)
 	}
-	writing, cancel := h.writing()
+	writeCtx, cancel := f.shutdownContext()
 	defer cancel()
-	err := h.keepConnected(h.ctx, func(s *server) error { return h.read(writing, c, s) })
-	if h.claim.Held.Err() == nil {
-		if err := c.persist(writing, true); err != nil {
-			h.logged().Warn("cursor not written: what the sink has taken last will be sent again", "err", err)
+	err := f.keepConnected(f.ctx, func(s *ownConn) error { return f.readStream(writeCtx, c, s) })
+	if f.claim.Held.Err() == nil {
+		if err := c.persist(writeCtx, true); err != nil {
+			f.logger().Warn("cursor not written: what the sink has taken last will be sent again", "err", err)
 		}
 	}
 	return err
 }
 
-// read reads until the connection is over, or the state fails, and returns why.
-func (h *heldFeed) read(writing context.Context, c *cursor, conn *server) error {
-	if err := h.begin(writing, c, conn); err != nil {
+// readStream reads until the connection is over, or the state fails, and returns why.
+func (f *feed) readStream(writeCtx context.Context, c *cursor, conn *ownConn) error {
+	if err := f.initCursor(writeCtx, c, conn); err != nil {
 		return err
 	}
 	for {
-		r, err := h.look(c, conn)
+		r, err := f.readBatch(c, conn)
 		if err != nil {
 			return err
 		}
-		if err := h.passOn(c, r); err != nil {
+		if err := f.deliverBatch(c, r); err != nil {
 			return err
 		}
-		if err := c.persist(writing, len(r.entries) == 0); err != nil {
+		if err := c.persist(writeCtx, len(r.entries) == 0); err != nil {
 			return err
 		}
-		h.buffer.Sink.Linger(h.ctx, len(r.entries), nil) // what comes meanwhile is read together
+		f.buffer.Sink.Linger(f.ctx, len(r.entries), nil) // what comes meanwhile is read together
 	}
 }
 
-// begin finds out, once for each stream, where to begin, and keeps that: whoever holds the resource next must not begin
+// initCursor finds out, once for each stream, where to begin, and keeps that: whoever holds the resource next must not begin
 // later.
-func (h *heldFeed) begin(writing context.Context, c *cursor, conn *server) error {
-	if c.begun {
+func (f *feed) initCursor(writeCtx context.Context, c *cursor, conn *ownConn) error {
+	if c.initialized {
 		return nil
 	}
-	passed := int64(unknown)
-	at, err := parseEntryID(h.spec.Stream.Start)
-	if h.spec.Stream.Start == startNew {
-		var s shape
-		s, err = readShape(conn.do("XINFO", "STREAM", c.key))
-		at, passed = s.last, s.added
+	added := int64(unknownCount)
+	at, err := parseEntryID(f.spec.Stream.Start)
+	if f.spec.Stream.Start == startNew {
+		var s streamInfo
+		s, err = parseStreamInfo(conn.do("XINFO", "STREAM", c.key))
+		at, added = s.last, s.added
 	}
 	if err != nil {
 		return fmt.Errorf("find the end of the stream: %w", err)
 	}
-	c.move(at, passed)
-	return c.persist(writing, true)
+	c.moveTo(at, added)
+	return c.persist(writeCtx, true)
 }
 
-// reading is what was found at once.
-type reading struct {
+// streamBatch is what was found at once.
+type streamBatch struct {
 	gap     *resources.Gap // before the entries; nil if there is none
 	from    entryID        // that the entries come after
-	passed  int64          // how many were ever added up to there, or unknown
+	added   int64          // how many were ever added up to there, or unknown
 	entries []entry        // none if none has come in time
 }
 
-// look reads the next entries, or none if none comes in time, and finds out whether any are missing before them. Both
+// readBatch reads the next entries, or none if none comes in time, and finds out whether any are missing before them. Both
 // commands are sent together, so that nothing is trimmed between them.
-func (h *heldFeed) look(c *cursor, conn *server) (r reading, err error) {
-	err = conn.ask([]any{"XINFO", "STREAM", c.key}, []any{
-		"XREAD", "COUNT", c.next(h.spec),
-		"BLOCK", time.Duration(h.spec.Stream.Block).Milliseconds(), "STREAMS", c.key, c.at.String(),
+func (f *feed) readBatch(c *cursor, conn *ownConn) (r streamBatch, err error) {
+	err = conn.send([]any{"XINFO", "STREAM", c.key}, []any{
+		"XREAD", "COUNT", c.batchSize(f.spec),
+		"BLOCK", time.Duration(f.spec.Stream.Block).Milliseconds(), "STREAMS", c.key, c.at.String(),
 	})
 	if err != nil {
 		return r, fmt.Errorf("connection lost: %w", err)
 	}
-	s, err := readShape(conn.answer())
+	s, err := parseStreamInfo(conn.receive())
 	if err != nil {
 		return r, fmt.Errorf("look at stream: %w", err)
 	}
-	h.works(conn, "cursor", c.at.String()) // before what may block
-	r.gap, r.from, r.passed = c.missing(s)
-	reply, err := conn.answer()
+	f.reportConnected(conn, "cursor", c.at.String()) // before what may block
+	r.gap, r.from, r.added = c.detectGap(s)
+	reply, err := conn.receive()
 	if err != nil {
 		return r, fmt.Errorf("read stream: %w", err)
 	}
 	if r.from == c.at {
-		r.entries, err = readEntries(reply)
+		r.entries, err = parseEntries(reply)
 	}
 	return r, err
 }
 
-// passOn hands to the sink what was read, and moves the cursor when it has taken it. In the place of an entry that is
+// deliverBatch hands to the sink what was read, and moves the cursor when it has taken it. In the place of an entry that is
 // too long there is a gap.
-func (h *heldFeed) passOn(c *cursor, r reading) error {
+func (f *feed) deliverBatch(c *cursor, r streamBatch) error {
 	at, read, size := r.from, 0, 0
 	gap := r.gap
 	var items []item
 	for i, e := range r.entries {
-		if !e.whole && i > 0 {
+		if !e.complete && i > 0 {
 			break // it was the one too many for a single reading; the next begins with it
 		}
-		h.countMessage(c.key, e.data)
+		f.countMessage(c.key, e.data)
 		at, read, size = e.id, read+1, size+e.size
-		if !e.whole || e.size > int(h.spec.MaxPayload) {
+		if !e.complete || e.size > int(f.spec.MaxPayload) {
 			if gap != nil || len(items) > 0 {
-				if err := h.buffer.Pass(h.ctx, gap, items); err != nil {
+				if err := f.buffer.Pass(f.ctx, gap, items); err != nil {
 					return err
 				}
 			}
-			gap, items = h.tooLong(cmp.Or(e.id.time(), time.Now())), nil
+			gap, items = f.dropTooLong(cmp.Or(e.id.time(), time.Now())), nil
 			continue
 		}
 		items = append(items, item{channel: c.key, id: e.id.String(), data: e.data})
 	}
-	if err := h.buffer.Pass(h.ctx, gap, items); err != nil {
+	if err := f.buffer.Pass(f.ctx, gap, items); err != nil {
 		return err
 	}
-	if r.passed != unknown {
-		r.passed += int64(read)
+	if r.added != unknownCount {
+		r.added += int64(read)
 	}
-	c.move(at, r.passed)
+	c.moveTo(at, r.added)
 	if read > 0 {
-		c.usual = size / read
+		c.avgSize = size / read
 	}
 	return nil
 }
 
 const (
 	cursorName = "cursor"
-	// persistEvery is how often a cursor is written at most. After a crash the sink gets again what it took since the
+	// cursorFlushInterval is how often a cursor is written at most. After a crash the sink gets again what it took since the
 	// last write.
-	persistEvery = time.Second
-	// partingWrite is how long the last write may take: longer than etcd's usual few milliseconds, and within the stop
+	cursorFlushInterval = time.Second
+	// finalWriteTimeout is how long the last write may take: longer than etcd's usual few milliseconds, and within the stop
 	// budget.
-	partingWrite = 500 * time.Millisecond
+	finalWriteTimeout = 500 * time.Millisecond
 )
 
-// kept is what is kept of a cursor. That of another stream says nothing.
-type kept struct {
+// cursorRecord is what is kept of a cursor. That of another stream says nothing.
+type cursorRecord struct {
 	Key    string `json:"key"`
 	ID     string `json:"id"`
 	Passed int64  `json:"passed"`
 }
 
-// unknown stands for a number of entries that isn't known: servers before Redis 7 don't count them.
-const unknown = -1
+// unknownCount stands for a number of entries that isn't known: servers before Redis 7 don't count them.
+const unknownCount = -1
 
 // cursor is how far the sink has taken a stream: the id of the last entry. It belongs to the goroutine of Run.
 type cursor struct {
-	key     string
-	page    *state.Page
-	at      entryID
-	passed  int64 // how many entries were ever added up to there, or unknown
-	usual   int   // bytes of an entry, in the last reading; 0: not known
-	begun   bool  // there is one
-	dirty   bool  // it has moved since it was written
-	written time.Time
+	key         string
+	page        *state.Page
+	at          entryID
+	added       int64 // how many entries were ever added up to there, or unknown
+	avgSize     int   // bytes of an entry, in the last reading; 0: not known
+	initialized bool  // there is one
+	dirty       bool  // it has moved since it was written
+	writtenAt   time.Time
 }
 
 // load reads where the holder before has got to, which may be nowhere.
@@ -192,45 +192,45 @@ func (c *cursor) load(ctx context.Context) error {
 		if r.Name != cursorName {
 			continue
 		}
-		k := kept{Passed: unknown}
+		k := cursorRecord{Passed: unknownCount}
 		if err := json.Unmarshal(r.Value, &k); err != nil {
 			return fmt.Errorf("read cursor: %w", err)
 		}
 		if k.Key == c.key {
 			c.at, err = parseEntryID(k.ID)
-			c.begun, c.passed = err == nil, k.Passed
+			c.initialized, c.added = err == nil, k.Passed
 			return err
 		}
 	}
 	return nil
 }
 
-// move sets the cursor, up to which so many entries were ever added.
-func (c *cursor) move(to entryID, passed int64) {
-	c.dirty = c.dirty || !c.begun || c.at != to || c.passed != passed
-	c.at, c.passed, c.begun = to, passed, true
+// moveTo sets the cursor, up to which so many entries were ever added.
+func (c *cursor) moveTo(to entryID, added int64) {
+	c.dirty = c.dirty || !c.initialized || c.at != to || c.added != added
+	c.at, c.added, c.initialized = to, added, true
 }
 
-// next is how many entries to ask for.
-func (c *cursor) next(s *spec) int { return s.atOnce(s.Stream.Count, c.usual) }
+// batchSize is how many entries to ask for.
+func (c *cursor) batchSize(s *spec) int { return s.batchSize(s.Stream.Count, c.avgSize) }
 
 // persist writes the cursor if it has moved, and not too often unless it must be.
-func (c *cursor) persist(ctx context.Context, must bool) error {
-	if !c.dirty || !must && time.Since(c.written) < persistEvery {
+func (c *cursor) persist(ctx context.Context, force bool) error {
+	if !c.dirty || !force && time.Since(c.writtenAt) < cursorFlushInterval {
 		return nil
 	}
-	value, err := json.Marshal(kept{c.key, c.at.String(), c.passed})
+	value, err := json.Marshal(cursorRecord{c.key, c.at.String(), c.added})
 	if err != nil {
 		return err
 	}
 	if err := c.page.Write(ctx, state.Change{Name: cursorName, Value: value}); err != nil {
 		return err
 	}
-	c.dirty, c.written = false, time.Now()
+	c.dirty, c.writtenAt = false, time.Now()
 	return nil
 }
 
-// missing compares the cursor with its stream. If entries may have been missed, it returns the gap and where to go on
+// detectGap compares the cursor with its stream. If entries may have been missed, it returns the gap and where to go on
 // reading; if that is not the cursor, whatever was read after the cursor is void. passed is how many entries were ever
 // added up to there. The cursor moves only when the sink has the gap: else the next reader would not find the gap
 // again.
@@ -238,41 +238,41 @@ func (c *cursor) persist(ctx context.Context, must bool) error {
 // A trimmed stream lacks the entry at the cursor. That alone doesn't prove a loss: a short stream may keep only its
 // newest entry. A server that counts entries tells whether any were removed that nobody had read. If it has counted
 // fewer than were read, this is another stream, or a replica that had not received everything.
-func (c *cursor) missing(s shape) (gap *resources.Gap, from entryID, passed int64) {
+func (c *cursor) detectGap(s streamInfo) (gap *resources.Gap, from entryID, added int64) {
 	none := entryID{}
 	g := resources.Gap{From: c.at.time(), To: time.Now()}
-	from, passed = c.at, s.passed(c.at)
-	counted := c.passed != unknown && s.added != unknown
+	from, added = c.at, s.addedUpTo(c.at)
+	counted := c.added != unknownCount && s.added != unknownCount
 	switch {
 	case !s.exists && c.at == none: // it is not there yet
-		return nil, c.at, c.passed
+		return nil, c.at, c.added
 	case !s.exists:
 		g.Reason = fmt.Sprintf("the stream was deleted; it was read up to %s", c.at)
 		from = none
 	case s.last.compare(c.at) < 0:
 		g.Reason = fmt.Sprintf("the stream went back to %s, as after a restore; it was read up to %s, and is read on from there", s.last, c.at)
 		from = s.last
-	case counted && s.added < c.passed && s.some && s.first.compare(c.at) <= 0:
+	case counted && s.added < c.added && s.hasEntries && s.first.compare(c.at) <= 0:
 		g.Reason = fmt.Sprintf("the stream has lost entries, as in a failover; it was read up to %s, and is read on from there", c.at)
-	case counted && s.added < c.passed:
+	case counted && s.added < c.added:
 		g.Reason = fmt.Sprintf("the stream was deleted and begun anew; it was read up to %s", c.at)
-	case s.last == c.at && counted && s.added > c.passed: // within the last reading, which had begun before they came
-		g.Reason = fmt.Sprintf("%d entries before %s were gone before they were read", s.added-c.passed, c.at)
+	case s.last == c.at && counted && s.added > c.added: // within the last reading, which had begun before they came
+		g.Reason = fmt.Sprintf("%d entries before %s were gone before they were read", s.added-c.added, c.at)
 		g.From, g.To = time.Time{}, cmp.Or(c.at.time(), g.To)
 	case s.last == c.at: // nothing comes after it
-		return nil, from, passed
-	case !s.some:
+		return nil, from, added
+	case !s.hasEntries:
 		g.Reason = fmt.Sprintf("all entries after %s were trimmed before they were read", c.at)
 		from = s.last
-	case c.at == none && c.passed == unknown: // it begins with what there is
-		return nil, from, passed
-	case s.first.compare(c.at) > 0 && (!counted || passed != c.passed):
+	case c.at == none && c.added == unknownCount: // it begins with what there is
+		return nil, from, added
+	case s.first.compare(c.at) > 0 && (!counted || added != c.added):
 		g.Reason = fmt.Sprintf("entries after %s may have been trimmed before they were read; the first that is left is %s", c.at, s.first)
 		g.To = cmp.Or(s.first.time(), g.To)
 	default:
-		return nil, c.at, c.passed
+		return nil, c.at, c.added
 	}
-	return &g, from, s.passed(from)
+	return &g, from, s.addedUpTo(from)
 }
 
 // entryID is the id of an entry of a stream: a time in milliseconds, unless its producer says something else, and a
@@ -288,7 +288,8 @@ func parseEntryID(s string) (entryID, error) {
 	}
 	id := entryID{ms: ms}
 	if both {
-		if id.seq, err = strconv.ParseUint(second, 10, 64); err != nil {
+		id.seq, err = strconv.ParseUint(second, 10, 64)
+		if err != nil {
 			return entryID{}, fmt.Errorf("read id %q: %w", s, err)
 		}
 	}
@@ -312,35 +313,35 @@ func (id entryID) time() time.Time {
 
 // entry is one of a stream.
 type entry struct {
-	id    entryID
-	data  []byte // its fields as JSON
-	size  int    // of the fields, as redis has them
-	whole bool   // false: something of it was too long to be taken
+	id       entryID
+	data     []byte // its fields as JSON
+	size     int    // of the fields, as redis has them
+	complete bool   // false: something of it was too long to be taken
 }
 
-var errShape = errors.New("the server's answer is not of the form that streams have")
+var errBadStreamReply = errors.New("the server's answer is not of the form that streams have")
 
-// readEntries reads what XREAD answers for one stream; nil means that nothing has come in time. It ends at the first
+// parseEntries reads what XREAD answers for one stream; nil means that nothing has come in time. It ends at the first
 // entry whose id was left out: it lies beyond what is taken at once.
-func readEntries(reply any) ([]entry, error) {
+func parseEntries(reply any) ([]entry, error) {
 	if reply == nil {
 		return nil, nil
 	}
 	streams, ok := reply.([]any)
 	if !ok || len(streams) != 1 {
-		return nil, errShape
+		return nil, errBadStreamReply
 	}
 	pair, err := redis.Values(streams[0], nil)
 	if err != nil || len(pair) != 2 {
-		return nil, errShape
+		return nil, errBadStreamReply
 	}
 	list, err := redis.Values(pair[1], nil)
 	if err != nil {
-		return nil, errShape
+		return nil, errBadStreamReply
 	}
 	entries := make([]entry, 0, len(list))
 	for _, one := range list {
-		e, err := readEntry(one)
+		e, err := parseEntry(one)
 		if errors.Is(err, redis.ErrNil) {
 			break
 		}
@@ -352,86 +353,87 @@ func readEntries(reply any) ([]entry, error) {
 	return entries, nil
 }
 
-// readEntry reads an id and its fields. The error is redis.ErrNil if the id was left out.
-func readEntry(reply any) (entry, error) {
+// parseEntry reads an id and its fields. The error is redis.ErrNil if the id was left out.
+func parseEntry(reply any) (entry, error) {
 	pair, err := redis.Values(reply, nil)
 	if err != nil || len(pair) != 2 {
-		return entry{}, errShape
+		return entry{}, errBadStreamReply
 	}
 	text, err := redis.String(pair[0], nil)
 	if err != nil {
 		return entry{}, err
 	}
-	e := entry{whole: true}
-	if e.id, err = parseEntryID(text); err != nil {
-		return entry{}, errShape
+	e := entry{complete: true}
+	e.id, err = parseEntryID(text)
+	if err != nil {
+		return entry{}, errBadStreamReply
 	}
 	fields, err := redis.Values(pair[1], nil)
 	if err != nil || len(fields)%2 != 0 {
-		return entry{}, errShape
+		return entry{}, errBadStreamReply
 	}
 	object := make(map[string]any, len(fields)/2)
 	for i := 0; i < len(fields); i += 2 {
-		name, named := fields[i].([]byte)
-		value, valued := fields[i+1].([]byte)
-		if !named || !valued {
-			e.whole = false
+		name, hasName := fields[i].([]byte)
+		value, hasValue := fields[i+1].([]byte)
+		if !hasName || !hasValue {
+			e.complete = false
 			return e, nil
 		}
 		e.size += len(name) + len(value)
 		if utf8.Valid(value) {
-			put(object, string(name), string(value))
+			addField(object, string(name), string(value))
 		} else {
-			put(object, string(name)+"_base64", base64.StdEncoding.EncodeToString(value))
+			addField(object, string(name)+"_base64", base64.StdEncoding.EncodeToString(value))
 		}
 	}
 	e.data, err = resources.EncodeJSON(object)
 	return e, err
 }
 
-// put adds a field. One that is there several times, as redis allows, becomes a list.
-func put(object map[string]any, name, value string) {
-	switch had := object[name].(type) {
+// addField adds a field. One that is there several times, as redis allows, becomes a list.
+func addField(object map[string]any, name, value string) {
+	switch existing := object[name].(type) {
 	case nil:
 		object[name] = value
 	case string:
-		object[name] = []string{had, value}
+		object[name] = []string{existing, value}
 	case []string:
-		object[name] = append(had, value)
+		object[name] = append(existing, value)
 	}
 }
 
-// shape is what XINFO STREAM tells of a stream.
-type shape struct {
-	exists bool
-	last   entryID // that was ever given
-	first  entryID // that is there, if any is
-	some   bool    // there are entries
-	added  int64   // entries that ever were, or unknown
-	length int64   // entries that are there
+// streamInfo is what XINFO STREAM tells of a stream.
+type streamInfo struct {
+	exists     bool
+	last       entryID // that was ever given
+	first      entryID // that is there, if any is
+	hasEntries bool    // there are entries
+	added      int64   // entries that ever were, or unknown
+	length     int64   // entries that are there
 }
 
-// passed is how many entries were ever added up to an id, or unknown.
-func (s *shape) passed(at entryID) int64 {
+// addedUpTo is how many entries were ever added up to an id, or unknown.
+func (s *streamInfo) addedUpTo(at entryID) int64 {
 	switch {
-	case s.added == unknown || s.last.compare(at) <= 0:
+	case s.added == unknownCount || s.last.compare(at) <= 0:
 		return s.added
-	case !s.some || s.first.compare(at) > 0:
+	case !s.hasEntries || s.first.compare(at) > 0:
 		return s.added - s.length
 	}
-	return unknown
+	return unknownCount
 }
 
-// readShape reads what XINFO STREAM answers.
-func readShape(reply any, err error) (shape, error) {
+// parseStreamInfo reads what XINFO STREAM answers.
+func parseStreamInfo(reply any, err error) (streamInfo, error) {
 	if redisconn.Code(err) == "ERR" && strings.Contains(err.Error(), "no such key") {
-		return shape{}, nil
+		return streamInfo{}, nil
 	}
 	parts, err := redis.Values(reply, err)
 	if err != nil {
-		return shape{}, err
+		return streamInfo{}, err
 	}
-	s := shape{exists: true, added: unknown}
+	s := streamInfo{exists: true, added: unknownCount}
 	for i := 0; i+1 < len(parts); i += 2 {
 		switch name, _ := redis.String(parts[i], nil); name {
 		case "entries-added":
@@ -444,17 +446,17 @@ func readShape(reply any, err error) (shape, error) {
 				s.last, err = parseEntryID(text)
 			}
 			if err != nil {
-				return shape{}, errShape
+				return streamInfo{}, errBadStreamReply
 			}
 		case "first-entry":
 			if parts[i+1] == nil {
 				continue
 			}
-			e, err := readEntry(parts[i+1])
+			e, err := parseEntry(parts[i+1])
 			if err != nil {
-				return shape{}, errShape
+				return streamInfo{}, errBadStreamReply
 			}
-			s.first, s.some = e.id, true
+			s.first, s.hasEntries = e.id, true
 		}
 	}
 	return s, nil

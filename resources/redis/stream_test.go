@@ -22,32 +22,32 @@ import (
 // one either; what was added between two is.
 func TestStreamIsReadOn(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "--appendonly", "yes", "--appendfsync", "always")
+	w := newStreamFixture(t, "--appendonly", "yes", "--appendfsync", "always")
 	w.add("1-1", "old")
-	h := w.tail("").connected()
-	h.end()
+	h := w.runStream("").awaitConnected()
+	h.stop()
 	w.add("1-2", "a")
 	w.add("2-0", "b")
-	h = w.tail("")
-	h.entry("1-2", "a")
-	h.entry("2-0", "b")
-	w.settled("2-0")
+	h = w.runStream("")
+	h.expectEntry("1-2", "a")
+	h.expectEntry("2-0", "b")
+	w.awaitCursor("2-0")
 	w.Do("CLIENT", "KILL", "TYPE", "normal")
 	w.add("2-1", "c")
-	h.entry("2-1", "c")
-	w.settled("2-1")
+	h.expectEntry("2-1", "c")
+	w.awaitCursor("2-1")
 	w.Kill()
 	w.Restart()
 	w.add("2-2", "d")
-	h.entry("2-2", "d")
-	w.settled("2-2")
-	h.end()
+	h.expectEntry("2-2", "d")
+	w.awaitCursor("2-2")
+	h.stop()
 	w.add("2-3", "e")
-	h = w.tail("")
-	h.entry("2-3", "e")
-	w.settled("2-3")
-	h.end()
-	if left := len(w.node.from("drm/redis/tail")); left != 0 {
+	h = w.runStream("")
+	h.expectEntry("2-3", "e")
+	w.awaitCursor("2-3")
+	h.stop()
+	if left := len(w.node.linesOf("drm/redis/tail")); left != 0 {
 		t.Errorf("%d more events", left)
 	}
 }
@@ -56,35 +56,35 @@ func TestStreamIsReadOn(t *testing.T) {
 // its sink took since is sent again, under the same ids.
 func TestStreamAfterAnEnd(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	w.add("1-0", "a")
-	h := w.tail(`, "start": "0", "block": "5m"`)
-	h.entry("1-0", "a")
+	h := w.runStream(`, "start": "0", "block": "5m"`)
+	h.expectEntry("1-0", "a")
 	w.add("2-0", "b")
-	h.entry("2-0", "b")
+	h.expectEntry("2-0", "b")
 	w.add("3-0", "c")
-	h.entry("3-0", "c") // so the sink is done with the one before
-	h.end()
+	h.expectEntry("3-0", "c") // so the sink is done with the one before
+	h.stop()
 	dead, kill := context.WithCancelCause(context.Background())
-	h = w.tail(`, "block": "5m"`, func(ctx context.Context, c *cluster.Claim) context.Context {
+	h = w.runStream(`, "block": "5m"`, func(ctx context.Context, c *cluster.Claim) context.Context {
 		c.Held = dead
 		return ctx
-	}).connected()
+	}).awaitConnected()
 	w.add("4-0", "d")
-	e := h.event()
+	e := h.nextEvent()
 	if e["id"] == "3-0" { // the sink had it, and the holder did not know that yet
-		e = h.event()
+		e = h.nextEvent()
 	}
 	if e["id"] != "4-0" {
 		t.Errorf("got %v, want entry 4-0", e)
 	}
 	w.add("5-0", "e")
-	h.entry("5-0", "e")
+	h.expectEntry("5-0", "e")
 	kill(cluster.ErrTrustEnded)
-	h.end()
-	h = w.tail("")
+	h.stop()
+	h = w.runStream("")
 	w.add("6-0", "f")
-	for e := h.event(); e["id"] != "6-0"; e = h.event() {
+	for e := h.nextEvent(); e["id"] != "6-0"; e = h.nextEvent() {
 		if e["id"] != "4-0" && e["id"] != "5-0" {
 			t.Errorf("after a crash %v is sent again", e)
 		}
@@ -95,17 +95,17 @@ func TestStreamAfterAnEnd(t *testing.T) {
 // leaves.
 func TestStreamFromItsBeginning(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	const n = 450
 	for i := range n {
 		w.add(fmt.Sprintf("%d-0", i+1), fmt.Sprint(i))
 	}
 	w.Do("XADD", "s", "5000-0", "v", "\xff", "w", "")
-	h := w.tail(`, "start": "0"`)
+	h := w.runStream(`, "start": "0"`)
 	for i := range n {
-		h.entry(fmt.Sprintf("%d-0", i+1), fmt.Sprint(i))
+		h.expectEntry(fmt.Sprintf("%d-0", i+1), fmt.Sprint(i))
 	}
-	if e := h.event(); fmt.Sprint(e["data"]) != "map[v_base64:/w== w:]" {
+	if e := h.nextEvent(); fmt.Sprint(e["data"]) != "map[v_base64:/w== w:]" {
 		t.Errorf("got %v", e)
 	}
 }
@@ -114,46 +114,46 @@ func TestStreamFromItsBeginning(t *testing.T) {
 // state, are gaps; reading goes on with what there is.
 func TestStreamGaps(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	now := time.Now().UnixMilli()
 	id := func(ms int64) string { return fmt.Sprintf("%d-0", now+ms-10_000) }
 	w.add(id(0), "a")
-	h := w.tail(`, "start": "0"`)
-	h.entry(id(0), "a")
-	w.settled(id(0))
-	h.end()
+	h := w.runStream(`, "start": "0"`)
+	h.expectEntry(id(0), "a")
+	w.awaitCursor(id(0))
+	h.stop()
 	w.add(id(1), "lost")
 	w.add(id(2), "b")
 	w.Do("XTRIM", "s", "MAXLEN", "1")
-	h = w.tail("")
-	from, to := h.gap("may have been trimmed before they were read; the first that is left is " + id(2))
+	h = w.runStream("")
+	from, to := h.expectGap("may have been trimmed before they were read; the first that is left is " + id(2))
 	if from.UnixMilli() != now-10_000 || to.UnixMilli() != now+2-10_000 {
 		t.Errorf("the gap goes from %s to %s", from, to)
 	}
-	h.entry(id(2), "b")
-	h.connected()
+	h.expectEntry(id(2), "b")
+	h.awaitConnected()
 	w.Do("DEL", "s")
-	h.gap("the stream was deleted")
+	h.expectGap("the stream was deleted")
 	w.add("7-0", "c") // a new stream, whose ids begin anew
-	h.entry("7-0", "c")
+	h.expectEntry("7-0", "c")
 	w.add("8-0", "d")
-	h.entry("8-0", "d")
-	w.settled("8-0")
-	h.end()
+	h.expectEntry("8-0", "d")
+	w.awaitCursor("8-0")
+	h.stop()
 	w.Do("DEL", "s") // as it is after a restore of an older state
 	w.add("7-0", "c")
-	h = w.tail("")
-	h.gap("the stream went back to 7-0")
+	h = w.runStream("")
+	h.expectGap("the stream went back to 7-0")
 	w.add("7-1", "e")
-	h.entry("7-1", "e")
-	w.settled("7-1")
-	h.end()
+	h.expectEntry("7-1", "e")
+	w.awaitCursor("7-1")
+	h.stop()
 	w.add("7-2", "lost")
 	w.Do("XTRIM", "s", "MAXLEN", "0")
-	h = w.tail("")
-	h.gap("all entries after 7-1 were trimmed")
+	h = w.runStream("")
+	h.expectGap("all entries after 7-1 were trimmed")
 	w.add("7-3", "f")
-	h.entry("7-3", "f")
+	h.expectEntry("7-3", "f")
 	if w.node.count.gaps != 4 {
 		t.Errorf("%d gaps counted, want 4", w.node.count.gaps)
 	}
@@ -162,11 +162,11 @@ func TestStreamGaps(t *testing.T) {
 // A stream that keeps only its last entry is read without gaps by whoever keeps up with it.
 func TestStreamOfOne(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	h := w.tail("").connected()
+	w := newStreamFixture(t)
+	h := w.runStream("").awaitConnected()
 	for i := range 50 {
 		w.Do("XADD", "s", "MAXLEN", "1", fmt.Sprintf("%d-0", i+1), "v", fmt.Sprint(i))
-		h.entry(fmt.Sprintf("%d-0", i+1), fmt.Sprint(i))
+		h.expectEntry(fmt.Sprintf("%d-0", i+1), fmt.Sprint(i))
 	}
 }
 
@@ -174,37 +174,37 @@ func TestStreamOfOne(t *testing.T) {
 func TestMissing(t *testing.T) {
 	t.Parallel()
 	at := func(ms uint64) entryID { return entryID{ms: ms} }
-	full := shape{exists: true, some: true, first: at(1), last: at(9), added: 9, length: 9}
-	one := shape{exists: true, some: true, first: at(9), last: at(9), added: 9, length: 1}
-	old := shape{exists: true, some: true, first: at(9), last: at(9), added: unknown, length: 1} // of a server that counts nothing
+	full := streamInfo{exists: true, hasEntries: true, first: at(1), last: at(9), added: 9, length: 9}
+	one := streamInfo{exists: true, hasEntries: true, first: at(9), last: at(9), added: 9, length: 1}
+	old := streamInfo{exists: true, hasEntries: true, first: at(9), last: at(9), added: unknownCount, length: 1} // of a server that counts nothing
 	for name, c := range map[string]struct {
-		shape  shape
+		shape  streamInfo
 		cursor cursor
 		gap    string
 		from   entryID
 	}{
-		"nothing unread":            {full, cursor{at: at(9), passed: unknown}, "", at(9)},
-		"some unread":               {full, cursor{at: at(5), passed: unknown}, "", at(5)},
-		"from the beginning":        {one, cursor{passed: unknown}, "", at(0)},
-		"one of one":                {one, cursor{at: at(8), passed: 8}, "", at(8)},
-		"one of one, two are gone":  {one, cursor{at: at(6), passed: 6}, "may have been trimmed", at(6)},
-		"one more than were there":  {one, cursor{at: at(8), passed: 9}, "may have been trimmed", at(8)},
-		"some gone before the last": {full, cursor{at: at(9), passed: 7}, "2 entries before 9-0 were gone", at(9)},
-		"begun anew":                {one, cursor{at: at(8), passed: 10}, "deleted and begun anew", at(8)},
-		"lost some in a failover":   {full, cursor{at: at(8), passed: 10}, "lost entries", at(8)},
-		"lost some, nothing new":    {full, cursor{at: at(9), passed: 10}, "lost entries", at(9)},
+		"nothing unread":            {full, cursor{at: at(9), added: unknownCount}, "", at(9)},
+		"some unread":               {full, cursor{at: at(5), added: unknownCount}, "", at(5)},
+		"from the beginning":        {one, cursor{added: unknownCount}, "", at(0)},
+		"one of one":                {one, cursor{at: at(8), added: 8}, "", at(8)},
+		"one of one, two are gone":  {one, cursor{at: at(6), added: 6}, "may have been trimmed", at(6)},
+		"one more than were there":  {one, cursor{at: at(8), added: 9}, "may have been trimmed", at(8)},
+		"some gone before the last": {full, cursor{at: at(9), added: 7}, "2 entries before 9-0 were gone", at(9)},
+		"begun anew":                {one, cursor{at: at(8), added: 10}, "deleted and begun anew", at(8)},
+		"lost some in a failover":   {full, cursor{at: at(8), added: 10}, "lost entries", at(8)},
+		"lost some, nothing new":    {full, cursor{at: at(9), added: 10}, "lost entries", at(9)},
 		"trimmed since it began":    {one, cursor{}, "may have been trimmed", at(0)},
-		"not known how many read":   {one, cursor{at: at(8), passed: unknown}, "may have been trimmed", at(8)},
-		"not known how many added":  {old, cursor{at: at(8), passed: unknown}, "may have been trimmed", at(8)},
-		"all are gone":              {shape{exists: true, last: at(9), added: 9}, cursor{at: at(5), passed: unknown}, "all entries", at(9)},
-		"back":                      {full, cursor{at: at(12), passed: unknown}, "went back to 9-0", at(9)},
-		"deleted":                   {shape{}, cursor{at: at(5), passed: unknown}, "was deleted", at(0)},
-		"not there yet":             {shape{}, cursor{passed: unknown}, "", at(0)},
-		"there, and always empty":   {shape{exists: true}, cursor{passed: unknown}, "", at(0)},
-		"back to one entry":         {one, cursor{at: at(12), passed: unknown}, "went back", at(9)},
-		"the cursor's entry is not": {full, cursor{at: entryID{5, 5}, passed: unknown}, "", entryID{5, 5}},
+		"not known how many read":   {one, cursor{at: at(8), added: unknownCount}, "may have been trimmed", at(8)},
+		"not known how many added":  {old, cursor{at: at(8), added: unknownCount}, "may have been trimmed", at(8)},
+		"all are gone":              {streamInfo{exists: true, last: at(9), added: 9}, cursor{at: at(5), added: unknownCount}, "all entries", at(9)},
+		"back":                      {full, cursor{at: at(12), added: unknownCount}, "went back to 9-0", at(9)},
+		"deleted":                   {streamInfo{}, cursor{at: at(5), added: unknownCount}, "was deleted", at(0)},
+		"not there yet":             {streamInfo{}, cursor{added: unknownCount}, "", at(0)},
+		"there, and always empty":   {streamInfo{exists: true}, cursor{added: unknownCount}, "", at(0)},
+		"back to one entry":         {one, cursor{at: at(12), added: unknownCount}, "went back", at(9)},
+		"the cursor's entry is not": {full, cursor{at: entryID{5, 5}, added: unknownCount}, "", entryID{5, 5}},
 	} {
-		gap, from, _ := c.cursor.missing(c.shape)
+		gap, from, _ := c.cursor.detectGap(c.shape)
 		if (gap != nil) != (c.gap != "") || gap != nil && !strings.Contains(gap.Reason, c.gap) || from != c.from {
 			t.Errorf("%s: gap %v, on from %s; want %q from %s", name, gap, from, c.gap, c.from)
 		}
@@ -215,23 +215,23 @@ func TestMissing(t *testing.T) {
 // come in several.
 func TestStreamOfLongEntries(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.more = `, "max_payload": "10KiB", "buffer": {"max_bytes": "40KiB"}`
+	w := newStreamFixture(t)
+	w.extraFields = `, "max_payload": "10KiB", "buffer": {"max_bytes": "40KiB"}`
 	long := func(n int) string { return strings.Repeat("x", n<<10) }
 	for i, size := range []int{1, 20, 9, 9, 9, 9, 9, 2} {
 		w.add(fmt.Sprintf("%d-0", i+1), long(size))
 	}
 	w.Do("XADD", "s", "9-0", "a", long(6), "b", long(6)) // together
 	w.add("10-0", "end")
-	h := w.tail(`, "start": "0"`)
+	h := w.runStream(`, "start": "0"`)
 	for i, size := range []int{1, 0, 9, 9, 9, 9, 9, 2, 0} {
 		if size > 0 {
-			h.entry(fmt.Sprintf("%d-0", i+1), long(size))
+			h.expectEntry(fmt.Sprintf("%d-0", i+1), long(size))
 		} else {
-			h.gap("longer than 10240 bytes (max_payload)")
+			h.expectGap("longer than 10240 bytes (max_payload)")
 		}
 	}
-	h.entry("10-0", "end")
+	h.expectEntry("10-0", "end")
 	if got := w.node.count.of(w.node.count.dropped, resources.DropTooBig); got != 2 {
 		t.Errorf("%d dropped as too big, want 2", got)
 	}
@@ -240,41 +240,41 @@ func TestStreamOfLongEntries(t *testing.T) {
 // A key that holds something else is told, and read as soon as it is a stream.
 func TestStreamOfAnotherType(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	w.Do("SET", "s", "text")
-	h := w.tail("")
-	h.troubled(resources.StateBackingOff, "WRONGTYPE")
+	h := w.runStream("")
+	h.awaitError(resources.StateBackingOff, "WRONGTYPE")
 	w.Do("EVAL", `redis.call("DEL", "s"); redis.call("XADD", "s", "1-0", "v", "a")`, 0) // at once, or a reading may come between
-	h.connected()
+	h.awaitConnected()
 	w.add("2-0", "b")
-	h.entry("2-0", "b") // what came before is not known to be new
+	h.expectEntry("2-0", "b") // what came before is not known to be new
 }
 
 // A holder that was fenced off ends, and writes nothing.
 func TestStreamIsFenced(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	first := w.tail("").connected()
-	second := w.tail("").connected()
+	w := newStreamFixture(t)
+	first := w.runStream("").awaitConnected()
+	second := w.runStream("").awaitConnected()
 	w.add("1-0", "a")
 	if err := receive(t, first.result, "the first holder goes on"); !errors.Is(err, state.ErrFenced) {
 		t.Errorf("the first holder ended with %v", err)
 	} else {
 		first.result <- err
 	}
-	second.end()
+	second.stop()
 }
 
 // A stream that is deleted and begun anew while the sink is busy has lost what was added before.
 func TestStreamBegunAnew(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	v := shut(w.node)
+	w := newStreamFixture(t)
+	v := blockStdout(w.node)
 	w.add("1-0", "a")
-	h := w.tail(`, "start": "0"`)
+	h := w.runStream(`, "start": "0"`)
 	close(receive(t, v.gates, "nothing is written"))
-	h.entry("1-0", "a")
-	w.waited()
+	h.expectEntry("1-0", "a")
+	w.awaitBlockedRead()
 	w.add("2-0", "b")
 	receive(t, v.gates, "nothing is written")
 	w.add("3-0", "lost")
@@ -282,9 +282,9 @@ func TestStreamBegunAnew(t *testing.T) {
 	w.Do("DEL", "s")
 	w.add("9-0", "c")
 	v.release()
-	h.entry("2-0", "b")
-	h.gap("deleted and begun anew; it was read up to 2-0")
-	h.entry("9-0", "c")
+	h.expectEntry("2-0", "b")
+	h.expectGap("deleted and begun anew; it was read up to 2-0")
+	h.expectEntry("9-0", "c")
 }
 
 // An entry that is trimmed in the transaction that added it is never there for a reading that waits: that is told right
@@ -292,53 +292,53 @@ func TestStreamBegunAnew(t *testing.T) {
 func TestTrimmedAsItCame(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	w.add("1-0", "a")
-	h := w.tail(`, "start": "0", "block": "5s"`) // so that the reading still waits then
-	h.entry("1-0", "a")
-	w.waited()
+	h := w.runStream(`, "start": "0", "block": "5s"`) // so that the reading still waits then
+	h.expectEntry("1-0", "a")
+	w.awaitBlockedRead()
 	w.Do("EVAL", `redis.call("XADD", "s", "2-0", "v", "lost"); redis.call("XADD", "s", "MAXLEN", "1", "3-0", "v", "c")`, 0)
-	h.entry("3-0", "c")
-	h.gap("1 entries before 3-0 were gone before they were read")
+	h.expectEntry("3-0", "c")
+	h.expectGap("1 entries before 3-0 were gone before they were read")
 	w.add("4-0", "d")
-	h.entry("4-0", "d")
+	h.expectEntry("4-0", "d")
 }
 
 // A stream that keeps its last entry alone has no gap for the next holder, who knows how many were read.
 func TestStreamOfOneMoves(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	w.add("1-0", "a")
-	h := w.tail(`, "start": "0"`)
-	h.entry("1-0", "a")
-	w.settled("1-0")
-	h.end()
+	h := w.runStream(`, "start": "0"`)
+	h.expectEntry("1-0", "a")
+	w.awaitCursor("1-0")
+	h.stop()
 	w.Do("XADD", "s", "MAXLEN", "1", "2-0", "v", "b")
-	w.tail("").entry("2-0", "b")
+	w.runStream("").expectEntry("2-0", "b")
 }
 
 // A gap that the sink has not taken is told by the next holder.
 func TestGapIsHandedOn(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	v := shut(w.node)
+	w := newStreamFixture(t)
+	v := blockStdout(w.node)
 	w.add("1-0", "a")
-	h := w.tail(`, "start": "0"`)
+	h := w.runStream(`, "start": "0"`)
 	close(receive(t, v.gates, "nothing is written"))
-	h.entry("1-0", "a")
-	w.settled("1-0")
-	h.end()
+	h.expectEntry("1-0", "a")
+	w.awaitCursor("1-0")
+	h.stop()
 	w.add("2-0", "lost")
 	w.add("3-0", "b")
 	w.Do("XTRIM", "s", "MAXLEN", "1")
-	h = w.tail("")
+	h = w.runStream("")
 	receive(t, v.gates, "nothing is written")
-	h.end() // nobody knows whether what is being written will arrive
+	h.stop() // nobody knows whether what is being written will arrive
 	v.release()
-	w.tail("")
+	w.runStream("")
 	for range 2 {
-		h.gap("may have been trimmed before they were read; the first that is left is 3-0")
-		h.entry("3-0", "b")
+		h.expectGap("may have been trimmed before they were read; the first that is left is 3-0")
+		h.expectEntry("3-0", "b")
 	}
 }
 
@@ -346,48 +346,48 @@ func TestGapIsHandedOn(t *testing.T) {
 // is there again: what the sink has from before is not sent again.
 func TestPromotedReplicaRepeatsNothing(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	for i := range 5 {
 		w.add(fmt.Sprintf("%d-0", i+1), "old")
 	}
-	h := w.tail(`, "start": "0"`)
+	h := w.runStream(`, "start": "0"`)
 	for i := range 5 {
-		h.entry(fmt.Sprintf("%d-0", i+1), "old")
+		h.expectEntry(fmt.Sprintf("%d-0", i+1), "old")
 	}
-	w.settled("5-0")
-	h.end()
+	w.awaitCursor("5-0")
+	h.stop()
 	w.Do("DEL", "s")
 	for i := range 2 {
 		w.add(fmt.Sprintf("%d-0", i+1), "old")
 	}
 	w.add("9-0", "new")
-	h = w.tail("")
-	h.gap("lost entries, as in a failover; it was read up to 5-0")
-	h.entry("9-0", "new")
+	h = w.runStream("")
+	h.expectGap("lost entries, as in a failover; it was read up to 5-0")
+	h.expectEntry("9-0", "new")
 	w.add("10-0", "newer")
-	h.entry("10-0", "newer")
+	h.expectEntry("10-0", "newer")
 }
 
 // max_payload is about payloads: names and ids may be longer.
 func TestNamesAreNoPayload(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	name := "orders.europe.created.version2.all"
-	h := w.node.hold("x", `{"url": "`+w.URL()+`", "channels": ["`+name+`"], "max_payload": "4B"}`).connected()
+	h := w.node.hold("x", `{"url": "`+w.URL()+`", "channels": ["`+name+`"], "max_payload": "4B"}`).awaitConnected()
 	w.Do("PUBLISH", name, "12345")
 	w.Do("PUBLISH", name, "1234")
-	h.gap("longer than 4 bytes (max_payload)")
-	h.data("1234")
-	w.more = `, "max_payload": "4B"`
+	h.expectGap("longer than 4 bytes (max_payload)")
+	h.expectData("1234")
+	w.extraFields = `, "max_payload": "4B"`
 	for i := range 3 {
 		w.add(fmt.Sprintf("1526919030474-%d", i+1), "a")
 	}
-	tail := w.tail(`, "start": "0"`)
+	tail := w.runStream(`, "start": "0"`)
 	for i := range 3 {
-		tail.entry(fmt.Sprintf("1526919030474-%d", i+1), "a")
+		tail.expectEntry(fmt.Sprintf("1526919030474-%d", i+1), "a")
 	}
-	w.settled("1526919030474-3")
-	if left := len(w.node.from("drm/redis/tail")); left != 0 {
+	w.awaitCursor("1526919030474-3")
+	if left := len(w.node.linesOf("drm/redis/tail")); left != 0 {
 		t.Errorf("%d more events", left)
 	}
 }
@@ -395,7 +395,7 @@ func TestNamesAreNoPayload(t *testing.T) {
 // Long entries are asked for no faster than there is room for them.
 func TestLongEntriesAreSentOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	const n, size = 100, 50 << 10
 	for i := range n {
 		w.add(fmt.Sprintf("%d-0", i+1), strings.Repeat("x", size))
@@ -409,10 +409,10 @@ func TestLongEntriesAreSentOnce(t *testing.T) {
 		return bytes
 	}
 	before := sent()
-	w.more = `, "max_payload": "100KiB", "buffer": {"max_bytes": "500KiB"}`
-	h := w.tail(`, "start": "0"`)
+	w.extraFields = `, "max_payload": "100KiB", "buffer": {"max_bytes": "500KiB"}`
+	h := w.runStream(`, "start": "0"`)
 	for range n {
-		h.event()
+		h.nextEvent()
 	}
 	if got := sent() - before; got > 2*n*size {
 		t.Errorf("the server sent %d KiB for entries of %d", got>>10, n*size>>10)
@@ -422,14 +422,14 @@ func TestLongEntriesAreSentOnce(t *testing.T) {
 // A stream begins after the entry that start names, and is read by no more than count at once.
 func TestStreamStartAndCount(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	const n = 20
 	for i := range n {
 		w.add(fmt.Sprintf("%d-0", i+1), fmt.Sprint(i+1))
 	}
-	h := w.tail(`, "start": "5-0", "count": 1`)
+	h := w.runStream(`, "start": "5-0", "count": 1`)
 	for i := 6; i <= n; i++ {
-		h.entry(fmt.Sprintf("%d-0", i), fmt.Sprint(i))
+		h.expectEntry(fmt.Sprintf("%d-0", i), fmt.Sprint(i))
 	}
 	info, err := redis.String(w.Do("INFO", "commandstats"), nil)
 	_, rest, _ := strings.Cut(info, "cmdstat_xread:calls=")
@@ -442,22 +442,22 @@ func TestStreamStartAndCount(t *testing.T) {
 // Entries that come one by one go to the sink together, if it would rather have it so.
 func TestStreamLingers(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	var writes atomic.Int64
 	w.node.runner = w.node.newRunner(w.node.runner.book, func(b []byte) {
 		writes.Add(1)
 		w.node.write(b)
 	})
-	w.more = `, "sink": {"type": "stdout", "batch": {"linger": "2s"}}`
-	h := w.tail(`, "start": "0"`)
-	w.waited()
+	w.extraFields = `, "sink": {"type": "stdout", "batch": {"linger": "2s"}}`
+	h := w.runStream(`, "start": "0"`)
+	w.awaitBlockedRead()
 	w.add("1-0", "first")
-	h.entry("1-0", "first")
+	h.expectEntry("1-0", "first")
 	for i := range 20 {
 		w.add(fmt.Sprintf("2-%d", i), "x")
 	}
 	for i := range 20 {
-		h.entry(fmt.Sprintf("2-%d", i), "x")
+		h.expectEntry(fmt.Sprintf("2-%d", i), "x")
 	}
 	if n := writes.Load(); n > 5 {
 		t.Errorf("%d writes", n)
@@ -467,9 +467,9 @@ func TestStreamLingers(t *testing.T) {
 // An entry may have a field several times; all of its values count.
 func TestRepeatedFields(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newStreamFixture(t)
 	w.Do("XADD", "s", "1-0", "item", "a", "qty", "1", "item", "b", "item", "c")
-	if e := w.tail(`, "start": "0"`).event(); fmt.Sprint(e["data"]) != "map[item:[a b c] qty:1]" {
+	if e := w.runStream(`, "start": "0"`).nextEvent(); fmt.Sprint(e["data"]) != "map[item:[a b c] qty:1]" {
 		t.Errorf("got %v", e)
 	}
 }

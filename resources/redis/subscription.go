@@ -11,259 +11,259 @@ import (
 	"github.com/drm-cluster/drm/resources/redisconn"
 )
 
-// maxHops is how often in a row a cluster may send us from one of its nodes to another: more tells of a cluster that
+// maxRedirects is how often in a row a cluster may send us from one of its nodes to another: more tells of a cluster that
 // doesn't agree with itself.
-const maxHops = 5
+const maxRedirects = 5
 
 // topic names what is subscribed to on a connection.
 type topic struct{ mode, name string }
 
-// sub is one channel or pattern that one resource follows.
-type sub struct {
-	feed *heldFeed
+// subscription is one channel or pattern that one resource follows.
+type subscription struct {
+	feed *feed
 	topic
 
 	// Owned by the goroutine of Run.
-	hub  *pool.Share[site, *hub] // that it has joined; nil: none
-	hops int                     // in a row
-	due  time.Time               // when to subscribe again; zero: it is subscribed
+	hub       *pool.Share[hubKey, *hub] // that it has joined; nil: none
+	redirects int                       // in a row
+	retryAt   time.Time                 // when to subscribe again; zero: it is subscribed
 
 	// Protected by hold.mu.
-	is      standing
-	gap     resources.Gap // while it receives nothing; without a reason there is none
-	refused error         // why the server refused it, until the goroutine of Run has seen that
+	state      subState
+	gap        resources.Gap // while it receives nothing; without a reason there is none
+	refusedErr error         // why the server refused it, until the goroutine of Run has seen that
 }
 
-// standing is how a sub stands with its server.
-type standing int
+// subState is how a sub stands with its server.
+type subState int
 
 const (
-	standAsked   standing = iota // or is about to ask: there is no answer yet
-	standLive                    // receives
-	standRefused                 // does not, and will ask again after a while
-	standings
+	subPending subState = iota // or is about to ask: there is no answer yet
+	subLive                    // receives
+	subRefused                 // does not, and will ask again after a while
+	numSubStates
 )
 
-// follow subscribes, again and again where that is refused, until ctx ends.
-func (h *heldFeed) follow() error {
-	before := resources.GapBefore(h.claim)
-	for _, name := range h.spec.names() {
-		s := &sub{feed: h, topic: topic{h.spec.Mode, name}}
+// runSubscriptions subscribes, again and again where that is refused, until ctx ends.
+func (f *feed) runSubscriptions() error {
+	before := resources.GapBefore(f.claim)
+	for _, name := range f.spec.names() {
+		s := &subscription{feed: f, topic: topic{f.spec.Mode, name}}
 		if before != nil {
 			s.gap = *before
 		}
-		h.subs = append(h.subs, s)
+		f.subs = append(f.subs, s)
 	}
-	h.stand[standAsked] = len(h.subs)
-	defer h.part()
-	h.buffer.ShowTrying(resources.StateConnecting, nil)
+	f.subCounts[subPending] = len(f.subs)
+	defer f.unsubscribeAll()
+	f.buffer.ShowTrying(resources.StateConnecting, nil)
 	for {
 		var wake <-chan time.Time
-		if next := h.joinDue(time.Now()); !next.IsZero() {
+		if next := f.subscribeDue(time.Now()); !next.IsZero() {
 			wake = time.After(time.Until(next))
 		}
 		select {
-		case <-h.ctx.Done():
-			return resources.Cause(h.ctx)
-		case <-h.refusals:
-			h.putOff()
+		case <-f.ctx.Done():
+			return resources.Cause(f.ctx)
+		case <-f.refusals:
+			f.handleRefusals()
 		case <-wake:
 		}
 	}
 }
 
-// part ends all subscriptions and notes the time up to which none of them has missed anything.
-func (h *heldFeed) part() {
+// unsubscribeAll ends all subscriptions and notes the time up to which none of them has missed anything.
+func (f *feed) unsubscribeAll() {
 	now := time.Now()
-	deadline := now.Add(h.lastWords)
-	if h.claim.Held.Err() != nil {
+	deadline := now.Add(f.drainTimeout)
+	if f.claim.Held.Err() != nil {
 		deadline = now // what comes may not be handed on any more
 	}
-	heard := now
-	for _, s := range h.subs {
-		h.mu.Lock()
-		live, until := s.is == standLive, s.gap.From // the zero time if it never was live
-		h.mu.Unlock()
+	completeUntil := now
+	for _, s := range f.subs {
+		f.mu.Lock()
+		live, until := s.state == subLive, s.gap.From // the zero time if it never was live
+		f.mu.Unlock()
 		if live {
-			until = s.hub.Value.complete(now, deadline)
+			until = s.hub.Value.awaitComplete(now, deadline)
 		}
-		s.leave()
-		heard = times.Earlier(heard, until)
+		s.leaveHub()
+		completeUntil = times.Earlier(completeUntil, until)
 	}
-	if h.over.Reason != "" {
-		heard = times.Earlier(heard, h.over.From)
+	if f.pendingGap.Reason != "" {
+		completeUntil = times.Earlier(completeUntil, f.pendingGap.From)
 	}
-	h.heard = &heard
+	f.completeUntil = &completeUntil
 }
 
-// joinDue subscribes to what is due, and returns when to look again; zero: not before something is refused.
-func (h *heldFeed) joinDue(now time.Time) (next time.Time) {
-	for _, s := range h.subs {
+// subscribeDue subscribes to what is due, and returns when to look again; zero: not before something is refused.
+func (f *feed) subscribeDue(now time.Time) (next time.Time) {
+	for _, s := range f.subs {
 		switch {
 		case s.hub != nil:
-		case !now.Before(s.due):
-			s.join("")
-		case next.IsZero() || s.due.Before(next):
-			next = s.due
+		case !now.Before(s.retryAt):
+			s.joinHub("")
+		case next.IsZero() || s.retryAt.Before(next):
+			next = s.retryAt
 		}
 	}
 	return next
 }
 
-// putOff handles refused subscriptions. Where the cluster names another node, it subscribes there at once; else it sets
+// handleRefusals handles refused subscriptions. Where the cluster names another node, it subscribes there at once; else it sets
 // a time for the next attempt. The others go on meanwhile.
-func (h *heldFeed) putOff() {
-	var put []*sub
-	var why error
-	refused, worked := h.takeRefused()
+func (f *feed) handleRefusals() {
+	var deferred []*subscription
+	var cause error
+	refused, uptime := f.collectRefused()
 	for s, err := range refused {
-		from := s.hub.Value.server()
-		s.leave()
-		if addr, moved := redisconn.Moved(err, from); moved && s.hops < maxHops {
-			s.hops++
-			s.join(addr)
+		from := s.hub.Value.serverAddr()
+		s.leaveHub()
+		if addr, moved := redisconn.Moved(err, from); moved && s.redirects < maxRedirects {
+			s.redirects++
+			s.joinHub(addr)
 			continue
 		}
-		s.hops = 0
-		put, why = append(put, s), err
+		s.redirects = 0
+		deferred, cause = append(deferred, s), err
 	}
-	if len(put) == 0 {
+	if len(deferred) == 0 {
 		return
 	}
-	c := h.retry(judge(why), worked)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, s := range put {
-		s.due = c.NextTry
-		s.turn(standRefused)
+	c := f.scheduleRetry(classifyError(cause), uptime)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, s := range deferred {
+		s.retryAt = c.NextTry
+		s.setState(subRefused)
 	}
-	h.refusal = c
-	h.showAnswers()
+	f.refusal = c
+	f.reportIfSettled()
 }
 
-// takeRefused returns what was refused since the last time, and how long everything had worked before.
-func (h *heldFeed) takeRefused() (refused map[*sub]error, worked time.Duration) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	refused = map[*sub]error{}
-	if !h.since.IsZero() {
-		worked = time.Since(h.since)
-		h.since = time.Time{}
+// collectRefused returns what was refused since the last time, and how long everything had worked before.
+func (f *feed) collectRefused() (refused map[*subscription]error, uptime time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	refused = map[*subscription]error{}
+	if !f.liveSince.IsZero() {
+		uptime = time.Since(f.liveSince)
+		f.liveSince = time.Time{}
 	}
-	for _, s := range h.subs {
-		if s.refused != nil {
-			refused[s], s.refused = s.refused, nil
+	for _, s := range f.subs {
+		if s.refusedErr != nil {
+			refused[s], s.refusedErr = s.refusedErr, nil
 		}
 	}
-	return refused, worked
+	return refused, uptime
 }
 
-// retry logs why something has ended that had worked for a while, and decides when to try again.
-func (h *heldFeed) retry(why *ended, worked time.Duration) cluster.Condition {
-	delay := why.delay(&h.pauses, worked)
-	h.logged().Warn("not followed", "state", why.state, "retry_in", delay.Round(time.Millisecond), "err", why.err)
-	return cluster.Condition{State: why.state, Err: why.err, Attempts: h.pauses.Failures, NextTry: time.Now().Add(delay)}
+// scheduleRetry logs why something has ended that had worked for a while, and decides when to try again.
+func (f *feed) scheduleRetry(cause *failure, uptime time.Duration) cluster.Condition {
+	delay := cause.retryDelay(&f.backoff, uptime)
+	f.logger().Warn("not followed", "state", cause.state, "retry_in", delay.Round(time.Millisecond), "err", cause.err)
+	return cluster.Condition{State: cause.state, Err: cause.err, Attempts: f.backoff.Failures, NextTry: time.Now().Add(delay)}
 }
 
-// turn changes how the sub stands. The caller has locked, as have those of settle, tellGap and fall.
-func (s *sub) turn(to standing) {
-	s.feed.stand[s.is]--
-	s.feed.stand[to]++
-	s.is = to
+// setState changes how the sub stands. The caller has locked, as have those of settle, tellGap and fall.
+func (s *subscription) setState(to subState) {
+	s.feed.subCounts[s.state]--
+	s.feed.subCounts[to]++
+	s.state = to
 }
 
-// showAnswers shows the state of the resource and tells of the last gap, once every sub has its answer.
-func (h *heldFeed) showAnswers() {
-	if h.stand[standAsked] > 0 {
+// reportIfSettled shows the state of the resource and tells of the last gap, once every sub has its answer.
+func (f *feed) reportIfSettled() {
+	if f.subCounts[subPending] > 0 {
 		return
 	}
-	h.tellGap()
-	c := h.refusal
-	if h.stand[standRefused] == 0 {
+	f.flushGap()
+	c := f.refusal
+	if f.subCounts[subRefused] == 0 {
 		c = cluster.Condition{State: resources.StateConnected}
 	}
-	h.buffer.Show(c)
+	f.buffer.Show(c)
 }
 
-// tellGap tells the sink of a gap that has ended, if there is one.
-func (h *heldFeed) tellGap() {
-	if h.over.Reason != "" {
-		h.buffer.Note(h.over)
-		h.over = resources.Gap{}
+// flushGap tells the sink of a gap that has ended, if there is one.
+func (f *feed) flushGap() {
+	if f.pendingGap.Reason != "" {
+		f.buffer.Note(f.pendingGap)
+		f.pendingGap = resources.Gap{}
 	}
 }
 
-// went notes that the server has confirmed the sub: it receives.
-func (s *sub) went(now time.Time) {
-	h := s.feed
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if s.is == standLive {
+// markLive notes that the server has confirmed the sub: it receives.
+func (s *subscription) markLive(now time.Time) {
+	f := s.feed
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if s.state == subLive {
 		return
 	}
-	if s.turn(standLive); s.gap.Reason != "" {
-		if h.over.Reason == "" || s.gap.From.Before(h.over.From) {
-			h.over = s.gap
+	if s.setState(subLive); s.gap.Reason != "" {
+		if f.pendingGap.Reason == "" || s.gap.From.Before(f.pendingGap.From) {
+			f.pendingGap = s.gap
 		}
-		h.over.To, s.gap = now, resources.Gap{}
+		f.pendingGap.To, s.gap = now, resources.Gap{}
 	}
-	if h.stand[standLive] == len(h.subs) {
-		h.since = now
+	if f.subCounts[subLive] == len(f.subs) {
+		f.liveSince = now
 	}
-	h.showAnswers()
+	f.reportIfSettled()
 }
 
-// down notes that the sub receives nothing any more. c says why and what happens next; heard is when the server was
+// markDown notes that the sub receives nothing any more. c says why and what happens next; heard is when the server was
 // last heard.
-func (s *sub) down(c cluster.Condition, heard time.Time) {
-	h := s.feed
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	s.fall(c.Err, heard)
-	h.buffer.Show(c)
+func (s *subscription) markDown(c cluster.Condition, heardAt time.Time) {
+	f := s.feed
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s.beginGap(c.Err, heardAt)
+	f.buffer.Show(c)
 }
 
-// refuse notes that the server does not accept the sub, or no longer, and wakes the goroutine of Run, which decides
+// markRefused notes that the server does not accept the sub, or no longer, and wakes the goroutine of Run, which decides
 // what to do.
-func (s *sub) refuse(err error, heard time.Time) {
-	h := s.feed
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	s.fall(err, heard)
-	s.refused = err
+func (s *subscription) markRefused(err error, heardAt time.Time) {
+	f := s.feed
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s.beginGap(err, heardAt)
+	s.refusedErr = err
 	select {
-	case h.refusals <- struct{}{}:
+	case f.refusals <- struct{}{}:
 	default:
 	}
 }
 
-// fall begins a gap, if the sub was live.
-func (s *sub) fall(why error, heard time.Time) {
-	if s.is == standLive {
-		s.gap = resources.Gap{From: heard, Reason: why.Error()}
-		s.turn(standAsked)
+// beginGap begins a gap, if the sub was live.
+func (s *subscription) beginGap(cause error, heardAt time.Time) {
+	if s.state == subLive {
+		s.gap = resources.Gap{From: heardAt, Reason: cause.Error()}
+		s.setState(subPending)
 	}
 }
 
-// join subscribes on a hub: that of the url, or of the node of its cluster at addr.
-func (s *sub) join(addr string) {
-	h := s.feed
-	h.mu.Lock()
-	s.turn(standAsked)
-	h.mu.Unlock()
-	at := siteOf(h, addr)
-	s.hub = h.hubs.Open(at, func() *hub { return h.newHub(context.WithoutCancel(h.ctx), at, h.spec, h.pauses.Failures) })
+// joinHub subscribes on a hub: that of the url, or of the node of its cluster at addr.
+func (s *subscription) joinHub(addr string) {
+	f := s.feed
+	f.mu.Lock()
+	s.setState(subPending)
+	f.mu.Unlock()
+	key := hubKeyOf(f, addr)
+	s.hub = f.hubs.Open(key, func() *hub { return f.newHub(context.WithoutCancel(f.ctx), key, f.spec, f.backoff.Failures) })
 	s.hub.Value.add(s)
 }
 
-// leave ends the subscription, and the hub's connection if nobody else uses it. It waits for the connection to end, but
+// leaveHub ends the subscription, and the hub's connection if nobody else uses it. It waits for the connection to end, but
 // for no answer of the server.
-func (s *sub) leave() {
+func (s *subscription) leaveHub() {
 	if s.hub != nil {
-		u := s.hub.Value
-		u.remove(s)
-		if s.feed.hubs.Close(s.hub, func(u *hub) { u.stop() }) {
-			<-u.done
+		h := s.hub.Value
+		h.remove(s)
+		if s.feed.hubs.Close(s.hub, func(h *hub) { h.stop() }) {
+			<-h.done
 		}
 		s.hub = nil
 	}
