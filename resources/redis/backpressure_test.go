@@ -13,10 +13,10 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// gatedStdout is a standard output that can be shut.
+// gatedStdout is a standard output whose writes can be blocked.
 type gatedStdout struct {
 	node  *node
-	gates chan chan struct{} // one for each write that waits
+	gates chan chan struct{} // one for each blocked write
 	open  chan struct{}
 	once  sync.Once
 }
@@ -24,7 +24,7 @@ type gatedStdout struct {
 // release lets everything through from now on.
 func (v *gatedStdout) release() { v.once.Do(func() { close(v.open) }) }
 
-// blockStdout makes a node's output wait until the test lets it go on.
+// blockStdout makes the node's output block until the test releases it.
 func blockStdout(n *node) *gatedStdout {
 	v := &gatedStdout{node: n, gates: make(chan chan struct{}), open: make(chan struct{})}
 	n.runner = n.newRunner(n.runner.book, func(b []byte) {
@@ -39,12 +39,12 @@ func blockStdout(n *node) *gatedStdout {
 		}
 		n.write(b)
 	})
-	n.t.Cleanup(v.release) // a test that fails before it does so would wait for its output for ever
+	n.t.Cleanup(v.release) // otherwise a test that fails early would block forever
 	return v
 }
 
-// A slow sink holds up nobody else on the connection: what has no room is dropped, the oldest or the newest, counted,
-// and told as a gap.
+// A slow sink does not block others on the connection. The oldest or newest messages are dropped, counted and reported
+// as a gap.
 func TestSlowSinkDrops(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -55,7 +55,7 @@ func TestSlowSinkDrops(t *testing.T) {
 	newest := n.hold("newest", fmt.Sprintf(spec, "n", sink.FullDropNewest)).awaitConnected()
 	s.Do("PUBLISH", "o", "first")
 	receive(t, v.gates, "nothing is written")
-	for i := range 10 { // "first" is on its way and counts
+	for i := range 10 { // "first" is in flight and counts against the limit
 		s.Do("PUBLISH", "o", fmt.Sprint(i))
 		s.Do("PUBLISH", "n", fmt.Sprint(i))
 	}
@@ -78,7 +78,7 @@ func TestSlowSinkDrops(t *testing.T) {
 	oldest.expectData("last")
 }
 
-// What waits is bounded in bytes, too.
+// The buffer is also limited in bytes.
 func TestSlowSinkBytes(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -99,8 +99,8 @@ func TestSlowSinkBytes(t *testing.T) {
 	h.expectData(long(9))
 }
 
-// A resource with a connection of its own can leave it to the server to hold what the sink does not take. The server
-// ends the connection when that is too much: it is a gap, which begins before that, and then goes on.
+// With its own connection, a resource can apply backpressure to the server. The server disconnects when its output
+// buffer overflows. The resource reports a gap that starts before the disconnect, and continues.
 func TestSlowSinkBlocks(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "--client-output-buffer-limit", "pubsub 1mb 1mb 1")
@@ -114,12 +114,12 @@ func TestSlowSinkBlocks(t *testing.T) {
 	}
 	s.Do("PUBLISH", "c", "0")
 	receive(t, v.gates, "nothing is written")
-	for i := 1; i < 3; i++ { // one more may be unread when the connection ends, and is in the gap then
+	for i := 1; i < 3; i++ { // one more may be unread at the disconnect, and then falls in the gap
 		s.Do("PUBLISH", "c", fmt.Sprint(i))
 	}
 	own.awaitError(resources.StateSinkBlocked, "on_full")
 	payload := string(bytes.Repeat([]byte("x"), 256<<10))
-	for countSubscribers(s) == 2 { // what the kernel holds comes first
+	for countSubscribers(s) == 2 { // the kernel's buffers fill first
 		s.Do("PUBLISH", "c", payload)
 	}
 	cut := time.Now()

@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// nameOnSecondNode returns a name, with a hash tag, whose slot the second of two nodes has.
+// nameOnSecondNode returns a name with a hash tag whose slot belongs to the second of two cluster members.
 func nameOnSecondNode(t *testing.T, s *redistest.Server, of string) (name string, slot int64) {
 	t.Helper()
 	for i := 0; ; i++ {
@@ -24,8 +24,8 @@ func nameOnSecondNode(t *testing.T, s *redistest.Server, of string) (name string
 	}
 }
 
-// Channels of a shard are found where a cluster says that they are, those of one resource on both nodes, and again when
-// a slot has moved; what may have been missed meanwhile is a gap.
+// Shard channels are found by following redirects, even if one resource's channels are on both members, and again after
+// a slot has moved. The time in between is reported as a gap.
 func TestShardedChannelsOfACluster(t *testing.T) {
 	t.Parallel()
 	first, second := redistest.StartCluster(t)
@@ -42,7 +42,7 @@ func TestShardedChannelsOfACluster(t *testing.T) {
 	h.expectData("3")
 }
 
-// A stream is followed to the node that has its slot: also while that is being moved, and after.
+// A stream is read from the member that has its slot, during and after a migration.
 func TestStreamOfACluster(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -76,7 +76,7 @@ func TestStreamOfACluster(t *testing.T) {
 	next("3-0")
 }
 
-// When a sentinel has made another server the master, resources follow there, and a stream is read on where it was.
+// After a Sentinel failover, resources connect to the new master, and a stream resumes at its cursor.
 func TestFailover(t *testing.T) {
 	t.Parallel()
 	master, replica := redistest.Start(t), redistest.Start(t)

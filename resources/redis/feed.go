@@ -18,28 +18,29 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// feed is one resource for the time of one run.
+// feed is the state of one redis resource during one run.
 type feed struct {
 	*Runner
 	ctx     context.Context
 	spec    *spec
-	claim   cluster.Claim // without its spec
+	claim   cluster.Claim // with Spec cleared
 	buffer  sink.Buffer[item]
 	backoff resources.Pauses
 	subs    []*subscription
 
-	refusals chan struct{} // one or more subs were refused
+	refusals chan struct{} // signals that at least one subscription was refused
 
-	mu         sync.Mutex        // protects what follows; only that of the buffer is locked after it
-	refusal    cluster.Condition // of the subs that were refused last
-	subCounts  [numSubStates]int // how many subs stand so
-	liveSince  time.Time         // all are live
-	pendingGap resources.Gap     // that the sink is still to be told of; no reason: none
+	mu         sync.Mutex        // protects the fields below; only the buffer's mutex may be locked after it
+	refusal    cluster.Condition // of the most recently refused subscriptions
+	subCounts  [numSubStates]int // number of subscriptions in each state
+	liveSince  time.Time         // since when all subscriptions are live
+	pendingGap resources.Gap     // ended, but not yet passed to the buffer; none if Reason is empty
 
-	completeUntil *time.Time // until when nothing is missing, when the run has ended; nil: the cursor of a stream tells
-	meteredState  string     // the state in the figures, of a stream; owned by the goroutine of Run
+	completeUntil *time.Time // argument for Buffer.Close; nil for streams and lists
+	meteredState  string     // state of an ownConn in the metrics; used only by the goroutine of Run
 }
 
+// newFeed parses the claim's spec and returns a feed with an open buffer and sink.
 func (r *Runner) newFeed(ctx context.Context, c cluster.Claim) (*feed, error) {
 	spec, err := readSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
@@ -49,19 +50,19 @@ func (r *Runner) newFeed(ctx context.Context, c cluster.Claim) (*feed, error) {
 	if c.Past != nil {
 		f.backoff.Failures = c.Past.Attempts
 	}
-	f.claim.Spec = nil // it is read; thousands of specs are not to be kept in memory twice
+	f.claim.Spec = nil // already parsed; do not keep thousands of specs in memory twice
 	f.buffer.Open(r.sinks, spec.Sink, &spec.Buffer, c, f)
 	f.buffer.Sink.UseTokens(tokens.NewCache(ctx, r.book, c))
 	return f, nil
 }
 
-// logger returns the logger with what tells the resources apart. It is made anew each time: kept, it would cost each
-// resource some hundred bytes.
+// logger returns a logger with the attributes of this resource. It is not cached, because that would cost each resource
+// several hundred bytes.
 func (f *feed) logger() *slog.Logger {
 	return f.log.With("kind", Kind, "resource", f.claim.Key.ID, "epoch", f.claim.Epoch, "server", f.spec.Target.String())
 }
 
-// dropTooLong counts something that came in and is longer than the spec allows, and returns the gap that it leaves.
+// dropTooLong counts a message that exceeds max_payload as dropped, and returns the gap that replaces it.
 func (f *feed) dropTooLong(at time.Time) *resources.Gap {
 	f.meter.Drop(Kind, resources.DropTooBig, 1)
 	return &resources.Gap{From: at, To: at, Reason: fmt.Sprintf("what came was longer than %d bytes (max_payload)", f.spec.MaxPayload)}
@@ -74,42 +75,43 @@ func (f *feed) countMessage(source string, data []byte) {
 	f.meter.Rates.Record(f.claim.Key, f.claim.Epoch, time.Now(), source, data)
 }
 
-// handleMessage takes a message that came in. It blocks only if the connection is this resource's own.
+// handleMessage queues a pub/sub message. It can block only if the connection is not shared.
 func (f *feed) handleMessage(i item) {
 	f.countMessage(i.channel, i.data)
 	f.mu.Lock()
-	f.flushGap() // this may come before other channels are confirmed
+	f.flushGap() // a message may arrive before the other channels are confirmed
 	f.mu.Unlock()
 	if i.data == nil || len(i.data) > int(f.spec.MaxPayload) {
 		f.buffer.Note(*f.dropTooLong(time.Now()))
 		return
 	}
-	_ = f.buffer.Push(f.ctx, i) // what is not kept is counted, and told as a gap
+	_ = f.buffer.Push(f.ctx, i) // the buffer counts a dropped message and reports it as a gap
 }
 
-// item is a message of a channel, an entry of a stream or an element of a list. Its expressions are evaluated only when
-// it leaves the buffer, so that they hold up nobody else on the connection.
+// item is a pub/sub message, a stream entry or a list element. The spec's expressions are evaluated only when it leaves
+// the buffer, so that they do not delay other users of the connection.
 type item struct {
-	channel string // or the key of the stream
+	channel string // or the key of the stream or list
 	pattern string
-	id      string // of an entry
+	id      string // stream entries only
 	data    []byte
 }
 
-// exprEnv are what the expressions of a spec may name.
+// exprEnv holds the variables available to a spec's expressions.
 type exprEnv struct {
-	Channel string    `expr:"channel"` // or the key of the stream
-	Pattern string    `expr:"pattern"` // that the channel matched, of mode pattern
-	ID      string    `expr:"id"`      // of an entry, of mode stream
-	Time    time.Time `expr:"time"`    // when it came in
-	Data    any       `expr:"data"`    // as JSON has it; text when it is none
+	Channel string    `expr:"channel"` // or the key of the stream or list
+	Pattern string    `expr:"pattern"` // the pattern that matched, in mode pattern
+	ID      string    `expr:"id"`      // the entry's ID, in mode stream
+	Time    time.Time `expr:"time"`    // arrival time
+	Data    any       `expr:"data"`    // parsed JSON, or the text if it is not JSON
 }
 
 func newExprEnv(i *item, at time.Time) exprEnv {
 	return exprEnv{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: at, Data: resources.ParseData(i.data)}
 }
 
-// evaluate completes what is to be passed on of an item, if anything is.
+// evaluate applies the spec's filter and transform to i and stores the result in m. wanted is false if the item is
+// filtered out or an expression fails.
 func (s *spec) evaluate(i *item, m *sink.Message) (wanted bool, err error) {
 	m.Data = i.data
 	if s.Filter.Empty() && s.Transform.Empty() {
@@ -123,8 +125,6 @@ func (s *spec) evaluate(i *item, m *sink.Message) (wanted bool, err error) {
 	return err == nil, err
 }
 
-// What the buffer asks of its owner: see sink.Owner.
-
 // Size implements sink.Owner.
 func (f *feed) Size(i *item) int { return len(i.data) }
 
@@ -133,7 +133,7 @@ func (f *feed) Origin() sink.Message {
 	return sink.Message{Source: "drm/" + f.claim.Key.String(), Epoch: f.claim.Epoch, Node: f.claim.Node}
 }
 
-// Fill implements sink.Owner. An entry keeps the id that redis gave it: it is the same in every attempt, of every
+// Fill implements sink.Owner. A stream entry keeps its Redis ID, which is the same in every attempt and for every
 // holder.
 func (f *feed) Fill(m *sink.Message, i *item) bool {
 	m.ID, m.Type, m.Subject = i.id, "drm.redis.message", i.channel
@@ -165,15 +165,15 @@ func (f *feed) Report(c cluster.Condition) { f.claim.Report(c) }
 // Sent implements sink.Owner.
 func (f *feed) Sent(uint64) {}
 
-// failure says why an attempt, a connection or a subscription is over, and what follows from it.
+// failure describes why a connection attempt, a connection or a subscription ended, and how to retry.
 type failure struct {
-	state      string // to report while waiting
-	persistent bool   // trying again will hardly help
-	result     string // of an attempt to connect: one of resources.ConnectResults
+	state      string // the state to report during the backoff
+	persistent bool   // an early retry is unlikely to help
+	result     string // for a connection attempt: one of resources.ConnectResults
 	err        error
 }
 
-// classifyError says what follows from an error.
+// classifyError maps err to the state to report, the result to count and the type of backoff.
 func classifyError(err error) *failure {
 	e := &failure{state: resources.StateBackingOff, result: resources.ConnectFailed, err: err}
 	code := redisconn.Code(err)
@@ -194,7 +194,8 @@ func classifyError(err error) *failure {
 	return e
 }
 
-// retryDelay is how long to wait after something is over that had worked for a while.
+// retryDelay advances backoff and returns the delay before the next attempt. uptime is how long the connection had
+// worked.
 func (e *failure) retryDelay(backoff *resources.Pauses, uptime time.Duration) time.Duration {
 	d := backoff.Next(uptime)
 	switch {
@@ -206,16 +207,16 @@ func (e *failure) retryDelay(backoff *resources.Pauses, uptime time.Duration) ti
 	return d
 }
 
-// ownConn is the connection of one resource alone, to the server that has its key.
+// ownConn is the unshared connection of a stream or list resource to the server that has its key.
 type ownConn struct {
 	*redisconn.Conn
-	asking     bool   // the key is on its way there: a command for it is taken only after ASKING
-	askingSent []bool // of each answer to come: that to ASKING comes before
+	asking     bool   // the key's slot is migrating to this server, so commands need ASKING first
+	askingSent []bool // for each awaited reply, whether a reply to ASKING precedes it
 }
 
-// send sends commands together. Each is to be followed by one call of answer.
+// send pipelines commands. The caller must call receive once for each.
 func (s *ownConn) send(commands ...[]any) error {
-	inTx := false // a transaction, for all of which one ASKING will do
+	inTx := false // one ASKING covers a whole transaction
 	for _, c := range commands {
 		needsAsking := s.asking && !inTx
 		if needsAsking {
@@ -233,7 +234,7 @@ func (s *ownConn) send(commands ...[]any) error {
 	return s.Flush()
 }
 
-// receive returns the next answer.
+// receive returns the reply to the oldest unanswered command.
 func (s *ownConn) receive() (any, error) {
 	askingSent := s.askingSent[0]
 	s.askingSent = s.askingSent[1:]
@@ -245,7 +246,7 @@ func (s *ownConn) receive() (any, error) {
 	return s.Receive()
 }
 
-// do sends one command and returns its answer.
+// do sends one command and returns its reply.
 func (s *ownConn) do(command ...any) (any, error) {
 	if err := s.send(command); err != nil {
 		return nil, err
@@ -253,14 +254,15 @@ func (s *ownConn) do(command ...any) (any, error) {
 	return s.receive()
 }
 
-// redirect is where a cluster has sent us; the zero value is where the spec leads.
+// redirect is the target of a MOVED or ASK reply. The zero value stands for the server in the spec.
 type redirect struct {
 	addr   string
 	asking bool
 }
 
-// keepConnected makes one connection after the other and has each used, until the run is over. A connection is closed
-// at the latest when until ends. An error that is not ctx's comes from the state, which no redis server can mend.
+// keepConnected calls use with one connection after another until the run ends, following redirects and backing off
+// after failures. A connection is closed when connCtx ends, at the latest. keepConnected returns the cause of the run's
+// context, or an error of the state store, which reconnecting cannot fix.
 func (f *feed) keepConnected(connCtx context.Context, use func(*ownConn) error) error {
 	defer func() { f.setMeteredState("") }()
 	var at redirect
@@ -286,14 +288,14 @@ func (f *feed) keepConnected(connCtx context.Context, use func(*ownConn) error) 
 	}
 }
 
-// setMeteredState shows the connection, which is this resource's alone, in the figures.
+// setMeteredState moves the feed's own connection to state in the metrics. An empty state removes it.
 func (f *feed) setMeteredState(state string) {
 	f.meter.Connection(Kind, f.meteredState, state)
 	f.meteredState = state
 }
 
-// connectOnce makes one connection, when it is its turn, and has it used until it is over. It returns why, how long it
-// worked, and where the cluster says that the key is.
+// connectOnce waits for the connect_limit, dials, and calls use with the connection. It returns why the connection
+// ended, how long it was up, and the redirect that the cluster replied with, if any.
 func (f *feed) connectOnce(connCtx context.Context, at redirect, use func(*ownConn) error) (cause *failure, uptime time.Duration, to redirect) {
 	reportTrying := func(state string, cause error) {
 		f.setMeteredState(state)
@@ -328,7 +330,7 @@ func (f *feed) connectOnce(connCtx context.Context, at redirect, use func(*ownCo
 	return classifyError(err), time.Since(since), to
 }
 
-// reportConnected tells, once for each connection, that it can be used.
+// reportConnected reports and logs the connected state, once per connection.
 func (f *feed) reportConnected(s *ownConn, more ...any) {
 	if f.meteredState != resources.StateConnected {
 		f.setMeteredState(resources.StateConnected)
@@ -337,8 +339,8 @@ func (f *feed) reportConnected(s *ownConn, more ...any) {
 	}
 }
 
-// shutdownContext returns a context for what is written as the run ends: it goes on for a moment after the run's own, so that
-// the next holder need not do again what the sink has taken.
+// shutdownContext returns the context for writes that record progress. It outlives the run's context by
+// finalWriteTimeout, so that the next holder need not repeat what the sink has accepted.
 func (f *feed) shutdownContext() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(f.claim.Held)
 	unbind := context.AfterFunc(f.ctx, func() { time.AfterFunc(finalWriteTimeout, cancel) })

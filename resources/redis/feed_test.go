@@ -22,8 +22,8 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// A server that is down when the resource starts, that is killed and that comes back: each time the resource is there
-// again, and the loss is told, from when to when. There is no gap before the first connection.
+// The resource connects to a server that was down at the start, and reconnects after it is killed and restarted. The
+// outage is reported as a gap with its time range. There is no gap before the first connection.
 func TestServerDownAndKilled(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -49,12 +49,12 @@ func TestServerDownAndKilled(t *testing.T) {
 	h.expectData("2")
 	n.count.mu.Lock()
 	defer n.count.mu.Unlock()
-	if n.count.gaps != 1 || (n.count.gapTime-to.Sub(from)).Abs() > time.Second { // by two clocks
+	if n.count.gaps != 1 || (n.count.gapTime-to.Sub(from)).Abs() > time.Second { // measured by two different clocks
 		t.Errorf("%d gaps of %s counted, want one of %s", n.count.gaps, n.count.gapTime, to.Sub(from))
 	}
 }
 
-// An operator ends all subscribers' connections, again and again. Each loss is told once, and nothing is received
+// An operator repeatedly kills all subscriber connections. Each loss is reported once, and no message is received
 // twice.
 func TestClientKill(t *testing.T) {
 	t.Parallel()
@@ -78,7 +78,7 @@ func TestClientKill(t *testing.T) {
 	}
 }
 
-// A server that stands still, its connections open, is noticed by its silence.
+// A server that hangs with its connections open is detected by the ping timeout.
 func TestSilence(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -90,14 +90,14 @@ func TestSilence(t *testing.T) {
 	s.Cont()
 	h.awaitConnected()
 	h.expectGap("i/o timeout")
-	s.Do("CLIENT", "PAUSE", "3000", "ALL") // clients are connected, and get no answer
+	s.Do("CLIENT", "PAUSE", "3000", "ALL") // clients stay connected but get no replies
 	h.awaitState(resources.StateSilent)
 	s.Do("CLIENT", "UNPAUSE")
 	h.awaitConnected()
 	h.expectGap("i/o timeout")
 }
 
-// A quiet server that answers pings keeps its connection.
+// An idle server that answers pings keeps its connection.
 func TestQuiet(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -107,7 +107,7 @@ func TestQuiet(t *testing.T) {
 		info := fmt.Sprintf("%s", s.Do("INFO", "commandstats"))
 		_, rest, _ := strings.Cut(info, "cmdstat_ping:calls=")
 		count, _, _ := strings.Cut(rest, ",")
-		return len(count) > 1 // ten and more
+		return len(count) > 1 // at least ten
 	}
 	s.Until("answer pings", calls)
 	if got := n.count.of(n.count.connects, resources.ConnectOK); got != 1 {
@@ -117,7 +117,8 @@ func TestQuiet(t *testing.T) {
 	h.expectData("1")
 }
 
-// What was missed while the resource moved is told as a gap, as far as it is known; whoever never ran has none.
+// The time during which the resource moved is reported as a gap, as far as it is known. A resource that never ran has
+// no gap.
 func TestGapOverAMove(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -134,7 +135,7 @@ func TestGapOverAMove(t *testing.T) {
 	if from, to := moved.expectGap("the resource has moved here"); !from.Equal(last) || time.Since(to) > time.Minute {
 		t.Errorf("the gap goes from %s to %s, want it from %s", from, to, last)
 	}
-	// Its holder was in trouble, so nobody knows since when it received nothing.
+	// The previous holder was disconnected, so the start of the gap is unknown.
 	ill := n.hold("ill", spec, claimed(cluster.ChangeTakeover, &cluster.Condition{State: resources.StateBackingOff, Err: errors.New("x"), Attempts: 3}))
 	if from, _ := ill.expectGap("is gone"); !from.IsZero() {
 		t.Errorf("the gap goes from %s, which nobody knows", from)
@@ -143,7 +144,8 @@ func TestGapOverAMove(t *testing.T) {
 	if from, _ := blocked.expectGap("is gone"); !from.IsZero() {
 		t.Errorf("the gap goes from %s, though older messages were lost with the buffer", from)
 	}
-	for _, state := range []string{resources.StateSinkBlocked, resources.StateConnected} { // the trouble was with the sink, or with an expression
+	// the error came from the sink or an expression
+	for _, state := range []string{resources.StateSinkBlocked, resources.StateConnected} {
 		h := n.hold(state, spec, claimed(cluster.ChangeHandOff, &cluster.Condition{State: state, Err: errors.New("x")}))
 		if from, _ := h.expectGap("moved here"); !from.Equal(last) {
 			t.Errorf("after %s the gap goes from %s, want %s", state, from, last)
@@ -154,8 +156,8 @@ func TestGapOverAMove(t *testing.T) {
 	fresh.expectData("1")
 }
 
-// Refused credentials are not tried again at full speed: neither by the connection that all share, nor by each
-// resource. But soon at first, for they may have been rotated.
+// Rejected credentials are retried with a backoff, on shared and unshared connections alike. The first retries come
+// soon, because the credentials may have been rotated.
 func TestWrongPassword(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "--requirepass", "right")
@@ -177,8 +179,8 @@ func TestWrongPassword(t *testing.T) {
 	}
 }
 
-// Once the context's Err is not nil not a byte more reaches the sink, though the context has told nobody yet: so it is
-// when a process is woken up after its trust has ended.
+// Nothing reaches the sink once the context's Err is set, even if Done is not closed yet. That happens when a paused
+// process resumes after its trust has ended.
 func TestFence(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -200,7 +202,7 @@ func TestFence(t *testing.T) {
 	}
 }
 
-// lateContext is over before it tells.
+// lateContext is a context whose Err can be set before Done is closed.
 type lateContext struct {
 	context.Context
 	over chan struct{}
@@ -215,7 +217,7 @@ func (c lateContext) Err() error {
 	}
 }
 
-// stopAndGetComplete ends a run and returns until when it had passed on all that came in.
+// stopAndGetComplete stops the run and returns the time up to which it had delivered every message.
 func (h *testRun) stopAndGetComplete() time.Time {
 	h.t.Helper()
 	h.stop()
@@ -229,14 +231,14 @@ func (h *testRun) stopAndGetComplete() time.Time {
 	return *last.Complete
 }
 
-// A run that ends in order gives the sink what waits for a batch, and says until when nothing is missing: where the
-// sink hangs, until the first message that it has not got; without a connection, until that was lost; and never, where
-// there was none.
+// A run that stops cleanly flushes its lingering batch and reports up to when it is complete. If the sink hangs, that
+// is the first undelivered message. If it is disconnected, that is the loss of the connection. If it never connected,
+// it is the zero time.
 func TestEndTellsWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	n.runner.drainTimeout = patience // what is late on a busy machine counts as missing else
+	n.runner.drainTimeout = patience // otherwise late messages on a busy machine count as missing
 	spec := `{"url": "` + s.URL() + `", "channels": ["c"], "reconnect": {"initial": "1m", "max": "1m"}, "sink": {"type": "stdout", "batch": {"linger": "1m"}}}`
 	lingers := n.hold("lingers", spec).awaitConnected()
 	cut := n.hold("cut", spec).awaitConnected()
@@ -268,7 +270,7 @@ func TestEndTellsWhatIsMissing(t *testing.T) {
 	}
 }
 
-// What the server has sent by the end of a run, and is still on its way, is handed on.
+// Messages that are in flight from the server when a run ends are still delivered.
 func TestEndHearsTheServerOut(t *testing.T) {
 	t.Parallel()
 	addr := startFakeServer(t, map[string]string{
@@ -289,8 +291,8 @@ const (
 	pong      = "+PONG\r\n"
 )
 
-// startFakeServer answers commands as a test says, by their first two words, by the first and how often it came ("PING 2"), or by
-// the first alone; it says nothing to others. It returns its address.
+// startFakeServer starts a server with canned replies and returns its address. A reply is looked up by the command's
+// first two words, by its name and call count ("PING 2"), or by its name alone. Other commands get no reply.
 func startFakeServer(t *testing.T, answers map[string]string) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -309,12 +311,12 @@ func startFakeServer(t *testing.T, answers map[string]string) string {
 	})
 	t.Cleanup(func() {
 		listener.Close()
-		running.Wait() // the resource has ended by then, and its connections with it
+		running.Wait() // the resource has stopped by then and closed its connections
 	})
 	return listener.Addr().String()
 }
 
-// serveFake reads commands until the connection ends.
+// serveFake replies to commands until the connection ends.
 func serveFake(conn net.Conn, answers map[string]string) {
 	defer conn.Close()
 	in := bufio.NewReader(conn)
@@ -343,12 +345,12 @@ func serveFake(conn net.Conn, answers map[string]string) {
 		seen[name]++
 		text := cmp.Or(answers[both], answers[fmt.Sprint(name, " ", seen[name])], answers[name])
 		if _, err := io.WriteString(conn, text); err != nil || strings.HasSuffix(text, "…") {
-			return // as said, and the connection is cut within an answer
+			return // close the connection in the middle of a reply
 		}
 	}
 }
 
-// Whatever a server answers, the resource says what is wrong and tries again after a while; it doesn't panic.
+// Whatever a server replies, the resource reports the error and retries after a backoff. It never panics.
 func TestServerMisbehaves(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ ping, subscribe, state, text string }{
@@ -390,7 +392,7 @@ func TestServerMisbehaves(t *testing.T) {
 	}
 }
 
-// Servers that send each other's clients back and forth are left alone for a while.
+// Servers that redirect to each other in a loop cause a backoff.
 func TestMovedInCircles(t *testing.T) {
 	t.Parallel()
 	var addr string
@@ -409,8 +411,8 @@ func TestMovedInCircles(t *testing.T) {
 	}
 }
 
-// Ids above 2^53 and long decimals keep their digits on the way from a channel, a stream and a list, through filter and
-// transform, to redis and NATS; objects that are passed on whole keep their bytes.
+// Integers above 2^53 and long decimals keep their digits from a channel, stream or list, through filter and transform,
+// to Redis and NATS. Objects that are passed on whole keep their bytes.
 func TestEveryDigitSurvives(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)

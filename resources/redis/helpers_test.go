@@ -27,7 +27,7 @@ import (
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
-// patience is how long a test waits for what should happen at once.
+// patience is how long a test waits for something that should happen immediately.
 var patience = long.Patience()
 
 // TestMain runs the tests and then expects every goroutine of this package to end.
@@ -36,14 +36,14 @@ func TestMain(m *testing.M) {
 	os.Exit(leaktest.Run(m, "resources/redis"))
 }
 
-// node runs resources as a node of drm does: with what they share.
+// node runs resources with shared dependencies, as a drm node does.
 type node struct {
 	t      *testing.T
 	runner *Runner
 	count  *counts
 
 	mu    sync.Mutex
-	lines map[string]chan map[string]any // what came out of standard output, by source
+	lines map[string]chan map[string]any // events written to standard output, by source
 }
 
 func newNode(t *testing.T, book *state.Book) *node {
@@ -53,7 +53,7 @@ func newNode(t *testing.T, book *state.Book) *node {
 	return n
 }
 
-// writerFunc makes a test's channels of lines out of standard output.
+// writerFunc adapts a function to io.Writer.
 type writerFunc func([]byte)
 
 func (w writerFunc) Write(b []byte) (int, error) {
@@ -91,7 +91,7 @@ func (n *node) write(b []byte) {
 	}
 }
 
-// linesOf returns the channel of a source.
+// linesOf returns the channel of events from source.
 func (n *node) linesOf(source string) chan map[string]any {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -101,7 +101,7 @@ func (n *node) linesOf(source string) chan map[string]any {
 	return n.lines[source]
 }
 
-// testRun is a resource that a test runs.
+// testRun is one run of a resource in a test.
 type testRun struct {
 	t          *testing.T
 	node       *node
@@ -133,7 +133,7 @@ func (n *node) hold(id, spec string, change ...func(context.Context, *cluster.Cl
 	return h
 }
 
-// stop ends the run and waits for that.
+// stop cancels the run and waits for it to return.
 func (h *testRun) stop() {
 	h.t.Helper()
 	h.cancel(cluster.ErrMoving)
@@ -144,7 +144,7 @@ func (h *testRun) stop() {
 	}
 }
 
-// awaitState waits for a state to be reported, and returns the condition.
+// awaitState waits until state is reported, and returns the condition.
 func (h *testRun) awaitState(state string) cluster.Condition {
 	h.t.Helper()
 	deadline := time.After(patience)
@@ -160,14 +160,14 @@ func (h *testRun) awaitState(state string) cluster.Condition {
 	}
 }
 
-// awaitConnected waits until the resource receives, and returns it.
+// awaitConnected waits until the resource is connected, and returns h.
 func (h *testRun) awaitConnected() *testRun {
 	h.t.Helper()
 	h.awaitState(resources.StateConnected)
 	return h
 }
 
-// awaitError waits for a state whose error says something.
+// awaitError waits until state is reported with an error that contains text.
 func (h *testRun) awaitError(state, text string) {
 	h.t.Helper()
 	c := h.awaitState(state)
@@ -176,13 +176,13 @@ func (h *testRun) awaitError(state, text string) {
 	}
 }
 
-// nextEvent returns the next event that reached standard output.
+// nextEvent returns the next event written to standard output.
 func (h *testRun) nextEvent() map[string]any {
 	h.t.Helper()
 	return receive(h.t, h.node.linesOf("drm/redis/"+h.id), h.id+": no event")
 }
 
-// expectData expects the next event to hold some data.
+// expectData checks that the next event has the given data.
 func (h *testRun) expectData(want string) {
 	h.t.Helper()
 	if e := h.nextEvent(); fmt.Sprint(e["data"]) != want {
@@ -190,7 +190,7 @@ func (h *testRun) expectData(want string) {
 	}
 }
 
-// expectGap expects the next event to tell of a gap, and returns its times. from is zero if it is not known.
+// expectGap checks that the next event is a gap, and returns its time range. from is zero if it is unknown.
 func (h *testRun) expectGap(reason string) (from, to time.Time) {
 	h.t.Helper()
 	e := h.nextEvent()
@@ -217,7 +217,7 @@ func receive[T any](t *testing.T, from <-chan T, otherwise string) T {
 	}
 }
 
-// counts keeps what the meter was told.
+// counts records the calls of a Meter.
 type counts struct {
 	mu          sync.Mutex
 	connections map[string]int
@@ -257,13 +257,13 @@ func (c *counts) of(from map[string]int, key string) int {
 	return from[key]
 }
 
-// streamFixture is a redis, an etcd and the book of a node.
+// streamFixture is a Redis server, an etcd and a node with a state book.
 type streamFixture struct {
 	*redistest.Server
 	t           *testing.T
 	store       *lease.Store
 	node        *node
-	extraFields string // fields of specs
+	extraFields string // added to each spec
 }
 
 func newStreamFixture(t *testing.T, args ...string) *streamFixture {
@@ -273,7 +273,7 @@ func newStreamFixture(t *testing.T, args ...string) *streamFixture {
 	return &streamFixture{Server: s, t: t, store: store, node: newNode(t, book)}
 }
 
-// newClaim puts a claim into etcd, and returns what runs a resource under it: under a new epoch each time.
+// newClaim writes a claim with a new epoch to etcd, and returns an option that runs a resource under it.
 func (w *streamFixture) newClaim(id string) func(context.Context, *cluster.Claim) context.Context {
 	w.t.Helper()
 	epoch := statetest.Put(w.t, w.store, cluster.ClaimPath(cluster.Key{Kind: Kind, ID: id}), `{"node":"n1"}`)
@@ -283,7 +283,7 @@ func (w *streamFixture) newClaim(id string) func(context.Context, *cluster.Claim
 	}
 }
 
-// runStream holds a stream.
+// runStream runs a resource in mode stream.
 func (w *streamFixture) runStream(fields string, change ...func(context.Context, *cluster.Claim) context.Context) *testRun {
 	w.t.Helper()
 	if !strings.Contains(fields, "block") {
@@ -302,7 +302,7 @@ func (w *streamFixture) add(id, value string) string {
 	return added
 }
 
-// expectEntry expects the next event to be an entry.
+// expectEntry checks that the next event is the given entry.
 func (h *testRun) expectEntry(id, value string) {
 	h.t.Helper()
 	if e := h.nextEvent(); e["id"] != id || e["subject"] != "s" || fmt.Sprint(e["data"]) != "map[v:"+value+"]" {
@@ -310,7 +310,7 @@ func (h *testRun) expectEntry(id, value string) {
 	}
 }
 
-// awaitCursor waits until the cursor is on record.
+// awaitCursor waits until the stored cursor is at id.
 func (w *streamFixture) awaitCursor(id string) {
 	w.t.Helper()
 	w.Until("write the cursor", func() bool {
@@ -322,7 +322,7 @@ func (w *streamFixture) awaitCursor(id string) {
 	})
 }
 
-// awaitBlockedRead waits until a reading does, for what is added next.
+// awaitBlockedRead waits until the resource is blocked in XREAD.
 func (w *streamFixture) awaitBlockedRead() {
 	w.t.Helper()
 	w.Until("have a reading wait", func() bool {

@@ -14,17 +14,19 @@ import (
 	"github.com/drm-cluster/drm/resources/redisconn"
 )
 
-// hubKey tells hubs apart: resources of the same site share a connection. It holds secrets, so it is not to be printed.
+// hubKey identifies a hub. Resources with equal keys share a connection. It contains secrets and must not be printed.
 type hubKey struct {
 	place       redisconn.Place
-	addr        string // of a node that its cluster has named; "": where place leads
+	addr        string // a cluster member named by a redirect; empty for the server in place
 	dialTimeout cluster.Duration
 	ping        pingSpec
 	reconnect   resources.Reconnect
 	limit       resources.ConnectLimit
-	owner       *feed // the only one, if it does not share; nil: all who do
+	owner       *feed // the only user if share_connection is false; otherwise nil
 }
 
+// hubKeyOf returns the key of the hub that f uses for the cluster member at addr, or for the server in its spec if addr
+// is empty.
 func hubKeyOf(f *feed, addr string) hubKey {
 	s := hubKey{
 		place: f.spec.Place(), addr: addr, dialTimeout: f.spec.DialTimeout,
@@ -36,30 +38,30 @@ func hubKeyOf(f *feed, addr string) hubKey {
 	return s
 }
 
-// hub keeps one connection, and tells those that subscribe there what comes in. It lasts as long as somebody does, and
-// is locked before any hold.
+// hub is a shared pub/sub connection. It reconnects after a loss and dispatches messages to its subscriptions. It
+// exists as long as it has a subscription. hub.mu is locked before any feed.mu.
 type hub struct {
 	*Runner
 	hubKey
 	target       redisconn.Target
-	group        string // of the connect_limit
+	group        string // the connect_limit group
 	stop         context.CancelFunc
-	done         chan struct{} // closed when nothing of it runs any more
+	done         chan struct{} // closed when run has returned
 	backoff      resources.Pauses
-	meteredState string // the state in the figures; owned by the goroutine of run
+	meteredState string // state in the metrics; used only by the goroutine of run
 
 	mu         sync.Mutex
-	topics     map[topic][]*subscription // who follows what; a list is never changed, but replaced
-	live       map[topic]bool            // confirmed on the connection there is
-	link       *hubConn                  // to send over; nil: there is no connection
+	topics     map[topic][]*subscription // subscribers of each topic; the slices are copied on write
+	live       map[topic]bool            // topics confirmed on the current connection
+	link       *hubConn                  // nil while disconnected
 	condition  cluster.Condition
-	limits     redisconn.Limits // of whoever takes most
-	retiredErr error            // why nobody may subscribe here any more
-	heardAt    time.Time        // when the server last was
-	pingedAt   time.Time        // when the last ping was sent that was answered
+	limits     redisconn.Limits // the highest limits of any subscriber
+	retiredErr error            // if not nil, the reason why the hub accepts no more subscriptions
+	heardAt    time.Time        // when the server was last heard from
+	pingedAt   time.Time        // when the last answered ping was sent
 }
 
-// newHub begins the hub of a site.
+// newHub creates a hub and starts its connection loop. failures is the initial failure count of its backoff.
 func (r *Runner) newHub(ctx context.Context, key hubKey, s *spec, failures int) *hub {
 	ctx, stop := context.WithCancel(ctx)
 	h := &hub{
@@ -72,7 +74,7 @@ func (r *Runner) newHub(ctx context.Context, key hubKey, s *spec, failures int) 
 	return h
 }
 
-// add subscribes.
+// add registers s, and subscribes to its topic unless another subscription has already done so.
 func (h *hub) add(s *subscription) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -93,13 +95,14 @@ func (h *hub) add(s *subscription) {
 	}
 }
 
-// remove ends a subscription. Unless a message is being handed to it at this moment, it gets no more.
+// remove unregisters s, and unsubscribes from its topic if s was the last subscriber. s receives no further messages,
+// except one that is being dispatched at this moment.
 func (h *hub) remove(s *subscription) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	i := slices.Index(h.topics[s.topic], s)
 	if i < 0 {
-		return // it was refused
+		return // already removed by a refusal
 	}
 	if left := slices.Delete(slices.Clone(h.topics[s.topic]), i, i+1); len(left) > 0 {
 		h.topics[s.topic] = left
@@ -110,7 +113,7 @@ func (h *hub) remove(s *subscription) {
 	h.enqueue(command{verb: verbUnsubscribe, topic: s.topic})
 }
 
-// raiseLimits raises the limits of the connection to those of the subscriber with the highest.
+// raiseLimits raises the connection's reply limits to at least l. The caller holds h.mu.
 func (h *hub) raiseLimits(l redisconn.Limits) {
 	h.limits.String, h.limits.Reply = max(h.limits.String, l.String), max(h.limits.Reply, l.Reply)
 	if h.link != nil {
@@ -118,15 +121,16 @@ func (h *hub) raiseLimits(l redisconn.Limits) {
 	}
 }
 
-// enqueue has a command sent, if there is a connection. On a new one everything is subscribed to anyway.
+// enqueue queues c if the hub is connected. Otherwise c is not needed, because a new connection subscribes to all
+// topics. The caller holds h.mu.
 func (h *hub) enqueue(c command) {
 	if h.link != nil {
 		h.link.enqueue(c)
 	}
 }
 
-// awaitComplete returns the time up to which everything that the server had sent was handed on. To learn that, it pings:
-// once the server has answered, by the deadline, all that it sent before has come.
+// awaitComplete returns the time up to which everything that the server sent has been dispatched. If that is before
+// since, it sends a ping and waits until deadline for the reply, which proves that all earlier messages have arrived.
 func (h *hub) awaitComplete(since, deadline time.Time) time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -143,7 +147,7 @@ func (h *hub) awaitComplete(since, deadline time.Time) time.Time {
 	return h.pingedAt
 }
 
-// serverAddr is the address of the server, as far as that is known.
+// serverAddr returns the address of the server, or "" if it is not known.
 func (h *hub) serverAddr() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -153,7 +157,7 @@ func (h *hub) serverAddr() string {
 	return h.hubKey.addr
 }
 
-// forEachSub calls f for every sub. The caller has locked.
+// forEachSub calls f for every subscription. The caller holds h.mu.
 func (h *hub) forEachSub(f func(*subscription)) {
 	for _, subs := range h.topics {
 		for _, s := range subs {
@@ -162,8 +166,8 @@ func (h *hub) forEachSub(f func(*subscription)) {
 	}
 }
 
-// run keeps the connection until ctx ends, which is when the last one has left. The connection to a node that a cluster
-// has named is made once: when it is over, the cluster may have moved what was there.
+// run connects and reconnects until ctx ends, which happens when the last subscription is removed. A hub for a
+// redirected address connects only once, because after a disconnect the cluster may have moved the slots.
 func (h *hub) run(ctx context.Context) {
 	defer close(h.done)
 	defer h.setMeteredState("")
@@ -174,7 +178,7 @@ func (h *hub) run(ctx context.Context) {
 		}
 		if h.hubKey.addr != "" {
 			h.retire(cause.err)
-			<-ctx.Done() // those who were here take their leave
+			<-ctx.Done() // wait for the refused subscriptions to leave
 			return
 		}
 		delay := cause.retryDelay(&h.backoff, uptime)
@@ -192,13 +196,13 @@ func (h *hub) logger() *slog.Logger {
 	return h.log.With("kind", Kind, "server", h.target.String())
 }
 
-// setMeteredState shows the connection in a state.
+// setMeteredState moves the connection to state in the metrics. An empty state removes it.
 func (h *hub) setMeteredState(state string) {
 	h.meter.Connection(Kind, h.meteredState, state)
 	h.meteredState = state
 }
 
-// reportDown tells all who are here, and who comes, how the connection is.
+// reportDown reports the condition of a lost connection to all current and future subscriptions.
 func (h *hub) reportDown(c cluster.Condition) {
 	h.setMeteredState(c.State)
 	h.mu.Lock()
@@ -207,7 +211,8 @@ func (h *hub) reportDown(c cluster.Condition) {
 	h.forEachSub(func(s *subscription) { s.markDown(c, h.heardAt) })
 }
 
-// reportTrying tells that the connection is being made. The trouble is that of the attempt before, until this one is better.
+// reportTrying reports a connection attempt to all subscriptions. The previous attempt's error stays visible until this
+// one ends.
 func (h *hub) reportTrying(state string, cause error) {
 	h.setMeteredState(state)
 	h.mu.Lock()
@@ -216,7 +221,7 @@ func (h *hub) reportTrying(state string, cause error) {
 	h.forEachSub(func(s *subscription) { s.feed.buffer.ShowTrying(state, cause) })
 }
 
-// retire sends everybody away.
+// retire removes the hub from the pool and refuses all current and future subscriptions with cause.
 func (h *hub) retire(cause error) {
 	h.hubs.Retire(h.hubKey, h)
 	h.setMeteredState("")
@@ -227,22 +232,23 @@ func (h *hub) retire(cause error) {
 	clear(h.topics)
 }
 
-// What is said over the connection of a hub.
+// Verbs of the commands that a hub sends.
 const (
 	verbSubscribe = iota
 	verbUnsubscribe
 	verbPing
 )
 
-// command is sent and answered by itself: a common answer for several channels would not tell which one failed.
+// command is a ping, or a subscribe or unsubscribe for a single topic. Topics are not combined, because a common error
+// reply would not show which one failed.
 type command struct {
 	verb int
 	topic
-	at       time.Time     // of a ping
-	answered chan struct{} // closed when it is; nil: nobody waits for that
+	at       time.Time     // when a ping was queued
+	answered chan struct{} // if not nil, closed when the reply to a ping arrives
 }
 
-// encode are the command as redis knows it.
+// encode returns the name and arguments of the Redis command.
 func (c command) encode() (name string, args []any) {
 	if c.verb == verbPing {
 		return "PING", nil
@@ -254,19 +260,19 @@ func (c command) encode() (name string, args []any) {
 	return name, []any{c.name}
 }
 
-// hubConn is what is said over one connection, and what of it is not answered yet. All but conn and wake is protected by
-// the hub's mutex.
+// hubConn is one connection of a hub, with its unsent and unanswered commands. hub.mu protects all fields except conn
+// and wake.
 type hubConn struct {
 	conn    *redisconn.Conn
 	wake    chan struct{}
-	queue   []command // to be sent
-	awaited []command // that were; answers come in this order
-	// unsubscribing counts the unanswered unsubscribes of each topic. An answer to a subscribe that comes before theirs is
-	// outdated.
+	queue   []command // not yet sent
+	awaited []command // sent; replies arrive in this order
+	// unsubscribing counts the unanswered unsubscribes of each topic. While the count is positive, a subscribe
+	// confirmation for the topic is stale.
 	unsubscribing map[topic]int
 }
 
-// enqueue puts a command into the queue.
+// enqueue queues c and wakes the write loop.
 func (l *hubConn) enqueue(c command) {
 	l.queue = append(l.queue, c)
 	if c.verb == verbUnsubscribe {
@@ -278,8 +284,8 @@ func (l *hubConn) enqueue(c command) {
 	}
 }
 
-// connect makes one connection, when it is its turn, and reads it until it is over. It returns why, and how long it
-// worked.
+// connect waits for the connect_limit, dials, and serves the connection until it ends. It returns the reason and how
+// long the connection was up.
 func (h *hub) connect(ctx context.Context) (*failure, time.Duration) {
 	release, err := h.budgets.Enter(ctx, h.group, h.limit, func(cause error) { h.reportTrying(resources.StateWaiting, cause) })
 	if err != nil {
@@ -303,7 +309,7 @@ func (h *hub) connect(ctx context.Context) (*failure, time.Duration) {
 	return classifyError(fmt.Errorf("connection lost: %w", err)), time.Since(since)
 }
 
-// dial makes a connection to a server that answers.
+// dial connects and checks with a PING that the server accepts commands.
 func (h *hub) dial(ctx context.Context) (conn *redisconn.Conn, err error) {
 	timeout := time.Duration(h.ping.Timeout)
 	if h.hubKey.addr == "" {
@@ -316,19 +322,19 @@ func (h *hub) dial(ctx context.Context) (conn *redisconn.Conn, err error) {
 	}
 	unbind := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer unbind()
-	if _, err := conn.Do("PING"); err != nil { // rather than that each subscription is refused for want of a password
+	if _, err := conn.Do("PING"); err != nil { // report a missing password once, instead of for each subscription
 		_ = conn.Close()
 		return nil, fmt.Errorf("connect to %s: %w", conn.Addr, err)
 	}
 	return conn, nil
 }
 
-// serve subscribes to everything, and reads until the connection is over.
+// serve subscribes to all topics on conn and reads until the connection ends.
 func (h *hub) serve(conn *redisconn.Conn) error {
 	l := &hubConn{conn: conn, wake: make(chan struct{}, 1), unsubscribing: map[topic]int{}}
 	h.mu.Lock()
 	h.link, h.heardAt = l, time.Now()
-	h.pingedAt = h.heardAt // dial has
+	h.pingedAt = h.heardAt // dial has just pinged
 	conn.SetLimits(h.limits)
 	for topic := range h.topics {
 		l.enqueue(command{verb: verbSubscribe, topic: topic})
@@ -338,7 +344,7 @@ func (h *hub) serve(conn *redisconn.Conn) error {
 	var writing sync.WaitGroup
 	writing.Go(func() { h.writeLoop(l, quit) })
 	err := h.readLoop(l)
-	_ = conn.Close() // so that a write ends
+	_ = conn.Close() // unblock the write loop
 	close(quit)
 	writing.Wait()
 	h.mu.Lock()
@@ -348,7 +354,7 @@ func (h *hub) serve(conn *redisconn.Conn) error {
 	return err
 }
 
-// writeLoop sends what there is to say, and pings, until quit.
+// writeLoop sends queued commands and periodic pings until quit is closed.
 func (h *hub) writeLoop(l *hubConn, quit <-chan struct{}) {
 	timer := time.NewTimer(h.nextPingDelay())
 	defer timer.Stop()
@@ -369,12 +375,13 @@ func (h *hub) writeLoop(l *hubConn, quit <-chan struct{}) {
 		l.awaited = append(l.awaited, batch...)
 		h.mu.Unlock()
 		if err := sendAll(l.conn, batch); err != nil {
-			_ = l.conn.Close() // so that the reading ends
+			_ = l.conn.Close() // unblock the read loop
 			return
 		}
 	}
 }
 
+// sendAll writes batch to conn and flushes it.
 func sendAll(conn *redisconn.Conn, batch []command) error {
 	for _, c := range batch {
 		name, args := c.encode()
@@ -385,7 +392,7 @@ func sendAll(conn *redisconn.Conn, batch []command) error {
 	return conn.Flush()
 }
 
-// nextPingDelay is an interval, shortened at random: many nodes don't ping together for ever.
+// nextPingDelay returns the ping interval less a jitter of up to 10%, so that nodes do not ping in lockstep.
 func (h *hub) nextPingDelay() time.Duration {
 	interval := time.Duration(h.ping.Interval)
 	return resources.Jitter(interval-interval/10, interval)
@@ -396,7 +403,7 @@ var (
 	errSlotMoved       = errors.New("the channel is no longer this node's")
 )
 
-// readLoop takes what comes until the connection is over, and returns why it is.
+// readLoop handles messages and replies until the connection fails, and returns the error.
 func (h *hub) readLoop(l *hubConn) error {
 	timeout := time.Duration(h.ping.Interval + h.ping.Timeout)
 	for {
@@ -421,15 +428,15 @@ func (h *hub) readLoop(l *hubConn) error {
 	}
 }
 
-// push is what a server sends to subscribers.
+// push is a message or confirmation that the server sends to a subscriber.
 type push struct {
-	kind    string // message, subscribe, pong …
-	channel string // or the pattern, of a confirmation
+	kind    string // such as message, subscribe or pong
+	channel string // or the pattern, in a confirmation
 	pattern string
-	data    []byte // nil: it was too long
+	data    []byte // nil if the message was too long
 }
 
-// parsePush reads an array that was pushed; ok is false if the reply is something else, such as the answer to a ping.
+// parsePush parses a pushed array. ok is false for any other reply, such as a plain PONG.
 func parsePush(reply any) (p push, ok bool) {
 	parts, ok := reply.([]any)
 	if !ok || len(parts) < 2 {
@@ -454,7 +461,7 @@ func (p push) isMessage() bool {
 	return p.kind == "message" || p.kind == "pmessage" || p.kind == "smessage"
 }
 
-// topic is what a push belongs to.
+// topic returns the topic that p belongs to.
 func (p push) topic() topic {
 	switch p.kind {
 	case "pmessage":
@@ -467,18 +474,18 @@ func (p push) topic() topic {
 	return topic{modePubsub, p.channel}
 }
 
-// markHeard notes that the server is there, as far as what has come tells. The caller has locked.
+// markHeard records that the server was alive at now, unless the data being read may be old. The caller holds h.mu.
 func (h *hub) markHeard(now time.Time) {
 	if !h.isLagging() {
 		h.heardAt = now
 	}
 }
 
-// isLagging tells whether what is being read may be old: while a message waited for room in a buffer, the server may have
-// hung up. The answer to a later ping proves that it has not. The caller has locked.
+// isLagging reports whether the data being read may be old. While a message waited for room in the buffer, the server
+// may have disconnected; only the reply to a later ping proves otherwise. The caller holds h.mu.
 func (h *hub) isLagging() bool { return h.owner != nil && h.owner.buffer.Waited().After(h.pingedAt) }
 
-// dispatch hands a message to all who follow its topic.
+// dispatch passes a message to all subscribers of its topic.
 func (h *hub) dispatch(p push, now time.Time) {
 	h.mu.Lock()
 	h.markHeard(now)
@@ -490,13 +497,13 @@ func (h *hub) dispatch(p push, now time.Time) {
 	}
 }
 
-// handleReply takes an answer to the oldest command that has none yet.
+// handleReply matches a successful reply to the oldest unanswered command.
 func (h *hub) handleReply(l *hubConn, p push, now time.Time) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.markHeard(now)
 	if p.kind == "sunsubscribe" && (len(l.awaited) == 0 || l.awaited[0] != command{verb: verbUnsubscribe, topic: p.topic()}) {
-		h.refuseTopic(p.topic(), errSlotMoved) // unasked: the channel is another node's from now on
+		h.refuseTopic(p.topic(), errSlotMoved) // unsolicited: the slot has moved to another cluster member
 		return nil
 	}
 	c, err := l.popAwaited()
@@ -513,7 +520,7 @@ func (h *hub) handleReply(l *hubConn, p push, now time.Time) error {
 		if p.topic() != c.topic {
 			return errUnexpectedReply
 		}
-		if l.unsubscribing[c.topic] == 0 && len(subs) > 0 { // else those for whom it was sent have left
+		if l.unsubscribing[c.topic] == 0 && len(subs) > 0 { // otherwise the subscribers that it was sent for have left
 			h.live[c.topic] = true
 			for _, s := range subs {
 				s.markLive(now)
@@ -523,7 +530,8 @@ func (h *hub) handleReply(l *hubConn, p push, now time.Time) error {
 	return nil
 }
 
-// handleErrorReply takes an error that answers the oldest command.
+// handleErrorReply matches an error reply to the oldest unanswered command. It returns an error only if the connection
+// must be closed.
 func (h *hub) handleErrorReply(l *hubConn, cause error, now time.Time) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -538,7 +546,8 @@ func (h *hub) handleErrorReply(l *hubConn, cause error, now time.Time) error {
 	return nil
 }
 
-// refuseTopic tells the followers of a topic that the server refuses it. Other topics go on. The caller has locked.
+// refuseTopic notifies the subscribers of t that the server refuses it, and removes them. Other topics are not
+// affected. The caller holds h.mu.
 func (h *hub) refuseTopic(t topic, cause error) {
 	for _, s := range h.topics[t] {
 		s.markRefused(cause, h.heardAt)
@@ -547,7 +556,7 @@ func (h *hub) refuseTopic(t topic, cause error) {
 	delete(h.live, t)
 }
 
-// popAwaited takes the oldest command that has no answer yet.
+// popAwaited removes and returns the oldest unanswered command.
 func (l *hubConn) popAwaited() (command, error) {
 	if len(l.awaited) == 0 {
 		return command{}, errUnexpectedReply

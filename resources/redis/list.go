@@ -16,22 +16,23 @@ import (
 	"github.com/drm-cluster/drm/resources/redisconn"
 )
 
-// listReader takes elements from a list that others fill.
+// listReader consumes a list that other programs fill.
 //
-//	list ──BLMOVE──▶ processing: a list of this resource alone ──▶ sink ──▶ gone
+//	list ──BLMOVE──▶ processing: a list of this resource alone ──▶ sink ──▶ removed
 //
-// What is handed on is always read from processing, whoever has put it there: a holder that has died, or the server,
-// which may go on with what that one had asked for. It is removed when the sink has it, in a transaction that fails if
-// anybody has changed processing since it was read. So a holder that wakes up after its claim has ended removes nothing
-// that the next one is still to hand on.
+// Elements are always delivered from the processing list, whether they were moved there by this run, by a holder that
+// crashed, or by the server completing that holder's BLMOVE. They are removed after the sink has accepted them, in a
+// transaction that fails if the processing list has changed since it was read. So a holder that resumes after losing
+// its claim cannot remove elements that its successor has yet to deliver.
 type listReader struct {
 	*feed
 	conn                  *ownConn
 	key, processing, from string
-	avgSize               int // bytes of an element, in the last reading; 0: not known
+	avgSize               int // average bytes per element in the last batch; 0 if unknown
 }
 
-// runList hands on what is in a list until ctx ends. What the sink has not taken by then goes back to where it was.
+// runList delivers the elements of the list until the run ends. It then returns undelivered elements to the source
+// list.
 func (f *feed) runList() error {
 	writeCtx, cancel := f.shutdownContext()
 	defer cancel()
@@ -50,7 +51,8 @@ func (f *feed) runList() error {
 	})
 }
 
-// processingKey names the list of a resource that belongs to a key. In a cluster both are in the same slot.
+// processingKey returns the default name of the processing list for a list key and a resource ID. Both keys hash to the
+// same cluster slot.
 func processingKey(key, id string) string {
 	if _, rest, open := strings.Cut(key, "{"); !open || strings.IndexByte(rest, '}') < 1 {
 		key = "{" + key + "}"
@@ -58,7 +60,7 @@ func processingKey(key, id string) string {
 	return key + ":drm:" + id
 }
 
-// run returns when the run is over, or the connection.
+// run delivers elements until the run ends or the connection fails.
 func (q *listReader) run() error {
 	for q.ctx.Err() == nil {
 		if err := q.fillProcessing(); err != nil {
@@ -74,12 +76,12 @@ func (q *listReader) run() error {
 		if err := q.deliverAndRemove(elements); err != nil {
 			return err
 		}
-		q.buffer.Sink.Linger(q.ctx, len(elements), nil) // what comes meanwhile is taken together
+		q.buffer.Sink.Linger(q.ctx, len(elements), nil) // let the next batch accumulate
 	}
 	return resources.Cause(q.ctx)
 }
 
-// fillProcessing takes what there is, beside what was taken before. If there is nothing of either, it waits.
+// fillProcessing tops up the processing list from the source list. If both are empty, it blocks for up to list.block.
 func (q *listReader) fillProcessing() error {
 	lengths, err := redis.Ints(q.doAll([]any{"LLEN", q.processing}, []any{"LLEN", q.key}))
 	if err != nil {
@@ -108,10 +110,11 @@ func (q *listReader) fillProcessing() error {
 	return q.deliverInPlace()
 }
 
-// batchSize is how many elements to have at once.
+// batchSize returns how many elements the processing list should hold.
 func (q *listReader) batchSize() int { return q.spec.batchSize(q.spec.List.Count, q.avgSize) }
 
-// readProcessing returns the first elements of processing, and watches that. Only the first of them may be too long.
+// readProcessing watches the processing list and returns its first elements. An oversized element is returned only on
+// its own.
 func (q *listReader) readProcessing() (elements [][]byte, err error) {
 	replies, err := q.doAll([]any{"UNWATCH"}, []any{"WATCH", q.processing}, []any{"LRANGE", q.processing, 0, q.batchSize() - 1})
 	if err != nil {
@@ -122,7 +125,7 @@ func (q *listReader) readProcessing() (elements [][]byte, err error) {
 	for i, one := range list {
 		data, _ := one.([]byte)
 		if i > 0 && q.isTooLong(data) {
-			break // or it was the one too many for a single reading; the next begins with it
+			break // or it exceeded the reply limit; the next batch starts with it
 		}
 		elements, size = append(elements, data), size+len(data)
 		q.avgSize = size / len(elements)
@@ -137,8 +140,8 @@ func (q *listReader) isTooLong(data []byte) bool {
 	return data == nil || len(data) > int(q.spec.MaxPayload)
 }
 
-// deliverAndRemove hands elements to the sink, and removes them when it has them. One that is too long is put aside, with a gap
-// in its place.
+// deliverAndRemove sends elements to the sink and then removes them from the processing list. An oversized element is
+// moved to a separate list and reported as a gap.
 func (q *listReader) deliverAndRemove(elements [][]byte) error {
 	if q.isTooLong(elements[0]) {
 		tooLongKey := q.processing + ":too_long"
@@ -158,7 +161,7 @@ func (q *listReader) deliverAndRemove(elements [][]byte) error {
 	return q.removeByValue(q.processing, 1, elements)
 }
 
-// deliverElements returns when the sink has the elements.
+// deliverElements sends elements to the sink and returns when it has accepted them.
 func (q *listReader) deliverElements(elements [][]byte) error {
 	items := make([]item, len(elements))
 	for i, data := range elements {
@@ -168,7 +171,7 @@ func (q *listReader) deliverElements(elements [][]byte) error {
 	return q.buffer.Pass(q.ctx, nil, items)
 }
 
-// requeue puts what the sink has not taken back to where it was taken from.
+// requeue moves the undelivered elements back to the end of the source list that they came from.
 func (q *listReader) requeue() error {
 	replies, err := q.doAll([]any{"UNWATCH"}, []any{"WATCH", q.processing}, []any{"LLEN", q.processing})
 	if err != nil {
@@ -185,7 +188,7 @@ func (q *listReader) requeue() error {
 type listMove struct {
 	from, fromEnd, to, toEnd string
 	count                    int
-	minSize                  int // the script, which WATCH doesn't protect, stops at a shorter element
+	minSize                  int // the script, which WATCH does not protect, stops at a shorter element
 }
 
 func (m listMove) commands() [][]any {
@@ -200,8 +203,8 @@ func (q *listReader) moveWatched(m listMove) error {
 	return q.moveByScript(m)
 }
 
-// execWatched does all of the commands, or none if somebody else has changed processing since it was read. Then what it
-// holds is handed on again: it may be another's by now.
+// execWatched executes commands in a transaction. If another client has changed the processing list since it was read,
+// none is executed and the list's contents are delivered again, because they may be another holder's by now.
 func (q *listReader) execWatched(commands ...[]any) error {
 	replies, err := q.doAll(append(append([][]any{{"MULTI"}}, commands...), []any{"EXEC"})...)
 	if err != nil {
@@ -219,8 +222,8 @@ func (q *listReader) execWatched(commands ...[]any) error {
 	return nil
 }
 
-// doAll has commands done together, and returns their answers, or all errors among them. Once trust is over nothing is
-// asked for: what is in the lists may be another's by then.
+// doAll pipelines commands and returns their replies and their joined errors. It sends nothing once trust has ended,
+// because the lists may belong to another holder by then.
 func (q *listReader) doAll(commands ...[]any) (replies []any, err error) {
 	if err := resources.Cause(q.claim.Held); err != nil {
 		return nil, err
@@ -261,7 +264,7 @@ func isOutOfMemory(err error) bool {
 	return code == "OOM" || code == "EXECABORT" && strings.Contains(err.Error(), "OOM")
 }
 
-// runSubstitutes is like all, but returns errFull if a command is forbidden or disabled.
+// runSubstitutes is like doAll, but returns errFull if a command is forbidden or disabled.
 func (q *listReader) runSubstitutes(commands ...[]any) ([]any, error) {
 	replies, err := q.doAll(commands...)
 	switch code := redisconn.Code(err); code {

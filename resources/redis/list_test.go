@@ -15,14 +15,14 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// runList runs a resource that takes elements from a list.
+// runList runs a resource in mode list.
 func runList(n *node, s *redistest.Server, list, more string, change ...func(context.Context, *cluster.Claim) context.Context) *testRun {
 	n.t.Helper()
 	spec := `{"url": "` + s.URL() + `", "mode": "list", "list": {"block": "100ms", ` + list + `}, ` + fastReconnect + more + `}`
 	return n.hold("q", spec, change...)
 }
 
-// awaitList waits until a list has these elements.
+// awaitList waits until a list has exactly the given elements.
 func awaitList(s *redistest.Server, key string, want ...string) {
 	s.Until(fmt.Sprintf("have %s in %s", want, key), func() bool {
 		got, err := redis.Strings(s.Do("LRANGE", key, 0, -1), nil)
@@ -30,17 +30,17 @@ func awaitList(s *redistest.Server, key string, want ...string) {
 	})
 }
 
-// A list is a queue: elements come in order, from either end, and are gone when the sink has them.
+// A list is consumed as a queue, in order and from either end. Elements are removed once the sink has accepted them.
 func TestList(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
 	s.Do("RPUSH", "jobs", "1", `{"id":9007199254740993}`, "3", "", "5")
 	h := runList(n, s, `"key": "jobs", "count": 2`, "")
-	for _, want := range []string{"1", "map[id:9.007199254740992e+15]", "3", "", "5"} { // as the test reads the event
+	for _, want := range []string{"1", "map[id:9.007199254740992e+15]", "3", "", "5"} { // as the test decodes the event
 		h.expectData(want)
 	}
-	s.Do("RPUSH", "jobs", "6") // it waits for that
+	s.Do("RPUSH", "jobs", "6") // the resource is blocked waiting for it
 	h.expectData("6")
 	awaitList(s, "{jobs}:drm:q")
 	h.stop()
@@ -50,8 +50,7 @@ func TestList(t *testing.T) {
 	h.expectData("8")
 }
 
-// What the sink has not taken when a run ends is back in its place; after a crash it is handed on by the next holder,
-// before all else.
+// When a run ends, undelivered elements return to their place. After a crash, the next holder delivers them first.
 func TestListAfterAnEnd(t *testing.T) {
 	t.Parallel()
 	for _, from := range []string{"left", "right"} {
@@ -81,7 +80,7 @@ func TestListAfterAnEnd(t *testing.T) {
 		}
 		v.release()
 		h = runList(n, s, list, "")
-		h.expectData(all[0]) // it was being written when the first run ended, and the second with it, if that was there in time
+		h.expectData(all[0]) // was being written when the first run ended, perhaps together with the second
 		next := fmt.Sprint(h.nextEvent()["data"])
 		if next == all[1] {
 			next = fmt.Sprint(h.nextEvent()["data"])
@@ -95,8 +94,8 @@ func TestListAfterAnEnd(t *testing.T) {
 	}
 }
 
-// While the sink takes elements, another changes the list that they are in, as a holder would that was thought dead.
-// Nothing is removed then that may not have been handed on.
+// While elements are being delivered, another client changes the processing list, as a stale holder would. No possibly
+// undelivered element is removed.
 func TestListIsChangedByAnother(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -114,7 +113,7 @@ func TestListIsChangedByAnother(t *testing.T) {
 	awaitList(s, "{jobs}:drm:q")
 }
 
-// An element that is too long is put aside, with a gap in its place.
+// An oversized element is moved to a separate list and reported as a gap.
 func TestListOfLongElements(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -132,7 +131,7 @@ func TestListOfLongElements(t *testing.T) {
 	}
 }
 
-// In a cluster a list is where its hash tag says, and so is what is taken from it.
+// In a cluster, a list and its processing list are on the member that the hash tag selects.
 func TestListOfACluster(t *testing.T) {
 	t.Parallel()
 	first, second := redistest.StartCluster(t)

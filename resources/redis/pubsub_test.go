@@ -18,10 +18,10 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// fastReconnect is for specs of tests: attempts follow each other closely.
+// fastReconnect is a spec field that makes retries quick.
 const fastReconnect = `"reconnect": {"initial": "100ms", "max": "200ms"}`
 
-// countSubscribers is how many connections a server has that subscribe to something.
+// countSubscribers returns the number of the server's connections that have a subscription.
 func countSubscribers(s *redistest.Server) int {
 	list, err := redis.String(s.Do("CLIENT", "LIST", "TYPE", "PUBSUB"), nil)
 	if err != nil {
@@ -30,8 +30,8 @@ func countSubscribers(s *redistest.Server) int {
 	return strings.Count(list, "\n")
 }
 
-// What is published becomes events: JSON, text, bytes that are no text, on channels of one byte and of all bytes; a
-// message of two patterns comes twice.
+// Published JSON, text and binary data become events, on channels with one-byte names and names of arbitrary bytes. A
+// message that matches two patterns arrives twice.
 func TestMessagesBecomeEvents(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -68,7 +68,7 @@ func TestMessagesBecomeEvents(t *testing.T) {
 	sharded.expectData("shard")
 }
 
-// Expressions see what came in, and what they fail on is dropped and counted.
+// Expressions see the received message. A message on which they fail is dropped and counted.
 func TestExpressions(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -87,7 +87,7 @@ func TestExpressions(t *testing.T) {
 	text.expectData("LOUD")
 }
 
-// An expression that fails on all that comes is shown, with why, until it works.
+// An expression that fails on every message is shown in the status, with its error, until it succeeds.
 func TestUselessTransformIsShown(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -100,8 +100,8 @@ func TestUselessTransformIsShown(t *testing.T) {
 	}
 }
 
-// Two resources follow a channel over one connection; when one goes the other stays, and when it comes back the channel
-// is subscribed to anew. A third, of another database, has its own connection.
+// Two resources share a channel on one connection. When one stops, the other keeps receiving, and the first can
+// subscribe again. A third resource on another database has its own connection.
 func TestSharedChannel(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -128,7 +128,8 @@ func TestSharedChannel(t *testing.T) {
 	s.Until("unsubscribe", func() bool { return countSubscribers(s) == 0 })
 }
 
-// Subscriptions come and go in quick succession on a connection that others keep open: whoever comes last receives.
+// Subscriptions start and stop in quick succession on a connection that others keep open. The last one receives
+// messages.
 func TestComingAndGoing(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -147,8 +148,8 @@ func TestComingAndGoing(t *testing.T) {
 	}
 }
 
-// While a subscription is on its way out another comes to the same channel: it is live when its own is confirmed, not
-// that of the one before.
+// A subscription that starts while the same channel is being unsubscribed becomes live on its own confirmation, not on
+// its predecessor's.
 func TestConfirmationOutOfDate(t *testing.T) {
 	t.Parallel()
 	c := topic{modePubsub, "c"}
@@ -172,8 +173,8 @@ func TestConfirmationOutOfDate(t *testing.T) {
 	}
 }
 
-// A message that is too long is left out, and costs nobody the connection: neither the resource nor those that share
-// it. One that takes longer ones gets it, on the next connection too.
+// An oversized message is dropped without closing the shared connection. A resource with a higher limit receives it,
+// also after a reconnect.
 func TestTooBig(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -198,8 +199,8 @@ func TestTooBig(t *testing.T) {
 	big.expectData(strings.Repeat("y", 2<<20))
 }
 
-// A user who may not read a channel is told so; those that share the connection go on, and so does the resource once it
-// may.
+// A forbidden channel is reported by its resource only. Others on the connection continue, and so does the resource
+// once it has permission.
 func TestOneChannelIsForbidden(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -211,7 +212,7 @@ func TestOneChannelIsForbidden(t *testing.T) {
 	closed.awaitError(resources.StateAuthFailed, "NOPERM this user has no permissions to access one of the channels")
 	s.Do("PUBLISH", "open", "1")
 	open.expectData("1")
-	s.Do("ACL", "SETUSER", "me", "&closed") // ends no connection
+	s.Do("ACL", "SETUSER", "me", "&closed") // does not close any connection
 	closed.awaitConnected()
 	s.Do("PUBLISH", "closed", "2")
 	closed.expectData("2")
@@ -220,7 +221,8 @@ func TestOneChannelIsForbidden(t *testing.T) {
 	}
 }
 
-// Five thousand resources on one server share one connection, before and after it was lost; each gets what is its own.
+// Five thousand resources on one server share one connection, before and after a reconnect. Each receives only its own
+// messages.
 func TestManyShareOneConnection(t *testing.T) {
 	t.Parallel()
 	const many = 5000
@@ -270,7 +272,7 @@ func TestManyShareOneConnection(t *testing.T) {
 	}
 }
 
-// publishUntilHeard publishes until somebody hears it.
+// publishUntilHeard publishes until a subscriber receives the message.
 func publishUntilHeard(s *redistest.Server, command, channel, data string) {
 	s.Until("have a subscriber of "+channel, func() bool {
 		n, err := redis.Int64(s.Do(command, channel, data), nil)
@@ -278,8 +280,8 @@ func publishUntilHeard(s *redistest.Server, command, channel, data string) {
 	})
 }
 
-// One channel that a user may not read takes nothing from the others of the resource: after a lost connection they are
-// told of the gap, and receive again, and the state says again what is wrong.
+// A forbidden channel does not affect the resource's other channels. After a reconnect they report the gap and receive
+// again, and the state shows the refusal again.
 func TestGapBesideForbidden(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -297,7 +299,7 @@ func TestGapBesideForbidden(t *testing.T) {
 	h.expectData("2")
 }
 
-// A channel that is forbidden does not keep the resource from following another whose slot moves.
+// A forbidden channel does not prevent the resource from following another channel whose slot moves.
 func TestMovedBesideForbidden(t *testing.T) {
 	t.Parallel()
 	first, second := redistest.StartCluster(t)
@@ -316,7 +318,7 @@ func TestMovedBesideForbidden(t *testing.T) {
 	h.expectData("2")
 }
 
-// What comes on one channel before the next is confirmed comes after the gap, and so does what comes on the next.
+// The gap precedes all messages, including one that arrives on the first channel before the second is confirmed.
 func TestMessageBetweenConfirmations(t *testing.T) {
 	t.Parallel()
 	answers := map[string]string{"PING": pong}

@@ -1,5 +1,5 @@
-// Package redis is the kind of resource that follows channels, a stream or a list of somebody else's redis server and
-// hands what it receives to a sink.
+// Package redis implements the resource kind that reads pub/sub channels, a stream or a list from an external Redis
+// server and sends the messages to a sink.
 //
 //	pubsub, pattern, sharded                                      stream
 //	resource ─┐ subscribes                                        resource: cursor in etcd
@@ -9,25 +9,24 @@
 //	   └──── buffer of each ◀──────────┘ messages                     ▲                                 │
 //	           └──▶ sink                                              └─────────────────────────────────┘
 //
-// How elements of a list are taken is told in queue.go.
+// Lists are described in list.go.
 //
-// It reports the states that package resources names: waiting, connecting, connected, sink_blocked, backing_off, silent
-// and auth_failed.
+// A resource reports these states of package resources: waiting, connecting, connected, sink_blocked, backing_off,
+// silent and auth_failed.
 //
-// What is promised:
+// Guarantees:
 //
-//   - Thousands of resources that follow channels of a server as the same user share one connection. None can hold up
-//     the others: not by a slow sink, a channel that it may not read, or a message that is too long.
-//   - What redis does not keep for subscribers can be missed, and that is told: after each loss of the connection, each
-//     move to another node and each message dropped for want of room there is a gap, from when to when.
-//   - A stream is read on from where the sink has taken it, by whichever node holds it: an entry is handed to the sink
-//     at least once, under the id that redis gave it. What was trimmed before it was read is told as a gap.
-//   - An element of a list is gone from there only when the sink has it. Who holds the resource next hands on what the
-//     one before had taken and not done.
-//   - When the context of a run ends, the sink is given what waits in the buffer, for half a second at most. The gap
-//     that the next run tells begins before what it has not taken. Not a byte is sent once the Err of Claim.Held is not
-//     nil.
-//   - Memory is bounded: by max_payload for a message, by buffer for those that wait.
+//   - Thousands of resources that subscribe on one server as the same user share one connection. None can block the
+//     others with a slow sink, a forbidden channel or an oversized message.
+//   - Redis does not store pub/sub messages, so they can be missed. A gap with a time range is reported after each lost
+//     connection, each move to another node and each drop from a full buffer.
+//   - A stream resumes after the last entry that the sink accepted, on whichever node holds the resource. Each entry is
+//     delivered at least once, under its Redis ID. Entries trimmed before they were read are reported as a gap.
+//   - A list element is deleted only after the sink has accepted it. The next holder delivers the elements that its
+//     predecessor took but did not finish.
+//   - When a run's context ends, the buffer is flushed to the sink for at most half a second. The next run's gap starts
+//     before the first undelivered message. Nothing is sent once Claim.Held.Err is not nil.
+//   - Memory is bounded by max_payload for one message and by buffer for queued messages.
 package redis
 
 import (
@@ -45,22 +44,22 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// Kind is what resources of this package are called in keys.
+// Kind is the name of this kind in resource keys.
 const Kind = "redis"
 
-// Options say what the redis resources of a node share. Sinks and Book are required.
+// Options holds the dependencies that all redis resources of a node share. Sinks and Book are required.
 type Options struct {
 	Sinks   *sink.Set
-	Book    *state.Book        // keeps the cursors
-	Dialer  *redisconn.Dialer  // nil: under the strictest guard
-	Budgets *resources.Budgets // nil: those of a node that is alone
+	Book    *state.Book        // stores the stream cursors
+	Dialer  *redisconn.Dialer  // if nil, created with the strictest egress guard
+	Budgets *resources.Budgets // if nil, the budgets of a single-node cluster
 	Meter   resources.Meter
-	Log     *slog.Logger // nil: none
+	Log     *slog.Logger // nil disables logging
 
-	Notices *notice.Notifier // nil: notify has no effect
+	Notices *notice.Notifier // if nil, the notify field has no effect
 }
 
-// Runner holds redis resources. It implements cluster.Runner.
+// Runner runs redis resources. It implements cluster.Runner.
 type Runner struct {
 	sinks    *sink.Set
 	book     *state.Book
@@ -71,7 +70,7 @@ type Runner struct {
 	notifier *notice.Notifier
 
 	hubs pool.Pool[hubKey, *hub]
-	// drainTimeout is how long the end of a run may wait for what servers have sent already.
+	// drainTimeout is how long an ending run waits for messages that the server has already sent.
 	drainTimeout time.Duration
 }
 
@@ -92,17 +91,17 @@ func New(o Options) *Runner {
 	}
 }
 
-// Check implements cluster.Runner: it says what is wrong with a spec, without looking at files or the network.
+// Check implements cluster.Runner. It validates a spec without accessing files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {
 	_, err := readSpec(raw)
 	return err
 }
 
-// Opens implements cluster.Opener: a run is open once it is connected.
+// Opens implements cluster.Opener. A run is open once it is connected.
 func (r *Runner) Opens(state string) bool { return resources.IsOpen(state) }
 
-// Run implements cluster.Runner: it follows the channels or the stream until ctx ends. It returns a permanent error
-// when the spec is wrong; every other trouble it reports and tries again.
+// Run implements cluster.Runner. It reads the channels, stream or list until ctx ends. It returns a permanent error if
+// the spec is invalid. Errors of the server or the sink are reported and retried.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	f, err := r.newFeed(ctx, c)
 	if err != nil {

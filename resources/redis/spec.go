@@ -13,28 +13,28 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// What is followed.
+// Values of mode, which selects the source of messages.
 const (
 	modePubsub  = "pubsub"  // channels by name
-	modePattern = "pattern" // channels by patterns
-	modeSharded = "sharded" // channels of a cluster that stay within a shard (Redis 7)
-	modeStream  = "stream"  // the entries of one stream, each of them
-	modeList    = "list"    // the elements of one list, which is a queue
+	modePattern = "pattern" // channels that match patterns
+	modeSharded = "sharded" // shard channels of a cluster (Redis 7)
+	modeStream  = "stream"  // every entry of one stream
+	modeList    = "list"    // the elements of one list, consumed as a queue
 )
 
-// startNew is the stream.start of a resource that is to get what is added from now on.
+// startNew is the value of stream.start that skips the existing entries.
 const startNew = "$"
 
-// spec is what a redis resource says. Fields left out have the values of defaults.
+// spec is the spec of a redis resource. Omitted fields have the values from defaults.
 type spec struct {
 	cluster.Shared
 	redisconn.Target
 
 	Mode     string     `json:"mode" oneof:"pubsub pattern sharded stream list"`
-	Channels []string   `json:"channels"` // of mode pubsub and sharded
-	Patterns []string   `json:"patterns"` // of mode pattern
-	Stream   streamSpec `json:"stream"`   // of mode stream
-	List     listSpec   `json:"list"`     // of mode list
+	Channels []string   `json:"channels"` // for modes pubsub and sharded
+	Patterns []string   `json:"patterns"` // for mode pattern
+	Stream   streamSpec `json:"stream"`   // for mode stream
+	List     listSpec   `json:"list"`     // for mode list
 
 	resources.Shape[exprEnv]
 	EmitGaps bool      `json:"emit_gaps"`
@@ -44,23 +44,25 @@ type spec struct {
 	Ping            pingSpec               `json:"ping"`
 	Reconnect       resources.Reconnect    `json:"reconnect"`
 	ConnectLimit    resources.ConnectLimit `json:"connect_limit"`
-	MaxPayload      resources.Size         `json:"max_payload" min:"1B" max:"512MiB"` // of a message, or of all fields of an entry
-	Buffer          sink.BufferSpec        `json:"buffer"`
+	// per message, or for all fields of an entry
+	MaxPayload resources.Size  `json:"max_payload" min:"1B" max:"512MiB"`
+	Buffer     sink.BufferSpec `json:"buffer"`
 
 	Notify notice.Spec `json:"notify"`
 }
 
 type streamSpec struct {
 	Key   string           `json:"key"`
-	Start string           `json:"start"`                     // where to begin, once: $ (what is added from now on), 0 or an id
-	Count int              `json:"count" min:"1" max:"10000"` // entries in one reading
+	Start string           `json:"start"`                     // position of the first run: $ (new entries only), 0 or an ID
+	Count int              `json:"count" min:"1" max:"10000"` // entries per read
 	Block cluster.Duration `json:"block" min:"100ms" max:"5m"`
 }
 
 type listSpec struct {
-	Key        string           `json:"key"`
-	From       string           `json:"from" oneof:"left right"` // which end to take elements from
-	Processing string           `json:"processing"`              // the list they are in until the sink has them; "": one named after key and resource
+	Key  string `json:"key"`
+	From string `json:"from" oneof:"left right"` // which end to take elements from
+	// the list that holds elements until they are delivered; see processingKey for the default
+	Processing string           `json:"processing"`
 	Count      int              `json:"count" min:"1" max:"10000"`
 	Block      cluster.Duration `json:"block" min:"100ms" max:"5m"`
 }
@@ -87,13 +89,13 @@ func defaults() spec {
 	}
 }
 
-// readSpec reads a spec strictly.
+// readSpec decodes a spec strictly and validates it.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
 	return &s, resources.Decode(raw, &s, s.Notify.Check, s.Target.Check, s.checkMode, s.check)
 }
 
-// checkMode says which fields don't fit the mode.
+// checkMode checks that the spec has the source field that its mode needs and no other, and validates that field.
 func (s *spec) checkMode() error {
 	missing := ""
 	stream := s.Stream != streamSpec{Start: startNew, Count: s.Stream.Count, Block: s.Stream.Block}
@@ -110,7 +112,7 @@ func (s *spec) checkMode() error {
 		switch {
 		case field.wanted && !field.given:
 			missing = field.name
-		case field.given && !field.wanted: // first: most likely it is the mode that was forgotten
+		case field.given && !field.wanted: // report this first: most likely the mode was forgotten
 			return resources.Wrong(field.name, fmt.Sprintf("is given, but mode %q does not use it; leave it out, or set mode", s.Mode))
 		}
 	}
@@ -128,6 +130,7 @@ func (s *spec) checkMode() error {
 	return checkNames("channels", s.Channels)
 }
 
+// checkNames rejects empty, duplicate and overlong channel names or patterns.
 func checkNames(field string, names []string) error {
 	var wrong []error
 	seen := map[string]bool{}
@@ -158,7 +161,7 @@ func (l *listSpec) check() error {
 	)
 }
 
-// check says which other fields don't fit together.
+// check validates the sink, reconnect and buffer fields.
 func (s *spec) check() error {
 	return errors.Join(
 		s.Sink.Check(),
@@ -172,7 +175,7 @@ func (s *spec) check() error {
 	)
 }
 
-// names are the channels or patterns that are subscribed to.
+// names returns the channels or patterns to subscribe to.
 func (s *spec) names() []string {
 	if s.Mode == modePattern {
 		return s.Patterns
@@ -180,10 +183,10 @@ func (s *spec) names() []string {
 	return s.Channels
 }
 
-// isPullMode tells whether the resource asks for what it gets, over a connection of its own, instead of being sent it.
+// isPullMode reports whether the resource polls over its own connection instead of subscribing.
 func (s *spec) isPullMode() bool { return s.Mode == modeStream || s.Mode == modeList }
 
-// blockTimeout is how long one question may wait at the server.
+// blockTimeout returns how long a blocking read may wait at the server.
 func (s *spec) blockTimeout() cluster.Duration {
 	if s.Mode == modeList {
 		return s.List.Block
@@ -191,13 +194,13 @@ func (s *spec) blockTimeout() cluster.Duration {
 	return s.Stream.Block
 }
 
-// batchSize is how many entries or elements to ask for, up to count: no more than there is room for at once, or they would
-// be sent in vain. usual is how long one is; the first ones, 0, may be as long as any.
+// batchSize returns how many entries or elements to request: at most count, and no more than fit in buffer.max_bytes,
+// because the excess would be skipped. If avgSize is 0, as for the first read, max_payload is assumed.
 func (s *spec) batchSize(count, avgSize int) int {
 	return min(count, max(1, int(s.Buffer.MaxBytes)/cmp.Or(avgSize, int(s.MaxPayload))))
 }
 
-// limitGroup names those that a connect_limit is shared with.
+// limitGroup returns the name of the group that shares the connect_limit. It defaults to the server.
 func (s *spec) limitGroup() string {
 	if s.ConnectLimit.Group != "" {
 		return s.ConnectLimit.Group
@@ -205,10 +208,10 @@ func (s *spec) limitGroup() string {
 	return s.Target.String()
 }
 
-// maxNameLen bounds names of channels, keys and ids: they come beside what max_payload and buffer.max_bytes count.
+// maxNameLen limits the length of channel names, keys and IDs, which max_payload and buffer.max_bytes do not count.
 const maxNameLen = 8 << 10
 
-// limits bound one reply: a message, or what is read of a stream at once.
+// limits returns the size limits for one reply, which is a message or a batch of entries or elements.
 func (s *spec) limits() redisconn.Limits {
 	return redisconn.Limits{String: max(int64(s.MaxPayload), maxNameLen), Reply: int64(s.Buffer.MaxBytes) + maxNameLen}
 }

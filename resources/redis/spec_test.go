@@ -10,7 +10,7 @@ import (
 	"github.com/drm-cluster/drm/test/spectest"
 )
 
-// What is wrong with a spec is told by field, and what to do.
+// Spec errors name the field and how to fix it.
 func TestSpec(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -56,7 +56,7 @@ func TestSpec(t *testing.T) {
 	}
 }
 
-// Ids of entries are read and compared as numbers.
+// Entry IDs are parsed and compared as numbers.
 func TestEntryID(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -77,7 +77,7 @@ func TestEntryID(t *testing.T) {
 	}
 }
 
-// The pauses between attempts are as random as reconnect.jitter says.
+// Retry delays are randomized according to reconnect.jitter.
 func TestReconnectJitter(t *testing.T) {
 	t.Parallel()
 	s, err := readSpec([]byte(`{"url": "redis://x", "channels": ["c"], "reconnect": {"initial": "8s", "max": "1m", "jitter": "none"}}`))
@@ -90,7 +90,7 @@ func TestReconnectJitter(t *testing.T) {
 	}
 }
 
-// The page on this kind shows every field with its default.
+// The manual's page on this kind shows every field with its default.
 func TestDocsShowTheDefaults(t *testing.T) {
 	spectest.ShowsDefaults(t, spectest.Read(t, Kind), readSpec, `{"url": "rediss://user@redis.example.com:6379/0", "password": {"from_env": "REDIS_PASSWORD"},
 		"channels": ["orders"], "sink": {"type": "stdout"}, "tls": {"min_version": "1.2"}, "weight": 1}`)

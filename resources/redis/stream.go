@@ -19,8 +19,8 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// runStream reads the stream on from where its cursor is, until ctx ends. An error that is not ctx's comes from the state,
-// which no redis server can mend.
+// runStream reads the stream from the stored cursor until the run ends. It returns the cause of the run's context, or
+// an error of the state store, which reconnecting cannot fix.
 func (f *feed) runStream() error {
 	page := f.book.Page(f.claim)
 	defer page.Close()
@@ -40,7 +40,7 @@ func (f *feed) runStream() error {
 	return err
 }
 
-// readStream reads until the connection is over, or the state fails, and returns why.
+// readStream reads and delivers batches until the connection or the state store fails, and returns the error.
 func (f *feed) readStream(writeCtx context.Context, c *cursor, conn *ownConn) error {
 	if err := f.initCursor(writeCtx, c, conn); err != nil {
 		return err
@@ -56,12 +56,12 @@ func (f *feed) readStream(writeCtx context.Context, c *cursor, conn *ownConn) er
 		if err := c.persist(writeCtx, len(r.entries) == 0); err != nil {
 			return err
 		}
-		f.buffer.Sink.Linger(f.ctx, len(r.entries), nil) // what comes meanwhile is read together
+		f.buffer.Sink.Linger(f.ctx, len(r.entries), nil) // let the next batch accumulate
 	}
 }
 
-// initCursor finds out, once for each stream, where to begin, and keeps that: whoever holds the resource next must not begin
-// later.
+// initCursor resolves stream.start if there is no cursor yet. It stores the result immediately, so that the next holder
+// does not start at a later position.
 func (f *feed) initCursor(writeCtx context.Context, c *cursor, conn *ownConn) error {
 	if c.initialized {
 		return nil
@@ -80,16 +80,16 @@ func (f *feed) initCursor(writeCtx context.Context, c *cursor, conn *ownConn) er
 	return c.persist(writeCtx, true)
 }
 
-// streamBatch is what was found at once.
+// streamBatch is the result of one read of a stream.
 type streamBatch struct {
-	gap     *resources.Gap // before the entries; nil if there is none
-	from    entryID        // that the entries come after
-	added   int64          // how many were ever added up to there, or unknown
-	entries []entry        // none if none has come in time
+	gap     *resources.Gap // precedes the entries; nil if there is none
+	from    entryID        // the position that the entries follow
+	added   int64          // entries ever added up to from, or unknownCount
+	entries []entry        // empty if the read timed out
 }
 
-// readBatch reads the next entries, or none if none comes in time, and finds out whether any are missing before them. Both
-// commands are sent together, so that nothing is trimmed between them.
+// readBatch reads the next entries, waiting up to stream.block, and checks whether any are missing before them. XINFO
+// and XREAD are pipelined, so that nothing is trimmed between them.
 func (f *feed) readBatch(c *cursor, conn *ownConn) (r streamBatch, err error) {
 	err = conn.send([]any{"XINFO", "STREAM", c.key}, []any{
 		"XREAD", "COUNT", c.batchSize(f.spec),
@@ -102,7 +102,7 @@ func (f *feed) readBatch(c *cursor, conn *ownConn) (r streamBatch, err error) {
 	if err != nil {
 		return r, fmt.Errorf("look at stream: %w", err)
 	}
-	f.reportConnected(conn, "cursor", c.at.String()) // before what may block
+	f.reportConnected(conn, "cursor", c.at.String()) // before the read that may block
 	r.gap, r.from, r.added = c.detectGap(s)
 	reply, err := conn.receive()
 	if err != nil {
@@ -114,15 +114,14 @@ func (f *feed) readBatch(c *cursor, conn *ownConn) (r streamBatch, err error) {
 	return r, err
 }
 
-// deliverBatch hands to the sink what was read, and moves the cursor when it has taken it. In the place of an entry that is
-// too long there is a gap.
+// deliverBatch sends r to the sink and then moves the cursor. An oversized entry is replaced by a gap.
 func (f *feed) deliverBatch(c *cursor, r streamBatch) error {
 	at, read, size := r.from, 0, 0
 	gap := r.gap
 	var items []item
 	for i, e := range r.entries {
 		if !e.complete && i > 0 {
-			break // it was the one too many for a single reading; the next begins with it
+			break // it exceeded the reply limit; the next batch starts with it
 		}
 		f.countMessage(c.key, e.data)
 		at, read, size = e.id, read+1, size+e.size
@@ -152,37 +151,37 @@ func (f *feed) deliverBatch(c *cursor, r streamBatch) error {
 
 const (
 	cursorName = "cursor"
-	// cursorFlushInterval is how often a cursor is written at most. After a crash the sink gets again what it took since the
-	// last write.
+	// cursorFlushInterval is the minimum time between two writes of a cursor. After a crash, the entries delivered
+	// since the last write are delivered again.
 	cursorFlushInterval = time.Second
-	// finalWriteTimeout is how long the last write may take: longer than etcd's usual few milliseconds, and within the stop
-	// budget.
+	// finalWriteTimeout limits the last write of a run. It is well above etcd's usual few milliseconds, and within the
+	// stop budget.
 	finalWriteTimeout = 500 * time.Millisecond
 )
 
-// cursorRecord is what is kept of a cursor. That of another stream says nothing.
+// cursorRecord is a cursor as it is stored in etcd. A record whose Key names another stream is ignored.
 type cursorRecord struct {
 	Key    string `json:"key"`
 	ID     string `json:"id"`
 	Passed int64  `json:"passed"`
 }
 
-// unknownCount stands for a number of entries that isn't known: servers before Redis 7 don't count them.
+// unknownCount stands for an entry count that is not known. Servers before Redis 7 do not count added entries.
 const unknownCount = -1
 
-// cursor is how far the sink has taken a stream: the id of the last entry. It belongs to the goroutine of Run.
+// cursor is the position of the last stream entry that the sink has accepted. Only the goroutine of Run uses it.
 type cursor struct {
 	key         string
 	page        *state.Page
 	at          entryID
-	added       int64 // how many entries were ever added up to there, or unknown
-	avgSize     int   // bytes of an entry, in the last reading; 0: not known
-	initialized bool  // there is one
-	dirty       bool  // it has moved since it was written
+	added       int64 // entries ever added up to and including at, or unknownCount
+	avgSize     int   // average bytes per entry in the last batch; 0 if unknown
+	initialized bool  // at is valid
+	dirty       bool  // moved since the last write
 	writtenAt   time.Time
 }
 
-// load reads where the holder before has got to, which may be nowhere.
+// load reads the cursor that a previous holder stored. If there is none, c stays uninitialized.
 func (c *cursor) load(ctx context.Context) error {
 	records, err := c.page.Load(ctx)
 	if err != nil {
@@ -205,16 +204,17 @@ func (c *cursor) load(ctx context.Context) error {
 	return nil
 }
 
-// moveTo sets the cursor, up to which so many entries were ever added.
+// moveTo sets the cursor in memory. added is the number of entries ever added up to that position.
 func (c *cursor) moveTo(to entryID, added int64) {
 	c.dirty = c.dirty || !c.initialized || c.at != to || c.added != added
 	c.at, c.added, c.initialized = to, added, true
 }
 
-// batchSize is how many entries to ask for.
+// batchSize returns how many entries to request next.
 func (c *cursor) batchSize(s *spec) int { return s.batchSize(s.Stream.Count, c.avgSize) }
 
-// persist writes the cursor if it has moved, and not too often unless it must be.
+// persist writes the cursor to etcd if it has moved. Unless force is set, it writes at most once per
+// cursorFlushInterval.
 func (c *cursor) persist(ctx context.Context, force bool) error {
 	if !c.dirty || !force && time.Since(c.writtenAt) < cursorFlushInterval {
 		return nil
@@ -230,21 +230,21 @@ func (c *cursor) persist(ctx context.Context, force bool) error {
 	return nil
 }
 
-// detectGap compares the cursor with its stream. If entries may have been missed, it returns the gap and where to go on
-// reading; if that is not the cursor, whatever was read after the cursor is void. passed is how many entries were ever
-// added up to there. The cursor moves only when the sink has the gap: else the next reader would not find the gap
-// again.
+// detectGap compares the cursor with the stream, and returns a gap if entries may have been missed. from is the
+// position to continue at; if it differs from the cursor, entries already read after the cursor must be discarded.
+// added is the number of entries ever added up to from. detectGap does not move the cursor: that must wait until the
+// sink has accepted the gap, or the next holder could not detect it again.
 //
-// A trimmed stream lacks the entry at the cursor. That alone doesn't prove a loss: a short stream may keep only its
-// newest entry. A server that counts entries tells whether any were removed that nobody had read. If it has counted
-// fewer than were read, this is another stream, or a replica that had not received everything.
+// A trimmed stream no longer has the entry at the cursor. That alone does not prove a loss, because a short stream may
+// retain only its newest entry. If the server counts added entries, the count shows whether unread ones were removed. A
+// count below the number already read means a different stream, or a replica that had not caught up.
 func (c *cursor) detectGap(s streamInfo) (gap *resources.Gap, from entryID, added int64) {
 	none := entryID{}
 	g := resources.Gap{From: c.at.time(), To: time.Now()}
 	from, added = c.at, s.addedUpTo(c.at)
 	counted := c.added != unknownCount && s.added != unknownCount
 	switch {
-	case !s.exists && c.at == none: // it is not there yet
+	case !s.exists && c.at == none: // the stream has not been created yet
 		return nil, c.at, c.added
 	case !s.exists:
 		g.Reason = fmt.Sprintf("the stream was deleted; it was read up to %s", c.at)
@@ -256,15 +256,15 @@ func (c *cursor) detectGap(s streamInfo) (gap *resources.Gap, from entryID, adde
 		g.Reason = fmt.Sprintf("the stream has lost entries, as in a failover; it was read up to %s, and is read on from there", c.at)
 	case counted && s.added < c.added:
 		g.Reason = fmt.Sprintf("the stream was deleted and begun anew; it was read up to %s", c.at)
-	case s.last == c.at && counted && s.added > c.added: // within the last reading, which had begun before they came
+	case s.last == c.at && counted && s.added > c.added: // added and trimmed during the last blocking read
 		g.Reason = fmt.Sprintf("%d entries before %s were gone before they were read", s.added-c.added, c.at)
 		g.From, g.To = time.Time{}, cmp.Or(c.at.time(), g.To)
-	case s.last == c.at: // nothing comes after it
+	case s.last == c.at: // no new entries
 		return nil, from, added
 	case !s.hasEntries:
 		g.Reason = fmt.Sprintf("all entries after %s were trimmed before they were read", c.at)
 		from = s.last
-	case c.at == none && c.added == unknownCount: // it begins with what there is
+	case c.at == none && c.added == unknownCount: // start with the oldest entry that exists
 		return nil, from, added
 	case s.first.compare(c.at) > 0 && (!counted || added != c.added):
 		g.Reason = fmt.Sprintf("entries after %s may have been trimmed before they were read; the first that is left is %s", c.at, s.first)
@@ -275,11 +275,11 @@ func (c *cursor) detectGap(s streamInfo) (gap *resources.Gap, from entryID, adde
 	return &g, from, s.addedUpTo(from)
 }
 
-// entryID is the id of an entry of a stream: a time in milliseconds, unless its producer says something else, and a
+// entryID is the ID of a stream entry: a timestamp in milliseconds, unless the producer chose the ID, and a sequence
 // number.
 type entryID struct{ ms, seq uint64 }
 
-// parseEntryID reads 1526919030474-55, or without the number, which is then 0.
+// parseEntryID parses an ID such as 1526919030474-55. A missing sequence number is 0.
 func parseEntryID(s string) (entryID, error) {
 	first, second, both := strings.Cut(s, "-")
 	ms, err := strconv.ParseUint(first, 10, 64)
@@ -302,27 +302,27 @@ func (id entryID) compare(other entryID) int {
 	return cmp.Or(cmp.Compare(id.ms, other.ms), cmp.Compare(id.seq, other.seq))
 }
 
-// time is when the entry was added, if the id tells; zero if it doesn't.
+// time returns when the entry was added, or the zero time if the ID is not a plausible timestamp.
 func (id entryID) time() time.Time {
-	const since = 1_000_000_000_000 // the year 2001: what is less was made up
+	const since = 1_000_000_000_000 // the year 2001; smaller IDs were chosen by the producer
 	if id.ms < since || id.ms > uint64(time.Now().Add(24*time.Hour).UnixMilli()) {
 		return time.Time{}
 	}
 	return time.UnixMilli(int64(id.ms))
 }
 
-// entry is one of a stream.
+// entry is one entry of a stream.
 type entry struct {
 	id       entryID
-	data     []byte // its fields as JSON
-	size     int    // of the fields, as redis has them
-	complete bool   // false: something of it was too long to be taken
+	data     []byte // the fields as a JSON object
+	size     int    // total bytes of the field names and values
+	complete bool   // false if a field was skipped because of the reply limits
 }
 
 var errBadStreamReply = errors.New("the server's answer is not of the form that streams have")
 
-// parseEntries reads what XREAD answers for one stream; nil means that nothing has come in time. It ends at the first
-// entry whose id was left out: it lies beyond what is taken at once.
+// parseEntries parses the reply to XREAD for one stream. It returns nil if the read timed out. It stops at the first
+// entry whose ID was skipped because the reply exceeded its size limit.
 func parseEntries(reply any) ([]entry, error) {
 	if reply == nil {
 		return nil, nil
@@ -353,7 +353,7 @@ func parseEntries(reply any) ([]entry, error) {
 	return entries, nil
 }
 
-// parseEntry reads an id and its fields. The error is redis.ErrNil if the id was left out.
+// parseEntry parses an ID and its fields. It returns redis.ErrNil if the ID was skipped.
 func parseEntry(reply any) (entry, error) {
 	pair, err := redis.Values(reply, nil)
 	if err != nil || len(pair) != 2 {
@@ -391,7 +391,7 @@ func parseEntry(reply any) (entry, error) {
 	return e, err
 }
 
-// addField adds a field. One that is there several times, as redis allows, becomes a list.
+// addField adds a field to object. The values of a repeated field, which Redis allows, become a list.
 func addField(object map[string]any, name, value string) {
 	switch existing := object[name].(type) {
 	case nil:
@@ -403,17 +403,17 @@ func addField(object map[string]any, name, value string) {
 	}
 }
 
-// streamInfo is what XINFO STREAM tells of a stream.
+// streamInfo is the parsed reply to XINFO STREAM.
 type streamInfo struct {
 	exists     bool
-	last       entryID // that was ever given
-	first      entryID // that is there, if any is
-	hasEntries bool    // there are entries
-	added      int64   // entries that ever were, or unknown
-	length     int64   // entries that are there
+	last       entryID // the highest ID ever generated
+	first      entryID // the oldest existing entry; valid if hasEntries
+	hasEntries bool    // the stream is not empty
+	added      int64   // entries ever added, or unknownCount
+	length     int64   // entries in the stream now
 }
 
-// addedUpTo is how many entries were ever added up to an id, or unknown.
+// addedUpTo returns the number of entries ever added up to the ID at, or unknownCount.
 func (s *streamInfo) addedUpTo(at entryID) int64 {
 	switch {
 	case s.added == unknownCount || s.last.compare(at) <= 0:
@@ -424,7 +424,7 @@ func (s *streamInfo) addedUpTo(at entryID) int64 {
 	return unknownCount
 }
 
-// parseStreamInfo reads what XINFO STREAM answers.
+// parseStreamInfo parses the reply to XINFO STREAM. A missing key is not an error.
 func parseStreamInfo(reply any, err error) (streamInfo, error) {
 	if redisconn.Code(err) == "ERR" && strings.Contains(err.Error(), "no such key") {
 		return streamInfo{}, nil

@@ -17,9 +17,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// A stream is read from where its spec says, and after moves and connections lost from where the sink has it:
-// everything once, under the ids that redis gave. What was there before the first holder came is not read, by no later
-// one either; what was added between two is.
+// A stream starts at the spec's position, and resumes at the cursor after moves and reconnects. Each entry arrives
+// once, under its Redis ID. Entries from before the first holder are never read; entries added between two holders are.
 func TestStreamIsReadOn(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t, "--appendonly", "yes", "--appendfsync", "always")
@@ -52,8 +51,8 @@ func TestStreamIsReadOn(t *testing.T) {
 	}
 }
 
-// A holder that goes writes the cursor last, though it has just been written; one that may no more doesn't, and what
-// its sink took since is sent again, under the same ids.
+// A stopping holder writes its cursor once more, even right after a write. A holder that has lost its claim does not,
+// so its last entries are sent again under the same IDs.
 func TestStreamAfterAnEnd(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -63,7 +62,7 @@ func TestStreamAfterAnEnd(t *testing.T) {
 	w.add("2-0", "b")
 	h.expectEntry("2-0", "b")
 	w.add("3-0", "c")
-	h.expectEntry("3-0", "c") // so the sink is done with the one before
+	h.expectEntry("3-0", "c") // proves that the sink has finished the previous entry
 	h.stop()
 	dead, kill := context.WithCancelCause(context.Background())
 	h = w.runStream(`, "block": "5m"`, func(ctx context.Context, c *cluster.Claim) context.Context {
@@ -72,7 +71,7 @@ func TestStreamAfterAnEnd(t *testing.T) {
 	}).awaitConnected()
 	w.add("4-0", "d")
 	e := h.nextEvent()
-	if e["id"] == "3-0" { // the sink had it, and the holder did not know that yet
+	if e["id"] == "3-0" { // delivered, but the holder did not know yet
 		e = h.nextEvent()
 	}
 	if e["id"] != "4-0" {
@@ -91,8 +90,7 @@ func TestStreamAfterAnEnd(t *testing.T) {
 	}
 }
 
-// From its beginning, hundreds of entries come in order, none of them twice, with binary fields and what a filter
-// leaves.
+// Reading from the start delivers hundreds of entries in order and once each, with binary fields and a filter.
 func TestStreamFromItsBeginning(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -110,8 +108,8 @@ func TestStreamFromItsBeginning(t *testing.T) {
 	}
 }
 
-// Entries that were trimmed before they were read, a stream that was deleted, and one that went back to an earlier
-// state, are gaps; reading goes on with what there is.
+// Entries trimmed before they were read, a deleted stream and a stream restored to an earlier state are reported as
+// gaps. Reading continues with the existing entries.
 func TestStreamGaps(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -134,13 +132,13 @@ func TestStreamGaps(t *testing.T) {
 	h.awaitConnected()
 	w.Do("DEL", "s")
 	h.expectGap("the stream was deleted")
-	w.add("7-0", "c") // a new stream, whose ids begin anew
+	w.add("7-0", "c") // a new stream, whose IDs start over
 	h.expectEntry("7-0", "c")
 	w.add("8-0", "d")
 	h.expectEntry("8-0", "d")
 	w.awaitCursor("8-0")
 	h.stop()
-	w.Do("DEL", "s") // as it is after a restore of an older state
+	w.Do("DEL", "s") // simulate restoring an older state
 	w.add("7-0", "c")
 	h = w.runStream("")
 	h.expectGap("the stream went back to 7-0")
@@ -159,7 +157,7 @@ func TestStreamGaps(t *testing.T) {
 	}
 }
 
-// A stream that keeps only its last entry is read without gaps by whoever keeps up with it.
+// A stream that retains only its last entry has no gaps for a reader that keeps up.
 func TestStreamOfOne(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -170,13 +168,14 @@ func TestStreamOfOne(t *testing.T) {
 	}
 }
 
-// When entries count as missing, and where reading goes on.
+// detectGap decides when entries are missing and where reading continues.
 func TestMissing(t *testing.T) {
 	t.Parallel()
 	at := func(ms uint64) entryID { return entryID{ms: ms} }
 	full := streamInfo{exists: true, hasEntries: true, first: at(1), last: at(9), added: 9, length: 9}
 	one := streamInfo{exists: true, hasEntries: true, first: at(9), last: at(9), added: 9, length: 1}
-	old := streamInfo{exists: true, hasEntries: true, first: at(9), last: at(9), added: unknownCount, length: 1} // of a server that counts nothing
+	// from a server that does not count entries
+	old := streamInfo{exists: true, hasEntries: true, first: at(9), last: at(9), added: unknownCount, length: 1}
 	for name, c := range map[string]struct {
 		shape  streamInfo
 		cursor cursor
@@ -211,8 +210,8 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-// An entry that is too long is left out, counted and told as a gap; many that together are too long for one reading
-// come in several.
+// An oversized entry is dropped, counted and reported as a gap. Entries that together exceed the reply limit arrive in
+// several batches.
 func TestStreamOfLongEntries(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -221,7 +220,7 @@ func TestStreamOfLongEntries(t *testing.T) {
 	for i, size := range []int{1, 20, 9, 9, 9, 9, 9, 2} {
 		w.add(fmt.Sprintf("%d-0", i+1), long(size))
 	}
-	w.Do("XADD", "s", "9-0", "a", long(6), "b", long(6)) // together
+	w.Do("XADD", "s", "9-0", "a", long(6), "b", long(6)) // too long in total
 	w.add("10-0", "end")
 	h := w.runStream(`, "start": "0"`)
 	for i, size := range []int{1, 0, 9, 9, 9, 9, 9, 2, 0} {
@@ -237,20 +236,21 @@ func TestStreamOfLongEntries(t *testing.T) {
 	}
 }
 
-// A key that holds something else is told, and read as soon as it is a stream.
+// A key of another type is reported, and is read as soon as it becomes a stream.
 func TestStreamOfAnotherType(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
 	w.Do("SET", "s", "text")
 	h := w.runStream("")
 	h.awaitError(resources.StateBackingOff, "WRONGTYPE")
-	w.Do("EVAL", `redis.call("DEL", "s"); redis.call("XADD", "s", "1-0", "v", "a")`, 0) // at once, or a reading may come between
+	// atomically, or a read could come in between
+	w.Do("EVAL", `redis.call("DEL", "s"); redis.call("XADD", "s", "1-0", "v", "a")`, 0)
 	h.awaitConnected()
 	w.add("2-0", "b")
-	h.expectEntry("2-0", "b") // what came before is not known to be new
+	h.expectEntry("2-0", "b") // earlier entries are not known to be new
 }
 
-// A holder that was fenced off ends, and writes nothing.
+// A fenced holder stops and writes nothing.
 func TestStreamIsFenced(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -265,7 +265,7 @@ func TestStreamIsFenced(t *testing.T) {
 	second.stop()
 }
 
-// A stream that is deleted and begun anew while the sink is busy has lost what was added before.
+// If a stream is deleted and recreated while the sink is busy, the entries added before are reported as lost.
 func TestStreamBegunAnew(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -287,14 +287,14 @@ func TestStreamBegunAnew(t *testing.T) {
 	h.expectEntry("9-0", "c")
 }
 
-// An entry that is trimmed in the transaction that added it is never there for a reading that waits: that is told right
-// after.
+// A blocked read never sees an entry that is trimmed in the transaction that added it. The loss is reported immediately
+// afterwards.
 func TestTrimmedAsItCame(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
 	w := newStreamFixture(t)
 	w.add("1-0", "a")
-	h := w.runStream(`, "start": "0", "block": "5s"`) // so that the reading still waits then
+	h := w.runStream(`, "start": "0", "block": "5s"`) // long enough that the read is still blocked
 	h.expectEntry("1-0", "a")
 	w.awaitBlockedRead()
 	w.Do("EVAL", `redis.call("XADD", "s", "2-0", "v", "lost"); redis.call("XADD", "s", "MAXLEN", "1", "3-0", "v", "c")`, 0)
@@ -304,7 +304,7 @@ func TestTrimmedAsItCame(t *testing.T) {
 	h.expectEntry("4-0", "d")
 }
 
-// A stream that keeps its last entry alone has no gap for the next holder, who knows how many were read.
+// A stream that retains only its last entry shows no gap to the next holder, which knows how many entries were read.
 func TestStreamOfOneMoves(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -317,7 +317,7 @@ func TestStreamOfOneMoves(t *testing.T) {
 	w.runStream("").expectEntry("2-0", "b")
 }
 
-// A gap that the sink has not taken is told by the next holder.
+// A gap that the sink has not accepted is reported by the next holder.
 func TestGapIsHandedOn(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -333,7 +333,7 @@ func TestGapIsHandedOn(t *testing.T) {
 	w.Do("XTRIM", "s", "MAXLEN", "1")
 	h = w.runStream("")
 	receive(t, v.gates, "nothing is written")
-	h.stop() // nobody knows whether what is being written will arrive
+	h.stop() // the write in progress may or may not arrive
 	v.release()
 	w.runStream("")
 	for range 2 {
@@ -342,8 +342,8 @@ func TestGapIsHandedOn(t *testing.T) {
 	}
 }
 
-// A replica is promoted that had not got the last entries, which the sink has, and a new one comes before the resource
-// is there again: what the sink has from before is not sent again.
+// A replica that lacks the last delivered entries is promoted, and a new entry arrives before the resource reconnects.
+// Entries delivered earlier are not sent again.
 func TestPromotedReplicaRepeatsNothing(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -368,7 +368,7 @@ func TestPromotedReplicaRepeatsNothing(t *testing.T) {
 	h.expectEntry("10-0", "newer")
 }
 
-// max_payload is about payloads: names and ids may be longer.
+// max_payload limits only payloads. Names and IDs may be longer.
 func TestNamesAreNoPayload(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -392,7 +392,7 @@ func TestNamesAreNoPayload(t *testing.T) {
 	}
 }
 
-// Long entries are asked for no faster than there is room for them.
+// Long entries are requested only as fast as they fit.
 func TestLongEntriesAreSentOnce(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -419,7 +419,7 @@ func TestLongEntriesAreSentOnce(t *testing.T) {
 	}
 }
 
-// A stream begins after the entry that start names, and is read by no more than count at once.
+// A stream starts after the entry in start, and is read in batches of at most count.
 func TestStreamStartAndCount(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -439,7 +439,7 @@ func TestStreamStartAndCount(t *testing.T) {
 	}
 }
 
-// Entries that come one by one go to the sink together, if it would rather have it so.
+// With batch.linger, entries that arrive one by one reach the sink in one batch.
 func TestStreamLingers(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -464,7 +464,7 @@ func TestStreamLingers(t *testing.T) {
 	}
 }
 
-// An entry may have a field several times; all of its values count.
+// All values of a repeated field are delivered.
 func TestRepeatedFields(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)

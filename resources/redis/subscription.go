@@ -11,40 +11,40 @@ import (
 	"github.com/drm-cluster/drm/resources/redisconn"
 )
 
-// maxRedirects is how often in a row a cluster may send us from one of its nodes to another: more tells of a cluster that
-// doesn't agree with itself.
+// maxRedirects limits consecutive cluster redirects. More than that indicates that the members disagree about the
+// slots.
 const maxRedirects = 5
 
-// topic names what is subscribed to on a connection.
+// topic identifies a channel or pattern on a connection.
 type topic struct{ mode, name string }
 
-// subscription is one channel or pattern that one resource follows.
+// subscription is one channel or pattern of one resource.
 type subscription struct {
 	feed *feed
 	topic
 
-	// Owned by the goroutine of Run.
-	hub       *pool.Share[hubKey, *hub] // that it has joined; nil: none
-	redirects int                       // in a row
-	retryAt   time.Time                 // when to subscribe again; zero: it is subscribed
+	// Used only by the goroutine of Run.
+	hub       *pool.Share[hubKey, *hub] // nil if not registered with a hub
+	redirects int                       // consecutive redirects
+	retryAt   time.Time                 // earliest time to subscribe again after a refusal
 
-	// Protected by hold.mu.
+	// Protected by feed.mu.
 	state      subState
-	gap        resources.Gap // while it receives nothing; without a reason there is none
-	refusedErr error         // why the server refused it, until the goroutine of Run has seen that
+	gap        resources.Gap // the open gap while not live; none if Reason is empty
+	refusedErr error         // the server's refusal, until the goroutine of Run collects it
 }
 
-// subState is how a sub stands with its server.
+// subState is the state of a subscription.
 type subState int
 
 const (
-	subPending subState = iota // or is about to ask: there is no answer yet
-	subLive                    // receives
-	subRefused                 // does not, and will ask again after a while
+	subPending subState = iota // not yet requested or not yet confirmed
+	subLive                    // confirmed and receiving
+	subRefused                 // refused; retried after a backoff
 	numSubStates
 )
 
-// runSubscriptions subscribes, again and again where that is refused, until ctx ends.
+// runSubscriptions subscribes to the spec's channels or patterns, and retries refused ones, until the run ends.
 func (f *feed) runSubscriptions() error {
 	before := resources.GapBefore(f.claim)
 	for _, name := range f.spec.names() {
@@ -72,12 +72,13 @@ func (f *feed) runSubscriptions() error {
 	}
 }
 
-// unsubscribeAll ends all subscriptions and notes the time up to which none of them has missed anything.
+// unsubscribeAll ends all subscriptions and sets f.completeUntil to the time up to which none of them has missed a
+// message.
 func (f *feed) unsubscribeAll() {
 	now := time.Now()
 	deadline := now.Add(f.drainTimeout)
 	if f.claim.Held.Err() != nil {
-		deadline = now // what comes may not be handed on any more
+		deadline = now // the claim is lost, so further messages could not be delivered
 	}
 	completeUntil := now
 	for _, s := range f.subs {
@@ -96,7 +97,8 @@ func (f *feed) unsubscribeAll() {
 	f.completeUntil = &completeUntil
 }
 
-// subscribeDue subscribes to what is due, and returns when to look again; zero: not before something is refused.
+// subscribeDue starts the subscriptions whose retry time has come. It returns the next retry time, or the zero time if
+// none is waiting.
 func (f *feed) subscribeDue(now time.Time) (next time.Time) {
 	for _, s := range f.subs {
 		switch {
@@ -110,8 +112,8 @@ func (f *feed) subscribeDue(now time.Time) (next time.Time) {
 	return next
 }
 
-// handleRefusals handles refused subscriptions. Where the cluster names another node, it subscribes there at once; else it sets
-// a time for the next attempt. The others go on meanwhile.
+// handleRefusals handles refused subscriptions. It follows a MOVED redirect immediately, and schedules a retry for any
+// other error. The other subscriptions continue meanwhile.
 func (f *feed) handleRefusals() {
 	var deferred []*subscription
 	var cause error
@@ -141,7 +143,8 @@ func (f *feed) handleRefusals() {
 	f.reportIfSettled()
 }
 
-// collectRefused returns what was refused since the last time, and how long everything had worked before.
+// collectRefused returns the subscriptions refused since the last call, and how long all subscriptions had been live
+// before.
 func (f *feed) collectRefused() (refused map[*subscription]error, uptime time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -158,21 +161,23 @@ func (f *feed) collectRefused() (refused map[*subscription]error, uptime time.Du
 	return refused, uptime
 }
 
-// scheduleRetry logs why something has ended that had worked for a while, and decides when to try again.
+// scheduleRetry logs a failure, advances the backoff, and returns the condition to report, including the time of the
+// next attempt.
 func (f *feed) scheduleRetry(cause *failure, uptime time.Duration) cluster.Condition {
 	delay := cause.retryDelay(&f.backoff, uptime)
 	f.logger().Warn("not followed", "state", cause.state, "retry_in", delay.Round(time.Millisecond), "err", cause.err)
 	return cluster.Condition{State: cause.state, Err: cause.err, Attempts: f.backoff.Failures, NextTry: time.Now().Add(delay)}
 }
 
-// setState changes how the sub stands. The caller has locked, as have those of settle, tellGap and fall.
+// setState changes the subscription's state and updates the feed's counts. The caller holds feed.mu.
 func (s *subscription) setState(to subState) {
 	s.feed.subCounts[s.state]--
 	s.feed.subCounts[to]++
 	s.state = to
 }
 
-// reportIfSettled shows the state of the resource and tells of the last gap, once every sub has its answer.
+// reportIfSettled flushes the pending gap and reports the resource's condition, unless a subscription is still pending.
+// The caller holds f.mu.
 func (f *feed) reportIfSettled() {
 	if f.subCounts[subPending] > 0 {
 		return
@@ -185,7 +190,7 @@ func (f *feed) reportIfSettled() {
 	f.buffer.Show(c)
 }
 
-// flushGap tells the sink of a gap that has ended, if there is one.
+// flushGap passes the pending gap, if any, to the buffer. The caller holds f.mu.
 func (f *feed) flushGap() {
 	if f.pendingGap.Reason != "" {
 		f.buffer.Note(f.pendingGap)
@@ -193,7 +198,7 @@ func (f *feed) flushGap() {
 	}
 }
 
-// markLive notes that the server has confirmed the sub: it receives.
+// markLive records that the server has confirmed the subscription, which ends its gap.
 func (s *subscription) markLive(now time.Time) {
 	f := s.feed
 	f.mu.Lock()
@@ -213,8 +218,8 @@ func (s *subscription) markLive(now time.Time) {
 	f.reportIfSettled()
 }
 
-// markDown notes that the sub receives nothing any more. c says why and what happens next; heard is when the server was
-// last heard.
+// markDown records that the connection is down and reports the condition c. heardAt is when the server was last heard
+// from.
 func (s *subscription) markDown(c cluster.Condition, heardAt time.Time) {
 	f := s.feed
 	f.mu.Lock()
@@ -223,8 +228,8 @@ func (s *subscription) markDown(c cluster.Condition, heardAt time.Time) {
 	f.buffer.Show(c)
 }
 
-// markRefused notes that the server does not accept the sub, or no longer, and wakes the goroutine of Run, which decides
-// what to do.
+// markRefused records that the server has refused or revoked the subscription, and wakes the goroutine of Run to handle
+// it.
 func (s *subscription) markRefused(err error, heardAt time.Time) {
 	f := s.feed
 	f.mu.Lock()
@@ -237,7 +242,7 @@ func (s *subscription) markRefused(err error, heardAt time.Time) {
 	}
 }
 
-// beginGap begins a gap, if the sub was live.
+// beginGap opens a gap at heardAt if the subscription was live. The caller holds feed.mu.
 func (s *subscription) beginGap(cause error, heardAt time.Time) {
 	if s.state == subLive {
 		s.gap = resources.Gap{From: heardAt, Reason: cause.Error()}
@@ -245,7 +250,8 @@ func (s *subscription) beginGap(cause error, heardAt time.Time) {
 	}
 }
 
-// joinHub subscribes on a hub: that of the url, or of the node of its cluster at addr.
+// joinHub registers the subscription with the hub for the cluster member at addr, or for the server in the spec if addr
+// is empty.
 func (s *subscription) joinHub(addr string) {
 	f := s.feed
 	f.mu.Lock()
@@ -256,8 +262,8 @@ func (s *subscription) joinHub(addr string) {
 	s.hub.Value.add(s)
 }
 
-// leaveHub ends the subscription, and the hub's connection if nobody else uses it. It waits for the connection to end, but
-// for no answer of the server.
+// leaveHub ends the subscription, and stops the hub if nothing else uses it. It waits for the connection to close, but
+// not for a reply from the server.
 func (s *subscription) leaveHub() {
 	if s.hub != nil {
 		h := s.hub.Value
