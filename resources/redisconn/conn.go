@@ -40,8 +40,8 @@ var hints = map[string]string{
 	"READONLY":   "it is a replica: name the master in url, or use sentinel",
 }
 
-// explain makes a *ReplyError of an error that the server answered. Other errors stay as they are.
-func explain(err error) error {
+// toReplyError makes a *ReplyError of an error that the server answered. Other errors stay as they are.
+func toReplyError(err error) error {
 	var reply redis.Error
 	if !errors.As(err, &reply) {
 		return err
@@ -54,25 +54,25 @@ func explain(err error) error {
 // connection can be used on; after any other it can't.
 func (c *Conn) Do(command string, args ...any) (any, error) {
 	reply, err := c.ConnWithTimeout.Do(command, args...)
-	return reply, explain(err)
+	return reply, toReplyError(err)
 }
 
 // Receive returns the next reply, or what was pushed. Errors are as those of Do.
 func (c *Conn) Receive() (any, error) {
 	reply, err := c.ConnWithTimeout.Receive()
-	return reply, explain(err)
+	return reply, toReplyError(err)
 }
 
 // ReceiveWithTimeout does as Receive, with another time-out than that of the connection.
 func (c *Conn) ReceiveWithTimeout(d time.Duration) (any, error) {
 	reply, err := c.ConnWithTimeout.ReceiveWithTimeout(d)
-	return reply, explain(err)
+	return reply, toReplyError(err)
 }
 
 // Code returns the first word of an error that the server answered, such as NOPERM; "" if err is none.
 func Code(err error) string {
 	var reply *ReplyError
-	if errors.As(explain(err), &reply) {
+	if errors.As(toReplyError(err), &reply) {
 		return reply.Code
 	}
 	return ""
@@ -81,7 +81,7 @@ func Code(err error) string {
 // IsLogin tells whether an error means that the server does not let us in.
 func IsLogin(err error) bool {
 	var reply *ReplyError
-	return errors.As(explain(err), &reply) && (reply.login || reply.Code == "NOAUTH")
+	return errors.As(toReplyError(err), &reply) && (reply.login || reply.Code == "NOAUTH")
 }
 
 // Moved returns where (host:port) an error MOVED of a cluster sends us; from is the address of who answered it.
@@ -94,7 +94,7 @@ func Moved(err error, from string) (addr string, ok bool) {
 // taken only after the command ASKING. "" is nowhere.
 func Elsewhere(err error, from string) (addr string, asking bool) {
 	var reply *ReplyError
-	if !errors.As(explain(err), &reply) || reply.Code != "MOVED" && reply.Code != "ASK" {
+	if !errors.As(toReplyError(err), &reply) || reply.Code != "MOVED" && reply.Code != "ASK" {
 		return "", false
 	}
 	_, to, _ := strings.Cut(reply.Text, " ") // the slot comes first
@@ -121,9 +121,9 @@ func joinAddress(host, port string) (addr string, ok bool) {
 }
 
 const (
-	wireBuffer = 4 << 10 // and the longest line, such as an error
-	maxDigits  = 12      // of an announced length
-	maxDepth   = 8       // of arrays in arrays
+	readBufferSize = 4 << 10 // and the longest line, such as an error
+	maxDigits      = 12      // of an announced length
+	maxDepth       = 8       // of arrays in arrays
 	// maxElements bounds how many elements one reply has, all arrays together; each costs 16 bytes before its own are
 	// counted.
 	maxElements = 1 << 20
@@ -138,65 +138,66 @@ type Limits struct {
 	Reply int64
 }
 
-var usualLimits = Limits{String: 1 << 20, Reply: 4 << 20}
+var defaultLimits = Limits{String: 1 << 20, Reply: 4 << 20}
 
-// wire checks the lengths in replies (RESP2) before the library sees them, since that allocates whatever it is told.
-type wire struct {
+// limitConn checks the lengths in replies (RESP2) before the library sees them, since that allocates whatever it is told.
+type limitConn struct {
 	net.Conn
 	plain  net.Conn // below TLS
 	in     *bufio.Reader
 	limits atomic.Pointer[Limits]
 
 	// Owned by the reading goroutine.
-	limit    Limits // of the reply that is read
-	head     []byte // of a line that is still to be handed on
-	body     int64  // bytes of a string, with its line end, that are still to be handed on
-	skip     int64  // the same, to be skipped
-	open     []int  // how many elements are still to come of each array that has begun
-	spent    int64  // bytes of the reply's strings
-	elements int    // of the reply
+	limit       Limits // of the reply that is read
+	pendingLine []byte // of a line that is still to be handed on
+	bodyLeft    int64  // bytes of a string, with its line end, that are still to be handed on
+	skipLeft    int64  // the same, to be skipped
+	openArrays  []int  // how many elements are still to come of each array that has begun
+	replyBytes  int64  // bytes of the reply's strings
+	elements    int    // of the reply
 }
 
-// patient is a connection whose read deadline bounds silence, not a whole reply, which may take long over a slow link.
+// idleTimeoutConn is a connection whose read deadline bounds silence, not a whole reply, which may take long over a slow link.
 // Whatever comes extends the deadline.
-type patient struct {
+type idleTimeoutConn struct {
 	net.Conn
-	limit time.Duration // 0: none
+	timeout time.Duration // 0: none
 }
 
 // SetReadDeadline implements net.Conn.
-func (p *patient) SetReadDeadline(t time.Time) error {
-	if p.limit = 0; !t.IsZero() {
-		p.limit = max(time.Until(t), 1) // 0 would be none
+func (p *idleTimeoutConn) SetReadDeadline(t time.Time) error {
+	p.timeout = 0
+	if !t.IsZero() {
+		p.timeout = max(time.Until(t), 1) // 0 would be none
 	}
 	return p.Conn.SetReadDeadline(t)
 }
 
 // Read implements net.Conn.
-func (p *patient) Read(b []byte) (int, error) {
+func (p *idleTimeoutConn) Read(b []byte) (int, error) {
 	n, err := p.Conn.Read(b)
-	if n > 0 && p.limit > 0 {
-		_ = p.Conn.SetReadDeadline(time.Now().Add(p.limit)) // if it fails, so does the next read
+	if n > 0 && p.timeout > 0 {
+		_ = p.Conn.SetReadDeadline(time.Now().Add(p.timeout)) // if it fails, so does the next read
 	}
 	return n, err
 }
 
-func newWire(c, plain net.Conn) *wire {
-	c = &patient{Conn: c}
-	w := &wire{Conn: c, plain: plain, in: bufio.NewReaderSize(c, wireBuffer)}
-	w.limits.Store(&usualLimits)
+func newLimitConn(c, plain net.Conn) *limitConn {
+	c = &idleTimeoutConn{Conn: c}
+	w := &limitConn{Conn: c, plain: plain, in: bufio.NewReaderSize(c, readBufferSize)}
+	w.limits.Store(&defaultLimits)
 	return w
 }
 
 // Close implements net.Conn. It ends the connection without a goodbye: that of TLS would wait for a server that reads
 // nothing.
-func (w *wire) Close() error { return w.plain.Close() }
+func (w *limitConn) Close() error { return w.plain.Close() }
 
 // Read implements net.Conn. It returns as much as there is without waiting for more.
-func (w *wire) Read(p []byte) (int, error) {
+func (w *limitConn) Read(p []byte) (int, error) {
 	n := 0
-	for n < len(p) && (n == 0 || w.ready()) {
-		m, err := w.some(p[n:])
+	for n < len(p) && (n == 0 || w.canProgress()) {
+		m, err := w.step(p[n:])
 		n += m
 		if err != nil {
 			return n, err
@@ -205,128 +206,129 @@ func (w *wire) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// ready tells whether some has something to do that needs no waiting.
-func (w *wire) ready() bool {
-	if len(w.head) > 0 {
+// canProgress tells whether some has something to do that needs no waiting.
+func (w *limitConn) canProgress() bool {
+	if len(w.pendingLine) > 0 {
 		return true
 	}
 	at, _ := w.in.Peek(w.in.Buffered()) // never fails
-	return len(at) > 0 && (w.body > 0 || w.skip > 0 || bytes.IndexByte(at, '\n') >= 0)
+	return len(at) > 0 && (w.bodyLeft > 0 || w.skipLeft > 0 || bytes.IndexByte(at, '\n') >= 0)
 }
 
-// some handles the next bytes: it hands them on, skips them, or checks a length.
-func (w *wire) some(p []byte) (n int, err error) {
+// step handles the next bytes: it hands them on, skips them, or checks a length.
+func (w *limitConn) step(p []byte) (n int, err error) {
 	switch {
-	case len(w.head) > 0:
-		n = copy(p, w.head)
-		w.head = w.head[n:]
-	case w.body > 0:
-		n, err = w.in.Read(p[:min(int64(len(p)), w.body)])
-		w.body -= int64(n)
-	case w.skip > 0:
+	case len(w.pendingLine) > 0:
+		n = copy(p, w.pendingLine)
+		w.pendingLine = w.pendingLine[n:]
+	case w.bodyLeft > 0:
+		n, err = w.in.Read(p[:min(int64(len(p)), w.bodyLeft)])
+		w.bodyLeft -= int64(n)
+	case w.skipLeft > 0:
 		var left int
-		left, err = w.in.Discard(int(min(w.skip, int64(max(1, w.in.Buffered())))))
-		w.skip -= int64(left)
+		left, err = w.in.Discard(int(min(w.skipLeft, int64(max(1, w.in.Buffered())))))
+		w.skipLeft -= int64(left)
 	default:
-		err = w.next()
+		err = w.readHeader()
 	}
 	return n, err
 }
 
-// next reads the line that begins a value.
-func (w *wire) next() error {
+// readHeader reads the line that begins a value.
+func (w *limitConn) readHeader() error {
 	line, err := w.in.ReadSlice('\n')
 	switch {
 	case errors.Is(err, bufio.ErrBufferFull):
-		return fmt.Errorf("%w: it sent a line of more than %d bytes", errNotRedis, wireBuffer)
+		return fmt.Errorf("%w: it sent a line of more than %d bytes", errNotRedis, readBufferSize)
 	case err != nil:
 		return err
 	}
 	text, whole := bytes.CutSuffix(line, []byte("\r\n"))
 	if !whole || len(text) == 0 {
-		return garbage(line)
+		return protocolError(line)
 	}
-	if len(w.open) == 0 {
-		w.limit, w.spent, w.elements = *w.limits.Load(), 0, 0
+	if len(w.openArrays) == 0 {
+		w.limit, w.replyBytes, w.elements = *w.limits.Load(), 0, 0
 	}
-	w.head = line
+	w.pendingLine = line
 	switch text[0] {
 	case '+', '-', ':':
-		w.done()
+		w.endValue()
 		return nil
 	case '$', '*':
-		n, err := length(text)
+		n, err := parseLength(text)
 		switch {
 		case err != nil:
 			return err
 		case n < 0: // nil
-			w.done()
+			w.endValue()
 		case text[0] == '*':
-			return w.array(n)
+			return w.beginArray(n)
 		default:
-			w.bulk(n)
+			w.beginBulk(n)
 		}
 		return nil
 	}
-	return garbage(line)
+	return protocolError(line)
 }
 
-// bulk begins a string of n bytes.
-func (w *wire) bulk(n int64) {
+// beginBulk begins a string of n bytes.
+func (w *limitConn) beginBulk(n int64) {
 	switch {
 	case n > w.limit.String:
-		w.head, w.skip = []byte("$-1\r\n"), n+2
-	case n > w.limit.Reply-w.spent:
-		w.spent = w.limit.Reply // so that what follows is left out too, however short: see Limits
-		w.head, w.skip = []byte("$-1\r\n"), n+2
+		w.pendingLine, w.skipLeft = []byte("$-1\r\n"), n+2
+	case n > w.limit.Reply-w.replyBytes:
+		w.replyBytes = w.limit.Reply // so that what follows is left out too, however short: see Limits
+		w.pendingLine, w.skipLeft = []byte("$-1\r\n"), n+2
 	default:
-		w.spent += n
-		w.body = n + 2
+		w.replyBytes += n
+		w.bodyLeft = n + 2
 	}
-	w.done()
+	w.endValue()
 }
 
-// array begins an array of n elements.
-func (w *wire) array(n int64) error {
+// beginArray begins an array of n elements.
+func (w *limitConn) beginArray(n int64) error {
 	if n == 0 {
-		w.done()
+		w.endValue()
 		return nil
 	}
-	if len(w.open) == maxDepth || n > int64(maxElements-w.elements) {
+	if len(w.openArrays) == maxDepth || n > int64(maxElements-w.elements) {
 		return fmt.Errorf("%w: it announced more than %d elements, or arrays in arrays in arrays", errNotRedis, maxElements)
 	}
 	w.elements += int(n)
-	w.open = append(w.open, int(n))
+	w.openArrays = append(w.openArrays, int(n))
 	return nil
 }
 
-// done ends a value, and the arrays of which it was the last.
-func (w *wire) done() {
-	for i := len(w.open) - 1; i >= 0; i-- {
-		if w.open[i]--; w.open[i] > 0 {
+// endValue ends a value, and the arrays of which it was the last.
+func (w *limitConn) endValue() {
+	for i := len(w.openArrays) - 1; i >= 0; i-- {
+		w.openArrays[i]--
+		if w.openArrays[i] > 0 {
 			return
 		}
-		w.open = w.open[:i]
+		w.openArrays = w.openArrays[:i]
 	}
 }
 
-// length reads the number of a line; -1 is nil.
-func length(line []byte) (int64, error) {
+// parseLength reads the number of a line; -1 is nil.
+func parseLength(line []byte) (int64, error) {
 	digits := string(line[1:])
 	if digits == "-1" {
 		return -1, nil
 	}
 	n, err := strconv.ParseUint(digits, 10, 62)
 	if err != nil || len(digits) > maxDigits {
-		return 0, garbage(line)
+		return 0, protocolError(line)
 	}
 	return int64(n), nil
 }
 
 var errNotRedis = errors.New("the server does not speak redis (RESP2) as expected")
 
-// garbage shows how it begins what is not RESP2: that often tells who is at the other end.
-func garbage(line []byte) error {
+// protocolError shows how it begins what is not RESP2: that often tells who is at the other end.
+func protocolError(line []byte) error {
 	const shown = 40
 	hint := ""
 	if line[0] == 0x15 { // an alert of TLS
@@ -342,7 +344,7 @@ type Conn struct {
 	redis.ConnWithTimeout
 
 	Addr string // host:port of the server
-	wire *wire
+	wire *limitConn
 }
 
 // SetLimits changes how much is taken of the replies that begin from now on.

@@ -16,19 +16,19 @@ import (
 	"github.com/gomodule/redigo/redis"
 )
 
-// feed is a connection on which a text comes in, and what is written goes nowhere.
-type feed struct {
+// readerConn is a connection on which a text comes in, and what is written goes nowhere.
+type readerConn struct {
 	net.Conn
 	io.Reader
 }
 
-func (f feed) Read(b []byte) (int, error)      { return f.Reader.Read(b) }
-func (f feed) Close() error                    { return nil }
-func (f feed) SetReadDeadline(time.Time) error { return nil }
+func (f readerConn) Read(b []byte) (int, error)      { return f.Reader.Read(b) }
+func (f readerConn) Close() error                    { return nil }
+func (f readerConn) SetReadDeadline(time.Time) error { return nil }
 
-// passed returns what the library would be given of a text.
-func passed(r io.Reader, l Limits) (string, error) {
-	w := newWire(feed{Reader: r}, nil)
+// readFiltered returns what the library would be given of a text.
+func readFiltered(r io.Reader, l Limits) (string, error) {
+	w := newLimitConn(readerConn{Reader: r}, nil)
 	w.limits.Store(&l)
 	got, err := io.ReadAll(w)
 	return string(got), err
@@ -39,7 +39,7 @@ func TestSlowReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, client := net.Pipe()
 		defer server.Close()
-		conn, _ := redis.NewConn(newWire(client, client), 0, 0).(redis.ConnWithTimeout)
+		conn, _ := redis.NewConn(newLimitConn(client, client), 0, 0).(redis.ConnWithTimeout)
 		defer conn.Close()
 		go func() {
 			for _, part := range []string{"*2\r\n$3", "\r\na", "bc\r\n$", "1\r\nd", "\r\n"} {
@@ -80,7 +80,7 @@ func TestWire(t *testing.T) {
 			"at once": strings.NewReader(text), "byte by byte": iotest.OneByteReader(strings.NewReader(text)),
 			"with the end": iotest.DataErrReader(strings.NewReader(text)),
 		} {
-			if got, err := passed(r, limits); got != want || err != nil {
+			if got, err := readFiltered(r, limits); got != want || err != nil {
 				t.Errorf("%q, %s: passed %q (%v), want %q", text, name, got, err, want)
 			}
 		}
@@ -91,7 +91,7 @@ func TestWire(t *testing.T) {
 func TestWireHoldsNothingBack(t *testing.T) {
 	ours, theirs := net.Pipe()
 	defer theirs.Close()
-	w := newWire(ours, ours)
+	w := newLimitConn(ours, ours)
 	defer w.Close()
 	go func() { _, _ = theirs.Write([]byte("+OK\r\n$1")) }()
 	b := make([]byte, 100)
@@ -118,7 +118,7 @@ func TestWireRefuses(t *testing.T) {
 		"%1\r\n+a\r\n+b\r\n":                     `it sent "%1\r\n"`, // RESP3
 		"*2\r\n$1\r\na\r\n" + string(bytes.Repeat([]byte{0}, 9)) + "\n": "it sent",
 	} {
-		_, err := passed(strings.NewReader(text), usualLimits)
+		_, err := readFiltered(strings.NewReader(text), defaultLimits)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40q: error %v, want %s", text, err, want)
 		}
@@ -131,7 +131,7 @@ func TestWireLongString(t *testing.T) {
 	r := io.MultiReader(strings.NewReader("$536870912\r\n"), io.LimitReader(zeros{}, announced), strings.NewReader("\r\n+OK\r\n"))
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	got, err := passed(r, usualLimits)
+	got, err := readFiltered(r, defaultLimits)
 	runtime.ReadMemStats(&after)
 	if took := after.TotalAlloc - before.TotalAlloc; got != "$-1\r\n+OK\r\n" || err != nil || took > 1<<20 {
 		t.Errorf("passed %q (%v) and took %d bytes", got, err, took)
@@ -148,8 +148,8 @@ func FuzzWire(f *testing.F) {
 	f.Add([]byte(message + "$3\r\nabc\r\n$99\r\nx"))
 	f.Add([]byte("*999999999999\r\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		from := feed{Reader: bytes.NewReader(text)}
-		w := newWire(from, from)
+		from := readerConn{Reader: bytes.NewReader(text)}
+		w := newLimitConn(from, from)
 		w.limits.Store(&Limits{String: 8, Reply: 16})
 		conn := redis.NewConn(w, 0, 0)
 		for range 100 {
@@ -167,8 +167,8 @@ func FuzzWire(f *testing.F) {
 // Whatever a sentinel answers, it names host and port of the master, or it is said why not.
 func FuzzSentinel(f *testing.F) {
 	f.Fuzz(func(t *testing.T, sent []byte) {
-		from := feed{Reader: bytes.NewReader(sent)}
-		at, err := masterIn(redis.NewConn(newWire(from, from), 0, 0).Receive())
+		from := readerConn{Reader: bytes.NewReader(sent)}
+		at, err := parseMasterAddr(redis.NewConn(newLimitConn(from, from), 0, 0).Receive())
 		if _, _, split := net.SplitHostPort(at); err == nil && split != nil {
 			t.Errorf("%q names %q: %v", sent, at, split)
 		}

@@ -31,7 +31,7 @@ import (
 // Dialer makes the redis connections of a node. It may be used concurrently.
 type Dialer struct {
 	guard     *resources.Guard
-	sentinels recent
+	sentinels sentinelHistory
 }
 
 // NewDialer returns a Dialer whose connections the guard judges; nil is the strictest.
@@ -44,69 +44,69 @@ func NewDialer(guard *resources.Guard) *Dialer {
 
 // Dial connects to the target, which has passed Check. Writing a command, and its answer, may take answer each; 0 is
 // any time.
-func (d *Dialer) Dial(ctx context.Context, t *Target, answer time.Duration) (*Conn, error) {
+func (d *Dialer) Dial(ctx context.Context, t *Target, ioTimeout time.Duration) (*Conn, error) {
 	if t.Sentinel.Master == "" {
-		return d.DialAt(ctx, t, t.address(), answer)
+		return d.DialAt(ctx, t, t.address(), ioTimeout)
 	}
-	return d.dialMaster(ctx, t, answer)
+	return d.dialMaster(ctx, t, ioTimeout)
 }
 
 // DialAt does as Dial, at another address (host:port): that which the error MOVED has named.
-func (d *Dialer) DialAt(ctx context.Context, t *Target, addr string, answer time.Duration) (*Conn, error) {
-	return d.connect(ctx, t, login{addr: addr, user: t.user(), password: t.Password, db: t.database(), limit: time.Duration(t.DialTimeout), answer: answer})
+func (d *Dialer) DialAt(ctx context.Context, t *Target, addr string, ioTimeout time.Duration) (*Conn, error) {
+	return d.connect(ctx, t, dialParams{addr: addr, user: t.user(), password: t.Password, db: t.database(), dialTimeout: time.Duration(t.DialTimeout), ioTimeout: ioTimeout})
 }
 
-// login is where and as whom to connect.
-type login struct {
-	addr, user string
-	password   resources.Secret
-	db         int
-	limit      time.Duration // of all until it is logged in
-	answer     time.Duration
+// dialParams is where and as whom to connect.
+type dialParams struct {
+	addr, user  string
+	password    resources.Secret
+	db          int
+	dialTimeout time.Duration // of all until it is logged in
+	ioTimeout   time.Duration
 }
 
-func (d *Dialer) connect(ctx context.Context, t *Target, l login) (conn *Conn, err error) {
-	ctx, cancel := resources.WithTimeout(ctx, l.limit, fmt.Errorf("no answer within %s (dial_timeout)", l.limit))
+func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Conn, err error) {
+	ctx, cancel := resources.WithTimeout(ctx, l.dialTimeout, fmt.Errorf("no answer within %s (dial_timeout)", l.dialTimeout))
 	defer cancel()
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("connect to %s: %w", l.addr, err)
 		}
 	}()
-	plain, err := d.guard.Connect(ctx, t.Network.guarded(), "tcp", l.addr)
+	plain, err := d.guard.Connect(ctx, t.Network.toGuard(), "tcp", l.addr)
 	if err != nil {
-		return nil, late(ctx, err)
+		return nil, preferCause(ctx, err)
 	}
 	unbind := context.AfterFunc(ctx, func() { _ = plain.Close() })
-	conn, err = t.greet(ctx, plain, l)
+	conn, err = t.handshake(ctx, plain, l)
 	if bound := unbind(); err != nil || !bound {
 		_ = plain.Close()
-		return nil, late(ctx, err)
+		return nil, preferCause(ctx, err)
 	}
 	return conn, nil
 }
 
-// late returns why ctx has ended, if it has, and err if not.
-func late(ctx context.Context, err error) error {
+// preferCause returns why ctx has ended, if it has, and err if not.
+func preferCause(ctx context.Context, err error) error {
 	if cause := resources.Cause(ctx); cause != nil && !resources.IsBlocked(err) && !errors.Is(err, cause) {
 		return cause
 	}
 	return err
 }
 
-// greet shakes hands and logs in. Secrets and files are read for each connection: what was rotated counts from the next
+// handshake shakes hands and logs in. Secrets and files are read for each connection: what was rotated counts from the next
 // on.
-func (t *Target) greet(ctx context.Context, plain net.Conn, l login) (*Conn, error) {
+func (t *Target) handshake(ctx context.Context, plain net.Conn, l dialParams) (*Conn, error) {
 	password, err := l.password.Read()
 	if err != nil {
 		return nil, err
 	}
-	stream, err := t.encrypt(ctx, plain, l.addr)
+	stream, err := t.startTLS(ctx, plain, l.addr)
 	if err != nil {
 		return nil, resources.ExplainTLS(err)
 	}
-	w := newWire(stream, plain)
-	raw, ok := redis.NewConn(w, l.answer, l.answer).(redis.ConnWithTimeout)
+	w := newLimitConn(stream, plain)
+	raw, ok := redis.NewConn(w, l.ioTimeout, l.ioTimeout).(redis.ConnWithTimeout)
 	if !ok {
 		return nil, errors.New("the redis library has no time-outs")
 	}
@@ -118,14 +118,14 @@ func (t *Target) greet(ctx context.Context, plain net.Conn, l login) (*Conn, err
 	}
 	if l.db != 0 {
 		if _, err := c.Do("SELECT", l.db); err != nil {
-			return nil, fmt.Errorf("select database %d: %w", l.db, explain(err))
+			return nil, fmt.Errorf("select database %d: %w", l.db, toReplyError(err))
 		}
 	}
 	return c, nil
 }
 
-func (t *Target) encrypt(ctx context.Context, plain net.Conn, addr string) (net.Conn, error) {
-	if !t.secure() {
+func (t *Target) startTLS(ctx context.Context, plain net.Conn, addr string) (net.Conn, error) {
+	if !t.usesTLS() {
 		return plain, nil
 	}
 	conn, err := t.TLS.Client(ctx, plain, addr)
@@ -146,39 +146,39 @@ func (c *Conn) authenticate(user, password string) error {
 	if code := Code(err); code != "" {
 		return fmt.Errorf("log in: %w", &ReplyError{Code: code, login: true, hint: "see the user in url, and password"})
 	}
-	return explain(err)
+	return toReplyError(err)
 }
 
-// hasty is how long each sentinel may take at first, so that a dead machine holds up little. If none has named the
+// sentinelProbeTimeout is how long each sentinel may take at first, so that a dead machine holds up little. If none has named the
 // master by then, the slow ones are asked again with all of dial_timeout.
-const hasty = 500 * time.Millisecond
+const sentinelProbeTimeout = 500 * time.Millisecond
 
 // dialMaster asks the sentinels, one after the other, where the master is. It believes the first one whose master
 // answers and says that it is one: a sentinel may not know yet of a failover. The one that was right last is asked
 // first.
-func (d *Dialer) dialMaster(ctx context.Context, t *Target, answer time.Duration) (*Conn, error) {
+func (d *Dialer) dialMaster(ctx context.Context, t *Target, ioTimeout time.Duration) (*Conn, error) {
 	var failed error
 	tried := map[string]bool{}
 	limit := time.Duration(t.DialTimeout)
-	addrs := d.sentinels.first(t.Sentinel.Addrs)
-	for _, patience := range []time.Duration{min(hasty, limit), limit} {
+	addrs := d.sentinels.order(t.Sentinel.Addrs)
+	for _, timeout := range []time.Duration{min(sentinelProbeTimeout, limit), limit} {
 		var slow []string
 		for _, addr := range addrs {
-			begun := time.Now()
-			at, err := d.ask(ctx, t, withPort(addr, sentinelPort), patience)
-			late := err != nil && time.Since(begun) >= patience && patience < limit
-			if err == nil && !tried[at] {
-				tried[at] = true
+			start := time.Now()
+			master, err := d.querySentinel(ctx, t, withPort(addr, sentinelPort), timeout)
+			timedOut := err != nil && time.Since(start) >= timeout && timeout < limit
+			if err == nil && !tried[master] {
+				tried[master] = true
 				var conn *Conn
-				if conn, err = d.dialAsMaster(ctx, t, at, answer); err == nil {
-					d.sentinels.note(addr)
+				if conn, err = d.dialAsMaster(ctx, t, master, ioTimeout); err == nil {
+					d.sentinels.recordSuccess(addr)
 					return conn, nil
 				}
 			}
 			if ctx.Err() != nil {
 				return nil, resources.Cause(ctx)
 			}
-			if late {
+			if timedOut {
 				slow = append(slow, addr)
 			} else {
 				failed = errors.Join(failed, err)
@@ -189,52 +189,52 @@ func (d *Dialer) dialMaster(ctx context.Context, t *Target, answer time.Duration
 	return nil, fmt.Errorf("find the master %q by its sentinels: %w", t.Sentinel.Master, failed)
 }
 
-// recent knows when sentinels were right last. The zero value knows none.
-type recent struct {
-	mu sync.Mutex
-	at map[string]time.Time
+// sentinelHistory knows when sentinels were right last. The zero value knows none.
+type sentinelHistory struct {
+	mu          sync.Mutex
+	succeededAt map[string]time.Time
 }
 
-func (r *recent) note(addr string) {
+func (r *sentinelHistory) recordSuccess(addr string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.at == nil {
-		r.at = map[string]time.Time{}
+	if r.succeededAt == nil {
+		r.succeededAt = map[string]time.Time{}
 	}
-	r.at[addr] = time.Now()
+	r.succeededAt[addr] = time.Now()
 }
 
-// first returns the addresses with that in front which was right last. The others keep their order.
-func (r *recent) first(addrs []string) []string {
+// order returns the addresses with that in front which was right last. The others keep their order.
+func (r *sentinelHistory) order(addrs []string) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	best := 0
 	for i, addr := range addrs {
-		if r.at[addr].After(r.at[addrs[best]]) {
+		if r.succeededAt[addr].After(r.succeededAt[addrs[best]]) {
 			best = i
 		}
 	}
 	return slices.Insert(slices.Delete(slices.Clone(addrs), best, best+1), 0, addrs[best])
 }
 
-func (d *Dialer) ask(ctx context.Context, t *Target, addr string, patience time.Duration) (string, error) {
-	conn, err := d.connect(ctx, t, login{
-		addr: addr, user: t.Sentinel.Username, password: t.Sentinel.Password, limit: patience, answer: patience,
+func (d *Dialer) querySentinel(ctx context.Context, t *Target, addr string, timeout time.Duration) (string, error) {
+	conn, err := d.connect(ctx, t, dialParams{
+		addr: addr, user: t.Sentinel.Username, password: t.Sentinel.Password, dialTimeout: timeout, ioTimeout: timeout,
 	})
 	if err != nil {
 		return "", err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	at, err := masterIn(conn.Do("SENTINEL", "get-master-addr-by-name", t.Sentinel.Master))
+	at, err := parseMasterAddr(conn.Do("SENTINEL", "get-master-addr-by-name", t.Sentinel.Master))
 	if err != nil {
 		return "", fmt.Errorf("ask %s: %w", addr, err)
 	}
 	return at, nil
 }
 
-// masterIn reads the answer of a sentinel: host and port of the master.
-func masterIn(reply any, err error) (string, error) {
+// parseMasterAddr reads the answer of a sentinel: host and port of the master.
+func parseMasterAddr(reply any, err error) (string, error) {
 	at, err := redis.Strings(reply, err)
 	switch {
 	case errors.Is(err, redis.ErrNil):
@@ -252,8 +252,8 @@ func masterIn(reply any, err error) (string, error) {
 }
 
 // dialAsMaster connects to a server that must be a master.
-func (d *Dialer) dialAsMaster(ctx context.Context, t *Target, addr string, answer time.Duration) (*Conn, error) {
-	c, err := d.DialAt(ctx, t, addr, answer)
+func (d *Dialer) dialAsMaster(ctx context.Context, t *Target, addr string, ioTimeout time.Duration) (*Conn, error) {
+	c, err := d.DialAt(ctx, t, addr, ioTimeout)
 	if err != nil {
 		return nil, err
 	}

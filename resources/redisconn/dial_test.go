@@ -21,11 +21,11 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-const answer = 5 * time.Second
+const ioTimeout = 5 * time.Second
 
-var local = redisconn.NewDialer(&resources.Guard{AllowLoopback: true})
+var localDialer = redisconn.NewDialer(&resources.Guard{AllowLoopback: true})
 
-func target(t *testing.T, text string) *redisconn.Target {
+func mustTarget(t *testing.T, text string) *redisconn.Target {
 	t.Helper()
 	target := redisconn.DefaultTarget()
 	if err := resources.Decode([]byte(text), &target); err != nil {
@@ -57,7 +57,7 @@ func TestLogin(t *testing.T) {
 		`{"url": "redis://me@ADDR/99", "password": "hush"}`:                             "select database 99: the server answered ERR DB index is out of range",
 		`{"url": "redis://you@ADDR/3", "password": "hush"}`:                             "ACL SETUSER",
 	} {
-		conn, err := local.Dial(t.Context(), target(t, strings.NewReplacer("ADDR", s.Addr, "FILE", file).Replace(text)), answer)
+		conn, err := localDialer.Dial(t.Context(), mustTarget(t, strings.NewReplacer("ADDR", s.Addr, "FILE", file).Replace(text)), ioTimeout)
 		if want == "" && err == nil {
 			if list, err := redis.String(conn.Do("CLIENT", "INFO")); !strings.Contains(list, "db=3") || !strings.Contains(list, "user=me") {
 				t.Errorf("%s: connected as %s (%v)", text, list, err)
@@ -78,7 +78,7 @@ func TestLogin(t *testing.T) {
 func TestPasswordIsNotRepeated(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "--rename-command", "AUTH", "")
-	_, err := local.Dial(t.Context(), target(t, `{"url": "redis://`+s.Addr+`", "password": "hush"}`), answer)
+	_, err := localDialer.Dial(t.Context(), mustTarget(t, `{"url": "redis://`+s.Addr+`", "password": "hush"}`), ioTimeout)
 	if err == nil || strings.Contains(err.Error(), "hush") || !redisconn.IsLogin(err) {
 		t.Errorf("error %v", err)
 	}
@@ -108,7 +108,7 @@ func TestTLS(t *testing.T) {
 		`{"url": "rediss://ADDR"}`: "see tls.ca_file",
 		`{"url": "redis://ADDR"}`:  ":",
 	} {
-		conn, err := local.Dial(t.Context(), target(t, strings.ReplaceAll(text, "ADDR", s.TLSAddr)), answer)
+		conn, err := localDialer.Dial(t.Context(), mustTarget(t, strings.ReplaceAll(text, "ADDR", s.TLSAddr)), ioTimeout)
 		if err == nil {
 			_, err = conn.Do("PING") // with TLS 1.3 the server judges a client's certificate only after the handshake
 			err = resources.ExplainTLS(err)
@@ -118,7 +118,7 @@ func TestTLS(t *testing.T) {
 			t.Errorf("%s\n  error %v\n  want  %s", text, err, want)
 		}
 	}
-	_, err := local.Dial(t.Context(), target(t, `{"url": "rediss://`+s.Addr+`", "dial_timeout": "200ms"}`), answer)
+	_, err := localDialer.Dial(t.Context(), mustTarget(t, `{"url": "rediss://`+s.Addr+`", "dial_timeout": "200ms"}`), ioTimeout)
 	if err == nil || !strings.Contains(err.Error(), "does the server speak TLS") {
 		t.Errorf("without TLS at the other end: %v", err)
 	}
@@ -129,12 +129,12 @@ func TestGuard(t *testing.T) {
 	t.Parallel()
 	for text, d := range map[string]*redisconn.Dialer{
 		`{"url": "redis://127.0.0.1:1"}`:                                                         redisconn.NewDialer(nil),
-		`{"url": "redis://127.0.0.1:2", "network": {"deny_cidrs": ["127.0.0.0/8"]}}`:             local,
+		`{"url": "redis://127.0.0.1:2", "network": {"deny_cidrs": ["127.0.0.0/8"]}}`:             localDialer,
 		`{"url": "redis:///", "sentinel": {"master": "m", "addrs": ["127.0.0.1:1"]}}`:            redisconn.NewDialer(nil),
-		`{"url": "redis://localhost:2", "network": {"allow_cidrs": ["10.0.0.0/8"]}}`:             local,
-		`{"url": "redis://[::ffff:127.0.0.1]:2", "network": {"allow_cidrs": ["198.18.0.0/15"]}}`: local,
+		`{"url": "redis://localhost:2", "network": {"allow_cidrs": ["10.0.0.0/8"]}}`:             localDialer,
+		`{"url": "redis://[::ffff:127.0.0.1]:2", "network": {"allow_cidrs": ["198.18.0.0/15"]}}`: localDialer,
 	} {
-		if _, err := d.Dial(t.Context(), target(t, text), answer); !resources.IsBlocked(err) {
+		if _, err := d.Dial(t.Context(), mustTarget(t, text), ioTimeout); !resources.IsBlocked(err) {
 			t.Errorf("%s: error %v", text, err)
 		}
 	}
@@ -149,13 +149,13 @@ func TestSilence(t *testing.T) {
 	}
 	defer listener.Close()
 	text := `{"url": "redis://` + listener.Addr().String() + `/1", "dial_timeout": "100ms"}`
-	if _, err := local.Dial(t.Context(), target(t, text), answer); err == nil || !strings.Contains(err.Error(), "within 100ms (dial_timeout)") {
+	if _, err := localDialer.Dial(t.Context(), mustTarget(t, text), ioTimeout); err == nil || !strings.Contains(err.Error(), "within 100ms (dial_timeout)") {
 		t.Errorf("error %v", err)
 	}
 	cause := errors.New("moved")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(cause)
-	if _, err := local.Dial(ctx, target(t, text), answer); !errors.Is(err, cause) {
+	if _, err := localDialer.Dial(ctx, mustTarget(t, text), ioTimeout); !errors.Is(err, cause) {
 		t.Errorf("with a context that has ended: %v", err)
 	}
 }
@@ -195,7 +195,7 @@ func TestSentinel(t *testing.T) {
 	spec := func(name string) string {
 		return `{"url": "redis:///2", "sentinel": {"master": "` + name + `", "addrs": ["127.0.0.1:1", "` + other.Addr + `", "` + sentinel.Addr + `"]}}`
 	}
-	conn, err := local.Dial(t.Context(), target(t, spec("main")), answer)
+	conn, err := localDialer.Dial(t.Context(), mustTarget(t, spec("main")), ioTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -203,7 +203,7 @@ func TestSentinel(t *testing.T) {
 	if conn.Addr != master.Addr {
 		t.Errorf("connected to %s, want %s", conn.Addr, master.Addr)
 	}
-	_, err = local.Dial(t.Context(), target(t, spec("mian")), answer)
+	_, err = localDialer.Dial(t.Context(), mustTarget(t, spec("mian")), ioTimeout)
 	if err == nil || !strings.Contains(err.Error(), "it knows no such master; see sentinel.master") || !strings.Contains(err.Error(), "refused") {
 		t.Errorf("asked for an unknown master: %v", err)
 	}
@@ -223,10 +223,10 @@ func TestSentinelIsBehind(t *testing.T) {
 	spec := func(addrs string) string {
 		return `{"url": "redis:///", "sentinel": {"master": "main", "addrs": ["` + addrs + `"]}}`
 	}
-	if _, err := local.Dial(t.Context(), target(t, spec(behind.Addr)), answer); err == nil || !strings.Contains(err.Error(), `calls itself "slave"`) {
+	if _, err := localDialer.Dial(t.Context(), mustTarget(t, spec(behind.Addr)), ioTimeout); err == nil || !strings.Contains(err.Error(), `calls itself "slave"`) {
 		t.Errorf("error %v", err)
 	}
-	conn, err := local.Dial(t.Context(), target(t, spec(behind.Addr+`", "`+right.Addr)), answer)
+	conn, err := localDialer.Dial(t.Context(), mustTarget(t, spec(behind.Addr+`", "`+right.Addr)), ioTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -244,15 +244,15 @@ func TestSentinelIsSilent(t *testing.T) {
 	t.Parallel()
 	master := redistest.Start(t)
 	sentinel := redistest.StartSentinel(t, "main", master)
-	silent, calls := mute(t)
+	silent, calls := startSilentServer(t)
 	spec := func(addrs ...string) *redisconn.Target {
-		return target(t, `{"url": "redis:///", "dial_timeout": "5m", "sentinel": {"master": "main", "addrs": ["`+strings.Join(addrs, `", "`)+`"]}}`)
+		return mustTarget(t, `{"url": "redis:///", "dial_timeout": "5m", "sentinel": {"master": "main", "addrs": ["`+strings.Join(addrs, `", "`)+`"]}}`)
 	}
 	dialer := redisconn.NewDialer(&resources.Guard{AllowLoopback: true})
 	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
 	defer cancel()
 	for range 2 {
-		conn, err := dialer.Dial(ctx, spec(silent, sentinel.Addr), answer)
+		conn, err := dialer.Dial(ctx, spec(silent, sentinel.Addr), ioTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -267,15 +267,15 @@ func TestSentinelIsSilent(t *testing.T) {
 		<-calls
 		_ = sentinel.Process.Cont() // the dial tells
 	}()
-	conn, err := dialer.Dial(ctx, spec(sentinel.Addr, silent), answer)
+	conn, err := dialer.Dial(ctx, spec(sentinel.Addr, silent), ioTimeout)
 	if err != nil {
 		t.Fatalf("a slow one is not asked again: %v", err)
 	}
 	conn.Close()
 }
 
-// mute returns the address of a server that takes connections, tells of each, and says nothing.
-func mute(t *testing.T) (addr string, calls chan net.Conn) {
+// startSilentServer returns the address of a server that takes connections, tells of each, and says nothing.
+func startSilentServer(t *testing.T) (addr string, calls chan net.Conn) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -60,10 +60,10 @@ func DefaultTarget() Target { return Target{DialTimeout: cluster.Duration(5 * ti
 
 // Check says what is wrong with the target, without looking at files or the network. Errors hold no secret.
 func (t *Target) Check() error {
-	password, here := t.Password.Written()
+	password, inline := t.Password.Written()
 	return errors.Join(
 		t.checkURL(),
-		resources.WrongIf(here && password == "" && t.user() != "", "password",
+		resources.WrongIf(inline && password == "" && t.user() != "", "password",
 			`is missing, but url has a user; give it, such as {"from_env": "NAME"}`),
 		t.TLS.Check(),
 		t.checkNetwork(),
@@ -71,7 +71,7 @@ func (t *Target) Check() error {
 }
 
 func (t *Target) checkNetwork() error {
-	network := t.Network.guarded()
+	network := t.Network.toGuard()
 	if err := network.Check(); err != nil || t.Sentinel.Master != "" {
 		return err
 	}
@@ -83,13 +83,13 @@ func (t *Target) checkNetwork() error {
 }
 
 func (t *Target) checkURL() error {
-	const form = "redis://user@host:6379/0, with TLS rediss://…"
+	const example = "redis://user@host:6379/0, with TLS rediss://…"
 	if t.URL == "" {
-		return resources.Wrong("url", "is missing; give it "+form)
+		return resources.Wrong("url", "is missing; give it "+example)
 	}
 	u, err := url.Parse(t.URL)
 	if err != nil {
-		return resources.Wrong("url", "is malformed; give it "+form) // the reason would repeat it, password included
+		return resources.Wrong("url", "is malformed; give it "+example) // the reason would repeat it, password included
 	}
 	db, dbErr := strconv.Atoi(strings.TrimPrefix(u.Path, "/"))
 	switch _, hasPassword := u.User.Password(); {
@@ -98,7 +98,7 @@ func (t *Target) checkURL() error {
 	case hasPassword:
 		return resources.Wrong("url", `holds a password, which logs would show; put it into password, such as {"from_env": "NAME"}`)
 	case u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || u.Opaque != "":
-		return resources.Wrong("url", "has more than user, host, port and database; give it "+form)
+		return resources.Wrong("url", "has more than user, host, port and database; give it "+example)
 	case u.Path != "" && u.Path != "/" && (dbErr != nil || db < 0 || db > maxDB):
 		return resources.Wrong("url", "has a database that is not a number from 0 to "+strconv.Itoa(maxDB)+", such as /0")
 	case t.Sentinel.Master != "":
@@ -106,7 +106,7 @@ func (t *Target) checkURL() error {
 	case len(t.Sentinel.Addrs) > 0 || t.Sentinel.Username != "" || t.Sentinel.Password != resources.Secret{}:
 		return resources.Wrong("sentinel.master", "is missing; it is the name under which the sentinels know the master")
 	case u.Hostname() == "":
-		return resources.Wrong("url", "has no host; give it "+form)
+		return resources.Wrong("url", "has no host; give it "+example)
 	}
 	return checkAddress("url", u.Host)
 }
@@ -138,31 +138,31 @@ func checkAddress(field, addr string) error {
 	return nil
 }
 
-// parsed returns the URL, which Check has seen.
-func (t *Target) parsed() *url.URL {
+// parsedURL returns the URL, which Check has seen.
+func (t *Target) parsedURL() *url.URL {
 	if u, err := url.Parse(t.URL); err == nil {
 		return u
 	}
 	return &url.URL{}
 }
 
-func (t *Target) user() string { return t.parsed().User.Username() }
+func (t *Target) user() string { return t.parsedURL().User.Username() }
 
-func (t *Target) secure() bool { return t.parsed().Scheme == "rediss" }
+func (t *Target) usesTLS() bool { return t.parsedURL().Scheme == "rediss" }
 
 func (t *Target) database() int {
-	n, _ := strconv.Atoi(strings.TrimPrefix(t.parsed().Path, "/")) // none is 0
+	n, _ := strconv.Atoi(strings.TrimPrefix(t.parsedURL().Path, "/")) // none is 0
 	return n
 }
 
-func (t *Target) address() string { return withPort(t.parsed().Host, defaultPort) }
+func (t *Target) address() string { return withPort(t.parsedURL().Host, defaultPort) }
 
 // withPort returns host:port of an address that Check has seen.
-func withPort(addr, usual string) string {
+func withPort(addr, fallback string) string {
 	u := url.URL{Host: addr}
 	port := u.Port()
 	if port == "" {
-		port = usual
+		port = fallback
 	}
 	return resources.ASCIIAddress(net.JoinHostPort(u.Hostname(), port))
 }
@@ -186,7 +186,7 @@ type Place struct {
 
 // Place returns the place that the target leads to: a server, user and database, by the same credentials and settings.
 func (t *Target) Place() Place {
-	u := t.parsed()
+	u := t.parsedURL()
 	return Place{
 		url:              fmt.Sprintf("%s %q %s %d", u.Scheme, t.user(), t.address(), t.database()),
 		sentinel:         fmt.Sprintf("%q %q %q", t.Sentinel.Master, t.Sentinel.Addrs, t.Sentinel.Username),
@@ -198,7 +198,7 @@ func (t *Target) Place() Place {
 	}
 }
 
-// guarded returns the restrictions as the guard takes them.
-func (n Network) guarded() resources.Network {
+// toGuard returns the restrictions as the guard takes them.
+func (n Network) toGuard() resources.Network {
 	return resources.Network(n)
 }

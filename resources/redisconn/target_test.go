@@ -7,8 +7,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// read reads a target as a spec does.
-func read(text string) (*Target, error) {
+// decodeTarget reads a target as a spec does.
+func decodeTarget(text string) (*Target, error) {
 	t := DefaultTarget()
 	if err := resources.Decode([]byte(text), &t); err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func TestCheck(t *testing.T) {
 		`{"url": "redis:///1", "sentinel": {"master": "m", "addrs": ["a", "b:"]}}`: `sentinel.addrs[1] has port ""`,
 		`{"url": "redis:///1", "sentinel": {"master": "m", "addrs": ["a"], "password": {"x": 1}}}`: `sentinel.password.x is not a known field`,
 	} {
-		_, err := read(text)
+		_, err := decodeTarget(text)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hush") {
 			t.Errorf("%s\n  error %v\n  want  %s", text, err, want)
 		}
@@ -62,13 +62,13 @@ func TestURL(t *testing.T) {
 		`{"url": "redis://[::1]"}`:                                                       {"[::1]:6379", "", 0, false},
 		`{"url": "rediss:///2", "sentinel": {"master": "m", "addrs": ["a", "[::1]:1"]}}`: {":6379", "", 2, true},
 	} {
-		got, err := read(text)
+		got, err := decodeTarget(text)
 		if err != nil {
 			t.Errorf("%s: %v", text, err)
 			continue
 		}
-		if got.address() != want.address || got.user() != want.user || got.database() != want.db || got.secure() != want.secure {
-			t.Errorf("%s became %s %q %d %v", text, got.address(), got.user(), got.database(), got.secure())
+		if got.address() != want.address || got.user() != want.user || got.database() != want.db || got.usesTLS() != want.secure {
+			t.Errorf("%s became %s %q %d %v", text, got.address(), got.user(), got.database(), got.usesTLS())
 		}
 	}
 }
@@ -77,7 +77,7 @@ func TestURL(t *testing.T) {
 // apart.
 func TestPlace(t *testing.T) {
 	base := `{"url": "redis://me@a:6379/1", "password": "p"}`
-	first, err := read(base)
+	first, err := decodeTarget(base)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +99,7 @@ func TestPlace(t *testing.T) {
 		`{"url": "redis://me@a:6379/1", "password": "p", "network": {"deny_cidrs": []}}`:           true,
 		`{"url": "redis://me@a:6379/1", "password": "p", "sentinel": {"master": "", "addrs": []}}`: true,
 	} {
-		other, err := read(text)
+		other, err := decodeTarget(text)
 		if err != nil {
 			t.Errorf("%s: %v", text, err)
 		} else if (other.Place() == first.Place()) != same {
