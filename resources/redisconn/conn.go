@@ -14,16 +14,16 @@ import (
 	"github.com/gomodule/redigo/redis"
 )
 
-// ReplyError is an error that the server answered, with what the user may do about it.
+// ReplyError is an error reply from the server, with a hint on how to fix it.
 type ReplyError struct {
-	Code string // its first word, such as NOAUTH
+	Code string // the first word, such as NOAUTH
 	Text string // the rest; may be empty
 
-	login bool // it was the answer to the password
+	login bool // the reply was to AUTH
 	hint  string
 }
 
-// Error gives the server's words, and a hint.
+// Error returns the server's message and the hint.
 func (e *ReplyError) Error() string {
 	text := "the server answered " + strings.TrimSpace(e.Code+" "+e.Text)
 	if e.hint != "" {
@@ -40,7 +40,7 @@ var hints = map[string]string{
 	"READONLY":   "it is a replica: name the master in url, or use sentinel",
 }
 
-// toReplyError makes a *ReplyError of an error that the server answered. Other errors stay as they are.
+// toReplyError converts an error reply to a *ReplyError. It returns other errors unchanged.
 func toReplyError(err error) error {
 	var reply redis.Error
 	if !errors.As(err, &reply) {
@@ -50,26 +50,26 @@ func toReplyError(err error) error {
 	return &ReplyError{Code: code, Text: text, hint: hints[code]}
 }
 
-// Do sends a command and returns its answer. An error that the server answered is a *ReplyError, after which the
-// connection can be used on; after any other it can't.
+// Do sends a command and returns its reply. An error reply is returned as a *ReplyError and leaves the connection
+// usable. After any other error the connection is broken.
 func (c *Conn) Do(command string, args ...any) (any, error) {
 	reply, err := c.ConnWithTimeout.Do(command, args...)
 	return reply, toReplyError(err)
 }
 
-// Receive returns the next reply, or what was pushed. Errors are as those of Do.
+// Receive returns the next reply or pushed message. Errors are the same as for Do.
 func (c *Conn) Receive() (any, error) {
 	reply, err := c.ConnWithTimeout.Receive()
 	return reply, toReplyError(err)
 }
 
-// ReceiveWithTimeout does as Receive, with another time-out than that of the connection.
+// ReceiveWithTimeout is like Receive, but overrides the connection's timeout.
 func (c *Conn) ReceiveWithTimeout(d time.Duration) (any, error) {
 	reply, err := c.ConnWithTimeout.ReceiveWithTimeout(d)
 	return reply, toReplyError(err)
 }
 
-// Code returns the first word of an error that the server answered, such as NOPERM; "" if err is none.
+// Code returns the first word of an error reply, such as NOPERM, or "" if err is not an error reply.
 func Code(err error) string {
 	var reply *ReplyError
 	if errors.As(toReplyError(err), &reply) {
@@ -78,32 +78,32 @@ func Code(err error) string {
 	return ""
 }
 
-// IsLogin tells whether an error means that the server does not let us in.
+// IsLogin reports whether err means that authentication failed or is required.
 func IsLogin(err error) bool {
 	var reply *ReplyError
 	return errors.As(toReplyError(err), &reply) && (reply.login || reply.Code == "NOAUTH")
 }
 
-// Moved returns where (host:port) an error MOVED of a cluster sends us; from is the address of who answered it.
+// Moved returns the address (host:port) in a cluster's MOVED redirect. from is the address of the server that replied.
 func Moved(err error, from string) (addr string, ok bool) {
 	addr, asking := Elsewhere(err, from)
 	return addr, addr != "" && !asking
 }
 
-// Elsewhere does as Moved, and also for an error ASK: the slot is being moved, and where it will be a command for it is
-// taken only after the command ASKING. "" is nowhere.
+// Elsewhere is like Moved, but also accepts an ASK redirect and then sets asking: the slot is migrating, and addr
+// accepts a command for it only after ASKING. addr is empty if err is not a redirect.
 func Elsewhere(err error, from string) (addr string, asking bool) {
 	var reply *ReplyError
 	if !errors.As(toReplyError(err), &reply) || reply.Code != "MOVED" && reply.Code != "ASK" {
 		return "", false
 	}
-	_, to, _ := strings.Cut(reply.Text, " ") // the slot comes first
+	_, to, _ := strings.Cut(reply.Text, " ") // skip the slot number
 	colon := strings.LastIndexByte(to, ':')  // an IPv6 address has no brackets here
 	if colon < 0 {
 		return "", false
 	}
 	host, port := to[:colon], to[colon+1:]
-	if host == "" { // a node that does not know its own address
+	if host == "" { // the server does not know its own address
 		if host, _, err = net.SplitHostPort(from); err != nil {
 			return "", false
 		}
@@ -121,54 +121,56 @@ func joinAddress(host, port string) (addr string, ok bool) {
 }
 
 const (
-	readBufferSize = 4 << 10 // and the longest line, such as an error
-	maxDigits      = 12      // of an announced length
-	maxDepth       = 8       // of arrays in arrays
-	// maxElements bounds how many elements one reply has, all arrays together; each costs 16 bytes before its own are
-	// counted.
+	readBufferSize = 4 << 10 // also limits the length of a line, such as an error
+	maxDigits      = 12      // in an announced length
+	maxDepth       = 8       // of nested arrays
+	// maxElements limits the total number of array elements in one reply. Each costs 16 bytes in addition to its
+	// content.
 	maxElements = 1 << 20
 )
 
-// Limits bound what is taken of a server's replies. A string beyond them is skipped and read as nil; the connection
-// goes on.
+// Limits bounds the size of a server's replies. A string that exceeds a limit is skipped and read as nil, and the
+// connection stays usable.
 type Limits struct {
-	// String bounds the bytes of one string.
+	// String is the maximum length of one string in bytes.
 	String int64
-	// Reply bounds the bytes of all strings of one reply. From the first that goes beyond it, all are left out.
+	// Reply is the maximum total length of the strings in one reply. The string that exceeds it and all later ones are
+	// skipped.
 	Reply int64
 }
 
 var defaultLimits = Limits{String: 1 << 20, Reply: 4 << 20}
 
-// limitConn checks the lengths in replies (RESP2) before the library sees them, since that allocates whatever it is told.
+// limitConn enforces Limits on the RESP2 stream before the client library parses it, because the library allocates
+// whatever length the server announces.
 type limitConn struct {
 	net.Conn
-	plain  net.Conn // below TLS
+	plain  net.Conn // the connection underneath TLS
 	in     *bufio.Reader
 	limits atomic.Pointer[Limits]
 
-	// Owned by the reading goroutine.
-	limit       Limits // of the reply that is read
-	pendingLine []byte // of a line that is still to be handed on
-	bodyLeft    int64  // bytes of a string, with its line end, that are still to be handed on
-	skipLeft    int64  // the same, to be skipped
-	openArrays  []int  // how many elements are still to come of each array that has begun
-	replyBytes  int64  // bytes of the reply's strings
-	elements    int    // of the reply
+	// Used only by the reading goroutine.
+	limit       Limits // for the current reply
+	pendingLine []byte // part of a header line that is yet to be returned
+	bodyLeft    int64  // bytes of a string, including CRLF, that are yet to be returned
+	skipLeft    int64  // bytes of a string, including CRLF, that are yet to be skipped
+	openArrays  []int  // remaining elements of each unfinished array
+	replyBytes  int64  // string bytes in the current reply
+	elements    int    // array elements in the current reply
 }
 
-// idleTimeoutConn is a connection whose read deadline bounds silence, not a whole reply, which may take long over a slow link.
-// Whatever comes extends the deadline.
+// idleTimeoutConn turns a read deadline into an idle timeout, because a whole reply may take long over a slow link. Any
+// received data extends the deadline.
 type idleTimeoutConn struct {
 	net.Conn
-	timeout time.Duration // 0: none
+	timeout time.Duration // 0 means none
 }
 
 // SetReadDeadline implements net.Conn.
 func (p *idleTimeoutConn) SetReadDeadline(t time.Time) error {
 	p.timeout = 0
 	if !t.IsZero() {
-		p.timeout = max(time.Until(t), 1) // 0 would be none
+		p.timeout = max(time.Until(t), 1) // 0 would disable the timeout
 	}
 	return p.Conn.SetReadDeadline(t)
 }
@@ -177,7 +179,7 @@ func (p *idleTimeoutConn) SetReadDeadline(t time.Time) error {
 func (p *idleTimeoutConn) Read(b []byte) (int, error) {
 	n, err := p.Conn.Read(b)
 	if n > 0 && p.timeout > 0 {
-		_ = p.Conn.SetReadDeadline(time.Now().Add(p.timeout)) // if it fails, so does the next read
+		_ = p.Conn.SetReadDeadline(time.Now().Add(p.timeout)) // if this fails, so does the next read
 	}
 	return n, err
 }
@@ -189,11 +191,11 @@ func newLimitConn(c, plain net.Conn) *limitConn {
 	return w
 }
 
-// Close implements net.Conn. It ends the connection without a goodbye: that of TLS would wait for a server that reads
-// nothing.
+// Close implements net.Conn. It closes the underlying connection without a TLS close alert, which could block on a
+// server that does not read.
 func (w *limitConn) Close() error { return w.plain.Close() }
 
-// Read implements net.Conn. It returns as much as there is without waiting for more.
+// Read implements net.Conn. It returns all available data without waiting for more.
 func (w *limitConn) Read(p []byte) (int, error) {
 	n := 0
 	for n < len(p) && (n == 0 || w.canProgress()) {
@@ -206,7 +208,7 @@ func (w *limitConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// canProgress tells whether some has something to do that needs no waiting.
+// canProgress reports whether step can proceed without blocking.
 func (w *limitConn) canProgress() bool {
 	if len(w.pendingLine) > 0 {
 		return true
@@ -215,7 +217,7 @@ func (w *limitConn) canProgress() bool {
 	return len(at) > 0 && (w.bodyLeft > 0 || w.skipLeft > 0 || bytes.IndexByte(at, '\n') >= 0)
 }
 
-// step handles the next bytes: it hands them on, skips them, or checks a length.
+// step processes the next bytes: it copies them to p, skips them, or parses a header line.
 func (w *limitConn) step(p []byte) (n int, err error) {
 	switch {
 	case len(w.pendingLine) > 0:
@@ -234,7 +236,7 @@ func (w *limitConn) step(p []byte) (n int, err error) {
 	return n, err
 }
 
-// readHeader reads the line that begins a value.
+// readHeader reads and checks the first line of a value.
 func (w *limitConn) readHeader() error {
 	line, err := w.in.ReadSlice('\n')
 	switch {
@@ -272,13 +274,13 @@ func (w *limitConn) readHeader() error {
 	return protocolError(line)
 }
 
-// beginBulk begins a string of n bytes.
+// beginBulk starts a string of n bytes, or replaces it with nil if it exceeds a limit.
 func (w *limitConn) beginBulk(n int64) {
 	switch {
 	case n > w.limit.String:
 		w.pendingLine, w.skipLeft = []byte("$-1\r\n"), n+2
 	case n > w.limit.Reply-w.replyBytes:
-		w.replyBytes = w.limit.Reply // so that what follows is left out too, however short: see Limits
+		w.replyBytes = w.limit.Reply // skip the rest of the reply's strings too; see Limits
 		w.pendingLine, w.skipLeft = []byte("$-1\r\n"), n+2
 	default:
 		w.replyBytes += n
@@ -287,7 +289,8 @@ func (w *limitConn) beginBulk(n int64) {
 	w.endValue()
 }
 
-// beginArray begins an array of n elements.
+// beginArray starts an array of n elements. It returns an error if the reply is too deeply nested or has too many
+// elements.
 func (w *limitConn) beginArray(n int64) error {
 	if n == 0 {
 		w.endValue()
@@ -301,7 +304,7 @@ func (w *limitConn) beginArray(n int64) error {
 	return nil
 }
 
-// endValue ends a value, and the arrays of which it was the last.
+// endValue completes a value, and every array whose last element it is.
 func (w *limitConn) endValue() {
 	for i := len(w.openArrays) - 1; i >= 0; i-- {
 		w.openArrays[i]--
@@ -312,7 +315,7 @@ func (w *limitConn) endValue() {
 	}
 }
 
-// parseLength reads the number of a line; -1 is nil.
+// parseLength parses the length in a header line. -1 stands for nil.
 func parseLength(line []byte) (int64, error) {
 	digits := string(line[1:])
 	if digits == "-1" {
@@ -327,19 +330,19 @@ func parseLength(line []byte) (int64, error) {
 
 var errNotRedis = errors.New("the server does not speak redis (RESP2) as expected")
 
-// protocolError shows how it begins what is not RESP2: that often tells who is at the other end.
+// protocolError returns the error for data that is not RESP2. It quotes the first bytes, which often identify the peer.
 func protocolError(line []byte) error {
 	const shown = 40
 	hint := ""
-	if line[0] == 0x15 { // an alert of TLS
+	if line[0] == 0x15 { // a TLS alert
 		hint = "; does it want TLS (rediss://)?"
 	}
 	return fmt.Errorf("%w: it sent %q%s", errNotRedis, line[:min(len(line), shown)], hint)
 }
 
-// Conn is a connection that is logged in. One goroutine may call Send and Flush while another calls Receive; Close may
-// be called at any time, by anybody, and ends what the others wait for. It does not end with a context:
-// context.AfterFunc can close it.
+// Conn is an authenticated connection. One goroutine may call Send and Flush while another calls Receive. Close may be
+// called at any time from any goroutine, and unblocks the others. A Conn is not tied to a context; use
+// context.AfterFunc to close it.
 type Conn struct {
 	redis.ConnWithTimeout
 
@@ -347,5 +350,5 @@ type Conn struct {
 	wire *limitConn
 }
 
-// SetLimits changes how much is taken of the replies that begin from now on.
+// SetLimits sets the size limits for replies that start after the call.
 func (c *Conn) SetLimits(l Limits) { c.wire.limits.Store(&l) }

@@ -16,7 +16,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 )
 
-// readerConn is a connection on which a text comes in, and what is written goes nowhere.
+// readerConn is a connection that reads from a Reader and discards writes.
 type readerConn struct {
 	net.Conn
 	io.Reader
@@ -26,7 +26,7 @@ func (f readerConn) Read(b []byte) (int, error)      { return f.Reader.Read(b) }
 func (f readerConn) Close() error                    { return nil }
 func (f readerConn) SetReadDeadline(time.Time) error { return nil }
 
-// readFiltered returns what the library would be given of a text.
+// readFiltered returns the bytes that limitConn passes to the library for the input r.
 func readFiltered(r io.Reader, l Limits) (string, error) {
 	w := newLimitConn(readerConn{Reader: r}, nil)
 	w.limits.Store(&l)
@@ -34,7 +34,7 @@ func readFiltered(r io.Reader, l Limits) (string, error) {
 	return string(got), err
 }
 
-// A reply that takes longer than the time-out comes through as long as something of it comes in time; silence ends it.
+// A reply may take longer than the timeout as long as data keeps arriving. Silence causes a timeout.
 func TestSlowReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, client := net.Pipe()
@@ -59,8 +59,8 @@ func TestSlowReply(t *testing.T) {
 
 const message = "*3\r\n$7\r\nmessage\r\n$2\r\nab\r\n"
 
-// What is within the limits passes unchanged, and what is too long is left out as if it were nil; the next reply is
-// whole. So it is however the bytes come.
+// Strings within the limits pass unchanged, oversized ones become nil, and the next reply is intact, however the input
+// is fragmented.
 func TestWire(t *testing.T) {
 	limits := Limits{String: 10, Reply: 25}
 	for text, want := range map[string]string{
@@ -87,7 +87,7 @@ func TestWire(t *testing.T) {
 	}
 }
 
-// A reply is handed on while only a part of the next one is there: it may take long to come.
+// A complete reply is returned without waiting for the rest of a partial next one.
 func TestWireHoldsNothingBack(t *testing.T) {
 	ours, theirs := net.Pipe()
 	defer theirs.Close()
@@ -100,7 +100,7 @@ func TestWireHoldsNothingBack(t *testing.T) {
 	}
 }
 
-// Nothing that a server sends makes it past the wire that would have the library panic, or allocate without bound.
+// limitConn rejects all input that would make the library panic or allocate without bound.
 func TestWireRefuses(t *testing.T) {
 	for text, want := range map[string]string{
 		"HTTP/1.1 400 Bad Request\r\n":           `it sent "HTTP/1.1 400 Bad Request\r\n"`,
@@ -142,8 +142,8 @@ type zeros struct{}
 
 func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }
 
-// FuzzWire: whatever comes, the library neither panics nor is given more than the limits allow, and what passes is as
-// long as what came or shorter.
+// FuzzWire checks that no input makes the library panic or exceed the limits, and that the output is never longer than
+// the input.
 func FuzzWire(f *testing.F) {
 	f.Add([]byte(message + "$3\r\nabc\r\n$99\r\nx"))
 	f.Add([]byte("*999999999999\r\n"))
@@ -164,7 +164,7 @@ func FuzzWire(f *testing.F) {
 	})
 }
 
-// Whatever a sentinel answers, it names host and port of the master, or it is said why not.
+// Any sentinel reply yields either the master's host and port or an error.
 func FuzzSentinel(f *testing.F) {
 	f.Fuzz(func(t *testing.T, sent []byte) {
 		from := readerConn{Reader: bytes.NewReader(sent)}

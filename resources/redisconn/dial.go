@@ -1,17 +1,17 @@
-// Package redisconn makes connections to redis servers on behalf of resources and sinks: what those that speak redis
-// share.
+// Package redisconn connects to Redis servers. The redis kind and the redis sink share it.
 //
-//	spec ──▶ Target ──Dialer.Dial──▶ sentinels: who is the master? ──▶ guard, TCP, TLS, AUTH, SELECT ──▶ Conn
+//	spec ──▶ Target ──Dialer.Dial──▶ sentinels: find the master ──▶ guard, TCP, TLS, AUTH, SELECT ──▶ Conn
 //
-// What is promised:
+// Guarantees:
 //
-//   - The operator's guard judges each address that is dialled, those included that a sentinel or a cluster has named.
-//   - Memory is bounded whatever the server sends: the lengths that it announces are judged before anything is
-//     allocated (see Limits). What is too long is left out and read as nil, so that one long message costs nobody else
-//     the connection.
-//   - Errors hold no secret, even of a server that repeats the password in its complaint.
+//   - The operator's egress guard checks every address that is dialed, including those from a sentinel or a cluster
+//     redirect.
+//   - Memory is bounded whatever the server sends, because announced lengths are checked before anything is allocated
+//     (see Limits). An oversized string is skipped and read as nil, so one long message does not break a shared
+//     connection.
+//   - Errors contain no secrets, even if the server echoes the password in its error.
 //
-// The protocol is RESP2, by github.com/gomodule/redigo.
+// The protocol is RESP2, implemented by github.com/gomodule/redigo.
 package redisconn
 
 import (
@@ -28,13 +28,13 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Dialer makes the redis connections of a node. It may be used concurrently.
+// Dialer opens the Redis connections of a node. It is safe for concurrent use.
 type Dialer struct {
 	guard     *resources.Guard
 	sentinels sentinelHistory
 }
 
-// NewDialer returns a Dialer whose connections the guard judges; nil is the strictest.
+// NewDialer returns a Dialer that checks addresses with guard. A nil guard is the strictest.
 func NewDialer(guard *resources.Guard) *Dialer {
 	if guard == nil {
 		guard = &resources.Guard{}
@@ -42,8 +42,8 @@ func NewDialer(guard *resources.Guard) *Dialer {
 	return &Dialer{guard: guard}
 }
 
-// Dial connects to the target, which has passed Check. Writing a command, and its answer, may take answer each; 0 is
-// any time.
+// Dial connects to t, which must have passed Check. ioTimeout is the connection's timeout for writing a command and for
+// reading a reply; 0 means none.
 func (d *Dialer) Dial(ctx context.Context, t *Target, ioTimeout time.Duration) (*Conn, error) {
 	if t.Sentinel.Master == "" {
 		return d.DialAt(ctx, t, t.address(), ioTimeout)
@@ -51,20 +51,21 @@ func (d *Dialer) Dial(ctx context.Context, t *Target, ioTimeout time.Duration) (
 	return d.dialMaster(ctx, t, ioTimeout)
 }
 
-// DialAt does as Dial, at another address (host:port): that which the error MOVED has named.
+// DialAt is like Dial, but connects to addr (host:port), such as the target of a MOVED redirect.
 func (d *Dialer) DialAt(ctx context.Context, t *Target, addr string, ioTimeout time.Duration) (*Conn, error) {
 	return d.connect(ctx, t, dialParams{addr: addr, user: t.user(), password: t.Password, db: t.database(), dialTimeout: time.Duration(t.DialTimeout), ioTimeout: ioTimeout})
 }
 
-// dialParams is where and as whom to connect.
+// dialParams holds the address, credentials and timeouts of one connection.
 type dialParams struct {
 	addr, user  string
 	password    resources.Secret
 	db          int
-	dialTimeout time.Duration // of all until it is logged in
+	dialTimeout time.Duration // for everything up to and including authentication
 	ioTimeout   time.Duration
 }
 
+// connect dials l.addr through the guard and performs the handshake, all within l.dialTimeout.
 func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Conn, err error) {
 	ctx, cancel := resources.WithTimeout(ctx, l.dialTimeout, fmt.Errorf("no answer within %s (dial_timeout)", l.dialTimeout))
 	defer cancel()
@@ -86,7 +87,8 @@ func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Co
 	return conn, nil
 }
 
-// preferCause returns why ctx has ended, if it has, and err if not.
+// preferCause returns the cause of ctx if ctx has ended, and otherwise err. An error of the guard, or one that wraps
+// the cause, is returned unchanged.
 func preferCause(ctx context.Context, err error) error {
 	if cause := resources.Cause(ctx); cause != nil && !resources.IsBlocked(err) && !errors.Is(err, cause) {
 		return cause
@@ -94,8 +96,8 @@ func preferCause(ctx context.Context, err error) error {
 	return err
 }
 
-// handshake shakes hands and logs in. Secrets and files are read for each connection: what was rotated counts from the next
-// on.
+// handshake starts TLS, authenticates and selects the database. Secrets and files are read for each connection, so
+// rotated ones apply from the next connection.
 func (t *Target) handshake(ctx context.Context, plain net.Conn, l dialParams) (*Conn, error) {
 	password, err := l.password.Read()
 	if err != nil {
@@ -124,19 +126,20 @@ func (t *Target) handshake(ctx context.Context, plain net.Conn, l dialParams) (*
 	return c, nil
 }
 
+// startTLS performs the TLS handshake if the URL requires TLS, and otherwise returns plain.
 func (t *Target) startTLS(ctx context.Context, plain net.Conn, addr string) (net.Conn, error) {
 	if !t.usesTLS() {
 		return plain, nil
 	}
 	conn, err := t.TLS.Client(ctx, plain, addr)
-	if cause := resources.Cause(ctx); cause != nil { // a redis server without TLS waits for the rest of a command
+	if cause := resources.Cause(ctx); cause != nil { // a Redis server without TLS waits for the rest of a command
 		return nil, fmt.Errorf("%w, not even to a TLS handshake; does the server speak TLS on that port?", cause)
 	}
 	return conn, err
 }
 
-// authenticate logs in. Of what the server complains only the code is told: one that doesn't know AUTH repeats the
-// password.
+// authenticate sends AUTH. It reports only the code of an error reply, because a server that does not know AUTH echoes
+// the password.
 func (c *Conn) authenticate(user, password string) error {
 	args := []any{password}
 	if user != "" {
@@ -149,13 +152,13 @@ func (c *Conn) authenticate(user, password string) error {
 	return toReplyError(err)
 }
 
-// sentinelProbeTimeout is how long each sentinel may take at first, so that a dead machine holds up little. If none has named the
-// master by then, the slow ones are asked again with all of dial_timeout.
+// sentinelProbeTimeout is each sentinel's timeout in the first round, so that a dead machine causes little delay. If no
+// master is found, the sentinels that timed out are queried again with the full dial_timeout.
 const sentinelProbeTimeout = 500 * time.Millisecond
 
-// dialMaster asks the sentinels, one after the other, where the master is. It believes the first one whose master
-// answers and says that it is one: a sentinel may not know yet of a failover. The one that was right last is asked
-// first.
+// dialMaster queries the sentinels in turn for the master's address and connects to it. It accepts the first address
+// whose server confirms that it is the master, because a sentinel may not know of a failover yet. The sentinel that
+// last succeeded is queried first.
 func (d *Dialer) dialMaster(ctx context.Context, t *Target, ioTimeout time.Duration) (*Conn, error) {
 	var failed error
 	tried := map[string]bool{}
@@ -189,7 +192,7 @@ func (d *Dialer) dialMaster(ctx context.Context, t *Target, ioTimeout time.Durat
 	return nil, fmt.Errorf("find the master %q by its sentinels: %w", t.Sentinel.Master, failed)
 }
 
-// sentinelHistory knows when sentinels were right last. The zero value knows none.
+// sentinelHistory records when each sentinel last named the correct master. The zero value is ready to use.
 type sentinelHistory struct {
 	mu          sync.Mutex
 	succeededAt map[string]time.Time
@@ -204,7 +207,7 @@ func (r *sentinelHistory) recordSuccess(addr string) {
 	r.succeededAt[addr] = time.Now()
 }
 
-// order returns the addresses with that in front which was right last. The others keep their order.
+// order returns a copy of addrs with the most recently successful sentinel first. The others keep their order.
 func (r *sentinelHistory) order(addrs []string) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -217,6 +220,7 @@ func (r *sentinelHistory) order(addrs []string) []string {
 	return slices.Insert(slices.Delete(slices.Clone(addrs), best, best+1), 0, addrs[best])
 }
 
+// querySentinel returns the master's address according to the sentinel at addr.
 func (d *Dialer) querySentinel(ctx context.Context, t *Target, addr string, timeout time.Duration) (string, error) {
 	conn, err := d.connect(ctx, t, dialParams{
 		addr: addr, user: t.Sentinel.Username, password: t.Sentinel.Password, dialTimeout: timeout, ioTimeout: timeout,
@@ -233,7 +237,7 @@ func (d *Dialer) querySentinel(ctx context.Context, t *Target, addr string, time
 	return at, nil
 }
 
-// parseMasterAddr reads the answer of a sentinel: host and port of the master.
+// parseMasterAddr parses a sentinel's reply into the host:port of the master.
 func parseMasterAddr(reply any, err error) (string, error) {
 	at, err := redis.Strings(reply, err)
 	switch {
@@ -251,7 +255,7 @@ func parseMasterAddr(reply any, err error) (string, error) {
 	return addr, nil
 }
 
-// dialAsMaster connects to a server that must be a master.
+// dialAsMaster connects to addr and verifies with ROLE that the server is a master.
 func (d *Dialer) dialAsMaster(ctx context.Context, t *Target, addr string, ioTimeout time.Duration) (*Conn, error) {
 	c, err := d.DialAt(ctx, t, addr, ioTimeout)
 	if err != nil {

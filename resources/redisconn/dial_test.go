@@ -37,7 +37,7 @@ func mustTarget(t *testing.T, text string) *redisconn.Target {
 	return &target
 }
 
-// Users, passwords and databases count, and what the server thinks of them is told with what to do.
+// User, password and database are applied, and the server's errors are reported with a hint.
 func TestLogin(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -74,7 +74,7 @@ func TestLogin(t *testing.T) {
 	}
 }
 
-// A server that doesn't know AUTH repeats the password in its complaint.
+// A server that does not know AUTH echoes the password in its error.
 func TestPasswordIsNotRepeated(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "--rename-command", "AUTH", "")
@@ -104,13 +104,14 @@ func TestTLS(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		`{"url": "rediss://ADDR", "tls": ` + files(ca.Cert("ca"), ca.Cert("client"), ca.Key("client")) + `}`: "",
-		`{"url": "rediss://ADDR", "tls": ` + files(ca.Cert("ca")) + `}`:                                      ":", // whether the reason comes before the end is a matter of chance
-		`{"url": "rediss://ADDR"}`: "see tls.ca_file",
-		`{"url": "redis://ADDR"}`:  ":",
+		// the alert and the close may arrive in either order
+		`{"url": "rediss://ADDR", "tls": ` + files(ca.Cert("ca")) + `}`: ":",
+		`{"url": "rediss://ADDR"}`:                                      "see tls.ca_file",
+		`{"url": "redis://ADDR"}`:                                       ":",
 	} {
 		conn, err := localDialer.Dial(t.Context(), mustTarget(t, strings.ReplaceAll(text, "ADDR", s.TLSAddr)), ioTimeout)
 		if err == nil {
-			_, err = conn.Do("PING") // with TLS 1.3 the server judges a client's certificate only after the handshake
+			_, err = conn.Do("PING") // with TLS 1.3, the server verifies a client certificate only after the handshake
 			err = resources.ExplainTLS(err)
 			_ = conn.Close()
 		}
@@ -124,7 +125,7 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// The guard judges what is dialled, and the spec narrows it.
+// The egress guard checks dialed addresses, and the spec can restrict it further.
 func TestGuard(t *testing.T) {
 	t.Parallel()
 	for text, d := range map[string]*redisconn.Dialer{
@@ -140,7 +141,7 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-// A server that accepts and says nothing costs dial_timeout, or as long as the context lives.
+// Dialing a server that accepts but never replies ends after dial_timeout or with the context.
 func TestSilence(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -160,7 +161,7 @@ func TestSilence(t *testing.T) {
 	}
 }
 
-// Where MOVED and ASK send to, in all the forms that servers write.
+// MOVED and ASK redirects are parsed in all formats that servers use.
 func TestMoved(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -183,8 +184,7 @@ func TestMoved(t *testing.T) {
 	}
 }
 
-// Of the sentinels one is gone and one knows nothing; the third says where the master is. After a failover it names the
-// other server.
+// One sentinel is down, one does not know the master, and the third does. After a failover it names the new master.
 func TestSentinel(t *testing.T) {
 	t.Parallel()
 	master := redistest.Start(t)
@@ -209,8 +209,8 @@ func TestSentinel(t *testing.T) {
 	}
 }
 
-// A sentinel that has not yet heard of a failover names a server that is a replica by now. The next one is asked;
-// without one, it is told.
+// A sentinel that has missed a failover names a server that is now a replica. The next sentinel is queried; if there is
+// none, the error is reported.
 func TestSentinelIsBehind(t *testing.T) {
 	t.Parallel()
 	master := redistest.Start(t)
@@ -218,7 +218,7 @@ func TestSentinelIsBehind(t *testing.T) {
 	replica.Follow(master)
 	behind := redistest.StartSentinel(t, "main", master)
 	replica.Do("REPLICAOF", "NO", "ONE")
-	master.Follow(replica) // behind its back
+	master.Follow(replica) // without the sentinel's knowledge
 	right := redistest.StartSentinel(t, "main", replica)
 	spec := func(addrs string) string {
 		return `{"url": "redis:///", "sentinel": {"master": "main", "addrs": ["` + addrs + `"]}}`
@@ -239,7 +239,7 @@ func TestSentinelIsBehind(t *testing.T) {
 	}
 }
 
-// A sentinel that doesn't answer holds up little, and is not asked again while another does.
+// An unresponsive sentinel causes little delay, and is not queried again while another one responds.
 func TestSentinelIsSilent(t *testing.T) {
 	t.Parallel()
 	master := redistest.Start(t)
@@ -262,10 +262,10 @@ func TestSentinelIsSilent(t *testing.T) {
 		t.Errorf("the silent one was asked %d times, want once", n)
 	}
 	<-calls
-	sentinel.Stop() // it answers only when all others have been asked
+	sentinel.Stop() // it responds only after all others have been queried
 	go func() {
 		<-calls
-		_ = sentinel.Process.Cont() // the dial tells
+		_ = sentinel.Process.Cont() // a failure shows in the dial
 	}()
 	conn, err := dialer.Dial(ctx, spec(sentinel.Addr, silent), ioTimeout)
 	if err != nil {
@@ -274,7 +274,7 @@ func TestSentinelIsSilent(t *testing.T) {
 	conn.Close()
 }
 
-// startSilentServer returns the address of a server that takes connections, tells of each, and says nothing.
+// startSilentServer starts a server that accepts connections, sends each to calls, and never replies.
 func startSilentServer(t *testing.T) (addr string, calls chan net.Conn) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

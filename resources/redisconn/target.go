@@ -21,22 +21,22 @@ const (
 	maxSentinels = 16
 )
 
-// Target is what a spec says about the server to connect to, and as whom. Embed it, set DefaultTarget before decoding
-// and call Check after.
+// Target holds the spec fields for a Redis server and its credentials. Embed it in a spec, set it to DefaultTarget
+// before decoding, and call Check afterwards.
 type Target struct {
-	// URL is redis:// or rediss:// (TLS), with user, host, port and number of the database, all but the host optional.
+	// URL is redis:// or rediss:// (TLS) with user, host, port and database number. Only the host is required.
 	URL      string           `json:"url"`
 	Password resources.Secret `json:"password"`
-	// Sentinel, if its master is named, says where the server is; URL has no host then.
+	// Sentinel locates the server if its Master is set. URL must then have no host.
 	Sentinel Sentinel      `json:"sentinel"`
 	TLS      resources.TLS `json:"tls"`
 	Network  Network       `json:"network"`
-	// DialTimeout bounds how long each server may take from the look-up of its name to its answer to the password.
+	// DialTimeout limits the time for each server from the DNS lookup to the reply to AUTH.
 	DialTimeout cluster.Duration `json:"dial_timeout" min:"100ms" max:"5m"`
 }
 
-// Sentinel names the processes that know which server is the master. They are asked in this order, but for the one that
-// was right last, and by TLS if the URL says rediss.
+// Sentinel configures master discovery with Redis Sentinel. The sentinels are queried in order, except that the last
+// successful one comes first. They are reached over TLS if the URL's scheme is rediss.
 type Sentinel struct {
 	Master   string           `json:"master"`
 	Addrs    []string         `json:"addrs"` // host or host:port
@@ -46,11 +46,11 @@ type Sentinel struct {
 
 // Network has the fields of resources.Network.
 type Network struct {
-	AllowHTTP  bool           `json:"allow_http"`  // of no use here
-	AllowCIDRs []netip.Prefix `json:"allow_cidrs"` // only these addresses; empty: any
-	DenyCIDRs  []netip.Prefix `json:"deny_cidrs"`  // never these
-	Ports      []int          `json:"ports"`       // only these; empty: any
-	// Proxy is http://host:port, or with a user before the host, and is asked (CONNECT) for each connection.
+	AllowHTTP  bool           `json:"allow_http"`  // has no effect for Redis
+	AllowCIDRs []netip.Prefix `json:"allow_cidrs"` // allowed addresses; empty allows all
+	DenyCIDRs  []netip.Prefix `json:"deny_cidrs"`  // denied addresses
+	Ports      []int          `json:"ports"`       // allowed ports; empty allows all
+	// Proxy is http://host:port or http://user@host:port. Each connection is tunneled through it with CONNECT.
 	Proxy         string           `json:"proxy"`
 	ProxyPassword resources.Secret `json:"proxy_password"`
 }
@@ -58,7 +58,7 @@ type Network struct {
 // DefaultTarget returns a Target with the defaults.
 func DefaultTarget() Target { return Target{DialTimeout: cluster.Duration(5 * time.Second)} }
 
-// Check says what is wrong with the target, without looking at files or the network. Errors hold no secret.
+// Check validates the target without accessing files or the network. Its errors contain no secrets.
 func (t *Target) Check() error {
 	password, inline := t.Password.Written()
 	return errors.Join(
@@ -70,6 +70,7 @@ func (t *Target) Check() error {
 	)
 }
 
+// checkNetwork validates the network field and checks that it allows the URL's port.
 func (t *Target) checkNetwork() error {
 	network := t.Network.toGuard()
 	if err := network.Check(); err != nil || t.Sentinel.Master != "" {
@@ -77,11 +78,12 @@ func (t *Target) checkNetwork() error {
 	}
 	_, port, err := net.SplitHostPort(t.address())
 	if err != nil {
-		return nil // checkURL says so
+		return nil // reported by checkURL
 	}
 	return network.CheckPort("url", port)
 }
 
+// checkURL validates the URL and its combination with the sentinel field.
 func (t *Target) checkURL() error {
 	const example = "redis://user@host:6379/0, with TLS rediss://…"
 	if t.URL == "" {
@@ -89,7 +91,7 @@ func (t *Target) checkURL() error {
 	}
 	u, err := url.Parse(t.URL)
 	if err != nil {
-		return resources.Wrong("url", "is malformed; give it "+example) // the reason would repeat it, password included
+		return resources.Wrong("url", "is malformed; give it "+example) // err would quote the URL, including a password
 	}
 	db, dbErr := strconv.Atoi(strings.TrimPrefix(u.Path, "/"))
 	switch _, hasPassword := u.User.Password(); {
@@ -111,6 +113,7 @@ func (t *Target) checkURL() error {
 	return checkAddress("url", u.Host)
 }
 
+// checkSentinel validates the sentinel addresses and checks that u has no host.
 func (t *Target) checkSentinel(u *url.URL) error {
 	if u.Host != "" {
 		return resources.Wrong("url", "has a host, but the sentinels say where the master is; leave it out, as in redis://user@/0")
@@ -126,7 +129,7 @@ func (t *Target) checkSentinel(u *url.URL) error {
 	return nil
 }
 
-// checkAddress says what is wrong with host or host:port.
+// checkAddress validates an address of the form host or host:port.
 func checkAddress(field, addr string) error {
 	u, err := url.Parse("redis://" + addr)
 	if err != nil || u.Host != addr || u.Hostname() == "" {
@@ -138,7 +141,7 @@ func checkAddress(field, addr string) error {
 	return nil
 }
 
-// parsedURL returns the URL, which Check has seen.
+// parsedURL returns the parsed URL, which must have passed Check.
 func (t *Target) parsedURL() *url.URL {
 	if u, err := url.Parse(t.URL); err == nil {
 		return u
@@ -151,13 +154,13 @@ func (t *Target) user() string { return t.parsedURL().User.Username() }
 func (t *Target) usesTLS() bool { return t.parsedURL().Scheme == "rediss" }
 
 func (t *Target) database() int {
-	n, _ := strconv.Atoi(strings.TrimPrefix(t.parsedURL().Path, "/")) // none is 0
+	n, _ := strconv.Atoi(strings.TrimPrefix(t.parsedURL().Path, "/")) // the default is 0
 	return n
 }
 
 func (t *Target) address() string { return withPort(t.parsedURL().Host, defaultPort) }
 
-// withPort returns host:port of an address that Check has seen.
+// withPort returns a validated address as host:port, using fallback if it has no port.
 func withPort(addr, fallback string) string {
 	u := url.URL{Host: addr}
 	port := u.Port()
@@ -167,7 +170,7 @@ func withPort(addr, fallback string) string {
 	return resources.ASCIIAddress(net.JoinHostPort(u.Hostname(), port))
 }
 
-// String names the server as logs and errors may show it: without user and password.
+// String returns the server's name for logs and errors, without user and password.
 func (t *Target) String() string {
 	if t.Sentinel.Master != "" {
 		return "sentinel " + t.Sentinel.Master
@@ -175,8 +178,8 @@ func (t *Target) String() string {
 	return t.address()
 }
 
-// Place tells connections apart: targets whose connections are interchangeable have equal ones. It is comparable and
-// holds secrets, so it is not to be printed.
+// Place is a key for sharing connections: targets whose connections are interchangeable have equal Places. It is
+// comparable. It contains secrets and must not be printed.
 type Place struct {
 	url, sentinel, network     string
 	password, sentinelPassword resources.Secret
@@ -184,7 +187,7 @@ type Place struct {
 	tls                        resources.TLS
 }
 
-// Place returns the place that the target leads to: a server, user and database, by the same credentials and settings.
+// Place returns the target's connection key, which covers server, user, database, credentials and network settings.
 func (t *Target) Place() Place {
 	u := t.parsedURL()
 	return Place{
@@ -198,7 +201,7 @@ func (t *Target) Place() Place {
 	}
 }
 
-// toGuard returns the restrictions as the guard takes them.
+// toGuard converts n to the type that the egress guard takes.
 func (n Network) toGuard() resources.Network {
 	return resources.Network(n)
 }

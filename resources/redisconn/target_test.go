@@ -7,7 +7,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// decodeTarget reads a target as a spec does.
+// decodeTarget decodes a target as part of a spec.
 func decodeTarget(text string) (*Target, error) {
 	t := DefaultTarget()
 	if err := resources.Decode([]byte(text), &t); err != nil {
@@ -16,7 +16,7 @@ func decodeTarget(text string) (*Target, error) {
 	return &t, t.Check()
 }
 
-// What is wrong with a target is told by field, and no error repeats a password.
+// Target errors name the field and never contain a password.
 func TestCheck(t *testing.T) {
 	for text, want := range map[string]string{
 		`{}`:                                                                       `url is missing`,
@@ -49,7 +49,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// The parts of a URL, and what stands in for those left out.
+// The parts of a URL are parsed, and omitted ones get their defaults.
 func TestURL(t *testing.T) {
 	for text, want := range map[string]struct {
 		address, user string
@@ -73,8 +73,8 @@ func TestURL(t *testing.T) {
 	}
 }
 
-// Connections are shared by those of the same place: everything that decides where they lead, and as whom, tells places
-// apart.
+// Targets with the same Place share connections, so every field that affects the destination or the identity must
+// change the Place.
 func TestPlace(t *testing.T) {
 	base := `{"url": "redis://me@a:6379/1", "password": "p"}`
 	first, err := decodeTarget(base)
