@@ -12,10 +12,10 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// refusal returns what Next says first that is not about time.
-func refusal(t *testing.T, s *Stream) error {
+// awaitError returns what Next says first that is not about time.
+func awaitError(t *testing.T, s *Stream) error {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), soon)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	es, err := s.Next(ctx, 1)
 	if err == nil || ctx.Err() != nil {
@@ -31,19 +31,19 @@ func TestServerRestarts(t *testing.T) {
 	s := r.open("")
 	s.Seek(events.Position{})
 	r.publish("orders.eu", 0, 3)
-	es := r.wants(s, 0, 3)
+	es := r.expectEvents(s, 0, 3)
 	s.Settled(refs(es[:2]))
 	lost := make(chan error, 1)
-	go func() { lost <- refusal(t, s) }()
+	go func() { lost <- awaitError(t, s) }()
 	r.Stop()
 	if err := <-lost; errors.Is(err, events.ErrGap) {
 		t.Fatal(err)
 	}
 	r.Start(t)
 	r.publish("orders.eu", 3, 5)
-	es = append(es, r.wants(s, 3, 5)...)
+	es = append(es, r.expectEvents(s, 3, 5)...)
 	s.Settled(refs(es)) // of the first two the acks may have been lost
-	r.acked(s)
+	r.awaitAcked(s)
 }
 
 // A stream that isn't there is told with what to do, and read as soon as it is.
@@ -53,12 +53,12 @@ func TestNoStream(t *testing.T) {
 	r := newRigOn(t, srv)
 	s := r.open("")
 	s.Seek(events.Position{})
-	if err := refusal(t, s); !strings.Contains(err.Error(), "create it (nats stream add)") {
+	if err := awaitError(t, s); !strings.Contains(err.Error(), "create it (nats stream add)") {
 		t.Fatal(err)
 	}
 	natstest.Stream(t, r.js, "ORDERS", "orders.>")
 	r.publish("orders.eu", 0, 1)
-	r.wants(s, 0, 1)
+	r.expectEvents(s, 0, 1)
 }
 
 // A stream that is deleted and made anew is another log: that is told, and from its beginning on it is read. Who reads
@@ -70,7 +70,7 @@ func TestAStreamMadeAnew(t *testing.T) {
 		s := r.open("")
 		s.Seek(events.Position{})
 		r.publish("orders.eu", 0, read)
-		es := r.wants(s, 0, read)
+		es := r.expectEvents(s, 0, read)
 		if err := r.js.DeleteStream(t.Context(), "ORDERS"); err != nil {
 			t.Fatal(err)
 		}
@@ -81,15 +81,15 @@ func TestAStreamMadeAnew(t *testing.T) {
 			s = r.open("")
 			s.Seek(es[read-1].At)
 		}
-		delete(r.given, s)
+		delete(r.positions, s)
 		var err error
 		for !errors.Is(err, events.ErrAnother) {
-			if err = refusal(t, s); errors.Is(err, events.ErrGap) {
+			if err = awaitError(t, s); errors.Is(err, events.ErrGap) {
 				t.Fatalf("%s: %v", name, err)
 			}
 		}
 		s.Seek(events.Position{})
-		r.wants(s, 0, 2)
+		r.expectEvents(s, 0, 2)
 		s.Close()
 	}
 }
@@ -101,15 +101,15 @@ func TestConsumerIsDeleted(t *testing.T) {
 	s := r.open("")
 	s.Seek(events.Position{})
 	r.publish("orders.eu", 0, 2)
-	es := r.wants(s, 0, 2)
+	es := r.expectEvents(s, 0, 2)
 	if err := r.js.DeleteConsumer(t.Context(), "ORDERS", "drm-webhook-shop"); err != nil {
 		t.Fatal(err)
 	}
 	s.Settled(refs(es)) // there is nobody to hear it
 	r.publish("orders.eu", 2, 4)
-	es = r.wants(s, 2, 4)
+	es = r.expectEvents(s, 2, 4)
 	s.Settled(refs(es))
-	r.acked(s)
+	r.awaitAcked(s)
 	if c := r.consumer(); c.Delivered.Consumer != 2 {
 		t.Errorf("the new consumer has delivered %d; 2 are new", c.Delivered.Consumer)
 	}
@@ -124,7 +124,7 @@ func TestTrimmed(t *testing.T) {
 		r.publish("orders.eu", 0, 1)
 		s := r.open(fields)
 		s.Seek(events.Position{})
-		es := r.wants(s, 0, 1)
+		es := r.expectEvents(s, 0, 1)
 		s.Close()
 		r.publish("orders.eu", 1, 8)
 		stream, err := r.js.Stream(t.Context(), "ORDERS")
@@ -139,25 +139,25 @@ func TestTrimmed(t *testing.T) {
 		s = r.open(fields)
 		s.Seek(es[0].At)
 		var gap *events.GapError
-		if err := refusal(t, s); !errors.As(err, &gap) || gap.From.Rev != 2 || gap.To.Rev != 5 {
+		if err := awaitError(t, s); !errors.As(err, &gap) || gap.From.Rev != 2 || gap.To.Rev != 5 {
 			t.Fatalf("%s: %v; want a gap from 2 to 5", name, err)
 		}
-		r.wants(s, 5, 8)
+		r.expectEvents(s, 5, 8)
 		if name == "all" {
 			r.publish("orders.eu", 8, 10)
 			if err := stream.DeleteMsg(t.Context(), 9); err != nil {
 				t.Fatal(err)
 			}
-			r.hole(s)
+			r.readPastDeleted(s)
 		}
 		s.Close()
 	}
 }
 
-// hole reads on over message 9, which was deleted: perhaps after it was read.
-func (r *rig) hole(s *Stream) {
+// readPastDeleted reads on over message 9, which was deleted: perhaps after it was read.
+func (r *rig) readPastDeleted(s *Stream) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), soon)
+	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
 	defer cancel()
 	told := false
 	for {
@@ -190,13 +190,13 @@ func TestNoQuorum(t *testing.T) {
 	s := r.open("")
 	s.Seek(events.Position{})
 	r.publish("orders.eu", 0, 3)
-	es := r.wants(s, 0, 3)
+	es := r.expectEvents(s, 0, 3)
 	servers[1].Stop()
 	servers[2].Stop()
 	s.Settled(refs(es))
 	other := r.open("")
 	other.Seek(es[2].At)
-	ctx, cancel := context.WithTimeout(t.Context(), answerWithin+time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout+time.Second)
 	defer cancel()
 	if got, err := other.Next(ctx, 1); err == nil || errors.Is(err, events.ErrGap) || errors.Is(err, events.ErrAnother) {
 		t.Fatalf("without a majority it gives %v, %v", got, err)
@@ -206,7 +206,7 @@ func TestNoQuorum(t *testing.T) {
 	servers[2].Start(t)
 	natstest.Elected(t, r.js, "ORDERS")
 	r.publish("orders.eu", 3, 5)
-	es = append(es, r.wants(s, 3, 5)...)
+	es = append(es, r.expectEvents(s, 3, 5)...)
 	s.Settled(refs(es))
-	r.acked(s)
+	r.awaitAcked(s)
 }

@@ -21,16 +21,16 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// soon is how long a test waits for what should happen at once.
-var soon = long.Patience()
+// patience is how long a test waits for what should happen at once.
+var patience = long.Patience()
 
 // rig is a server with a stream ORDERS of the subjects orders.>, and who reads it.
 type rig struct {
 	*natstest.Server
 	t  *testing.T
 	js jetstream.JetStream
-	// given is how far each reader has come.
-	given map[*Stream]int64
+	// positions is how far each reader has come.
+	positions map[*Stream]int64
 }
 
 func newRig(t *testing.T) *rig {
@@ -41,7 +41,7 @@ func newRig(t *testing.T) *rig {
 }
 
 func newRigOn(t *testing.T, srv *natstest.Server) *rig {
-	return &rig{Server: srv, t: t, js: srv.JetStream(t), given: map[*Stream]int64{}}
+	return &rig{Server: srv, t: t, js: srv.JetStream(t), positions: map[*Stream]int64{}}
 }
 
 // open returns a reader as a node has it, with more fields of its spec.
@@ -65,7 +65,7 @@ func (r *rig) open(fields string) *Stream {
 // acknowledged.
 func (r *rig) seek(s *Stream, after events.Position) {
 	s.Seek(after)
-	r.given[s] = after.Rev
+	r.positions[s] = after.Rev
 }
 
 // publish publishes so many messages, with the ids from to to-1.
@@ -88,7 +88,7 @@ func (r *rig) publish(subject string, from, to int) {
 // next reads so many events that are new, whatever goes wrong in between, and returns their ids.
 func (r *rig) next(s *Stream, n int) (ids []string, es []events.Event) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), soon)
+	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
 	defer cancel()
 	for len(ids) < n {
 		got, err := s.Next(ctx, n-len(ids))
@@ -103,18 +103,18 @@ func (r *rig) next(s *Stream, n int) (ids []string, es []events.Event) {
 			continue
 		}
 		for _, e := range got {
-			if e.At.Rev <= r.given[s] {
+			if e.At.Rev <= r.positions[s] {
 				continue // it was not acknowledged
 			}
-			r.given[s] = e.At.Rev
+			r.positions[s] = e.At.Rev
 			ids, es = append(ids, e.ID), append(es, e)
 		}
 	}
 	return ids, es
 }
 
-// wants reads events until the next ones are these.
-func (r *rig) wants(s *Stream, from, to int) []events.Event {
+// expectEvents reads events until the next ones are these.
+func (r *rig) expectEvents(s *Stream, from, to int) []events.Event {
 	r.t.Helper()
 	ids, es := r.next(s, to-from)
 	for i, id := range ids {
@@ -135,10 +135,10 @@ func (r *rig) consumer() *jetstream.ConsumerInfo {
 	return c.CachedInfo()
 }
 
-// acked waits until the consumer has nothing that is not acknowledged, while s is read.
-func (r *rig) acked(s *Stream) {
+// awaitAcked waits until the consumer has nothing that is not acknowledged, while s is read.
+func (r *rig) awaitAcked(s *Stream) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), soon)
+	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
 	defer cancel()
 	for r.consumer().NumAckPending > 0 {
 		step, cancel := context.WithTimeout(ctx, 100*time.Millisecond)

@@ -26,52 +26,52 @@ type message struct {
 	header nats.Header
 }
 
-// question is what the server is asked for: the message of a sequence, or the first from there on whose subject is
+// getRequest is what the server is asked for: the message of a sequence, or the first from there on whose subject is
 // such.
-type question struct {
+type getRequest struct {
 	Seq  uint64 `json:"seq"`
 	Next string `json:"next_by_subj,omitempty"`
 }
 
-// get asks the stream's leader for a message; nil if there is none.
-func (s *Stream) get(ctx context.Context, nc *nats.Conn, q question) (*message, error) {
-	body, err := json.Marshal(q)
+// getMessage asks the stream's leader for a message; nil if there is none.
+func (s *Stream) getMessage(ctx context.Context, nc *nats.Conn, req getRequest) (*message, error) {
+	body, err := json.Marshal(req)
 	if err != nil {
 		return nil, err
 	}
-	reply, err := nc.RequestWithContext(ctx, s.spec.api()+"STREAM.MSG.GET."+s.spec.Stream, body)
+	reply, err := nc.RequestWithContext(ctx, s.spec.apiPrefix()+"STREAM.MSG.GET."+s.spec.Stream, body)
 	if err != nil {
-		return nil, fmt.Errorf("read message %d of stream %s: %w", q.Seq, s.spec.Stream, late(ctx, err))
+		return nil, fmt.Errorf("read message %d of stream %s: %w", req.Seq, s.spec.Stream, preferCause(ctx, err))
 	}
-	var answer struct {
+	var resp struct {
 		Message *message            `json:"message"`
 		Error   *jetstream.APIError `json:"error"`
 	}
-	err = json.Unmarshal(reply.Data, &answer)
+	err = json.Unmarshal(reply.Data, &resp)
 	switch {
-	case err == nil && answer.Error != nil && answer.Error.ErrorCode == jetstream.JSErrCodeMessageNotFound:
+	case err == nil && resp.Error != nil && resp.Error.ErrorCode == jetstream.JSErrCodeMessageNotFound:
 		return nil, nil
-	case err == nil && answer.Error != nil:
-		err = answer.Error
-	case err == nil && answer.Message == nil:
+	case err == nil && resp.Error != nil:
+		err = resp.Error
+	case err == nil && resp.Message == nil:
 		err = errors.New("the answer has neither message nor error")
-	case err == nil && len(answer.Message.Header) > 0:
-		answer.Message.header, err = nats.DecodeHeadersMsg(answer.Message.Header)
+	case err == nil && len(resp.Message.Header) > 0:
+		resp.Message.header, err = nats.DecodeHeadersMsg(resp.Message.Header)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read message %d of stream %s: %w", q.Seq, s.spec.Stream, err)
+		return nil, fmt.Errorf("read message %d of stream %s: %w", req.Seq, s.spec.Stream, err)
 	}
-	return answer.Message, nil
+	return resp.Message, nil
 }
 
-// following returns the first message of the subjects from a sequence on; nil if there is none.
-func (s *Stream) following(ctx context.Context, nc *nats.Conn, seq uint64) (first *message, err error) {
+// nextMessage returns the first message of the subjects from a sequence on; nil if there is none.
+func (s *Stream) nextMessage(ctx context.Context, nc *nats.Conn, seq uint64) (first *message, err error) {
 	subjects := s.subjects
 	if len(subjects) == 0 {
 		subjects = []string{">"}
 	}
 	for _, subject := range subjects {
-		m, err := s.get(ctx, nc, question{Seq: seq, Next: subject})
+		m, err := s.getMessage(ctx, nc, getRequest{Seq: seq, Next: subject})
 		if err != nil {
 			return nil, err
 		}
@@ -88,19 +88,19 @@ func (s *Stream) Get(ctx context.Context, ref string) (events.Event, error) {
 	if err != nil {
 		return events.Event{}, err
 	}
-	ctx, cancel := within(ctx)
+	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
 	nc, err := s.conn.Get(ctx)
 	if err != nil {
 		return events.Event{}, err
 	}
-	m, err := s.get(ctx, nc, question{Seq: uint64(at.Rev)})
+	m, err := s.getMessage(ctx, nc, getRequest{Seq: uint64(at.Rev)})
 	if err != nil {
 		return events.Event{}, err
 	}
 	if m != nil {
-		e := s.event(m)
-		if id == s.numbered(m) { // it may have gone out under that, before its own was known
+		e := s.toEvent(m)
+		if id == s.fallbackID(m) { // it may have gone out under that, before its own was known
 			e.Call(id)
 		}
 		if e.Ref() == ref {
@@ -110,13 +110,13 @@ func (s *Stream) Get(ctx context.Context, ref string) (events.Event, error) {
 	return events.Event{}, fmt.Errorf("read message %d of stream %s: %w", at.Rev, s.spec.Stream, events.ErrGone)
 }
 
-// event makes an event of a message. Its ID is what the publisher called it: by the header that JetStream itself tells
+// toEvent makes an event of a message. Its ID is what the publisher called it: by the header that JetStream itself tells
 // duplicates by, or as a CloudEvent.
-func (s *Stream) event(m *message) events.Event {
+func (s *Stream) toEvent(m *message) events.Event {
 	e := events.OfMessage(events.TopicOf(m.Subject), int64(m.Seq), m.header, m.Data)
 	id := cmp.Or(m.header.Get(jetstream.MsgIDHeader), e.OwnID)
-	if id == "" || id == e.OwnID && !s.named(m) {
-		e.Call(s.numbered(m))
+	if id == "" || id == e.OwnID && !s.usesOwnID(m) {
+		e.Call(s.fallbackID(m))
 	} else {
 		e.Call(events.IDOf(id))
 	}
@@ -126,17 +126,17 @@ func (s *Stream) event(m *message) events.Event {
 	return e
 }
 
-// numbered returns the ID of a message that its publisher gave none: one that no other has, not even in a stream that
+// fallbackID returns the ID of a message that its publisher gave none: one that no other has, not even in a stream that
 // is made anew.
-func (s *Stream) numbered(m *message) string {
+func (s *Stream) fallbackID(m *message) string {
 	return events.IDOf(fmt.Sprintf("%s/%d/%d", s.spec.Stream, m.Seq, m.Time.UnixNano()))
 }
 
-// contentEvent is the content type of a message that is a CloudEvent as a whole.
-const contentEvent = "application/cloudevents+json"
+// contentTypeCloudEvent is the content type of a message that is a CloudEvent as a whole.
+const contentTypeCloudEvent = "application/cloudevents+json"
 
-// named tells whether a message's own id counts: older nodes, while there are any, know it by the headers alone.
-func (s *Stream) named(m *message) bool {
+// usesOwnID tells whether a message's own id counts: older nodes, while there are any, know it by the headers alone.
+func (s *Stream) usesOwnID(m *message) bool {
 	if s.newest == nil || s.newest() {
 		return true
 	}
@@ -145,7 +145,7 @@ func (s *Stream) named(m *message) bool {
 		case "ce-id":
 			return true
 		case "content-type":
-			return strings.HasPrefix(values[0], contentEvent)
+			return strings.HasPrefix(values[0], contentTypeCloudEvent)
 		}
 	}
 	return false

@@ -27,13 +27,13 @@ func TestMessagesAreEvents(t *testing.T) {
 		"JSON": {"orders.eu", nil, `{"a":1}`, events.Event{
 			Topic: "orders.eu", ID: derived, Type: "orders.eu", Source: "drm/topics/orders.eu", Time: stored, ContentType: "application/json", Data: []byte(`{"a":1}`),
 		}},
-		"bytes, and a subject that no topic has": {"$KV.a/b:c", nat("Nats-Msg-Id", "m-1"), "\xff", events.Event{
+		"bytes, and a subject that no topic has": {"$KV.a/b:c", newHeader("Nats-Msg-Id", "m-1"), "\xff", events.Event{
 			Topic: "_KV.a_b_c", ID: "m-1", Type: "_KV.a_b_c", Source: "drm/topics/_KV.a_b_c", Time: stored, ContentType: "application/octet-stream", Data: []byte("\xff"),
 		}},
-		"an id that no receiver could take": {"o", nat("Nats-Msg-Id", "a b"), "1", events.Event{
+		"an id that no receiver could take": {"o", newHeader("Nats-Msg-Id", "a b"), "1", events.Event{
 			Topic: "o", ID: events.IDOf("a b"), Type: "o", Source: "drm/topics/o", Time: stored, ContentType: "application/json", Data: []byte("1"),
 		}},
-		"a CloudEvent, structured": {"o", nat("content-type", "application/cloudevents+json"), `{"specversion":"1.0","id":"c-1","type":"t","source":"s","time":"2020-01-01T00:00:00Z","data":{"a":1}}`, events.Event{
+		"a CloudEvent, structured": {"o", newHeader("content-type", "application/cloudevents+json"), `{"specversion":"1.0","id":"c-1","type":"t","source":"s","time":"2020-01-01T00:00:00Z","data":{"a":1}}`, events.Event{
 			Topic: "o", ID: "c-1", Type: "t", Source: "s", Time: time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC), ContentType: "application/json", Data: []byte(`{"a":1}`),
 		}},
 		"a CloudEvent, structured, as the Go SDK sends it": {"o", nil, `{"specversion":"1.0","id":"urn:7","type":"t","data":1}`, events.Event{
@@ -42,14 +42,14 @@ func TestMessagesAreEvents(t *testing.T) {
 		"a row of the publisher's own": {"o", nil, `{"customer":"c7","data":1}`, events.Event{
 			Topic: "o", ID: derived, Type: "o", Source: "drm/topics/o", Time: stored, ContentType: "application/json", Data: []byte(`{"customer":"c7","data":1}`),
 		}},
-		"a CloudEvent, binary": {"o", nat("ce-specversion", "1.0", "ce-id", "c-2", "ce-type", "t%20u", "ce-time", "nonsense", "ce-tenant", "x", "Content-Type", "text/plain"), `{"data":1}`, events.Event{
+		"a CloudEvent, binary": {"o", newHeader("ce-specversion", "1.0", "ce-id", "c-2", "ce-type", "t%20u", "ce-time", "nonsense", "ce-tenant", "x", "Content-Type", "text/plain"), `{"data":1}`, events.Event{
 			Topic: "o", ID: "c-2", Type: "t u", Source: "drm/topics/o", Time: stored, ContentType: "text/plain", Data: []byte(`{"data":1}`), Extensions: map[string]string{"tenant": "x"},
 		}},
-		"an id of the header before one of the event": {"o", nat("Nats-Msg-Id", "m-2", "ce-specversion", "1.0", "ce-id", "c-3"), "1", events.Event{
+		"an id of the header before one of the event": {"o", newHeader("Nats-Msg-Id", "m-2", "ce-specversion", "1.0", "ce-id", "c-3"), "1", events.Event{
 			Topic: "o", ID: "m-2", Type: "o", Source: "drm/topics/o", Time: stored, Data: []byte("1"),
 		}},
 	} {
-		got := s.event(&message{Subject: c.subject, Seq: 7, Data: []byte(c.data), Time: stored, header: c.header})
+		got := s.toEvent(&message{Subject: c.subject, Seq: 7, Data: []byte(c.data), Time: stored, header: c.header})
 		c.want.At = events.Position{Rev: 7, Name: c.want.Topic + "/" + c.want.ID}
 		same := got.Topic == c.want.Topic && got.ID == c.want.ID && got.At == c.want.At && got.Type == c.want.Type && got.Source == c.want.Source &&
 			got.Time.Equal(c.want.Time) && got.ContentType == c.want.ContentType && string(got.Data) == string(c.want.Data) && maps.Equal(got.Extensions, c.want.Extensions)
@@ -62,14 +62,14 @@ func TestMessagesAreEvents(t *testing.T) {
 	}
 	// Older nodes know such a message by its place alone. As long as there are any, so does everybody.
 	s.newest = func() bool { return false }
-	for id, header := range map[string]nats.Header{derived: nil, "c-1": nat("content-type", "application/cloudevents+json")} {
-		if got := s.event(&message{Subject: "o", Seq: 7, Data: []byte(`{"specversion":"1.0","id":"c-1"}`), Time: stored, header: header}); got.ID != id {
+	for id, header := range map[string]nats.Header{derived: nil, "c-1": newHeader("content-type", "application/cloudevents+json")} {
+		if got := s.toEvent(&message{Subject: "o", Seq: 7, Data: []byte(`{"specversion":"1.0","id":"c-1"}`), Time: stored, header: header}); got.ID != id {
 			t.Errorf("beside older nodes a message with the headers %v is called %s; want %s", header, got.ID, id)
 		}
 	}
 }
 
-func nat(pairs ...string) nats.Header {
+func newHeader(pairs ...string) nats.Header {
 	h := nats.Header{}
 	for i := 0; i < len(pairs); i += 2 {
 		h[pairs[i]] = []string{pairs[i+1]}

@@ -13,14 +13,14 @@ import (
 )
 
 // The rights that a user needs, as docs/kinds/webhook.md lists them: to publish to these, and to subscribe to _INBOX.>.
-var needed = []string{
+var requiredSubjects = []string{
 	"$JS.API.STREAM.INFO.ORDERS", "$JS.API.STREAM.MSG.GET.ORDERS", "$JS.API.CONSUMER.INFO.ORDERS.*", "$JS.API.CONSUMER.CREATE.ORDERS.>",
 	"$JS.API.CONSUMER.MSG.NEXT.ORDERS.*", "$JS.ACK.ORDERS.>",
 }
 
-// restricted starts a server on which the reader may publish to some subjects and subscribe to one, with a stream of
+// newRestrictedRig starts a server on which the reader may publish to some subjects and subscribe to one, with a stream of
 // two messages.
-func restricted(t *testing.T, publish []string, subscribe string) *rig {
+func newRestrictedRig(t *testing.T, publish []string, subscribe string) *rig {
 	t.Helper()
 	srv := natstest.Start(t, func(o *server.Options) {
 		o.Users = []*server.User{
@@ -31,7 +31,7 @@ func restricted(t *testing.T, publish []string, subscribe string) *rig {
 		}
 	})
 	js := srv.JetStream(t, nats.UserInfo("app", "app"))
-	r := &rig{Server: srv, t: t, js: js, given: map[*Stream]int64{}}
+	r := &rig{Server: srv, t: t, js: js, positions: map[*Stream]int64{}}
 	natstest.Stream(t, js, "ORDERS", "orders.>")
 	r.publish("orders.eu", 0, 2)
 	return r
@@ -41,30 +41,30 @@ const asDRM = `, "auth": {"type": "password", "username": "drm", "password": "dr
 
 // With the rights that are listed a stream is read, and acknowledged, also by who takes over.
 func TestTheRightsAreEnough(t *testing.T) {
-	r := restricted(t, needed, "_INBOX.>")
+	r := newRestrictedRig(t, requiredSubjects, "_INBOX.>")
 	first := r.open(asDRM)
-	r.wants(first, 0, 2)
+	r.expectEvents(first, 0, 2)
 	first.Close()
 	second := r.open(asDRM)
-	r.wants(second, 0, 2)
-	r.acked(second)
+	r.expectEvents(second, 0, 2)
+	r.awaitAcked(second)
 }
 
 // Without any of them it is told at once which one is missing, and for as long as it is.
 func TestAMissingRightIsTold(t *testing.T) {
-	for i, right := range append(slices.Clone(needed), "_INBOX.>") {
+	for i, right := range append(slices.Clone(requiredSubjects), "_INBOX.>") {
 		t.Run(right, func(t *testing.T) {
-			publish, subscribe := slices.Delete(slices.Clone(needed), min(i, len(needed)-1), min(i+1, len(needed))), "_INBOX.>"
-			if i == len(needed) {
-				publish, subscribe = needed, "nothing"
+			publish, subscribe := slices.Delete(slices.Clone(requiredSubjects), min(i, len(requiredSubjects)-1), min(i+1, len(requiredSubjects))), "_INBOX.>"
+			if i == len(requiredSubjects) {
+				publish, subscribe = requiredSubjects, "nothing"
 			}
-			r := restricted(t, publish, subscribe)
-			ctx, cancel := context.WithTimeout(t.Context(), soon)
+			r := newRestrictedRig(t, publish, subscribe)
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			s := r.open(asDRM)
 			if strings.Contains(right, "MSG.GET") { // needed for what was given to another
 				other := r.open(`, "auth": {"type": "password", "username": "app", "password": "app"}`)
-				r.wants(other, 0, 2)
+				r.expectEvents(other, 0, 2)
 				other.Close()
 			}
 			for told := 0; told < 3; {

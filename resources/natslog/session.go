@@ -23,23 +23,23 @@ var (
 
 // session is one connection's worth of reading.
 type session struct {
-	nc        *nats.Conn
-	lost      chan nats.Status // gets one when the connection is
-	consumer  jetstream.Consumer
-	delivered uint64 // the number of the last delivery that we know of
-	batch     jetstream.MessageBatch
-	give      context.CancelFunc // gives the batch up
+	nc         *nats.Conn
+	lost       chan nats.Status // gets one when the connection is
+	consumer   jetstream.Consumer
+	delivered  uint64 // the number of the last delivery that we know of
+	batch      jetstream.MessageBatch
+	cancelPull context.CancelFunc // gives the batch up
 }
 
-// look connects and looks at the stream.
-func (s *Stream) look(ctx context.Context) (*nats.Conn, jetstream.Stream, error) {
-	ctx, cancel := within(ctx)
+// lookupStream connects and looks at the stream.
+func (s *Stream) lookupStream(ctx context.Context) (*nats.Conn, jetstream.Stream, error) {
+	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
 	nc, err := s.conn.Get(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := s.confirm(ctx, nc); err != nil {
+	if err := s.retryDeniedAck(ctx, nc); err != nil {
 		return nil, nil, err
 	}
 	js, err := s.spec.jetStream(nc)
@@ -51,23 +51,24 @@ func (s *Stream) look(ctx context.Context) (*nats.Conn, jetstream.Stream, error)
 	case errors.Is(err, jetstream.ErrStreamNotFound):
 		return nil, nil, fmt.Errorf("read stream %s: there is none of that name; create it (nats stream add), or mend source.stream", s.spec.Stream)
 	case err != nil:
-		return nil, nil, fmt.Errorf("look at stream %s: %w", s.spec.Stream, late(ctx, err))
+		return nil, nil, fmt.Errorf("look at stream %s: %w", s.spec.Stream, preferCause(ctx, err))
 	}
 	return nc, stream, nil
 }
 
-// open finds out where the stream and its consumer stand.
-func (s *Stream) open(ctx context.Context) error {
-	nc, stream, err := s.look(ctx)
+// openSession finds out where the stream and its consumer stand.
+func (s *Stream) openSession(ctx context.Context) error {
+	nc, stream, err := s.lookupStream(ctx)
 	if err != nil {
 		return err
 	}
 	info := stream.CachedInfo()
 	before := s.created
-	if s.created = info.Created; !before.IsZero() && !before.Equal(info.Created) || info.State.LastSeq < s.last {
+	s.created = info.Created
+	if !before.IsZero() && !before.Equal(info.Created) || info.State.LastSeq < s.last {
 		return fmt.Errorf("stream %s was made anew, and what came after message %d of the old one is lost: %w", s.spec.Stream, s.last, events.ErrAnother)
 	}
-	c, err := s.consume(ctx, stream)
+	c, err := s.ensureConsumer(ctx, stream)
 	if err != nil {
 		return err
 	}
@@ -77,10 +78,10 @@ func (s *Stream) open(ctx context.Context) error {
 		known = max(known, at.Stream) // up to there it has told ours from the others
 	}
 	if first := info.State.FirstSeq; s.last > 0 && first > known+1 {
-		s.miss(known+1, first-1)
+		s.recordGap(known+1, first-1)
 		s.last = first - 1
 	}
-	s.through = max(s.last, at.Stream)
+	s.catchUpTo = max(s.last, at.Stream)
 	s.session = &session{nc: nc, lost: nc.StatusChanged(nats.CLOSED), consumer: c, delivered: at.Consumer}
 	s.mu.Lock()
 	s.nc = nc
@@ -92,49 +93,49 @@ func (s *Stream) open(ctx context.Context) error {
 }
 
 // receive waits for what the consumer delivers.
-func (s *Stream) receive(ctx context.Context, most int) error {
-	now := s.session
-	if now.batch == nil {
-		pull, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.pull)
-		batch, err := now.consumer.Fetch(min(most, s.batch), jetstream.FetchContext(pull), jetstream.FetchHeartbeat(min(heartbeat, s.pull/3)))
+func (s *Stream) receive(ctx context.Context, limit int) error {
+	sess := s.session
+	if sess.batch == nil {
+		pull, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.pullExpiry)
+		batch, err := sess.consumer.Fetch(min(limit, s.pullBatch), jetstream.FetchContext(pull), jetstream.FetchHeartbeat(min(heartbeat, s.pullExpiry/3)))
 		if err != nil {
 			cancel()
 			return fmt.Errorf("receive from stream %s: %w", s.spec.Stream, err)
 		}
-		now.batch, now.give = batch, cancel
+		sess.batch, sess.cancelPull = batch, cancel
 	}
-	tick := time.NewTimer(s.waits / 3)
+	tick := time.NewTimer(s.consumerAckWait / 3)
 	defer tick.Stop()
 	select {
-	case m, ok := <-now.batch.Messages():
+	case m, ok := <-sess.batch.Messages():
 		if !ok {
-			return s.pulled()
+			return s.finishPull()
 		}
-		s.came = append(s.came, m)
+		s.received = append(s.received, m)
 	case <-tick.C:
-		s.tend()
-	case <-now.lost:
+		s.reportProgress()
+	case <-sess.lost:
 		return fmt.Errorf("receive from stream %s: %w", s.spec.Stream, nats.ErrConnectionClosed)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 	for {
 		select {
-		case m, ok := <-now.batch.Messages():
+		case m, ok := <-sess.batch.Messages():
 			if !ok {
 				return nil
 			}
-			s.came = append(s.came, m)
+			s.received = append(s.received, m)
 		default:
 			return nil
 		}
 	}
 }
 
-// pulled ends a pull that is complete, or has brought nothing for a while.
-func (s *Stream) pulled() error {
+// finishPull ends a pull that is complete, or has brought nothing for a while.
+func (s *Stream) finishPull() error {
 	err := s.session.batch.Error()
-	s.session.give()
+	s.session.cancelPull()
 	s.session.batch = nil
 	if err == nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrTimeout) {
 		return nil
@@ -142,32 +143,32 @@ func (s *Stream) pulled() error {
 	return fmt.Errorf("receive from stream %s: %w", s.spec.Stream, err)
 }
 
-// drop ends the session. What has come and wasn't looked at is read again by the next one, by sequence.
-func (s *Stream) drop() {
+// closeSession ends the session. What has come and wasn't looked at is read again by the next one, by sequence.
+func (s *Stream) closeSession() {
 	if s.session == nil {
 		return
 	}
 	if s.session.batch != nil {
-		s.session.give()
+		s.session.cancelPull()
 		for range s.session.batch.Messages() {
 			// The client has ended the pull when it closes the channel.
 		}
 	}
 	s.session.nc.RemoveStatusListener(s.session.lost)
-	s.session, s.came = nil, nil
+	s.session, s.received = nil, nil
 }
 
-// tend tells the consumer that unsettled messages are in progress, so that it doesn't deliver them again. While nobody
+// reportProgress tells the consumer that unsettled messages are in progress, so that it doesn't deliver them again. While nobody
 // pulls it delivers nothing anyway.
-func (s *Stream) tend() {
-	s.tended = time.Now()
+func (s *Stream) reportProgress() {
+	s.progressAt = time.Now()
 	s.mu.Lock()
 	nc, replies := s.nc, make([]string, 0, len(s.unacked))
 	for _, reply := range s.unacked {
 		replies = append(replies, reply)
 	}
 	s.mu.Unlock()
-	tell(nc, replies, inProgress)
+	publishAcks(nc, replies, inProgress)
 }
 
 // Settled acknowledges events by their refs. It doesn't wait for an answer: an ack that is lost is asked for again.
@@ -184,38 +185,38 @@ func (s *Stream) Settled(refs []string) {
 		}
 	}
 	s.mu.Unlock()
-	tell(nc, replies, ack)
+	publishAcks(nc, replies, ack)
 }
 
-// tell sends acks or signs of progress. If that fails, the server delivers the messages again, and they are told of
+// publishAcks sends acks or signs of progress. If that fails, the server delivers the messages again, and they are told of
 // then.
-func tell(nc *nats.Conn, replies []string, what []byte) {
+func publishAcks(nc *nats.Conn, replies []string, payload []byte) {
 	for _, reply := range replies {
-		if nc.Publish(reply, what) != nil {
+		if nc.Publish(reply, payload) != nil {
 			return
 		}
 	}
 }
 
-// late puts the cause in the place of an error that says no more than that a deadline has passed.
-func late(ctx context.Context, err error) error {
+// preferCause puts the cause in the place of an error that says no more than that a deadline has passed.
+func preferCause(ctx context.Context, err error) error {
 	if cause := resources.Cause(ctx); cause != nil {
 		return cause
 	}
 	return err
 }
 
-// ourMark describes the consumers that are made here, and are kept as the spec says. Others belong to whoever made
+// ownerMarker describes the consumers that are made here, and are kept as the spec says. Others belong to whoever made
 // them, and are used as they are.
-const ourMark = "made by drm"
+const ownerMarker = "made by drm"
 
-// consume returns the durable consumer, and makes it if there is none.
-func (s *Stream) consume(ctx context.Context, stream jetstream.Stream) (jetstream.Consumer, error) {
-	ctx, cancel := within(ctx)
+// ensureConsumer returns the durable consumer, and makes it if there is none.
+func (s *Stream) ensureConsumer(ctx context.Context, stream jetstream.Stream) (jetstream.Consumer, error) {
+	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
 	want := jetstream.ConsumerConfig{
-		Durable: s.consumer, Description: ourMark, DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: s.last + 1,
-		AckPolicy: jetstream.AckExplicitPolicy, AckWait: s.ackWait, MaxAckPending: s.room, MaxDeliver: -1, FilterSubjects: s.spec.Subjects,
+		Durable: s.consumer, Description: ownerMarker, DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: s.last + 1,
+		AckPolicy: jetstream.AckExplicitPolicy, AckWait: s.ackWait, MaxAckPending: s.maxAckPending, MaxDeliver: -1, FilterSubjects: s.spec.Subjects,
 	}
 	if stream.CachedInfo().Config.Retention == jetstream.WorkQueuePolicy {
 		want.DeliverPolicy, want.OptStartSeq = jetstream.DeliverAllPolicy, 0 // the only one that a work queue allows
@@ -225,26 +226,26 @@ func (s *Stream) consume(ctx context.Context, stream jetstream.Stream) (jetstrea
 	case errors.Is(err, jetstream.ErrConsumerNotFound):
 		c, err = stream.CreateConsumer(ctx, want)
 	case err == nil:
-		if err := s.unfit(c.CachedInfo().Config); err != nil {
+		if err := s.checkConsumer(c.CachedInfo().Config); err != nil {
 			return nil, fmt.Errorf("use consumer %s of stream %s: %w; change it, or name another in source.consumer", s.consumer, s.spec.Stream, err)
 		}
-		if have := c.CachedInfo().Config; have.Description == ourMark &&
-			(have.AckWait != s.ackWait || have.MaxAckPending != s.room || !slices.Equal(filters(have), s.spec.Subjects)) {
-			have.AckWait, have.MaxAckPending, have.FilterSubject, have.FilterSubjects = s.ackWait, s.room, "", s.spec.Subjects
+		if have := c.CachedInfo().Config; have.Description == ownerMarker &&
+			(have.AckWait != s.ackWait || have.MaxAckPending != s.maxAckPending || !slices.Equal(filterSubjects(have), s.spec.Subjects)) {
+			have.AckWait, have.MaxAckPending, have.FilterSubject, have.FilterSubjects = s.ackWait, s.maxAckPending, "", s.spec.Subjects
 			c, err = stream.UpdateConsumer(ctx, have)
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("use consumer %s of stream %s: %w", s.consumer, s.spec.Stream, late(ctx, err))
+		return nil, fmt.Errorf("use consumer %s of stream %s: %w", s.consumer, s.spec.Stream, preferCause(ctx, err))
 	}
-	s.adopt(c.CachedInfo().Config)
+	s.adoptLimits(c.CachedInfo().Config)
 	return c, nil
 }
 
-// unfit says why events can't be delivered by way of a consumer.
-func (s *Stream) unfit(c jetstream.ConsumerConfig) error {
-	ours := c.Description == ourMark
-	switch theirs := filters(c); {
+// checkConsumer says why events can't be delivered by way of a consumer.
+func (s *Stream) checkConsumer(c jetstream.ConsumerConfig) error {
+	ours := c.Description == ownerMarker
+	switch theirs := filterSubjects(c); {
 	case c.AckPolicy != jetstream.AckExplicitPolicy:
 		return errors.New("it does not ask for acks (ack policy explicit)")
 	case c.HeadersOnly:
@@ -257,25 +258,27 @@ func (s *Stream) unfit(c jetstream.ConsumerConfig) error {
 	return nil
 }
 
-// adopt goes by what a consumer allows.
-func (s *Stream) adopt(c jetstream.ConsumerConfig) {
-	s.subjects, s.pull = filters(c), pullFor
-	if s.waits = c.AckWait; s.waits <= 0 {
-		s.waits = s.ackWait
+// adoptLimits goes by what a consumer allows.
+func (s *Stream) adoptLimits(c jetstream.ConsumerConfig) {
+	s.subjects, s.pullExpiry = filterSubjects(c), pullTimeout
+	s.consumerAckWait = c.AckWait
+	if s.consumerAckWait <= 0 {
+		s.consumerAckWait = s.ackWait
 	}
-	if s.batch = c.MaxRequestBatch; s.batch <= 0 {
-		s.batch = maxBatch
+	s.pullBatch = c.MaxRequestBatch
+	if s.pullBatch <= 0 {
+		s.pullBatch = maxBatch
 	}
 	if c.MaxRequestExpires > 0 {
-		s.pull = min(s.pull, c.MaxRequestExpires)
+		s.pullExpiry = min(s.pullExpiry, c.MaxRequestExpires)
 	}
 }
 
 // maxBatch is how many messages are asked for at a time at the most.
 const maxBatch = 1000
 
-// filters are the subjects that a consumer is about.
-func filters(c jetstream.ConsumerConfig) []string {
+// filterSubjects are the subjects that a consumer is about.
+func filterSubjects(c jetstream.ConsumerConfig) []string {
 	if c.FilterSubject != "" {
 		return []string{c.FilterSubject}
 	}

@@ -32,7 +32,7 @@ const maxSubjects = 16
 // Check says what is wrong with a spec, without looking at files or the network. Its errors name fields as that of
 // natsconn.Target does.
 func (s *Spec) Check() error {
-	wrong := []error{
+	errs := []error{
 		s.Target.Check(),
 		resources.WrongIf(s.Stream == "", "stream", "is missing; name the stream to read, such as ORDERS"),
 		resources.WrongIf(s.Stream != "" && !isName(s.Stream), "stream", "is no name of a stream: those have no spaces, dots, slashes, * or >"),
@@ -40,31 +40,31 @@ func (s *Spec) Check() error {
 		resources.WrongIf(len(s.Subjects) > maxSubjects, "subjects", fmt.Sprintf("has %d; it may have %d", len(s.Subjects), maxSubjects)),
 	}
 	if s.APIPrefix != "" && (!isSubject(s.APIPrefix) || strings.ContainsAny(s.APIPrefix, "*>")) {
-		wrong = append(wrong, resources.Wrong("api_prefix", `is no subject; write it like "JS.acme.API"`))
+		errs = append(errs, resources.Wrong("api_prefix", `is no subject; write it like "JS.acme.API"`))
 	}
-	wrong = append(wrong,
+	errs = append(errs,
 		resources.WrongIf(s.Domain != "" && !isName(s.Domain), "domain", "is no name of a domain: those have no spaces, dots, slashes, * or >"),
 		resources.WrongIf(s.Domain != "" && s.APIPrefix != "", "api_prefix", "is given beside domain; a stream is reached by one of them"),
 	)
 	for i, subject := range s.Subjects {
 		if !isSubject(subject) {
-			wrong = append(wrong, resources.Wrong(fmt.Sprintf("subjects[%d]", i), `is no subject; write it like "orders.eu", "orders.*" or "orders.>"`))
+			errs = append(errs, resources.Wrong(fmt.Sprintf("subjects[%d]", i), `is no subject; write it like "orders.eu", "orders.*" or "orders.>"`))
 		}
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
 // Name tells streams apart: a position in one means nothing in another.
 func (s *Spec) Name() string {
 	name := s.URL + "/" + s.Stream
 	if s.Domain != "" || s.APIPrefix != "" {
-		name += " by " + s.api()
+		name += " by " + s.apiPrefix()
 	}
 	return name
 }
 
-// api is what the subjects of JetStream's API begin with.
-func (s *Spec) api() string {
+// apiPrefix is what the subjects of JetStream's API begin with.
+func (s *Spec) apiPrefix() string {
 	switch {
 	case s.APIPrefix != "":
 		return s.APIPrefix + "."
@@ -76,7 +76,7 @@ func (s *Spec) api() string {
 
 // jetStream returns the client of the API.
 func (s *Spec) jetStream(nc *nats.Conn) (jetstream.JetStream, error) {
-	return jetstream.NewWithAPIPrefix(nc, s.api())
+	return jetstream.NewWithAPIPrefix(nc, s.apiPrefix())
 }
 
 // ConsumerFor names the consumer of a resource: the same on every node. What names of consumers can't have is replaced,
@@ -92,14 +92,14 @@ func ConsumerFor(kind, id string) string {
 		}
 		return r
 	}, name)
-	return fmt.Sprintf("%s-%08x", plain[:min(len(plain), maxName-9)], hash(name))
+	return fmt.Sprintf("%s-%08x", plain[:min(len(plain), maxNameLen-9)], hash(name))
 }
 
-// maxName is how long the name of a stream or consumer may be.
-const maxName = 128
+// maxNameLen is how long the name of a stream or consumer may be.
+const maxNameLen = 128
 
 func isName(name string) bool {
-	return name != "" && len(name) <= maxName && !strings.ContainsFunc(name, func(r rune) bool {
+	return name != "" && len(name) <= maxNameLen && !strings.ContainsFunc(name, func(r rune) bool {
 		return r <= ' ' || r == 0x7f || strings.ContainsRune(`.*>/\`, r)
 	})
 }

@@ -39,12 +39,12 @@ import (
 )
 
 const (
-	// answerWithin is how long the server may take for one answer, a connection included.
-	answerWithin = 5 * time.Second
+	// requestTimeout is how long the server may take for one answer, a connection included.
+	requestTimeout = 5 * time.Second
 	// ackWait is how long the server waits for an ack, or a sign of progress, before it delivers again.
 	ackWait = 2 * time.Minute
 	// One pull asks for this long, and is given up when nothing at all is heard for twice this heartbeat.
-	pullFor, heartbeat = 2 * time.Minute, 30 * time.Second
+	pullTimeout, heartbeat = 2 * time.Minute, 30 * time.Second
 )
 
 // Options say how a stream is read.
@@ -61,60 +61,60 @@ type Options struct {
 // Stream is a stream as the log of one resource. Of Origin, Seek and Next one may be called at a time, and the others
 // at any time before Close.
 type Stream struct {
-	spec     *Spec
-	consumer string
-	room     int
-	ackWait  time.Duration
-	newest   func() bool
-	conn     *natsconn.Conn
+	spec          *Spec
+	consumer      string
+	maxAckPending int
+	ackWait       time.Duration
+	newest        func() bool
+	conn          *natsconn.Conn
 
-	last    uint64 // read up to here
-	through uint64 // up to here it is read by sequence
-	created time.Time
-	session *session          // nil: there is none
-	came    []jetstream.Msg   // and is not looked at yet
-	read    []events.Event    // and is not given yet
-	gap     *events.GapError  // not told yet
-	tended  time.Time         // when the consumer was told what is in progress
-	mu      sync.Mutex        // guards what follows
-	unacked map[uint64]string // by sequence: where to send the ack
-	nc      *nats.Conn        // the connection of the session, or of the last
+	last       uint64 // read up to here
+	catchUpTo  uint64 // up to here it is read by sequence
+	created    time.Time
+	session    *session          // nil: there is none
+	received   []jetstream.Msg   // and is not looked at yet
+	ready      []events.Event    // and is not given yet
+	gap        *events.GapError  // not told yet
+	progressAt time.Time         // when the consumer was told what is in progress
+	mu         sync.Mutex        // guards what follows
+	unacked    map[uint64]string // by sequence: where to send the ack
+	nc         *nats.Conn        // the connection of the session, or of the last
 
 	// What the consumer allows.
-	subjects []string
-	waits    time.Duration // for an ack
-	batch    int
-	pull     time.Duration
+	subjects        []string
+	consumerAckWait time.Duration // for an ack
+	pullBatch       int
+	pullExpiry      time.Duration
 
-	deaf     func()                  // ends listening to what the server refuses
-	attempts int                     // to acknowledge what it had refused
-	giveUp   context.CancelCauseFunc // ends the step of Next that is under way; guarded by mu, as these
-	lacks    error                   // the right that was found missing in it
-	unheard  string                  // where an ack was to go that was refused
+	stopWatching  func()                  // ends listening to what the server refuses
+	ackRetries    int                     // to acknowledge what it had refused
+	cancelStep    context.CancelCauseFunc // ends the step of Next that is under way; guarded by mu, as these
+	permissionErr error                   // the right that was found missing in it
+	deniedAck     string                  // where an ack was to go that was refused
 }
 
 // Open returns the stream of a spec that has passed Check. It connects in the background.
 func Open(spec *Spec, o Options) *Stream {
 	s := &Stream{
-		spec: spec, consumer: o.Consumer, room: o.Room, ackWait: o.AckWait, newest: o.Newest, conn: o.Conns.Open(spec.Target), unacked: map[uint64]string{},
+		spec: spec, consumer: o.Consumer, maxAckPending: o.Room, ackWait: o.AckWait, newest: o.Newest, conn: o.Conns.Open(spec.Target), unacked: map[uint64]string{},
 	}
 	if spec.Consumer != "" {
 		s.consumer = spec.Consumer
 	}
 	if spec.MaxAckPending > 0 {
-		s.room = spec.MaxAckPending
+		s.maxAckPending = spec.MaxAckPending
 	}
 	if s.ackWait == 0 {
 		s.ackWait = ackWait
 	}
-	s.waits, s.subjects = s.ackWait, spec.Subjects
-	s.deaf = s.listen()
+	s.consumerAckWait, s.subjects = s.ackWait, spec.Subjects
+	s.stopWatching = s.watchRefusals()
 	return s
 }
 
 // Origin returns the position after all that is in the stream now.
 func (s *Stream) Origin(ctx context.Context) (events.Position, error) {
-	_, stream, err := s.look(ctx)
+	_, stream, err := s.lookupStream(ctx)
 	if err != nil {
 		return events.Position{}, err
 	}
@@ -127,77 +127,77 @@ func (s *Stream) Origin(ctx context.Context) (events.Position, error) {
 
 // Seek has the stream read on after a position; the zero Position is before all that is there.
 func (s *Stream) Seek(after events.Position) {
-	s.drop()
-	s.last, s.read, s.gap = uint64(after.Rev), nil, nil
+	s.closeSession()
+	s.last, s.ready, s.gap = uint64(after.Rev), nil, nil
 }
 
 // Next returns the next events in the order of the stream, at least one and at most so many, and blocks until there is
 // one. It may give events again that were not settled. An error that is events.ErrGap or events.ErrAnother is told
 // once; after any other it may be called again, and begins with connecting.
-func (s *Stream) Next(ctx context.Context, most int) ([]events.Event, error) {
+func (s *Stream) Next(ctx context.Context, limit int) ([]events.Event, error) {
 	for {
 		if gap := s.gap; gap != nil {
 			s.gap = nil
 			return nil, gap
 		}
-		if n := min(most, len(s.read)); n > 0 {
-			given := s.read[:n:n]
-			s.read = s.read[n:]
-			return given, nil
+		if n := min(limit, len(s.ready)); n > 0 {
+			batch := s.ready[:n:n]
+			s.ready = s.ready[n:]
+			return batch, nil
 		}
-		if err := s.try(ctx, most); err != nil {
+		if err := s.stepOrRefusal(ctx, limit); err != nil {
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}
-			s.drop()
+			s.closeSession()
 			return nil, err
 		}
 	}
 }
 
-// more takes one step towards having something to give.
-func (s *Stream) more(ctx context.Context, most int) error {
-	if time.Since(s.tended) > s.waits/3 {
-		s.tend()
+// step takes one step towards having something to give.
+func (s *Stream) step(ctx context.Context, limit int) error {
+	if time.Since(s.progressAt) > s.consumerAckWait/3 {
+		s.reportProgress()
 	}
 	switch {
 	case s.session == nil:
-		return s.open(ctx)
-	case s.last < s.through:
-		return s.catchUp(ctx, most)
-	case len(s.came) > 0:
-		return s.sift()
+		return s.openSession(ctx)
+	case s.last < s.catchUpTo:
+		return s.catchUp(ctx, limit)
+	case len(s.received) > 0:
+		return s.processReceived()
 	}
-	return s.receive(ctx, most)
+	return s.receive(ctx, limit)
 }
 
 // catchUp reads by sequence what was delivered to somebody else.
-func (s *Stream) catchUp(ctx context.Context, most int) error {
-	ctx, cancel := within(ctx)
+func (s *Stream) catchUp(ctx context.Context, limit int) error {
+	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
-	for range most {
-		m, err := s.following(ctx, s.session.nc, s.last+1)
+	for range limit {
+		m, err := s.nextMessage(ctx, s.session.nc, s.last+1)
 		if err != nil {
 			return err
 		}
-		if m == nil || m.Seq > s.through {
-			s.last = s.through
+		if m == nil || m.Seq > s.catchUpTo {
+			s.last = s.catchUpTo
 			return nil
 		}
-		s.pass(m.Seq)
-		s.read = append(s.read, s.event(m))
-		if s.last >= s.through {
+		s.advanceTo(m.Seq)
+		s.ready = append(s.ready, s.toEvent(m))
+		if s.last >= s.catchUpTo {
 			return nil
 		}
 	}
 	return nil
 }
 
-// sift looks at what the consumer has delivered. Its deliveries are numbered: where one is missing, somebody else was
+// processReceived looks at what the consumer has delivered. Its deliveries are numbered: where one is missing, somebody else was
 // given it.
-func (s *Stream) sift() error {
-	for len(s.came) > 0 {
-		m := s.came[0]
+func (s *Stream) processReceived() error {
+	for len(s.received) > 0 {
+		m := s.received[0]
 		meta, err := m.Metadata()
 		if err != nil {
 			return fmt.Errorf("read from stream %s: %w", s.spec.Stream, err)
@@ -205,31 +205,31 @@ func (s *Stream) sift() error {
 		seq := meta.Sequence.Stream
 		if missing := meta.Sequence.Consumer != s.session.delivered+1; missing && seq > s.last+1 {
 			s.session.delivered = meta.Sequence.Consumer - 1
-			s.through = seq - 1
+			s.catchUpTo = seq - 1
 			return nil
 		}
-		s.came, s.session.delivered = s.came[1:], meta.Sequence.Consumer
+		s.received, s.session.delivered = s.received[1:], meta.Sequence.Consumer
 		s.mu.Lock()
 		s.unacked[seq] = m.Reply()
 		s.mu.Unlock()
 		if seq > s.last {
-			s.pass(seq)
+			s.advanceTo(seq)
 		}
-		s.read = append(s.read, s.event(&message{Subject: m.Subject(), Seq: seq, header: m.Headers(), Data: m.Data(), Time: meta.Timestamp}))
+		s.ready = append(s.ready, s.toEvent(&message{Subject: m.Subject(), Seq: seq, header: m.Headers(), Data: m.Data(), Time: meta.Timestamp}))
 	}
 	return nil
 }
 
-// pass moves on to a message, and notes a gap before it. With subjects there is no telling: missing numbers may belong
+// advanceTo moves on to a message, and notes a gap before it. With subjects there is no telling: missing numbers may belong
 // to other subjects.
-func (s *Stream) pass(seq uint64) {
+func (s *Stream) advanceTo(seq uint64) {
 	if s.last > 0 && seq > s.last+1 && len(s.subjects) == 0 {
-		s.miss(s.last+1, seq-1)
+		s.recordGap(s.last+1, seq-1)
 	}
 	s.last = seq
 }
 
-func (s *Stream) miss(from, to uint64) {
+func (s *Stream) recordGap(from, to uint64) {
 	if s.gap == nil {
 		s.gap = &events.GapError{From: events.Position{Rev: int64(from)}}
 	}
@@ -238,92 +238,92 @@ func (s *Stream) miss(from, to uint64) {
 
 // Close gives the connection up, after what was acknowledged has been sent.
 func (s *Stream) Close() {
-	s.drop()
-	s.deaf()
+	s.closeSession()
+	s.stopWatching()
 	if s.nc != nil {
 		_ = s.nc.FlushTimeout(time.Second) // what is lost of it comes again, to the next who reads, and is acknowledged then
 	}
 	s.conn.Close()
 }
 
-// within bounds what one answer may take.
-func within(ctx context.Context) (context.Context, context.CancelFunc) {
-	return resources.WithTimeout(ctx, answerWithin, fmt.Errorf("no answer within %s", answerWithin))
+// withRequestTimeout bounds what one answer may take.
+func withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return resources.WithTimeout(ctx, requestTimeout, fmt.Errorf("no answer within %s", requestTimeout))
 }
 
 // A server gives no answer to a forbidden request. It only tells the connection that a right is missing. So a stream
 // listens for that, and gives up waiting.
 
-// listen ends the present step of Next when the server denies a right that it needs.
-func (s *Stream) listen() (stop func()) {
+// watchRefusals ends the present step of Next when the server denies a right that it needs.
+func (s *Stream) watchRefusals() (stop func()) {
 	return s.conn.OnRefused(func(subject string, err error) {
-		if !s.needs(subject) {
+		if !s.dependsOn(subject) {
 			return
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.lacks = fmt.Errorf("read stream %s: the user lacks a right that it needs: %w", s.spec.Stream, err)
-		if strings.HasPrefix(subject, ackRoot) {
-			s.unheard = subject
+		s.permissionErr = fmt.Errorf("read stream %s: the user lacks a right that it needs: %w", s.spec.Stream, err)
+		if strings.HasPrefix(subject, ackPrefix) {
+			s.deniedAck = subject
 		}
-		if s.giveUp != nil {
-			s.giveUp(s.lacks)
+		if s.cancelStep != nil {
+			s.cancelStep(s.permissionErr)
 		}
 	})
 }
 
-const ackRoot = "$JS.ACK."
+const ackPrefix = "$JS.ACK."
 
-// needs tells whether this stream depends on a subject: its own, those of its consumer, and the inbox for answers.
+// dependsOn tells whether this stream depends on a subject: its own, those of its consumer, and the inbox for answers.
 // Other streams are read over the same connection.
-func (s *Stream) needs(subject string) bool {
+func (s *Stream) dependsOn(subject string) bool {
 	parts := strings.Split(subject, ".")
 	has := func(part string) bool { return slices.Contains(parts, part) }
-	ofConsumer := has("CONSUMER") || strings.HasPrefix(subject, ackRoot)
+	ofConsumer := has("CONSUMER") || strings.HasPrefix(subject, ackPrefix)
 	return strings.HasPrefix(subject, "_INBOX.") || has(s.spec.Stream) && (!ofConsumer || has(s.consumer))
 }
 
-// try takes one step with more, and says which right was missing if that is why it failed.
-func (s *Stream) try(ctx context.Context, most int) error {
+// stepOrRefusal takes one step with more, and says which right was missing if that is why it failed.
+func (s *Stream) stepOrRefusal(ctx context.Context, limit int) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	s.mu.Lock()
-	s.giveUp = cancel
+	s.cancelStep = cancel
 	s.mu.Unlock()
-	err := s.more(ctx, most)
+	err := s.step(ctx, limit)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.lacks != nil {
-		err = s.lacks
+	if s.permissionErr != nil {
+		err = s.permissionErr
 	}
-	s.giveUp, s.lacks = nil, nil
+	s.cancelStep, s.permissionErr = nil, nil
 	return err
 }
 
-// confirm repeats an ack that the server has denied, and returns an error as long as that is denied: without acks, the
+// retryDeniedAck repeats an ack that the server has denied, and returns an error as long as that is denied: without acks, the
 // same events would come again and again.
-func (s *Stream) confirm(ctx context.Context, nc *nats.Conn) error {
+func (s *Stream) retryDeniedAck(ctx context.Context, nc *nats.Conn) error {
 	s.mu.Lock()
-	unheard := s.unheard
+	denied := s.deniedAck
 	s.mu.Unlock()
-	if unheard == "" {
+	if denied == "" {
 		return nil
 	}
 	// The last part only tells people how much is pending. Changing it tells this attempt's refusal from the last
 	// one's.
-	s.attempts++
-	subject := unheard[:strings.LastIndexByte(unheard, '.')+1] + strconv.Itoa(s.attempts)
+	s.ackRetries++
+	subject := denied[:strings.LastIndexByte(denied, '.')+1] + strconv.Itoa(s.ackRetries)
 	if err := nc.Publish(subject, ack); err != nil {
 		return err
 	}
 	if err := nc.FlushWithContext(ctx); err != nil {
-		return fmt.Errorf("acknowledge to stream %s: %w", s.spec.Stream, late(ctx, err))
+		return fmt.Errorf("acknowledge to stream %s: %w", s.spec.Stream, preferCause(ctx, err))
 	}
 	if err := nc.LastError(); errors.Is(err, nats.ErrPermissionViolation) && strings.Contains(err.Error(), subject) {
 		return fmt.Errorf("read stream %s: the user lacks a right that it needs: %w", s.spec.Stream, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unheard = ""
+	s.deniedAck = ""
 	return nil
 }

@@ -28,7 +28,7 @@ func TestReadsAndAcknowledges(t *testing.T) {
 	}
 	r.seek(s, origin)
 	r.publish("orders.eu", 0, 5)
-	es := r.wants(s, 0, 5)
+	es := r.expectEvents(s, 0, 5)
 	if c := r.consumer(); c.NumAckPending != 5 {
 		t.Fatalf("%d of 5 events are not acknowledged, and none was settled", c.NumAckPending)
 	}
@@ -45,7 +45,7 @@ func TestReadsAndAcknowledges(t *testing.T) {
 		t.Fatalf("%d not acknowledged, %d delivered again; e0 alone is not settled", c.NumAckPending, c.NumRedelivered)
 	}
 	s.Settled(refs(es[:1]))
-	r.acked(s)
+	r.awaitAcked(s)
 	if now, err := s.Origin(t.Context()); err != nil || now.Rev != 5 {
 		t.Fatalf("now is %v, %v", now, err)
 	}
@@ -60,16 +60,16 @@ func TestTakesOver(t *testing.T) {
 		first := r.open("")
 		r.seek(first, events.Position{})
 		r.publish("orders.eu", 0, 5)
-		es := r.wants(first, 0, 5)
+		es := r.expectEvents(first, 0, 5)
 		first.Close() // it had e0 and e1 on record as delivered
 		r.publish("orders.us", 5, 7)
 		second := r.open("")
 		r.seek(second, es[1].At)
 		begin := time.Now()
-		es = r.wants(second, 2, 7)
+		es = r.expectEvents(second, 2, 7)
 		took := time.Since(begin)
 		second.Settled(refs(es))
-		r.acked(second)
+		r.awaitAcked(second)
 		return took
 	})
 }
@@ -82,8 +82,8 @@ func TestADeliveryToSomebodyElse(t *testing.T) {
 	s := r.open("")
 	r.seek(s, events.Position{})
 	r.publish("orders.eu", 0, 1)
-	r.wants(s, 0, 1)
-	s.session.give() // the pull is over: the next message goes to whoever asks first
+	r.expectEvents(s, 0, 1)
+	s.session.cancelPull() // the pull is over: the next message goes to whoever asks first
 	for range s.session.batch.Messages() {
 	}
 	s.session.batch = nil
@@ -98,7 +98,7 @@ func TestADeliveryToSomebodyElse(t *testing.T) {
 		}
 	}
 	r.publish("orders.eu", 3, 5)
-	r.wants(s, 1, 5)
+	r.expectEvents(s, 1, 5)
 }
 
 // Subjects narrow what comes, wherever it is read from; subjects may be added.
@@ -111,11 +111,11 @@ func TestSubjects(t *testing.T) {
 	subjects := `, "subjects": ["orders.eu", "orders.asia.*"]`
 	s := r.open(subjects)
 	r.seek(s, events.Position{})
-	r.wants(s, 0, 4)
+	r.expectEvents(s, 0, 4)
 	s.Close()
 	s = r.open(subjects)
 	r.seek(s, events.Position{Rev: 1})
-	es := r.wants(s, 1, 4)
+	es := r.expectEvents(s, 1, 4)
 	if es[0].Topic != "orders.eu" {
 		t.Fatalf("the topic is %s", es[0].Topic)
 	}
@@ -123,7 +123,7 @@ func TestSubjects(t *testing.T) {
 	s = r.open(`, "subjects": ["orders.us", "orders.eu"]`)
 	r.seek(s, es[2].At)
 	r.publish("orders.us", 4, 6)
-	r.wants(s, 4, 6)
+	r.expectEvents(s, 4, 6)
 }
 
 // An event can be read again by its ref for as long as it is in the stream, and one of another stream is gone.
@@ -133,7 +133,7 @@ func TestGet(t *testing.T) {
 	s := r.open("")
 	r.seek(s, events.Position{})
 	r.publish("orders.eu", 0, 2)
-	es := r.wants(s, 0, 2)
+	es := r.expectEvents(s, 0, 2)
 	if e, err := s.Get(t.Context(), es[1].Ref()); err != nil || e.Ref() != es[1].Ref() || string(e.Data) != `{"n":1}` {
 		t.Fatalf("read again: %+v, %v", e, err)
 	}
@@ -187,10 +187,10 @@ func TestConsumersOfOthersStayAsTheyAre(t *testing.T) {
 	}
 	before := consumer("theirs", func(*jetstream.ConsumerConfig) {})
 	s := r.open(`, "consumer": "theirs"`)
-	r.wants(s, 0, 3)
+	r.expectEvents(s, 0, 3)
 	r.publish("orders.us", 90, 91)
 	r.publish("orders.eu", 3, 6)
-	r.wants(s, 3, 6)
+	r.expectEvents(s, 3, 6)
 	c, err := r.js.Consumer(t.Context(), "ORDERS", "theirs")
 	if err != nil {
 		t.Fatal(err)
@@ -220,7 +220,7 @@ func TestBoundsAndNamesOfAnAccount(t *testing.T) {
 	r.publish("orders.eu", 0, 3)
 	for _, fields := range []string{`, "domain": "leaf", "max_ack_pending": 5`, `, "api_prefix": "$JS.leaf.API", "max_ack_pending": 5`} {
 		s := r.open(fields)
-		r.wants(s, 0, 3)
+		r.expectEvents(s, 0, 3)
 		if got := r.consumer().Config.MaxAckPending; got != 5 {
 			t.Errorf("%s: %d messages may be on their way", fields, got)
 		}
