@@ -12,7 +12,7 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// awaitError returns what Next says first that is not about time.
+// awaitError returns the first error of Next that is not a timeout.
 func awaitError(t *testing.T, s *Stream) error {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -24,7 +24,7 @@ func awaitError(t *testing.T, s *Stream) error {
 	return err
 }
 
-// A server that restarts loses nothing and gives nothing twice that was acknowledged.
+// A server restart loses nothing, and acknowledged events are not repeated.
 func TestServerRestarts(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -42,11 +42,11 @@ func TestServerRestarts(t *testing.T) {
 	r.Start(t)
 	r.publish("orders.eu", 3, 5)
 	es = append(es, r.expectEvents(s, 3, 5)...)
-	s.Settled(refs(es)) // of the first two the acks may have been lost
+	s.Settled(refs(es)) // the acks of the first two may have been lost
 	r.awaitAcked(s)
 }
 
-// A stream that isn't there is told with what to do, and read as soon as it is.
+// A missing stream is reported with advice, and is read as soon as it exists.
 func TestNoStream(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
@@ -61,8 +61,8 @@ func TestNoStream(t *testing.T) {
 	r.expectEvents(s, 0, 1)
 }
 
-// A stream that is deleted and made anew is another log: that is told, and from its beginning on it is read. Who reads
-// it all the time knows by when it was made, and who comes back by a position that lies beyond its end.
+// A recreated stream is reported as a different log and read from its start. A running reader detects it by the
+// creation time, a returning reader by a position beyond the end.
 func TestAStreamMadeAnew(t *testing.T) {
 	t.Parallel()
 	for name, read := range map[string]int{"comes back": 3, "reads all the time": 1} {
@@ -94,7 +94,7 @@ func TestAStreamMadeAnew(t *testing.T) {
 	}
 }
 
-// A consumer that is deleted is made again after what was read.
+// A deleted consumer is recreated at the current position.
 func TestConsumerIsDeleted(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -105,7 +105,7 @@ func TestConsumerIsDeleted(t *testing.T) {
 	if err := r.js.DeleteConsumer(t.Context(), "ORDERS", "drm-webhook-shop"); err != nil {
 		t.Fatal(err)
 	}
-	s.Settled(refs(es)) // there is nobody to hear it
+	s.Settled(refs(es)) // no consumer exists to receive the acks
 	r.publish("orders.eu", 2, 4)
 	es = r.expectEvents(s, 2, 4)
 	s.Settled(refs(es))
@@ -115,8 +115,8 @@ func TestConsumerIsDeleted(t *testing.T) {
 	}
 }
 
-// What was deleted from the stream before it was read is told once, whether a reader comes to it, comes back to it, or
-// reads a part of the stream's subjects; and what follows comes.
+// Messages deleted before they were read are reported once, whether the reader reaches them, resumes at them or filters
+// by subject. Later messages are delivered.
 func TestTrimmed(t *testing.T) {
 	t.Parallel()
 	for name, fields := range map[string]string{"all": "", "subjects": `, "subjects": ["orders.eu"]`} {
@@ -154,7 +154,7 @@ func TestTrimmed(t *testing.T) {
 	}
 }
 
-// readPastDeleted reads on over message 9, which was deleted: perhaps after it was read.
+// readPastDeleted reads past message 9, which was deleted, possibly after it was read.
 func (r *rig) readPastDeleted(s *Stream) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
@@ -179,8 +179,7 @@ func (r *rig) readPastDeleted(s *Stream) {
 	}
 }
 
-// A stream without a majority of its servers is waited for, not given up and not asked at full speed; what its clients
-// were told to be stored is read when there is one again.
+// A stream without a quorum is retried with a backoff. Acknowledged publishes are read once the quorum is back.
 func TestNoQuorum(t *testing.T) {
 	long.Only(t)
 	t.Parallel()

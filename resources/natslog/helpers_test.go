@@ -21,15 +21,15 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// patience is how long a test waits for what should happen at once.
+// patience is how long a test waits for something that should happen immediately.
 var patience = long.Patience()
 
-// rig is a server with a stream ORDERS of the subjects orders.>, and who reads it.
+// rig is a server with a stream ORDERS for the subjects orders.>, and its readers.
 type rig struct {
 	*natstest.Server
 	t  *testing.T
 	js jetstream.JetStream
-	// positions is how far each reader has come.
+	// positions holds the last sequence that each reader has returned.
 	positions map[*Stream]int64
 }
 
@@ -44,7 +44,7 @@ func newRigOn(t *testing.T, srv *natstest.Server) *rig {
 	return &rig{Server: srv, t: t, js: srv.JetStream(t), positions: map[*Stream]int64{}}
 }
 
-// open returns a reader as a node has it, with more fields of its spec.
+// open returns a reader configured as on a node, with additional spec fields.
 func (r *rig) open(fields string) *Stream {
 	r.t.Helper()
 	spec := &Spec{}
@@ -61,19 +61,19 @@ func (r *rig) open(fields string) *Stream {
 	return s
 }
 
-// seek has a reader read on after a position. What comes before it, comes again: it was given to another, and not
-// acknowledged.
+// seek makes a reader continue after a position. Earlier events that another reader did not acknowledge may be
+// redelivered.
 func (r *rig) seek(s *Stream, after events.Position) {
 	s.Seek(after)
 	r.positions[s] = after.Rev
 }
 
-// publish publishes so many messages, with the ids from to to-1.
+// publish publishes messages with the IDs from to to-1.
 func (r *rig) publish(subject string, from, to int) {
 	r.t.Helper()
 	for i := from; i < to; i++ {
 		var err error
-		for range 9 { // a server that has just started may lose a message, and by its id takes each once
+		for range 9 { // a server that has just started may lose a message; it deduplicates retries by ID
 			_, err = r.js.Publish(r.t.Context(), subject, []byte(`{"n":1}`), jetstream.WithMsgID(fmt.Sprint("e", i)), jetstream.WithRetryAttempts(100))
 			if !errors.Is(err, context.DeadlineExceeded) {
 				break
@@ -85,7 +85,7 @@ func (r *rig) publish(subject string, from, to int) {
 	}
 }
 
-// next reads so many events that are new, whatever goes wrong in between, and returns their ids.
+// next reads n new events, retrying after errors, and returns their IDs.
 func (r *rig) next(s *Stream, n int) (ids []string, es []events.Event) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
@@ -104,7 +104,7 @@ func (r *rig) next(s *Stream, n int) (ids []string, es []events.Event) {
 		}
 		for _, e := range got {
 			if e.At.Rev <= r.positions[s] {
-				continue // it was not acknowledged
+				continue // redelivered because it was not acknowledged
 			}
 			r.positions[s] = e.At.Rev
 			ids, es = append(ids, e.ID), append(es, e)
@@ -113,7 +113,7 @@ func (r *rig) next(s *Stream, n int) (ids []string, es []events.Event) {
 	return ids, es
 }
 
-// expectEvents reads events until the next ones are these.
+// expectEvents reads the next events and checks that their IDs are from to to-1.
 func (r *rig) expectEvents(s *Stream, from, to int) []events.Event {
 	r.t.Helper()
 	ids, es := r.next(s, to-from)
@@ -125,7 +125,7 @@ func (r *rig) expectEvents(s *Stream, from, to int) []events.Event {
 	return es
 }
 
-// consumer is what the server has on record of the consumer.
+// consumer returns the server's info about the consumer.
 func (r *rig) consumer() *jetstream.ConsumerInfo {
 	r.t.Helper()
 	c, err := r.js.Consumer(r.t.Context(), "ORDERS", "drm-webhook-shop")
@@ -135,7 +135,7 @@ func (r *rig) consumer() *jetstream.ConsumerInfo {
 	return c.CachedInfo()
 }
 
-// awaitAcked waits until the consumer has nothing that is not acknowledged, while s is read.
+// awaitAcked keeps reading s until the consumer has no unacknowledged messages.
 func (r *rig) awaitAcked(s *Stream) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), patience)

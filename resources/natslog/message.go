@@ -15,25 +15,24 @@ import (
 	"github.com/drm-cluster/drm/events"
 )
 
-// message is one of a stream, as the server tells of it.
+// message is a stored message as the JetStream API returns it.
 type message struct {
 	Subject string    `json:"subject"`
 	Seq     uint64    `json:"seq"`
-	Header  []byte    `json:"hdrs"` // as on the wire
+	Header  []byte    `json:"hdrs"` // in wire format
 	Data    []byte    `json:"data"`
 	Time    time.Time `json:"time"` // when it was stored
 
 	header nats.Header
 }
 
-// getRequest is what the server is asked for: the message of a sequence, or the first from there on whose subject is
-// such.
+// getRequest requests the message at Seq or, if Next is set, the first message from Seq on whose subject matches Next.
 type getRequest struct {
 	Seq  uint64 `json:"seq"`
 	Next string `json:"next_by_subj,omitempty"`
 }
 
-// getMessage asks the stream's leader for a message; nil if there is none.
+// getMessage requests a message from the stream's leader. It returns nil if there is none.
 func (s *Stream) getMessage(ctx context.Context, nc *nats.Conn, req getRequest) (*message, error) {
 	body, err := json.Marshal(req)
 	if err != nil {
@@ -64,7 +63,7 @@ func (s *Stream) getMessage(ctx context.Context, nc *nats.Conn, req getRequest) 
 	return resp.Message, nil
 }
 
-// nextMessage returns the first message of the subjects from a sequence on; nil if there is none.
+// nextMessage returns the first message at or after seq that matches s.subjects, or nil if there is none.
 func (s *Stream) nextMessage(ctx context.Context, nc *nats.Conn, seq uint64) (first *message, err error) {
 	subjects := s.subjects
 	if len(subjects) == 0 {
@@ -82,7 +81,7 @@ func (s *Stream) nextMessage(ctx context.Context, nc *nats.Conn, seq uint64) (fi
 	return first, nil
 }
 
-// Get returns an event again by its ref; events.ErrGone when it is not in the stream any more.
+// Get reads an event again by its ref. It returns events.ErrGone if the event is no longer in the stream.
 func (s *Stream) Get(ctx context.Context, ref string) (events.Event, error) {
 	_, id, at, err := events.ParseRef(ref)
 	if err != nil {
@@ -100,7 +99,7 @@ func (s *Stream) Get(ctx context.Context, ref string) (events.Event, error) {
 	}
 	if m != nil {
 		e := s.toEvent(m)
-		if id == s.fallbackID(m) { // it may have gone out under that, before its own was known
+		if id == s.fallbackID(m) { // it may have been delivered under this ID before its own was recognized
 			e.Call(id)
 		}
 		if e.Ref() == ref {
@@ -110,8 +109,8 @@ func (s *Stream) Get(ctx context.Context, ref string) (events.Event, error) {
 	return events.Event{}, fmt.Errorf("read message %d of stream %s: %w", at.Rev, s.spec.Stream, events.ErrGone)
 }
 
-// toEvent makes an event of a message. Its ID is what the publisher called it: by the header that JetStream itself tells
-// duplicates by, or as a CloudEvent.
+// toEvent converts m to an event. The ID is the publisher's: JetStream's deduplication header, or else the CloudEvents
+// ID. Without either, it is fallbackID.
 func (s *Stream) toEvent(m *message) events.Event {
 	e := events.OfMessage(events.TopicOf(m.Subject), int64(m.Seq), m.header, m.Data)
 	id := cmp.Or(m.header.Get(jetstream.MsgIDHeader), e.OwnID)
@@ -126,16 +125,16 @@ func (s *Stream) toEvent(m *message) events.Event {
 	return e
 }
 
-// fallbackID returns the ID of a message that its publisher gave none: one that no other has, not even in a stream that
-// is made anew.
+// fallbackID returns the ID for a message without a publisher's ID. It is unique even if the stream is recreated.
 func (s *Stream) fallbackID(m *message) string {
 	return events.IDOf(fmt.Sprintf("%s/%d/%d", s.spec.Stream, m.Seq, m.Time.UnixNano()))
 }
 
-// contentTypeCloudEvent is the content type of a message that is a CloudEvent as a whole.
+// contentTypeCloudEvent is the content type of a CloudEvent in structured mode.
 const contentTypeCloudEvent = "application/cloudevents+json"
 
-// usesOwnID tells whether a message's own id counts: older nodes, while there are any, know it by the headers alone.
+// usesOwnID reports whether the CloudEvents ID of m is used. While older nodes are in the cluster, that requires
+// headers that identify m as a CloudEvent, because those nodes check only the headers.
 func (s *Stream) usesOwnID(m *message) bool {
 	if s.newest == nil || s.newest() {
 		return true

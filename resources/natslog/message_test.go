@@ -14,7 +14,7 @@ import (
 
 var stored = time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)
 
-// Whatever a message is, it is an event.
+// Every message can be converted to an event.
 func TestMessagesAreEvents(t *testing.T) {
 	s := &Stream{spec: &Spec{Stream: "ORDERS"}}
 	derived := events.IDOf("ORDERS/7/" + "1767323045000000006")
@@ -60,7 +60,7 @@ func TestMessagesAreEvents(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// Older nodes know such a message by its place alone. As long as there are any, so does everybody.
+	// Older nodes identify such a message only by its position. While any of them exist, all nodes do the same.
 	s.newest = func() bool { return false }
 	for id, header := range map[string]nats.Header{derived: nil, "c-1": newHeader("content-type", "application/cloudevents+json")} {
 		if got := s.toEvent(&message{Subject: "o", Seq: 7, Data: []byte(`{"specversion":"1.0","id":"c-1"}`), Time: stored, header: header}); got.ID != id {
@@ -77,7 +77,7 @@ func newHeader(pairs ...string) nats.Header {
 	return h
 }
 
-// Each mistake in a spec is told with its field.
+// Each error in a spec names its field.
 func TestSpecs(t *testing.T) {
 	for fields, want := range map[string]string{
 		``:                                      "stream is missing",
@@ -105,7 +105,7 @@ func TestSpecs(t *testing.T) {
 	}
 }
 
-// The consumer of a resource is called the same on every node, and never as that of another.
+// A resource's consumer name is the same on every node and differs from those of other resources.
 func TestConsumersAreToldApart(t *testing.T) {
 	if name := ConsumerFor("webhook", "shop"); name != "drm-webhook-shop" {
 		t.Error(name)

@@ -12,14 +12,15 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// The rights that a user needs, as docs/kinds/webhook.md lists them: to publish to these, and to subscribe to _INBOX.>.
+// requiredSubjects lists the subjects that a user must be allowed to publish to, as in docs/kinds/webhook.md. The user
+// must also be allowed to subscribe to _INBOX.>.
 var requiredSubjects = []string{
 	"$JS.API.STREAM.INFO.ORDERS", "$JS.API.STREAM.MSG.GET.ORDERS", "$JS.API.CONSUMER.INFO.ORDERS.*", "$JS.API.CONSUMER.CREATE.ORDERS.>",
 	"$JS.API.CONSUMER.MSG.NEXT.ORDERS.*", "$JS.ACK.ORDERS.>",
 }
 
-// newRestrictedRig starts a server on which the reader may publish to some subjects and subscribe to one, with a stream of
-// two messages.
+// newRestrictedRig starts a server with a stream of two messages. The reader may publish only to the given subjects and
+// subscribe to one.
 func newRestrictedRig(t *testing.T, publish []string, subscribe string) *rig {
 	t.Helper()
 	srv := natstest.Start(t, func(o *server.Options) {
@@ -39,7 +40,7 @@ func newRestrictedRig(t *testing.T, publish []string, subscribe string) *rig {
 
 const asDRM = `, "auth": {"type": "password", "username": "drm", "password": "drm"}`
 
-// With the rights that are listed a stream is read, and acknowledged, also by who takes over.
+// The listed permissions suffice to read and acknowledge a stream, also after a failover.
 func TestTheRightsAreEnough(t *testing.T) {
 	r := newRestrictedRig(t, requiredSubjects, "_INBOX.>")
 	first := r.open(asDRM)
@@ -50,7 +51,7 @@ func TestTheRightsAreEnough(t *testing.T) {
 	r.awaitAcked(second)
 }
 
-// Without any of them it is told at once which one is missing, and for as long as it is.
+// If any permission is missing, it is reported immediately and for as long as it is missing.
 func TestAMissingRightIsTold(t *testing.T) {
 	for i, right := range append(slices.Clone(requiredSubjects), "_INBOX.>") {
 		t.Run(right, func(t *testing.T) {
@@ -62,7 +63,7 @@ func TestAMissingRightIsTold(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			s := r.open(asDRM)
-			if strings.Contains(right, "MSG.GET") { // needed for what was given to another
+			if strings.Contains(right, "MSG.GET") { // needed for messages delivered to another reader
 				other := r.open(`, "auth": {"type": "password", "username": "app", "password": "app"}`)
 				r.expectEvents(other, 0, 2)
 				other.Close()

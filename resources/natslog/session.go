@@ -15,23 +15,23 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// What a consumer is told of a message.
+// Payloads of acknowledgements.
 var (
 	ack        = []byte("+ACK")
 	inProgress = []byte("+WPI")
 )
 
-// session is one connection's worth of reading.
+// session is the state of reading over one connection.
 type session struct {
 	nc         *nats.Conn
-	lost       chan nats.Status // gets one when the connection is
+	lost       chan nats.Status // receives a value when the connection is closed
 	consumer   jetstream.Consumer
-	delivered  uint64 // the number of the last delivery that we know of
+	delivered  uint64 // consumer sequence of the last known delivery
 	batch      jetstream.MessageBatch
-	cancelPull context.CancelFunc // gives the batch up
+	cancelPull context.CancelFunc // cancels the pull of batch
 }
 
-// lookupStream connects and looks at the stream.
+// lookupStream waits for the connection and fetches the stream's info.
 func (s *Stream) lookupStream(ctx context.Context) (*nats.Conn, jetstream.Stream, error) {
 	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
@@ -56,7 +56,8 @@ func (s *Stream) lookupStream(ctx context.Context) (*nats.Conn, jetstream.Stream
 	return nc, stream, nil
 }
 
-// openSession finds out where the stream and its consumer stand.
+// openSession starts a session at the current positions of the stream and its consumer. It detects a recreated stream
+// and deleted messages.
 func (s *Stream) openSession(ctx context.Context) error {
 	nc, stream, err := s.lookupStream(ctx)
 	if err != nil {
@@ -75,7 +76,7 @@ func (s *Stream) openSession(ctx context.Context) error {
 	at := c.CachedInfo().Delivered
 	known := s.last
 	if len(s.subjects) > 0 {
-		known = max(known, at.Stream) // up to there it has told ours from the others
+		known = max(known, at.Stream) // the consumer has already filtered the messages up to there
 	}
 	if first := info.State.FirstSeq; s.last > 0 && first > known+1 {
 		s.recordGap(known+1, first-1)
@@ -92,7 +93,7 @@ func (s *Stream) openSession(ctx context.Context) error {
 	return nil
 }
 
-// receive waits for what the consumer delivers.
+// receive starts a pull if none is running, waits for a message, and appends all available ones to s.received.
 func (s *Stream) receive(ctx context.Context, limit int) error {
 	sess := s.session
 	if sess.batch == nil {
@@ -132,7 +133,7 @@ func (s *Stream) receive(ctx context.Context, limit int) error {
 	}
 }
 
-// finishPull ends a pull that is complete, or has brought nothing for a while.
+// finishPull cleans up after a pull that is complete or has timed out.
 func (s *Stream) finishPull() error {
 	err := s.session.batch.Error()
 	s.session.cancelPull()
@@ -143,7 +144,7 @@ func (s *Stream) finishPull() error {
 	return fmt.Errorf("receive from stream %s: %w", s.spec.Stream, err)
 }
 
-// closeSession ends the session. What has come and wasn't looked at is read again by the next one, by sequence.
+// closeSession ends the session. The next session reads received but unprocessed messages again by sequence.
 func (s *Stream) closeSession() {
 	if s.session == nil {
 		return
@@ -151,15 +152,15 @@ func (s *Stream) closeSession() {
 	if s.session.batch != nil {
 		s.session.cancelPull()
 		for range s.session.batch.Messages() {
-			// The client has ended the pull when it closes the channel.
+			// Drain the channel. The client closes it when the pull has ended.
 		}
 	}
 	s.session.nc.RemoveStatusListener(s.session.lost)
 	s.session, s.received = nil, nil
 }
 
-// reportProgress tells the consumer that unsettled messages are in progress, so that it doesn't deliver them again. While nobody
-// pulls it delivers nothing anyway.
+// reportProgress marks all unsettled messages as in progress, so that the consumer does not redeliver them. It need not
+// run between pulls, because the consumer delivers nothing then.
 func (s *Stream) reportProgress() {
 	s.progressAt = time.Now()
 	s.mu.Lock()
@@ -171,7 +172,8 @@ func (s *Stream) reportProgress() {
 	publishAcks(nc, replies, inProgress)
 }
 
-// Settled acknowledges events by their refs. It doesn't wait for an answer: an ack that is lost is asked for again.
+// Settled acknowledges events by their refs. It does not wait for a response: if an ack is lost, the message is
+// redelivered and acknowledged again.
 func (s *Stream) Settled(refs []string) {
 	var replies []string
 	s.mu.Lock()
@@ -188,8 +190,8 @@ func (s *Stream) Settled(refs []string) {
 	publishAcks(nc, replies, ack)
 }
 
-// publishAcks sends acks or signs of progress. If that fails, the server delivers the messages again, and they are told of
-// then.
+// publishAcks publishes payload to each reply subject. Errors are ignored, because the server then redelivers the
+// messages and they are acknowledged again.
 func publishAcks(nc *nats.Conn, replies []string, payload []byte) {
 	for _, reply := range replies {
 		if nc.Publish(reply, payload) != nil {
@@ -198,7 +200,8 @@ func publishAcks(nc *nats.Conn, replies []string, payload []byte) {
 	}
 }
 
-// preferCause puts the cause in the place of an error that says no more than that a deadline has passed.
+// preferCause returns the cause of ctx if ctx has ended, which is more informative than a bare deadline error, and
+// otherwise err.
 func preferCause(ctx context.Context, err error) error {
 	if cause := resources.Cause(ctx); cause != nil {
 		return cause
@@ -206,11 +209,12 @@ func preferCause(ctx context.Context, err error) error {
 	return err
 }
 
-// ownerMarker describes the consumers that are made here, and are kept as the spec says. Others belong to whoever made
-// them, and are used as they are.
+// ownerMarker is the description of consumers that drm created. drm updates them to match the spec, and uses all other
+// consumers unchanged.
 const ownerMarker = "made by drm"
 
-// ensureConsumer returns the durable consumer, and makes it if there is none.
+// ensureConsumer returns the durable consumer. It creates the consumer if it is missing, and updates it if drm owns it
+// and the spec has changed.
 func (s *Stream) ensureConsumer(ctx context.Context, stream jetstream.Stream) (jetstream.Consumer, error) {
 	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
@@ -219,7 +223,7 @@ func (s *Stream) ensureConsumer(ctx context.Context, stream jetstream.Stream) (j
 		AckPolicy: jetstream.AckExplicitPolicy, AckWait: s.ackWait, MaxAckPending: s.maxAckPending, MaxDeliver: -1, FilterSubjects: s.spec.Subjects,
 	}
 	if stream.CachedInfo().Config.Retention == jetstream.WorkQueuePolicy {
-		want.DeliverPolicy, want.OptStartSeq = jetstream.DeliverAllPolicy, 0 // the only one that a work queue allows
+		want.DeliverPolicy, want.OptStartSeq = jetstream.DeliverAllPolicy, 0 // the only policy that a work queue allows
 	}
 	c, err := stream.Consumer(ctx, s.consumer)
 	switch {
@@ -242,7 +246,7 @@ func (s *Stream) ensureConsumer(ctx context.Context, stream jetstream.Stream) (j
 	return c, nil
 }
 
-// checkConsumer says why events can't be delivered by way of a consumer.
+// checkConsumer returns an error if a consumer with this configuration cannot be used to deliver events.
 func (s *Stream) checkConsumer(c jetstream.ConsumerConfig) error {
 	ours := c.Description == ownerMarker
 	switch theirs := filterSubjects(c); {
@@ -258,7 +262,7 @@ func (s *Stream) checkConsumer(c jetstream.ConsumerConfig) error {
 	return nil
 }
 
-// adoptLimits goes by what a consumer allows.
+// adoptLimits copies the consumer's subjects, ack wait and pull limits to s.
 func (s *Stream) adoptLimits(c jetstream.ConsumerConfig) {
 	s.subjects, s.pullExpiry = filterSubjects(c), pullTimeout
 	s.consumerAckWait = c.AckWait
@@ -274,10 +278,10 @@ func (s *Stream) adoptLimits(c jetstream.ConsumerConfig) {
 	}
 }
 
-// maxBatch is how many messages are asked for at a time at the most.
+// maxBatch is the largest pull, in messages, unless the consumer sets its own limit.
 const maxBatch = 1000
 
-// filterSubjects are the subjects that a consumer is about.
+// filterSubjects returns the subjects that a consumer filters on.
 func filterSubjects(c jetstream.ConsumerConfig) []string {
 	if c.FilterSubject != "" {
 		return []string{c.FilterSubject}

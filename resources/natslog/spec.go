@@ -13,24 +13,24 @@ import (
 	"github.com/drm-cluster/drm/resources/natsconn"
 )
 
-// Spec is what a resource's spec says of a stream.
+// Spec holds the fields of a resource's spec that select a stream.
 type Spec struct {
 	natsconn.Target
 
 	Type     string   `json:"type"`
 	Stream   string   `json:"stream"`
-	Subjects []string `json:"subjects"` // with NATS's wildcards; empty: all of the stream
-	Consumer string   `json:"consumer"` // the durable consumer; empty: one is named after the resource
-	// MaxAckPending is how many messages may be delivered and not settled; 0: as many as the reader has room for.
+	Subjects []string `json:"subjects"` // may contain NATS wildcards; empty selects the whole stream
+	Consumer string   `json:"consumer"` // the durable consumer; by default named after the resource
+	// MaxAckPending limits the messages that are delivered but not settled. 0 means Options.Room.
 	MaxAckPending int    `json:"max_ack_pending" min:"0" max:"1000000"`
-	APIPrefix     string `json:"api_prefix"` // of JetStream's API, where an account imports it under another name
-	Domain        string `json:"domain"`     // of JetStream, such as that of a leaf node
+	APIPrefix     string `json:"api_prefix"` // prefix of the JetStream API, if the account imports it under another name
+	Domain        string `json:"domain"`     // JetStream domain, such as that of a leaf node
 }
 
 const maxSubjects = 16
 
-// Check says what is wrong with a spec, without looking at files or the network. Its errors name fields as that of
-// natsconn.Target does.
+// Check validates the spec without accessing files or the network. Field names in its errors are relative, as in
+// natsconn.Target.Check.
 func (s *Spec) Check() error {
 	errs := []error{
 		s.Target.Check(),
@@ -54,7 +54,7 @@ func (s *Spec) Check() error {
 	return errors.Join(errs...)
 }
 
-// Name tells streams apart: a position in one means nothing in another.
+// Name returns a string that identifies the stream. A position is valid only in the stream that it came from.
 func (s *Spec) Name() string {
 	name := s.URL + "/" + s.Stream
 	if s.Domain != "" || s.APIPrefix != "" {
@@ -63,7 +63,7 @@ func (s *Spec) Name() string {
 	return name
 }
 
-// apiPrefix is what the subjects of JetStream's API begin with.
+// apiPrefix returns the subject prefix of the JetStream API.
 func (s *Spec) apiPrefix() string {
 	switch {
 	case s.APIPrefix != "":
@@ -74,13 +74,13 @@ func (s *Spec) apiPrefix() string {
 	return jetstream.DefaultAPIPrefix
 }
 
-// jetStream returns the client of the API.
+// jetStream returns a JetStream client that uses the spec's API prefix.
 func (s *Spec) jetStream(nc *nats.Conn) (jetstream.JetStream, error) {
 	return jetstream.NewWithAPIPrefix(nc, s.apiPrefix())
 }
 
-// ConsumerFor names the consumer of a resource: the same on every node. What names of consumers can't have is replaced,
-// and told apart by a number made of all of it.
+// ConsumerFor returns the consumer name for a resource, which is the same on every node. If characters must be replaced
+// or the name shortened, a hash of the full name keeps it unique.
 func ConsumerFor(kind, id string) string {
 	name := "drm-" + kind + "-" + id
 	if isName(name) {
@@ -95,16 +95,17 @@ func ConsumerFor(kind, id string) string {
 	return fmt.Sprintf("%s-%08x", plain[:min(len(plain), maxNameLen-9)], hash(name))
 }
 
-// maxNameLen is how long the name of a stream or consumer may be.
+// maxNameLen is the maximum length of a stream or consumer name.
 const maxNameLen = 128
 
+// isName reports whether name is valid for a stream, a consumer or a domain.
 func isName(name string) bool {
 	return name != "" && len(name) <= maxNameLen && !strings.ContainsFunc(name, func(r rune) bool {
 		return r <= ' ' || r == 0x7f || strings.ContainsRune(`.*>/\`, r)
 	})
 }
 
-// isSubject tells whether a text is a subject, or a pattern of some.
+// isSubject reports whether subject is a valid subject, with or without wildcards.
 func isSubject(subject string) bool {
 	tokens := strings.Split(subject, ".")
 	for i, token := range tokens {
@@ -115,7 +116,7 @@ func isSubject(subject string) bool {
 	return true
 }
 
-// hash is FNV-1a of 32 bits.
+// hash returns the 32-bit FNV-1a hash of text.
 func hash(text string) uint32 {
 	h := fnv.New32a()
 	h.Write([]byte(text))

@@ -1,23 +1,23 @@
-// Package natslog reads a stream of NATS JetStream as the log of one resource's events.
+// Package natslog reads a NATS JetStream stream as the event log of one resource.
 //
-//	publisher ──▶ stream ──▶ durable consumer ──pull──▶ Stream.Next ──▶ who delivers them
+//	publisher ──▶ stream ──▶ durable consumer ──pull──▶ Stream.Next ──▶ caller delivers them
 //	                │              ▲                                        │
-//	                │              └── ack, once the outcome is on record ──┘ Stream.Settled
-//	                └── by sequence: what was delivered before, and to nobody we know of
+//	                │              └── ack, once the outcome is stored ─────┘ Stream.Settled
+//	                └── by sequence: messages delivered earlier to another reader
 //
-// # What it promises
+// # Guarantees
 //
-//   - After a position come the events of the subjects, each once, in the order of the stream. The position is the
-//     reader's, who keeps it elsewhere. What the consumer delivered to an earlier holder is read from the stream by
-//     sequence, without waiting until its ack is late.
-//   - An event is acknowledged when Settled names it, and not before. Until then the consumer is told that it is in
-//     progress. If an ack is lost, the event comes again, is recognized as settled, and is acknowledged again. So a
-//     stream that keeps messages for its consumers keeps what is not settled.
-//   - What was deleted from the stream before it was read is told as a gap. A stream that was made anew counts as
-//     another log.
-//   - A consumer that was deleted is made again, after the position. One that others have made stays as it is.
-//   - A right that the user lacks is told at once.
-//   - Reads are answered by the stream's leader: a replica that is behind would take for gone what it has not seen yet.
+//   - The events of the selected subjects follow a position once each, in stream order. The caller stores the position.
+//     Messages that the consumer delivered to an earlier holder are read from the stream by sequence, without waiting
+//     for their ack timeout.
+//   - An event is acknowledged only when it is passed to Settled, and is marked as in progress until then. If an ack is
+//     lost, the event is redelivered, recognized as settled, and acknowledged again. So a stream that retains messages
+//     for its consumers retains all unsettled events.
+//   - Messages deleted before they were read are reported as a gap. A recreated stream counts as a different log.
+//   - A deleted consumer is recreated at the position. A consumer that drm did not create is never modified.
+//   - A missing permission is reported immediately.
+//   - Reads go to the stream's leader, because a lagging replica would report messages that it has not seen yet as
+//     deleted.
 package natslog
 
 import (
@@ -39,27 +39,27 @@ import (
 )
 
 const (
-	// requestTimeout is how long the server may take for one answer, a connection included.
+	// requestTimeout limits one request to the server, including the wait for a connection.
 	requestTimeout = 5 * time.Second
-	// ackWait is how long the server waits for an ack, or a sign of progress, before it delivers again.
+	// ackWait is how long the server waits for an ack or a progress report before it redelivers.
 	ackWait = 2 * time.Minute
-	// One pull asks for this long, and is given up when nothing at all is heard for twice this heartbeat.
+	// A pull lasts for pullTimeout, and fails if nothing arrives for two heartbeats.
 	pullTimeout, heartbeat = 2 * time.Minute, 30 * time.Second
 )
 
-// Options say how a stream is read.
+// Options configures how a stream is read.
 type Options struct {
 	Conns    *natsconn.Conns // required
-	Consumer string          // the durable consumer, if the spec doesn't name it; required
-	// Room is how many events the reader may have that are not settled. The reader bounds them itself, well below.
+	Consumer string          // name of the durable consumer if the spec has none; required
+	// Room is the consumer's limit of unsettled events. The caller enforces its own, much lower limit.
 	Room    int
 	AckWait time.Duration // default: 2 minutes
-	// Newest tells whether all nodes know an event by the same ID as this one (events.Form); nil: they do.
+	// Newest reports whether all nodes derive event IDs as this version does (see events.Form). Nil means that they do.
 	Newest func() bool
 }
 
-// Stream is a stream as the log of one resource. Of Origin, Seek and Next one may be called at a time, and the others
-// at any time before Close.
+// Stream reads a stream as the event log of one resource. Origin, Seek and Next must not be called concurrently. The
+// other methods may be called at any time before Close.
 type Stream struct {
 	spec          *Spec
 	consumer      string
@@ -68,32 +68,32 @@ type Stream struct {
 	newest        func() bool
 	conn          *natsconn.Conn
 
-	last       uint64 // read up to here
-	catchUpTo  uint64 // up to here it is read by sequence
+	last       uint64 // sequence of the last message read
+	catchUpTo  uint64 // messages up to this sequence are read directly, not from the consumer
 	created    time.Time
-	session    *session          // nil: there is none
-	received   []jetstream.Msg   // and is not looked at yet
-	ready      []events.Event    // and is not given yet
-	gap        *events.GapError  // not told yet
-	progressAt time.Time         // when the consumer was told what is in progress
-	mu         sync.Mutex        // guards what follows
-	unacked    map[uint64]string // by sequence: where to send the ack
-	nc         *nats.Conn        // the connection of the session, or of the last
+	session    *session          // nil while disconnected
+	received   []jetstream.Msg   // delivered by the consumer, not yet processed
+	ready      []events.Event    // not yet returned by Next
+	gap        *events.GapError  // not yet returned by Next
+	progressAt time.Time         // time of the last reportProgress
+	mu         sync.Mutex        // guards unacked, nc, cancelStep, permissionErr and deniedAck
+	unacked    map[uint64]string // reply subject by stream sequence
+	nc         *nats.Conn        // connection of the current or last session
 
-	// What the consumer allows.
+	// Settings of the consumer; see adoptLimits.
 	subjects        []string
-	consumerAckWait time.Duration // for an ack
+	consumerAckWait time.Duration
 	pullBatch       int
 	pullExpiry      time.Duration
 
-	stopWatching  func()                  // ends listening to what the server refuses
-	ackRetries    int                     // to acknowledge what it had refused
-	cancelStep    context.CancelCauseFunc // ends the step of Next that is under way; guarded by mu, as these
-	permissionErr error                   // the right that was found missing in it
-	deniedAck     string                  // where an ack was to go that was refused
+	stopWatching  func()                  // ends watchRefusals
+	ackRetries    int                     // attempts to resend deniedAck
+	cancelStep    context.CancelCauseFunc // cancels the current step of Next
+	permissionErr error                   // the permission violation during that step
+	deniedAck     string                  // subject of an ack that the server denied
 }
 
-// Open returns the stream of a spec that has passed Check. It connects in the background.
+// Open returns a Stream for a spec that has passed Check. It connects in the background.
 func Open(spec *Spec, o Options) *Stream {
 	s := &Stream{
 		spec: spec, consumer: o.Consumer, maxAckPending: o.Room, ackWait: o.AckWait, newest: o.Newest, conn: o.Conns.Open(spec.Target), unacked: map[uint64]string{},
@@ -112,7 +112,7 @@ func Open(spec *Spec, o Options) *Stream {
 	return s
 }
 
-// Origin returns the position after all that is in the stream now.
+// Origin returns the position after the last message that is in the stream now.
 func (s *Stream) Origin(ctx context.Context) (events.Position, error) {
 	_, stream, err := s.lookupStream(ctx)
 	if err != nil {
@@ -125,15 +125,15 @@ func (s *Stream) Origin(ctx context.Context) (events.Position, error) {
 	return events.Position{Rev: int64(info.State.LastSeq)}, nil
 }
 
-// Seek has the stream read on after a position; the zero Position is before all that is there.
+// Seek makes Next continue after the given position. The zero Position precedes all messages.
 func (s *Stream) Seek(after events.Position) {
 	s.closeSession()
 	s.last, s.ready, s.gap = uint64(after.Rev), nil, nil
 }
 
-// Next returns the next events in the order of the stream, at least one and at most so many, and blocks until there is
-// one. It may give events again that were not settled. An error that is events.ErrGap or events.ErrAnother is told
-// once; after any other it may be called again, and begins with connecting.
+// Next blocks until events are available, and returns between one and limit of them in stream order. It may return
+// unsettled events again. An error that matches events.ErrGap or events.ErrAnother is returned once. After any other
+// error Next may be called again, and starts by reconnecting.
 func (s *Stream) Next(ctx context.Context, limit int) ([]events.Event, error) {
 	for {
 		if gap := s.gap; gap != nil {
@@ -155,7 +155,8 @@ func (s *Stream) Next(ctx context.Context, limit int) ([]events.Event, error) {
 	}
 }
 
-// step takes one step towards having something to give.
+// step does the next piece of work towards filling s.ready: opening a session, catching up, processing received
+// messages or pulling.
 func (s *Stream) step(ctx context.Context, limit int) error {
 	if time.Since(s.progressAt) > s.consumerAckWait/3 {
 		s.reportProgress()
@@ -171,7 +172,7 @@ func (s *Stream) step(ctx context.Context, limit int) error {
 	return s.receive(ctx, limit)
 }
 
-// catchUp reads by sequence what was delivered to somebody else.
+// catchUp reads up to limit messages by sequence that the consumer delivered to another reader.
 func (s *Stream) catchUp(ctx context.Context, limit int) error {
 	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
@@ -193,8 +194,8 @@ func (s *Stream) catchUp(ctx context.Context, limit int) error {
 	return nil
 }
 
-// processReceived looks at what the consumer has delivered. Its deliveries are numbered: where one is missing, somebody else was
-// given it.
+// processReceived converts received messages to events. A skipped consumer sequence means that another reader got a
+// delivery; processReceived then stops and schedules a catch-up.
 func (s *Stream) processReceived() error {
 	for len(s.received) > 0 {
 		m := s.received[0]
@@ -220,8 +221,8 @@ func (s *Stream) processReceived() error {
 	return nil
 }
 
-// advanceTo moves on to a message, and notes a gap before it. With subjects there is no telling: missing numbers may belong
-// to other subjects.
+// advanceTo moves the position to seq and records a gap if sequences were skipped. With a subject filter it cannot
+// detect gaps, because skipped sequences may belong to other subjects.
 func (s *Stream) advanceTo(seq uint64) {
 	if s.last > 0 && seq > s.last+1 && len(s.subjects) == 0 {
 		s.recordGap(s.last+1, seq-1)
@@ -229,6 +230,7 @@ func (s *Stream) advanceTo(seq uint64) {
 	s.last = seq
 }
 
+// recordGap starts a pending gap at from, or extends the existing one, so that it ends at to.
 func (s *Stream) recordGap(from, to uint64) {
 	if s.gap == nil {
 		s.gap = &events.GapError{From: events.Position{Rev: int64(from)}}
@@ -236,25 +238,26 @@ func (s *Stream) recordGap(from, to uint64) {
 	s.gap.To = events.Position{Rev: int64(to)}
 }
 
-// Close gives the connection up, after what was acknowledged has been sent.
+// Close flushes pending acks and releases the connection.
 func (s *Stream) Close() {
 	s.closeSession()
 	s.stopWatching()
 	if s.nc != nil {
-		_ = s.nc.FlushTimeout(time.Second) // what is lost of it comes again, to the next who reads, and is acknowledged then
+		// if acks are lost, the next reader gets the messages again and acknowledges them
+		_ = s.nc.FlushTimeout(time.Second)
 	}
 	s.conn.Close()
 }
 
-// withRequestTimeout bounds what one answer may take.
+// withRequestTimeout returns a context that ends after requestTimeout.
 func withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return resources.WithTimeout(ctx, requestTimeout, fmt.Errorf("no answer within %s", requestTimeout))
 }
 
-// A server gives no answer to a forbidden request. It only tells the connection that a right is missing. So a stream
-// listens for that, and gives up waiting.
+// The server does not respond to a forbidden request. It only reports a permission violation on the connection. A
+// Stream listens for these reports and stops waiting.
 
-// watchRefusals ends the present step of Next when the server denies a right that it needs.
+// watchRefusals cancels the current step of Next whenever the server denies a permission that s needs.
 func (s *Stream) watchRefusals() (stop func()) {
 	return s.conn.OnRefused(func(subject string, err error) {
 		if !s.dependsOn(subject) {
@@ -274,8 +277,8 @@ func (s *Stream) watchRefusals() (stop func()) {
 
 const ackPrefix = "$JS.ACK."
 
-// dependsOn tells whether this stream depends on a subject: its own, those of its consumer, and the inbox for answers.
-// Other streams are read over the same connection.
+// dependsOn reports whether s needs a subject: one of its stream, of its consumer, or the reply inbox. Other streams
+// share the connection.
 func (s *Stream) dependsOn(subject string) bool {
 	parts := strings.Split(subject, ".")
 	has := func(part string) bool { return slices.Contains(parts, part) }
@@ -283,7 +286,8 @@ func (s *Stream) dependsOn(subject string) bool {
 	return strings.HasPrefix(subject, "_INBOX.") || has(s.spec.Stream) && (!ofConsumer || has(s.consumer))
 }
 
-// stepOrRefusal takes one step with more, and says which right was missing if that is why it failed.
+// stepOrRefusal runs one step. If a permission was denied meanwhile, it returns that error instead of the step's
+// result.
 func (s *Stream) stepOrRefusal(ctx context.Context, limit int) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -300,8 +304,8 @@ func (s *Stream) stepOrRefusal(ctx context.Context, limit int) error {
 	return err
 }
 
-// retryDeniedAck repeats an ack that the server has denied, and returns an error as long as that is denied: without acks, the
-// same events would come again and again.
+// retryDeniedAck resends an ack that the server has denied, and returns an error as long as it is still denied. Without
+// acks, the same events would be redelivered forever.
 func (s *Stream) retryDeniedAck(ctx context.Context, nc *nats.Conn) error {
 	s.mu.Lock()
 	denied := s.deniedAck
@@ -309,8 +313,8 @@ func (s *Stream) retryDeniedAck(ctx context.Context, nc *nats.Conn) error {
 	if denied == "" {
 		return nil
 	}
-	// The last part only tells people how much is pending. Changing it tells this attempt's refusal from the last
-	// one's.
+	// The last token is only an informational count of pending messages. Changing it distinguishes this attempt's
+	// violation from the previous one.
 	s.ackRetries++
 	subject := denied[:strings.LastIndexByte(denied, '.')+1] + strconv.Itoa(s.ackRetries)
 	if err := nc.Publish(subject, ack); err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// Events come in order from the position on, are acknowledged when they are settled and not before, and one that is not
-// settled is kept from being delivered again for as long as it is in progress.
+// Events arrive in order from the position, and are acknowledged only when settled. An unsettled event is not
+// redelivered while it is in progress.
 func TestReadsAndAcknowledges(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -51,17 +51,17 @@ func TestReadsAndAcknowledges(t *testing.T) {
 	}
 }
 
-// The next holder reads at once what the one before was given, though the consumer waits for its acks; what that one
-// had settled, and could not acknowledge, is acknowledged when it comes again.
+// The next holder immediately reads the messages delivered to its predecessor, although the consumer still waits for
+// their acks. Events that the predecessor settled but could not acknowledge are acknowledged on redelivery.
 func TestTakesOver(t *testing.T) {
 	t.Parallel()
-	long.AtBest(t, time.Second, func() time.Duration { // for which the consumer waits for acks
+	long.AtBest(t, time.Second, func() time.Duration { // the consumer is still waiting for their acks
 		r := newRig(t)
 		first := r.open("")
 		r.seek(first, events.Position{})
 		r.publish("orders.eu", 0, 5)
 		es := r.expectEvents(first, 0, 5)
-		first.Close() // it had e0 and e1 on record as delivered
+		first.Close() // it had recorded e0 and e1 as delivered
 		r.publish("orders.us", 5, 7)
 		second := r.open("")
 		r.seek(second, es[1].At)
@@ -74,8 +74,7 @@ func TestTakesOver(t *testing.T) {
 	})
 }
 
-// A delivery that went to somebody else, such as a holder that doesn't know yet that it is none any more, is not
-// missed, and the order is kept.
+// A message delivered to another reader, such as a stale holder, is not missed, and the order is preserved.
 func TestADeliveryToSomebodyElse(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -83,7 +82,7 @@ func TestADeliveryToSomebodyElse(t *testing.T) {
 	r.seek(s, events.Position{})
 	r.publish("orders.eu", 0, 1)
 	r.expectEvents(s, 0, 1)
-	s.session.cancelPull() // the pull is over: the next message goes to whoever asks first
+	s.session.cancelPull() // end the pull, so that the next message goes to whichever reader pulls first
 	for range s.session.batch.Messages() {
 	}
 	s.session.batch = nil
@@ -101,7 +100,7 @@ func TestADeliveryToSomebodyElse(t *testing.T) {
 	r.expectEvents(s, 1, 5)
 }
 
-// Subjects narrow what comes, wherever it is read from; subjects may be added.
+// The subject filter applies both to pulls and to reads by sequence. Subjects can be added later.
 func TestSubjects(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -126,7 +125,7 @@ func TestSubjects(t *testing.T) {
 	r.expectEvents(s, 4, 6)
 }
 
-// An event can be read again by its ref for as long as it is in the stream, and one of another stream is gone.
+// An event can be read again by its ref while it is in the stream. A ref from another stream is reported as gone.
 func TestGet(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -154,7 +153,7 @@ func TestGet(t *testing.T) {
 	}
 }
 
-// A consumer that is used for something else is left alone.
+// A consumer that is used for something else is not modified.
 func TestAConsumerOfSomebodyElse(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -169,7 +168,7 @@ func TestAConsumerOfSomebodyElse(t *testing.T) {
 	}
 }
 
-// A consumer that others have made is used as it is, and told when it won't do.
+// A consumer that drm did not create is used unchanged, or reported if it is unsuitable.
 func TestConsumersOfOthersStayAsTheyAre(t *testing.T) {
 	r := newRig(t)
 	r.publish("orders.eu", 0, 3)
@@ -213,7 +212,7 @@ func TestConsumersOfOthersStayAsTheyAre(t *testing.T) {
 	}
 }
 
-// An account may allow fewer messages to be on their way than there is room for, and have JetStream under another name.
+// An account may limit unacknowledged messages to less than Room, and may import JetStream under another prefix.
 func TestBoundsAndNamesOfAnAccount(t *testing.T) {
 	r := newRigOn(t, natstest.Start(t, func(o *server.Options) { o.JetStreamDomain = "leaf" }))
 	natstest.Stream(t, r.js, "ORDERS", "orders.>")
