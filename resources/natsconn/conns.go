@@ -70,7 +70,7 @@ func (c *Conns) Open(t Target) *Conn {
 	return &Conn{conns: c, share: c.links.Open(t, func() *link {
 		ctx, cancel := context.WithCancel(context.Background())
 		l := &link{Options: c.o, target: t, cancel: cancel, done: make(chan struct{})}
-		l.now = state{err: errPending, over: make(chan struct{})}
+		l.current = linkState{err: errPending, superseded: make(chan struct{})}
 		go l.run(ctx)
 		return l
 	})}
@@ -98,17 +98,17 @@ func (c *Conn) Get(ctx context.Context) (*nats.Conn, error) {
 // waiting keeps a subscription and goroutines for as long as the connection lasts.
 func (c *Conn) JetStream(ctx context.Context) (jetstream.JetStream, error) {
 	for {
-		now := c.share.Value.state()
+		state := c.share.Value.snapshot()
 		switch {
-		case now.js != nil && !now.js.Conn().IsClosed():
-			return now.js, nil
-		case errors.Is(now.err, ErrClosed):
-			return nil, now.err
+		case state.js != nil && !state.js.Conn().IsClosed():
+			return state.js, nil
+		case errors.Is(state.err, ErrClosed):
+			return nil, state.err
 		}
 		select {
-		case <-now.over:
+		case <-state.superseded:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("connect to %s: %w", c.share.Value.target.URL, now.err)
+			return nil, fmt.Errorf("connect to %s: %w", c.share.Value.target.URL, state.err)
 		}
 	}
 }
@@ -121,9 +121,9 @@ func (c *Conn) Bind(ctx context.Context) (release func()) {
 	unbind := context.AfterFunc(ctx, func() {
 		select {
 		case <-done:
-		case <-time.After(parting):
-			if now := c.share.Value.state(); now.wire != nil {
-				_ = now.wire.Close()
+		case <-time.After(publishGracePeriod):
+			if state := c.share.Value.snapshot(); state.netConn != nil {
+				_ = state.netConn.Close()
 			}
 		}
 	})
@@ -150,20 +150,20 @@ func (c *Conn) Close() {
 }
 
 const (
-	connectTimeout = 5 * time.Second       // of one server, for each of: dialling, shaking hands
-	writeTimeout   = 10 * time.Second      // of what the server doesn't take
-	parting        = 50 * time.Millisecond // how long publishing may go on after its context has ended
+	connectTimeout     = 5 * time.Second       // of one server, for each of: dialling, shaking hands
+	writeTimeout       = 10 * time.Second      // of what the server doesn't take
+	publishGracePeriod = 50 * time.Millisecond // how long publishing may go on after its context has ended
 	// A server that is silent for this long, asked as often as this, is given up.
-	pingEvery, pingsOut = 10 * time.Second, 2
+	pingInterval, maxPingsOut = 10 * time.Second, 2
 
 	// There is no common bound on messages to JetStream that wait for an answer: a stream that doesn't answer would use
 	// it up for all others. Each publisher has bounds of its own and waits for less than maxPublish, after which the
 	// client forgets what was never answered.
-	maxPending, maxPublish = math.MaxInt, 15 * time.Minute
+	maxPending, asyncPublishTimeout = math.MaxInt, 15 * time.Minute
 )
 
-// inbox is where answers come to.
-const inbox = "_INBOX."
+// inboxPrefix is where answers come to.
+const inboxPrefix = "_INBOX."
 
 // errPending is why there is no connection as long as nothing has gone wrong.
 var errPending = errors.New("no answer yet")
@@ -172,80 +172,80 @@ var errPending = errors.New("no answer yet")
 type link struct {
 	Options
 	target   Target
-	refusals refusals
+	refusals refusalListeners
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when run has returned
 
-	mu  sync.Mutex
-	now state
+	mu      sync.Mutex
+	current linkState
 }
 
-// state is what a link has for its users.
-type state struct {
-	js   jetstream.JetStream // of the connection; nil: there is none
-	wire net.Conn            // below it
-	err  error               // why there is none
-	over chan struct{}       // closed when another state has taken its place
+// linkState is what a link has for its users.
+type linkState struct {
+	js         jetstream.JetStream // of the connection; nil: there is none
+	netConn    net.Conn            // below it
+	err        error               // why there is none
+	superseded chan struct{}       // closed when another state has taken its place
 }
 
-func (l *link) state() state {
+func (l *link) snapshot() linkState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.now
+	return l.current
 }
 
-func (l *link) set(next state) {
+func (l *link) setState(next linkState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	close(l.now.over)
-	next.over = make(chan struct{})
-	l.now = next
+	close(l.current.superseded)
+	next.superseded = make(chan struct{})
+	l.current = next
 }
 
 // run connects until ctx ends. The client's own reconnecting is not used: it keeps what is published meanwhile and
 // sends it later, reads neither certificates nor seeds again, and doesn't come back from all errors.
 func (l *link) run(ctx context.Context) {
 	defer close(l.done)
-	defer func() { l.set(state{err: ErrClosed}) }()
+	defer func() { l.setState(linkState{err: ErrClosed}) }()
 	backoff := resources.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second, StableAfter: 30 * time.Second}
 	for {
-		worked, err := l.hold(ctx)
+		uptime, err := l.connectAndWait(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		l.set(state{err: err})
-		pause := backoff.Next(worked)
-		l.Log.Warn("no connection to NATS; trying again", "url", l.target.URL, "in", pause.Round(time.Millisecond), "err", err)
-		if resources.Wait(ctx, pause) != nil {
+		l.setState(linkState{err: err})
+		delay := backoff.Next(uptime)
+		l.Log.Warn("no connection to NATS; trying again", "url", l.target.URL, "in", delay.Round(time.Millisecond), "err", err)
+		if resources.Wait(ctx, delay) != nil {
 			return
 		}
 	}
 }
 
-// hold connects, and keeps the connection until it is lost or ctx ends. It returns how long there was one, and why
+// connectAndWait connects, and keeps the connection until it is lost or ctx ends. It returns how long there was one, and why
 // there is none.
-func (l *link) hold(ctx context.Context) (time.Duration, error) {
+func (l *link) connectAndWait(ctx context.Context) (time.Duration, error) {
 	lost := make(chan struct{})
-	conn, wire, err := l.connect(ctx, func(*nats.Conn) { close(lost) })
+	conn, netConn, err := l.connect(ctx, func(*nats.Conn) { close(lost) })
 	if err != nil {
 		return 0, err
 	}
-	js, err := jetstream.New(conn, jetstream.WithPublishAsyncMaxPending(maxPending), jetstream.WithPublishAsyncTimeout(maxPublish))
+	js, err := jetstream.New(conn, jetstream.WithPublishAsyncMaxPending(maxPending), jetstream.WithPublishAsyncTimeout(asyncPublishTimeout))
 	if err != nil {
 		conn.Close()
 		return 0, err
 	}
-	began := time.Now()
-	l.set(state{js: js, wire: wire})
+	start := time.Now()
+	l.setState(linkState{js: js, netConn: netConn})
 	select {
 	case <-lost:
-		err = explain(conn.LastError())
+		err = addHint(conn.LastError())
 	case <-ctx.Done():
 		conn.Close()
 		<-lost
 		err = resources.Cause(ctx)
 	}
-	return time.Since(began), err
+	return time.Since(start), err
 }
 
 // connect makes a connection, which calls lost when it has ended, and returns what lies below it, too.
@@ -257,11 +257,11 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	o.Name = l.Name
 	o.AllowReconnect, o.IgnoreDiscoveredServers = false, true
 	o.Timeout, o.FlusherTimeout = connectTimeout, writeTimeout
-	o.PingInterval, o.MaxPingsOut = pingEvery, pingsOut
+	o.PingInterval, o.MaxPingsOut = pingInterval, maxPingsOut
 	o.ClosedCB = lost
 	o.AsyncErrorCB = func(conn *nats.Conn, _ *nats.Subscription, err error) {
 		l.Log.Warn("NATS complains", "url", l.target.URL, "err", err)
-		if subject := l.refusals.tell(err); strings.HasPrefix(subject, inbox) {
+		if subject := l.refusals.notify(err); strings.HasPrefix(subject, inboxPrefix) {
 			conn.Close() // the client subscribes to its inbox once, and without it hears no answer
 		}
 	}
@@ -272,7 +272,7 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	if err != nil {
 		return nil, nil, err
 	}
-	o.TLSConfig, o.Secure = config, l.target.secure()
+	o.TLSConfig, o.Secure = config, l.target.requiresTLS()
 	d := &dialer{ctx: ctx, plain: l.Guard.Dialer()}
 	o.SkipHostLookup, o.CustomDialer = true, d // the dialer looks names up itself, and the guard judges what it finds
 	conn, err := o.Connect()
@@ -283,7 +283,7 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	case errors.Is(err, nats.ErrNoServers) && d.err != nil:
 		err = d.err // the client says no more of a connection that was refused
 	}
-	return nil, nil, explain(err)
+	return nil, nil, addHint(err)
 }
 
 // dialer makes the connections for one attempt to reach any of the servers.
@@ -319,8 +319,8 @@ func (d *dialer) release() {
 	}
 }
 
-// explain adds to an error what to look at.
-func explain(err error) error {
+// addHint adds to an error what to look at.
+func addHint(err error) error {
 	switch {
 	case err == nil:
 		return errors.New("the server hung up")
@@ -335,31 +335,31 @@ func explain(err error) error {
 	return resources.ExplainTLS(err)
 }
 
-// refusals are those who want to know which rights the server refuses a connection.
-type refusals struct {
-	mu   sync.Mutex
-	next int
-	told map[int]func(subject string, err error)
+// refusalListeners are those who want to know which rights the server refuses a connection.
+type refusalListeners struct {
+	mu        sync.Mutex
+	nextID    int
+	listeners map[int]func(subject string, err error)
 }
 
-func (r *refusals) add(f func(string, error)) (remove func()) {
+func (r *refusalListeners) add(f func(string, error)) (remove func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.told == nil {
-		r.told = map[int]func(string, error){}
+	if r.listeners == nil {
+		r.listeners = map[int]func(string, error){}
 	}
-	n := r.next
-	r.next++
-	r.told[n] = f
+	n := r.nextID
+	r.nextID++
+	r.listeners[n] = f
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		delete(r.told, n)
+		delete(r.listeners, n)
 	}
 }
 
-// tell passes on what the server complains of, if it is about a right, and returns the subject, which stands in quotes.
-func (r *refusals) tell(err error) (subject string) {
+// notify passes on what the server complains of, if it is about a right, and returns the subject, which stands in quotes.
+func (r *refusalListeners) notify(err error) (subject string) {
 	_, after, quoted := strings.Cut(err.Error(), `"`)
 	if !quoted || !errors.Is(err, nats.ErrPermissionViolation) {
 		return ""
@@ -367,7 +367,7 @@ func (r *refusals) tell(err error) (subject string) {
 	subject, _, _ = strings.Cut(after, `"`)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, f := range r.told {
+	for _, f := range r.listeners {
 		f(subject, err)
 	}
 	return subject

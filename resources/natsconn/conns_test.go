@@ -18,16 +18,16 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// soon is how long a test waits for what should happen at once.
-var soon = long.Patience()
+// patience is how long a test waits for what should happen at once.
+var patience = long.Patience()
 
-// conns returns Conns that may connect to this machine.
-func conns() *Conns {
+// newLocalConns returns Conns that may connect to this machine.
+func newLocalConns() *Conns {
 	return New(Options{Guard: &resources.Guard{AllowLoopback: true}, Name: "drm/test"})
 }
 
-// read reads a target from a spec.
-func read(spec string) (Target, error) {
+// decodeTarget reads a target from a spec.
+func decodeTarget(spec string) (Target, error) {
 	var to Target
 	if err := resources.Decode([]byte(spec), &to); err != nil {
 		return to, err
@@ -35,20 +35,20 @@ func read(spec string) (Target, error) {
 	return to, to.Check()
 }
 
-// target reads a target from the fields of a spec that has nothing wrong.
-func target(t *testing.T, url, fields string) Target {
+// mustTarget reads a target from the fields of a spec that has nothing wrong.
+func mustTarget(t *testing.T, url, fields string) Target {
 	t.Helper()
-	to, err := read(`{"url": "` + url + `"` + fields + `}`)
+	to, err := decodeTarget(`{"url": "` + url + `"` + fields + `}`)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return to
 }
 
-// get returns the connection, which must come.
-func get(t *testing.T, c *Conn) *nats.Conn {
+// mustConnect returns the connection, which must come.
+func mustConnect(t *testing.T, c *Conn) *nats.Conn {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), soon)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	conn, err := c.Get(ctx)
 	if err != nil {
@@ -57,8 +57,8 @@ func get(t *testing.T, c *Conn) *nats.Conn {
 	return conn
 }
 
-// refusal returns why there is no connection after so long, or as soon as there is a reason.
-func refusal(t *testing.T, c *Conn, after time.Duration) error {
+// awaitConnectError returns why there is no connection after so long, or as soon as there is a reason.
+func awaitConnectError(t *testing.T, c *Conn, after time.Duration) error {
 	t.Helper()
 	for begun := time.Now(); ; {
 		ctx, cancel := context.WithTimeout(t.Context(), after)
@@ -67,7 +67,7 @@ func refusal(t *testing.T, c *Conn, after time.Duration) error {
 		if err == nil {
 			t.Fatal("it is connected")
 		}
-		if !errors.Is(err, errPending) || time.Since(begun) > soon {
+		if !errors.Is(err, errPending) || time.Since(begun) > patience {
 			return err
 		}
 	}
@@ -77,11 +77,11 @@ func refusal(t *testing.T, c *Conn, after time.Duration) error {
 func TestEqualTargetsShareAConnection(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
-	all := conns()
-	first := all.Open(target(t, srv.URL, ""))
-	second := all.Open(target(t, srv.URL, `, "auth": {"type": "none"}`))
-	other := all.Open(target(t, srv.URL, `, "auth": {"type": "token", "token": "ignored"}`))
-	a, b, c := get(t, first), get(t, second), get(t, other)
+	all := newLocalConns()
+	first := all.Open(mustTarget(t, srv.URL, ""))
+	second := all.Open(mustTarget(t, srv.URL, `, "auth": {"type": "none"}`))
+	other := all.Open(mustTarget(t, srv.URL, `, "auth": {"type": "token", "token": "ignored"}`))
+	a, b, c := mustConnect(t, first), mustConnect(t, second), mustConnect(t, other)
 	if a != b || a == c || srv.Clients() != 2 {
 		t.Fatalf("%d connections for three users of two targets; the first two the same: %t", srv.Clients(), a == b)
 	}
@@ -105,22 +105,22 @@ func TestConnectsAgain(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
 	srv.Stop()
-	c := conns().Open(target(t, srv.URL, ""))
+	c := newLocalConns().Open(mustTarget(t, srv.URL, ""))
 	defer c.Close()
-	if err := refusal(t, c, 100*time.Millisecond); !strings.Contains(err.Error(), "refused") {
+	if err := awaitConnectError(t, c, 100*time.Millisecond); !strings.Contains(err.Error(), "refused") {
 		t.Fatalf("a server that is not there: %v", err)
 	}
 	srv.Start(t)
-	before := get(t, c)
-	connected := c.share.Value.state()
+	before := mustConnect(t, c)
+	connected := c.share.Value.snapshot()
 	srv.Stop()
 	select {
-	case <-connected.over:
-	case <-time.After(soon):
+	case <-connected.superseded:
+	case <-time.After(patience):
 		t.Fatal("it is never noticed that the server has gone")
 	}
 	srv.Start(t)
-	if after := get(t, c); after == before || !after.IsConnected() {
+	if after := mustConnect(t, c); after == before || !after.IsConnected() {
 		t.Fatal("what was lost is given again")
 	}
 }
@@ -129,9 +129,9 @@ func TestConnectsAgain(t *testing.T) {
 func TestTheGuardJudges(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
-	c := New(Options{}).Open(target(t, srv.URL, ""))
+	c := New(Options{}).Open(mustTarget(t, srv.URL, ""))
 	defer c.Close()
-	if err := refusal(t, c, 200*time.Millisecond); !resources.IsBlocked(err) {
+	if err := awaitConnectError(t, c, 200*time.Millisecond); !resources.IsBlocked(err) {
 		t.Fatalf("want it refused by the guard, have %v", err)
 	}
 }
@@ -147,9 +147,9 @@ func TestWrongCredentials(t *testing.T) {
 		}
 	}
 	write("very-wrong")
-	c := conns().Open(target(t, srv.URL, `, "auth": {"type": "token", "token": {"from_file": "`+file+`"}}`))
+	c := newLocalConns().Open(mustTarget(t, srv.URL, `, "auth": {"type": "token", "token": {"from_file": "`+file+`"}}`))
 	defer c.Close()
-	err := refusal(t, c, 500*time.Millisecond)
+	err := awaitConnectError(t, c, 500*time.Millisecond)
 	if !strings.Contains(err.Error(), "see auth") || strings.Contains(err.Error(), "very-wrong") {
 		t.Fatalf("wrong credentials: %v", err)
 	}
@@ -157,7 +157,7 @@ func TestWrongCredentials(t *testing.T) {
 		t.Fatalf("%d attempts in half a second", n)
 	}
 	write("right")
-	get(t, c)
+	mustConnect(t, c)
 }
 
 // Close doesn't wait for a server that has stopped to speak.
@@ -169,7 +169,7 @@ func TestCloseLeavesASilentServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer l.Close()
-		c := conns().Open(target(t, "nats://"+l.Addr().String(), ""))
+		c := newLocalConns().Open(mustTarget(t, "nats://"+l.Addr().String(), ""))
 		silent, err := l.Accept()
 		if err != nil {
 			t.Fatal(err)

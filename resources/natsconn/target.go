@@ -32,7 +32,7 @@ const (
 func (t *Target) Check() error {
 	return errors.Join(
 		t.checkURL(),
-		resources.WrongIf(!t.secure() && t.TLS != resources.TLS{}, "tls", "is given, but url doesn't ask for it; write tls://host:port"),
+		resources.WrongIf(!t.requiresTLS() && t.TLS != resources.TLS{}, "tls", "is given, but url doesn't ask for it; write tls://host:port"),
 		t.TLS.Check(),
 	)
 }
@@ -58,8 +58,8 @@ func (t *Target) checkURL() error {
 	return nil
 }
 
-// secure tells whether the connection must be encrypted. A server that insists on it is obeyed in any case.
-func (t *Target) secure() bool { return strings.HasPrefix(t.URL, schemeSecure+":") }
+// requiresTLS tells whether the connection must be encrypted. A server that insists on it is obeyed in any case.
+func (t *Target) requiresTLS() bool { return strings.HasPrefix(t.URL, schemeSecure+":") }
 
 // How to say who we are.
 const (
@@ -88,31 +88,31 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 		Seed     resources.Secret `json:"seed"`
 		Creds    resources.Secret `json:"creds"`
 	}
-	overlooked := resources.Decode(b, &f)
-	if overlooked != nil && !cluster.IsOverlooked(overlooked) || f.Type == "" {
-		return cmp.Or(overlooked, resources.Wrong("type", "is missing; it says which of the other fields there are"))
+	decodeErr := resources.Decode(b, &f)
+	if decodeErr != nil && !cluster.IsOverlooked(decodeErr) || f.Type == "" {
+		return cmp.Or(decodeErr, resources.Wrong("type", "is missing; it says which of the other fields there are"))
 	}
-	needs := map[string]string{authPassword: "password", authToken: "token", authNkey: "seed", authCreds: "creds"}[f.Type]
+	required := map[string]string{authPassword: "password", authToken: "token", authNkey: "seed", authCreds: "creds"}[f.Type]
 	*a = Auth{kind: f.Type, username: f.Username}
 	if f.Type == authNone {
 		*a = Auth{}
 	}
-	wrong := []error{overlooked, resources.WrongIf((f.Type == authPassword) != (f.Username != ""), "username",
+	errs := []error{decodeErr, resources.WrongIf((f.Type == authPassword) != (f.Username != ""), "username",
 		fmt.Sprintf("belongs to the type %q, which needs it", authPassword))}
 	for _, given := range []struct {
 		name   string
 		secret resources.Secret
 	}{{"password", f.Password}, {"token", f.Token}, {"seed", f.Seed}, {"creds", f.Creds}} {
 		switch missing := given.secret == (resources.Secret{}); {
-		case given.name == needs && missing:
-			wrong = append(wrong, resources.Wrong(needs, `is missing; give it {"from_env": …} or {"from_file": …}`))
-		case given.name == needs:
+		case given.name == required && missing:
+			errs = append(errs, resources.Wrong(required, `is missing; give it {"from_env": …} or {"from_file": …}`))
+		case given.name == required:
 			a.secret = given.secret
 		case !missing:
-			wrong = append(wrong, resources.Wrong(given.name, fmt.Sprintf("is given, but the type is %q", f.Type)))
+			errs = append(errs, resources.Wrong(given.name, fmt.Sprintf("is given, but the type is %q", f.Type)))
 		}
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
 // apply reads the secret and has a connection use it. Errors hold no secret.
@@ -131,7 +131,8 @@ func (a *Auth) apply(o *nats.Options) error {
 		if err != nil {
 			return fmt.Errorf("authenticate: read auth.seed as the seed of a user's nkey (SU…): %w", err)
 		}
-		if o.Nkey, err = pair.PublicKey(); err != nil {
+		o.Nkey, err = pair.PublicKey()
+		if err != nil {
 			return fmt.Errorf("authenticate: read auth.seed: %w", err)
 		}
 		o.SignatureCB = pair.Sign

@@ -15,8 +15,8 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// key makes a key pair and returns it with its public part and seed.
-func key(t *testing.T, create func() (nkeys.KeyPair, error)) (pair nkeys.KeyPair, public string, seed []byte) {
+// newKeyPair makes a key pair and returns it with its public part and seed.
+func newKeyPair(t *testing.T, create func() (nkeys.KeyPair, error)) (pair nkeys.KeyPair, public string, seed []byte) {
 	t.Helper()
 	pair, err := create()
 	if err != nil {
@@ -31,12 +31,12 @@ func key(t *testing.T, create func() (nkeys.KeyPair, error)) (pair nkeys.KeyPair
 	return pair, public, seed
 }
 
-// operated makes a server whose users come with a JWT, and returns what configures it and the .creds file of a user.
-func operated(t *testing.T) (configure func(*server.Options), creds []byte) {
+// operatorMode makes a server whose users come with a JWT, and returns what configures it and the .creds file of a user.
+func operatorMode(t *testing.T) (configure func(*server.Options), creds []byte) {
 	t.Helper()
-	operator, operatorKey, _ := key(t, nkeys.CreateOperator)
-	account, accountKey, _ := key(t, nkeys.CreateAccount)
-	_, userKey, seed := key(t, nkeys.CreateUser)
+	operator, operatorKey, _ := newKeyPair(t, nkeys.CreateOperator)
+	account, accountKey, _ := newKeyPair(t, nkeys.CreateAccount)
+	_, userKey, seed := newKeyPair(t, nkeys.CreateUser)
 	accountJWT, err := jwt.NewAccountClaims(accountKey).Encode(operator)
 	if err != nil {
 		t.Fatal(err)
@@ -60,8 +60,8 @@ func operated(t *testing.T) (configure func(*server.Options), creds []byte) {
 // Every way to say who we are is taken by a server that asks for it, and without it there is no connection.
 func TestAuth(t *testing.T) {
 	t.Parallel()
-	_, user, seed := key(t, nkeys.CreateUser)
-	jwts, creds := operated(t)
+	_, user, seed := newKeyPair(t, nkeys.CreateUser)
+	jwts, creds := operatorMode(t)
 	file := filepath.Join(t.TempDir(), "user.creds")
 	if err := os.WriteFile(file, creds, 0o600); err != nil {
 		t.Fatal(err)
@@ -83,13 +83,13 @@ func TestAuth(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			srv := natstest.Start(t, c.configure)
-			all := conns()
-			with := all.Open(target(t, srv.URL, `, "auth": `+c.auth))
+			all := newLocalConns()
+			with := all.Open(mustTarget(t, srv.URL, `, "auth": `+c.auth))
 			defer with.Close()
-			get(t, with)
-			without := all.Open(target(t, srv.URL, ""))
+			mustConnect(t, with)
+			without := all.Open(mustTarget(t, srv.URL, ""))
 			defer without.Close()
-			if err := refusal(t, without, 100*time.Millisecond); !strings.Contains(err.Error(), "see auth") {
+			if err := awaitConnectError(t, without, 100*time.Millisecond); !strings.Contains(err.Error(), "see auth") {
 				t.Fatalf("without: %v", err)
 			}
 		})
@@ -100,8 +100,8 @@ func TestAuth(t *testing.T) {
 func TestMalformedSecrets(t *testing.T) {
 	t.Parallel()
 	for _, auth := range []string{`{"type": "nkey", "seed": "SUBROKEN"}`, `{"type": "creds", "creds": "SUBROKEN"}`} {
-		c := conns().Open(target(t, "nats://127.0.0.1:1", `, "auth": `+auth))
-		err := refusal(t, c, 50*time.Millisecond)
+		c := newLocalConns().Open(mustTarget(t, "nats://127.0.0.1:1", `, "auth": `+auth))
+		err := awaitConnectError(t, c, 50*time.Millisecond)
 		c.Close()
 		if !strings.Contains(err.Error(), "authenticate: read auth.") || strings.Contains(err.Error(), "SUBROKEN") {
 			t.Errorf("%s: %v", auth, err)
@@ -116,22 +116,22 @@ func TestTLS(t *testing.T) {
 	authority.Leaf("nats")
 	authority.Leaf("drm")
 	srv := natstest.Start(t, func(o *server.Options) { o.TLSConfig, o.TLSVerify = authority.Server("nats"), true })
-	all := conns()
+	all := newLocalConns()
 	ours := `"ca_file": "` + authority.Cert("ca") + `", "cert_file": "` + authority.Cert("drm") + `", "key_file": "` + authority.Key("drm") + `"`
-	known := all.Open(target(t, srv.URL, `, "tls": {`+ours+`}`))
+	known := all.Open(mustTarget(t, srv.URL, `, "tls": {`+ours+`}`))
 	defer known.Close()
-	if _, err := get(t, known).TLSConnectionState(); err != nil {
+	if _, err := mustConnect(t, known).TLSConnectionState(); err != nil {
 		t.Fatal(err)
 	}
-	stranger := all.Open(target(t, srv.URL, ""))
+	stranger := all.Open(mustTarget(t, srv.URL, ""))
 	defer stranger.Close()
-	if err := refusal(t, stranger, 200*time.Millisecond); !strings.Contains(err.Error(), "see tls.ca_file") {
+	if err := awaitConnectError(t, stranger, 200*time.Millisecond); !strings.Contains(err.Error(), "see tls.ca_file") {
 		t.Fatalf("an authority that nobody knows: %v", err)
 	}
 	plain := natstest.Start(t)
-	wanted := all.Open(target(t, "tls://"+strings.TrimPrefix(plain.URL, "nats://"), ""))
+	wanted := all.Open(mustTarget(t, "tls://"+strings.TrimPrefix(plain.URL, "nats://"), ""))
 	defer wanted.Close()
-	if err := refusal(t, wanted, 200*time.Millisecond); !strings.Contains(err.Error(), "no TLS: see url") {
+	if err := awaitConnectError(t, wanted, 200*time.Millisecond); !strings.Contains(err.Error(), "no TLS: see url") {
 		t.Fatalf("a server without TLS: %v", err)
 	}
 }
@@ -157,7 +157,7 @@ func TestSpecs(t *testing.T) {
 		`{"url": "nats://a", "auth": {"type": "password", "password": "x"}}`:                  "auth.username belongs",
 		`{"url": "nats://a", "auth": {"type": "password", "username": "x", "passwort": "x"}}`: "did you mean",
 	} {
-		if _, err := read(spec); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := decodeTarget(spec); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q in it", spec, err, want)
 		}
 	}
