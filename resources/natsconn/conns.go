@@ -1,21 +1,21 @@
-// Package natsconn keeps connections to other people's NATS servers on behalf of resources: one for each target, shared
-// by all on a node that use it.
+// Package natsconn maintains connections to external NATS servers. A node has one connection for each target, shared by
+// all resources that use it.
 //
 //	spec ──▶ Target ──Conns.Open──▶ Conn ──Get, JetStream──▶ client
 //	                     │           ▲
-//	                     ▼           │ one more user of the same
-//	                    link: connects, and connects again ──▶ guard, TLS, credentials ──▶ server
+//	                     ▼           │ one reference for each user
+//	                    link: connects and reconnects ──▶ guard, TLS, credentials ──▶ server
 //
-// What is promised:
+// Guarantees:
 //
-//   - Equal targets share a connection. It is made when the first opens it, and closed when the last has closed it.
-//   - A connection that is lost or refused is made again without end, after pauses that grow and are left to chance in
-//     part. Credentials and certificates are read anew each time: rotated ones count from the next connection on.
-//   - Nothing is sent later than it was asked for: while there is no connection, there is none to be had. A resource
-//     that was let go meanwhile would else speak through a buffer that outlives it.
-//   - Every address is judged by the egress guard when it is dialled. Servers that a server tells of are not used: name
-//     all in the spec.
-//   - Errors hold no secret.
+//   - Equal targets share a connection. The first Open creates it, and the last Close closes it.
+//   - A lost or refused connection is retried forever, with growing, jittered backoff. Credentials and certificates are
+//     read for each attempt, so rotated ones apply from the next connection.
+//   - Nothing is buffered for later: while the connection is down, no client is available. Otherwise a resource that
+//     was released meanwhile could still publish through the buffer.
+//   - The egress guard checks every address when it is dialed. Servers advertised by the cluster are not used, so the
+//     spec must list them all.
+//   - Errors contain no secrets.
 package natsconn
 
 import (
@@ -36,24 +36,24 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// ErrClosed says that a Conn was closed.
+// ErrClosed is returned when a Conn is used after its connection was closed.
 var ErrClosed = errors.New("the connection was closed")
 
-// Options say what the connections of a node share.
+// Options configures all connections of a node.
 type Options struct {
-	Guard *resources.Guard // nil: the strictest
-	Name  string           // what connections are called in the servers' own lists, such as drm/1.2.0
-	Log   *slog.Logger     // nil: none
+	Guard *resources.Guard // nil means the strictest egress guard
+	Name  string           // the client name that servers show, such as drm/1.2.0
+	Log   *slog.Logger     // nil disables logging
 }
 
-// Conns are the connections of a node. They may be used concurrently.
+// Conns is the pool of a node's NATS connections. It is safe for concurrent use.
 type Conns struct {
 	o Options
 
 	links pool.Pool[Target, *link]
 }
 
-// New returns Conns without connections. It needs no closing: each Conn does.
+// New returns an empty pool. The pool needs no closing, but each Conn does.
 func New(o Options) *Conns {
 	if o.Guard == nil {
 		o.Guard = &resources.Guard{}
@@ -64,8 +64,8 @@ func New(o Options) *Conns {
 	return &Conns{o: o}
 }
 
-// Open returns a share in the connection to a target, which must have passed Check. It doesn't wait for the connection:
-// Get does.
+// Open returns a reference to the shared connection for t, which must have passed Check. It connects in the background;
+// Get waits for the connection.
 func (c *Conns) Open(t Target) *Conn {
 	return &Conn{conns: c, share: c.links.Open(t, func() *link {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -76,16 +76,16 @@ func (c *Conns) Open(t Target) *Conn {
 	})}
 }
 
-// Conn is a share in a connection. It may be used concurrently.
+// Conn is a reference to a shared connection. It is safe for concurrent use.
 type Conn struct {
 	conns  *Conns
 	share  *pool.Share[Target, *link]
 	closed sync.Once
 }
 
-// Get returns the connection, and waits for it until ctx ends; then its error says why there is none. What it returns
-// is closed when it is lost: ask again then, and subscribe again. It is shared, so don't close it, and not to be used
-// after Close.
+// Get waits for the connection and returns it. If ctx ends first, the error explains why there is no connection. The
+// returned client is closed when the connection is lost; call Get and subscribe again then. The client is shared: do
+// not close it, and do not use it after Close.
 func (c *Conn) Get(ctx context.Context) (*nats.Conn, error) {
 	js, err := c.JetStream(ctx)
 	if err != nil {
@@ -94,8 +94,8 @@ func (c *Conn) Get(ctx context.Context) (*nats.Conn, error) {
 	return js.Conn(), nil
 }
 
-// JetStream does as Get, and returns the JetStream of the connection. There is one for all: each that publishes without
-// waiting keeps a subscription and goroutines for as long as the connection lasts.
+// JetStream is like Get, but returns the connection's JetStream client. All users share one, because each client that
+// publishes asynchronously keeps a subscription and goroutines for the life of the connection.
 func (c *Conn) JetStream(ctx context.Context) (jetstream.JetStream, error) {
 	for {
 		state := c.share.Value.snapshot()
@@ -113,9 +113,8 @@ func (c *Conn) JetStream(ctx context.Context) (jetstream.JetStream, error) {
 	}
 }
 
-// Bind ends whatever is being published soon after ctx ends, until release is called. The client takes no context for
-// publishing: it waits for a server that reads nothing, and so does everybody else who publishes. So Bind cuts the
-// connection.
+// Bind interrupts publishing shortly after ctx ends, unless release is called first. It does so by closing the
+// connection: the client's publish takes no context, and a server that stops reading would block all publishers.
 func (c *Conn) Bind(ctx context.Context) (release func()) {
 	done := make(chan struct{})
 	unbind := context.AfterFunc(ctx, func() {
@@ -133,14 +132,14 @@ func (c *Conn) Bind(ctx context.Context) (release func()) {
 	}
 }
 
-// OnRefused calls f with the subject whenever the server denies the connection a right, until stop is called. A
-// forbidden request gets no other answer. f must not block.
+// OnRefused calls f with the subject of each permission violation on the connection, until stop is called. A forbidden
+// request gets no other response. f must not block.
 func (c *Conn) OnRefused(f func(subject string, err error)) (stop func()) {
 	return c.share.Value.refusals.add(f)
 }
 
-// Close gives up the share. The last of a target closes the connection, and returns when it is closed. Calls after the
-// first do nothing.
+// Close releases the reference. Releasing the last one closes the connection and waits for that. Further calls do
+// nothing.
 func (c *Conn) Close() {
 	c.closed.Do(func() {
 		if c.conns.links.Close(c.share, func(l *link) { l.cancel() }) {
@@ -150,25 +149,25 @@ func (c *Conn) Close() {
 }
 
 const (
-	connectTimeout     = 5 * time.Second       // of one server, for each of: dialling, shaking hands
-	writeTimeout       = 10 * time.Second      // of what the server doesn't take
-	publishGracePeriod = 50 * time.Millisecond // how long publishing may go on after its context has ended
-	// A server that is silent for this long, asked as often as this, is given up.
+	connectTimeout     = 5 * time.Second       // per server, once for dialing and once for the handshake
+	writeTimeout       = 10 * time.Second      // for a write that the server does not read
+	publishGracePeriod = 50 * time.Millisecond // how long publishing may continue after its context has ended
+	// The connection is closed after maxPingsOut unanswered pings, sent pingInterval apart.
 	pingInterval, maxPingsOut = 10 * time.Second, 2
 
-	// There is no common bound on messages to JetStream that wait for an answer: a stream that doesn't answer would use
-	// it up for all others. Each publisher has bounds of its own and waits for less than maxPublish, after which the
-	// client forgets what was never answered.
+	// Unacknowledged JetStream messages have no shared limit, because one unresponsive stream would exhaust it for all
+	// others. Each publisher has its own limits and waits less than asyncPublishTimeout, after which the client
+	// discards unacknowledged messages.
 	maxPending, asyncPublishTimeout = math.MaxInt, 15 * time.Minute
 )
 
-// inboxPrefix is where answers come to.
+// inboxPrefix is the prefix of reply subjects.
 const inboxPrefix = "_INBOX."
 
-// errPending is why there is no connection as long as nothing has gone wrong.
+// errPending is the reason for a missing connection before the first attempt has failed.
 var errPending = errors.New("no answer yet")
 
-// link keeps the connection to one target.
+// link maintains the connection to one target.
 type link struct {
 	Options
 	target   Target
@@ -180,12 +179,12 @@ type link struct {
 	current linkState
 }
 
-// linkState is what a link has for its users.
+// linkState is an immutable snapshot of a link's connection.
 type linkState struct {
-	js         jetstream.JetStream // of the connection; nil: there is none
-	netConn    net.Conn            // below it
-	err        error               // why there is none
-	superseded chan struct{}       // closed when another state has taken its place
+	js         jetstream.JetStream // nil while disconnected
+	netConn    net.Conn            // the socket underneath js
+	err        error               // the reason while disconnected
+	superseded chan struct{}       // closed when a newer state replaces this one
 }
 
 func (l *link) snapshot() linkState {
@@ -194,6 +193,7 @@ func (l *link) snapshot() linkState {
 	return l.current
 }
 
+// setState replaces the current state and wakes the goroutines that wait for a change.
 func (l *link) setState(next linkState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -202,8 +202,8 @@ func (l *link) setState(next linkState) {
 	l.current = next
 }
 
-// run connects until ctx ends. The client's own reconnecting is not used: it keeps what is published meanwhile and
-// sends it later, reads neither certificates nor seeds again, and doesn't come back from all errors.
+// run connects and reconnects until ctx ends. The client's own reconnect logic is not used, because it buffers messages
+// and sends them later, does not reread certificates or seeds, and does not recover from all errors.
 func (l *link) run(ctx context.Context) {
 	defer close(l.done)
 	defer func() { l.setState(linkState{err: ErrClosed}) }()
@@ -222,8 +222,8 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
-// connectAndWait connects, and keeps the connection until it is lost or ctx ends. It returns how long there was one, and why
-// there is none.
+// connectAndWait connects and blocks until the connection is lost or ctx ends. It returns how long the connection was
+// up, and why it failed or ended.
 func (l *link) connectAndWait(ctx context.Context) (time.Duration, error) {
 	lost := make(chan struct{})
 	conn, netConn, err := l.connect(ctx, func(*nats.Conn) { close(lost) })
@@ -248,7 +248,7 @@ func (l *link) connectAndWait(ctx context.Context) (time.Duration, error) {
 	return time.Since(start), err
 }
 
-// connect makes a connection, which calls lost when it has ended, and returns what lies below it, too.
+// connect opens a connection and returns it with its underlying socket. lost is called when the connection ends.
 func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, net.Conn, error) {
 	o := nats.GetDefaultOptions()
 	for server := range strings.SplitSeq(l.target.URL, ",") {
@@ -262,40 +262,41 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	o.AsyncErrorCB = func(conn *nats.Conn, _ *nats.Subscription, err error) {
 		l.Log.Warn("NATS complains", "url", l.target.URL, "err", err)
 		if subject := l.refusals.notify(err); strings.HasPrefix(subject, inboxPrefix) {
-			conn.Close() // the client subscribes to its inbox once, and without it hears no answer
+			conn.Close() // the client subscribes to its inbox only once, and gets no replies without it
 		}
 	}
 	if err := l.target.Auth.apply(&o); err != nil {
 		return nil, nil, err
 	}
-	config, err := l.target.TLS.Config("") // the client knows by itself which of the servers it talks to
+	config, err := l.target.TLS.Config("") // the client sets the server name for each server itself
 	if err != nil {
 		return nil, nil, err
 	}
 	o.TLSConfig, o.Secure = config, l.target.requiresTLS()
 	d := &dialer{ctx: ctx, plain: l.Guard.Dialer()}
-	o.SkipHostLookup, o.CustomDialer = true, d // the dialer looks names up itself, and the guard judges what it finds
+	// the dialer resolves names, so that the guard checks the resulting addresses
+	o.SkipHostLookup, o.CustomDialer = true, d
 	conn, err := o.Connect()
 	d.release()
 	switch {
 	case err == nil:
 		return conn, d.last, nil
 	case errors.Is(err, nats.ErrNoServers) && d.err != nil:
-		err = d.err // the client says no more of a connection that was refused
+		err = d.err // the client's error omits why dialing failed
 	}
 	return nil, nil, addHint(err)
 }
 
-// dialer makes the connections for one attempt to reach any of the servers.
+// dialer opens the sockets for one connection attempt, which may try several servers.
 type dialer struct {
-	ctx      context.Context // of the attempt: the client calls Dial without one
+	ctx      context.Context // the attempt's context; the client calls Dial without one
 	plain    *net.Dialer
 	err      error
-	last     net.Conn // that it has made
+	last     net.Conn // the most recent socket
 	releases []func() bool
 }
 
-// Dial implements nats.CustomDialer. Until release, what it returns is closed when ctx ends.
+// Dial implements nats.CustomDialer. Until release is called, the returned socket is closed when d.ctx ends.
 func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeoutCause(d.ctx, connectTimeout, fmt.Errorf("no connection to %s within %s", address, connectTimeout))
 	defer cancel()
@@ -312,14 +313,14 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	return conn, nil
 }
 
-// release has connections outlive the attempt.
+// release detaches the sockets from the attempt's context.
 func (d *dialer) release() {
 	for _, r := range d.releases {
 		r()
 	}
 }
 
-// addHint adds to an error what to look at.
+// addHint adds a hint on what to check to a connection error. A nil err means that the server closed the connection.
 func addHint(err error) error {
 	switch {
 	case err == nil:
@@ -335,13 +336,14 @@ func addHint(err error) error {
 	return resources.ExplainTLS(err)
 }
 
-// refusalListeners are those who want to know which rights the server refuses a connection.
+// refusalListeners holds the callbacks for a connection's permission violations.
 type refusalListeners struct {
 	mu        sync.Mutex
 	nextID    int
 	listeners map[int]func(subject string, err error)
 }
 
+// add registers f and returns a function that unregisters it.
 func (r *refusalListeners) add(f func(string, error)) (remove func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -358,7 +360,8 @@ func (r *refusalListeners) add(f func(string, error)) (remove func()) {
 	}
 }
 
-// notify passes on what the server complains of, if it is about a right, and returns the subject, which stands in quotes.
+// notify calls the listeners if err is a permission violation, and returns the subject quoted in it. For other errors
+// it returns "".
 func (r *refusalListeners) notify(err error) (subject string) {
 	_, after, quoted := strings.Cut(err.Error(), `"`)
 	if !quoted || !errors.Is(err, nats.ErrPermissionViolation) {

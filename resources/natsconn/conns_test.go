@@ -18,15 +18,15 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// patience is how long a test waits for what should happen at once.
+// patience is how long a test waits for something that should happen immediately.
 var patience = long.Patience()
 
-// newLocalConns returns Conns that may connect to this machine.
+// newLocalConns returns Conns that may connect to loopback addresses.
 func newLocalConns() *Conns {
 	return New(Options{Guard: &resources.Guard{AllowLoopback: true}, Name: "drm/test"})
 }
 
-// decodeTarget reads a target from a spec.
+// decodeTarget decodes a target from a spec.
 func decodeTarget(spec string) (Target, error) {
 	var to Target
 	if err := resources.Decode([]byte(spec), &to); err != nil {
@@ -35,7 +35,7 @@ func decodeTarget(spec string) (Target, error) {
 	return to, to.Check()
 }
 
-// mustTarget reads a target from the fields of a spec that has nothing wrong.
+// mustTarget decodes a target from the fields of a valid spec.
 func mustTarget(t *testing.T, url, fields string) Target {
 	t.Helper()
 	to, err := decodeTarget(`{"url": "` + url + `"` + fields + `}`)
@@ -45,7 +45,7 @@ func mustTarget(t *testing.T, url, fields string) Target {
 	return to
 }
 
-// mustConnect returns the connection, which must come.
+// mustConnect waits for the connection and fails the test if there is none.
 func mustConnect(t *testing.T, c *Conn) *nats.Conn {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -57,7 +57,7 @@ func mustConnect(t *testing.T, c *Conn) *nats.Conn {
 	return conn
 }
 
-// awaitConnectError returns why there is no connection after so long, or as soon as there is a reason.
+// awaitConnectError waits for the given time, or until an attempt has failed, and returns the connection error.
 func awaitConnectError(t *testing.T, c *Conn, after time.Duration) error {
 	t.Helper()
 	for begun := time.Now(); ; {
@@ -73,7 +73,7 @@ func awaitConnectError(t *testing.T, c *Conn, after time.Duration) error {
 	}
 }
 
-// Equal targets share a connection, which goes with the last that uses it.
+// Equal targets share a connection, which is closed with its last user.
 func TestEqualTargetsShareAConnection(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
@@ -100,7 +100,7 @@ func TestEqualTargetsShareAConnection(t *testing.T) {
 	}
 }
 
-// A server that comes back is connected to again, and one that is not there at first.
+// A server is reconnected after a restart, and also if it is down at first.
 func TestConnectsAgain(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
@@ -125,7 +125,7 @@ func TestConnectsAgain(t *testing.T) {
 	}
 }
 
-// What the guard forbids is not connected to.
+// Addresses that the egress guard forbids are not dialed.
 func TestTheGuardJudges(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
@@ -136,7 +136,7 @@ func TestTheGuardJudges(t *testing.T) {
 	}
 }
 
-// Wrong credentials are tried again, but not in a hot loop, and are never shown.
+// Wrong credentials are retried with a backoff, and never appear in errors.
 func TestWrongCredentials(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t, func(o *server.Options) { o.Authorization = "right" })
@@ -160,7 +160,7 @@ func TestWrongCredentials(t *testing.T) {
 	mustConnect(t, c)
 }
 
-// Close doesn't wait for a server that has stopped to speak.
+// Close does not wait for an unresponsive server.
 func TestCloseLeavesASilentServer(t *testing.T) {
 	t.Parallel()
 	long.AtBest(t, connectTimeout/2, func() time.Duration {
@@ -178,7 +178,7 @@ func TestCloseLeavesASilentServer(t *testing.T) {
 		if _, err := silent.Write([]byte("INFO {}\r\n")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := silent.Read(make([]byte, 1)); err != nil { // it has said who it is, and waits for the answer
+		if _, err := silent.Read(make([]byte, 1)); err != nil { // the client has sent CONNECT and waits for the reply
 			t.Fatal(err)
 		}
 		began := time.Now()

@@ -14,21 +14,22 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Target is what a spec says of NATS servers, in the same fields for all that use them. Equal ones share a connection.
+// Target holds the spec fields for NATS servers, which are the same wherever NATS is used. Equal Targets share a
+// connection.
 type Target struct {
-	URL  string        `json:"url"` // nats://host:port or tls://host:port; several are separated by commas, and any will do
+	URL  string        `json:"url"` // nats://host:port or tls://host:port, or a comma-separated list of alternatives
 	Auth Auth          `json:"auth"`
 	TLS  resources.TLS `json:"tls"`
 }
 
-// The schemes of a URL.
+// URL schemes.
 const (
 	schemePlain  = "nats"
 	schemeSecure = "tls"
 )
 
-// Check says what is wrong with a target, without looking at files or the network. Its errors name the fields as the
-// object does that holds them; resources.Within names that.
+// Check validates the target without accessing files or the network. Field names in its errors are relative to the
+// enclosing object; use resources.Within to add the prefix.
 func (t *Target) Check() error {
 	return errors.Join(
 		t.checkURL(),
@@ -37,6 +38,7 @@ func (t *Target) Check() error {
 	)
 }
 
+// checkURL validates each URL in the list and checks that all have the same scheme.
 func (t *Target) checkURL() error {
 	scheme := ""
 	for _, raw := range strings.Split(t.URL, ",") {
@@ -58,27 +60,27 @@ func (t *Target) checkURL() error {
 	return nil
 }
 
-// requiresTLS tells whether the connection must be encrypted. A server that insists on it is obeyed in any case.
+// requiresTLS reports whether the URL requires TLS. TLS is also used if the server requires it.
 func (t *Target) requiresTLS() bool { return strings.HasPrefix(t.URL, schemeSecure+":") }
 
-// How to say who we are.
+// Values of auth.type.
 const (
 	authNone     = "none"
 	authPassword = "password"
 	authToken    = "token"
-	authNkey     = "nkey"  // by the seed of a key whose public part the server knows
-	authCreds    = "creds" // by what nsc writes into a .creds file: a user's JWT, and its seed
+	authNkey     = "nkey"  // the seed of a key whose public part the server knows
+	authCreds    = "creds" // a .creds file from nsc, with a user's JWT and seed
 )
 
-// Auth is the "auth" field of a spec: how we say who we are. The zero Auth is {"type": "none"}. Client certificates are
-// in "tls". It is comparable.
+// Auth is the "auth" field of a spec and holds the credentials for NATS. The zero Auth is {"type": "none"}. Client
+// certificates are configured in "tls". Auth is comparable.
 type Auth struct {
-	kind     string // "": none
+	kind     string // empty means none
 	username string
-	secret   resources.Secret // password, token, seed or contents of the file
+	secret   resources.Secret // password, token, seed or contents of the .creds file
 }
 
-// UnmarshalJSON reads the field strictly: which fields there are depends on "type".
+// UnmarshalJSON decodes the field strictly. The allowed fields depend on "type".
 func (a *Auth) UnmarshalJSON(b []byte) error {
 	var f struct {
 		Type     string           `json:"type" oneof:"none password token nkey creds"`
@@ -115,7 +117,7 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 	return errors.Join(errs...)
 }
 
-// apply reads the secret and has a connection use it. Errors hold no secret.
+// apply reads the secret and sets the credentials in o. Its errors contain no secrets.
 func (a *Auth) apply(o *nats.Options) error {
 	secret, err := a.secret.Read()
 	if err != nil {

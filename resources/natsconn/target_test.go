@@ -15,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// newKeyPair makes a key pair and returns it with its public part and seed.
+// newKeyPair creates a key pair and returns it with its public key and seed.
 func newKeyPair(t *testing.T, create func() (nkeys.KeyPair, error)) (pair nkeys.KeyPair, public string, seed []byte) {
 	t.Helper()
 	pair, err := create()
@@ -31,7 +31,7 @@ func newKeyPair(t *testing.T, create func() (nkeys.KeyPair, error)) (pair nkeys.
 	return pair, public, seed
 }
 
-// operatorMode makes a server whose users come with a JWT, and returns what configures it and the .creds file of a user.
+// operatorMode returns an option that makes a server authenticate users by JWT, and the .creds file of one user.
 func operatorMode(t *testing.T) (configure func(*server.Options), creds []byte) {
 	t.Helper()
 	operator, operatorKey, _ := newKeyPair(t, nkeys.CreateOperator)
@@ -57,7 +57,7 @@ func operatorMode(t *testing.T) (configure func(*server.Options), creds []byte) 
 	}, creds
 }
 
-// Every way to say who we are is taken by a server that asks for it, and without it there is no connection.
+// Each auth type is accepted by a server that requires it, and connecting without it fails.
 func TestAuth(t *testing.T) {
 	t.Parallel()
 	_, user, seed := newKeyPair(t, nkeys.CreateUser)
@@ -96,7 +96,7 @@ func TestAuth(t *testing.T) {
 	}
 }
 
-// A secret that is malformed is not shown.
+// Errors do not reveal a malformed secret.
 func TestMalformedSecrets(t *testing.T) {
 	t.Parallel()
 	for _, auth := range []string{`{"type": "nkey", "seed": "SUBROKEN"}`, `{"type": "creds", "creds": "SUBROKEN"}`} {
@@ -109,7 +109,7 @@ func TestMalformedSecrets(t *testing.T) {
 	}
 }
 
-// TLS with a certificate of our own is spoken where the URL asks for it, and one that nobody knows is refused.
+// A tls:// URL connects with a client certificate, and an unknown certificate is rejected.
 func TestTLS(t *testing.T) {
 	t.Parallel()
 	authority := certtest.New(t, t.TempDir())
@@ -136,7 +136,7 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// Each mistake in a target is told with its field.
+// Each error in a target names its field.
 func TestSpecs(t *testing.T) {
 	t.Parallel()
 	for spec, want := range map[string]string{
