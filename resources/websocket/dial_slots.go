@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"sync"
 
-	"github.com/drm-cluster/drm/internal/turns"
+	"github.com/drm-cluster/drm/internal/limit"
 )
 
 // dialSlots bound how many connections use the processor at once while they are being made; any number may wait for the
@@ -16,8 +16,8 @@ type dialSlots struct {
 	mu    sync.Mutex
 	free  int // free slots; below 0 when some went on without one
 	kept  int // so many of them no new connection gets, so that one that has begun seldom waits
-	begun turns.Line[struct{}]
-	fresh turns.Line[struct{}]
+	begun limit.Queue[struct{}]
+	fresh limit.Queue[struct{}]
 }
 
 func newDialSlots() *dialSlots {
@@ -27,15 +27,15 @@ func newDialSlots() *dialSlots {
 
 // ticket is a place in a line for a slot.
 type ticket struct {
-	turn *turns.Turn[struct{}] // nil: there was a slot at once
-	end  <-chan struct{}       // of the context
+	turn *limit.Waiter[struct{}] // nil: there was a slot at once
+	end  <-chan struct{}         // of the context
 }
 
 // wait returns when there is a slot, or the context has ended. It needs next to no stack.
 func (t ticket) wait() {
 	if t.turn != nil {
 		select {
-		case <-t.turn.Called:
+		case <-t.turn.Ready():
 		case <-t.end:
 		}
 	}
@@ -70,18 +70,20 @@ func (s *dialSlots) take(ctx context.Context) {
 	s.use(t, &s.begun)
 }
 
-func (s *dialSlots) join(ctx context.Context, line *turns.Line[struct{}]) ticket {
+func (s *dialSlots) join(ctx context.Context, line *limit.Queue[struct{}]) ticket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.free > s.kept || s.free > 0 && line == &s.begun { // so nobody waits in that line
 		s.free--
 		return ticket{}
 	}
-	return ticket{line.Join(struct{}{}), ctx.Done()}
+	w := limit.NewWaiter(struct{}{})
+	line.Push(w)
+	return ticket{w, ctx.Done()}
 }
 
 // use ends a wait. Who is to stop, and has not been called, goes on without a slot.
-func (s *dialSlots) use(t ticket, line *turns.Line[struct{}]) {
+func (s *dialSlots) use(t ticket, line *limit.Queue[struct{}]) {
 	select {
 	case <-t.end:
 	default:
@@ -89,7 +91,7 @@ func (s *dialSlots) use(t ticket, line *turns.Line[struct{}]) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if line.Leave(t.turn) {
+	if line.Remove(t.turn) {
 		s.free--
 	}
 }
@@ -108,12 +110,10 @@ func (s *dialSlots) assign() {
 		if line.Len() == 0 && s.free > s.kept {
 			line = &s.fresh
 		}
-		t := line.First()
-		if t == nil {
+		if line.Len() == 0 {
 			return
 		}
-		line.Leave(t)
-		t.Call()
+		line.Grant()
 		s.free--
 	}
 }

@@ -79,10 +79,10 @@ func TestDialSlotsThatAreKept(t *testing.T) {
 	if begun := s.join(t.Context(), &s.begun); begun.turn != nil {
 		t.Fatal("one that has begun waits, though a slot is kept for it")
 	}
-	if s.leave(); len(second.turn.Called) > 0 {
+	if s.leave(); len(second.turn.Ready()) > 0 {
 		t.Error("a new connection got the slot that is kept")
 	}
-	if s.begin(first); len(second.turn.Called) == 0 {
+	if s.begin(first); len(second.turn.Ready()) == 0 {
 		t.Error("a new connection waits, though all slots are free")
 	}
 }
