@@ -116,7 +116,7 @@ const closeFlushTimeout = 500 * time.Millisecond
 // ErrFull is returned by Push when it drops the new message because the buffer is full.
 var ErrFull = errors.New("the sink is too slow: the buffer is full (buffer.on_full)")
 
-var errClosed = errors.New("the run is over")
+var errClosed = errors.New("the run has ended")
 
 // Open opens the sink described by to. It must be called before any other method. An error inherited from the previous
 // run stays in the condition until the first send attempt.
@@ -546,7 +546,7 @@ var streakOrigin time.Time
 func (b *Buffer[T]) Judge(err error) {
 	if err != nil {
 		b.owner.Dropped(resources.DropExpression, 1)
-		err = fmt.Errorf("all that comes in is dropped: %w", err)
+		err = fmt.Errorf("every message is dropped: %w", err)
 	}
 	b.updateStreak(&b.exprDrops, err)
 }
@@ -588,7 +588,7 @@ func (b *Buffer[T]) recordRefusals(sent int, refused *RefusedError) {
 		b.updateStreak(&b.sinkDrops, nil)
 		return
 	}
-	b.updateStreak(&b.sinkDrops, fmt.Errorf("the sink refuses all that is sent: %w", refused.Err))
+	b.updateStreak(&b.sinkDrops, fmt.Errorf("the sink refuses every message: %w", refused.Err))
 }
 
 // recordAttempt records the result of a send attempt and updates the condition.

@@ -114,7 +114,7 @@ func expandName(name string, m Message) string {
 func checkPlaceholders(field, name string) error {
 	rest := strings.NewReplacer("{kind}", "", "{id}", "").Replace(name)
 	if strings.ContainsAny(rest, "{}") {
-		return resources.Wrong(field, "has braces; only {kind} and {id} may be left open")
+		return resources.Wrong(field, "has braces; the only placeholders are {kind} and {id}")
 	}
 	return nil
 }

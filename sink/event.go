@@ -34,7 +34,7 @@ func (e *eventSpec) check() error {
 	case topic == nil:
 		topic = checkTopic("topic", expandName(e.Topic, Message{Source: "drm/kind/id"}))
 	}
-	return errors.Join(topic, resources.WrongIf(e.Format == formatRaw, "format", `is "raw", but an event is what it is; leave it out`))
+	return errors.Join(topic, resources.WrongIf(e.Format == formatRaw, "format", `is "raw", which does not apply to events; remove it`))
 }
 
 // checkTopic validates a topic name and attributes the error to the given spec field.
@@ -49,7 +49,7 @@ func checkTopic(field, name string) error {
 
 func (e *eventSpec) open(set *Set) target { return &eventTarget{set, e} }
 
-var errNoEvents = errors.New("publish events: this program has not been given a log of events")
+var errNoEvents = errors.New("publish events: this program has no event log")
 
 // eventTarget publishes messages as events, for delivery by webhooks.
 type eventTarget struct {
@@ -150,7 +150,7 @@ func (s Sink) deadLetter(ctx context.Context, lost []Message, reason error) ([]M
 		if r, ok := err.(*refusalError); ok { //nolint:errorlint // it is never wrapped
 			return r.messages, r.err
 		}
-		s.onAttempt(fmt.Errorf("publish what was given up: %w", err))
+		s.onAttempt(fmt.Errorf("publish dead letters: %w", err))
 		if err := resources.Wait(ctx, backoff.Next(0)); err != nil {
 			return nil, err
 		}

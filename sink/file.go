@@ -40,9 +40,9 @@ func defaultFile() *fileSpec {
 func (f *fileSpec) check() error {
 	example := expandName(f.Path, Message{Source: "drm/kind/id"})
 	return errors.Join(
-		resources.WrongIf(f.Path == "", "path", "is missing; it is below the directory of --sink-dir"),
+		resources.WrongIf(f.Path == "", "path", "is missing; set a path relative to --sink-dir"),
 		resources.WrongIf(f.Path != "" && (!filepath.IsLocal(example) || filepath.Clean(example) != example || example == "."), "path",
-			fmt.Sprintf("is %q; it must be relative to the directory of --sink-dir, and not leave it", f.Path)),
+			fmt.Sprintf("is %q; it must be relative to --sink-dir and stay inside that directory", f.Path)),
 		resources.WrongIf(f.Rotate.Every > 0 && f.Rotate.Every < cluster.Duration(time.Second), "rotate.every", "is below 1s"),
 		checkPlaceholders("path", f.Path),
 	)
@@ -50,7 +50,7 @@ func (f *fileSpec) check() error {
 
 func (f *fileSpec) open(set *Set) target { return &fileTarget{set: set, spec: f} }
 
-var errNoDir = errors.New("write to file: this node writes none; start it with --sink-dir DIR")
+var errNoDir = errors.New("write to file: file sinks are disabled on this node; start it with --sink-dir DIR")
 
 // fileTarget writes each message as one line of a file. All sinks on a node that name the same path share the file, and
 // the first sink's rotation settings apply.
@@ -219,7 +219,7 @@ func (l *logFile) open() (err error) {
 		return err
 	}
 	if !info.Mode().IsRegular() {
-		return errors.New("it is no regular file")
+		return errors.New("not a regular file")
 	}
 	l.size, l.writtenAt = info.Size(), info.ModTime()
 	return l.finishLine()

@@ -29,7 +29,7 @@ func defaultHTTP() *httpSpec {
 func (h *httpSpec) check() error {
 	return errors.Join(
 		resources.WrongIf(h.Format == formatRaw && h.Batch.Max > 1, "batch.max",
-			`is above 1, but the format is "raw": only CloudEvents can be told apart in one request`),
+			`is above 1, but the format is "raw": only CloudEvents can be batched in one request`),
 		resources.WrongIf(h.Method == http.MethodGet, "method", "is GET, which has no body for the messages"),
 		h.Target.Check(&h.Network),
 		h.Network.Check(),
@@ -91,7 +91,7 @@ func (p *httpTarget) send(ctx context.Context, batch []Message) error {
 	case err != nil || resp.Accepted:
 		return err
 	case resp.Unclear != nil:
-		return fmt.Errorf("call %s: it answered %d: %w", resources.RedactURL(p.spec.URL), resp.Status, resp.Unclear)
+		return fmt.Errorf("call %s: the receiver responded %d: %w", resources.RedactURL(p.spec.URL), resp.Status, resp.Unclear)
 	}
 	failed := &responseError{
 		target:     resources.RedactURL(p.spec.URL),
@@ -136,7 +136,7 @@ type responseError struct {
 
 // Error returns a message with the target and the status.
 func (e *responseError) Error() string {
-	text := fmt.Sprintf("call %s: it answered %d %s", e.target, e.status, http.StatusText(e.status))
+	text := fmt.Sprintf("call %s: the receiver responded %d %s", e.target, e.status, http.StatusText(e.status))
 	if e.status/100 == 2 {
 		text += ", but success is false"
 	}

@@ -215,7 +215,7 @@ func TestHTTPTimeoutAndEnd(t *testing.T) {
 	if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, cause) {
 		t.Errorf("Send returned %v", err)
 	}
-	if !strings.Contains(fmt.Sprint(told[0]), "no answer within 100ms") {
+	if !strings.Contains(fmt.Sprint(told[0]), "no response within 100ms") {
 		t.Errorf("told %v", told[0])
 	}
 	before := rec.count()

@@ -34,9 +34,9 @@ func defaultNATS() *natsSpec {
 func (n *natsSpec) check() error {
 	example := expandName(n.Subject, Message{Source: "drm/kind/id"})
 	return errors.Join(
-		resources.WrongIf(n.Subject == "", "subject", "is missing; it says where in NATS to publish, such as feed.{id}"),
+		resources.WrongIf(n.Subject == "", "subject", "is missing; set the NATS subject to publish to, such as feed.{id}"),
 		resources.WrongIf(strings.ContainsAny(example, " \t\r\n*>") || strings.Contains("."+example+".", "..") && example != "", "subject",
-			fmt.Sprintf("is %q; it must be words with dots between, without wildcards", n.Subject)),
+			fmt.Sprintf("is %q; it must be tokens separated by dots, without wildcards", n.Subject)),
 		checkPlaceholders("subject", n.Subject),
 		n.Target.Check(),
 	)
@@ -222,11 +222,11 @@ func classifyNATSError(err error) error {
 	var apiErr *jetstream.APIError
 	switch {
 	case errors.Is(err, nats.ErrMaxPayload):
-		return &refusalError{err: fmt.Errorf("it is larger than the server takes (max_payload): %w", err)}
+		return &refusalError{err: fmt.Errorf("the message exceeds the server's limit (max_payload): %w", err)}
 	case errors.As(err, &apiErr) && apiErr.ErrorCode == errCodeTooLarge:
-		return &refusalError{err: fmt.Errorf("it is larger than the stream takes (max_msg_size): %w", err)}
+		return &refusalError{err: fmt.Errorf("the message exceeds the stream's limit (max_msg_size): %w", err)}
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, jetstream.ErrNoStreamResponse):
-		return errors.New(`no stream keeps this subject; make one, or set "jetstream": false`)
+		return errors.New(`no stream stores this subject; create one, or set "jetstream": false`)
 	}
 	return err
 }
@@ -301,7 +301,7 @@ func (s *natsTarget) readChainAck(ctx context.Context, acks *nats.Subscription) 
 		Error jetstream.APIError
 	}
 	if err := json.Unmarshal(m.Data, &a); err != nil {
-		return 0, true, fmt.Errorf("read what the stream answers: %w", err)
+		return 0, true, fmt.Errorf("decode the stream's response: %w", err)
 	}
 	if a.Type != "" {
 		return 0, false, nil

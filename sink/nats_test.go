@@ -43,7 +43,7 @@ func TestTooLargeForNATS(t *testing.T) {
 		messages := sampleMessages(3)
 		messages[1].Data = make([]byte, size)
 		var refused *RefusedError
-		if err := s.Send(ctx, messages); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "7-2: it is larger than") {
+		if err := s.Send(ctx, messages); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "7-2: the message exceeds") {
 			t.Errorf("%s: Send returned %v", fields, err)
 		}
 		s.Close()
@@ -204,7 +204,7 @@ func TestJetStreamIsSilent(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	silent := 0
 	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "100ms", "retry": {"initial": "10ms"}}`), func(err error) {
-		if strings.Contains(fmt.Sprint(err), "no answer within 100ms") {
+		if strings.Contains(fmt.Sprint(err), "no response within 100ms") {
 			silent++
 		}
 		if silent == 3 {
@@ -389,7 +389,7 @@ func TestJetStreamIsAway(t *testing.T) {
 	js := srv.JetStream(t)
 	var once sync.Once
 	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "2s", "retry": {"max": "200ms"}}`), func(err error) {
-		if err != nil && strings.Contains(err.Error(), "no stream keeps this subject") {
+		if err != nil && strings.Contains(err.Error(), "no stream stores this subject") {
 			once.Do(func() { natstest.Stream(t, js, "FEED", "feed") })
 		}
 	})

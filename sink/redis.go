@@ -31,8 +31,8 @@ func defaultRedis() *redisSpec {
 
 func (r *redisSpec) check() error {
 	return errors.Join(
-		resources.WrongIf(r.Stream == "" && r.Channel == "", "stream", "is missing, and so is channel; give one of them"),
-		resources.WrongIf(r.Stream != "" && r.Channel != "", "channel", "is given, and so is stream; give one of them"),
+		resources.WrongIf(r.Stream == "" && r.Channel == "", "stream", "is missing, and so is channel; set one of them"),
+		resources.WrongIf(r.Stream != "" && r.Channel != "", "channel", "is set, and so is stream; set only one of them"),
 		checkTaggedName("stream", r.Stream),
 		checkTaggedName("channel", r.Channel),
 		r.Target.Check(),

@@ -113,7 +113,7 @@ func (s *Set) Open(spec Spec, onAttempt func(error)) Sink {
 // Close waits until a write to standard output that is in progress has finished, or until ctx ends.
 func (s *Set) Close(ctx context.Context) error {
 	if err := s.stdout.acquire(ctx); err != nil {
-		return fmt.Errorf("close sinks: standard output takes nothing: %w", err)
+		return fmt.Errorf("close sinks: standard output is blocked: %w", err)
 	}
 	s.stdout.release()
 	return nil
@@ -223,7 +223,7 @@ func (s Sink) sendWithRetry(ctx context.Context, batch []Message, start time.Tim
 		if s.spec.OnError != errorBlock {
 			left := time.Duration(s.spec.Retry.GiveUp) - time.Since(start)
 			if left <= 0 {
-				return batch, fmt.Errorf("not taken within %s (retry.give_up): %w", time.Duration(s.spec.Retry.GiveUp), err)
+				return batch, fmt.Errorf("not accepted within %s (retry.give_up): %w", time.Duration(s.spec.Retry.GiveUp), err)
 			}
 			delay = min(delay, left)
 		}
@@ -303,7 +303,7 @@ type RefusedError struct {
 
 // Error returns the number of abandoned messages and the reason.
 func (e *RefusedError) Error() string {
-	return fmt.Sprintf("send to sink: %d given up: %v", e.Messages, e.Err)
+	return fmt.Sprintf("send to sink: %d abandoned: %v", e.Messages, e.Err)
 }
 
 // Unwrap returns e.Err.

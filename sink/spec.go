@@ -81,9 +81,9 @@ func (c *commonSpec) shared() *commonSpec { return c }
 func (c *commonSpec) check() error {
 	switch topic := c.DeadLetter.Topic; {
 	case c.OnError != errorDeadLetter && topic != "":
-		return resources.Wrong("dead_letter", `is given, but on_error is not "dead_letter"`)
+		return resources.Wrong("dead_letter", `is set, but on_error is not "dead_letter"`)
 	case c.OnError == errorDeadLetter && topic == "":
-		return resources.Wrong("dead_letter.topic", "is missing; it names the topic to publish to what was given up")
+		return resources.Wrong("dead_letter.topic", "is missing; it names the topic for dead letters")
 	case topic != "":
 		return checkTopic("dead_letter.topic", topic)
 	}
@@ -103,7 +103,7 @@ func defaultRemote(sink string, batch int) remoteSpec {
 
 // timeoutError returns the error for an attempt that exceeded the timeout.
 func (r *remoteSpec) timeoutError() error {
-	return fmt.Errorf("no answer within %s (timeout)", time.Duration(r.Timeout))
+	return fmt.Errorf("no response within %s (timeout)", time.Duration(r.Timeout))
 }
 
 // specDefaults maps each sink type to a constructor of its spec with default values.
@@ -147,7 +147,7 @@ func (s *Spec) UnmarshalJSON(b []byte) error {
 		Type any `json:"type"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil {
-		return resources.Wrong("", `is not an object; give it one, such as {"type": "stdout"}`)
+		return resources.Wrong("", `is not an object; use one such as {"type": "stdout"}`)
 	}
 	name, _ := head.Type.(string)
 	known := strings.Join(slices.Sorted(maps.Keys(specDefaults)), ", ")

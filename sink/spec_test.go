@@ -44,12 +44,12 @@ func TestSpec(t *testing.T) {
 		`{"type": "stdout", "format": "xml"}`:                                            `sink.format is "xml"`,
 		`{"type": "stdout", "timeout": "1s"}`:                                            `sink.timeout is not a known field`,
 		`{"type": "stdout", "on_error": "dead_letter"}`:                                  `sink.dead_letter.topic is missing`,
-		`{"type": "stdout", "dead_letter": {"topic": "x"}}`:                              `sink.dead_letter is given, but on_error is not`,
+		`{"type": "stdout", "dead_letter": {"topic": "x"}}`:                              `sink.dead_letter is set, but on_error is not`,
 		`{"type": "stdout", "on_error": "dead_letter", "dead_letter": {"topic": "a/b"}}`: `sink.dead_letter.topic`,
 		`{"type": "file"}`:                                                     `sink.path is missing`,
 		`{"type": "file", "path": "/etc/passwd"}`:                              `sink.path is "/etc/passwd"; it must be relative`,
 		`{"type": "file", "path": "a/../../b"}`:                                `must be relative`,
-		`{"type": "file", "path": "{node}.log"}`:                               `only {kind} and {id}`,
+		`{"type": "file", "path": "{node}.log"}`:                               `the only placeholders are {kind} and {id}`,
 		`{"type": "file", "path": "a", "rotate": {"every": "1ms"}}`:            `sink.rotate.every is below 1s`,
 		`{"type": "event"}`:                                                    `sink.topic is missing`,
 		`{"type": "event", "topic": "a b"}`:                                    `sink.topic`,
@@ -58,7 +58,7 @@ func TestSpec(t *testing.T) {
 		`{"type": "nats", "url": "nats://x", "subject": "a.*"}`:                `without wildcards`,
 		`{"type": "nats", "url": "http://x", "subject": "a"}`:                  `sink.url has the scheme`,
 		`{"type": "redis", "url": "redis://x"}`:                                `sink.stream is missing, and so is channel`,
-		`{"type": "redis", "url": "redis://x", "stream": "a", "channel": "b"}`: `sink.channel is given, and so is stream`,
+		`{"type": "redis", "url": "redis://x", "stream": "a", "channel": "b"}`: `sink.channel is set, and so is stream`,
 		`{"type": "redis", "url": "http://x", "stream": "a"}`:                  `sink.url has the scheme`,
 	} {
 		var resource struct {

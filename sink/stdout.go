@@ -108,7 +108,7 @@ func defaultReceive() *receiveSpec { return &receiveSpec{defaultCommon(resources
 
 func (s *receiveSpec) check() error {
 	if s.Format != formatCloudEvents {
-		return resources.Wrong("format", "has no effect on this sink: Receive gets the data as it came, and its metadata beside it")
+		return resources.Wrong("format", "has no effect on this sink: Receive gets the unchanged data and its metadata")
 	}
 	return nil
 }
