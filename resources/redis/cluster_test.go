@@ -37,7 +37,7 @@ func TestShardedChannelsOfACluster(t *testing.T) {
 	first.Do("SPUBLISH", "bar", "2") // slot 5061
 	h.expectData("2")
 	redistest.MoveSlot(slot, second, first)()
-	h.expectGap("no longer this node's")
+	h.expectGap("moved to another cluster node")
 	first.Do("SPUBLISH", moved, "3")
 	h.expectData("3")
 }

@@ -65,7 +65,7 @@ func (f *feed) logger() *slog.Logger {
 // dropTooLong counts a message that exceeds max_payload as dropped, and returns the gap that replaces it.
 func (f *feed) dropTooLong(at time.Time) *resources.Gap {
 	f.meter.Drop(Kind, resources.DropTooBig, 1)
-	return &resources.Gap{From: at, To: at, Reason: fmt.Sprintf("what came was longer than %d bytes (max_payload)", f.spec.MaxPayload)}
+	return &resources.Gap{From: at, To: at, Reason: fmt.Sprintf("a message was longer than %d bytes (max_payload)", f.spec.MaxPayload)}
 }
 
 // countMessage counts a message that was read from a channel or key, and passes it to tails.

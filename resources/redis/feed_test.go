@@ -173,7 +173,7 @@ func TestWrongPassword(t *testing.T) {
 		}
 	}
 	none := n.hold("none", `{"url": "`+s.URL()+`", "channels": ["c"], `+fastReconnect+`}`)
-	none.awaitError(resources.StateAuthFailed, "NOAUTH Authentication required.; give it a password")
+	none.awaitError(resources.StateAuthFailed, "NOAUTH Authentication required.; set password")
 	if got := n.count.of(n.count.connects, resources.ConnectAuth); got < 2 || got > 10 {
 		t.Errorf("%d attempts to log in, want 2", got)
 	}
@@ -354,16 +354,16 @@ func serveFake(conn net.Conn, answers map[string]string) {
 func TestServerMisbehaves(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ ping, subscribe, state, text string }{
-		"loading":     {"-LOADING Redis is loading the dataset in memory\r\n", "", resources.StateBackingOff, "LOADING Redis is loading the dataset in memory; it has just started"},
+		"loading":     {"-LOADING Redis is loading the dataset in memory\r\n", "", resources.StateBackingOff, "LOADING Redis is loading the dataset in memory; the server is still loading its data"},
 		"master down": {"-MASTERDOWN Link with MASTER is down\r\n", "", resources.StateBackingOff, "it is a replica that has lost its master"},
 		"read only":   {"-READONLY You can't write against a read only replica.\r\n", "", resources.StateBackingOff, "use sentinel"},
 		"too many":    {"-ERR max number of clients reached\r\n", "", resources.StateBackingOff, "max number of clients"},
-		"no auth":     {"-NOAUTH Authentication required.\r\n", "", resources.StateAuthFailed, "give it a password"},
+		"no auth":     {"-NOAUTH Authentication required.\r\n", "", resources.StateAuthFailed, "set password"},
 		"http":        {"HTTP/1.1 400 Bad Request\r\n\r\n", "", resources.StateBackingOff, `it sent "HTTP/1.1 400 Bad Request`},
 		"dumb":        {"", "", resources.StateSilent, "i/o timeout"},
 		"garbage":     {pong, "\x00\xff\r\n", resources.StateBackingOff, "does not speak redis"},
 		"huge array":  {pong, "*99999999999\r\n", resources.StateBackingOff, "elements"},
-		"deep array":  {pong, strings.Repeat("*1\r\n", 100), resources.StateBackingOff, "arrays in arrays"},
+		"deep array":  {pong, strings.Repeat("*1\r\n", 100), resources.StateBackingOff, "too deeply nested arrays"},
 		"long line":   {pong, "+" + strings.Repeat("x", 1<<20), resources.StateBackingOff, "line of more than"},
 		"half":        {pong, "*3\r\n$9\r\nsubscr…", resources.StateBackingOff, "EOF"},
 		"half gigabyte announced": {

@@ -399,8 +399,8 @@ func (h *hub) nextPingDelay() time.Duration {
 }
 
 var (
-	errUnexpectedReply = errors.New("the server answered what was not asked")
-	errSlotMoved       = errors.New("the channel is no longer this node's")
+	errUnexpectedReply = errors.New("the server sent an unexpected reply")
+	errSlotMoved       = errors.New("the channel's slot has moved to another cluster node")
 )
 
 // readLoop handles messages and replies until the connection fails, and returns the error.

@@ -64,11 +64,11 @@ func processingKey(key, id string) string {
 func (q *listReader) run() error {
 	for q.ctx.Err() == nil {
 		if err := q.fillProcessing(); err != nil {
-			return fmt.Errorf("take from the list: %w", err)
+			return fmt.Errorf("move elements to the processing list: %w", err)
 		}
 		elements, err := q.readProcessing()
 		if err != nil {
-			return fmt.Errorf("read what was taken from the list: %w", err)
+			return fmt.Errorf("read the processing list: %w", err)
 		}
 		if len(elements) == 0 {
 			continue
@@ -146,7 +146,7 @@ func (q *listReader) deliverAndRemove(elements [][]byte) error {
 	if q.isTooLong(elements[0]) {
 		tooLongKey := q.processing + ":too_long"
 		gap := q.dropTooLong(time.Now())
-		gap.Reason += "; it was put into the list " + tooLongKey
+		gap.Reason += "; it was moved to the list " + tooLongKey
 		if err := q.buffer.Pass(q.ctx, gap, nil); err != nil {
 			return err
 		}
@@ -208,11 +208,11 @@ func (q *listReader) moveWatched(m listMove) error {
 func (q *listReader) execWatched(commands ...[]any) error {
 	replies, err := q.doAll(append(append([][]any{{"MULTI"}}, commands...), []any{"EXEC"})...)
 	if err != nil {
-		return fmt.Errorf("remove what the sink has taken from the list: %w", err)
+		return fmt.Errorf("remove delivered elements from the list: %w", err)
 	}
 	done, _ := replies[len(replies)-1].([]any)
 	if done == nil {
-		q.logger().Warn("another has changed the list too: what the sink has just taken may come again", "list", q.processing)
+		q.logger().Warn("another client changed the processing list: the last elements may be delivered again", "list", q.processing)
 	}
 	for _, reply := range done {
 		if err, failed := reply.(error); failed {
@@ -269,7 +269,7 @@ func (q *listReader) runSubstitutes(commands ...[]any) ([]any, error) {
 	replies, err := q.doAll(commands...)
 	switch code := redisconn.Code(err); code {
 	case "NOPERM", "ERR", "OOM": // the rest of the error may quote an element
-		return nil, fmt.Errorf("%w (it answered %s to %s)", errFull, code, commands[0][0])
+		return nil, fmt.Errorf("%w (the server replied %s to %s)", errFull, code, commands[0][0])
 	}
 	return replies, err
 }

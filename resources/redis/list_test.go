@@ -122,7 +122,7 @@ func TestListOfLongElements(t *testing.T) {
 	s.Do("RPUSH", "jobs", "1", long, strings.Repeat("y", 9000), "4")
 	h := runList(n, s, `"key": "jobs", "processing": "mine"`, `, "max_payload": "10KiB", "buffer": {"max_bytes": "10KiB"}`)
 	h.expectData("1")
-	h.expectGap("put into the list mine:too_long")
+	h.expectGap("moved to the list mine:too_long")
 	h.expectData(strings.Repeat("y", 9000))
 	h.expectData("4")
 	awaitList(s, "mine:too_long", long)

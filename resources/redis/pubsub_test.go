@@ -93,7 +93,7 @@ func TestUselessTransformIsShown(t *testing.T) {
 	s := redistest.Start(t)
 	h := newNode(t, nil).hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "transform": "upper(data)"}`).awaitConnected()
 	s.Do("PUBLISH", "c", "1")
-	h.awaitError(resources.StateConnected, "all that comes in is dropped: evaluate transform: ")
+	h.awaitError(resources.StateConnected, "every message is dropped: evaluate transform: ")
 	s.Do("PUBLISH", "c", "a")
 	if c := h.awaitState(resources.StateConnected); c.Err != nil {
 		t.Errorf("still shown: %v", c.Err)
@@ -314,7 +314,7 @@ func TestMovedBesideForbidden(t *testing.T) {
 	redistest.MoveSlot(slot, second, first)()
 	publishUntilHeard(first, "SPUBLISH", name, "2")
 	h.expectData("1")
-	h.expectGap("no longer this node's")
+	h.expectGap("moved to another cluster node")
 	h.expectData("2")
 }
 

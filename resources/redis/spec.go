@@ -113,7 +113,7 @@ func (s *spec) checkMode() error {
 		case field.wanted && !field.given:
 			missing = field.name
 		case field.given && !field.wanted: // report this first: most likely the mode was forgotten
-			return resources.Wrong(field.name, fmt.Sprintf("is given, but mode %q does not use it; leave it out, or set mode", s.Mode))
+			return resources.Wrong(field.name, fmt.Sprintf("is set, but mode %q does not use it; remove it, or set mode", s.Mode))
 		}
 	}
 	if missing != "" {
@@ -138,8 +138,8 @@ func checkNames(field string, names []string) error {
 		at := fmt.Sprintf("%s[%d]", field, i)
 		wrong = append(wrong,
 			resources.WrongIf(name == "", at, "is empty"),
-			resources.WrongIf(name != "" && seen[name], at, "is there twice; keep one"),
-			resources.WrongIf(len(name) > maxNameLen, at, fmt.Sprintf("has %d bytes; %d is the most", len(name), maxNameLen)))
+			resources.WrongIf(name != "" && seen[name], at, "is a duplicate; remove it"),
+			resources.WrongIf(len(name) > maxNameLen, at, fmt.Sprintf("has %d bytes; the maximum is %d", len(name), maxNameLen)))
 		seen[name] = true
 	}
 	return errors.Join(wrong...)
@@ -150,14 +150,14 @@ func (s *streamSpec) check() error {
 	return errors.Join(
 		resources.WrongIf(s.Key == "", "stream.key", "is missing; it is the key of the stream"),
 		resources.WrongIf(s.Start != startNew && err != nil, "stream.start",
-			fmt.Sprintf(`is %q; give it "$" (what is added from now on), "0" (all) or the id of an entry`, s.Start)),
+			fmt.Sprintf(`is %q; use "$" (new entries only), "0" (all entries) or the ID of an entry`, s.Start)),
 	)
 }
 
 func (l *listSpec) check() error {
 	return errors.Join(
 		resources.WrongIf(l.Key == "", "list.key", "is missing; it is the key of the list"),
-		resources.WrongIf(l.Key != "" && l.Processing == l.Key, "list.processing", "is the list itself; name another, or leave it out"),
+		resources.WrongIf(l.Key != "" && l.Processing == l.Key, "list.processing", "is the same as list.key; use another name, or remove it"),
 	)
 }
 
@@ -171,7 +171,7 @@ func (s *spec) check() error {
 		resources.WrongIf(s.Buffer.OnFull == sink.FullDisconnect, "buffer.on_full",
 			`is "disconnect", which is for a websocket; it must be "drop_oldest", "drop_newest" or "block"`),
 		resources.WrongIf(s.Buffer.OnFull == sink.FullBlock && s.ShareConnection && !s.isPullMode(), "buffer.on_full",
-			`is "block", which would hold up all others on the connection; set share_connection to false`),
+			`is "block", which would block all other resources on the connection; set share_connection to false`),
 	)
 }
 

@@ -34,7 +34,7 @@ func (f *feed) runStream() error {
 	err := f.keepConnected(f.ctx, func(s *ownConn) error { return f.readStream(writeCtx, c, s) })
 	if f.claim.Held.Err() == nil {
 		if err := c.persist(writeCtx, true); err != nil {
-			f.logger().Warn("cursor not written: what the sink has taken last will be sent again", "err", err)
+			f.logger().Warn("cursor not written: the last entries will be delivered again", "err", err)
 		}
 	}
 	return err
@@ -100,7 +100,7 @@ func (f *feed) readBatch(c *cursor, conn *ownConn) (r streamBatch, err error) {
 	}
 	s, err := parseStreamInfo(conn.receive())
 	if err != nil {
-		return r, fmt.Errorf("look at stream: %w", err)
+		return r, fmt.Errorf("inspect stream: %w", err)
 	}
 	f.reportConnected(conn, "cursor", c.at.String()) // before the read that may block
 	r.gap, r.from, r.added = c.detectGap(s)
@@ -250,14 +250,14 @@ func (c *cursor) detectGap(s streamInfo) (gap *resources.Gap, from entryID, adde
 		g.Reason = fmt.Sprintf("the stream was deleted; it was read up to %s", c.at)
 		from = none
 	case s.last.compare(c.at) < 0:
-		g.Reason = fmt.Sprintf("the stream went back to %s, as after a restore; it was read up to %s, and is read on from there", s.last, c.at)
+		g.Reason = fmt.Sprintf("the stream went back to %s, as after a restore; it was read up to %s, and reading continues from there", s.last, c.at)
 		from = s.last
 	case counted && s.added < c.added && s.hasEntries && s.first.compare(c.at) <= 0:
-		g.Reason = fmt.Sprintf("the stream has lost entries, as in a failover; it was read up to %s, and is read on from there", c.at)
+		g.Reason = fmt.Sprintf("the stream has lost entries, as in a failover; it was read up to %s, and reading continues from there", c.at)
 	case counted && s.added < c.added:
-		g.Reason = fmt.Sprintf("the stream was deleted and begun anew; it was read up to %s", c.at)
+		g.Reason = fmt.Sprintf("the stream was deleted and recreated; it was read up to %s", c.at)
 	case s.last == c.at && counted && s.added > c.added: // added and trimmed during the last blocking read
-		g.Reason = fmt.Sprintf("%d entries before %s were gone before they were read", s.added-c.added, c.at)
+		g.Reason = fmt.Sprintf("%d entries before %s were removed before they were read", s.added-c.added, c.at)
 		g.From, g.To = time.Time{}, cmp.Or(c.at.time(), g.To)
 	case s.last == c.at: // no new entries
 		return nil, from, added
@@ -267,7 +267,7 @@ func (c *cursor) detectGap(s streamInfo) (gap *resources.Gap, from entryID, adde
 	case c.at == none && c.added == unknownCount: // start with the oldest entry that exists
 		return nil, from, added
 	case s.first.compare(c.at) > 0 && (!counted || added != c.added):
-		g.Reason = fmt.Sprintf("entries after %s may have been trimmed before they were read; the first that is left is %s", c.at, s.first)
+		g.Reason = fmt.Sprintf("entries after %s may have been trimmed before they were read; the oldest remaining entry is %s", c.at, s.first)
 		g.To = cmp.Or(s.first.time(), g.To)
 	default:
 		return nil, c.at, c.added
@@ -319,7 +319,7 @@ type entry struct {
 	complete bool   // false if a field was skipped because of the reply limits
 }
 
-var errBadStreamReply = errors.New("the server's answer is not of the form that streams have")
+var errBadStreamReply = errors.New("the server's reply is not a valid stream reply")
 
 // parseEntries parses the reply to XREAD for one stream. It returns nil if the read timed out. It stops at the first
 // entry whose ID was skipped because the reply exceeded its size limit.

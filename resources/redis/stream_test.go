@@ -124,7 +124,7 @@ func TestStreamGaps(t *testing.T) {
 	w.add(id(2), "b")
 	w.Do("XTRIM", "s", "MAXLEN", "1")
 	h = w.runStream("")
-	from, to := h.expectGap("may have been trimmed before they were read; the first that is left is " + id(2))
+	from, to := h.expectGap("may have been trimmed before they were read; the oldest remaining entry is " + id(2))
 	if from.UnixMilli() != now-10_000 || to.UnixMilli() != now+2-10_000 {
 		t.Errorf("the gap goes from %s to %s", from, to)
 	}
@@ -189,7 +189,7 @@ func TestMissing(t *testing.T) {
 		"one of one, two are gone":  {one, cursor{at: at(6), added: 6}, "may have been trimmed", at(6)},
 		"one more than were there":  {one, cursor{at: at(8), added: 9}, "may have been trimmed", at(8)},
 		"some gone before the last": {full, cursor{at: at(9), added: 7}, "2 entries before 9-0 were gone", at(9)},
-		"begun anew":                {one, cursor{at: at(8), added: 10}, "deleted and begun anew", at(8)},
+		"begun anew":                {one, cursor{at: at(8), added: 10}, "deleted and recreated", at(8)},
 		"lost some in a failover":   {full, cursor{at: at(8), added: 10}, "lost entries", at(8)},
 		"lost some, nothing new":    {full, cursor{at: at(9), added: 10}, "lost entries", at(9)},
 		"trimmed since it began":    {one, cursor{}, "may have been trimmed", at(0)},
@@ -283,7 +283,7 @@ func TestStreamBegunAnew(t *testing.T) {
 	w.add("9-0", "c")
 	v.release()
 	h.expectEntry("2-0", "b")
-	h.expectGap("deleted and begun anew; it was read up to 2-0")
+	h.expectGap("deleted and recreated; it was read up to 2-0")
 	h.expectEntry("9-0", "c")
 }
 
@@ -299,7 +299,7 @@ func TestTrimmedAsItCame(t *testing.T) {
 	w.awaitBlockedRead()
 	w.Do("EVAL", `redis.call("XADD", "s", "2-0", "v", "lost"); redis.call("XADD", "s", "MAXLEN", "1", "3-0", "v", "c")`, 0)
 	h.expectEntry("3-0", "c")
-	h.expectGap("1 entries before 3-0 were gone before they were read")
+	h.expectGap("1 entries before 3-0 were removed before they were read")
 	w.add("4-0", "d")
 	h.expectEntry("4-0", "d")
 }
@@ -337,7 +337,7 @@ func TestGapIsHandedOn(t *testing.T) {
 	v.release()
 	w.runStream("")
 	for range 2 {
-		h.expectGap("may have been trimmed before they were read; the first that is left is 3-0")
+		h.expectGap("may have been trimmed before they were read; the oldest remaining entry is 3-0")
 		h.expectEntry("3-0", "b")
 	}
 }

@@ -165,7 +165,7 @@ func (f *feed) collectRefused() (refused map[*subscription]error, uptime time.Du
 // next attempt.
 func (f *feed) scheduleRetry(cause *failure, uptime time.Duration) cluster.Condition {
 	delay := cause.retryDelay(&f.backoff, uptime)
-	f.logger().Warn("not followed", "state", cause.state, "retry_in", delay.Round(time.Millisecond), "err", cause.err)
+	f.logger().Warn("reading failed", "state", cause.state, "retry_in", delay.Round(time.Millisecond), "err", cause.err)
 	return cluster.Condition{State: cause.state, Err: cause.err, Attempts: f.backoff.Failures, NextTry: time.Now().Add(delay)}
 }
 
