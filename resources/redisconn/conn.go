@@ -25,7 +25,7 @@ type ReplyError struct {
 
 // Error returns the server's message and the hint.
 func (e *ReplyError) Error() string {
-	text := "the server answered " + strings.TrimSpace(e.Code+" "+e.Text)
+	text := "the server replied " + strings.TrimSpace(e.Code+" "+e.Text)
 	if e.hint != "" {
 		text += "; " + e.hint
 	}
@@ -33,11 +33,11 @@ func (e *ReplyError) Error() string {
 }
 
 var hints = map[string]string{
-	"NOAUTH":     "give it a password",
-	"NOPERM":     "its user may not do this: see ACL SETUSER",
-	"LOADING":    "it has just started",
-	"MASTERDOWN": "it is a replica that has lost its master",
-	"READONLY":   "it is a replica: name the master in url, or use sentinel",
+	"NOAUTH":     "set password",
+	"NOPERM":     "the user lacks this permission: see ACL SETUSER",
+	"LOADING":    "the server is still loading its data",
+	"MASTERDOWN": "the server is a replica that has lost its master",
+	"READONLY":   "the server is a replica: name the master in url, or use sentinel",
 }
 
 // toReplyError converts an error reply to a *ReplyError. It returns other errors unchanged.
@@ -297,7 +297,7 @@ func (w *limitConn) beginArray(n int64) error {
 		return nil
 	}
 	if len(w.openArrays) == maxDepth || n > int64(maxElements-w.elements) {
-		return fmt.Errorf("%w: it announced more than %d elements, or arrays in arrays in arrays", errNotRedis, maxElements)
+		return fmt.Errorf("%w: it announced more than %d elements, or too deeply nested arrays", errNotRedis, maxElements)
 	}
 	w.elements += int(n)
 	w.openArrays = append(w.openArrays, int(n))
@@ -335,7 +335,7 @@ func protocolError(line []byte) error {
 	const shown = 40
 	hint := ""
 	if line[0] == 0x15 { // a TLS alert
-		hint = "; does it want TLS (rediss://)?"
+		hint = "; does it require TLS (rediss://)?"
 	}
 	return fmt.Errorf("%w: it sent %q%s", errNotRedis, line[:min(len(line), shown)], hint)
 }

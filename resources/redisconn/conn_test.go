@@ -104,7 +104,7 @@ func TestWireHoldsNothingBack(t *testing.T) {
 func TestWireRefuses(t *testing.T) {
 	for text, want := range map[string]string{
 		"HTTP/1.1 400 Bad Request\r\n":           `it sent "HTTP/1.1 400 Bad Request\r\n"`,
-		"\x15\x03\x03\x00\x02\x02\x46\r\n":       "does it want TLS",
+		"\x15\x03\x03\x00\x02\x02\x46\r\n":       "does it require TLS",
 		"\r\n":                                   `it sent "\r\n"`,
 		"+OK\n":                                  `it sent "+OK\n"`,
 		"$\r\n":                                  `it sent "$"`,
@@ -113,7 +113,7 @@ func TestWireRefuses(t *testing.T) {
 		"$99999999999999999999999\r\n":           "it sent",
 		"*99999999999\r\n":                       "elements",
 		"*1048575\r\n*3\r\n":                     "elements",
-		strings.Repeat("*1\r\n", 9):              "arrays in arrays",
+		strings.Repeat("*1\r\n", 9):              "too deeply nested arrays",
 		"+" + strings.Repeat("x", 5000) + "\r\n": "line of more than 4096 bytes",
 		"%1\r\n+a\r\n+b\r\n":                     `it sent "%1\r\n"`, // RESP3
 		"*2\r\n$1\r\na\r\n" + string(bytes.Repeat([]byte{0}, 9)) + "\n": "it sent",

@@ -67,7 +67,7 @@ type dialParams struct {
 
 // connect dials l.addr through the guard and performs the handshake, all within l.dialTimeout.
 func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Conn, err error) {
-	ctx, cancel := resources.WithTimeout(ctx, l.dialTimeout, fmt.Errorf("no answer within %s (dial_timeout)", l.dialTimeout))
+	ctx, cancel := resources.WithTimeout(ctx, l.dialTimeout, fmt.Errorf("no response within %s (dial_timeout)", l.dialTimeout))
 	defer cancel()
 	defer func() {
 		if err != nil {
@@ -110,7 +110,7 @@ func (t *Target) handshake(ctx context.Context, plain net.Conn, l dialParams) (*
 	w := newLimitConn(stream, plain)
 	raw, ok := redis.NewConn(w, l.ioTimeout, l.ioTimeout).(redis.ConnWithTimeout)
 	if !ok {
-		return nil, errors.New("the redis library has no time-outs")
+		return nil, errors.New("the redis library does not support timeouts")
 	}
 	c := &Conn{ConnWithTimeout: raw, Addr: l.addr, wire: w}
 	if password != "" {
@@ -147,7 +147,7 @@ func (c *Conn) authenticate(user, password string) error {
 	}
 	_, err := c.Do("AUTH", args...)
 	if code := Code(err); code != "" {
-		return fmt.Errorf("log in: %w", &ReplyError{Code: code, login: true, hint: "see the user in url, and password"})
+		return fmt.Errorf("log in: %w", &ReplyError{Code: code, login: true, hint: "check the user in url and the password"})
 	}
 	return toReplyError(err)
 }
@@ -232,7 +232,7 @@ func (d *Dialer) querySentinel(ctx context.Context, t *Target, addr string, time
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	at, err := parseMasterAddr(conn.Do("SENTINEL", "get-master-addr-by-name", t.Sentinel.Master))
 	if err != nil {
-		return "", fmt.Errorf("ask %s: %w", addr, err)
+		return "", fmt.Errorf("query sentinel %s: %w", addr, err)
 	}
 	return at, nil
 }
@@ -242,15 +242,15 @@ func parseMasterAddr(reply any, err error) (string, error) {
 	at, err := redis.Strings(reply, err)
 	switch {
 	case errors.Is(err, redis.ErrNil):
-		return "", errors.New("it knows no such master; see sentinel.master")
+		return "", errors.New("the sentinel knows no such master; see sentinel.master")
 	case err != nil:
 		return "", err
 	case len(at) != 2:
-		return "", fmt.Errorf("it answered %d words instead of host and port", len(at))
+		return "", fmt.Errorf("the reply has %d values instead of host and port", len(at))
 	}
 	addr, ok := joinAddress(at[0], at[1])
 	if !ok {
-		return "", fmt.Errorf("it answered %.64q instead of host and port", at)
+		return "", fmt.Errorf("the reply is %.64q instead of host and port", at)
 	}
 	return addr, nil
 }
@@ -264,12 +264,12 @@ func (d *Dialer) dialAsMaster(ctx context.Context, t *Target, addr string, ioTim
 	role, err := redis.Values(c.Do("ROLE"))
 	if err != nil {
 		_ = c.Close()
-		return nil, fmt.Errorf("ask %s for its role: %w", c.Addr, err)
+		return nil, fmt.Errorf("query the role of %s: %w", c.Addr, err)
 	}
 	var name string
 	if _, err := redis.Scan(role, &name); err != nil || name != "master" {
 		_ = c.Close()
-		return nil, fmt.Errorf("connect to %s: a sentinel calls it the master, and it calls itself %q", c.Addr, name)
+		return nil, fmt.Errorf("connect to %s: a sentinel named it as the master, but its role is %q", c.Addr, name)
 	}
 	return c, nil
 }

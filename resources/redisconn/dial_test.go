@@ -51,10 +51,10 @@ func TestLogin(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"url": "redis://me@ADDR/3", "password": {"from_file": "FILE"}}`:               "",
 		`{"url": "redis://me@ADDR/3", "password": {"from_env": "REDISCONN_TEST_NONE"}}`: "variable REDISCONN_TEST_NONE is not set",
-		`{"url": "redis://me@ADDR", "password": "hushh"}`:                               "log in: the server answered WRONGPASS; see the user in url, and password",
-		`{"url": "redis://ADDR", "password": "hush"}`:                                   "log in: the server answered ERR",
-		`{"url": "redis://ADDR/3"}`:                                                     "NOAUTH Authentication required.; give it a password",
-		`{"url": "redis://me@ADDR/99", "password": "hush"}`:                             "select database 99: the server answered ERR DB index is out of range",
+		`{"url": "redis://me@ADDR", "password": "hushh"}`:                               "log in: the server replied WRONGPASS; check the user in url and the password",
+		`{"url": "redis://ADDR", "password": "hush"}`:                                   "log in: the server replied ERR",
+		`{"url": "redis://ADDR/3"}`:                                                     "NOAUTH Authentication required.; set password",
+		`{"url": "redis://me@ADDR/99", "password": "hush"}`:                             "select database 99: the server replied ERR DB index is out of range",
 		`{"url": "redis://you@ADDR/3", "password": "hush"}`:                             "ACL SETUSER",
 	} {
 		conn, err := localDialer.Dial(t.Context(), mustTarget(t, strings.NewReplacer("ADDR", s.Addr, "FILE", file).Replace(text)), ioTimeout)
@@ -204,7 +204,7 @@ func TestSentinel(t *testing.T) {
 		t.Errorf("connected to %s, want %s", conn.Addr, master.Addr)
 	}
 	_, err = localDialer.Dial(t.Context(), mustTarget(t, spec("mian")), ioTimeout)
-	if err == nil || !strings.Contains(err.Error(), "it knows no such master; see sentinel.master") || !strings.Contains(err.Error(), "refused") {
+	if err == nil || !strings.Contains(err.Error(), "the sentinel knows no such master; see sentinel.master") || !strings.Contains(err.Error(), "refused") {
 		t.Errorf("asked for an unknown master: %v", err)
 	}
 }
@@ -223,7 +223,7 @@ func TestSentinelIsBehind(t *testing.T) {
 	spec := func(addrs string) string {
 		return `{"url": "redis:///", "sentinel": {"master": "main", "addrs": ["` + addrs + `"]}}`
 	}
-	if _, err := localDialer.Dial(t.Context(), mustTarget(t, spec(behind.Addr)), ioTimeout); err == nil || !strings.Contains(err.Error(), `calls itself "slave"`) {
+	if _, err := localDialer.Dial(t.Context(), mustTarget(t, spec(behind.Addr)), ioTimeout); err == nil || !strings.Contains(err.Error(), `its role is "slave"`) {
 		t.Errorf("error %v", err)
 	}
 	conn, err := localDialer.Dial(t.Context(), mustTarget(t, spec(behind.Addr+`", "`+right.Addr)), ioTimeout)

@@ -64,7 +64,7 @@ func (t *Target) Check() error {
 	return errors.Join(
 		t.checkURL(),
 		resources.WrongIf(inline && password == "" && t.user() != "", "password",
-			`is missing, but url has a user; give it, such as {"from_env": "NAME"}`),
+			`is missing, but url has a user; set it, for example to {"from_env": "NAME"}`),
 		t.TLS.Check(),
 		t.checkNetwork(),
 	)
@@ -87,20 +87,20 @@ func (t *Target) checkNetwork() error {
 func (t *Target) checkURL() error {
 	const example = "redis://user@host:6379/0, with TLS rediss://…"
 	if t.URL == "" {
-		return resources.Wrong("url", "is missing; give it "+example)
+		return resources.Wrong("url", "is missing; use "+example)
 	}
 	u, err := url.Parse(t.URL)
 	if err != nil {
-		return resources.Wrong("url", "is malformed; give it "+example) // err would quote the URL, including a password
+		return resources.Wrong("url", "is malformed; use "+example) // err would quote the URL, including a password
 	}
 	db, dbErr := strconv.Atoi(strings.TrimPrefix(u.Path, "/"))
 	switch _, hasPassword := u.User.Password(); {
 	case u.Scheme != "redis" && u.Scheme != "rediss":
 		return resources.Wrong("url", fmt.Sprintf("has the scheme %q; it must be \"redis\" or \"rediss\"", u.Scheme))
 	case hasPassword:
-		return resources.Wrong("url", `holds a password, which logs would show; put it into password, such as {"from_env": "NAME"}`)
+		return resources.Wrong("url", `contains a password, which logs would show; put it into password, such as {"from_env": "NAME"}`)
 	case u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || u.Opaque != "":
-		return resources.Wrong("url", "has more than user, host, port and database; give it "+example)
+		return resources.Wrong("url", "has more than user, host, port and database; use "+example)
 	case u.Path != "" && u.Path != "/" && (dbErr != nil || db < 0 || db > maxDB):
 		return resources.Wrong("url", "has a database that is not a number from 0 to "+strconv.Itoa(maxDB)+", such as /0")
 	case t.Sentinel.Master != "":
@@ -108,7 +108,7 @@ func (t *Target) checkURL() error {
 	case len(t.Sentinel.Addrs) > 0 || t.Sentinel.Username != "" || t.Sentinel.Password != resources.Secret{}:
 		return resources.Wrong("sentinel.master", "is missing; it is the name under which the sentinels know the master")
 	case u.Hostname() == "":
-		return resources.Wrong("url", "has no host; give it "+example)
+		return resources.Wrong("url", "has no host; use "+example)
 	}
 	return checkAddress("url", u.Host)
 }
@@ -116,10 +116,10 @@ func (t *Target) checkURL() error {
 // checkSentinel validates the sentinel addresses and checks that u has no host.
 func (t *Target) checkSentinel(u *url.URL) error {
 	if u.Host != "" {
-		return resources.Wrong("url", "has a host, but the sentinels say where the master is; leave it out, as in redis://user@/0")
+		return resources.Wrong("url", "has a host, but the sentinels provide the master's address; remove the host, as in redis://user@/0")
 	}
 	if n := len(t.Sentinel.Addrs); n < 1 || n > maxSentinels {
-		return resources.Wrong("sentinel.addrs", fmt.Sprintf("has %d addresses; give it 1 to %d, such as [\"host:26379\"]", n, maxSentinels))
+		return resources.Wrong("sentinel.addrs", fmt.Sprintf("has %d addresses; use 1 to %d, such as [\"host:26379\"]", n, maxSentinels))
 	}
 	for i, addr := range t.Sentinel.Addrs {
 		if err := checkAddress(fmt.Sprintf("sentinel.addrs[%d]", i), addr); err != nil {
