@@ -165,7 +165,7 @@ const (
 const inboxPrefix = "_INBOX."
 
 // errPending is the reason for a missing connection before the first attempt has failed.
-var errPending = errors.New("no answer yet")
+var errPending = errors.New("no response yet")
 
 // link maintains the connection to one target.
 type link struct {
@@ -260,7 +260,7 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	o.PingInterval, o.MaxPingsOut = pingInterval, maxPingsOut
 	o.ClosedCB = lost
 	o.AsyncErrorCB = func(conn *nats.Conn, _ *nats.Subscription, err error) {
-		l.Log.Warn("NATS complains", "url", l.target.URL, "err", err)
+		l.Log.Warn("NATS reported an error", "url", l.target.URL, "err", err)
 		if subject := l.refusals.notify(err); strings.HasPrefix(subject, inboxPrefix) {
 			conn.Close() // the client subscribes to its inbox only once, and gets no replies without it
 		}
@@ -324,14 +324,14 @@ func (d *dialer) release() {
 func addHint(err error) error {
 	switch {
 	case err == nil:
-		return errors.New("the server hung up")
+		return errors.New("the server closed the connection")
 	case errors.Is(err, nats.ErrAuthorization), errors.Is(err, nats.ErrAuthExpired), errors.Is(err, nats.ErrAuthRevoked),
 		errors.Is(err, nats.ErrAccountAuthExpired):
 		return fmt.Errorf("%w; see auth", err)
 	case errors.Is(err, nats.ErrPermissionViolation):
-		return fmt.Errorf("the user lacks a right that it needs: %w", err)
+		return fmt.Errorf("the user lacks a required permission: %w", err)
 	case errors.Is(err, nats.ErrSecureConnWanted):
-		return fmt.Errorf("%w; it speaks no TLS: see url", err)
+		return fmt.Errorf("%w; the server does not support TLS: see url", err)
 	}
 	return resources.ExplainTLS(err)
 }

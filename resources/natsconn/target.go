@@ -33,7 +33,7 @@ const (
 func (t *Target) Check() error {
 	return errors.Join(
 		t.checkURL(),
-		resources.WrongIf(!t.requiresTLS() && t.TLS != resources.TLS{}, "tls", "is given, but url doesn't ask for it; write tls://host:port"),
+		resources.WrongIf(!t.requiresTLS() && t.TLS != resources.TLS{}, "tls", "is set, but url does not use TLS; write tls://host:port"),
 		t.TLS.Check(),
 	)
 }
@@ -44,16 +44,16 @@ func (t *Target) checkURL() error {
 	for _, raw := range strings.Split(t.URL, ",") {
 		u, err := url.Parse(raw)
 		if err == nil && u.User != nil {
-			return resources.Wrong("url", "holds a user or password, which logs would show; put them into auth")
+			return resources.Wrong("url", "contains a user or password, which logs would show; put them into auth")
 		}
 		if err := resources.CheckURL("url", raw, schemePlain, schemeSecure); err != nil {
 			return err
 		}
 		switch {
 		case u.Path != "" || u.RawQuery != "":
-			return resources.Wrong("url", "has something after host and port; leave it out")
+			return resources.Wrong("url", "has a path or query; remove it")
 		case scheme != "" && scheme != u.Scheme:
-			return resources.Wrong("url", "mixes nats:// and tls://; all servers must have the same")
+			return resources.Wrong("url", "mixes nats:// and tls://; all servers must use the same scheme")
 		}
 		scheme = u.Scheme
 	}
@@ -92,7 +92,7 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 	}
 	decodeErr := resources.Decode(b, &f)
 	if decodeErr != nil && !cluster.IsOverlooked(decodeErr) || f.Type == "" {
-		return cmp.Or(decodeErr, resources.Wrong("type", "is missing; it says which of the other fields there are"))
+		return cmp.Or(decodeErr, resources.Wrong("type", "is missing; it selects the authentication method"))
 	}
 	required := map[string]string{authPassword: "password", authToken: "token", authNkey: "seed", authCreds: "creds"}[f.Type]
 	*a = Auth{kind: f.Type, username: f.Username}
@@ -107,11 +107,11 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 	}{{"password", f.Password}, {"token", f.Token}, {"seed", f.Seed}, {"creds", f.Creds}} {
 		switch missing := given.secret == (resources.Secret{}); {
 		case given.name == required && missing:
-			errs = append(errs, resources.Wrong(required, `is missing; give it {"from_env": …} or {"from_file": …}`))
+			errs = append(errs, resources.Wrong(required, `is missing; use {"from_env": …} or {"from_file": …}`))
 		case given.name == required:
 			a.secret = given.secret
 		case !missing:
-			errs = append(errs, resources.Wrong(given.name, fmt.Sprintf("is given, but the type is %q", f.Type)))
+			errs = append(errs, resources.Wrong(given.name, fmt.Sprintf("is set, but the type is %q", f.Type)))
 		}
 	}
 	return errors.Join(errs...)

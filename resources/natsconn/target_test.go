@@ -131,7 +131,7 @@ func TestTLS(t *testing.T) {
 	plain := natstest.Start(t)
 	wanted := all.Open(mustTarget(t, "tls://"+strings.TrimPrefix(plain.URL, "nats://"), ""))
 	defer wanted.Close()
-	if err := awaitConnectError(t, wanted, 200*time.Millisecond); !strings.Contains(err.Error(), "no TLS: see url") {
+	if err := awaitConnectError(t, wanted, 200*time.Millisecond); !strings.Contains(err.Error(), "not support TLS: see url") {
 		t.Fatalf("a server without TLS: %v", err)
 	}
 }
@@ -143,16 +143,16 @@ func TestSpecs(t *testing.T) {
 		`{}`:                                                                                  "url is missing",
 		`{"url": "http://a:1"}`:                                                               "url has the scheme",
 		`{"url": "nats://u:p@a:4222"}`:                                                        "put them into auth",
-		`{"url": "nats://a:4222/x"}`:                                                          "after host and port",
+		`{"url": "nats://a:4222/x"}`:                                                          "a path or query",
 		`{"url": "nats://a:4222,tls://b:4222"}`:                                               "url mixes",
 		`{"url": "nats://a:4222,"}`:                                                           "url is missing",
-		`{"url": "nats://a", "tls": {"server_name": "b"}}`:                                    "tls is given",
+		`{"url": "nats://a", "tls": {"server_name": "b"}}`:                                    "tls is set",
 		`{"url": "tls://a", "tls": {"cert_file": "b"}}`:                                       "tls needs both",
 		`{"url": "nats://a", "auth": {"type": "basic"}}`:                                      "auth.type is",
 		`{"url": "nats://a", "auth": {}}`:                                                     "auth.type is missing",
 		`{"url": "nats://a", "auth": {"type": "token"}}`:                                      "auth.token is missing",
 		`{"url": "nats://a", "auth": {"type": "nkey", "creds": "x"}}`:                         "auth.seed is missing",
-		`{"url": "nats://a", "auth": {"type": "token", "token": "x", "seed": "y"}}`:           "auth.seed is given",
+		`{"url": "nats://a", "auth": {"type": "token", "token": "x", "seed": "y"}}`:           "auth.seed is set",
 		`{"url": "nats://a", "auth": {"type": "token", "token": "x", "username": "y"}}`:       "auth.username belongs",
 		`{"url": "nats://a", "auth": {"type": "password", "password": "x"}}`:                  "auth.username belongs",
 		`{"url": "nats://a", "auth": {"type": "password", "username": "x", "passwort": "x"}}`: "did you mean",
