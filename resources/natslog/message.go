@@ -53,7 +53,7 @@ func (s *Stream) getMessage(ctx context.Context, nc *nats.Conn, req getRequest) 
 	case err == nil && resp.Error != nil:
 		err = resp.Error
 	case err == nil && resp.Message == nil:
-		err = errors.New("the answer has neither message nor error")
+		err = errors.New("the response has neither message nor error")
 	case err == nil && len(resp.Message.Header) > 0:
 		resp.Message.header, err = nats.DecodeHeadersMsg(resp.Message.Header)
 	}

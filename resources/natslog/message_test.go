@@ -83,13 +83,13 @@ func TestSpecs(t *testing.T) {
 		``:                                      "stream is missing",
 		`, "stream": "A.B"`:                     "stream is no name",
 		`, "stream": "A", "consumer": "a b"`:    "consumer is no name",
-		`, "stream": "A", "subjects": ["a..b"]`: "subjects[0] is no subject",
-		`, "stream": "A", "subjects": ["a", "b.>.c"]`:                      "subjects[1] is no subject",
+		`, "stream": "A", "subjects": ["a..b"]`: "subjects[0] is not a valid subject",
+		`, "stream": "A", "subjects": ["a", "b.>.c"]`:                      "subjects[1] is not a valid subject",
 		`, "stream": "A", "subjects": ["a"` + strings.Repeat(`,"a"`, 16):   "subjects has 17",
 		`, "stream": "A", "auth": {"type": "token"}`:                       "auth.token is missing",
 		`, "stream": "A", "subject": ["a"]`:                                "did you mean \"subjects\"",
 		`, "stream": "A", "url": "nats://b"`:                               "is given twice",
-		`, "stream": "A", "tls": {"server_name": "nats.example.internal"}`: "tls is given",
+		`, "stream": "A", "tls": {"server_name": "nats.example.internal"}`: "tls is set",
 	} {
 		if strings.Contains(want, "17") {
 			fields += "]"

@@ -75,7 +75,7 @@ func TestAMissingRightIsTold(t *testing.T) {
 					continue
 				}
 				what := strings.TrimRight(right, ".*>")
-				if !strings.Contains(err.Error(), "lacks a right") || !strings.Contains(err.Error(), what) {
+				if !strings.Contains(err.Error(), "lacks a required permission") || !strings.Contains(err.Error(), what) {
 					t.Fatalf("%v; want %s in it", err, what)
 				}
 				told++

@@ -49,9 +49,9 @@ func (s *Stream) lookupStream(ctx context.Context) (*nats.Conn, jetstream.Stream
 	stream, err := js.Stream(ctx, s.spec.Stream)
 	switch {
 	case errors.Is(err, jetstream.ErrStreamNotFound):
-		return nil, nil, fmt.Errorf("read stream %s: there is none of that name; create it (nats stream add), or mend source.stream", s.spec.Stream)
+		return nil, nil, fmt.Errorf("read stream %s: no such stream; create it (nats stream add), or fix source.stream", s.spec.Stream)
 	case err != nil:
-		return nil, nil, fmt.Errorf("look at stream %s: %w", s.spec.Stream, preferCause(ctx, err))
+		return nil, nil, fmt.Errorf("inspect stream %s: %w", s.spec.Stream, preferCause(ctx, err))
 	}
 	return nc, stream, nil
 }
@@ -67,7 +67,7 @@ func (s *Stream) openSession(ctx context.Context) error {
 	before := s.created
 	s.created = info.Created
 	if !before.IsZero() && !before.Equal(info.Created) || info.State.LastSeq < s.last {
-		return fmt.Errorf("stream %s was made anew, and what came after message %d of the old one is lost: %w", s.spec.Stream, s.last, events.ErrAnother)
+		return fmt.Errorf("stream %s was recreated, and the old stream's messages after %d are lost: %w", s.spec.Stream, s.last, events.ErrAnother)
 	}
 	c, err := s.ensureConsumer(ctx, stream)
 	if err != nil {
@@ -251,13 +251,13 @@ func (s *Stream) checkConsumer(c jetstream.ConsumerConfig) error {
 	ours := c.Description == ownerMarker
 	switch theirs := filterSubjects(c); {
 	case c.AckPolicy != jetstream.AckExplicitPolicy:
-		return errors.New("it does not ask for acks (ack policy explicit)")
+		return errors.New("it does not require acks (ack policy explicit)")
 	case c.HeadersOnly:
-		return errors.New("it gives headers without data (headers_only)")
+		return errors.New("it delivers headers without data (headers_only)")
 	case len(c.BackOff) > 0:
-		return errors.New("it delivers again by a schedule of its own (backoff), while events are on their way")
+		return errors.New("it redelivers on its own schedule (backoff), even while events are in flight")
 	case !ours && len(s.spec.Subjects) > 0 && !slices.Equal(theirs, s.spec.Subjects):
-		return fmt.Errorf("it is about the subjects %q, and source.subjects are others", strings.Join(theirs, ", "))
+		return fmt.Errorf("it filters on the subjects %q, which differ from source.subjects", strings.Join(theirs, ", "))
 	}
 	return nil
 }

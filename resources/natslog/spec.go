@@ -35,20 +35,20 @@ func (s *Spec) Check() error {
 	errs := []error{
 		s.Target.Check(),
 		resources.WrongIf(s.Stream == "", "stream", "is missing; name the stream to read, such as ORDERS"),
-		resources.WrongIf(s.Stream != "" && !isName(s.Stream), "stream", "is no name of a stream: those have no spaces, dots, slashes, * or >"),
-		resources.WrongIf(s.Consumer != "" && !isName(s.Consumer), "consumer", "is no name of a consumer: those have no spaces, dots, slashes, * or >"),
-		resources.WrongIf(len(s.Subjects) > maxSubjects, "subjects", fmt.Sprintf("has %d; it may have %d", len(s.Subjects), maxSubjects)),
+		resources.WrongIf(s.Stream != "" && !isName(s.Stream), "stream", "is not a valid stream name: it must have no spaces, dots, slashes, * or >"),
+		resources.WrongIf(s.Consumer != "" && !isName(s.Consumer), "consumer", "is not a valid consumer name: it must have no spaces, dots, slashes, * or >"),
+		resources.WrongIf(len(s.Subjects) > maxSubjects, "subjects", fmt.Sprintf("has %d subjects; the maximum is %d", len(s.Subjects), maxSubjects)),
 	}
 	if s.APIPrefix != "" && (!isSubject(s.APIPrefix) || strings.ContainsAny(s.APIPrefix, "*>")) {
-		errs = append(errs, resources.Wrong("api_prefix", `is no subject; write it like "JS.acme.API"`))
+		errs = append(errs, resources.Wrong("api_prefix", `is not a valid subject; write it like "JS.acme.API"`))
 	}
 	errs = append(errs,
-		resources.WrongIf(s.Domain != "" && !isName(s.Domain), "domain", "is no name of a domain: those have no spaces, dots, slashes, * or >"),
-		resources.WrongIf(s.Domain != "" && s.APIPrefix != "", "api_prefix", "is given beside domain; a stream is reached by one of them"),
+		resources.WrongIf(s.Domain != "" && !isName(s.Domain), "domain", "is not a valid domain name: it must have no spaces, dots, slashes, * or >"),
+		resources.WrongIf(s.Domain != "" && s.APIPrefix != "", "api_prefix", "is set together with domain; set only one of them"),
 	)
 	for i, subject := range s.Subjects {
 		if !isSubject(subject) {
-			errs = append(errs, resources.Wrong(fmt.Sprintf("subjects[%d]", i), `is no subject; write it like "orders.eu", "orders.*" or "orders.>"`))
+			errs = append(errs, resources.Wrong(fmt.Sprintf("subjects[%d]", i), `is not a valid subject; write it like "orders.eu", "orders.*" or "orders.>"`))
 		}
 	}
 	return errors.Join(errs...)

@@ -120,7 +120,7 @@ func (s *Stream) Origin(ctx context.Context) (events.Position, error) {
 	}
 	info := stream.CachedInfo()
 	if info.Config.Retention == jetstream.WorkQueuePolicy {
-		return events.Position{}, fmt.Errorf(`begin to read stream %s: it is a work queue, which has nothing but what is to be done; set start to "oldest"`, s.spec.Stream)
+		return events.Position{}, fmt.Errorf(`start reading stream %s: it is a work queue, which contains only unprocessed messages; set start to "oldest"`, s.spec.Stream)
 	}
 	return events.Position{Rev: int64(info.State.LastSeq)}, nil
 }
@@ -251,7 +251,7 @@ func (s *Stream) Close() {
 
 // withRequestTimeout returns a context that ends after requestTimeout.
 func withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return resources.WithTimeout(ctx, requestTimeout, fmt.Errorf("no answer within %s", requestTimeout))
+	return resources.WithTimeout(ctx, requestTimeout, fmt.Errorf("no response within %s", requestTimeout))
 }
 
 // The server does not respond to a forbidden request. It only reports a permission violation on the connection. A
@@ -265,7 +265,7 @@ func (s *Stream) watchRefusals() (stop func()) {
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.permissionErr = fmt.Errorf("read stream %s: the user lacks a right that it needs: %w", s.spec.Stream, err)
+		s.permissionErr = fmt.Errorf("read stream %s: the user lacks a required permission: %w", s.spec.Stream, err)
 		if strings.HasPrefix(subject, ackPrefix) {
 			s.deniedAck = subject
 		}
@@ -324,7 +324,7 @@ func (s *Stream) retryDeniedAck(ctx context.Context, nc *nats.Conn) error {
 		return fmt.Errorf("acknowledge to stream %s: %w", s.spec.Stream, preferCause(ctx, err))
 	}
 	if err := nc.LastError(); errors.Is(err, nats.ErrPermissionViolation) && strings.Contains(err.Error(), subject) {
-		return fmt.Errorf("read stream %s: the user lacks a right that it needs: %w", s.spec.Stream, err)
+		return fmt.Errorf("read stream %s: the user lacks a required permission: %w", s.spec.Stream, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -198,10 +198,10 @@ func TestConsumersOfOthersStayAsTheyAre(t *testing.T) {
 		t.Errorf("it was\n%+v and is\n%+v", before, after)
 	}
 	for says, change := range map[string]func(*jetstream.ConsumerConfig){
-		"headers_only":        func(c *jetstream.ConsumerConfig) { c.HeadersOnly = true },
-		"backoff":             func(c *jetstream.ConsumerConfig) { c.BackOff, c.MaxDeliver = []time.Duration{time.Second}, 5 },
-		"ask for acks":        func(c *jetstream.ConsumerConfig) { c.AckPolicy, c.MaxAckPending = jetstream.AckNonePolicy, 0 },
-		"source.subjects are": func(c *jetstream.ConsumerConfig) { c.FilterSubject = "orders.us" },
+		"headers_only":                func(c *jetstream.ConsumerConfig) { c.HeadersOnly = true },
+		"backoff":                     func(c *jetstream.ConsumerConfig) { c.BackOff, c.MaxDeliver = []time.Duration{time.Second}, 5 },
+		"ask for acks":                func(c *jetstream.ConsumerConfig) { c.AckPolicy, c.MaxAckPending = jetstream.AckNonePolicy, 0 },
+		"differ from source.subjects": func(c *jetstream.ConsumerConfig) { c.FilterSubject = "orders.us" },
 	} {
 		name := strings.NewReplacer(" ", "_", ".", "_").Replace(says)
 		consumer(name, change)
