@@ -2,12 +2,18 @@ package websocket
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"regexp"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/gorilla/websocket"
+	"golang.org/x/time/rate"
 
 	"github.com/drm-cluster/drm/internal/sending"
+	"github.com/drm-cluster/drm/resources"
 )
 
 // Why a message can't be sent now.
@@ -64,4 +70,370 @@ func (r *Runner) Send(ctx context.Context, id string, data []byte, binary bool) 
 		return 0, fmt.Errorf("send: %w; it may have been sent in part", err)
 	}
 	return h.epoch, nil
+}
+
+const (
+	goodbyeTimeout = time.Second // for a close frame of ours to be written
+	lastWords      = time.Second // for how long a connection is still read after a write has failed
+
+	// What may wait for send_rate, beside the subscriptions.
+	maxWaiting     = 1000
+	maxWaitingSize = 4 << 20
+)
+
+// sendPace is how fast messages may be sent.
+type sendPace struct {
+	*rate.Limiter
+	turn time.Time // of the next message that waits for it; zero: none has asked for one
+}
+
+// wait returns how long the next message has to wait. When it need not, it has used its turn.
+func (p *sendPace) wait() time.Duration {
+	if p == nil {
+		return 0
+	}
+	if p.turn.IsZero() {
+		p.turn = time.Now().Add(p.Reserve().Delay())
+	}
+	left := time.Until(p.turn)
+	if left <= 0 {
+		p.turn = time.Time{}
+	}
+	return left
+}
+
+// say sends what a template makes of the values, when send_rate allows it.
+func (s *session) say(t template, values terms) error {
+	text, err := s.spec.fill(t, values, s.callers.urlAnswer())
+	if err != nil {
+		return end(paceBackoff, "send: %w", err)
+	}
+	s.waiting = append(s.waiting, text)
+	s.waitingSize += len(text)
+	if err := s.flush(); err != nil {
+		return err
+	}
+	if n := len(s.waiting); n > maxWaiting+len(s.spec.Subscribe) || s.waitingSize > maxWaitingSize {
+		return errSendBacklog(n)
+	}
+	return nil
+}
+
+func errSendBacklog(n int) error {
+	return end(paceBackoff, "send: %d messages wait for their turn; raise send_rate, or answer fewer of the server's messages", n)
+}
+
+// flush sends as many waiting messages as send_rate allows now, in order. The rest follows while the connection is
+// read, so that pings are answered meanwhile. Only during the handshake it waits until all are sent, because the next
+// step may depend on them.
+func (s *session) flush() error {
+	for len(s.waiting) > 0 {
+		for left := s.pace.wait(); left > 0; left = s.pace.wait() {
+			if s.open {
+				return nil
+			}
+			if err := resources.Wait(s.ctx, left); err != nil {
+				return err
+			}
+		}
+		text := s.waiting[0]
+		s.waiting, s.waitingSize = s.waiting[1:], s.waitingSize-len(text)
+		if s.write(websocket.TextMessage, []byte(text)) != nil {
+			break // the rest would fail alike; what the other side said is still to be read
+		}
+	}
+	s.waiting, s.waitingSize = nil, 0
+	return nil
+}
+
+// untilTask is the time until there is something to do even if nothing comes; an hour if there never is.
+func (s *session) untilTask() time.Duration {
+	at := s.nextTask()
+	if at.IsZero() {
+		return time.Hour
+	}
+	return max(1, time.Until(at))
+}
+
+// write writes one message. When that fails the connection is over, but not yet read to its end: see broke.
+func (s *session) write(kind int, data []byte) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	_ = s.conn.SetWriteDeadline(s.writeDeadline()) // never fails
+	err := s.conn.WriteMessage(kind, data)
+	if err != nil {
+		s.broke("send", err)
+	}
+	return err
+}
+
+func (s *session) writeDeadline() time.Time {
+	return time.Now().Add(time.Duration(s.spec.WriteTimeout))
+}
+
+// broke records that nothing can be written any more. The connection is read on for a moment: a server that closes says
+// why in its last message, which tells more than our failed write.
+func (s *session) broke(doing string, err error) {
+	if errors.Is(err, websocket.ErrCloseSent) {
+		return // the connection is ending as it is
+	}
+	why := end(paceBackoff, "%s: %w", doing, err)
+	if isTimeout(err) {
+		why = end(paceBackoff, "%s: the server has taken nothing for %s (write_timeout)", doing, time.Duration(s.spec.WriteTimeout))
+	}
+	s.broken.CompareAndSwap(nil, why)
+	within := lastWords
+	if s.ctx.Err() != nil {
+		within = farewellTimeout
+	}
+	s.link.finish(within)
+}
+
+// hangUp sends pending acknowledgements and a close frame; the connection is closed right after.
+func (s *session) hangUp(code int) {
+	s.acks.awaitEmpty(s.ctx, ackGrace)
+	_ = s.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(goodbyeTimeout))
+}
+
+// fail ends the connection from an alarm.
+func (s *session) fail(why *ended) {
+	s.cause.CompareAndSwap(nil, why)
+	_ = s.link.Close()
+}
+
+// Values of reply.after.
+const (
+	afterAuto = "auto"
+	afterRead = "read"
+	afterSink = "sink"
+)
+
+// replyRule describes the reply to one sort of message.
+type replyRule struct {
+	When  condition `json:"when"`
+	Send  template  `json:"send"`
+	After string    `json:"after" oneof:"auto read sink"`
+}
+
+// UnmarshalJSON reads the rule with its defaults.
+func (r *replyRule) UnmarshalJSON(b []byte) error {
+	type fields replyRule
+	r.After = afterAuto
+	return resources.Decode(b, (*fields)(r))
+}
+
+// replyRules is the "reply" field of a spec.
+type replyRules []replyRule
+
+// UnmarshalJSON reads one rule or a list of rules.
+func (r *replyRules) UnmarshalJSON(b []byte) error {
+	if b[0] == '[' {
+		return resources.Decode(b, (*[]replyRule)(r))
+	}
+	*r = make(replyRules, 1)
+	return (*r)[0].UnmarshalJSON(b)
+}
+
+// compileReplies validates the reply rules and marks heartbeat replies as afterRead.
+func (s *spec) compileReplies() error {
+	var wrong []error
+	for i := range s.Reply {
+		r, field := &s.Reply[i], "reply"
+		if len(s.Reply) > 1 {
+			field = fmt.Sprintf("reply[%d]", i)
+		}
+		wrong = append(wrong, resources.WrongIf(r.When.Empty() || len(r.Send) == 0, field, "needs both when and send"),
+			s.checkTemplate(field+".send", r.Send))
+		if r.After == afterAuto && s.isHeartbeat(r.Send) {
+			r.After = afterRead
+		}
+	}
+	return errors.Join(wrong...)
+}
+
+var (
+	heartbeatWord = regexp.MustCompile(`(?i)(\b|_)(pong|heartbeat)(\b|_)`)
+	ackWord       = regexp.MustCompile(`(?i:(\b|_)ack)|Ack`)
+)
+
+// isHeartbeat reports whether a reply is a sign of life rather than an acknowledgement. Only the spec's own text is
+// examined, so the content of a message can't cause an early acknowledgement.
+func (s *spec) isHeartbeat(reply template) bool {
+	text, _ := reply.Outline()
+	ping, _ := s.Ping.Message.Outline()
+	return heartbeatWord.MatchString(text) ||
+		!reply.Uses("data") && !ackWord.MatchString(text) && (text == ping || !reply.Uses("resume"))
+}
+
+// sendReplies applies the reply rules to the message that was just buffered.
+func (s *session) sendReplies(values terms, b buffered) error {
+	for i := range s.spec.Reply {
+		var err error
+		switch r := &s.spec.Reply[i]; {
+		case !s.holds("reply.when", r.When, values):
+		case r.After == afterRead, r.After == afterAuto && b.items == 0:
+			err = s.say(r.Send, values)
+		case !b.incomplete:
+			err = s.queueAck(r.Send, values, b.items)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// queueAck queues the acknowledgement of the message whose items were buffered last.
+func (s *session) queueAck(t template, values terms, items uint64) error {
+	text, err := s.spec.fill(t, values, s.callers.urlAnswer())
+	if err != nil {
+		return end(paceBackoff, "send: %w", err)
+	}
+	return s.acks.add(ack{session: s, text: text, first: s.seq + 1 - items, last: s.seq})
+}
+
+// ackGrace is how long a connection that drm is closing stays open for pending acknowledgements. It equals the time
+// that sink.Buffer.Close allows the sink.
+const ackGrace = 500 * time.Millisecond
+
+// ack is a pending acknowledgement.
+type ack struct {
+	session     *session // on which the message arrived
+	text        string
+	first, last uint64 // sequence numbers of the message's items; first > last if there are none
+}
+
+// ackQueue holds acknowledgements until the sink has their messages, and sends them in order. The goroutine that makes
+// one due writes it, because the reader may be idle or blocked on a full buffer. Discarding one is always safe: the
+// server sends the message again. A spec without acknowledgements has a nil queue, on which only add must not be called.
+type ackQueue struct {
+	held context.Context // Claim.Held: the right to send during a planned stop
+
+	mu        sync.Mutex // held while writing, so that a server that reads slowly causes backpressure
+	pending   []ack
+	bytes     int
+	delivered uint64        // the sink has finished with all items up to this one
+	lastLost  uint64        // the highest item that the sink will never have
+	pace      *sendPace     // nil without send_rate
+	timer     *time.Timer   // for the next turn of send_rate
+	emptied   chan struct{} // closed when pending becomes empty; nil if nobody waits
+}
+
+func newAckQueue(held context.Context, rules replyRules, pace *sendPace) *ackQueue {
+	if !slices.ContainsFunc(rules, func(r replyRule) bool { return r.After != afterRead }) {
+		return nil
+	}
+	q := &ackQueue{held: held}
+	if pace != nil {
+		q.pace = &sendPace{Limiter: pace.Limiter}
+	}
+	return q
+}
+
+// add queues the acknowledgement of the newest message, which the sink may already have taken or refused.
+func (q *ackQueue) add(a ack) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if a.first <= q.lastLost {
+		return nil
+	}
+	q.pending, q.bytes = append(q.pending, a), q.bytes+len(a.text)
+	q.sendDue()
+	s := a.session.spec
+	for len(q.pending) > s.Buffer.MaxMessages*len(s.Reply)+maxWaiting || q.bytes > int(s.Buffer.MaxBytes)+maxWaitingSize {
+		if q.pending[0].last <= q.delivered {
+			return errSendBacklog(len(q.pending))
+		}
+		q.popOldest() // with drop_oldest, reading goes on for as long as the sink is down
+	}
+	return nil
+}
+
+func (q *ackQueue) popOldest() ack {
+	a := q.pending[0]
+	q.pending[0] = ack{}
+	q.pending, q.bytes = q.pending[1:], q.bytes-len(a.text)
+	return a
+}
+
+// markDelivered records that the sink has finished with all items up to seq.
+func (q *ackQueue) markDelivered(seq uint64) {
+	if q == nil {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.delivered = max(q.delivered, seq)
+	q.sendDue()
+}
+
+// markLost records that the sink will never have the items from first to last.
+func (q *ackQueue) markLost(first, last uint64) {
+	if q == nil {
+		return
+	}
+	q.mu.Lock()
+	q.lastLost = max(q.lastLost, last)
+	q.mu.Unlock()
+	q.discardIf(func(a ack) bool { return a.first <= last && a.last >= first })
+}
+
+// discardIf removes the acknowledgements that match. match is called with q.mu held.
+func (q *ackQueue) discardIf(match func(ack) bool) {
+	if q == nil {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.pending, q.bytes = slices.DeleteFunc(q.pending, match), 0
+	for _, a := range q.pending {
+		q.bytes += len(a.text)
+	}
+	q.sendDue()
+}
+
+// sendDue writes the acknowledgements that are due, as far as send_rate allows. The caller holds q.mu.
+func (q *ackQueue) sendDue() {
+	if q.timer != nil {
+		q.timer.Stop()
+	}
+	for len(q.pending) > 0 && q.pending[0].last <= q.delivered {
+		if wait := q.pace.wait(); wait > 0 {
+			q.timer = time.AfterFunc(wait, func() { q.markDelivered(0) })
+			return
+		}
+		a := q.popOldest()
+		_ = a.session.write(websocket.TextMessage, []byte(a.text)) // a failure ends the session
+	}
+	if len(q.pending) == 0 && q.emptied != nil {
+		close(q.emptied)
+		q.emptied = nil
+	}
+}
+
+// awaitEmpty waits until no acknowledgement is pending, ctx ends or the timeout passes.
+func (q *ackQueue) awaitEmpty(ctx context.Context, timeout time.Duration) {
+	if q == nil {
+		return
+	}
+	q.mu.Lock()
+	if q.emptied == nil {
+		q.emptied = make(chan struct{})
+	}
+	emptied := q.emptied
+	q.sendDue()
+	q.mu.Unlock()
+	select {
+	case <-emptied:
+	case <-ctx.Done():
+	case <-time.After(timeout):
+	}
+}
+
+// drain waits for the acknowledgements that only send_rate still delays. The buffer must have been closed.
+func (q *ackQueue) drain(deadline time.Time) {
+	if q != nil {
+		q.discardIf(func(a ack) bool { return a.last > q.delivered })
+		q.awaitEmpty(q.held, time.Until(deadline))
+	}
 }

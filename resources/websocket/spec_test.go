@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/test/spectest"
 )
 
 // Every mistake has an error that says what to write instead.
@@ -116,6 +117,18 @@ func TestAlikeSpecsAreJudgedEach(t *testing.T) {
 			if got, _, err := specs.read(raw); got != want.URL || fmt.Sprint(err) != fmt.Sprint(wrong) {
 				t.Errorf("%s: %q, %v; alone it is %q, %v", raw, got, err, want.URL, wrong)
 			}
+		}
+	}
+}
+
+// The page on this kind shows every field with its default.
+func TestDocsShowTheDefaults(t *testing.T) {
+	page := spectest.Read(t, Kind)
+	spectest.ShowsDefaults(t, page, readSpec,
+		`{"url": "wss://stream.example.com/ws", "sink": {"type": "stdout"}, "tls": {"min_version": "1.2"}, "weight": 1}`)
+	for i, example := range page.Examples {
+		if _, err := readSpec([]byte(example)); err != nil && strings.Contains(example, `"url"`) {
+			t.Errorf("example %d: %v", i+1, err)
 		}
 	}
 }

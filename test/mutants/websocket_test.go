@@ -4,57 +4,57 @@ package mutants
 var websocketMutants = []mutant{
 	{
 		rule: "Each spec is judged, however like a good one it is.", broken: "the url of an alike spec is not checked",
-		edits: []edit{{"resources/websocket/spec_alike.go", "p.spec.checkOwnURL(url) == nil", "true"}},
+		edits: []edit{{"resources/websocket/spec.go", "p.spec.checkOwnURL(url) == nil", "true"}},
 		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
 	},
 	{
 		rule: "Each spec is judged, however like a good one it is.", broken: "every url on the same server is taken for good",
-		edits: []edit{{"resources/websocket/spec_alike.go", " && len(bytes.TrimLeft(path, plainInURL)) == 0", " && path != nil"}},
+		edits: []edit{{"resources/websocket/spec.go", " && len(bytes.TrimLeft(path, plainInURL)) == 0", " && path != nil"}},
 		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
 	},
 	{
 		rule: "A session is resumed as of the last message that the sink has.", broken: "it is kept as it is read",
-		edits: []edit{{"resources/websocket/memory.go", "if seq <= m.delivered {", "if true {"}},
+		edits: []edit{{"resources/websocket/resume.go", "if seq <= m.delivered {", "if true {"}},
 		in:    "resources/websocket", test: "TestAnotherNodeResumes", says: `asked for .*seq:5`,
 	},
 	{
 		rule: "What was not resumed is told as a gap.", broken: "asking to resume counts as resumed",
-		edits: []edit{{"resources/websocket/talk.go", "s.open, s.resumed = true, true", "s.open, s.resumed, s.gap = true, true, nil"}},
+		edits: []edit{{"resources/websocket/session.go", "s.open, s.resumed = true, true", "s.open, s.resumed, s.gap = true, true, nil"}},
 		in:    "resources/websocket", test: "TestSessionsThatEnd", says: `want a gap from`,
 	},
 	{
 		rule: "While messages wait to be sent the connection is read.", broken: "they are waited for",
-		edits: []edit{{"resources/websocket/write.go", "if s.open {", "if false {"}},
+		edits: []edit{{"resources/websocket/send.go", "if s.open {", "if false {"}},
 		in:    "resources/websocket", test: "TestReadsWhileSubscribing", says: `no pong before the last subscription`,
 	},
 	{
 		rule: "Credentials go where the spec sends them.", broken: "they go where the server says",
-		edits: []edit{{"resources/websocket/memory.go", "alien: siteOf(to) != m.site", "alien: false"}},
+		edits: []edit{{"resources/websocket/resume.go", "alien: siteOf(to) != m.site", "alien: false"}},
 		in:    "resources/websocket", test: "TestResumeURLGetsNoCredentials", says: `got other.Bearer hush`,
 	},
 	{
 		rule: "A message is acknowledged when the sink has it.", broken: "it is acknowledged when it is buffered",
-		edits: []edit{{"resources/websocket/reply.go", " && b.items == 0:", ":"}},
+		edits: []edit{{"resources/websocket/send.go", " && b.items == 0:", ":"}},
 		in:    "resources/websocket", test: "TestAckWaitsForAllItems", says: `got 1, want pong`,
 	},
 	{
 		rule: "No acknowledgement is written without the claim.", broken: "a planned stop does not check the claim",
-		edits: []edit{{"resources/websocket/link.go", ", l.grace != nil && l.grace.held.Err() != nil:", ":"}},
+		edits: []edit{{"resources/websocket/idleconn.go", ", l.grace != nil && l.grace.held.Err() != nil:", ":"}},
 		in:    "resources/websocket", test: "TestGraceEndsWithTheClaim", says: `written without the claim`,
 	},
 	{
 		rule: "A temporary failure keeps the cursor.", broken: "every failure falls back to the usual url",
-		edits: []edit{{"resources/websocket/memory.go", "case why.isTemporary() || ", "case "}},
+		edits: []edit{{"resources/websocket/resume.go", "case why.isTemporary() || ", "case "}},
 		in:    "resources/websocket", test: "TestCursorAfterRefusals", says: `connected with cursor ""`,
 	},
 	{
 		rule: "What comes on the old connection until the new one is greeted is handed on.", broken: "a greeting that came with the handshake is waited for",
-		edits: []edit{{"resources/websocket/move.go", "s.stream.frames.begun || ", ""}},
+		edits: []edit{{"resources/websocket/session.go", "s.stream.frames.begun || ", ""}},
 		in:    "resources/websocket", test: "TestTheNextConnectionIsMadeFirst", says: `want event 2`,
 	},
 	{
 		rule: "Nothing of a process that was killed reaches the server later.", broken: "the kernel sends what is left",
-		edits: []edit{{"resources/websocket/link.go", "	l.setLinger(dropUnsent)\n", ""}},
+		edits: []edit{{"resources/websocket/idleconn.go", "	l.setLinger(dropUnsent)\n", ""}},
 		in:    "resources/websocket", test: "TestUnsentBytes", says: `killed: `,
 	},
 }

@@ -6,9 +6,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -21,6 +24,7 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/sink"
 	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/test/leaktest"
 	"github.com/drm-cluster/drm/test/long"
 )
 
@@ -295,3 +299,39 @@ func receive[T any](t *testing.T, from <-chan T, otherwise string) T {
 // elapse lets time go by where that is what a test is about: what somebody waits for is that nothing happens. The
 // sockets are real, so no bubble of testing/synctest could make the time.
 func elapse(d time.Duration) { <-time.After(d) }
+
+// TestMain runs the tests and then expects every goroutine of theirs to end. As a child of BenchmarkIdle it is the
+// other side of the connections instead, so that only one side is measured.
+func TestMain(m *testing.M) {
+	if os.Getenv("DRM_TEST_IDLE_SERVER") != "" {
+		idleServer()
+		return
+	}
+	long.Together(8)
+	os.Exit(leaktest.Run(m, "resources", "resources/websocket"))
+}
+
+// idleServer accepts websockets and only answers pings, until its standard input ends.
+func idleServer() {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		panic(err)
+	}
+	upgrader := websocket.Upgrader{ReadBufferSize: 512, WriteBufferSize: 512}
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn, err := upgrader.Upgrade(w, r, nil)
+		for err == nil {
+			_, _, err = conn.NextReader()
+		}
+	})}
+	go func() {
+		if leaf := os.Getenv("DRM_TEST_IDLE_LEAF"); leaf != "" {
+			_ = server.ServeTLS(listener, leaf+".crt", leaf+".key")
+			return
+		}
+		_ = server.Serve(listener)
+	}()
+	fmt.Println(listener.Addr())
+	_, _ = os.Stdin.Read(make([]byte, 1))
+	_ = server.Close()
+}

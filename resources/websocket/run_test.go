@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"strings"
@@ -198,4 +199,138 @@ func TestPanicEndsTheConnection(t *testing.T) {
 		t.Errorf("got %s", p)
 	}
 	receive(t, closed, "the connection is open")
+}
+
+// completed returns until when a run that has ended had passed on all that came in.
+func (h *held) completed() time.Time {
+	h.t.Helper()
+	_ = h.ended()
+	var last cluster.Condition
+	for len(h.conditions) > 0 {
+		last = <-h.conditions
+	}
+	if last.Complete == nil {
+		h.t.Fatal("the run has not told until when it was complete")
+	}
+	return *last.Complete
+}
+
+// A run that ends in order gives the sink what waits for a batch, and says until when nothing is missing. Where the
+// sink takes nothing, that is until the oldest message that it has not got.
+func TestMoveLosesNothingUntold(t *testing.T) {
+	t.Parallel()
+	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		say(conn, `{"n":1}`, `{"n":2}`)
+		_ = readUntilClosed(conn)
+	})
+	begun := time.Now()
+	h := start(t, url, `, "sink": {"type": "stdout", "batch": {"linger": "30s"}}`)
+	eventually(t, "two messages", func() bool { return h.count.messages() == 2 })
+	h.stop(cluster.ErrMoving)
+	if until := h.completed(); until.Before(begun) || len(h.lines) != 2 {
+		t.Errorf("%d of 2 messages came, and it is complete until %s; it began at %s", len(h.lines), until, begun)
+	}
+
+	begun = time.Now()
+	var full *held
+	stdout, open := gate(&full)
+	defer open()
+	full = startWith(t, url, "", stdout, nil)
+	eventually(t, "two messages", func() bool { return full.count.messages() == 2 })
+	received := time.Now()
+	full.stop(cluster.ErrMoving)
+	if until := full.completed(); until.Before(begun) || until.After(received) {
+		t.Errorf("complete until %s, though what came between %s and %s is lost", until, begun, received)
+	}
+}
+
+// A resource that moves while it has no connection has missed something since it lost the last, or never had one.
+func TestMoveWhileNotConnected(t *testing.T) {
+	listening := accept(t, func(conn *websocket.Conn, _ *http.Request) { say(conn, "a") })
+	lost := start(t, listening, `, "reconnect": {"initial": "1m", "jitter": "none"}`)
+	lost.until(resources.StateBackingOff)
+	since := time.Now()
+	lost.stop(cluster.ErrMoving)
+	if until := lost.completed(); until.IsZero() || until.After(since) {
+		t.Errorf("complete until %s, though the connection was lost by %s", until, since)
+	}
+	never := start(t, "ws://127.0.0.1:1", "")
+	never.until(resources.StateBackingOff)
+	never.stop(cluster.ErrMoving)
+	if until := never.completed(); !until.IsZero() {
+		t.Errorf("complete until %s, though there never was a connection", until)
+	}
+}
+
+// logged is a log, and its lines.
+func logged(t *testing.T) (*slog.Logger, <-chan map[string]any) {
+	lines := make(chan map[string]any, 100)
+	return slog.New(slog.NewJSONHandler(write(func(b []byte) {
+		line := map[string]any{}
+		if err := json.Unmarshal(b, &line); err != nil || strings.Contains(string(b), "hush") {
+			t.Errorf("logged %s: %v", b, err)
+		}
+		lines <- line
+	}), nil)), lines
+}
+
+// Lines have the keys that all of drm's lines have, and no secret of the URL; a planned renewal is no warning.
+func TestLog(t *testing.T) {
+	t.Parallel()
+	lives := make(chan struct{})
+	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		select {
+		case <-lives: // the first is renewed
+			_ = conn.WriteMessage(websocket.CloseMessage, websocket.FormatCloseMessage(1011, "tired"))
+		default:
+			close(lives)
+			_ = readUntilClosed(conn)
+		}
+	})
+	log, lines := logged(t)
+	runner := New(Options{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Guard: &resources.Guard{AllowLoopback: true}, Log: log})
+	ctx, stop := context.WithCancelCause(t.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_ = runner.Run(ctx, cluster.Claim{
+			Key: cluster.Key{Kind: Kind, ID: "feed"}, Spec: json.RawMessage(`{"url": "` + url + `", "max_lifetime": "1s"}`), Epoch: 77,
+			Held: ctx, Report: func(cluster.Condition) {},
+		})
+	}()
+	for _, want := range []struct {
+		level, message string
+		err            any
+	}{
+		{"INFO", "connected", nil},
+		{"INFO", "connection renewed", nil},
+		{"INFO", "connected", nil},
+		{"WARN", "connection lost", `closed by the server with code 1011 "tired"`},
+	} {
+		line := receive(t, lines, "no line")
+		if line["level"] != want.level || line["msg"] != want.message || line["kind"] != Kind || line["resource"] != "feed" || line["epoch"] != 77.0 || line["err"] != want.err {
+			t.Errorf("logged %v, want %q with kind, resource, epoch and err %v", line, want.message, want.err)
+		}
+	}
+	stop(nil)
+	<-done
+}
+
+// That ping.pong fails on data is no trouble, and leaves the one warning of a connection to an expression that is
+// wrong.
+func TestPongFailsOnData(t *testing.T) {
+	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		say(conn, "text", `{"n": 1}`)
+		_ = readUntilClosed(conn)
+	})
+	log, lines := logged(t)
+	launch(t, setup{url: url, log: log, fields: `, "ping": {"type": "message", "message": "ping", "pong": "data.type == 'pong'"},
+		"control": [{"when": "data startsWith 'bye'", "do": "reconnect"}]`})
+	line := receive(t, lines, "no line")
+	for line["level"] != "WARN" {
+		line = receive(t, lines, "no warning")
+	}
+	if err, _ := line["err"].(string); !strings.HasPrefix(err, "evaluate control[0].when: ") {
+		t.Errorf("warned of %v", line)
+	}
 }

@@ -28,8 +28,8 @@ const (
 
 // ended says why an attempt or a connection is over, and what follows from it.
 type ended struct {
-	state   string        // to report while waiting
-	pace    pace          //
+	state   string // to report while waiting
+	pace    pace
 	atLeast time.Duration // the other side asked for it
 	status  int           // that an HTTP server answered with
 	result  string        // of an attempt to connect: one of resources.ConnectResults

@@ -1,0 +1,270 @@
+package websocket
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/test/long"
+)
+
+// linked returns a link whose handshake is over, and its other end.
+func linked(ctx context.Context, t *testing.T) (*link, net.Conn) {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	conn, err := net.Dial("tcp", listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := bind(ctx, conn, newDialSlots(), 0, nil)
+	t.Cleanup(l.release)
+	l.await = func() error { return l.SetReadDeadline(time.Now().Add(patience)) }
+	other, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = other.Close() })
+	_ = other.SetDeadline(time.Now().Add(patience))
+	return l, other
+}
+
+// What the kernel still has to send goes out after an orderly end, and after no other.
+func TestUnsentBytes(t *testing.T) {
+	for name, test := range map[string]struct {
+		end  func(*link, context.CancelCauseFunc)
+		sent bool
+	}{
+		"moved":  {func(_ *link, end context.CancelCauseFunc) { end(cluster.ErrMoving) }, true},
+		"closed": {func(l *link, _ context.CancelCauseFunc) { _ = l.Close() }, true},
+		"fenced": {func(_ *link, end context.CancelCauseFunc) { end(cluster.ErrTrustEnded) }, false},
+		"killed": {func(l *link, _ context.CancelCauseFunc) { _ = l.Conn.Close() }, false}, // as the kernel does it
+	} {
+		ctx, end := context.WithCancelCause(t.Context())
+		l, other := linked(ctx, t)
+		written, chunk := 0, make([]byte, 1<<20)
+		for n := 1; n > 0 || written == 0; written += n { // until the kernel takes no more
+			_ = l.SetWriteDeadline(time.Now().Add(20 * time.Millisecond))
+			n, _ = l.Write(chunk)
+		}
+		test.end(l, end)
+		l.release()
+		came, err := io.Copy(io.Discard, other)
+		if test.sent != (came == int64(written)) || test.sent == errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("%s: %d of %d bytes came, then %v", name, came, written, err)
+		}
+		end(nil)
+	}
+}
+
+// With no time to wait, a link gives all that had come when it woke, and then doesn't ask the system again.
+func TestReadingInNoTime(t *testing.T) {
+	long.Once(t, func() error {
+		l, other := linked(t.Context(), t)
+		l.brief, l.short = noTime, true
+		_, _ = io.WriteString(other, "pong")
+		if err := l.idle(); err != nil {
+			return err
+		}
+		got := make([]byte, 4)
+		if _, err := io.ReadFull(l, got); err != nil {
+			return fmt.Errorf("read %q: %w", got, err)
+		}
+		_, _ = io.WriteString(other, "more")
+		if n, err := l.Read(got); !isTimeout(err) {
+			return fmt.Errorf("read on, and got %q", got[:n])
+		}
+		return nil
+	})
+}
+
+// The answer to a handshake is read at once, however little is asked for, and what came with it is not waited for.
+func TestWhatCameWithTheAnswer(t *testing.T) {
+	l, other := linked(t.Context(), t)
+	await := l.await
+	l.await = nil
+	_, _ = io.WriteString(other, "answer, greeting")
+	_ = other.Close()
+	if _, err := io.ReadFull(l, make([]byte, len("answer, "))); err != nil || string(l.ahead) != "greeting" {
+		t.Fatalf("read ahead %q, %v", l.ahead, err)
+	}
+	l.await = await
+	if err := l.idle(); err != nil {
+		t.Fatalf("waited for more: %v", err)
+	}
+	if rest, err := io.ReadAll(l); string(rest) != "greeting" || err != nil {
+		t.Errorf("then came %q, %v", rest, err)
+	}
+}
+
+// What passes is whole after the head of an answer, and after the last frame of each message, however it is cut; never
+// in between.
+func TestFrames(t *testing.T) {
+	text, ends := "", map[int]bool{}
+	for _, part := range []string{
+		"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n",
+		"\x81\x05hello",
+		"\x82\x00",
+		"\x89\x02??",
+		"\x81\x7e\x01\x00" + strings.Repeat("x", 256),
+		"\x81\x7f\x00\x00\x00\x00\x00\x01\x00\x01" + strings.Repeat("x", 65537),
+		"\x01\x01a\x89\x01?\x00\x01b\x80\x00",
+	} {
+		text += part
+		ends[len(text)] = true
+	}
+	for range 300 {
+		var f frames
+		for at := 0; at < len(text); {
+			n := min(1+rand.IntN(1<<rand.IntN(17)), len(text)-at)
+			f.pass([]byte(text[at : at+n]))
+			if at += n; f.whole() != ends[at] {
+				t.Fatalf("whole is %v after %d bytes", f.whole(), at)
+			}
+		}
+	}
+}
+
+// A connection on which little comes is left and taken up again between messages, and nothing of what comes is lost or
+// added, though it comes in parts with pauses between them.
+func TestPausesBetweenAndWithinMessages(t *testing.T) {
+	t.Parallel()
+	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		raw := conn.NetConn()
+		for _, part := range []string{"\x81\x01a", "\x81", "\x02", "b", "b", "\x01\x01c", "\x89\x00", "\x80\x01c", "\x82\x00", "\x81\x01d"} {
+			_, _ = raw.Write([]byte(part))
+			elapse(3 * moment)
+		}
+		_ = readUntilClosed(conn)
+	})
+	h := start(t, url, "")
+	for _, want := range []string{"a", "bb", "cc", "", "d"} {
+		event := h.event()
+		got, _ := event["data"].(string)
+		if got != want {
+			t.Fatalf("got %q, want %q in %v", got, want, event)
+		}
+	}
+	h.until(resources.StateConnected)
+	if n := h.count.messages(); n != 5 {
+		t.Errorf("%d messages counted, want 5", n)
+	}
+}
+
+// BenchmarkIdle opens idle connections and says how much memory each costs this process, all of it: read it from
+// KiB/conn. The other side is a process of its own.
+//
+//	go test ./resources/websocket -run '^$' -bench Idle -benchtime 15000x
+func BenchmarkIdle(b *testing.B) {
+	b.Run("ws", func(b *testing.B) { idle(b, "ws", "", "") })
+	b.Run("wss", func(b *testing.B) {
+		dir := b.TempDir()
+		a := certtest.New(b, dir)
+		a.Leaf("feed.example")
+		idle(b, "wss", filepath.Join(dir, "feed.example"), `, "tls": {"server_name": "feed.example", "ca_file": "`+a.Cert("ca")+`"}`)
+	})
+}
+
+func idle(b *testing.B, scheme, leaf, fields string) {
+	address := startIdleServer(b, leaf)
+	sinks := sink.NewSet(sink.Options{Stdout: io.Discard})
+	runner := New(Options{Sinks: sinks, Guard: &resources.Guard{AllowLoopback: true}})
+	ctx, cancel := context.WithCancel(b.Context())
+	defer cancel()
+	var runs sync.WaitGroup
+	before := residentKiB(b)
+	dialling := make(chan struct{}, 64)
+	connected := make(chan struct{}, b.N)
+	for i := range b.N {
+		dialling <- struct{}{}
+		c := cluster.Claim{
+			Key:   cluster.Key{Kind: Kind, ID: fmt.Sprint("idle-", i)},
+			Spec:  json.RawMessage(`{"url": "` + scheme + `://` + address + `/"` + fields + `}`),
+			Epoch: int64(i + 1),
+			Node:  "n1",
+			Held:  ctx,
+			Report: func(c cluster.Condition) {
+				if c.State == resources.StateConnected && c.Complete == nil { // the last report of a run has that
+					<-dialling
+					connected <- struct{}{}
+				}
+			},
+		}
+		own, stop := context.WithCancelCause(ctx) // as the cluster gives each run its own
+		defer stop(nil)
+		runs.Go(func() { _ = runner.Run(own, c) })
+	}
+	for range b.N {
+		<-connected
+	}
+	b.ReportMetric(float64(residentKiB(b)-before)/float64(b.N), "KiB/conn")
+	cancel()
+	runs.Wait()
+}
+
+func startIdleServer(b *testing.B, leaf string) string {
+	b.Helper()
+	child := exec.Command(os.Args[0])
+	child.Env = append(os.Environ(), "DRM_TEST_IDLE_SERVER=1", "DRM_TEST_IDLE_LEAF="+leaf)
+	stdin, err := child.StdinPipe()
+	if err != nil {
+		b.Fatal(err)
+	}
+	stdout, err := child.StdoutPipe()
+	if err != nil {
+		b.Fatal(err)
+	}
+	if err := child.Start(); err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(func() {
+		_ = stdin.Close()
+		_ = child.Wait()
+	})
+	address, err := bufio.NewReader(stdout).ReadString('\n')
+	if err != nil {
+		b.Fatal(err)
+	}
+	return strings.TrimSpace(address)
+}
+
+// residentKiB is the memory of this process that is in RAM, once the collector has given back what it can.
+func residentKiB(b *testing.B) int {
+	b.Helper()
+	for range 4 { // pools let go in the second collection, stacks shrink by half in each
+		debug.FreeOSMemory()
+	}
+	status, err := os.ReadFile("/proc/self/statm")
+	if err != nil {
+		b.Fatal(err)
+	}
+	var size, resident int
+	if _, err := fmt.Sscan(string(status), &size, &resident); err != nil {
+		b.Fatal(err)
+	}
+	return resident * os.Getpagesize() / 1024
+}

@@ -1,0 +1,652 @@
+package websocket
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/statetest"
+)
+
+// eventually waits for something that nothing tells of.
+func eventually(t *testing.T, what string, so func() bool) {
+	t.Helper()
+	deadline := time.After(patience)
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for !so() {
+		select {
+		case <-tick.C:
+		case <-deadline:
+			t.Fatalf("there never was %s", what)
+		}
+	}
+}
+
+// shelf is etcd with a book on it, and the claim of one resource.
+type shelf struct {
+	t     *testing.T
+	store *lease.Store
+	book  *state.Book
+}
+
+func newShelf(t *testing.T) *shelf {
+	t.Helper()
+	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
+	return &shelf{t: t, store: store, book: book}
+}
+
+// claim gives the resource to a node.
+func (s *shelf) claim(node, change string, lastRun time.Time) cluster.Claim {
+	s.t.Helper()
+	epoch := statetest.Put(s.t, s.store, cluster.ClaimPath(cluster.Key{Kind: Kind, ID: "feed"}), `{"node":"`+node+`"}`)
+	return cluster.Claim{Epoch: epoch, Node: node, Change: change, LastRun: lastRun}
+}
+
+// kept returns what is kept of the resource.
+func (s *shelf) kept() string {
+	s.t.Helper()
+	records, err := state.Load(s.t.Context(), s.store, cluster.Key{Kind: Kind, ID: "feed"})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	if len(records) == 0 {
+		return ""
+	}
+	return string(records[0].Value)
+}
+
+// gateway is a server whose sessions can be resumed: it sends what is put into more, and keeps it.
+type gateway struct {
+	t     *testing.T
+	asked chan map[string]any // what each connection said
+	more  chan int            // how many further events to send
+	mu    sync.Mutex
+	seq   int
+}
+
+func (g *gateway) serve(conn *websocket.Conn, _ *http.Request) {
+	ask := hear(g.t, conn)
+	if ask == nil {
+		return
+	}
+	g.asked <- ask
+	gone := make(chan struct{})
+	go func() {
+		defer close(gone)
+		_ = readUntilClosed(conn)
+	}()
+	defer func() { <-gone }()
+	defer conn.Close()
+	g.mu.Lock()
+	from := g.seq
+	g.mu.Unlock()
+	if ask["op"] == "resume" {
+		from = int(ask["seq"].(float64))
+	} else {
+		say(conn, `{"t":"ready","session":"s1"}`)
+	}
+	for {
+		g.mu.Lock()
+		for ; from < g.seq; from++ {
+			say(conn, fmt.Sprintf(`{"t":"event","s":%d}`, from+1))
+		}
+		g.mu.Unlock()
+		select {
+		case n := <-g.more:
+			g.mu.Lock()
+			g.seq += n
+			g.mu.Unlock()
+		case <-gone:
+			return
+		}
+	}
+}
+
+const resuming = `, "reconnect": {"initial": "100ms"}, "subscribe": [{"op": "identify"}], "control": [{"when": "data.t == 'invalid'", "do": "new_session"}],
+	"resume": {"capture": {"seq": "data.s", "session": "data.session"}, "persist_every": "100ms",
+		"send": {"op": "resume", "session": "${resume.session}", "seq": "${resume.seq}"}}`
+
+// Another node resumes the session as of the last message that the sink had: what was in the holder's buffer is sent
+// again, nothing is missed and no gap is told.
+func TestAnotherNodeResumes(t *testing.T) {
+	t.Parallel()
+	s := newShelf(t)
+	g := &gateway{t: t, asked: make(chan map[string]any, 10), more: make(chan int, 10)}
+	url := accept(t, g.serve)
+	lines := make(chan []byte, 100)
+	stuck := make(chan struct{})
+	n := 0
+	first := launch(t, setup{url: url, fields: resuming, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), stdout: func(b []byte) {
+		if n++; n > 4 { // ready and three events are taken
+			<-stuck
+			return
+		}
+		lines <- b
+	}})
+	if ask := receive(t, g.asked, "nothing asked"); ask["op"] != "identify" {
+		t.Errorf("asked for %v", ask)
+	}
+	for range 3 {
+		receive(t, lines, "nothing received")
+		g.more <- 1
+	}
+	receive(t, lines, "nothing received")
+	g.more <- 2
+	eventually(t, "six messages", func() bool { return first.count.messages() == 6 })
+	first.stop(cluster.ErrMoving)
+	_ = first.ended()
+	close(stuck)
+
+	second := launch(t, setup{url: url, fields: resuming, book: s.book, claim: s.claim("n2", cluster.ChangeHandOff, time.Now())})
+	if ask := receive(t, g.asked, "nothing asked"); fmt.Sprint(ask) != "map[op:resume seq:3 session:s1]" {
+		t.Errorf("asked for %v, kept was %s", ask, s.kept())
+	}
+	for _, want := range []string{"map[s:4 t:event]", "map[s:5 t:event]"} {
+		if e := second.event(); fmt.Sprint(e["data"]) != want {
+			t.Errorf("received %v, want %s", e, want)
+		}
+	}
+	if len(second.count.gaps) > 0 {
+		t.Errorf("%d gaps told", len(second.count.gaps))
+	}
+}
+
+// What was captured is kept while the connection lasts, so that a crash loses little of it; a session that the server
+// calls void, or that is older than max_age, is not resumed, and then the gap is told from the beginning on.
+func TestSessionsThatEnd(t *testing.T) {
+	t.Parallel()
+	s := newShelf(t)
+	asked := make(chan string, 10)
+	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		ask := hear(t, conn)
+		asked <- fmt.Sprint(ask["op"])
+		if ask["op"] == "resume" {
+			say(conn, `{"t":"invalid"}`)
+		} else {
+			say(conn, `{"session":"s1","s":1}`)
+		}
+		_ = readUntilClosed(conn)
+	})
+	first := launch(t, setup{url: url, fields: resuming, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+	first.event()
+	eventually(t, "something kept", func() bool { return s.kept() != "" })
+	first.stop(cluster.ErrTrustEnded) // as in a crash, nothing more is written
+	_ = first.ended()
+	receive(t, asked, "nothing asked")
+
+	lost := time.Now().Add(-time.Minute)
+	second := launch(t, setup{url: url, fields: resuming, book: s.book, claim: s.claim("n2", cluster.ChangeTakeover, lost)})
+	for _, want := range []string{"resume", "identify"} {
+		if got := receive(t, asked, "nothing asked"); got != want {
+			t.Errorf("asked to %s, want %s", got, want)
+		}
+	}
+	second.event() // invalid
+	gap := second.event()
+	from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(gap["data"].(map[string]any)["from"]))
+	if err != nil || gap["type"] != "drm.websocket.gap" || !from.Equal(lost) {
+		t.Errorf("told %v, want a gap from %s", gap, lost)
+	}
+	second.until(resources.StateConnected)
+	second.event()
+	second.stop(cluster.ErrMoving)
+	_ = second.ended()
+
+	stale := resuming[:len(resuming)-1] + `, "max_age": "1s"}`
+	ended := time.Now()
+	eventually(t, "more than a second", func() bool { return time.Since(ended) > 1100*time.Millisecond })
+	launch(t, setup{url: url, fields: stale, book: s.book, claim: s.claim("n3", cluster.ChangeHandOff, ended)})
+	if got := receive(t, asked, "nothing asked"); got != "identify" {
+		t.Errorf("asked to %s after max_age", got)
+	}
+}
+
+// Services that end a session on 1000 and 1001 hear close_on_handover from an edit too, and the session goes on: unless
+// it is one that the spec as it is now would not have begun.
+func TestEditedSpec(t *testing.T) {
+	t.Parallel()
+	const fields = `, "close_on_handover": 4000, "filter": "", "headers": {}, "subscribe": [{"op": "identify"}],
+		"resume": {"capture": {"session": "data.session"}, "send": {"op": "resume"}}`
+	for _, edit := range []struct{ from, to, asks string }{
+		{`"filter": ""`, `"filter": "true"`, "resume"},
+		{`[{"op": "identify"}]`, `[ {"op":"identify"} ]`, "resume"},
+		{`[{"op": "identify"}]`, `[{"op": "identify", "intents": 2}]`, "identify"},
+		{`"headers": {}`, `"headers": {"X-Who": "another"}`, "identify"},
+		{`{"session": "data.session"}`, `{"id": "data.session"}`, "identify"},
+	} {
+		t.Run(edit.to, func(t *testing.T) {
+			s := newShelf(t)
+			asked := make(chan any, 10)
+			closed := make(chan error, 10)
+			url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+				asked <- hear(t, conn)["op"]
+				say(conn, `{"session":"s1"}`)
+				closed <- readUntilClosed(conn)
+			})
+			first := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+			receive(t, asked, "nothing asked")
+			_ = first.event()
+			first.stop(cluster.ErrChanged)
+			_ = first.ended()
+			if err := receive(t, closed, "still open"); !websocket.IsCloseError(err, 4000) {
+				t.Errorf("closed with %v, want 4000", err)
+			}
+			launch(t, setup{
+				url: url, fields: strings.Replace(fields, edit.from, edit.to, 1), book: s.book, claim: s.claim("n1", cluster.ChangeRenewed, time.Now()),
+			})
+			if got := receive(t, asked, "nothing asked"); got != edit.asks {
+				t.Errorf("asked to %v, want %s", got, edit.asks)
+			}
+		})
+	}
+}
+
+// A connection that is lost is resumed by the same node from the last message that it has read, and close codes may
+// forbid it.
+func TestResumesItself(t *testing.T) {
+	t.Parallel()
+	s := newShelf(t)
+	asked := make(chan string, 10)
+	codes := make(chan int, 10)
+	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		asked <- fmt.Sprint(hear(t, conn))
+		say(conn, `{"session":"s2","s":7}`)
+		_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(<-codes, ""), time.Now().Add(time.Second))
+		_ = readUntilClosed(conn)
+	})
+	launch(t, setup{url: url, fields: resuming + `, "close_codes": {"no_resume": [4009]}`, book: s.book, claim: s.claim("n1", "", time.Time{})})
+	for _, turn := range []struct {
+		asks string
+		code int
+	}{{"map[op:identify]", 4000}, {"map[op:resume seq:7 session:s2]", 4009}, {"map[op:identify]", 4000}} {
+		if got := receive(t, asked, "nothing asked"); got != turn.asks {
+			t.Errorf("asked %s, want %s", got, turn.asks)
+		}
+		codes <- turn.code
+	}
+}
+
+// max_age is asked between connections, not while one lasts: a quiet one goes on pinging with what was captured. What
+// is too old is forgotten whole, not mixed with the next session's.
+func TestMaxAge(t *testing.T) {
+	t.Parallel()
+	s := newShelf(t)
+	beats := make(chan string, 100)
+	next := make(chan struct{})
+	var dials atomic.Int32
+	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		ask := fmt.Sprint(hear(t, conn))
+		if ask != "map[op:identify]" {
+			t.Errorf("asked %s", ask)
+		}
+		if dials.Add(1) == 1 {
+			say(conn, `{"session":"s1","s":100}`)
+		} else {
+			say(conn, `{"s":1}`)
+		}
+		gone := make(chan struct{})
+		go func() {
+			defer close(gone)
+			for beat := hear(t, conn); beat != nil; beat = hear(t, conn) {
+				beats <- fmt.Sprint(beat)
+			}
+		}()
+		select {
+		case <-next:
+			_ = conn.Close()
+		case <-gone:
+		}
+		<-gone
+	})
+	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
+		"reconnect": {"initial": "1100ms", "jitter": "none"}, "ping": {"type": "message", "interval": "300ms", "message": {"d": "${resume.seq}", "of": "${resume.session}"}},
+		"resume": {"capture": {"seq": "data.s", "session": "data.session"}, "max_age": "1s", "send": {"op": "resume"}}`})
+	for range 4 {
+		if beat := receive(t, beats, "no ping"); beat != "map[d:100 of:s1]" {
+			t.Errorf("pinged with %s", beat)
+		}
+	}
+	next <- struct{}{}
+	for beat := receive(t, beats, "no ping"); beat != "map[d:1 of:<nil>]"; beat = receive(t, beats, "no ping") {
+		if beat != "map[d:100 of:s1]" {
+			t.Fatalf("pinged with %s", beat)
+		}
+	}
+}
+
+// A connection that was quiet for longer than max_age is resumed by another node all the same when its holder dies: it
+// was there until then.
+func TestQuietSessionOutlivesItsHolder(t *testing.T) {
+	t.Parallel()
+	long.Once(t, func() error {
+		s := newShelf(t)
+		asked := make(chan string, 10)
+		url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+			asked <- fmt.Sprint(hear(t, conn)["op"])
+			say(conn, `{"session":"s1","s":1}`)
+			_ = readUntilClosed(conn)
+		})
+		fields := resuming[:len(resuming)-1] + `, "max_age": "1s"}`
+		first := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+		first.event()
+		eventually(t, "something kept", func() bool { return s.kept() != "" })
+		elapse(1100 * time.Millisecond)
+		next := s.claim("n2", cluster.ChangeTakeover, time.Now()) // from now on the first can write nothing more, as after a crash
+		first.stop(cluster.ErrTrustEnded)
+		_ = first.ended()
+		launch(t, setup{url: url, fields: fields, book: s.book, claim: next})
+		return resumed(t, asked)
+	})
+}
+
+// resumed tells whether a session was begun by the first connection and resumed by the next.
+func resumed(t *testing.T, asked <-chan string) error {
+	t.Helper()
+	if first, next := receive(t, asked, "nothing asked"), receive(t, asked, "nothing asked"); first != "identify" || next != "resume" {
+		return fmt.Errorf("asked to %s, then to %s", first, next)
+	}
+	return nil
+}
+
+// So is one that was lost a moment before the resource moves, while nobody was connected.
+func TestQuietSessionMovesWhileBackingOff(t *testing.T) {
+	t.Parallel()
+	long.Once(t, func() error {
+		s := newShelf(t)
+		asked := make(chan string, 10)
+		hangUp := make(chan struct{})
+		url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+			asked <- fmt.Sprint(hear(t, conn)["op"])
+			say(conn, `{"session":"s1","s":1}`)
+			<-hangUp
+		})
+		fields := strings.Replace(resuming[:len(resuming)-1], `"100ms"`, `"1m", "jitter": "none"`, 1) + `, "max_age": "1s"}`
+		first := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+		first.event()
+		eventually(t, "something kept", func() bool { return s.kept() != "" })
+		elapse(1100 * time.Millisecond)
+		close(hangUp)
+		trouble := first.until(resources.StateBackingOff)
+		first.stop(cluster.ErrMoving)
+		_ = first.ended()
+		next := s.claim("n2", cluster.ChangeHandOff, time.Now())
+		next.Past = &trouble
+		launch(t, setup{url: url, fields: fields, book: s.book, claim: next})
+		return resumed(t, asked)
+	})
+}
+
+// Without resume the sink is told of every gap, in its place.
+func TestGaps(t *testing.T) {
+	serve := func(conn *websocket.Conn, _ *http.Request) { say(conn, `"data"`) }
+	before := time.Now()
+	h := start(t, accept(t, serve), `, "reconnect": {"initial": "100ms"}`)
+	if e := h.event(); e["data"] != "data" {
+		t.Errorf("begins with %v", e)
+	}
+	gap := h.event()
+	told := gap["data"].(map[string]any)
+	from, errFrom := time.Parse(time.RFC3339Nano, fmt.Sprint(told["from"]))
+	to, errTo := time.Parse(time.RFC3339Nano, fmt.Sprint(told["to"]))
+	if errFrom != nil || errTo != nil || from.Before(before) || to.Before(from) || to.After(time.Now()) || told["reason"] == "" {
+		t.Errorf("told %v", gap)
+	}
+	if e := h.event(); e["data"] != "data" {
+		t.Errorf("goes on with %v", e)
+	}
+	h = launch(t, setup{
+		url: accept(t, serve), fields: `, "reconnect": {"initial": "100ms"}, "emit_gaps": false`,
+		claim: cluster.Claim{Change: cluster.ChangeTakeover, LastRun: before},
+	})
+	for range 2 {
+		if e := h.event(); e["data"] != "data" {
+			t.Errorf("received %v", e)
+		}
+	}
+	h.count.mu.Lock()
+	defer h.count.mu.Unlock()
+	if len(h.count.gaps) < 2 {
+		t.Errorf("%d gaps counted", len(h.count.gaps))
+	}
+}
+
+// What is captured in a handshake doesn't show that a session was resumed: when the server then calls it void, the gap
+// has lasted since the first connection was lost.
+func TestGapOutlastsTheHandshake(t *testing.T) {
+	s := newShelf(t)
+	began := make(chan time.Time, 10)
+	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		began <- time.Now()
+		say(conn, `{"t":"hello","node":"x"}`)
+		if hear(t, conn)["op"] == "resume" {
+			say(conn, `{"t":"invalid"}`)
+			_ = readUntilClosed(conn)
+			return
+		}
+		say(conn, `{"s":1}`)
+		if len(began) > 1 {
+			_ = readUntilClosed(conn)
+		}
+	})
+	h := launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
+		"reconnect": {"initial": "100ms"}, "handshake": [{"expect": "data.t == 'hello'"}], "control": [{"when": "data.t == 'invalid'", "do": "new_session"}],
+		"resume": {"capture": {"seq": "data.s", "node": "data.node"}, "send": {"op": "resume", "seq": "${resume.seq}"}}`})
+	e := h.event()
+	for e["type"] != "drm.websocket.gap" {
+		e = h.event()
+	}
+	<-began
+	again := receive(t, began, "not connected again")
+	from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(e["data"].(map[string]any)["from"]))
+	if err != nil || from.After(again) {
+		t.Errorf("told %v, though nothing was received from before %s on", e["data"], again.UTC())
+	}
+}
+
+// A connection made while the sink is full is shown as that, not as one that is still being made.
+func TestConnectsWhileTheSinkIsFull(t *testing.T) {
+	url := accept(t, func(conn *websocket.Conn, _ *http.Request) { say(conn, "a") })
+	var h *held
+	stdout, open := gate(&h)
+	defer open()
+	h = startWith(t, url, `, "reconnect": {"initial": "100ms"}, "buffer": {"max_messages": 1}`, stdout, nil)
+	h.until(resources.StateBackingOff)
+	h.until(resources.StateSinkBlocked)
+}
+
+// What is captured for pings alone has nobody resume anything, so the gap between two connections is told;
+// subscriptions that say from where on to send have the server go on.
+func TestWhatAsksToResume(t *testing.T) {
+	t.Parallel()
+	for fields, want := range map[string]int{
+		`"subscribe": ["trades"], "ping": {"type": "message", "message": {"op": 1, "d": "${resume.seq}"}}`: 2,
+		`"subscribe": [{"op": "trades", "since": "${resume.seq}"}]`:                                        0,
+	} {
+		t.Run(fields, func(t *testing.T) {
+			s := newShelf(t)
+			url := accept(t, func(conn *websocket.Conn, _ *http.Request) { say(conn, `{"s":1}`) })
+			h := launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "reconnect": {"initial": "100ms"},
+				"resume": {"capture": {"seq": "data.s"}}, ` + fields})
+			gaps := 0
+			for messages := 0; messages < 3; {
+				if e := h.event(); e["type"] == "drm.websocket.gap" {
+					gaps++
+				} else {
+					messages++
+				}
+			}
+			if gaps != want {
+				t.Errorf("%d gaps told in three connections, want %d", gaps, want)
+			}
+		})
+	}
+}
+
+const quickReconnect = `, "reconnect": {"initial": "100ms", "max": "100ms"}`
+
+func TestCursorAfterRefusals(t *testing.T) {
+	t.Parallel()
+	const (
+		resumeURL = `, "url": "URL&c=${resume.c}"`
+		inURL     = `&c=${resume.c ?? ''}`
+		invalid   = `, "invalid_when": "status == 410 && data.error == 'old' && headers['x-why'] == 'age'"`
+	)
+	s := newShelf(t)
+	for name, test := range map[string]struct {
+		query, resume string
+		statuses      []int // 0: the connection is cut
+		want          string
+	}{
+		"temporary":      {"", resumeURL, []int{503, 429, 0, 502, 408}, "7"},
+		"expired token":  {"", resumeURL, []int{401}, "7"},
+		"refused":        {"", resumeURL, []int{400}, ""},
+		"not invalid":    {"", resumeURL + invalid, []int{400}, "7"},
+		"in url":         {inURL, invalid, []int{503}, "7"},
+		"invalid in url": {inURL, invalid, []int{410}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var dials atomic.Int32
+			cursors := make(chan string, 10)
+			url := serve(t, func(w http.ResponseWriter, r *http.Request) {
+				n := int(dials.Add(1)) - 2
+				if n >= 0 && n < len(test.statuses) {
+					if test.statuses[n] == 0 {
+						panic(http.ErrAbortHandler)
+					}
+					w.Header().Set("X-Why", "age")
+					http.Error(w, `{"error":"old"}`, test.statuses[n])
+					return
+				}
+				upgraded(t, func(conn *websocket.Conn, _ *http.Request) {
+					if say(conn, `{"c":7}`); n >= 0 {
+						cursors <- r.FormValue("c")
+						_ = readUntilClosed(conn)
+					}
+				})(w, r)
+			})
+			h := launch(t, setup{
+				url: url + test.query, book: s.book, claim: s.claim("n1", "", time.Time{}),
+				fields: quickReconnect + `, "resume": {"capture": {"c": "data.c"}` + strings.Replace(test.resume, "URL", url, 1) + `}`,
+			})
+			if got := receive(t, cursors, "not connected again"); got != test.want {
+				t.Errorf("connected with cursor %q, want %q", got, test.want)
+			}
+			h.event()
+			if e := h.event(); (e["type"] == "drm.websocket.gap") != (test.want == "") {
+				t.Errorf("the next event is %v", e)
+			}
+		})
+	}
+}
+
+func TestURLTemplatesAreValidated(t *testing.T) {
+	for fields, want := range map[string]string{
+		`"url": "wss://${resume.c}/"`:          "can't choose the host",
+		`"url": "wss://x.example/${resume.d}"`: "not in resume.capture",
+		`"url": "wss://x.example/${data.c}"`:   "nothing fills in",
+		`"url": "wss://x.example/${TOKEN}"`:    "nothing fills in",
+		`"url": "wss://x.example/", "keepalive_http": {"url": "https://x.example/${url_from.key}"}`: "keepalive_http.url",
+		`"url": "wss://x.example/", "keepalive_http": {"method": "PUT"}`:                            "keepalive_http.url",
+	} {
+		if _, err := readSpec([]byte(`{"resume": {"capture": {"c": "data.c"}}, ` + fields + `}`)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", fields, err, want)
+		}
+	}
+}
+
+func TestTokenRenewal(t *testing.T) {
+	t.Parallel()
+	const own = `"url": "WS", AUTH`
+	for name, test := range map[string]struct {
+		fields string
+		code   int
+		reason string
+		want   int32 // token requests for three connections
+	}{
+		"ordinary":       {own, 1001, "restart", 1},
+		"reconnect":      {own + `, "control": [{"when": "data == 'no'", "do": "reconnect"}]`, 1000, "", 1},
+		"unknown code":   {own, 4001, "", 2},
+		"no greeting":    {own + `, "handshake": [{"expect": "data == 'yes'"}]`, 1000, "", 2},
+		"reason":         {own, 1000, "Token expired", 3},
+		"no_resume":      {own + `, "close_codes": {"no_resume": [4001]}`, 4001, "", 3},
+		"new_session":    {own + `, "control": [{"when": "data == 'no'", "do": "new_session"}]`, 1000, "", 3},
+		"new_token":      {own + `, "control": [{"when": "data == 'no'", "do": "new_token"}]`, 1000, "", 3},
+		"url_from":       {`"url_from": {"url": "API", "extract": "'WS'", AUTH}`, 4401, "", 3},
+		"subscribe_http": {`"url": "WS", "subscribe_http": [{"url": "API", AUTH}]`, 3000, "", 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var issued, dials atomic.Int32
+			api := desk(t, func(w http.ResponseWriter, r *http.Request) {
+				if strings.HasSuffix(r.URL.Path, "/token") {
+					fmt.Fprintf(w, `{"access_token":"T%d"}`, issued.Add(1))
+				}
+			})
+			url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+				if dials.Add(1) < 3 {
+					say(conn, "no")
+					_ = conn.WriteMessage(websocket.CloseMessage, websocket.FormatCloseMessage(test.code, test.reason))
+				} else {
+					say(conn, "yes")
+				}
+				_ = readUntilClosed(conn)
+			})
+			auth := `"auth": {"type": "oauth2_client_credentials", "token_url": "` + api + `/token", "client_id": "drm", "client_secret": "hush"}`
+			h := start(t, "", `{`+strings.NewReplacer("WS", url, "API", api, "AUTH", auth).Replace(test.fields)+quickReconnect+`}`)
+			h.until(resources.StateBackingOff)
+			h.until(resources.StateBackingOff)
+			h.until(resources.StateConnected)
+			if got := issued.Load(); got != test.want {
+				t.Errorf("%d token requests, want %d", got, test.want)
+			}
+		})
+	}
+}
+
+func TestKeepaliveFailures(t *testing.T) {
+	t.Parallel()
+	statuses := make(chan int)
+	api := desk(t, func(w http.ResponseWriter, r *http.Request) {
+		if got := r.FormValue("s"); got != "a&b" {
+			t.Errorf("extended session %q", got)
+		}
+		select {
+		case status := <-statuses:
+			w.Header().Set("Retry-After", "0.06")
+			w.WriteHeader(status)
+		case <-r.Context().Done():
+		}
+	})
+	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		say(conn, `{"session":"a&b"}`)
+		_ = readUntilClosed(conn)
+	})
+	h := start(t, url, quickReconnect+`, "handshake": [{"expect": "true"}],
+		"keepalive_http": {"url": "`+api+`?s=${data.session}", "interval": "100ms", "timeout": "5m"}`)
+	const up, down = resources.StateConnected, resources.StateBackingOff
+	for _, connection := range [][]struct {
+		status int
+		state  string
+	}{{{401, up}, {500, up}, {200, up}, {404, down}}, {{503, up}, {503, up}, {503, down}}, {}} {
+		h.until(up)
+		for _, step := range connection {
+			statuses <- step.status
+			if c := receive(t, h.conditions, "no report"); c.State != step.state || (c.Err == nil) != (step.status == 200) {
+				t.Fatalf("after %d: %+v", step.status, c)
+			}
+		}
+	}
+}
