@@ -18,19 +18,19 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// gate is a standard output that takes nothing until it is opened.
-func gate(h **held) (stdout write, open func()) {
+// blockedStdout is a standard output that takes nothing until it is opened.
+func blockedStdout(h **testRun) (stdout writerFunc, open func()) {
 	closed := make(chan struct{})
 	return func(b []byte) {
 		<-closed
-		(*h).line(b)
+		(*h).handleLine(b)
 	}, sync.OnceFunc(func() { close(closed) })
 }
 
 // flood sends a message and, when told so, n-1 more and a ping, and says when that is answered.
 func flood(t *testing.T, n int, more <-chan struct{}, ponged chan<- struct{}) string {
 	t.Helper()
-	return accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	return serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		conn.SetPongHandler(func(string) error {
 			ponged <- struct{}{}
 			return nil
@@ -46,7 +46,7 @@ func flood(t *testing.T, n int, more <-chan struct{}, ponged chan<- struct{}) st
 	})
 }
 
-func now() <-chan struct{} {
+func closedChan() <-chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
@@ -55,15 +55,15 @@ func now() <-chan struct{} {
 // While the sink takes nothing, pings are answered and messages wait; then they arrive in order.
 func TestSlowSinkDoesNotStopPongs(t *testing.T) {
 	ponged := make(chan struct{}, 1)
-	url := flood(t, 100, now(), ponged)
-	var h *held
-	stdout, open := gate(&h)
+	url := flood(t, 100, closedChan(), ponged)
+	var h *testRun
+	stdout, open := blockedStdout(&h)
 	defer open()
 	h = startWith(t, url, "", stdout, nil)
 	receive(t, ponged, "the ping was not answered while the sink was slow")
 	open()
 	for i := range 100 {
-		if got := h.event()["data"]; got != fmt.Sprint("m", i) {
+		if got := h.nextEvent()["data"]; got != fmt.Sprint("m", i) {
 			t.Fatalf("event %d is %v", i, got)
 		}
 	}
@@ -87,8 +87,8 @@ func TestFullBuffer(t *testing.T) {
 			taken := make(chan struct{})
 			first := sync.OnceFunc(func() { close(taken) })
 			url := flood(t, 10, taken, ponged)
-			var h *held
-			stdout, open := gate(&h)
+			var h *testRun
+			stdout, open := blockedStdout(&h)
 			defer open()
 			fields := `, "buffer": {"max_messages": 3, "on_full": "` + policy + `"}, "reconnect": {"initial": "1m"}`
 			h = startWith(t, url, fields, func(b []byte) {
@@ -96,7 +96,7 @@ func TestFullBuffer(t *testing.T) {
 				stdout(b)
 			}, nil)
 			if test.state != "" {
-				h.until(test.state)
+				h.awaitState(test.state)
 			} else {
 				receive(t, ponged, "the ping was not answered")
 			}
@@ -105,10 +105,10 @@ func TestFullBuffer(t *testing.T) {
 			}
 			open()
 			if test.state == resources.StateSinkBlocked {
-				h.until(resources.StateConnected)
+				h.awaitState(resources.StateConnected)
 			}
 			for _, want := range test.then {
-				if got := fmt.Sprint(h.event()["data"]); got != want && !strings.Contains(got, "too slow: "+want) {
+				if got := fmt.Sprint(h.nextEvent()["data"]); got != want && !strings.Contains(got, "too slow: "+want) {
 					t.Errorf("event is %v, want %s", got, want)
 				}
 			}
@@ -120,9 +120,9 @@ func TestFullBuffer(t *testing.T) {
 // all the time, no more is kept than the buffer has room for, and what is missing is told.
 func TestBurstWhileSinkStandsStill(t *testing.T) {
 	const burst, size = 50_000, 1 << 10
-	before := heap()
+	before := heapSize()
 	ponged := make(chan struct{}, 1)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		conn.SetPongHandler(func(string) error { ponged <- struct{}{}; return nil })
 		go func() {
 			payload := bytes.Repeat([]byte("x"), size)
@@ -135,21 +135,21 @@ func TestBurstWhileSinkStandsStill(t *testing.T) {
 		}()
 		_ = readUntilClosed(conn)
 	})
-	var h *held
-	stdout, open := gate(&h)
+	var h *testRun
+	stdout, open := blockedStdout(&h)
 	defer open()
 	h = startWith(t, url, `, "buffer": {"max_messages": 1000, "on_full": "drop_oldest"}`, stdout, nil)
 	for range burst / 10_000 {
 		receive(t, ponged, "a ping was not answered while the sink stood still")
 	}
-	if grown := heap() - before; grown > burst*size/5 {
+	if grown := heapSize() - before; grown > burst*size/5 {
 		t.Errorf("%d MiB more are in use", grown>>20)
 	}
-	h.troubled(resources.StateSinkBlocked, "too slow")
+	h.awaitError(resources.StateSinkBlocked, "too slow")
 	open()
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	for i := 1; i <= burst; {
-		e := h.event()
+		e := h.nextEvent()
 		seq, _ := strconv.Atoi(e["drmseq"].(string))
 		if e["type"] != "drm.websocket.gap" && seq != i {
 			t.Fatalf("message %d comes where %d is due", seq, i)
@@ -161,7 +161,7 @@ func TestBurstWhileSinkStandsStill(t *testing.T) {
 	}
 }
 
-func heap() int {
+func heapSize() int {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
@@ -173,14 +173,14 @@ func TestBlockedIsNotLate(t *testing.T) {
 	t.Parallel()
 	long.Once(t, func() error {
 		blocked := make(chan struct{})
-		url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-			say(conn, "m0", "m1")
+		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+			writeTexts(conn, "m0", "m1")
 			<-blocked
-			say(conn, "ok")
+			writeTexts(conn, "ok")
 			_ = readUntilClosed(conn)
 		})
-		var h *held
-		stdout, open := gate(&h)
+		var h *testRun
+		stdout, open := blockedStdout(&h)
 		defer open()
 		fields := `, "buffer": {"max_messages": 1}, "handshake": [{"expect": "data == 'ok'", "timeout": "300ms"}], "reconnect": {"initial": "1m", "jitter": "none"}`
 		h = startWith(t, url, fields, stdout, nil)
@@ -205,20 +205,20 @@ func TestBlockedIsNotSilent(t *testing.T) {
 	large := strings.Repeat("m", 1<<20)
 	long.Once(t, func() error {
 		connections := make(chan struct{}, 10)
-		url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 			connections <- struct{}{}
-			say(conn, "m0", "m1", large, "m3")
+			writeTexts(conn, "m0", "m1", large, "m3")
 			_ = readUntilClosed(conn)
 		})
-		var h *held
-		stdout, open := gate(&h)
+		var h *testRun
+		stdout, open := blockedStdout(&h)
 		defer open()
 		h = startWith(t, url, `, "buffer": {"max_messages": 1}, "ping": {"interval": "100ms", "timeout": "1s"}`, stdout, nil)
-		h.until(resources.StateSinkBlocked)
+		h.awaitState(resources.StateSinkBlocked)
 		elapse(1300 * time.Millisecond) // what the sink takes for one message: longer than interval and timeout together
 		open()
 		for i, want := range []string{"m0", "m1", large, "m3"} {
-			if got := h.event()["data"]; got != want {
+			if got := h.nextEvent()["data"]; got != want {
 				return fmt.Errorf("event %d is %.20v", i, got)
 			}
 		}
@@ -233,15 +233,15 @@ func TestBlockedIsNotSilent(t *testing.T) {
 func TestEndWhileSinkHangs(t *testing.T) {
 	long.AtBest(t, 100*time.Millisecond, func() time.Duration {
 		ponged := make(chan struct{}, 1)
-		url := flood(t, 50, now(), ponged)
-		var h *held
-		stdout, open := gate(&h)
+		url := flood(t, 50, closedChan(), ponged)
+		var h *testRun
+		stdout, open := blockedStdout(&h)
 		defer open()
 		h = startWith(t, url, "", stdout, nil)
 		receive(t, ponged, "the ping was not answered")
 		begin := time.Now()
 		h.stop(cluster.ErrTrustEnded)
-		_ = h.ended()
+		_ = h.awaitExit()
 		took := time.Since(begin)
 		if n := h.count.of(h.count.dropped, resources.DropStopped); n != 50 {
 			t.Errorf("%d counted as dropped, want 50", n)
@@ -256,33 +256,33 @@ func TestServerHangsUpWhileBlocked(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("m", 40<<10) // some of it stays in the kernel
 	again, blocked, cut := make(chan struct{}), make(chan struct{}), make(chan time.Time, 1)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		select {
 		case <-again:
 			_ = readUntilClosed(conn)
 		default:
 			close(again)
-			say(conn, "m0", "m1", long)
+			writeTexts(conn, "m0", "m1", long)
 			<-blocked
 			_ = conn.Close()
 			cut <- time.Now()
 		}
 	})
-	var h *held
-	stdout, open := gate(&h)
+	var h *testRun
+	stdout, open := blockedStdout(&h)
 	defer open()
 	h = startWith(t, url, `, "buffer": {"max_messages": 1}, "ping": {"interval": "100ms", "timeout": "10s"}, "reconnect": {"initial": "100ms"}`, stdout, nil)
-	h.until(resources.StateSinkBlocked)
+	h.awaitState(resources.StateSinkBlocked)
 	close(blocked)
 	gone := receive(t, cut, "the server does not hang up")
-	elapse(lastWords + 400*time.Millisecond) // pings fail meanwhile
+	elapse(readAfterWriteErrorTimeout + 400*time.Millisecond) // pings fail meanwhile
 	open()
 	for i, want := range []string{"m0", "m1", long} {
-		if got := h.event()["data"]; got != want {
+		if got := h.nextEvent()["data"]; got != want {
 			t.Fatalf("event %d is %.20v", i, got)
 		}
 	}
-	gap, _ := h.event()["data"].(map[string]any)
+	gap, _ := h.nextEvent()["data"].(map[string]any)
 	if from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(gap["from"])); err != nil || from.After(gone) {
 		t.Errorf("the server hung up by %s, and the gap is %v (%v)", gone.UTC(), gap, err)
 	}

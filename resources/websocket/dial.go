@@ -30,125 +30,125 @@ import (
 // Buffers of a connection: the read buffer is kept for as long as it is open, so it is small (longer frames are read
 // past it); the write buffer only while a message is written.
 const (
-	readBuffer  = 128
-	writeBuffer = 1 << 10
+	readBufferSize  = 128
+	writeBufferSize = 1 << 10
 )
 
-// open waits for this one's turn, and makes a connection that is ready to be read.
-func (h *heldSocket) open() (*session, *ended) {
-	host := resources.HostOf(h.home())
+// openSession waits for this one's turn, and makes a connection that is ready to be read.
+func (h *socket) openSession() (*session, *failure) {
+	host := resources.HostOf(h.baseURL())
 	if d := h.budgets.Resting(host); d > 0 {
-		why := end(paceBackoff, "connect: the server has told this node that there are too many requests, and when to come again")
-		why.atLeast = d
-		return nil, why
+		cause := newFailure(retryBackoff, "connect: the server has told this node that there are too many requests, and when to come again")
+		cause.minDelay = d
+		return nil, cause
 	}
-	if err := h.memory.load(h.ctx); err != nil {
-		return nil, end(paceBackoff, "connect: %w", err)
+	if err := h.resume.load(h.ctx); err != nil {
+		return nil, newFailure(retryBackoff, "connect: %w", err)
 	}
-	h.memory.age()
+	h.resume.expire()
 	limit := h.spec.ConnectLimit
-	if h.memory.resumes(h.spec) && h.spec.Resume.Unlimited {
+	if h.resume.willResume(h.spec) && h.spec.Resume.Unlimited {
 		limit.Rate = resources.Rate{}
 	}
-	leave, err := h.budgets.Enter(h.ctx, cmp.Or(limit.Group, host), limit, func(why error) { h.buffer.ShowTrying(resources.StateWaiting, why) })
+	release, err := h.budgets.Enter(h.ctx, cmp.Or(limit.Group, host), limit, func(cause error) { h.buffer.ShowTrying(resources.StateWaiting, cause) })
 	if err != nil {
-		return nil, end(paceBackoff, "connect: %w", err)
+		return nil, newFailure(retryBackoff, "connect: %w", err)
 	}
-	s, why := h.connect()
-	if why != nil {
-		leave()
-		return nil, why
+	s, cause := h.connect()
+	if cause != nil {
+		release()
+		return nil, cause
 	}
-	s.leave = leave
+	s.releaseLimit = release
 	return s, nil
 }
 
-func (h *heldSocket) connect() (*session, *ended) {
+func (h *socket) connect() (*session, *failure) {
 	h.buffer.ShowTrying(resources.StateConnecting, nil)
-	conn, r, why := h.dial()
-	if why != nil {
-		h.meter.Connect(Kind, why.result)
+	conn, r, cause := h.dial()
+	if cause != nil {
+		h.meter.Connect(Kind, cause.result)
 		h.meter.Rates.Count(h.key(), rates.Errors, 1)
-		if r != nil && r.link != nil {
-			r.link.release()
+		if r != nil && r.transport != nil {
+			r.transport.release()
 		}
-		return nil, why
+		return nil, cause
 	}
 	h.meter.Connect(Kind, resources.ConnectOK)
 	s := h.newSession(conn, r)
-	if err := s.begin(); err != nil {
-		why := s.why(err)
+	if err := s.establish(); err != nil {
+		cause := s.classifyError(err)
 		s.close()
-		return nil, why
+		return nil, cause
 	}
 	h.live.Store(s) // first: who sees that it is connected can send
 	s.buffer.Show(cluster.Condition{State: resources.StateConnected})
 	s.logAt(slog.LevelInfo, "connected", "resumed", s.resumed)
-	s.setAlarms()
+	s.startAlarms()
 	return s, nil
 }
 
 // dial connects, shakes hands and checks what was agreed. The link of the stream, if it has one, is to be released even
 // when it fails.
-func (h *heldSocket) dial() (_ *websocket.Conn, _ *stream, why *ended) {
-	to, why := h.address()
-	if why != nil {
-		return nil, nil, why
+func (h *socket) dial() (_ *websocket.Conn, _ *idleConn, cause *failure) {
+	to, cause := h.resolveTarget()
+	if cause != nil {
+		return nil, nil, cause
 	}
-	defer func() { h.memory.recordDial(to, why) }()
-	header, err := h.header(to)
-	r := newStream()
+	defer func() { h.resume.recordDial(to, cause) }()
+	header, err := h.buildHeader(to)
+	r := newIdleConn()
 	if err != nil {
-		return nil, r, failedDial(err)
+		return nil, r, dialFailure(err)
 	}
 	var conn *websocket.Conn
 	var resp *http.Response
-	h.slots.work(h.ctx, func() { conn, resp, err = h.dialer(r).DialContext(h.ctx, to.url, header) })
+	h.slots.withSlot(h.ctx, func() { conn, resp, err = h.newDialer(r).DialContext(h.ctx, to.url, header) })
 	switch {
 	case errors.Is(err, websocket.ErrBadHandshake):
-		return nil, r, h.refused(to, header, resp)
+		return nil, r, h.handleRefusal(to, header, resp)
 	case err != nil && resp != nil: // all was right but the compression: the library wants both sides to begin anew with each message
-		h.plain = true
-		return nil, r, rejected(paceBackoff, "connect: the server compresses in a way that drm does not know, so that the next connection is made without; "+
+		h.noCompression = true
+		return nil, r, rejectedFailure(retryBackoff, "connect: the server compresses in a way that drm does not know, so that the next connection is made without; "+
 			"set compression to false")
 	case isTimeout(err):
-		return nil, r, failedDial(h.spec.errLate())
+		return nil, r, dialFailure(h.spec.handshakeTimeoutError())
 	case err != nil:
-		return nil, r, failedDial(err)
+		return nil, r, dialFailure(err)
 	}
 	if got := conn.Subprotocol(); len(got)+len(h.spec.Subprotocols) > 0 && !slices.Contains(h.spec.Subprotocols, got) {
-		return nil, r, rejected(paceMax, "connect: the server speaks none of the subprotocols that were offered (it answered %q); see subprotocols", got)
+		return nil, r, rejectedFailure(retryMax, "connect: the server speaks none of the subprotocols that were offered (it answered %q); see subprotocols", got)
 	}
-	r.link.opened(conn)
-	if h.callers != nil {
-		h.callers.renewed = false
+	r.transport.markOpen(conn)
+	if h.httpClients != nil {
+		h.httpClients.renewed = false
 	}
 	return conn, r, nil
 }
 
-// errLate says that a handshake took too long.
-func (s *spec) errLate() error {
+// handshakeTimeoutError says that a handshake took too long.
+func (s *spec) handshakeTimeoutError() error {
 	return fmt.Errorf("no answer within %s (handshake_timeout)", time.Duration(s.HandshakeTimeout))
 }
 
-// dialer has the settings of the spec and makes the connection that r reads from.
-func (h *heldSocket) dialer(r *stream) *websocket.Dialer {
+// newDialer has the settings of the spec and makes the connection that r reads from.
+func (h *socket) newDialer(r *idleConn) *websocket.Dialer {
 	plain := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		var conn net.Conn
 		var err error
-		h.slots.wait(ctx, func() { conn, err = h.guard.Connect(ctx, h.spec.Network, network, addr) })
+		h.slots.withoutSlot(ctx, func() { conn, err = h.guard.Connect(ctx, h.spec.Network, network, addr) })
 		if err != nil {
 			return nil, err
 		}
-		r.link = bind(h.ctx, conn, h.slots, h.spec.CloseOnHandover, h.acks)
-		r.Conn = r.link
+		r.transport = newFencedConn(h.ctx, conn, h.slots, h.spec.CloseOnHandover, h.acks)
+		r.Conn = r.transport
 		return r, nil
 	}
 	secure := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if _, err := plain(ctx, network, addr); err != nil {
 			return nil, err
 		}
-		conn, err := h.spec.TLS.Client(ctx, r.link, addr, "http/1.1")
+		conn, err := h.spec.TLS.Client(ctx, r.transport, addr, "http/1.1")
 		if err != nil {
 			return nil, err
 		}
@@ -159,11 +159,11 @@ func (h *heldSocket) dialer(r *stream) *websocket.Dialer {
 		NetDialContext:    plain,
 		NetDialTLSContext: secure,                                 // the library knows wss however it is written
 		HandshakeTimeout:  time.Duration(h.spec.HandshakeTimeout), // from when it is our turn
-		ReadBufferSize:    readBuffer,
-		WriteBufferSize:   writeBuffer,
+		ReadBufferSize:    readBufferSize,
+		WriteBufferSize:   writeBufferSize,
 		WriteBufferPool:   &h.writeBuffers,
 		Subprotocols:      h.spec.Subprotocols,
-		EnableCompression: h.spec.Compression && !h.plain,
+		EnableCompression: h.spec.Compression && !h.noCompression,
 	}
 }
 
@@ -173,160 +173,162 @@ func isTimeout(err error) bool {
 	return ok && network.Timeout()
 }
 
-// failedDial is an attempt that got no answer.
-func failedDial(err error) *ended {
-	why := end(paceBackoff, "connect: %w", resources.ExplainTLS(err))
-	why.result = resources.ConnectFailed
+// dialFailure is an attempt that got no answer.
+func dialFailure(err error) *failure {
+	cause := newFailure(retryBackoff, "connect: %w", resources.ExplainTLS(err))
+	cause.result = resources.ConnectFailed
 	if resources.IsBlocked(err) {
-		why.pace, why.result = paceMax, resources.ConnectBlocked
+		cause.policy, cause.result = retryMax, resources.ConnectBlocked
 	}
 	if errors.Is(err, tokens.ErrRefused) {
-		why.pace, why.state, why.result = paceAuth, resources.StateAuthFailed, resources.ConnectAuth
+		cause.policy, cause.state, cause.result = retryAuth, resources.StateAuthFailed, resources.ConnectAuth
 	}
-	return why
+	return cause
 }
 
-// maxURLAnswer is how much of an answer is read that holds the url.
-const maxURLAnswer = 64 << 10
+// maxURLResponse is how much of an answer is read that holds the url.
+const maxURLResponse = 64 << 10
 
-// answerTerms are what url_from.extract may name.
-type answerTerms struct {
+// responseEnv are what url_from.extract may name.
+type responseEnv struct {
 	Data any `expr:"data"` // as JSON has it; text when it is none
 }
 
-// refusalTerms is the environment of resume.invalid_when.
-type refusalTerms struct {
+// refusalEnv is the environment of resume.invalid_when.
+type refusalEnv struct {
 	Status  int               `expr:"status"`
 	Headers map[string]string `expr:"headers"` // names in lower case
 	Data    any               `expr:"data"`
 }
 
-// address is where to connect to.
-type address struct {
-	url   string
-	usual bool // it is not where a session is to be resumed
-	alien bool // a server has named it in a message, and it is another's: it gets none of our credentials
+// dialTarget is where to connect to.
+type dialTarget struct {
+	url     string
+	primary bool // it is not where a session is to be resumed
+	foreign bool // a server has named it in a message, and it is another's: it gets none of our credentials
 }
 
-// header reads the secrets, gets a token if need be, and adds the epoch.
-func (h *heldSocket) header(to address) (http.Header, error) {
+// buildHeader reads the secrets, gets a token if need be, and adds the epoch.
+func (h *socket) buildHeader(to dialTarget) (http.Header, error) {
 	header := http.Header{}
 	var err error
 	switch {
-	case to.alien:
-	case h.callers != nil && h.callers.auth != nil:
-		ctx, cancel := resources.WithTimeout(h.ctx, time.Duration(h.spec.HandshakeTimeout), h.spec.errLate())
+	case to.foreign:
+	case h.httpClients != nil && h.httpClients.auth != nil:
+		ctx, cancel := resources.WithTimeout(h.ctx, time.Duration(h.spec.HandshakeTimeout), h.spec.handshakeTimeoutError())
 		defer cancel()
-		header, err = h.callers.auth.Header(ctx)
-		h.callers.used[h.callers.auth] = header
+		header, err = h.httpClients.auth.Header(ctx)
+		h.httpClients.used[h.httpClients.auth] = header
 	default:
 		header, err = h.spec.Headers.Read()
 	}
 	if err != nil {
 		return nil, err
 	}
-	if to.usual && h.callers != nil && h.callers.cookies != "" && header.Get("Cookie") == "" {
-		header.Set("Cookie", h.callers.cookies)
+	if to.primary && h.httpClients != nil && h.httpClients.cookies != "" && header.Get("Cookie") == "" {
+		header.Set("Cookie", h.httpClients.cookies)
 	}
 	header.Set(resources.FenceHeader, strconv.FormatInt(h.epoch, 10))
 	return header, nil
 }
 
-// refused is a handshake that was answered with something else.
-func (h *heldSocket) refused(to address, header http.Header, resp *http.Response) *ended {
+// handleRefusal is a handshake that was answered with something else.
+func (h *socket) handleRefusal(to dialTarget, header http.Header, resp *http.Response) *failure {
 	body := resources.ReadRefusal(resp.Body)
-	why := refusedDial("connect", resp.StatusCode, resp.Header, body)
+	cause := statusFailure("connect", resp.StatusCode, resp.Header, body)
 	if h.spec.Compression && resp.StatusCode == http.StatusBadRequest {
-		if h.plain = !h.plain; h.plain { // so answers a server that can accept no way to compress, among others
-			why.err = fmt.Errorf("%w; the next connection is made without compression", why.err)
+		h.noCompression = !h.noCompression
+		if h.noCompression { // so answers a server that can accept no way to compress, among others
+			cause.err = fmt.Errorf("%w; the next connection is made without compression", cause.err)
 		}
 	}
 	if resources.TooMany(resp.StatusCode) {
-		h.budgets.Rest(resources.HostOf(h.home()), why.atLeast)
+		h.budgets.Rest(resources.HostOf(h.baseURL()), cause.minDelay)
 	}
-	if h.spec.URLFrom != nil && to.usual && why.status == http.StatusUnauthorized {
-		why.token = tokenSuspect // the url was issued for the token of url_from
+	if h.spec.URLFrom != nil && to.primary && cause.status == http.StatusUnauthorized {
+		cause.token = tokenSuspect // the url was issued for the token of url_from
 	}
-	if h.memory.isInvalidatedBy(resp, body) {
-		h.memory.forget()
-		why.state, why.pace = resources.StateBackingOff, paceBackoff
-		why.err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server answered %d%s", why.status, resources.Said(body))
+	if h.resume.isInvalidatedBy(resp, body) {
+		h.resume.reset()
+		cause.state, cause.policy = resources.StateBackingOff, retryBackoff
+		cause.err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server answered %d%s", cause.status, resources.Said(body))
 		h.gap = cmp.Or(h.gap, &resources.Gap{})
-		h.gap.Reason = why.Error()
+		h.gap.Reason = cause.Error()
 	}
-	if h.callers != nil && h.callers.auth != nil {
-		h.callers.auth.Answered(h.ctx, header, resp.StatusCode)
-		if why.status == http.StatusUnauthorized && !h.callers.renewed {
-			h.renewToken(to, header, why)
+	if h.httpClients != nil && h.httpClients.auth != nil {
+		h.httpClients.auth.Answered(h.ctx, header, resp.StatusCode)
+		if cause.status == http.StatusUnauthorized && !h.httpClients.renewed {
+			h.renewToken(to, header, cause)
 		}
 	}
-	return why
+	return cause
 }
 
-// address returns where to connect to now.
-func (h *heldSocket) address() (address, *ended) {
-	to, err := h.memory.address(h.spec)
+// resolveTarget returns where to connect to now.
+func (h *socket) resolveTarget() (dialTarget, *failure) {
+	to, err := h.resume.resumeTarget(h.spec)
 	if err != nil {
-		h.memory.astray = true
-		return address{}, end(paceBackoff, "connect: resume.url: %w", err)
+		h.resume.usePrimaryURL = true
+		return dialTarget{}, newFailure(retryBackoff, "connect: resume.url: %w", err)
 	}
 	if to.url != "" {
 		return to, nil
 	}
-	to = address{usual: true}
+	to = dialTarget{primary: true}
 	if h.spec.URLFrom != nil {
-		var why *ended
-		if to.url, why = h.askAddress(); why != nil {
-			return address{}, why
+		var cause *failure
+		to.url, cause = h.fetchURL()
+		if cause != nil {
+			return dialTarget{}, cause
 		}
 	} else if to.url, err = h.fillOwnURL(); err != nil {
-		return address{}, failedDial(err)
+		return dialTarget{}, dialFailure(err)
 	}
-	h.memory.begin(to.url)
+	h.resume.setPrimaryURL(to.url)
 	return to, nil
 }
 
 // fillOwnURL returns the spec's url with its secrets and captured values.
-func (h *heldSocket) fillOwnURL() (string, error) {
-	if h.memory == nil {
+func (h *socket) fillOwnURL() (string, error) {
+	if h.resume == nil {
 		return h.spec.Secrets.FillURL(h.url)
 	}
-	return fillURL(h.url, h.memory.url, sendTerms{terms: terms{Resume: h.memory.values()}}, h.spec.Secrets)
+	return fillURL(h.url, h.resume.url, sendEnv{exprEnv: exprEnv{Resume: h.resume.values()}}, h.spec.Secrets)
 }
 
-// askAddress calls url_from.
-func (h *heldSocket) askAddress() (string, *ended) {
+// fetchURL calls url_from.
+func (h *socket) fetchURL() (string, *failure) {
 	from := h.spec.URLFrom
-	said, why := h.ask("url_from", &from.call, h.callers.url, terms{})
-	if why != nil {
-		return "", why
+	result, cause := h.callWhileConnecting("url_from", &from.httpCall, h.httpClients.url, exprEnv{})
+	if cause != nil {
+		return "", cause
 	}
-	raw := said.body
-	answer := resources.ParseData(raw)
-	found, err := from.Extract.Eval(answerTerms{Data: answer})
+	raw := result.body
+	response := resources.ParseData(raw)
+	found, err := from.Extract.Eval(responseEnv{Data: response})
 	to, isText := found.(string)
 	switch {
 	case err != nil:
-		return "", rejected(paceBackoff, "ask url_from: extract: %w", err).withVerdict(tokenSuspect)
+		return "", rejectedFailure(retryBackoff, "ask url_from: extract: %w", err).withVerdict(tokenSuspect)
 	case !isText || to == "":
-		return "", rejected(paceBackoff, "ask url_from: extract finds no text in the answer; is it an error, or is url_from.extract wrong?%s",
+		return "", rejectedFailure(retryBackoff, "ask url_from: extract finds no text in the answer; is it an error, or is url_from.extract wrong?%s",
 			resources.Said(raw)).withVerdict(tokenSuspect)
 	}
-	if err := h.spec.judge(to, from.URL); err != nil {
-		return "", rejected(paceBackoff, "ask url_from: %w", err)
+	if err := h.spec.checkServerURL(to, from.URL); err != nil {
+		return "", rejectedFailure(retryBackoff, "ask url_from: %w", err)
 	}
-	h.callers.answer, h.callers.cookies = answer, cookiesFor(to, said)
+	h.httpClients.urlResponse, h.httpClients.cookies = response, cookiesFor(to, result)
 	return to, nil
 }
 
 // cookiesFor returns those of an answer's cookies that its server lets go to a url, as browsers send them.
-func cookiesFor(to string, said answered) string {
+func cookiesFor(to string, result httpResult) string {
 	u, err := url.Parse(to)
-	if err != nil || len(said.cookies) == 0 {
+	if err != nil || len(result.cookies) == 0 {
 		return ""
 	}
 	jar, _ := cookiejar.New(&cookiejar.Options{PublicSuffixList: publicsuffix.List}) // it never fails
-	jar.SetCookies(said.by, said.cookies)
+	jar.SetCookies(result.finalURL, result.cookies)
 	u.Scheme = map[string]string{"ws": "http", "wss": "https"}[u.Scheme]
 	r := &http.Request{Header: http.Header{}}
 	for _, c := range jar.Cookies(u) {
@@ -335,66 +337,66 @@ func cookiesFor(to string, said answered) string {
 	return r.Header.Get("Cookie")
 }
 
-// rejected is an answer that is no use.
-func rejected(p pace, format string, args ...any) *ended {
-	why := end(p, format, args...)
-	why.result = resources.ConnectRejected
-	return why
+// rejectedFailure is an answer that is no use.
+func rejectedFailure(p retryPolicy, format string, args ...any) *failure {
+	cause := newFailure(p, format, args...)
+	cause.result = resources.ConnectRejected
+	return cause
 }
 
-// refusedDial is an answer other than the one asked for.
-func refusedDial(doing string, status int, header http.Header, body []byte) *ended {
-	said := fmt.Sprintf("%s: the server answered %d %s%s", doing, status, http.StatusText(status), resources.Said(body))
-	var why *ended
+// statusFailure is an answer other than the one asked for.
+func statusFailure(action string, status int, header http.Header, body []byte) *failure {
+	text := fmt.Sprintf("%s: the server answered %d %s%s", action, status, http.StatusText(status), resources.Said(body))
+	var cause *failure
 	switch status {
 	case http.StatusSwitchingProtocols:
-		why = rejected(paceMax, "%s: the server answered 101, but not as a websocket does "+
-			"(Upgrade, Connection or Sec-WebSocket-Accept is wrong)", doing)
+		cause = rejectedFailure(retryMax, "%s: the server answered 101, but not as a websocket does "+
+			"(Upgrade, Connection or Sec-WebSocket-Accept is wrong)", action)
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
-		why = end(paceAuth, "%s; see its url, headers and auth", said)
-		why.state, why.result = resources.StateAuthFailed, resources.ConnectAuth
+		cause = newFailure(retryAuth, "%s; see its url, headers and auth", text)
+		cause.state, cause.result = resources.StateAuthFailed, resources.ConnectAuth
 	case http.StatusTooManyRequests, http.StatusTeapot, http.StatusServiceUnavailable:
-		why = &ended{state: resources.StateBackingOff, err: errors.New(said)}
-		why.atLeast, why.result = resources.RetryAfter(header, time.Now(), time.Hour), resources.ConnectThrottled
+		cause = &failure{state: resources.StateBackingOff, err: errors.New(text)}
+		cause.minDelay, cause.result = resources.RetryAfter(header, time.Now(), time.Hour), resources.ConnectThrottled
 	case http.StatusMovedPermanently, http.StatusFound, http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
-		why = rejected(paceMax, "%s, to %s; put that address into the spec", said, resources.RedactURL(header.Get("Location")))
+		cause = rejectedFailure(retryMax, "%s, to %s; put that address into the spec", text, resources.RedactURL(header.Get("Location")))
 	default:
-		why = rejected(paceBackoff, "%s", said)
+		cause = rejectedFailure(retryBackoff, "%s", text)
 	}
-	why.status = status
-	return why
+	cause.status = status
+	return cause
 }
 
-// maxAnswer is how much of an answer is read.
-const maxAnswer = 64 << 10
+// maxResponseSize is how much of an answer is read.
+const maxResponseSize = 64 << 10
 
-// callers make the requests by HTTP that a spec asks for with each connection.
-type callers struct {
-	auth *post.Poster   // knows the credentials of the handshake; nil: there are none
-	url  *post.Poster   // of url_from; nil: there is none
-	subs []*post.Poster // of subscribe_http
+// httpClients make the requests by HTTP that a spec asks for with each connection.
+type httpClients struct {
+	auth      *post.Poster   // knows the credentials of the handshake; nil: there are none
+	url       *post.Poster   // of url_from; nil: there is none
+	subscribe []*post.Poster // of subscribe_http
 
 	keepalive *post.Poster                 // nil if keepalive_http is absent or shares the poster of url_from
 	used      map[*post.Poster]http.Header // the credentials that each poster last opened a connection with
 	renewed   bool                         // a token was renewed after a 401 since the last connection
 
-	answer  any    // to url_from, for what is sent on the connection
-	cookies string // that came with it, for the handshake
+	urlResponse any    // to url_from, for what is sent on the connection
+	cookies     string // that came with it, for the handshake
 }
 
-// urlAnswer is what url_from has answered last, nil if there is none.
-func (c *callers) urlAnswer() any {
+// lastURLResponse is what url_from has answered last, nil if there is none.
+func (c *httpClients) lastURLResponse() any {
 	if c == nil {
 		return nil
 	}
-	return c.answer
+	return c.urlResponse
 }
 
-func (r *Runner) newCallers(s *spec, url string, cache *tokens.Cache) *callers {
+func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpClients {
 	if s.URLFrom == nil && s.Auth.Header() == "" && len(s.Requests) == 0 && s.Keepalive == nil {
 		return nil
 	}
-	c := &callers{used: map[*post.Poster]http.Header{}}
+	c := &httpClients{used: map[*post.Poster]http.Header{}}
 	if s.Auth.Header() != "" {
 		self := post.Endpoint{URL: url, Headers: s.Headers, Auth: s.Auth, TLS: s.TLS}
 		c.auth = r.clients.Open(&post.Target{Endpoint: self}, s.Network, 0).UseTokens(cache)
@@ -403,7 +405,7 @@ func (r *Runner) newCallers(s *spec, url string, cache *tokens.Cache) *callers {
 		c.url = r.clients.Open(&post.Target{Endpoint: s.URLFrom.Endpoint}, s.Network, 0).UseTokens(cache)
 	}
 	for i := range s.Requests {
-		c.subs = append(c.subs, r.clients.Open(&post.Target{Endpoint: s.Requests[i].Endpoint}, s.Network, 0).UseTokens(cache))
+		c.subscribe = append(c.subscribe, r.clients.Open(&post.Target{Endpoint: s.Requests[i].Endpoint}, s.Network, 0).UseTokens(cache))
 	}
 	if k := s.Keepalive; k != nil && (c.url == nil || len(k.Headers) > 0 || k.Auth.Header() != "" || k.TLS != resources.TLS{}) {
 		c.keepalive = r.clients.Open(&post.Target{Endpoint: k.Endpoint}, s.Network, 0).UseTokens(cache)
@@ -411,55 +413,55 @@ func (r *Runner) newCallers(s *spec, url string, cache *tokens.Cache) *callers {
 	return c
 }
 
-// answered is what came of a call.
-type answered struct {
-	body    []byte
-	by      *url.URL
-	cookies []*http.Cookie
+// httpResult is what came of a call.
+type httpResult struct {
+	body     []byte
+	finalURL *url.URL
+	cookies  []*http.Cookie
 }
 
-// ask makes a request that is part of connecting, and records its credentials for discardTokens.
-func (h *heldSocket) ask(field string, c *call, by *post.Poster, values terms) (answered, *ended) {
-	said, why := h.callHTTP(h.ctx, field, c, by, sendTerms{terms: values, URLFrom: h.callers.answer})
-	if why == nil && c.Auth.Header() != "" {
+// callWhileConnecting makes a request that is part of connecting, and records its credentials for discardTokens.
+func (h *socket) callWhileConnecting(field string, c *httpCall, poster *post.Poster, values exprEnv) (httpResult, *failure) {
+	result, cause := h.callHTTP(h.ctx, field, c, poster, sendEnv{exprEnv: values, URLFrom: h.httpClients.urlResponse})
+	if cause == nil && c.Auth.Header() != "" {
 		ctx, cancel := resources.WithTimeout(h.ctx, time.Duration(c.Timeout), nil)
 		defer cancel()
-		h.callers.used[by], _ = by.Header(ctx) // the cached token; after an error there is none to discard
+		h.httpClients.used[poster], _ = poster.Header(ctx) // the cached token; after an error there is none to discard
 	}
-	return said, why
+	return result, cause
 }
 
 // callHTTP makes the request that a field of the spec describes, and returns the answer.
-func (h *heldSocket) callHTTP(ctx context.Context, field string, c *call, by *post.Poster, values sendTerms) (answered, *ended) {
-	doing, timeout := "ask "+field, time.Duration(c.Timeout)
+func (h *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *post.Poster, values sendEnv) (httpResult, *failure) {
+	action, timeout := "ask "+field, time.Duration(c.Timeout)
 	ctx, cancel := resources.WithTimeout(ctx, timeout, fmt.Errorf("no answer within %s (%s.timeout)", timeout, field))
 	defer cancel()
-	resp, err := h.fetch(ctx, c, by, values)
+	resp, err := h.sendHTTP(ctx, c, poster, values)
 	if err != nil {
-		return answered{}, failedDial(fmt.Errorf("%s: %w", doing, err))
+		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
 	}
 	defer resp.Body.Close()
 	if resp.Status < 200 || resp.Status > 299 {
-		return answered{}, refusedDial(doing, resp.Status, resp.Header, resources.ReadRefusal(resp.Body))
+		return httpResult{}, statusFailure(action, resp.Status, resp.Header, resources.ReadRefusal(resp.Body))
 	}
-	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize+1))
 	switch {
 	case err != nil:
-		return answered{}, failedDial(fmt.Errorf("%s: %w", doing, err))
-	case len(raw) > maxAnswer:
-		return answered{}, rejected(paceMax, "%s: the answer has more than %d bytes; is it the right url?", doing, maxAnswer)
+		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
+	case len(raw) > maxResponseSize:
+		return httpResult{}, rejectedFailure(retryMax, "%s: the answer has more than %d bytes; is it the right url?", action, maxResponseSize)
 	}
-	return answered{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies()}, nil
+	return httpResult{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies()}, nil
 }
 
-func (h *heldSocket) fetch(ctx context.Context, c *call, by *post.Poster, values sendTerms) (*post.Response, error) {
+func (h *socket) sendHTTP(ctx context.Context, c *httpCall, poster *post.Poster, values sendEnv) (*post.Response, error) {
 	to, err := fillURL(c.URL, c.urlTemplate, values, c.Secrets)
 	if err != nil {
 		return nil, err
 	}
 	request := post.Request{Method: c.Method, URL: to, Header: http.Header{"Accept": {"application/json"}}}
 	if len(c.Body) > 0 {
-		body, err := h.spec.fill(c.Body, values.terms, values.URLFrom)
+		body, err := h.spec.render(c.Body, values.exprEnv, values.URLFrom)
 		if err != nil {
 			return nil, fmt.Errorf("body: %w", err)
 		}
@@ -468,7 +470,7 @@ func (h *heldSocket) fetch(ctx context.Context, c *call, by *post.Poster, values
 			request.Header.Set("Content-Type", "application/json")
 		}
 	}
-	return by.Fetch(ctx, request)
+	return poster.Fetch(ctx, request)
 }
 
 // tokenVerdict is what the end of a connection implies for the tokens that opened it, as the equivalent HTTP status.
@@ -488,14 +490,14 @@ func (s *session) classifyClose(closed *websocket.CloseError) tokenVerdict {
 	switch code := closed.Code; {
 	case code == unauthorized, code == privateUnauthorized, slices.Contains(s.spec.CloseCodes.NoResume, code), authWords.MatchString(closed.Text):
 		return tokenRejected
-	case (code == websocket.ClosePolicyViolation || code > unauthorized) && time.Since(s.since) < time.Duration(s.spec.Reconnect.StableAfter):
+	case (code == websocket.ClosePolicyViolation || code > unauthorized) && time.Since(s.openedAt) < time.Duration(s.spec.Reconnect.StableAfter):
 		return tokenSuspect
 	}
 	return 0
 }
 
 // withVerdict sets the verdict unless e has one, and returns e.
-func (e *ended) withVerdict(v tokenVerdict) *ended {
+func (e *failure) withVerdict(v tokenVerdict) *failure {
 	if e.token == 0 {
 		e.token = v
 	}
@@ -503,24 +505,24 @@ func (e *ended) withVerdict(v tokenVerdict) *ended {
 }
 
 // discardTokens applies a verdict to the tokens of auth, url_from and subscribe_http that were last used.
-func (h *heldSocket) discardTokens(v tokenVerdict) {
-	if v == 0 || h.callers == nil {
+func (h *socket) discardTokens(v tokenVerdict) {
+	if v == 0 || h.httpClients == nil {
 		return
 	}
-	for poster, header := range h.callers.used {
+	for poster, header := range h.httpClients.used {
 		poster.Answered(h.ctx, header, int(v))
 	}
 }
 
 // renewToken gets new credentials after a first 401, and updates why. With a new token, the 401 is no auth_failed: the
 // old one has expired early.
-func (h *heldSocket) renewToken(to address, refused http.Header, why *ended) {
-	h.callers.renewed = true
+func (h *socket) renewToken(to dialTarget, refused http.Header, cause *failure) {
+	h.httpClients.renewed = true
 	name := h.spec.Auth.Header()
-	switch header, err := h.header(to); {
+	switch header, err := h.buildHeader(to); {
 	case err != nil:
-		*why = *failedDial(err)
+		*cause = *dialFailure(err)
 	case header.Get(name) != refused.Get(name):
-		why.state, why.pace = resources.StateBackingOff, paceBackoff
+		cause.state, cause.policy = resources.StateBackingOff, retryBackoff
 	}
 }

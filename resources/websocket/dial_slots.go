@@ -13,107 +13,107 @@ import (
 // them: on a busy machine even the renewal of leases, for seconds. A connection that has begun goes before new ones, so
 // that it is done in time, and before the next one takes memory.
 type dialSlots struct {
-	mu    sync.Mutex
-	free  int // free slots; below 0 when some went on without one
-	kept  int // so many of them no new connection gets, so that one that has begun seldom waits
-	begun limit.Queue[struct{}]
-	fresh limit.Queue[struct{}]
+	mu        sync.Mutex
+	free      int // free slots; below 0 when some went on without one
+	reserved  int // so many of them no new connection gets, so that one that has begun seldom waits
+	started   limit.Queue[struct{}]
+	unstarted limit.Queue[struct{}]
 }
 
 func newDialSlots() *dialSlots {
 	cores := runtime.GOMAXPROCS(0)
-	return &dialSlots{free: 4 * cores, kept: 3 * cores}
+	return &dialSlots{free: 4 * cores, reserved: 3 * cores}
 }
 
-// ticket is a place in a line for a slot.
-type ticket struct {
-	turn *limit.Waiter[struct{}] // nil: there was a slot at once
-	end  <-chan struct{}         // of the context
+// slotTicket is a place in a line for a slot.
+type slotTicket struct {
+	waiter   *limit.Waiter[struct{}] // nil: there was a slot at once
+	canceled <-chan struct{}         // of the context
 }
 
 // wait returns when there is a slot, or the context has ended. It needs next to no stack.
-func (t ticket) wait() {
-	if t.turn != nil {
+func (t slotTicket) wait() {
+	if t.waiter != nil {
 		select {
-		case <-t.turn.Ready():
-		case <-t.end:
+		case <-t.waiter.Ready():
+		case <-t.canceled:
 		}
 	}
 }
 
-// lineUp is for a connection that has not begun. Thousands wait with such tickets, before they take any memory.
-func (s *dialSlots) lineUp(ctx context.Context) ticket { return s.join(ctx, &s.fresh) }
+// enqueueNew is for a connection that has not begun. Thousands wait with such tickets, before they take any memory.
+func (s *dialSlots) enqueueNew(ctx context.Context) slotTicket { return s.enqueue(ctx, &s.unstarted) }
 
-// begin says that the wait for such a ticket is over.
-func (s *dialSlots) begin(t ticket) {
-	s.use(t, &s.fresh)
-	s.leave()
+// admitNew says that the wait for such a ticket is over.
+func (s *dialSlots) admitNew(t slotTicket) {
+	s.finishWait(t, &s.unstarted)
+	s.release()
 }
 
-// work calls f, which uses the processor, once there is a slot or ctx has ended.
-func (s *dialSlots) work(ctx context.Context, f func()) {
-	s.take(ctx)
-	defer s.leave()
+// withSlot calls f, which uses the processor, once there is a slot or ctx has ended.
+func (s *dialSlots) withSlot(ctx context.Context, f func()) {
+	s.acquire(ctx)
+	defer s.release()
 	f()
 }
 
-// wait calls f, which waits for others, from within work, and lends its slot out meanwhile.
-func (s *dialSlots) wait(ctx context.Context, f func()) {
-	s.leave()
-	defer s.take(ctx)
+// withoutSlot calls f, which waits for others, from within work, and lends its slot out meanwhile.
+func (s *dialSlots) withoutSlot(ctx context.Context, f func()) {
+	s.release()
+	defer s.acquire(ctx)
 	f()
 }
 
-func (s *dialSlots) take(ctx context.Context) {
-	t := s.join(ctx, &s.begun)
+func (s *dialSlots) acquire(ctx context.Context) {
+	t := s.enqueue(ctx, &s.started)
 	t.wait()
-	s.use(t, &s.begun)
+	s.finishWait(t, &s.started)
 }
 
-func (s *dialSlots) join(ctx context.Context, line *limit.Queue[struct{}]) ticket {
+func (s *dialSlots) enqueue(ctx context.Context, queue *limit.Queue[struct{}]) slotTicket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.free > s.kept || s.free > 0 && line == &s.begun { // so nobody waits in that line
+	if s.free > s.reserved || s.free > 0 && queue == &s.started { // so nobody waits in that line
 		s.free--
-		return ticket{}
+		return slotTicket{}
 	}
 	w := limit.NewWaiter(struct{}{})
-	line.Push(w)
-	return ticket{w, ctx.Done()}
+	queue.Push(w)
+	return slotTicket{w, ctx.Done()}
 }
 
-// use ends a wait. Who is to stop, and has not been called, goes on without a slot.
-func (s *dialSlots) use(t ticket, line *limit.Queue[struct{}]) {
+// finishWait ends a wait. Who is to stop, and has not been called, goes on without a slot.
+func (s *dialSlots) finishWait(t slotTicket, queue *limit.Queue[struct{}]) {
 	select {
-	case <-t.end:
+	case <-t.canceled:
 	default:
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if line.Remove(t.turn) {
+	if queue.Remove(t.waiter) {
 		s.free--
 	}
 }
 
-func (s *dialSlots) leave() {
+func (s *dialSlots) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.free++
-	s.assign()
+	s.grantFree()
 }
 
-// assign gives out the free slots. The caller has locked.
-func (s *dialSlots) assign() {
+// grantFree gives out the free slots. The caller has locked.
+func (s *dialSlots) grantFree() {
 	for s.free > 0 {
-		line := &s.begun
-		if line.Len() == 0 && s.free > s.kept {
-			line = &s.fresh
+		queue := &s.started
+		if queue.Len() == 0 && s.free > s.reserved {
+			queue = &s.unstarted
 		}
-		if line.Len() == 0 {
+		if queue.Len() == 0 {
 			return
 		}
-		line.Grant()
+		queue.Grant()
 		s.free--
 	}
 }

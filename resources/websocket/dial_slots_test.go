@@ -20,10 +20,10 @@ func TestDialSlots(t *testing.T) {
 		began := time.Now()
 		for range all {
 			done.Go(func() {
-				turn := s.lineUp(t.Context())
+				turn := s.enqueueNew(t.Context())
 				turn.wait()
-				s.begin(turn)
-				s.work(t.Context(), func() {
+				s.admitNew(turn)
+				s.withSlot(t.Context(), func() {
 					most.Store(max(most.Load(), begun.Add(1)))
 					defer begun.Add(-1)
 					for range handshake {
@@ -32,7 +32,7 @@ func TestDialSlots(t *testing.T) {
 						}
 						time.Sleep(time.Millisecond)
 						working.Add(-1)
-						s.wait(t.Context(), func() { time.Sleep(2 * time.Millisecond) })
+						s.withoutSlot(t.Context(), func() { time.Sleep(2 * time.Millisecond) })
 					}
 				})
 			})
@@ -54,35 +54,35 @@ func TestDialSlotsOfThoseWhoStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &dialSlots{free: 1}
 		ctx, stop := context.WithCancel(t.Context())
-		s.work(t.Context(), func() {
+		s.withSlot(t.Context(), func() {
 			var done sync.WaitGroup
 			for range 10 {
-				done.Go(func() { s.work(ctx, func() { s.wait(ctx, func() {}) }) })
+				done.Go(func() { s.withSlot(ctx, func() { s.withoutSlot(ctx, func() {}) }) })
 			}
 			synctest.Wait()
 			stop()
 			done.Wait()
 		})
-		if s.free != 1 || s.begun.Len()+s.fresh.Len() > 0 {
-			t.Errorf("%d slots are free, %d wait", s.free, s.begun.Len()+s.fresh.Len())
+		if s.free != 1 || s.started.Len()+s.unstarted.Len() > 0 {
+			t.Errorf("%d slots are free, %d wait", s.free, s.started.Len()+s.unstarted.Len())
 		}
 	})
 }
 
 // The last slots are for connections that have begun.
 func TestDialSlotsThatAreKept(t *testing.T) {
-	s := &dialSlots{free: 2, kept: 1}
-	first, second := s.lineUp(t.Context()), s.lineUp(t.Context())
-	if first.turn != nil || second.turn == nil {
+	s := &dialSlots{free: 2, reserved: 1}
+	first, second := s.enqueueNew(t.Context()), s.enqueueNew(t.Context())
+	if first.waiter != nil || second.waiter == nil {
 		t.Fatal("of two new connections, the second is to wait, and only that")
 	}
-	if begun := s.join(t.Context(), &s.begun); begun.turn != nil {
+	if begun := s.enqueue(t.Context(), &s.started); begun.waiter != nil {
 		t.Fatal("one that has begun waits, though a slot is kept for it")
 	}
-	if s.leave(); len(second.turn.Ready()) > 0 {
+	if s.release(); len(second.waiter.Ready()) > 0 {
 		t.Error("a new connection got the slot that is kept")
 	}
-	if s.begin(first); len(second.turn.Ready()) == 0 {
+	if s.admitNew(first); len(second.waiter.Ready()) == 0 {
 		t.Error("a new connection waits, though all slots are free")
 	}
 }

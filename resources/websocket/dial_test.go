@@ -23,16 +23,16 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// desk answers plain requests with f and returns its URL.
-func desk(t *testing.T, f http.HandlerFunc) string {
+// serveHTTP answers plain requests with f and returns its URL.
+func serveHTTP(t *testing.T, f http.HandlerFunc) string {
 	t.Helper()
 	server := httptest.NewServer(f)
 	t.Cleanup(server.Close)
 	return server.URL
 }
 
-// openNetwork lets a spec call http:// at any port of this machine.
-func openNetwork(to string) string {
+// allowLocalHTTP lets a spec call http:// at any port of this machine.
+func allowLocalHTTP(to string) string {
 	return `"network": {"allow_http": true, "ports": [` + portOf(to) + `]}`
 }
 
@@ -40,14 +40,14 @@ func openNetwork(to string) string {
 func TestURLFrom(t *testing.T) {
 	t.Parallel()
 	tickets := make(chan string, 10)
-	url := accept(t, func(_ *websocket.Conn, r *http.Request) {
+	url := serveWebsocket(t, func(_ *websocket.Conn, r *http.Request) {
 		if c, err := r.Cookie("session"); err != nil || c.Value != r.URL.Query().Get("ticket") {
 			t.Errorf("connected with the cookie %v, %v", c, err)
 		}
 		tickets <- r.URL.Query().Get("ticket")
 	})
 	var asked atomic.Int32
-	from := desk(t, func(w http.ResponseWriter, r *http.Request) {
+	from := serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		if r.Header.Get("Authorization") != "Bearer hush" || string(body) != `{"app":"drm","key":"k1"}` || r.Method != http.MethodPost {
 			t.Errorf("asked by %s with %v and %s", r.Method, r.Header, body)
@@ -65,7 +65,7 @@ func TestURLFrom(t *testing.T) {
 			t.Errorf("connection %d has ticket %s", i+1, got)
 		}
 	}
-	if c := h.until(resources.StateBackingOff); strings.Contains(c.Err.Error(), "ticket") {
+	if c := h.awaitState(resources.StateBackingOff); strings.Contains(c.Err.Error(), "ticket") {
 		t.Errorf("the url is shown: %v", c.Err)
 	}
 }
@@ -87,16 +87,16 @@ func TestURLFromAnswers(t *testing.T) {
 		"an error":     {200, `{"ok": false, "error": "invalid"}`, resources.StateBackingOff, "extract finds no text"},
 		"no JSON":      {200, `<html>`, resources.StateBackingOff, "ask url_from: extract: "},
 		"no websocket": {200, `{"url": "https://x.example/secret"}`, resources.StateBackingOff, `has the scheme "https"`},
-		"large":        {200, strings.Repeat("x", maxURLAnswer+1), resources.StateBackingOff, "more than 65536 bytes"},
+		"large":        {200, strings.Repeat("x", maxURLResponse+1), resources.StateBackingOff, "more than 65536 bytes"},
 		"forbidden":    {200, `{"url": "ws://127.0.0.1:7/"}`, resources.StateBackingOff, "network.ports"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			from := desk(t, func(w http.ResponseWriter, _ *http.Request) {
+			from := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) {
 				w.WriteHeader(test.status)
 				_, _ = io.WriteString(w, test.answer)
 			})
-			h := launch(t, setup{fields: `{"url_from": {"url": "` + from + `", "extract": "data.url"}, ` + openNetwork(from) + `}`})
-			c := h.until(test.state)
+			h := launch(t, setup{fields: `{"url_from": {"url": "` + from + `", "extract": "data.url"}, ` + allowLocalHTTP(from) + `}`})
+			c := h.awaitState(test.state)
 			if c.Err == nil || !strings.Contains(c.Err.Error(), test.says) || strings.Contains(c.Err.Error(), "secret") {
 				t.Errorf("error is %v, want %s", c.Err, test.says)
 			}
@@ -115,7 +115,7 @@ func TestRotatedSecret(t *testing.T) {
 	write("old")
 	got := make(chan string, 10)
 	next := make(chan struct{})
-	url := accept(t, func(_ *websocket.Conn, r *http.Request) {
+	url := serveWebsocket(t, func(_ *websocket.Conn, r *http.Request) {
 		got <- r.Header.Get("Authorization")
 		<-next
 	})
@@ -138,12 +138,12 @@ func TestTokenRefresh(t *testing.T) {
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
 			t.Parallel()
 			var issued atomic.Int32
-			tokens := desk(t, func(w http.ResponseWriter, _ *http.Request) {
+			tokens := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) {
 				fmt.Fprintf(w, `{"access_token": "t%d", "token_type": "Bearer", "expires_in": 3600}`, issued.Add(1))
 			})
 			got := make(chan string, 10)
 			var refused atomic.Bool
-			ok := upgraded(t, func(*websocket.Conn, *http.Request) {})
+			ok := upgradeHandler(t, func(*websocket.Conn, *http.Request) {})
 			url := serve(t, func(w http.ResponseWriter, r *http.Request) {
 				token := r.Header.Get("Authorization")
 				if token == "Bearer t1" && refused.Load() {
@@ -162,7 +162,7 @@ func TestTokenRefresh(t *testing.T) {
 				}
 			}
 			if status == http.StatusForbidden { // a first 401 is no auth_failed; TestLinkedAccounts checks that
-				h.until(resources.StateAuthFailed)
+				h.awaitState(resources.StateAuthFailed)
 			}
 		})
 	}
@@ -170,8 +170,8 @@ func TestTokenRefresh(t *testing.T) {
 
 // With a proxy nothing is dialled but that, and it is asked for the server by name.
 func TestThroughAProxy(t *testing.T) {
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `"through"`)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `"through"`)
 		_ = readUntilClosed(conn)
 	})
 	target := strings.TrimSuffix(strings.TrimPrefix(url, "ws://"), "/feed?token=hush")
@@ -216,10 +216,10 @@ func TestThroughAProxy(t *testing.T) {
 	if got := receive(t, asked, "the proxy was not asked"); got != "CONNECT feed.example:80" {
 		t.Errorf("the proxy was asked to %s", got)
 	}
-	if e := h.event(); e["data"] != "through" {
+	if e := h.nextEvent(); e["data"] != "through" {
 		t.Errorf("received %v", e)
 	}
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 }
 
 // Where a session is resumed is said by the server, so it gets no further than the spec goes; and what fails there is
@@ -231,20 +231,20 @@ func TestResumeURL(t *testing.T) {
 		"no websocket": {"https://x.example/", `resume.url: the url that the server gave has the scheme "https"`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newShelf(t)
+			s := newStateFixture(t)
 			dials := make(chan struct{}, 10)
-			url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+			url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 				dials <- struct{}{}
-				say(conn, `{"url":"`+test.elsewhere+`"}`)
-				_ = hear(t, conn)
+				writeTexts(conn, `{"url":"`+test.elsewhere+`"}`)
+				_ = readJSON(t, conn)
 			})
 			h := launch(t, setup{
 				url: url, book: s.book, claim: s.claim("n1", "", time.Time{}),
 				fields: `, "reconnect": {"initial": "100ms"}, "subscribe": ["{}"], "resume": {"capture": {"url": "data.url"}, "url": "${resume.url}"}`,
 			})
 			receive(t, dials, "not connected")
-			h.troubled(resources.StateBackingOff, "closed")
-			h.troubled(resources.StateBackingOff, test.trouble)
+			h.awaitError(resources.StateBackingOff, "closed")
+			h.awaitError(resources.StateBackingOff, test.trouble)
 			receive(t, dials, "not connected again")
 		})
 	}
@@ -257,14 +257,14 @@ func TestResumeURLGetsNoCredentials(t *testing.T) {
 	header := func(where string, r *http.Request) {
 		seen <- fmt.Sprint(where, r.Header["Authorization"], r.Header["X-Key"], r.Header["Drm-Fence"] != nil)
 	}
-	other := accept(t, func(conn *websocket.Conn, r *http.Request) {
+	other := serveWebsocket(t, func(conn *websocket.Conn, r *http.Request) {
 		header("other", r)
 		_ = readUntilClosed(conn)
 	})
 	for _, test := range []struct{ to, want string }{{other, "other[] [] true"}, {"", "own[Bearer hush] [k] true"}} {
-		s := newShelf(t)
+		s := newStateFixture(t)
 		var dials atomic.Int32
-		url := accept(t, func(conn *websocket.Conn, r *http.Request) {
+		url := serveWebsocket(t, func(conn *websocket.Conn, r *http.Request) {
 			header("own", r)
 			if dials.Add(1) > 1 {
 				_ = readUntilClosed(conn)
@@ -274,7 +274,7 @@ func TestResumeURLGetsNoCredentials(t *testing.T) {
 			if to == "" {
 				to = "ws://" + r.Host + "/resume"
 			}
-			say(conn, fmt.Sprintf(`{"url":%q}`, to))
+			writeTexts(conn, fmt.Sprintf(`{"url":%q}`, to))
 		})
 		launch(t, setup{
 			url: url, book: s.book, claim: s.claim("n1", "", time.Time{}),
@@ -295,16 +295,16 @@ func TestResumeAfterURLFrom(t *testing.T) {
 	t.Parallel()
 	for _, elsewhere := range []bool{false, true} {
 		t.Run(fmt.Sprint("elsewhere ", elsewhere), func(t *testing.T) {
-			s := newShelf(t)
+			s := newStateFixture(t)
 			seen := make(chan string, 10)
 			hangUp := make(chan struct{}, 10)
 			var api, url, to string
-			url = accept(t, func(conn *websocket.Conn, r *http.Request) {
+			url = serveWebsocket(t, func(conn *websocket.Conn, r *http.Request) {
 				seen <- r.URL.Path + r.Header.Get("X-Key")
-				say(conn, fmt.Sprintf(`{"url":%q}`, to))
+				writeTexts(conn, fmt.Sprintf(`{"url":%q}`, to))
 				<-hangUp
 			})
-			api = desk(t, func(w http.ResponseWriter, r *http.Request) {
+			api = serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/resume" {
 					seen <- r.URL.Path + r.Header.Get("X-Key")
 				}
@@ -324,14 +324,14 @@ func TestResumeAfterURLFrom(t *testing.T) {
 			}
 			first := launch(t, setup{fields: fields, book: s.book, claim: s.claim("n1", "", time.Time{})})
 			expect("/feedk")
-			_ = first.event()
+			_ = first.nextEvent()
 			if hangUp <- struct{}{}; elsewhere {
 				expect("/resume")
 				return
 			}
 			expect("/resumek")
 			first.stop(cluster.ErrMoving)
-			_ = first.ended()
+			_ = first.awaitExit()
 			hangUp <- struct{}{}
 			launch(t, setup{fields: fields, book: s.book, claim: s.claim("n2", cluster.ChangeHandOff, time.Now())})
 			expect("/resumek")
@@ -347,7 +347,7 @@ func TestURLFromStaysSecure(t *testing.T) {
 	t.Cleanup(from.Close)
 	h := launch(t, setup{fields: `{"url_from": {"url": "` + from.URL + `", "tls": {"insecure_skip_verify": true}, "extract": "data.url"},
 		"network": {"ports": [` + portOf(from.URL) + `, ` + portOf(url) + `]}, "auth": {"type": "bearer", "token": "hush"}}`})
-	h.troubled(resources.StateBackingOff, "is not wss")
+	h.awaitError(resources.StateBackingOff, "is not wss")
 }
 
 // WSS is wss.
@@ -355,32 +355,32 @@ func TestSchemeInCapitals(t *testing.T) {
 	a := certtest.New(t, t.TempDir())
 	a.Leaf("feed.example")
 	a.Leaf("client")
-	url := secured(t, a, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
+	url := serveTLS(t, a, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	h := start(t, strings.Replace(url, "wss:", "WSS:", 1), `, "tls": {"ca_file": "`+a.Cert("ca")+`", "server_name": "feed.example",
 		"cert_file": "`+a.Cert("client")+`", "key_file": "`+a.Key("client")+`"}`)
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 }
 
 // An endpoint for tokens that never answers runs into handshake_timeout, as the handshake does.
 func TestTokenThatNeverComes(t *testing.T) {
 	done := make(chan struct{})
-	tokens := desk(t, func(http.ResponseWriter, *http.Request) { <-done })
+	tokens := serveHTTP(t, func(http.ResponseWriter, *http.Request) { <-done })
 	t.Cleanup(func() { close(done) })
 	h := start(t, "ws://127.0.0.1:1/", `, "handshake_timeout": "200ms", "network": {"allow_http": true, "ports": [1, `+portOf(tokens)+`]},
 		"auth": {"type": "oauth2_client_credentials", "token_url": "`+tokens+`", "client_id": "drm", "client_secret": "hush"}`)
-	h.troubled(resources.StateBackingOff, "handshake_timeout")
+	h.awaitError(resources.StateBackingOff, "handshake_timeout")
 }
 
-// secured serves websockets as feed.example, to clients with a certificate of the authority; it would rather speak
+// serveTLS serves websockets as feed.example, to clients with a certificate of the authority; it would rather speak
 // HTTP/2.
-func secured(t *testing.T, a *certtest.Authority, f func(*websocket.Conn, *http.Request)) string {
+func serveTLS(t *testing.T, a *certtest.Authority, f func(*websocket.Conn, *http.Request)) string {
 	t.Helper()
 	return serveWith(t, func(s *httptest.Server) {
 		s.EnableHTTP2, s.TLS = true, a.Server("feed.example")
 		s.TLS.NextProtos = []string{"h2", "http/1.1"}
 		s.Config.ErrorLog = log.New(io.Discard, "", 0) // it would tell of the handshakes that are meant to fail
 		s.StartTLS()
-	}, upgraded(t, f))
+	}, upgradeHandler(t, f))
 }
 
 // A websocket over TLS: an authority of one's own, another name than the one dialled, a client certificate, and
@@ -390,13 +390,13 @@ func TestTLS(t *testing.T) {
 	a.Leaf("feed.example")
 	a.Leaf("client")
 	seen := make(chan *http.Request, 1)
-	url := secured(t, a, func(conn *websocket.Conn, r *http.Request) {
+	url := serveTLS(t, a, func(conn *websocket.Conn, r *http.Request) {
 		seen <- r
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "tls": {"ca_file": "`+a.Cert("ca")+`", "server_name": "feed.example",
 		"cert_file": "`+a.Cert("client")+`", "key_file": "`+a.Key("client")+`", "min_version": "1.3"}`)
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	r := receive(t, seen, "nobody came")
 	if r.Proto != "HTTP/1.1" || r.TLS.NegotiatedProtocol != "http/1.1" || r.TLS.ServerName != "feed.example" ||
 		r.TLS.PeerCertificates[0].Subject.CommonName != "client" || r.Header.Get(resources.FenceHeader) != "77" {
@@ -409,13 +409,13 @@ func TestTLSTrouble(t *testing.T) {
 	a := certtest.New(t, t.TempDir())
 	a.Leaf("feed.example")
 	a.Leaf("client")
-	url := secured(t, a, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
+	url := serveTLS(t, a, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	ca := `"ca_file": "` + a.Cert("ca") + `"`
 	client := `"cert_file": "` + a.Cert("client") + `", "key_file": "` + a.Key("client") + `"`
 	trouble := func(url, tls, says string) {
 		t.Helper()
 		h := start(t, url, `, "tls": {`+tls+`}`)
-		h.troubled(resources.StateBackingOff, says)
+		h.awaitError(resources.StateBackingOff, says)
 		if h.count.of(h.count.connects, resources.ConnectFailed) != 1 {
 			t.Errorf("%s: counted as %v", tls, h.count.connects)
 		}
@@ -433,7 +433,7 @@ func TestTLSTrouble(t *testing.T) {
 	}
 	old := certtest.New(t, t.TempDir())
 	old.LeafUntil("feed.example", time.Now().Add(-time.Minute))
-	trouble(secured(t, old, nil), `"server_name": "feed.example", "ca_file": "`+old.Cert("ca")+`"`, "certificate has expired")
+	trouble(serveTLS(t, old, nil), `"server_name": "feed.example", "ca_file": "`+old.Cert("ca")+`"`, "certificate has expired")
 	plain := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("came without TLS") })
 	trouble(strings.Replace(plain, "ws:", "wss:", 1), "", "does the server speak TLS on that port?")
 }

@@ -17,13 +17,13 @@ import (
 func TestPaceOfCloseCodes(t *testing.T) {
 	s := defaults()
 	s.CloseCodes.Fatal = []int{4004, 1011}
-	for code, want := range map[int]pace{
-		1000: paceBackoff, 1001: paceBackoff, 1005: paceBackoff, 1006: paceBackoff, 1014: paceBackoff, 4000: paceBackoff,
-		1002: paceMax, 1003: paceMax, 1007: paceMax, 1009: paceMax, 1010: paceMax,
-		1008: paceSlow, 1012: paceBackoff, 1013: paceSlow,
-		4004: paceNever, 1011: paceNever,
+	for code, want := range map[int]retryPolicy{
+		1000: retryBackoff, 1001: retryBackoff, 1005: retryBackoff, 1006: retryBackoff, 1014: retryBackoff, 4000: retryBackoff,
+		1002: retryMax, 1003: retryMax, 1007: retryMax, 1009: retryMax, 1010: retryMax,
+		1008: retrySlow, 1012: retryBackoff, 1013: retrySlow,
+		4004: retryNever, 1011: retryNever,
 	} {
-		if got := s.pace(code); got != want {
+		if got := s.closePolicy(code); got != want {
 			t.Errorf("code %d: pace %d, want %d", code, got, want)
 		}
 	}
@@ -33,13 +33,13 @@ func TestPaceOfCloseCodes(t *testing.T) {
 func TestClosesAtOnce(t *testing.T) {
 	t.Parallel()
 	opened := make(chan bool, 100)
-	url := accept(t, func(*websocket.Conn, *http.Request) { opened <- true })
+	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { opened <- true })
 	begun := time.Now()
 	h := start(t, url, `, "reconnect": {"initial": "100ms", "max": "200ms"}`)
 	receive(t, opened, "no attempt")
 	for range 7 {
-		h.until(resources.StateConnected)
-		h.until(resources.StateBackingOff)
+		h.awaitState(resources.StateConnected)
+		h.awaitState(resources.StateBackingOff)
 		receive(t, opened, "no further attempt")
 	}
 	if took := time.Since(begun); took < 100*time.Millisecond { // the seven waits add up to less once in 300,000 runs
@@ -50,32 +50,32 @@ func TestClosesAtOnce(t *testing.T) {
 // A resource waits for its turn by connect_limit, says so, and makes room when its connection is over.
 func TestWaitsForItsTurn(t *testing.T) {
 	t.Parallel()
-	url := accept(t, func(*websocket.Conn, *http.Request) {})
+	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) {})
 	h := start(t, url, `, "reconnect": {"initial": "100ms"}, "connect_limit": {"rate": "1/s", "burst": 1, "max_connections": 1}`)
 	for range 2 {
-		h.until(resources.StateWaiting)
-		h.until(resources.StateConnected)
+		h.awaitState(resources.StateWaiting)
+		h.awaitState(resources.StateConnected)
 	}
 }
 
-func closedAfter(worked time.Duration) *ended {
-	why := end(paceBackoff, "closed")
-	why.worked = worked
-	return why
+func closedAfter(worked time.Duration) *failure {
+	cause := newFailure(retryBackoff, "closed")
+	cause.uptime = worked
+	return cause
 }
 
 // A fatal close code ends the run for good; others do not.
 func TestFatalCloseCode(t *testing.T) {
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(4004, "bad token"), noDeadline)
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "close_codes": {"fatal": [4004]}`)
-	if err := h.ended(); !cluster.IsPermanent(err) {
+	if err := h.awaitExit(); !cluster.IsPermanent(err) {
 		t.Errorf("Run returned %v, want a permanent error", err)
 	}
 	h = start(t, url, "")
-	h.troubled(resources.StateBackingOff, `code 4004 "bad token"`)
+	h.awaitError(resources.StateBackingOff, `code 4004 "bad token"`)
 }
 
 // Whatever a server closes with is told, and answered: with the same code, or as a violation of the protocol. Those
@@ -99,12 +99,12 @@ func TestWhatServersCloseWith(t *testing.T) {
 	}
 	for payload, test := range tests {
 		answer := make(chan error, 1)
-		url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 			_, _ = conn.NetConn().Write(append([]byte{0x88, byte(len(payload))}, payload...))
 			answer <- readUntilClosed(conn)
 		})
 		h := start(t, url, `, "reconnect": {"initial": "1m", "jitter": "none"}`)
-		if c := h.until(resources.StateBackingOff); !strings.Contains(c.Err.Error(), test.says) {
+		if c := h.awaitState(resources.StateBackingOff); !strings.Contains(c.Err.Error(), test.says) {
 			t.Errorf("closed with %q: %v, want %s", payload, c.Err, test.says)
 		}
 		if err := receive(t, answer, "no answer"); !websocket.IsCloseError(err, test.answer) {
@@ -116,8 +116,8 @@ func TestWhatServersCloseWith(t *testing.T) {
 // A connection that ends without a close frame is told as that, whether we were about to read or had been waiting for
 // long.
 func TestEndWithoutAWord(t *testing.T) {
-	for _, after := range []time.Duration{0, 5 * moment} {
-		url := accept(t, func(*websocket.Conn, *http.Request) { elapse(after) })
-		start(t, url, `, "reconnect": {"initial": "1m"}`).troubled(resources.StateBackingOff, "the server has closed it without saying why")
+	for _, after := range []time.Duration{0, 5 * idleDelay} {
+		url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { elapse(after) })
+		start(t, url, `, "reconnect": {"initial": "1m"}`).awaitError(resources.StateBackingOff, "the server has closed it without saying why")
 	}
 }

@@ -26,11 +26,11 @@ func TestHalfOpen(t *testing.T) {
 		return
 	}
 	ip(t, "link set lo up")
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	h := start(t, url, quickPing+`, "reconnect": {"initial": "1m", "jitter": "none"}`)
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	ip(t, "link set lo down")
-	h.troubled(resources.StateSilent, "ping.timeout")
+	h.awaitError(resources.StateSilent, "ping.timeout")
 	ip(t, "link set lo up") // so that the server hears that we have gone
 }
 

@@ -46,7 +46,7 @@ func TestHandshakeAnswers(t *testing.T) {
 				w.WriteHeader(test.status)
 			})
 			h := start(t, url, `, "reconnect": {"initial": "1s"}`)
-			c := h.until(test.state)
+			c := h.awaitState(test.state)
 			if !strings.Contains(c.Err.Error(), test.text) || strings.Contains(c.Err.Error(), "u:p") || strings.Contains(c.Err.Error(), "key=1") {
 				t.Errorf("error is %q, want %q", c.Err, test.text)
 			}
@@ -55,11 +55,11 @@ func TestHandshakeAnswers(t *testing.T) {
 			}
 			s := defaults()
 			pauses := s.Reconnect.Pauses(0)
-			var why *ended
-			if !errors.As(c.Err, &why) {
+			var cause *failure
+			if !errors.As(c.Err, &cause) {
 				t.Fatalf("error is %T", c.Err)
 			}
-			if d := why.delay(&pauses); d < test.low || d > test.high {
+			if d := cause.retryDelay(&pauses); d < test.low || d > test.high {
 				t.Errorf("waits %s, want %s to %s", d, test.low, test.high)
 			}
 		})
@@ -78,14 +78,14 @@ func TestWrongAccept(t *testing.T) {
 		fmt.Fprint(conn, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: AAAA\r\n\r\n")
 	})
 	h := start(t, url, "")
-	h.troubled(resources.StateBackingOff, "Sec-WebSocket-Accept")
+	h.awaitError(resources.StateBackingOff, "Sec-WebSocket-Accept")
 }
 
 // A server need not repeat client_no_context_takeover, which is but a hint (RFC 7692, section 7.1.1.2), and the library
 // takes no other answer: then it goes without compression, after an error that names the field.
 func TestCompressionThatNobodyKnows(t *testing.T) {
-	plain := upgraded(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, "hi")
+	plain := upgradeHandler(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, "hi")
 		_ = readUntilClosed(conn)
 	})
 	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -93,11 +93,11 @@ func TestCompressionThatNobodyKnows(t *testing.T) {
 			plain(w, r)
 			return
 		}
-		handshake(t, w, r, "Sec-WebSocket-Extensions: permessage-deflate; server_no_context_takeover\r\n\r\n").Close()
+		writeHandshake(t, w, r, "Sec-WebSocket-Extensions: permessage-deflate; server_no_context_takeover\r\n\r\n").Close()
 	})
 	h := start(t, url, `, "compression": true, "reconnect": {"initial": "100ms"}`)
-	h.troubled(resources.StateBackingOff, "set compression to false")
-	if e := h.event(); e["data"] != "hi" {
+	h.awaitError(resources.StateBackingOff, "set compression to false")
+	if e := h.nextEvent(); e["data"] != "hi" {
 		t.Errorf("received %v", e)
 	}
 }
@@ -105,8 +105,8 @@ func TestCompressionThatNobodyKnows(t *testing.T) {
 // A server that can accept none of the ways to compress that are offered refuses the connection: the next one offers
 // none.
 func TestCompressionThatIsRefused(t *testing.T) {
-	plain := upgraded(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, "hi")
+	plain := upgradeHandler(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, "hi")
 		_ = readUntilClosed(conn)
 	})
 	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -117,7 +117,7 @@ func TestCompressionThatIsRefused(t *testing.T) {
 		plain(w, r)
 	})
 	h := start(t, url, `, "compression": true, "reconnect": {"initial": "100ms"}`)
-	if e := h.event(); e["data"] != "hi" {
+	if e := h.nextEvent(); e["data"] != "hi" {
 		t.Errorf("received %v", e)
 	}
 }
@@ -132,12 +132,12 @@ func TestSubprotocol(t *testing.T) {
 			_ = conn.Close()
 		}
 	})
-	start(t, url, "").troubled(resources.StateBackingOff, `answered "v9"`)
-	url = accept(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
+	start(t, url, "").awaitError(resources.StateBackingOff, `answered "v9"`)
+	url = serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	h := start(t, url, `, "subprotocols": ["v1"]`)
-	h.troubled(resources.StateBackingOff, "subprotocols")
+	h.awaitError(resources.StateBackingOff, "subprotocols")
 	h = start(t, url, `, "subprotocols": ["v1", "v2"]`)
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 }
 
 // Headers without end are not read into memory for ever.
@@ -155,7 +155,7 @@ func TestEndlessHandshake(t *testing.T) {
 		}
 	})
 	h := start(t, url, "")
-	h.troubled(resources.StateBackingOff, "has no end")
+	h.awaitError(resources.StateBackingOff, "has no end")
 }
 
 // Without the operator's flag, a spec cannot reach this machine, whatever name it uses.
@@ -171,7 +171,7 @@ func TestEgressGuard(t *testing.T) {
 				got <- c.Err
 			}
 		}
-		ctx, stop := cancelled(t)
+		ctx, stop := cancelledContext(t)
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -189,17 +189,17 @@ func TestEgressGuard(t *testing.T) {
 func TestMissingSecret(t *testing.T) {
 	url := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("connected without the secret") })
 	h := start(t, url, `, "headers": {"Authorization": {"from_env": "NOT_SET_ANYWHERE"}}`)
-	h.troubled(resources.StateBackingOff, "NOT_SET_ANYWHERE is not set")
+	h.awaitError(resources.StateBackingOff, "NOT_SET_ANYWHERE is not set")
 }
 
 // A challenge is answered with what was captured from it, on each connection.
 func TestChallenge(t *testing.T) {
-	s := newShelf(t)
+	s := newStateFixture(t)
 	answers := make(chan any, 10)
 	var dials atomic.Int32
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, fmt.Sprintf(`{"type":"challenge","nonce":"n%d"}`, dials.Add(1)))
-		answers <- hear(t, conn)["answer"]
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, fmt.Sprintf(`{"type":"challenge","nonce":"n%d"}`, dials.Add(1)))
+		answers <- readJSON(t, conn)["answer"]
 	})
 	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "reconnect": {"initial": "100ms"},
 		"handshake": [{"expect": "data.type == 'challenge'"}, {"send": {"answer": "${resume.nonce}"}}], "resume": {"capture": {"nonce": "data.nonce"}}`})
@@ -210,8 +210,8 @@ func TestChallenge(t *testing.T) {
 	}
 }
 
-// handshake accepts a websocket in one piece with what is to follow: more headers, an empty line, frames.
-func handshake(t *testing.T, w http.ResponseWriter, r *http.Request, rest string) net.Conn {
+// writeHandshake accepts a websocket in one piece with what is to follow: more headers, an empty line, frames.
+func writeHandshake(t *testing.T, w http.ResponseWriter, r *http.Request, rest string) net.Conn {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		t.Error(err)

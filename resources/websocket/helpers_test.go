@@ -31,18 +31,18 @@ import (
 // patience is how long a test waits for what should happen at once.
 var patience = long.Patience()
 
-// accept serves websockets with f and returns their URL. The test waits for every f to return.
-func accept(t *testing.T, f func(*websocket.Conn, *http.Request)) string {
+// serveWebsocket serves websockets with f and returns their URL. The test waits for every f to return.
+func serveWebsocket(t *testing.T, f func(*websocket.Conn, *http.Request)) string {
 	t.Helper()
-	return serve(t, upgraded(t, f))
+	return serve(t, upgradeHandler(t, f))
 }
 
-// upgraded makes a handler of what serves websockets.
-func upgraded(t *testing.T, f func(*websocket.Conn, *http.Request)) http.HandlerFunc {
+// upgradeHandler makes a handler of what serves websockets.
+func upgradeHandler(t *testing.T, f func(*websocket.Conn, *http.Request)) http.HandlerFunc {
 	upgrader := websocket.Upgrader{EnableCompression: true, Subprotocols: []string{"v2"}}
 	return func(w http.ResponseWriter, r *http.Request) {
 		conn, err := upgrader.Upgrade(w, r, nil)
-		if wrong := (websocket.HandshakeError{}); errors.As(err, &wrong) {
+		if errs := (websocket.HandshakeError{}); errors.As(err, &errs) {
 			t.Errorf("upgrade: %v", err)
 		}
 		if err != nil {
@@ -85,8 +85,8 @@ func readUntilClosed(conn *websocket.Conn) error {
 	}
 }
 
-// held is a resource that a test runs.
-type held struct {
+// testRun is a resource that a test runs.
+type testRun struct {
 	t          *testing.T
 	runner     *Runner
 	stop       context.CancelCauseFunc
@@ -143,22 +143,22 @@ func (c *counts) of(from map[string]int, key string) int {
 	return from[key]
 }
 
-// write makes a test's channel of lines out of standard output.
-type write func([]byte)
+// writerFunc makes a test's channel of lines out of standard output.
+type writerFunc func([]byte)
 
-func (w write) Write(b []byte) (int, error) {
+func (w writerFunc) Write(b []byte) (int, error) {
 	w(b)
 	return len(b), nil
 }
 
 // start runs a resource until the test ends. fields are added to its url.
-func start(t *testing.T, url, fields string) *held {
+func start(t *testing.T, url, fields string) *testRun {
 	t.Helper()
 	return startWith(t, url, fields, nil, nil)
 }
 
 // startWith lets a test give its own standard output and wrap the contexts.
-func startWith(t *testing.T, url, fields string, stdout write, wrap func(context.Context) context.Context) *held {
+func startWith(t *testing.T, url, fields string, stdout writerFunc, wrap func(context.Context) context.Context) *testRun {
 	t.Helper()
 	return launch(t, setup{url: url, fields: fields, stdout: stdout, wrap: wrap})
 }
@@ -166,7 +166,7 @@ func startWith(t *testing.T, url, fields string, stdout write, wrap func(context
 // setup is how a test runs a resource.
 type setup struct {
 	url, fields string // no url: fields has all
-	stdout      write
+	stdout      writerFunc
 	wrap        func(context.Context) context.Context
 	book        *state.Book
 	claim       cluster.Claim // what is to differ
@@ -174,9 +174,9 @@ type setup struct {
 }
 
 // launch runs a resource until the test ends.
-func launch(t *testing.T, s setup) *held {
+func launch(t *testing.T, s setup) *testRun {
 	t.Helper()
-	h := &held{
+	h := &testRun{
 		t:          t,
 		conditions: make(chan cluster.Condition, 10_000),
 		lines:      make(chan map[string]any, 10_000),
@@ -184,7 +184,7 @@ func launch(t *testing.T, s setup) *held {
 		count:      &counts{connections: map[string]int{}, connects: map[string]int{}, dropped: map[string]int{}},
 	}
 	if s.stdout == nil {
-		s.stdout = h.line
+		s.stdout = h.handleLine
 	}
 	guard := &resources.Guard{AllowLoopback: true}
 	sinks := sink.NewSet(sink.Options{Stdout: s.stdout, Clients: post.NewClients(guard)})
@@ -234,7 +234,7 @@ func launch(t *testing.T, s setup) *held {
 	return h
 }
 
-func (h *held) line(b []byte) {
+func (h *testRun) handleLine(b []byte) {
 	for line := range bytes.Lines(b) {
 		var event map[string]any
 		if err := json.Unmarshal(line, &event); err != nil {
@@ -245,8 +245,8 @@ func (h *held) line(b []byte) {
 	}
 }
 
-// until waits for a state to be reported, and returns the condition.
-func (h *held) until(state string) cluster.Condition {
+// awaitState waits for a state to be reported, and returns the condition.
+func (h *testRun) awaitState(state string) cluster.Condition {
 	h.t.Helper()
 	deadline := time.After(patience)
 	for {
@@ -261,23 +261,23 @@ func (h *held) until(state string) cluster.Condition {
 	}
 }
 
-// troubled waits for a state whose error says something.
-func (h *held) troubled(state, text string) {
+// awaitError waits for a state whose error says something.
+func (h *testRun) awaitError(state, text string) {
 	h.t.Helper()
-	c := h.until(state)
+	c := h.awaitState(state)
 	if c.Err == nil || !strings.Contains(c.Err.Error(), text) {
 		h.t.Errorf("%s with error %v, want %q", state, c.Err, text)
 	}
 }
 
-// event returns the next event that reached standard output.
-func (h *held) event() map[string]any {
+// nextEvent returns the next event that reached standard output.
+func (h *testRun) nextEvent() map[string]any {
 	h.t.Helper()
 	return receive(h.t, h.lines, "no event")
 }
 
-// ended waits for Run to return, which the clean-up of the test then knows.
-func (h *held) ended() error {
+// awaitExit waits for Run to return, which the clean-up of the test then knows.
+func (h *testRun) awaitExit() error {
 	h.t.Helper()
 	err := receive(h.t, h.result, "Run did not return")
 	h.result <- err

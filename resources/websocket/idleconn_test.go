@@ -29,8 +29,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// linked returns a link whose handshake is over, and its other end.
-func linked(ctx context.Context, t *testing.T) (*link, net.Conn) {
+// newOpenConn returns a link whose handshake is over, and its other end.
+func newOpenConn(ctx context.Context, t *testing.T) (*fencedConn, net.Conn) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -41,9 +41,9 @@ func linked(ctx context.Context, t *testing.T) (*link, net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := bind(ctx, conn, newDialSlots(), 0, nil)
+	l := newFencedConn(ctx, conn, newDialSlots(), 0, nil)
 	t.Cleanup(l.release)
-	l.await = func() error { return l.SetReadDeadline(time.Now().Add(patience)) }
+	l.setDeadline = func() error { return l.SetReadDeadline(time.Now().Add(patience)) }
 	other, err := listener.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -56,16 +56,16 @@ func linked(ctx context.Context, t *testing.T) (*link, net.Conn) {
 // What the kernel still has to send goes out after an orderly end, and after no other.
 func TestUnsentBytes(t *testing.T) {
 	for name, test := range map[string]struct {
-		end  func(*link, context.CancelCauseFunc)
+		end  func(*fencedConn, context.CancelCauseFunc)
 		sent bool
 	}{
-		"moved":  {func(_ *link, end context.CancelCauseFunc) { end(cluster.ErrMoving) }, true},
-		"closed": {func(l *link, _ context.CancelCauseFunc) { _ = l.Close() }, true},
-		"fenced": {func(_ *link, end context.CancelCauseFunc) { end(cluster.ErrTrustEnded) }, false},
-		"killed": {func(l *link, _ context.CancelCauseFunc) { _ = l.Conn.Close() }, false}, // as the kernel does it
+		"moved":  {func(_ *fencedConn, end context.CancelCauseFunc) { end(cluster.ErrMoving) }, true},
+		"closed": {func(l *fencedConn, _ context.CancelCauseFunc) { _ = l.Close() }, true},
+		"fenced": {func(_ *fencedConn, end context.CancelCauseFunc) { end(cluster.ErrTrustEnded) }, false},
+		"killed": {func(l *fencedConn, _ context.CancelCauseFunc) { _ = l.Conn.Close() }, false}, // as the kernel does it
 	} {
 		ctx, end := context.WithCancelCause(t.Context())
-		l, other := linked(ctx, t)
+		l, other := newOpenConn(ctx, t)
 		written, chunk := 0, make([]byte, 1<<20)
 		for n := 1; n > 0 || written == 0; written += n { // until the kernel takes no more
 			_ = l.SetWriteDeadline(time.Now().Add(20 * time.Millisecond))
@@ -84,10 +84,10 @@ func TestUnsentBytes(t *testing.T) {
 // With no time to wait, a link gives all that had come when it woke, and then doesn't ask the system again.
 func TestReadingInNoTime(t *testing.T) {
 	long.Once(t, func() error {
-		l, other := linked(t.Context(), t)
-		l.brief, l.short = noTime, true
+		l, other := newOpenConn(t.Context(), t)
+		l.pollTimeout, l.drained = noWait, true
 		_, _ = io.WriteString(other, "pong")
-		if err := l.idle(); err != nil {
+		if err := l.awaitByte(); err != nil {
 			return err
 		}
 		got := make([]byte, 4)
@@ -104,16 +104,16 @@ func TestReadingInNoTime(t *testing.T) {
 
 // The answer to a handshake is read at once, however little is asked for, and what came with it is not waited for.
 func TestWhatCameWithTheAnswer(t *testing.T) {
-	l, other := linked(t.Context(), t)
-	await := l.await
-	l.await = nil
+	l, other := newOpenConn(t.Context(), t)
+	await := l.setDeadline
+	l.setDeadline = nil
 	_, _ = io.WriteString(other, "answer, greeting")
 	_ = other.Close()
 	if _, err := io.ReadFull(l, make([]byte, len("answer, "))); err != nil || string(l.ahead) != "greeting" {
 		t.Fatalf("read ahead %q, %v", l.ahead, err)
 	}
-	l.await = await
-	if err := l.idle(); err != nil {
+	l.setDeadline = await
+	if err := l.awaitByte(); err != nil {
 		t.Fatalf("waited for more: %v", err)
 	}
 	if rest, err := io.ReadAll(l); string(rest) != "greeting" || err != nil {
@@ -138,12 +138,12 @@ func TestFrames(t *testing.T) {
 		ends[len(text)] = true
 	}
 	for range 300 {
-		var f frames
+		var f frameTracker
 		for at := 0; at < len(text); {
 			n := min(1+rand.IntN(1<<rand.IntN(17)), len(text)-at)
-			f.pass([]byte(text[at : at+n]))
-			if at += n; f.whole() != ends[at] {
-				t.Fatalf("whole is %v after %d bytes", f.whole(), at)
+			f.advance([]byte(text[at : at+n]))
+			if at += n; f.atBoundary() != ends[at] {
+				t.Fatalf("whole is %v after %d bytes", f.atBoundary(), at)
 			}
 		}
 	}
@@ -153,23 +153,23 @@ func TestFrames(t *testing.T) {
 // added, though it comes in parts with pauses between them.
 func TestPausesBetweenAndWithinMessages(t *testing.T) {
 	t.Parallel()
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		raw := conn.NetConn()
 		for _, part := range []string{"\x81\x01a", "\x81", "\x02", "b", "b", "\x01\x01c", "\x89\x00", "\x80\x01c", "\x82\x00", "\x81\x01d"} {
 			_, _ = raw.Write([]byte(part))
-			elapse(3 * moment)
+			elapse(3 * idleDelay)
 		}
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, "")
 	for _, want := range []string{"a", "bb", "cc", "", "d"} {
-		event := h.event()
+		event := h.nextEvent()
 		got, _ := event["data"].(string)
 		if got != want {
 			t.Fatalf("got %q, want %q in %v", got, want, event)
 		}
 	}
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	if n := h.count.messages(); n != 5 {
 		t.Errorf("%d messages counted, want 5", n)
 	}
@@ -180,16 +180,16 @@ func TestPausesBetweenAndWithinMessages(t *testing.T) {
 //
 //	go test ./resources/websocket -run '^$' -bench Idle -benchtime 15000x
 func BenchmarkIdle(b *testing.B) {
-	b.Run("ws", func(b *testing.B) { idle(b, "ws", "", "") })
+	b.Run("ws", func(b *testing.B) { benchmarkIdle(b, "ws", "", "") })
 	b.Run("wss", func(b *testing.B) {
 		dir := b.TempDir()
 		a := certtest.New(b, dir)
 		a.Leaf("feed.example")
-		idle(b, "wss", filepath.Join(dir, "feed.example"), `, "tls": {"server_name": "feed.example", "ca_file": "`+a.Cert("ca")+`"}`)
+		benchmarkIdle(b, "wss", filepath.Join(dir, "feed.example"), `, "tls": {"server_name": "feed.example", "ca_file": "`+a.Cert("ca")+`"}`)
 	})
 }
 
-func idle(b *testing.B, scheme, leaf, fields string) {
+func benchmarkIdle(b *testing.B, scheme, leaf, fields string) {
 	address := startIdleServer(b, leaf)
 	sinks := sink.NewSet(sink.Options{Stdout: io.Discard})
 	runner := New(Options{Sinks: sinks, Guard: &resources.Guard{AllowLoopback: true}})

@@ -18,104 +18,104 @@ import (
 
 // The bounds of an interval that the server asks for, as those of the spec.
 const (
-	minInterval = 100 * time.Millisecond
-	maxInterval = 24 * time.Hour
+	minPingInterval = 100 * time.Millisecond
+	maxPingInterval = 24 * time.Hour
 )
 
-// untilPing is an interval, shortened at random: many connections opened together don't ping together for ever.
-func (s *session) untilPing() time.Duration {
-	interval := s.interval()
+// nextPingDelay is an interval, shortened at random: many connections opened together don't ping together for ever.
+func (s *session) nextPingDelay() time.Duration {
+	interval := s.pingInterval()
 	return resources.Jitter(interval-interval/10, interval)
 }
 
-// interval is the time between two pings.
-func (s *session) interval() time.Duration {
-	return cmp.Or(time.Duration(s.every.Load()), time.Duration(s.spec.Ping.Interval))
+// pingInterval is the time between two pings.
+func (s *session) pingInterval() time.Duration {
+	return cmp.Or(time.Duration(s.serverInterval.Load()), time.Duration(s.spec.Ping.Interval))
 }
 
-// setInterval takes the interval from a message that has one: a duration such as "41s", or a number of milliseconds.
-func (s *session) setInterval(values terms) {
+// updatePingInterval takes the interval from a message that has one: a duration such as "41s", or a number of milliseconds.
+func (s *session) updatePingInterval(values exprEnv) {
 	if s.spec.Ping.From.Empty() {
 		return
 	}
-	said, err := s.spec.Ping.From.Eval(values)
-	if err != nil || said == nil {
+	value, err := s.spec.Ping.From.Eval(values)
+	if err != nil || value == nil {
 		return // it is about messages of one sort
 	}
 	var d cluster.Duration
-	text := fmt.Sprint(said)
+	text := fmt.Sprint(value)
 	if ms, err := strconv.ParseFloat(text, 64); err == nil {
 		d = cluster.Duration(ms * float64(time.Millisecond))
 	} else if err := d.UnmarshalText([]byte(text)); err != nil {
-		s.doubt(fmt.Errorf("ping.interval_from: %w", err))
+		s.logExprError(fmt.Errorf("ping.interval_from: %w", err))
 		return
 	}
-	s.every.Store(int64(min(max(time.Duration(d), minInterval), maxInterval)))
+	s.serverInterval.Store(int64(min(max(time.Duration(d), minPingInterval), maxPingInterval)))
 }
 
-// lifetime is max_lifetime, shortened at random: many connections opened together are not to be made anew together.
-func (s *session) lifetime() time.Duration {
+// jitteredLifetime is max_lifetime, shortened at random: many connections opened together are not to be made anew together.
+func (s *session) jitteredLifetime() time.Duration {
 	life := time.Duration(s.spec.MaxLifetime)
 	return resources.Jitter(life-life/10, life)
 }
 
-// ping asks the other side for a sign of life.
-func (s *session) ping() time.Duration {
+// sendPing asks the other side for a sign of life.
+func (s *session) sendPing() time.Duration {
 	if s.spec.Ping.Type == pingMessage {
-		s.pingMessage()
+		s.sendPingMessage()
 	} else {
 		_ = s.write(websocket.PingMessage, nil) // WriteControl makes ten times the garbage, of which idle connections make little else
 	}
-	if s.broken.Load() != nil {
+	if s.writeFailure.Load() != nil {
 		return 0
 	}
-	return s.untilPing()
+	return s.nextPingDelay()
 }
 
-// pingMessage sends the text that is a ping. It counts as a message, and waits for none: it is asked for in time.
-func (s *session) pingMessage() {
-	text, err := s.spec.fill(s.spec.Ping.Message, terms{Resume: s.memory.values()}, s.callers.urlAnswer())
+// sendPingMessage sends the text that is a ping. It counts as a message, and waits for none: it is asked for in time.
+func (s *session) sendPingMessage() {
+	text, err := s.spec.render(s.spec.Ping.Message, exprEnv{Resume: s.resume.values()}, s.httpClients.lastURLResponse())
 	if err != nil {
-		s.fail(end(paceBackoff, "ping: %w", err))
+		s.abort(newFailure(retryBackoff, "ping: %w", err))
 		return
 	}
-	if s.pace != nil {
-		s.pace.Reserve()
+	if s.limiter != nil {
+		s.limiter.Reserve()
 	}
 	_ = s.write(websocket.TextMessage, []byte(text)) // it notes why it fails
 }
 
 // renew ends the connection before the other side does; the next one follows at once.
 func (s *session) renew() time.Duration {
-	s.disconnect(end(paceNow, "renewed: it was open for max_lifetime"))
+	s.disconnect(newFailure(retryNow, "renewed: it was open for max_lifetime"))
 	return 0
 }
 
 // disconnect ends the connection from an alarm, with a close frame.
-func (s *session) disconnect(why *ended) {
-	s.cause.CompareAndSwap(nil, why) // before the server can answer our goodbye, which is not its own wish to close
-	s.hangUp(s.spec.CloseOnHandover)
-	s.fail(why)
+func (s *session) disconnect(cause *failure) {
+	s.cause.CompareAndSwap(nil, cause) // before the server can answer our goodbye, which is not its own wish to close
+	s.sendClose(s.spec.CloseOnHandover)
+	s.abort(cause)
 }
 
 // keepalive makes the periodic request of keepalive_http for one connection.
 type keepalive struct {
-	session *session
-	answer  any // of url_from, for this connection
-	alarm   *alarm
-	cancel  context.CancelFunc
-	retries resources.Pauses
-	failing time.Time // when the current series of failures began; zero after a success
+	session      *session
+	urlResponse  any // of url_from, for this connection
+	alarm        *alarm
+	cancel       context.CancelFunc
+	retries      resources.Pauses
+	failingSince time.Time // when the current series of failures began; zero after a success
 }
 
 func (s *session) startKeepalive() *keepalive {
 	ctx, cancel := resources.WithCancel(s.ctx)
-	k := &keepalive{session: s, answer: s.callers.answer, cancel: cancel}
+	k := &keepalive{session: s, urlResponse: s.httpClients.urlResponse, cancel: cancel}
 	var first time.Duration // the session's age is unknown, unless url_from has just created it
 	if s.spec.URLFrom != nil && !s.resumed {
 		first = k.nextInterval()
 	}
-	k.alarm = setAlarm(first, func() time.Duration { return k.sendRequest(ctx) })
+	k.alarm = startAlarm(first, func() time.Duration { return k.sendRequest(ctx) })
 	return k
 }
 
@@ -135,32 +135,32 @@ func (k *keepalive) nextInterval() time.Duration {
 // probably expired it ends the connection, since servers may leave such a connection open and silent.
 func (k *keepalive) sendRequest(ctx context.Context) time.Duration {
 	s := k.session
-	values := sendTerms{terms: terms{Data: s.greeting, Resume: s.memory.values()}, URLFrom: k.answer}
-	_, why := s.callHTTP(ctx, "keepalive_http", &s.spec.Keepalive.call, cmp.Or(s.callers.keepalive, s.callers.url), values)
+	values := sendEnv{exprEnv: exprEnv{Data: s.greeting, Resume: s.resume.values()}, URLFrom: k.urlResponse}
+	_, cause := s.callHTTP(ctx, "keepalive_http", &s.spec.Keepalive.httpCall, cmp.Or(s.httpClients.keepalive, s.httpClients.url), values)
 	switch {
 	case ctx.Err() != nil:
 		return 0
-	case why == nil:
-		if !k.failing.IsZero() {
-			k.failing = time.Time{}
+	case cause == nil:
+		if !k.failingSince.IsZero() {
+			k.failingSince = time.Time{}
 			s.buffer.Show(cluster.Condition{State: resources.StateConnected})
 		}
 		return k.nextInterval()
-	case k.failing.IsZero():
-		k.failing, k.retries = time.Now(), s.spec.Reconnect.Pauses(0)
+	case k.failingSince.IsZero():
+		k.failingSince, k.retries = time.Now(), s.spec.Reconnect.Pauses(0)
 	}
 	interval := time.Duration(s.spec.Keepalive.Interval)
-	delay := max(min(k.retries.Next(0), interval), why.atLeast, time.Millisecond)
-	retry := why.isTemporary() || why.status == http.StatusUnauthorized && k.retries.Failures == 1 // with a new token
-	if !retry || k.retries.Failures >= minAttempts && time.Since(k.failing) >= interval {
-		if why.status == http.StatusNotFound { // here it refers to the session, not to the credentials
-			why.state, why.pace = resources.StateBackingOff, paceBackoff
+	delay := max(min(k.retries.Next(0), interval), cause.minDelay, time.Millisecond)
+	retry := cause.isTemporary() || cause.status == http.StatusUnauthorized && k.retries.Failures == 1 // with a new token
+	if !retry || k.retries.Failures >= minAttempts && time.Since(k.failingSince) >= interval {
+		if cause.status == http.StatusNotFound { // here it refers to the session, not to the credentials
+			cause.state, cause.policy = resources.StateBackingOff, retryBackoff
 		}
-		s.disconnect(why)
+		s.disconnect(cause)
 		return 0
 	}
-	s.logAt(slog.LevelWarn, "keepalive request failed", "retry_in", delay.Round(time.Millisecond), "err", why)
-	s.buffer.Show(cluster.Condition{State: resources.StateConnected, Err: why, Attempts: k.retries.Failures, NextTry: time.Now().Add(delay)})
+	s.logAt(slog.LevelWarn, "keepalive request failed", "retry_in", delay.Round(time.Millisecond), "err", cause)
+	s.buffer.Show(cluster.Condition{State: resources.StateConnected, Err: cause, Attempts: k.retries.Failures, NextTry: time.Now().Add(delay)})
 	return delay
 }
 
@@ -168,31 +168,31 @@ func (k *keepalive) sendRequest(ctx context.Context) time.Duration {
 // the one timer heap of the Go runtime and have no goroutine until they are due; each then has its own, so that a
 // write to a peer which reads nothing holds up no other. Stop joins it.
 type alarm struct {
-	ring func() time.Duration // returns when to be called next; 0: never again
+	callback func() time.Duration // returns when to be called next; 0: never again
 
 	mu      sync.Mutex
 	timer   *time.Timer
 	stopped bool
-	ringing sync.WaitGroup // one for a timer that is set, or its function that runs
+	active  sync.WaitGroup // one for a timer that is set, or its function that runs
 }
 
-// setAlarm makes an alarm that rings first after d.
-func setAlarm(d time.Duration, ring func() time.Duration) *alarm {
-	a := &alarm{ring: ring}
-	a.ringing.Add(1)
+// startAlarm makes an alarm that rings first after d.
+func startAlarm(d time.Duration, callback func() time.Duration) *alarm {
+	a := &alarm{callback: callback}
+	a.active.Add(1)
 	a.mu.Lock() // due waits until the timer is known
 	defer a.mu.Unlock()
-	a.timer = time.AfterFunc(d, a.due)
+	a.timer = time.AfterFunc(d, a.fire)
 	return a
 }
 
-func (a *alarm) due() {
-	defer a.ringing.Done()
-	next := a.ring()
+func (a *alarm) fire() {
+	defer a.active.Done()
+	next := a.callback()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if next > 0 && !a.stopped {
-		a.ringing.Add(1)
+		a.active.Add(1)
 		a.timer.Reset(next)
 	}
 }
@@ -205,8 +205,8 @@ func (a *alarm) stop() {
 	a.mu.Lock()
 	a.stopped = true
 	if a.timer.Stop() {
-		a.ringing.Done()
+		a.active.Done()
 	}
 	a.mu.Unlock()
-	a.ringing.Wait()
+	a.active.Wait()
 }

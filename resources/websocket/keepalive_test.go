@@ -22,11 +22,11 @@ const quickPing = `, "ping": {"interval": "100ms", "timeout": "100ms"}`
 // A server that never reads, and so never pongs, is noticed within interval and timeout.
 func TestNeverPongs(t *testing.T) {
 	done := make(chan struct{})
-	url := accept(t, func(*websocket.Conn, *http.Request) { <-done })
+	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { <-done })
 	t.Cleanup(func() { close(done) })
 	h := start(t, url, quickPing)
-	h.until(resources.StateConnected)
-	h.troubled(resources.StateSilent, "ping.timeout")
+	h.awaitState(resources.StateConnected)
+	h.awaitError(resources.StateSilent, "ping.timeout")
 }
 
 // A server that answers pings but sends nothing stays connected for longer than interval and timeout.
@@ -34,7 +34,7 @@ func TestPongsKeepItOpen(t *testing.T) {
 	t.Parallel()
 	long.Once(t, func() error {
 		pings := make(chan struct{}, 100)
-		url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 			answer := conn.PingHandler()
 			conn.SetPingHandler(func(s string) error {
 				pings <- struct{}{}
@@ -46,7 +46,7 @@ func TestPongsKeepItOpen(t *testing.T) {
 		for range 12 { // they take more than a second
 			receive(t, pings, "no ping")
 		}
-		h.until(resources.StateConnected)
+		h.awaitState(resources.StateConnected)
 		if len(h.conditions) > 0 {
 			return fmt.Errorf("after it was connected: %v", <-h.conditions)
 		}
@@ -57,7 +57,7 @@ func TestPongsKeepItOpen(t *testing.T) {
 // Pings that are messages are sent as such, and their answers go no further.
 func TestMessagePings(t *testing.T) {
 	t.Parallel()
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		for i := 0; ; i++ {
 			_, got, err := conn.ReadMessage()
 			if err != nil {
@@ -73,7 +73,7 @@ func TestMessagePings(t *testing.T) {
 		}
 	})
 	h := start(t, url, `, "ping": {"type": "message", "message": "ping", "pong": "data == 'pong'", "interval": "100ms", "timeout": "5m"}`)
-	if got := h.event()["data"]; got != "data" {
+	if got := h.nextEvent()["data"]; got != "data" {
 		t.Errorf("got %v", got)
 	}
 }
@@ -81,9 +81,9 @@ func TestMessagePings(t *testing.T) {
 // Messages must come within idle_timeout, though pings are answered.
 func TestIdleTimeout(t *testing.T) {
 	t.Parallel()
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	h := start(t, url, `, "ping": {"interval": "100ms", "timeout": "10s"}, "idle_timeout": "500ms"`)
-	h.troubled(resources.StateSilent, "idle_timeout")
+	h.awaitError(resources.StateSilent, "idle_timeout")
 }
 
 // Answers to pings are no data, also when they are messages, and each another one.
@@ -91,16 +91,16 @@ func TestIdleTimeoutWithMessagePongs(t *testing.T) {
 	t.Parallel()
 	for pong, is := range map[string]string{`pong`: `data == 'pong'`, `{"type":"pong","at":%d}`: `data.type == 'pong'`} {
 		t.Run(pong, func(t *testing.T) {
-			url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+			url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 				for i := 0; ; i++ {
 					if _, _, err := conn.ReadMessage(); err != nil {
 						return
 					}
-					say(conn, strings.Replace(pong, "%d", fmt.Sprint(i), 1))
+					writeTexts(conn, strings.Replace(pong, "%d", fmt.Sprint(i), 1))
 				}
 			})
 			h := start(t, url, `, "idle_timeout": "500ms", "ping": {"type": "message", "message": "ping", "pong": "`+is+`", "interval": "100ms", "timeout": "10s"}`)
-			h.troubled(resources.StateSilent, "idle_timeout")
+			h.awaitError(resources.StateSilent, "idle_timeout")
 			if n := h.count.messages(); n > 0 {
 				t.Errorf("%d pongs counted as received", n)
 			}
@@ -113,25 +113,25 @@ func TestStalledSinkIsNoSilence(t *testing.T) {
 	t.Parallel()
 	long.Once(t, func() error {
 		more := make(chan struct{})
-		url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-			say(conn, "a", "b", "c") // one at the sink, one in the buffer, one in hand
+		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+			writeTexts(conn, "a", "b", "c") // one at the sink, one in the buffer, one in hand
 			<-more
-			say(conn, "e")
+			writeTexts(conn, "e")
 			_ = readUntilClosed(conn)
 		})
-		var h *held
-		stdout, open := gate(&h)
+		var h *testRun
+		stdout, open := blockedStdout(&h)
 		defer open()
 		h = startWith(t, url, `, "idle_timeout": "500ms", "buffer": {"max_messages": 2}`, stdout, nil)
-		h.until(resources.StateSinkBlocked)
+		h.awaitState(resources.StateSinkBlocked)
 		elapse(600 * time.Millisecond)
 		open()
 		for range 3 {
-			h.event()
+			h.nextEvent()
 		}
-		elapse(5 * moment)
+		elapse(5 * idleDelay)
 		close(more)
-		if e := h.event(); e["data"] != "e" {
+		if e := h.nextEvent(); e["data"] != "e" {
 			return fmt.Errorf("then came %v", e)
 		}
 		return nil
@@ -142,7 +142,7 @@ func TestStalledSinkIsNoSilence(t *testing.T) {
 func TestMaxLifetime(t *testing.T) {
 	t.Parallel()
 	closed := make(chan error, 100)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) { closed <- readUntilClosed(conn) })
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { closed <- readUntilClosed(conn) })
 	h := start(t, url, `, "max_lifetime": "150ms", "close_on_handover": 4000,
 		"reconnect": {"initial": "150ms", "multiplier": 10, "max": "1h", "jitter": "none"}`)
 	for range 4 { // with pauses the fourth would take 16 s
@@ -165,7 +165,7 @@ func TestSilentHandshake(t *testing.T) {
 	}
 	defer listener.Close()
 	h := start(t, "ws://"+listener.Addr().String(), `, "handshake_timeout": "100ms"`)
-	h.troubled(resources.StateBackingOff, "handshake_timeout")
+	h.awaitError(resources.StateBackingOff, "handshake_timeout")
 	if n := h.count.of(h.count.connects, resources.ConnectFailed); n < 1 {
 		t.Error("the attempt was not counted")
 	}

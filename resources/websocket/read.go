@@ -25,55 +25,55 @@ import (
 
 // received is one message of the other side.
 type received struct {
-	data  []byte
-	text  bool
-	alive bool // it says that the server is there, and nothing else: ping.pong tells such ones
+	data   []byte
+	text   bool
+	isPong bool // it says that the server is there, and nothing else: ping.pong tells such ones
 
-	expectedBy *step // the handshake step that consumes it as a greeting; nil for other messages
+	expectedBy *handshakeStep // the handshake step that consumes it as a greeting; nil for other messages
 }
 
-// read returns the next message and what expressions may name of it, or errQuiet.
-func (s *session) read() (received, terms, error) {
-	before := s.heard
+// readMessage returns the next message and what expressions may name of it, or errQuiet.
+func (s *session) readMessage() (received, exprEnv, error) {
+	before := s.heardAt
 	kind, reader, err := s.conn.NextReader()
 	if err != nil {
-		return received{}, terms{}, err
+		return received{}, exprEnv{}, err
 	}
-	if s.stream.quiet() {
-		return received{}, terms{}, errQuiet
+	if s.reader.wasIdle() {
+		return received{}, exprEnv{}, errIdle
 	}
 	data, err := s.readAll(reader)
-	if errors.Is(err, errLeftOut) {
-		return s.read()
+	if errors.Is(err, errSkipped) {
+		return s.readMessage()
 	}
 	if err != nil {
-		return received{}, terms{}, err
+		return received{}, exprEnv{}, err
 	}
 	text := kind == websocket.TextMessage
 	if data, text, err = s.spec.inflate(data, text); err != nil {
-		s.doubt(err)
+		s.logExprError(err)
 	}
-	var values terms
-	if s.listens {
-		values = terms{Data: resources.ParseData(data), Resume: s.memory.values()}
+	var values exprEnv
+	if s.parses {
+		values = exprEnv{Data: resources.ParseData(data), Resume: s.resume.values()}
 	}
-	if s.answers(values) {
-		s.heard = before // idle_timeout is about data
-		return received{data: data, text: text, alive: true}, values, nil
+	if s.isPong(values) {
+		s.heardAt = before // idle_timeout is about data
+		return received{data: data, text: text, isPong: true}, values, nil
 	}
 	s.meter.Receive(Kind)
 	s.meter.Rates.Count(s.key(), rates.Messages, 1)
 	if text && s.spec.ValidateUTF8 && !utf8.Valid(data) {
 		s.meter.Drop(Kind, resources.DropInvalidUTF8, 1)
-		s.hangUp(websocket.CloseInvalidFramePayloadData)
-		return received{}, terms{}, end(paceMax, "received a text message that is not valid UTF-8; set validate_utf8 to false to take it")
+		s.sendClose(websocket.CloseInvalidFramePayloadData)
+		return received{}, exprEnv{}, newFailure(retryMax, "received a text message that is not valid UTF-8; set validate_utf8 to false to take it")
 	}
 	return received{data: data, text: text}, values, nil
 }
 
-// answers tells whether a message answers a ping. If the expression fails on a message, that is no answer and no error
+// isPong tells whether a message answers a ping. If the expression fails on a message, that is no answer and no error
 // either: where answers are objects, data may be text or lists.
-func (s *session) answers(values terms) bool {
+func (s *session) isPong(values exprEnv) bool {
 	pong := s.spec.Ping.Pong
 	if pong.Empty() {
 		return false
@@ -85,23 +85,23 @@ func (s *session) answers(values terms) bool {
 // readAll reads one message of a bounded size. The library's own limit counts bytes on the wire only: a few
 // hundred kilobytes of compressed zeros are hundreds of megabytes here.
 func (s *session) readAll(r io.Reader) ([]byte, error) {
-	limit := int(s.spec.limit())
-	data := make([]byte, 0, s.usual+1) // so that there is room to find the end in
+	limit := int(s.spec.messageLimit())
+	data := make([]byte, 0, s.sizeHint+1) // so that there is room to find the end in
 	for {
 		if len(data) == cap(data) {
 			data = append(data, 0)[:len(data)]
 		}
 		n, err := r.Read(data[len(data):cap(data)])
 		data = data[:len(data)+n]
-		s.heard = s.link.came
+		s.heardAt = s.transport.readAt
 		switch {
 		case len(data) > limit && s.spec.Resume != nil:
-			return nil, s.leaveOut(r)
+			return nil, s.skipMessage(r)
 		case len(data) > limit:
-			s.hangUp(websocket.CloseMessageTooBig)
+			s.sendClose(websocket.CloseMessageTooBig)
 			return nil, websocket.ErrReadLimit
 		case errors.Is(err, io.EOF):
-			s.usual = min(max(len(data), 63), 4<<10)
+			s.sizeHint = min(max(len(data), 63), 4<<10)
 			return data, nil
 		case err != nil:
 			return nil, err
@@ -109,119 +109,119 @@ func (s *session) readAll(r io.Reader) ([]byte, error) {
 	}
 }
 
-var errLeftOut = errors.New("a message was left out")
+var errSkipped = errors.New("a message was left out")
 
-// leaveOut skips a message that is too big, and notes the gap. If we hung up instead, a server that resumes the session
+// skipMessage skips a message that is too big, and notes the gap. If we hung up instead, a server that resumes the session
 // would send it again and again.
-func (s *session) leaveOut(r io.Reader) error {
+func (s *session) skipMessage(r io.Reader) error {
 	began := time.Now()
 	if _, err := io.Copy(io.Discard, r); err != nil {
 		return err
 	}
 	s.meter.Drop(Kind, resources.DropTooBig, 1)
 	s.seq++
-	why := fmt.Sprintf("a message of more than %d bytes was left out; see max_message_size and max_decompressed_size", s.spec.limit())
-	s.buffer.Note(resources.Gap{From: began, To: time.Now(), Reason: why})
-	s.logAt(slog.LevelWarn, why)
-	return errLeftOut
+	cause := fmt.Sprintf("a message of more than %d bytes was left out; see max_message_size and max_decompressed_size", s.spec.messageLimit())
+	s.buffer.Note(resources.Gap{From: began, To: time.Now(), Reason: cause})
+	s.logAt(slog.LevelWarn, cause)
+	return errSkipped
 }
 
-// pinged answers a ping of the other side. That may have to wait for a message of ours that is being written.
-func (s *session) pinged(payload string) error {
+// handlePing answers a ping of the other side. That may have to wait for a message of ours that is being written.
+func (s *session) handlePing(payload string) error {
 	if err := s.conn.WriteControl(websocket.PongMessage, []byte(payload), s.writeDeadline()); err != nil {
-		s.broke("answer a ping", err)
+		s.recordWriteError("answer a ping", err)
 	}
 	return nil
 }
 
-// due is the deadline for the next byte. Time in which we read nothing, because the sink was slow, doesn't count
+// readDeadline is the deadline for the next byte. Time in which we read nothing, because the sink was slow, doesn't count
 // against the server.
-func (s *session) due() time.Time {
-	if !s.until.IsZero() {
-		return s.until
+func (s *session) readDeadline() time.Time {
+	if !s.stepDeadline.IsZero() {
+		return s.stepDeadline
 	}
-	var until time.Time
+	var deadline time.Time
 	if s.spec.Ping.Type != pingNone {
-		until = times.Later(s.link.came, s.asked).Add(s.interval() + time.Duration(s.spec.Ping.Timeout))
+		deadline = times.Later(s.transport.readAt, s.waitingSince).Add(s.pingInterval() + time.Duration(s.spec.Ping.Timeout))
 	}
 	if idle := time.Duration(s.spec.IdleTimeout); idle > 0 {
-		if quiet := times.Later(s.heard, s.asked).Add(idle); until.IsZero() || quiet.Before(until) {
-			until = quiet
+		if idleDeadline := times.Later(s.heardAt, s.waitingSince).Add(idle); deadline.IsZero() || idleDeadline.Before(deadline) {
+			deadline = idleDeadline
 		}
 	}
-	return until
+	return deadline
 }
 
-// pause extends the deadline of a handshake's step, and that of a connection which is only read to its end, by a time
+// extendDeadlines extends the deadline of a handshake's step, and that of a connection which is only read to its end, by a time
 // in which we read nothing for want of room in the buffer.
-func (s *session) pause(d time.Duration) {
-	s.link.pause(d)
-	if !s.until.IsZero() {
-		s.until = s.until.Add(d)
+func (s *session) extendDeadlines(d time.Duration) {
+	s.transport.extendLimit(d)
+	if !s.stepDeadline.IsZero() {
+		s.stepDeadline = s.stepDeadline.Add(d)
 	}
 }
 
-// rest prepares for a longer wait: until the next byte is due, or something else is to be done.
-func (s *session) rest() error {
-	s.link.rest()
-	until := s.due()
-	if at := s.nextTask(); !at.IsZero() && (until.IsZero() || at.Before(until)) {
-		until = at
+// prepareIdle prepares for a longer wait: until the next byte is due, or something else is to be done.
+func (s *session) prepareIdle() error {
+	s.transport.releaseBuffer()
+	deadline := s.readDeadline()
+	if at := s.nextTaskAt(); !at.IsZero() && (deadline.IsZero() || at.Before(deadline)) {
+		deadline = at
 	}
-	return s.link.SetReadDeadline(until)
+	return s.transport.SetReadDeadline(deadline)
 }
 
-// woken returns why a wait has ended; nil if there is something to do.
-func (s *session) woken(err error) error {
-	if at := s.nextTask(); !at.IsZero() && isTimeout(err) && !time.Now().Before(at) {
+// wakeError returns why a wait has ended; nil if there is something to do.
+func (s *session) wakeError(err error) error {
+	if at := s.nextTaskAt(); !at.IsZero() && isTimeout(err) && !time.Now().Before(at) {
 		return nil
 	}
 	return err
 }
 
-// nextTask is when something is to be done even if nothing comes; zero: never.
-func (s *session) nextTask() time.Time {
-	at := s.repeats.next()
-	if len(s.waiting) > 0 && s.pace != nil && (at.IsZero() || s.pace.turn.Before(at)) {
-		at = s.pace.turn
+// nextTaskAt is when something is to be done even if nothing comes; zero: never.
+func (s *session) nextTaskAt() time.Time {
+	at := s.resub.nextAt()
+	if len(s.sendQueue) > 0 && s.limiter != nil && (at.IsZero() || s.limiter.reservedAt.Before(at)) {
+		at = s.limiter.reservedAt
 	}
 	return at
 }
 
 var errNoID = errors.New("it gives nothing")
 
-// listens tells whether messages are read for expressions.
-func (s *spec) listens() bool {
+// needsParsing tells whether messages are read for expressions.
+func (s *spec) needsParsing() bool {
 	return len(s.Handshake)+len(s.Control) > 0 || s.Resume != nil || s.Reply != nil || !s.Ping.Pong.Empty() || !s.Ping.From.Empty() ||
 		!s.Filter.Empty() || !s.Transform.Empty() || !s.ID.Empty() || !s.Items.Empty()
 }
 
-// buffered is the result of putting one message into the buffer.
-type buffered struct {
+// bufferResult is the result of putting one message into the buffer.
+type bufferResult struct {
 	items      uint64 // offered to the buffer
 	incomplete bool   // an item had no room, or an expression failed
 }
 
-// pass applies items, filter, transform and id to a message, and puts the result into the sink's buffer.
-func (s *session) pass(m received, values terms) (buffered, error) {
-	if m.alive {
-		return buffered{}, nil
+// bufferMessage applies items, filter, transform and id to a message, and puts the result into the sink's buffer.
+func (s *session) bufferMessage(m received, values exprEnv) (bufferResult, error) {
+	if m.isPong {
+		return bufferResult{}, nil
 	}
 	all, failed := s.spec.appendItems(make([]item, 0, 1), m, values)
-	b := buffered{items: uint64(len(all)), incomplete: failed != nil}
-	if m.expectedBy != nil && b == (buffered{}) {
+	b := bufferResult{items: uint64(len(all)), incomplete: failed != nil}
+	if m.expectedBy != nil && b == (bufferResult{}) {
 		return b, nil
 	}
-	s.meter.Rates.Record(s.key(), s.epoch, s.heard, "", m.data)
+	s.meter.Rates.Record(s.key(), s.epoch, s.heardAt, "", m.data)
 	s.buffer.Judge(failed)
 	if failed != nil {
-		s.doubt(failed)
+		s.logExprError(failed)
 	}
 	for _, i := range all {
 		s.seq++ // as the buffer will count it
 		begun := time.Now()
 		err := s.buffer.Push(s.ctx, i)
-		s.pause(time.Since(begun))
+		s.extendDeadlines(time.Since(begun))
 		switch {
 		case errors.Is(err, sink.ErrFull) && s.spec.Buffer.OnFull != sink.FullDisconnect:
 			b.incomplete = true
@@ -233,12 +233,12 @@ func (s *session) pass(m received, values terms) (buffered, error) {
 }
 
 // appendItems appends the items of a message for the sink. An error is the reason why some are missing.
-func (s *spec) appendItems(all []item, m received, values terms) ([]item, error) {
+func (s *spec) appendItems(all []item, m received, values exprEnv) ([]item, error) {
 	from := &resources.Original{Raw: m.data, Value: values.Data}
 	if s.Items.Empty() && m.expectedBy == nil {
 		i := item{data: m.data}
 		if !m.text {
-			i.content = resources.ContentBytes
+			i.contentType = resources.ContentBytes
 		}
 		return s.appendShaped(all, i, from, values)
 	}
@@ -246,7 +246,8 @@ func (s *spec) appendItems(all []item, m received, values terms) ([]item, error)
 	for _, one := range list {
 		var i item
 		var failed error
-		if i.data, i.content, failed = from.Write(one); failed == nil {
+		i.data, i.contentType, failed = from.Write(one)
+		if failed == nil {
 			values.Data = one
 			all, failed = s.appendShaped(all, i, from, values)
 		}
@@ -256,7 +257,7 @@ func (s *spec) appendItems(all []item, m received, values terms) ([]item, error)
 }
 
 // listItems evaluates items. For a greeting it returns only the data that came with it.
-func (s *spec) listItems(m received, values terms) ([]any, error) {
+func (s *spec) listItems(m received, values exprEnv) ([]any, error) {
 	if s.Items.Empty() {
 		return nil, nil
 	}
@@ -275,10 +276,10 @@ func (s *spec) listItems(m received, values terms) ([]any, error) {
 
 // removeGreeting returns the items of an expected message without the greeting. The greeting is the message itself or,
 // if the message is a list, the first item that would have satisfied the step alone.
-func (s *step) removeGreeting(items []any, values terms) []any {
+func (s *handshakeStep) removeGreeting(items []any, values exprEnv) []any {
 	_, isList := resources.List(values.Data)
 	for i, one := range items {
-		alone, _ := s.Expect.Eval(terms{Data: []any{one}, Resume: values.Resume})
+		alone, _ := s.Expect.Eval(exprEnv{Data: []any{one}, Resume: values.Resume})
 		if isList && alone || reflect.DeepEqual(one, values.Data) {
 			return slices.Concat(items[:i], items[i+1:])
 		}
@@ -287,11 +288,11 @@ func (s *step) removeGreeting(items []any, values terms) []any {
 }
 
 // appendShaped appends what is to be passed on of one message, or one of its items, if anything is.
-func (s *spec) appendShaped(all []item, i item, from *resources.Original, values terms) ([]item, error) {
+func (s *spec) appendShaped(all []item, i item, from *resources.Original, values exprEnv) ([]item, error) {
 	if wanted, err := s.Wants(values); !wanted {
 		return all, err
 	}
-	if err := s.MakeOf(from, values, &i.data, &i.content); err != nil {
+	if err := s.MakeOf(from, values, &i.data, &i.contentType); err != nil {
 		return all, err
 	}
 	if !s.ID.Empty() {
@@ -318,7 +319,7 @@ var gzipMagic = []byte{0x1f, 0x8b}
 // returned as it came, with an error.
 func (s *spec) inflate(data []byte, text bool) ([]byte, bool, error) {
 	isGzip := bytes.HasPrefix(data, gzipMagic)
-	if text || s.Decompress == inflateNone || s.Decompress == inflateAuto && !(isGzip && s.listens()) {
+	if text || s.Decompress == inflateNone || s.Decompress == inflateAuto && !(isGzip && s.needsParsing()) {
 		return data, text, nil
 	}
 	var from io.Reader
@@ -331,15 +332,15 @@ func (s *spec) inflate(data []byte, text bool) ([]byte, bool, error) {
 	default:
 		from = flate.NewReader(bytes.NewReader(data))
 	}
-	var inside []byte
+	var inflated []byte
 	if err == nil {
-		inside, err = io.ReadAll(io.LimitReader(from, int64(s.MaxDecompressedSize)+1))
+		inflated, err = io.ReadAll(io.LimitReader(from, int64(s.MaxDecompressedSize)+1))
 	}
 	switch {
-	case err != nil && !(errors.Is(err, io.ErrUnexpectedEOF) && s.Decompress == inflateDeflate && len(inside) > 0): // many end without the last block
+	case err != nil && !(errors.Is(err, io.ErrUnexpectedEOF) && s.Decompress == inflateDeflate && len(inflated) > 0): // many end without the last block
 		return data, text, fmt.Errorf("decompress a message: %w", err)
-	case len(inside) > int(s.MaxDecompressedSize):
+	case len(inflated) > int(s.MaxDecompressedSize):
 		return data, text, fmt.Errorf("decompress a message: it has more than %d bytes; see max_decompressed_size", s.MaxDecompressedSize)
 	}
-	return inside, utf8.Valid(inside), nil
+	return inflated, utf8.Valid(inflated), nil
 }

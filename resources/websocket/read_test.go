@@ -25,7 +25,7 @@ import (
 // Text, JSON, binary and fragmented messages arrive in order, in envelopes that name claim, number and node.
 func TestMessagesBecomeEvents(t *testing.T) {
 	done := make(chan struct{})
-	url := accept(t, func(conn *websocket.Conn, r *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, r *http.Request) {
 		if got := r.Header.Get("drm-fence"); got != "77" {
 			t.Errorf("handshake carries drm-fence %q, want the epoch", got)
 		}
@@ -57,7 +57,7 @@ func TestMessagesBecomeEvents(t *testing.T) {
 		{"data_base64", "Ymlu", "application/octet-stream"},
 		{"data", strings.Repeat("part", 5000), "text/plain; charset=utf-8"},
 	} {
-		e := h.event()
+		e := h.nextEvent()
 		if got := fmt.Sprint(e[want.field]); got != want.value || e["datacontenttype"] != want.content {
 			t.Errorf("event %d: %s %.80q of %v, want %.80q of %s", i, want.field, got, e["datacontenttype"], want.value, want.content)
 		}
@@ -72,12 +72,12 @@ func TestMessagesBecomeEvents(t *testing.T) {
 // A message above the limit ends the connection with 1009 and the next attempt waits long.
 func TestTooBig(t *testing.T) {
 	closed := make(chan error, 1)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		_ = conn.WriteMessage(websocket.TextMessage, make([]byte, 2000))
 		closed <- readUntilClosed(conn)
 	})
 	h := start(t, url, `, "max_message_size": "1KiB"`)
-	h.troubled(resources.StateBackingOff, "more than 1024 bytes")
+	h.awaitError(resources.StateBackingOff, "more than 1024 bytes")
 	if err := receive(t, closed, "not closed"); !websocket.IsCloseError(err, websocket.CloseMessageTooBig) {
 		t.Errorf("closed with %v, want 1009", err)
 	}
@@ -88,17 +88,17 @@ func TestTooBig(t *testing.T) {
 
 // A server that resumes would send it again, for ever: so it is left out, and told.
 func TestTooBigToResume(t *testing.T) {
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `{"seq":1}`, `{"seq":2,"fill":"`+strings.Repeat("x", 2000)+`"}`, `{"seq":3}`)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `{"seq":1}`, `{"seq":2,"fill":"`+strings.Repeat("x", 2000)+`"}`, `{"seq":3}`)
 		_ = readUntilClosed(conn)
 	})
-	s := newShelf(t)
+	s := newStateFixture(t)
 	h := launch(t, setup{
 		url: url, fields: `, "max_message_size": "1KiB", "resume": {"capture": {"seq": "data.seq"}, "send": "${resume.seq}"}`,
 		book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
 	})
 	for _, want := range []string{"map[seq:1]", "more than 1024 bytes was left out", "map[seq:3]"} {
-		if e := h.event(); !strings.Contains(fmt.Sprint(e["data"]), want) {
+		if e := h.nextEvent(); !strings.Contains(fmt.Sprint(e["data"]), want) {
 			t.Errorf("received %v; want %s", e, want)
 		}
 	}
@@ -107,7 +107,7 @@ func TestTooBigToResume(t *testing.T) {
 // A bomb of 200 MiB, some 200 KiB on the wire, is stopped at max_decompressed_size without the memory for it.
 func TestCompressedBomb(t *testing.T) {
 	closed := make(chan error, 1)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		conn.EnableWriteCompression(true)
 		_ = conn.SetCompressionLevel(flate.BestCompression)
 		w, _ := conn.NextWriter(websocket.BinaryMessage)
@@ -123,7 +123,7 @@ func TestCompressedBomb(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	h := start(t, url, `, "compression": true, "max_decompressed_size": "2MiB"`)
-	h.troubled(resources.StateBackingOff, "max_decompressed_size")
+	h.awaitError(resources.StateBackingOff, "max_decompressed_size")
 	runtime.ReadMemStats(&after)
 	if grown := (after.TotalAlloc - before.TotalAlloc) >> 20; grown > 50 {
 		t.Errorf("%d MiB allocated for a limit of 2 MiB", grown)
@@ -135,12 +135,12 @@ func TestCompressedBomb(t *testing.T) {
 
 // A compressed message within the limits is delivered.
 func TestCompression(t *testing.T) {
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		_ = conn.WriteMessage(websocket.TextMessage, []byte(strings.Repeat("again ", 1000)))
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "compression": true`)
-	if got := h.event()["data"]; got != strings.Repeat("again ", 1000) {
+	if got := h.nextEvent()["data"]; got != strings.Repeat("again ", 1000) {
 		t.Errorf("got %.80q", got)
 	}
 }
@@ -148,17 +148,17 @@ func TestCompression(t *testing.T) {
 // Text that is not UTF-8 ends the connection with 1007, or arrives as bytes where the spec allows it.
 func TestInvalidUTF8(t *testing.T) {
 	closed := make(chan error, 10)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		_ = conn.WriteMessage(websocket.TextMessage, []byte("a\xffb"))
 		closed <- readUntilClosed(conn)
 	})
 	h := start(t, url, "")
-	h.troubled(resources.StateBackingOff, "UTF-8")
+	h.awaitError(resources.StateBackingOff, "UTF-8")
 	if err := receive(t, closed, "not closed"); !websocket.IsCloseError(err, websocket.CloseInvalidFramePayloadData) {
 		t.Errorf("closed with %v, want 1007", err)
 	}
 	h = start(t, url, `, "validate_utf8": false`)
-	if got := h.event()["data_base64"]; got != "Yf9i" {
+	if got := h.nextEvent()["data_base64"]; got != "Yf9i" {
 		t.Errorf("got data_base64 %v", got)
 	}
 }
@@ -179,9 +179,9 @@ func TestProtocolViolations(t *testing.T) {
 		"cut within a frame":           {0x81, 5, 'a'},
 	} {
 		t.Run(name, func(t *testing.T) {
-			url := accept(t, func(conn *websocket.Conn, _ *http.Request) { _, _ = conn.NetConn().Write(frame) })
+			url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _, _ = conn.NetConn().Write(frame) })
 			h := start(t, url, `, "reconnect": {"initial": "1m"}`)
-			if c := h.until(resources.StateBackingOff); c.Err == nil {
+			if c := h.awaitState(resources.StateBackingOff); c.Err == nil {
 				t.Error("no error is reported")
 			}
 		})
@@ -191,13 +191,13 @@ func TestProtocolViolations(t *testing.T) {
 // What goes to the sink is what filter wants, in the form of transform and under the id that id finds; a message on
 // which one of them fails is counted.
 func TestFilterTransformID(t *testing.T) {
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `{"n":1,"id":"a"}`, `{"n":5,"id":7}`, `"other"`, `{"n":6}`, `{"n":9,"id":"b","of":{"x":"t"}}`)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `{"n":1,"id":"a"}`, `{"n":5,"id":7}`, `"other"`, `{"n":6}`, `{"n":9,"id":"b","of":{"x":"t"}}`)
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "filter": "data.n > 4", "transform": "data.n == 9 ? data.of.x : {'double': data.n * 2}", "id": "data.id"`)
 	for _, want := range []string{"7 map[double:10]", "b t"} {
-		e := h.event()
+		e := h.nextEvent()
 		if got := fmt.Sprint(e["id"], " ", e["data"]); got != want {
 			t.Errorf("the sink got %s, want %s", got, want)
 		}
@@ -211,18 +211,18 @@ func TestFilterTransformID(t *testing.T) {
 func TestUselessFilterIsShown(t *testing.T) {
 	next := make(chan string)
 	defer close(next)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		for text := range next {
-			say(conn, text)
+			writeTexts(conn, text)
 		}
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "filter": "data.of.price > 1"`)
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	next <- `{"price": 2}`
-	h.troubled(resources.StateConnected, "all that comes in is dropped: evaluate filter: cannot fetch price from <nil>")
+	h.awaitError(resources.StateConnected, "all that comes in is dropped: evaluate filter: cannot fetch price from <nil>")
 	next <- `{"of": {"price": 1}}`
-	if c := h.until(resources.StateConnected); c.Err != nil {
+	if c := h.awaitState(resources.StateConnected); c.Err != nil {
 		t.Errorf("still shown: %v", c.Err)
 	}
 }
@@ -230,13 +230,13 @@ func TestUselessFilterIsShown(t *testing.T) {
 // A receiver that answers 400 to everything has all messages dropped, and the resource, which is connected, says so.
 func TestRefusalIsTold(t *testing.T) {
 	t.Parallel()
-	to := desk(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadRequest) })
-	h := start(t, accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `{"n":1}`)
+	to := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadRequest) })
+	h := start(t, serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `{"n":1}`)
 		_ = readUntilClosed(conn)
 	}), `, "sink": {"type": "http", "url": "`+to+`"}`)
-	h.until(resources.StateConnected)
-	h.troubled(resources.StateConnected, "the sink refuses all that is sent: call "+to+": it answered 400 Bad Request")
+	h.awaitState(resources.StateConnected)
+	h.awaitError(resources.StateConnected, "the sink refuses all that is sent: call "+to+": it answered 400 Bad Request")
 }
 
 // A message of a hundred thousand fragments, with pings of 125 bytes between them, is one message, and each ping is
@@ -245,7 +245,7 @@ func TestManyFragments(t *testing.T) {
 	const fragments, every = 100_000, 10_000
 	pongs := make(chan string, fragments/every)
 	payload := fmt.Sprintf("%0125d", 7)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		conn.SetPongHandler(func(got string) error { pongs <- got; return nil })
 		raw := conn.NetConn()
 		var frames []byte
@@ -266,7 +266,7 @@ func TestManyFragments(t *testing.T) {
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, "")
-	if data, _ := h.event()["data"].(string); len(data) != fragments {
+	if data, _ := h.nextEvent()["data"].(string); len(data) != fragments {
 		t.Errorf("received %d bytes, want %d", len(data), fragments)
 	}
 	for range fragments / every {
@@ -285,8 +285,8 @@ func TestRenewalsAreSpread(t *testing.T) {
 		began := time.Now()
 		renewed := make(chan time.Duration, 1000)
 		for range 1000 {
-			session := &session{heldSocket: &heldSocket{spec: &s}}
-			alarm := setAlarm(session.lifetime(), func() time.Duration { renewed <- time.Since(began); return 0 })
+			session := &session{socket: &socket{spec: &s}}
+			alarm := startAlarm(session.jitteredLifetime(), func() time.Duration { renewed <- time.Since(began); return 0 })
 			defer alarm.stop()
 		}
 		var at []time.Duration
@@ -310,10 +310,10 @@ func TestRenewalsAreSpread(t *testing.T) {
 // to half a minute on average and stay so until a connection has lasted.
 func TestThousandsOfConnections(t *testing.T) {
 	const many = 2000 // ten thousand have been tried
-	url := accept(t, func(*websocket.Conn, *http.Request) {})
+	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) {})
 	sinks := sink.NewSet(sink.Options{Stdout: io.Discard})
 	runner := New(Options{Sinks: sinks, Guard: &resources.Guard{AllowLoopback: true}})
-	h, err := runner.newHold(t.Context(), cluster.Claim{
+	h, err := runner.newSocket(t.Context(), cluster.Claim{
 		Key:    cluster.Key{Kind: Kind, ID: "feed"},
 		Spec:   json.RawMessage(`{"url": "` + url + `", "emit_gaps": false}`),
 		Held:   t.Context(),
@@ -322,31 +322,31 @@ func TestThousandsOfConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer h.end()
-	before := descriptors(t)
+	defer h.shutdown()
+	before := countDescriptors(t)
 	var pauses time.Duration
 	for range many {
-		u := &run{held: h}
-		for u.lineUp(); u.turn != nil || u.open != nil; u.step() {
+		u := &run{socket: h}
+		for u.enqueue(); u.ticket != nil || u.session != nil; u.step() {
 			u.wait()
 		}
 		if u.err != nil {
 			t.Fatal(u.err)
 		}
-		pauses += u.pause
+		pauses += u.delay
 	}
-	if after := descriptors(t); after > before+20 {
+	if after := countDescriptors(t); after > before+20 {
 		t.Errorf("%d descriptors after %d connections, %d before", after, many, before)
 	}
-	if mean := pauses / many; mean < 25*time.Second || mean > 35*time.Second || h.pauses.Failures != many {
-		t.Errorf("%d failures counted, with pauses of %s on average", h.pauses.Failures, mean)
+	if mean := pauses / many; mean < 25*time.Second || mean > 35*time.Second || h.backoff.Failures != many {
+		t.Errorf("%d failures counted, with pauses of %s on average", h.backoff.Failures, mean)
 	}
-	if pause := closedAfter(time.Minute).delay(h.pauses); pause > time.Second {
+	if pause := closedAfter(time.Minute).retryDelay(h.backoff); pause > time.Second {
 		t.Errorf("waits %s after a stable minute, want at most 1s", pause)
 	}
 }
 
-func descriptors(t *testing.T) int {
+func countDescriptors(t *testing.T) int {
 	t.Helper()
 	open, err := os.ReadDir("/proc/self/fd")
 	if err != nil {

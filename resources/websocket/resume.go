@@ -20,63 +20,63 @@ import (
 )
 
 const (
-	memoryName = "resume" // of the record in which it is kept
-	maxMemory  = 16 << 10 // bytes of it
-	// lastWrite is how long the last write may take when the run ends: well within the time in which a runner has to
+	resumeRecordName = "resume" // of the record in which it is kept
+	maxResumeSize    = 16 << 10 // bytes of it
+	// finalWriteTimeout is how long the last write may take when the run ends: well within the time in which a runner has to
 	// stop.
-	lastWrite = 400 * time.Millisecond
+	finalWriteTimeout = 400 * time.Millisecond
 )
 
-// memory holds what resume.capture has captured, with which the next connection goes on where the last one ended. This
+// resumeState holds what resume.capture has captured, with which the next connection goes on where the last one ended. This
 // process resumes with the newest values. For the next holder those are stored that belong to the last message that the
 // sink has, so that the server sends again what is lost with this process's buffer. All methods may be called on nil,
 // for a spec without resume.
-type memory struct {
-	spec   *resumeSpec
-	origin string   // of what is captured
-	url    template // the spec's url, if it uses captured values
-	page   *state.Page
-	ctx    context.Context // of writes
-	cancel context.CancelFunc
-	log    func(string, error)
-	loaded bool   // owned by the run's goroutine, as are
-	failed int    // attempts in a row at resume.url
-	astray bool   // the next attempt goes to the usual url, not to resume.url
-	site   string // of the usual url: where our credentials go
+type resumeState struct {
+	spec          *resumeSpec
+	fingerprint   string   // of what is captured
+	url           template // the spec's url, if it uses captured values
+	page          *state.Page
+	ctx           context.Context // of writes
+	cancel        context.CancelFunc
+	log           func(string, error)
+	loaded        bool   // owned by the run's goroutine, as are
+	failures      int    // attempts in a row at resume.url
+	usePrimaryURL bool   // the next attempt goes to the usual url, not to resume.url
+	trustedOrigin string // of the usual url: where our credentials go
 
-	mu        sync.Mutex
-	latest    capture
-	alive     time.Time // when the connection was last known to be there
-	delivered uint64    // the last message that the sink has
-	pending   []capture // of messages that it has not, in their order
-	kept      capture   // to be written, or written
-	written   uint64    // count of what was written
-	scheduled bool
-	closed    bool
-	timer     *time.Timer
-	work      sync.WaitGroup // one for a timer that is set, or its function that runs
+	mu           sync.Mutex
+	latest       snapshot
+	aliveAt      time.Time  // when the connection was last known to be there
+	delivered    uint64     // the last message that the sink has
+	pending      []snapshot // of messages that it has not, in their order
+	toStore      snapshot   // to be written, or written
+	writtenCount uint64     // count of what was written
+	scheduled    bool
+	closed       bool
+	timer        *time.Timer
+	writeWG      sync.WaitGroup // one for a timer that is set, or its function that runs
 }
 
-// capture is what was captured as of one message.
-type capture struct {
-	count  uint64 // of captures, from 1
-	seq    uint64 // of the message
-	values map[string]any
-	at     time.Time
-	site   string // where the session began
+// snapshot is what was captured as of one message.
+type snapshot struct {
+	version       uint64 // of captures, from 1
+	seq           uint64 // of the message
+	values        map[string]any
+	at            time.Time
+	trustedOrigin string // where the session began
 }
 
-func newMemory(s *resumeSpec, book *state.Book, c cluster.Claim, log func(string, error)) *memory {
+func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(string, error)) *resumeState {
 	if s == nil {
 		return nil
 	}
-	m := &memory{spec: s, origin: s.origin(c.Spec), page: book.Page(c), log: log}
+	m := &resumeState{spec: s, fingerprint: s.fingerprint(c.Spec), page: book.Page(c), log: log}
 	m.ctx, m.cancel = context.WithCancel(c.Held)
 	return m
 }
 
 // load reads what the previous holder has stored, once.
-func (m *memory) load(ctx context.Context) error {
+func (m *resumeState) load(ctx context.Context) error {
 	if m == nil || m.loaded {
 		return nil
 	}
@@ -86,34 +86,34 @@ func (m *memory) load(ctx context.Context) error {
 	}
 	m.loaded = true
 	for _, r := range records {
-		var found record
-		if r.Name != memoryName || json.Unmarshal(r.Value, &found) != nil || found.Origin != m.origin {
+		var found resumeRecord
+		if r.Name != resumeRecordName || json.Unmarshal(r.Value, &found) != nil || found.Origin != m.fingerprint {
 			continue
 		}
 		v, err := resources.ParseJSON(found.Values)
 		if values, ok := v.(map[string]any); ok && err == nil {
-			m.latest = capture{values: values, at: found.At, site: found.Site}
-			m.kept, m.site = m.latest, found.Site
+			m.latest = snapshot{values: values, at: found.At, trustedOrigin: found.Site}
+			m.toStore, m.trustedOrigin = m.latest, found.Site
 		}
 	}
 	return nil
 }
 
-// age forgets what is older than resume.max_age. It is called before each connection, since captured values can't get
+// expire forgets what is older than resume.max_age. It is called before each connection, since captured values can't get
 // too old while the connection lasts.
-func (m *memory) age() {
+func (m *resumeState) expire() {
 	if m == nil {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.latest.values != nil && time.Since(times.Later(m.latest.at, m.alive)) > time.Duration(m.spec.MaxAge) {
-		m.clear()
+	if m.latest.values != nil && time.Since(times.Later(m.latest.at, m.aliveAt)) > time.Duration(m.spec.MaxAge) {
+		m.resetLocked()
 	}
 }
 
 // values returns what was captured, nil if there is nothing.
-func (m *memory) values() map[string]any {
+func (m *resumeState) values() map[string]any {
 	if m == nil {
 		return nil
 	}
@@ -122,69 +122,69 @@ func (m *memory) values() map[string]any {
 	return m.latest.values
 }
 
-// resumes tells whether a new connection asks the server to go on: by its url, by resume.send, or by subscriptions that
+// willResume tells whether a new connection asks the server to go on: by its url, by resume.send, or by subscriptions that
 // name captured values. Values that only pings or a handshake use don't resume anything.
-func (m *memory) resumes(s *spec) bool {
+func (m *resumeState) willResume(s *spec) bool {
 	return len(m.values()) > 0 &&
-		(m.url != nil || len(m.spec.Send) > 0 || len(m.spec.URL) > 0 && !m.astray || slices.ContainsFunc(s.Subscribe, resumes))
+		(m.url != nil || len(m.spec.Send) > 0 || len(m.spec.URL) > 0 && !m.usePrimaryURL || slices.ContainsFunc(s.Subscribe, usesResume))
 }
 
-// address returns where to resume; without a url it is the usual one. Credentials go only to the site that the spec, or
+// resumeTarget returns where to resume; without a url it is the usual one. Credentials go only to the site that the spec, or
 // the url_from that it trusts, has named, never to one that a server has sent: so the site stays that of the url at
 // which the session began, however often it is resumed elsewhere.
-func (m *memory) address(s *spec) (address, error) {
+func (m *resumeState) resumeTarget(s *spec) (dialTarget, error) {
 	values := m.values()
-	if len(values) == 0 || m.astray || len(m.spec.URL) == 0 {
-		return address{}, nil
+	if len(values) == 0 || m.usePrimaryURL || len(m.spec.URL) == 0 {
+		return dialTarget{}, nil
 	}
-	to, err := s.fill(m.spec.URL, terms{Resume: values}, nil)
+	to, err := s.render(m.spec.URL, exprEnv{Resume: values}, nil)
 	if err != nil {
-		return address{}, err
+		return dialTarget{}, err
 	}
-	return address{url: to, alien: siteOf(to) != m.site}, s.judge(to, m.site)
+	return dialTarget{url: to, foreign: originOf(to) != m.trustedOrigin}, s.checkServerURL(to, m.trustedOrigin)
 }
 
-// begin notes the usual url, at which a session is to begin.
-func (m *memory) begin(url string) {
+// setPrimaryURL notes the usual url, at which a session is to begin.
+func (m *resumeState) setPrimaryURL(url string) {
 	if m != nil {
-		m.site = siteOf(url)
+		m.trustedOrigin = originOf(url)
 	}
 }
 
 // recordDial decides from the result of an attempt (why is nil on success) whether the next one falls back from
 // resume.url to the usual url. That gives up a cursor in resume.url, so one temporary failure is never enough.
-func (m *memory) recordDial(to address, why *ended) {
+func (m *resumeState) recordDial(to dialTarget, cause *failure) {
 	if m == nil {
 		return
 	}
-	if why == nil || to.usual {
-		if why != nil && why.isTemporary() && m.failed >= minAttempts {
-			m.astray = false // the outage is not limited to resume.url
+	if cause == nil || to.primary {
+		if cause != nil && cause.isTemporary() && m.failures >= minAttempts {
+			m.usePrimaryURL = false // the outage is not limited to resume.url
 		}
-		m.failed = 0
+		m.failures = 0
 		return
 	}
-	m.failed++
+	m.failures++
 	switch {
-	case why.isTemporary() || !m.spec.InvalidWhen.Empty():
-		m.astray = m.failed >= minAttempts && to.alien && !hasFixedHost(m.spec.URL) // a host that the server named may be gone
+	case cause.isTemporary() || !m.spec.InvalidWhen.Empty():
+		m.usePrimaryURL = m.failures >= minAttempts && to.foreign && !hasFixedHost(m.spec.URL) // a host that the server named may be gone
 		return
-	case why.status == http.StatusUnauthorized || why.status == http.StatusForbidden:
-		m.astray = to.alien || m.failed >= minAttempts // a new token may help
+	case cause.status == http.StatusUnauthorized || cause.status == http.StatusForbidden:
+		m.usePrimaryURL = to.foreign || m.failures >= minAttempts // a new token may help
 	default:
-		m.astray = true
+		m.usePrimaryURL = true
 	}
-	if why.pace == paceAuth {
-		why.pace = paceBackoff // only the usual url shows whether the credentials are wrong
+	if cause.policy == retryAuth {
+		cause.policy = retryBackoff // only the usual url shows whether the credentials are wrong
 	}
 }
 
 // isInvalidatedBy reports whether resume.invalid_when is true for a refused handshake.
-func (m *memory) isInvalidatedBy(resp *http.Response, body []byte) bool {
+func (m *resumeState) isInvalidatedBy(resp *http.Response, body []byte) bool {
 	if len(m.values()) == 0 || m.spec.InvalidWhen.Empty() {
 		return false
 	}
-	refusal := refusalTerms{Status: resp.StatusCode, Headers: map[string]string{}, Data: resources.ParseData(body)}
+	refusal := refusalEnv{Status: resp.StatusCode, Headers: map[string]string{}, Data: resources.ParseData(body)}
 	for name, values := range resp.Header {
 		refusal.Headers[strings.ToLower(name)] = strings.Join(values, ", ")
 	}
@@ -197,31 +197,31 @@ func (m *memory) isInvalidatedBy(resp *http.Response, body []byte) bool {
 
 // capture evaluates resume.capture on a message and tells whether a value has changed. seq is the number of the last
 // message that was handed on.
-func (m *memory) capture(values terms, seq uint64) bool {
+func (m *resumeState) capture(values exprEnv, seq uint64) bool {
 	if m == nil {
 		return false
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	fresh := map[string]any{}
+	captured := map[string]any{}
 	for name, x := range m.spec.Capture {
 		// An expression about messages of one sort fails on those of another.
 		if v, err := x.Eval(values); err == nil && v != nil {
-			fresh[name] = v
+			captured[name] = v
 		}
 	}
-	if len(fresh) == 0 {
+	if len(captured) == 0 {
 		return false
 	}
 	merged := maps.Clone(m.latest.values)
 	if merged == nil {
 		merged = map[string]any{}
 	}
-	maps.Copy(merged, fresh)
-	m.latest = capture{count: m.latest.count + 1, seq: seq, values: merged, at: time.Now(), site: m.site}
-	m.astray = false
+	maps.Copy(merged, captured)
+	m.latest = snapshot{version: m.latest.version + 1, seq: seq, values: merged, at: time.Now(), trustedOrigin: m.trustedOrigin}
+	m.usePrimaryURL = false
 	if seq <= m.delivered {
-		m.keep(m.latest)
+		m.scheduleWrite(m.latest)
 		return true
 	}
 	if last := len(m.pending) - 1; last >= 0 && m.pending[last].seq == seq {
@@ -232,52 +232,52 @@ func (m *memory) capture(values terms, seq uint64) bool {
 	return true
 }
 
-// sent is told that the sink has all messages up to one.
-func (m *memory) sent(seq uint64) {
+// markDelivered is told that the sink has all messages up to one.
+func (m *resumeState) markDelivered(seq uint64) {
 	if m == nil {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.delivered = seq
-	var got capture
+	var got snapshot
 	for len(m.pending) > 0 && m.pending[0].seq <= seq {
 		got, m.pending = m.pending[0], m.pending[1:]
 	}
-	if got.count > 0 {
-		m.keep(got)
+	if got.version > 0 {
+		m.scheduleWrite(got)
 	}
 }
 
-// forget makes the next connection begin anew.
-func (m *memory) forget() {
+// reset makes the next connection begin anew.
+func (m *resumeState) reset() {
 	if m == nil {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.clear()
+	m.resetLocked()
 }
 
-// clear forgets all that was captured. The caller has locked.
-func (m *memory) clear() {
+// resetLocked forgets all that was captured. The caller has locked.
+func (m *resumeState) resetLocked() {
 	m.pending = nil
-	m.latest = capture{count: m.latest.count + 1, seq: m.latest.seq, at: time.Now()}
-	m.keep(m.latest)
+	m.latest = snapshot{version: m.latest.version + 1, seq: m.latest.seq, at: time.Now()}
+	m.scheduleWrite(m.latest)
 }
 
-// lost records that the connection lasted until now.
-func (m *memory) lost() {
+// markDisconnected records that the connection lasted until now.
+func (m *resumeState) markDisconnected() {
 	if m == nil {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.alive = time.Now()
+	m.aliveAt = time.Now()
 }
 
-// record is how it is kept.
-type record struct {
+// resumeRecord is how it is kept.
+type resumeRecord struct {
 	At     time.Time       `json:"at"`
 	Origin string          `json:"origin"` // by which fields of the spec it came about
 	Site   string          `json:"site"`   // where the session began
@@ -287,8 +287,8 @@ type record struct {
 // originFields are the fields on which a session depends. When one of them changes, captured values are of no use.
 var originFields = []string{"url", "url_from", "subprotocols", "headers", "auth", "secrets", "handshake", "subscribe"}
 
-// origin is a hash of those fields and of the names that are captured. Stored values with another origin are ignored.
-func (r *resumeSpec) origin(spec []byte) string {
+// fingerprint is a hash of those fields and of the names that are captured. Stored values with another origin are ignored.
+func (r *resumeSpec) fingerprint(spec []byte) string {
 	fields := map[string]json.RawMessage{}
 	_ = json.Unmarshal(spec, &fields)
 	sum := sha256.New()
@@ -301,85 +301,85 @@ func (r *resumeSpec) origin(spec []byte) string {
 	return hex.EncodeToString(sum.Sum(nil)[:8])
 }
 
-// keep has a capture written, at most once per interval. The caller holds the lock.
-func (m *memory) keep(c capture) {
-	m.kept = c
+// scheduleWrite has a capture written, at most once per interval. The caller holds the lock.
+func (m *resumeState) scheduleWrite(c snapshot) {
+	m.toStore = c
 	if m.scheduled || m.closed {
 		return
 	}
 	m.scheduled = true
-	m.work.Add(1)
+	m.writeWG.Add(1)
 	m.timer = time.AfterFunc(time.Duration(m.spec.PersistEvery), m.persist)
 }
 
-func (m *memory) persist() {
-	defer m.work.Done()
+func (m *resumeState) persist() {
+	defer m.writeWG.Done()
 	m.mu.Lock()
-	c := m.kept
+	c := m.toStore
 	m.mu.Unlock()
 	m.write(c)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.scheduled = false
-	if m.kept.count != c.count {
-		m.keep(m.kept)
+	if m.toStore.version != c.version {
+		m.scheduleWrite(m.toStore)
 	}
 }
 
-func (m *memory) write(c capture) {
-	err := m.try(c)
+func (m *resumeState) write(c snapshot) {
+	err := m.store(c)
 	if err != nil && m.ctx.Err() == nil {
 		m.log("what is needed to resume was not written", err)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err == nil {
-		m.written = c.count
+		m.writtenCount = c.version
 	}
 }
 
-func (m *memory) try(c capture) error {
+func (m *resumeState) store(c snapshot) error {
 	if c.values == nil {
-		return m.page.Write(m.ctx, state.Change{Name: memoryName, Delete: true})
+		return m.page.Write(m.ctx, state.Change{Name: resumeRecordName, Delete: true})
 	}
 	values, err := resources.EncodeJSON(c.values)
 	if err != nil {
 		return err
 	}
-	if len(values) > maxMemory {
-		return fmt.Errorf("it has %d bytes; %d is the most: capture less", len(values), maxMemory)
+	if len(values) > maxResumeSize {
+		return fmt.Errorf("it has %d bytes; %d is the most: capture less", len(values), maxResumeSize)
 	}
-	raw, err := resources.EncodeJSON(record{At: c.at.UTC(), Origin: m.origin, Site: c.site, Values: values})
+	raw, err := resources.EncodeJSON(resumeRecord{At: c.at.UTC(), Origin: m.fingerprint, Site: c.trustedOrigin, Values: values})
 	if err != nil {
 		return err
 	}
-	return m.page.Write(m.ctx, state.Change{Name: memoryName, Value: raw})
+	return m.page.Write(m.ctx, state.Change{Name: resumeRecordName, Value: raw})
 }
 
 // close writes what is not written yet and returns when nothing is being written any more, which doesn't take long.
 // connected tells that the connection was there until now.
-func (m *memory) close(connected bool) {
+func (m *resumeState) close(connected bool) {
 	if m == nil {
 		return
 	}
 	defer m.page.Close()
 	defer m.cancel()
-	defer time.AfterFunc(lastWrite, m.cancel).Stop()
+	defer time.AfterFunc(finalWriteTimeout, m.cancel).Stop()
 	m.mu.Lock()
 	m.closed = true
 	if m.timer != nil && m.timer.Stop() {
-		m.work.Done()
+		m.writeWG.Done()
 	}
 	m.mu.Unlock()
-	m.work.Wait()
+	m.writeWG.Wait()
 	if connected {
-		m.alive = time.Now()
+		m.aliveAt = time.Now()
 	}
-	older := m.kept.values != nil && m.alive.After(m.kept.at) // than the last connection, by which the next run judges it
+	older := m.toStore.values != nil && m.aliveAt.After(m.toStore.at) // than the last connection, by which the next run judges it
 	if older {
-		m.kept.at = m.alive
+		m.toStore.at = m.aliveAt
 	}
-	if older || m.kept.count != m.written {
-		m.write(m.kept)
+	if older || m.toStore.version != m.writtenCount {
+		m.write(m.toStore)
 	}
 }

@@ -35,28 +35,28 @@ func eventually(t *testing.T, what string, so func() bool) {
 	}
 }
 
-// shelf is etcd with a book on it, and the claim of one resource.
-type shelf struct {
+// stateFixture is etcd with a book on it, and the claim of one resource.
+type stateFixture struct {
 	t     *testing.T
 	store *lease.Store
 	book  *state.Book
 }
 
-func newShelf(t *testing.T) *shelf {
+func newStateFixture(t *testing.T) *stateFixture {
 	t.Helper()
 	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
-	return &shelf{t: t, store: store, book: book}
+	return &stateFixture{t: t, store: store, book: book}
 }
 
 // claim gives the resource to a node.
-func (s *shelf) claim(node, change string, lastRun time.Time) cluster.Claim {
+func (s *stateFixture) claim(node, change string, lastRun time.Time) cluster.Claim {
 	s.t.Helper()
 	epoch := statetest.Put(s.t, s.store, cluster.ClaimPath(cluster.Key{Kind: Kind, ID: "feed"}), `{"node":"`+node+`"}`)
 	return cluster.Claim{Epoch: epoch, Node: node, Change: change, LastRun: lastRun}
 }
 
-// kept returns what is kept of the resource.
-func (s *shelf) kept() string {
+// storedRecord returns what is kept of the resource.
+func (s *stateFixture) storedRecord() string {
 	s.t.Helper()
 	records, err := state.Load(s.t.Context(), s.store, cluster.Key{Kind: Kind, ID: "feed"})
 	if err != nil {
@@ -78,7 +78,7 @@ type gateway struct {
 }
 
 func (g *gateway) serve(conn *websocket.Conn, _ *http.Request) {
-	ask := hear(g.t, conn)
+	ask := readJSON(g.t, conn)
 	if ask == nil {
 		return
 	}
@@ -96,12 +96,12 @@ func (g *gateway) serve(conn *websocket.Conn, _ *http.Request) {
 	if ask["op"] == "resume" {
 		from = int(ask["seq"].(float64))
 	} else {
-		say(conn, `{"t":"ready","session":"s1"}`)
+		writeTexts(conn, `{"t":"ready","session":"s1"}`)
 	}
 	for {
 		g.mu.Lock()
 		for ; from < g.seq; from++ {
-			say(conn, fmt.Sprintf(`{"t":"event","s":%d}`, from+1))
+			writeTexts(conn, fmt.Sprintf(`{"t":"event","s":%d}`, from+1))
 		}
 		g.mu.Unlock()
 		select {
@@ -115,7 +115,7 @@ func (g *gateway) serve(conn *websocket.Conn, _ *http.Request) {
 	}
 }
 
-const resuming = `, "reconnect": {"initial": "100ms"}, "subscribe": [{"op": "identify"}], "control": [{"when": "data.t == 'invalid'", "do": "new_session"}],
+const resumeFields = `, "reconnect": {"initial": "100ms"}, "subscribe": [{"op": "identify"}], "control": [{"when": "data.t == 'invalid'", "do": "new_session"}],
 	"resume": {"capture": {"seq": "data.s", "session": "data.session"}, "persist_every": "100ms",
 		"send": {"op": "resume", "session": "${resume.session}", "seq": "${resume.seq}"}}`
 
@@ -123,13 +123,13 @@ const resuming = `, "reconnect": {"initial": "100ms"}, "subscribe": [{"op": "ide
 // again, nothing is missed and no gap is told.
 func TestAnotherNodeResumes(t *testing.T) {
 	t.Parallel()
-	s := newShelf(t)
+	s := newStateFixture(t)
 	g := &gateway{t: t, asked: make(chan map[string]any, 10), more: make(chan int, 10)}
-	url := accept(t, g.serve)
+	url := serveWebsocket(t, g.serve)
 	lines := make(chan []byte, 100)
 	stuck := make(chan struct{})
 	n := 0
-	first := launch(t, setup{url: url, fields: resuming, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), stdout: func(b []byte) {
+	first := launch(t, setup{url: url, fields: resumeFields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), stdout: func(b []byte) {
 		if n++; n > 4 { // ready and three events are taken
 			<-stuck
 			return
@@ -147,15 +147,15 @@ func TestAnotherNodeResumes(t *testing.T) {
 	g.more <- 2
 	eventually(t, "six messages", func() bool { return first.count.messages() == 6 })
 	first.stop(cluster.ErrMoving)
-	_ = first.ended()
+	_ = first.awaitExit()
 	close(stuck)
 
-	second := launch(t, setup{url: url, fields: resuming, book: s.book, claim: s.claim("n2", cluster.ChangeHandOff, time.Now())})
+	second := launch(t, setup{url: url, fields: resumeFields, book: s.book, claim: s.claim("n2", cluster.ChangeHandOff, time.Now())})
 	if ask := receive(t, g.asked, "nothing asked"); fmt.Sprint(ask) != "map[op:resume seq:3 session:s1]" {
-		t.Errorf("asked for %v, kept was %s", ask, s.kept())
+		t.Errorf("asked for %v, kept was %s", ask, s.storedRecord())
 	}
 	for _, want := range []string{"map[s:4 t:event]", "map[s:5 t:event]"} {
-		if e := second.event(); fmt.Sprint(e["data"]) != want {
+		if e := second.nextEvent(); fmt.Sprint(e["data"]) != want {
 			t.Errorf("received %v, want %s", e, want)
 		}
 	}
@@ -168,44 +168,44 @@ func TestAnotherNodeResumes(t *testing.T) {
 // calls void, or that is older than max_age, is not resumed, and then the gap is told from the beginning on.
 func TestSessionsThatEnd(t *testing.T) {
 	t.Parallel()
-	s := newShelf(t)
+	s := newStateFixture(t)
 	asked := make(chan string, 10)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		ask := hear(t, conn)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		ask := readJSON(t, conn)
 		asked <- fmt.Sprint(ask["op"])
 		if ask["op"] == "resume" {
-			say(conn, `{"t":"invalid"}`)
+			writeTexts(conn, `{"t":"invalid"}`)
 		} else {
-			say(conn, `{"session":"s1","s":1}`)
+			writeTexts(conn, `{"session":"s1","s":1}`)
 		}
 		_ = readUntilClosed(conn)
 	})
-	first := launch(t, setup{url: url, fields: resuming, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
-	first.event()
-	eventually(t, "something kept", func() bool { return s.kept() != "" })
+	first := launch(t, setup{url: url, fields: resumeFields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+	first.nextEvent()
+	eventually(t, "something kept", func() bool { return s.storedRecord() != "" })
 	first.stop(cluster.ErrTrustEnded) // as in a crash, nothing more is written
-	_ = first.ended()
+	_ = first.awaitExit()
 	receive(t, asked, "nothing asked")
 
 	lost := time.Now().Add(-time.Minute)
-	second := launch(t, setup{url: url, fields: resuming, book: s.book, claim: s.claim("n2", cluster.ChangeTakeover, lost)})
+	second := launch(t, setup{url: url, fields: resumeFields, book: s.book, claim: s.claim("n2", cluster.ChangeTakeover, lost)})
 	for _, want := range []string{"resume", "identify"} {
 		if got := receive(t, asked, "nothing asked"); got != want {
 			t.Errorf("asked to %s, want %s", got, want)
 		}
 	}
-	second.event() // invalid
-	gap := second.event()
+	second.nextEvent() // invalid
+	gap := second.nextEvent()
 	from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(gap["data"].(map[string]any)["from"]))
 	if err != nil || gap["type"] != "drm.websocket.gap" || !from.Equal(lost) {
 		t.Errorf("told %v, want a gap from %s", gap, lost)
 	}
-	second.until(resources.StateConnected)
-	second.event()
+	second.awaitState(resources.StateConnected)
+	second.nextEvent()
 	second.stop(cluster.ErrMoving)
-	_ = second.ended()
+	_ = second.awaitExit()
 
-	stale := resuming[:len(resuming)-1] + `, "max_age": "1s"}`
+	stale := resumeFields[:len(resumeFields)-1] + `, "max_age": "1s"}`
 	ended := time.Now()
 	eventually(t, "more than a second", func() bool { return time.Since(ended) > 1100*time.Millisecond })
 	launch(t, setup{url: url, fields: stale, book: s.book, claim: s.claim("n3", cluster.ChangeHandOff, ended)})
@@ -228,19 +228,19 @@ func TestEditedSpec(t *testing.T) {
 		{`{"session": "data.session"}`, `{"id": "data.session"}`, "identify"},
 	} {
 		t.Run(edit.to, func(t *testing.T) {
-			s := newShelf(t)
+			s := newStateFixture(t)
 			asked := make(chan any, 10)
 			closed := make(chan error, 10)
-			url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-				asked <- hear(t, conn)["op"]
-				say(conn, `{"session":"s1"}`)
+			url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+				asked <- readJSON(t, conn)["op"]
+				writeTexts(conn, `{"session":"s1"}`)
 				closed <- readUntilClosed(conn)
 			})
 			first := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
 			receive(t, asked, "nothing asked")
-			_ = first.event()
+			_ = first.nextEvent()
 			first.stop(cluster.ErrChanged)
-			_ = first.ended()
+			_ = first.awaitExit()
 			if err := receive(t, closed, "still open"); !websocket.IsCloseError(err, 4000) {
 				t.Errorf("closed with %v, want 4000", err)
 			}
@@ -258,16 +258,16 @@ func TestEditedSpec(t *testing.T) {
 // forbid it.
 func TestResumesItself(t *testing.T) {
 	t.Parallel()
-	s := newShelf(t)
+	s := newStateFixture(t)
 	asked := make(chan string, 10)
 	codes := make(chan int, 10)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		asked <- fmt.Sprint(hear(t, conn))
-		say(conn, `{"session":"s2","s":7}`)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		asked <- fmt.Sprint(readJSON(t, conn))
+		writeTexts(conn, `{"session":"s2","s":7}`)
 		_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(<-codes, ""), time.Now().Add(time.Second))
 		_ = readUntilClosed(conn)
 	})
-	launch(t, setup{url: url, fields: resuming + `, "close_codes": {"no_resume": [4009]}`, book: s.book, claim: s.claim("n1", "", time.Time{})})
+	launch(t, setup{url: url, fields: resumeFields + `, "close_codes": {"no_resume": [4009]}`, book: s.book, claim: s.claim("n1", "", time.Time{})})
 	for _, turn := range []struct {
 		asks string
 		code int
@@ -283,24 +283,24 @@ func TestResumesItself(t *testing.T) {
 // is too old is forgotten whole, not mixed with the next session's.
 func TestMaxAge(t *testing.T) {
 	t.Parallel()
-	s := newShelf(t)
+	s := newStateFixture(t)
 	beats := make(chan string, 100)
 	next := make(chan struct{})
 	var dials atomic.Int32
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		ask := fmt.Sprint(hear(t, conn))
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		ask := fmt.Sprint(readJSON(t, conn))
 		if ask != "map[op:identify]" {
 			t.Errorf("asked %s", ask)
 		}
 		if dials.Add(1) == 1 {
-			say(conn, `{"session":"s1","s":100}`)
+			writeTexts(conn, `{"session":"s1","s":100}`)
 		} else {
-			say(conn, `{"s":1}`)
+			writeTexts(conn, `{"s":1}`)
 		}
 		gone := make(chan struct{})
 		go func() {
 			defer close(gone)
-			for beat := hear(t, conn); beat != nil; beat = hear(t, conn) {
+			for beat := readJSON(t, conn); beat != nil; beat = readJSON(t, conn) {
 				beats <- fmt.Sprint(beat)
 			}
 		}()
@@ -332,28 +332,28 @@ func TestMaxAge(t *testing.T) {
 func TestQuietSessionOutlivesItsHolder(t *testing.T) {
 	t.Parallel()
 	long.Once(t, func() error {
-		s := newShelf(t)
+		s := newStateFixture(t)
 		asked := make(chan string, 10)
-		url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-			asked <- fmt.Sprint(hear(t, conn)["op"])
-			say(conn, `{"session":"s1","s":1}`)
+		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+			asked <- fmt.Sprint(readJSON(t, conn)["op"])
+			writeTexts(conn, `{"session":"s1","s":1}`)
 			_ = readUntilClosed(conn)
 		})
-		fields := resuming[:len(resuming)-1] + `, "max_age": "1s"}`
+		fields := resumeFields[:len(resumeFields)-1] + `, "max_age": "1s"}`
 		first := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
-		first.event()
-		eventually(t, "something kept", func() bool { return s.kept() != "" })
+		first.nextEvent()
+		eventually(t, "something kept", func() bool { return s.storedRecord() != "" })
 		elapse(1100 * time.Millisecond)
 		next := s.claim("n2", cluster.ChangeTakeover, time.Now()) // from now on the first can write nothing more, as after a crash
 		first.stop(cluster.ErrTrustEnded)
-		_ = first.ended()
+		_ = first.awaitExit()
 		launch(t, setup{url: url, fields: fields, book: s.book, claim: next})
-		return resumed(t, asked)
+		return checkResumed(t, asked)
 	})
 }
 
-// resumed tells whether a session was begun by the first connection and resumed by the next.
-func resumed(t *testing.T, asked <-chan string) error {
+// checkResumed tells whether a session was begun by the first connection and resumed by the next.
+func checkResumed(t *testing.T, asked <-chan string) error {
 	t.Helper()
 	if first, next := receive(t, asked, "nothing asked"), receive(t, asked, "nothing asked"); first != "identify" || next != "resume" {
 		return fmt.Errorf("asked to %s, then to %s", first, next)
@@ -365,54 +365,54 @@ func resumed(t *testing.T, asked <-chan string) error {
 func TestQuietSessionMovesWhileBackingOff(t *testing.T) {
 	t.Parallel()
 	long.Once(t, func() error {
-		s := newShelf(t)
+		s := newStateFixture(t)
 		asked := make(chan string, 10)
 		hangUp := make(chan struct{})
-		url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-			asked <- fmt.Sprint(hear(t, conn)["op"])
-			say(conn, `{"session":"s1","s":1}`)
+		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+			asked <- fmt.Sprint(readJSON(t, conn)["op"])
+			writeTexts(conn, `{"session":"s1","s":1}`)
 			<-hangUp
 		})
-		fields := strings.Replace(resuming[:len(resuming)-1], `"100ms"`, `"1m", "jitter": "none"`, 1) + `, "max_age": "1s"}`
+		fields := strings.Replace(resumeFields[:len(resumeFields)-1], `"100ms"`, `"1m", "jitter": "none"`, 1) + `, "max_age": "1s"}`
 		first := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
-		first.event()
-		eventually(t, "something kept", func() bool { return s.kept() != "" })
+		first.nextEvent()
+		eventually(t, "something kept", func() bool { return s.storedRecord() != "" })
 		elapse(1100 * time.Millisecond)
 		close(hangUp)
-		trouble := first.until(resources.StateBackingOff)
+		trouble := first.awaitState(resources.StateBackingOff)
 		first.stop(cluster.ErrMoving)
-		_ = first.ended()
+		_ = first.awaitExit()
 		next := s.claim("n2", cluster.ChangeHandOff, time.Now())
 		next.Past = &trouble
 		launch(t, setup{url: url, fields: fields, book: s.book, claim: next})
-		return resumed(t, asked)
+		return checkResumed(t, asked)
 	})
 }
 
 // Without resume the sink is told of every gap, in its place.
 func TestGaps(t *testing.T) {
-	serve := func(conn *websocket.Conn, _ *http.Request) { say(conn, `"data"`) }
+	serve := func(conn *websocket.Conn, _ *http.Request) { writeTexts(conn, `"data"`) }
 	before := time.Now()
-	h := start(t, accept(t, serve), `, "reconnect": {"initial": "100ms"}`)
-	if e := h.event(); e["data"] != "data" {
+	h := start(t, serveWebsocket(t, serve), `, "reconnect": {"initial": "100ms"}`)
+	if e := h.nextEvent(); e["data"] != "data" {
 		t.Errorf("begins with %v", e)
 	}
-	gap := h.event()
+	gap := h.nextEvent()
 	told := gap["data"].(map[string]any)
 	from, errFrom := time.Parse(time.RFC3339Nano, fmt.Sprint(told["from"]))
 	to, errTo := time.Parse(time.RFC3339Nano, fmt.Sprint(told["to"]))
 	if errFrom != nil || errTo != nil || from.Before(before) || to.Before(from) || to.After(time.Now()) || told["reason"] == "" {
 		t.Errorf("told %v", gap)
 	}
-	if e := h.event(); e["data"] != "data" {
+	if e := h.nextEvent(); e["data"] != "data" {
 		t.Errorf("goes on with %v", e)
 	}
 	h = launch(t, setup{
-		url: accept(t, serve), fields: `, "reconnect": {"initial": "100ms"}, "emit_gaps": false`,
+		url: serveWebsocket(t, serve), fields: `, "reconnect": {"initial": "100ms"}, "emit_gaps": false`,
 		claim: cluster.Claim{Change: cluster.ChangeTakeover, LastRun: before},
 	})
 	for range 2 {
-		if e := h.event(); e["data"] != "data" {
+		if e := h.nextEvent(); e["data"] != "data" {
 			t.Errorf("received %v", e)
 		}
 	}
@@ -426,17 +426,17 @@ func TestGaps(t *testing.T) {
 // What is captured in a handshake doesn't show that a session was resumed: when the server then calls it void, the gap
 // has lasted since the first connection was lost.
 func TestGapOutlastsTheHandshake(t *testing.T) {
-	s := newShelf(t)
+	s := newStateFixture(t)
 	began := make(chan time.Time, 10)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		began <- time.Now()
-		say(conn, `{"t":"hello","node":"x"}`)
-		if hear(t, conn)["op"] == "resume" {
-			say(conn, `{"t":"invalid"}`)
+		writeTexts(conn, `{"t":"hello","node":"x"}`)
+		if readJSON(t, conn)["op"] == "resume" {
+			writeTexts(conn, `{"t":"invalid"}`)
 			_ = readUntilClosed(conn)
 			return
 		}
-		say(conn, `{"s":1}`)
+		writeTexts(conn, `{"s":1}`)
 		if len(began) > 1 {
 			_ = readUntilClosed(conn)
 		}
@@ -444,9 +444,9 @@ func TestGapOutlastsTheHandshake(t *testing.T) {
 	h := launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
 		"reconnect": {"initial": "100ms"}, "handshake": [{"expect": "data.t == 'hello'"}], "control": [{"when": "data.t == 'invalid'", "do": "new_session"}],
 		"resume": {"capture": {"seq": "data.s", "node": "data.node"}, "send": {"op": "resume", "seq": "${resume.seq}"}}`})
-	e := h.event()
+	e := h.nextEvent()
 	for e["type"] != "drm.websocket.gap" {
-		e = h.event()
+		e = h.nextEvent()
 	}
 	<-began
 	again := receive(t, began, "not connected again")
@@ -458,13 +458,13 @@ func TestGapOutlastsTheHandshake(t *testing.T) {
 
 // A connection made while the sink is full is shown as that, not as one that is still being made.
 func TestConnectsWhileTheSinkIsFull(t *testing.T) {
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) { say(conn, "a") })
-	var h *held
-	stdout, open := gate(&h)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { writeTexts(conn, "a") })
+	var h *testRun
+	stdout, open := blockedStdout(&h)
 	defer open()
 	h = startWith(t, url, `, "reconnect": {"initial": "100ms"}, "buffer": {"max_messages": 1}`, stdout, nil)
-	h.until(resources.StateBackingOff)
-	h.until(resources.StateSinkBlocked)
+	h.awaitState(resources.StateBackingOff)
+	h.awaitState(resources.StateSinkBlocked)
 }
 
 // What is captured for pings alone has nobody resume anything, so the gap between two connections is told;
@@ -476,13 +476,13 @@ func TestWhatAsksToResume(t *testing.T) {
 		`"subscribe": [{"op": "trades", "since": "${resume.seq}"}]`:                                        0,
 	} {
 		t.Run(fields, func(t *testing.T) {
-			s := newShelf(t)
-			url := accept(t, func(conn *websocket.Conn, _ *http.Request) { say(conn, `{"s":1}`) })
+			s := newStateFixture(t)
+			url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { writeTexts(conn, `{"s":1}`) })
 			h := launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "reconnect": {"initial": "100ms"},
 				"resume": {"capture": {"seq": "data.s"}}, ` + fields})
 			gaps := 0
 			for messages := 0; messages < 3; {
-				if e := h.event(); e["type"] == "drm.websocket.gap" {
+				if e := h.nextEvent(); e["type"] == "drm.websocket.gap" {
 					gaps++
 				} else {
 					messages++
@@ -504,7 +504,7 @@ func TestCursorAfterRefusals(t *testing.T) {
 		inURL     = `&c=${resume.c ?? ''}`
 		invalid   = `, "invalid_when": "status == 410 && data.error == 'old' && headers['x-why'] == 'age'"`
 	)
-	s := newShelf(t)
+	s := newStateFixture(t)
 	for name, test := range map[string]struct {
 		query, resume string
 		statuses      []int // 0: the connection is cut
@@ -530,8 +530,8 @@ func TestCursorAfterRefusals(t *testing.T) {
 					http.Error(w, `{"error":"old"}`, test.statuses[n])
 					return
 				}
-				upgraded(t, func(conn *websocket.Conn, _ *http.Request) {
-					if say(conn, `{"c":7}`); n >= 0 {
+				upgradeHandler(t, func(conn *websocket.Conn, _ *http.Request) {
+					if writeTexts(conn, `{"c":7}`); n >= 0 {
 						cursors <- r.FormValue("c")
 						_ = readUntilClosed(conn)
 					}
@@ -544,8 +544,8 @@ func TestCursorAfterRefusals(t *testing.T) {
 			if got := receive(t, cursors, "not connected again"); got != test.want {
 				t.Errorf("connected with cursor %q, want %q", got, test.want)
 			}
-			h.event()
-			if e := h.event(); (e["type"] == "drm.websocket.gap") != (test.want == "") {
+			h.nextEvent()
+			if e := h.nextEvent(); (e["type"] == "drm.websocket.gap") != (test.want == "") {
 				t.Errorf("the next event is %v", e)
 			}
 		})
@@ -590,25 +590,25 @@ func TestTokenRenewal(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var issued, dials atomic.Int32
-			api := desk(t, func(w http.ResponseWriter, r *http.Request) {
+			api := serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
 				if strings.HasSuffix(r.URL.Path, "/token") {
 					fmt.Fprintf(w, `{"access_token":"T%d"}`, issued.Add(1))
 				}
 			})
-			url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+			url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 				if dials.Add(1) < 3 {
-					say(conn, "no")
+					writeTexts(conn, "no")
 					_ = conn.WriteMessage(websocket.CloseMessage, websocket.FormatCloseMessage(test.code, test.reason))
 				} else {
-					say(conn, "yes")
+					writeTexts(conn, "yes")
 				}
 				_ = readUntilClosed(conn)
 			})
 			auth := `"auth": {"type": "oauth2_client_credentials", "token_url": "` + api + `/token", "client_id": "drm", "client_secret": "hush"}`
 			h := start(t, "", `{`+strings.NewReplacer("WS", url, "API", api, "AUTH", auth).Replace(test.fields)+quickReconnect+`}`)
-			h.until(resources.StateBackingOff)
-			h.until(resources.StateBackingOff)
-			h.until(resources.StateConnected)
+			h.awaitState(resources.StateBackingOff)
+			h.awaitState(resources.StateBackingOff)
+			h.awaitState(resources.StateConnected)
 			if got := issued.Load(); got != test.want {
 				t.Errorf("%d token requests, want %d", got, test.want)
 			}
@@ -619,7 +619,7 @@ func TestTokenRenewal(t *testing.T) {
 func TestKeepaliveFailures(t *testing.T) {
 	t.Parallel()
 	statuses := make(chan int)
-	api := desk(t, func(w http.ResponseWriter, r *http.Request) {
+	api := serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
 		if got := r.FormValue("s"); got != "a&b" {
 			t.Errorf("extended session %q", got)
 		}
@@ -630,8 +630,8 @@ func TestKeepaliveFailures(t *testing.T) {
 		case <-r.Context().Done():
 		}
 	})
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `{"session":"a&b"}`)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `{"session":"a&b"}`)
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, quickReconnect+`, "handshake": [{"expect": "true"}],
@@ -641,7 +641,7 @@ func TestKeepaliveFailures(t *testing.T) {
 		status int
 		state  string
 	}{{{401, up}, {500, up}, {200, up}, {404, down}}, {{503, up}, {503, up}, {503, down}}, {}} {
-		h.until(up)
+		h.awaitState(up)
 		for _, step := range connection {
 			statuses <- step.status
 			if c := receive(t, h.conditions, "no report"); c.State != step.state || (c.Err == nil) != (step.status == 200) {

@@ -23,7 +23,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-func cancelled(t *testing.T) (context.Context, context.CancelFunc) {
+func cancelledContext(t *testing.T) (context.Context, context.CancelFunc) {
 	t.Helper()
 	return context.WithCancel(t.Context())
 }
@@ -44,12 +44,12 @@ func TestCausesOfEnd(t *testing.T) {
 		t.Run(test.cause.Error(), func(t *testing.T) {
 			long.AtBest(t, 100*time.Millisecond, func() time.Duration {
 				closed := make(chan error, 1)
-				url := accept(t, func(conn *websocket.Conn, _ *http.Request) { closed <- readUntilClosed(conn) })
+				url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { closed <- readUntilClosed(conn) })
 				h := start(t, url, `, "close_on_handover": 4000`)
-				h.until(resources.StateConnected)
+				h.awaitState(resources.StateConnected)
 				begin := time.Now()
 				h.stop(test.cause)
-				err := h.ended()
+				err := h.awaitExit()
 				took := time.Since(begin)
 				if !errors.Is(err, test.cause) {
 					t.Errorf("Run returned %v", err)
@@ -68,10 +68,10 @@ var allCodes = []int{1000, 1001, 1002, 1003, 1005, 1007, 1008, 1009, 1010, 1011,
 
 // A run ends as promptly during the handshake and while it waits to connect again.
 func TestEndWhileNotConnected(t *testing.T) {
-	stopped := func(h *held) time.Duration {
+	stopped := func(h *testRun) time.Duration {
 		begin := time.Now()
 		h.stop(cluster.ErrMoving)
-		_ = h.ended()
+		_ = h.awaitExit()
 		return time.Since(begin)
 	}
 	long.AtBest(t, 100*time.Millisecond, func() time.Duration {
@@ -90,13 +90,13 @@ func TestEndWhileNotConnected(t *testing.T) {
 	})
 	long.AtBest(t, 100*time.Millisecond, func() time.Duration {
 		h := start(t, "ws://127.0.0.1:1", `, "reconnect": {"initial": "1m", "jitter": "none"}`)
-		h.until(resources.StateBackingOff)
+		h.awaitState(resources.StateBackingOff)
 		return stopped(h)
 	})
 }
 
-// tap counts the bytes that pass from the client to the server.
-func tap(t *testing.T, to string) (address string, bytes *atomic.Int64) {
+// countingProxy counts the bytes that pass from the client to the server.
+func countingProxy(t *testing.T, to string) (address string, bytes *atomic.Int64) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -142,7 +142,7 @@ func tap(t *testing.T, to string) (address string, bytes *atomic.Int64) {
 // sink, though nobody has cancelled anything yet.
 func TestNothingIsSentOnceFenced(t *testing.T) {
 	wake := make(chan struct{})
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		<-wake
 		_ = conn.WriteMessage(websocket.TextMessage, []byte("late"))
 		_ = conn.WriteControl(websocket.PingMessage, []byte("late"), noDeadline)
@@ -151,17 +151,17 @@ func TestNothingIsSentOnceFenced(t *testing.T) {
 	})
 	var host string
 	_, _ = fmt.Sscanf(url, "ws://%s", &host)
-	address, bytes := tap(t, host[:len(host)-len("/feed?token=hush")])
+	address, bytes := countingProxy(t, host[:len(host)-len("/feed?token=hush")])
 	trust := new(clocked.Context)
 	h := startWith(t, "ws://"+address, quickPing, nil, func(own context.Context) context.Context {
 		trust.Context = own
 		return trust
 	})
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	trust.Over.Store(true)
 	before := bytes.Load()
 	close(wake)
-	if err := h.ended(); err == nil {
+	if err := h.awaitExit(); err == nil {
 		t.Error("Run returned nil")
 	}
 	if sent := bytes.Load() - before; sent != 0 {
@@ -178,7 +178,7 @@ func TestNothingIsSentOnceFenced(t *testing.T) {
 // What panics while a message is read ends the run, whose caller is guarded against it, and the connection with it.
 func TestPanicEndsTheConnection(t *testing.T) {
 	closed := make(chan struct{})
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		defer close(closed)
 		_ = conn.WriteMessage(websocket.TextMessage, []byte("x"))
 		_ = readUntilClosed(conn)
@@ -201,10 +201,10 @@ func TestPanicEndsTheConnection(t *testing.T) {
 	receive(t, closed, "the connection is open")
 }
 
-// completed returns until when a run that has ended had passed on all that came in.
-func (h *held) completed() time.Time {
+// completeUntil returns until when a run that has ended had passed on all that came in.
+func (h *testRun) completeUntil() time.Time {
 	h.t.Helper()
-	_ = h.ended()
+	_ = h.awaitExit()
 	var last cluster.Condition
 	for len(h.conditions) > 0 {
 		last = <-h.conditions
@@ -219,53 +219,53 @@ func (h *held) completed() time.Time {
 // sink takes nothing, that is until the oldest message that it has not got.
 func TestMoveLosesNothingUntold(t *testing.T) {
 	t.Parallel()
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `{"n":1}`, `{"n":2}`)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `{"n":1}`, `{"n":2}`)
 		_ = readUntilClosed(conn)
 	})
 	begun := time.Now()
 	h := start(t, url, `, "sink": {"type": "stdout", "batch": {"linger": "30s"}}`)
 	eventually(t, "two messages", func() bool { return h.count.messages() == 2 })
 	h.stop(cluster.ErrMoving)
-	if until := h.completed(); until.Before(begun) || len(h.lines) != 2 {
+	if until := h.completeUntil(); until.Before(begun) || len(h.lines) != 2 {
 		t.Errorf("%d of 2 messages came, and it is complete until %s; it began at %s", len(h.lines), until, begun)
 	}
 
 	begun = time.Now()
-	var full *held
-	stdout, open := gate(&full)
+	var full *testRun
+	stdout, open := blockedStdout(&full)
 	defer open()
 	full = startWith(t, url, "", stdout, nil)
 	eventually(t, "two messages", func() bool { return full.count.messages() == 2 })
 	received := time.Now()
 	full.stop(cluster.ErrMoving)
-	if until := full.completed(); until.Before(begun) || until.After(received) {
+	if until := full.completeUntil(); until.Before(begun) || until.After(received) {
 		t.Errorf("complete until %s, though what came between %s and %s is lost", until, begun, received)
 	}
 }
 
 // A resource that moves while it has no connection has missed something since it lost the last, or never had one.
 func TestMoveWhileNotConnected(t *testing.T) {
-	listening := accept(t, func(conn *websocket.Conn, _ *http.Request) { say(conn, "a") })
+	listening := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { writeTexts(conn, "a") })
 	lost := start(t, listening, `, "reconnect": {"initial": "1m", "jitter": "none"}`)
-	lost.until(resources.StateBackingOff)
+	lost.awaitState(resources.StateBackingOff)
 	since := time.Now()
 	lost.stop(cluster.ErrMoving)
-	if until := lost.completed(); until.IsZero() || until.After(since) {
+	if until := lost.completeUntil(); until.IsZero() || until.After(since) {
 		t.Errorf("complete until %s, though the connection was lost by %s", until, since)
 	}
 	never := start(t, "ws://127.0.0.1:1", "")
-	never.until(resources.StateBackingOff)
+	never.awaitState(resources.StateBackingOff)
 	never.stop(cluster.ErrMoving)
-	if until := never.completed(); !until.IsZero() {
+	if until := never.completeUntil(); !until.IsZero() {
 		t.Errorf("complete until %s, though there never was a connection", until)
 	}
 }
 
-// logged is a log, and its lines.
-func logged(t *testing.T) (*slog.Logger, <-chan map[string]any) {
+// newTestLogger is a log, and its lines.
+func newTestLogger(t *testing.T) (*slog.Logger, <-chan map[string]any) {
 	lines := make(chan map[string]any, 100)
-	return slog.New(slog.NewJSONHandler(write(func(b []byte) {
+	return slog.New(slog.NewJSONHandler(writerFunc(func(b []byte) {
 		line := map[string]any{}
 		if err := json.Unmarshal(b, &line); err != nil || strings.Contains(string(b), "hush") {
 			t.Errorf("logged %s: %v", b, err)
@@ -278,7 +278,7 @@ func logged(t *testing.T) (*slog.Logger, <-chan map[string]any) {
 func TestLog(t *testing.T) {
 	t.Parallel()
 	lives := make(chan struct{})
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		select {
 		case <-lives: // the first is renewed
 			_ = conn.WriteMessage(websocket.CloseMessage, websocket.FormatCloseMessage(1011, "tired"))
@@ -287,7 +287,7 @@ func TestLog(t *testing.T) {
 			_ = readUntilClosed(conn)
 		}
 	})
-	log, lines := logged(t)
+	log, lines := newTestLogger(t)
 	runner := New(Options{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Guard: &resources.Guard{AllowLoopback: true}, Log: log})
 	ctx, stop := context.WithCancelCause(t.Context())
 	done := make(chan struct{})
@@ -319,11 +319,11 @@ func TestLog(t *testing.T) {
 // That ping.pong fails on data is no trouble, and leaves the one warning of a connection to an expression that is
 // wrong.
 func TestPongFailsOnData(t *testing.T) {
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, "text", `{"n": 1}`)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, "text", `{"n": 1}`)
 		_ = readUntilClosed(conn)
 	})
-	log, lines := logged(t)
+	log, lines := newTestLogger(t)
 	launch(t, setup{url: url, log: log, fields: `, "ping": {"type": "message", "message": "ping", "pong": "data.type == 'pong'"},
 		"control": [{"when": "data startsWith 'bye'", "do": "reconnect"}]`})
 	line := receive(t, lines, "no line")

@@ -23,20 +23,20 @@ var (
 	ErrBusy         = sending.ErrBusy
 )
 
-// sendPatience is how long a message waits for its turn by send_rate.
-const sendPatience = 5 * time.Second
+// sendWaitTimeout is how long a message waits for its turn by send_rate.
+const sendWaitTimeout = 5 * time.Second
 
-func (r *Runner) enter(h *heldSocket) {
+func (r *Runner) register(h *socket) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.held[h.id] = h
+	r.sockets[h.id] = h
 }
 
-func (r *Runner) leave(h *heldSocket) {
+func (r *Runner) unregister(h *socket) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.held[h.id] == h {
-		delete(r.held, h.id)
+	if r.sockets[h.id] == h {
+		delete(r.sockets, h.id)
 	}
 }
 
@@ -46,7 +46,7 @@ func (r *Runner) leave(h *heldSocket) {
 // was sent. It may be called concurrently.
 func (r *Runner) Send(ctx context.Context, id string, data []byte, binary bool) (epoch int64, err error) {
 	r.mu.Lock()
-	h := r.held[id]
+	h := r.sockets[id]
 	r.mu.Unlock()
 	if h == nil {
 		return 0, ErrNotHeld
@@ -55,10 +55,10 @@ func (r *Runner) Send(ctx context.Context, id string, data []byte, binary bool) 
 	if s == nil {
 		return 0, ErrNotConnected
 	}
-	if h.pace != nil {
-		ctx, cancel := context.WithTimeout(ctx, sendPatience)
+	if h.limiter != nil {
+		ctx, cancel := context.WithTimeout(ctx, sendWaitTimeout)
 		defer cancel()
-		if err := h.pace.Wait(ctx); err != nil {
+		if err := h.limiter.Wait(ctx); err != nil {
 			return 0, fmt.Errorf("%w: %w", ErrBusy, err)
 		}
 	}
@@ -73,82 +73,82 @@ func (r *Runner) Send(ctx context.Context, id string, data []byte, binary bool) 
 }
 
 const (
-	goodbyeTimeout = time.Second // for a close frame of ours to be written
-	lastWords      = time.Second // for how long a connection is still read after a write has failed
+	closeWriteTimeout          = time.Second // for a close frame of ours to be written
+	readAfterWriteErrorTimeout = time.Second // for how long a connection is still read after a write has failed
 
 	// What may wait for send_rate, beside the subscriptions.
-	maxWaiting     = 1000
-	maxWaitingSize = 4 << 20
+	maxQueuedSends = 1000
+	maxQueuedBytes = 4 << 20
 )
 
-// sendPace is how fast messages may be sent.
-type sendPace struct {
+// sendLimiter is how fast messages may be sent.
+type sendLimiter struct {
 	*rate.Limiter
-	turn time.Time // of the next message that waits for it; zero: none has asked for one
+	reservedAt time.Time // of the next message that waits for it; zero: none has asked for one
 }
 
-// wait returns how long the next message has to wait. When it need not, it has used its turn.
-func (p *sendPace) wait() time.Duration {
+// nextDelay returns how long the next message has to wait. When it need not, it has used its turn.
+func (p *sendLimiter) nextDelay() time.Duration {
 	if p == nil {
 		return 0
 	}
-	if p.turn.IsZero() {
-		p.turn = time.Now().Add(p.Reserve().Delay())
+	if p.reservedAt.IsZero() {
+		p.reservedAt = time.Now().Add(p.Reserve().Delay())
 	}
-	left := time.Until(p.turn)
+	left := time.Until(p.reservedAt)
 	if left <= 0 {
-		p.turn = time.Time{}
+		p.reservedAt = time.Time{}
 	}
 	return left
 }
 
-// say sends what a template makes of the values, when send_rate allows it.
-func (s *session) say(t template, values terms) error {
-	text, err := s.spec.fill(t, values, s.callers.urlAnswer())
+// sendTemplate sends what a template makes of the values, when send_rate allows it.
+func (s *session) sendTemplate(t template, values exprEnv) error {
+	text, err := s.spec.render(t, values, s.httpClients.lastURLResponse())
 	if err != nil {
-		return end(paceBackoff, "send: %w", err)
+		return newFailure(retryBackoff, "send: %w", err)
 	}
-	s.waiting = append(s.waiting, text)
-	s.waitingSize += len(text)
-	if err := s.flush(); err != nil {
+	s.sendQueue = append(s.sendQueue, text)
+	s.sendQueueBytes += len(text)
+	if err := s.flushSends(); err != nil {
 		return err
 	}
-	if n := len(s.waiting); n > maxWaiting+len(s.spec.Subscribe) || s.waitingSize > maxWaitingSize {
+	if n := len(s.sendQueue); n > maxQueuedSends+len(s.spec.Subscribe) || s.sendQueueBytes > maxQueuedBytes {
 		return errSendBacklog(n)
 	}
 	return nil
 }
 
 func errSendBacklog(n int) error {
-	return end(paceBackoff, "send: %d messages wait for their turn; raise send_rate, or answer fewer of the server's messages", n)
+	return newFailure(retryBackoff, "send: %d messages wait for their turn; raise send_rate, or answer fewer of the server's messages", n)
 }
 
-// flush sends as many waiting messages as send_rate allows now, in order. The rest follows while the connection is
+// flushSends sends as many waiting messages as send_rate allows now, in order. The rest follows while the connection is
 // read, so that pings are answered meanwhile. Only during the handshake it waits until all are sent, because the next
 // step may depend on them.
-func (s *session) flush() error {
-	for len(s.waiting) > 0 {
-		for left := s.pace.wait(); left > 0; left = s.pace.wait() {
-			if s.open {
+func (s *session) flushSends() error {
+	for len(s.sendQueue) > 0 {
+		for left := s.limiter.nextDelay(); left > 0; left = s.limiter.nextDelay() {
+			if s.established {
 				return nil
 			}
 			if err := resources.Wait(s.ctx, left); err != nil {
 				return err
 			}
 		}
-		text := s.waiting[0]
-		s.waiting, s.waitingSize = s.waiting[1:], s.waitingSize-len(text)
+		text := s.sendQueue[0]
+		s.sendQueue, s.sendQueueBytes = s.sendQueue[1:], s.sendQueueBytes-len(text)
 		if s.write(websocket.TextMessage, []byte(text)) != nil {
 			break // the rest would fail alike; what the other side said is still to be read
 		}
 	}
-	s.waiting, s.waitingSize = nil, 0
+	s.sendQueue, s.sendQueueBytes = nil, 0
 	return nil
 }
 
-// untilTask is the time until there is something to do even if nothing comes; an hour if there never is.
-func (s *session) untilTask() time.Duration {
-	at := s.nextTask()
+// nextTaskDelay is the time until there is something to do even if nothing comes; an hour if there never is.
+func (s *session) nextTaskDelay() time.Duration {
+	at := s.nextTaskAt()
 	if at.IsZero() {
 		return time.Hour
 	}
@@ -157,12 +157,12 @@ func (s *session) untilTask() time.Duration {
 
 // write writes one message. When that fails the connection is over, but not yet read to its end: see broke.
 func (s *session) write(kind int, data []byte) error {
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	_ = s.conn.SetWriteDeadline(s.writeDeadline()) // never fails
 	err := s.conn.WriteMessage(kind, data)
 	if err != nil {
-		s.broke("send", err)
+		s.recordWriteError("send", err)
 	}
 	return err
 }
@@ -171,34 +171,34 @@ func (s *session) writeDeadline() time.Time {
 	return time.Now().Add(time.Duration(s.spec.WriteTimeout))
 }
 
-// broke records that nothing can be written any more. The connection is read on for a moment: a server that closes says
+// recordWriteError records that nothing can be written any more. The connection is read on for a moment: a server that closes says
 // why in its last message, which tells more than our failed write.
-func (s *session) broke(doing string, err error) {
+func (s *session) recordWriteError(action string, err error) {
 	if errors.Is(err, websocket.ErrCloseSent) {
 		return // the connection is ending as it is
 	}
-	why := end(paceBackoff, "%s: %w", doing, err)
+	cause := newFailure(retryBackoff, "%s: %w", action, err)
 	if isTimeout(err) {
-		why = end(paceBackoff, "%s: the server has taken nothing for %s (write_timeout)", doing, time.Duration(s.spec.WriteTimeout))
+		cause = newFailure(retryBackoff, "%s: the server has taken nothing for %s (write_timeout)", action, time.Duration(s.spec.WriteTimeout))
 	}
-	s.broken.CompareAndSwap(nil, why)
-	within := lastWords
+	s.writeFailure.CompareAndSwap(nil, cause)
+	within := readAfterWriteErrorTimeout
 	if s.ctx.Err() != nil {
-		within = farewellTimeout
+		within = closeFrameTimeout
 	}
-	s.link.finish(within)
+	s.transport.limitReading(within)
 }
 
-// hangUp sends pending acknowledgements and a close frame; the connection is closed right after.
-func (s *session) hangUp(code int) {
+// sendClose sends pending acknowledgements and a close frame; the connection is closed right after.
+func (s *session) sendClose(code int) {
 	s.acks.awaitEmpty(s.ctx, ackGrace)
-	_ = s.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(goodbyeTimeout))
+	_ = s.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(closeWriteTimeout))
 }
 
-// fail ends the connection from an alarm.
-func (s *session) fail(why *ended) {
-	s.cause.CompareAndSwap(nil, why)
-	_ = s.link.Close()
+// abort ends the connection from an alarm.
+func (s *session) abort(cause *failure) {
+	s.cause.CompareAndSwap(nil, cause)
+	_ = s.transport.Close()
 }
 
 // Values of reply.after.
@@ -236,19 +236,19 @@ func (r *replyRules) UnmarshalJSON(b []byte) error {
 
 // compileReplies validates the reply rules and marks heartbeat replies as afterRead.
 func (s *spec) compileReplies() error {
-	var wrong []error
+	var errs []error
 	for i := range s.Reply {
 		r, field := &s.Reply[i], "reply"
 		if len(s.Reply) > 1 {
 			field = fmt.Sprintf("reply[%d]", i)
 		}
-		wrong = append(wrong, resources.WrongIf(r.When.Empty() || len(r.Send) == 0, field, "needs both when and send"),
+		errs = append(errs, resources.WrongIf(r.When.Empty() || len(r.Send) == 0, field, "needs both when and send"),
 			s.checkTemplate(field+".send", r.Send))
 		if r.After == afterAuto && s.isHeartbeat(r.Send) {
 			r.After = afterRead
 		}
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
 var (
@@ -266,13 +266,13 @@ func (s *spec) isHeartbeat(reply template) bool {
 }
 
 // sendReplies applies the reply rules to the message that was just buffered.
-func (s *session) sendReplies(values terms, b buffered) error {
+func (s *session) sendReplies(values exprEnv, b bufferResult) error {
 	for i := range s.spec.Reply {
 		var err error
 		switch r := &s.spec.Reply[i]; {
-		case !s.holds("reply.when", r.When, values):
+		case !s.evalCondition("reply.when", r.When, values):
 		case r.After == afterRead, r.After == afterAuto && b.items == 0:
-			err = s.say(r.Send, values)
+			err = s.sendTemplate(r.Send, values)
 		case !b.incomplete:
 			err = s.queueAck(r.Send, values, b.items)
 		}
@@ -284,10 +284,10 @@ func (s *session) sendReplies(values terms, b buffered) error {
 }
 
 // queueAck queues the acknowledgement of the message whose items were buffered last.
-func (s *session) queueAck(t template, values terms, items uint64) error {
-	text, err := s.spec.fill(t, values, s.callers.urlAnswer())
+func (s *session) queueAck(t template, values exprEnv, items uint64) error {
+	text, err := s.spec.render(t, values, s.httpClients.lastURLResponse())
 	if err != nil {
-		return end(paceBackoff, "send: %w", err)
+		return newFailure(retryBackoff, "send: %w", err)
 	}
 	return s.acks.add(ack{session: s, text: text, first: s.seq + 1 - items, last: s.seq})
 }
@@ -314,18 +314,18 @@ type ackQueue struct {
 	bytes     int
 	delivered uint64        // the sink has finished with all items up to this one
 	lastLost  uint64        // the highest item that the sink will never have
-	pace      *sendPace     // nil without send_rate
+	limiter   *sendLimiter  // nil without send_rate
 	timer     *time.Timer   // for the next turn of send_rate
 	emptied   chan struct{} // closed when pending becomes empty; nil if nobody waits
 }
 
-func newAckQueue(held context.Context, rules replyRules, pace *sendPace) *ackQueue {
+func newAckQueue(held context.Context, rules replyRules, pace *sendLimiter) *ackQueue {
 	if !slices.ContainsFunc(rules, func(r replyRule) bool { return r.After != afterRead }) {
 		return nil
 	}
 	q := &ackQueue{held: held}
 	if pace != nil {
-		q.pace = &sendPace{Limiter: pace.Limiter}
+		q.limiter = &sendLimiter{Limiter: pace.Limiter}
 	}
 	return q
 }
@@ -340,7 +340,7 @@ func (q *ackQueue) add(a ack) error {
 	q.pending, q.bytes = append(q.pending, a), q.bytes+len(a.text)
 	q.sendDue()
 	s := a.session.spec
-	for len(q.pending) > s.Buffer.MaxMessages*len(s.Reply)+maxWaiting || q.bytes > int(s.Buffer.MaxBytes)+maxWaitingSize {
+	for len(q.pending) > s.Buffer.MaxMessages*len(s.Reply)+maxQueuedSends || q.bytes > int(s.Buffer.MaxBytes)+maxQueuedBytes {
 		if q.pending[0].last <= q.delivered {
 			return errSendBacklog(len(q.pending))
 		}
@@ -398,7 +398,7 @@ func (q *ackQueue) sendDue() {
 		q.timer.Stop()
 	}
 	for len(q.pending) > 0 && q.pending[0].last <= q.delivered {
-		if wait := q.pace.wait(); wait > 0 {
+		if wait := q.limiter.nextDelay(); wait > 0 {
 			q.timer = time.AfterFunc(wait, func() { q.markDelivered(0) })
 			return
 		}

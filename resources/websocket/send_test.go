@@ -23,7 +23,7 @@ import (
 func TestSend(t *testing.T) {
 	heard := make(chan string, 1000)
 	hangUp := make(chan struct{})
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		go func() {
 			<-hangUp
 			_ = conn.Close()
@@ -39,7 +39,7 @@ func TestSend(t *testing.T) {
 		}
 	})
 	h := start(t, url, `, "reconnect": {"initial": "1h", "max": "1h"}, "ping": {"type": "message", "message": "ping", "interval": "100ms", "timeout": "20s"}`)
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	send := func(binary bool) (int64, error) { return h.runner.Send(t.Context(), "feed", []byte("x"), binary) }
 	for _, binary := range []bool{false, true} {
 		epoch, err := send(binary)
@@ -65,7 +65,7 @@ func TestSend(t *testing.T) {
 		receive(t, heard, "a message was lost")
 	}
 	close(hangUp)
-	h.until(resources.StateBackingOff)
+	h.awaitState(resources.StateBackingOff)
 	if _, err := send(false); !errors.Is(err, ErrNotConnected) {
 		t.Errorf("without a connection: %v", err)
 	}
@@ -73,7 +73,7 @@ func TestSend(t *testing.T) {
 		t.Errorf("of a resource held elsewhere: %v", err)
 	}
 	h.stop(cluster.ErrMoving)
-	_ = h.ended()
+	_ = h.awaitExit()
 	if _, err := send(false); !errors.Is(err, ErrNotHeld) {
 		t.Errorf("after it has moved: %v", err)
 	}
@@ -81,9 +81,9 @@ func TestSend(t *testing.T) {
 
 // What send_rate has no room for in time is refused at once.
 func TestSendWithinItsRate(t *testing.T) {
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	h := start(t, url, `, "send_rate": "1/h"`)
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	if _, err := h.runner.Send(t.Context(), "feed", []byte("x"), false); err != nil {
 		t.Error(err)
 	}
@@ -102,7 +102,7 @@ func TestReadsWhileSubscribing(t *testing.T) {
 	t.Parallel()
 	const many = 12
 	var dials, ponged atomic.Int32
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		if dials.Add(1) == 1 {
 			return
 		}
@@ -114,7 +114,7 @@ func TestReadsWhileSubscribing(t *testing.T) {
 			if i == 0 {
 				_ = conn.WriteControl(websocket.PingMessage, nil, noDeadline)
 			}
-			say(conn, fmt.Sprint(i))
+			writeTexts(conn, fmt.Sprint(i))
 		}
 		if ponged.Load() == 0 {
 			t.Error("no pong before the last subscription")
@@ -122,23 +122,23 @@ func TestReadsWhileSubscribing(t *testing.T) {
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "reconnect": {"initial": "100ms"}, "send_rate": "20/s", "subscribe": [`+strings.Repeat(`"x",`, many-1)+`"x"]`)
-	if e := h.event(); e["data"] != 0.0 {
+	if e := h.nextEvent(); e["data"] != 0.0 {
 		t.Errorf("the first event is %v, want the answer to the first subscription", e)
 	}
-	for h.event()["type"] != "drm.websocket.gap" {
+	for h.nextEvent()["type"] != "drm.websocket.gap" {
 	}
 }
 
 // Answers that can't be sent in time don't pile up for ever.
 func TestAnswersPileUp(t *testing.T) {
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		for range maxWaiting + 2 {
-			say(conn, "x")
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		for range maxQueuedSends + 2 {
+			writeTexts(conn, "x")
 		}
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "send_rate": "1/h", "reply": {"when": "data == 'x'", "send": "y"}, "buffer": {"max_messages": 10000}`)
-	h.troubled(resources.StateBackingOff, "raise send_rate")
+	h.awaitError(resources.StateBackingOff, "raise send_rate")
 }
 
 // A server that refuses us by a close code, while we are still sending subscriptions, is heard all the same.
@@ -151,13 +151,13 @@ func TestFatalCodeWhileWriting(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var dials atomic.Int32
-			url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+			url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 				dials.Add(1)
 				_, _, _ = conn.ReadMessage()
 				_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(4004, "bad token"), noDeadline)
 			})
 			h := start(t, url, fields+`, "close_codes": {"fatal": [4004]}, "reconnect": {"initial": "100ms", "max": "100ms"}`)
-			if err := h.ended(); !cluster.IsPermanent(err) || dials.Load() != 1 {
+			if err := h.awaitExit(); !cluster.IsPermanent(err) || dials.Load() != 1 {
 				t.Errorf("Run returned %v after %d dials, want a permanent error after one", err, dials.Load())
 			}
 		})
@@ -171,7 +171,7 @@ func TestPongBehindALargeMessage(t *testing.T) {
 	const size = 12 << 20 // more than the system buffers
 	got := make(chan int, 1)
 	ponged := make(chan struct{}, 1)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		conn.SetPongHandler(func(string) error { ponged <- struct{}{}; return nil })
 		_, begin, err := conn.NextReader()
 		if err != nil {
@@ -190,7 +190,7 @@ func TestPongBehindALargeMessage(t *testing.T) {
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "write_timeout": "2m"`)
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	if _, err := h.runner.Send(t.Context(), "feed", make([]byte, size), true); err != nil {
 		t.Error(err)
 	}
@@ -204,19 +204,19 @@ func TestPongBehindALargeMessage(t *testing.T) {
 func TestWriteTimeout(t *testing.T) {
 	t.Parallel()
 	done := make(chan struct{})
-	url := accept(t, func(*websocket.Conn, *http.Request) { <-done })
+	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { <-done })
 	t.Cleanup(func() { close(done) })
 	h := start(t, url, `, "write_timeout": "100ms"`)
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	if _, err := h.runner.Send(t.Context(), "feed", make([]byte, 12<<20), true); err == nil {
 		t.Error("it was sent")
 	}
-	h.troubled(resources.StateBackingOff, "write_timeout")
+	h.awaitError(resources.StateBackingOff, "write_timeout")
 }
 
 // ackTest runs a resource between a server and an HTTP sink, both of which the test drives.
 type ackTest struct {
-	*held
+	*testRun
 	conn     *websocket.Conn
 	conns    chan *websocket.Conn
 	replies  chan string   // that the server got, then the error that ended the connection
@@ -229,7 +229,7 @@ const ackAndPong = `, "reply": [{"when": "data.id != nil", "send": "${data.id}"}
 func startAckTest(t *testing.T, fields string) *ackTest {
 	t.Helper()
 	a := &ackTest{conns: make(chan *websocket.Conn, 10), replies: make(chan string, 10_000), requests: make(chan chan int, 100)}
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		a.conns <- conn
 		for {
 			_, text, err := conn.ReadMessage()
@@ -241,7 +241,7 @@ func startAckTest(t *testing.T, fields string) *ackTest {
 		}
 	})
 	if !strings.Contains(fields, `"sink":`) {
-		to := desk(t, func(w http.ResponseWriter, r *http.Request) {
+		to := serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			status := make(chan int, 1)
 			a.requests <- status
@@ -253,7 +253,7 @@ func startAckTest(t *testing.T, fields string) *ackTest {
 		})
 		fields += `, "sink": {"type": "http", "url": "` + to + `", "network": {"allow_http": true}}`
 	}
-	a.held = start(t, url, `, "emit_gaps": false, "reconnect": {"initial": "100ms"}`+fields)
+	a.testRun = start(t, url, `, "emit_gaps": false, "reconnect": {"initial": "100ms"}`+fields)
 	a.conn = receive(t, a.conns, "not connected")
 	return a
 }
@@ -274,7 +274,7 @@ func (a *ackTest) expectReplies(replies ...string) {
 // sendUnanswered sends messages and a heartbeat, whose reply must be the next one.
 func (a *ackTest) sendUnanswered(messages ...string) {
 	a.t.Helper()
-	say(a.conn, append(messages, `{"ping":1}`)...)
+	writeTexts(a.conn, append(messages, `{"ping":1}`)...)
 	a.expectReplies("pong")
 }
 
@@ -284,7 +284,7 @@ func TestAckWaitsForAllItems(t *testing.T) {
 	a.nextRequest() <- 200
 	second := a.nextRequest()
 	a.sendUnanswered()
-	say(a.conn, `{"id":2,"list":[]}`)
+	writeTexts(a.conn, `{"id":2,"list":[]}`)
 	a.expectReplies("2")
 	second <- 200
 	a.expectReplies("1")
@@ -301,7 +301,7 @@ func TestNoAckForLostMessages(t *testing.T) {
 	for policy, kept := range map[string]string{"drop_oldest": "4", "drop_newest": "2"} {
 		t.Run(policy, func(t *testing.T) {
 			a := startAckTest(t, ackAndPong+`, "buffer": {"max_messages": 2, "on_full": "`+policy+`"}`)
-			say(a.conn, `{"id":1}`)
+			writeTexts(a.conn, `{"id":1}`)
 			first := a.nextRequest()
 			a.sendUnanswered(`{"id":2}`, `{"id":3}`, `{"id":4}`)
 			first <- 400
@@ -329,7 +329,7 @@ func TestAckStaysOnItsConnection(t *testing.T) {
 func TestAckBurstThenReconnect(t *testing.T) {
 	a := startAckTest(t, ackAndPong+`, "sink": {"type": "stdout"}, "buffer": {"max_messages": 8}, "control": [{"when": "data.id == 1999", "do": "reconnect"}]`)
 	for i := range 2000 {
-		say(a.conn, fmt.Sprintf(`{"id":%d}`, i))
+		writeTexts(a.conn, fmt.Sprintf(`{"id":%d}`, i))
 	}
 	for i := range 2000 {
 		a.expectReplies(fmt.Sprint(i))
@@ -346,8 +346,8 @@ func TestAckDuringPlannedStop(t *testing.T) {
 func TestNoAckForMessagesDroppedByAMove(t *testing.T) {
 	t.Parallel()
 	a := startAckTest(t, ackAndPong+`, "close_on_handover": 4000, "buffer": {"max_messages": 1}`)
-	say(a.conn, `{"id":1}`, `{"id":2}`)
-	a.until(resources.StateSinkBlocked)
+	writeTexts(a.conn, `{"id":1}`, `{"id":2}`)
+	a.awaitState(resources.StateSinkBlocked)
 	a.stop(cluster.ErrMoving)
 	a.expectReplies("websocket: close 4000")
 }
@@ -355,8 +355,8 @@ func TestNoAckForMessagesDroppedByAMove(t *testing.T) {
 func TestGraceEndsWithTheClaim(t *testing.T) {
 	held, lose := context.WithCancel(t.Context())
 	ctx, stop := context.WithCancelCause(held)
-	conn, _ := linked(t.Context(), t)
-	l := &link{Conn: conn, ctx: ctx, grace: &grace{held: held}}
+	conn, _ := newOpenConn(t.Context(), t)
+	l := &fencedConn{Conn: conn, ctx: ctx, grace: &ackGraceState{held: held}}
 	stop(cluster.ErrMoving)
 	if _, err := l.Write([]byte("ack")); err != nil {
 		t.Error(err)
@@ -404,12 +404,12 @@ func TestDataWithTheGreeting(t *testing.T) {
 			for m := range strings.FieldsSeq(test.messages) {
 				frames = append(append(frames, 0x81, byte(len(m))), m...)
 			}
-			conn := handshake(t, w, r, string(frames))
+			conn := writeHandshake(t, w, r, string(frames))
 			defer conn.Close()
 			_, _ = io.Copy(io.Discard, conn)
 		})
 		h := start(t, url, `, "id": "data.id", "items": "`+test.items+`", "handshake": [{"expect": `+test.step+`}]`)
-		if got := h.ids(len(strings.Fields(test.want))); got != test.want {
+		if got := h.nextIDs(len(strings.Fields(test.want))); got != test.want {
 			t.Errorf("%+v: the sink got %s", test, got)
 		}
 	}

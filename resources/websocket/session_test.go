@@ -21,8 +21,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// hear returns the next message, as JSON has it.
-func hear(t *testing.T, conn *websocket.Conn) map[string]any {
+// readJSON returns the next message, as JSON has it.
+func readJSON(t *testing.T, conn *websocket.Conn) map[string]any {
 	var m map[string]any
 	_, data, err := conn.ReadMessage()
 	if err != nil {
@@ -34,35 +34,35 @@ func hear(t *testing.T, conn *websocket.Conn) map[string]any {
 	return m
 }
 
-func say(conn *websocket.Conn, texts ...string) {
+func writeTexts(conn *websocket.Conn, texts ...string) {
 	for _, text := range texts {
 		_ = conn.WriteMessage(websocket.TextMessage, []byte(text))
 	}
 }
 
-const steps = `, "secrets": {"token": "hush"}, "reconnect": {"initial": "100ms"}, "handshake": [
+const handshakeFields = `, "secrets": {"token": "hush"}, "reconnect": {"initial": "100ms"}, "handshake": [
 	{"expect": "data.type == 'hello'", "timeout": "200ms"},
 	{"send": {"type": "auth", "token": "${secret:token}"}},
 	{"expect": "data.type == 'ok'", "fatal": "data.type == 'invalid'", "timeout": "200ms"}], "subscribe": [{"type": "subscribe"}]`
 
-// patient is for steps that are all answered, however busy the machine is.
-func patient(steps string) string { return strings.ReplaceAll(steps, `"200ms"`, `"5m"`) }
+// withLongTimeouts is for steps that are all answered, however busy the machine is.
+func withLongTimeouts(steps string) string { return strings.ReplaceAll(steps, `"200ms"`, `"5m"`) }
 
 // The handshake goes by its steps: what they expect is consumed, other messages reach the sink, subscriptions come
 // last, and only then is it connected.
 func TestHandshakeSteps(t *testing.T) {
 	said := make(chan any, 10)
 	proceed := make(chan struct{})
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `{"type":"early"}`, `{"type":"hello"}`)
-		said <- hear(t, conn)["token"]
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `{"type":"early"}`, `{"type":"hello"}`)
+		said <- readJSON(t, conn)["token"]
 		<-proceed
-		say(conn, `"no object"`, `{"type":"ok"}`)
-		said <- hear(t, conn)["type"]
-		say(conn, `{"type":"data"}`)
+		writeTexts(conn, `"no object"`, `{"type":"ok"}`)
+		said <- readJSON(t, conn)["type"]
+		writeTexts(conn, `{"type":"data"}`)
 		_ = readUntilClosed(conn)
 	})
-	h := start(t, url, patient(steps))
+	h := start(t, url, withLongTimeouts(handshakeFields))
 	if got := receive(t, said, "no authentication"); got != "hush" {
 		t.Errorf("authenticated with %v", got)
 	}
@@ -72,12 +72,12 @@ func TestHandshakeSteps(t *testing.T) {
 		}
 	}
 	close(proceed)
-	h.until(resources.StateConnected)
+	h.awaitState(resources.StateConnected)
 	if got := receive(t, said, "no subscription"); got != "subscribe" {
 		t.Errorf("subscribed with %v", got)
 	}
 	for _, want := range []string{`map[type:early]`, `no object`, `map[type:data]`} {
-		if got := fmt.Sprint(h.event()["data"]); got != want {
+		if got := fmt.Sprint(h.nextEvent()["data"]); got != want {
 			t.Errorf("the sink got %s, want %s", got, want)
 		}
 	}
@@ -94,21 +94,21 @@ func TestHandshakeThatFails(t *testing.T) {
 		"other sort":    {`[1]`, "its expression failed: "},
 	} {
 		t.Run(name, func(t *testing.T) {
-			url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+			url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 				if test.first != "" {
-					say(conn, test.first)
+					writeTexts(conn, test.first)
 				}
 				_ = readUntilClosed(conn)
 			})
-			h := start(t, url, steps)
+			h := start(t, url, handshakeFields)
 			for i := range 3 {
-				c := h.until(resources.StateBackingOff)
+				c := h.awaitState(resources.StateBackingOff)
 				if c.Attempts != i+1 || c.Err == nil {
 					t.Errorf("attempt %d counts as %d, with error %v", i+1, c.Attempts, c.Err)
 				}
 			}
 			eventually(t, test.trouble, func() bool { // a busy machine may take too long for an answer, too
-				return strings.Contains(h.until(resources.StateBackingOff).Err.Error(), test.trouble)
+				return strings.Contains(h.awaitState(resources.StateBackingOff).Err.Error(), test.trouble)
 			})
 		})
 	}
@@ -117,15 +117,15 @@ func TestHandshakeThatFails(t *testing.T) {
 // An answer that the spec calls fatal ends the run for good: there is no hot loop of refused credentials.
 func TestFatalAnswer(t *testing.T) {
 	dials := make(chan struct{}, 100)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		dials <- struct{}{}
-		say(conn, `{"type":"hello"}`)
-		_ = hear(t, conn)
-		say(conn, `{"type":"invalid"}`)
+		writeTexts(conn, `{"type":"hello"}`)
+		_ = readJSON(t, conn)
+		writeTexts(conn, `{"type":"invalid"}`)
 		_ = readUntilClosed(conn)
 	})
-	h := start(t, url, patient(steps))
-	if err := h.ended(); !cluster.IsPermanent(err) {
+	h := start(t, url, withLongTimeouts(handshakeFields))
+	if err := h.awaitExit(); !cluster.IsPermanent(err) {
 		t.Errorf("Run returned %v, want a permanent error", err)
 	}
 	if len(dials) != 1 {
@@ -138,17 +138,17 @@ func TestReplyAndControl(t *testing.T) {
 	said := make(chan string, 100)
 	closed := make(chan error, 100)
 	turn := make(chan string, 100)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		_, first, _ := conn.ReadMessage()
 		said <- string(first)
 		for {
-			say(conn, `{"envelope":"e1"}`)
+			writeTexts(conn, `{"envelope":"e1"}`)
 			_, ack, err := conn.ReadMessage()
 			if err != nil {
 				return
 			}
 			said <- string(ack)
-			say(conn, <-turn)
+			writeTexts(conn, <-turn)
 			_, again, err := conn.ReadMessage()
 			if err != nil {
 				closed <- err
@@ -176,7 +176,7 @@ func TestReplyAndControl(t *testing.T) {
 	if err := receive(t, closed, "still open"); !websocket.IsCloseError(err, 4000) {
 		t.Errorf("reconnecting closed with %v, want 4000", err)
 	}
-	h.troubled(resources.StateBackingOff, "control[0]")
+	h.awaitError(resources.StateBackingOff, "control[0]")
 	expect("all", `{"ack":"e1"}`)
 	turn <- `{"do":"new"}`
 	if err := receive(t, closed, "still open"); !websocket.IsCloseError(err, 1000) {
@@ -184,7 +184,7 @@ func TestReplyAndControl(t *testing.T) {
 	}
 	expect("all", `{"ack":"e1"}`)
 	turn <- `{"do":"stop"}`
-	if err := h.ended(); !cluster.IsPermanent(err) {
+	if err := h.awaitExit(); !cluster.IsPermanent(err) {
 		t.Errorf("Run returned %v, want a permanent error", err)
 	}
 }
@@ -193,8 +193,8 @@ func TestReplyAndControl(t *testing.T) {
 // later messages are answered.
 func TestConditionsThatFail(t *testing.T) {
 	said := make(chan string, 1)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `"text"`, `{"n":1}`, `{"a":{"b":1},"c":{"d":0}}`)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `"text"`, `{"n":1}`, `{"a":{"b":1},"c":{"d":0}}`)
 		_, ack, _ := conn.ReadMessage()
 		said <- string(ack)
 		_ = readUntilClosed(conn)
@@ -204,7 +204,7 @@ func TestConditionsThatFail(t *testing.T) {
 		t.Errorf("answered with %s", got)
 	}
 	for range 3 {
-		h.event()
+		h.nextEvent()
 	}
 }
 
@@ -212,7 +212,7 @@ func TestConditionsThatFail(t *testing.T) {
 func TestSendRate(t *testing.T) {
 	t.Parallel()
 	heard := make(chan bool, 10)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		for {
 			if _, _, err := conn.ReadMessage(); err != nil {
 				return
@@ -230,8 +230,8 @@ func TestSendRate(t *testing.T) {
 	}
 }
 
-// ids returns the ids of the next events that are no gaps.
-func (h *held) ids(n int) string {
+// nextIDs returns the ids of the next events that are no gaps.
+func (h *testRun) nextIDs(n int) string {
 	h.t.Helper()
 	var ids []string
 	for len(ids) < n {
@@ -246,9 +246,9 @@ func (h *held) ids(n int) string {
 func TestAQuestionIsAnsweredThoughNothingIsHandedOn(t *testing.T) {
 	for _, fields := range []string{`"filter": "data.params.price > 1"`, `"transform": "data.params.price"`} {
 		answers := make(chan any, 1)
-		url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-			say(conn, `{"method":"heartbeat"}`)
-			answers <- hear(t, conn)["method"]
+		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+			writeTexts(conn, `{"method":"heartbeat"}`)
+			answers <- readJSON(t, conn)["method"]
 			_ = readUntilClosed(conn)
 		})
 		start(t, url, `, "reply": {"when": "data.method == 'heartbeat'", "send": {"method": "test"}}, `+fields)
@@ -260,8 +260,8 @@ func TestAQuestionIsAnsweredThoughNothingIsHandedOn(t *testing.T) {
 
 // Several events in one message go on one by one, each with its own id and all of its digits. What is no list is one.
 func TestItems(t *testing.T) {
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `[{"i":9007199254741115,"p":1.10},{"i":9007199254741117,"p":2.0}]`, `{"i":3}`, `[]`, `[{"i":4,"p":0.30}]`)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `[{"i":9007199254741115,"p":1.10},{"i":9007199254741117,"p":2.0}]`, `{"i":3}`, `[]`, `[{"i":4,"p":0.30}]`)
 		_ = readUntilClosed(conn)
 	})
 	lines := make(chan string, 10)
@@ -281,7 +281,7 @@ func TestItems(t *testing.T) {
 // go as they came.
 func TestCompressedMessages(t *testing.T) {
 	pongs := make(chan any, 2)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		for _, text := range []string{`{"ping":7}`, `{"tick":{"id":1}}`} {
 			var b bytes.Buffer
 			z := gzip.NewWriter(&b)
@@ -289,17 +289,17 @@ func TestCompressedMessages(t *testing.T) {
 			_ = z.Close()
 			_ = conn.WriteMessage(websocket.BinaryMessage, b.Bytes())
 		}
-		pongs <- hear(t, conn)["pong"]
+		pongs <- readJSON(t, conn)["pong"]
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "reply": {"when": "data.ping != nil", "send": {"pong": "${data.ping}"}}, "filter": "data.tick != nil", "id": "data.tick.id"`)
 	if got := receive(t, pongs, "no pong"); got != 7.0 {
 		t.Errorf("pong %v", got)
 	}
-	if got := h.ids(1); got != "1" {
+	if got := h.nextIDs(1); got != "1" {
 		t.Errorf("events %s", got)
 	}
-	raw := start(t, accept(t, func(conn *websocket.Conn, _ *http.Request) {
+	raw := start(t, serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		_ = conn.WriteMessage(websocket.BinaryMessage, append(gzipMagic, 1))
 		_ = readUntilClosed(conn)
 	}), "")
@@ -311,11 +311,11 @@ func TestCompressedMessages(t *testing.T) {
 // A login is signed with a secret that no event can name, and a token that was asked for goes into a message.
 func TestSignedLogin(t *testing.T) {
 	logins := make(chan map[string]any, 1)
-	ws := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		logins <- hear(t, conn)
+	ws := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		logins <- readJSON(t, conn)
 		_ = readUntilClosed(conn)
 	})
-	from := desk(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"result":{"token":"T1"}}`) })
+	from := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"result":{"token":"T1"}}`) })
 	start(t, "", `{"url_from": {"url": "`+from+`", "extract": "'`+ws+`'"}, "network": {"allow_http": true, "ports": [`+portOf(from)+`, `+portOf(ws)+`]}, "secrets": {"key": "sk"},
 		"subscribe": [{"at": "7", "sign": "${hmac_sha256(secret.key, '7GET/verify')}", "token": "${url_from.result.token}"}]}`)
 	mac := hmac.New(sha256.New, []byte("sk"))
@@ -331,16 +331,16 @@ func TestSignedLogin(t *testing.T) {
 
 // A subscription that the server refuses is sent again after a pause, and people are told in the server's words.
 func TestRefusedSubscriptionsPause(t *testing.T) {
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		for hear(t, conn) != nil {
-			say(conn, `{"type":"error","message":"authentication failure"}`)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		for readJSON(t, conn) != nil {
+			writeTexts(conn, `{"type":"error","message":"authentication failure"}`)
 		}
 	})
 	h := start(t, url, `, "subscribe": [{"type": "subscribe"}], "control": [{"when": "data.type == 'error'", "do": "resubscribe"}],
 		"reconnect": {"initial": "10s", "jitter": "none"}`)
-	c := h.until(resources.StateConnected)
+	c := h.awaitState(resources.StateConnected)
 	for c.Err == nil {
-		c = h.until(resources.StateConnected)
+		c = h.awaitState(resources.StateConnected)
 	}
 	if !strings.Contains(c.Err.Error(), "authentication failure") || c.NextTry.IsZero() || c.Attempts != 1 {
 		t.Errorf("it shows %+v", c)
@@ -353,8 +353,8 @@ func TestTheNextConnectionIsMadeFirst(t *testing.T) {
 	t.Parallel()
 	first := make(chan *websocket.Conn, 1)
 	url := ""
-	begin := upgraded(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `{"n":1}`, `{"next":"`+url+`&id=1"}`)
+	begin := upgradeHandler(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `{"n":1}`, `{"next":"`+url+`&id=1"}`)
 		first <- conn
 		_ = readUntilClosed(conn)
 	})
@@ -363,12 +363,12 @@ func TestTheNextConnectionIsMadeFirst(t *testing.T) {
 			begin(w, r)
 			return
 		}
-		say(<-first, `{"n":2}`)
-		conn := handshake(t, w, r, "\r\n\x81\x07"+`{"n":3}`)
+		writeTexts(<-first, `{"n":2}`)
+		conn := writeHandshake(t, w, r, "\r\n\x81\x07"+`{"n":3}`)
 		defer conn.Close()
 		_, _ = io.Copy(io.Discard, conn)
 	})
-	s := newShelf(t)
+	s := newStateFixture(t)
 	h := launch(t, setup{
 		url: url, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
 		fields: `, "resume": {"capture": {"url": "data.next"}, "url": "${resume.url}"}, "control": [{"when": "data.next != nil", "do": "reconnect"}],
@@ -384,9 +384,9 @@ func TestTheNextConnectionIsMadeFirst(t *testing.T) {
 // A server says how often it wants to hear that somebody is there.
 func TestIntervalOfTheServer(t *testing.T) {
 	heard := make(chan map[string]any, 10)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		say(conn, `{"every":100}`)
-		for m := hear(t, conn); m != nil; m = hear(t, conn) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `{"every":100}`)
+		for m := readJSON(t, conn); m != nil; m = readJSON(t, conn) {
 			heard <- m
 		}
 	})
@@ -399,18 +399,18 @@ func TestIntervalOfTheServer(t *testing.T) {
 
 // Services that count sessions let one go on with a session as often as need be.
 func TestOnlyNewSessionsAreLimited(t *testing.T) {
-	s := newShelf(t)
+	s := newStateFixture(t)
 	asked := make(chan any, 10)
-	url := accept(t, func(conn *websocket.Conn, _ *http.Request) {
-		asked <- hear(t, conn)["op"]
-		say(conn, `{"session":"s1","s":1}`)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		asked <- readJSON(t, conn)["op"]
+		writeTexts(conn, `{"session":"s1","s":1}`)
 		_ = readUntilClosed(conn)
 	})
-	fields := strings.Replace(resuming, `"persist_every"`, `"unlimited": true, "persist_every"`, 1)
+	fields := strings.Replace(resumeFields, `"persist_every"`, `"unlimited": true, "persist_every"`, 1)
 	first := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
-	first.event()
+	first.nextEvent()
 	first.stop(cluster.ErrMoving)
-	_ = first.ended()
+	_ = first.awaitExit()
 	launch(t, setup{url: url, fields: fields + `, "connect_limit": {"rate": "1/1h"}`, book: s.book, claim: s.claim("n2", cluster.ChangeNew, time.Time{})})
 	for _, want := range []string{"identify", "resume"} {
 		if got := receive(t, asked, "nothing asked"); got != want {

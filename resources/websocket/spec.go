@@ -52,17 +52,17 @@ type spec struct {
 	Network      resources.Network `json:"network"`
 	Secrets      resources.Secrets `json:"secrets"` // for ${secret:name} in what is sent
 
-	Handshake []step         `json:"handshake"`
-	Requests  []request      `json:"subscribe_http"` // made after the handshake, for services that take subscriptions by HTTP
-	Subscribe []template     `json:"subscribe"`      // sent in order after that
-	Keepalive *keepaliveSpec `json:"keepalive_http"`
-	Resume    *resumeSpec    `json:"resume"`
-	Reply     replyRules     `json:"reply"`
-	Control   []controlSpec  `json:"control"`
-	SendRate  resources.Rate `json:"send_rate"` // of messages, all of them together
-	EmitGaps  bool           `json:"emit_gaps"`
+	Handshake []handshakeStep    `json:"handshake"`
+	Requests  []subscribeRequest `json:"subscribe_http"` // made after the handshake, for services that take subscriptions by HTTP
+	Subscribe []template         `json:"subscribe"`      // sent in order after that
+	Keepalive *keepaliveSpec     `json:"keepalive_http"`
+	Resume    *resumeSpec        `json:"resume"`
+	Reply     replyRules         `json:"reply"`
+	Control   []controlSpec      `json:"control"`
+	SendRate  resources.Rate     `json:"send_rate"` // of messages, all of them together
+	EmitGaps  bool               `json:"emit_gaps"`
 
-	resources.Shape[terms]
+	resources.Shape[exprEnv]
 	Items  value     `json:"items"` // a list in a message of which each element is one to hand on; empty: the message is
 	ID     value     `json:"id"`    // of the event that a message becomes
 	Sink   sink.Spec `json:"sink"`
@@ -91,12 +91,12 @@ type spec struct {
 }
 
 type (
-	condition = resources.Expression[terms, bool]
-	value     = resources.Expression[terms, any]
+	condition = resources.Expression[exprEnv, bool]
+	value     = resources.Expression[exprEnv, any]
 )
 
-// call is a request by HTTP beside the websocket.
-type call struct {
+// httpCall is a request by HTTP beside the websocket.
+type httpCall struct {
 	post.Endpoint
 
 	Method  string           `json:"method" oneof:"GET POST PUT PATCH"`
@@ -106,32 +106,34 @@ type call struct {
 	urlTemplate template // nil if the URL has no expressions; otherwise URL is its outline
 }
 
-func defaultCall() call { return call{Method: "POST", Timeout: cluster.Duration(10 * time.Second)} }
+func defaultCall() httpCall {
+	return httpCall{Method: "POST", Timeout: cluster.Duration(10 * time.Second)}
+}
 
 // urlFrom says how to ask for the url of each connection.
 type urlFrom struct {
-	call
-	Extract resources.Expression[answerTerms, any] `json:"extract"`
+	httpCall
+	Extract resources.Expression[responseEnv, any] `json:"extract"`
 }
 
-// request subscribes.
-type request struct{ call }
+// subscribeRequest subscribes.
+type subscribeRequest struct{ httpCall }
 
 // keepaliveSpec is a request that is repeated while the connection is open.
 type keepaliveSpec struct {
-	call
+	httpCall
 	Interval cluster.Duration `json:"interval" min:"100ms" max:"24h"`
 }
 
 // UnmarshalJSON reads the field with its defaults.
 func (k *keepaliveSpec) UnmarshalJSON(b []byte) error {
 	type fields keepaliveSpec
-	k.call, k.Interval = defaultCall(), cluster.Duration(30*time.Minute)
+	k.httpCall, k.Interval = defaultCall(), cluster.Duration(30*time.Minute)
 	return resources.Decode(b, (*fields)(k))
 }
 
-// step is one step of the handshake: something to wait for, or to send.
-type step struct {
+// handshakeStep is one step of the handshake: something to wait for, or to send.
+type handshakeStep struct {
 	Expect  condition        `json:"expect"`
 	Timeout cluster.Duration `json:"timeout" min:"100ms" max:"10m"`
 	Fatal   condition        `json:"fatal"` // instead of what was expected: not again until the spec changes
@@ -148,7 +150,7 @@ type resumeSpec struct {
 	PersistEvery cluster.Duration `json:"persist_every" min:"100ms" max:"1h"`
 	Unlimited    bool             `json:"unlimited"` // connections that resume don't count for the rate of connect_limit
 
-	InvalidWhen resources.Expression[refusalTerms, bool] `json:"invalid_when"`
+	InvalidWhen resources.Expression[refusalEnv, bool] `json:"invalid_when"`
 }
 
 // controlSpec says what to do because of which messages.
@@ -196,19 +198,19 @@ func defaults() spec {
 // UnmarshalJSON reads the field with its defaults.
 func (u *urlFrom) UnmarshalJSON(b []byte) error {
 	type fields urlFrom
-	u.call = defaultCall()
+	u.httpCall = defaultCall()
 	return resources.Decode(b, (*fields)(u))
 }
 
 // UnmarshalJSON reads the request with its defaults.
-func (r *request) UnmarshalJSON(b []byte) error {
-	r.call = defaultCall()
-	return resources.Decode(b, &r.call)
+func (r *subscribeRequest) UnmarshalJSON(b []byte) error {
+	r.httpCall = defaultCall()
+	return resources.Decode(b, &r.httpCall)
 }
 
 // UnmarshalJSON reads the field with its defaults.
-func (s *step) UnmarshalJSON(b []byte) error {
-	type fields step
+func (s *handshakeStep) UnmarshalJSON(b []byte) error {
+	type fields handshakeStep
 	s.Timeout = cluster.Duration(10 * time.Second)
 	return resources.Decode(b, (*fields)(s))
 }
@@ -220,8 +222,8 @@ func (r *resumeSpec) UnmarshalJSON(b []byte) error {
 	return resources.Decode(b, (*fields)(r))
 }
 
-// ownHeaders are set by drm, so a spec can't.
-var ownHeaders = []string{
+// reservedHeaders are set by drm, so a spec can't.
+var reservedHeaders = []string{
 	"Upgrade", "Connection", "Sec-Websocket-Key", "Sec-Websocket-Version", "Sec-Websocket-Extensions", "Sec-Websocket-Protocol",
 	resources.FenceHeader,
 }
@@ -234,12 +236,12 @@ func readSpec(raw []byte) (*spec, error) {
 
 // check says which fields are wrong in themselves or don't fit together.
 func (s *spec) check() error {
-	s.trim()
-	return errors.Join(s.checkAddress(), s.Secrets.Check(), s.checkTiming(), s.checkTalk(), s.checkResume(), s.checkCodes(), s.Sink.Check())
+	s.normalize()
+	return errors.Join(s.checkAddress(), s.Secrets.Check(), s.checkTiming(), s.checkMessages(), s.checkResume(), s.checkCodes(), s.Sink.Check())
 }
 
-// trim takes out what is there with its defaults alone, as in a spec that lists every field.
-func (s *spec) trim() {
+// normalize takes out what is there with its defaults alone, as in a spec that lists every field.
+func (s *spec) normalize() {
 	if u := s.URLFrom; u != nil && u.URL == "" && u.Extract.Empty() {
 		s.URLFrom = nil
 	} else if u != nil && u.Secrets == nil {
@@ -274,7 +276,7 @@ func (s *spec) checkAddress() error {
 	default:
 		address = s.URLFrom.check(s)
 	}
-	own := ownHeaders
+	own := reservedHeaders
 	if name := s.Auth.Header(); name != "" {
 		own = append(slices.Clip(own), name)
 	}
@@ -288,7 +290,7 @@ func (s *spec) checkOwnURL(raw string) error {
 	if err != nil {
 		return err
 	}
-	if t != nil && !resumes(t) {
+	if t != nil && !usesResume(t) {
 		return resources.Wrong("url", "has a ${…} that nothing fills in: it takes ${secret:name} and ${resume.name}")
 	}
 	plain, err := s.Secrets.CheckURL("url", raw)
@@ -311,14 +313,14 @@ func (s *spec) checkURL(field, raw string) error {
 	return errors.Join(s.Network.CheckPort(field, port), overlooked) // in this order: judge looks at the first
 }
 
-// judge says why a url that a server has given is none to connect to. One over which everybody could listen doesn't
+// checkServerURL says why a url that a server has given is none to connect to. One over which everybody could listen doesn't
 // replace one over which nobody can.
-func (s *spec) judge(raw, usual string) error {
-	var wrong *resources.SpecError
-	if err := s.checkURL("url", raw); errors.As(err, &wrong) && !wrong.PassedBefore {
-		return errors.New("the url that the server gave " + wrong.Problem)
+func (s *spec) checkServerURL(raw, primary string) error {
+	var errs *resources.SpecError
+	if err := s.checkURL("url", raw); errors.As(err, &errs) && !errs.PassedBefore {
+		return errors.New("the url that the server gave " + errs.Problem)
 	}
-	if isSecure(usual) && !isSecure(raw) {
+	if isSecure(primary) && !isSecure(raw) {
 		return errors.New("the url that the server gave is not wss, though it was asked over TLS")
 	}
 	return nil
@@ -333,11 +335,11 @@ func isSecure(raw string) bool {
 func (u *urlFrom) check(s *spec) error {
 	return errors.Join(
 		resources.WrongIf(u.Extract.Empty(), "url_from.extract", `is missing; say where in the answer the url is, such as "data.url"`),
-		u.call.check(s, "url_from"),
+		u.httpCall.check(s, "url_from"),
 	)
 }
 
-func (c *call) check(s *spec, field string) error {
+func (c *httpCall) check(s *spec, field string) error {
 	var err error
 	c.URL, c.urlTemplate, err = s.compileURL(c.URL, c.Secrets)
 	return errors.Join(
@@ -350,7 +352,7 @@ func (c *call) check(s *spec, field string) error {
 
 // checkTiming says which times and sizes don't fit together.
 func (s *spec) checkTiming() error {
-	limit := s.limit()
+	limit := s.messageLimit()
 	rate, pings := s.SendRate.PerSecond(), time.Duration(s.Ping.Interval*9/10) // the shortest time between two
 	return errors.Join(
 		resources.WrongIf(s.Ping.Type == pingMessage && len(s.Ping.Message) == 0, "ping.message", `is missing; a ping of type "message" needs one`),
@@ -368,30 +370,30 @@ func (s *spec) checkTiming() error {
 	)
 }
 
-// checkTalk says what is wrong with what is said, to whom it is listened, and when.
-func (s *spec) checkTalk() error {
-	wrong := []error{s.checkTemplate("ping.message", s.Ping.Message), s.compileReplies()}
+// checkMessages says what is wrong with what is said, to whom it is listened, and when.
+func (s *spec) checkMessages() error {
+	errs := []error{s.checkTemplate("ping.message", s.Ping.Message), s.compileReplies()}
 	for i, step := range s.Handshake {
 		field := fmt.Sprintf("handshake[%d]", i)
-		wrong = append(wrong,
+		errs = append(errs,
 			resources.WrongIf(step.Expect.Empty() == (len(step.Send) == 0), field, "must have either expect or send"),
 			resources.WrongIf(step.Expect.Empty() && !step.Fatal.Empty(), field+".fatal", "is for steps with expect"),
 			resources.WrongIf(step.Expect.Empty() && step.Deliver, field+".deliver", "is for steps with expect"),
 			s.checkTemplate(field+".send", step.Send))
 	}
 	for i := range s.Requests {
-		wrong = append(wrong, s.Requests[i].check(s, fmt.Sprintf("subscribe_http[%d]", i)))
+		errs = append(errs, s.Requests[i].check(s, fmt.Sprintf("subscribe_http[%d]", i)))
 	}
 	if s.Keepalive != nil {
-		wrong = append(wrong, s.Keepalive.check(s, "keepalive_http"))
+		errs = append(errs, s.Keepalive.check(s, "keepalive_http"))
 	}
 	for i, text := range s.Subscribe {
-		wrong = append(wrong, s.checkTemplate(fmt.Sprintf("subscribe[%d]", i), text))
+		errs = append(errs, s.checkTemplate(fmt.Sprintf("subscribe[%d]", i), text))
 	}
 	for i, c := range s.Control {
-		wrong = append(wrong, resources.WrongIf(c.When.Empty() || c.Do == "", fmt.Sprintf("control[%d]", i), "needs both when and do"))
+		errs = append(errs, resources.WrongIf(c.When.Empty() || c.Do == "", fmt.Sprintf("control[%d]", i), "needs both when and do"))
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
 func (s *spec) checkResume() error {
@@ -399,33 +401,33 @@ func (s *spec) checkResume() error {
 	if r == nil {
 		return nil
 	}
-	wrong := []error{
+	errs := []error{
 		resources.WrongIf(len(r.Capture) == 0, "resume.capture",
 			`is missing: there would be nothing to resume with; give it one, such as {"seq": "data.seq"}`),
 		s.checkTemplate("resume.send", r.Send),
 		s.checkTemplate("resume.url", r.URL),
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Capture)) {
-		wrong = append(wrong, resources.WrongIf(r.Capture[name].Empty(), "resume.capture."+name, "is empty"))
+		errs = append(errs, resources.WrongIf(r.Capture[name].Empty(), "resume.capture."+name, "is empty"))
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
 func (s *spec) checkCodes() error {
-	wrong := []error{resources.WrongIf(s.CloseOnHandover > 1001 && s.CloseOnHandover < 3000, "close_on_handover",
+	errs := []error{resources.WrongIf(s.CloseOnHandover > 1001 && s.CloseOnHandover < 3000, "close_on_handover",
 		"must be 1000, 1001 or from 3000 to 4999")}
 	for _, code := range slices.Concat(s.CloseCodes.Fatal, s.CloseCodes.NoResume, s.CloseCodes.Slow) {
 		if !canReceive(code) {
-			wrong = append(wrong, resources.Wrong("close_codes",
+			errs = append(errs, resources.Wrong("close_codes",
 				fmt.Sprintf("has %d, with which no server closes; they are 1000 to 1003, 1005 (for none), 1007 to 1013 and 3000 to 4999", code)))
 		}
 	}
 	for _, name := range s.Subprotocols {
 		if (resources.Headers{name: resources.Secret{}}).Check() != nil {
-			wrong = append(wrong, resources.Wrong("subprotocols", fmt.Sprintf("has %q; use letters, digits, dots and dashes", name)))
+			errs = append(errs, resources.Wrong("subprotocols", fmt.Sprintf("has %q; use letters, digits, dots and dashes", name)))
 		}
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
 // canReceive tells whether the library passes a close code on: it takes others for a violation of the protocol.
@@ -437,83 +439,83 @@ func canReceive(code int) bool {
 	return false
 }
 
-// limit is the most bytes of one message that are handed on.
-func (s *spec) limit() int64 {
+// messageLimit is the most bytes of one message that are handed on.
+func (s *spec) messageLimit() int64 {
 	if s.Compression {
 		return int64(s.MaxDecompressedSize)
 	}
 	return int64(s.MaxMessageSize)
 }
 
-// home is the url by which a resource is known: its own, or the one that it asks for its own.
-func (h *heldSocket) home() string {
+// baseURL is the url by which a resource is known: its own, or the one that it asks for its own.
+func (h *socket) baseURL() string {
 	if h.spec.URLFrom != nil {
 		return h.spec.URLFrom.URL
 	}
 	return h.url
 }
 
-// siteOf returns scheme, host and port of a url that was checked.
-func siteOf(raw string) string {
+// originOf returns scheme, host and port of a url that was checked.
+func originOf(raw string) string {
 	if isSecure(raw) {
 		return "wss://" + resources.HostOf(raw)
 	}
 	return "ws://" + resources.HostOf(raw)
 }
 
-// alikeSpecs reads specs, and remembers the last few. Most of thousands of resources differ only in their url: all else
+// specCache reads specs, and remembers the last few. Most of thousands of resources differ only in their url: all else
 // is then read once and shared, where it would take each of them a kilobyte, and a third as long as connecting does.
-type alikeSpecs struct {
-	last  [4]atomic.Pointer[pattern]
+type specCache struct {
+	last  [4]atomic.Pointer[specPattern]
 	count atomic.Uint32
 }
 
-// pattern is a good spec without its url.
-type pattern struct {
+// specPattern is a good spec without its url.
+type specPattern struct {
 	before, after []byte // the text around the url
 	server        []byte // the text of the url until its path has begun; nil: it has none
 	spec          *spec
 }
 
-var untilPath = regexp.MustCompile(`^"wss?://[\w.:-]+/`)
+var urlPrefixPattern = regexp.MustCompile(`^"wss?://[\w.:-]+/`)
 
-// longestAlike is how many bytes a spec may have to be remembered.
-const longestAlike = 64 << 10
+// maxCachedSpecSize is how many bytes a spec may have to be remembered.
+const maxCachedSpecSize = 64 << 10
 
-// read does as readSpec, but returns the url apart from the rest, which must not be changed.
-func (a *alikeSpecs) read(raw []byte) (url string, rest *spec, err error) {
-	for i := range a.last {
-		if p := a.last[i].Load(); p != nil && len(raw) <= longestAlike {
+// parse does as readSpec, but returns the url apart from the rest, which must not be changed.
+func (c *specCache) parse(raw []byte) (url string, shared *spec, err error) {
+	for i := range c.last {
+		if p := c.last[i].Load(); p != nil && len(raw) <= maxCachedSpecSize {
 			if url, ok := p.match(raw); ok {
 				return url, p.spec, nil
 			}
 		}
 	}
-	rest, err = readSpec(raw)
-	url, rest.URL = rest.URL, ""
-	if err == nil && url != "" && len(raw) <= longestAlike {
-		a.remember(raw, rest)
+	shared, err = readSpec(raw)
+	url, shared.URL = shared.URL, ""
+	if err == nil && url != "" && len(raw) <= maxCachedSpecSize {
+		c.store(raw, shared)
 	}
-	return url, rest, err
+	return url, shared, err
 }
 
-// remember keeps a good spec, if it is certain where in the text its url is.
-func (a *alikeSpecs) remember(raw []byte, rest *spec) {
+// store keeps a good spec, if it is certain where in the text its url is.
+func (c *specCache) store(raw []byte, shared *spec) {
 	members, ok := scan.Members(raw)
 	if url := members["url"]; ok && bytes.Count(raw, url) == 1 {
 		before, after, _ := bytes.Cut(bytes.Clone(raw), url)
-		a.last[a.count.Add(1)%uint32(len(a.last))].Store(&pattern{before, after, bytes.Clone(untilPath.Find(url)), rest})
+		c.last[c.count.Add(1)%uint32(len(c.last))].Store(&specPattern{before, after, bytes.Clone(urlPrefixPattern.Find(url)), shared})
 	}
 }
 
 // match returns the url of a spec that is the pattern with a good url in it.
-func (p *pattern) match(raw []byte) (url string, ok bool) {
+func (p *specPattern) match(raw []byte) (url string, ok bool) {
 	raw, begins := bytes.CutPrefix(raw, p.before)
 	raw, ends := bytes.CutSuffix(raw, p.after)
 	switch {
 	case !begins || !ends:
 		return "", false
-	case p.isPlainOnServer(raw):
+	case p.isSafeURL(raw):
 		return string(raw[1 : len(raw)-1]), true
 	case !utf8.Valid(raw) || json.Unmarshal(raw, &url) != nil:
 		return "", false
@@ -521,12 +523,12 @@ func (p *pattern) match(raw []byte) (url string, ok bool) {
 	return url, p.spec.checkOwnURL(url) == nil
 }
 
-// isPlainOnServer tells of a url, as JSON has it, that is good for certain: it names the pattern's server, and goes on
+// isSafeURL tells of a url, as JSON has it, that is good for certain: it names the pattern's server, and goes on
 // with characters of which none means anything to JSON, to secrets or to the checks.
-func (p *pattern) isPlainOnServer(raw []byte) bool {
+func (p *specPattern) isSafeURL(raw []byte) bool {
 	path, same := bytes.CutPrefix(raw, p.server)
 	path, ends := bytes.CutSuffix(path, []byte(`"`))
-	return p.server != nil && same && ends && len(bytes.TrimLeft(path, plainInURL)) == 0
+	return p.server != nil && same && ends && len(bytes.TrimLeft(path, safeURLChars)) == 0
 }
 
-const plainInURL = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/?&=@,._-"
+const safeURLChars = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/?&=@,._-"

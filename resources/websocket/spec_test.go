@@ -78,7 +78,7 @@ func TestSpecsAreShared(t *testing.T) {
 	runner := New(Options{Sinks: sink.NewSet(sink.Options{})})
 	read := func(fields string) *spec {
 		t.Helper()
-		_, s, err := runner.specs.read([]byte(`{"url": "ws://x.example/` + fields))
+		_, s, err := runner.specs.parse([]byte(`{"url": "ws://x.example/` + fields))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -108,14 +108,14 @@ func TestAlikeSpecsAreJudgedEach(t *testing.T) {
 			`"ws://x.example/b/c@d?e=1&f=2,3"`, `"ws://x.example/"`, `"ws://x.example/a#b"`, `"ws://x.example/%zz"`, `"ws://x.example/a`,
 			`"ws://x.example/a\u0026b"`, `"ws://x.example@y.example/"`,
 		} {
-			var specs alikeSpecs
-			if _, _, err := specs.read([]byte(strings.Replace(form, "URL", good, 1))); err != nil {
+			var specs specCache
+			if _, _, err := specs.parse([]byte(strings.Replace(form, "URL", good, 1))); err != nil {
 				t.Fatal(err)
 			}
 			raw := []byte(strings.Replace(form, "URL", url, 1))
-			want, wrong := readSpec(raw)
-			if got, _, err := specs.read(raw); got != want.URL || fmt.Sprint(err) != fmt.Sprint(wrong) {
-				t.Errorf("%s: %q, %v; alone it is %q, %v", raw, got, err, want.URL, wrong)
+			want, errs := readSpec(raw)
+			if got, _, err := specs.parse(raw); got != want.URL || fmt.Sprint(err) != fmt.Sprint(errs) {
+				t.Errorf("%s: %q, %v; alone it is %q, %v", raw, got, err, want.URL, errs)
 			}
 		}
 	}

@@ -10,23 +10,23 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// terms are what the expressions of a spec may name.
-type terms struct {
+// exprEnv are what the expressions of a spec may name.
+type exprEnv struct {
 	Data   any            `expr:"data"`   // the message: as JSON has it; text when it is none; nothing where there is no message
 	Resume map[string]any `expr:"resume"` // what resume.capture has captured
 }
 
-// sendTerms are what the holes of a message that is sent may name. Secrets are in no other: they go to the server
+// sendEnv are what the holes of a message that is sent may name. Secrets are in no other: they go to the server
 // alone, and not into what it sends us and we hand on.
-type sendTerms struct {
-	terms
+type sendEnv struct {
+	exprEnv
 	URLFrom any               `expr:"url_from"` // the answer to url_from by which the connection was made
 	Secret  map[string]string `expr:"secret"`
 	Time    time.Time         `expr:"time"` // at which it is filled, the same throughout
 }
 
 // template is a text to send.
-type template = resources.Template[sendTerms]
+type template = resources.Template[sendEnv]
 
 // checkTemplate says what a template would be filled with that the spec has not.
 func (s *spec) checkTemplate(field string, t template) error {
@@ -35,24 +35,24 @@ func (s *spec) checkTemplate(field string, t template) error {
 
 // checkReferences validates a template's references to resume and url_from.
 func (s *spec) checkReferences(field string, t template) error {
-	var wrong []error
+	var errs []error
 	for _, name := range t.Members("resume") {
 		if s.Resume == nil || s.Resume.Capture[name].Empty() {
-			wrong = append(wrong, resources.Wrong(field, fmt.Sprintf(`uses resume.%s, which is not in resume.capture; add it there, such as {%[1]q: "data.%[1]s"}`, name)))
+			errs = append(errs, resources.Wrong(field, fmt.Sprintf(`uses resume.%s, which is not in resume.capture; add it there, such as {%[1]q: "data.%[1]s"}`, name)))
 		}
 	}
 	if s.URLFrom == nil && len(t.Members("url_from")) > 0 {
-		wrong = append(wrong, resources.Wrong(field, "uses the answer to url_from, which the spec has not"))
+		errs = append(errs, resources.Wrong(field, "uses the answer to url_from, which the spec has not"))
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
-// resumes tells whether a template has a hole for something that was captured.
-func resumes(t template) bool { return len(t.Members("resume")) > 0 }
+// usesResume tells whether a template has a hole for something that was captured.
+func usesResume(t template) bool { return len(t.Members("resume")) > 0 }
 
-// fill returns the text to send. The answer is that to url_from. Errors hold no values.
-func (s *spec) fill(t template, values terms, answer any) (string, error) {
-	all := sendTerms{terms: values, URLFrom: answer}
+// render returns the text to send. The answer is that to url_from. Errors hold no values.
+func (s *spec) render(t template, values exprEnv, urlResponse any) (string, error) {
+	all := sendEnv{exprEnv: values, URLFrom: urlResponse}
 	if err := all.prepareFor(t, s.Secrets); err != nil {
 		return "", err
 	}
@@ -60,7 +60,7 @@ func (s *spec) fill(t template, values terms, answer any) (string, error) {
 }
 
 // prepareFor sets the time, and reads the secrets that the expressions of t use.
-func (v *sendTerms) prepareFor(t template, secrets resources.Secrets) error {
+func (v *sendEnv) prepareFor(t template, secrets resources.Secrets) error {
 	v.Time = time.Now()
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(t.Members("secret")))) {
 		value, err := secrets[name].Read()
@@ -96,7 +96,7 @@ func hasFixedHost(t template) bool {
 }
 
 // fillURL returns the URL for the results of compileURL, with escaped values and secrets.
-func fillURL(url string, t template, values sendTerms, secrets resources.Secrets) (_ string, err error) {
+func fillURL(url string, t template, values sendEnv, secrets resources.Secrets) (_ string, err error) {
 	if t != nil {
 		if err := values.prepareFor(t, secrets); err != nil {
 			return "", err

@@ -11,7 +11,7 @@ import (
 // What fills a hole can't get out of the string that the hole is in, keeps its type where it stands alone in an object,
 // and goes in as it is elsewhere.
 func TestTemplates(t *testing.T) {
-	values := terms{
+	values := exprEnv{
 		Data:   map[string]any{"id": `x","admin":true,"y":"`, "n": 7, "list": []any{1, "a"}},
 		Resume: map[string]any{"seq": 41, "session": "s-1"},
 	}
@@ -48,7 +48,7 @@ func TestTemplates(t *testing.T) {
 		if err := whole.checkTemplate("send", x); err != nil {
 			t.Errorf("%s: %v", c.spec, err)
 		}
-		if got, err := whole.fill(x, values, nil); err != nil || got != c.want {
+		if got, err := whole.render(x, values, nil); err != nil || got != c.want {
 			t.Errorf("%s gave %s, %v; want %s", c.spec, got, err, c.want)
 		}
 	}
@@ -72,7 +72,7 @@ func TestTemplateErrors(t *testing.T) {
 			err = (&spec{}).checkTemplate("send", x)
 		}
 		if err == nil {
-			_, err = (&spec{}).fill(x, terms{Data: map[string]any{"a": map[string]any{}}}, nil)
+			_, err = (&spec{}).render(x, exprEnv{Data: map[string]any{"a": map[string]any{}}}, nil)
 		}
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", text, err, want)
@@ -87,7 +87,7 @@ func FuzzTemplate(f *testing.F) {
 		if !json.Valid(raw) || json.Unmarshal(raw, &made) != nil {
 			return
 		}
-		text, err := made.Fill(sendTerms{terms: terms{Data: map[string]any{}}}, nil)
+		text, err := made.Fill(sendEnv{exprEnv: exprEnv{Data: map[string]any{}}}, nil)
 		if err == nil && (raw[0] == '{' || raw[0] == '[') && !json.Valid([]byte(text)) {
 			t.Errorf("%s is filled as %s, which is no JSON", raw, text)
 		}

@@ -76,15 +76,15 @@ type Runner struct {
 	meter   resources.Meter
 	log     *slog.Logger
 
-	specs        alikeSpecs
+	specs        specCache
 	notifier     *notice.Notifier
 	slots        *dialSlots
-	gapsTold     *rate.Limiter // at once
+	gapLimiter   *rate.Limiter // at once
 	starters     sync.Pool     // of *starter
 	writeBuffers sync.Pool     // of the library's making, shared by all connections
 
-	mu   sync.Mutex
-	held map[string]*heldSocket // by id
+	mu      sync.Mutex
+	sockets map[string]*socket // by id
 }
 
 // New returns a Runner.
@@ -104,7 +104,7 @@ func New(o Options) *Runner {
 	r := &Runner{
 		sinks: o.Sinks, book: o.Book, clients: o.Clients, guard: o.Guard, budgets: o.Budgets, meter: o.Meter, log: o.Log,
 		notifier: o.Notices,
-		slots:    newDialSlots(), gapsTold: rate.NewLimiter(gapsAtOnce, gapsAtOnce), held: map[string]*heldSocket{},
+		slots:    newDialSlots(), gapLimiter: rate.NewLimiter(immediateGapRate, immediateGapRate), sockets: map[string]*socket{},
 	}
 	r.starters.New = r.newStarter
 	return r
@@ -112,7 +112,7 @@ func New(o Options) *Runner {
 
 // Check implements cluster.Runner: it says what is wrong with a spec, without looking at files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {
-	_, _, err := r.specs.read(raw)
+	_, _, err := r.specs.parse(raw)
 	return err
 }
 

@@ -9,7 +9,7 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "Each spec is judged, however like a good one it is.", broken: "every url on the same server is taken for good",
-		edits: []edit{{"resources/websocket/spec.go", " && len(bytes.TrimLeft(path, plainInURL)) == 0", " && path != nil"}},
+		edits: []edit{{"resources/websocket/spec.go", " && len(bytes.TrimLeft(path, safeURLChars)) == 0", " && path != nil"}},
 		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
 	},
 	{
@@ -19,17 +19,17 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "What was not resumed is told as a gap.", broken: "asking to resume counts as resumed",
-		edits: []edit{{"resources/websocket/session.go", "s.open, s.resumed = true, true", "s.open, s.resumed, s.gap = true, true, nil"}},
+		edits: []edit{{"resources/websocket/session.go", "s.established, s.resumed = true, true", "s.established, s.resumed, s.gap = true, true, nil"}},
 		in:    "resources/websocket", test: "TestSessionsThatEnd", says: `want a gap from`,
 	},
 	{
 		rule: "While messages wait to be sent the connection is read.", broken: "they are waited for",
-		edits: []edit{{"resources/websocket/send.go", "if s.open {", "if false {"}},
+		edits: []edit{{"resources/websocket/send.go", "if s.established {", "if false {"}},
 		in:    "resources/websocket", test: "TestReadsWhileSubscribing", says: `no pong before the last subscription`,
 	},
 	{
 		rule: "Credentials go where the spec sends them.", broken: "they go where the server says",
-		edits: []edit{{"resources/websocket/resume.go", "alien: siteOf(to) != m.site", "alien: false"}},
+		edits: []edit{{"resources/websocket/resume.go", "foreign: originOf(to) != m.trustedOrigin", "foreign: false"}},
 		in:    "resources/websocket", test: "TestResumeURLGetsNoCredentials", says: `got other.Bearer hush`,
 	},
 	{
@@ -39,22 +39,22 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "No acknowledgement is written without the claim.", broken: "a planned stop does not check the claim",
-		edits: []edit{{"resources/websocket/idleconn.go", ", l.grace != nil && l.grace.held.Err() != nil:", ":"}},
+		edits: []edit{{"resources/websocket/idleconn.go", ", c.grace != nil && c.grace.held.Err() != nil:", ":"}},
 		in:    "resources/websocket", test: "TestGraceEndsWithTheClaim", says: `written without the claim`,
 	},
 	{
 		rule: "A temporary failure keeps the cursor.", broken: "every failure falls back to the usual url",
-		edits: []edit{{"resources/websocket/resume.go", "case why.isTemporary() || ", "case "}},
+		edits: []edit{{"resources/websocket/resume.go", "case cause.isTemporary() || ", "case "}},
 		in:    "resources/websocket", test: "TestCursorAfterRefusals", says: `connected with cursor ""`,
 	},
 	{
 		rule: "What comes on the old connection until the new one is greeted is handed on.", broken: "a greeting that came with the handshake is waited for",
-		edits: []edit{{"resources/websocket/session.go", "s.stream.frames.begun || ", ""}},
+		edits: []edit{{"resources/websocket/session.go", "s.reader.frames.begun || ", ""}},
 		in:    "resources/websocket", test: "TestTheNextConnectionIsMadeFirst", says: `want event 2`,
 	},
 	{
 		rule: "Nothing of a process that was killed reaches the server later.", broken: "the kernel sends what is left",
-		edits: []edit{{"resources/websocket/idleconn.go", "	l.setLinger(dropUnsent)\n", ""}},
+		edits: []edit{{"resources/websocket/idleconn.go", "	c.setLinger(dropUnsent)\n", ""}},
 		in:    "resources/websocket", test: "TestUnsentBytes", says: `killed: `,
 	},
 }
