@@ -18,7 +18,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// blockedStdout is a standard output that takes nothing until it is opened.
+// blockedStdout returns a standard output that blocks until open is called.
 func blockedStdout(h **testRun) (stdout writerFunc, open func()) {
 	closed := make(chan struct{})
 	return func(b []byte) {
@@ -27,7 +27,8 @@ func blockedStdout(h **testRun) (stdout writerFunc, open func()) {
 	}, sync.OnceFunc(func() { close(closed) })
 }
 
-// flood sends a message and, when told so, n-1 more and a ping, and says when that is answered.
+// flood starts a server that sends one message and, on a signal from more, n-1 others and a ping. It signals ponged
+// when the ping is answered.
 func flood(t *testing.T, n int, more <-chan struct{}, ponged chan<- struct{}) string {
 	t.Helper()
 	return serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -52,7 +53,7 @@ func closedChan() <-chan struct{} {
 	return c
 }
 
-// While the sink takes nothing, pings are answered and messages wait; then they arrive in order.
+// While the sink is blocked, pings are answered and messages are buffered. They then arrive in order.
 func TestSlowSinkDoesNotStopPongs(t *testing.T) {
 	ponged := make(chan struct{}, 1)
 	url := flood(t, 100, closedChan(), ponged)
@@ -69,8 +70,8 @@ func TestSlowSinkDoesNotStopPongs(t *testing.T) {
 	}
 }
 
-// What happens to ten messages when the buffer has room for three and the sink takes none, which has the first in hand.
-// What is dropped leaves a gap in its place.
+// Ten messages meet a buffer for three, while the sink is blocked on the first. Dropped messages leave a gap in their
+// place.
 func TestFullBuffer(t *testing.T) {
 	for policy, test := range map[string]struct {
 		state string
@@ -116,8 +117,8 @@ func TestFullBuffer(t *testing.T) {
 	}
 }
 
-// A burst of 50,000 messages, as busy feeds have, meets a sink that stands still. With drop_oldest pings are answered
-// all the time, no more is kept than the buffer has room for, and what is missing is told.
+// A burst of 50,000 messages meets a blocked sink. With drop_oldest, pings are still answered, memory stays within the
+// buffer's limits, and the loss is reported.
 func TestBurstWhileSinkStandsStill(t *testing.T) {
 	const burst, size = 50_000, 1 << 10
 	before := heapSize()
@@ -168,7 +169,7 @@ func heapSize() int {
 	return int(m.HeapAlloc)
 }
 
-// While nothing is read for want of room, nobody is late but ourselves: what the handshake expects has come in time.
+// Time blocked on a full buffer does not count against the timeout of a handshake step.
 func TestBlockedIsNotLate(t *testing.T) {
 	t.Parallel()
 	long.Once(t, func() error {
@@ -186,7 +187,7 @@ func TestBlockedIsNotLate(t *testing.T) {
 		h = startWith(t, url, fields, stdout, nil)
 		eventually(t, "a second message", func() bool { return h.count.messages() == 2 })
 		close(blocked)
-		elapse(400 * time.Millisecond) // what the sink takes for one message
+		elapse(400 * time.Millisecond) // the sink's time for one message
 		open()
 		for {
 			switch c := receive(t, h.conditions, "neither connected nor in trouble"); c.State {
@@ -199,7 +200,8 @@ func TestBlockedIsNotLate(t *testing.T) {
 	})
 }
 
-// Nor does a connection count as dead that we did not read for longer than ping.timeout, amid a message.
+// Nor does a connection count as dead if the reader was blocked for longer than ping.timeout in the middle of a
+// message.
 func TestBlockedIsNotSilent(t *testing.T) {
 	t.Parallel()
 	large := strings.Repeat("m", 1<<20)
@@ -215,7 +217,7 @@ func TestBlockedIsNotSilent(t *testing.T) {
 		defer open()
 		h = startWith(t, url, `, "buffer": {"max_messages": 1}, "ping": {"interval": "100ms", "timeout": "1s"}`, stdout, nil)
 		h.awaitState(resources.StateSinkBlocked)
-		elapse(1300 * time.Millisecond) // what the sink takes for one message: longer than interval and timeout together
+		elapse(1300 * time.Millisecond) // the sink's time for one message, longer than the ping interval plus timeout
 		open()
 		for i, want := range []string{"m0", "m1", large, "m3"} {
 			if got := h.nextEvent()["data"]; got != want {
@@ -229,7 +231,7 @@ func TestBlockedIsNotSilent(t *testing.T) {
 	})
 }
 
-// A run ends at once though its sink hangs for good, and what was buffered is counted as dropped.
+// A run stops promptly even if its sink hangs forever, and the buffered messages are counted as dropped.
 func TestEndWhileSinkHangs(t *testing.T) {
 	long.AtBest(t, 100*time.Millisecond, func() time.Duration {
 		ponged := make(chan struct{}, 1)
@@ -250,11 +252,11 @@ func TestEndWhileSinkHangs(t *testing.T) {
 	})
 }
 
-// A server hangs up while nothing is read for want of room. What it had sent still comes, and the gap begins before it
-// did.
+// A server disconnects while the reader is blocked on a full buffer. Its earlier messages are still delivered, and the
+// gap starts before the disconnect.
 func TestServerHangsUpWhileBlocked(t *testing.T) {
 	t.Parallel()
-	long := strings.Repeat("m", 40<<10) // some of it stays in the kernel
+	long := strings.Repeat("m", 40<<10) // some of it stays in the kernel's buffer
 	again, blocked, cut := make(chan struct{}), make(chan struct{}), make(chan time.Time, 1)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		select {

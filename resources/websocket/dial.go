@@ -27,14 +27,15 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// Buffers of a connection: the read buffer is kept for as long as it is open, so it is small (longer frames are read
-// past it); the write buffer only while a message is written.
+// Buffer sizes of a connection. The read buffer lives as long as the connection, so it is small; longer frames bypass
+// it. The write buffer is held only during a write.
 const (
 	readBufferSize  = 128
 	writeBufferSize = 1 << 10
 )
 
-// openSession waits for this one's turn, and makes a connection that is ready to be read.
+// openSession loads the resume state, waits for the connect_limit, and returns an established session. It fails
+// immediately while the host is in a cooldown.
 func (h *socket) openSession() (*session, *failure) {
 	host := resources.HostOf(h.baseURL())
 	if d := h.budgets.Resting(host); d > 0 {
@@ -63,6 +64,8 @@ func (h *socket) openSession() (*session, *failure) {
 	return s, nil
 }
 
+// connect dials, runs the spec's handshake steps and subscriptions, reports the connected state and starts the
+// session's alarms.
 func (h *socket) connect() (*session, *failure) {
 	h.buffer.ShowTrying(resources.StateConnecting, nil)
 	conn, r, cause := h.dial()
@@ -81,15 +84,15 @@ func (h *socket) connect() (*session, *failure) {
 		s.close()
 		return nil, cause
 	}
-	h.live.Store(s) // first: who sees that it is connected can send
+	h.live.Store(s) // before Show, so that a client that sees "connected" can send
 	s.buffer.Show(cluster.Condition{State: resources.StateConnected})
 	s.logAt(slog.LevelInfo, "connected", "resumed", s.resumed)
 	s.startAlarms()
 	return s, nil
 }
 
-// dial connects, shakes hands and checks what was agreed. The link of the stream, if it has one, is to be released even
-// when it fails.
+// dial connects, performs the WebSocket handshake, and checks the negotiated subprotocol. Even if dial fails, the
+// caller must release the transport of the returned idleConn, if it has one.
 func (h *socket) dial() (_ *websocket.Conn, _ *idleConn, cause *failure) {
 	to, cause := h.resolveTarget()
 	if cause != nil {
@@ -107,7 +110,7 @@ func (h *socket) dial() (_ *websocket.Conn, _ *idleConn, cause *failure) {
 	switch {
 	case errors.Is(err, websocket.ErrBadHandshake):
 		return nil, r, h.handleRefusal(to, header, resp)
-	case err != nil && resp != nil: // all was right but the compression: the library wants both sides to begin anew with each message
+	case err != nil && resp != nil: // only the compression is wrong: the library requires no_context_takeover on both sides
 		h.noCompression = true
 		return nil, r, rejectedFailure(retryBackoff, "connect: the server compresses in a way that drm does not know, so that the next connection is made without; "+
 			"set compression to false")
@@ -126,12 +129,12 @@ func (h *socket) dial() (_ *websocket.Conn, _ *idleConn, cause *failure) {
 	return conn, r, nil
 }
 
-// handshakeTimeoutError says that a handshake took too long.
+// handshakeTimeoutError returns the error for an expired handshake_timeout.
 func (s *spec) handshakeTimeoutError() error {
 	return fmt.Errorf("no answer within %s (handshake_timeout)", time.Duration(s.HandshakeTimeout))
 }
 
-// newDialer has the settings of the spec and makes the connection that r reads from.
+// newDialer returns a dialer with the spec's settings. It stores the connection that it opens in r.
 func (h *socket) newDialer(r *idleConn) *websocket.Dialer {
 	plain := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		var conn net.Conn
@@ -157,8 +160,8 @@ func (h *socket) newDialer(r *idleConn) *websocket.Dialer {
 	}
 	return &websocket.Dialer{
 		NetDialContext:    plain,
-		NetDialTLSContext: secure,                                 // the library knows wss however it is written
-		HandshakeTimeout:  time.Duration(h.spec.HandshakeTimeout), // from when it is our turn
+		NetDialTLSContext: secure,                                 // the library recognizes wss in any letter case
+		HandshakeTimeout:  time.Duration(h.spec.HandshakeTimeout), // starts once a dial slot is acquired
 		ReadBufferSize:    readBufferSize,
 		WriteBufferSize:   writeBufferSize,
 		WriteBufferPool:   &h.writeBuffers,
@@ -167,13 +170,14 @@ func (h *socket) newDialer(r *idleConn) *websocket.Dialer {
 	}
 }
 
-// isTimeout tells whether a deadline has passed. The library wraps os.ErrDeadlineExceeded so that it can't be found.
+// isTimeout reports whether err is a timeout. The library wraps os.ErrDeadlineExceeded in a way that errors.Is cannot
+// detect.
 func isTimeout(err error) bool {
 	network, ok := errors.AsType[net.Error](err)
 	return ok && network.Timeout()
 }
 
-// dialFailure is an attempt that got no answer.
+// dialFailure returns the failure for an attempt that got no response.
 func dialFailure(err error) *failure {
 	cause := newFailure(retryBackoff, "connect: %w", resources.ExplainTLS(err))
 	cause.result = resources.ConnectFailed
@@ -186,29 +190,29 @@ func dialFailure(err error) *failure {
 	return cause
 }
 
-// maxURLResponse is how much of an answer is read that holds the url.
+// maxURLResponse limits the size of a response that contains the URL.
 const maxURLResponse = 64 << 10
 
-// responseEnv are what url_from.extract may name.
+// responseEnv holds the variables available to url_from.extract.
 type responseEnv struct {
-	Data any `expr:"data"` // as JSON has it; text when it is none
+	Data any `expr:"data"` // parsed JSON, or the text if it is not JSON
 }
 
-// refusalEnv is the environment of resume.invalid_when.
+// refusalEnv holds the variables available to resume.invalid_when.
 type refusalEnv struct {
 	Status  int               `expr:"status"`
 	Headers map[string]string `expr:"headers"` // names in lower case
 	Data    any               `expr:"data"`
 }
 
-// dialTarget is where to connect to.
+// dialTarget is the URL for one connection attempt.
 type dialTarget struct {
 	url     string
-	primary bool // it is not where a session is to be resumed
-	foreign bool // a server has named it in a message, and it is another's: it gets none of our credentials
+	primary bool // from url or url_from, not from resume.url
+	foreign bool // the server supplied it and its origin differs, so it gets no credentials
 }
 
-// buildHeader reads the secrets, gets a token if need be, and adds the epoch.
+// buildHeader returns the handshake's headers, including the epoch. It reads secrets and fetches a token if necessary.
 func (h *socket) buildHeader(to dialTarget) (http.Header, error) {
 	header := http.Header{}
 	var err error
@@ -232,13 +236,14 @@ func (h *socket) buildHeader(to dialTarget) (http.Header, error) {
 	return header, nil
 }
 
-// handleRefusal is a handshake that was answered with something else.
+// handleRefusal classifies a handshake response that is not a valid upgrade. It also applies the response's side
+// effects on compression, the host's cooldown, the resume state and tokens.
 func (h *socket) handleRefusal(to dialTarget, header http.Header, resp *http.Response) *failure {
 	body := resources.ReadRefusal(resp.Body)
 	cause := statusFailure("connect", resp.StatusCode, resp.Header, body)
 	if h.spec.Compression && resp.StatusCode == http.StatusBadRequest {
 		h.noCompression = !h.noCompression
-		if h.noCompression { // so answers a server that can accept no way to compress, among others
+		if h.noCompression { // one cause of a 400 is a server that rejects every compression offer
 			cause.err = fmt.Errorf("%w; the next connection is made without compression", cause.err)
 		}
 	}
@@ -264,7 +269,7 @@ func (h *socket) handleRefusal(to dialTarget, header http.Header, resp *http.Res
 	return cause
 }
 
-// resolveTarget returns where to connect to now.
+// resolveTarget returns the URL to dial: resume.url if it applies, otherwise the result of url_from or the spec's url.
 func (h *socket) resolveTarget() (dialTarget, *failure) {
 	to, err := h.resume.resumeTarget(h.spec)
 	if err != nil {
@@ -296,7 +301,7 @@ func (h *socket) fillOwnURL() (string, error) {
 	return fillURL(h.url, h.resume.url, sendEnv{exprEnv: exprEnv{Resume: h.resume.values()}}, h.spec.Secrets)
 }
 
-// fetchURL calls url_from.
+// fetchURL makes the url_from request, and returns the validated URL from its response.
 func (h *socket) fetchURL() (string, *failure) {
 	from := h.spec.URLFrom
 	result, cause := h.callWhileConnecting("url_from", &from.httpCall, h.httpClients.url, exprEnv{})
@@ -321,13 +326,13 @@ func (h *socket) fetchURL() (string, *failure) {
 	return to, nil
 }
 
-// cookiesFor returns those of an answer's cookies that its server lets go to a url, as browsers send them.
+// cookiesFor returns the Cookie header for the URL to, with those cookies of result that a browser would send there.
 func cookiesFor(to string, result httpResult) string {
 	u, err := url.Parse(to)
 	if err != nil || len(result.cookies) == 0 {
 		return ""
 	}
-	jar, _ := cookiejar.New(&cookiejar.Options{PublicSuffixList: publicsuffix.List}) // it never fails
+	jar, _ := cookiejar.New(&cookiejar.Options{PublicSuffixList: publicsuffix.List}) // never fails
 	jar.SetCookies(result.finalURL, result.cookies)
 	u.Scheme = map[string]string{"ws": "http", "wss": "https"}[u.Scheme]
 	r := &http.Request{Header: http.Header{}}
@@ -337,14 +342,14 @@ func cookiesFor(to string, result httpResult) string {
 	return r.Header.Get("Cookie")
 }
 
-// rejectedFailure is an answer that is no use.
+// rejectedFailure returns the failure for a response that cannot be used.
 func rejectedFailure(p retryPolicy, format string, args ...any) *failure {
 	cause := newFailure(p, format, args...)
 	cause.result = resources.ConnectRejected
 	return cause
 }
 
-// statusFailure is an answer other than the one asked for.
+// statusFailure returns the failure for an unexpected HTTP status. action describes the request in the error message.
 func statusFailure(action string, status int, header http.Header, body []byte) *failure {
 	text := fmt.Sprintf("%s: the server answered %d %s%s", action, status, http.StatusText(status), resources.Said(body))
 	var cause *failure
@@ -367,24 +372,24 @@ func statusFailure(action string, status int, header http.Header, body []byte) *
 	return cause
 }
 
-// maxResponseSize is how much of an answer is read.
+// maxResponseSize limits the body of a response to url_from, subscribe_http or keepalive_http.
 const maxResponseSize = 64 << 10
 
-// httpClients make the requests by HTTP that a spec asks for with each connection.
+// httpClients holds the clients for the HTTP requests that a spec makes around each connection.
 type httpClients struct {
-	auth      *post.Poster   // knows the credentials of the handshake; nil: there are none
-	url       *post.Poster   // of url_from; nil: there is none
-	subscribe []*post.Poster // of subscribe_http
+	auth      *post.Poster   // provides the handshake's credentials; nil without auth
+	url       *post.Poster   // nil without url_from
+	subscribe []*post.Poster // one for each entry of subscribe_http
 
 	keepalive *post.Poster                 // nil if keepalive_http is absent or shares the poster of url_from
 	used      map[*post.Poster]http.Header // the credentials that each poster last opened a connection with
 	renewed   bool                         // a token was renewed after a 401 since the last connection
 
-	urlResponse any    // to url_from, for what is sent on the connection
-	cookies     string // that came with it, for the handshake
+	urlResponse any    // the last response to url_from, for templates
+	cookies     string // the cookies of that response, for the handshake
 }
 
-// lastURLResponse is what url_from has answered last, nil if there is none.
+// lastURLResponse returns the last response to url_from, or nil. c may be nil.
 func (c *httpClients) lastURLResponse() any {
 	if c == nil {
 		return nil
@@ -392,6 +397,7 @@ func (c *httpClients) lastURLResponse() any {
 	return c.urlResponse
 }
 
+// newHTTPClients returns the clients that s needs, or nil if it needs none.
 func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpClients {
 	if s.URLFrom == nil && s.Auth.Header() == "" && len(s.Requests) == 0 && s.Keepalive == nil {
 		return nil
@@ -413,14 +419,15 @@ func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpC
 	return c
 }
 
-// httpResult is what came of a call.
+// httpResult is a successful response to an httpCall.
 type httpResult struct {
 	body     []byte
 	finalURL *url.URL
 	cookies  []*http.Cookie
 }
 
-// callWhileConnecting makes a request that is part of connecting, and records its credentials for discardTokens.
+// callWhileConnecting is callHTTP for a request that is part of connecting. It records the request's credentials for
+// discardTokens.
 func (h *socket) callWhileConnecting(field string, c *httpCall, poster *post.Poster, values exprEnv) (httpResult, *failure) {
 	result, cause := h.callHTTP(h.ctx, field, c, poster, sendEnv{exprEnv: values, URLFrom: h.httpClients.urlResponse})
 	if cause == nil && c.Auth.Header() != "" {
@@ -431,7 +438,8 @@ func (h *socket) callWhileConnecting(field string, c *httpCall, poster *post.Pos
 	return result, cause
 }
 
-// callHTTP makes the request that a field of the spec describes, and returns the answer.
+// callHTTP makes the request that the given spec field describes, and returns its response. A status outside 2xx is a
+// failure.
 func (h *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *post.Poster, values sendEnv) (httpResult, *failure) {
 	action, timeout := "ask "+field, time.Duration(c.Timeout)
 	ctx, cancel := resources.WithTimeout(ctx, timeout, fmt.Errorf("no answer within %s (%s.timeout)", timeout, field))
@@ -454,6 +462,7 @@ func (h *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster
 	return httpResult{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies()}, nil
 }
 
+// sendHTTP renders the URL and body of c and sends the request.
 func (h *socket) sendHTTP(ctx context.Context, c *httpCall, poster *post.Poster, values sendEnv) (*post.Response, error) {
 	to, err := fillURL(c.URL, c.urlTemplate, values, c.Secrets)
 	if err != nil {
@@ -514,8 +523,8 @@ func (h *socket) discardTokens(v tokenVerdict) {
 	}
 }
 
-// renewToken gets new credentials after a first 401, and updates why. With a new token, the 401 is no auth_failed: the
-// old one has expired early.
+// renewToken gets new credentials after a first 401, and updates cause. If the token is new, the 401 is not reported as
+// auth_failed, because the old token merely expired early.
 func (h *socket) renewToken(to dialTarget, refused http.Header, cause *failure) {
 	h.httpClients.renewed = true
 	name := h.spec.Auth.Header()

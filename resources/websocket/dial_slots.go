@@ -8,14 +8,14 @@ import (
 	"github.com/drm-cluster/drm/internal/limit"
 )
 
-// dialSlots bound how many connections use the processor at once while they are being made; any number may wait for the
-// network. When thousands are opened together, as after the loss of a node, everything else would have to wait behind
-// them: on a busy machine even the renewal of leases, for seconds. A connection that has begun goes before new ones, so
-// that it is done in time, and before the next one takes memory.
+// dialSlots is a semaphore that limits how many connection attempts use the CPU concurrently. Any number may wait for
+// the network. Without it, thousands of attempts after the loss of a node would delay all other work, on a busy machine
+// even lease renewals, by seconds. Started attempts have priority over new ones, so that they finish in time and before
+// further ones allocate memory.
 type dialSlots struct {
 	mu        sync.Mutex
-	free      int // free slots; below 0 when some went on without one
-	reserved  int // so many of them no new connection gets, so that one that has begun seldom waits
+	free      int // negative if canceled callers have continued without a slot
+	reserved  int // slots that new attempts may not take, so that started ones rarely wait
 	started   limit.Queue[struct{}]
 	unstarted limit.Queue[struct{}]
 }
@@ -25,13 +25,13 @@ func newDialSlots() *dialSlots {
 	return &dialSlots{free: 4 * cores, reserved: 3 * cores}
 }
 
-// slotTicket is a place in a line for a slot.
+// slotTicket is a place in a queue for a slot.
 type slotTicket struct {
-	waiter   *limit.Waiter[struct{}] // nil: there was a slot at once
-	canceled <-chan struct{}         // of the context
+	waiter   *limit.Waiter[struct{}] // nil if a slot was free immediately
+	canceled <-chan struct{}         // the context's Done channel
 }
 
-// wait returns when there is a slot, or the context has ended. It needs next to no stack.
+// wait blocks until the slot is granted or the context ends. It uses almost no stack.
 func (t slotTicket) wait() {
 	if t.waiter != nil {
 		select {
@@ -41,39 +41,42 @@ func (t slotTicket) wait() {
 	}
 }
 
-// enqueueNew is for a connection that has not begun. Thousands wait with such tickets, before they take any memory.
+// enqueueNew queues an attempt that has not started. Thousands can wait with such tickets before they allocate any
+// memory.
 func (s *dialSlots) enqueueNew(ctx context.Context) slotTicket { return s.enqueue(ctx, &s.unstarted) }
 
-// admitNew says that the wait for such a ticket is over.
+// admitNew ends the wait for a ticket from enqueueNew and releases its slot.
 func (s *dialSlots) admitNew(t slotTicket) {
 	s.finishWait(t, &s.unstarted)
 	s.release()
 }
 
-// withSlot calls f, which uses the processor, once there is a slot or ctx has ended.
+// withSlot calls the CPU-bound function f once a slot is acquired or ctx has ended.
 func (s *dialSlots) withSlot(ctx context.Context, f func()) {
 	s.acquire(ctx)
 	defer s.release()
 	f()
 }
 
-// withoutSlot calls f, which waits for others, from within work, and lends its slot out meanwhile.
+// withoutSlot releases the caller's slot while it calls f, which waits for I/O. It must be called from within withSlot.
 func (s *dialSlots) withoutSlot(ctx context.Context, f func()) {
 	s.release()
 	defer s.acquire(ctx)
 	f()
 }
 
+// acquire waits for a slot with the priority of a started attempt, or until ctx ends.
 func (s *dialSlots) acquire(ctx context.Context) {
 	t := s.enqueue(ctx, &s.started)
 	t.wait()
 	s.finishWait(t, &s.started)
 }
 
+// enqueue takes a slot if one is available to queue, and otherwise adds a waiter to queue.
 func (s *dialSlots) enqueue(ctx context.Context, queue *limit.Queue[struct{}]) slotTicket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.free > s.reserved || s.free > 0 && queue == &s.started { // so nobody waits in that line
+	if s.free > s.reserved || s.free > 0 && queue == &s.started { // implies that the queue is empty
 		s.free--
 		return slotTicket{}
 	}
@@ -82,7 +85,8 @@ func (s *dialSlots) enqueue(ctx context.Context, queue *limit.Queue[struct{}]) s
 	return slotTicket{w, ctx.Done()}
 }
 
-// finishWait ends a wait. Who is to stop, and has not been called, goes on without a slot.
+// finishWait completes the wait for t. A canceled caller that was not granted a slot takes one on credit, so that its
+// release balances.
 func (s *dialSlots) finishWait(t slotTicket, queue *limit.Queue[struct{}]) {
 	select {
 	case <-t.canceled:
@@ -103,7 +107,7 @@ func (s *dialSlots) release() {
 	s.grantFree()
 }
 
-// grantFree gives out the free slots. The caller has locked.
+// grantFree grants the free slots to waiters, started attempts first. The caller holds s.mu.
 func (s *dialSlots) grantFree() {
 	for s.free > 0 {
 		queue := &s.started

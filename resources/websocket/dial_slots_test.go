@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// However many connections are made at once, few are worked on. Those that wait for the network hold up nobody, and
-// what has begun is over before the next begins.
+// However many connections are opened concurrently, few are in progress. Those waiting for the network block no others,
+// and started ones finish before new ones start.
 func TestDialSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const all, handshake = 1000, 3 // waits for the other side
+		const all, handshake = 1000, 3 // each handshake waits for the peer this many times
 		s := &dialSlots{free: 4}
 		var working, begun, most atomic.Int64
 		var done sync.WaitGroup
@@ -41,15 +41,15 @@ func TestDialSlots(t *testing.T) {
 		if took := time.Since(began); took > all*handshake/4*time.Millisecond*3/2 {
 			t.Errorf("took %s", took)
 		}
-		// Twelve keep four slots busy. The exact number depends on the scheduler: each goroutine that is between begin and
-		// work lets one more in. If new connections were not held back, it would be nearly all.
+		// Twelve keep four slots busy. The exact number depends on the scheduler, because each goroutine between
+		// admitNew and withSlot admits one more. Without the limit on new connections, it would be nearly all.
 		if n := most.Load(); n > all/10 {
 			t.Errorf("%d had begun at a time", n)
 		}
 	})
 }
 
-// Who is to stop waits for no slot, and takes none from others.
+// A canceled caller does not wait for a slot, and takes none from others.
 func TestDialSlotsOfThoseWhoStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &dialSlots{free: 1}
@@ -69,7 +69,7 @@ func TestDialSlotsOfThoseWhoStop(t *testing.T) {
 	})
 }
 
-// The last slots are for connections that have begun.
+// The last slots are reserved for started connections.
 func TestDialSlotsThatAreKept(t *testing.T) {
 	s := &dialSlots{free: 2, reserved: 1}
 	first, second := s.enqueueNew(t.Context()), s.enqueueNew(t.Context())

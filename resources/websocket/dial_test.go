@@ -23,7 +23,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// serveHTTP answers plain requests with f and returns its URL.
+// serveHTTP starts a plain HTTP server with handler f and returns its URL.
 func serveHTTP(t *testing.T, f http.HandlerFunc) string {
 	t.Helper()
 	server := httptest.NewServer(f)
@@ -31,12 +31,12 @@ func serveHTTP(t *testing.T, f http.HandlerFunc) string {
 	return server.URL
 }
 
-// allowLocalHTTP lets a spec call http:// at any port of this machine.
+// allowLocalHTTP returns the spec field that allows http:// requests to a local test server.
 func allowLocalHTTP(to string) string {
 	return `"network": {"allow_http": true, "ports": [` + portOf(to) + `]}`
 }
 
-// The url of each connection is asked for anew, with credentials, and never shown.
+// The URL is requested for each connection, with credentials, and never appears in the status.
 func TestURLFrom(t *testing.T) {
 	t.Parallel()
 	tickets := make(chan string, 10)
@@ -76,7 +76,7 @@ func portOf(url string) string {
 	return host[strings.LastIndex(host, ":")+1:]
 }
 
-// Whatever comes in place of a url is told, and paced as a refused connection is.
+// A url_from response without a usable URL is reported, and retried like a refused connection.
 func TestURLFromAnswers(t *testing.T) {
 	for name, test := range map[string]struct {
 		status              int
@@ -104,7 +104,7 @@ func TestURLFromAnswers(t *testing.T) {
 	}
 }
 
-// A secret that is changed while connected counts from the next connection on.
+// A secret that is rotated while connected applies from the next connection.
 func TestRotatedSecret(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "token")
 	write := func(token string) {
@@ -130,8 +130,8 @@ func TestRotatedSecret(t *testing.T) {
 	close(next)
 }
 
-// A token is asked for once and used again, until the server refuses it: then another is asked for, and soon. Many
-// servers can answer only 403 before a websocket is accepted.
+// A token is cached until the server refuses it, and is then renewed promptly. Many servers can respond only with 403
+// before accepting a WebSocket.
 func TestTokenRefresh(t *testing.T) {
 	long.Only(t)
 	for _, status := range []int{http.StatusUnauthorized, http.StatusForbidden} {
@@ -161,14 +161,14 @@ func TestTokenRefresh(t *testing.T) {
 					t.Errorf("connected with %s, want %s", token, want)
 				}
 			}
-			if status == http.StatusForbidden { // a first 401 is no auth_failed; TestLinkedAccounts checks that
+			if status == http.StatusForbidden { // a first 401 is not auth_failed; TestLinkedAccounts checks that
 				h.awaitState(resources.StateAuthFailed)
 			}
 		})
 	}
 }
 
-// With a proxy nothing is dialled but that, and it is asked for the server by name.
+// With a proxy, only the proxy is dialed, and it is given the server's host name.
 func TestThroughAProxy(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, `"through"`)
@@ -222,8 +222,8 @@ func TestThroughAProxy(t *testing.T) {
 	h.awaitState(resources.StateConnected)
 }
 
-// Where a session is resumed is said by the server, so it gets no further than the spec goes; and what fails there is
-// tried at the usual url.
+// The server supplies the resume URL, so it is subject to the spec's restrictions. After a failure there, the primary
+// URL is tried.
 func TestResumeURL(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct{ elsewhere, trouble string }{
@@ -250,7 +250,7 @@ func TestResumeURL(t *testing.T) {
 	}
 }
 
-// Where the server sends us to resume gets none of our credentials, unless it is where we were.
+// A resume URL gets no credentials unless it has the origin at which the session began.
 func TestResumeURLGetsNoCredentials(t *testing.T) {
 	t.Parallel()
 	seen := make(chan string, 10)
@@ -289,8 +289,8 @@ func TestResumeURLGetsNoCredentials(t *testing.T) {
 	}
 }
 
-// The site that url_from names gets our credentials when a session is resumed there, by this node and by the next;
-// nobody else does, the one that was asked for the url included.
+// The origin returned by url_from gets the credentials when a session is resumed there, on this node and the next. No
+// other origin does, not even that of url_from itself.
 func TestResumeAfterURLFrom(t *testing.T) {
 	t.Parallel()
 	for _, elsewhere := range []bool{false, true} {
@@ -340,7 +340,7 @@ func TestResumeAfterURLFrom(t *testing.T) {
 	}
 }
 
-// A url that was asked for over TLS is one for TLS: credentials don't go out in clear because an answer says so.
+// A URL that was requested over TLS must use TLS, so a response cannot cause credentials to be sent in plain text.
 func TestURLFromStaysSecure(t *testing.T) {
 	url := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("connected without TLS") })
 	from := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, `{"url":%q}`, url) }))
@@ -350,7 +350,7 @@ func TestURLFromStaysSecure(t *testing.T) {
 	h.awaitError(resources.StateBackingOff, "is not wss")
 }
 
-// WSS is wss.
+// The scheme is case-insensitive.
 func TestSchemeInCapitals(t *testing.T) {
 	a := certtest.New(t, t.TempDir())
 	a.Leaf("feed.example")
@@ -361,7 +361,7 @@ func TestSchemeInCapitals(t *testing.T) {
 	h.awaitState(resources.StateConnected)
 }
 
-// An endpoint for tokens that never answers runs into handshake_timeout, as the handshake does.
+// handshake_timeout also applies to an unresponsive token endpoint.
 func TestTokenThatNeverComes(t *testing.T) {
 	done := make(chan struct{})
 	tokens := serveHTTP(t, func(http.ResponseWriter, *http.Request) { <-done })
@@ -371,20 +371,19 @@ func TestTokenThatNeverComes(t *testing.T) {
 	h.awaitError(resources.StateBackingOff, "handshake_timeout")
 }
 
-// serveTLS serves websockets as feed.example, to clients with a certificate of the authority; it would rather speak
-// HTTP/2.
+// serveTLS serves WebSockets as feed.example to clients with a certificate from the CA. The server prefers HTTP/2.
 func serveTLS(t *testing.T, a *certtest.Authority, f func(*websocket.Conn, *http.Request)) string {
 	t.Helper()
 	return serveWith(t, func(s *httptest.Server) {
 		s.EnableHTTP2, s.TLS = true, a.Server("feed.example")
 		s.TLS.NextProtos = []string{"h2", "http/1.1"}
-		s.Config.ErrorLog = log.New(io.Discard, "", 0) // it would tell of the handshakes that are meant to fail
+		s.Config.ErrorLog = log.New(io.Discard, "", 0) // suppress the log of handshakes that are meant to fail
 		s.StartTLS()
 	}, upgradeHandler(t, f))
 }
 
-// A websocket over TLS: an authority of one's own, another name than the one dialled, a client certificate, and
-// HTTP/1.1 with a server that also speaks HTTP/2, which has no upgrade.
+// A WebSocket over TLS works with a private CA, a server name other than the dialed one, and a client certificate. It
+// uses HTTP/1.1 even if the server supports HTTP/2, which has no upgrade.
 func TestTLS(t *testing.T) {
 	a := certtest.New(t, t.TempDir())
 	a.Leaf("feed.example")
@@ -404,7 +403,7 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// What is wrong with certificates is said, with the field that would mend it.
+// Certificate errors are reported with the field that would fix them.
 func TestTLSTrouble(t *testing.T) {
 	a := certtest.New(t, t.TempDir())
 	a.Leaf("feed.example")

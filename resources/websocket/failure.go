@@ -14,27 +14,27 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// retryPolicy is how soon to connect again.
+// retryPolicy determines the delay before the next connection attempt.
 type retryPolicy int
 
 const (
-	retryBackoff retryPolicy = iota // full jitter, growing with each failure in a row
-	retryNow                        // a renewal that we wanted
-	retrySlow                       // 5 to 30 s: the other side restarts, is busy, or dislikes what we do
-	retryMax                        // reconnect.max: trying again will hardly help
+	retryBackoff retryPolicy = iota // full jitter, growing with each consecutive failure
+	retryNow                        // no delay, for a planned renewal
+	retrySlow                       // 5 to 30 s: the server is restarting, busy, or objects to our behavior
+	retryMax                        // reconnect.max: an early retry is unlikely to help
 	retryAuth                       // growing up to reconnect.on_auth_failure
 	retryNever                      // not until the spec changes
 )
 
-// failure says why an attempt or a connection is over, and what follows from it.
+// failure describes why a connection attempt or a connection ended, and how to retry.
 type failure struct {
-	state    string // to report while waiting
+	state    string // the state to report during the backoff
 	policy   retryPolicy
-	minDelay time.Duration // the other side asked for it
-	status   int           // that an HTTP server answered with
-	result   string        // of an attempt to connect: one of resources.ConnectResults
-	keepOpen bool          // it is open still, until the next connection is
-	uptime   time.Duration // for how long the connection was open; 0: it never was
+	minDelay time.Duration // requested by the server
+	status   int           // HTTP status of the response, or 0
+	result   string        // for a connection attempt: one of resources.ConnectResults
+	keepOpen bool          // the connection stays open until its replacement is
+	uptime   time.Duration // how long the connection was open; 0 if it never was
 	token    tokenVerdict
 	err      error
 }
@@ -42,25 +42,26 @@ type failure struct {
 // minAttempts is how often a request is tried before temporary failures lead to a fallback.
 const minAttempts = 3
 
-// isTemporary reports whether a request got no answer, or one that means "try later".
+// isTemporary reports whether a request got no response, or one that means "try later".
 func (e *failure) isTemporary() bool {
 	return e.status == 0 || e.status >= http.StatusInternalServerError || resources.TooMany(e.status) ||
 		e.status == http.StatusRequestTimeout || e.status == http.StatusTooEarly
 }
 
-// Error tells why.
+// Error returns the text of e.err.
 func (e *failure) Error() string { return e.err.Error() }
 
-// Unwrap returns why.
+// Unwrap returns e.err.
 func (e *failure) Unwrap() error { return e.err }
 
+// newFailure returns a failure in state backing_off with the given policy and a formatted error.
 func newFailure(p retryPolicy, format string, args ...any) *failure {
 	return &failure{state: resources.StateBackingOff, policy: p, err: fmt.Errorf(format, args...)}
 }
 
-// closePolicy tells how soon to connect again after the other side closed with a code (RFC 6455, section 7.4). What the
-// spec says comes first. A violation of the protocol (1002, 1003, 1007, 1009, 1010) will most likely happen
-// again, so those wait long.
+// closePolicy returns the retry policy for a close code from the server (RFC 6455, section 7.4). The spec's close_codes
+// take precedence. A protocol violation (1002, 1003, 1007, 1009, 1010) will probably recur, so it gets the longest
+// delay.
 func (s *spec) closePolicy(code int) retryPolicy {
 	switch {
 	case slices.Contains(s.CloseCodes.Fatal, code):
@@ -75,7 +76,7 @@ func (s *spec) closePolicy(code int) retryPolicy {
 	return retryBackoff
 }
 
-// retryDelay is how long to wait before connecting again.
+// retryDelay advances backoff and returns the delay before the next attempt.
 func (e *failure) retryDelay(backoff *resources.Pauses) time.Duration {
 	d := backoff.Next(e.uptime)
 	switch e.policy {
@@ -95,7 +96,8 @@ func (e *failure) retryDelay(backoff *resources.Pauses) time.Duration {
 	return d
 }
 
-// classifyError turns the error that ended the reading into what to report and how soon to connect again.
+// classifyError converts the error that ended reading into a failure. For a close code in close_codes.no_resume, it
+// also discards the resume state.
 func (s *session) classifyError(err error) *failure {
 	var own *failure
 	var closed *websocket.CloseError
@@ -119,7 +121,7 @@ func (s *session) classifyError(err error) *failure {
 			s.spec.messageLimit())
 	case writeFailure != nil:
 		return writeFailure
-	case closed != nil, errors.Is(err, io.EOF): // the end of a connection without a close frame, as the library says it, or as link.idle does
+	case closed != nil, errors.Is(err, io.EOF): // EOF without a close frame, from the library or from awaitByte
 		return newFailure(retryBackoff, "connection lost: the server has closed it without saying why")
 	case isTimeout(err) && !s.transport.inGrace():
 		return s.silenceFailure()
@@ -127,7 +129,7 @@ func (s *session) classifyError(err error) *failure {
 	return newFailure(retryBackoff, "connection lost: %w", err)
 }
 
-// silenceFailure says which time-out has passed.
+// silenceFailure returns the failure for an expired read deadline, naming the timeout that caused it.
 func (s *session) silenceFailure() *failure {
 	cause := newFailure(retryBackoff, "silent: nothing came in time, not even an answer to a ping (ping.interval, ping.timeout)")
 	if idle := time.Duration(s.spec.IdleTimeout); idle > 0 && time.Since(times.Later(s.heardAt, s.waitingSince)) >= idle {

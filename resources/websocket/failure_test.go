@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Every close code leads to the pace that RFC 6455 and common use suggest; the spec's own lists come first.
+// Each close code gets the retry policy that RFC 6455 and common practice suggest. The spec's lists take precedence.
 func TestPaceOfCloseCodes(t *testing.T) {
 	s := defaults()
 	s.CloseCodes.Fatal = []int{4004, 1011}
@@ -29,7 +29,7 @@ func TestPaceOfCloseCodes(t *testing.T) {
 	}
 }
 
-// A server that closes at once is never called without a wait, and each attempt is reported.
+// A server that closes immediately is always retried with a delay, and each attempt is reported.
 func TestClosesAtOnce(t *testing.T) {
 	t.Parallel()
 	opened := make(chan bool, 100)
@@ -42,12 +42,13 @@ func TestClosesAtOnce(t *testing.T) {
 		h.awaitState(resources.StateBackingOff)
 		receive(t, opened, "no further attempt")
 	}
-	if took := time.Since(begun); took < 100*time.Millisecond { // the seven waits add up to less once in 300,000 runs
+	// the seven delays add up to less than this once in 300,000 runs
+	if took := time.Since(begun); took < 100*time.Millisecond {
 		t.Errorf("seven more attempts took %s", took)
 	}
 }
 
-// A resource waits for its turn by connect_limit, says so, and makes room when its connection is over.
+// A resource waits for the connect_limit, reports that, and frees its share when its connection ends.
 func TestWaitsForItsTurn(t *testing.T) {
 	t.Parallel()
 	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) {})
@@ -64,7 +65,7 @@ func closedAfter(worked time.Duration) *failure {
 	return cause
 }
 
-// A fatal close code ends the run for good; others do not.
+// A fatal close code ends the run permanently; other codes do not.
 func TestFatalCloseCode(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(4004, "bad token"), noDeadline)
@@ -78,15 +79,15 @@ func TestFatalCloseCode(t *testing.T) {
 	h.awaitError(resources.StateBackingOff, `code 4004 "bad token"`)
 }
 
-// Whatever a server closes with is told, and answered: with the same code, or as a violation of the protocol. Those
-// codes that a spec may name are the ones that come through.
+// Every close from the server is reported and answered, with the same code or as a protocol violation. The codes that a
+// spec may list are exactly those that the library accepts.
 func TestWhatServersCloseWith(t *testing.T) {
 	tests := map[string]struct {
 		says   string
 		answer int
 	}{
 		"":             {"closed by the server without a code", 1005},
-		"x":            {"closed by the server without a code", 1005}, // half a code: the library takes it for none
+		"x":            {"closed by the server without a code", 1005}, // half a code, which the library treats as none
 		"\x03\xe8\xff": {"invalid utf8", 1002},
 	}
 	for _, code := range []int{1000, 1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014, 1015, 1016, 2999, 3000, 4004, 4999, 5000} {
@@ -113,8 +114,7 @@ func TestWhatServersCloseWith(t *testing.T) {
 	}
 }
 
-// A connection that ends without a close frame is told as that, whether we were about to read or had been waiting for
-// long.
+// A connection that ends without a close frame is reported as such, both during a read and while idle.
 func TestEndWithoutAWord(t *testing.T) {
 	for _, after := range []time.Duration{0, 5 * idleDelay} {
 		url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { elapse(after) })

@@ -15,9 +15,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// A server whose packets no longer arrive, nor ours there, is noticed within interval and timeout, though no reset
-// tells of it and all that we write is taken by the kernel. This runs in a network of its own, whose only link goes
-// down.
+// A half-open connection is detected within the ping interval and timeout, although there is no reset and the kernel
+// accepts all writes. The test runs in its own network namespace and takes its only link down.
 func TestHalfOpen(t *testing.T) {
 	t.Parallel()
 	const inside = "DRM_TEST_OWN_NETWORK"
@@ -31,16 +30,16 @@ func TestHalfOpen(t *testing.T) {
 	h.awaitState(resources.StateConnected)
 	ip(t, "link set lo down")
 	h.awaitError(resources.StateSilent, "ping.timeout")
-	ip(t, "link set lo up") // so that the server hears that we have gone
+	ip(t, "link set lo up") // so that the server sees the disconnect
 }
 
-// inOwnNetwork runs this test again, in a process that has a network of its own.
+// inOwnNetwork reruns the test in a child process with its own network namespace.
 func inOwnNetwork(t *testing.T, variable string) {
 	t.Helper()
 	if _, err := exec.LookPath("ip"); err != nil || os.Geteuid() != 0 {
 		t.Skip("a network of its own takes root, and ip of iproute2")
 	}
-	runtime.LockOSThread() // the signal below comes when the thread ends that has started the process
+	runtime.LockOSThread() // the signal below is sent when the thread that started the child exits
 	defer runtime.UnlockOSThread()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), variable+"=1")

@@ -19,14 +19,14 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// What a server may answer to a handshake, what is reported and counted, and when the next attempt comes.
+// Each handshake response leads to the right state, metric and retry delay.
 func TestHandshakeAnswers(t *testing.T) {
 	for _, test := range []struct {
 		status      int
 		header      [2]string
 		state, text string
 		result      string
-		low, high   time.Duration // of the wait
+		low, high   time.Duration // bounds of the retry delay
 	}{
 		{200, [2]string{}, resources.StateBackingOff, "200 OK", resources.ConnectRejected, 0, time.Second},
 		{301, [2]string{"Location", "https://u:p@x.example/new?key=1"}, resources.StateBackingOff, "to https://x.example/new;", resources.ConnectRejected, 30 * time.Second, time.Minute},
@@ -66,7 +66,7 @@ func TestHandshakeAnswers(t *testing.T) {
 	}
 }
 
-// A 101 that doesn't prove to be a websocket is refused.
+// A 101 that is not a valid WebSocket upgrade is rejected.
 func TestWrongAccept(t *testing.T) {
 	url := serve(t, func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, err := http.NewResponseController(w).Hijack()
@@ -81,8 +81,8 @@ func TestWrongAccept(t *testing.T) {
 	h.awaitError(resources.StateBackingOff, "Sec-WebSocket-Accept")
 }
 
-// A server need not repeat client_no_context_takeover, which is but a hint (RFC 7692, section 7.1.1.2), and the library
-// takes no other answer: then it goes without compression, after an error that names the field.
+// A server need not echo client_no_context_takeover, which is only a hint (RFC 7692, section 7.1.1.2), but the library
+// requires it. The resource reports an error that names the field, and reconnects without compression.
 func TestCompressionThatNobodyKnows(t *testing.T) {
 	plain := upgradeHandler(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, "hi")
@@ -102,8 +102,7 @@ func TestCompressionThatNobodyKnows(t *testing.T) {
 	}
 }
 
-// A server that can accept none of the ways to compress that are offered refuses the connection: the next one offers
-// none.
+// If a server refuses the connection because it accepts no compression offer, the next attempt offers none.
 func TestCompressionThatIsRefused(t *testing.T) {
 	plain := upgradeHandler(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, "hi")
@@ -122,8 +121,7 @@ func TestCompressionThatIsRefused(t *testing.T) {
 	}
 }
 
-// A server that speaks none of the subprotocols asked for, or one that nobody asked for (RFC 6455, section 4.1), is
-// refused.
+// A server that selects no offered subprotocol, or one that was not offered (RFC 6455, section 4.1), is rejected.
 func TestSubprotocol(t *testing.T) {
 	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		conn, err := (&websocket.Upgrader{}).Upgrade(w, r, http.Header{"Sec-Websocket-Protocol": {"v9"}})
@@ -140,7 +138,7 @@ func TestSubprotocol(t *testing.T) {
 	h.awaitState(resources.StateConnected)
 }
 
-// Headers without end are not read into memory for ever.
+// Endless response headers do not use unbounded memory.
 func TestEndlessHandshake(t *testing.T) {
 	url := serve(t, func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, err := http.NewResponseController(w).Hijack()
@@ -158,7 +156,7 @@ func TestEndlessHandshake(t *testing.T) {
 	h.awaitError(resources.StateBackingOff, "has no end")
 }
 
-// Without the operator's flag, a spec cannot reach this machine, whatever name it uses.
+// Without the operator's flag, a spec cannot reach the local machine under any name.
 func TestEgressGuard(t *testing.T) {
 	for _, host := range []string{"127.0.0.1", "localhost", "[::1]", "0.0.0.0"} {
 		var blocked string
@@ -185,14 +183,14 @@ func TestEgressGuard(t *testing.T) {
 	}
 }
 
-// A missing secret is an error that names it, and no attempt to connect.
+// A missing secret causes an error that names it, and no connection attempt.
 func TestMissingSecret(t *testing.T) {
 	url := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("connected without the secret") })
 	h := start(t, url, `, "headers": {"Authorization": {"from_env": "NOT_SET_ANYWHERE"}}`)
 	h.awaitError(resources.StateBackingOff, "NOT_SET_ANYWHERE is not set")
 }
 
-// A challenge is answered with what was captured from it, on each connection.
+// On each connection, a challenge is answered with the value captured from it.
 func TestChallenge(t *testing.T) {
 	s := newStateFixture(t)
 	answers := make(chan any, 10)
@@ -210,7 +208,7 @@ func TestChallenge(t *testing.T) {
 	}
 }
 
-// writeHandshake accepts a websocket in one piece with what is to follow: more headers, an empty line, frames.
+// writeHandshake accepts a WebSocket and sends rest in the same write: further headers, the empty line and any frames.
 func writeHandshake(t *testing.T, w http.ResponseWriter, r *http.Request, rest string) net.Conn {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {

@@ -28,16 +28,17 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// patience is how long a test waits for what should happen at once.
+// patience is how long a test waits for something that should happen immediately.
 var patience = long.Patience()
 
-// serveWebsocket serves websockets with f and returns their URL. The test waits for every f to return.
+// serveWebsocket starts a WebSocket server with handler f and returns its URL. The test waits for every call of f to
+// return.
 func serveWebsocket(t *testing.T, f func(*websocket.Conn, *http.Request)) string {
 	t.Helper()
 	return serve(t, upgradeHandler(t, f))
 }
 
-// upgradeHandler makes a handler of what serves websockets.
+// upgradeHandler returns an HTTP handler that upgrades the connection and calls f.
 func upgradeHandler(t *testing.T, f func(*websocket.Conn, *http.Request)) http.HandlerFunc {
 	upgrader := websocket.Upgrader{EnableCompression: true, Subprotocols: []string{"v2"}}
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -46,20 +47,20 @@ func upgradeHandler(t *testing.T, f func(*websocket.Conn, *http.Request)) http.H
 			t.Errorf("upgrade: %v", err)
 		}
 		if err != nil {
-			return // a client that has gone by now, at the end of a test, is no fault
+			return // the client may already have disconnected at the end of a test
 		}
 		defer conn.Close()
 		f(conn, r)
 	}
 }
 
-// serve answers requests with f and returns the URL for websockets.
+// serve starts an HTTP server with handler f and returns its WebSocket URL.
 func serve(t *testing.T, f http.HandlerFunc) string {
 	t.Helper()
 	return serveWith(t, (*httptest.Server).Start, f)
 }
 
-// serveWith lets a test start the server in its own way.
+// serveWith is like serve, but starts the server with the given function.
 func serveWith(t *testing.T, start func(*httptest.Server), f http.HandlerFunc) string {
 	t.Helper()
 	var running sync.WaitGroup
@@ -70,13 +71,13 @@ func serveWith(t *testing.T, start func(*httptest.Server), f http.HandlerFunc) s
 	}))
 	start(server)
 	t.Cleanup(func() {
-		server.Close() // waits for all requests but those that have become websockets
+		server.Close() // waits for all requests except upgraded ones
 		running.Wait()
 	})
 	return strings.Replace(server.URL, "http", "ws", 1) + "/feed?token=hush"
 }
 
-// readUntilClosed answers control frames and returns what ended the connection.
+// readUntilClosed answers control frames and returns the error that ended the connection.
 func readUntilClosed(conn *websocket.Conn) error {
 	for {
 		if _, _, err := conn.ReadMessage(); err != nil {
@@ -85,18 +86,18 @@ func readUntilClosed(conn *websocket.Conn) error {
 	}
 }
 
-// testRun is a resource that a test runs.
+// testRun is one run of a resource in a test.
 type testRun struct {
 	t          *testing.T
 	runner     *Runner
 	stop       context.CancelCauseFunc
 	conditions chan cluster.Condition
-	lines      chan map[string]any // what came out of standard output
+	lines      chan map[string]any // events written to standard output
 	result     chan error
 	count      *counts
 }
 
-// counts keeps what the meter was told.
+// counts records the calls of a Meter.
 type counts struct {
 	mu          sync.Mutex
 	connections map[string]int
@@ -130,7 +131,7 @@ func (c *counts) add(to map[string]int, key string, n int) {
 	to[key] += n
 }
 
-// messages returns how many came in.
+// messages returns the number of received messages.
 func (c *counts) messages() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,7 +144,7 @@ func (c *counts) of(from map[string]int, key string) int {
 	return from[key]
 }
 
-// writerFunc makes a test's channel of lines out of standard output.
+// writerFunc adapts a function to io.Writer.
 type writerFunc func([]byte)
 
 func (w writerFunc) Write(b []byte) (int, error) {
@@ -151,25 +152,25 @@ func (w writerFunc) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// start runs a resource until the test ends. fields are added to its url.
+// start runs a resource until the test ends. Its spec consists of url and fields.
 func start(t *testing.T, url, fields string) *testRun {
 	t.Helper()
 	return startWith(t, url, fields, nil, nil)
 }
 
-// startWith lets a test give its own standard output and wrap the contexts.
+// startWith is like start, with a custom standard output and a wrapper for the contexts.
 func startWith(t *testing.T, url, fields string, stdout writerFunc, wrap func(context.Context) context.Context) *testRun {
 	t.Helper()
 	return launch(t, setup{url: url, fields: fields, stdout: stdout, wrap: wrap})
 }
 
-// setup is how a test runs a resource.
+// setup configures how a test runs a resource.
 type setup struct {
-	url, fields string // no url: fields has all
+	url, fields string // if url is empty, fields is the whole spec
 	stdout      writerFunc
 	wrap        func(context.Context) context.Context
 	book        *state.Book
-	claim       cluster.Claim // what is to differ
+	claim       cluster.Claim // overrides for the default claim
 	log         *slog.Logger
 }
 
@@ -245,7 +246,7 @@ func (h *testRun) handleLine(b []byte) {
 	}
 }
 
-// awaitState waits for a state to be reported, and returns the condition.
+// awaitState waits until state is reported, and returns the condition.
 func (h *testRun) awaitState(state string) cluster.Condition {
 	h.t.Helper()
 	deadline := time.After(patience)
@@ -261,7 +262,7 @@ func (h *testRun) awaitState(state string) cluster.Condition {
 	}
 }
 
-// awaitError waits for a state whose error says something.
+// awaitError waits until state is reported with an error that contains text.
 func (h *testRun) awaitError(state, text string) {
 	h.t.Helper()
 	c := h.awaitState(state)
@@ -270,13 +271,13 @@ func (h *testRun) awaitError(state, text string) {
 	}
 }
 
-// nextEvent returns the next event that reached standard output.
+// nextEvent returns the next event written to standard output.
 func (h *testRun) nextEvent() map[string]any {
 	h.t.Helper()
 	return receive(h.t, h.lines, "no event")
 }
 
-// awaitExit waits for Run to return, which the clean-up of the test then knows.
+// awaitExit waits for Run to return, and records that for the test's cleanup.
 func (h *testRun) awaitExit() error {
 	h.t.Helper()
 	err := receive(h.t, h.result, "Run did not return")
@@ -296,12 +297,12 @@ func receive[T any](t *testing.T, from <-chan T, otherwise string) T {
 	}
 }
 
-// elapse lets time go by where that is what a test is about: what somebody waits for is that nothing happens. The
-// sockets are real, so no bubble of testing/synctest could make the time.
+// elapse sleeps, for tests that check that nothing happens during some time. The sockets are real, so testing/synctest
+// cannot be used.
 func elapse(d time.Duration) { <-time.After(d) }
 
-// TestMain runs the tests and then expects every goroutine of theirs to end. As a child of BenchmarkIdle it is the
-// other side of the connections instead, so that only one side is measured.
+// TestMain runs the tests and then checks for leaked goroutines. In the child process of BenchmarkIdle it runs the
+// server instead, so that only the client is measured.
 func TestMain(m *testing.M) {
 	if os.Getenv("DRM_TEST_IDLE_SERVER") != "" {
 		idleServer()

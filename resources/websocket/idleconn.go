@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	closeFrameTimeout   = 50 * time.Millisecond // for the close frame; then the connection is closed all the same
-	maxHandshakeSize    = 256 << 10             // bytes of an answer to the handshake, certificates included
-	typicalResponseSize = 512                   // bytes in which most such answers fit without TLS
+	closeFrameTimeout   = 50 * time.Millisecond // for the close frame, after which the connection is closed anyway
+	maxHandshakeSize    = 256 << 10             // bytes of the handshake response, including certificates
+	typicalResponseSize = 512                   // fits most handshake responses without TLS
 )
 
 var (
@@ -27,51 +27,51 @@ var (
 	errHandshakeTooBig = errors.New("the answer to the handshake has no end")
 )
 
-// fencedConn is the TCP connection under a websocket, and under its TLS. It ends with the context of the run, and then lets
-// nothing out: every byte passes Write, also the library's own pongs and close frames, and Write asks ctx.Err each
-// time. That matters after a pause (SIGSTOP, a frozen machine): timers are due and frames wait to be answered, while
-// another node may hold the resource by now.
+// fencedConn is the TCP connection underneath a WebSocket and its TLS. It is closed when the run's context ends, and
+// refuses writes from then on. Every byte passes through Write, including the library's own pongs and close frames, and
+// Write checks ctx.Err each time. That matters after a pause (SIGSTOP, a frozen machine), when timers are due and
+// frames await replies although another node may hold the resource by now.
 type fencedConn struct {
 	net.Conn
 	ctx          context.Context
 	slots        *dialSlots
-	handoverCode int            // of the close frame when the resource moves
+	handoverCode int            // close code for a move or a spec change
 	grace        *ackGraceState // nil if the spec has no acknowledgements
 
-	closing    atomic.Bool // the close frame may still go out
+	closing    atomic.Bool // lets the close frame pass after ctx has ended
 	unbind     func() bool
 	shutdownWG sync.WaitGroup
 
 	mu            sync.Mutex
 	ws            *websocket.Conn // nil during the handshake
-	finalDeadline *time.Time      // after which nothing is read; nil: there is no such time yet
+	finalDeadline *time.Time      // upper bound for read deadlines, or nil
 
-	// Owned by the reading goroutine:
-	setDeadline    func() error     // called before each read that may wait; nil during the handshake
-	pollTimeout    time.Duration    // for how long a read may wait, or noTime; 0: until the time that await sets
+	// Used only by the reading goroutine.
+	setDeadline    func() error     // called before each read that may block; nil during the handshake
+	pollTimeout    time.Duration    // timeout of the next read, or noWait; 0 means use setDeadline
 	readAt         time.Time        // when the last byte was read
-	caughtUpAt     time.Time        // when we last knew that everything sent so far had been read
+	caughtUpAt     time.Time        // when everything that the server had sent was last known to be read
 	handshakeBytes int32            // bytes read during the handshake
-	drained        bool             // the last read took all there was
-	wakeByte       [1]byte          // what woke the session
+	drained        bool             // the last read returned all available data
+	wakeByte       [1]byte          // the byte read by awaitByte
 	chunk          *[readAhead]byte // nil while the connection is idle
-	ahead          []byte           // what was read and not yet asked for
+	ahead          []byte           // read from the socket, not yet returned by Read
 }
 
-// ackGraceState keeps a link writable after a planned stop, so that the messages that the sink still takes are acknowledged.
-// It ends with the claim, on release, or after ackGrace.
+// ackGraceState keeps a fencedConn writable after a planned stop, so that messages that the sink still accepts are
+// acknowledged. The grace period ends with the claim, on release, or after ackGrace.
 type ackGraceState struct {
 	held     context.Context
 	released chan struct{} // capacity 1
 }
 
-// readAhead is how much is read at once. The memory for it is taken only while something comes: thousands of
-// connections wait with none.
+// readAhead is the size of the pooled read buffer. A connection holds one only while data arrives, so thousands of idle
+// connections need none.
 const readAhead = 16 << 10
 
 var chunkPool = sync.Pool{New: func() any { return new([readAhead]byte) }}
 
-// newFencedConn makes a link that ends with ctx. Call release when it is no longer used.
+// newFencedConn wraps conn so that it is closed when ctx ends. The caller must call release when done with it.
 func newFencedConn(ctx context.Context, conn net.Conn, slots *dialSlots, code int, acks *ackQueue) *fencedConn {
 	c := &fencedConn{Conn: conn, ctx: ctx, slots: slots, handoverCode: code}
 	if acks != nil {
@@ -83,8 +83,8 @@ func newFencedConn(ctx context.Context, conn net.Conn, slots *dialSlots, code in
 	return c
 }
 
-// What the kernel does with bytes that it hasn't sent yet when a socket is closed. It is told from the start to drop
-// them: a process that is killed can't say so any more, and they would arrive when another node holds the resource.
+// SO_LINGER values, which control what the kernel does with unsent bytes on close. dropUnsent is set from the start,
+// because a killed process cannot set it, and its bytes would arrive when another node holds the resource.
 const (
 	dropUnsent = 0
 	sendUnsent = -1
@@ -92,11 +92,11 @@ const (
 
 func (c *fencedConn) setLinger(linger int) {
 	if tcp, isTCP := c.Conn.(*net.TCPConn); isTCP {
-		_ = tcp.SetLinger(linger) // fails if it is closed
+		_ = tcp.SetLinger(linger) // fails only if the connection is closed
 	}
 }
 
-// Close implements net.Conn. What was written still goes out, unless another node may hold the resource by now.
+// Close implements net.Conn. Unsent data is still transmitted, unless another node may hold the resource by now.
 func (c *fencedConn) Close() error {
 	if _, ok := c.closeCode(); ok {
 		c.setLinger(sendUnsent)
@@ -104,7 +104,7 @@ func (c *fencedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// release closes the connection and returns when nothing of it runs any more.
+// release closes the connection and waits for a concurrent shutdown to finish.
 func (c *fencedConn) release() {
 	if c.grace != nil && len(c.grace.released) == 0 {
 		c.grace.released <- struct{}{}
@@ -113,17 +113,18 @@ func (c *fencedConn) release() {
 		c.shutdownWG.Done()
 	}
 	c.shutdownWG.Wait()
-	_ = c.Close() // it may have been closed before
+	_ = c.Close() // may be closed already
 }
 
-// markOpen tells the link that the handshake is over.
+// markOpen records that the WebSocket handshake is complete.
 func (c *fencedConn) markOpen(conn *websocket.Conn) {
 	c.mu.Lock()
 	c.ws = conn
 	c.mu.Unlock()
 }
 
-// shutdown ends the link because ctx has ended: with a close frame if that may still be sent.
+// shutdown closes the connection when ctx ends. It first waits out the ack grace period, if any, and sends a close
+// frame if that is still permitted.
 func (c *fencedConn) shutdown() {
 	defer c.shutdownWG.Done()
 	defer c.Close()
@@ -150,7 +151,7 @@ func (c *fencedConn) inGrace() bool {
 	return ok
 }
 
-// awaitRelease interrupts the reader and waits for the end of the grace. It reports whether release was called.
+// awaitRelease interrupts the reader and waits for the end of the grace period. It reports whether release was called.
 func (c *fencedConn) awaitRelease() bool {
 	_ = c.SetReadDeadline(time.Now()) // fails only if the connection is closed
 	select {
@@ -162,19 +163,20 @@ func (c *fencedConn) awaitRelease() bool {
 	return false
 }
 
-// closeCode returns the code to close with; ok is false if another node may hold the resource by now, and nothing may be
-// sent.
+// closeCode returns the code for the close frame. ok is false if another node may hold the resource by now, in which
+// case nothing may be sent.
 func (c *fencedConn) closeCode() (code int, ok bool) {
 	switch cause := context.Cause(c.ctx); {
 	case errors.Is(cause, cluster.ErrTrustEnded), errors.Is(cause, cluster.ErrClaimLost), c.grace != nil && c.grace.held.Err() != nil:
 		return 0, false
 	case errors.Is(cause, cluster.ErrMoving), errors.Is(cause, cluster.ErrLeaving), errors.Is(cause, cluster.ErrChanged):
-		return c.handoverCode, true // somebody goes on
+		return c.handoverCode, true // another run will continue
 	}
 	return websocket.CloseGoingAway, true
 }
 
-// Write implements net.Conn.
+// Write implements net.Conn. It returns errFenced once ctx has ended, except for the close frame and during the ack
+// grace period.
 func (c *fencedConn) Write(b []byte) (int, error) {
 	if c.ctx.Err() != nil && !c.closing.Load() && !c.inGrace() {
 		return 0, errFenced
@@ -182,7 +184,8 @@ func (c *fencedConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// SetReadDeadline implements net.Conn.
+// SetReadDeadline implements net.Conn. The deadline is capped by finalDeadline, and expires immediately during the ack
+// grace period.
 func (c *fencedConn) SetReadDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -195,17 +198,17 @@ func (c *fencedConn) SetReadDeadline(t time.Time) error {
 	return c.Conn.SetReadDeadline(t)
 }
 
-// limitReading bounds how long the connection is still read.
+// limitReading sets a final read deadline, unless one is set already.
 func (c *fencedConn) limitReading(within time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.finalDeadline == nil {
 		c.finalDeadline = new(time.Now().Add(within))
-		_ = c.Conn.SetReadDeadline(*c.finalDeadline) // fails if it is closed: then nothing is read anyway
+		_ = c.Conn.SetReadDeadline(*c.finalDeadline) // fails only if the connection is closed
 	}
 }
 
-// extendLimit extends that bound by a time in which we read nothing.
+// extendLimit postpones the final read deadline by d, a time during which the reader was blocked.
 func (c *fencedConn) extendLimit(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -231,8 +234,9 @@ func (c *fencedConn) Read(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// fillHandshake reads up to so many bytes of the answer to the handshake, and bounds that, whose headers the library reads
-// without a limit. It takes no chunk: thousands may wait here together.
+// fillHandshake reads up to size bytes of the handshake response. It enforces maxHandshakeSize, because the library
+// reads headers without a limit. It does not use a pooled buffer, because thousands of connections may wait here at the
+// same time.
 func (c *fencedConn) fillHandshake(size int) (err error) {
 	b, n := make([]byte, size), 0
 	c.slots.withoutSlot(c.ctx, func() { n, err = c.Conn.Read(b) })
@@ -247,7 +251,7 @@ func (c *fencedConn) fillHandshake(size int) (err error) {
 	return nil
 }
 
-// fillBuffer reads what there is, and waits until there is something.
+// fillBuffer reads the available data into c.ahead. It waits for data according to c.pollTimeout.
 func (c *fencedConn) fillBuffer() error {
 	var err error
 	switch {
@@ -257,7 +261,7 @@ func (c *fencedConn) fillBuffer() error {
 		err = c.SetReadDeadline(time.Now().Add(c.pollTimeout))
 	case c.drained:
 		err = os.ErrDeadlineExceeded
-	default: // more is likely to be there, and a deadline that has passed would not let it be read
+	default: // more data is probably available, and an expired deadline would prevent reading it
 		err = c.SetReadDeadline(time.Now().Add(idleDelay))
 	}
 	if err != nil {
@@ -278,8 +282,8 @@ func (c *fencedConn) fillBuffer() error {
 	return nil
 }
 
-// awaitByte waits for the next byte, until the deadline that is set. It is called near the top of a small stack, and needs
-// little of it.
+// awaitByte blocks until the next byte arrives or the read deadline expires. It uses little stack, so that an idle
+// connection's goroutine stays small.
 func (c *fencedConn) awaitByte() error {
 	if len(c.ahead) > 0 {
 		return nil
@@ -293,7 +297,7 @@ func (c *fencedConn) awaitByte() error {
 	return nil
 }
 
-// releaseBuffer gives back the read buffer, once everything in it has been used.
+// releaseBuffer returns the read buffer to the pool. All of its data must have been consumed.
 func (c *fencedConn) releaseBuffer() {
 	if c.chunk != nil {
 		chunkPool.Put(c.chunk)
@@ -301,45 +305,45 @@ func (c *fencedConn) releaseBuffer() {
 	c.chunk, c.ahead = nil, nil
 }
 
-// idleConn is what the library reads from: a link, or TLS over one.
+// idleConn is the connection that the WebSocket library uses. It wraps a fencedConn, or TLS over one.
 //
-// The library can wait for a message only deep down in its stack, which would be a third of what an idle connection
-// costs. So when nothing has come for a moment, and nothing of what came is missing, it reads an empty message of our
-// own making and returns with that: the session then waits for the next byte at the top of a small stack.
+// The library blocks for a message deep in its call stack, which would be a third of an idle connection's memory. So if
+// nothing arrives for a moment at a message boundary, Read injects an empty frame. The library then returns, and the
+// session waits for the next byte on a small stack.
 type idleConn struct {
 	net.Conn
 	transport   *fencedConn
 	frames      frameTracker
-	pollTimeout time.Duration // for how long to wait for the next message; 0: for as long as it takes
-	request     *[]byte       // of the handshake, until it is sent; nil: it is
-	injected    bool          // the last message is the one of our making
+	pollTimeout time.Duration // how long to wait for the next message; 0 means no injection
+	request     *[]byte       // the buffered handshake request; nil once it is sent
+	injected    bool          // the last frame was idleFrame
 }
 
 const (
-	// idleDelay is for how long a message is waited for deep down: what comes more often costs nothing extra.
+	// idleDelay is how long a read waits inside the library. Messages that arrive more often incur no idle overhead.
 	idleDelay = 10 * time.Millisecond
-	// noWait is enough for what has come already.
+	// noWait is the poll timeout that reads only data that has already arrived.
 	noWait time.Duration = -1
 )
 
 var (
-	idleFrame = [2]byte{0x82, 0} // a binary message
+	idleFrame = [2]byte{0x82, 0} // an empty binary message
 	errIdle   = errors.New("nothing has come for a moment")
 )
 
-// wasIdle tells whether the message that begins is the one of our making.
+// wasIdle reports whether the message being read is the injected idleFrame, and clears the flag.
 func (s *idleConn) wasIdle() bool {
 	made := s.injected
 	s.injected = false
 	return made
 }
 
-// requestPool is memory for the requests of handshakes.
+// requestPool holds buffers for handshake requests.
 var requestPool = sync.Pool{New: func() any { return new([]byte) }}
 
 func newIdleConn() *idleConn { return &idleConn{request: requestPool.Get().(*[]byte)} }
 
-// Write implements net.Conn. The request of the handshake is gathered, and sent when its answer is asked for.
+// Write implements net.Conn. The handshake request is buffered until the first Read.
 func (s *idleConn) Write(b []byte) (int, error) {
 	if s.request == nil {
 		return s.Conn.Write(b)
@@ -348,7 +352,7 @@ func (s *idleConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// WriteString spares net/http a copy of each header.
+// WriteString implements io.StringWriter, which saves net/http a copy of each header.
 func (s *idleConn) WriteString(text string) (int, error) {
 	if s.request == nil {
 		return s.Conn.Write([]byte(text))
@@ -357,13 +361,13 @@ func (s *idleConn) WriteString(text string) (int, error) {
 	return len(text), nil
 }
 
-// WriteByte tells net/http that the request is gathered here. It would take 4 KiB for each one otherwise.
+// WriteByte implements io.ByteWriter, so that net/http does not allocate its own 4 KiB buffer for each request.
 func (s *idleConn) WriteByte(c byte) error {
 	_, err := s.Write([]byte{c})
 	return err
 }
 
-// sendRequest sends the request of the handshake.
+// sendRequest sends the buffered handshake request.
 func (s *idleConn) sendRequest() error {
 	_, err := s.Conn.Write(*s.request)
 	*s.request = (*s.request)[:0]
@@ -389,30 +393,31 @@ func (s *idleConn) Read(b []byte) (int, error) {
 			s.injected = true
 			return copy(b, idleFrame[:]), nil
 		}
-		err = nil // TLS may have something and want more
+		err = nil // TLS may return data together with a timeout
 	}
 	s.frames.advance(b[:n])
 	return n, err
 }
 
-// frameTracker follows what passes by, to tell when nothing is missing of it: the head of an answer to a handshake, then the
-// frames of a server (RFC 6455, section 5.2). It judges nothing: what is wrong ends the connection in the library.
+// frameTracker follows the incoming bytes to find message boundaries. It skips the headers of the handshake response
+// and then parses frame headers (RFC 6455, section 5.2). It does not validate; the library does that.
 type frameTracker struct {
-	headersDone bool // the head is over
-	begun       bool // something came after the head
-	inLine      bool // the line of the head that is passing is not empty
-	fragmented  bool // of the last message more frames are to come
+	headersDone bool // the handshake response has ended
+	begun       bool // a byte followed the handshake response
+	inLine      bool // the current header line is not empty
+	fragmented  bool // the current message has more frames to come
 
-	header int    // bytes of a frame's header that have passed; 0 also once all of it has
-	length int    // bytes of its long form of the payload's length that are missing
-	left   uint64 // bytes of its payload that are missing
+	header int    // bytes seen of the current frame header; 0 outside a header
+	length int    // missing bytes of the extended payload length
+	left   uint64 // missing bytes of the payload
 }
 
-// atBoundary tells that whatever comes next is the first frame of a message, or a control frame.
+// atBoundary reports whether the next byte starts a message or a control frame outside a fragmented message.
 func (f *frameTracker) atBoundary() bool {
 	return f.headersDone && f.header == 0 && f.left == 0 && !f.fragmented
 }
 
+// advance updates the tracker with the received bytes b.
 func (f *frameTracker) advance(b []byte) {
 	for i := 0; i < len(b); i++ {
 		switch {
@@ -429,7 +434,7 @@ func (f *frameTracker) advance(b []byte) {
 	}
 }
 
-// headerByte takes a byte of a frame's header.
+// headerByte processes one byte of a frame header.
 func (f *frameTracker) headerByte(b byte) {
 	f.begun = true
 	f.header++

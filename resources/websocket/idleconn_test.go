@@ -29,7 +29,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// newOpenConn returns a link whose handshake is over, and its other end.
+// newOpenConn returns a fencedConn that is past its handshake, and its peer.
 func newOpenConn(ctx context.Context, t *testing.T) (*fencedConn, net.Conn) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -53,7 +53,7 @@ func newOpenConn(ctx context.Context, t *testing.T) (*fencedConn, net.Conn) {
 	return l, other
 }
 
-// What the kernel still has to send goes out after an orderly end, and after no other.
+// The kernel transmits unsent bytes only after an orderly close.
 func TestUnsentBytes(t *testing.T) {
 	for name, test := range map[string]struct {
 		end  func(*fencedConn, context.CancelCauseFunc)
@@ -62,12 +62,13 @@ func TestUnsentBytes(t *testing.T) {
 		"moved":  {func(_ *fencedConn, end context.CancelCauseFunc) { end(cluster.ErrMoving) }, true},
 		"closed": {func(l *fencedConn, _ context.CancelCauseFunc) { _ = l.Close() }, true},
 		"fenced": {func(_ *fencedConn, end context.CancelCauseFunc) { end(cluster.ErrTrustEnded) }, false},
-		"killed": {func(l *fencedConn, _ context.CancelCauseFunc) { _ = l.Conn.Close() }, false}, // as the kernel does it
+		// close the socket as the kernel would
+		"killed": {func(l *fencedConn, _ context.CancelCauseFunc) { _ = l.Conn.Close() }, false},
 	} {
 		ctx, end := context.WithCancelCause(t.Context())
 		l, other := newOpenConn(ctx, t)
 		written, chunk := 0, make([]byte, 1<<20)
-		for n := 1; n > 0 || written == 0; written += n { // until the kernel takes no more
+		for n := 1; n > 0 || written == 0; written += n { // until the send buffer is full
 			_ = l.SetWriteDeadline(time.Now().Add(20 * time.Millisecond))
 			n, _ = l.Write(chunk)
 		}
@@ -81,7 +82,7 @@ func TestUnsentBytes(t *testing.T) {
 	}
 }
 
-// With no time to wait, a link gives all that had come when it woke, and then doesn't ask the system again.
+// With noWait, a fencedConn returns all data that had arrived when it woke, and then makes no further system call.
 func TestReadingInNoTime(t *testing.T) {
 	long.Once(t, func() error {
 		l, other := newOpenConn(t.Context(), t)
@@ -102,7 +103,8 @@ func TestReadingInNoTime(t *testing.T) {
 	})
 }
 
-// The answer to a handshake is read at once, however little is asked for, and what came with it is not waited for.
+// The handshake response is read in one call, however small the caller's buffer, and data that came with it needs no
+// wait.
 func TestWhatCameWithTheAnswer(t *testing.T) {
 	l, other := newOpenConn(t.Context(), t)
 	await := l.setDeadline
@@ -121,8 +123,8 @@ func TestWhatCameWithTheAnswer(t *testing.T) {
 	}
 }
 
-// What passes is whole after the head of an answer, and after the last frame of each message, however it is cut; never
-// in between.
+// The tracker is at a boundary exactly after the handshake response and after the last frame of each message, however
+// the input is split.
 func TestFrames(t *testing.T) {
 	text, ends := "", map[int]bool{}
 	for _, part := range []string{
@@ -149,8 +151,8 @@ func TestFrames(t *testing.T) {
 	}
 }
 
-// A connection on which little comes is left and taken up again between messages, and nothing of what comes is lost or
-// added, though it comes in parts with pauses between them.
+// A slow connection goes idle and wakes between messages. No data is lost or added, even if messages arrive in parts
+// with pauses.
 func TestPausesBetweenAndWithinMessages(t *testing.T) {
 	t.Parallel()
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -175,8 +177,8 @@ func TestPausesBetweenAndWithinMessages(t *testing.T) {
 	}
 }
 
-// BenchmarkIdle opens idle connections and says how much memory each costs this process, all of it: read it from
-// KiB/conn. The other side is a process of its own.
+// BenchmarkIdle opens idle connections and reports the total process memory per connection as KiB/conn. The server runs
+// in a separate process.
 //
 //	go test ./resources/websocket -run '^$' -bench Idle -benchtime 15000x
 func BenchmarkIdle(b *testing.B) {
@@ -208,13 +210,13 @@ func benchmarkIdle(b *testing.B, scheme, leaf, fields string) {
 			Node:  "n1",
 			Held:  ctx,
 			Report: func(c cluster.Condition) {
-				if c.State == resources.StateConnected && c.Complete == nil { // the last report of a run has that
+				if c.State == resources.StateConnected && c.Complete == nil { // only a run's final report sets Complete
 					<-dialling
 					connected <- struct{}{}
 				}
 			},
 		}
-		own, stop := context.WithCancelCause(ctx) // as the cluster gives each run its own
+		own, stop := context.WithCancelCause(ctx) // the cluster gives each run its own context
 		defer stop(nil)
 		runs.Go(func() { _ = runner.Run(own, c) })
 	}
@@ -252,10 +254,10 @@ func startIdleServer(b *testing.B, leaf string) string {
 	return strings.TrimSpace(address)
 }
 
-// residentKiB is the memory of this process that is in RAM, once the collector has given back what it can.
+// residentKiB returns the process's resident memory after the garbage collector has released all it can.
 func residentKiB(b *testing.B) int {
 	b.Helper()
-	for range 4 { // pools let go in the second collection, stacks shrink by half in each
+	for range 4 { // pools are emptied by the second collection, and each collection halves stacks
 		debug.FreeOSMemory()
 	}
 	status, err := os.ReadFile("/proc/self/statm")

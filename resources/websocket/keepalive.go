@@ -16,31 +16,32 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// The bounds of an interval that the server asks for, as those of the spec.
+// Bounds for a ping interval that the server requests. They equal those of ping.interval.
 const (
 	minPingInterval = 100 * time.Millisecond
 	maxPingInterval = 24 * time.Hour
 )
 
-// nextPingDelay is an interval, shortened at random: many connections opened together don't ping together for ever.
+// nextPingDelay returns the ping interval less a jitter of up to 10%, so that connections do not ping in lockstep.
 func (s *session) nextPingDelay() time.Duration {
 	interval := s.pingInterval()
 	return resources.Jitter(interval-interval/10, interval)
 }
 
-// pingInterval is the time between two pings.
+// pingInterval returns the interval that the server requested, or else ping.interval.
 func (s *session) pingInterval() time.Duration {
 	return cmp.Or(time.Duration(s.serverInterval.Load()), time.Duration(s.spec.Ping.Interval))
 }
 
-// updatePingInterval takes the interval from a message that has one: a duration such as "41s", or a number of milliseconds.
+// updatePingInterval evaluates ping.interval_from on a message. The result is a duration such as "41s" or a number of
+// milliseconds.
 func (s *session) updatePingInterval(values exprEnv) {
 	if s.spec.Ping.From.Empty() {
 		return
 	}
 	value, err := s.spec.Ping.From.Eval(values)
 	if err != nil || value == nil {
-		return // it is about messages of one sort
+		return // the expression applies to only one message type
 	}
 	var d cluster.Duration
 	text := fmt.Sprint(value)
@@ -53,18 +54,20 @@ func (s *session) updatePingInterval(values exprEnv) {
 	s.serverInterval.Store(int64(min(max(time.Duration(d), minPingInterval), maxPingInterval)))
 }
 
-// jitteredLifetime is max_lifetime, shortened at random: many connections opened together are not to be made anew together.
+// jitteredLifetime returns max_lifetime less a jitter of up to 10%, so that connections opened together are not renewed
+// together.
 func (s *session) jitteredLifetime() time.Duration {
 	life := time.Duration(s.spec.MaxLifetime)
 	return resources.Jitter(life-life/10, life)
 }
 
-// sendPing asks the other side for a sign of life.
+// sendPing is the ping alarm's callback. It returns the delay until the next ping, or 0 after a write error.
 func (s *session) sendPing() time.Duration {
 	if s.spec.Ping.Type == pingMessage {
 		s.sendPingMessage()
 	} else {
-		_ = s.write(websocket.PingMessage, nil) // WriteControl makes ten times the garbage, of which idle connections make little else
+		// WriteControl allocates ten times as much, which would dominate on idle connections
+		_ = s.write(websocket.PingMessage, nil)
 	}
 	if s.writeFailure.Load() != nil {
 		return 0
@@ -72,7 +75,8 @@ func (s *session) sendPing() time.Duration {
 	return s.nextPingDelay()
 }
 
-// sendPingMessage sends the text that is a ping. It counts as a message, and waits for none: it is asked for in time.
+// sendPingMessage sends ping.message. The message counts against send_rate but does not wait for it, because a ping
+// must be on time.
 func (s *session) sendPingMessage() {
 	text, err := s.spec.render(s.spec.Ping.Message, exprEnv{Resume: s.resume.values()}, s.httpClients.lastURLResponse())
 	if err != nil {
@@ -82,10 +86,11 @@ func (s *session) sendPingMessage() {
 	if s.limiter != nil {
 		s.limiter.Reserve()
 	}
-	_ = s.write(websocket.TextMessage, []byte(text)) // it notes why it fails
+	_ = s.write(websocket.TextMessage, []byte(text)) // write records the error
 }
 
-// renew ends the connection before the other side does; the next one follows at once.
+// renew is the callback for max_lifetime. It closes the connection before the server does, and the next one is opened
+// immediately.
 func (s *session) renew() time.Duration {
 	s.disconnect(newFailure(retryNow, "renewed: it was open for max_lifetime"))
 	return 0
@@ -93,7 +98,7 @@ func (s *session) renew() time.Duration {
 
 // disconnect ends the connection from an alarm, with a close frame.
 func (s *session) disconnect(cause *failure) {
-	s.cause.CompareAndSwap(nil, cause) // before the server can answer our goodbye, which is not its own wish to close
+	s.cause.CompareAndSwap(nil, cause) // first, so that the server's echo of our close frame is not taken for the cause
 	s.sendClose(s.spec.CloseOnHandover)
 	s.abort(cause)
 }
@@ -101,13 +106,14 @@ func (s *session) disconnect(cause *failure) {
 // keepalive makes the periodic request of keepalive_http for one connection.
 type keepalive struct {
 	session      *session
-	urlResponse  any // of url_from, for this connection
+	urlResponse  any // from url_from, for this connection
 	alarm        *alarm
 	cancel       context.CancelFunc
 	retries      resources.Pauses
 	failingSince time.Time // when the current series of failures began; zero after a success
 }
 
+// startKeepalive starts the periodic keepalive_http request for s.
 func (s *session) startKeepalive() *keepalive {
 	ctx, cancel := resources.WithCancel(s.ctx)
 	k := &keepalive{session: s, urlResponse: s.httpClients.urlResponse, cancel: cancel}
@@ -164,28 +170,29 @@ func (k *keepalive) sendRequest(ctx context.Context) time.Duration {
 	return delay
 }
 
-// alarm calls a function after a time, again and again for as long as the function asks for it. All alarms wait in
-// the one timer heap of the Go runtime and have no goroutine until they are due; each then has its own, so that a
-// write to a peer which reads nothing holds up no other. Stop joins it.
+// alarm calls a function repeatedly, after the delays that the function returns. An alarm is a runtime timer and needs
+// no goroutine while it waits. Each call runs in its own goroutine, so a write to a peer that does not read blocks no
+// other alarm.
 type alarm struct {
-	callback func() time.Duration // returns when to be called next; 0: never again
+	callback func() time.Duration // returns the delay until the next call, or 0 to stop
 
 	mu      sync.Mutex
 	timer   *time.Timer
 	stopped bool
-	active  sync.WaitGroup // one for a timer that is set, or its function that runs
+	active  sync.WaitGroup // counts a pending timer or its running function
 }
 
-// startAlarm makes an alarm that rings first after d.
+// startAlarm returns an alarm that first calls callback after d.
 func startAlarm(d time.Duration, callback func() time.Duration) *alarm {
 	a := &alarm{callback: callback}
 	a.active.Add(1)
-	a.mu.Lock() // due waits until the timer is known
+	a.mu.Lock() // fire must not run before a.timer is set
 	defer a.mu.Unlock()
 	a.timer = time.AfterFunc(d, a.fire)
 	return a
 }
 
+// fire runs the callback and schedules its next call.
 func (a *alarm) fire() {
 	defer a.active.Done()
 	next := a.callback()
@@ -197,7 +204,7 @@ func (a *alarm) fire() {
 	}
 }
 
-// stop makes sure that the function neither runs nor will run. What it may be blocked on must have been ended before.
+// stop cancels the alarm and waits for a running callback to return. The caller must first unblock that callback.
 func (a *alarm) stop() {
 	if a == nil {
 		return

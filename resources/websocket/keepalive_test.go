@@ -19,7 +19,7 @@ var noDeadline time.Time
 
 const quickPing = `, "ping": {"interval": "100ms", "timeout": "100ms"}`
 
-// A server that never reads, and so never pongs, is noticed within interval and timeout.
+// A server that never reads, and so never pongs, is detected within the ping interval and timeout.
 func TestNeverPongs(t *testing.T) {
 	done := make(chan struct{})
 	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { <-done })
@@ -29,7 +29,7 @@ func TestNeverPongs(t *testing.T) {
 	h.awaitError(resources.StateSilent, "ping.timeout")
 }
 
-// A server that answers pings but sends nothing stays connected for longer than interval and timeout.
+// A server that answers pings but sends no messages stays connected beyond the ping interval and timeout.
 func TestPongsKeepItOpen(t *testing.T) {
 	t.Parallel()
 	long.Once(t, func() error {
@@ -43,7 +43,7 @@ func TestPongsKeepItOpen(t *testing.T) {
 			_ = readUntilClosed(conn)
 		})
 		h := start(t, url, `, "ping": {"interval": "100ms", "timeout": "600ms"}`)
-		for range 12 { // they take more than a second
+		for range 12 { // more than a second in total
 			receive(t, pings, "no ping")
 		}
 		h.awaitState(resources.StateConnected)
@@ -54,7 +54,7 @@ func TestPongsKeepItOpen(t *testing.T) {
 	})
 }
 
-// Pings that are messages are sent as such, and their answers go no further.
+// Pings of type message are sent as messages, and their pongs do not reach the sink.
 func TestMessagePings(t *testing.T) {
 	t.Parallel()
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -78,7 +78,7 @@ func TestMessagePings(t *testing.T) {
 	}
 }
 
-// Messages must come within idle_timeout, though pings are answered.
+// idle_timeout requires messages, even if pings are answered.
 func TestIdleTimeout(t *testing.T) {
 	t.Parallel()
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
@@ -86,7 +86,7 @@ func TestIdleTimeout(t *testing.T) {
 	h.awaitError(resources.StateSilent, "idle_timeout")
 }
 
-// Answers to pings are no data, also when they are messages, and each another one.
+// Pongs do not reset idle_timeout, even if they are messages and all differ.
 func TestIdleTimeoutWithMessagePongs(t *testing.T) {
 	t.Parallel()
 	for pong, is := range map[string]string{`pong`: `data == 'pong'`, `{"type":"pong","at":%d}`: `data.type == 'pong'`} {
@@ -108,13 +108,13 @@ func TestIdleTimeoutWithMessagePongs(t *testing.T) {
 	}
 }
 
-// While the sink takes nothing it is not the server that is silent: idle_timeout begins when we read on.
+// Time blocked on the sink does not count as silence: idle_timeout starts when reading resumes.
 func TestStalledSinkIsNoSilence(t *testing.T) {
 	t.Parallel()
 	long.Once(t, func() error {
 		more := make(chan struct{})
 		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
-			writeTexts(conn, "a", "b", "c") // one at the sink, one in the buffer, one in hand
+			writeTexts(conn, "a", "b", "c") // one at the sink, one in the buffer, one in the reader
 			<-more
 			writeTexts(conn, "e")
 			_ = readUntilClosed(conn)
@@ -138,14 +138,14 @@ func TestStalledSinkIsNoSilence(t *testing.T) {
 	})
 }
 
-// max_lifetime renews the connection at once, with the code for handing over, and calls it no trouble.
+// max_lifetime reconnects immediately, with the code from close_on_handover, and reports no error.
 func TestMaxLifetime(t *testing.T) {
 	t.Parallel()
 	closed := make(chan error, 100)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { closed <- readUntilClosed(conn) })
 	h := start(t, url, `, "max_lifetime": "150ms", "close_on_handover": 4000,
 		"reconnect": {"initial": "150ms", "multiplier": 10, "max": "1h", "jitter": "none"}`)
-	for range 4 { // with pauses the fourth would take 16 s
+	for range 4 { // with a backoff, the fourth would take 16 s
 		for c := (cluster.Condition{}); c.State != resources.StateConnected; {
 			if c = receive(t, h.conditions, "not renewed"); c.Err != nil {
 				t.Errorf("%s with %v", c.State, c.Err)
@@ -157,7 +157,7 @@ func TestMaxLifetime(t *testing.T) {
 	}
 }
 
-// A server that takes the connection and says nothing runs into handshake_timeout.
+// handshake_timeout applies to a server that accepts the connection but never responds.
 func TestSilentHandshake(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -23,16 +23,17 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// received is one message of the other side.
+// received is one message from the server.
 type received struct {
 	data   []byte
 	text   bool
-	isPong bool // it says that the server is there, and nothing else: ping.pong tells such ones
+	isPong bool // it matches ping.pong and carries no data
 
 	expectedBy *handshakeStep // the handshake step that consumes it as a greeting; nil for other messages
 }
 
-// readMessage returns the next message and what expressions may name of it, or errQuiet.
+// readMessage returns the next message and its expression variables, or errIdle if none arrived within the poll
+// timeout.
 func (s *session) readMessage() (received, exprEnv, error) {
 	before := s.heardAt
 	kind, reader, err := s.conn.NextReader()
@@ -58,7 +59,7 @@ func (s *session) readMessage() (received, exprEnv, error) {
 		values = exprEnv{Data: resources.ParseData(data), Resume: s.resume.values()}
 	}
 	if s.isPong(values) {
-		s.heardAt = before // idle_timeout is about data
+		s.heardAt = before // pongs do not reset idle_timeout
 		return received{data: data, text: text, isPong: true}, values, nil
 	}
 	s.meter.Receive(Kind)
@@ -71,8 +72,8 @@ func (s *session) readMessage() (received, exprEnv, error) {
 	return received{data: data, text: text}, values, nil
 }
 
-// isPong tells whether a message answers a ping. If the expression fails on a message, that is no answer and no error
-// either: where answers are objects, data may be text or lists.
+// isPong reports whether a message matches ping.pong. An expression error counts as false and is not logged, because
+// data messages may have a different type than pongs.
 func (s *session) isPong(values exprEnv) bool {
 	pong := s.spec.Ping.Pong
 	if pong.Empty() {
@@ -82,11 +83,11 @@ func (s *session) isPong(values exprEnv) bool {
 	return err == nil && is
 }
 
-// readAll reads one message of a bounded size. The library's own limit counts bytes on the wire only: a few
-// hundred kilobytes of compressed zeros are hundreds of megabytes here.
+// readAll reads one message and enforces its size limit. The library's own limit counts only bytes on the wire, and a
+// few hundred kilobytes of compressed zeros expand to hundreds of megabytes.
 func (s *session) readAll(r io.Reader) ([]byte, error) {
 	limit := int(s.spec.messageLimit())
-	data := make([]byte, 0, s.sizeHint+1) // so that there is room to find the end in
+	data := make([]byte, 0, s.sizeHint+1) // one spare byte to detect EOF without growing
 	for {
 		if len(data) == cap(data) {
 			data = append(data, 0)[:len(data)]
@@ -111,8 +112,8 @@ func (s *session) readAll(r io.Reader) ([]byte, error) {
 
 var errSkipped = errors.New("a message was left out")
 
-// skipMessage skips a message that is too big, and notes the gap. If we hung up instead, a server that resumes the session
-// would send it again and again.
+// skipMessage discards an oversized message and reports a gap. Disconnecting instead would make a resuming server
+// resend it forever.
 func (s *session) skipMessage(r io.Reader) error {
 	began := time.Now()
 	if _, err := io.Copy(io.Discard, r); err != nil {
@@ -126,7 +127,7 @@ func (s *session) skipMessage(r io.Reader) error {
 	return errSkipped
 }
 
-// handlePing answers a ping of the other side. That may have to wait for a message of ours that is being written.
+// handlePing replies to a ping from the server. It may have to wait for a message that is being written.
 func (s *session) handlePing(payload string) error {
 	if err := s.conn.WriteControl(websocket.PongMessage, []byte(payload), s.writeDeadline()); err != nil {
 		s.recordWriteError("answer a ping", err)
@@ -134,8 +135,8 @@ func (s *session) handlePing(payload string) error {
 	return nil
 }
 
-// readDeadline is the deadline for the next byte. Time in which we read nothing, because the sink was slow, doesn't count
-// against the server.
+// readDeadline returns the deadline for the next byte. Time spent waiting for a slow sink does not count against the
+// server.
 func (s *session) readDeadline() time.Time {
 	if !s.stepDeadline.IsZero() {
 		return s.stepDeadline
@@ -152,8 +153,8 @@ func (s *session) readDeadline() time.Time {
 	return deadline
 }
 
-// extendDeadlines extends the deadline of a handshake's step, and that of a connection which is only read to its end, by a time
-// in which we read nothing for want of room in the buffer.
+// extendDeadlines postpones the handshake step's deadline and the final read deadline by d, the time that the reader
+// was blocked on a full buffer.
 func (s *session) extendDeadlines(d time.Duration) {
 	s.transport.extendLimit(d)
 	if !s.stepDeadline.IsZero() {
@@ -161,7 +162,7 @@ func (s *session) extendDeadlines(d time.Duration) {
 	}
 }
 
-// prepareIdle prepares for a longer wait: until the next byte is due, or something else is to be done.
+// prepareIdle releases the read buffer, and sets the read deadline to the earlier of readDeadline and the next task.
 func (s *session) prepareIdle() error {
 	s.transport.releaseBuffer()
 	deadline := s.readDeadline()
@@ -171,7 +172,7 @@ func (s *session) prepareIdle() error {
 	return s.transport.SetReadDeadline(deadline)
 }
 
-// wakeError returns why a wait has ended; nil if there is something to do.
+// wakeError filters the error of an idle wait. It returns nil if the wait timed out only because a task is due.
 func (s *session) wakeError(err error) error {
 	if at := s.nextTaskAt(); !at.IsZero() && isTimeout(err) && !time.Now().Before(at) {
 		return nil
@@ -179,7 +180,7 @@ func (s *session) wakeError(err error) error {
 	return err
 }
 
-// nextTaskAt is when something is to be done even if nothing comes; zero: never.
+// nextTaskAt returns when a resubscription or a rate-limited send is due, or the zero time if none is pending.
 func (s *session) nextTaskAt() time.Time {
 	at := s.resub.nextAt()
 	if len(s.sendQueue) > 0 && s.limiter != nil && (at.IsZero() || s.limiter.reservedAt.Before(at)) {
@@ -190,7 +191,7 @@ func (s *session) nextTaskAt() time.Time {
 
 var errNoID = errors.New("it gives nothing")
 
-// needsParsing tells whether messages are read for expressions.
+// needsParsing reports whether any expression of the spec reads the messages.
 func (s *spec) needsParsing() bool {
 	return len(s.Handshake)+len(s.Control) > 0 || s.Resume != nil || s.Reply != nil || !s.Ping.Pong.Empty() || !s.Ping.From.Empty() ||
 		!s.Filter.Empty() || !s.Transform.Empty() || !s.ID.Empty() || !s.Items.Empty()
@@ -202,7 +203,7 @@ type bufferResult struct {
 	incomplete bool   // an item had no room, or an expression failed
 }
 
-// bufferMessage applies items, filter, transform and id to a message, and puts the result into the sink's buffer.
+// bufferMessage applies items, filter, transform and id to a message, and pushes the results into the sink's buffer.
 func (s *session) bufferMessage(m received, values exprEnv) (bufferResult, error) {
 	if m.isPong {
 		return bufferResult{}, nil
@@ -218,7 +219,7 @@ func (s *session) bufferMessage(m received, values exprEnv) (bufferResult, error
 		s.logExprError(failed)
 	}
 	for _, i := range all {
-		s.seq++ // as the buffer will count it
+		s.seq++ // mirrors the buffer's numbering
 		begun := time.Now()
 		err := s.buffer.Push(s.ctx, i)
 		s.extendDeadlines(time.Since(begun))
@@ -232,7 +233,7 @@ func (s *session) bufferMessage(m received, values exprEnv) (bufferResult, error
 	return b, nil
 }
 
-// appendItems appends the items of a message for the sink. An error is the reason why some are missing.
+// appendItems appends the items of a message for the sink. A non-nil error explains why some are missing.
 func (s *spec) appendItems(all []item, m received, values exprEnv) ([]item, error) {
 	from := &resources.Original{Raw: m.data, Value: values.Data}
 	if s.Items.Empty() && m.expectedBy == nil {
@@ -287,7 +288,8 @@ func (s *handshakeStep) removeGreeting(items []any, values exprEnv) []any {
 	return items
 }
 
-// appendShaped appends what is to be passed on of one message, or one of its items, if anything is.
+// appendShaped applies filter, transform and id to a message or one of its items, and appends the result unless it is
+// filtered out.
 func (s *spec) appendShaped(all []item, i item, from *resources.Original, values exprEnv) ([]item, error) {
 	if wanted, err := s.Wants(values); !wanted {
 		return all, err
@@ -305,18 +307,18 @@ func (s *spec) appendShaped(all []item, i item, from *resources.Original, values
 	return append(all, i), nil
 }
 
-// How the service itself compresses messages, beside the compression of websockets (see compression).
+// Values of decompress, for services that compress payloads themselves. This is independent of WebSocket compression.
 const (
-	inflateAuto    = "auto" // decompress gzip if expressions have to read it
+	inflateAuto    = "auto" // decompress gzip if expressions read the messages
 	inflateNone    = "none"
 	inflateGzip    = "gzip"
-	inflateDeflate = "deflate" // with or without the header of zlib
+	inflateDeflate = "deflate" // with or without a zlib header
 )
 
 var gzipMagic = []byte{0x1f, 0x8b}
 
-// inflate returns a message decompressed, and whether the result is text. A message that can't be decompressed is
-// returned as it came, with an error.
+// inflate decompresses a message according to the decompress field, and reports whether the result is text. If that
+// fails, it returns the original message and an error.
 func (s *spec) inflate(data []byte, text bool) ([]byte, bool, error) {
 	isGzip := bytes.HasPrefix(data, gzipMagic)
 	if text || s.Decompress == inflateNone || s.Decompress == inflateAuto && !(isGzip && s.needsParsing()) {
@@ -337,7 +339,8 @@ func (s *spec) inflate(data []byte, text bool) ([]byte, bool, error) {
 		inflated, err = io.ReadAll(io.LimitReader(from, int64(s.MaxDecompressedSize)+1))
 	}
 	switch {
-	case err != nil && !(errors.Is(err, io.ErrUnexpectedEOF) && s.Decompress == inflateDeflate && len(inflated) > 0): // many end without the last block
+	// many servers omit the final block
+	case err != nil && !(errors.Is(err, io.ErrUnexpectedEOF) && s.Decompress == inflateDeflate && len(inflated) > 0):
 		return data, text, fmt.Errorf("decompress a message: %w", err)
 	case len(inflated) > int(s.MaxDecompressedSize):
 		return data, text, fmt.Errorf("decompress a message: it has more than %d bytes; see max_decompressed_size", s.MaxDecompressedSize)

@@ -22,7 +22,7 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// Text, JSON, binary and fragmented messages arrive in order, in envelopes that name claim, number and node.
+// Text, JSON, binary and fragmented messages arrive in order, in envelopes with epoch, sequence number and node.
 func TestMessagesBecomeEvents(t *testing.T) {
 	done := make(chan struct{})
 	url := serveWebsocket(t, func(conn *websocket.Conn, r *http.Request) {
@@ -69,7 +69,7 @@ func TestMessagesBecomeEvents(t *testing.T) {
 	receive(t, done, "the server did not finish")
 }
 
-// A message above the limit ends the connection with 1009 and the next attempt waits long.
+// An oversized message closes the connection with 1009, and the retry delay is long.
 func TestTooBig(t *testing.T) {
 	closed := make(chan error, 1)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -86,7 +86,7 @@ func TestTooBig(t *testing.T) {
 	}
 }
 
-// A server that resumes would send it again, for ever: so it is left out, and told.
+// With resume, the server would resend an oversized message forever, so it is skipped and reported as a gap.
 func TestTooBigToResume(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, `{"seq":1}`, `{"seq":2,"fill":"`+strings.Repeat("x", 2000)+`"}`, `{"seq":3}`)
@@ -104,7 +104,8 @@ func TestTooBigToResume(t *testing.T) {
 	}
 }
 
-// A bomb of 200 MiB, some 200 KiB on the wire, is stopped at max_decompressed_size without the memory for it.
+// A message that expands from about 200 KiB to 200 MiB is stopped at max_decompressed_size, without allocating its full
+// size.
 func TestCompressedBomb(t *testing.T) {
 	closed := make(chan error, 1)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -145,7 +146,7 @@ func TestCompression(t *testing.T) {
 	}
 }
 
-// Text that is not UTF-8 ends the connection with 1007, or arrives as bytes where the spec allows it.
+// Invalid UTF-8 text closes the connection with 1007, or is delivered as bytes if the spec allows it.
 func TestInvalidUTF8(t *testing.T) {
 	closed := make(chan error, 10)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -163,7 +164,7 @@ func TestInvalidUTF8(t *testing.T) {
 	}
 }
 
-// Frames that break the protocol end the connection and nothing else. Each is written past the library, byte by byte.
+// Frames that violate the protocol end only the connection. The test writes them as raw bytes.
 func TestProtocolViolations(t *testing.T) {
 	long := binary.BigEndian.AppendUint16([]byte{0x89, 126}, 126)
 	for name, frame := range map[string][]byte{
@@ -188,8 +189,8 @@ func TestProtocolViolations(t *testing.T) {
 	}
 }
 
-// What goes to the sink is what filter wants, in the form of transform and under the id that id finds; a message on
-// which one of them fails is counted.
+// The sink gets the messages that pass filter, converted by transform and with the ID from id. A message on which one
+// of them fails is counted.
 func TestFilterTransformID(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, `{"n":1,"id":"a"}`, `{"n":5,"id":7}`, `"other"`, `{"n":6}`, `{"n":9,"id":"b","of":{"x":"t"}}`)
@@ -207,7 +208,7 @@ func TestFilterTransformID(t *testing.T) {
 	}
 }
 
-// A filter that fails on all that comes is shown, with why, until it works.
+// A filter that fails on every message is shown in the status, with its error, until it succeeds.
 func TestUselessFilterIsShown(t *testing.T) {
 	next := make(chan string)
 	defer close(next)
@@ -227,7 +228,7 @@ func TestUselessFilterIsShown(t *testing.T) {
 	}
 }
 
-// A receiver that answers 400 to everything has all messages dropped, and the resource, which is connected, says so.
+// If the receiver responds 400 to every message, all are dropped, and the connected resource reports that.
 func TestRefusalIsTold(t *testing.T) {
 	t.Parallel()
 	to := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadRequest) })
@@ -239,8 +240,8 @@ func TestRefusalIsTold(t *testing.T) {
 	h.awaitError(resources.StateConnected, "the sink refuses all that is sent: call "+to+": it answered 400 Bad Request")
 }
 
-// A message of a hundred thousand fragments, with pings of 125 bytes between them, is one message, and each ping is
-// answered with what it held.
+// A message of 100,000 fragments with 125-byte pings between them arrives as one message, and each ping is answered
+// with its payload.
 func TestManyFragments(t *testing.T) {
 	const fragments, every = 100_000, 10_000
 	pongs := make(chan string, fragments/every)
@@ -276,8 +277,7 @@ func TestManyFragments(t *testing.T) {
 	}
 }
 
-// A thousand connections that were opened together are not renewed together: the renewals are spread over a tenth of
-// max_lifetime.
+// The renewals of a thousand connections that were opened together are spread over a tenth of max_lifetime.
 func TestRenewalsAreSpread(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := defaults()
@@ -305,11 +305,11 @@ func TestRenewalsAreSpread(t *testing.T) {
 	})
 }
 
-// Thousands of connections that the server closes right after they are open leave nothing behind: neither descriptors
-// nor, as TestMain sees, goroutines. Each counts as one more failure, so that the pauses, which are not made here, grow
-// to half a minute on average and stay so until a connection has lasted.
+// Thousands of connections that the server closes immediately leak neither descriptors nor, as TestMain checks,
+// goroutines. Each counts as a failure, so the retry delays, which the test skips, grow to half a minute on average and
+// stay there until a connection is stable.
 func TestThousandsOfConnections(t *testing.T) {
-	const many = 2000 // ten thousand have been tried
+	const many = 2000 // also tested with ten thousand
 	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) {})
 	sinks := sink.NewSet(sink.Options{Stdout: io.Discard})
 	runner := New(Options{Sinks: sinks, Guard: &resources.Guard{AllowLoopback: true}})

@@ -20,50 +20,49 @@ import (
 )
 
 const (
-	resumeRecordName = "resume" // of the record in which it is kept
-	maxResumeSize    = 16 << 10 // bytes of it
-	// finalWriteTimeout is how long the last write may take when the run ends: well within the time in which a runner has to
-	// stop.
+	resumeRecordName = "resume" // name of the record in the state store
+	maxResumeSize    = 16 << 10 // bytes of captured values
+	// finalWriteTimeout limits the last write of a run. It is well within the time that a runner has to stop.
 	finalWriteTimeout = 400 * time.Millisecond
 )
 
-// resumeState holds what resume.capture has captured, with which the next connection goes on where the last one ended. This
-// process resumes with the newest values. For the next holder those are stored that belong to the last message that the
-// sink has, so that the server sends again what is lost with this process's buffer. All methods may be called on nil,
-// for a spec without resume.
+// resumeState holds the values from resume.capture, with which the next connection continues the session. This run
+// resumes with the newest values. For the next holder it stores the values as of the last message that the sink
+// accepted, so that the server resends whatever is lost with this run's buffer. A spec without resume has a nil
+// *resumeState, on which the methods used by socket and session may be called.
 type resumeState struct {
 	spec          *resumeSpec
-	fingerprint   string   // of what is captured
+	fingerprint   string   // see resumeSpec.fingerprint
 	url           template // the spec's url, if it uses captured values
 	page          *state.Page
-	ctx           context.Context // of writes
+	ctx           context.Context // for writes to the store
 	cancel        context.CancelFunc
 	log           func(string, error)
-	loaded        bool   // owned by the run's goroutine, as are
-	failures      int    // attempts in a row at resume.url
-	usePrimaryURL bool   // the next attempt goes to the usual url, not to resume.url
-	trustedOrigin string // of the usual url: where our credentials go
+	loaded        bool   // this and the next three fields are used only by the run's goroutine
+	failures      int    // consecutive failures at resume.url
+	usePrimaryURL bool   // the next attempt skips resume.url
+	trustedOrigin string // origin of the primary URL, the only one that gets credentials
 
 	mu           sync.Mutex
 	latest       snapshot
-	aliveAt      time.Time  // when the connection was last known to be there
-	delivered    uint64     // the last message that the sink has
-	pending      []snapshot // of messages that it has not, in their order
-	toStore      snapshot   // to be written, or written
-	writtenCount uint64     // count of what was written
+	aliveAt      time.Time  // when the connection was last known to be up
+	delivered    uint64     // the last message that the sink has accepted
+	pending      []snapshot // snapshots of undelivered messages, in order
+	toStore      snapshot   // the newest snapshot that is stored or scheduled for storing
+	writtenCount uint64     // version of the last stored snapshot
 	scheduled    bool
 	closed       bool
 	timer        *time.Timer
-	writeWG      sync.WaitGroup // one for a timer that is set, or its function that runs
+	writeWG      sync.WaitGroup // counts a pending timer or its running function
 }
 
-// snapshot is what was captured as of one message.
+// snapshot holds the captured values as of one message.
 type snapshot struct {
-	version       uint64 // of captures, from 1
-	seq           uint64 // of the message
+	version       uint64 // increases with each change, from 1
+	seq           uint64 // sequence number of the message
 	values        map[string]any
 	at            time.Time
-	trustedOrigin string // where the session began
+	trustedOrigin string // origin of the URL at which the session began
 }
 
 func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(string, error)) *resumeState {
@@ -75,7 +74,7 @@ func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(s
 	return m
 }
 
-// load reads what the previous holder has stored, once.
+// load reads the values that the previous holder stored. After one success it does nothing.
 func (m *resumeState) load(ctx context.Context) error {
 	if m == nil || m.loaded {
 		return nil
@@ -99,8 +98,8 @@ func (m *resumeState) load(ctx context.Context) error {
 	return nil
 }
 
-// expire forgets what is older than resume.max_age. It is called before each connection, since captured values can't get
-// too old while the connection lasts.
+// expire discards the values if they are older than resume.max_age. It is called before each connection, because values
+// do not age while a connection is up.
 func (m *resumeState) expire() {
 	if m == nil {
 		return
@@ -112,7 +111,7 @@ func (m *resumeState) expire() {
 	}
 }
 
-// values returns what was captured, nil if there is nothing.
+// values returns the newest captured values, or nil if there are none.
 func (m *resumeState) values() map[string]any {
 	if m == nil {
 		return nil
@@ -122,16 +121,16 @@ func (m *resumeState) values() map[string]any {
 	return m.latest.values
 }
 
-// willResume tells whether a new connection asks the server to go on: by its url, by resume.send, or by subscriptions that
-// name captured values. Values that only pings or a handshake use don't resume anything.
+// willResume reports whether a new connection asks the server to resume: through its URL, resume.send, or subscriptions
+// that use captured values. Values used only by pings or handshake steps resume nothing.
 func (m *resumeState) willResume(s *spec) bool {
 	return len(m.values()) > 0 &&
 		(m.url != nil || len(m.spec.Send) > 0 || len(m.spec.URL) > 0 && !m.usePrimaryURL || slices.ContainsFunc(s.Subscribe, usesResume))
 }
 
-// resumeTarget returns where to resume; without a url it is the usual one. Credentials go only to the site that the spec, or
-// the url_from that it trusts, has named, never to one that a server has sent: so the site stays that of the url at
-// which the session began, however often it is resumed elsewhere.
+// resumeTarget returns the rendered resume.url, or a zero dialTarget if the primary URL applies. Credentials go only to
+// the origin named by the spec or its url_from, never to one that a server supplied. So the trusted origin remains the
+// one at which the session began, however often it is resumed elsewhere.
 func (m *resumeState) resumeTarget(s *spec) (dialTarget, error) {
 	values := m.values()
 	if len(values) == 0 || m.usePrimaryURL || len(m.spec.URL) == 0 {
@@ -144,15 +143,15 @@ func (m *resumeState) resumeTarget(s *spec) (dialTarget, error) {
 	return dialTarget{url: to, foreign: originOf(to) != m.trustedOrigin}, s.checkServerURL(to, m.trustedOrigin)
 }
 
-// setPrimaryURL notes the usual url, at which a session is to begin.
+// setPrimaryURL records the origin of the URL at which a new session begins.
 func (m *resumeState) setPrimaryURL(url string) {
 	if m != nil {
 		m.trustedOrigin = originOf(url)
 	}
 }
 
-// recordDial decides from the result of an attempt (why is nil on success) whether the next one falls back from
-// resume.url to the usual url. That gives up a cursor in resume.url, so one temporary failure is never enough.
+// recordDial decides from the result of an attempt (cause is nil on success) whether the next one falls back from
+// resume.url to the primary URL. That abandons a cursor in resume.url, so one temporary failure is never enough.
 func (m *resumeState) recordDial(to dialTarget, cause *failure) {
 	if m == nil {
 		return
@@ -175,7 +174,7 @@ func (m *resumeState) recordDial(to dialTarget, cause *failure) {
 		m.usePrimaryURL = true
 	}
 	if cause.policy == retryAuth {
-		cause.policy = retryBackoff // only the usual url shows whether the credentials are wrong
+		cause.policy = retryBackoff // only the primary URL shows whether the credentials are wrong
 	}
 }
 
@@ -195,8 +194,8 @@ func (m *resumeState) isInvalidatedBy(resp *http.Response, body []byte) bool {
 	return invalid
 }
 
-// capture evaluates resume.capture on a message and tells whether a value has changed. seq is the number of the last
-// message that was handed on.
+// capture evaluates resume.capture on a message and reports whether it captured any value. seq is the sequence number
+// of the last buffered message.
 func (m *resumeState) capture(values exprEnv, seq uint64) bool {
 	if m == nil {
 		return false
@@ -205,7 +204,7 @@ func (m *resumeState) capture(values exprEnv, seq uint64) bool {
 	defer m.mu.Unlock()
 	captured := map[string]any{}
 	for name, x := range m.spec.Capture {
-		// An expression about messages of one sort fails on those of another.
+		// Ignore errors: an expression for one message type fails on the others.
 		if v, err := x.Eval(values); err == nil && v != nil {
 			captured[name] = v
 		}
@@ -232,7 +231,8 @@ func (m *resumeState) capture(values exprEnv, seq uint64) bool {
 	return true
 }
 
-// markDelivered is told that the sink has all messages up to one.
+// markDelivered records that the sink has accepted all messages up to seq, and schedules storing the snapshot as of
+// that message.
 func (m *resumeState) markDelivered(seq uint64) {
 	if m == nil {
 		return
@@ -249,7 +249,7 @@ func (m *resumeState) markDelivered(seq uint64) {
 	}
 }
 
-// reset makes the next connection begin anew.
+// reset discards the captured values, so that the next connection starts a new session.
 func (m *resumeState) reset() {
 	if m == nil {
 		return
@@ -259,14 +259,14 @@ func (m *resumeState) reset() {
 	m.resetLocked()
 }
 
-// resetLocked forgets all that was captured. The caller has locked.
+// resetLocked is reset for a caller that holds m.mu.
 func (m *resumeState) resetLocked() {
 	m.pending = nil
 	m.latest = snapshot{version: m.latest.version + 1, seq: m.latest.seq, at: time.Now()}
 	m.scheduleWrite(m.latest)
 }
 
-// markDisconnected records that the connection lasted until now.
+// markDisconnected records that the connection was up until now.
 func (m *resumeState) markDisconnected() {
 	if m == nil {
 		return
@@ -276,32 +276,33 @@ func (m *resumeState) markDisconnected() {
 	m.aliveAt = time.Now()
 }
 
-// resumeRecord is how it is kept.
+// resumeRecord is a snapshot as it is stored in etcd.
 type resumeRecord struct {
 	At     time.Time       `json:"at"`
-	Origin string          `json:"origin"` // by which fields of the spec it came about
-	Site   string          `json:"site"`   // where the session began
+	Origin string          `json:"origin"` // the spec's fingerprint
+	Site   string          `json:"site"`   // origin of the URL at which the session began
 	Values json.RawMessage `json:"values"`
 }
 
-// originFields are the fields on which a session depends. When one of them changes, captured values are of no use.
+// originFields are the spec fields on which a session depends. A change to any of them invalidates the captured values.
 var originFields = []string{"url", "url_from", "subprotocols", "headers", "auth", "secrets", "handshake", "subscribe"}
 
-// fingerprint is a hash of those fields and of the names that are captured. Stored values with another origin are ignored.
+// fingerprint returns a hash of the originFields and of resume.capture. Stored values with a different fingerprint are
+// ignored.
 func (r *resumeSpec) fingerprint(spec []byte) string {
 	fields := map[string]json.RawMessage{}
 	_ = json.Unmarshal(spec, &fields)
 	sum := sha256.New()
 	fmt.Fprintln(sum, r.Capture)
 	for _, name := range originFields {
-		v, _ := resources.ParseJSON(fields[name]) // however it is written
+		v, _ := resources.ParseJSON(fields[name]) // normalize the formatting
 		text, _ := resources.EncodeJSON(v)
 		fmt.Fprintln(sum, string(text))
 	}
 	return hex.EncodeToString(sum.Sum(nil)[:8])
 }
 
-// scheduleWrite has a capture written, at most once per interval. The caller holds the lock.
+// scheduleWrite schedules c to be stored, at most once per resume.persist_every. The caller holds m.mu.
 func (m *resumeState) scheduleWrite(c snapshot) {
 	m.toStore = c
 	if m.scheduled || m.closed {
@@ -312,6 +313,7 @@ func (m *resumeState) scheduleWrite(c snapshot) {
 	m.timer = time.AfterFunc(time.Duration(m.spec.PersistEvery), m.persist)
 }
 
+// persist is the timer's callback. It writes m.toStore, and schedules another write if that has changed meanwhile.
 func (m *resumeState) persist() {
 	defer m.writeWG.Done()
 	m.mu.Lock()
@@ -326,6 +328,7 @@ func (m *resumeState) persist() {
 	}
 }
 
+// write stores c and records its version, or logs the error.
 func (m *resumeState) write(c snapshot) {
 	err := m.store(c)
 	if err != nil && m.ctx.Err() == nil {
@@ -338,6 +341,7 @@ func (m *resumeState) write(c snapshot) {
 	}
 }
 
+// store writes c to etcd, or deletes the record if c has no values.
 func (m *resumeState) store(c snapshot) error {
 	if c.values == nil {
 		return m.page.Write(m.ctx, state.Change{Name: resumeRecordName, Delete: true})
@@ -356,8 +360,8 @@ func (m *resumeState) store(c snapshot) error {
 	return m.page.Write(m.ctx, state.Change{Name: resumeRecordName, Value: raw})
 }
 
-// close writes what is not written yet and returns when nothing is being written any more, which doesn't take long.
-// connected tells that the connection was there until now.
+// close stores any unwritten snapshot and waits for all writes, for at most finalWriteTimeout. connected indicates that
+// the connection was up until now.
 func (m *resumeState) close(connected bool) {
 	if m == nil {
 		return
@@ -375,7 +379,8 @@ func (m *resumeState) close(connected bool) {
 	if connected {
 		m.aliveAt = time.Now()
 	}
-	older := m.toStore.values != nil && m.aliveAt.After(m.toStore.at) // than the last connection, by which the next run judges it
+	// refresh the timestamp, which the next run compares with max_age
+	older := m.toStore.values != nil && m.aliveAt.After(m.toStore.at)
 	if older {
 		m.toStore.at = m.aliveAt
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
-// eventually waits for something that nothing tells of.
+// eventually polls until the condition is true.
 func eventually(t *testing.T, what string, so func() bool) {
 	t.Helper()
 	deadline := time.After(patience)
@@ -35,7 +35,7 @@ func eventually(t *testing.T, what string, so func() bool) {
 	}
 }
 
-// stateFixture is etcd with a book on it, and the claim of one resource.
+// stateFixture is an etcd with a state book and the claim of one resource.
 type stateFixture struct {
 	t     *testing.T
 	store *lease.Store
@@ -48,14 +48,14 @@ func newStateFixture(t *testing.T) *stateFixture {
 	return &stateFixture{t: t, store: store, book: book}
 }
 
-// claim gives the resource to a node.
+// claim assigns the resource to a node.
 func (s *stateFixture) claim(node, change string, lastRun time.Time) cluster.Claim {
 	s.t.Helper()
 	epoch := statetest.Put(s.t, s.store, cluster.ClaimPath(cluster.Key{Kind: Kind, ID: "feed"}), `{"node":"`+node+`"}`)
 	return cluster.Claim{Epoch: epoch, Node: node, Change: change, LastRun: lastRun}
 }
 
-// storedRecord returns what is kept of the resource.
+// storedRecord returns the resource's stored resume record.
 func (s *stateFixture) storedRecord() string {
 	s.t.Helper()
 	records, err := state.Load(s.t.Context(), s.store, cluster.Key{Kind: Kind, ID: "feed"})
@@ -68,10 +68,10 @@ func (s *stateFixture) storedRecord() string {
 	return string(records[0].Value)
 }
 
-// gateway is a server whose sessions can be resumed: it sends what is put into more, and keeps it.
+// gateway is a server with resumable sessions. It sends events on request and retains them for replay.
 type gateway struct {
 	t     *testing.T
-	asked chan map[string]any // what each connection said
+	asked chan map[string]any // the first message of each connection
 	more  chan int            // how many further events to send
 	mu    sync.Mutex
 	seq   int
@@ -119,8 +119,8 @@ const resumeFields = `, "reconnect": {"initial": "100ms"}, "subscribe": [{"op": 
 	"resume": {"capture": {"seq": "data.s", "session": "data.session"}, "persist_every": "100ms",
 		"send": {"op": "resume", "session": "${resume.session}", "seq": "${resume.seq}"}}`
 
-// Another node resumes the session as of the last message that the sink had: what was in the holder's buffer is sent
-// again, nothing is missed and no gap is told.
+// Another node resumes the session after the last message that the sink accepted. The old holder's buffered messages
+// are resent, nothing is missed, and no gap is reported.
 func TestAnotherNodeResumes(t *testing.T) {
 	t.Parallel()
 	s := newStateFixture(t)
@@ -130,7 +130,7 @@ func TestAnotherNodeResumes(t *testing.T) {
 	stuck := make(chan struct{})
 	n := 0
 	first := launch(t, setup{url: url, fields: resumeFields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), stdout: func(b []byte) {
-		if n++; n > 4 { // ready and three events are taken
+		if n++; n > 4 { // the sink accepts ready and three events
 			<-stuck
 			return
 		}
@@ -164,8 +164,8 @@ func TestAnotherNodeResumes(t *testing.T) {
 	}
 }
 
-// What was captured is kept while the connection lasts, so that a crash loses little of it; a session that the server
-// calls void, or that is older than max_age, is not resumed, and then the gap is told from the beginning on.
+// Captured values are stored while connected, so a crash loses little. A session that the server invalidates or that
+// exceeds max_age is not resumed, and the whole gap is then reported.
 func TestSessionsThatEnd(t *testing.T) {
 	t.Parallel()
 	s := newStateFixture(t)
@@ -214,8 +214,8 @@ func TestSessionsThatEnd(t *testing.T) {
 	}
 }
 
-// Services that end a session on 1000 and 1001 hear close_on_handover from an edit too, and the session goes on: unless
-// it is one that the spec as it is now would not have begun.
+// A spec change also closes with close_on_handover, for services that end a session on 1000 and 1001. The session is
+// resumed unless the change affects the fields that it depends on.
 func TestEditedSpec(t *testing.T) {
 	t.Parallel()
 	const fields = `, "close_on_handover": 4000, "filter": "", "headers": {}, "subscribe": [{"op": "identify"}],
@@ -254,8 +254,7 @@ func TestEditedSpec(t *testing.T) {
 	}
 }
 
-// A connection that is lost is resumed by the same node from the last message that it has read, and close codes may
-// forbid it.
+// After a disconnect, the same node resumes from the last message that it read, unless the close code is in no_resume.
 func TestResumesItself(t *testing.T) {
 	t.Parallel()
 	s := newStateFixture(t)
@@ -279,8 +278,8 @@ func TestResumesItself(t *testing.T) {
 	}
 }
 
-// max_age is asked between connections, not while one lasts: a quiet one goes on pinging with what was captured. What
-// is too old is forgotten whole, not mixed with the next session's.
+// max_age is checked only between connections, so an idle connection keeps pinging with its captured values. Expired
+// values are discarded entirely, not merged with the next session's.
 func TestMaxAge(t *testing.T) {
 	t.Parallel()
 	s := newStateFixture(t)
@@ -327,8 +326,8 @@ func TestMaxAge(t *testing.T) {
 	}
 }
 
-// A connection that was quiet for longer than max_age is resumed by another node all the same when its holder dies: it
-// was there until then.
+// After a crash, another node resumes a session that was idle for longer than max_age, because the connection was up
+// until the crash.
 func TestQuietSessionOutlivesItsHolder(t *testing.T) {
 	t.Parallel()
 	long.Once(t, func() error {
@@ -344,7 +343,7 @@ func TestQuietSessionOutlivesItsHolder(t *testing.T) {
 		first.nextEvent()
 		eventually(t, "something kept", func() bool { return s.storedRecord() != "" })
 		elapse(1100 * time.Millisecond)
-		next := s.claim("n2", cluster.ChangeTakeover, time.Now()) // from now on the first can write nothing more, as after a crash
+		next := s.claim("n2", cluster.ChangeTakeover, time.Now()) // the first holder can no longer write, as after a crash
 		first.stop(cluster.ErrTrustEnded)
 		_ = first.awaitExit()
 		launch(t, setup{url: url, fields: fields, book: s.book, claim: next})
@@ -352,7 +351,7 @@ func TestQuietSessionOutlivesItsHolder(t *testing.T) {
 	})
 }
 
-// checkResumed tells whether a session was begun by the first connection and resumed by the next.
+// checkResumed returns an error unless the first connection started a session and the next one resumed it.
 func checkResumed(t *testing.T, asked <-chan string) error {
 	t.Helper()
 	if first, next := receive(t, asked, "nothing asked"), receive(t, asked, "nothing asked"); first != "identify" || next != "resume" {
@@ -361,7 +360,7 @@ func checkResumed(t *testing.T, asked <-chan string) error {
 	return nil
 }
 
-// So is one that was lost a moment before the resource moves, while nobody was connected.
+// An idle session is also resumed if its connection was lost just before the resource moved.
 func TestQuietSessionMovesWhileBackingOff(t *testing.T) {
 	t.Parallel()
 	long.Once(t, func() error {
@@ -389,7 +388,7 @@ func TestQuietSessionMovesWhileBackingOff(t *testing.T) {
 	})
 }
 
-// Without resume the sink is told of every gap, in its place.
+// Without resume, the sink gets every gap at its place in the sequence.
 func TestGaps(t *testing.T) {
 	serve := func(conn *websocket.Conn, _ *http.Request) { writeTexts(conn, `"data"`) }
 	before := time.Now()
@@ -423,8 +422,8 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-// What is captured in a handshake doesn't show that a session was resumed: when the server then calls it void, the gap
-// has lasted since the first connection was lost.
+// Values captured during the handshake do not prove that a session was resumed. If the server then invalidates the
+// session, the gap starts at the loss of the first connection.
 func TestGapOutlastsTheHandshake(t *testing.T) {
 	s := newStateFixture(t)
 	began := make(chan time.Time, 10)
@@ -456,7 +455,7 @@ func TestGapOutlastsTheHandshake(t *testing.T) {
 	}
 }
 
-// A connection made while the sink is full is shown as that, not as one that is still being made.
+// A connection that opens while the buffer is full is shown as blocked by the sink, not as connecting.
 func TestConnectsWhileTheSinkIsFull(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { writeTexts(conn, "a") })
 	var h *testRun
@@ -467,8 +466,8 @@ func TestConnectsWhileTheSinkIsFull(t *testing.T) {
 	h.awaitState(resources.StateSinkBlocked)
 }
 
-// What is captured for pings alone has nobody resume anything, so the gap between two connections is told;
-// subscriptions that say from where on to send have the server go on.
+// Values used only by pings resume nothing, so the gap between two connections is reported. Subscriptions that use a
+// captured position do resume.
 func TestWhatAsksToResume(t *testing.T) {
 	t.Parallel()
 	for fields, want := range map[string]int{
@@ -507,7 +506,7 @@ func TestCursorAfterRefusals(t *testing.T) {
 	s := newStateFixture(t)
 	for name, test := range map[string]struct {
 		query, resume string
-		statuses      []int // 0: the connection is cut
+		statuses      []int // 0 drops the connection
 		want          string
 	}{
 		"temporary":      {"", resumeURL, []int{503, 429, 0, 502, 408}, "7"},

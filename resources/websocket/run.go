@@ -17,9 +17,9 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// Run implements cluster.Runner: it keeps the websocket open until ctx ends. It returns a permanent error when
-// the spec is wrong or the other side closed with a code that the spec calls fatal; every other trouble it
-// reports and tries again.
+// Run implements cluster.Runner. It keeps the WebSocket connected until ctx ends. It returns a permanent error if the
+// spec is invalid, or if the server sends a close code or message that the spec marks as fatal. All other errors are
+// reported and retried.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	s := r.starters.Get().(*starter)
 	s.ctx, s.claim = ctx, c
@@ -37,20 +37,21 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	return u.err
 }
 
-// run is where a resource is on its way from turn to connection to pause. The goroutine of Run only waits for what
-// comes next; all work is done aside, and it takes no memory, so that its stack stays small.
+// run is the state machine of one resource: it waits for a dial slot, is connected, or backs off. The goroutine of Run
+// only waits for the next event. All work happens on another stack through footprint.Aside, and waiting does not
+// allocate, so the goroutine's stack stays small.
 type run struct {
 	socket *socket
 	aside  footprint.Aside // calls step
-	err    error           // what has ended the wait; after a step, what ends the run
+	err    error           // after wait, the error that ended it; after step, the error that ends the run
 
-	// What is waited for; with none of the first two, the end of the pause.
+	// The current wait: for a dial slot, for the session's next byte or, if both are nil, for the retry delay.
 	ticket  *slotTicket
 	session *session
 	delay   time.Duration
 }
 
-// newRun returns a run that waits for its turn, or has an error.
+// newRun returns a run that is queued for a dial slot, or one whose err is set if the spec is invalid.
 func (r *Runner) newRun(ctx context.Context, c cluster.Claim) *run {
 	u := &run{}
 	u.aside.Set(u.step)
@@ -66,7 +67,7 @@ func (r *run) shutdown() {
 	r.socket.notices.Close(r.err)
 }
 
-// wait waits for the turn, for the next byte, or for the end of the pause.
+// wait blocks until a dial slot is granted, the next byte arrives, or the retry delay has passed.
 func (r *run) wait() {
 	switch {
 	case r.ticket != nil:
@@ -78,7 +79,7 @@ func (r *run) wait() {
 	}
 }
 
-// step does what has been waited for.
+// step handles the event that ended wait, and sets up the next wait.
 func (r *run) step() {
 	switch {
 	case r.ticket != nil:
@@ -92,6 +93,7 @@ func (r *run) step() {
 
 func (r *run) enqueue() { r.ticket = new(r.socket.slots.enqueueNew(r.socket.ctx)) }
 
+// connect makes one connection attempt. It then reads the first messages, or schedules a retry.
 func (r *run) connect() {
 	h := r.socket
 	h.slots.admitNew(*r.ticket)
@@ -106,7 +108,8 @@ func (r *run) connect() {
 	r.listen(nil)
 }
 
-// listen reads what has come, unless an error has ended the connection already.
+// listen reads the available messages unless err is already set. After any error it ends the session and schedules a
+// retry.
 func (r *run) listen(err error) {
 	if err == nil {
 		err = r.session.readAvailable()
@@ -118,7 +121,8 @@ func (r *run) listen(err error) {
 	}
 }
 
-// starter starts runs aside. It is used again: to take memory for each would grow a tenth of all stacks.
+// starter calls newRun on another stack. Starters are pooled, because allocating one for each run would grow a tenth of
+// all stacks.
 type starter struct {
 	aside   footprint.Aside
 	ctx     context.Context
@@ -132,37 +136,37 @@ func (r *Runner) newStarter() any {
 	return s
 }
 
-// socket is one resource for one run. There may be tens of thousands: what few of them need lies behind
-// pointers, here and in a session.
+// socket is the state of one resource during one run, across all its connections. There may be tens of thousands, so
+// rarely used state is behind pointers, here and in session.
 type socket struct {
 	*Runner
 	ctx           context.Context
 	url           string
-	spec          *spec // all else that it says, which others may share
+	spec          *spec // without the url; may be shared with other resources
 	id            string
 	epoch         int64
 	node          unique.Handle[string]
 	report        func(cluster.Condition)
-	seq           uint64 // of the last message, or gap: the buffer comes to the same
+	seq           uint64 // sequence number of the last message or gap; mirrors the buffer's
 	buffer        sink.Buffer[item]
-	backoff       *resources.Pauses // nil: no connection has ended yet
-	httpClients   *httpClients      // nil: nobody is called before a connection
-	resume        *resumeState      // nil: nothing is resumed
-	notices       *notice.Watcher   // nil: the spec has no notify
-	limiter       *sendLimiter      // nil: messages are sent at once
-	acks          *ackQueue         // nil: no reply waits for the sink
-	gap           *resources.Gap    // that the sink has not been told of; nil: none
-	wasConnected  bool              // it was, until the run ended
-	noCompression bool              // without compression, which the server has got wrong
-	meteredState  string            // the state in the figures; owned by the buffer
+	backoff       *resources.Pauses // nil until it is first needed
+	httpClients   *httpClients      // nil if the spec has neither auth nor HTTP requests
+	resume        *resumeState      // nil without resume
+	notices       *notice.Watcher   // nil without notify
+	limiter       *sendLimiter      // nil without send_rate
+	acks          *ackQueue         // nil if no reply waits for the sink
+	gap           *resources.Gap    // the open gap, not yet reported to the sink, or nil
+	wasConnected  bool              // the connection was up when the run ended
+	noCompression bool              // do not offer compression, because the server mishandled it
+	meteredState  string            // state in the metrics; guarded by the buffer's mutex
 
-	live       atomic.Pointer[session] // that messages can be sent on
-	oldSession *session                // open until the next one is; nil: there is none
+	live       atomic.Pointer[session] // the established session, used by Send
+	oldSession *session                // stays open until its replacement is connected; usually nil
 }
 
 func (h *socket) key() cluster.Key { return cluster.Key{Kind: Kind, ID: h.id} }
 
-// logAt logs a line that names the resource. A logger of its own would cost each resource some hundred bytes.
+// logAt logs a message with the resource's attributes. A logger for each resource would cost several hundred bytes.
 func (h *socket) logAt(level slog.Level, message string, args ...any) {
 	if !h.log.Enabled(h.ctx, level) {
 		return
@@ -170,17 +174,17 @@ func (h *socket) logAt(level slog.Level, message string, args ...any) {
 	r := slog.NewRecord(time.Now(), level, message, 0) // Logger.Log would walk the stack only to find this line
 	r.Add("", h)
 	r.Add(args...)
-	_ = h.log.Handler().Handle(h.ctx, r) // there is nowhere else to say it
+	_ = h.log.Handler().Handle(h.ctx, r) // there is nowhere to report the error
 }
 
-// LogValue implements slog.LogValuer, so that no url is redacted for a line that is left out.
+// LogValue implements slog.LogValuer, so that the URL is redacted only for lines that are written.
 func (h *socket) LogValue() slog.Value {
 	return slog.GroupValue(slog.String("kind", Kind), slog.String("resource", h.id), slog.Int64("epoch", h.epoch),
 		slog.String("url", resources.RedactURL(h.baseURL())))
 }
 
-// scheduleRetry reports why there is no connection and returns how long to wait before the next attempt, or an error if there
-// is to be none.
+// scheduleRetry logs and reports a failure and returns the delay before the next attempt. It returns an error instead
+// if the run has ended or the failure is fatal.
 func (h *socket) scheduleRetry(cause *failure) (time.Duration, error) {
 	h.wasConnected = cause.uptime > 0
 	if err := resources.Cause(h.ctx); err != nil {
@@ -205,18 +209,19 @@ func (h *socket) scheduleRetry(cause *failure) (time.Duration, error) {
 	return delay, nil
 }
 
-// shutdown waits for everything that was started and takes the resource out of the metrics.
+// shutdown closes the sessions, flushes the buffer, the acknowledgements and the resume state, and removes the resource
+// from the metrics.
 func (h *socket) shutdown() {
 	if h.oldSession != nil {
 		h.oldSession.close()
 	}
 	if s := h.live.Load(); s != nil && s.transport.inGrace() {
 		defer s.close()
-	} else if s != nil { // it has panicked, or the claim was lost during the grace
+	} else if s != nil { // the run has panicked, or the claim was lost during the grace period
 		s.close()
 	}
 	h.unregister(h)
-	completeUntil := time.Time{} // it never was connected
+	completeUntil := time.Time{} // never connected
 	if h.gap != nil {
 		completeUntil = h.gap.From
 	}
@@ -227,6 +232,7 @@ func (h *socket) shutdown() {
 	h.meter.Connection(Kind, h.meteredState, "")
 }
 
+// newSocket parses the claim's spec, opens the buffer and sink, and registers the socket for Send.
 func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (*socket, error) {
 	url, spec, err := r.specs.parse(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
@@ -262,20 +268,18 @@ func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (*socket, error
 	h.buffer.Open(r.sinks, spec.Sink, &spec.Buffer, c, h)
 	h.buffer.Sink.UseTokens(cache)
 	if h.resume != nil && h.gap != nil {
-		h.resume.aliveAt = h.gap.From // the run before was connected until then
+		h.resume.aliveAt = h.gap.From // the previous run was connected until then
 	}
 	r.register(h)
 	return h, nil
 }
 
-// item is a message that the sink is to have.
+// item is a message in the sink's buffer.
 type item struct {
 	data        []byte
-	contentType string // its type; empty: what it looks like
-	id          string // that the spec gives it; empty: the buffer does
+	contentType string // detected from data if empty
+	id          string // from the spec's id expression; if empty, the buffer assigns one
 }
-
-// What the buffer asks of its owner: see sink.Owner.
 
 // Size implements sink.Owner.
 func (h *socket) Size(i *item) int { return len(i.data) }
@@ -318,5 +322,5 @@ func (h *socket) Sent(seq uint64) {
 	h.acks.markDelivered(seq)
 }
 
-// Lost is called by the buffer with the numbers of items that the sink will never have.
+// Lost is called by the buffer with the sequence numbers of items that will never reach the sink.
 func (h *socket) Lost(first, last uint64) { h.acks.markLost(first, last) }

@@ -28,11 +28,11 @@ func cancelledContext(t *testing.T) (context.Context, context.CancelFunc) {
 	return context.WithCancel(t.Context())
 }
 
-// Why a run ends decides how its connection is closed, and Run returns within 100 ms.
+// The cause of a run's end determines how its connection is closed, and Run returns within 100 ms.
 func TestCausesOfEnd(t *testing.T) {
 	for _, test := range []struct {
 		cause error
-		code  int // 0: no close frame
+		code  int // 0 means no close frame
 	}{
 		{cluster.ErrMoving, 4000},
 		{cluster.ErrLeaving, 4000},
@@ -66,7 +66,7 @@ func TestCausesOfEnd(t *testing.T) {
 
 var allCodes = []int{1000, 1001, 1002, 1003, 1005, 1007, 1008, 1009, 1010, 1011, 4000}
 
-// A run ends as promptly during the handshake and while it waits to connect again.
+// A run stops just as promptly during the handshake and during the backoff.
 func TestEndWhileNotConnected(t *testing.T) {
 	stopped := func(h *testRun) time.Duration {
 		begin := time.Now()
@@ -81,7 +81,7 @@ func TestEndWhileNotConnected(t *testing.T) {
 		}
 		defer listener.Close()
 		h := start(t, "ws://"+listener.Addr().String(), "")
-		conn, err := listener.Accept() // it is in the handshake now
+		conn, err := listener.Accept() // the client is now in the handshake
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -95,7 +95,7 @@ func TestEndWhileNotConnected(t *testing.T) {
 	})
 }
 
-// countingProxy counts the bytes that pass from the client to the server.
+// countingProxy starts a TCP proxy that counts the bytes from the client to the server.
 func countingProxy(t *testing.T, to string) (address string, bytes *atomic.Int64) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -138,8 +138,7 @@ func countingProxy(t *testing.T, to string) (address string, bytes *atomic.Int64
 	return listener.Addr().String(), bytes
 }
 
-// Once ctx.Err says that the right has ended, nothing leaves: no pong, no ping, no close frame, and no event to the
-// sink, though nobody has cancelled anything yet.
+// Once ctx.Err is set, no pong, ping, close frame or event is sent, even if Done is not closed yet.
 func TestNothingIsSentOnceFenced(t *testing.T) {
 	wake := make(chan struct{})
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -175,7 +174,7 @@ func TestNothingIsSentOnceFenced(t *testing.T) {
 	}
 }
 
-// What panics while a message is read ends the run, whose caller is guarded against it, and the connection with it.
+// A panic while reading a message closes the connection and ends the run. The caller of Run recovers it.
 func TestPanicEndsTheConnection(t *testing.T) {
 	closed := make(chan struct{})
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -201,7 +200,7 @@ func TestPanicEndsTheConnection(t *testing.T) {
 	receive(t, closed, "the connection is open")
 }
 
-// completeUntil returns until when a run that has ended had passed on all that came in.
+// completeUntil returns the time up to which a finished run had delivered every message.
 func (h *testRun) completeUntil() time.Time {
 	h.t.Helper()
 	_ = h.awaitExit()
@@ -215,8 +214,8 @@ func (h *testRun) completeUntil() time.Time {
 	return *last.Complete
 }
 
-// A run that ends in order gives the sink what waits for a batch, and says until when nothing is missing. Where the
-// sink takes nothing, that is until the oldest message that it has not got.
+// A run that stops cleanly flushes its lingering batch and reports up to when it is complete. If the sink is blocked,
+// that is the oldest undelivered message.
 func TestMoveLosesNothingUntold(t *testing.T) {
 	t.Parallel()
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -244,7 +243,8 @@ func TestMoveLosesNothingUntold(t *testing.T) {
 	}
 }
 
-// A resource that moves while it has no connection has missed something since it lost the last, or never had one.
+// If a resource moves while disconnected, its gap starts at the loss of the last connection, or is unbounded if it
+// never connected.
 func TestMoveWhileNotConnected(t *testing.T) {
 	listening := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { writeTexts(conn, "a") })
 	lost := start(t, listening, `, "reconnect": {"initial": "1m", "jitter": "none"}`)
@@ -262,7 +262,7 @@ func TestMoveWhileNotConnected(t *testing.T) {
 	}
 }
 
-// newTestLogger is a log, and its lines.
+// newTestLogger returns a logger and a channel of its decoded lines.
 func newTestLogger(t *testing.T) (*slog.Logger, <-chan map[string]any) {
 	lines := make(chan map[string]any, 100)
 	return slog.New(slog.NewJSONHandler(writerFunc(func(b []byte) {
@@ -274,13 +274,13 @@ func newTestLogger(t *testing.T) (*slog.Logger, <-chan map[string]any) {
 	}), nil)), lines
 }
 
-// Lines have the keys that all of drm's lines have, and no secret of the URL; a planned renewal is no warning.
+// Log lines have drm's standard keys and no secrets from the URL. A planned renewal is not a warning.
 func TestLog(t *testing.T) {
 	t.Parallel()
 	lives := make(chan struct{})
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		select {
-		case <-lives: // the first is renewed
+		case <-lives: // the first connection is renewed
 			_ = conn.WriteMessage(websocket.CloseMessage, websocket.FormatCloseMessage(1011, "tired"))
 		default:
 			close(lives)
@@ -316,8 +316,8 @@ func TestLog(t *testing.T) {
 	<-done
 }
 
-// That ping.pong fails on data is no trouble, and leaves the one warning of a connection to an expression that is
-// wrong.
+// An error of ping.pong on a data message is not logged, so a connection's single warning remains available for a real
+// expression error.
 func TestPongFailsOnData(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, "text", `{"n": 1}`)

@@ -16,22 +16,24 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Why a message can't be sent now.
+// Errors of Send that mean that nothing was sent.
 var (
 	ErrNotHeld      = sending.ErrNotHeld
 	ErrNotConnected = sending.ErrNotConnected
 	ErrBusy         = sending.ErrBusy
 )
 
-// sendWaitTimeout is how long a message waits for its turn by send_rate.
+// sendWaitTimeout limits how long Send waits for send_rate.
 const sendWaitTimeout = 5 * time.Second
 
+// register makes h available to Send.
 func (r *Runner) register(h *socket) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.sockets[h.id] = h
 }
 
+// unregister removes h from the sockets, unless a newer run has replaced it.
 func (r *Runner) unregister(h *socket) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -40,10 +42,10 @@ func (r *Runner) unregister(h *socket) {
 	}
 }
 
-// Send writes one message to the websocket of a resource that this node holds, and returns under which epoch once it is
-// written to the connection: whether the other side got it only its answer can tell. It waits for a turn by the spec's
-// send_rate, for 5 s at most and while ctx lasts. Its errors wrap ErrNotHeld, ErrNotConnected or ErrBusy when nothing
-// was sent. It may be called concurrently.
+// Send writes one message to the WebSocket of a resource that this node holds, and returns the epoch under which it was
+// written. Success does not prove that the server received the message. Send waits for the spec's send_rate for at most
+// 5 s, or until ctx ends. If nothing was sent, the error wraps ErrNotHeld, ErrNotConnected or ErrBusy. Send is safe for
+// concurrent use.
 func (r *Runner) Send(ctx context.Context, id string, data []byte, binary bool) (epoch int64, err error) {
 	r.mu.Lock()
 	h := r.sockets[id]
@@ -73,21 +75,22 @@ func (r *Runner) Send(ctx context.Context, id string, data []byte, binary bool) 
 }
 
 const (
-	closeWriteTimeout          = time.Second // for a close frame of ours to be written
-	readAfterWriteErrorTimeout = time.Second // for how long a connection is still read after a write has failed
+	closeWriteTimeout          = time.Second // for writing a close frame
+	readAfterWriteErrorTimeout = time.Second // how long reading continues after a failed write
 
-	// What may wait for send_rate, beside the subscriptions.
+	// Limits on the messages that wait for send_rate, not counting the subscriptions.
 	maxQueuedSends = 1000
 	maxQueuedBytes = 4 << 20
 )
 
-// sendLimiter is how fast messages may be sent.
+// sendLimiter enforces send_rate.
 type sendLimiter struct {
 	*rate.Limiter
-	reservedAt time.Time // of the next message that waits for it; zero: none has asked for one
+	reservedAt time.Time // when the next message may be sent; zero if nothing is reserved
 }
 
-// nextDelay returns how long the next message has to wait. When it need not, it has used its turn.
+// nextDelay returns how long the next message must wait. If the result is not positive, the reservation is consumed and
+// the caller must send. p may be nil.
 func (p *sendLimiter) nextDelay() time.Duration {
 	if p == nil {
 		return 0
@@ -102,7 +105,8 @@ func (p *sendLimiter) nextDelay() time.Duration {
 	return left
 }
 
-// sendTemplate sends what a template makes of the values, when send_rate allows it.
+// sendTemplate renders t and queues the message for sending under send_rate. It returns an error if the backlog is too
+// large.
 func (s *session) sendTemplate(t template, values exprEnv) error {
 	text, err := s.spec.render(t, values, s.httpClients.lastURLResponse())
 	if err != nil {
@@ -123,9 +127,9 @@ func errSendBacklog(n int) error {
 	return newFailure(retryBackoff, "send: %d messages wait for their turn; raise send_rate, or answer fewer of the server's messages", n)
 }
 
-// flushSends sends as many waiting messages as send_rate allows now, in order. The rest follows while the connection is
-// read, so that pings are answered meanwhile. Only during the handshake it waits until all are sent, because the next
-// step may depend on them.
+// flushSends sends as many queued messages as send_rate allows now, in order. The rest are sent between reads, so that
+// pings are still answered. During the handshake it blocks until all are sent, because the next step may depend on
+// them.
 func (s *session) flushSends() error {
 	for len(s.sendQueue) > 0 {
 		for left := s.limiter.nextDelay(); left > 0; left = s.limiter.nextDelay() {
@@ -139,14 +143,14 @@ func (s *session) flushSends() error {
 		text := s.sendQueue[0]
 		s.sendQueue, s.sendQueueBytes = s.sendQueue[1:], s.sendQueueBytes-len(text)
 		if s.write(websocket.TextMessage, []byte(text)) != nil {
-			break // the rest would fail alike; what the other side said is still to be read
+			break // the rest would fail too; the server's last messages must still be read
 		}
 	}
 	s.sendQueue, s.sendQueueBytes = nil, 0
 	return nil
 }
 
-// nextTaskDelay is the time until there is something to do even if nothing comes; an hour if there never is.
+// nextTaskDelay returns the time until nextTaskAt, or an hour if no task is pending.
 func (s *session) nextTaskDelay() time.Duration {
 	at := s.nextTaskAt()
 	if at.IsZero() {
@@ -155,7 +159,7 @@ func (s *session) nextTaskDelay() time.Duration {
 	return max(1, time.Until(at))
 }
 
-// write writes one message. When that fails the connection is over, but not yet read to its end: see broke.
+// write writes one message. After a failure the connection is still read briefly; see recordWriteError.
 func (s *session) write(kind int, data []byte) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
@@ -171,11 +175,11 @@ func (s *session) writeDeadline() time.Time {
 	return time.Now().Add(time.Duration(s.spec.WriteTimeout))
 }
 
-// recordWriteError records that nothing can be written any more. The connection is read on for a moment: a server that closes says
-// why in its last message, which tells more than our failed write.
+// recordWriteError records that the connection can no longer be written to. Reading continues briefly, because a
+// closing server's last message explains more than the write error.
 func (s *session) recordWriteError(action string, err error) {
 	if errors.Is(err, websocket.ErrCloseSent) {
-		return // the connection is ending as it is
+		return // the connection is closing anyway
 	}
 	cause := newFailure(retryBackoff, "%s: %w", action, err)
 	if isTimeout(err) {
@@ -189,13 +193,13 @@ func (s *session) recordWriteError(action string, err error) {
 	s.transport.limitReading(within)
 }
 
-// sendClose sends pending acknowledgements and a close frame; the connection is closed right after.
+// sendClose sends the pending acknowledgements and a close frame. The caller closes the connection afterwards.
 func (s *session) sendClose(code int) {
 	s.acks.awaitEmpty(s.ctx, ackGrace)
 	_ = s.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(closeWriteTimeout))
 }
 
-// abort ends the connection from an alarm.
+// abort ends the connection from an alarm, without a close frame.
 func (s *session) abort(cause *failure) {
 	s.cause.CompareAndSwap(nil, cause)
 	_ = s.transport.Close()
@@ -208,14 +212,14 @@ const (
 	afterSink = "sink"
 )
 
-// replyRule describes the reply to one sort of message.
+// replyRule describes the reply to one type of message.
 type replyRule struct {
 	When  condition `json:"when"`
 	Send  template  `json:"send"`
 	After string    `json:"after" oneof:"auto read sink"`
 }
 
-// UnmarshalJSON reads the rule with its defaults.
+// UnmarshalJSON decodes the rule with its defaults.
 func (r *replyRule) UnmarshalJSON(b []byte) error {
 	type fields replyRule
 	r.After = afterAuto
@@ -225,7 +229,7 @@ func (r *replyRule) UnmarshalJSON(b []byte) error {
 // replyRules is the "reply" field of a spec.
 type replyRules []replyRule
 
-// UnmarshalJSON reads one rule or a list of rules.
+// UnmarshalJSON decodes one rule or a list of rules.
 func (r *replyRules) UnmarshalJSON(b []byte) error {
 	if b[0] == '[' {
 		return resources.Decode(b, (*[]replyRule)(r))
@@ -303,22 +307,24 @@ type ack struct {
 	first, last uint64 // sequence numbers of the message's items; first > last if there are none
 }
 
-// ackQueue holds acknowledgements until the sink has their messages, and sends them in order. The goroutine that makes
-// one due writes it, because the reader may be idle or blocked on a full buffer. Discarding one is always safe: the
-// server sends the message again. A spec without acknowledgements has a nil queue, on which only add must not be called.
+// ackQueue holds acknowledgements until the sink has accepted their messages, and sends them in order. The goroutine
+// that makes one due writes it, because the reader may be idle or blocked on a full buffer. Discarding one is always
+// safe, because the server then resends the message. A spec without acknowledgements has a nil queue, on which all
+// methods except add may be called.
 type ackQueue struct {
-	held context.Context // Claim.Held: the right to send during a planned stop
+	held context.Context // Claim.Held, which permits sending during a planned stop
 
 	mu        sync.Mutex // held while writing, so that a server that reads slowly causes backpressure
 	pending   []ack
 	bytes     int
 	delivered uint64        // the sink has finished with all items up to this one
-	lastLost  uint64        // the highest item that the sink will never have
+	lastLost  uint64        // the highest item that will never reach the sink
 	limiter   *sendLimiter  // nil without send_rate
-	timer     *time.Timer   // for the next turn of send_rate
-	emptied   chan struct{} // closed when pending becomes empty; nil if nobody waits
+	timer     *time.Timer   // fires when send_rate allows the next message
+	emptied   chan struct{} // closed when pending becomes empty; nil if there is no waiter
 }
 
+// newAckQueue returns a queue for the rules' acknowledgements, or nil if no rule waits for the sink.
 func newAckQueue(held context.Context, rules replyRules, pace *sendLimiter) *ackQueue {
 	if !slices.ContainsFunc(rules, func(r replyRule) bool { return r.After != afterRead }) {
 		return nil
@@ -330,7 +336,8 @@ func newAckQueue(held context.Context, rules replyRules, pace *sendLimiter) *ack
 	return q
 }
 
-// add queues the acknowledgement of the newest message, which the sink may already have taken or refused.
+// add queues the acknowledgement of the newest message, which the sink may already have accepted or refused. It returns
+// an error if send_rate has caused too large a backlog.
 func (q *ackQueue) add(a ack) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -344,7 +351,7 @@ func (q *ackQueue) add(a ack) error {
 		if q.pending[0].last <= q.delivered {
 			return errSendBacklog(len(q.pending))
 		}
-		q.popOldest() // with drop_oldest, reading goes on for as long as the sink is down
+		q.popOldest() // with drop_oldest, reading continues for as long as the sink is down
 	}
 	return nil
 }
@@ -367,7 +374,7 @@ func (q *ackQueue) markDelivered(seq uint64) {
 	q.sendDue()
 }
 
-// markLost records that the sink will never have the items from first to last.
+// markLost records that the items from first to last will never reach the sink, and discards their acknowledgements.
 func (q *ackQueue) markLost(first, last uint64) {
 	if q == nil {
 		return

@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// Messages are sent on the connection that there is, under the run's epoch, as text or binary, beside pings and
-// subscriptions; and when there is none nothing is sent, and why is told.
+// Send writes text or binary messages on the current connection under the run's epoch, alongside pings and
+// subscriptions. Without a connection it sends nothing and returns the reason.
 func TestSend(t *testing.T) {
 	heard := make(chan string, 1000)
 	hangUp := make(chan struct{})
@@ -79,7 +79,7 @@ func TestSend(t *testing.T) {
 	}
 }
 
-// What send_rate has no room for in time is refused at once.
+// A message that send_rate cannot admit in time is refused immediately.
 func TestSendWithinItsRate(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	h := start(t, url, `, "send_rate": "1/h"`)
@@ -96,8 +96,8 @@ func TestSendWithinItsRate(t *testing.T) {
 	})
 }
 
-// While subscriptions wait for send_rate the connection is read: a ping is answered long before the last of them is
-// sent, and messages reach the sink. What was missed is told once all of them are sent.
+// The connection is read while subscriptions wait for send_rate: a ping is answered long before the last one is sent,
+// and messages reach the sink. The gap is reported once all are sent.
 func TestReadsWhileSubscribing(t *testing.T) {
 	t.Parallel()
 	const many = 12
@@ -129,7 +129,7 @@ func TestReadsWhileSubscribing(t *testing.T) {
 	}
 }
 
-// Answers that can't be sent in time don't pile up for ever.
+// Replies that cannot be sent in time do not accumulate without bound.
 func TestAnswersPileUp(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		for range maxQueuedSends + 2 {
@@ -141,7 +141,7 @@ func TestAnswersPileUp(t *testing.T) {
 	h.awaitError(resources.StateBackingOff, "raise send_rate")
 }
 
-// A server that refuses us by a close code, while we are still sending subscriptions, is heard all the same.
+// A fatal close code is recognized even while subscriptions are still being sent.
 func TestFatalCodeWhileWriting(t *testing.T) {
 	t.Parallel()
 	for name, fields := range map[string]string{
@@ -164,11 +164,11 @@ func TestFatalCodeWhileWriting(t *testing.T) {
 	}
 }
 
-// A server that is slow to take a large message of ours, and asks meanwhile whether we are there, keeps its connection:
-// a pong may take as long as write_timeout allows.
+// A server that reads a large message slowly and pings meanwhile keeps its connection, because a pong may take up to
+// write_timeout.
 func TestPongBehindALargeMessage(t *testing.T) {
 	t.Parallel()
-	const size = 12 << 20 // more than the system buffers
+	const size = 12 << 20 // more than the kernel buffers
 	got := make(chan int, 1)
 	ponged := make(chan struct{}, 1)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -177,7 +177,7 @@ func TestPongBehindALargeMessage(t *testing.T) {
 		if err != nil {
 			return
 		}
-		elapse(200 * time.Millisecond) // until nothing more goes out
+		elapse(200 * time.Millisecond) // until the writer blocks
 		_ = conn.WriteControl(websocket.PingMessage, nil, noDeadline)
 		elapse(1200 * time.Millisecond)
 		n, part := 0, make([]byte, 1<<16)
@@ -200,7 +200,7 @@ func TestPongBehindALargeMessage(t *testing.T) {
 	receive(t, ponged, "no pong")
 }
 
-// A server that takes nothing is told as that, by the time-out that has passed, not as silent.
+// A server that stops reading is reported with write_timeout, not as silent.
 func TestWriteTimeout(t *testing.T) {
 	t.Parallel()
 	done := make(chan struct{})
@@ -219,8 +219,8 @@ type ackTest struct {
 	*testRun
 	conn     *websocket.Conn
 	conns    chan *websocket.Conn
-	replies  chan string   // that the server got, then the error that ended the connection
-	requests chan chan int // of the sink, each waiting for its status
+	replies  chan string   // received by the server, followed by the error that ended the connection
+	requests chan chan int // requests of the sink, each waiting for its status
 }
 
 const ackAndPong = `, "reply": [{"when": "data.id != nil", "send": "${data.id}"}, {"when": "data.ping != nil", "send": "pong"}],
@@ -385,7 +385,7 @@ func TestHeartbeatRepliesAreRecognized(t *testing.T) {
 		}
 	}
 	a := startAckTest(t, `, "reply": {"when": "data.ping != nil", "send": "pong"}, "buffer": {"max_messages": 1, "on_full": "drop_newest"}`)
-	a.sendUnanswered() // the sink has not taken this heartbeat
+	a.sendUnanswered() // the sink has not accepted this heartbeat
 	a.sendUnanswered() // the buffer has dropped this one
 }
 
@@ -400,7 +400,7 @@ func TestDataWithTheGreeting(t *testing.T) {
 		{`"any(data, .id == 0)"`, "data", `[{"id":1},{"id":0},{"id":2}]`, "1 2"},
 	} {
 		url := serve(t, func(w http.ResponseWriter, r *http.Request) {
-			frames := []byte("\r\n") // in one packet with the answer to the handshake
+			frames := []byte("\r\n") // in one packet with the handshake response
 			for m := range strings.FieldsSeq(test.messages) {
 				frames = append(append(frames, 0x81, byte(len(m))), m...)
 			}

@@ -17,52 +17,53 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// session is one open connection. The steps of its run read, answer, and follow control. Alarms ping and renew.
-// Callers of Runner.Send write.
+// session is one open connection. The run's steps read messages, reply, and apply control rules. Alarms send pings and
+// renew the connection. Callers of Runner.Send write concurrently.
 type session struct {
 	*socket
 	transport       *fencedConn
 	reader          *idleConn
 	conn            *websocket.Conn
-	openedAt        time.Time // when it was opened
-	heardAt         time.Time // when the last part of a message came in
-	waitingSince    time.Time // since when we wait for the next message: waiting for the sink doesn't count
-	stepDeadline    time.Time // when the present step of the handshake must be over; zero after the handshake
-	established     bool      // the handshake is over, so messages may wait for send_rate while we read
+	openedAt        time.Time
+	heardAt         time.Time // when the last part of a data message arrived
+	waitingSince    time.Time // start of the wait for the next message, excluding time blocked on the sink
+	stepDeadline    time.Time // deadline of the current handshake step; zero after the handshake
+	established     bool      // the handshake is done, so sends wait for send_rate without blocking reads
 	resumed         bool      // the server was asked to resume a session
-	parses          bool      // messages are read for expressions
-	exprErrorLogged bool      // it was logged that an expression fails
-	sizeHint        int       // bytes of the last message, within bounds: a guess for the next
+	parses          bool      // cached result of spec.needsParsing
+	exprErrorLogged bool      // an expression error was logged on this connection
+	sizeHint        int       // clamped size of the last message, to size the next buffer
 
 	greeting       any          // the last message of the handshake, if subscriptions or keepalive_http may need it
-	serverInterval atomic.Int64 // between two pings, as the server has asked; 0: as the spec says
+	serverInterval atomic.Int64 // ping interval requested by the server; 0 means ping.interval
 
-	resub          *resubscribeState // nil: there never were any
-	sendQueue      []string          // messages to send when send_rate allows
-	sendQueueBytes int               // bytes of them
+	resub          *resubscribeState // nil until the first resubscription
+	sendQueue      []string          // messages waiting for send_rate
+	sendQueueBytes int               // total size of sendQueue
 
-	releaseLimit   func()                  // gives up its place among those of its group
-	pings, renewal *alarm                  // nil: there are none
+	releaseLimit   func()                  // releases the connection's share of the connect_limit
+	pings, renewal *alarm                  // nil if not configured
 	keepalive      *keepalive              // nil without keepalive_http
-	cause          atomic.Pointer[failure] // why an alarm ended it
-	writeFailure   atomic.Pointer[failure] // why nothing can be written any more
+	cause          atomic.Pointer[failure] // set if an alarm ended the connection
+	writeFailure   atomic.Pointer[failure] // set by the first failed write
 
-	writeMu sync.Mutex // messages and pings; other control frames go in between
+	writeMu sync.Mutex // serializes messages and pings; other control frames may interleave
 }
 
+// newSession returns the session for a connection whose WebSocket handshake is complete.
 func (h *socket) newSession(conn *websocket.Conn, r *idleConn) *session {
 	now := time.Now()
 	s := &session{socket: h, conn: conn, transport: r.transport, reader: r, openedAt: now, heardAt: now, waitingSince: now, parses: h.spec.needsParsing()}
 	s.transport.setDeadline = func() error { return s.transport.SetReadDeadline(s.readDeadline()) }
-	if h.spec.Resume == nil { // with resume, messages that are too big are skipped instead
+	if h.spec.Resume == nil { // with resume, oversized messages are skipped instead
 		conn.SetReadLimit(int64(h.spec.MaxMessageSize))
 	}
-	conn.EnableWriteCompression(false) // what we send is small, and a compressor takes 1 MiB
+	conn.EnableWriteCompression(false) // outgoing messages are small, and a compressor costs 1 MiB
 	conn.SetPingHandler(s.handlePing)
 	return s
 }
 
-// startAlarms starts to ping, and to count down to the renewal.
+// startAlarms starts the pings, keepalive_http and the max_lifetime timer, as far as they are configured.
 func (s *session) startAlarms() {
 	if s.spec.Ping.Type != pingNone {
 		s.pings = startAlarm(s.nextPingDelay(), s.sendPing)
@@ -75,13 +76,13 @@ func (s *session) startAlarms() {
 	}
 }
 
-// close ends the connection and everything that was started for it.
+// close closes the connection, stops its alarms and releases its connect_limit share.
 func (s *session) close() {
 	s.live.CompareAndSwap(s, nil)
 	if s.transport.inGrace() {
 		s.transport.release() // sends the close frame
 	}
-	_ = s.transport.Close() // first, so that an alarm that writes ends; it may have been closed before
+	_ = s.transport.Close() // first, to unblock an alarm that is writing; may be closed already
 	s.acks.discardIf(func(a ack) bool { return a.session == s })
 	s.pings.stop()
 	s.renewal.stop()
@@ -92,14 +93,15 @@ func (s *session) close() {
 	}
 }
 
-// finish closes an open connection and returns why it ended.
+// finish ends the session after the read error err and returns the failure. It closes the connection and opens a gap,
+// unless the connection stays open for its replacement.
 func (s *session) finish(err error) *failure {
 	cause := s.classifyError(err)
 	if cause.keepOpen {
 		s.oldSession = s
 		return cause
 	}
-	if !s.transport.inGrace() { // otherwise heldSocket.end closes it, after the buffer
+	if !s.transport.inGrace() { // otherwise socket.shutdown closes it, after the buffer
 		s.close()
 	}
 	s.openGap(s, cause)
@@ -107,9 +109,9 @@ func (s *session) finish(err error) *failure {
 	return cause
 }
 
-// readAvailable reads messages, and sends what send_rate allows, until no more have come. Then it sets a deadline: for the
-// next byte, or for the next message to send. It never sends in the middle of a message that comes in slow parts.
-// Only after a message is another waited for: thousands that have got a pong would each keep a stack and a buffer.
+// readAvailable handles messages, and sends what send_rate allows, until no more messages arrive. It then prepares the
+// idle wait. It never sends while a message is only partly received. It polls for further data only after a real
+// message, because thousands of connections that received just a pong would each keep a stack and a buffer.
 func (s *session) readAvailable() error {
 	for timeout := noWait; ; timeout = idleDelay {
 		if err := errors.Join(s.resubscribeIfDue(), s.flushSends()); err != nil {
@@ -135,10 +137,10 @@ func (s *session) readAvailable() error {
 	}
 }
 
-// establish does all that comes before a connection counts as made: the handshake, then the subscriptions or what resumes
-// them.
+// establish runs the spec's handshake steps and then subscribes or resumes. The connection counts as connected
+// afterwards.
 func (s *session) establish() error {
-	resuming := s.resume.willResume(s.spec) // before the handshake, in which something may be captured
+	resuming := s.resume.willResume(s.spec) // evaluate now, because the handshake may capture values
 	var greeting any
 	for i := range s.spec.Handshake {
 		step := &s.spec.Handshake[i]
@@ -169,7 +171,7 @@ func (s *session) establish() error {
 	return s.subscribe()
 }
 
-// subscribeHTTP makes the subscriptions that the service takes by HTTP. That there is one already is no fault.
+// subscribeHTTP makes the subscribe_http requests. A 409, meaning that the subscription exists, is not an error.
 func (s *session) subscribeHTTP(greeting any) error {
 	for i := range s.spec.Requests {
 		_, cause := s.callWhileConnecting(fmt.Sprintf("subscribe_http[%d]", i), &s.spec.Requests[i].httpCall, s.httpClients.subscribe[i], exprEnv{Data: greeting, Resume: s.resume.values()})
@@ -180,7 +182,7 @@ func (s *session) subscribeHTTP(greeting any) error {
 	return nil
 }
 
-// subscribe sends the messages that the spec says, in order.
+// subscribe sends the spec's subscribe messages in order.
 func (s *session) subscribe() error {
 	for _, text := range s.spec.Subscribe {
 		if err := s.sendTemplate(text, exprEnv{Data: s.greeting, Resume: s.resume.values()}); err != nil {
@@ -190,14 +192,14 @@ func (s *session) subscribe() error {
 	return nil
 }
 
-// awaitStep reads until the message comes that a step of the handshake expects, and returns it. The sink gets the messages
-// before it, and the items that come with it.
+// awaitStep reads until a message matches the step's expect, and returns its data. Earlier messages, and other items in
+// the matching message, go to the sink.
 func (s *session) awaitStep(i int, step *handshakeStep) (any, error) {
 	timeout := time.Duration(step.Timeout)
 	s.stepDeadline = time.Now().Add(timeout)
 	defer func() { s.stepDeadline = time.Time{} }()
 	var exprErr error
-	var verdict tokenVerdict // if the step fails
+	var verdict tokenVerdict // applies if the step fails
 	for {
 		m, values, err := s.readMessage()
 		if isTimeout(err) && s.writeFailure.Load() == nil {
@@ -238,7 +240,7 @@ func (s *session) awaitStep(i int, step *handshakeStep) (any, error) {
 	}
 }
 
-// handleMessage buffers a message for the sink, captures from it, replies to it, and follows control.
+// handleMessage buffers a message for the sink, captures values from it, replies to it, and applies the control rules.
 func (s *session) handleMessage(m received, values exprEnv) error {
 	b, err := s.bufferMessage(m, values)
 	if err != nil || !s.parses {
@@ -264,8 +266,8 @@ func (s *session) handleMessage(m received, values exprEnv) error {
 	return nil
 }
 
-// evalCondition tells whether a condition is true. A failing expression most likely meets another sort of message, so it is
-// logged once a connection.
+// evalCondition reports whether x is true. An error probably means a message of another type, so it counts as false and
+// is logged once per connection.
 func (s *session) evalCondition(field string, x condition, values exprEnv) bool {
 	result, err := x.Eval(values)
 	if err != nil {
@@ -274,7 +276,7 @@ func (s *session) evalCondition(field string, x condition, values exprEnv) bool 
 	return result
 }
 
-// logExprError logs that an expression fails, once a connection.
+// logExprError logs the first expression error of a connection.
 func (s *session) logExprError(err error) {
 	if !s.exprErrorLogged {
 		s.exprErrorLogged = true
@@ -282,7 +284,7 @@ func (s *session) logExprError(err error) {
 	}
 }
 
-// applyControl does what control says for a message. An error ends the connection.
+// applyControl performs the action of control rule i for m. An error ends the connection.
 func (s *session) applyControl(i int, do string, m received) error {
 	switch do {
 	case doResubscribe:
@@ -311,12 +313,12 @@ func (s *session) applyControl(i int, do string, m received) error {
 	return cause
 }
 
-// openGap notes, after a connection, since when messages may be missing. While we read nothing, because the buffer was
-// full, the server may have been gone for long.
+// openGap records from when messages may be missing after session s ended. That can be long before now, because the
+// server may have disconnected while the reader was blocked on a full buffer.
 func (h *socket) openGap(s *session, cause *failure) {
 	h.resume.markDisconnected()
 	if h.gap != nil {
-		return // the last gap goes on: nothing has shown that the session was resumed
+		return // the previous gap is still open, because no resume was confirmed
 	}
 	h.gap = &resources.Gap{From: times.Later(s.openedAt, s.transport.caughtUpAt), Reason: cause.Error()}
 	if cause.state == resources.StateSilent {
@@ -324,18 +326,18 @@ func (h *socket) openGap(s *session, cause *failure) {
 	}
 }
 
-// When a node opens thousands of connections, those that are not open yet go first: they still miss messages. So only
-// some gaps are told at once, and the others with the next message, or a little later.
+// When a node opens thousands of connections, those not yet open have priority, because they are still missing
+// messages. So only some gaps are reported immediately. The others go with the next message or after gapDelay.
 const (
-	immediateGapRate = 10 // a second
+	immediateGapRate = 10 // per second
 	gapDelay         = time.Second
 )
 
-// reportGap tells the sink that something may have been missed until now.
+// reportGap closes the open gap at the current time and queues it for the sink.
 func (s *session) reportGap() {
 	gap := *s.gap
 	gap.To = time.Now()
-	s.seq++ // it has a number as messages do
+	s.seq++ // a gap consumes a sequence number
 	if s.gapLimiter.Allow() {
 		s.buffer.Note(gap)
 	} else {
@@ -344,22 +346,22 @@ func (s *session) reportGap() {
 	s.gap = nil
 }
 
-// Some servers ask a client to connect to another url, and continue the session there only while the old connection is
-// open. So the old one stays open until the server has greeted us on the new one, and what still comes on it is handed
-// on first.
+// Some servers ask a client to connect to another URL, and continue the session there only while the old connection is
+// open. So the old connection stays open until the server has greeted the new one, and its remaining messages are
+// delivered first.
 
 const (
-	greetingTimeout     = 10 * time.Second       // for how long the first message on the new connection is waited for
-	oldConnQuietTimeout = 500 * time.Millisecond // for how long nothing may come on the old one before it is closed
+	greetingTimeout     = 10 * time.Second       // wait for the first message on the new connection
+	oldConnQuietTimeout = 500 * time.Millisecond // silence on the old connection before it is closed
 )
 
-// canOverlap tells whether the next connection may be made while this one is open.
+// canOverlap reports whether the next connection may be opened while this one is still open.
 func (s *session) canOverlap() bool {
 	r := s.spec.Resume
 	return r != nil && len(r.URL) > 0 && len(s.resume.values()) > 0 && s.spec.ConnectLimit.MaxConnections == 0
 }
 
-// finishReplacement ends the connection that this one replaces, if there is one.
+// finishReplacement drains and closes the old session that s replaces, if there is one.
 func (h *socket) finishReplacement(s *session) {
 	old := h.oldSession
 	if old == nil {
@@ -368,12 +370,12 @@ func (h *socket) finishReplacement(s *session) {
 	h.oldSession = nil
 	defer old.close()
 	if !s.awaitGreeting() {
-		return // listen finds out what is wrong
+		return // readAvailable will detect the error
 	}
 	defer h.acks.awaitEmpty(h.ctx, ackGrace)
 	old.transport.limitReading(greetingTimeout)
 	old.reader.pollTimeout = oldConnQuietTimeout
-	for quiet := 0; quiet < 2; { // on a busy machine one of them says little
+	for quiet := 0; quiet < 2; { // one timeout proves little on a busy machine
 		m, values, err := old.readMessage()
 		if errors.Is(err, errIdle) {
 			quiet++
@@ -389,12 +391,13 @@ func (h *socket) finishReplacement(s *session) {
 	}
 }
 
-// awaitGreeting waits for the server to say something. It may have come along with the answer to the handshake.
+// awaitGreeting waits for the server's first byte after the handshake, and reports whether it arrived. It may have come
+// with the handshake response.
 func (s *session) awaitGreeting() bool {
 	return s.reader.frames.begun || s.transport.SetReadDeadline(time.Now().Add(greetingTimeout)) == nil && s.transport.awaitByte() == nil
 }
 
-// closeOldConn closes an old connection that was not replaced, and notes since when messages may be missing.
+// closeOldConn closes the old session after its replacement failed to connect, and opens a gap.
 func (h *socket) closeOldConn(cause *failure) {
 	if old := h.oldSession; old != nil {
 		h.oldSession = nil
@@ -403,16 +406,16 @@ func (h *socket) closeOldConn(cause *failure) {
 	}
 }
 
-// resubscribeState are subscriptions that control sends again, after pauses like those between connections. Else a server that
-// refuses one would be asked as fast as it answers, and might ban us.
+// resubscribeState tracks subscriptions that a control rule resends. They use the same backoff as reconnects. Otherwise
+// a server that refuses a subscription would be flooded with retries, and might ban the client.
 type resubscribeState struct {
 	backoff    resources.Pauses
-	sentAt     time.Time // when they were sent
-	dueAt      time.Time // when they are to be sent again; zero: they are not
-	acceptedAt time.Time // when they count as accepted if the server doesn't object until then; zero: they do already
+	sentAt     time.Time // when the subscriptions were last sent
+	dueAt      time.Time // when to resend them; zero if not scheduled
+	acceptedAt time.Time // when they count as accepted unless the server objects; zero if they already do
 }
 
-// nextAt is when there is something to do about them; zero: never.
+// nextAt returns when resubscribeIfDue next has work to do, or the zero time. r may be nil.
 func (r *resubscribeState) nextAt() time.Time {
 	switch {
 	case r == nil:
@@ -423,14 +426,14 @@ func (r *resubscribeState) nextAt() time.Time {
 	return r.dueAt
 }
 
-// scheduleResubscribe schedules the subscriptions to be sent again, and shows why.
+// scheduleResubscribe schedules resending the subscriptions, and shows the server's message in the status.
 func (s *session) scheduleResubscribe(field string, message []byte) {
 	if s.resub == nil {
 		s.resub = &resubscribeState{backoff: s.spec.Reconnect.Pauses(0), sentAt: s.openedAt}
 	}
 	r := s.resub
 	if !r.dueAt.IsZero() {
-		return // this is another answer to the same
+		return // another response to the same attempt
 	}
 	now := time.Now()
 	r.dueAt = now.Add(r.backoff.Next(now.Sub(r.sentAt)))
@@ -438,7 +441,7 @@ func (s *session) scheduleResubscribe(field string, message []byte) {
 	s.buffer.Show(cluster.Condition{State: resources.StateConnected, Err: cause, Attempts: r.backoff.Failures, NextTry: r.dueAt})
 }
 
-// resubscribeIfDue sends the subscriptions when it is time, and clears the status when the server has accepted them.
+// resubscribeIfDue resends the subscriptions when they are due, and clears the error once they count as accepted.
 func (s *session) resubscribeIfDue() error {
 	r := s.resub
 	switch {

@@ -21,7 +21,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// readJSON returns the next message, as JSON has it.
+// readJSON returns the next message as parsed JSON.
 func readJSON(t *testing.T, conn *websocket.Conn) map[string]any {
 	var m map[string]any
 	_, data, err := conn.ReadMessage()
@@ -45,11 +45,11 @@ const handshakeFields = `, "secrets": {"token": "hush"}, "reconnect": {"initial"
 	{"send": {"type": "auth", "token": "${secret:token}"}},
 	{"expect": "data.type == 'ok'", "fatal": "data.type == 'invalid'", "timeout": "200ms"}], "subscribe": [{"type": "subscribe"}]`
 
-// withLongTimeouts is for steps that are all answered, however busy the machine is.
+// withLongTimeouts raises the timeouts of steps that must not expire on a busy machine.
 func withLongTimeouts(steps string) string { return strings.ReplaceAll(steps, `"200ms"`, `"5m"`) }
 
-// The handshake goes by its steps: what they expect is consumed, other messages reach the sink, subscriptions come
-// last, and only then is it connected.
+// The handshake follows its steps: expected messages are consumed, others reach the sink, subscriptions come last, and
+// only then is the state connected.
 func TestHandshakeSteps(t *testing.T) {
 	said := make(chan any, 10)
 	proceed := make(chan struct{})
@@ -83,8 +83,8 @@ func TestHandshakeSteps(t *testing.T) {
 	}
 }
 
-// A server that never answers, or says all in another order than expected, is left after the step's timeout, and called
-// again only after the usual pause.
+// If a server never responds or responds out of order, the connection is closed after the step's timeout and retried
+// with the usual backoff.
 func TestHandshakeThatFails(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -107,14 +107,14 @@ func TestHandshakeThatFails(t *testing.T) {
 					t.Errorf("attempt %d counts as %d, with error %v", i+1, c.Attempts, c.Err)
 				}
 			}
-			eventually(t, test.trouble, func() bool { // a busy machine may take too long for an answer, too
+			eventually(t, test.trouble, func() bool { // on a busy machine, an answered step may time out too
 				return strings.Contains(h.awaitState(resources.StateBackingOff).Err.Error(), test.trouble)
 			})
 		})
 	}
 }
 
-// An answer that the spec calls fatal ends the run for good: there is no hot loop of refused credentials.
+// A response that the spec marks as fatal ends the run permanently, so refused credentials cause no retry loop.
 func TestFatalAnswer(t *testing.T) {
 	dials := make(chan struct{}, 100)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -133,7 +133,7 @@ func TestFatalAnswer(t *testing.T) {
 	}
 }
 
-// Messages are answered and obeyed.
+// Reply and control rules are applied to messages.
 func TestReplyAndControl(t *testing.T) {
 	said := make(chan string, 100)
 	closed := make(chan error, 100)
@@ -189,8 +189,8 @@ func TestReplyAndControl(t *testing.T) {
 	}
 }
 
-// A condition that fails on a message of another sort is no condition met, and nothing more: the connection stays and
-// later messages are answered.
+// A condition that fails on another type of message counts as false. The connection stays open and later messages are
+// answered.
 func TestConditionsThatFail(t *testing.T) {
 	said := make(chan string, 1)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -208,7 +208,7 @@ func TestConditionsThatFail(t *testing.T) {
 	}
 }
 
-// Messages keep to send_rate, whatever makes them be sent.
+// send_rate applies to all outgoing messages, whatever triggers them.
 func TestSendRate(t *testing.T) {
 	t.Parallel()
 	heard := make(chan bool, 10)
@@ -230,7 +230,7 @@ func TestSendRate(t *testing.T) {
 	}
 }
 
-// nextIDs returns the ids of the next events that are no gaps.
+// nextIDs returns the IDs of the next n events that are not gaps.
 func (h *testRun) nextIDs(n int) string {
 	h.t.Helper()
 	var ids []string
@@ -242,7 +242,7 @@ func (h *testRun) nextIDs(n int) string {
 	return strings.Join(ids, " ")
 }
 
-// A server that asks whether we are there is answered, whatever filter and transform make of its question.
+// The server's heartbeat is answered regardless of filter and transform.
 func TestAQuestionIsAnsweredThoughNothingIsHandedOn(t *testing.T) {
 	for _, fields := range []string{`"filter": "data.params.price > 1"`, `"transform": "data.params.price"`} {
 		answers := make(chan any, 1)
@@ -258,7 +258,8 @@ func TestAQuestionIsAnsweredThoughNothingIsHandedOn(t *testing.T) {
 	}
 }
 
-// Several events in one message go on one by one, each with its own id and all of its digits. What is no list is one.
+// The items of a message become separate events, each with its own ID and exact digits. A value that is not a list is
+// one item.
 func TestItems(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, `[{"i":9007199254741115,"p":1.10},{"i":9007199254741117,"p":2.0}]`, `{"i":3}`, `[]`, `[{"i":4,"p":0.30}]`)
@@ -277,8 +278,8 @@ func TestItems(t *testing.T) {
 	}
 }
 
-// Messages that the service has compressed itself are read by expressions, its pings among them; to who has none they
-// go as they came.
+// Payloads that the service compressed itself, including its pings, are decompressed for expressions. Without
+// expressions they are delivered unchanged.
 func TestCompressedMessages(t *testing.T) {
 	pongs := make(chan any, 2)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -308,7 +309,7 @@ func TestCompressedMessages(t *testing.T) {
 	}
 }
 
-// A login is signed with a secret that no event can name, and a token that was asked for goes into a message.
+// A login is signed with a secret that events cannot reference, and a requested token is inserted into a message.
 func TestSignedLogin(t *testing.T) {
 	logins := make(chan map[string]any, 1)
 	ws := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -329,7 +330,7 @@ func TestSignedLogin(t *testing.T) {
 	}
 }
 
-// A subscription that the server refuses is sent again after a pause, and people are told in the server's words.
+// A refused subscription is resent after a backoff, and the status quotes the server's message.
 func TestRefusedSubscriptionsPause(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		for readJSON(t, conn) != nil {
@@ -347,8 +348,8 @@ func TestRefusedSubscriptionsPause(t *testing.T) {
 	}
 }
 
-// A server that asks to connect elsewhere finds the old connection open until it has greeted the new one, be it
-// together with its answer to the handshake, and nothing is missed between.
+// When a server requests a connection to another URL, the old one stays open until the new one is greeted, even if the
+// greeting comes with the handshake response. No message is missed.
 func TestTheNextConnectionIsMadeFirst(t *testing.T) {
 	t.Parallel()
 	first := make(chan *websocket.Conn, 1)
@@ -381,7 +382,7 @@ func TestTheNextConnectionIsMadeFirst(t *testing.T) {
 	}
 }
 
-// A server says how often it wants to hear that somebody is there.
+// The server can set the ping interval.
 func TestIntervalOfTheServer(t *testing.T) {
 	heard := make(chan map[string]any, 10)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -397,7 +398,7 @@ func TestIntervalOfTheServer(t *testing.T) {
 	}
 }
 
-// Services that count sessions let one go on with a session as often as need be.
+// With resume.unlimited, only new sessions count against connect_limit.rate.
 func TestOnlyNewSessionsAreLimited(t *testing.T) {
 	s := newStateFixture(t)
 	asked := make(chan any, 10)

@@ -22,24 +22,24 @@ import (
 	"github.com/drm-cluster/drm/sink"
 )
 
-// How to ask the other side whether it is still there.
+// Values of ping.type.
 const (
-	pingControl = "control" // a ping frame, which every websocket answers by itself
-	pingMessage = "message" // a text message, for services that count nothing else
-	pingNone    = "none"    // don't; then idle_timeout must tell
+	pingControl = "control" // a ping frame, which every WebSocket server answers
+	pingMessage = "message" // a text message, for services that ignore ping frames
+	pingNone    = "none"    // no pings; idle_timeout must detect a dead connection
 )
 
-// What a message of the other side may have done.
+// Values of control.do.
 const (
 	doReconnect   = "reconnect"
 	doResubscribe = "resubscribe"
-	doNewSession  = "new_session" // connect again, and resume nothing
+	doNewSession  = "new_session" // reconnect without resuming
 	doNewToken    = "new_token"   // reconnect with new tokens, and resume
-	doFatal       = "fatal"       // not again until the spec changes
+	doFatal       = "fatal"       // stop until the spec changes
 )
 
-// spec is what a websocket resource says. Fields left out have the values of defaults. What few use is behind pointers,
-// for there may be ten thousands of specs in memory.
+// spec is the spec of a websocket resource. Omitted fields have the values from defaults. Rarely used fields are
+// pointers, because tens of thousands of specs may be in memory.
 type spec struct {
 	cluster.Shared
 
@@ -50,34 +50,36 @@ type spec struct {
 	Auth         post.Auth         `json:"auth"`
 	TLS          resources.TLS     `json:"tls"`
 	Network      resources.Network `json:"network"`
-	Secrets      resources.Secrets `json:"secrets"` // for ${secret:name} in what is sent
+	Secrets      resources.Secrets `json:"secrets"` // for ${secret:name} in templates
 
 	Handshake []handshakeStep    `json:"handshake"`
 	Requests  []subscribeRequest `json:"subscribe_http"` // made after the handshake, for services that take subscriptions by HTTP
-	Subscribe []template         `json:"subscribe"`      // sent in order after that
+	Subscribe []template         `json:"subscribe"`      // sent in order after subscribe_http
 	Keepalive *keepaliveSpec     `json:"keepalive_http"`
 	Resume    *resumeSpec        `json:"resume"`
 	Reply     replyRules         `json:"reply"`
 	Control   []controlSpec      `json:"control"`
-	SendRate  resources.Rate     `json:"send_rate"` // of messages, all of them together
+	SendRate  resources.Rate     `json:"send_rate"` // for all outgoing messages together
 	EmitGaps  bool               `json:"emit_gaps"`
 
 	resources.Shape[exprEnv]
-	Items  value     `json:"items"` // a list in a message of which each element is one to hand on; empty: the message is
-	ID     value     `json:"id"`    // of the event that a message becomes
+	Items  value     `json:"items"` // splits a message into several events; optional
+	ID     value     `json:"id"`    // the event's ID
 	Sink   sink.Spec `json:"sink"`
-	Binary string    `json:"binary" oneof:"base64"` // how binary messages are put into an event
+	Binary string    `json:"binary" oneof:"base64"` // encoding of binary messages in an event
 
-	HandshakeTimeout cluster.Duration `json:"handshake_timeout" min:"100ms" max:"5m"` // from the name look-up to the answer
+	HandshakeTimeout cluster.Duration `json:"handshake_timeout" min:"100ms" max:"5m"` // from the DNS lookup to the response
 	WriteTimeout     cluster.Duration `json:"write_timeout" min:"100ms" max:"5m"`
-	IdleTimeout      cluster.Duration `json:"idle_timeout" min:"0s" max:"168h"` // without a message; 0: any time
-	MaxLifetime      cluster.Duration `json:"max_lifetime" min:"0s" max:"8760h"`
+	// maximum time without a message; 0 means no limit
+	IdleTimeout cluster.Duration `json:"idle_timeout" min:"0s" max:"168h"`
+	MaxLifetime cluster.Duration `json:"max_lifetime" min:"0s" max:"8760h"`
 
-	MaxMessageSize      resources.Size `json:"max_message_size" min:"1B" max:"1GiB"` // as it is sent
+	MaxMessageSize      resources.Size `json:"max_message_size" min:"1B" max:"1GiB"` // on the wire
 	MaxDecompressedSize resources.Size `json:"max_decompressed_size" min:"1B" max:"1GiB"`
 	Compression         bool           `json:"compression"`
-	Decompress          string         `json:"decompress" oneof:"auto none gzip deflate"` // what the service has compressed itself
-	ValidateUTF8        bool           `json:"validate_utf8"`
+	// for payloads that the service compresses itself
+	Decompress   string `json:"decompress" oneof:"auto none gzip deflate"`
+	ValidateUTF8 bool   `json:"validate_utf8"`
 
 	Ping         pingSpec               `json:"ping"`
 	Reconnect    resources.Reconnect    `json:"reconnect"`
@@ -95,7 +97,7 @@ type (
 	value     = resources.Expression[exprEnv, any]
 )
 
-// httpCall is a request by HTTP beside the websocket.
+// httpCall describes an HTTP request that accompanies the WebSocket.
 type httpCall struct {
 	post.Endpoint
 
@@ -110,13 +112,13 @@ func defaultCall() httpCall {
 	return httpCall{Method: "POST", Timeout: cluster.Duration(10 * time.Second)}
 }
 
-// urlFrom says how to ask for the url of each connection.
+// urlFrom describes the request that returns the URL for each connection.
 type urlFrom struct {
 	httpCall
 	Extract resources.Expression[responseEnv, any] `json:"extract"`
 }
 
-// subscribeRequest subscribes.
+// subscribeRequest is an entry of subscribe_http.
 type subscribeRequest struct{ httpCall }
 
 // keepaliveSpec is a request that is repeated while the connection is open.
@@ -125,35 +127,35 @@ type keepaliveSpec struct {
 	Interval cluster.Duration `json:"interval" min:"100ms" max:"24h"`
 }
 
-// UnmarshalJSON reads the field with its defaults.
+// UnmarshalJSON decodes the field with its defaults.
 func (k *keepaliveSpec) UnmarshalJSON(b []byte) error {
 	type fields keepaliveSpec
 	k.httpCall, k.Interval = defaultCall(), cluster.Duration(30*time.Minute)
 	return resources.Decode(b, (*fields)(k))
 }
 
-// handshakeStep is one step of the handshake: something to wait for, or to send.
+// handshakeStep is one step of the spec's handshake. It either waits for a message or sends one.
 type handshakeStep struct {
 	Expect  condition        `json:"expect"`
 	Timeout cluster.Duration `json:"timeout" min:"100ms" max:"10m"`
-	Fatal   condition        `json:"fatal"` // instead of what was expected: not again until the spec changes
+	Fatal   condition        `json:"fatal"` // a matching message stops the resource until the spec changes
 	Send    template         `json:"send"`
 	Deliver bool             `json:"deliver"` // the sink gets the expected message too
 }
 
-// resumeSpec says how to go on where a connection ended, here or on another node.
+// resumeSpec describes how to continue a session after a disconnect, on this node or another.
 type resumeSpec struct {
 	Capture      map[string]value `json:"capture"`
 	Send         template         `json:"send"` // instead of subscribe
 	URL          template         `json:"url"`
 	MaxAge       cluster.Duration `json:"max_age" min:"1s" max:"8760h"`
 	PersistEvery cluster.Duration `json:"persist_every" min:"100ms" max:"1h"`
-	Unlimited    bool             `json:"unlimited"` // connections that resume don't count for the rate of connect_limit
+	Unlimited    bool             `json:"unlimited"` // resuming connections are exempt from connect_limit.rate
 
 	InvalidWhen resources.Expression[refusalEnv, bool] `json:"invalid_when"`
 }
 
-// controlSpec says what to do because of which messages.
+// controlSpec maps matching messages from the server to an action.
 type controlSpec struct {
 	When condition `json:"when"`
 	Do   string    `json:"do" oneof:"reconnect resubscribe new_session new_token fatal"`
@@ -162,19 +164,20 @@ type controlSpec struct {
 type pingSpec struct {
 	Type     string           `json:"type" oneof:"control message none"`
 	Interval cluster.Duration `json:"interval" min:"100ms" max:"24h"`
-	From     value            `json:"interval_from"` // in a message of the server, for its connection
+	From     value            `json:"interval_from"` // extracts the interval for this connection from a message
 	Timeout  cluster.Duration `json:"timeout" min:"100ms" max:"24h"`
-	Message  template         `json:"message"` // of type message
-	Pong     condition        `json:"pong"`    // which messages say no more than that the server is there; they are not handed on
+	Message  template         `json:"message"` // for type message
+	Pong     condition        `json:"pong"`    // matches pong messages, which are not delivered
 }
 
-// closeCodes say how to take some close codes of the other side; see spec.pace for the rest.
+// closeCodes overrides the handling of the server's close codes. See spec.closePolicy for the others.
 type closeCodes struct {
-	Fatal    []int `json:"fatal"`     // don't connect again until the spec changes
-	NoResume []int `json:"no_resume"` // what was captured is void
+	Fatal    []int `json:"fatal"`     // do not reconnect until the spec changes
+	NoResume []int `json:"no_resume"` // discard the captured values
 	Slow     []int `json:"slow"`      // wait 5 to 30 s
 }
 
+// defaults returns a spec with the default values.
 func defaults() spec {
 	second := func(n int) cluster.Duration { return cluster.Duration(time.Duration(n) * time.Second) }
 	return spec{
@@ -195,52 +198,53 @@ func defaults() spec {
 	}
 }
 
-// UnmarshalJSON reads the field with its defaults.
+// UnmarshalJSON decodes the field with its defaults.
 func (u *urlFrom) UnmarshalJSON(b []byte) error {
 	type fields urlFrom
 	u.httpCall = defaultCall()
 	return resources.Decode(b, (*fields)(u))
 }
 
-// UnmarshalJSON reads the request with its defaults.
+// UnmarshalJSON decodes the request with its defaults.
 func (r *subscribeRequest) UnmarshalJSON(b []byte) error {
 	r.httpCall = defaultCall()
 	return resources.Decode(b, &r.httpCall)
 }
 
-// UnmarshalJSON reads the field with its defaults.
+// UnmarshalJSON decodes the field with its defaults.
 func (s *handshakeStep) UnmarshalJSON(b []byte) error {
 	type fields handshakeStep
 	s.Timeout = cluster.Duration(10 * time.Second)
 	return resources.Decode(b, (*fields)(s))
 }
 
-// UnmarshalJSON reads the field with its defaults.
+// UnmarshalJSON decodes the field with its defaults.
 func (r *resumeSpec) UnmarshalJSON(b []byte) error {
 	type fields resumeSpec
 	r.MaxAge, r.PersistEvery = cluster.Duration(time.Minute), cluster.Duration(time.Second)
 	return resources.Decode(b, (*fields)(r))
 }
 
-// reservedHeaders are set by drm, so a spec can't.
+// reservedHeaders are set by drm and may not appear in a spec.
 var reservedHeaders = []string{
 	"Upgrade", "Connection", "Sec-Websocket-Key", "Sec-Websocket-Version", "Sec-Websocket-Extensions", "Sec-Websocket-Protocol",
 	resources.FenceHeader,
 }
 
-// readSpec reads a spec strictly.
+// readSpec decodes a spec strictly and validates it.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
 	return &s, resources.Decode(raw, &s, s.Notify.Check, s.check)
 }
 
-// check says which fields are wrong in themselves or don't fit together.
+// check normalizes the spec, and validates its fields and their combinations.
 func (s *spec) check() error {
 	s.normalize()
 	return errors.Join(s.checkAddress(), s.Secrets.Check(), s.checkTiming(), s.checkMessages(), s.checkResume(), s.checkCodes(), s.Sink.Check())
 }
 
-// normalize takes out what is there with its defaults alone, as in a spec that lists every field.
+// normalize removes optional sections that contain only defaults, as in a spec that lists every field. It also passes
+// the spec's secrets on to HTTP requests that have none.
 func (s *spec) normalize() {
 	if u := s.URLFrom; u != nil && u.URL == "" && u.Extract.Empty() {
 		s.URLFrom = nil
@@ -265,7 +269,7 @@ func (s *spec) normalize() {
 	}
 }
 
-// checkAddress says what is wrong with where to connect to, and as whom.
+// checkAddress validates url or url_from, and the network, headers, auth and tls fields.
 func (s *spec) checkAddress() error {
 	var address error
 	switch {
@@ -284,7 +288,7 @@ func (s *spec) checkAddress() error {
 	return errors.Join(s.Network.Check(), address, digest, s.Headers.Check(own...), s.Auth.Check(&s.Network), s.TLS.Check())
 }
 
-// checkOwnURL says what is wrong with the url, which may have holes for secrets and captured values.
+// checkOwnURL validates the spec's url, which may have placeholders for secrets and captured values.
 func (s *spec) checkOwnURL(raw string) error {
 	raw, t, err := s.compileURL(raw, s.Secrets)
 	if err != nil {
@@ -300,7 +304,7 @@ func (s *spec) checkOwnURL(raw string) error {
 	return s.checkURL("url", plain)
 }
 
-// checkURL says what is wrong with the url of a websocket.
+// checkURL validates a WebSocket URL and checks that network.ports allows its port.
 func (s *spec) checkURL(field, raw string) error {
 	overlooked := resources.CheckURL(field, raw, "ws", "wss")
 	if len(s.Network.Ports) == 0 || overlooked != nil && !cluster.IsOverlooked(overlooked) {
@@ -310,11 +314,11 @@ func (s *spec) checkURL(field, raw string) error {
 	if err != nil {
 		return overlooked
 	}
-	return errors.Join(s.Network.CheckPort(field, port), overlooked) // in this order: judge looks at the first
+	// the order matters: checkServerURL inspects the first error
+	return errors.Join(s.Network.CheckPort(field, port), overlooked)
 }
 
-// checkServerURL says why a url that a server has given is none to connect to. One over which everybody could listen doesn't
-// replace one over which nobody can.
+// checkServerURL validates a URL that a server supplied. It rejects a downgrade from TLS in primary to plain text.
 func (s *spec) checkServerURL(raw, primary string) error {
 	var errs *resources.SpecError
 	if err := s.checkURL("url", raw); errors.As(err, &errs) && !errs.PassedBefore {
@@ -326,7 +330,7 @@ func (s *spec) checkServerURL(raw, primary string) error {
 	return nil
 }
 
-// isSecure tells whether a url that was checked is that of a connection by TLS.
+// isSecure reports whether a validated URL uses TLS.
 func isSecure(raw string) bool {
 	u, err := url.Parse(raw)
 	return err == nil && (u.Scheme == "wss" || u.Scheme == "https")
@@ -339,6 +343,7 @@ func (u *urlFrom) check(s *spec) error {
 	)
 }
 
+// check compiles the URL of c and validates the request. field is its path in the spec.
 func (c *httpCall) check(s *spec, field string) error {
 	var err error
 	c.URL, c.urlTemplate, err = s.compileURL(c.URL, c.Secrets)
@@ -350,10 +355,10 @@ func (c *httpCall) check(s *spec, field string) error {
 	)
 }
 
-// checkTiming says which times and sizes don't fit together.
+// checkTiming validates the combinations of ping settings, timeouts, rates and sizes.
 func (s *spec) checkTiming() error {
 	limit := s.messageLimit()
-	rate, pings := s.SendRate.PerSecond(), time.Duration(s.Ping.Interval*9/10) // the shortest time between two
+	rate, pings := s.SendRate.PerSecond(), time.Duration(s.Ping.Interval*9/10) // the shortest interval after jitter
 	return errors.Join(
 		resources.WrongIf(s.Ping.Type == pingMessage && len(s.Ping.Message) == 0, "ping.message", `is missing; a ping of type "message" needs one`),
 		resources.WrongIf(s.Ping.Type != pingMessage && len(s.Ping.Message) > 0, "ping",
@@ -370,7 +375,8 @@ func (s *spec) checkTiming() error {
 	)
 }
 
-// checkMessages says what is wrong with what is said, to whom it is listened, and when.
+// checkMessages validates the fields that send or match messages: ping, reply, handshake, subscriptions, keepalive_http
+// and control.
 func (s *spec) checkMessages() error {
 	errs := []error{s.checkTemplate("ping.message", s.Ping.Message), s.compileReplies()}
 	for i, step := range s.Handshake {
@@ -396,6 +402,7 @@ func (s *spec) checkMessages() error {
 	return errors.Join(errs...)
 }
 
+// checkResume validates the resume field, if present.
 func (s *spec) checkResume() error {
 	r := s.Resume
 	if r == nil {
@@ -413,6 +420,7 @@ func (s *spec) checkResume() error {
 	return errors.Join(errs...)
 }
 
+// checkCodes validates close_on_handover, close_codes and subprotocols.
 func (s *spec) checkCodes() error {
 	errs := []error{resources.WrongIf(s.CloseOnHandover > 1001 && s.CloseOnHandover < 3000, "close_on_handover",
 		"must be 1000, 1001 or from 3000 to 4999")}
@@ -430,7 +438,7 @@ func (s *spec) checkCodes() error {
 	return errors.Join(errs...)
 }
 
-// canReceive tells whether the library passes a close code on: it takes others for a violation of the protocol.
+// canReceive reports whether the library accepts a close code. It treats all others as protocol violations.
 func canReceive(code int) bool {
 	switch {
 	case code >= 1000 && code <= 1003, code == 1005, code >= 1007 && code <= 1013, code >= 3000 && code <= 4999:
@@ -439,7 +447,7 @@ func canReceive(code int) bool {
 	return false
 }
 
-// messageLimit is the most bytes of one message that are handed on.
+// messageLimit returns the maximum size in bytes of a delivered message.
 func (s *spec) messageLimit() int64 {
 	if s.Compression {
 		return int64(s.MaxDecompressedSize)
@@ -447,7 +455,7 @@ func (s *spec) messageLimit() int64 {
 	return int64(s.MaxMessageSize)
 }
 
-// baseURL is the url by which a resource is known: its own, or the one that it asks for its own.
+// baseURL returns the URL that identifies the resource in logs and limits: url_from.url if set, otherwise url.
 func (h *socket) baseURL() string {
 	if h.spec.URLFrom != nil {
 		return h.spec.URLFrom.URL
@@ -455,7 +463,7 @@ func (h *socket) baseURL() string {
 	return h.url
 }
 
-// originOf returns scheme, host and port of a url that was checked.
+// originOf returns the scheme, host and port of a validated URL.
 func originOf(raw string) string {
 	if isSecure(raw) {
 		return "wss://" + resources.HostOf(raw)
@@ -463,26 +471,27 @@ func originOf(raw string) string {
 	return "ws://" + resources.HostOf(raw)
 }
 
-// specCache reads specs, and remembers the last few. Most of thousands of resources differ only in their url: all else
-// is then read once and shared, where it would take each of them a kilobyte, and a third as long as connecting does.
+// specCache parses specs and caches the last few. Thousands of resources often differ only in their url. The rest of
+// the spec is then parsed once and shared, which saves each resource a kilobyte and a third of the time that connecting
+// takes.
 type specCache struct {
 	last  [4]atomic.Pointer[specPattern]
 	count atomic.Uint32
 }
 
-// specPattern is a good spec without its url.
+// specPattern is a valid spec with its url cut out.
 type specPattern struct {
 	before, after []byte // the text around the url
-	server        []byte // the text of the url until its path has begun; nil: it has none
+	server        []byte // the url's text up to the start of its path; nil if it has no path
 	spec          *spec
 }
 
 var urlPrefixPattern = regexp.MustCompile(`^"wss?://[\w.:-]+/`)
 
-// maxCachedSpecSize is how many bytes a spec may have to be remembered.
+// maxCachedSpecSize is the size in bytes of the largest spec that is cached.
 const maxCachedSpecSize = 64 << 10
 
-// parse does as readSpec, but returns the url apart from the rest, which must not be changed.
+// parse is like readSpec, but returns the url separately. The returned spec may be shared and must not be modified.
 func (c *specCache) parse(raw []byte) (url string, shared *spec, err error) {
 	for i := range c.last {
 		if p := c.last[i].Load(); p != nil && len(raw) <= maxCachedSpecSize {
@@ -499,7 +508,7 @@ func (c *specCache) parse(raw []byte) (url string, shared *spec, err error) {
 	return url, shared, err
 }
 
-// store keeps a good spec, if it is certain where in the text its url is.
+// store caches a valid spec, provided that the position of its url in raw is unambiguous.
 func (c *specCache) store(raw []byte, shared *spec) {
 	members, ok := scan.Members(raw)
 	if url := members["url"]; ok && bytes.Count(raw, url) == 1 {
@@ -508,7 +517,7 @@ func (c *specCache) store(raw []byte, shared *spec) {
 	}
 }
 
-// match returns the url of a spec that is the pattern with a good url in it.
+// match reports whether raw is the pattern with a valid url inserted, and returns that url.
 func (p *specPattern) match(raw []byte) (url string, ok bool) {
 	raw, begins := bytes.CutPrefix(raw, p.before)
 	raw, ends := bytes.CutSuffix(raw, p.after)
@@ -523,8 +532,8 @@ func (p *specPattern) match(raw []byte) (url string, ok bool) {
 	return url, p.spec.checkOwnURL(url) == nil
 }
 
-// isSafeURL tells of a url, as JSON has it, that is good for certain: it names the pattern's server, and goes on
-// with characters of which none means anything to JSON, to secrets or to the checks.
+// isSafeURL reports whether a JSON-quoted url is valid without further checks. It must name the pattern's server, and
+// the rest may contain no character that is special to JSON, to secrets or to validation.
 func (p *specPattern) isSafeURL(raw []byte) bool {
 	path, same := bytes.CutPrefix(raw, p.server)
 	path, ends := bytes.CutSuffix(path, []byte(`"`))

@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/test/spectest"
 )
 
-// Every mistake has an error that says what to write instead.
+// Every spec error explains how to fix it.
 func TestCheck(t *testing.T) {
 	const url = `"url": "wss://x.example/ws"`
 	runner := New(Options{Sinks: sink.NewSet(sink.Options{})})
@@ -73,7 +73,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// Resources whose specs differ in nothing but the url have them in memory once, and those that differ do not.
+// Specs that differ only in their url share memory; other specs do not.
 func TestSpecsAreShared(t *testing.T) {
 	runner := New(Options{Sinks: sink.NewSet(sink.Options{})})
 	read := func(fields string) *spec {
@@ -98,7 +98,7 @@ func TestSpecsAreShared(t *testing.T) {
 	}
 }
 
-// Whatever stands in the place of the url, a spec is read the same after one that is like it.
+// The cache does not change how a spec is parsed, whatever its url is.
 func TestAlikeSpecsAreJudgedEach(t *testing.T) {
 	const good = `"ws://x.example/a"`
 	for _, form := range []string{`{"url": URL}`, `{"network": {"ports": [80]}, "url":URL}`, `{"subscribe": [URL], "url": ` + good + `}`} {
@@ -121,7 +121,7 @@ func TestAlikeSpecsAreJudgedEach(t *testing.T) {
 	}
 }
 
-// The page on this kind shows every field with its default.
+// The manual's page on this kind shows every field with its default.
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
 	spectest.ShowsDefaults(t, page, readSpec,

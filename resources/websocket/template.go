@@ -10,25 +10,25 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// exprEnv are what the expressions of a spec may name.
+// exprEnv holds the variables available to a spec's expressions.
 type exprEnv struct {
-	Data   any            `expr:"data"`   // the message: as JSON has it; text when it is none; nothing where there is no message
-	Resume map[string]any `expr:"resume"` // what resume.capture has captured
+	Data   any            `expr:"data"`   // the message as parsed JSON, or its text; nil if there is no message
+	Resume map[string]any `expr:"resume"` // the values from resume.capture
 }
 
-// sendEnv are what the holes of a message that is sent may name. Secrets are in no other: they go to the server
-// alone, and not into what it sends us and we hand on.
+// sendEnv holds the variables available to placeholders in outgoing messages. No other environment has the secrets, so
+// they can reach only the server and never the sink.
 type sendEnv struct {
 	exprEnv
-	URLFrom any               `expr:"url_from"` // the answer to url_from by which the connection was made
+	URLFrom any               `expr:"url_from"` // the response to url_from for this connection
 	Secret  map[string]string `expr:"secret"`
-	Time    time.Time         `expr:"time"` // at which it is filled, the same throughout
+	Time    time.Time         `expr:"time"` // the time of rendering, the same for all placeholders
 }
 
-// template is a text to send.
+// template is an outgoing text with placeholders.
 type template = resources.Template[sendEnv]
 
-// checkTemplate says what a template would be filled with that the spec has not.
+// checkTemplate returns an error if t uses a secret or value that the spec does not define.
 func (s *spec) checkTemplate(field string, t template) error {
 	return errors.Join(t.Check(field, s.Secrets), s.checkReferences(field, t))
 }
@@ -47,10 +47,10 @@ func (s *spec) checkReferences(field string, t template) error {
 	return errors.Join(errs...)
 }
 
-// usesResume tells whether a template has a hole for something that was captured.
+// usesResume reports whether t has a placeholder for a captured value.
 func usesResume(t template) bool { return len(t.Members("resume")) > 0 }
 
-// render returns the text to send. The answer is that to url_from. Errors hold no values.
+// render returns the text of t with its placeholders filled. Its errors contain no values.
 func (s *spec) render(t template, values exprEnv, urlResponse any) (string, error) {
 	all := sendEnv{exprEnv: values, URLFrom: urlResponse}
 	if err := all.prepareFor(t, s.Secrets); err != nil {

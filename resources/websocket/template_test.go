@@ -8,8 +8,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// What fills a hole can't get out of the string that the hole is in, keeps its type where it stands alone in an object,
-// and goes in as it is elsewhere.
+// A value cannot escape the JSON string that contains its placeholder. It keeps its type if the placeholder stands
+// alone in an object, and is inserted unchanged elsewhere.
 func TestTemplates(t *testing.T) {
 	values := exprEnv{
 		Data:   map[string]any{"id": `x","admin":true,"y":"`, "n": 7, "list": []any{1, "a"}},
@@ -25,11 +25,11 @@ func TestTemplates(t *testing.T) {
 		{`"ping"`, "ping"},
 		{`""`, ""},
 		{`"{\"op\":\"ping\"}"`, `{"op":"ping"}`},
-		{`"{ \"op\" : 1 }"`, `{ "op" : 1 }`}, // a text without holes stays as it is
+		{`"{ \"op\" : 1 }"`, `{ "op" : 1 }`}, // a text without placeholders is unchanged
 		{`"a ${data.n} b $${x} c"`, "a 7 b ${x} c"},
 		{`"{\"ack\":\"${data.id}\"}"`, `{"ack":"x\",\"admin\":true,\"y\":\""}`},
 		{`"{\"ack\":\"${data.n}\"}"`, `{"ack":"7"}`},
-		{`"{\"seq\": ${resume.seq}}"`, `{"seq": 41}`}, // not JSON before it is filled
+		{`"{\"seq\": ${resume.seq}}"`, `{"seq": 41}`}, // not JSON until it is rendered
 		{`"{\"seq\": ${resume.none}}"`, `{"seq": null}`},
 		{`{"ack": "${data.id}"}`, `{"ack":"x\",\"admin\":true,\"y\":\""}`},
 		{`{"op": 6, "d": {"seq": "${resume.seq}"}}`, `{"op":6,"d":{"seq":41}}`},
@@ -54,7 +54,7 @@ func TestTemplates(t *testing.T) {
 	}
 }
 
-// A template that can't be filled says why, and shows neither secrets nor what came from the other side.
+// A rendering error gives the reason, but reveals neither secrets nor data from the server.
 func TestTemplateErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		`7`:                    "neither text nor an object",
@@ -80,7 +80,7 @@ func TestTemplateErrors(t *testing.T) {
 	}
 }
 
-// A template is refused or can be filled, and one of JSON without holes stays what it says.
+// A template is either rejected or can be rendered. A JSON template without placeholders keeps its value.
 func FuzzTemplate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		var made template

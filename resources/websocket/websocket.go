@@ -1,39 +1,39 @@
-// Package websocket is the kind of resource that keeps a websocket open to somebody else's server and hands what it
-// receives to a sink.
+// Package websocket implements the resource kind that keeps a WebSocket connection to an external server open and sends
+// the received messages to a sink.
 //
-//	turn ──▶ dial ──▶ handshake ──▶ subscribe ──▶ read … ──▶ closed, silent, too big … ──▶ wait (jitter) ──▶ turn
+//	slot ──▶ dial ──▶ handshake ──▶ subscribe ──▶ read … ──▶ closed, silent, too big … ──▶ wait (jitter) ──▶ slot
 //	          │ refused              or resume     │ message                                   ▲
 //	          └────────────────────────────────────┼───────────────────────────────────────────┘
 //	                                               ▼
 //	                                 reply, control, buffer ──▶ sink
 //
-// It reports the states that package resources names: waiting, connecting, connected, sink_blocked, backing_off,
+// A resource reports these states of package resources: waiting, connecting, connected, sink_blocked, backing_off,
 // silent and auth_failed.
 //
-// What is promised:
+// Guarantees:
 //
-//   - The epoch goes along with every handshake, as header drm-fence, and with every message to the sink.
-//   - When the context of a run ends, its connection is closed within 50 ms: with a close frame, or, when the resource
-//     may be another's by now, without a byte. Run returns when the sink has taken what waits in the buffer, or half a
-//     second later.
-//   - Not a byte is sent to the server once the context's Err is not nil, nor to the sink once that of Claim.Held is
-//     not: it is asked before each write, not only waited for. A context whose Err looks at the clock thereby fences a
-//     process that was paused.
-//   - A message is acknowledged only when the sink has all its items, and only on the connection that it came on. To
-//     that end a spec with acknowledgements is an exception to the last two points: after a planned stop its connection
-//     stays writable, under Claim.Held, until the buffer is closed.
-//   - The other side's silence is noticed: within ping.interval + ping.timeout of the last byte, and idle_timeout
-//     after the last message.
-//   - While messages of ours wait for send_rate the connection is read, and pings are answered. Only a full buffer
-//     stops that, with on_full "block".
-//   - Memory is bounded: by max_message_size or max_decompressed_size for a message, by buffer for those that wait. An
-//     idle resource costs one goroutine with the smallest of stacks, a read buffer of 128 bytes and a timer; write
-//     buffers are shared, and so is the memory into which more is read at once while more comes.
-//   - Delivery is at most once between server and buffer and at least once between buffer and sink. What the sink has
-//     not taken when Run returns is dropped and counted, and the gap that the next run tells begins before it.
-//   - With resume, another node goes on where this one ended: what it needs for that is kept in the store, under the
-//     epoch, as of the last message that the sink has. Where nothing is resumed, the sink is told from when to when
-//     something may have been missed.
+//   - The epoch is sent as a fencing token with every handshake, in the header drm-fence, and with every message to the
+//     sink.
+//   - When a run's context ends, its connection is closed within 50 ms. It sends a close frame, or nothing at all if
+//     another node may hold the resource by now. Run returns when the sink has accepted the buffered messages, or after
+//     half a second.
+//   - Nothing is sent to the server once the context's Err is not nil, nor to the sink once Claim.Held.Err is not nil.
+//     Err is checked before each write, so a context whose Err reads the clock fences a process that was paused.
+//   - A message is acknowledged only when the sink has accepted all its items, and only on the connection that it
+//     arrived on. For this, a spec with acknowledgements is an exception to the previous two points: after a planned
+//     stop its connection stays writable, under Claim.Held, until the buffer is closed.
+//   - A silent server is detected within ping.interval + ping.timeout of the last byte, and within idle_timeout of the
+//     last message.
+//   - While outgoing messages wait for send_rate, the connection is still read and pings are answered. Only a full
+//     buffer with on_full "block" stops reading.
+//   - Memory is bounded by max_message_size or max_decompressed_size for one message, and by buffer for queued
+//     messages. An idle resource costs one goroutine with a minimal stack, a 128-byte read buffer and a timer. Write
+//     buffers and read-ahead buffers are pooled.
+//   - Delivery is at most once from the server to the buffer, and at least once from the buffer to the sink. Messages
+//     still undelivered when Run returns are dropped and counted, and the next run's gap starts before them.
+//   - With resume, another node continues the session. The necessary values are stored under the epoch, as of the last
+//     message that the sink accepted. If a session is not resumed, the sink gets a gap with the time range in which
+//     messages may have been missed.
 package websocket
 
 import (
@@ -50,23 +50,24 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// Kind is what resources of this package are called in keys.
+// Kind is the name of this kind in resource keys.
 const Kind = "websocket"
 
-// Options say what the websockets of a node share. Sinks is required, and so is Book if there are specs with resume.
+// Options holds the dependencies that all websocket resources of a node share. Sinks is required, and so is Book if any
+// spec uses resume.
 type Options struct {
 	Sinks   *sink.Set
 	Book    *state.Book
-	Clients *post.Clients      // nil: own ones, under Guard
-	Guard   *resources.Guard   // nil: the strictest
-	Budgets *resources.Budgets // nil: those of a node that is alone
+	Clients *post.Clients      // if nil, created with Guard
+	Guard   *resources.Guard   // nil means the strictest egress guard
+	Budgets *resources.Budgets // if nil, the budgets of a single-node cluster
 	Meter   resources.Meter
-	Log     *slog.Logger // nil: none
+	Log     *slog.Logger // nil disables logging
 
-	Notices *notice.Notifier // nil: notify has no effect
+	Notices *notice.Notifier // if nil, the notify field has no effect
 }
 
-// Runner holds websockets. It implements cluster.Runner.
+// Runner runs websocket resources. It implements cluster.Runner.
 type Runner struct {
 	sinks   *sink.Set
 	book    *state.Book
@@ -79,12 +80,12 @@ type Runner struct {
 	specs        specCache
 	notifier     *notice.Notifier
 	slots        *dialSlots
-	gapLimiter   *rate.Limiter // at once
+	gapLimiter   *rate.Limiter // limits how many gaps are reported immediately
 	starters     sync.Pool     // of *starter
-	writeBuffers sync.Pool     // of the library's making, shared by all connections
+	writeBuffers sync.Pool     // managed by the library and shared by all connections
 
 	mu      sync.Mutex
-	sockets map[string]*socket // by id
+	sockets map[string]*socket // the running resources by ID
 }
 
 // New returns a Runner.
@@ -110,11 +111,11 @@ func New(o Options) *Runner {
 	return r
 }
 
-// Check implements cluster.Runner: it says what is wrong with a spec, without looking at files or the network.
+// Check implements cluster.Runner. It validates a spec without accessing files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {
 	_, _, err := r.specs.parse(raw)
 	return err
 }
 
-// Opens implements cluster.Opener: a run is open once it is connected.
+// Opens implements cluster.Opener. A run is open once it is connected.
 func (r *Runner) Opens(state string) bool { return resources.IsOpen(state) }
