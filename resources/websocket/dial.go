@@ -39,7 +39,7 @@ const (
 func (h *socket) openSession() (*session, *failure) {
 	host := resources.HostOf(h.baseURL())
 	if d := h.budgets.Resting(host); d > 0 {
-		cause := newFailure(retryBackoff, "connect: the server has told this node that there are too many requests, and when to come again")
+		cause := newFailure(retryBackoff, "connect: the server reported too many requests, so this node waits for the time that it requested")
 		cause.minDelay = d
 		return nil, cause
 	}
@@ -112,7 +112,7 @@ func (h *socket) dial() (_ *websocket.Conn, _ *idleConn, cause *failure) {
 		return nil, r, h.handleRefusal(to, header, resp)
 	case err != nil && resp != nil: // only the compression is wrong: the library requires no_context_takeover on both sides
 		h.noCompression = true
-		return nil, r, rejectedFailure(retryBackoff, "connect: the server compresses in a way that drm does not know, so that the next connection is made without; "+
+		return nil, r, rejectedFailure(retryBackoff, "connect: the server uses a compression mode that drm does not support, so the next connection will not use compression; "+
 			"set compression to false")
 	case isTimeout(err):
 		return nil, r, dialFailure(h.spec.handshakeTimeoutError())
@@ -120,7 +120,7 @@ func (h *socket) dial() (_ *websocket.Conn, _ *idleConn, cause *failure) {
 		return nil, r, dialFailure(err)
 	}
 	if got := conn.Subprotocol(); len(got)+len(h.spec.Subprotocols) > 0 && !slices.Contains(h.spec.Subprotocols, got) {
-		return nil, r, rejectedFailure(retryMax, "connect: the server speaks none of the subprotocols that were offered (it answered %q); see subprotocols", got)
+		return nil, r, rejectedFailure(retryMax, "connect: the server supports none of the offered subprotocols (it selected %q); see subprotocols", got)
 	}
 	r.transport.markOpen(conn)
 	if h.httpClients != nil {
@@ -131,7 +131,7 @@ func (h *socket) dial() (_ *websocket.Conn, _ *idleConn, cause *failure) {
 
 // handshakeTimeoutError returns the error for an expired handshake_timeout.
 func (s *spec) handshakeTimeoutError() error {
-	return fmt.Errorf("no answer within %s (handshake_timeout)", time.Duration(s.HandshakeTimeout))
+	return fmt.Errorf("no response within %s (handshake_timeout)", time.Duration(s.HandshakeTimeout))
 }
 
 // newDialer returns a dialer with the spec's settings. It stores the connection that it opens in r.
@@ -190,9 +190,6 @@ func dialFailure(err error) *failure {
 	return cause
 }
 
-// maxURLResponse limits the size of a response that contains the URL.
-const maxURLResponse = 64 << 10
-
 // responseEnv holds the variables available to url_from.extract.
 type responseEnv struct {
 	Data any `expr:"data"` // parsed JSON, or the text if it is not JSON
@@ -244,7 +241,7 @@ func (h *socket) handleRefusal(to dialTarget, header http.Header, resp *http.Res
 	if h.spec.Compression && resp.StatusCode == http.StatusBadRequest {
 		h.noCompression = !h.noCompression
 		if h.noCompression { // one cause of a 400 is a server that rejects every compression offer
-			cause.err = fmt.Errorf("%w; the next connection is made without compression", cause.err)
+			cause.err = fmt.Errorf("%w; the next connection will not use compression", cause.err)
 		}
 	}
 	if resources.TooMany(resp.StatusCode) {
@@ -256,7 +253,7 @@ func (h *socket) handleRefusal(to dialTarget, header http.Header, resp *http.Res
 	if h.resume.isInvalidatedBy(resp, body) {
 		h.resume.reset()
 		cause.state, cause.policy = resources.StateBackingOff, retryBackoff
-		cause.err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server answered %d%s", cause.status, resources.Said(body))
+		cause.err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server responded %d%s", cause.status, resources.Said(body))
 		h.gap = cmp.Or(h.gap, &resources.Gap{})
 		h.gap.Reason = cause.Error()
 	}
@@ -286,8 +283,11 @@ func (h *socket) resolveTarget() (dialTarget, *failure) {
 		if cause != nil {
 			return dialTarget{}, cause
 		}
-	} else if to.url, err = h.fillOwnURL(); err != nil {
-		return dialTarget{}, dialFailure(err)
+	} else {
+		to.url, err = h.fillOwnURL()
+		if err != nil {
+			return dialTarget{}, dialFailure(err)
+		}
 	}
 	h.resume.setPrimaryURL(to.url)
 	return to, nil
@@ -314,13 +314,13 @@ func (h *socket) fetchURL() (string, *failure) {
 	to, isText := found.(string)
 	switch {
 	case err != nil:
-		return "", rejectedFailure(retryBackoff, "ask url_from: extract: %w", err).withVerdict(tokenSuspect)
+		return "", rejectedFailure(retryBackoff, "request url_from: extract: %w", err).withVerdict(tokenSuspect)
 	case !isText || to == "":
-		return "", rejectedFailure(retryBackoff, "ask url_from: extract finds no text in the answer; is it an error, or is url_from.extract wrong?%s",
+		return "", rejectedFailure(retryBackoff, "request url_from: extract found no string in the response; is the response an error, or is url_from.extract wrong?%s",
 			resources.Said(raw)).withVerdict(tokenSuspect)
 	}
 	if err := h.spec.checkServerURL(to, from.URL); err != nil {
-		return "", rejectedFailure(retryBackoff, "ask url_from: %w", err)
+		return "", rejectedFailure(retryBackoff, "request url_from: %w", err)
 	}
 	h.httpClients.urlResponse, h.httpClients.cookies = response, cookiesFor(to, result)
 	return to, nil
@@ -351,11 +351,11 @@ func rejectedFailure(p retryPolicy, format string, args ...any) *failure {
 
 // statusFailure returns the failure for an unexpected HTTP status. action describes the request in the error message.
 func statusFailure(action string, status int, header http.Header, body []byte) *failure {
-	text := fmt.Sprintf("%s: the server answered %d %s%s", action, status, http.StatusText(status), resources.Said(body))
+	text := fmt.Sprintf("%s: the server responded %d %s%s", action, status, http.StatusText(status), resources.Said(body))
 	var cause *failure
 	switch status {
 	case http.StatusSwitchingProtocols:
-		cause = rejectedFailure(retryMax, "%s: the server answered 101, but not as a websocket does "+
+		cause = rejectedFailure(retryMax, "%s: the server responded 101, but not with a valid websocket upgrade "+
 			"(Upgrade, Connection or Sec-WebSocket-Accept is wrong)", action)
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
 		cause = newFailure(retryAuth, "%s; see its url, headers and auth", text)
@@ -441,8 +441,8 @@ func (h *socket) callWhileConnecting(field string, c *httpCall, poster *post.Pos
 // callHTTP makes the request that the given spec field describes, and returns its response. A status outside 2xx is a
 // failure.
 func (h *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *post.Poster, values sendEnv) (httpResult, *failure) {
-	action, timeout := "ask "+field, time.Duration(c.Timeout)
-	ctx, cancel := resources.WithTimeout(ctx, timeout, fmt.Errorf("no answer within %s (%s.timeout)", timeout, field))
+	action, timeout := "request "+field, time.Duration(c.Timeout)
+	ctx, cancel := resources.WithTimeout(ctx, timeout, fmt.Errorf("no response within %s (%s.timeout)", timeout, field))
 	defer cancel()
 	resp, err := h.sendHTTP(ctx, c, poster, values)
 	if err != nil {
@@ -457,7 +457,7 @@ func (h *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster
 	case err != nil:
 		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
 	case len(raw) > maxResponseSize:
-		return httpResult{}, rejectedFailure(retryMax, "%s: the answer has more than %d bytes; is it the right url?", action, maxResponseSize)
+		return httpResult{}, rejectedFailure(retryMax, "%s: the response has more than %d bytes; is it the right url?", action, maxResponseSize)
 	}
 	return httpResult{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies()}, nil
 }

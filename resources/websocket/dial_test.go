@@ -82,12 +82,12 @@ func TestURLFromAnswers(t *testing.T) {
 		status              int
 		answer, state, says string
 	}{
-		"unauthorized": {401, `{"url": "ws://127.0.0.1:1/"}`, resources.StateAuthFailed, "ask url_from: the server answered 401"},
+		"unauthorized": {401, `{"url": "ws://127.0.0.1:1/"}`, resources.StateAuthFailed, "request url_from: the server responded 401"},
 		"throttled":    {429, ``, resources.StateBackingOff, "429"},
-		"an error":     {200, `{"ok": false, "error": "invalid"}`, resources.StateBackingOff, "extract finds no text"},
-		"no JSON":      {200, `<html>`, resources.StateBackingOff, "ask url_from: extract: "},
+		"an error":     {200, `{"ok": false, "error": "invalid"}`, resources.StateBackingOff, "extract found no string"},
+		"no JSON":      {200, `<html>`, resources.StateBackingOff, "request url_from: extract: "},
 		"no websocket": {200, `{"url": "https://x.example/secret"}`, resources.StateBackingOff, `has the scheme "https"`},
-		"large":        {200, strings.Repeat("x", maxURLResponse+1), resources.StateBackingOff, "more than 65536 bytes"},
+		"large":        {200, strings.Repeat("x", maxResponseSize+1), resources.StateBackingOff, "more than 65536 bytes"},
 		"forbidden":    {200, `{"url": "ws://127.0.0.1:7/"}`, resources.StateBackingOff, "network.ports"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -228,7 +228,7 @@ func TestResumeURL(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct{ elsewhere, trouble string }{
 		"nobody there": {"ws://127.0.0.1:1/", "connection refused"},
-		"no websocket": {"https://x.example/", `resume.url: the url that the server gave has the scheme "https"`},
+		"no websocket": {"https://x.example/", `resume.url: the url from the server has the scheme "https"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStateFixture(t)

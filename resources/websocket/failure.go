@@ -122,7 +122,7 @@ func (s *session) classifyError(err error) *failure {
 	case writeFailure != nil:
 		return writeFailure
 	case closed != nil, errors.Is(err, io.EOF): // EOF without a close frame, from the library or from awaitByte
-		return newFailure(retryBackoff, "connection lost: the server has closed it without saying why")
+		return newFailure(retryBackoff, "connection lost: the server closed it without a close frame")
 	case isTimeout(err) && !s.transport.inGrace():
 		return s.silenceFailure()
 	}
@@ -131,7 +131,7 @@ func (s *session) classifyError(err error) *failure {
 
 // silenceFailure returns the failure for an expired read deadline, naming the timeout that caused it.
 func (s *session) silenceFailure() *failure {
-	cause := newFailure(retryBackoff, "silent: nothing came in time, not even an answer to a ping (ping.interval, ping.timeout)")
+	cause := newFailure(retryBackoff, "silent: no data or pong arrived in time (ping.interval, ping.timeout)")
 	if idle := time.Duration(s.spec.IdleTimeout); idle > 0 && time.Since(times.Later(s.heardAt, s.waitingSince)) >= idle {
 		cause = newFailure(retryBackoff, "silent: no message for %s (idle_timeout)", idle)
 	}

@@ -118,6 +118,6 @@ func TestWhatServersCloseWith(t *testing.T) {
 func TestEndWithoutAWord(t *testing.T) {
 	for _, after := range []time.Duration{0, 5 * idleDelay} {
 		url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { elapse(after) })
-		start(t, url, `, "reconnect": {"initial": "1m"}`).awaitError(resources.StateBackingOff, "the server has closed it without saying why")
+		start(t, url, `, "reconnect": {"initial": "1m"}`).awaitError(resources.StateBackingOff, "the server closed it without a close frame")
 	}
 }

@@ -130,7 +130,7 @@ func TestSubprotocol(t *testing.T) {
 			_ = conn.Close()
 		}
 	})
-	start(t, url, "").awaitError(resources.StateBackingOff, `answered "v9"`)
+	start(t, url, "").awaitError(resources.StateBackingOff, `selected "v9"`)
 	url = serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	h := start(t, url, `, "subprotocols": ["v1"]`)
 	h.awaitError(resources.StateBackingOff, "subprotocols")
@@ -153,7 +153,7 @@ func TestEndlessHandshake(t *testing.T) {
 		}
 	})
 	h := start(t, url, "")
-	h.awaitError(resources.StateBackingOff, "has no end")
+	h.awaitError(resources.StateBackingOff, "response is too large")
 }
 
 // Without the operator's flag, a spec cannot reach the local machine under any name.

@@ -218,7 +218,7 @@ func launch(t *testing.T, s setup) *testRun {
 		select {
 		case err := <-h.result:
 			if err == nil {
-				t.Error("Run returned nil though the work has no end")
+				t.Error("Run returned nil though the work response is too large")
 			}
 		case <-time.After(patience):
 			t.Error("Run did not return")

@@ -23,8 +23,8 @@ const (
 )
 
 var (
-	errFenced          = errors.New("the right to hold the resource has ended")
-	errHandshakeTooBig = errors.New("the answer to the handshake has no end")
+	errFenced          = errors.New("this node no longer holds the resource")
+	errHandshakeTooBig = errors.New("the handshake response is too large")
 )
 
 // fencedConn is the TCP connection underneath a WebSocket and its TLS. It is closed when the run's context ends, and
@@ -328,7 +328,7 @@ const (
 
 var (
 	idleFrame = [2]byte{0x82, 0} // an empty binary message
-	errIdle   = errors.New("nothing has come for a moment")
+	errIdle   = errors.New("the connection is idle")
 )
 
 // wasIdle reports whether the message being read is the injected idleFrame, and clears the flag.

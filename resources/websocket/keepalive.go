@@ -92,7 +92,7 @@ func (s *session) sendPingMessage() {
 // renew is the callback for max_lifetime. It closes the connection before the server does, and the next one is opened
 // immediately.
 func (s *session) renew() time.Duration {
-	s.disconnect(newFailure(retryNow, "renewed: it was open for max_lifetime"))
+	s.disconnect(newFailure(retryNow, "renewed: the connection reached max_lifetime"))
 	return 0
 }
 

@@ -67,7 +67,7 @@ func (s *session) readMessage() (received, exprEnv, error) {
 	if text && s.spec.ValidateUTF8 && !utf8.Valid(data) {
 		s.meter.Drop(Kind, resources.DropInvalidUTF8, 1)
 		s.sendClose(websocket.CloseInvalidFramePayloadData)
-		return received{}, exprEnv{}, newFailure(retryMax, "received a text message that is not valid UTF-8; set validate_utf8 to false to take it")
+		return received{}, exprEnv{}, newFailure(retryMax, "received a text message that is not valid UTF-8; set validate_utf8 to false to accept it")
 	}
 	return received{data: data, text: text}, values, nil
 }
@@ -110,7 +110,7 @@ func (s *session) readAll(r io.Reader) ([]byte, error) {
 	}
 }
 
-var errSkipped = errors.New("a message was left out")
+var errSkipped = errors.New("a message was skipped")
 
 // skipMessage discards an oversized message and reports a gap. Disconnecting instead would make a resuming server
 // resend it forever.
@@ -121,7 +121,7 @@ func (s *session) skipMessage(r io.Reader) error {
 	}
 	s.meter.Drop(Kind, resources.DropTooBig, 1)
 	s.seq++
-	cause := fmt.Sprintf("a message of more than %d bytes was left out; see max_message_size and max_decompressed_size", s.spec.messageLimit())
+	cause := fmt.Sprintf("a message of more than %d bytes was skipped; see max_message_size and max_decompressed_size", s.spec.messageLimit())
 	s.buffer.Note(resources.Gap{From: began, To: time.Now(), Reason: cause})
 	s.logAt(slog.LevelWarn, cause)
 	return errSkipped
@@ -130,7 +130,7 @@ func (s *session) skipMessage(r io.Reader) error {
 // handlePing replies to a ping from the server. It may have to wait for a message that is being written.
 func (s *session) handlePing(payload string) error {
 	if err := s.conn.WriteControl(websocket.PongMessage, []byte(payload), s.writeDeadline()); err != nil {
-		s.recordWriteError("answer a ping", err)
+		s.recordWriteError("reply to a ping", err)
 	}
 	return nil
 }
@@ -189,7 +189,7 @@ func (s *session) nextTaskAt() time.Time {
 	return at
 }
 
-var errNoID = errors.New("it gives nothing")
+var errNoID = errors.New("the result is empty")
 
 // needsParsing reports whether any expression of the spec reads the messages.
 func (s *spec) needsParsing() bool {

@@ -97,7 +97,7 @@ func TestTooBigToResume(t *testing.T) {
 		url: url, fields: `, "max_message_size": "1KiB", "resume": {"capture": {"seq": "data.seq"}, "send": "${resume.seq}"}`,
 		book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
 	})
-	for _, want := range []string{"map[seq:1]", "more than 1024 bytes was left out", "map[seq:3]"} {
+	for _, want := range []string{"map[seq:1]", "more than 1024 bytes was skipped", "map[seq:3]"} {
 		if e := h.nextEvent(); !strings.Contains(fmt.Sprint(e["data"]), want) {
 			t.Errorf("received %v; want %s", e, want)
 		}
@@ -221,7 +221,7 @@ func TestUselessFilterIsShown(t *testing.T) {
 	h := start(t, url, `, "filter": "data.of.price > 1"`)
 	h.awaitState(resources.StateConnected)
 	next <- `{"price": 2}`
-	h.awaitError(resources.StateConnected, "all that comes in is dropped: evaluate filter: cannot fetch price from <nil>")
+	h.awaitError(resources.StateConnected, "every message is dropped: evaluate filter: cannot fetch price from <nil>")
 	next <- `{"of": {"price": 1}}`
 	if c := h.awaitState(resources.StateConnected); c.Err != nil {
 		t.Errorf("still shown: %v", c.Err)
@@ -237,7 +237,7 @@ func TestRefusalIsTold(t *testing.T) {
 		_ = readUntilClosed(conn)
 	}), `, "sink": {"type": "http", "url": "`+to+`"}`)
 	h.awaitState(resources.StateConnected)
-	h.awaitError(resources.StateConnected, "the sink refuses all that is sent: call "+to+": it answered 400 Bad Request")
+	h.awaitError(resources.StateConnected, "the sink refuses every message: call "+to+": the receiver responded 400 Bad Request")
 }
 
 // A message of 100,000 fragments with 125-byte pings between them arrives as one message, and each ping is answered

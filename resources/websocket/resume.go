@@ -332,7 +332,7 @@ func (m *resumeState) persist() {
 func (m *resumeState) write(c snapshot) {
 	err := m.store(c)
 	if err != nil && m.ctx.Err() == nil {
-		m.log("what is needed to resume was not written", err)
+		m.log("resume state not written", err)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -351,7 +351,7 @@ func (m *resumeState) store(c snapshot) error {
 		return err
 	}
 	if len(values) > maxResumeSize {
-		return fmt.Errorf("it has %d bytes; %d is the most: capture less", len(values), maxResumeSize)
+		return fmt.Errorf("the captured values have %d bytes; the maximum is %d: capture less", len(values), maxResumeSize)
 	}
 	raw, err := resources.EncodeJSON(resumeRecord{At: c.at.UTC(), Origin: m.fingerprint, Site: c.trustedOrigin, Values: values})
 	if err != nil {

@@ -69,7 +69,7 @@ func (r *Runner) Send(ctx context.Context, id string, data []byte, binary bool) 
 		kind = websocket.BinaryMessage
 	}
 	if err := s.write(kind, data); err != nil {
-		return 0, fmt.Errorf("send: %w; it may have been sent in part", err)
+		return 0, fmt.Errorf("send: %w; the message may have been partly sent", err)
 	}
 	return h.epoch, nil
 }
@@ -124,7 +124,7 @@ func (s *session) sendTemplate(t template, values exprEnv) error {
 }
 
 func errSendBacklog(n int) error {
-	return newFailure(retryBackoff, "send: %d messages wait for their turn; raise send_rate, or answer fewer of the server's messages", n)
+	return newFailure(retryBackoff, "send: %d messages are queued; raise send_rate, or reply to fewer of the server's messages", n)
 }
 
 // flushSends sends as many queued messages as send_rate allows now, in order. The rest are sent between reads, so that
@@ -183,7 +183,7 @@ func (s *session) recordWriteError(action string, err error) {
 	}
 	cause := newFailure(retryBackoff, "%s: %w", action, err)
 	if isTimeout(err) {
-		cause = newFailure(retryBackoff, "%s: the server has taken nothing for %s (write_timeout)", action, time.Duration(s.spec.WriteTimeout))
+		cause = newFailure(retryBackoff, "%s: the server has read nothing for %s (write_timeout)", action, time.Duration(s.spec.WriteTimeout))
 	}
 	s.writeFailure.CompareAndSwap(nil, cause)
 	within := readAfterWriteErrorTimeout

@@ -203,7 +203,7 @@ func (s *session) awaitStep(i int, step *handshakeStep) (any, error) {
 	for {
 		m, values, err := s.readMessage()
 		if isTimeout(err) && s.writeFailure.Load() == nil {
-			cause := newFailure(retryBackoff, "handshake[%d]: nothing that it expects has come within %s", i, timeout)
+			cause := newFailure(retryBackoff, "handshake[%d]: the expected message did not arrive within %s", i, timeout)
 			if exprErr != nil {
 				cause.err = fmt.Errorf("%w; its expression failed: %w", cause.err, exprErr)
 			}
@@ -221,7 +221,7 @@ func (s *session) awaitStep(i int, step *handshakeStep) (any, error) {
 		verdict = tokenSuspect // an unexpected message before a close may be a refusal
 		if !step.Fatal.Empty() {
 			if fatal, err := step.Fatal.Eval(values); err == nil && fatal {
-				return nil, newFailure(retryNever, "handshake[%d]: the server has sent what its fatal speaks of; see secrets, headers and auth%s", i, resources.Said(m.data))
+				return nil, newFailure(retryNever, "handshake[%d]: the server sent a message that matches fatal; see secrets, headers and auth%s", i, resources.Said(m.data))
 			}
 		}
 		expected, err := step.Expect.Eval(values)
@@ -280,7 +280,7 @@ func (s *session) evalCondition(field string, x condition, values exprEnv) bool 
 func (s *session) logExprError(err error) {
 	if !s.exprErrorLogged {
 		s.exprErrorLogged = true
-		s.logAt(slog.LevelWarn, "an expression fails; no other is told of on this connection", "err", err)
+		s.logAt(slog.LevelWarn, "an expression fails; further errors on this connection are not logged", "err", err)
 	}
 }
 
@@ -291,7 +291,7 @@ func (s *session) applyControl(i int, do string, m received) error {
 		s.scheduleResubscribe(fmt.Sprintf("control[%d]", i), m.data)
 		return nil
 	case doFatal:
-		return newFailure(retryNever, "control[%d]: the server has sent what it calls fatal%s", i, resources.Said(m.data))
+		return newFailure(retryNever, "control[%d]: the server sent a message that the spec marks as fatal%s", i, resources.Said(m.data))
 	case doNewToken:
 		s.sendClose(s.spec.CloseOnHandover)
 		return newFailure(retryBackoff, "control[%d]: the server has rejected the token%s", i, resources.Said(m.data)).withVerdict(tokenRejected)
@@ -301,12 +301,12 @@ func (s *session) applyControl(i int, do string, m received) error {
 		return newFailure(retryBackoff, "control[%d]: the server has ended the session%s", i, resources.Said(m.data)).withVerdict(tokenRejected)
 	}
 	if s.canOverlap() {
-		cause := newFailure(retryNow, "control[%d]: the server has asked to connect elsewhere", i)
+		cause := newFailure(retryNow, "control[%d]: the server requested a connection to another url", i)
 		cause.keepOpen = true
 		return cause
 	}
 	s.sendClose(s.spec.CloseOnHandover)
-	cause := newFailure(retryBackoff, "control[%d]: the server has asked to connect again", i)
+	cause := newFailure(retryBackoff, "control[%d]: the server requested a reconnect", i)
 	if authWords.Match(m.data) {
 		cause.token = tokenSuspect
 	}
@@ -437,7 +437,7 @@ func (s *session) scheduleResubscribe(field string, message []byte) {
 	}
 	now := time.Now()
 	r.dueAt = now.Add(r.backoff.Next(now.Sub(r.sentAt)))
-	cause := fmt.Errorf("%s: the subscriptions are to be sent again%s", field, resources.Said(message))
+	cause := fmt.Errorf("%s: the subscriptions will be sent again%s", field, resources.Said(message))
 	s.buffer.Show(cluster.Condition{State: resources.StateConnected, Err: cause, Attempts: r.backoff.Failures, NextTry: r.dueAt})
 }
 

@@ -89,8 +89,8 @@ func TestHandshakeThatFails(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
 	for name, test := range map[string]struct{ first, trouble string }{
-		"never answers": {"", "handshake[0]: nothing that it expects has come within 200ms"},
-		"wrong order":   {`{"type":"ok"}`, "handshake[0]: nothing that it expects"},
+		"never answers": {"", "handshake[0]: the expected message did not arrive within 200ms"},
+		"wrong order":   {`{"type":"ok"}`, "handshake[0]: the expected message did not arrive"},
 		"other sort":    {`[1]`, "its expression failed: "},
 	} {
 		t.Run(name, func(t *testing.T) {

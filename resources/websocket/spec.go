@@ -276,7 +276,7 @@ func (s *spec) checkAddress() error {
 	case s.URLFrom == nil:
 		address = s.checkOwnURL(s.URL)
 	case s.URL != "":
-		address = resources.Wrong("url", "is given with url_from, which gives another; leave one of them out")
+		address = resources.Wrong("url", "is set together with url_from; remove one of them")
 	default:
 		address = s.URLFrom.check(s)
 	}
@@ -284,7 +284,7 @@ func (s *spec) checkAddress() error {
 	if name := s.Auth.Header(); name != "" {
 		own = append(slices.Clip(own), name)
 	}
-	digest := resources.WrongIf(s.Auth.Digest(), "auth.type", `is "digest", which the handshake of a websocket can't have; it is for HTTP`)
+	digest := resources.WrongIf(s.Auth.Digest(), "auth.type", `is "digest", which works only for HTTP requests, not for a websocket handshake`)
 	return errors.Join(s.Network.Check(), address, digest, s.Headers.Check(own...), s.Auth.Check(&s.Network), s.TLS.Check())
 }
 
@@ -295,7 +295,7 @@ func (s *spec) checkOwnURL(raw string) error {
 		return err
 	}
 	if t != nil && !usesResume(t) {
-		return resources.Wrong("url", "has a ${…} that nothing fills in: it takes ${secret:name} and ${resume.name}")
+		return resources.Wrong("url", "has an unknown ${…} placeholder: it supports ${secret:name} and ${resume.name}")
 	}
 	plain, err := s.Secrets.CheckURL("url", raw)
 	if err != nil {
@@ -322,10 +322,10 @@ func (s *spec) checkURL(field, raw string) error {
 func (s *spec) checkServerURL(raw, primary string) error {
 	var errs *resources.SpecError
 	if err := s.checkURL("url", raw); errors.As(err, &errs) && !errs.PassedBefore {
-		return errors.New("the url that the server gave " + errs.Problem)
+		return errors.New("the url from the server " + errs.Problem)
 	}
 	if isSecure(primary) && !isSecure(raw) {
-		return errors.New("the url that the server gave is not wss, though it was asked over TLS")
+		return errors.New("the url from the server is not wss, although it was obtained over TLS")
 	}
 	return nil
 }
@@ -338,7 +338,7 @@ func isSecure(raw string) bool {
 
 func (u *urlFrom) check(s *spec) error {
 	return errors.Join(
-		resources.WrongIf(u.Extract.Empty(), "url_from.extract", `is missing; say where in the answer the url is, such as "data.url"`),
+		resources.WrongIf(u.Extract.Empty(), "url_from.extract", `is missing; set an expression that finds the url in the response, such as "data.url"`),
 		u.httpCall.check(s, "url_from"),
 	)
 }
@@ -349,7 +349,7 @@ func (c *httpCall) check(s *spec, field string) error {
 	c.URL, c.urlTemplate, err = s.compileURL(c.URL, c.Secrets)
 	return errors.Join(
 		resources.Within(field, err),
-		resources.WrongIf(c.Method == "GET" && len(c.Body) > 0, field+".body", `is given with method "GET", which has none`),
+		resources.WrongIf(c.Method == "GET" && len(c.Body) > 0, field+".body", `is set, but method "GET" has no body`),
 		s.checkTemplate(field+".body", c.Body),
 		resources.Within(field, c.Endpoint.Check(&s.Network)),
 	)
@@ -367,7 +367,7 @@ func (s *spec) checkTiming() error {
 			`is "none" and idle_timeout is 0: a dead connection would never be noticed; set one of them`),
 		s.Reconnect.Check(),
 		resources.WrongIf(s.MaxLifetime > 0 && s.MaxLifetime < s.Reconnect.Initial, "max_lifetime",
-			"is below reconnect.initial: connections would be renewed faster than those that fail are made again"),
+			"is below reconnect.initial: connections would be renewed faster than failed ones are retried"),
 		resources.WrongIf(s.Ping.Type == pingMessage && rate > 0 && rate*pings.Seconds() <= 1, "ping.interval",
 			"leaves no room for other messages within send_rate; raise one of them"),
 		resources.WrongIf(int64(s.Buffer.MaxBytes) < limit, "buffer.max_bytes",
@@ -410,7 +410,7 @@ func (s *spec) checkResume() error {
 	}
 	errs := []error{
 		resources.WrongIf(len(r.Capture) == 0, "resume.capture",
-			`is missing: there would be nothing to resume with; give it one, such as {"seq": "data.seq"}`),
+			`is missing: there would be nothing to resume with; add a value, such as {"seq": "data.seq"}`),
 		s.checkTemplate("resume.send", r.Send),
 		s.checkTemplate("resume.url", r.URL),
 	}
@@ -427,7 +427,7 @@ func (s *spec) checkCodes() error {
 	for _, code := range slices.Concat(s.CloseCodes.Fatal, s.CloseCodes.NoResume, s.CloseCodes.Slow) {
 		if !canReceive(code) {
 			errs = append(errs, resources.Wrong("close_codes",
-				fmt.Sprintf("has %d, with which no server closes; they are 1000 to 1003, 1005 (for none), 1007 to 1013 and 3000 to 4999", code)))
+				fmt.Sprintf("has %d, which is not a valid close code; use 1000 to 1003, 1005 (for none), 1007 to 1013 and 3000 to 4999", code)))
 		}
 	}
 	for _, name := range s.Subprotocols {

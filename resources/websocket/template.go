@@ -42,7 +42,7 @@ func (s *spec) checkReferences(field string, t template) error {
 		}
 	}
 	if s.URLFrom == nil && len(t.Members("url_from")) > 0 {
-		errs = append(errs, resources.Wrong(field, "uses the answer to url_from, which the spec has not"))
+		errs = append(errs, resources.Wrong(field, "uses the response to url_from, but the spec has no url_from"))
 	}
 	return errors.Join(errs...)
 }
