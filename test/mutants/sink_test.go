@@ -3,12 +3,12 @@ package mutants
 // sinkMutants break the rules of sink.
 var sinkMutants = []mutant{
 	{
-		rule: "A slow sink holds up nobody else on a shared connection.", broken: "the connection waits for room",
+		rule: "A slow sink does not block other resources on a shared connection.", broken: "the connection waits for room",
 		edits: []edit{{"sink/buffer.go", "case b.spec.OnFull == FullBlock:", "case true:"}},
 		in:    "resources/redis", test: "TestSlowSinkDrops", says: `test timed out|has not come to that`,
 	},
 	{
-		rule: "What is lost as a run ends is within the gap that the next one tells.", broken: "the gap begins at the end",
+		rule: "Messages dropped at the end of a run lie within the next run's gap.", broken: "the gap begins at the end",
 		edits: []edit{{"sink/buffer.go", "completeUntil = b.lostSince", "_ = b.lostSince"}},
 		in:    "sink", test: "TestWhatIsDroppedAtTheEndIsTold", says: `complete until`,
 	},
@@ -23,7 +23,7 @@ var sinkMutants = []mutant{
 		test:  "TestReceiveThatPanicsOrRefuses", says: `poison poison`, in: "kinds",
 	},
 	{
-		rule: "Nothing is sent once trust is over by the clock.", broken: "a batch for NATS is sent to its end",
+		rule: "Nothing is sent after the trust deadline.", broken: "a batch for NATS is sent to its end",
 		edits: []edit{{"sink/nats.go", "results[i] = resources.Cause(ctx)", "results[i] = nil"}},
 		in:    "sink", test: "TestNATSTrustEndsAmidABatch", says: `messages were published`,
 	},
@@ -33,7 +33,7 @@ var sinkMutants = []mutant{
 		in:    "resources/websocket", test: "TestNoAckForLostMessages", says: `got 1, want`,
 	},
 	{
-		rule: "A gap that waits is told before its run ends.", broken: "closing forgets a gap that waits",
+		rule: "A delayed gap is delivered before its run ends.", broken: "closing forgets a gap that waits",
 		edits: []edit{{"sink/buffer.go", "	b.startDelivery()\n	b.closed = true", "	b.closed = true"}},
 		in:    "sink", test: "TestAGapThatMayWait", says: `after the end the sink has \[\]`,
 	},

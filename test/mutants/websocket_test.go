@@ -3,37 +3,37 @@ package mutants
 // websocketMutants break the rules of resources/websocket.
 var websocketMutants = []mutant{
 	{
-		rule: "Each spec is judged, however like a good one it is.", broken: "the url of an alike spec is not checked",
+		rule: "Each spec is validated, even if it resembles a cached one.", broken: "the url of an alike spec is not checked",
 		edits: []edit{{"resources/websocket/spec.go", "p.spec.checkOwnURL(url) == nil", "true"}},
 		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
 	},
 	{
-		rule: "Each spec is judged, however like a good one it is.", broken: "every url on the same server is taken for good",
+		rule: "Each spec is validated, even if it resembles a cached one.", broken: "every url on the same server is taken for good",
 		edits: []edit{{"resources/websocket/spec.go", " && len(bytes.TrimLeft(path, safeURLChars)) == 0", " && path != nil"}},
 		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
 	},
 	{
-		rule: "A session is resumed as of the last message that the sink has.", broken: "it is kept as it is read",
+		rule: "A session is resumed as of the last message that the sink accepted.", broken: "it is kept as it is read",
 		edits: []edit{{"resources/websocket/resume.go", "if seq <= m.delivered {", "if true {"}},
 		in:    "resources/websocket", test: "TestAnotherNodeResumes", says: `asked for .*seq:5`,
 	},
 	{
-		rule: "What was not resumed is told as a gap.", broken: "asking to resume counts as resumed",
+		rule: "A session that was not resumed causes a gap.", broken: "asking to resume counts as resumed",
 		edits: []edit{{"resources/websocket/session.go", "s.established, s.resumed = true, true", "s.established, s.resumed, s.gap = true, true, nil"}},
 		in:    "resources/websocket", test: "TestSessionsThatEnd", says: `want a gap from`,
 	},
 	{
-		rule: "While messages wait to be sent the connection is read.", broken: "they are waited for",
+		rule: "The connection is read while messages wait for send_rate.", broken: "they are waited for",
 		edits: []edit{{"resources/websocket/send.go", "if s.established {", "if false {"}},
 		in:    "resources/websocket", test: "TestReadsWhileSubscribing", says: `no pong before the last subscription`,
 	},
 	{
-		rule: "Credentials go where the spec sends them.", broken: "they go where the server says",
+		rule: "Credentials go only to the origin that the spec names.", broken: "they go where the server says",
 		edits: []edit{{"resources/websocket/resume.go", "foreign: originOf(to) != m.trustedOrigin", "foreign: false"}},
 		in:    "resources/websocket", test: "TestResumeURLGetsNoCredentials", says: `got other.Bearer hush`,
 	},
 	{
-		rule: "A message is acknowledged when the sink has it.", broken: "it is acknowledged when it is buffered",
+		rule: "A message is acknowledged only after the sink has accepted it.", broken: "it is acknowledged when it is buffered",
 		edits: []edit{{"resources/websocket/send.go", " && b.items == 0:", ":"}},
 		in:    "resources/websocket", test: "TestAckWaitsForAllItems", says: `got 1, want pong`,
 	},
@@ -48,12 +48,12 @@ var websocketMutants = []mutant{
 		in:    "resources/websocket", test: "TestCursorAfterRefusals", says: `connected with cursor ""`,
 	},
 	{
-		rule: "What comes on the old connection until the new one is greeted is handed on.", broken: "a greeting that came with the handshake is waited for",
+		rule: "Messages on the old connection are delivered until the new one is greeted.", broken: "a greeting that came with the handshake is waited for",
 		edits: []edit{{"resources/websocket/session.go", "s.reader.frames.begun || ", ""}},
 		in:    "resources/websocket", test: "TestTheNextConnectionIsMadeFirst", says: `want event 2`,
 	},
 	{
-		rule: "Nothing of a process that was killed reaches the server later.", broken: "the kernel sends what is left",
+		rule: "Unsent bytes of a killed process never reach the server.", broken: "the kernel sends what is left",
 		edits: []edit{{"resources/websocket/idleconn.go", "	c.setLinger(dropUnsent)\n", ""}},
 		in:    "resources/websocket", test: "TestUnsentBytes", says: `killed: `,
 	},
