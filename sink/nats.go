@@ -169,7 +169,7 @@ func (s *natsTarget) publish(ctx context.Context, batch []Message) []error {
 // The server drops such messages without a reply, and reports the violation only on the connection, which is shared.
 func (s *natsTarget) permissionError(conn *nats.Conn, before error, m Message) error {
 	err := conn.LastError()
-	if errors.Is(err, nats.ErrPermissionViolation) && err != before && //nolint:errorlint // each complaint is another
+	if errors.Is(err, nats.ErrPermissionViolation) && err != before && //nolint:errorlint // each violation is a distinct error value
 		strings.Contains(err.Error(), fmt.Sprintf("Publish to %q", subjectOf(s.spec.Subject, m))) {
 		return fmt.Errorf("%w; see auth", err)
 	}
@@ -272,7 +272,7 @@ func (s *natsTarget) publishChain(ctx context.Context, batch []Message) (stored 
 			err = js.Conn().PublishMsg(message)
 		}
 		if err != nil {
-			return 0, nil //nolint:nilerr // it is sent again alone, which shows what is wrong with it
+			return 0, nil //nolint:nilerr // the message is resent singly, which reports its error
 		}
 		if !s.chainConfirmed { // check the first ack: without support for chains, sending the rest is pointless
 			if stored, done, err = s.readChainAck(ctx, acks); done {

@@ -144,7 +144,7 @@ func TestDeadLetters(t *testing.T) {
 func TestNotOnThisNode(t *testing.T) {
 	for spec, want := range map[string]string{
 		`{"type": "file", "path": "a"}`:   "--sink-dir",
-		`{"type": "event", "topic": "a"}`: "log of events",
+		`{"type": "event", "topic": "a"}`: "no event log",
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
 		var told error

@@ -81,8 +81,8 @@ func newHeader(pairs ...string) nats.Header {
 func TestSpecs(t *testing.T) {
 	for fields, want := range map[string]string{
 		``:                                      "stream is missing",
-		`, "stream": "A.B"`:                     "stream is no name",
-		`, "stream": "A", "consumer": "a b"`:    "consumer is no name",
+		`, "stream": "A.B"`:                     "stream is not a valid",
+		`, "stream": "A", "consumer": "a b"`:    "consumer is not a valid",
 		`, "stream": "A", "subjects": ["a..b"]`: "subjects[0] is not a valid subject",
 		`, "stream": "A", "subjects": ["a", "b.>.c"]`:                      "subjects[1] is not a valid subject",
 		`, "stream": "A", "subjects": ["a"` + strings.Repeat(`,"a"`, 16):   "subjects has 17",

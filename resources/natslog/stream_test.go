@@ -200,7 +200,7 @@ func TestConsumersOfOthersStayAsTheyAre(t *testing.T) {
 	for says, change := range map[string]func(*jetstream.ConsumerConfig){
 		"headers_only":                func(c *jetstream.ConsumerConfig) { c.HeadersOnly = true },
 		"backoff":                     func(c *jetstream.ConsumerConfig) { c.BackOff, c.MaxDeliver = []time.Duration{time.Second}, 5 },
-		"ask for acks":                func(c *jetstream.ConsumerConfig) { c.AckPolicy, c.MaxAckPending = jetstream.AckNonePolicy, 0 },
+		"require acks":                func(c *jetstream.ConsumerConfig) { c.AckPolicy, c.MaxAckPending = jetstream.AckNonePolicy, 0 },
 		"differ from source.subjects": func(c *jetstream.ConsumerConfig) { c.FilterSubject = "orders.us" },
 	} {
 		name := strings.NewReplacer(" ", "_", ".", "_").Replace(says)

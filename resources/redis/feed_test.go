@@ -355,7 +355,7 @@ func TestServerMisbehaves(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ ping, subscribe, state, text string }{
 		"loading":     {"-LOADING Redis is loading the dataset in memory\r\n", "", resources.StateBackingOff, "LOADING Redis is loading the dataset in memory; the server is still loading its data"},
-		"master down": {"-MASTERDOWN Link with MASTER is down\r\n", "", resources.StateBackingOff, "it is a replica that has lost its master"},
+		"master down": {"-MASTERDOWN Link with MASTER is down\r\n", "", resources.StateBackingOff, "the server is a replica that has lost its master"},
 		"read only":   {"-READONLY You can't write against a read only replica.\r\n", "", resources.StateBackingOff, "use sentinel"},
 		"too many":    {"-ERR max number of clients reached\r\n", "", resources.StateBackingOff, "max number of clients"},
 		"no auth":     {"-NOAUTH Authentication required.\r\n", "", resources.StateAuthFailed, "set password"},
@@ -369,10 +369,10 @@ func TestServerMisbehaves(t *testing.T) {
 		"half gigabyte announced": {
 			pong, confirmed + "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$536870912\r\n…", resources.StateBackingOff, "EOF",
 		},
-		"unasked":      {pong, confirmed + confirmed, resources.StateBackingOff, "not asked"},
-		"misplaced":    {pong, strings.Replace(confirmed, "\nc\r", "\nd\r", 1), resources.StateBackingOff, "not asked"},
+		"unasked":      {pong, confirmed + confirmed, resources.StateBackingOff, "unexpected reply"},
+		"misplaced":    {pong, strings.Replace(confirmed, "\nc\r", "\nd\r", 1), resources.StateBackingOff, "unexpected reply"},
 		"error later":  {pong, confirmed + "-ERR no\r\n", resources.StateBackingOff, "ERR no"},
-		"empty array":  {pong, "*0\r\n", resources.StateBackingOff, "not asked"},
+		"empty array":  {pong, "*0\r\n", resources.StateBackingOff, "unexpected reply"},
 		"cluster down": {pong, "-CLUSTERDOWN Hash slot not served\r\n", resources.StateBackingOff, "Hash slot not served"},
 		"moved nowhere": {
 			pong, "-MOVED 1 nowhere\r\n", resources.StateBackingOff, "MOVED 1 nowhere",

@@ -19,7 +19,7 @@ func TestSpec(t *testing.T) {
 		`{"url": "redis://x", "chanels": ["c"]}`:                                       `did you mean "channels"?`,
 		`{"url": "redis://x", "channels": ["c", "c"]}`:                                 `column 40: channels[1] is a duplicate`,
 		`{"url": "redis://x", "channels": [""]}`:                                       `channels[0] is empty`,
-		`{"url": "redis://x", "channels": ["` + strings.Repeat("c", 9<<10) + `"]}`:     `channels[0] has 9216 bytes; 8192 is the most`,
+		`{"url": "redis://x", "channels": ["` + strings.Repeat("c", 9<<10) + `"]}`:     `channels[0] has 9216 bytes; the maximum is 8192`,
 		`{"url": "redis://x", "mode": "pattern", "patterns": ["c", "d", "c"]}`:         `patterns[2] is a duplicate`,
 		`{"url": "redis://x", "channels": ["c"], "patterns": ["p"]}`:                   `patterns is set, but mode "pubsub" does not use it`,
 		`{"url": "redis://x", "channels": ["c"], "stream": {"key": "k"}}`:              `stream is set, but mode "pubsub" does not use it`,

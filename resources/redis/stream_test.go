@@ -188,7 +188,7 @@ func TestMissing(t *testing.T) {
 		"one of one":                {one, cursor{at: at(8), added: 8}, "", at(8)},
 		"one of one, two are gone":  {one, cursor{at: at(6), added: 6}, "may have been trimmed", at(6)},
 		"one more than were there":  {one, cursor{at: at(8), added: 9}, "may have been trimmed", at(8)},
-		"some gone before the last": {full, cursor{at: at(9), added: 7}, "2 entries before 9-0 were gone", at(9)},
+		"some gone before the last": {full, cursor{at: at(9), added: 7}, "2 entries before 9-0 were removed", at(9)},
 		"begun anew":                {one, cursor{at: at(8), added: 10}, "deleted and recreated", at(8)},
 		"lost some in a failover":   {full, cursor{at: at(8), added: 10}, "lost entries", at(8)},
 		"lost some, nothing new":    {full, cursor{at: at(9), added: 10}, "lost entries", at(9)},

@@ -23,7 +23,7 @@ func TestCheck(t *testing.T) {
 		`{"url": "http://x"}`:                                                      `url has the scheme "http"; it must be "redis" or "rediss"`,
 		`{"url": "redis://x:0"}`:                                                   `url has port "0"`,
 		`{"url": "redis://x:99999"}`:                                               `url has port "99999"`,
-		`{"url": "redis://u:hush@x"}`:                                              `url holds a password`,
+		`{"url": "redis://u:hush@x"}`:                                              `url contains a password`,
 		`{"url": "redis://u:hush@x:port"}`:                                         `url is malformed`,
 		`{"url": "redis://x/first"}`:                                               `url has a database that is not a number`,
 		`{"url": "redis://x/-1"}`:                                                  `url has a database that is not a number`,
