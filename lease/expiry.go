@@ -14,7 +14,7 @@ func (s *Store) CertificateExpiry() (expiry time.Time) {
 	}
 	config, err := s.tls.cfg.Load().loadTLS()
 	if err != nil {
-		config = s.tls.last.Load()
+		config = s.tls.reloader.Value()
 	}
 	if config.GetClientCertificate != nil || len(config.Certificates) == 0 {
 		return expiry

@@ -60,9 +60,8 @@ func Open(cfg Config) (*Store, error) {
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.close = sync.OnceFunc(s.closeOnce)
 	if to, err := cfg.parse(cfg.Endpoints[0]); err == nil && to.secure {
-		s.tls = newReloading(s.cfg)
-		if err := s.ReloadTLS(); err != nil {
-			return nil, err
+		if s.tls, err = newReloading(s.cfg); err != nil {
+			return nil, fmt.Errorf("configure etcd: %w", err)
 		}
 	}
 	if err := s.setEndpoints(cfg.Endpoints); err != nil {

@@ -39,28 +39,23 @@ func (c Config) loadTLS() (*tls.Config, error) {
 // that live for hours are renewed in place, and nobody sends a signal then. What was read last stays in use while the
 // files can't be used, such as a certificate whose key has not been written yet.
 type reloading struct {
-	cfg  atomic.Pointer[Config] // that names the files
-	last atomic.Pointer[tls.Config]
+	cfg      atomic.Pointer[Config] // that names the files
+	reloader *certs.Reloader[*tls.Config]
 }
 
-func newReloading(cfg Config) *reloading {
-	r := &reloading{}
+func newReloading(cfg Config) (r *reloading, err error) {
+	r = &reloading{}
 	r.cfg.Store(&cfg)
-	return r
+	r.reloader, err = certs.NewReloader(func() (*tls.Config, error) { return r.cfg.Load().loadTLS() })
+	return r, err
 }
 
-func (r *reloading) reload() error {
-	t, err := r.cfg.Load().loadTLS()
-	if err == nil {
-		r.last.Store(t)
-	}
-	return err
+func (r *reloading) now() credentials.TransportCredentials {
+	return credentials.NewTLS(r.reloader.Value())
 }
-
-func (r *reloading) now() credentials.TransportCredentials { return credentials.NewTLS(r.last.Load()) }
 
 func (r *reloading) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	if err := r.reload(); err != nil {
+	if err := r.reloader.Reload(); err != nil {
 		r.cfg.Load().Log.Warn("connect to etcd with the certificates read before; those in the files can't be used", "err", err)
 	}
 	return r.now().ClientHandshake(ctx, authority, conn)
@@ -84,7 +79,7 @@ func (s *Store) ReloadTLS() error {
 	if s.tls == nil {
 		return nil
 	}
-	if err := s.tls.reload(); err != nil {
+	if err := s.tls.reloader.Reload(); err != nil {
 		return fmt.Errorf("reload certificates: %w; the ones read before stay in use", err)
 	}
 	return nil

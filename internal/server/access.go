@@ -31,8 +31,8 @@ type AccessOptions struct {
 // permission but put.
 type Access struct {
 	AccessOptions
-	roster *fresh[roster]      // nil: there are no tokens
-	certs  *fresh[*tls.Config] // nil: plain HTTP
+	roster *certs.Reloader[roster]      // nil: there are no tokens
+	certs  *certs.Reloader[*tls.Config] // nil: plain HTTP
 
 	offline bool // set by DisableCalls
 }
@@ -49,25 +49,35 @@ func OpenAccess(o AccessOptions) (*Access, error) {
 		return nil, errors.New("client certificates need TLS: give the HTTP port a certificate and its key as well")
 	}
 	a := &Access{AccessOptions: o}
+	var err error
 	if o.CertFile != "" {
-		a.certs = &fresh[*tls.Config]{files: []string{o.CertFile, o.KeyFile}, make: a.readCerts, log: o.Log}
+		files := []string{o.CertFile, o.KeyFile}
 		if o.ClientCAFile != "" {
-			a.certs.files = append(a.certs.files, o.ClientCAFile)
+			files = append(files, o.ClientCAFile)
 		}
-		if err := a.certs.open(); err != nil {
+		if a.certs, err = certs.NewReloader(a.readCerts, files...); err != nil {
 			return nil, err
 		}
 	}
 	if o.RightsFile != "" {
-		a.roster = &fresh[roster]{files: []string{o.RightsFile}, make: a.loadRoster, log: o.Log}
-		if err := a.roster.open(); err != nil {
+		if a.roster, err = certs.NewReloader(a.loadRoster, o.RightsFile); err != nil {
 			return nil, fmt.Errorf("read who may use the HTTP port: %w", err)
 		}
-		if len(a.roster.get()) == 0 {
+		if len(refresh(a.roster, a.Log)) == 0 {
 			return nil, fmt.Errorf("the access file %s names nobody; write lines of NAME RIGHTS TOKEN, such as \"shop publish …\"", o.RightsFile)
 		}
 	}
 	return a, nil
+}
+
+// refresh reloads r if its files have changed, logs the outcome, and returns the last good value.
+func refresh[T any](r *certs.Reloader[T], log *slog.Logger) T {
+	if changed, err := r.ReloadIfChanged(); err != nil {
+		log.Error("read files of the HTTP port again; what was in them before counts on", "err", err)
+	} else if changed {
+		log.Info("files of the HTTP port have changed", "files", r.Files())
+	}
+	return r.Value()
 }
 
 // rewriteGrace is how long the access file may be empty before that revokes every token.
@@ -130,7 +140,7 @@ func (a *Access) nodeToken() string {
 	if a.roster == nil {
 		return ""
 	}
-	for _, e := range a.roster.get() {
+	for _, e := range refresh(a.roster, a.Log) {
 		if e.name == nodes && e.token != "" {
 			return e.token
 		}
@@ -180,7 +190,7 @@ func (a *Access) who(r *http.Request) (caller, error) {
 	}
 	var known roster
 	if a.roster != nil {
-		known = a.roster.get()
+		known = refresh(a.roster, a.Log)
 	}
 	if token := tokenOf(r); token != "" {
 		e, ok := known.byToken(token)
@@ -212,7 +222,8 @@ func (a *Access) hasTrustedCertificate(r *http.Request) bool {
 		if a.ClientCAFile == "" || r.Context().Value(connKey{}) == nil {
 			return true
 		}
-		_, err := chain[len(chain)-1].Verify(x509.VerifyOptions{Roots: a.certs.get().ClientCAs, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+		roots := refresh(a.certs, a.Log).ClientCAs
+		_, err := chain[len(chain)-1].Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
 		return err == nil
 	})
 }

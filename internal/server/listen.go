@@ -16,7 +16,7 @@ func (a *Access) Listen(ln net.Listener) net.Listener {
 	if !a.Secure() {
 		return ln
 	}
-	config := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return a.certs.get(), nil }}
+	config := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return refresh(a.certs, a.Log), nil }}
 	return &eitherListener{ln, config}
 }
 

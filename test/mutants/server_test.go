@@ -8,6 +8,11 @@ var serverMutants = []mutant{
 		in:    "internal/certs", test: "TestDamagedFiles", says: `got <nil>`,
 	},
 	{
+		rule: "Bad certificate files leave the last good certificate in use.", broken: "a failed reload replaces it",
+		edits: []edit{{"internal/certs/reloader.go", "if err == nil {", "if true {"}},
+		in:    "internal/certs", test: "TestReloaderKeepsTheLastGoodValue", says: `the old certificate is not in use`,
+	},
+	{
 		rule: "A stale view is reported.", broken: "the etcd check passes without contact",
 		edits: []edit{{"internal/server/health.go", "etcd = stats.Stale", "_ = stats"}},
 		test:  "TestEveryAnswerSaysThatTheViewIsStale", says: `/readyz`, in: "internal/server",
