@@ -1,14 +1,17 @@
 package lease
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/times"
@@ -227,3 +230,152 @@ func (s *Store) record(kv *mvccpb.KeyValue) cluster.Record {
 }
 
 func (s *Store) key(path string) []byte { return []byte(s.cfg.Prefix + path) }
+
+// etcd looks at its quota before a request and again when it is made. When only the second look finds no room left,
+// etcd makes the write all the same, and answers that there is no space. Who took that for a refusal would publish an
+// event twice. So what is there afterwards decides.
+
+// errOpen says that etcd answered that there is no space, and that others have written since where it could be seen
+// whether the write was made.
+var errOpen = fmt.Errorf("%w: NOSPACE: there is no space left, and the write may have been made all the same", ErrAlarm)
+
+// openFor is errOpen where it can't be found out. The cause is text alone: that a question was refused doesn't say that
+// the write was.
+func openFor(err error) error { return fmt.Errorf("%w: %s", errOpen, err.Error()) }
+
+// madeAnyway returns the answer to ops for which etcd said that there is no space, if it has made them; seen is a
+// revision from before. The error is the one given when nothing was written.
+func (s *Store) madeAnyway(ctx context.Context, ops []cluster.Op, seen int64, noSpace error) (cluster.Answer, error) {
+	var paths []string
+	for _, op := range ops {
+		if op.Path != "" && !op.Delete {
+			paths = append(paths, op.Path)
+		}
+	}
+	found, _, err := s.find(ctx, paths, 0)
+	if err != nil {
+		return cluster.Answer{}, openFor(err)
+	}
+	open := false
+	for _, op := range ops {
+		if op.Path == "" || op.Delete {
+			continue
+		}
+		is := found[0]
+		found = found[1:]
+		switch newer := !is.Deleted && is.Rev > seen; {
+		case newer && is.Lease == op.Lease && bytes.Equal(is.Value, op.Value):
+			return s.answerAsOf(ctx, ops, is.Rev)
+		case newer:
+			open = true
+		}
+	}
+	if open {
+		return cluster.Answer{}, errOpen
+	}
+	return cluster.Answer{}, noSpace
+}
+
+// answerAsOf puts together what etcd would have answered to ops that it did at a revision.
+func (s *Store) answerAsOf(ctx context.Context, ops []cluster.Op, rev int64) (cluster.Answer, error) {
+	var guarded, read []string
+	for _, op := range ops {
+		for _, g := range op.If {
+			guarded = append(guarded, g.Path)
+		}
+		read = append(read, op.Read...)
+	}
+	were, _, err := s.find(ctx, guarded, rev-1)
+	if err != nil {
+		return cluster.Answer{}, openFor(err)
+	}
+	are, _, err := s.find(ctx, read, rev)
+	if err != nil {
+		return cluster.Answer{}, openFor(err)
+	}
+	answer := cluster.Answer{Rev: rev, Results: make([]cluster.Result, len(ops))}
+	for i, op := range ops {
+		result := cluster.Result{Done: true, Read: are[:len(op.Read):len(op.Read)]}
+		for j, g := range op.If {
+			if is := were[j]; is.Deleted != (g.Rev == 0) || !is.Deleted && is.Rev != g.Rev {
+				result = cluster.Result{Read: were[:len(op.If):len(op.If)]}
+				break
+			}
+		}
+		answer.Results[i] = result
+		were, are = were[len(op.If):], are[len(op.Read):]
+	}
+	return answer, nil
+}
+
+func noSpace(err error) bool { return errors.Is(err, rpctypes.ErrNoSpace) }
+
+// The log at level debug tells every write before it is sent and again when it was answered, each with the time on
+// CLOCK_BOOTTIME, which the processes of a machine share and nobody can set. From the logs of all nodes, those of nodes
+// that were killed included, it can be put together afterwards what was done to a key and in what order it can have
+// happened.
+const (
+	commitSent     = "commit sent"
+	commitAnswered = "commit answered"
+)
+
+// tracedOp is an op as the log tells of it: never its value, which may hold what is nobody's business.
+type tracedOp struct {
+	Path   string          `json:"path"`
+	Delete bool            `json:"delete,omitempty"`
+	Lease  cluster.LeaseID `json:"lease,omitempty"`
+	If     []cluster.Guard `json:"if,omitempty"`
+}
+
+// tracedResult is what became of one: done, or what was found under its guards instead.
+type tracedResult struct {
+	Done  bool          `json:"done,omitempty"`
+	Found []tracedFound `json:"found,omitempty"`
+}
+
+type tracedFound struct {
+	Path  string          `json:"path"`
+	Rev   int64           `json:"rev"` // 0: absent
+	Lease cluster.LeaseID `json:"lease,omitempty"`
+}
+
+// trace tells of a Commit that is about to be sent, and returns what is to be called once it was answered.
+func (s *Store) trace(ctx context.Context, ops []cluster.Op) func(cluster.Answer, error) {
+	if !s.cfg.Log.Enabled(ctx, slog.LevelDebug) {
+		return func(cluster.Answer, error) {}
+	}
+	number := slog.Int64("commit", s.commits.Add(1))
+	told := make([]tracedOp, len(ops))
+	for i, op := range ops {
+		told[i] = tracedOp{op.Path, op.Delete, op.Lease, op.If}
+	}
+	s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitSent, number, boottime(), slog.Any("ops", told))
+	return func(a cluster.Answer, err error) {
+		attrs := []slog.Attr{number, boottime()}
+		if err != nil {
+			attrs = append(attrs, slog.Bool("unknown", !errors.Is(err, cluster.ErrRefused) && !errors.Is(err, cluster.ErrLeaseNotFound)), slog.Any("err", err))
+		} else {
+			attrs = append(attrs, slog.Int64("rev", a.Rev), slog.Any("results", tracedResults(a)))
+		}
+		s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitAnswered, attrs...)
+	}
+}
+
+func tracedResults(a cluster.Answer) []tracedResult {
+	told := make([]tracedResult, len(a.Results))
+	for i, r := range a.Results {
+		if told[i].Done = r.Done; r.Done {
+			continue
+		}
+		for _, rec := range r.Read {
+			found := tracedFound{Path: rec.Path, Rev: rec.Rev, Lease: rec.Lease}
+			if rec.Deleted {
+				found.Rev = 0
+			}
+			told[i].Found = append(told[i].Found, found)
+		}
+	}
+	return told
+}
+
+func boottime() slog.Attr { return slog.Int64("boottime", int64(Boottime())) }

@@ -221,3 +221,95 @@ func TestStreamKeepsItsFirstError(t *testing.T) {
 		t.Errorf("the round failed with %v, want %v", r.last(), errAbandoned)
 	}
 }
+
+func TestElectionsAreNoticed(t *testing.T) {
+	var e elections
+	for _, step := range []struct {
+		what           string
+		grant, renewal uint64 // raft terms; 0: no grant
+		noticed        bool
+	}{
+		{"the first leader", 5, 5, false},
+		{"an election", 0, 6, true},
+		{"a member that lags", 0, 5, false},
+		{"the same leader", 6, 6, false},
+		{"a restore", 2, 2, true},
+		{"an election after the restore", 0, 3, true},
+	} {
+		e.noticed = 0
+		if step.grant != 0 {
+			e.observeGrant(step.grant)
+		}
+		if noticed := e.observeRenewal(step.renewal) != 0; noticed != step.noticed {
+			t.Errorf("%s: noticed is %v", step.what, noticed)
+		}
+	}
+}
+
+// A leader that stood still knows nothing of what was renewed meanwhile, and wakes up believing that it leads, for some
+// milliseconds. It finds questions waiting for it then, and is asked again and again: no answer may have a lease silent
+// for longer than it has been.
+func TestADeposedLeaderIsNotBelieved(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	etcd := etcdtest.Processes(t, 3)
+	s := open(t, etcd.Endpoints())
+	const id = cluster.LeaseID(1 << 16)
+	grant(t, s, id, 4*time.Minute) // below five, where etcd writes down how long leases have left
+	old := etcd.Leader()
+	woken := open(t, []string{etcd.Members[old].Endpoint})
+	silence := func() (cluster.Silence, error) {
+		ctx, cancel := context.WithTimeout(t.Context(), within/10) // several times
+		defer cancel()
+		return woken.Silence(ctx, []cluster.LeaseID{id})
+	}
+	if _, err := silence(); err != nil {
+		t.Fatal(err)
+	}
+	etcd.Members[old].Stop()
+	stopped := Boottime()
+	var renewed cluster.Instant
+	renew := func() {
+		ctx, cancel := context.WithTimeout(t.Context(), within)
+		defer cancel()
+		if err := s.Renew(ctx, []cluster.LeaseID{id}, func(a cluster.Ack) { renewed = a.SentAt }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for began := Boottime(); Boottime().Sub(began) < 6*time.Second; {
+		renew()
+		wait(t, "the next renewal", 100*time.Millisecond)
+	}
+	judge := func(answer cluster.Silence) {
+		if longest := Boottime().Sub(renewed); answer.Leases[0] > longest {
+			t.Errorf("the lease is said to be silent for %v; it was renewed %v ago", answer.Leases[0], longest)
+		}
+		if answer.Led > Boottime().Sub(stopped) {
+			t.Errorf("the new leader is said to lead for %v", answer.Led)
+		}
+	}
+	waiting := make(chan cluster.Silence)
+	const questions = 50
+	for range questions {
+		go func() {
+			answer, _ := silence() // none has nobody silent
+			waiting <- answer
+		}()
+	}
+	wait(t, "the questions to be sent", 100*time.Millisecond)
+	etcd.Members[old].Cont()
+	for range questions {
+		if answer := <-waiting; answer.Leases != nil {
+			judge(answer)
+		}
+	}
+	eventually(t, "the woken member answers as of the new leader", func() bool {
+		renew()
+		answer, err := silence()
+		if err != nil {
+			return false
+		}
+		judge(answer)
+		return true
+	})
+}

@@ -7,8 +7,11 @@ import (
 	"encoding/pem"
 	"net/http/httptest"
 	"os"
+	"strings"
 	"testing"
 	"unicode/utf16"
+
+	"github.com/drm-cluster/drm/test/certtest"
 )
 
 // Each certificate of a file counts, however the file was saved.
@@ -48,4 +51,74 @@ func TestAsSaved(t *testing.T) {
 			t.Errorf("%s: %v", how, err)
 		}
 	}
+}
+
+// samples returns two certificates and the key of the first.
+func samples(t testing.TB) (a, b, key string) {
+	t.Helper()
+	ca := certtest.New(t, t.TempDir())
+	ca.Leaf("a")
+	read := func(path string) string {
+		data, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(data)
+	}
+	return read(ca.Cert("a")), read(ca.Cert("ca")), read(ca.Key("a"))
+}
+
+func TestConcatenatedFiles(t *testing.T) {
+	a, b, key := samples(t)
+	want := x509.NewCertPool()
+	want.AppendCertsFromPEM([]byte(a + b))
+	for name, file := range map[string]string{
+		"no newline":     strings.TrimSpace(a) + b,
+		"two marks":      "\ufeff" + a + "\ufeff" + b,
+		"half in UTF-16": a + "\xff\xfe" + strings.Join(strings.Split(b, ""), "\x00") + "\x00",
+		"indented":       a + strings.ReplaceAll("\n"+b, "\n", "\n  "),
+		"one line":       strings.ReplaceAll(a+b, "\n", " "),
+		"glued comment":  strings.TrimSpace(a) + "# Issuer: ca\n" + b,
+		"commented out":  a + b + strings.ReplaceAll("\n"+b, "\n", "\n# "),
+		"with a key":     a + key + "subject=ca\n" + b,
+	} {
+		pool := x509.NewCertPool()
+		if err := AddPEM(pool, "ca.pem", []byte(file)); err != nil || !pool.Equal(want) {
+			t.Errorf("%s: a CA is lost: %v", name, err)
+		}
+		if pair, err := ParsePair([]byte(file), []byte(strings.TrimSpace(a)+key)); err != nil || len(pair.Certificate) != 2 {
+			t.Errorf("%s: a chain of %d: %v", name, len(pair.Certificate), err)
+		}
+	}
+}
+
+func TestDamagedFiles(t *testing.T) {
+	a, b, _ := samples(t)
+	der, _ := pem.Decode([]byte(b))
+	for _, c := range []struct{ file, want string }{
+		{a[:200] + b, "number 1"},
+		{a + b[:200], "number 2"},
+		{a + b[1:], "number 2"},
+		{a + b[:100] + "!" + b[100:], "number 2"},
+		{a + b[:100] + b[104:], "block 2: x509"},
+		{a + strings.ReplaceAll(b, "CERTIFICATE", "TRUSTED CERTIFICATE"), "convert it"},
+		{a + string(der.Bytes), "DER"},
+		{"", "no PEM certificate"},
+	} {
+		if err := AddPEM(x509.NewCertPool(), "ca.pem", []byte(c.file)); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("got %v, want %q", err, c.want)
+		}
+	}
+}
+
+// Whatever stands between two certificates, both are read or there is an error.
+func FuzzDecode(f *testing.F) {
+	const block = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----"
+	f.Add("")
+	f.Add("-----BEGIN X-----")
+	f.Fuzz(func(t *testing.T, between string) {
+		if blocks, err := decode([]byte(block + between + block)); err == nil && len(blocks) < 2 {
+			t.Errorf("%d blocks and no error", len(blocks))
+		}
+	})
 }

@@ -1,6 +1,10 @@
 package server
 
 import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -8,12 +12,19 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/certs"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/times"
 )
 
 // AccessOptions say who may do what on a node's HTTP port. All files are read again when they have changed.
@@ -249,4 +260,308 @@ func namesOf(cert *x509.Certificate) []string {
 		names = append(names, uri.String())
 	}
 	return append(names, "certificate "+cert.SerialNumber.String())
+}
+
+// rights are what somebody may do over HTTP; each is a bit.
+type rights uint8
+
+const (
+	toRead    rights = 1 << iota // all that nodes tell of the cluster and its topics
+	toPublish                    // events
+	toOperate                    // retry, send, replay, drop, test
+	toPut                        // create, change and remove resources
+
+	// toDefault applies without an access file. It lacks toPut, because a spec can send the node's secrets anywhere.
+	toDefault = toRead | toPublish | toOperate
+	toNothing = rights(0)
+)
+
+// rightNames are in the order of the bits.
+var rightNames = []string{"read", "publish", "operate", "put"}
+
+func (r rights) String() string {
+	var names []string
+	for i, name := range rightNames {
+		if r&(1<<i) != 0 {
+			names = append(names, name)
+		}
+	}
+	return strings.Join(names, ",")
+}
+
+func parseRights(words string) (r rights, err error) {
+	for name := range strings.SplitSeq(words, ",") {
+		i := slices.Index(rightNames, name)
+		if i < 0 { // it may be a token in the wrong place, so it isn't repeated
+			return 0, errors.New("its second word must be rights: read, publish, operate and put, with commas and no spaces between them")
+		}
+		r |= 1 << i
+	}
+	return r, nil
+}
+
+// Names that mean something in a file of rights.
+const (
+	anonymous = "anonymous" // whoever shows no credentials
+	nodes     = "nodes"     // by whose token nodes call each other
+)
+
+// entry is a line of such a file. Without a token it is about the client certificate of that name.
+type entry struct {
+	name   string
+	may    rights
+	token  string
+	digest [sha256.Size]byte // of the token
+}
+
+// minToken is the least length of a token: 16 characters in base64 are 96 bits.
+const minToken = 16
+
+// placeholder matches a token that a shell, a template or a person should have replaced. Most forms must span the whole
+// token, so that generated passwords with punctuation stay valid.
+var placeholder = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(strings.Join([]string{
+		`\$\{[\w.:/-]{3}.*\}|\$\{\w+\}|\$\([\w./ -]+\)|\{\{.*\}\}`,       // anywhere: ${X}, $(cmd), {{ x }}
+		`\$[A-Z][A-Z_]{4}|%[A-Z][A-Z_]{3,}%|<([a-z_-]{5,}|[A-Z_-]{5,})>`, // anywhere: $TOKEN, %TOKEN%, <token>
+		`^["']?(\$+(env:)?[A-Za-z_]\w*|\$+[{(].*[})]|\x60.*\x60|<.*>|[#%]?\{.*\}#?|\(\(.*\)\)|\[.*\]|%\(\w+\)s|%+[\w.-]+%+|@+[\w.-]+@+|__[A-Z0-9_]+__)["']?$`,
+		`^["']?(ENC\[|op://|vault:|ref\+\w+://)`, // unresolved references of secret managers
+		`(?i:(change|replace)[_-]?me|replace[_-]with|token[_-](goes[_-])?here)`,
+	}, "|"))
+})
+
+// roster is who may do what.
+type roster []entry
+
+// readRoster reads a file of lines such as "shop publish TOKEN"; those that begin with # are comments.
+func readRoster(path string) (roster, error) {
+	raw, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	clean, err := text.UTF8(raw)
+	if err != nil {
+		return nil, fmt.Errorf("%s %w", path, err)
+	}
+	var all roster
+	for n, line := range strings.Split(string(clean), "\n") {
+		words := strings.Fields(line)
+		if len(words) == 0 || words[0][0] == '#' {
+			continue
+		}
+		e, err := readEntry(words)
+		if err == nil && slices.ContainsFunc(all, func(o entry) bool { return o.token == e.token && (e.token != "" || o.name == e.name) }) {
+			err = errors.New("a line before has the same token, or the same name and no token either")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s, line %d: %w", path, n+1, err)
+		}
+		all = append(all, e)
+	}
+	return all, nil
+}
+
+// readEntry reads the words of a line. Errors repeat none of them: a token may be in any place.
+func readEntry(words []string) (e entry, err error) {
+	if len(words) > 2 && placeholder().MatchString(strings.Join(words[2:], " ")) {
+		return e, errors.New("its token is an unfilled placeholder, and nothing is expanded in this file; write the token itself: openssl rand -base64 24 makes one")
+	}
+	if len(words) < 2 || len(words) > 3 {
+		return e, fmt.Errorf("it has %d words; write NAME RIGHTS TOKEN, or NAME RIGHTS for a client certificate", len(words))
+	}
+	e.name = words[0]
+	if e.may, err = parseRights(words[1]); err != nil || len(words) == 2 {
+		return e, err
+	}
+	if e.name == nodes {
+		e.may |= toRead // they ask each other, and each knows all of the cluster anyway
+	}
+	e.token = words[2]
+	e.digest = sha256.Sum256([]byte(e.token))
+	switch {
+	case e.name == anonymous:
+		return e, errors.New("who is anonymous has no token; leave it out")
+	case len(e.token) < minToken:
+		return e, fmt.Errorf("its token is shorter than %d characters; openssl rand -base64 24 makes one", minToken)
+	}
+	return e, nil
+}
+
+// byToken finds whose token it is. How long that takes says nothing of any.
+func (r roster) byToken(token string) (found entry, ok bool) {
+	digest := sha256.Sum256([]byte(token))
+	for _, e := range r {
+		if subtle.ConstantTimeCompare(digest[:], e.digest[:]) == 1 && e.token != "" {
+			found, ok = e, true
+		}
+	}
+	return found, ok
+}
+
+// byName finds the line without a token that is about one of some names.
+func (r roster) byName(names ...string) (entry, bool) {
+	i := slices.IndexFunc(r, func(e entry) bool { return e.token == "" && slices.Contains(names, e.name) })
+	if i < 0 {
+		return entry{}, false
+	}
+	return r[i], true
+}
+
+// admitted serves a route to those who may use it, and has the log say who has written what.
+func (s *server) admitted(route route) http.HandlerFunc {
+	if route.needs == toNothing {
+		return route.serve
+	}
+	return func(w http.ResponseWriter, r *http.Request) {
+		r = withTLS(r)
+		who, err := s.admit(route, r)
+		if route.method != http.MethodGet {
+			noted := &notedWriter{ResponseWriter: w, status: http.StatusOK}
+			defer s.note(who, r, noted)
+			w = noted
+		}
+		if err != nil {
+			if status, _ := StatusOf(err); status == http.StatusUnauthorized {
+				challenge(w)
+			}
+			s.refuse(w, err)
+			return
+		}
+		if route.method == http.MethodGet && s.Access.Asks() {
+			s.serveUntilRevoked(route, who, w, r)
+		} else {
+			route.serve(w, r) // a write is short, and cancelling it would leave its outcome unknown
+		}
+	}
+}
+
+// readmitInterval is how often the credentials of an open request are checked again.
+const readmitInterval = time.Second
+
+// serveUntilRevoked serves a request, and cancels its context once the caller would no longer be admitted. This ends
+// the stream of any route.
+func (s *server) serveUntilRevoked(route route, who caller, w http.ResponseWriter, r *http.Request) {
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancelCause(r.Context())
+	defer cancel(nil)
+	watcher.Go(func() {
+		for times.Pause(ctx, readmitInterval) == nil {
+			if _, err := s.admit(route, r); err != nil {
+				s.Log.Info("http request ended: access was revoked", "by", who.name, "path", r.URL.Path)
+				cancel(err)
+			}
+		}
+	})
+	route.serve(w, r.Clone(ctx))
+}
+
+// challenge has programs and browsers ask for a token.
+func challenge(w http.ResponseWriter) {
+	w.Header().Add("WWW-Authenticate", "Bearer")
+	w.Header().Add("WWW-Authenticate", `Basic realm="drm, with a token as the password"`)
+}
+
+// admit returns who asks, and why he may not.
+func (s *server) admit(route route, r *http.Request) (caller, error) {
+	who, err := s.Access.who(r)
+	if s.Access.Secure() && r.TLS == nil {
+		who, err = caller{name: anonymous}, errPlain
+	}
+	if err != nil && route.path == sendPath {
+		if node, bare := s.fromBareNode(r); bare {
+			who, err = caller{node, toOperate}, nil
+		}
+	}
+	switch {
+	case s.Access != nil && s.Access.ReadOnly && route.method != http.MethodGet:
+		return who, problem{http.StatusForbidden, "this node takes no writes over HTTP (--read-only)"}
+	case route.needs == toPut && who.may&toPut == 0 && (s.Access == nil || s.Access.roster == nil):
+		return who, problem{http.StatusForbidden, "changing resources needs the permission put, which nobody has without an access file; " +
+			"give this node an --access-file with a line such as \"backend read,put TOKEN\""}
+	case err != nil, who.may&route.needs == 0 && who.name == anonymous:
+		return who, problem{http.StatusUnauthorized, cmp.Or(err, errUnknown).Error()}
+	case who.may&route.needs == 0:
+		return who, problem{http.StatusForbidden, fmt.Sprintf("%s lacks the right to %s here; see this node's --access-file", who.name, route.needs)}
+	}
+	return who, nil
+}
+
+// note logs who has written what. If another node has passed a message on, that node's log names the sender.
+func (s *server) note(who caller, r *http.Request, w *notedWriter) {
+	host, _, err := net.SplitHostPort(r.RemoteAddr)
+	if err != nil {
+		host = r.RemoteAddr
+	}
+	more := []any{"by", who.name, "from", host, "path", r.URL.Path, "status", w.status, "method", r.Method}
+	if tag := w.Header().Get("ETag"); tag != "" {
+		more = append(more, "spec_revision", strings.Trim(tag, `"`))
+	}
+	if node := r.Header.Get(forwardedBy); node != "" {
+		more = append(more, "through", node)
+	}
+	s.Log.Info("http write", more...)
+}
+
+// notedWriter keeps the status that was answered.
+type notedWriter struct {
+	http.ResponseWriter
+	status int
+}
+
+// WriteHeader implements http.ResponseWriter.
+func (w *notedWriter) WriteHeader(status int) {
+	w.status = status
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// Unwrap is for http.ResponseController.
+func (w *notedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// fromBareNode tells whether a request was passed on by a live node without credentials: one of an older version, or
+// one that has none yet. Anybody can send through such a node anyway, so believing it, when the request comes from its
+// own address, opens nothing new. And sending goes on working while a cluster is upgraded.
+func (s *server) fromBareNode(r *http.Request) (id string, bare bool) {
+	if id = r.Header.Get(forwardedBy); id == "" {
+		return "", false
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), time.Second)
+	defer cancel()
+	info, err := s.info(ctx)
+	if err != nil {
+		return "", false
+	}
+	var self, from *cluster.NodeInfo
+	for i := range info.Nodes {
+		switch n := &info.Nodes[i]; {
+		case n.ID == info.Self && control.IsLive(*n):
+			self = n
+		case n.ID == id && control.IsLive(*n):
+			from = n
+		}
+	}
+	return "node " + id, self != nil && from != nil && !from.Identified && comesFrom(ctx, r.RemoteAddr, from, self)
+}
+
+// comesFrom tells whether a connection comes from the address of a node. A loopback address counts only if both nodes
+// are on one machine: every machine has its own.
+func comesFrom(ctx context.Context, remote string, from, self *cluster.NodeInfo) bool {
+	at, err := netip.ParseAddrPort(remote)
+	if err != nil {
+		return false
+	}
+	addr := at.Addr().Unmap()
+	if addr.IsLoopback() && (from.Life.Boot == "" || from.Life.Boot != self.Life.Boot || from.Life.PIDNS != self.Life.PIDNS) {
+		return false
+	}
+	host, _, err := net.SplitHostPort(from.Address)
+	if err != nil {
+		return false
+	}
+	known, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // one that can't be looked up has no address
+	for _, k := range known {
+		if k.Unmap().WithZone("") == addr.WithZone("") {
+			return true
+		}
+	}
+	return false
 }

@@ -3,12 +3,18 @@ package server
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/page"
 )
 
 // wrote has the store list a key.
@@ -62,5 +68,89 @@ func TestBoardOfMany(t *testing.T) {
 	}
 	if !reflect.DeepEqual(got.Counts, counts) || len(got.Resources) != 1 || got.Resources[0].Resource != "websocket/r7" {
 		t.Errorf("got %+v and %+v, want %+v and websocket/r7", got.Counts, got.Resources, counts)
+	}
+}
+
+const browser = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"
+
+// visit asks a node with such rights as a browser does.
+func visit(t *testing.T, rights, path, password string, readOnly bool) *httptest.ResponseRecorder {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "rights")
+	if err := os.WriteFile(file, []byte(rights), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	access, err := OpenAccess(AccessOptions{RightsFile: file, ReadOnly: readOnly})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := newNode()
+	n.info = cluster.ClusterInfo{Resources: 1, Nodes: []cluster.NodeInfo{
+		{ID: "b", State: "ready", Node: cluster.Node{Address: "10.0.0.2:7376"}},
+		{ID: "c", State: "ready", Node: cluster.Node{Address: "evil; script-src *"}},
+	}}
+	n.add(cluster.ResourceInfo{Key: ws("a"), State: "held", Holder: "b", Error: "<script>alert(1)</script>"})
+	handler := New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access, Environment: page.Environment{Name: "production", Colour: "red"}})
+	request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost"+path, nil)
+	request.Header.Set("Accept", browser)
+	if password != "" {
+		request.SetBasicAuth("me", password)
+	}
+	answer := httptest.NewRecorder()
+	handler.ServeHTTP(answer, request)
+	return answer
+}
+
+func TestPage(t *testing.T) {
+	const rights = "anonymous read\noncall read,operate 0123456789abcdef\n"
+	seen := visit(t, rights, "/", "", false)
+	body, policy := seen.Body.String(), seen.Header().Get("Content-Security-Policy")
+	if !strings.Contains(body, `data-may="read"`) || !strings.Contains(body, "&lt;script&gt;alert(1)") || strings.Contains(body, "<script>alert") {
+		t.Errorf("the page is\n%s", body)
+	}
+	if !strings.HasPrefix(policy, "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src 'self' http://10.0.0.2:7376/livez; form-action") {
+		t.Errorf("the policy is %s", policy)
+	}
+	// The browser asks for a token when the page has it do so, and then the page offers more.
+	if asked := visit(t, rights, "/?sign-in", "", false); asked.Code != http.StatusUnauthorized || !strings.Contains(strings.Join(asked.Header()["Www-Authenticate"], ","), "Basic") {
+		t.Errorf("signing in is answered with %d and %v", asked.Code, asked.Header())
+	}
+	if back := visit(t, rights, "/?sign-in", "0123456789abcdef", false); back.Code != http.StatusSeeOther || back.Header().Get("Location") != "./" {
+		t.Errorf("having signed in is answered with %d and %v", back.Code, back.Header())
+	}
+	if known := visit(t, rights, "/", "0123456789abcdef", false).Body.String(); !strings.Contains(known, `data-may="read,operate" data-known`) {
+		t.Errorf("whoever may operate gets\n%.300s", known)
+	}
+	if only := visit(t, rights, "/", "0123456789abcdef", true).Body.String(); !strings.Contains(only, `data-may="read"`) {
+		t.Errorf("of a node that is read-only, whoever may operate gets\n%.300s", only)
+	}
+}
+
+// An upgrade must not show messages to everybody who reaches a read-only node.
+func TestOpenReadOnlyNodeRefusesTails(t *testing.T) {
+	n, answer := newNode(), httptest.NewRecorder()
+	access := &Access{AccessOptions: AccessOptions{ReadOnly: true}}
+	New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access}).
+		ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/v1/resources/websocket/a/tail", nil))
+	if answer.Code != http.StatusForbidden {
+		t.Errorf("got %d; want 403", answer.Code)
+	}
+}
+
+// Curl gets the list, and all that the page is made of is small.
+func TestPageIsForBrowsers(t *testing.T) {
+	n, size := newNode(), 0
+	if _, body := n.ask(t, "GET", "/"); !strings.HasPrefix(body, "drm v1.2.3, node Node-A") {
+		t.Errorf("without a browser's Accept the answer is\n%.200s", body)
+	}
+	for _, name := range append([]string{""}, page.Files...) {
+		answer, body := n.ask(t, "GET", "/"+name, "Accept", browser)
+		if answer.StatusCode != http.StatusOK {
+			t.Errorf("/%s: %s", name, answer.Status)
+		}
+		size += len(body)
+	}
+	if size > 110_000 {
+		t.Errorf("the page takes %d bytes; 110,000 are the most", size)
 	}
 }

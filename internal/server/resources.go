@@ -4,14 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io"
 	"maps"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/rates"
 )
 
 const (
@@ -200,4 +205,235 @@ func query(r *http.Request, allowed ...string) (url.Values, error) {
 		}
 	}
 	return q, nil
+}
+
+const (
+	// specQueues is how many specs are written at a time. All writes to one resource wait in the same queue, so that
+	// they don't make each other start over.
+	specQueues = 128
+	// specQueueTimeout is how long a write may wait in its queue, and specWriteTimeout how long it may take after that.
+	// Their sum is below writeTimeout.
+	specQueueTimeout = 20 * time.Second
+	specWriteTimeout = 8 * time.Second
+)
+
+// putResource creates a resource or replaces its spec.
+func (s *server) putResource(w http.ResponseWriter, r *http.Request) {
+	spec, err := readSpec(w, r)
+	var result control.PutResult
+	if err == nil {
+		err = s.queueSpecWrite(w, r, func(ctx context.Context, key cluster.Key) (err error) {
+			result, err = s.Control.PutIf(ctx, key, spec, precondition(r))
+			return err
+		})
+	}
+	if err != nil {
+		s.refuse(w, err)
+		return
+	}
+	status := http.StatusOK
+	if result.Action == control.Added {
+		status = http.StatusCreated // without Location, which then is the request's URL
+	}
+	w.Header().Set("ETag", entityTag(result.Rev))
+	s.tell(w, status, result)
+}
+
+// deleteResource removes a resource and its saved values.
+func (s *server) deleteResource(w http.ResponseWriter, r *http.Request) {
+	err := s.queueSpecWrite(w, r, func(ctx context.Context, key cluster.Key) error {
+		err := s.Control.RemoveIf(ctx, key, precondition(r))
+		if errors.Is(err, cluster.ErrNoResource) {
+			return s.unknown(key)
+		}
+		return err
+	})
+	if err != nil {
+		s.refuse(w, err)
+		return
+	}
+	w.WriteHeader(http.StatusNoContent)
+}
+
+// queueSpecWrite calls write for the resource that r names, when it is the request's turn.
+func (s *server) queueSpecWrite(w http.ResponseWriter, r *http.Request, write func(context.Context, cluster.Key) error) error {
+	key, err := keyWithoutQuery(r)
+	if err != nil {
+		return err
+	}
+	queue := s.specWrites[crc32.ChecksumIEEE([]byte(key.String()))%specQueues]
+	waiting, stop := context.WithTimeout(r.Context(), specQueueTimeout)
+	defer stop()
+	if take(waiting, queue) != nil {
+		w.Header().Set("Retry-After", "1")
+		return problem{http.StatusTooManyRequests, "too many writes are waiting for etcd; nothing was changed, try again"}
+	}
+	defer func() { <-queue }()
+	ctx, cancel := context.WithTimeout(r.Context(), specWriteTimeout)
+	defer cancel()
+	return write(ctx, key)
+}
+
+// readSpec reads the body of a PUT. It ignores Content-Type, which curl -d sets to that of a form.
+func readSpec(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
+		return nil, problem{http.StatusUnsupportedMediaType, fmt.Sprintf("the body is encoded as %s; send it uncompressed", encoding)}
+	}
+	spec, err := io.ReadAll(http.MaxBytesReader(w, r.Body, control.MaxSpec))
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return nil, problem{http.StatusRequestEntityTooLarge, fmt.Sprintf("the spec is larger than %d bytes", control.MaxSpec)}
+	} else if err != nil {
+		return nil, badRequest("read the body: %v", err)
+	}
+	return spec, nil
+}
+
+// An entity tag, and the value of If-Match or If-None-Match (RFC 9110, 8.8.3 and 13.1).
+var (
+	tagPattern     = regexp.MustCompile(`(W/)?"[^"]*"`)
+	tagListPattern = regexp.MustCompile(`^(\*|[ \t,]*(` + tagPattern.String() + `[ \t]*(,[ \t,]*|$))*)$`)
+)
+
+// entityTag returns the ETag of a spec's revision.
+func entityTag(rev int64) string { return fmt.Sprintf(`"%d"`, rev) }
+
+// precondition returns the If-Match and If-None-Match of a request, evaluated in the order of RFC 9110, 13.2.2. A
+// malformed header fails: ignoring it would make a conditional write unconditional.
+func precondition(r *http.Request) control.Precondition {
+	return func(rev int64) error {
+		tag, state := entityTag(rev), "the resource doesn't exist"
+		if rev != 0 {
+			state = "the resource exists, and its ETag is " + tag
+		}
+		for _, name := range []string{"If-Match", "If-None-Match"} {
+			list, negated := strings.Join(r.Header.Values(name), ","), name == "If-None-Match"
+			tags := tagPattern.FindAllString(list, -1)
+			matches := rev != 0 && (list == "*" || slices.Contains(tags, tag) || negated && slices.Contains(tags, "W/"+tag))
+			switch {
+			case r.Header.Values(name) == nil:
+			case !tagListPattern.MatchString(list):
+				return problem{http.StatusPreconditionFailed, name + ` must be * or ETags in double quotes, such as "48190"`}
+			case negated && matches && (r.Method == http.MethodGet || r.Method == http.MethodHead):
+				return problem{http.StatusNotModified, state} // net/http drops the body
+			case matches == negated:
+				return problem{http.StatusPreconditionFailed, name + " failed: " + state}
+			}
+		}
+		return nil
+	}
+}
+
+// retryTimeout is how long a retry may take: it may wait for the holder of a webhook.
+const retryTimeout = 15 * time.Second
+
+// retry has a resource tried again, whichever node holds it.
+func (s *server) retry(r *http.Request) (any, error) {
+	key, err := keyWithoutQuery(r)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), retryTimeout)
+	defer cancel()
+	return s.Control.Retry(ctx, key)
+}
+
+// restartResource restarts a resource, whichever node holds it.
+func (s *server) restartResource(r *http.Request) (any, error) {
+	key, err := keyWithoutQuery(r)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), control.RestartTimeout)
+	defer cancel()
+	next, err := s.Control.Restart(ctx, key)
+	if errors.Is(err, control.ErrNotRestartable) {
+		err = problem{http.StatusConflict, err.Error()}
+	}
+	return next, err
+}
+
+// The default and the greatest number of resources that GET /v1/rates lists.
+const defaultRates, maxRates = 1000, 1_000_000
+
+// activityRoutes returns the routes about the activity of running resources.
+func (s *server) activityRoutes() []route {
+	return []route{
+		{"GET", "/v1/rates", "messages, deliveries and errors a second, and backlogs, of what this node holds; of one resource by any node: ?resource= ?limit=", s.rates, toRead},
+		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of its messages, from whichever node holds it (text/event-stream)", s.tailHandler(), toOperate},
+		{"POST", "/v1/resources/{kind}/{id}/restart", "stop it gracefully and start it again", s.answered(s.restartResource), toOperate},
+	}
+}
+
+// rates tells what resources do in a second: all that this node holds, or one, whoever holds it.
+func (s *server) rates(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
+	defer cancel()
+	told, err := s.ratesOf(ctx, r)
+	if err != nil {
+		s.refuse(w, err)
+		return
+	}
+	s.tell(w, http.StatusOK, told)
+}
+
+func (s *server) ratesOf(ctx context.Context, r *http.Request) (*rates.Told, error) {
+	q, err := query(r, "resource", "limit")
+	if err != nil {
+		return nil, err
+	}
+	limit, err := Number("limit", q.Get("limit"), defaultRates, 1, maxRates)
+	if err != nil {
+		return nil, err
+	}
+	if s.Rates == nil {
+		return nil, problem{http.StatusNotFound, "this node doesn't count what its resources do"}
+	}
+	if !q.Has("resource") {
+		told := s.Rates.Tell(limit)
+		return &told, nil
+	}
+	kind, id, _ := strings.Cut(q.Get("resource"), "/")
+	key, err := control.ParseKey(kind, id)
+	if err != nil {
+		return nil, badRequest("resource is %q; it must be KIND/ID: %v", q.Get("resource"), err)
+	}
+	info, known, err := s.find(ctx, key)
+	switch {
+	case err != nil:
+		return nil, err
+	case !known:
+		return nil, s.unknown(key)
+	case info.Holder == s.Node:
+		told := s.Rates.Of(key)
+		return &told, nil
+	case r.Header.Get(forwardedBy) != "":
+		return nil, problem{http.StatusConflict, fmt.Sprintf("%s has moved; try again", key)}
+	case info.Holder == "":
+		return nil, problem{http.StatusServiceUnavailable, fmt.Sprintf("nobody runs %s now; GET /v1/resources/%s says why", key, key)}
+	}
+	told, err := s.between.Rates(ctx, holderNode(info), key, s.Node)
+	if err != nil {
+		return nil, problem{http.StatusBadGateway, err.Error()}
+	}
+	return told, nil
+}
+
+// find asks the loop for a resource.
+func (s *server) find(ctx context.Context, key cluster.Key) (cluster.ResourceInfo, bool, error) {
+	if err := s.enter(ctx); err != nil {
+		return cluster.ResourceInfo{}, false, err
+	}
+	defer s.leave()
+	return s.Cluster.Resource(ctx, key)
+}
+
+// Rates asks a node what it does in a second: all that it holds or, with a key, one resource. by is the node that
+// passes the question on, if one does.
+func (c *Caller) Rates(ctx context.Context, of cluster.Node, key cluster.Key, by string) (*rates.Told, error) {
+	path := "/v1/rates"
+	if key != (cluster.Key{}) {
+		path += "?resource=" + url.QueryEscape(key.String())
+	}
+	told := &rates.Told{}
+	return told, c.Read(ctx, of, path, by, told)
 }

@@ -2,12 +2,17 @@ package server
 
 import (
 	"context"
+	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"net/netip"
+	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -109,4 +114,194 @@ func debugHandler() http.Handler {
 	mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	return secured(newHostCheck(nil, mux))
+}
+
+// Listen returns a listener that speaks TLS, if the port is to.
+//
+// Nodes of an older version know nothing of TLS, and pass messages on in plain HTTP while a cluster is rolled. So the
+// first byte of a connection decides how it goes on, and for what comes unsecured nobody but they are admitted.
+func (a *Access) Listen(ln net.Listener) net.Listener {
+	if !a.Secure() {
+		return ln
+	}
+	config := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return refresh(a.certs, a.Log), nil }}
+	return &eitherListener{ln, config}
+}
+
+type eitherListener struct {
+	net.Listener
+	config *tls.Config
+}
+
+// Accept implements net.Listener.
+func (l *eitherListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &eitherConn{Conn: conn, config: l.config}, nil
+}
+
+// eitherConn is a connection on which the other side begins, by TLS or without.
+type eitherConn struct {
+	net.Conn
+	config *tls.Config
+	begun  bool // by whoever reads; that is one at a time
+	secure atomic.Pointer[tls.Conn]
+}
+
+// clientHello is the first byte of a connection by TLS: the type of the record that holds the handshake.
+const clientHello = 0x16
+
+// Read implements net.Conn.
+func (c *eitherConn) Read(b []byte) (int, error) {
+	if !c.begun && len(b) > 0 {
+		first := make([]byte, 1)
+		if _, err := c.Conn.Read(first); err != nil {
+			return 0, err
+		}
+		c.begun = true
+		if first[0] != clientHello {
+			b[0] = first[0]
+			return 1, nil
+		}
+		c.secure.Store(tls.Server(&replayed{c.Conn, first}, c.config))
+	}
+	if secure := c.secure.Load(); secure != nil {
+		return secure.Read(b)
+	}
+	return c.Conn.Read(b)
+}
+
+// Write implements net.Conn.
+func (c *eitherConn) Write(b []byte) (int, error) {
+	if secure := c.secure.Load(); secure != nil {
+		return secure.Write(b)
+	}
+	return c.Conn.Write(b)
+}
+
+// Close implements net.Conn.
+func (c *eitherConn) Close() error {
+	if secure := c.secure.Load(); secure != nil {
+		return secure.Close()
+	}
+	return c.Conn.Close()
+}
+
+// replayed is a connection of which something was read already.
+type replayed struct {
+	net.Conn
+	read []byte
+}
+
+// Read implements net.Conn.
+func (r *replayed) Read(b []byte) (int, error) {
+	if len(r.read) > 0 {
+		n := copy(b, r.read)
+		r.read = r.read[n:]
+		return n, nil
+	}
+	return r.Conn.Read(b)
+}
+
+type connKey struct{}
+
+// withConn has requests know the connection that they came on.
+func withConn(ctx context.Context, conn net.Conn) context.Context {
+	if either, ok := conn.(*eitherConn); ok {
+		return context.WithValue(ctx, connKey{}, either)
+	}
+	return ctx
+}
+
+// withTLS returns the request with what TLS says of its connection, which http.Server knows only of its own.
+func withTLS(r *http.Request) *http.Request {
+	either, ok := r.Context().Value(connKey{}).(*eitherConn)
+	if !ok {
+		return r
+	}
+	if secure := either.secure.Load(); secure != nil {
+		state := secure.ConnectionState()
+		r.TLS = &state
+	}
+	return r
+}
+
+// hostCheck answers only requests made under a name that is the node's.
+//
+// A page in a browser may read what its own origin serves. DNS rebinding makes a node part of that origin: the
+// attacker's name first resolves to the attacker's server and then to the node's address, and neither the same-origin
+// policy nor a check of Origin sees a difference. The Host header shows it, since it still bears the attacker's name.
+// An IP address in it is always fine: it can't be made to resolve to another, so the page came from there too. It need
+// not be an address of this machine's, which it isn't behind a published container port.
+type hostCheck struct {
+	names    map[string]bool
+	suffixes []string // with their dot
+	next     http.Handler
+}
+
+func newHostCheck(allowed []string, next http.Handler) *hostCheck {
+	h := &hostCheck{names: map[string]bool{"localhost": true}, suffixes: []string{".localhost"}, next: next}
+	for _, name := range allowed {
+		switch name = hostName(name); {
+		case strings.HasPrefix(name, "."):
+			h.suffixes = append(h.suffixes, name)
+		case name != "":
+			h.names[name] = true
+		}
+	}
+	return h
+}
+
+// ServeHTTP passes the request on, or answers 421 with what to do if the name is the node's after all.
+func (h *hostCheck) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if h.allows(r.Host) {
+		h.next.ServeHTTP(w, r)
+		return
+	}
+	text, _ := json.Marshal(fmt.Sprintf("this node is not known as %q; call it by IP address or as localhost, or, if the name is "+
+		"its own, start drm with --allow-host %s", r.Host, hostName(r.Host))) // of a string
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(http.StatusMisdirectedRequest)
+	fmt.Fprintf(w, "{\"error\": %s}\n", text)
+}
+
+func (h *hostCheck) allows(host string) bool {
+	if host == "" {
+		return true // HTTP/1.0, as simple health checkers speak it; every browser names a host
+	}
+	name := hostName(host)
+	if _, err := netip.ParseAddr(name); err == nil || h.names[name] {
+		return true
+	}
+	for _, suffix := range h.suffixes {
+		if strings.HasSuffix(name, suffix) && len(name) > len(suffix) {
+			return true
+		}
+	}
+	return false
+}
+
+// hostName takes the port, the brackets of IPv6 and a final dot off, and case with them.
+func hostName(host string) string {
+	if name, _, err := net.SplitHostPort(host); err == nil {
+		host = name
+	}
+	host = strings.TrimSuffix(strings.TrimPrefix(host, "["), "]")
+	return strings.ToLower(strings.TrimSuffix(host, "."))
+}
+
+// secured sets what browsers are to be told of every answer: nothing is to be kept, run, framed, guessed at or used by
+// pages of others.
+func secured(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		header := w.Header()
+		header.Set("Cache-Control", "no-store")
+		header.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
+		header.Set("Cross-Origin-Resource-Policy", "same-origin")
+		header.Set("Referrer-Policy", "no-referrer")
+		header.Set("X-Content-Type-Options", "nosniff")
+		next.ServeHTTP(w, r)
+	})
 }

@@ -9,8 +9,13 @@ package server
 
 import (
 	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
 	"log/slog"
+	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -249,3 +254,100 @@ func take(ctx context.Context, places chan<- struct{}) error {
 }
 
 func (s *server) leave() { <-s.asking }
+
+// Route is something that a program serves beside what every node does, such as what a kind has to say.
+type Route struct {
+	Path   string // a pattern of http.ServeMux
+	Says   string // for the index
+	Posts  bool   // it does something, so it is asked for with POST
+	Answer func(*http.Request) (any, error)
+}
+
+// Problem is an error that the caller can do something about; its text says what.
+func Problem(status int, text string) error { return problem{status, text} }
+
+// StatusOf returns the status of a Problem.
+func StatusOf(err error) (status int, ok bool) {
+	var p problem
+	ok = errors.As(err, &p)
+	return p.status, ok
+}
+
+// Query reads the query strictly: a parameter that is not among those allowed is a Problem.
+func Query(r *http.Request, allowed ...string) (url.Values, error) { return query(r, allowed...) }
+
+// Key is the resource that the path of a request names.
+func Key(r *http.Request) (cluster.Key, error) {
+	key, err := control.ParseKey(r.PathValue("kind"), r.PathValue("id"))
+	if err != nil {
+		return key, badRequest("%v", err)
+	}
+	return key, nil
+}
+
+// answered makes a handler of a Route's function.
+func (s *server) answered(answer func(*http.Request) (any, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		value, err := answer(r)
+		if errors.Is(err, cluster.ErrNoResource) {
+			if key, wrong := Key(r); wrong == nil {
+				err = s.unknown(key)
+			}
+		}
+		if status, ok := StatusOf(err); ok && status == http.StatusTooManyRequests {
+			w.Header().Set("Retry-After", "1")
+		}
+		if err != nil {
+			s.refuse(w, err)
+			return
+		}
+		s.tell(w, http.StatusOK, value)
+	}
+}
+
+// openAPIDocument describes every route that a node can have. TestOpenAPI (test/integration) compares it with a node.
+//
+//go:embed openapi.json
+var openAPIDocument []byte
+
+// openAPI returns the OpenAPI document without the paths that this node doesn't serve.
+func (s *server) openAPI(r *http.Request) (any, error) {
+	if _, err := query(r); err != nil {
+		return nil, err
+	}
+	var document struct {
+		OpenAPI    string                     `json:"openapi"`
+		Info       json.RawMessage            `json:"info"`
+		Servers    json.RawMessage            `json:"servers"`
+		Security   json.RawMessage            `json:"security"`
+		Paths      map[string]json.RawMessage `json:"paths"`
+		Components json.RawMessage            `json:"components"`
+	}
+	err := json.Unmarshal(openAPIDocument, &document)
+	muxSyntax := strings.NewReplacer("{$}", "", "...}", "}")
+	maps.DeleteFunc(document.Paths, func(path string, _ json.RawMessage) bool {
+		return !slices.ContainsFunc(s.served, func(r route) bool { return muxSyntax.Replace(r.path) == path })
+	})
+	return document, err
+}
+
+// staleHeader is on every answer of a node whose view is stale. Its value is when etcd last answered.
+const staleHeader = "Drm-Stale-Since"
+
+// stale returns why the node's view is out of date, nil if it is fresh. A server without Stats has no view.
+func (s *server) stale() *cluster.Stale {
+	if s.Cluster.Stats == nil {
+		return nil
+	}
+	return s.Cluster.Stats().Stale
+}
+
+// markStale adds staleHeader to the answers of next.
+func (s *server) markStale(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if stale := s.stale(); stale != nil {
+			w.Header().Set(staleHeader, stale.Since.Format(time.RFC3339))
+		}
+		next.ServeHTTP(w, r)
+	})
+}

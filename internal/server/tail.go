@@ -1,15 +1,20 @@
 package server
 
 import (
+	"bufio"
 	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/rates"
 	"github.com/drm-cluster/drm/internal/times"
 )
 
@@ -142,4 +147,181 @@ func startTailStream(w http.ResponseWriter) func([]TailEvent) error {
 		sent = time.Now()
 		return flushEvents(w, &text)
 	}
+}
+
+const (
+	// tailInterval is how often a tail drains its tap and looks up the holder. With the tap's size, it bounds the rate.
+	tailInterval = 200 * time.Millisecond
+	// tailRetry is the delay before a tail connects to the same holder again.
+	tailRetry = time.Second
+	// maxTailLine bounds one event of another node: a truncated message and subject, with every byte escaped.
+	maxTailLine = 1 << 20
+)
+
+// The types of TailEvent.
+const (
+	tailMessage  = "message"
+	tailAttached = "attached" // Node's messages follow
+	tailWaiting  = "waiting"  // there is no holder, or it can't be reached
+	tailSkipped  = "skipped"  // Count messages are not shown
+	tailEnd      = "end"      // reconnecting would not help
+)
+
+// TailEvent is a message of a resource or, if Message is nil, a notice about the tail.
+type TailEvent struct {
+	Type string `json:"type"`
+	Node string `json:"node,omitempty"`
+	*rates.Message
+	Count  int64  `json:"count,omitempty"`
+	Detail string `json:"detail,omitempty"` // the notice in words
+}
+
+func skippedEvent(node string, count int64, reason string) TailEvent {
+	return TailEvent{Type: tailSkipped, Node: node, Count: count, Detail: fmt.Sprintf("%d not shown: %s", count, reason)}
+}
+
+// Tail follows the messages of a resource from holder to holder, for drm tail and for the HTTP API.
+type Tail struct {
+	// Locate returns the resource as it is now, or cluster.ErrNoResource.
+	Locate func(context.Context) (cluster.ResourceInfo, error)
+	// Read emits the events of one holder until ctx ends or the holder's stream fails.
+	Read func(ctx context.Context, info cluster.ResourceInfo, emit func([]TailEvent) error) error
+}
+
+// Run emits events until ctx ends, emit fails, the resource is removed or its holder refuses the tail. It also calls emit
+// without events, every tailInterval.
+func (t Tail) Run(ctx context.Context, emit func([]TailEvent) error) error {
+	var reading sync.WaitGroup
+	defer reading.Wait()
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	out := &tailOutput{emit: emit, end: end}
+	holder, detach := "", func() {}
+	for ctx.Err() == nil {
+		info, err := t.Locate(ctx)
+		if info.Pending != nil {
+			info.Holder = "" // the claim of a dead node may still exist
+		}
+		removed := errors.Is(err, cluster.ErrNoResource)
+		if next := info.Holder + info.Address; holder != "" && (removed || err == nil && next != holder) {
+			_ = times.Pause(ctx, tailInterval+tailInterval/2) // the old holder drains its tap once more
+			detach()
+			reading.Wait()
+			holder = ""
+		}
+		switch {
+		case removed:
+			return errors.New("the resource was removed")
+		case holder != "":
+		case err != nil:
+			out.reportWaiting(err.Error())
+		case info.Pending != nil && info.Pending.Reason != cluster.UnheldWaiting:
+			out.reportWaiting(info.Pending.Reason + ": " + info.Pending.Detail)
+		case info.Holder == "":
+			out.reportWaiting("no node holds the resource")
+		default:
+			attached, cancel := context.WithCancel(ctx)
+			holder, detach = info.Holder+info.Address, cancel
+			reading.Go(func() { t.readHolder(attached, info, out) })
+		}
+		_ = out.send(nil) // an error ends ctx
+		_ = times.Pause(ctx, tailInterval)
+	}
+	return context.Cause(ctx)
+}
+
+// readHolder reads from one holder, and reconnects, until ctx ends.
+func (t Tail) readHolder(ctx context.Context, info cluster.ResourceInfo, out *tailOutput) {
+	for ctx.Err() == nil {
+		err := t.Read(ctx, info, out.send)
+		status, _ := StatusOf(err)
+		if refusal, ok := errors.AsType[*Refusal](err); ok {
+			status = refusal.Status
+		}
+		switch {
+		case ctx.Err() != nil:
+		case status == http.StatusNotFound:
+			out.reportWaiting("node " + info.Holder + " runs an older version, which can't show messages")
+		case status/100 == 4 && status != http.StatusTooManyRequests:
+			out.end(err)
+		default:
+			out.reportWaiting(err.Error())
+		}
+		_ = times.Pause(ctx, tailRetry)
+	}
+}
+
+// tailOutput serialises the calls of emit, drops repeated notices, and reports the messages missed between two streams.
+type tailOutput struct {
+	emit func([]TailEvent) error
+	end  context.CancelCauseFunc
+
+	mu         sync.Mutex
+	failed     error  // of emit
+	waiting    string // the last notice since the tail was attached
+	epoch, seq int64  // of the last message that was shown or reported as skipped
+	reattached bool   // and no message has been shown since
+}
+
+func (o *tailOutput) reportWaiting(reason string) {
+	_ = o.send([]TailEvent{{Type: tailWaiting, Detail: "waiting: " + reason}}) // an error ends the tail
+}
+
+func (o *tailOutput) send(events []TailEvent) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	var shown []TailEvent
+	for _, e := range events {
+		switch {
+		case e.Message != nil:
+			if e.Epoch != o.epoch {
+				o.epoch, o.seq = e.Epoch, 0
+			}
+			if missed := e.Seq - o.seq - 1; missed > 0 && o.reattached {
+				shown = append(shown, skippedEvent(e.Node, missed, "received before the tail was attached"))
+			}
+			o.seq, o.reattached = e.Seq, false
+		case e.Type == tailAttached:
+			o.waiting, o.reattached = "", o.epoch != 0 || o.waiting != ""
+		case e.Type == tailWaiting && e.Detail == o.waiting:
+			continue
+		case e.Type == tailWaiting:
+			o.waiting = e.Detail
+		}
+		o.seq += e.Count
+		shown = append(shown, e)
+	}
+	if o.failed == nil {
+		o.failed = o.emit(shown)
+	}
+	if o.failed != nil {
+		o.end(o.failed)
+	}
+	return o.failed
+}
+
+// ReadTail is Tail.Read over HTTP.
+func ReadTail(ctx context.Context, c *Caller, info cluster.ResourceInfo, emit func([]TailEvent) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silence := time.AfterFunc(streamBeat, func() { cancel(errors.New("no answer")) })
+	defer silence.Stop()
+	body, err := c.get(ctx, holderNode(info), "/v1/resources/"+info.Key.String()+"/tail", "tail")
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	lines := bufio.NewScanner(body)
+	lines.Buffer(nil, maxTailLine)
+	for err == nil && lines.Scan() {
+		silence.Stop() // emit may block
+		if data, ok := bytes.CutPrefix(lines.Bytes(), []byte("data: ")); ok {
+			var e TailEvent
+			if err = json.Unmarshal(data, &e); err == nil {
+				err = emit([]TailEvent{e})
+			}
+		}
+		silence.Reset(2 * streamBeat)
+	}
+	return fmt.Errorf("lost the stream of node %s: %w", info.Holder, cmp.Or(lines.Err(), err, errors.New("the node closed it")))
 }

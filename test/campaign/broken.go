@@ -103,7 +103,7 @@ func brokenBuilds() []brokenBuild {
 		},
 		{
 			check: checkAccount, broken: "one write in seven is made and not told of",
-			edits:  []edit{{"lease/trace.go", "	s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitSent,", "	if s.commits.Load()%7 == 0 {\n		return func(cluster.Answer, error) {}\n	}\n	s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitSent,"}},
+			edits:  []edit{{"lease/commit.go", "	s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitSent,", "	if s.commits.Load()%7 == 0 {\n		return func(cluster.Answer, error) {}\n	}\n	s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitSent,"}},
 			faults: []string{"compacted behind a watch"},
 		},
 		{

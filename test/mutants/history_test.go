@@ -4,7 +4,7 @@ package mutants
 var historyMutants = []mutant{
 	{
 		rule: "Every crash of a node is counted.", broken: "a node that dies with its supervisor is not",
-		edits: []edit{{"internal/history/crashes.go", "e.What == Lost && ", "e.What == Died && "}},
+		edits: []edit{{"internal/history/query.go", "e.What == Lost && ", "e.What == Died && "}},
 		in:    "internal/history", test: "TestRecentCrashes", says: `want 3 of b`,
 	},
 	{
@@ -14,7 +14,7 @@ var historyMutants = []mutant{
 	},
 	{
 		rule: "The history names the real cause.", broken: "an outage is told only when it begins",
-		edits: []edit{{"internal/history/tell.go", "goesOn := e.what == Outage && e.until.IsZero()", "goesOn := false"}},
+		edits: []edit{{"internal/history/query.go", "goesOn := e.what == Outage && e.until.IsZero()", "goesOn := false"}},
 		test:  "TestAnOutageIsToldWhileItLasts", says: `want`, in: "internal/history",
 	},
 	{

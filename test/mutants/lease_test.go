@@ -4,22 +4,22 @@ package mutants
 var leaseMutants = []mutant{
 	{
 		rule: "A process that is no node goes on after a restore.", broken: "not if it has called List",
-		edits: []edit{{"lease/pin.go", "	p.followers--\n", ""}},
+		edits: []edit{{"lease/store.go", "	p.followers--\n", ""}},
 		in:    "test/library", test: "TestLockAfterARestore", says: `after the restore`,
 	},
 	{
 		rule: "Only an election replaces leases.", broken: "a member that lags has leases replaced",
-		edits: []edit{{"lease/election.go", "max(term, e.term)", "term"}},
+		edits: []edit{{"lease/keepalive.go", "max(term, e.term)", "term"}},
 		in:    "lease", test: "TestElectionsAreNoticed", says: `a member that lags`,
 	},
 	{
 		rule: "A probe for a permission changes nothing.", broken: "its deletions are executed",
-		edits: []edit{{"lease/permission.go", "{Failure: ops}", "{Success: ops}"}},
+		edits: []edit{{"lease/errors.go", "{Failure: ops}", "{Success: ops}"}},
 		in:    "lease", test: "TestPermissionProbesChangeNothing", says: `the key is gone`,
 	},
 	{
 		rule: "The reported expiry is that of the next connection's certificate.", broken: "a renewal goes unnoticed",
-		edits: []edit{{"lease/expiry.go", "if err != nil {", "if _ = err; true {"}},
+		edits: []edit{{"lease/config.go", "if err != nil {\n\t\tconfig =", "if _ = err; true {\n\t\tconfig ="}},
 		in:    "lease", test: "TestCertificateExpiryFollowsTheFiles", says: `renewed in place`,
 	},
 	{
@@ -39,7 +39,7 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "A process that is no node goes on after a restore.", broken: "only Follow accepts a restored etcd",
-		edits: []edit{{"lease/pin.go", "	if p.followers == 0 {", "	if false {"}},
+		edits: []edit{{"lease/store.go", "	if p.followers == 0 {", "	if false {"}},
 		test:  "TestLockAfterARestore", says: `after the restore`, in: "test/library",
 	},
 	{
@@ -49,12 +49,12 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "Who shares a request gets the keys that they asked for.", broken: "joint reads all get the first answer",
-		edits: []edit{{"lease/joint.go", "Responses[from:]", "Responses[0:]"}},
+		edits: []edit{{"lease/read.go", "Responses[from:]", "Responses[0:]"}},
 		in:    "lease", test: "TestReadsThatWaitShareARequest", says: `is read as`,
 	},
 	{
 		rule: "No read fails because another was given up.", broken: "joint reads fail together",
-		edits: []edit{{"lease/joint.go", "return s.readAlone(ctx, ranges)", "return nil, context.Canceled"}},
+		edits: []edit{{"lease/read.go", "return s.readAlone(ctx, ranges)", "return nil, context.Canceled"}},
 		in:    "lease", test: "TestAReadOutlivesTheOneItJoined", says: `is read as`,
 	},
 	{
@@ -64,7 +64,7 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "A new holder finds the trouble of the last, however many have some.", broken: "only the first statuses are read",
-		edits: []edit{{"lease/lookup.go", "if !there.More {", "if true {"}},
+		edits: []edit{{"lease/read.go", "if !there.More {", "if true {"}},
 		in:    "lease", test: "TestStatusesAreFoundAmongMany", says: `is read as`,
 	},
 }

@@ -4,17 +4,17 @@ package mutants
 var stateMutants = []mutant{
 	{
 		rule: "State is written under the epoch of its claim.", broken: "a write is not guarded by it",
-		edits: []edit{{"state/write.go", "append([]cluster.Guard{w.claim, w.fence}, op.If...)", "append([]cluster.Guard{w.fence, w.fence}, op.If...)"}},
+		edits: []edit{{"state/book.go", "append([]cluster.Guard{w.claim, w.fence}, op.If...)", "append([]cluster.Guard{w.fence, w.fence}, op.If...)"}},
 		in:    "state", test: "TestOnlyTheHolderWrites", says: `a write of the holder before`,
 	},
 	{
 		rule: "A copy of a write that was given up on can't undo a later one.", broken: "a write that is repeated leaves the fence as it is",
-		edits: []edit{{"state/write.go", "	if w.repeated {\n		ops = append(ops,", "	if w.repeated && w.fence.Rev < 0 {\n		ops = append(ops,"}},
+		edits: []edit{{"state/book.go", "	if w.repeated {\n		ops = append(ops,", "	if w.repeated && w.fence.Rev < 0 {\n		ops = append(ops,"}},
 		in:    "state", test: "TestALateCopyOfAWriteFails", says: `the late copy was taken`,
 	},
 	{
 		rule: "What is lost of a request is sent again.", broken: "a write that had no answer is given up",
-		edits: []edit{{"state/desk.go", "if group = left; ctx.Err() != nil {", "if group = left; failed != nil || ctx.Err() != nil {"}},
+		edits: []edit{{"state/book.go", "if group = left; ctx.Err() != nil {", "if group = left; failed != nil || ctx.Err() != nil {"}},
 		in:    "state", test: "TestAWriteOutlivesAFrozenStore", says: `book is closed`,
 	},
 	{
@@ -29,7 +29,7 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A write that is fenced when it is repeated may have been made before.", broken: "the first request is forgotten",
-		edits: []edit{{"state/write.go", "return w.failure(ErrFenced), true", "return verdict{err: ErrFenced}, true"}},
+		edits: []edit{{"state/book.go", "return w.failure(ErrFenced), true", "return verdict{err: ErrFenced}, true"}},
 		test:  "TestAWriteThatIsFencedWhenRepeated", says: `was made`, in: "state",
 	},
 	{
@@ -39,12 +39,12 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A rotated refresh token survives a failed write.", broken: "the write is not retried",
-		edits: []edit{{"state/tokens.go", "if irreplaceable {", "if false {"}},
+		edits: []edit{{"state/page.go", "if irreplaceable {", "if false {"}},
 		in:    "internal/tokens", test: "TestRotationSurvivesLostClaim", says: `refresh-0 is spent`,
 	},
 	{
 		rule: "A former holder never overwrites its successor's tokens.", broken: "the retry ignores the record's revision",
-		edits: []edit{{"state/tokens.go", "[]cluster.Guard{unchanged}", `[]cluster.Guard{{Path: "absent"}}`}},
+		edits: []edit{{"state/page.go", "[]cluster.Guard{unchanged}", `[]cluster.Guard{{Path: "absent"}}`}},
 		in:    "internal/tokens", test: "TestRotationSurvivesLostClaim", says: `overwrote its successor`,
 	},
 	{

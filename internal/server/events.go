@@ -2,16 +2,20 @@ package server
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"mime"
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/text"
 )
 
 const (
@@ -184,4 +188,137 @@ func read(w http.ResponseWriter, r *http.Request) (es []submitted, batch bool, e
 		es[i].SetID(key)
 	}
 	return es, batch, nil
+}
+
+// The formats of CloudEvents that a body may have. What is of any other type is data.
+const (
+	typeEvent = "application/cloudevents+json"
+	typeBatch = "application/cloudevents-batch+json"
+)
+
+func mediaType(r *http.Request) string {
+	format, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
+	if err != nil {
+		return ""
+	}
+	return format
+}
+
+// submitted is an event that is to be published, or why it can't be.
+type submitted struct {
+	events.Event
+	err error
+}
+
+// parse reads the events of a body: one CloudEvent or a batch of them, or data, of which headers that begin with ce-
+// say the rest. In a batch each is good or not by itself.
+func parse(format string, header http.Header, body []byte) ([]submitted, error) {
+	if strings.HasSuffix(format, "json") {
+		var err error
+		if body, err = text.UTF8(body); err != nil {
+			return nil, badRequest("read the event: the body %v", err)
+		}
+	}
+	switch {
+	case format == typeEvent:
+		e, err := events.ReadJSON(body)
+		if err != nil {
+			return nil, badRequest("read the CloudEvent: %v", err)
+		}
+		return []submitted{{e, nil}}, nil
+	case format == typeBatch:
+		var all []json.RawMessage
+		if err := json.Unmarshal(body, &all); err != nil {
+			return nil, badRequest("read the batch: it is no JSON array: %v", err)
+		}
+		batch := make([]submitted, len(all))
+		for i, one := range all {
+			e, err := events.ReadJSON(one)
+			if err != nil {
+				err = fmt.Errorf("read event %d of the batch: %w: %w", i+1, events.ErrInvalid, err)
+			}
+			batch[i] = submitted{e, err}
+		}
+		return batch, nil
+	case strings.HasPrefix(format, "application/cloudevents"):
+		return nil, problem{http.StatusUnsupportedMediaType, fmt.Sprintf("%s is not understood; send %s or %s, or data of any other type", format, typeEvent, typeBatch)}
+	case format == "application/x-www-form-urlencoded" || format == "multipart/form-data":
+		// That is what curl and browsers say when nobody has told them the type.
+		return nil, problem{http.StatusUnsupportedMediaType, format + " is what forms send; say what the data is: with curl, -H 'Content-Type: application/json'"}
+	case strings.HasSuffix(format, "json") && !json.Valid(body) && (len(body) > 0 || header.Get("ce-specversion") == ""):
+		return nil, badRequest("read the event: its Content-Type is %s, but the body is not JSON", format)
+	}
+	e, err := events.ReadHeaders(header, body)
+	if err != nil {
+		return nil, badRequest("read the event's headers: %v", err)
+	}
+	return []submitted{{e, nil}}, nil
+}
+
+const (
+	lookStandard = 20
+	lookMost     = 1000
+	// maxLooking is how many requests look at topics at a time: each lists all keys of one.
+	maxLooking  = 2
+	lookTimeout = 20 * time.Second
+)
+
+// excerptAnswer is a part of a topic, in the order of the log. Next, if there are others after it, is to be asked for
+// as after.
+type excerptAnswer struct {
+	Items []events.Event `json:"items"`
+	Next  string         `json:"next,omitempty"`
+}
+
+// look tells the last events of a topic, or those after a position. It reads etcd, for longer than the loop is asked,
+// and so has places of its own.
+func (s *server) look(w http.ResponseWriter, r *http.Request) {
+	select {
+	case s.looking <- struct{}{}:
+		defer func() { <-s.looking }()
+	default:
+		w.Header().Set("Retry-After", "1")
+		s.refuse(w, problem{http.StatusTooManyRequests, "others look at topics here; try again in a second, or ask another node"})
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), lookTimeout)
+	defer cancel()
+	answer, err := s.excerpt(r.WithContext(ctx))
+	if err != nil {
+		s.refuse(w, err)
+		return
+	}
+	s.tell(w, http.StatusOK, answer)
+}
+
+func (s *server) excerpt(r *http.Request) (*excerptAnswer, error) {
+	q, err := query(r, "after", "limit")
+	if err != nil {
+		return nil, err
+	}
+	topic := r.PathValue("topic")
+	if err := events.CheckTopic(topic); err != nil {
+		return nil, badRequest("%v", err)
+	}
+	limit, err := Number("limit", q.Get("limit"), lookStandard, 1, lookMost)
+	if err != nil {
+		return nil, err
+	}
+	var after *events.Position
+	if q.Has("after") {
+		at, err := events.ParsePosition(q.Get("after"))
+		if err != nil {
+			return nil, badRequest("%v", err)
+		}
+		after = &at
+	}
+	found, err := s.Look(r.Context(), topic, after, limit)
+	if err != nil {
+		return nil, err
+	}
+	answer := &excerptAnswer{Items: append([]events.Event{}, found.Events...)}
+	if n := len(found.Events); found.More && n > 0 {
+		answer.Next = found.Events[n-1].At.String()
+	}
+	return answer, nil
 }

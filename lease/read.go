@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -152,4 +153,123 @@ func (s *Store) recordsIn(response *pb.TxnResponse, paths []string, rev int64) [
 func (s *Store) readAlone(ctx context.Context, ranges []*pb.RequestOp) (*pb.TxnResponse, error) {
 	request := &pb.TxnRequest{Success: ranges}
 	return ask(ctx, s, "read", slow, func(ctx context.Context, m *member) (*pb.TxnResponse, error) { return s.txnOn(ctx, m, request) })
+}
+
+// maxJoint is how many joint reads are under way: more than one, so that a slow one doesn't hold up everybody.
+const maxJoint = 2
+
+// jointReads lets reads that come at the same time share a request, which costs as much as twenty keys in it. A
+// thousand resources that are taken over all read their state at once.
+type jointReads struct {
+	underWay chan struct{} // has an element for each request
+
+	mu   sync.Mutex
+	open *jointRead // waits for its turn, and can still be joined; nil: none
+}
+
+// jointRead is one request. Whoever came first sends it.
+type jointRead struct {
+	ranges   []*pb.RequestOp
+	done     chan struct{}
+	response *pb.TxnResponse // once done; nil if it failed
+}
+
+// join adds ranges to the request that is sent next, and tells where in it they begin.
+func (j *jointReads) join(ranges []*pb.RequestOp) (r *jointRead, from int) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.open == nil || len(j.open.ranges)+len(ranges) > maxLookUp {
+		j.open = &jointRead{done: make(chan struct{})}
+	}
+	from = len(j.open.ranges)
+	j.open.ranges = append(j.open.ranges, ranges...)
+	return j.open, from
+}
+
+// seal lets nobody join a request any more: who came after it was sent could miss a write that they know of.
+func (j *jointReads) seal(r *jointRead) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.open == r {
+		j.open = nil
+	}
+}
+
+// readJointly does as readAlone with at least one range, but may share its request. If that fails, each asks alone:
+// nobody gets an error for what another may not read, or has stopped waiting for.
+func (s *Store) readJointly(ctx context.Context, ranges []*pb.RequestOp) (*pb.TxnResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	defer cancel()
+	r, from := s.joint.join(ranges)
+	if from == 0 {
+		if err := s.sendJoint(ctx, r); err != nil && (len(r.ranges) == len(ranges) || ctx.Err() != nil) {
+			return nil, err
+		}
+	}
+	select {
+	case <-r.done:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	if r.response == nil {
+		return s.readAlone(ctx, ranges)
+	}
+	return &pb.TxnResponse{Header: r.response.Header, Responses: r.response.Responses[from:][:len(ranges)]}, nil
+}
+
+// sendJoint sends a request when its turn has come.
+func (s *Store) sendJoint(ctx context.Context, r *jointRead) error {
+	defer close(r.done)
+	select {
+	case s.joint.underWay <- struct{}{}:
+		defer func() { <-s.joint.underWay }()
+	case <-ctx.Done(): // the read says so
+	}
+	s.joint.seal(r)
+	response, err := s.readAlone(ctx, r.ranges)
+	if err == nil {
+		r.response = response
+	}
+	return err
+}
+
+// Revision reads the store's revision: everything committed before the call is at or below it.
+func (s *Store) Revision(ctx context.Context) (int64, error) {
+	rev, err := s.revision(ctx)
+	return rev, s.explain("read the revision", err)
+}
+
+// revision reads the store's revision: everything committed before the call is at or below it.
+func (s *Store) revision(ctx context.Context) (int64, error) {
+	header, err := s.readHeader(ctx)
+	return header.GetRevision(), err
+}
+
+// readHeader returns the header of the cheapest linearizable read.
+func (s *Store) readHeader(ctx context.Context) (*pb.ResponseHeader, error) {
+	answer, err := s.read(ctx, "read", &pb.RangeRequest{Key: s.key(cluster.ControlFirst), CountOnly: true})
+	return answer.GetHeader(), err
+}
+
+// read does a linearizable read, judged by the pin.
+func (s *Store) read(ctx context.Context, op string, request *pb.RangeRequest) (*pb.RangeResponse, error) {
+	patience := s.patience()
+	if op == "list" {
+		patience = slow
+	}
+	return ask(ctx, s, op, patience, func(ctx context.Context, m *member) (*pb.RangeResponse, error) {
+		before, err := s.pin.mark()
+		if err != nil {
+			return nil, err
+		}
+		var answer *pb.RangeResponse
+		err = m.call(ctx, func(ctx context.Context) (err error) {
+			answer, err = pb.NewKVClient(m.requests).Range(ctx, request)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		return answer, s.pin.check(before, answer.Header)
+	})
 }
