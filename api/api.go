@@ -66,14 +66,14 @@ type Cluster struct {
 	Look func(context.Context) (*cluster.Snapshot, error)
 }
 
-// store adapts a Cluster to control.Store, as far as the routes use that.
-type store struct{ c Cluster }
+// storeAdapter adapts a Cluster to control.Store, as far as the routes use that.
+type storeAdapter struct{ c Cluster }
 
-func (s store) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+func (s storeAdapter) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 	return s.c.Commit(ctx, ops)
 }
 
-func (s store) List(ctx context.Context, r lease.Range, each func(cluster.Batch) error) error {
+func (s storeAdapter) List(ctx context.Context, r lease.Range, each func(cluster.Batch) error) error {
 	if s.c.List == nil {
 		return errors.ErrUnsupported
 	}
@@ -84,7 +84,7 @@ func (s store) List(ctx context.Context, r lease.Range, each func(cluster.Batch)
 	return each(batch)
 }
 
-func (s store) Watch(ctx context.Context, see func(*cluster.Snapshot) bool) error {
+func (s storeAdapter) Watch(ctx context.Context, see func(*cluster.Snapshot) bool) error {
 	snapshot, err := s.c.Look(ctx)
 	if err == nil && see(snapshot) {
 		return errors.ErrUnsupported
@@ -92,11 +92,11 @@ func (s store) Watch(ctx context.Context, see func(*cluster.Snapshot) bool) erro
 	return err
 }
 
-func (store) WatchRecords(context.Context, func(control.Step) bool) error {
+func (storeAdapter) WatchRecords(context.Context, func(control.Step) bool) error {
 	return errors.ErrUnsupported
 }
 
-func (store) Silence(context.Context, []cluster.LeaseID) (cluster.Silence, error) {
+func (storeAdapter) Silence(context.Context, []cluster.LeaseID) (cluster.Silence, error) {
 	return cluster.Silence{}, errors.ErrUnsupported
 }
 
@@ -133,19 +133,19 @@ func OpenAccess(o AccessOptions) (*Access, error) { return server.OpenAccess(o) 
 // New returns the handler of everything that a node serves. It may be used concurrently.
 //
 // Deprecated: Use drm.Node.Handler.
-func New(o Options) http.Handler { return server.New(o.all()) }
+func New(o Options) http.Handler { return server.New(o.serverOptions()) }
 
 // NewProbes returns the handler of a node's health and metrics alone, for a listener of their own: whoever reaches that
 // may see them.
 //
 // Deprecated: Use drm.Node.Probes.
-func NewProbes(o Options) http.Handler { return server.NewProbes(o.all()) }
+func NewProbes(o Options) http.Handler { return server.NewProbes(o.serverOptions()) }
 
-func (o Options) all() server.Options {
+func (o Options) serverOptions() server.Options {
 	c := o.Cluster
 	all := server.Options{
 		Cluster: server.Cluster{Stats: c.Stats, Info: c.Info, Resource: c.Resource, Resources: c.Resources, Find: c.Find},
-		Control: control.New(control.Config{Store: store{c}, Kind: o.kind, StoreError: o.Trouble, Publish: o.Publish, TopicFull: o.Full}),
+		Control: control.New(control.Config{Store: storeAdapter{c}, Kind: o.controlKind, StoreError: o.Trouble, Publish: o.Publish, TopicFull: o.Full}),
 		Look:    o.Look, More: deliveries.Routes(o.Webhooks), Send: o.Send, Trouble: o.Trouble, Metrics: o.Metrics,
 		Node: o.Node, Version: o.Version, Prefix: o.Prefix, AllowedHosts: o.AllowedHosts, Access: o.Access, Log: o.Log,
 	}
@@ -158,7 +158,7 @@ func (o Options) all() server.Options {
 	return all
 }
 
-func (o Options) kind(name string) control.Kind {
+func (o Options) controlKind(name string) control.Kind {
 	if name != webhook.Kind || o.Webhooks == nil {
 		return control.Kind{}
 	}

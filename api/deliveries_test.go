@@ -68,7 +68,7 @@ func TestDeliveries(t *testing.T) {
 		{"POST", "webhook/shop/replay?all=dead", `{}`, 400, "unknown parameter"},
 		{"GET", "webhook/shop/replay", "", 405, "only POST"},
 	} {
-		status, said := ask(t, handler, c.method, "/v1/resources/"+c.path, c.body)
+		status, said := request(t, handler, c.method, "/v1/resources/"+c.path, c.body)
 		if status != c.status || !strings.Contains(said, c.says) {
 			t.Errorf("%s %s %s: %d %s; want %d, %s", c.method, c.path, c.body, status, said, c.status, c.says)
 		}
@@ -84,8 +84,8 @@ func TestDeliveries(t *testing.T) {
 	}
 }
 
-// ask sends a request, and returns the status and the answer as it is.
-func ask(t *testing.T, handler http.Handler, method, path, body string) (int, string) {
+// request sends a request, and returns the status and the answer as it is.
+func request(t *testing.T, handler http.Handler, method, path, body string) (int, string) {
 	t.Helper()
 	recorder := httptest.NewRecorder()
 	handler.ServeHTTP(recorder, httptest.NewRequestWithContext(t.Context(), method, "http://localhost"+path, strings.NewReader(body)))

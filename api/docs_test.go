@@ -28,7 +28,7 @@ func TestDocumentation(t *testing.T) {
 			}
 		}
 	}
-	for _, r := range served(t) {
+	for _, r := range servedEndpoints(t) {
 		path := r.Path
 		heading := r.Method + " " + path
 		section, found := documented[heading]
@@ -51,8 +51,8 @@ func TestDocumentation(t *testing.T) {
 
 type endpoint struct{ Method, Path string }
 
-// served is what a node lists as served.
-func served(t *testing.T) []endpoint {
+// servedEndpoints is what a node lists as served.
+func servedEndpoints(t *testing.T) []endpoint {
 	t.Helper()
 	answer := httptest.NewRecorder()
 	request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/", nil)

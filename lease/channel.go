@@ -17,18 +17,18 @@ import (
 )
 
 const (
-	// lateAfter is how long a call may wait for its answer before its connection is checked.
-	lateAfter = 150 * time.Millisecond
-	// pingWithin is how long a connection has to answer that check. etcd answers it from memory, so a member that is
+	// checkInterval is how long a call may wait for its answer before its connection is checked.
+	checkInterval = 150 * time.Millisecond
+	// pingTimeout is how long a connection has to answer that check. etcd answers it from memory, so a member that is
 	// only slow to commit keeps its connections.
-	pingWithin = 500 * time.Millisecond
-	// candidateLife is how long a new connection has to answer. After a second, TCP would repeat its first packet.
-	candidateLife = time.Second
+	pingTimeout = 500 * time.Millisecond
+	// candidateTimeout is how long a new connection has to answer. After a second, TCP would repeat its first packet.
+	candidateTimeout = time.Second
 
 	// The pauses between two new connections. The pause grows with the outage, up to redialSlowest.
-	redialKeepalives = 100 * time.Millisecond
-	redialOthers     = 500 * time.Millisecond
-	redialSlowest    = 2 * time.Second
+	keepaliveRedialDelay = 100 * time.Millisecond
+	defaultRedialDelay   = 500 * time.Millisecond
+	maxRedialDelay       = 2 * time.Second
 )
 
 // channel is a gRPC connection to one endpoint that is replaced when it stops working.
@@ -40,9 +40,9 @@ const (
 // The old connection is used until a new one answers, so a DNS outage costs nothing. It is closed when its last call
 // has ended: a write that is cut off would have an unknown outcome.
 type channel struct {
-	dial     func() (*grpc.ClientConn, error)
-	redial   time.Duration // the shortest pause between two new connections
-	restored func()        // called when the channel works again after a failed check
+	dial        func() (*grpc.ClientConn, error)
+	redialDelay time.Duration // the shortest pause between two new connections
+	onReconnect func()        // called when the channel works again after a failed check
 
 	ctx      context.Context // ends with close
 	cancel   context.CancelFunc
@@ -57,7 +57,7 @@ type channel struct {
 // connection is one gRPC connection of a channel.
 type connection struct {
 	*grpc.ClientConn
-	users  int           // calls under way, and the channel while this is its connection
+	refs   int           // calls under way, and the channel while this is its connection
 	unused chan struct{} // closed when users is 0
 }
 
@@ -66,9 +66,9 @@ func newChannel(dial func() (*grpc.ClientConn, error), redial time.Duration, res
 	if err != nil {
 		return nil, err
 	}
-	c := &channel{dial: dial, redial: redial, restored: restored}
+	c := &channel{dial: dial, redialDelay: redial, onReconnect: restored}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.use(conn)
+	c.setConn(conn)
 	return c, nil
 }
 
@@ -80,9 +80,9 @@ func (c *channel) close() {
 	c.work.Wait()
 }
 
-// use makes conn the channel's connection.
-func (c *channel) use(conn *grpc.ClientConn) {
-	next := &connection{ClientConn: conn, users: 1, unused: make(chan struct{})}
+// setConn makes conn the channel's connection.
+func (c *channel) setConn(conn *grpc.ClientConn) {
+	next := &connection{ClientConn: conn, refs: 1, unused: make(chan struct{})}
 	c.work.Go(func() {
 		select {
 		case <-next.unused:
@@ -109,15 +109,15 @@ func (c *channel) current() *connection {
 func (c *channel) acquire() *connection {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.conn.users++
+	c.conn.refs++
 	return c.conn
 }
 
 func (c *channel) release(conn *connection) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	conn.users--
-	if conn.users == 0 {
+	conn.refs--
+	if conn.refs == 0 {
 		close(conn.unused)
 	}
 }
@@ -129,7 +129,7 @@ func (c *channel) Invoke(ctx context.Context, method string, request, reply any,
 	defer c.checkWhileWaiting()()
 	err := conn.Invoke(ctx, method, request, reply, options...)
 	if codeOf(err) == codes.Unavailable {
-		c.check()
+		c.startCheck()
 	}
 	return err
 }
@@ -142,8 +142,8 @@ func (c *channel) NewStream(ctx context.Context, desc *grpc.StreamDesc, method s
 	return conn.NewStream(ctx, desc, method, options...)
 }
 
-// connected waits while the channel is connecting, and reports whether it is connected.
-func (c *channel) connected(ctx context.Context) bool {
+// awaitConnected waits while the channel is connecting, and reports whether it is connected.
+func (c *channel) awaitConnected(ctx context.Context) bool {
 	for {
 		conn := c.current()
 		state := conn.GetState()
@@ -151,7 +151,7 @@ func (c *channel) connected(ctx context.Context) bool {
 		case connectivity.Ready:
 			return true
 		case connectivity.TransientFailure, connectivity.Shutdown:
-			c.check()
+			c.startCheck()
 			return false
 		case connectivity.Idle:
 			conn.Connect()
@@ -172,19 +172,19 @@ func (c *channel) checkWhileWaiting() (stop func()) {
 	var repeat func()
 	repeat = func() {
 		if !stopped.Load() {
-			c.check()
-			time.AfterFunc(lateAfter, repeat)
+			c.startCheck()
+			time.AfterFunc(checkInterval, repeat)
 		}
 	}
-	first := time.AfterFunc(lateAfter, repeat)
+	first := time.AfterFunc(checkInterval, repeat)
 	return func() {
 		stopped.Store(true)
 		first.Stop()
 	}
 }
 
-// check pings the connection in the background, and replaces it if it doesn't answer. It doesn't block.
-func (c *channel) check() {
+// startCheck pings the connection in the background, and replaces it if it doesn't answer. It doesn't block.
+func (c *channel) startCheck() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() != nil || c.checking.Swap(true) {
@@ -193,10 +193,10 @@ func (c *channel) check() {
 	conn := c.conn.ClientConn
 	c.work.Go(func() {
 		defer c.checking.Store(false)
-		ctx, cancel := context.WithTimeout(c.ctx, pingWithin)
+		ctx, cancel := context.WithTimeout(c.ctx, pingTimeout)
 		defer cancel()
 		if ping(ctx, conn) == nil {
-			_ = times.Pause(c.ctx, lateAfter) // limits the pings to a member that is slow
+			_ = times.Pause(c.ctx, checkInterval) // limits the pings to a member that is slow
 			return
 		}
 		c.failing.Store(true)
@@ -205,10 +205,10 @@ func (c *channel) check() {
 			return
 		}
 		if working != conn {
-			c.use(working)
+			c.setConn(working)
 		}
 		c.failing.Store(false)
-		c.restored()
+		c.onReconnect()
 	})
 }
 
@@ -235,20 +235,20 @@ func (c *channel) findWorking(old *grpc.ClientConn) *grpc.ClientConn {
 		}
 	}
 	pings.Go(func() {
-		for !try(ctx, old) && times.Pause(ctx, redialOthers) == nil {
+		for !try(ctx, old) && times.Pause(ctx, defaultRedialDelay) == nil {
 		}
 	})
 	for began := time.Now(); ; {
 		pings.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, candidateLife)
+			ctx, cancel := context.WithTimeout(ctx, candidateTimeout)
 			defer cancel()
 			if conn, err := c.dial(); err == nil && !try(ctx, conn) {
 				_ = conn.Close() // it has done nothing yet
 			}
 		})
-		pause := max(c.redial, min(time.Since(began)/30, redialSlowest))
+		pause := max(c.redialDelay, min(time.Since(began)/30, maxRedialDelay))
 		if leaderless.Load() {
-			pause = max(pause, redialOthers) // a flood of handshakes would only delay the election
+			pause = max(pause, defaultRedialDelay) // a flood of handshakes would only delay the election
 		}
 		select {
 		case conn := <-working:
@@ -262,22 +262,22 @@ func (c *channel) findWorking(old *grpc.ClientConn) *grpc.ClientConn {
 
 // ping returns an error unless a connection leads to a member that knows a leader. A refusal is an answer too.
 func ping(ctx context.Context, conn *grpc.ClientConn) error {
-	_, err := healthpb.NewHealthClient(conn).Check(signed(ctx, ""), &healthpb.HealthCheckRequest{})
+	_, err := healthpb.NewHealthClient(conn).Check(withRequestMetadata(ctx, ""), &healthpb.HealthCheckRequest{})
 	if code := codeOf(err); code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled {
 		return rpctypes.Error(err)
 	}
 	return nil
 }
 
-// reconnects lets retries skip their backoff when a channel works again.
-type reconnects struct {
+// reconnectSignal lets retries skip their backoff when a channel works again.
+type reconnectSignal struct {
 	mu     sync.Mutex
 	next   context.Context // ends at the next reconnect; nil: nobody waits
 	cancel context.CancelFunc
 }
 
-// signal ends the contexts that until has returned.
-func (r *reconnects) signal() {
+// notify ends the contexts that until has returned.
+func (r *reconnectSignal) notify() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.next != nil {
@@ -286,8 +286,8 @@ func (r *reconnects) signal() {
 	}
 }
 
-// until returns a context that ends with ctx and at the next reconnect.
-func (r *reconnects) until(ctx context.Context) (context.Context, context.CancelFunc) {
+// withCancelOnReconnect returns a context that ends with ctx and at the next reconnect.
+func (r *reconnectSignal) withCancelOnReconnect(ctx context.Context) (context.Context, context.CancelFunc) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.next == nil {

@@ -39,7 +39,7 @@ func openBalanced(t *testing.T, first string) (*Store, *balancer) {
 
 func renewOnce(t *testing.T, s *Store, id cluster.LeaseID) {
 	t.Helper()
-	if err := s.Renew(timeout(t), []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
+	if err := s.Renew(testContext(t), []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -53,15 +53,15 @@ func TestSilentConnectionsAreReplaced(t *testing.T) {
 	grant(t, s, 1<<16, time.Hour)
 	renewOnce(t, s, 1<<16)
 	f := follow(t, s)
-	f.reaches(commit(t, s, put("claims/a/1")).Rev)
+	f.readToRevision(commit(t, s, put("claims/a/1")).Rev)
 
 	b.to.Store(&etcd.Endpoint)
-	frozen.deaf.Store(true)
+	frozen.dropResponses.Store(true)
 	renewOnce(t, s, 1<<16)
-	if _, err := s.Revision(timeout(t)); err != nil {
+	if _, err := s.Revision(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	if told := f.reaches(commit(t, s, put("claims/a/2")).Rev); len(told) != 1 {
+	if told := f.readToRevision(commit(t, s, put("claims/a/2")).Rev); len(told) != 1 {
 		t.Errorf("told of %+v; want the one change, once", told)
 	}
 }
@@ -73,18 +73,18 @@ func TestAReplacedConnectionFinishesItsCalls(t *testing.T) {
 	slow := newProxy(t, etcd.Endpoint)
 	s, b := openBalanced(t, slow.Endpoint)
 	commit(t, s, put("claims/a/1"))
-	requests := s.all()[0].requests
+	requests := s.currentMembers()[0].requests
 	old := requests.current()
 
 	b.to.Store(&etcd.Endpoint)
-	slow.late.Store(int64(3 * time.Second))
+	slow.delay.Store(int64(3 * time.Second))
 	if answer := commit(t, s, put("claims/a/2")); !answer.Results[0].Done {
 		t.Error("the write was not done")
 	}
 	eventually(t, "the connection to be replaced", func() bool { return requests.current() != old })
 	select {
 	case <-old.unused:
-	case <-timeout(t).Done():
+	case <-testContext(t).Done():
 		t.Error("the old connection stays open")
 	}
 }
@@ -114,7 +114,7 @@ func TestAWaitingCallIsCheckedRepeatedly(t *testing.T) {
 		c, err := newChannel(func() (*grpc.ClientConn, error) {
 			return grpc.NewClient("passthrough:///slow", grpc.WithTransportCredentials(insecure.NewCredentials()),
 				grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
-		}, redialOthers, func() {})
+		}, defaultRedialDelay, func() {})
 		if err != nil {
 			t.Fatal(err)
 		}

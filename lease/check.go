@@ -31,99 +31,99 @@ var (
 // reached. Check changes nothing in etcd, and blocks for at most twice the request timeout.
 func (s *Store) Check(ctx context.Context) (warnings []string, err error) {
 	var unreachable []error
-	said := s.askEach(ctx)
-	for _, said := range said {
-		w, err := judgeMember(said)
+	statuses := s.fetchMemberStatuses(ctx)
+	for _, status := range statuses {
+		w, err := checkMember(status)
 		switch {
-		case errors.Is(err, ErrUnfit), refused(err) && s.alarmIn(err) == nil:
-			return warnings, s.explain("check "+said.endpoint, err)
-		case err != nil && s.alarmIn(err) == nil:
-			unreachable = append(unreachable, fmt.Errorf("%s: %w", said.endpoint, err))
+		case errors.Is(err, ErrUnfit), isRefusal(err) && s.alarmFromError(err) == nil:
+			return warnings, s.wrapError("check "+status.endpoint, err)
+		case err != nil && s.alarmFromError(err) == nil:
+			unreachable = append(unreachable, fmt.Errorf("%s: %w", status.endpoint, err))
 		}
-		if alarm := s.alarmIn(err); alarm != nil {
-			return warnings, fmt.Errorf("check %s: %w", said.endpoint, alarm)
+		if alarm := s.alarmFromError(err); alarm != nil {
+			return warnings, fmt.Errorf("check %s: %w", status.endpoint, alarm)
 		}
 		warnings = append(warnings, w...)
 	}
-	if len(unreachable) == len(said) {
+	if len(unreachable) == len(statuses) {
 		return warnings, fmt.Errorf("reach etcd: %w; is it running, are the endpoints right, and is it https:// or http:// as etcd has it?", errors.Join(unreachable...))
 	}
 	for _, e := range unreachable {
 		warnings = append(warnings, fmt.Sprintf("one endpoint can't be used now: %v", e))
 	}
 	if err := s.checkAccess(ctx); err != nil {
-		if alarm := s.alarmIn(err); alarm != nil {
+		if alarm := s.alarmFromError(err); alarm != nil {
 			return warnings, fmt.Errorf("use prefix %s: %w", s.cfg.Prefix, alarm)
 		}
-		return warnings, s.explain(fmt.Sprintf("use prefix %s", s.cfg.Prefix), err)
+		return warnings, s.wrapError(fmt.Sprintf("use prefix %s", s.cfg.Prefix), err)
 	}
 	w, err := s.checkCompaction(ctx)
 	if err != nil {
-		return warnings, s.explain("read history", err)
+		return warnings, s.wrapError("read history", err)
 	}
 	return append(warnings, w...), nil
 }
 
-// memberSaid is what one member says of itself.
-type memberSaid struct {
+// memberStatus is what one member says of itself.
+type memberStatus struct {
 	endpoint string
 	*pb.StatusResponse
 	err     error
-	proxied bool // it is etcd's grpc-proxy
+	isProxy bool // it is etcd's grpc-proxy
 }
 
-// askEach asks every member what it is.
-func (s *Store) askEach(ctx context.Context) []memberSaid {
-	ctx, cancel := s.bounded(ctx)
+// fetchMemberStatuses asks every member what it is.
+func (s *Store) fetchMemberStatuses(ctx context.Context) []memberStatus {
+	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
-	members := s.all()
-	said := make([]memberSaid, len(members))
+	members := s.currentMembers()
+	statuses := make([]memberStatus, len(members))
 	var running sync.WaitGroup
 	for i, m := range members {
-		said[i].endpoint = m.endpoint
-		running.Go(func() { said[i].StatusResponse, said[i].err = m.status(ctx) })
-		running.Go(func() { said[i].proxied = m.proxied(ctx) })
+		statuses[i].endpoint = m.endpoint
+		running.Go(func() { statuses[i].StatusResponse, statuses[i].err = m.fetchStatus(ctx) })
+		running.Go(func() { statuses[i].isProxy = m.isProxy(ctx) })
 	}
 	running.Wait()
-	return said
+	return statuses
 }
 
-// judgeMember says what is wrong with a member: the error with what can't be worked with, the warnings with the rest.
-func judgeMember(said memberSaid) (warnings []string, err error) {
-	if said.proxied {
+// checkMember says what is wrong with a member: the error with what can't be worked with, the warnings with the rest.
+func checkMember(status memberStatus) (warnings []string, err error) {
+	if status.isProxy {
 		warnings = append(warnings, fmt.Sprintf("%s is etcd's grpc-proxy, which answers renewals with those that it sent earlier: a node could go on "+
-			"with what others hold by then; name etcd's members instead", said.endpoint))
+			"with what others hold by then; name etcd's members instead", status.endpoint))
 	}
 	switch {
-	case errors.Is(said.err, rpctypes.ErrPermissionDenied):
+	case errors.Is(status.err, rpctypes.ErrPermissionDenied):
 		return append(warnings, fmt.Sprintf("%s tells its version only to root, as etcd 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 do; upgrade to %s",
-			said.endpoint, goodVersions)), nil
-	case said.err != nil:
-		return warnings, said.err
+			status.endpoint, recommendedVersions)), nil
+	case status.err != nil:
+		return warnings, status.err
 	}
-	if err := alarmOf(said.StatusResponse); err != nil {
+	if err := alarmFromStatus(status.StatusResponse); err != nil {
 		return warnings, err
 	}
-	if said.IsLearner {
-		warnings = append(warnings, fmt.Sprintf("%s is a learner and answers nothing yet; others are asked until it is promoted", said.endpoint))
+	if status.IsLearner {
+		warnings = append(warnings, fmt.Sprintf("%s is a learner and answers nothing yet; others are asked until it is promoted", status.endpoint))
 	}
-	warning, err := judgeVersion(said.Version)
+	warning, err := checkVersion(status.Version)
 	if err != nil {
 		return warnings, err
 	}
 	if warning != "" {
-		warnings = append(warnings, said.endpoint+": "+warning)
+		warnings = append(warnings, status.endpoint+": "+warning)
 	}
 	return warnings, nil
 }
 
-// goodVersions are those from which on etcd has no fault that matters here.
-const goodVersions = "3.5.33, 3.6.14, 3.7.1 or later"
+// recommendedVersions are those from which on etcd has no fault that matters here.
+const recommendedVersions = "3.5.33, 3.6.14, 3.7.1 or later"
 
-// judgeVersion refuses what has reached its end of life and warns of faults: a linearizable read after a pause may give
+// checkVersion refuses what has reached its end of life and warns of faults: a linearizable read after a pause may give
 // stale data, which looks like a restored store; and writes in nested transactions, as many of drm's are, weren't
 // counted, so that etcd grew beyond its quota.
-func judgeVersion(version string) (warning string, err error) {
+func checkVersion(version string) (warning string, err error) {
 	core, _, _ := strings.Cut(version, "-")
 	var n [3]int
 	parts := strings.Split(core, ".")
@@ -131,7 +131,8 @@ func judgeVersion(version string) (warning string, err error) {
 		return "", fmt.Errorf("read version %q of etcd: want three numbers", version)
 	}
 	for i, part := range parts {
-		if n[i], err = strconv.Atoi(part); err != nil {
+		n[i], err = strconv.Atoi(part)
+		if err != nil {
 			return "", fmt.Errorf("read version %q of etcd: %w", version, err)
 		}
 	}
@@ -141,11 +142,11 @@ func judgeVersion(version string) (warning string, err error) {
 	}
 	switch {
 	case n[0] < 3 || n[0] == 3 && n[1] < 5:
-		return "", fmt.Errorf("%w: etcd %s is too old; upgrade to %s", ErrUnfit, version, goodVersions)
+		return "", fmt.Errorf("%w: etcd %s is too old; upgrade to %s", ErrUnfit, version, recommendedVersions)
 	case before(28, 9):
-		return fmt.Sprintf("etcd %s has faults that matter here (stale reads after a pause, lost watch events); upgrade to %s", version, goodVersions), nil
+		return fmt.Sprintf("etcd %s has faults that matter here (stale reads after a pause, lost watch events); upgrade to %s", version, recommendedVersions), nil
 	case before(33, 14, 1):
-		return fmt.Sprintf("the quota of etcd %s doesn't count what drm writes, so its disk may fill up; upgrade to %s", version, goodVersions), nil
+		return fmt.Sprintf("the quota of etcd %s doesn't count what drm writes, so its disk may fill up; upgrade to %s", version, recommendedVersions), nil
 	}
 	return "", nil
 }
@@ -153,23 +154,23 @@ func judgeVersion(version string) (warning string, err error) {
 // checkAccess asks for everything that drm does in its prefix: whether the user may read and write all of it, and
 // whether there is room.
 func (s *Store) checkAccess(ctx context.Context) error {
-	all := []keys{s.keysOf(Range{})}
+	all := []keyRange{s.rangeKeys(Range{})}
 	err := s.probePermission(ctx, all, true)
 	if err == nil {
-		err = s.pretendPut(ctx)
+		err = s.probeWrite(ctx)
 	}
 	if errors.Is(err, rpctypes.ErrPermissionDenied) {
-		return s.findMissing(ctx, map[string]access{"": {all, all}}, 0)
+		return s.findMissingPermissions(ctx, map[string]keyAccess{"": {all, all}}, 0)
 	}
 	return err
 }
 
-// pretendPut asks for a write on a condition that never holds: etcd looks at permissions and for room first.
-func (s *Store) pretendPut(ctx context.Context) error {
+// probeWrite asks for a write on a condition that never holds: etcd looks at permissions and for room first.
+func (s *Store) probeWrite(ctx context.Context) error {
 	write := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: s.key(cluster.ControlFirst)}}}
 	first, end := s.key(""), s.key("")
 	end[len(end)-1]++
-	_, err := s.txn(ctx, &pb.TxnRequest{
+	_, err := s.sendTxn(ctx, &pb.TxnRequest{
 		Compare: []*pb.Compare{{
 			Key: s.key(cluster.ControlFirst), Target: pb.Compare_VERSION, Result: pb.Compare_LESS,
 			TargetUnion: &pb.Compare_Version{Version: 0},
@@ -184,11 +185,11 @@ func (s *Store) pretendPut(ctx context.Context) error {
 
 // checkCompaction warns when etcd still has its first revisions though there are many.
 func (s *Store) checkCompaction(ctx context.Context) (warnings []string, err error) {
-	rev, err := s.revision(ctx)
+	rev, err := s.readRevision(ctx)
 	if err != nil || rev < largeHistory {
 		return nil, err
 	}
-	_, err = s.read(ctx, "check", &pb.RangeRequest{Key: s.key(cluster.ControlFirst), Limit: 1, Revision: 2})
+	_, err = s.readRange(ctx, "check", &pb.RangeRequest{Key: s.key(cluster.ControlFirst), Limit: 1, Revision: 2})
 	if errors.Is(err, rpctypes.ErrCompacted) {
 		return nil, nil
 	}
@@ -209,120 +210,120 @@ type Space struct {
 
 // Space asks how full etcd is.
 func (s *Store) Space(ctx context.Context) (Space, error) {
-	status, err := ask(ctx, s, "check", slow, func(ctx context.Context, m *member) (status *pb.StatusResponse, err error) {
+	status, err := hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (status *pb.StatusResponse, err error) {
 		err = m.call(ctx, func(ctx context.Context) (err error) {
 			status, err = pb.NewMaintenanceClient(m.requests).Status(ctx, &pb.StatusRequest{})
 			return err
 		})
 		return status, err
 	})
-	return Space{status.GetDbSizeInUse(), status.GetDbSize(), status.GetDbSizeQuota()}, s.explain("ask how full etcd is", err)
+	return Space{status.GetDbSizeInUse(), status.GetDbSize(), status.GetDbSizeQuota()}, s.wrapError("ask how full etcd is", err)
 }
 
 // Trouble returns what keeps etcd from doing what it is asked though it answers, and what to do about it: an alarm,
 // or a login that it refuses; nil while there is no such thing. It blocks on nothing: an alarm is known once a request
 // has met with it, or within Config.TendEvery.
 func (s *Store) Trouble() error {
-	if err := s.account.trouble(); err != nil {
-		return fmt.Errorf("etcd refuses the login: %w; %s", err, s.advice(err))
+	if err := s.account.loginError(); err != nil {
+		return fmt.Errorf("etcd refuses the login: %w; %s", err, s.adviceFor(err))
 	}
-	return s.alarm.now()
+	return s.alarm.current()
 }
 
 // Alarm asks etcd whether it has raised an alarm, and returns it with what to do; nil as well when it can't be told.
 func (s *Store) Alarm(ctx context.Context) error {
-	_, alarm := s.lookForAlarm(ctx, true)
+	_, alarm := s.queryAlarm(ctx, true)
 	return alarm
 }
 
-// alarm is the one that etcd has raised, as far as is known.
-type alarm struct {
-	mu  sync.Mutex
-	err error
-	met int // how often a request has met with one
+// alarmState is the one that etcd has raised, as far as is known.
+type alarmState struct {
+	mu     sync.Mutex
+	err    error
+	raised int // how often a request has met with one
 }
 
-func (a *alarm) now() error {
+func (a *alarmState) current() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.err
 }
 
 // set takes in an alarm and tells whether that is news.
-func (a *alarm) set(err error) (news bool) {
+func (a *alarmState) set(err error) (isNew bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	news = a.err == nil
+	isNew = a.err == nil
 	a.err = err
-	a.met++
-	return news
+	a.raised++
+	return isNew
 }
 
-// end takes in that there is none, unless a request has met with one since it was asked about, and tells whether that
+// clearIfUnchanged takes in that there is none, unless a request has met with one since it was asked about, and tells whether that
 // is news.
-func (a *alarm) end(met int) (news bool) {
+func (a *alarmState) clearIfUnchanged(raised int) (cleared bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	news = a.err != nil && a.met == met
-	if news {
+	cleared = a.err != nil && a.raised == raised
+	if cleared {
 		a.err = nil
 	}
-	return news
+	return cleared
 }
 
-func (a *alarm) times() int {
+func (a *alarmState) raisedCount() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.met
+	return a.raised
 }
 
-// alarmIn returns the alarm that an error tells of, with what it means; nil if it tells of none.
-func (s *Store) alarmIn(err error) error {
+// alarmFromError returns the alarm that an error tells of, with what it means; nil if it tells of none.
+func (s *Store) alarmFromError(err error) error {
 	switch {
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		return fmt.Errorf("%w: NOSPACE: %w: what is held stays held, but nothing else can be claimed or published; %s", ErrAlarm, rpctypes.ErrNoSpace, s.advice(err))
+		return fmt.Errorf("%w: NOSPACE: %w: what is held stays held, but nothing else can be claimed or published; %s", ErrAlarm, rpctypes.ErrNoSpace, s.adviceFor(err))
 	case errors.Is(err, rpctypes.ErrCorrupt):
-		return fmt.Errorf("%w: CORRUPT: %w: what is held stays held, but nothing falls free and nothing can be claimed or published; %s", ErrAlarm, rpctypes.ErrCorrupt, s.advice(err))
+		return fmt.Errorf("%w: CORRUPT: %w: what is held stays held, but nothing falls free and nothing can be claimed or published; %s", ErrAlarm, rpctypes.ErrCorrupt, s.adviceFor(err))
 	}
 	return nil
 }
 
-// noteAlarm takes in that etcd has raised an alarm. The log tells of it where somebody looks for its end.
-func (s *Store) noteAlarm(alarm error) {
+// recordAlarm takes in that etcd has raised an alarm. The log tells of it where somebody looks for its end.
+func (s *Store) recordAlarm(alarm error) {
 	if s.alarm.set(alarm) && s.cfg.TendEvery > 0 {
 		s.cfg.Log.Error(alarm.Error())
 	}
 }
 
-// tendAlarm looks whether an alarm has been raised, or is over.
-func (s *Store) tendAlarm(ctx context.Context) {
-	met := s.alarm.times()
-	known, alarm := s.lookForAlarm(ctx, s.alarm.now() != nil) // what requests have met with may be over
+// refreshAlarm looks whether an alarm has been raised, or is over.
+func (s *Store) refreshAlarm(ctx context.Context) {
+	raised := s.alarm.raisedCount()
+	known, alarm := s.queryAlarm(ctx, s.alarm.current() != nil) // what requests have met with may be over
 	switch {
 	case alarm != nil:
-		s.noteAlarm(alarm)
-	case known && s.alarm.end(met):
+		s.recordAlarm(alarm)
+	case known && s.alarm.clearIfUnchanged(raised):
 		s.cfg.Log.Info("etcd's alarm is over")
 	}
 }
 
-// lookForAlarm asks one member, since all have the same alarms. An etcd that tells only root can be asked for a write
+// queryAlarm asks one member, since all have the same alarms. An etcd that tells only root can be asked for a write
 // on a condition that never holds, which is a step for all members. It returns false when it can't be told.
-func (s *Store) lookForAlarm(ctx context.Context, pretend bool) (known bool, alarm error) {
-	status, err := ask(ctx, s, "check", slow, func(ctx context.Context, m *member) (*pb.StatusResponse, error) { return m.status(ctx) })
+func (s *Store) queryAlarm(ctx context.Context, mayProbe bool) (known bool, alarm error) {
+	status, err := hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (*pb.StatusResponse, error) { return m.fetchStatus(ctx) })
 	switch {
 	case err == nil:
-		return true, s.alarmIn(alarmOf(status))
-	case errors.Is(err, rpctypes.ErrPermissionDenied) && pretend:
-		err := s.pretendPut(ctx)
-		alarm := s.alarmIn(err)
+		return true, s.alarmFromError(alarmFromStatus(status))
+	case errors.Is(err, rpctypes.ErrPermissionDenied) && mayProbe:
+		err := s.probeWrite(ctx)
+		alarm := s.alarmFromError(err)
 		return err == nil || alarm != nil, alarm
 	}
 	return false, nil
 }
 
-// alarmOf returns the alarm that a member tells of, as a request would meet with it.
-func alarmOf(status *pb.StatusResponse) error {
+// alarmFromStatus returns the alarm that a member tells of, as a request would meet with it.
+func alarmFromStatus(status *pb.StatusResponse) error {
 	for _, trouble := range status.Errors {
 		if strings.Contains(trouble, "CORRUPT") {
 			return rpctypes.ErrCorrupt

@@ -15,12 +15,12 @@ import (
 
 func TestCheckTellsWhenNothingAnswers(t *testing.T) {
 	s := open(t, []string{"http://127.0.0.1:1"}, func(c *Config) { c.RequestTimeout = time.Second })
-	_, err := s.Check(timeout(t))
-	says(t, err, "reach etcd", "127.0.0.1:1", "connection refused", "endpoints right")
+	_, err := s.Check(testContext(t))
+	wantErrorContains(t, err, "reach etcd", "127.0.0.1:1", "connection refused", "endpoints right")
 
 	e := etcdtest.Start(t)
 	half := open(t, []string{e.Endpoint, "http://127.0.0.1:1"}, func(c *Config) { c.RequestTimeout = time.Second })
-	warnings, err := half.Check(timeout(t))
+	warnings, err := half.Check(testContext(t))
 	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "127.0.0.1:1") {
 		t.Errorf("one of two: %q, %v; want a warning", warnings, err)
 	}
@@ -31,7 +31,7 @@ func TestCheckWarnsOfAHistoryThatIsNeverCompacted(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints())
-	ctx, cancel := context.WithTimeout(t.Context(), within)
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
 	// Every request makes one revision, however much it writes.
 	work := make(chan int, largeHistory)
@@ -74,7 +74,7 @@ func TestJudgeVersion(t *testing.T) {
 		"3.5.27": "stale reads", "3.6.8": "stale reads", "3.5.32": "quota", "3.6.13": "quota", "3.7.0": "quota",
 		"3.5.33": "", "3.6.14": "", "3.7.1": "", "3.7.3": "", "3.8.0-alpha.0": "", "4.0.0": "",
 	} {
-		warning, err := judgeVersion(version)
+		warning, err := checkVersion(version)
 		got := ""
 		if err != nil {
 			got = "error"

@@ -25,25 +25,25 @@ func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.An
 	if err := checkOps(ops); err != nil {
 		return cluster.Answer{}, fmt.Errorf("commit: %w: %w", cluster.ErrRefused, err)
 	}
-	if paths, only := onlyReads(ops); only {
-		answer, err := s.lookUp(ctx, ops, paths)
-		return answer, s.explain("look up", s.diagnoseOps(ctx, err, ops...))
+	if paths, only := readOnlyPaths(ops); only {
+		answer, err := s.commitReads(ctx, ops, paths)
+		return answer, s.wrapError("look up", s.diagnoseOps(ctx, err, ops...))
 	}
-	began, answered := time.Now(), s.trace(ctx, ops)
+	began, answered := time.Now(), s.traceCommit(ctx, ops)
 	defer func() {
 		s.cfg.Observe("commit", time.Since(began), err)
 		answered(answer, err)
 	}()
-	seen := s.pin.seen()
+	seen := s.restore.highestRevision()
 	answer, done, err := s.commitAll(ctx, ops)
 	if err == nil && !done {
 		answer, err = s.commitEach(ctx, ops)
 	}
-	if noSpace(err) {
-		s.noteAlarm(s.alarmIn(err))
-		answer, err = s.madeAnyway(ctx, ops, seen, err)
+	if isNoSpace(err) {
+		s.recordAlarm(s.alarmFromError(err))
+		answer, err = s.resolveNoSpace(ctx, ops, seen, err)
 	}
-	return answer, s.explain("commit", s.diagnoseOps(ctx, err, ops...))
+	return answer, s.wrapError("commit", s.diagnoseOps(ctx, err, ops...))
 }
 
 // commitAll does all ops if all their guards hold, and else none. They nearly always do, and one plain transaction
@@ -54,22 +54,22 @@ func (s *Store) commitAll(ctx context.Context, ops []cluster.Op) (answer cluster
 		guards += len(op.If)
 	}
 	unfit := func(op cluster.Op) bool { return len(op.Read) > 0 || op.Path == "" }
-	if len(ops) < manyOps || guards > cluster.MaxCommit || slices.ContainsFunc(ops, unfit) {
+	if len(ops) < minFlatOps || guards > cluster.MaxCommit || slices.ContainsFunc(ops, unfit) {
 		return cluster.Answer{}, false, nil
 	}
 	request := &pb.TxnRequest{}
 	for _, op := range ops {
 		s.addOp(request, op)
 	}
-	response, err := s.txn(ctx, request)
+	response, err := s.sendTxn(ctx, request)
 	if err != nil || !response.Succeeded {
 		return cluster.Answer{}, false, err
 	}
 	return cluster.Answer{Rev: response.Header.Revision, Results: slices.Repeat([]cluster.Result{{Done: true}}, len(ops))}, true, nil
 }
 
-// manyOps is from how many ops on it pays to risk a request in vain.
-const manyOps = 16
+// minFlatOps is from how many ops on it pays to risk a request in vain.
+const minFlatOps = 16
 
 // commitEach does each op in a nested transaction, which reads the guarded keys if it fails.
 func (s *Store) commitEach(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
@@ -78,15 +78,15 @@ func (s *Store) commitEach(ctx context.Context, ops []cluster.Op) (cluster.Answe
 		nested := &pb.TxnRequest{}
 		s.addOp(nested, op)
 		for _, guard := range nested.Compare {
-			nested.Failure = append(nested.Failure, read(guard.Key))
+			nested.Failure = append(nested.Failure, getOp(guard.Key))
 		}
 		request.Success[i] = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: nested}}
 	}
-	response, err := s.txn(ctx, request)
+	response, err := s.sendTxn(ctx, request)
 	if err != nil {
 		return cluster.Answer{}, err
 	}
-	return s.answer(ops, response), nil
+	return s.decodeAnswer(ops, response), nil
 }
 
 func checkOps(ops []cluster.Op) error {
@@ -140,46 +140,46 @@ func (s *Store) addOp(t *pb.TxnRequest, op cluster.Op) {
 		t.Success = append(t.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: p}})
 	}
 	for _, path := range op.Read {
-		t.Success = append(t.Success, read(s.key(path)))
+		t.Success = append(t.Success, getOp(s.key(path)))
 	}
 }
 
-func read(key []byte) *pb.RequestOp { return rangeOp(&pb.RangeRequest{Key: key}) }
+func getOp(key []byte) *pb.RequestOp { return rangeOp(&pb.RangeRequest{Key: key}) }
 
-// txn sends a transaction until a member takes it: one that isn't connected, knows no leader, only learns or has too
+// sendTxn sends a transaction until a member takes it: one that isn't connected, knows no leader, only learns or has too
 // much to do certainly has not. After any other trouble nobody can tell, so it is not sent again.
-func (s *Store) txn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnResponse, error) {
-	ctx, cancel := s.bounded(ctx)
+func (s *Store) sendTxn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnResponse, error) {
+	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
-	m := s.best.Load()
-	for asked := 1; ; asked++ {
-		response, err := s.txnOn(ctx, m, request)
+	m := s.preferred.Load()
+	for attempts := 1; ; attempts++ {
+		response, err := s.sendTxnTo(ctx, m, request)
 		if err == nil {
-			s.best.Store(m)
+			s.preferred.Store(m)
 			return response, nil
 		}
 		if ctx.Err() != nil {
-			s.best.CompareAndSwap(m, s.after(m)) // it may be frozen: let the next request try another
-			return nil, unanswered(ctx, err)
+			s.preferred.CompareAndSwap(m, s.nextMember(m)) // it may be frozen: let the next request try another
+			return nil, contextError(ctx, err)
 		}
-		if !untaken(err) {
+		if !isTransientRejection(err) {
 			return nil, err
 		}
-		m = s.after(m)
-		if times.Pause(ctx, roundPause(asked, len(s.all()))) != nil {
-			return nil, unanswered(ctx, err)
+		m = s.nextMember(m)
+		if times.Pause(ctx, memberRetryDelay(attempts, len(s.currentMembers()))) != nil {
+			return nil, contextError(ctx, err)
 		}
 	}
 }
 
 var errNotSent = errors.New("not connected")
 
-func (s *Store) txnOn(ctx context.Context, m *member, request *pb.TxnRequest) (*pb.TxnResponse, error) {
-	if !m.requests.connected(ctx) {
+func (s *Store) sendTxnTo(ctx context.Context, m *member, request *pb.TxnRequest) (*pb.TxnResponse, error) {
+	if !m.requests.awaitConnected(ctx) {
 		return nil, fmt.Errorf("%s: %w", m.endpoint, errNotSent)
 	}
 	var response *pb.TxnResponse
-	before, err := s.pin.mark()
+	before, err := s.restore.checkpoint()
 	if err != nil {
 		return nil, err
 	}
@@ -190,10 +190,10 @@ func (s *Store) txnOn(ctx context.Context, m *member, request *pb.TxnRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	return response, s.pin.check(before, response.Header)
+	return response, s.restore.checkResponse(before, response.Header)
 }
 
-func (s *Store) answer(ops []cluster.Op, response *pb.TxnResponse) cluster.Answer {
+func (s *Store) decodeAnswer(ops []cluster.Op, response *pb.TxnResponse) cluster.Answer {
 	a := cluster.Answer{Rev: response.Header.Revision, Results: make([]cluster.Result, len(ops))}
 	for i, op := range ops {
 		nested := response.Responses[i].GetResponseTxn()
@@ -208,21 +208,21 @@ func (s *Store) answer(ops []cluster.Op, response *pb.TxnResponse) cluster.Answe
 			ranges = ranges[1:]
 		}
 		for j, path := range paths {
-			a.Results[i].Read = append(a.Results[i].Read, s.found(path, ranges[j].GetResponseRange().Kvs, a.Rev))
+			a.Results[i].Read = append(a.Results[i].Read, s.recordOrAbsent(path, ranges[j].GetResponseRange().Kvs, a.Rev))
 		}
 	}
 	return a
 }
 
-// found is the record of one path read at a revision.
-func (s *Store) found(path string, kvs []*mvccpb.KeyValue, rev int64) cluster.Record {
+// recordOrAbsent is the record of one path read at a revision.
+func (s *Store) recordOrAbsent(path string, kvs []*mvccpb.KeyValue, rev int64) cluster.Record {
 	if len(kvs) == 0 {
 		return cluster.Record{Path: path, Rev: rev, Deleted: true}
 	}
-	return s.record(kvs[0])
+	return s.decodeRecord(kvs[0])
 }
 
-func (s *Store) record(kv *mvccpb.KeyValue) cluster.Record {
+func (s *Store) decodeRecord(kv *mvccpb.KeyValue) cluster.Record {
 	return cluster.Record{
 		Path: string(kv.Key[len(s.cfg.Prefix):]), Value: kv.Value, Lease: cluster.LeaseID(kv.Lease),
 		Rev: kv.ModRevision, Created: kv.CreateRevision,
@@ -235,49 +235,49 @@ func (s *Store) key(path string) []byte { return []byte(s.cfg.Prefix + path) }
 // etcd makes the write all the same, and answers that there is no space. Who took that for a refusal would publish an
 // event twice. So what is there afterwards decides.
 
-// errOpen says that etcd answered that there is no space, and that others have written since where it could be seen
+// errNoSpaceInDoubt says that etcd answered that there is no space, and that others have written since where it could be seen
 // whether the write was made.
-var errOpen = fmt.Errorf("%w: NOSPACE: there is no space left, and the write may have been made all the same", ErrAlarm)
+var errNoSpaceInDoubt = fmt.Errorf("%w: NOSPACE: there is no space left, and the write may have been made all the same", ErrAlarm)
 
-// openFor is errOpen where it can't be found out. The cause is text alone: that a question was refused doesn't say that
+// noSpaceInDoubt is errOpen where it can't be found out. The cause is text alone: that a question was refused doesn't say that
 // the write was.
-func openFor(err error) error { return fmt.Errorf("%w: %s", errOpen, err.Error()) }
+func noSpaceInDoubt(err error) error { return fmt.Errorf("%w: %s", errNoSpaceInDoubt, err.Error()) }
 
-// madeAnyway returns the answer to ops for which etcd said that there is no space, if it has made them; seen is a
+// resolveNoSpace returns the answer to ops for which etcd said that there is no space, if it has made them; seen is a
 // revision from before. The error is the one given when nothing was written.
-func (s *Store) madeAnyway(ctx context.Context, ops []cluster.Op, seen int64, noSpace error) (cluster.Answer, error) {
+func (s *Store) resolveNoSpace(ctx context.Context, ops []cluster.Op, seen int64, noSpace error) (cluster.Answer, error) {
 	var paths []string
 	for _, op := range ops {
 		if op.Path != "" && !op.Delete {
 			paths = append(paths, op.Path)
 		}
 	}
-	found, _, err := s.find(ctx, paths, 0)
+	found, _, err := s.readAt(ctx, paths, 0)
 	if err != nil {
-		return cluster.Answer{}, openFor(err)
+		return cluster.Answer{}, noSpaceInDoubt(err)
 	}
-	open := false
+	inDoubt := false
 	for _, op := range ops {
 		if op.Path == "" || op.Delete {
 			continue
 		}
-		is := found[0]
+		current := found[0]
 		found = found[1:]
-		switch newer := !is.Deleted && is.Rev > seen; {
-		case newer && is.Lease == op.Lease && bytes.Equal(is.Value, op.Value):
-			return s.answerAsOf(ctx, ops, is.Rev)
+		switch newer := !current.Deleted && current.Rev > seen; {
+		case newer && current.Lease == op.Lease && bytes.Equal(current.Value, op.Value):
+			return s.reconstructAnswer(ctx, ops, current.Rev)
 		case newer:
-			open = true
+			inDoubt = true
 		}
 	}
-	if open {
-		return cluster.Answer{}, errOpen
+	if inDoubt {
+		return cluster.Answer{}, errNoSpaceInDoubt
 	}
 	return cluster.Answer{}, noSpace
 }
 
-// answerAsOf puts together what etcd would have answered to ops that it did at a revision.
-func (s *Store) answerAsOf(ctx context.Context, ops []cluster.Op, rev int64) (cluster.Answer, error) {
+// reconstructAnswer puts together what etcd would have answered to ops that it did at a revision.
+func (s *Store) reconstructAnswer(ctx context.Context, ops []cluster.Op, rev int64) (cluster.Answer, error) {
 	var guarded, read []string
 	for _, op := range ops {
 		for _, g := range op.If {
@@ -285,30 +285,30 @@ func (s *Store) answerAsOf(ctx context.Context, ops []cluster.Op, rev int64) (cl
 		}
 		read = append(read, op.Read...)
 	}
-	were, _, err := s.find(ctx, guarded, rev-1)
+	before, _, err := s.readAt(ctx, guarded, rev-1)
 	if err != nil {
-		return cluster.Answer{}, openFor(err)
+		return cluster.Answer{}, noSpaceInDoubt(err)
 	}
-	are, _, err := s.find(ctx, read, rev)
+	after, _, err := s.readAt(ctx, read, rev)
 	if err != nil {
-		return cluster.Answer{}, openFor(err)
+		return cluster.Answer{}, noSpaceInDoubt(err)
 	}
 	answer := cluster.Answer{Rev: rev, Results: make([]cluster.Result, len(ops))}
 	for i, op := range ops {
-		result := cluster.Result{Done: true, Read: are[:len(op.Read):len(op.Read)]}
+		result := cluster.Result{Done: true, Read: after[:len(op.Read):len(op.Read)]}
 		for j, g := range op.If {
-			if is := were[j]; is.Deleted != (g.Rev == 0) || !is.Deleted && is.Rev != g.Rev {
-				result = cluster.Result{Read: were[:len(op.If):len(op.If)]}
+			if is := before[j]; is.Deleted != (g.Rev == 0) || !is.Deleted && is.Rev != g.Rev {
+				result = cluster.Result{Read: before[:len(op.If):len(op.If)]}
 				break
 			}
 		}
 		answer.Results[i] = result
-		were, are = were[len(op.If):], are[len(op.Read):]
+		before, after = before[len(op.If):], after[len(op.Read):]
 	}
 	return answer, nil
 }
 
-func noSpace(err error) bool { return errors.Is(err, rpctypes.ErrNoSpace) }
+func isNoSpace(err error) bool { return errors.Is(err, rpctypes.ErrNoSpace) }
 
 // The log at level debug tells every write before it is sent and again when it was answered, each with the time on
 // CLOCK_BOOTTIME, which the processes of a machine share and nobody can set. From the logs of all nodes, those of nodes
@@ -339,19 +339,19 @@ type tracedFound struct {
 	Lease cluster.LeaseID `json:"lease,omitempty"`
 }
 
-// trace tells of a Commit that is about to be sent, and returns what is to be called once it was answered.
-func (s *Store) trace(ctx context.Context, ops []cluster.Op) func(cluster.Answer, error) {
+// traceCommit tells of a Commit that is about to be sent, and returns what is to be called once it was answered.
+func (s *Store) traceCommit(ctx context.Context, ops []cluster.Op) func(cluster.Answer, error) {
 	if !s.cfg.Log.Enabled(ctx, slog.LevelDebug) {
 		return func(cluster.Answer, error) {}
 	}
 	number := slog.Int64("commit", s.commits.Add(1))
-	told := make([]tracedOp, len(ops))
+	traced := make([]tracedOp, len(ops))
 	for i, op := range ops {
-		told[i] = tracedOp{op.Path, op.Delete, op.Lease, op.If}
+		traced[i] = tracedOp{op.Path, op.Delete, op.Lease, op.If}
 	}
-	s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitSent, number, boottime(), slog.Any("ops", told))
+	s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitSent, number, boottimeAttr(), slog.Any("ops", traced))
 	return func(a cluster.Answer, err error) {
-		attrs := []slog.Attr{number, boottime()}
+		attrs := []slog.Attr{number, boottimeAttr()}
 		if err != nil {
 			attrs = append(attrs, slog.Bool("unknown", !errors.Is(err, cluster.ErrRefused) && !errors.Is(err, cluster.ErrLeaseNotFound)), slog.Any("err", err))
 		} else {
@@ -362,9 +362,10 @@ func (s *Store) trace(ctx context.Context, ops []cluster.Op) func(cluster.Answer
 }
 
 func tracedResults(a cluster.Answer) []tracedResult {
-	told := make([]tracedResult, len(a.Results))
+	traced := make([]tracedResult, len(a.Results))
 	for i, r := range a.Results {
-		if told[i].Done = r.Done; r.Done {
+		traced[i].Done = r.Done
+		if r.Done {
 			continue
 		}
 		for _, rec := range r.Read {
@@ -372,10 +373,10 @@ func tracedResults(a cluster.Answer) []tracedResult {
 			if rec.Deleted {
 				found.Rev = 0
 			}
-			told[i].Found = append(told[i].Found, found)
+			traced[i].Found = append(traced[i].Found, found)
 		}
 	}
-	return told
+	return traced
 }
 
-func boottime() slog.Attr { return slog.Int64("boottime", int64(Boottime())) }
+func boottimeAttr() slog.Attr { return slog.Int64("boottime", int64(Boottime())) }

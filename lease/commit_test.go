@@ -82,11 +82,11 @@ func TestCommitRefusesWhatCannotBe(t *testing.T) {
 		"far too large":    {[]cluster.Op{{Path: "claims/a/1", Value: bytes.Repeat([]byte("x"), 3<<20)}}, cluster.ErrRefused, "--max-request-bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := s.Commit(timeout(t), c.ops)
+			_, err := s.Commit(testContext(t), c.ops)
 			if !errors.Is(err, c.want) {
 				t.Errorf("%v; want %v", err, c.want)
 			}
-			says(t, err, c.word)
+			wantErrorContains(t, err, c.word)
 		})
 	}
 	if r := commit(t, s, cluster.Op{Read: []string{"claims/a/1", "claims/a/2"}}).Results[0]; !r.Read[0].Deleted || !r.Read[1].Deleted {
@@ -99,7 +99,7 @@ func TestCommitReturnsTheErrorOfItsContext(t *testing.T) {
 	p := newProxy(t, e.Endpoint)
 	s, direct := open(t, []string{p.Endpoint}), open(t, e.Endpoints())
 	commit(t, s, put("claims/a/1"))
-	p.deaf.Store(true)
+	p.dropResponses.Store(true)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	end := make(chan error, 1)
@@ -121,18 +121,18 @@ func TestCommitWithoutAnAnswerIsUnknownAndNotSentAgain(t *testing.T) {
 	e := etcdtest.Start(t)
 	p := newProxy(t, e.Endpoint)
 	s, direct := open(t, []string{p.Endpoint, e.Endpoint}), open(t, e.Endpoints())
-	s.best.Store(s.all()[0])
+	s.preferred.Store(s.currentMembers()[0])
 	commit(t, s, put("claims/a/1"))
-	p.deaf.Store(true)
+	p.dropResponses.Store(true)
 	end := make(chan error, 1)
 	go func() {
-		_, err := s.Commit(timeout(t), []cluster.Op{{If: []cluster.Guard{{Path: "claims/a/2"}}, Path: "claims/a/2"}})
+		_, err := s.Commit(testContext(t), []cluster.Op{{If: []cluster.Guard{{Path: "claims/a/2"}}, Path: "claims/a/2"}})
 		end <- err
 	}()
 	eventually(t, "the write", func() bool {
 		return !commit(t, direct, cluster.Op{Read: []string{"claims/a/2"}}).Results[0].Read[0].Deleted
 	})
-	p.cut()
+	p.closeConnections()
 	if err := <-end; err == nil || errors.Is(err, cluster.ErrRefused) || errors.Is(err, cluster.ErrLeaseNotFound) {
 		t.Errorf("a commit without an answer: %v; want an error that leaves it open", err)
 	}
@@ -140,7 +140,7 @@ func TestCommitWithoutAnAnswerIsUnknownAndNotSentAgain(t *testing.T) {
 
 func TestCommitPassesOverADeadMember(t *testing.T) {
 	s := open(t, []string{"http://127.0.0.1:1", etcdtest.Start(t).Endpoint})
-	s.best.Store(s.all()[0])
+	s.preferred.Store(s.currentMembers()[0])
 	began := time.Now()
 	commit(t, s, put("claims/a/1"))
 	t.Logf("first commit after %v", time.Since(began))
@@ -152,7 +152,7 @@ func TestOneOfManyOpsFailsAlone(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	first := commit(t, s, put("claims/a/7"))
 	var ops []cluster.Op
-	for i := range 2 * manyOps {
+	for i := range 2 * minFlatOps {
 		op := put(fmt.Sprint("claims/a/", i))
 		op.If = []cluster.Guard{{Path: op.Path}}
 		ops = append(ops, op)
@@ -211,19 +211,19 @@ func TestAWriteMadeDespiteNoSpaceIsKnown(t *testing.T) {
 			{If: []cluster.Guard{{Path: "claims/a/here", Rev: here}}, Path: "claims/a/gone", Delete: true},
 		},
 	} {
-		seen := s.pin.seen()
-		answer, err := s.madeAnyway(timeout(t), ops, seen, rpctypes.ErrNoSpace)
+		seen := s.restore.highestRevision()
+		answer, err := s.resolveNoSpace(testContext(t), ops, seen, rpctypes.ErrNoSpace)
 		if !errors.Is(err, rpctypes.ErrNoSpace) {
 			t.Errorf("%s, not made: %+v, %v; want the refusal", name, answer, err)
 		}
 		made := commit(t, s, ops...)
-		answer, err = s.madeAnyway(timeout(t), ops, seen, rpctypes.ErrNoSpace)
+		answer, err = s.resolveNoSpace(testContext(t), ops, seen, rpctypes.ErrNoSpace)
 		if err != nil || fmt.Sprint(answer) != fmt.Sprint(made) {
 			t.Errorf("%s, made:\n%+v, %v; want what etcd answered:\n%+v", name, answer, err, made)
 		}
 	}
 	// Another one has written since.
-	if _, err := s.madeAnyway(timeout(t), []cluster.Op{{If: []cluster.Guard{{Path: "claims/a/1"}}, Path: "claims/a/1", Value: []byte("z")}}, here, rpctypes.ErrNoSpace); !errors.Is(err, errOpen) {
+	if _, err := s.resolveNoSpace(testContext(t), []cluster.Op{{If: []cluster.Guard{{Path: "claims/a/1"}}, Path: "claims/a/1", Value: []byte("z")}}, here, rpctypes.ErrNoSpace); !errors.Is(err, errNoSpaceInDoubt) {
 		t.Errorf("with another write there: %v; want it left open", err)
 	}
 }
@@ -231,12 +231,12 @@ func TestAWriteMadeDespiteNoSpaceIsKnown(t *testing.T) {
 // An alarm is told for as long as it stands, without anybody having to write.
 func TestAnAlarmIsToldUntilItIsOver(t *testing.T) {
 	e := etcdtest.Start(t)
-	s := open(t, e.Endpoints(), tending)
+	s := open(t, e.Endpoints(), withMonitoring)
 	for _, alarm := range []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT} {
 		e.SetAlarm(t, pb.AlarmRequest_ACTIVATE, alarm)
 		eventually(t, "the alarm to be known", func() bool { return s.Trouble() != nil })
-		says(t, s.Trouble(), alarm.String(), "stays held")
-		if _, err := s.Commit(timeout(t), []cluster.Op{put("claims/a/1")}); !errors.Is(err, ErrAlarm) || !errors.Is(err, cluster.ErrRefused) {
+		wantErrorContains(t, s.Trouble(), alarm.String(), "stays held")
+		if _, err := s.Commit(testContext(t), []cluster.Op{put("claims/a/1")}); !errors.Is(err, ErrAlarm) || !errors.Is(err, cluster.ErrRefused) {
 			t.Errorf("%v: commit: %v; want it refused for the alarm", alarm, err)
 		}
 		e.SetAlarm(t, pb.AlarmRequest_DEACTIVATE, alarm)
@@ -258,7 +258,7 @@ func TestTheLogTellsOfWrites(t *testing.T) {
 	rev := commit(t, s, secret).Rev
 	commit(t, s, cluster.Op{Path: "claims/a/1", Delete: true, If: []cluster.Guard{{Path: "claims/a/1", Rev: 1}}})
 	secret.Lease = 2 << 16
-	if _, err := s.Commit(timeout(t), []cluster.Op{secret}); err == nil {
+	if _, err := s.Commit(testContext(t), []cluster.Op{secret}); err == nil {
 		t.Fatal("a put on a lease that doesn't exist was done")
 	}
 	if strings.Contains(text.String(), "secret") {

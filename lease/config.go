@@ -64,32 +64,32 @@ type Config struct {
 // FromEnv returns the configuration that etcdctl would use with the same environment; lookup is os.LookupEnv
 // or a part of it. The error names the variable.
 func FromEnv(lookup func(string) (string, bool)) (Config, error) {
-	e := env{lookup: lookup}
+	e := envReader{lookup: lookup}
 	c := Config{
-		CACert:             e.text("CACERT"),
-		Cert:               e.text("CERT"),
-		Key:                e.text("KEY"),
-		InsecureSkipVerify: e.flag("INSECURE_SKIP_TLS_VERIFY", false),
-		User:               e.text("USER"),
-		Password:           e.text("PASSWORD"),
-		DialTimeout:        e.duration("DIAL_TIMEOUT"),
-		RequestTimeout:     e.duration("COMMAND_TIMEOUT"),
-		PingEvery:          e.duration("KEEPALIVE_TIME"),
-		PingTimeout:        e.duration("KEEPALIVE_TIMEOUT"),
+		CACert:             e.readString("CACERT"),
+		Cert:               e.readString("CERT"),
+		Key:                e.readString("KEY"),
+		InsecureSkipVerify: e.readBool("INSECURE_SKIP_TLS_VERIFY", false),
+		User:               e.readString("USER"),
+		Password:           e.readString("PASSWORD"),
+		DialTimeout:        e.readDuration("DIAL_TIMEOUT"),
+		RequestTimeout:     e.readDuration("COMMAND_TIMEOUT"),
+		PingEvery:          e.readDuration("KEEPALIVE_TIME"),
+		PingTimeout:        e.readDuration("KEEPALIVE_TIMEOUT"),
 	}
-	if list := e.text("ENDPOINTS"); list != "" {
+	if list := e.readString("ENDPOINTS"); list != "" {
 		c.Endpoints = text.SplitList(list)
 		if len(c.Endpoints) == 0 {
 			e.errs = append(e.errs, fmt.Errorf("read ETCDCTL_ENDPOINTS %q: it names no endpoint", list))
 		}
-	} else if e.text("DISCOVERY_SRV") != "" {
+	} else if e.readString("DISCOVERY_SRV") != "" {
 		e.errs = append(e.errs, errors.New("read ETCDCTL_DISCOVERY_SRV: DNS discovery is not supported; list the members in ETCDCTL_ENDPOINTS"))
 	}
 	if c.Password == "" {
 		// etcdctl takes the password from the user's variable only when it has none of its own.
 		c.User, c.Password, _ = strings.Cut(c.User, ":")
 	}
-	if !e.flag("INSECURE_TRANSPORT", true) {
+	if !e.readBool("INSECURE_TRANSPORT", true) {
 		for i, endpoint := range c.Endpoints {
 			if !strings.Contains(endpoint, "://") {
 				c.Endpoints[i] = "https://" + endpoint
@@ -99,13 +99,13 @@ func FromEnv(lookup func(string) (string, bool)) (Config, error) {
 	return c, errors.Join(e.errs...)
 }
 
-// env reads ETCDCTL_ variables and gathers what is wrong with them.
-type env struct {
+// envReader reads ETCDCTL_ variables and gathers what is wrong with them.
+type envReader struct {
 	lookup func(string) (string, bool)
 	errs   []error
 }
 
-func (e *env) text(name string) string {
+func (e *envReader) readString(name string) string {
 	v, ok := e.lookup("ETCDCTL_" + name)
 	if !ok {
 		return ""
@@ -113,10 +113,10 @@ func (e *env) text(name string) string {
 	return strings.TrimSpace(v)
 }
 
-func (e *env) flag(name string, standard bool) bool {
-	v := e.text(name)
+func (e *envReader) readBool(name string, fallback bool) bool {
+	v := e.readString(name)
 	if v == "" {
-		return standard
+		return fallback
 	}
 	b, err := strconv.ParseBool(v)
 	if err != nil {
@@ -125,8 +125,8 @@ func (e *env) flag(name string, standard bool) bool {
 	return b
 }
 
-func (e *env) duration(name string) time.Duration {
-	v := e.text(name)
+func (e *envReader) readDuration(name string) time.Duration {
+	v := e.readString(name)
 	if v == "" {
 		return 0
 	}
@@ -144,7 +144,7 @@ func (c Config) Validate() error {
 	}
 	secure := map[bool]string{}
 	for _, e := range c.Endpoints {
-		target, err := c.parse(e)
+		target, err := c.parseEndpoint(e)
 		if err != nil {
 			return fmt.Errorf("configure etcd: %w", err)
 		}
@@ -175,15 +175,15 @@ func (c Config) Validate() error {
 	return nil
 }
 
-// target is an endpoint taken apart.
-type target struct {
+// endpointAddress is an endpoint taken apart.
+type endpointAddress struct {
 	address string // host:port
 	secure  bool
 }
 
-func (c Config) parse(endpoint string) (target, error) {
+func (c Config) parseEndpoint(endpoint string) (endpointAddress, error) {
 	if strings.Contains(endpoint, "@") { // first, for the other errors show the endpoint
-		return target{}, errors.New("read endpoint: user and password don't belong there; give them by themselves")
+		return endpointAddress{}, errors.New("read endpoint: user and password don't belong there; give them by themselves")
 	}
 	e := strings.TrimSpace(endpoint)
 	if !strings.Contains(e, "://") {
@@ -195,18 +195,18 @@ func (c Config) parse(endpoint string) (target, error) {
 	}
 	u, err := url.Parse(e)
 	if err != nil {
-		return target{}, fmt.Errorf("read endpoint %q: %w", endpoint, err)
+		return endpointAddress{}, fmt.Errorf("read endpoint %q: %w", endpoint, err)
 	}
 	_, port, err := net.SplitHostPort(u.Host)
 	switch {
 	case u.Scheme != "http" && u.Scheme != "https":
-		return target{}, fmt.Errorf("read endpoint %q: write http://host:port or https://host:port", endpoint)
+		return endpointAddress{}, fmt.Errorf("read endpoint %q: write http://host:port or https://host:port", endpoint)
 	case err != nil || port == "" || u.Hostname() == "":
-		return target{}, fmt.Errorf("read endpoint %q: host and port are needed, such as %s://etcd-0:2379", endpoint, u.Scheme)
+		return endpointAddress{}, fmt.Errorf("read endpoint %q: host and port are needed, such as %s://etcd-0:2379", endpoint, u.Scheme)
 	case strings.Trim(u.Path, "/") != "" || u.RawQuery != "":
-		return target{}, fmt.Errorf("read endpoint %q: nothing may follow the port", endpoint)
+		return endpointAddress{}, fmt.Errorf("read endpoint %q: nothing may follow the port", endpoint)
 	}
-	return target{address: u.Host, secure: u.Scheme == "https"}, nil
+	return endpointAddress{address: u.Host, secure: u.Scheme == "https"}, nil
 }
 
 func (c Config) usesTLS() bool {
@@ -220,16 +220,16 @@ func (c Config) prefix() string {
 	return c.Prefix
 }
 
-// filled returns the configuration with defaults for what is not set.
-func (c Config) filled() Config {
+// withDefaults returns the configuration with defaults for what is not set.
+func (c Config) withDefaults() Config {
 	c.Prefix = c.prefix()
-	fill(&c.DialTimeout, 2*time.Second)
-	fill(&c.RequestTimeout, 5*time.Second)
-	fill(&c.PingEvery, 10*time.Second)
-	fill(&c.PingTimeout, 6*time.Second)
-	fill(&c.FreshEvery, 700*time.Millisecond)
-	fill(&c.ReconcileEvery, 10*time.Minute)
-	fill(&c.PageSize, 50_000)
+	setDefault(&c.DialTimeout, 2*time.Second)
+	setDefault(&c.RequestTimeout, 5*time.Second)
+	setDefault(&c.PingEvery, 10*time.Second)
+	setDefault(&c.PingTimeout, 6*time.Second)
+	setDefault(&c.FreshEvery, 700*time.Millisecond)
+	setDefault(&c.ReconcileEvery, 10*time.Minute)
+	setDefault(&c.PageSize, 50_000)
 	if c.Observe == nil {
 		c.Observe = func(string, time.Duration, error) {}
 	}
@@ -242,9 +242,9 @@ func (c Config) filled() Config {
 	return c
 }
 
-func fill[T ~int | ~int64](v *T, standard T) {
+func setDefault[T ~int | ~int64](v *T, fallback T) {
 	if *v == 0 {
-		*v = standard
+		*v = fallback
 	}
 }
 
@@ -269,43 +269,43 @@ func (c Config) loadTLS() (*tls.Config, error) {
 	return t, nil
 }
 
-// reloading are transport credentials that read the files for each new connection, the authorities too: certificates
+// reloadingCredentials are transport credentials that read the files for each new connection, the authorities too: certificates
 // that live for hours are renewed in place, and nobody sends a signal then. What was read last stays in use while the
 // files can't be used, such as a certificate whose key has not been written yet.
-type reloading struct {
+type reloadingCredentials struct {
 	cfg      atomic.Pointer[Config] // that names the files
 	reloader *certs.Reloader[*tls.Config]
 }
 
-func newReloading(cfg Config) (r *reloading, err error) {
-	r = &reloading{}
+func newReloadingCredentials(cfg Config) (r *reloadingCredentials, err error) {
+	r = &reloadingCredentials{}
 	r.cfg.Store(&cfg)
 	r.reloader, err = certs.NewReloader(func() (*tls.Config, error) { return r.cfg.Load().loadTLS() })
 	return r, err
 }
 
-func (r *reloading) now() credentials.TransportCredentials {
+func (r *reloadingCredentials) current() credentials.TransportCredentials {
 	return credentials.NewTLS(r.reloader.Value())
 }
 
-func (r *reloading) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (r *reloadingCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if err := r.reloader.Reload(); err != nil {
 		r.cfg.Load().Log.Warn("connect to etcd with the certificates read before; those in the files can't be used", "err", err)
 	}
-	return r.now().ClientHandshake(ctx, authority, conn)
+	return r.current().ClientHandshake(ctx, authority, conn)
 }
 
-func (r *reloading) ServerHandshake(net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (r *reloadingCredentials) ServerHandshake(net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	return nil, nil, errors.New("shake hands: these credentials are a client's")
 }
 
-func (r *reloading) Info() credentials.ProtocolInfo { return r.now().Info() }
+func (r *reloadingCredentials) Info() credentials.ProtocolInfo { return r.current().Info() }
 
 // Clone returns r: a connection must see what is read later.
-func (r *reloading) Clone() credentials.TransportCredentials { return r }
+func (r *reloadingCredentials) Clone() credentials.TransportCredentials { return r }
 
 // OverrideServerName is part of gRPC's interface and not used by it any more; the name comes from Config.
-func (r *reloading) OverrideServerName(string) error { return nil }
+func (r *reloadingCredentials) OverrideServerName(string) error { return nil }
 
 // ReloadTLS reads the certificate files, as each new connection does by itself; connections that are open stay. When a
 // file can't be used, the error says so and nothing changes. Without TLS it does nothing.

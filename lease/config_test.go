@@ -34,9 +34,9 @@ func TestFromEnvReadsWhatEtcdctlReads(t *testing.T) {
 	}
 	env["ETCDCTL_DIAL_TIMEOUT"], env["ETCDCTL_INSECURE_TRANSPORT"] = "3", "maybe"
 	_, err = FromEnv(lookup)
-	says(t, err, `ETCDCTL_DIAL_TIMEOUT "3"`, `ETCDCTL_INSECURE_TRANSPORT "maybe"`)
+	wantErrorContains(t, err, `ETCDCTL_DIAL_TIMEOUT "3"`, `ETCDCTL_INSECURE_TRANSPORT "maybe"`)
 	_, err = FromEnv(func(name string) (string, bool) { return "example.com", name == "ETCDCTL_DISCOVERY_SRV" })
-	says(t, err, "ETCDCTL_ENDPOINTS")
+	wantErrorContains(t, err, "ETCDCTL_ENDPOINTS")
 	if c, err = FromEnv(func(string) (string, bool) { return "", false }); err != nil || len(c.Endpoints) != 0 {
 		t.Errorf("no variables: %+v, %v", c, err)
 	}
@@ -60,7 +60,7 @@ func TestValidateSaysWhatToMend(t *testing.T) {
 		"no PEM certificate":               {Endpoints: []string{"a:1"}, CACert: "config_test.go"},
 	} {
 		err := c.Validate()
-		says(t, err, word)
+		wantErrorContains(t, err, word)
 		if err != nil && strings.Contains(err.Error(), "secret") {
 			t.Errorf("%v: tells a password", err)
 		}
@@ -85,21 +85,21 @@ func TestStoresSpreadOverMembers(t *testing.T) {
 	began := map[int]int{}
 	for range 60 {
 		s := open(t, []string{"http://127.0.0.1:1", "http://127.0.0.1:2", "http://127.0.0.1:3"})
-		began[slices.Index(s.all(), s.best.Load())]++
+		began[slices.Index(s.currentMembers(), s.preferred.Load())]++
 	}
 	if len(began) != 3 {
 		t.Errorf("60 stores began with %v", began)
 	}
 }
 
-// secured starts an etcd that wants client certificates of the authority.
-func secured(t *testing.T, a *certtest.Authority) *etcdtest.Server {
+// startTLSEtcd starts an etcd that wants client certificates of the authority.
+func startTLSEtcd(t *testing.T, a *certtest.Authority) *etcdtest.Server {
 	a.Leaf("server")
 	return etcdtest.Start(t, "--cert-file="+a.Cert("server"), "--key-file="+a.Key("server"),
 		"--trusted-ca-file="+a.Cert("ca"), "--client-cert-auth")
 }
 
-func with(a *certtest.Authority, name string) func(*Config) {
+func withCertificate(a *certtest.Authority, name string) func(*Config) {
 	return func(c *Config) {
 		c.CACert, c.Cert, c.Key = a.Cert("ca"), a.Cert(name), a.Key(name)
 	}
@@ -107,26 +107,26 @@ func with(a *certtest.Authority, name string) func(*Config) {
 
 func TestTLSWithClientCertificates(t *testing.T) {
 	a := certtest.New(t, t.TempDir())
-	e := secured(t, a)
+	e := startTLSEtcd(t, a)
 	a.Leaf("node")
-	s := open(t, e.Endpoints(), with(a, "node"))
-	if _, err := s.Check(timeout(t)); err != nil {
+	s := open(t, e.Endpoints(), withCertificate(a, "node"))
+	if _, err := s.Check(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	grant(t, s, 1<<16, time.Minute)
-	if acks, err := renew(t, s, within, 1<<16); err != nil || len(acks) != 1 {
+	if acks, err := renew(t, s, waitLimit, 1<<16); err != nil || len(acks) != 1 {
 		t.Error(acks, err)
 	}
-	follow(t, s).complete()
+	follow(t, s).readListing()
 
 	quick := func(c *Config) { c.RequestTimeout = 3 * time.Second }
 	stranger := open(t, e.Endpoints(), func(c *Config) { c.InsecureSkipVerify = true }, quick)
-	if _, err := stranger.Check(timeout(t)); err == nil {
+	if _, err := stranger.Check(testContext(t)); err == nil {
 		t.Error("a client without a certificate was let in")
 	}
 	suspicious := open(t, e.Endpoints(), func(c *Config) { c.ServerName = "etcd.example" }, quick)
-	_, err := suspicious.Check(timeout(t))
-	says(t, err, "certificate", "reach etcd")
+	_, err := suspicious.Check(testContext(t))
+	wantErrorContains(t, err, "certificate", "reach etcd")
 }
 
 // Everything changes hands, authority and all, and nobody says so: the next connection uses what is in the files by
@@ -135,15 +135,15 @@ func TestCertificatesAreReadForEachConnection(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	a := certtest.New(t, dir)
-	e := secured(t, a)
+	e := startTLSEtcd(t, a)
 	a.Leaf("node")
-	s := open(t, e.Endpoints(), with(a, "node"))
+	s := open(t, e.Endpoints(), withCertificate(a, "node"))
 	commit(t, s, put("claims/a/1"))
 
 	if err := os.Rename(a.Key("node"), a.Key("later")); err != nil {
 		t.Fatal(err)
 	}
-	says(t, s.ReloadTLS(), "node.key", "stay in use")
+	wantErrorContains(t, s.ReloadTLS(), "node.key", "stay in use")
 	e.Stop()
 	e.Start(t)
 	commit(t, s, put("claims/a/2"))
@@ -164,10 +164,10 @@ func TestCertificatesAreReadForEachConnection(t *testing.T) {
 
 func TestCertificateExpiryFollowsTheFiles(t *testing.T) {
 	a := certtest.New(t, t.TempDir())
-	endpoints, now := secured(t, a).Endpoints(), time.Now().Truncate(time.Second)
+	endpoints, now := startTLSEtcd(t, a).Endpoints(), time.Now().Truncate(time.Second)
 	issue := func(name string, days int) { a.LeafUntil(name, now.AddDate(0, 0, days)) }
 	issue("node", 1)
-	s := open(t, endpoints, with(a, "node"))
+	s := open(t, endpoints, withCertificate(a, "node"))
 	want := func(when string, days int, err error) {
 		t.Helper()
 		if got := s.CertificateExpiry(); err != nil || !got.Equal(now.AddDate(0, 0, days)) {
@@ -182,7 +182,7 @@ func TestCertificateExpiryFollowsTheFiles(t *testing.T) {
 
 	issue("other", 4)
 	cfg := Config{Endpoints: endpoints}
-	with(a, "other")(&cfg)
+	withCertificate(a, "other")(&cfg)
 	want("reloaded from other files", 4, s.Reload(cfg))
 
 	issue("intermediate", 3)

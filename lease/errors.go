@@ -28,17 +28,17 @@ func codeOf(err error) codes.Code {
 	return status.Code(err)
 }
 
-// untaken tells whether an error proves that a member took nothing, and says nothing of what another one would do, or
+// isTransientRejection tells whether an error proves that a member took nothing, and says nothing of what another one would do, or
 // the same one later: it is not connected, knows no leader, only learns, or has too much to do.
-func untaken(err error) bool {
+func isTransientRejection(err error) bool {
 	return errors.Is(err, errNotSent) || errors.Is(err, rpctypes.ErrNoLeader) ||
 		errors.Is(err, rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner)) || errors.Is(err, rpctypes.ErrTooManyRequests)
 }
 
-// refused tells whether an error proves that etcd took nothing of the request, and would not the next time. What is not
+// isRefusal tells whether an error proves that etcd took nothing of the request, and would not the next time. What is not
 // on the list, a time-out above all, leaves the outcome open.
-func refused(err error) bool {
-	if untaken(err) {
+func isRefusal(err error) bool {
+	if isTransientRejection(err) {
 		return false
 	}
 	switch codeOf(err) {
@@ -49,23 +49,23 @@ func refused(err error) bool {
 	return false
 }
 
-// elsewhere tells whether another member may give a better answer, or the same one later.
-func elsewhere(err error) bool {
+// isRetryable tells whether another member may give a better answer, or the same one later.
+func isRetryable(err error) bool {
 	if errors.Is(err, cluster.ErrRestored) {
 		return false
 	}
-	return !refused(err)
+	return !isRefusal(err)
 }
 
-// tokenRefused tells whether a new login may help: the token expired, its member restarted, users or roles
+// isTokenRejected tells whether a new login may help: the token expired, its member restarted, users or roles
 // changed, or authentication was switched on.
-func tokenRefused(err error) bool {
+func isTokenRejected(err error) bool {
 	return errors.Is(err, rpctypes.ErrInvalidAuthToken) || errors.Is(err, rpctypes.ErrAuthOldRevision) ||
 		errors.Is(err, rpctypes.ErrUserEmpty)
 }
 
-// explain wraps an error of etcd as the port wants it, and adds what to do about it where that is known.
-func (s *Store) explain(op string, err error) error {
+// wrapError wraps an error of etcd as the port wants it, and adds what to do about it where that is known.
+func (s *Store) wrapError(op string, err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -73,20 +73,20 @@ func (s *Store) explain(op string, err error) error {
 		return fmt.Errorf("%s: %w", op, err)
 	case errors.Is(err, rpctypes.ErrLeaseNotFound):
 		return fmt.Errorf("%s: %w", op, cluster.ErrLeaseNotFound)
-	case !refused(err):
+	case !isRefusal(err):
 		return fmt.Errorf("%s: %w", op, err)
 	}
-	if alarm := s.alarmIn(err); alarm != nil {
-		s.noteAlarm(alarm)
+	if alarm := s.alarmFromError(err); alarm != nil {
+		s.recordAlarm(alarm)
 		return fmt.Errorf("%s: %w: %w", op, cluster.ErrRefused, alarm)
 	}
-	if advice := s.advice(err); advice != "" {
+	if advice := s.adviceFor(err); advice != "" {
 		return fmt.Errorf("%s: %w: %w; %s", op, cluster.ErrRefused, err, advice)
 	}
 	return fmt.Errorf("%s: %w: %w", op, cluster.ErrRefused, err)
 }
 
-func (s *Store) advice(err error) string {
+func (s *Store) adviceFor(err error) string {
 	switch {
 	case errors.Is(err, rpctypes.ErrNoSpace):
 		return "compact and defragment etcd, raise --quota-backend-bytes if need be, then run: etcdctl alarm disarm"
@@ -140,17 +140,17 @@ func grantCommand(mode, prefix string) string {
 	return "etcdctl role grant-permission ROLE " + mode + " --prefix " + prefix
 }
 
-// access is what a request reads and writes below one prefix.
-type access struct{ reads, writes []keys }
+// keyAccess is what a request reads and writes below one prefix.
+type keyAccess struct{ reads, writes []keyRange }
 
 // diagnoseOps adds the missing permissions to err if etcd has denied ops. Other errors are returned unchanged.
 func (s *Store) diagnoseOps(ctx context.Context, err error, ops ...cluster.Op) error {
 	if !errors.Is(err, rpctypes.ErrPermissionDenied) {
 		return err
 	}
-	needs := map[string]access{}
+	needs := map[string]keyAccess{}
 	add := func(path string, write bool) {
-		a, key := needs[grantPrefix(path)], keys{first: s.key(path)}
+		a, key := needs[grantPrefix(path)], keyRange{first: s.key(path)}
 		if write {
 			a.writes = append(a.writes, key)
 		} else {
@@ -171,15 +171,15 @@ func (s *Store) diagnoseOps(ctx context.Context, err error, ops ...cluster.Op) e
 		}
 		lease = max(lease, op.Lease)
 	}
-	return s.findMissing(ctx, needs, lease)
+	return s.findMissingPermissions(ctx, needs, lease)
 }
 
 // diagnoseRange is diagnoseOps for a request that reads a range.
-func (s *Store) diagnoseRange(ctx context.Context, err error, k keys) error {
+func (s *Store) diagnoseRange(ctx context.Context, err error, k keyRange) error {
 	if !errors.Is(err, rpctypes.ErrPermissionDenied) {
 		return err
 	}
-	return s.findMissing(ctx, map[string]access{grantPrefix(k.below): {reads: []keys{k}}}, 0)
+	return s.findMissingPermissions(ctx, map[string]keyAccess{grantPrefix(k.below): {reads: []keyRange{k}}}, 0)
 }
 
 // grantPrefix returns the directory of path, down to its kind or topic.
@@ -188,13 +188,13 @@ func grantPrefix(path string) string {
 	return strings.Join(parts[:max(1, len(parts)-1)], "")
 }
 
-// findMissing asks etcd which of needs, by prefix, it denies. Reading the user's roles instead would need the user's
+// findMissingPermissions asks etcd which of needs, by prefix, it denies. Reading the user's roles instead would need the user's
 // name, which etcd may take from a certificate.
-func (s *Store) findMissing(ctx context.Context, needs map[string]access, lease cluster.LeaseID) error {
-	ctx, cancel := s.bounded(ctx)
+func (s *Store) findMissingPermissions(ctx context.Context, needs map[string]keyAccess, lease cluster.LeaseID) error {
+	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	var failed error
-	denies := func(all []keys, write bool) bool {
+	denies := func(all []keyRange, write bool) bool {
 		err := s.probePermission(ctx, all, write)
 		failed = errors.Join(failed, err)
 		return errors.Is(err, rpctypes.ErrPermissionDenied)
@@ -214,7 +214,7 @@ func (s *Store) findMissing(ctx context.Context, needs map[string]access, lease 
 		}
 		e.missing = append(e.missing, mode+" permission on "+s.cfg.Prefix+prefix)
 		// A grant replaces the role's earlier one for the same prefix, so it must include what the user has there.
-		if read != write && s.probePermission(ctx, []keys{s.keysOf(Range{Below: prefix})}, read) == nil {
+		if read != write && s.probePermission(ctx, []keyRange{s.rangeKeys(Range{Below: prefix})}, read) == nil {
 			mode = "readwrite"
 		}
 		e.commands = append(e.commands, grantCommand(mode, s.cfg.Prefix+prefix))
@@ -227,8 +227,8 @@ func (s *Store) findMissing(ctx context.Context, needs map[string]access, lease 
 
 // probePermission returns nil if the user may read, or write, all keys. It changes nothing: etcd checks permissions for
 // both branches of a transaction, and never runs the failure branch of one without conditions.
-func (s *Store) probePermission(ctx context.Context, all []keys, write bool) error {
-	for batch := range slices.Chunk(all, maxLookUp) {
+func (s *Store) probePermission(ctx context.Context, all []keyRange, write bool) error {
+	for batch := range slices.Chunk(all, maxReadKeys) {
 		var ops []*pb.RequestOp
 		for _, k := range batch {
 			op := rangeOp(&pb.RangeRequest{Key: k.first, RangeEnd: k.end})
@@ -237,7 +237,7 @@ func (s *Store) probePermission(ctx context.Context, all []keys, write bool) err
 			}
 			ops = append(ops, op)
 		}
-		if _, err := s.txn(ctx, &pb.TxnRequest{Failure: ops}); err != nil {
+		if _, err := s.sendTxn(ctx, &pb.TxnRequest{Failure: ops}); err != nil {
 			return err
 		}
 	}

@@ -27,8 +27,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// within is how long a test waits for what should happen at once.
-var within = long.Patience()
+// waitLimit is how long a test waits for what should happen at once.
+var waitLimit = long.Patience()
 
 func open(t *testing.T, endpoints []string, configure ...func(*Config)) *Store {
 	t.Helper()
@@ -49,33 +49,33 @@ func open(t *testing.T, endpoints []string, configure ...func(*Config)) *Store {
 	return s
 }
 
-func timeout(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), within)
+func testContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// following is a Follow under way.
-type following struct {
+// followRun is a Follow under way.
+type followRun struct {
 	t       *testing.T
 	batches chan cluster.Batch
 	end     chan error
 	stop    func()
 }
 
-func follow(t *testing.T, s *Store) *following {
+func follow(t *testing.T, s *Store) *followRun {
 	ctx, cancel := context.WithCancel(t.Context())
-	f := &following{t, make(chan cluster.Batch), make(chan error, 1), cancel}
+	f := &followRun{t, make(chan cluster.Batch), make(chan error, 1), cancel}
 	var running sync.WaitGroup
 	running.Go(func() { f.end <- s.Follow(ctx, f.batches) })
 	t.Cleanup(func() { cancel(); running.Wait() })
 	return f
 }
 
-// until reads batches until one pleases, and returns all that were read.
-func (f *following) until(what string, pleases func(cluster.Batch) bool) []cluster.Batch {
+// readUntil reads batches until one pleases, and returns all that were read.
+func (f *followRun) readUntil(what string, pleases func(cluster.Batch) bool) []cluster.Batch {
 	f.t.Helper()
-	late := time.NewTimer(within)
+	late := time.NewTimer(waitLimit)
 	defer late.Stop()
 	var read []cluster.Batch
 	for {
@@ -92,15 +92,15 @@ func (f *following) until(what string, pleases func(cluster.Batch) bool) []clust
 	}
 }
 
-func (f *following) complete() []cluster.Batch {
+func (f *followRun) readListing() []cluster.Batch {
 	f.t.Helper()
-	return f.until("a whole listing", func(b cluster.Batch) bool { return b.Complete })
+	return f.readUntil("a whole listing", func(b cluster.Batch) bool { return b.Complete })
 }
 
-// reaches reads until everything up to a revision has been told, and returns the records.
-func (f *following) reaches(rev int64) []cluster.Record {
+// readToRevision reads until everything up to a revision has been told, and returns the records.
+func (f *followRun) readToRevision(rev int64) []cluster.Record {
 	f.t.Helper()
-	return records(f.until("a revision", func(b cluster.Batch) bool { return b.Rev >= rev && (!b.Listing || b.Complete) }))
+	return records(f.readUntil("a revision", func(b cluster.Batch) bool { return b.Rev >= rev && (!b.Listing || b.Complete) }))
 }
 
 func records(batches []cluster.Batch) []cluster.Record {
@@ -115,7 +115,7 @@ func put(path string) cluster.Op { return cluster.Op{Path: path, Value: []byte(p
 
 func commit(t *testing.T, s *Store, ops ...cluster.Op) cluster.Answer {
 	t.Helper()
-	a, err := s.Commit(timeout(t), ops)
+	a, err := s.Commit(testContext(t), ops)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,12 +124,12 @@ func commit(t *testing.T, s *Store, ops ...cluster.Op) cluster.Answer {
 
 func grant(t *testing.T, s *Store, id cluster.LeaseID, ttl time.Duration) {
 	t.Helper()
-	if _, err := s.Grant(timeout(t), id, ttl); err != nil {
+	if _, err := s.Grant(testContext(t), id, ttl); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func says(t *testing.T, err error, words ...string) {
+func wantErrorContains(t *testing.T, err error, words ...string) {
 	t.Helper()
 	for _, w := range words {
 		if err == nil || !strings.Contains(err.Error(), w) {
@@ -140,10 +140,10 @@ func says(t *testing.T, err error, words ...string) {
 
 // proxy passes connections on to etcd; while deaf it loses what etcd answers, and when slow or late it takes its time.
 type proxy struct {
-	Endpoint string
-	deaf     atomic.Bool
-	slow     atomic.Int64 // bytes a second; 0: no limit
-	late     atomic.Int64 // nanoseconds for which it keeps what has come
+	Endpoint       string
+	dropResponses  atomic.Bool
+	bytesPerSecond atomic.Int64 // bytes a second; 0: no limit
+	delay          atomic.Int64 // nanoseconds for which it keeps what has come
 
 	mu   sync.Mutex
 	open []net.Conn
@@ -171,39 +171,39 @@ func newProxy(t *testing.T, endpoint string) *proxy {
 			p.open = append(p.open, near, far)
 			p.mu.Unlock()
 			running.Go(func() { _, _ = io.Copy(far, near); far.Close() })
-			running.Go(func() { _, _ = io.Copy(hearing{near, p}, far); near.Close() })
+			running.Go(func() { _, _ = io.Copy(throttledConn{near, p}, far); near.Close() })
 		}
 	})
 	t.Cleanup(func() {
 		l.Close()
-		p.cut()
+		p.closeConnections()
 		running.Wait()
 	})
 	return p
 }
 
-// cut ends every connection and lets the proxy hear again.
-func (p *proxy) cut() {
+// closeConnections ends every connection and lets the proxy hear again.
+func (p *proxy) closeConnections() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.open {
 		c.Close()
 	}
 	p.open = nil
-	p.deaf.Store(false)
+	p.dropResponses.Store(false)
 }
 
-type hearing struct {
+type throttledConn struct {
 	net.Conn
 	p *proxy
 }
 
-func (h hearing) Write(b []byte) (int, error) {
-	if h.p.deaf.Load() {
+func (h throttledConn) Write(b []byte) (int, error) {
+	if h.p.dropResponses.Load() {
 		return len(b), nil
 	}
-	<-time.After(time.Duration(h.p.late.Load()))
-	if slow := h.p.slow.Load(); slow > 0 {
+	<-time.After(time.Duration(h.p.delay.Load()))
+	if slow := h.p.bytesPerSecond.Load(); slow > 0 {
 		<-time.After(time.Duration(len(b)) * time.Second / time.Duration(slow))
 	}
 	return h.Conn.Write(b)
@@ -220,16 +220,16 @@ func wait(t *testing.T, what string, d time.Duration) {
 // eventually looks again and again until something holds.
 func eventually(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for late := time.Now().Add(within); !holds(); {
+	for late := time.Now().Add(waitLimit); !holds(); {
 		if time.Now().After(late) {
-			t.Fatalf("waiting for %s: not within %v", what, within)
+			t.Fatalf("waiting for %s: not within %v", what, waitLimit)
 		}
 		wait(t, what, time.Millisecond)
 	}
 }
 
 // waitSent waits until a stream has sent so many unanswered requests for a lease, and returns when that was seen.
-func waitSent(t *testing.T, st *stream, id cluster.LeaseID, n int) cluster.Instant {
+func waitSent(t *testing.T, st *keepaliveStream, id cluster.LeaseID, n int) cluster.Instant {
 	t.Helper()
 	eventually(t, "requests to be sent", func() bool {
 		st.mu.Lock()
@@ -240,10 +240,10 @@ func waitSent(t *testing.T, st *stream, id cluster.LeaseID, n int) cluster.Insta
 }
 
 // waitAcks waits until a round has had so many answers.
-func waitAcks(t *testing.T, r *round, n int) (acks []cluster.Ack) {
+func waitAcks(t *testing.T, r *renewalRound, n int) (acks []cluster.Ack) {
 	t.Helper()
 	eventually(t, "acks", func() bool {
-		more, _ := r.take()
+		more, _ := r.drainAcks()
 		acks = append(acks, more...)
 		return len(acks) >= n
 	})

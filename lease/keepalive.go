@@ -18,19 +18,19 @@ import (
 // errAbandoned ends a stream that was silent for too long.
 var errAbandoned = errors.New("the keepalive stream was silent for too long")
 
-// patience is how long a round waits for one member before it asks the next one too.
-func (s *Store) patience() time.Duration {
-	return min(150*time.Millisecond, s.shortest()/10)
+// hedgeDelay is how long a round waits for one member before it asks the next one too.
+func (s *Store) hedgeDelay() time.Duration {
+	return min(150*time.Millisecond, s.shortestTTL()/10)
 }
 
-// giveUp is how long a round waits before it asks again, on new streams where the old ones are silent. An election
+// resendInterval is how long a round waits before it asks again, on new streams where the old ones are silent. An election
 // takes about this long, and a follower that forwards to a leader which is frozen doesn't notice that there is a new
 // one.
-func (s *Store) giveUp() time.Duration {
-	return min(time.Second, s.shortest()/8)
+func (s *Store) resendInterval() time.Duration {
+	return min(time.Second, s.shortestTTL()/8)
 }
 
-func (s *Store) shortest() time.Duration {
+func (s *Store) shortestTTL() time.Duration {
 	if ttl := time.Duration(s.minTTL.Load()); ttl > 0 {
 		return ttl
 	}
@@ -44,111 +44,111 @@ func (s *Store) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clust
 	}
 	began := time.Now()
 	defer func() { s.cfg.Observe("renew", time.Since(began), err) }()
-	ctx, cancel := s.joined(ctx)
+	ctx, cancel := s.withStoreCancel(ctx)
 	defer cancel()
-	r := newRound(ids)
+	r := newRenewalRound(ids)
 	n := s.rounds.Add(1)
 	for {
-		attempt, done := s.reconnects.until(ctx)
+		attempt, done := s.reconnects.withCancelOnReconnect(ctx)
 		if s.rounds.Load() == n {
-			s.ask(attempt, r, ack)
+			s.sendRound(attempt, r, ack)
 		} else {
-			s.gather(attempt, r, nil, ack) // the newest round asks for all; this one only listens
+			s.collectAcks(attempt, r, nil, ack) // the newest round asks for all; this one only listens
 		}
-		if len(r.left) > 0 {
-			_ = times.Pause(attempt, roundPause(0, 1)) // so as not to spin when every member fails at once
+		if len(r.pending) > 0 {
+			_ = times.Pause(attempt, memberRetryDelay(0, 1)) // so as not to spin when every member fails at once
 		}
 		done()
-		if len(r.left) == 0 {
+		if len(r.pending) == 0 {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return s.explain(fmt.Sprintf("renew %d of %d leases", len(r.left), len(ids)), unanswered(ctx, r.last()))
+			return s.wrapError(fmt.Sprintf("renew %d of %d leases", len(r.pending), len(ids)), contextError(ctx, r.lastError()))
 		}
 	}
 }
 
-// ask sends what is left of a round to one member after the other, each time that no answer came for as long as
+// sendRound sends what is left of a round to one member after the other, each time that no answer came for as long as
 // patience.
-func (s *Store) ask(ctx context.Context, r *round, ack func(cluster.Ack)) {
-	whole, cancel := context.WithTimeout(ctx, s.giveUp())
+func (s *Store) sendRound(ctx context.Context, r *renewalRound, ack func(cluster.Ack)) {
+	whole, cancel := context.WithTimeout(ctx, s.resendInterval())
 	defer cancel()
-	var used []*stream
-	for _, st := range s.lineUp() {
-		ids := r.remaining()
-		if !st.request(r, ids) {
-			st.from.keepalives.check()
+	var used []*keepaliveStream
+	for _, st := range s.rankStreams() {
+		ids := r.nextOrder()
+		if !st.enqueue(r, ids) {
+			st.member.keepalives.startCheck()
 			continue
 		}
 		used = append(used, st)
-		step, cancel := context.WithTimeout(whole, s.patience())
-		s.gather(step, r, st, ack)
+		step, cancel := context.WithTimeout(whole, s.hedgeDelay())
+		s.collectAcks(step, r, st, ack)
 		cancel()
-		if len(r.left) == 0 || ctx.Err() != nil {
+		if len(r.pending) == 0 || ctx.Err() != nil {
 			return
 		}
-		st.from.keepalives.check()
+		st.member.keepalives.startCheck()
 	}
 	for _, st := range used {
-		s.gather(whole, r, st, ack)
+		s.collectAcks(whole, r, st, ack)
 	}
 }
 
-// lineUp returns a stream to each member: first to the one that answered last, and last to those that are late
+// rankStreams returns a stream to each member: first to the one that answered last, and last to those that are late
 // with an answer or have no working connection.
-func (s *Store) lineUp() []*stream {
+func (s *Store) rankStreams() []*keepaliveStream {
 	now := Boottime()
-	var prompt, late []*stream
-	m := s.best.Load()
-	for range s.all() {
-		st := s.streamOf(m, now)
-		if st.behind(now) > s.patience() || m.keepalives.failing.Load() {
+	var healthy, late []*keepaliveStream
+	m := s.preferred.Load()
+	for range s.currentMembers() {
+		st := s.ensureStream(m, now)
+		if st.oldestWait(now) > s.hedgeDelay() || m.keepalives.failing.Load() {
 			late = append(late, st)
 		} else {
-			prompt = append(prompt, st)
+			healthy = append(healthy, st)
 		}
-		m = s.after(m)
+		m = s.nextMember(m)
 	}
-	return append(prompt, late...)
+	return append(healthy, late...)
 }
 
-// streamOf returns the stream to a member, a new one when the last has ended, is silent or is on a connection that was
+// ensureStream returns the stream to a member, a new one when the last has ended, is silent or is on a connection that was
 // replaced. The old stream is heard for as long as its answers are worth anything: the member may just be slow, and
 // then the new stream is no faster.
-func (s *Store) streamOf(m *member, now cluster.Instant) *stream {
+func (s *Store) ensureStream(m *member, now cluster.Instant) *keepaliveStream {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	// A stream that is behind by half of giveUp was asked in the round before.
-	silent := m.stream != nil && (m.stream.behind(now) > s.giveUp()/2 || m.stream.conn != m.keepalives.current())
+	silent := m.stream != nil && (m.stream.oldestWait(now) > s.resendInterval()/2 || m.stream.conn != m.keepalives.current())
 	if silent {
 		old := m.stream
-		time.AfterFunc(s.shortest(), func() { old.fail(errAbandoned) })
+		time.AfterFunc(s.shortestTTL(), func() { old.fail(errAbandoned) })
 	}
-	if m.stream == nil || silent || m.stream.over() {
+	if m.stream == nil || silent || m.stream.isClosed() {
 		m.stream = s.openStream(m)
 	}
 	return m.stream
 }
 
-// gather passes answers on until the round is complete, the stream last asked, if there is one, has failed, or ctx
+// collectAcks passes answers on until the round is complete, the stream last asked, if there is one, has failed, or ctx
 // ends.
-func (s *Store) gather(ctx context.Context, r *round, st *stream, ack func(cluster.Ack)) {
+func (s *Store) collectAcks(ctx context.Context, r *renewalRound, st *keepaliveStream, ack func(cluster.Ack)) {
 	for {
-		acks, from := r.take()
+		acks, from := r.drainAcks()
 		for _, a := range acks {
-			if !r.left[a.Lease] {
+			if !r.pending[a.Lease] {
 				continue
 			}
-			delete(r.left, a.Lease)
+			delete(r.pending, a.Lease)
 			if a.TTL > 0 {
-				s.learn(int64(a.TTL / time.Second))
+				s.observeTTL(int64(a.TTL / time.Second))
 			}
 			ack(a)
 		}
 		if from != nil {
-			s.best.Store(from)
+			s.preferred.Store(from)
 		}
-		if len(r.left) == 0 || st != nil && st.over() {
+		if len(r.pending) == 0 || st != nil && st.isClosed() {
 			return
 		}
 		select {
@@ -159,10 +159,10 @@ func (s *Store) gather(ctx context.Context, r *round, st *stream, ack func(clust
 	}
 }
 
-// round is one Renew. order and left belong to the goroutine that called Renew, the rest is shared with streams.
-type round struct {
-	order []cluster.LeaseID
-	left  map[cluster.LeaseID]bool // not answered yet
+// renewalRound is one Renew. order and left belong to the goroutine that called Renew, the rest is shared with streams.
+type renewalRound struct {
+	order   []cluster.LeaseID
+	pending map[cluster.LeaseID]bool // not answered yet
 
 	wake chan struct{}
 	mu   sync.Mutex
@@ -171,24 +171,24 @@ type round struct {
 	err  error   // of the stream that failed last
 }
 
-func newRound(ids []cluster.LeaseID) *round {
-	r := &round{order: slices.Clone(ids), left: make(map[cluster.LeaseID]bool, len(ids)), wake: make(chan struct{}, 1)}
+func newRenewalRound(ids []cluster.LeaseID) *renewalRound {
+	r := &renewalRound{order: slices.Clone(ids), pending: make(map[cluster.LeaseID]bool, len(ids)), wake: make(chan struct{}, 1)}
 	for _, id := range ids {
-		r.left[id] = true
+		r.pending[id] = true
 	}
 	return r
 }
 
-// remaining returns what is left, in the order in which to send it: what was first before comes last now,
+// nextOrder returns what is left, in the order in which to send it: what was first before comes last now,
 // because it may be what holds up a stream.
-func (r *round) remaining() []cluster.LeaseID {
-	r.order = slices.DeleteFunc(r.order, func(id cluster.LeaseID) bool { return !r.left[id] })
+func (r *renewalRound) nextOrder() []cluster.LeaseID {
+	r.order = slices.DeleteFunc(r.order, func(id cluster.LeaseID) bool { return !r.pending[id] })
 	ids := slices.Clone(r.order)
 	r.order = append(r.order[1:], r.order[0])
 	return ids
 }
 
-func (r *round) take() ([]cluster.Ack, *member) {
+func (r *renewalRound) drainAcks() ([]cluster.Ack, *member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	acks, from := r.acks, r.from
@@ -196,63 +196,63 @@ func (r *round) take() ([]cluster.Ack, *member) {
 	return acks, from
 }
 
-func (r *round) last() error {
+func (r *renewalRound) lastError() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.err
 }
 
-func (r *round) answered(from *member, a cluster.Ack) {
+func (r *renewalRound) recordAck(from *member, a cluster.Ack) {
 	r.mu.Lock()
 	r.acks, r.from = append(r.acks, a), from
 	r.mu.Unlock()
 	r.signal()
 }
 
-func (r *round) failed(err error) {
+func (r *renewalRound) recordError(err error) {
 	r.mu.Lock()
 	r.err = err
 	r.mu.Unlock()
 	r.signal()
 }
 
-func (r *round) signal() {
+func (r *renewalRound) signal() {
 	select {
 	case r.wake <- struct{}{}:
 	default:
 	}
 }
 
-// stream is one LeaseKeepAlive stream to one member. etcd answers a stream strictly in order, so the k-th answer
+// keepaliveStream is one LeaseKeepAlive stream to one member. etcd answers a stream strictly in order, so the k-th answer
 // for a lease answers the k-th request for that lease on that stream, and no other. A request for a lease that has
 // expired is answered only when its revoke is done, and holds up everything behind it; so does a member that is
 // frozen. Such a stream is abandoned, and what it might still say is never heard.
-type stream struct {
-	from      *member
+type keepaliveStream struct {
+	member    *member
 	conn      *connection // of from.keepalives, when the stream was opened
 	cancel    context.CancelFunc
 	elections *elections
 
 	mu    sync.Mutex
-	queue []request // to be sent; the sender takes all of it
+	queue []renewal // to be sent; the sender takes all of it
 	wake  chan struct{}
-	sent  map[cluster.LeaseID][]request // sent and unanswered, oldest first
+	sent  map[cluster.LeaseID][]renewal // sent and unanswered, oldest first
 	err   error                         // why the stream is over; nil while it lives
 }
 
-// request is one renewal of one lease.
-type request struct {
+// renewal is one renewal of one lease.
+type renewal struct {
 	lease  cluster.LeaseID
-	round  *round
+	round  *renewalRound
 	sentAt cluster.Instant // taken before it was sent; before that, when it was queued
 }
 
 // openStream starts a stream; it connects and logs in by itself.
-func (s *Store) openStream(m *member) *stream {
+func (s *Store) openStream(m *member) *keepaliveStream {
 	ctx, cancel := context.WithCancel(s.ctx)
-	st := &stream{
-		from: m, conn: m.keepalives.current(), cancel: cancel, elections: &s.elections,
-		wake: make(chan struct{}, 1), sent: map[cluster.LeaseID][]request{},
+	st := &keepaliveStream{
+		member: m, conn: m.keepalives.current(), cancel: cancel, elections: &s.elections,
+		wake: make(chan struct{}, 1), sent: map[cluster.LeaseID][]renewal{},
 	}
 	s.work.Go(func() {
 		limited, cancel := context.WithTimeout(s.ctx, s.cfg.DialTimeout)
@@ -267,9 +267,9 @@ func (s *Store) openStream(m *member) *stream {
 }
 
 // run sends what is queued until the stream ends, and joins the receiver.
-func (st *stream) run(ctx context.Context, token string) error {
+func (st *keepaliveStream) run(ctx context.Context, token string) error {
 	// Without the demand for a leader, which would end the stream in every election.
-	remote, err := pb.NewLeaseClient(st.from.keepalives).LeaseKeepAlive(withToken(ctx, token))
+	remote, err := pb.NewLeaseClient(st.member.keepalives).LeaseKeepAlive(withToken(ctx, token))
 	if err != nil {
 		return rpctypes.Error(err)
 	}
@@ -278,8 +278,8 @@ func (st *stream) run(ctx context.Context, token string) error {
 	defer st.cancel()
 	receiver.Go(func() {
 		err := st.receive(remote)
-		if tokenRefused(err) {
-			st.from.login.drop(token)
+		if isTokenRejected(err) {
+			st.member.login.invalidate(token)
 		}
 		st.fail(err)
 	})
@@ -290,7 +290,7 @@ func (st *stream) run(ctx context.Context, token string) error {
 		case <-st.wake:
 		}
 		for {
-			r, ok := st.next()
+			r, ok := st.dequeue()
 			if !ok {
 				break
 			}
@@ -302,8 +302,8 @@ func (st *stream) run(ctx context.Context, token string) error {
 	}
 }
 
-// next takes a request from the queue and counts it as sent, as of now.
-func (st *stream) next() (cluster.LeaseID, bool) {
+// dequeue takes a request from the queue and counts it as sent, as of now.
+func (st *keepaliveStream) dequeue() (cluster.LeaseID, bool) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if len(st.queue) == 0 {
@@ -316,7 +316,7 @@ func (st *stream) next() (cluster.LeaseID, bool) {
 	return r.lease, true
 }
 
-func (st *stream) receive(remote pb.Lease_LeaseKeepAliveClient) error {
+func (st *keepaliveStream) receive(remote pb.Lease_LeaseKeepAliveClient) error {
 	for {
 		answer, err := remote.Recv()
 		if err != nil {
@@ -330,19 +330,20 @@ func (st *stream) receive(remote pb.Lease_LeaseKeepAliveClient) error {
 			continue
 		}
 		r := waiting[0]
-		if st.sent[id] = waiting[1:]; len(waiting) == 1 {
+		st.sent[id] = waiting[1:]
+		if len(waiting) == 1 {
 			delete(st.sent, id)
 		}
 		st.mu.Unlock()
-		r.round.answered(st.from, cluster.Ack{
+		r.round.recordAck(st.member, cluster.Ack{
 			Lease: id, SentAt: r.sentAt, TTL: time.Duration(answer.TTL) * time.Second,
 			Elected: st.elections.observeRenewal(answer.GetHeader().GetRaftTerm()),
 		})
 	}
 }
 
-// request queues renewals of a round. It returns false when the stream is over.
-func (st *stream) request(r *round, ids []cluster.LeaseID) bool {
+// enqueue queues renewals of a round. It returns false when the stream is over.
+func (st *keepaliveStream) enqueue(r *renewalRound, ids []cluster.LeaseID) bool {
 	now := Boottime()
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -350,7 +351,7 @@ func (st *stream) request(r *round, ids []cluster.LeaseID) bool {
 		return false
 	}
 	for _, id := range ids {
-		st.queue = append(st.queue, request{id, r, now})
+		st.queue = append(st.queue, renewal{id, r, now})
 	}
 	select {
 	case st.wake <- struct{}{}:
@@ -359,8 +360,8 @@ func (st *stream) request(r *round, ids []cluster.LeaseID) bool {
 	return true
 }
 
-// behind returns how long the oldest unanswered request has waited, 0 when there is none.
-func (st *stream) behind(now cluster.Instant) time.Duration {
+// oldestWait returns how long the oldest unanswered request has waited, 0 when there is none.
+func (st *keepaliveStream) oldestWait(now cluster.Instant) time.Duration {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	oldest := now
@@ -374,7 +375,7 @@ func (st *stream) behind(now cluster.Instant) time.Duration {
 }
 
 // fail ends the stream and passes err to the waiting rounds. Only the first error counts.
-func (st *stream) fail(err error) {
+func (st *keepaliveStream) fail(err error) {
 	defer st.cancel() // after err is recorded, because the receiver then fails with a cancellation error
 	st.mu.Lock()
 	if err == nil || st.err != nil {
@@ -382,7 +383,7 @@ func (st *stream) fail(err error) {
 		return
 	}
 	st.err = err
-	rounds := map[*round]bool{}
+	rounds := map[*renewalRound]bool{}
 	for _, r := range st.queue {
 		rounds[r.round] = true
 	}
@@ -394,12 +395,12 @@ func (st *stream) fail(err error) {
 	st.queue, st.sent = nil, nil
 	st.mu.Unlock()
 	for r := range rounds {
-		r.failed(err)
+		r.recordError(err)
 	}
 }
 
-// over tells whether the stream has ended.
-func (st *stream) over() bool {
+// isClosed tells whether the stream has ended.
+func (st *keepaliveStream) isClosed() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	return st.err != nil
@@ -407,9 +408,9 @@ func (st *stream) over() bool {
 
 // elections tracks the raft term in etcd's answers about leases, for cluster.Ack.Elected.
 type elections struct {
-	mu      sync.Mutex
-	term    uint64
-	noticed cluster.Instant // when the term last changed; 0: it hasn't
+	mu        sync.Mutex
+	term      uint64
+	noticedAt cluster.Instant // when the term last changed; 0: it hasn't
 }
 
 // observeGrant records the term in which a grant was applied. After a restore, that may be lower than before.
@@ -425,12 +426,12 @@ func (e *elections) observeRenewal(term uint64) cluster.Instant {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.setTerm(max(term, e.term))
-	return e.noticed
+	return e.noticedAt
 }
 
 func (e *elections) setTerm(term uint64) {
 	if e.term != 0 && e.term != term {
-		e.noticed = Boottime()
+		e.noticedAt = Boottime()
 	}
 	e.term = term
 }
@@ -440,16 +441,16 @@ func (e *elections) setTerm(term uint64) {
 // member that was asked. So the question is put between two linearizable reads, which the leader itself confirms: when
 // all three answers are of one member in one term, it was the leader of that term who knew.
 
-// reign is the present leader's, as far as it has been seen.
-type reign struct {
+// leaderTenure is the present leader's, as far as it has been seen.
+type leaderTenure struct {
 	mu    sync.Mutex
 	term  uint64          // of raft
 	since cluster.Instant // when it was first seen
 }
 
-// saw notes the term in which a linearizable read was answered, and returns for how long it has lasted at least. An
+// observe notes the term in which a linearizable read was answered, and returns for how long it has lasted at least. An
 // older term is over.
-func (r *reign) saw(term uint64) time.Duration {
+func (r *leaderTenure) observe(term uint64) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if term > r.term {
@@ -466,36 +467,36 @@ var errOtherLeader = errors.New("etcd has elected another leader meanwhile")
 
 // Silence tells for how long leases have not been renewed. See cluster.Store.
 func (s *Store) Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Silence, error) {
-	answer, err := ask(ctx, s, "read", slow, func(ctx context.Context, m *member) (cluster.Silence, error) {
-		before, err := s.leaderSeenBy(ctx, m)
+	answer, err := hedge(ctx, s, "read", slowHedgeDelay, func(ctx context.Context, m *member) (cluster.Silence, error) {
+		before, err := s.confirmLeader(ctx, m)
 		if err != nil {
 			return cluster.Silence{}, err
 		}
-		leases, err := m.silence(ctx, ids, before)
+		leases, err := m.fetchSilence(ctx, ids, before)
 		if err != nil {
 			return cluster.Silence{}, err
 		}
-		after, err := s.leaderSeenBy(ctx, m)
-		if err == nil && !same(before, after) {
+		after, err := s.confirmLeader(ctx, m)
+		if err == nil && !sameMemberAndTerm(before, after) {
 			err = errOtherLeader
 		}
-		return cluster.Silence{Leases: leases, Led: s.reign.saw(after.GetRaftTerm())}, err
+		return cluster.Silence{Leases: leases, Led: s.leaderTenure.observe(after.GetRaftTerm())}, err
 	})
-	return answer, s.explain(fmt.Sprintf("ask when %d leases were renewed", len(ids)), err)
+	return answer, s.wrapError(fmt.Sprintf("ask when %d leases were renewed", len(ids)), err)
 }
 
-// leaderSeenBy makes a linearizable read, whose header has the term of the leader that has confirmed it.
-func (s *Store) leaderSeenBy(ctx context.Context, m *member) (*pb.ResponseHeader, error) {
-	answer, err := s.txnOn(ctx, m, &pb.TxnRequest{Success: []*pb.RequestOp{read(s.key("claims/"))}})
+// confirmLeader makes a linearizable read, whose header has the term of the leader that has confirmed it.
+func (s *Store) confirmLeader(ctx context.Context, m *member) (*pb.ResponseHeader, error) {
+	answer, err := s.sendTxnTo(ctx, m, &pb.TxnRequest{Success: []*pb.RequestOp{getOp(s.key("claims/"))}})
 	return answer.GetHeader(), err
 }
 
-func same(a, b *pb.ResponseHeader) bool {
+func sameMemberAndTerm(a, b *pb.ResponseHeader) bool {
 	return a.GetMemberId() == b.GetMemberId() && a.GetRaftTerm() == b.GetRaftTerm()
 }
 
-// silence asks for each lease how long it has to live.
-func (m *member) silence(ctx context.Context, ids []cluster.LeaseID, before *pb.ResponseHeader) ([]time.Duration, error) {
+// fetchSilence asks for each lease how long it has to live.
+func (m *member) fetchSilence(ctx context.Context, ids []cluster.LeaseID, before *pb.ResponseHeader) ([]time.Duration, error) {
 	const atOnce = 8
 	silent, errs := make([]time.Duration, len(ids)), make([]error, len(ids))
 	var group sync.WaitGroup
@@ -507,10 +508,10 @@ func (m *member) silence(ctx context.Context, ids []cluster.LeaseID, before *pb.
 					answer, err = pb.NewLeaseClient(m.requests).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: int64(ids[i])})
 					return err
 				})
-				if errs[i] == nil && !same(before, answer.Header) {
+				if errs[i] == nil && !sameMemberAndTerm(before, answer.Header) {
 					errs[i] = errOtherLeader
 				}
-				silent[i] = silentFor(answer)
+				silent[i] = minSilenceOf(answer)
 			}
 		})
 	}
@@ -518,10 +519,10 @@ func (m *member) silence(ctx context.Context, ids []cluster.LeaseID, before *pb.
 	return silent, errors.Join(errs...)
 }
 
-// silentFor returns for how long at least a lease has not been renewed, -1 when that can't be told: a new leader gives
+// minSilenceOf returns for how long at least a lease has not been renewed, -1 when that can't be told: a new leader gives
 // every lease more than was granted, and of one that is gone nothing is known. What is left is told in whole seconds,
 // rounded down.
-func silentFor(answer *pb.LeaseTimeToLiveResponse) time.Duration {
+func minSilenceOf(answer *pb.LeaseTimeToLiveResponse) time.Duration {
 	if left, granted := answer.GetTTL(), answer.GetGrantedTTL(); left >= 0 && left <= granted {
 		return time.Duration(max(0, granted-left-1)) * time.Second
 	}

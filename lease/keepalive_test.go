@@ -37,7 +37,7 @@ func TestRenewAcksEveryLeaseAnchoredBeforeItWasSent(t *testing.T) {
 	grant(t, s, 1<<16|1, 63*time.Second)
 	for range 3 {
 		before := Boottime()
-		acks, err := renew(t, s, within, 1<<16, 1<<16|1, 99)
+		acks, err := renew(t, s, waitLimit, 1<<16, 1<<16|1, 99)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,13 +57,13 @@ func TestRenewMatchesTheFirstAnswerToTheFirstRequest(t *testing.T) {
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints())
 	grant(t, s, 1<<16, 60*time.Second)
-	stream := s.streamOf(s.all()[0], Boottime())
-	resume := stall(t, e, s, 5<<16)
-	r := newRound([]cluster.LeaseID{1 << 16})
-	stream.request(r, []cluster.LeaseID{5 << 16})
-	stream.request(r, []cluster.LeaseID{1 << 16})
+	stream := s.ensureStream(s.currentMembers()[0], Boottime())
+	resume := stallLease(t, e, s, 5<<16)
+	r := newRenewalRound([]cluster.LeaseID{1 << 16})
+	stream.enqueue(r, []cluster.LeaseID{5 << 16})
+	stream.enqueue(r, []cluster.LeaseID{1 << 16})
 	between := waitSent(t, stream, 1<<16, 1)
-	stream.request(r, []cluster.LeaseID{1 << 16})
+	stream.enqueue(r, []cluster.LeaseID{1 << 16})
 	waitSent(t, stream, 1<<16, 2)
 	resume()
 	acks := waitAcks(t, r, 3)
@@ -86,16 +86,17 @@ func TestRenewIsNotHeldUpByAnExpiredLease(t *testing.T) {
 			for n := range 5 {
 				grant(t, s, cluster.LeaseID(1<<16|n), 60*time.Second)
 			}
-			if acks, err := renew(t, s, within, 1<<16, 1<<16|1); err != nil || len(acks) != 2 {
+			if acks, err := renew(t, s, waitLimit, 1<<16, 1<<16|1); err != nil || len(acks) != 2 {
 				t.Fatal(acks, err)
 			}
-			resume := stall(t, e, s, 5<<16)
+			resume := stallLease(t, e, s, 5<<16)
 			defer resume()
-			ctx, cancel := context.WithTimeout(t.Context(), within)
+			ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 			defer cancel()
 			live := map[cluster.LeaseID]bool{}
 			err := s.Renew(ctx, []cluster.LeaseID{5 << 16, 1 << 16, 1<<16 | 1, 1<<16 | 2, 1<<16 | 3, 1<<16 | 4}, func(a cluster.Ack) {
-				if live[a.Lease] = true; len(live) == 5 {
+				live[a.Lease] = true
+				if len(live) == 5 {
 					cancel()
 				}
 			})
@@ -112,26 +113,26 @@ func TestAnAbandonedStreamIsNotHeard(t *testing.T) {
 	s := open(t, e.Endpoints())
 	const ttl = 60 * time.Second
 	grant(t, s, 1<<16, ttl)
-	old := s.streamOf(s.all()[0], Boottime())
-	resume := stall(t, e, s, 5<<16)
-	late := newRound([]cluster.LeaseID{5 << 16, 1 << 16})
-	old.request(late, []cluster.LeaseID{5 << 16, 1 << 16})
+	old := s.ensureStream(s.currentMembers()[0], Boottime())
+	resume := stallLease(t, e, s, 5<<16)
+	late := newRenewalRound([]cluster.LeaseID{5 << 16, 1 << 16})
+	old.enqueue(late, []cluster.LeaseID{5 << 16, 1 << 16})
 	waitSent(t, old, 1<<16, 1)
 	old.fail(errAbandoned)
-	acks, err := renew(t, s, within, 1<<16)
+	acks, err := renew(t, s, waitLimit, 1<<16)
 	if err != nil || acks[1<<16].TTL != ttl {
 		t.Fatalf("on a fresh stream: %v, %v", acks, err)
 	}
 	resume()
-	if s.streamOf(s.all()[0], Boottime()) == old {
+	if s.ensureStream(s.currentMembers()[0], Boottime()) == old {
 		t.Error("the abandoned stream is still used")
 	}
-	if acks, err := renew(t, s, within, 5<<16); err != nil || acks[5<<16].TTL != 0 {
+	if acks, err := renew(t, s, waitLimit, 5<<16); err != nil || acks[5<<16].TTL != 0 {
 		t.Fatalf("the lease that has expired: %v, %v", acks, err)
 	}
 	wait(t, "what must not come", 100*time.Millisecond)
-	if heard, _ := late.take(); len(heard) != 0 || !errors.Is(late.last(), errAbandoned) {
-		t.Errorf("an abandoned stream was heard: %v, %v", heard, late.last())
+	if heard, _ := late.drainAcks(); len(heard) != 0 || !errors.Is(late.lastError(), errAbandoned) {
+		t.Errorf("an abandoned stream was heard: %v, %v", heard, late.lastError())
 	}
 }
 
@@ -141,11 +142,11 @@ func TestASlowAnswerCounts(t *testing.T) {
 	p := newProxy(t, etcdtest.Start(t).Endpoint)
 	s := open(t, []string{p.Endpoint})
 	grant(t, s, 1<<16, 60*time.Second)
-	if _, err := renew(t, s, within, 1<<16); err != nil {
+	if _, err := renew(t, s, waitLimit, 1<<16); err != nil {
 		t.Fatal(err)
 	}
-	p.late.Store(int64(1200 * time.Millisecond))
-	if _, err := renew(t, s, within, 1<<16); err != nil {
+	p.delay.Store(int64(1200 * time.Millisecond))
+	if _, err := renew(t, s, waitLimit, 1<<16); err != nil {
 		t.Error(err)
 	}
 }
@@ -158,10 +159,10 @@ func TestTheNewestRoundAsksForAll(t *testing.T) {
 	p := newProxy(t, e.Endpoint)
 	s := open(t, []string{p.Endpoint})
 	grant(t, s, 1<<16, 60*time.Second)
-	if _, err := renew(t, s, within, 1<<16); err != nil {
+	if _, err := renew(t, s, waitLimit, 1<<16); err != nil {
 		t.Fatal(err)
 	}
-	p.deaf.Store(true)
+	p.dropResponses.Store(true)
 	before := countRenewals(t, e)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 	defer cancel()
@@ -196,9 +197,9 @@ func countRenewals(t *testing.T, e *etcdtest.Server) (n int) {
 	return n
 }
 
-// stall grants a lease and lets it expire while etcd can't finish the revoke, so that a renewal of it holds up its
+// stallLease grants a lease and lets it expire while etcd can't finish the revoke, so that a renewal of it holds up its
 // stream. The returned function lets etcd go on; it may be called again.
-func stall(t *testing.T, e *etcdtest.Server, s *Store, id cluster.LeaseID) func() {
+func stallLease(t *testing.T, e *etcdtest.Server, s *Store, id cluster.LeaseID) func() {
 	t.Helper()
 	grant(t, s, id, time.Second)
 	s.minTTL.Store(int64(8 * time.Second)) // It would make rounds hasty.
@@ -209,16 +210,16 @@ func stall(t *testing.T, e *etcdtest.Server, s *Store, id cluster.LeaseID) func(
 
 // Cancelling a stream makes its receiver fail too. That error must not replace the reason for the cancellation.
 func TestStreamKeepsItsFirstError(t *testing.T) {
-	st := &stream{}
+	st := &keepaliveStream{}
 	st.cancel = func() {
 		st.cancel = func() {}
 		st.fail(context.Canceled) // a receiver that is scheduled immediately
 	}
-	r := newRound([]cluster.LeaseID{1})
-	st.request(r, r.order)
+	r := newRenewalRound([]cluster.LeaseID{1})
+	st.enqueue(r, r.order)
 	st.fail(errAbandoned)
-	if !errors.Is(r.last(), errAbandoned) {
-		t.Errorf("the round failed with %v, want %v", r.last(), errAbandoned)
+	if !errors.Is(r.lastError(), errAbandoned) {
+		t.Errorf("the round failed with %v, want %v", r.lastError(), errAbandoned)
 	}
 }
 
@@ -236,7 +237,7 @@ func TestElectionsAreNoticed(t *testing.T) {
 		{"a restore", 2, 2, true},
 		{"an election after the restore", 0, 3, true},
 	} {
-		e.noticed = 0
+		e.noticedAt = 0
 		if step.grant != 0 {
 			e.observeGrant(step.grant)
 		}
@@ -259,7 +260,7 @@ func TestADeposedLeaderIsNotBelieved(t *testing.T) {
 	old := etcd.Leader()
 	woken := open(t, []string{etcd.Members[old].Endpoint})
 	silence := func() (cluster.Silence, error) {
-		ctx, cancel := context.WithTimeout(t.Context(), within/10) // several times
+		ctx, cancel := context.WithTimeout(t.Context(), waitLimit/10) // several times
 		defer cancel()
 		return woken.Silence(ctx, []cluster.LeaseID{id})
 	}
@@ -270,7 +271,7 @@ func TestADeposedLeaderIsNotBelieved(t *testing.T) {
 	stopped := Boottime()
 	var renewed cluster.Instant
 	renew := func() {
-		ctx, cancel := context.WithTimeout(t.Context(), within)
+		ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 		defer cancel()
 		if err := s.Renew(ctx, []cluster.LeaseID{id}, func(a cluster.Ack) { renewed = a.SentAt }); err != nil {
 			t.Fatal(err)

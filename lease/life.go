@@ -11,15 +11,15 @@ import (
 
 // process is what a kernel says of a process id.
 type process struct {
-	exists  bool
-	known   bool   // the fields below could be read
-	started uint64 // field 22 of /proc/PID/stat
-	ended   bool   // a zombie without threads: its files are closed, and only its parent has not heard of it
-	zombie  bool   // perhaps with threads that go on
+	exists    bool
+	known     bool   // the fields below could be read
+	startTime uint64 // field 22 of /proc/PID/stat
+	exited    bool   // a zombie without threads: its files are closed, and only its parent has not heard of it
+	zombie    bool   // perhaps with threads that go on
 }
 
-// judge compares a published life with this process's own. look tells of a process in this pid namespace.
-func judge(self, other cluster.Life, look func(pid int) process) cluster.Verdict {
+// judgeLife compares a published life with this process's own. look tells of a process in this pid namespace.
+func judgeLife(self, other cluster.Life, inspect func(pid int) process) cluster.Verdict {
 	switch {
 	case other.Boot == "" || self.Boot == "":
 		return cluster.Unknown
@@ -30,13 +30,13 @@ func judge(self, other cluster.Life, look func(pid int) process) cluster.Verdict
 		// Two containers share a boot id, and a pid of theirs can't be looked up here.
 		return cluster.Unknown
 	}
-	p := look(other.PID)
+	p := inspect(other.PID)
 	switch {
 	case !p.exists:
 		return cluster.Dead
 	case !p.known:
 		return cluster.Unknown
-	case p.started != other.Started || p.ended:
+	case p.startTime != other.Started || p.exited:
 		return cluster.Dead
 	case p.zombie:
 		return cluster.Unknown
@@ -65,5 +65,5 @@ func parseStat(stat string) (process, error) {
 		return process{}, fmt.Errorf("read process: threads: %w", err)
 	}
 	zombie := fields[state] == "Z" || fields[state] == "X"
-	return process{exists: true, known: true, started: started, zombie: zombie, ended: zombie && n <= 1}, nil
+	return process{exists: true, known: true, startTime: started, zombie: zombie, exited: zombie && n <= 1}, nil
 }

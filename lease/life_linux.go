@@ -46,7 +46,7 @@ func Self() (cluster.Life, error) {
 		return cluster.Life{}, fmt.Errorf("read process: %w", err)
 	}
 	p, err := parseStat(string(stat))
-	l.Started = p.started
+	l.Started = p.startTime
 	return l, err
 }
 
@@ -56,11 +56,11 @@ func Judge(l cluster.Life) cluster.Verdict {
 	if err != nil {
 		return cluster.Unknown
 	}
-	return judge(self, l, look)
+	return judgeLife(self, l, inspectProcess)
 }
 
-// look asks the kernel twice, because /proc may hide the processes of others (hidepid).
-func look(pid int) process {
+// inspectProcess asks the kernel twice, because /proc may hide the processes of others (hidepid).
+func inspectProcess(pid int) process {
 	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
 		return process{exists: !errors.Is(unix.Kill(pid, 0), unix.ESRCH)}

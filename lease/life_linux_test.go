@@ -23,7 +23,7 @@ func TestJudgeOnThisMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 	dead := self
-	dead.PID, dead.Started = child.Process.Pid, look(child.Process.Pid).started
+	dead.PID, dead.Started = child.Process.Pid, inspectProcess(child.Process.Pid).startTime
 	if err := unix.Waitid(unix.P_PID, dead.PID, nil, unix.WEXITED|unix.WNOWAIT, nil); err != nil {
 		t.Fatal(err)
 	}

@@ -9,5 +9,5 @@ func Self() (cluster.Life, error) { return cluster.Life{}, nil }
 
 // Judge says that it can't be told.
 func Judge(l cluster.Life) cluster.Verdict {
-	return judge(cluster.Life{}, l, func(int) process { return process{exists: true} })
+	return judgeLife(cluster.Life{}, l, func(int) process { return process{exists: true} })
 }

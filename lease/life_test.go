@@ -8,7 +8,7 @@ import (
 
 func TestJudge(t *testing.T) {
 	self := cluster.Life{Machine: "m", Boot: "b", PIDNS: "1", PID: 10, Started: 100}
-	running := process{exists: true, known: true, started: 100}
+	running := process{exists: true, known: true, startTime: 100}
 	for name, c := range map[string]struct {
 		change func(*cluster.Life)
 		found  process
@@ -16,10 +16,10 @@ func TestJudge(t *testing.T) {
 	}{
 		"that very process":            {func(*cluster.Life) {}, running, cluster.Alive},
 		"pid absent":                   {func(*cluster.Life) {}, process{}, cluster.Dead},
-		"pid used again":               {func(*cluster.Life) {}, process{exists: true, known: true, started: 200}, cluster.Dead},
+		"pid used again":               {func(*cluster.Life) {}, process{exists: true, known: true, startTime: 200}, cluster.Dead},
 		"pid hidden":                   {func(*cluster.Life) {}, process{exists: true}, cluster.Unknown},
-		"zombie without threads":       {func(*cluster.Life) {}, process{exists: true, known: true, zombie: true, ended: true, started: 100}, cluster.Dead},
-		"zombie with threads":          {func(*cluster.Life) {}, process{exists: true, known: true, zombie: true, started: 100}, cluster.Unknown},
+		"zombie without threads":       {func(*cluster.Life) {}, process{exists: true, known: true, zombie: true, exited: true, startTime: 100}, cluster.Dead},
+		"zombie with threads":          {func(*cluster.Life) {}, process{exists: true, known: true, zombie: true, startTime: 100}, cluster.Unknown},
 		"other boot, perhaps a clone":  {func(l *cluster.Life) { l.Boot = "c" }, running, cluster.Unknown},
 		"other boot, other machine":    {func(l *cluster.Life) { l.Boot, l.Machine = "c", "n" }, process{}, cluster.Unknown},
 		"other boot, unknown machine":  {func(l *cluster.Life) { l.Boot, l.Machine = "c", "" }, process{}, cluster.Unknown},
@@ -29,7 +29,7 @@ func TestJudge(t *testing.T) {
 	} {
 		other := self
 		c.change(&other)
-		if got := judge(self, other, func(int) process { return c.found }); got != c.want {
+		if got := judgeLife(self, other, func(int) process { return c.found }); got != c.want {
 			t.Errorf("%s: %v; want %v", name, got, c.want)
 		}
 	}
@@ -38,7 +38,7 @@ func TestJudge(t *testing.T) {
 func TestParseStatCountsFromTheLastBracket(t *testing.T) {
 	for threads, ended := range map[string]bool{"1": true, "2": false} {
 		stat := "42 (a) S 1) Z 1 42 42 0 -1 0 0 0 0 0 0 0 0 0 20 0 " + threads + " 0 12345 0 0"
-		want := process{exists: true, known: true, started: 12345, zombie: true, ended: ended}
+		want := process{exists: true, known: true, startTime: 12345, zombie: true, exited: ended}
 		if p, err := parseStat(stat); p != want || err != nil {
 			t.Errorf("%s threads: %+v, %v; want %+v", threads, p, err, want)
 		}

@@ -25,17 +25,17 @@ func TestFollowListsInPagesOfOneRevision(t *testing.T) {
 		return status.Error(codes.Unimplemented, "unknown method RangeStream") // as etcd before 3.7
 	})
 	s := open(t, endpoints, func(c *Config) { c.PageSize = 3 })
-	listsOneRevision(t, s, 4)
+	checkListsOneRevision(t, s, 4)
 }
 
 func TestFollowListsAStreamOfOneRevision(t *testing.T) {
-	listsOneRevision(t, open(t, etcdtest.Start(t).Endpoints()), 1)
+	checkListsOneRevision(t, open(t, etcdtest.Start(t).Endpoints()), 1)
 }
 
-// listsOneRevision has ten keys listed in so many parts.
-func listsOneRevision(t *testing.T, s *Store, parts int) {
+// checkListsOneRevision has ten keys listed in so many parts.
+func checkListsOneRevision(t *testing.T, s *Store, parts int) {
 	t.Helper()
-	empty := follow(t, s).complete()
+	empty := follow(t, s).readListing()
 	if len(empty) != 1 || len(empty[0].Records) != 0 || empty[0].Rev == 0 || empty[0].Fresh == 0 {
 		t.Errorf("an empty range was listed as %+v; want one part", empty)
 	}
@@ -44,7 +44,7 @@ func listsOneRevision(t *testing.T, s *Store, parts int) {
 		ops = append(ops, put(fmt.Sprintf("resources/a/%d", i)))
 	}
 	rev := commit(t, s, ops...).Rev
-	got := follow(t, s).complete()
+	got := follow(t, s).readListing()
 	if len(got) != parts || len(records(got)) != 10 {
 		t.Fatalf("%d records in %d parts; want 10 in %d", len(records(got)), len(got), parts)
 	}
@@ -70,7 +70,7 @@ func TestAListingGoesOnAfterACut(t *testing.T) {
 	var got []cluster.Record
 	cuts, rev := 0, int64(0)
 	for complete := false; !complete; {
-		b := f.until("a part", func(b cluster.Batch) bool { return b.Listing })
+		b := f.readUntil("a part", func(b cluster.Batch) bool { return b.Listing })
 		part := b[len(b)-1]
 		if rev != 0 && part.Rev != rev {
 			t.Fatalf("a part is as of revision %d, those before as of %d", part.Rev, rev)
@@ -78,7 +78,7 @@ func TestAListingGoesOnAfterACut(t *testing.T) {
 		got, rev, complete = append(got, part.Records...), part.Rev, part.Complete
 		if len(got) > (cuts+1)*keys/4 && cuts < 2 {
 			cuts++
-			p.cut()
+			p.closeConnections()
 			// What was changed meanwhile is none of the listing's.
 			commit(t, direct, cluster.Op{Path: "resources/a/000", Delete: cuts == 1, Value: []byte("new")})
 		}
@@ -101,10 +101,10 @@ func TestAListingGoesOnWithAnotherMember(t *testing.T) {
 		deaf, other := newProxy(t, e.Endpoint), newProxy(t, e.Endpoint)
 		s := open(t, []string{deaf.Endpoint, other.Endpoint}, func(c *Config) { c.RequestTimeout = 2 * time.Second })
 		began, n := time.Now(), 0
-		err := s.list(timeout(t), s.control(), func(b cluster.Batch) error {
+		err := s.listKeys(testContext(t), s.controlKeys(), func(b cluster.Batch) error {
 			n += len(b.Records)
 			if !b.Complete {
-				[]*proxy{deaf, other}[slices.Index(s.all(), s.best.Load())].deaf.Store(true)
+				[]*proxy{deaf, other}[slices.Index(s.currentMembers(), s.preferred.Load())].dropResponses.Store(true)
 			}
 			return nil
 		})
@@ -116,9 +116,9 @@ func TestAListingGoesOnWithAnotherMember(t *testing.T) {
 }
 
 // followRange follows a range as follow does the control range.
-func followRange(t *testing.T, s *Store, r Range) *following {
+func followRange(t *testing.T, s *Store, r Range) *followRun {
 	ctx, cancel := context.WithCancel(t.Context())
-	f := &following{t, make(chan cluster.Batch), make(chan error, 1), cancel}
+	f := &followRun{t, make(chan cluster.Batch), make(chan error, 1), cancel}
 	var running sync.WaitGroup
 	running.Go(func() { f.end <- s.FollowRange(ctx, r, f.batches) })
 	t.Cleanup(func() { cancel(); running.Wait() })
@@ -130,17 +130,17 @@ func TestARangeIsListedAndFollowed(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints(), func(c *Config) { c.PageSize = 2 })
 	created := commit(t, s, put("topics/a/1"), put("topics/a/2"), put("topics/b/1"), put("topics0"), put("status/a/1"), put("topic")).Rev
 	f := followRange(t, s, Range{Below: "topics/", KeysOnly: true})
-	listed := records(f.complete())
+	listed := records(f.readListing())
 	if len(listed) != 3 || listed[2].Path != "topics/b/1" || listed[2].Rev != created || listed[2].Value != nil {
 		t.Fatalf("listed %+v; want three keys below topics/, without values", listed)
 	}
 	commit(t, s, put("topics0"), put("status/a/1"))
 	rev := commit(t, s, put("topics/a/2")).Rev
-	if told := f.reaches(rev); len(told) != 1 || string(told[0].Value) != "topics/a/2" || told[0].Rev != rev || told[0].Created != created {
+	if told := f.readToRevision(rev); len(told) != 1 || string(told[0].Value) != "topics/a/2" || told[0].Rev != rev || told[0].Created != created {
 		t.Errorf("told %+v; want topics/a/2, created at %d and written at %d, with its value", told, created, rev)
 	}
 	var seen []cluster.Record
-	if err := s.List(timeout(t), Range{Below: "topics/a/"}, func(b cluster.Batch) error {
+	if err := s.List(testContext(t), Range{Below: "topics/a/"}, func(b cluster.Batch) error {
 		seen = append(seen, b.Records...)
 		return nil
 	}); err != nil || len(seen) != 2 || len(seen[0].Value) == 0 {
@@ -169,8 +169,9 @@ func TestFewKeysAreListedByOneQuestion(t *testing.T) {
 			commit(t, s, ops...)
 		}
 		before, revs, seen := asked.Load(), map[int64]bool{}, 0
-		err := s.List(timeout(t), Range{Below: below, Few: true}, func(b cluster.Batch) error {
-			if revs[b.Rev] = true; seen == 0 {
+		err := s.List(testContext(t), Range{Below: below, Few: true}, func(b cluster.Batch) error {
+			revs[b.Rev] = true
+			if seen == 0 {
 				commit(t, s, put(below+"9999")) // what comes meanwhile is not in it
 			}
 			seen += len(b.Records)
@@ -189,7 +190,7 @@ func TestKeysAreCounted(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
 	last := commit(t, s, put("topics/a/1"), put("topics/b/1"), put("topics/b/2"), put("topics0"), put("topic")).Rev
-	if n, rev, err := s.Count(timeout(t), Range{Below: "topics/"}); err != nil || n != 3 || rev != last {
+	if n, rev, err := s.Count(testContext(t), Range{Below: "topics/"}); err != nil || n != 3 || rev != last {
 		t.Errorf("counted %d at revision %d, %v; want 3 at %d", n, rev, err, last)
 	}
 }
@@ -202,7 +203,7 @@ func TestReadTakesAnyNumberOfKeys(t *testing.T) {
 	for i := range 300 {
 		paths = append(paths, fmt.Sprintf("state/a/%d", i))
 	}
-	found, err := s.Read(timeout(t), paths...)
+	found, err := s.Read(testContext(t), paths...)
 	if err != nil || len(found) != 300 {
 		t.Fatalf("%d records, %v", len(found), err)
 	}
@@ -217,7 +218,7 @@ func TestALeaseIsShared(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
 	for i, want := range []bool{false, true} {
-		existed, err := open(t, e.Endpoints()).Share(timeout(t), 7<<16, time.Minute)
+		existed, err := open(t, e.Endpoints()).Share(testContext(t), 7<<16, time.Minute)
 		if err != nil || existed != want {
 			t.Errorf("share %d: existed %v, %v; want %v", i, existed, err, want)
 		}
@@ -236,16 +237,16 @@ func TestARangeDoesNotHideThatTheStoreWasRestored(t *testing.T) {
 		t.Fatal(err)
 	}
 	e.Start(t)
-	follow(t, s).complete() // as a node does
+	follow(t, s).readListing() // as a node does
 	f := followRange(t, s, Range{Below: "topics/"})
-	f.complete()
+	f.readListing()
 	for range 5 {
-		f.reaches(commit(t, s, put("topics/a/1")).Rev)
+		f.readToRevision(commit(t, s, put("topics/a/1")).Rev)
 	}
 	e.Stop()
 	e.Dir = backup
 	e.Start(t)
-	late := timeout(t)
+	late := testContext(t)
 	for err := error(nil); err == nil; {
 		select {
 		case <-f.batches:
@@ -254,14 +255,14 @@ func TestARangeDoesNotHideThatTheStoreWasRestored(t *testing.T) {
 		case err = <-f.end:
 		}
 	}
-	if err := s.FollowRange(timeout(t), Range{Below: "topics/"}, nil); !errors.Is(err, cluster.ErrRestored) {
+	if err := s.FollowRange(testContext(t), Range{Below: "topics/"}, nil); !errors.Is(err, cluster.ErrRestored) {
 		t.Errorf("followed again before Follow: %v; want %v", err, cluster.ErrRestored)
 	}
-	if _, err := s.Commit(timeout(t), []cluster.Op{put("topics/a/1")}); !errors.Is(err, cluster.ErrRestored) {
+	if _, err := s.Commit(testContext(t), []cluster.Op{put("topics/a/1")}); !errors.Is(err, cluster.ErrRestored) {
 		t.Errorf("a commit before the next Follow: %v; want %v", err, cluster.ErrRestored)
 	}
-	follow(t, s).complete()
-	if told := records(followRange(t, s, Range{Below: "topics/"}).complete()); len(told) != 0 {
+	follow(t, s).readListing()
+	if told := records(followRange(t, s, Range{Below: "topics/"}).readListing()); len(told) != 0 {
 		t.Errorf("the restored store was listed as %+v; want nothing", told)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// refusedFor is for how long no login is tried after one was refused: each costs etcd a password hash.
-const refusedFor = time.Second
+// loginRetryDelay is for how long no login is tried after one was refused: each costs etcd a password hash.
+const loginRetryDelay = time.Second
 
 // identity is a user of etcd and its password.
 type identity struct{ user, password string }
@@ -25,47 +25,47 @@ type account struct {
 	observe func(op string, took time.Duration, err error)
 	log     *slog.Logger
 
-	mu      sync.Mutex
-	read    identity  // last
-	taken   identity  // by etcd, last
-	refusal error     // of everything that there is to try; nil: none
-	until   time.Time // nothing is tried before
+	mu         sync.Mutex
+	configured identity  // last
+	accepted   identity  // by etcd, last
+	refusal    error     // of everything that there is to try; nil: none
+	retryAt    time.Time // nothing is tried before
 }
 
 func newAccount(cfg Config) *account {
 	c := identity{cfg.User, cfg.Password}
-	return &account{observe: cfg.Observe, log: cfg.Log, read: c, taken: c}
+	return &account{observe: cfg.Observe, log: cfg.Log, configured: c, accepted: c}
 }
 
-// change takes in a login that was read anew, and tells whether it is another.
-func (a *account) change(c identity) bool {
+// setIdentity takes in a login that was read anew, and tells whether it is another.
+func (a *account) setIdentity(c identity) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.until = time.Time{}
-	changed := a.read != c
-	a.read = c
+	a.retryAt = time.Time{}
+	changed := a.configured != c
+	a.configured = c
 	return changed
 }
 
-// choices returns what to log in with, in order; nothing where no login is needed. The error is that of a login which
+// candidates returns what to log in with, in order; nothing where no login is needed. The error is that of a login which
 // was refused a moment ago.
-func (a *account) choices() ([]identity, error) {
+func (a *account) candidates() ([]identity, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
-	case time.Now().Before(a.until):
+	case time.Now().Before(a.retryAt):
 		return nil, a.refusal
-	case a.read.user == "":
+	case a.configured.user == "":
 		return nil, nil
-	case a.taken == a.read, a.taken.user == "":
-		return []identity{a.read}, nil
+	case a.accepted == a.configured, a.accepted.user == "":
+		return []identity{a.configured}, nil
 	}
-	return []identity{a.read, a.taken}, nil
+	return []identity{a.configured, a.accepted}, nil
 }
 
 // logIn asks a member for a token, "" if etcd wants none.
 func (a *account) logIn(ctx context.Context, auth pb.AuthClient) (token string, err error) {
-	choices, err := a.choices()
+	choices, err := a.candidates()
 	for _, c := range choices {
 		began := time.Now()
 		var answer *pb.AuthenticateResponse
@@ -76,7 +76,7 @@ func (a *account) logIn(ctx context.Context, auth pb.AuthClient) (token string, 
 		}
 		a.observe("auth", time.Since(began), err)
 		if err == nil {
-			a.succeeded(c)
+			a.recordSuccess(c)
 			return answer.Token, nil
 		}
 		if !errors.Is(err, rpctypes.ErrAuthFailed) {
@@ -84,36 +84,36 @@ func (a *account) logIn(ctx context.Context, auth pb.AuthClient) (token string, 
 		}
 	}
 	if len(choices) > 0 {
-		a.refused(err)
+		a.recordRefusal(err)
 	}
 	return "", err
 }
 
-func (a *account) succeeded(with identity) {
+func (a *account) recordSuccess(with identity) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
 	case a.refusal != nil:
 		a.log.Info("etcd takes the login again", "user", with.user)
-	case with != a.read:
-		a.log.Warn("etcd refuses the login that was read last; the one before is used until etcd takes the new one", "user", a.read.user)
-	case with != a.taken:
+	case with != a.configured:
+		a.log.Warn("etcd refuses the login that was read last; the one before is used until etcd takes the new one", "user", a.configured.user)
+	case with != a.accepted:
 		a.log.Info("etcd takes the new login", "user", with.user)
 	}
-	a.taken, a.refusal = with, nil
+	a.accepted, a.refusal = with, nil
 }
 
-func (a *account) refused(err error) {
+func (a *account) recordRefusal(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.refusal == nil {
-		a.log.Error("etcd refuses the login: nothing can be renewed or claimed; "+adviceOnPassword(a.read.user), "err", err)
+		a.log.Error("etcd refuses the login: nothing can be renewed or claimed; "+adviceOnPassword(a.configured.user), "err", err)
 	}
-	a.refusal, a.until = err, time.Now().Add(refusedFor)
+	a.refusal, a.retryAt = err, time.Now().Add(loginRetryDelay)
 }
 
-// trouble returns why nobody can log in, nil if that is not so.
-func (a *account) trouble() error {
+// loginError returns why nobody can log in, nil if that is not so.
+func (a *account) loginError() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.refusal
@@ -123,82 +123,84 @@ func (a *account) trouble() error {
 func (a *account) user() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.read.user
+	return a.configured.user
 }
 
-// login holds the token of one member. Tokens are kept because a login costs etcd a password hash and a
+// tokenSource holds the token of one member. Tokens are kept because a login costs etcd a password hash and a
 // consensus round, and etcd's simple tokens expire by the member.
-type login struct {
-	as   *account
-	auth pb.AuthClient
+type tokenSource struct {
+	account *account
+	auth    pb.AuthClient
 
-	mu       sync.Mutex
-	value    string
-	valid    bool
-	underWay *attempt // nil: nobody logs in
+	mu      sync.Mutex
+	value   string
+	valid   bool
+	pending *loginAttempt // nil: nobody logs in
 }
 
-// attempt is one login, for all who wait for it.
-type attempt struct {
-	over  chan struct{}
+// loginAttempt is one login, for all who wait for it.
+type loginAttempt struct {
+	done  chan struct{}
 	token string
 	err   error
 }
 
-// loginWithin bounds one login. It is long because an etcd that is behind with its hashes, as when a member was started
+// loginTimeout bounds one login. It is long because an etcd that is behind with its hashes, as when a member was started
 // again and everybody's token is void, would only get more of them from who gives up and asks anew.
-const loginWithin = time.Minute
+const loginTimeout = time.Minute
 
-func newLogin(as *account, auth pb.AuthClient) *login { return &login{as: as, auth: auth} }
+func newTokenSource(as *account, auth pb.AuthClient) *tokenSource {
+	return &tokenSource{account: as, auth: auth}
+}
 
 // token returns the token to use, "" when none is needed. It logs in when there is none; that goes on when ctx ends,
 // for whoever asks next.
-func (l *login) token(ctx context.Context) (string, error) {
+func (l *tokenSource) token(ctx context.Context) (string, error) {
 	l.mu.Lock()
 	if l.valid {
 		defer l.mu.Unlock()
 		return l.value, nil
 	}
-	a := l.underWay
+	a := l.pending
 	if a == nil {
-		a = &attempt{over: make(chan struct{})}
-		l.underWay = a
-		go l.try(a)
+		a = &loginAttempt{done: make(chan struct{})}
+		l.pending = a
+		go l.runAttempt(a)
 	}
 	l.mu.Unlock()
 	select {
-	case <-a.over:
+	case <-a.done:
 		return a.token, a.err
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}
 }
 
-func (l *login) try(a *attempt) {
-	ctx, cancel := context.WithTimeout(context.Background(), loginWithin)
+func (l *tokenSource) runAttempt(a *loginAttempt) {
+	ctx, cancel := context.WithTimeout(context.Background(), loginTimeout)
 	defer cancel()
-	defer close(a.over)
-	a.token, a.err = l.as.logIn(ctx, l.auth)
+	defer close(a.done)
+	a.token, a.err = l.account.logIn(ctx, l.auth)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.underWay = nil
+	l.pending = nil
 	if a.err == nil {
 		l.value, l.valid = a.token, true
 	}
 }
 
-// end waits for a login that is under way. Its connection is closed, so that is soon.
-func (l *login) end() {
+// wait waits for a login that is under way. Its connection is closed, so that is soon.
+func (l *tokenSource) wait() {
 	l.mu.Lock()
-	a := l.underWay
+	a := l.pending
 	l.mu.Unlock()
 	if a != nil {
-		<-a.over
+		<-a.done
 	}
 }
 
-// drop forgets a token that was refused, unless it has been replaced already.
-func (l *login) drop(token string) {
+// invalidate forgets a token that was refused, unless it has been replaced already.
+func (l *tokenSource) invalidate(token string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.value == token {
@@ -206,8 +208,8 @@ func (l *login) drop(token string) {
 	}
 }
 
-// renew has the next request log in anew.
-func (l *login) renew() {
+// reset has the next request log in anew.
+func (l *tokenSource) reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.valid = false

@@ -24,15 +24,15 @@ func TestAPasswordIsChangedInEitherOrder(t *testing.T) {
 	t.Parallel()
 	for order, settingsFirst := range map[string]bool{"settings first": true, "etcd first": false} {
 		t.Run(order, func(t *testing.T) {
-			e := guarded(t)
-			s := open(t, e.Endpoints(), as("drm", "pass"))
+			e := startAuthEtcd(t)
+			s := open(t, e.Endpoints(), withUser("drm", "pass"))
 			grant(t, s, 1<<16, time.Minute)
 			f := follow(t, s)
-			f.complete()
+			f.readListing()
 			steps := []func() error{
 				func() error {
 					root := etcdtest.Client(t, e.Endpoints(), func(c *clientv3.Config) { c.Username, c.Password = "root", "secret" })
-					_, err := root.UserChangePassword(timeout(t), "drm", "new")
+					_, err := root.UserChangePassword(testContext(t), "drm", "new")
 					return err
 				},
 				func() error { return s.Reload(Config{Endpoints: e.Endpoints(), User: "drm", Password: "new"}) },
@@ -47,10 +47,10 @@ func TestAPasswordIsChangedInEitherOrder(t *testing.T) {
 				if i == 0 && !settingsFirst {
 					continue // until the settings say it, nobody can know it
 				}
-				if acks, err := renew(t, s, within, 1<<16); err != nil || acks[1<<16].TTL != time.Minute {
+				if acks, err := renew(t, s, waitLimit, 1<<16); err != nil || acks[1<<16].TTL != time.Minute {
 					t.Errorf("renew after step %d: %v, %v", i, acks, err)
 				}
-				f.reaches(commit(t, s, put("claims/a/1")).Rev)
+				f.readToRevision(commit(t, s, put("claims/a/1")).Rev)
 			}
 			if err := s.Trouble(); err != nil {
 				t.Errorf("trouble is left: %v", err)
@@ -61,14 +61,14 @@ func TestAPasswordIsChangedInEitherOrder(t *testing.T) {
 
 func TestARefusedLoginIsTold(t *testing.T) {
 	t.Parallel()
-	s := open(t, guarded(t).Endpoints(), as("drm", "wrong"))
-	_, err := s.Revision(timeout(t))
-	says(t, err, "authentication failed")
-	says(t, s.Trouble(), "etcd refuses the login", `password of user "drm"`)
-	if err := s.Reload(Config{Endpoints: []string{s.all()[0].endpoint}, User: "drm", Password: "pass"}); err != nil {
+	s := open(t, startAuthEtcd(t).Endpoints(), withUser("drm", "wrong"))
+	_, err := s.Revision(testContext(t))
+	wantErrorContains(t, err, "authentication failed")
+	wantErrorContains(t, s.Trouble(), "etcd refuses the login", `password of user "drm"`)
+	if err := s.Reload(Config{Endpoints: []string{s.currentMembers()[0].endpoint}, User: "drm", Password: "pass"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Revision(timeout(t)); err != nil {
+	if _, err := s.Revision(testContext(t)); err != nil {
 		t.Errorf("with the right password: %v", err)
 	}
 	if err := s.Trouble(); err != nil {
@@ -82,21 +82,21 @@ func TestALoginOutlivesWhoAskedForIt(t *testing.T) {
 	t.Parallel()
 	var logins atomic.Int32
 	asked, hashed := make(chan struct{}), make(chan struct{})
-	endpoints := interceptCalls(t, guarded(t), "/etcdserverpb.Auth/Authenticate", func() error {
+	endpoints := interceptCalls(t, startAuthEtcd(t), "/etcdserverpb.Auth/Authenticate", func() error {
 		if logins.Add(1) == 1 {
 			close(asked)
 		}
 		<-hashed
 		return nil
 	})
-	s := open(t, endpoints, as("drm", "pass"))
+	s := open(t, endpoints, withUser("drm", "pass"))
 	ctx, giveUp := context.WithCancel(t.Context())
 	go func() { <-asked; giveUp() }()
 	if _, err := s.Revision(ctx); err == nil {
 		t.Error("answered without a login")
 	}
 	close(hashed)
-	if _, err := s.Revision(timeout(t)); err != nil {
+	if _, err := s.Revision(testContext(t)); err != nil {
 		t.Error(err)
 	}
 	if n := logins.Load(); n != 1 {
@@ -108,8 +108,8 @@ func TestALoginOutlivesWhoAskedForIt(t *testing.T) {
 func TestARefusedLoginIsToldOnce(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
-	s := open(t, guarded(t).Endpoints(), as("drm", "wrong"), func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
-	if err := s.Follow(timeout(t), make(chan cluster.Batch)); !errors.Is(err, cluster.ErrRefused) {
+	s := open(t, startAuthEtcd(t).Endpoints(), withUser("drm", "wrong"), func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	if err := s.Follow(testContext(t), make(chan cluster.Batch)); !errors.Is(err, cluster.ErrRefused) {
 		t.Errorf("following ends with %v", err)
 	}
 	s.Close()
@@ -121,11 +121,11 @@ func TestARefusedLoginIsToldOnce(t *testing.T) {
 // etcd ends a watch with a reason that is written as gRPC writes errors: a token that it refuses is to be replaced.
 func TestAWatchRefusedForItsTokenIsKnown(t *testing.T) {
 	for _, err := range []error{rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCUserEmpty} {
-		if !tokenRefused(cancelled(err.Error())) {
+		if !isTokenRejected(parseCancelReason(err.Error())) {
 			t.Errorf("%v is not taken for a refused token", err)
 		}
 	}
-	if !errors.Is(cancelled("etcdserver: mvcc: required revision has been compacted"), rpctypes.ErrCompacted) {
+	if !errors.Is(parseCancelReason("etcdserver: mvcc: required revision has been compacted"), rpctypes.ErrCompacted) {
 		t.Error("a reason without a code is not read")
 	}
 }
@@ -134,20 +134,20 @@ func TestAWatchRefusedForItsTokenIsKnown(t *testing.T) {
 // later, or by another member.
 func TestABusyMemberRefusesNothing(t *testing.T) {
 	for _, err := range []error{rpctypes.ErrTooManyRequests, rpctypes.ErrNoLeader, rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner)} {
-		if !untaken(err) || refused(err) {
+		if !isTransientRejection(err) || isRefusal(err) {
 			t.Errorf("%v is not read as a reason to ask elsewhere", err)
 		}
 	}
-	if err := rpctypes.ErrRequestTooLarge; untaken(err) || !refused(err) {
+	if err := rpctypes.ErrRequestTooLarge; isTransientRejection(err) || !isRefusal(err) {
 		t.Errorf("%v is not read as a refusal", err)
 	}
 }
 
-// guarded starts an etcd with authentication on, where user drm may use /drm/ only.
-func guarded(t *testing.T, flags ...string) *etcdtest.Server {
+// startAuthEtcd starts an etcd with authentication on, where user drm may use /drm/ only.
+func startAuthEtcd(t *testing.T, flags ...string) *etcdtest.Server {
 	t.Helper()
 	e := etcdtest.Start(t, append(flags, "--bcrypt-cost=4")...)
-	c, ctx := etcdtest.Client(t, e.Endpoints()), timeout(t)
+	c, ctx := etcdtest.Client(t, e.Endpoints()), testContext(t)
 	steps := []func() error{
 		func() error { _, err := c.UserAdd(ctx, "root", "secret"); return err },
 		func() error { _, err := c.UserGrantRole(ctx, "root", "root"); return err },
@@ -168,50 +168,50 @@ func guarded(t *testing.T, flags ...string) *etcdtest.Server {
 	return e
 }
 
-func as(user, password string) func(*Config) {
+func withUser(user, password string) func(*Config) {
 	return func(c *Config) { c.User, c.Password = user, password }
 }
 
 // A user with the prefix and no more can do all that drm does.
 func TestAUserOfThePrefixAloneWillDo(t *testing.T) {
-	s := open(t, guarded(t).Endpoints(), as("drm", "pass"))
-	if warnings, err := s.Check(timeout(t)); err != nil || len(warnings) != 0 {
+	s := open(t, startAuthEtcd(t).Endpoints(), withUser("drm", "pass"))
+	if warnings, err := s.Check(testContext(t)); err != nil || len(warnings) != 0 {
 		t.Fatalf("check: %v, %v", warnings, err)
 	}
 	f := follow(t, s)
-	f.complete()
+	f.readListing()
 	grant(t, s, 1<<16, time.Minute)
 	op := put("claims/a/1")
 	op.Lease = 1 << 16
-	f.reaches(commit(t, s, op).Rev)
-	if acks, err := renew(t, s, within, 1<<16); err != nil || acks[1<<16].TTL != time.Minute {
+	f.readToRevision(commit(t, s, op).Rev)
+	if acks, err := renew(t, s, waitLimit, 1<<16); err != nil || acks[1<<16].TTL != time.Minute {
 		t.Errorf("renew: %v, %v", acks, err)
 	}
-	if err := s.Revoke(timeout(t), 1<<16); err != nil {
+	if err := s.Revoke(testContext(t), 1<<16); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestTroubleWithUsersSaysWhatToDo(t *testing.T) {
 	t.Parallel()
-	e := guarded(t)
+	e := startAuthEtcd(t)
 	for name, c := range map[string]struct {
 		configure func(*Config)
 		words     []string
 	}{
-		"wrong password": {as("drm", "wrong"), []string{"authentication failed", `password of user "drm"`}},
-		"no user":        {as("", ""), []string{"ETCDCTL_USER=name:password"}},
-		"other prefix":   {func(c *Config) { as("drm", "pass")(c); c.Prefix = "/other/" }, []string{"permission denied", "grant-permission ROLE readwrite --prefix /other/"}},
+		"wrong password": {withUser("drm", "wrong"), []string{"authentication failed", `password of user "drm"`}},
+		"no user":        {withUser("", ""), []string{"ETCDCTL_USER=name:password"}},
+		"other prefix":   {func(c *Config) { withUser("drm", "pass")(c); c.Prefix = "/other/" }, []string{"permission denied", "grant-permission ROLE readwrite --prefix /other/"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, e.Endpoints(), c.configure)
-			_, err := s.Check(timeout(t))
-			says(t, err, c.words...)
-			if _, err := s.Commit(timeout(t), []cluster.Op{put("claims/a/1")}); !errors.Is(err, cluster.ErrRefused) {
+			_, err := s.Check(testContext(t))
+			wantErrorContains(t, err, c.words...)
+			if _, err := s.Commit(testContext(t), []cluster.Op{put("claims/a/1")}); !errors.Is(err, cluster.ErrRefused) {
 				t.Errorf("commit: %v; want it refused", err)
 			}
 			out := make(chan cluster.Batch)
-			if err := s.Follow(timeout(t), out); !errors.Is(err, cluster.ErrRefused) {
+			if err := s.Follow(testContext(t), out); !errors.Is(err, cluster.ErrRefused) {
 				t.Errorf("Follow: %v; want it to end, refused", err)
 			}
 		})
@@ -222,9 +222,9 @@ func TestTroubleWithUsersSaysWhatToDo(t *testing.T) {
 func TestAnExpiredTokenIsReplaced(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	e := guarded(t, "--auth-token-ttl=1")
+	e := startAuthEtcd(t, "--auth-token-ttl=1")
 	var logins atomic.Int32
-	s := open(t, e.Endpoints(), as("drm", "pass"), func(c *Config) {
+	s := open(t, e.Endpoints(), withUser("drm", "pass"), func(c *Config) {
 		c.FreshEvery = time.Hour // Its reads would keep the token alive.
 		c.Observe = func(op string, _ time.Duration, err error) {
 			if op == "auth" && err == nil {
@@ -233,7 +233,7 @@ func TestAnExpiredTokenIsReplaced(t *testing.T) {
 		}
 	})
 	f := follow(t, s)
-	f.complete()
+	f.readListing()
 	grant(t, s, 1<<16, 60*time.Second)
 	for i := range 2 {
 		if i == 0 {
@@ -243,10 +243,10 @@ func TestAnExpiredTokenIsReplaced(t *testing.T) {
 			e.Start(t)
 		}
 		before := logins.Load()
-		if acks, err := renew(t, s, within, 1<<16); err != nil || acks[1<<16].TTL != 60*time.Second {
+		if acks, err := renew(t, s, waitLimit, 1<<16); err != nil || acks[1<<16].TTL != 60*time.Second {
 			t.Errorf("renew: %v, %v", acks, err)
 		}
-		f.reaches(commit(t, s, put(fmt.Sprintf("claims/a/%d", i))).Rev)
+		f.readToRevision(commit(t, s, put(fmt.Sprintf("claims/a/%d", i))).Rev)
 		if n := logins.Load() - before; n == 0 || n > 10 {
 			t.Errorf("%d logins; want one, or a few", n)
 		}
@@ -257,7 +257,7 @@ func TestAFullStoreRefusesAndCheckNamesIt(t *testing.T) {
 	e := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 1<<20))
 	s := open(t, e.Endpoints())
 	grant(t, s, 1<<16, 60*time.Second)
-	ctx, cancel := context.WithTimeout(t.Context(), within)
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
 	var err error
 	for i := 0; err == nil; i++ {
@@ -266,12 +266,12 @@ func TestAFullStoreRefusesAndCheckNamesIt(t *testing.T) {
 	if !errors.Is(err, cluster.ErrRefused) {
 		t.Errorf("commit: %v; want it refused", err)
 	}
-	says(t, err, "database space exceeded", "etcdctl alarm disarm")
-	if acks, err := renew(t, s, within, 1<<16); err != nil || acks[1<<16].TTL == 0 {
+	wantErrorContains(t, err, "database space exceeded", "etcdctl alarm disarm")
+	if acks, err := renew(t, s, waitLimit, 1<<16); err != nil || acks[1<<16].TTL == 0 {
 		t.Errorf("renew: %v, %v; a full etcd still renews", acks, err)
 	}
 	eventually(t, "the alarm", func() bool { _, err = s.Check(ctx); return err != nil })
-	says(t, err, "NOSPACE", "etcdctl alarm disarm")
+	wantErrorContains(t, err, "NOSPACE", "etcdctl alarm disarm")
 	if !errors.Is(err, ErrAlarm) || errors.Is(err, cluster.ErrRefused) || errors.Is(err, ErrUnfit) {
 		t.Errorf("check: %v; want an alarm", err)
 	}
@@ -279,15 +279,15 @@ func TestAFullStoreRefusesAndCheckNamesIt(t *testing.T) {
 
 // A put on a lease costs a user of the prefix a look at each key on it, so nodes are told to put few on one.
 func TestFewClaimsOnALeaseWhereAuthenticationIsOn(t *testing.T) {
-	guarded, free := guarded(t).Endpoints(), etcdtest.Start(t).Endpoints()
+	guarded, free := startAuthEtcd(t).Endpoints(), etcdtest.Start(t).Endpoints()
 	for name, c := range map[string]struct {
 		endpoints []string
 		as        func(*Config)
 		want      int
 	}{
-		"on": {guarded, as("drm", "pass"), cluster.MaxCommit}, "off": {free, as("drm", "pass"), 0}, "no user": {free, as("", ""), 0},
+		"on": {guarded, withUser("drm", "pass"), cluster.MaxCommit}, "off": {free, withUser("drm", "pass"), 0}, "no user": {free, withUser("", ""), 0},
 	} {
-		if got := open(t, c.endpoints, c.as).ClaimsPerLease(timeout(t)); got != c.want {
+		if got := open(t, c.endpoints, c.as).ClaimsPerLease(testContext(t)); got != c.want {
 			t.Errorf("authentication %s: %d claims for each lease, want %d", name, got, c.want)
 		}
 	}
@@ -295,12 +295,12 @@ func TestFewClaimsOnALeaseWhereAuthenticationIsOn(t *testing.T) {
 
 func TestPermissionProbesChangeNothing(t *testing.T) {
 	t.Parallel()
-	s := open(t, guarded(t).Endpoints(), as("drm", "pass"))
+	s := open(t, startAuthEtcd(t).Endpoints(), withUser("drm", "pass"))
 	commit(t, s, put("claims/a/1"))
-	if _, err := s.Check(timeout(t)); err != nil {
+	if _, err := s.Check(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	if found, err := s.Read(timeout(t), "claims/a/1"); err != nil || found[0].Deleted {
+	if found, err := s.Read(testContext(t), "claims/a/1"); err != nil || found[0].Deleted {
 		t.Errorf("the key is gone: %v", err)
 	}
 }

@@ -32,21 +32,21 @@ import (
 // a burst of events delays a renewal, and the login that they share. The etcd client's own balancer isn't used
 // because it goes on asking a member that is frozen.
 type member struct {
-	endpoint string
-	login    *login
-	named    atomic.Bool // by the operator, not by etcd
+	endpoint   string
+	login      *tokenSource
+	configured atomic.Bool // by the operator, not by etcd
 
-	id, cluster atomic.Uint64 // which it is, of which etcd, as it last said; 0: it has not said yet
+	id, clusterID atomic.Uint64 // which it is, of which etcd, as it last said; 0: it has not said yet
 
 	keepalives, watches, requests *channel
 
 	mu     sync.Mutex
-	stream *stream // of keepalives; nil before the first and after a failure
+	stream *keepaliveStream // of keepalives; nil before the first and after a failure
 }
 
 // newMember returns a member that is not connected yet. restored is called when one of its channels works again.
 func newMember(cfg Config, endpoint string, tls credentials.TransportCredentials, as *account, restored func()) (*member, error) {
-	to, err := cfg.parse(endpoint)
+	to, err := cfg.parseEndpoint(endpoint)
 	if err != nil {
 		return nil, err
 	}
@@ -54,10 +54,10 @@ func newMember(cfg Config, endpoint string, tls credentials.TransportCredentials
 		tls = insecure.NewCredentials()
 	}
 	// gRPC would wait up to two minutes before it tries a dead member again.
-	again := backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second}
+	retry := backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second}
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(tls),
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: cfg.DialTimeout}),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: retry, MinConnectTimeout: cfg.DialTimeout}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: cfg.PingEvery, Timeout: cfg.PingTimeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<31 - 1)),
 		grpc.WithDisableServiceConfig(),
@@ -65,13 +65,14 @@ func newMember(cfg Config, endpoint string, tls credentials.TransportCredentials
 	options = append(options, cfg.DialOptions...)
 	m := &member{endpoint: endpoint}
 	dial := func() (*grpc.ClientConn, error) { return grpc.NewClient("dns:///"+to.address, options...) }
-	for c, redial := range map[**channel]time.Duration{&m.keepalives: redialKeepalives, &m.watches: redialOthers, &m.requests: redialOthers} {
-		if *c, err = newChannel(dial, redial, restored); err != nil {
+	for c, redial := range map[**channel]time.Duration{&m.keepalives: keepaliveRedialDelay, &m.watches: defaultRedialDelay, &m.requests: defaultRedialDelay} {
+		*c, err = newChannel(dial, redial, restored)
+		if err != nil {
 			m.close()
 			return nil, fmt.Errorf("connect to %s: %w", m.endpoint, err)
 		}
 	}
-	m.login = newLogin(as, pb.NewAuthClient(m.requests))
+	m.login = newTokenSource(as, pb.NewAuthClient(m.requests))
 	return m, nil
 }
 
@@ -82,28 +83,28 @@ func (m *member) close() {
 		}
 	}
 	if m.login != nil {
-		m.login.end()
+		m.login.wait()
 	}
 }
 
 // call does one unary request with a valid token: a request with a refused one wasn't looked at, so it is sent
 // again after a new login. It asks that the member knows a leader, so that one which is cut off says so at once.
 func (m *member) call(ctx context.Context, do func(context.Context) error) error {
-	for again := false; ; again = true {
+	for retried := false; ; retried = true {
 		token, err := m.login.token(ctx)
 		if err != nil {
 			return err
 		}
-		err = rpctypes.Error(do(signed(ctx, token)))
-		if !tokenRefused(err) || again {
+		err = rpctypes.Error(do(withRequestMetadata(ctx, token)))
+		if !isTokenRejected(err) || retried {
 			return err
 		}
-		m.login.drop(token)
+		m.login.invalidate(token)
 	}
 }
 
-// signed adds to a request what etcd wants to know of it.
-func signed(ctx context.Context, token string) context.Context {
+// withRequestMetadata adds to a request what etcd wants to know of it.
+func withRequestMetadata(ctx context.Context, token string) context.Context {
 	ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 	return withToken(ctx, token)
 }
@@ -115,9 +116,9 @@ func withToken(ctx context.Context, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
 }
 
-// list reads the member's list of members, as it knows it or, linearizable, as it is. The answer's header tells who it
+// listMembers reads the member's list of members, as it knows it or, linearizable, as it is. The answer's header tells who it
 // is.
-func (m *member) list(ctx context.Context, linearizable bool) (answer *pb.MemberListResponse, err error) {
+func (m *member) listMembers(ctx context.Context, linearizable bool) (answer *pb.MemberListResponse, err error) {
 	err = m.call(ctx, func(ctx context.Context) (err error) {
 		answer, err = pb.NewClusterClient(m.requests).MemberList(ctx, &pb.MemberListRequest{Linearizable: linearizable})
 		return err
@@ -125,8 +126,8 @@ func (m *member) list(ctx context.Context, linearizable bool) (answer *pb.Member
 	return answer, err
 }
 
-// status is what the member says of itself. It answers also when it only learns, but some versions tell only root.
-func (m *member) status(ctx context.Context) (answer *pb.StatusResponse, err error) {
+// fetchStatus is what the member says of itself. It answers also when it only learns, but some versions tell only root.
+func (m *member) fetchStatus(ctx context.Context) (answer *pb.StatusResponse, err error) {
 	err = m.call(ctx, func(ctx context.Context) (err error) {
 		answer, err = pb.NewMaintenanceClient(m.requests).Status(ctx, &pb.StatusRequest{})
 		return err
@@ -134,19 +135,19 @@ func (m *member) status(ctx context.Context) (answer *pb.StatusResponse, err err
 	return answer, err
 }
 
-// proxied tells whether this is etcd's grpc-proxy: of all that speaks etcd's API, it alone has no health service.
-func (m *member) proxied(ctx context.Context) bool {
+// isProxy tells whether this is etcd's grpc-proxy: of all that speaks etcd's API, it alone has no health service.
+func (m *member) isProxy(ctx context.Context) bool {
 	_, err := healthpb.NewHealthClient(m.requests).Check(ctx, &healthpb.HealthCheckRequest{})
 	return status.Code(err) == codes.Unimplemented
 }
 
-// ask does a request that may safely be done twice, and returns the first answer. It starts with the member that
+// hedge does a request that may safely be done twice, and returns the first answer. It starts with the member that
 // answered last; when that is silent for as long as patience, or fails, the next one is asked too, and so on round
 // the members until ctx or the request timeout ends. A silent member is asked again once its connection is replaced.
-func ask[T any](ctx context.Context, s *Store, op string, patience time.Duration, call func(context.Context, *member) (T, error)) (value T, err error) {
+func hedge[T any](ctx context.Context, s *Store, op string, delay time.Duration, call func(context.Context, *member) (T, error)) (value T, err error) {
 	began := time.Now()
 	defer func() { s.cfg.Observe(op, time.Since(began), err) }()
-	type answer struct {
+	type result struct {
 		from  *member
 		over  *connection
 		value T
@@ -154,59 +155,59 @@ func ask[T any](ctx context.Context, s *Store, op string, patience time.Duration
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
-	ctx, cancel := s.bounded(ctx)
+	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 
-	answers := make(chan answer)
+	results := make(chan result)
 	busy := map[*connection]bool{}
-	next, asked := s.best.Load(), 0
-	turn := time.NewTimer(0)
-	defer turn.Stop()
+	next, attempts := s.preferred.Load(), 0
+	timer := time.NewTimer(0)
+	defer timer.Stop()
 	for {
 		select {
-		case <-turn.C:
+		case <-timer.C:
 			if m, conn := next, next.requests.current(); !busy[conn] {
 				busy[conn] = true
-				asked++
+				attempts++
 				running.Go(func() {
 					v, err := call(ctx, m)
 					select {
-					case answers <- answer{m, conn, v, err}:
+					case results <- result{m, conn, v, err}:
 					case <-ctx.Done():
 					}
 				})
 			}
-			next = s.after(next)
-			turn.Reset(patience)
-		case a := <-answers:
+			next = s.nextMember(next)
+			timer.Reset(delay)
+		case a := <-results:
 			busy[a.over] = false
 			if a.err == nil {
-				s.best.Store(a.from)
+				s.preferred.Store(a.from)
 			}
-			if a.err == nil || !elsewhere(a.err) {
+			if a.err == nil || !isRetryable(a.err) {
 				return a.value, a.err
 			}
 			if ctx.Err() == nil {
 				err = a.err
 			}
-			turn.Reset(roundPause(asked, len(s.all())))
+			timer.Reset(memberRetryDelay(attempts, len(s.currentMembers())))
 		case <-ctx.Done():
-			return value, unanswered(ctx, err)
+			return value, contextError(ctx, err)
 		}
 	}
 }
 
-// roundPause is how long to wait before the next member is asked after one has failed: not at all until all
+// memberRetryDelay is how long to wait before the next member is asked after one has failed: not at all until all
 // have failed, then a little.
-func roundPause(asked, members int) time.Duration {
-	if asked%members != 0 {
+func memberRetryDelay(attempts, members int) time.Duration {
+	if attempts%members != 0 {
 		return 0
 	}
 	return 50*time.Millisecond + rand.N(100*time.Millisecond)
 }
 
-// unanswered is the error of a request whose time is over; last is the latest error of a member, if any.
-func unanswered(ctx context.Context, last error) error {
+// contextError is the error of a request whose time is over; last is the latest error of a member, if any.
+func contextError(ctx context.Context, last error) error {
 	if last == nil || errors.Is(last, context.Cause(ctx)) {
 		return context.Cause(ctx)
 	}
@@ -218,12 +219,12 @@ func unanswered(ctx context.Context, last error) error {
 // etcd is well. What etcd lists are addresses that others may not be able to reach, or that mean another machine from
 // here; so only what answers, and is the member that it should be, is added.
 
-// all returns the members; the slice is replaced when they change, and never changed.
-func (s *Store) all() []*member { return *s.members.Load() }
+// currentMembers returns the members; the slice is replaced when they change, and never changed.
+func (s *Store) currentMembers() []*member { return *s.members.Load() }
 
-// after returns the next member in turn; the first one after a member that is gone.
-func (s *Store) after(m *member) *member {
-	all := s.all()
+// nextMember returns the next member in turn; the first one after a member that is gone.
+func (s *Store) nextMember(m *member) *member {
+	all := s.currentMembers()
 	return all[(slices.Index(all, m)+1)%len(all)]
 }
 
@@ -234,7 +235,7 @@ func (s *Store) Reload(cfg Config) error {
 	if err := cfg.Validate(); err != nil {
 		return fmt.Errorf("%w; the settings before stay in use", err)
 	}
-	to, err := cfg.parse(cfg.Endpoints[0])
+	to, err := cfg.parseEndpoint(cfg.Endpoints[0])
 	if err != nil {
 		return err
 	}
@@ -248,9 +249,9 @@ func (s *Store) Reload(cfg Config) error {
 			return err
 		}
 	}
-	if s.account.change(identity{cfg.User, cfg.Password}) {
-		for _, m := range s.all() {
-			m.login.renew()
+	if s.account.setIdentity(identity{cfg.User, cfg.Password}) {
+		for _, m := range s.currentMembers() {
+			m.login.reset()
 		}
 	}
 	return s.setEndpoints(cfg.Endpoints)
@@ -258,11 +259,11 @@ func (s *Store) Reload(cfg Config) error {
 
 // setEndpoints makes endpoints those that the operator has named. Those named before go when etcd doesn't list them.
 func (s *Store) setEndpoints(endpoints []string) error {
-	s.changing.Lock()
-	defer s.changing.Unlock()
-	next := slices.Clone(s.all())
+	s.membersMu.Lock()
+	defer s.membersMu.Unlock()
+	next := slices.Clone(s.currentMembers())
 	for _, m := range next {
-		m.named.Store(slices.Contains(endpoints, m.endpoint))
+		m.configured.Store(slices.Contains(endpoints, m.endpoint))
 	}
 	for _, endpoint := range endpoints {
 		if slices.ContainsFunc(next, func(m *member) bool { return m.endpoint == endpoint }) {
@@ -272,12 +273,12 @@ func (s *Store) setEndpoints(endpoints []string) error {
 		if err != nil {
 			return err
 		}
-		m.named.Store(true)
+		m.configured.Store(true)
 		next = append(next, m)
 	}
 	s.members.Store(&next)
 	select {
-	case s.nudge <- struct{}{}:
+	case s.wakeMonitor <- struct{}{}:
 	default:
 	}
 	return nil
@@ -285,14 +286,14 @@ func (s *Store) setEndpoints(endpoints []string) error {
 
 // Endpoints returns where etcd is asked: those of the configuration at first, and others as its members come and go.
 func (s *Store) Endpoints() (all []string) {
-	for _, m := range s.all() {
+	for _, m := range s.currentMembers() {
 		all = append(all, m.endpoint)
 	}
 	return all
 }
 
-// tend follows etcd's list of members and its alarms until the store is closed.
-func (s *Store) tend() {
+// monitorEtcd follows etcd's list of members and its alarms until the store is closed.
+func (s *Store) monitorEtcd() {
 	ticker := time.NewTicker(s.cfg.TendEvery)
 	defer ticker.Stop()
 	var listed []*pb.Member
@@ -301,42 +302,42 @@ func (s *Store) tend() {
 		case <-s.ctx.Done():
 			return
 		case <-ticker.C:
-		case <-s.nudge:
+		case <-s.wakeMonitor:
 		}
-		s.tendAlarm(s.ctx)
-		answer, err := s.memberList(s.ctx)
+		s.refreshAlarm(s.ctx)
+		answer, err := s.listMembers(s.ctx)
 		if err == nil {
 			listed = answer.Members
 		}
-		working := s.identify(s.ctx, s.all())
-		s.add(s.ctx, listed, working)
+		working := s.identifyMembers(s.ctx, s.currentMembers())
+		s.addListedMembers(s.ctx, listed, working)
 		if err == nil {
-			s.drop(listed, working)
+			s.dropUnlistedMembers(listed, working)
 		}
 	}
 }
 
-// memberList reads etcd's list of its members.
-func (s *Store) memberList(ctx context.Context) (*pb.MemberListResponse, error) {
-	return ask(ctx, s, "check", slow, func(ctx context.Context, m *member) (*pb.MemberListResponse, error) {
-		return m.list(ctx, true)
+// listMembers reads etcd's list of its members.
+func (s *Store) listMembers(ctx context.Context) (*pb.MemberListResponse, error) {
+	return hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (*pb.MemberListResponse, error) {
+		return m.listMembers(ctx, true)
 	})
 }
 
-// identify asks members who they are, and returns those that answer.
-func (s *Store) identify(ctx context.Context, members []*member) (working []*member) {
+// identifyMembers asks members who they are, and returns those that answer.
+func (s *Store) identifyMembers(ctx context.Context, members []*member) (working []*member) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.DialTimeout)
 	defer cancel()
 	answered := make(chan *member, len(members))
 	for _, m := range members {
 		go func() {
-			answer, err := m.list(ctx, false)
+			answer, err := m.listMembers(ctx, false)
 			if err != nil {
 				answered <- nil
 				return
 			}
 			m.id.Store(answer.GetHeader().GetMemberId()) // a grpc-proxy answers without a header
-			m.cluster.Store(answer.GetHeader().GetClusterId())
+			m.clusterID.Store(answer.GetHeader().GetClusterId())
 			answered <- m
 		}()
 	}
@@ -348,51 +349,51 @@ func (s *Store) identify(ctx context.Context, members []*member) (working []*mem
 	return working
 }
 
-// add takes in members that etcd lists, that none of those who work is, and that can be reached from here.
-func (s *Store) add(ctx context.Context, listed []*pb.Member, working []*member) {
+// addListedMembers takes in members that etcd lists, that none of those who work is, and that can be reached from here.
+func (s *Store) addListedMembers(ctx context.Context, listed []*pb.Member, working []*member) {
 	for _, l := range listed {
 		if l.IsLearner || slices.ContainsFunc(working, func(m *member) bool { return m.id.Load() == l.ID }) {
 			continue
 		}
 		for _, endpoint := range l.ClientURLs {
-			if s.addOne(ctx, endpoint, l.ID) {
+			if s.tryAddMember(ctx, endpoint, l.ID) {
 				break
 			}
 		}
 	}
 }
 
-// addOne takes in the member at an address if it is the one that it should be.
-func (s *Store) addOne(ctx context.Context, endpoint string, id uint64) bool {
-	if !s.reachable(endpoint) || slices.ContainsFunc(s.all(), func(m *member) bool { return m.endpoint == endpoint }) {
+// tryAddMember takes in the member at an address if it is the one that it should be.
+func (s *Store) tryAddMember(ctx context.Context, endpoint string, id uint64) bool {
+	if !s.isUsableEndpoint(endpoint) || slices.ContainsFunc(s.currentMembers(), func(m *member) bool { return m.endpoint == endpoint }) {
 		return false
 	}
 	m, err := s.newMember(endpoint)
 	if err != nil {
 		return false
 	}
-	if len(s.identify(ctx, []*member{m})) == 0 || m.id.Load() != id || !s.pin.is(m.cluster.Load()) {
+	if len(s.identifyMembers(ctx, []*member{m})) == 0 || m.id.Load() != id || !s.restore.matchesCluster(m.clusterID.Load()) {
 		m.close()
 		return false
 	}
-	s.changing.Lock()
-	defer s.changing.Unlock()
-	s.members.Store(new(append(slices.Clone(s.all()), m)))
+	s.membersMu.Lock()
+	defer s.membersMu.Unlock()
+	s.members.Store(new(append(slices.Clone(s.currentMembers()), m)))
 	s.cfg.Log.Info("etcd has a member that can be asked too", "endpoint", endpoint)
 	return true
 }
 
-// reachable tells whether an address that a member has published can mean that member from here. One that was never
+// isUsableEndpoint tells whether an address that a member has published can mean that member from here. One that was never
 // told its address publishes localhost, and whoever listens there on another machine must not be given a password.
-func (s *Store) reachable(endpoint string) bool {
-	to, err := s.cfg.parse(endpoint)
+func (s *Store) isUsableEndpoint(endpoint string) bool {
+	to, err := s.cfg.parseEndpoint(endpoint)
 	if err != nil || to.secure != (s.tls != nil) {
 		return false
 	}
-	return !local(endpoint) || slices.ContainsFunc(s.all(), func(m *member) bool { return local(m.endpoint) })
+	return !isLocalEndpoint(endpoint) || slices.ContainsFunc(s.currentMembers(), func(m *member) bool { return isLocalEndpoint(m.endpoint) })
 }
 
-func local(endpoint string) bool {
+func isLocalEndpoint(endpoint string) bool {
 	if !strings.Contains(endpoint, "://") {
 		endpoint = "http://" + endpoint
 	}
@@ -404,13 +405,13 @@ func local(endpoint string) bool {
 	return u.Hostname() == "localhost" || ip.IsLoopback() || ip.IsUnspecified()
 }
 
-// drop forgets members that neither the operator nor etcd names any more, but never the last that works.
-func (s *Store) drop(listed []*pb.Member, working []*member) {
-	s.changing.Lock()
-	defer s.changing.Unlock()
-	next := slices.Clone(s.all())
-	for _, m := range s.all() {
-		known := m.named.Load() || slices.ContainsFunc(listed, func(l *pb.Member) bool { return slices.Contains(l.ClientURLs, m.endpoint) })
+// dropUnlistedMembers forgets members that neither the operator nor etcd names any more, but never the last that works.
+func (s *Store) dropUnlistedMembers(listed []*pb.Member, working []*member) {
+	s.membersMu.Lock()
+	defer s.membersMu.Unlock()
+	next := slices.Clone(s.currentMembers())
+	for _, m := range s.currentMembers() {
+		known := m.configured.Load() || slices.ContainsFunc(listed, func(l *pb.Member) bool { return slices.Contains(l.ClientURLs, m.endpoint) })
 		others := slices.ContainsFunc(next, func(other *member) bool { return other != m && slices.Contains(working, other) })
 		if known || !others {
 			continue
@@ -423,7 +424,7 @@ func (s *Store) drop(listed []*pb.Member, working []*member) {
 		})
 	}
 	s.members.Store(&next)
-	if best := s.best.Load(); !slices.Contains(next, best) {
-		s.best.CompareAndSwap(best, next[0])
+	if best := s.preferred.Load(); !slices.Contains(next, best) {
+		s.preferred.CompareAndSwap(best, next[0])
 	}
 }

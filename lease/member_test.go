@@ -15,10 +15,10 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-func tending(c *Config) { c.TendEvery = 50 * time.Millisecond }
+func withMonitoring(c *Config) { c.TendEvery = 50 * time.Millisecond }
 
-func asks(s *Store, endpoint string) bool {
-	return slices.ContainsFunc(s.all(), func(m *member) bool { return m.endpoint == endpoint })
+func usesEndpoint(s *Store, endpoint string) bool {
+	return slices.ContainsFunc(s.currentMembers(), func(m *member) bool { return m.endpoint == endpoint })
 }
 
 // A store that was given one member's address goes on when that member has been replaced by another.
@@ -27,11 +27,11 @@ func TestMembersComeAndGo(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 2, "--strict-reconfig-check=false")
 	first, second := etcd.Members[0], etcd.Members[1]
-	s := open(t, []string{first.Endpoint}, tending)
+	s := open(t, []string{first.Endpoint}, withMonitoring)
 	grant(t, s, 1<<16, time.Minute)
-	eventually(t, "the other member to be found", func() bool { return asks(s, second.Endpoint) })
+	eventually(t, "the other member to be found", func() bool { return usesEndpoint(s, second.Endpoint) })
 
-	client, ctx := etcdtest.Client(t, []string{second.Endpoint}), timeout(t)
+	client, ctx := etcdtest.Client(t, []string{second.Endpoint}), testContext(t)
 	members, err := client.MemberList(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -46,23 +46,23 @@ func TestMembersComeAndGo(t *testing.T) {
 	}
 	first.Kill()
 	eventually(t, "a write to get through after the election", func() bool {
-		_, err := s.Commit(timeout(t), []cluster.Op{put("claims/a/1")})
+		_, err := s.Commit(testContext(t), []cluster.Op{put("claims/a/1")})
 		return err == nil
 	})
-	if acks, err := renew(t, s, within, 1<<16); err != nil || acks[1<<16].TTL != time.Minute {
+	if acks, err := renew(t, s, waitLimit, 1<<16); err != nil || acks[1<<16].TTL != time.Minute {
 		t.Errorf("renew: %v, %v", acks, err)
 	}
 
 	third := etcd.Add(t, false)
-	eventually(t, "the new member to be found", func() bool { return asks(s, third.Endpoint) })
-	if !asks(s, first.Endpoint) {
+	eventually(t, "the new member to be found", func() bool { return usesEndpoint(s, third.Endpoint) })
+	if !usesEndpoint(s, first.Endpoint) {
 		t.Error("an endpoint that the operator has named is asked no more")
 	}
 	if err := s.Reload(Config{Endpoints: []string{third.Endpoint}}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the member that is gone to be forgotten", func() bool { return !asks(s, first.Endpoint) })
-	if !asks(s, second.Endpoint) {
+	eventually(t, "the member that is gone to be forgotten", func() bool { return !usesEndpoint(s, first.Endpoint) })
+	if !usesEndpoint(s, second.Endpoint) {
 		t.Error("a member that etcd lists is asked no more")
 	}
 	commit(t, s, put("claims/a/2"))
@@ -83,7 +83,7 @@ func TestWhatCannotBeReachedIsNotAsked(t *testing.T) {
 		{"10.0.0.1:2379", "http://etcd-2:2379", true},
 		{"10.0.0.1:2379", "unix:///run/etcd", false},
 	} {
-		if may := open(t, []string{c.known}).reachable(c.listed); may != c.may {
+		if may := open(t, []string{c.known}).isUsableEndpoint(c.listed); may != c.may {
 			t.Errorf("knowing %s, %s may be asked: %v", c.known, c.listed, may)
 		}
 	}
@@ -95,21 +95,21 @@ func TestALearnerIsPassedOver(t *testing.T) {
 	etcd := etcdtest.Processes(t, 1)
 	learner := etcd.Add(t, true)
 	s := open(t, []string{learner.Endpoint, etcd.Members[0].Endpoint})
-	first := func() { s.best.Store(s.all()[0]) }
+	first := func() { s.preferred.Store(s.currentMembers()[0]) }
 	first()
-	warnings, err := s.Check(timeout(t))
+	warnings, err := s.Check(testContext(t))
 	if err != nil || !slices.ContainsFunc(warnings, func(w string) bool { return strings.Contains(w, "is a learner") }) {
 		t.Errorf("check: %q, %v; want a warning of the learner", warnings, err)
 	}
 	first()
 	f := follow(t, s)
-	f.complete()
+	f.readListing()
 	first()
-	f.reaches(commit(t, s, put("claims/a/1")).Rev)
+	f.readToRevision(commit(t, s, put("claims/a/1")).Rev)
 	first()
 	grant(t, s, 1<<16, time.Minute)
 	first()
-	if acks, err := renew(t, s, within, 1<<16); err != nil || acks[1<<16].TTL != time.Minute {
+	if acks, err := renew(t, s, waitLimit, 1<<16); err != nil || acks[1<<16].TTL != time.Minute {
 		t.Errorf("renew: %v, %v", acks, err)
 	}
 }
@@ -119,11 +119,11 @@ func TestAGRPCProxyIsNamed(t *testing.T) {
 	etcd := etcdtest.Processes(t, 1)
 	for endpoint, proxied := range map[string]bool{etcdtest.Proxy(t, etcd.Endpoints()): true, etcd.Members[0].Endpoint: false} {
 		s := open(t, []string{endpoint})
-		warnings, err := s.Check(timeout(t))
+		warnings, err := s.Check(testContext(t))
 		if told := strings.Contains(strings.Join(warnings, " "), "is etcd's grpc-proxy"); err != nil || told != proxied {
 			t.Errorf("%s: %q, %v", endpoint, warnings, err)
 		}
-		if working := s.identify(timeout(t), s.all()); len(working) != 1 {
+		if working := s.identifyMembers(testContext(t), s.currentMembers()); len(working) != 1 {
 			t.Errorf("%s is not known to answer", endpoint)
 		}
 	}
@@ -135,7 +135,7 @@ func TestReloadLeavesWhatCannotWork(t *testing.T) {
 	for words, c := range map[string]Config{
 		"no endpoints": {}, "a restart": {Endpoints: []string{"https://127.0.0.1:1"}}, "host and port": {Endpoints: []string{"x"}},
 	} {
-		says(t, s.Reload(c), words, "the settings before stay in use")
+		wantErrorContains(t, s.Reload(c), words, "the settings before stay in use")
 	}
 	commit(t, s, put("claims/a/1"))
 }
@@ -156,16 +156,16 @@ func TestAFrozenMemberDoesNotEndALease(t *testing.T) {
 	}{"follower": {1, 4 * time.Second}, "leader": {0, 7 * time.Second}} {
 		long.AtBest(t, c.within, func() time.Duration {
 			frozen := (etcd.Leader() + c.of) % 3
-			s.best.Store(s.all()[frozen])
-			took := renewedDespite(t, s, ids, etcd.Members[frozen])
+			s.preferred.Store(s.currentMembers()[frozen])
+			took := renewWhileFrozen(t, s, ids, etcd.Members[frozen])
 			t.Logf("%s frozen: renewed after %v", name, took)
 			return took
 		})
 	}
 }
 
-// renewedDespite freezes a member until each lease has been renewed since, and returns how long that took.
-func renewedDespite(t *testing.T, s *Store, ids []cluster.LeaseID, m *etcdtest.Member) time.Duration {
+// renewWhileFrozen freezes a member until each lease has been renewed since, and returns how long that took.
+func renewWhileFrozen(t *testing.T, s *Store, ids []cluster.LeaseID, m *etcdtest.Member) time.Duration {
 	t.Helper()
 	m.Stop()
 	defer m.WaitReady()
@@ -196,15 +196,15 @@ func TestFollowMovesOnFromAFrozenMember(t *testing.T) {
 	etcd := etcdtest.Processes(t, 3)
 	s := open(t, etcd.Endpoints())
 	follower := (etcd.Leader() + 1) % 3
-	s.best.Store(s.all()[follower])
+	s.preferred.Store(s.currentMembers()[follower])
 	f := follow(t, s)
-	f.reaches(commit(t, s, put("claims/a/1")).Rev)
+	f.readToRevision(commit(t, s, put("claims/a/1")).Rev)
 	etcd.Members[follower].Stop()
 	defer etcd.Members[follower].Cont()
 	began := time.Now()
 	grant(t, s, 1<<16, 60*time.Second)
 	rev := commit(t, s, put("claims/a/2")).Rev
-	told := f.reaches(rev)
+	told := f.readToRevision(rev)
 	t.Logf("told after %v", time.Since(began))
 	if len(told) != 1 || told[0].Path != "claims/a/2" {
 		t.Errorf("told of %+v; want the one change, once", told)

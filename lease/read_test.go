@@ -16,25 +16,25 @@ import (
 
 // holdReads keeps joint reads from being sent until release is called.
 func holdReads(s *Store) (release func()) {
-	for range maxJoint {
-		s.joint.underWay <- struct{}{}
+	for range maxReadBatches {
+		s.readBatcher.inFlight <- struct{}{}
 	}
-	return func() { <-s.joint.underWay }
+	return func() { <-s.readBatcher.inFlight }
 }
 
 // awaitJoined waits until the next request has so many ranges.
 func awaitJoined(t *testing.T, s *Store, ranges int) {
 	t.Helper()
 	eventually(t, "reads to join", func() bool {
-		s.joint.mu.Lock()
-		defer s.joint.mu.Unlock()
-		return s.joint.open != nil && len(s.joint.open.ranges) == ranges
+		s.readBatcher.mu.Lock()
+		defer s.readBatcher.mu.Unlock()
+		return s.readBatcher.open != nil && len(s.readBatcher.open.ranges) == ranges
 	})
 }
 
 func expectOwnValue(t *testing.T, s *Store, path string) {
 	t.Helper()
-	if found, err := s.Read(timeout(t), path); err != nil || string(found[0].Value) != path {
+	if found, err := s.Read(testContext(t), path); err != nil || string(found[0].Value) != path {
 		t.Errorf("%s is read as %+v, %v", path, found, err)
 	}
 }
@@ -49,7 +49,7 @@ func TestReadsThatWaitShareARequest(t *testing.T) {
 			}
 		}
 	})
-	puts := make([]cluster.Op, maxLookUp+1)
+	puts := make([]cluster.Op, maxReadKeys+1)
 	for i := range puts {
 		puts[i] = put(fmt.Sprint("state/", i))
 	}
@@ -58,7 +58,7 @@ func TestReadsThatWaitShareARequest(t *testing.T) {
 	}
 	release := holdReads(s)
 	var reading sync.WaitGroup
-	for some := range slices.Chunk(puts, maxLookUp) {
+	for some := range slices.Chunk(puts, maxReadKeys) {
 		for _, op := range some {
 			reading.Go(func() { expectOwnValue(t, s, op.Path) })
 		}
@@ -66,7 +66,7 @@ func TestReadsThatWaitShareARequest(t *testing.T) {
 	}
 	release()
 	if reading.Wait(); requests.Load() != 2 {
-		t.Errorf("%d reads took %d requests; want 2", maxLookUp+1, requests.Load())
+		t.Errorf("%d reads took %d requests; want 2", maxReadKeys+1, requests.Load())
 	}
 	commit(t, s, put("state/later"))
 	expectOwnValue(t, s, "state/later")

@@ -38,18 +38,18 @@ func TestStoreConforms(t *testing.T) {
 func TestGrantAndRevoke(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	const id = cluster.LeaseID(0x1234_5678_9abc_0001)
-	granted, err := s.Grant(timeout(t), id, 1500*time.Millisecond)
+	granted, err := s.Grant(testContext(t), id, 1500*time.Millisecond)
 	if err != nil || granted != 2*time.Second {
 		t.Fatalf("granted %v, %v; want 2s, rounded up", granted, err)
 	}
-	if _, err := s.Grant(timeout(t), id, time.Second); !errors.Is(err, cluster.ErrRefused) {
+	if _, err := s.Grant(testContext(t), id, time.Second); !errors.Is(err, cluster.ErrRefused) {
 		t.Errorf("granting another's id: %v; want it refused", err)
 	}
 	op := put("claims/a/1")
 	op.Lease = id
 	commit(t, s, op)
 	for range 2 {
-		if err := s.Revoke(timeout(t), id); err != nil {
+		if err := s.Revoke(testContext(t), id); err != nil {
 			t.Fatalf("revoke: %v; a lease that is gone is no error", err)
 		}
 	}
@@ -64,8 +64,8 @@ func TestGrantWhoseAnswerWasLostIsNoError(t *testing.T) {
 	p := newProxy(t, e.Endpoint)
 	s := open(t, []string{p.Endpoint, e.Endpoint})
 	commit(t, s, put("claims/a/1")) // Both ends are connected now.
-	p.deaf.Store(true)
-	granted, err := s.Grant(timeout(t), 7<<16, 9*time.Second)
+	p.dropResponses.Store(true)
+	granted, err := s.Grant(testContext(t), 7<<16, 9*time.Second)
 	if err != nil || granted != 9*time.Second {
 		t.Fatalf("granted %v, %v; want 9s", granted, err)
 	}
@@ -74,7 +74,7 @@ func TestGrantWhoseAnswerWasLostIsNoError(t *testing.T) {
 func TestClosedStoreSaysSo(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	f := follow(t, s)
-	f.complete()
+	f.readListing()
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -88,9 +88,9 @@ func TestClosedStoreSaysSo(t *testing.T) {
 			f.stop = nil
 		}
 	}
-	_, grantErr := s.Grant(timeout(t), 1<<16, time.Second)
-	_, commitErr := s.Commit(timeout(t), []cluster.Op{put("claims/a/1")})
-	renewErr := s.Renew(timeout(t), []cluster.LeaseID{1}, func(cluster.Ack) {})
+	_, grantErr := s.Grant(testContext(t), 1<<16, time.Second)
+	_, commitErr := s.Commit(testContext(t), []cluster.Op{put("claims/a/1")})
+	renewErr := s.Renew(testContext(t), []cluster.LeaseID{1}, func(cluster.Ack) {})
 	for _, err := range []error{grantErr, commitErr, renewErr} {
 		if !errors.Is(err, ErrClosed) {
 			t.Errorf("%v; want %v", err, ErrClosed)
@@ -111,15 +111,15 @@ func TestARestoredStoreIsNoticed(t *testing.T) {
 	}
 	e.Start(t)
 	f := follow(t, s)
-	f.complete()
+	f.readListing()
 	for range 5 {
-		f.reaches(commit(t, s, put("claims/a/2")).Rev)
+		f.readToRevision(commit(t, s, put("claims/a/2")).Rev)
 	}
 	e.Stop()
 	e.Dir = backup
 	e.Start(t)
 
-	late := timeout(t)
+	late := testContext(t)
 	for err := error(nil); err == nil; {
 		select {
 		case <-f.batches:
@@ -131,47 +131,47 @@ func TestARestoredStoreIsNoticed(t *testing.T) {
 			}
 		}
 	}
-	if _, err := s.Commit(timeout(t), []cluster.Op{put("claims/a/3")}); !errors.Is(err, cluster.ErrRestored) {
+	if _, err := s.Commit(testContext(t), []cluster.Op{put("claims/a/3")}); !errors.Is(err, cluster.ErrRestored) {
 		t.Errorf("a commit before the next Follow: %v; want %v", err, cluster.ErrRestored)
 	}
 	again := follow(t, s)
-	if told := records(again.complete()); len(told) != 1 || told[0].Path != "claims/a/1" {
+	if told := records(again.readListing()); len(told) != 1 || told[0].Path != "claims/a/1" {
 		t.Errorf("the restored store was listed as %+v; want claims/a/1 alone", told)
 	}
-	again.reaches(commit(t, s, put("claims/a/3")).Rev)
+	again.readToRevision(commit(t, s, put("claims/a/3")).Rev)
 }
 
 func TestPin(t *testing.T) {
 	head := func(id uint64, rev int64) *pb.ResponseHeader { return &pb.ResponseHeader{ClusterId: id, Revision: rev} }
-	p := newPin()
-	p.begin()
-	early, _ := p.mark()
-	if err := p.check(early, head(7, 100)); err != nil {
+	p := newRestoreDetector()
+	p.beginFollow()
+	early, _ := p.checkpoint()
+	if err := p.checkResponse(early, head(7, 100)); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.check(early, head(7, 90)); err != nil {
+	if err := p.checkResponse(early, head(7, 90)); err != nil {
 		t.Errorf("an answer that was overtaken: %v", err)
 	}
-	later, _ := p.mark()
-	if err := p.check(later, head(8, 200)); !errors.Is(err, cluster.ErrRestored) {
+	later, _ := p.checkpoint()
+	if err := p.checkResponse(later, head(8, 200)); !errors.Is(err, cluster.ErrRestored) {
 		t.Errorf("another cluster id: %v", err)
 	}
-	if _, err := p.mark(); !errors.Is(err, cluster.ErrRestored) {
+	if _, err := p.checkpoint(); !errors.Is(err, cluster.ErrRestored) {
 		t.Errorf("a request after the breach: %v", err)
 	}
-	p.begin()
-	if err := p.check(later, head(7, 300)); !errors.Is(err, cluster.ErrRestored) {
+	p.beginFollow()
+	if err := p.checkResponse(later, head(7, 300)); !errors.Is(err, cluster.ErrRestored) {
 		t.Errorf("an answer from the era before: %v", err)
 	}
-	fresh, err := p.mark()
-	if err != nil || p.check(fresh, head(8, 5)) != nil {
+	fresh, err := p.checkpoint()
+	if err != nil || p.checkResponse(fresh, head(8, 5)) != nil {
 		t.Errorf("a new era doesn't take the restored store: %v", err)
 	}
-	if err := p.saw(fresh.era, head(8, 0), 9); err != nil {
+	if err := p.observeWatch(fresh.era, head(8, 0), 9); err != nil {
 		t.Fatal(err)
 	}
-	watched, _ := p.mark()
-	if err := p.check(watched, head(8, 8)); !errors.Is(err, cluster.ErrRestored) {
+	watched, _ := p.checkpoint()
+	if err := p.checkResponse(watched, head(8, 8)); !errors.Is(err, cluster.ErrRestored) {
 		t.Errorf("a read below what a watch has told: %v", err)
 	}
 }

@@ -31,12 +31,12 @@ func TestFollowTellsALargeRevisionInOneBatch(t *testing.T) {
 		commit(t, direct, ops...)
 	}
 	f := follow(t, s)
-	f.complete()
-	p.slow.Store(3 << 19)
-	if err := direct.Revoke(timeout(t), 1<<16); err != nil {
+	f.readListing()
+	p.bytesPerSecond.Store(3 << 19)
+	if err := direct.Revoke(testContext(t), 1<<16); err != nil {
 		t.Fatal(err)
 	}
-	read := f.until("the revoke", func(b cluster.Batch) bool { return len(b.Records) > 0 })
+	read := f.readUntil("the revoke", func(b cluster.Batch) bool { return len(b.Records) > 0 })
 	if n := len(read[len(read)-1].Records); n != requests*each {
 		t.Errorf("%d deletions in the batch of one revision; want %d", n, requests*each)
 	}
@@ -56,16 +56,16 @@ func TestFollowListsAgainAfterACompaction(t *testing.T) {
 	direct := open(t, e.Endpoints())
 	commit(t, direct, put("claims/a/1"), put("claims/a/2"))
 	f := follow(t, s)
-	f.complete()
+	f.readListing()
 	// The reader hears nothing while changes are made and compacted, and then starts over.
-	p.deaf.Store(true)
+	p.dropResponses.Store(true)
 	commit(t, direct, cluster.Op{Path: "claims/a/1", Delete: true})
 	rev := commit(t, direct, put("claims/a/3")).Rev
-	if _, err := etcdtest.Client(t, e.Endpoints()).Compact(timeout(t), rev); err != nil {
+	if _, err := etcdtest.Client(t, e.Endpoints()).Compact(testContext(t), rev); err != nil {
 		t.Fatal(err)
 	}
-	p.cut()
-	again := f.complete()
+	p.closeConnections()
+	again := f.readListing()
 	var paths []string
 	for _, r := range again[len(again)-1].Records {
 		paths = append(paths, r.Path)
@@ -74,7 +74,7 @@ func TestFollowListsAgainAfterACompaction(t *testing.T) {
 	if !slices.Equal(paths, []string{"claims/a/2", "claims/a/3"}) || compacted.Load() == 0 {
 		t.Errorf("listed again: %v, %d compactions noticed; want what is left", paths, compacted.Load())
 	}
-	f.reaches(commit(t, direct, put("claims/a/4")).Rev)
+	f.readToRevision(commit(t, direct, put("claims/a/4")).Rev)
 }
 
 // A reader that takes nothing pushes back on etcd; what it then finds compacted it is told by a listing.
@@ -84,7 +84,7 @@ func TestFollowServesASlowReader(t *testing.T) {
 	s := open(t, e.Endpoints())
 	direct := open(t, e.Endpoints())
 	f := follow(t, s)
-	f.complete()
+	f.readListing()
 	client := etcdtest.Client(t, e.Endpoints())
 	var last int64
 	for i := range 40 {
@@ -94,11 +94,11 @@ func TestFollowServesASlowReader(t *testing.T) {
 		}
 		last = commit(t, direct, ops...).Rev
 	}
-	if _, err := client.Compact(timeout(t), last, clientv3.WithCompactPhysical()); err != nil {
+	if _, err := client.Compact(testContext(t), last, clientv3.WithCompactPhysical()); err != nil {
 		t.Fatal(err)
 	}
 	newest := map[string]int64{}
-	for _, r := range f.reaches(last) {
+	for _, r := range f.readToRevision(last) {
 		if r.Rev > last {
 			t.Fatalf("told of %s at %d, beyond %d", r.Path, r.Rev, last)
 		}
@@ -120,12 +120,12 @@ func TestFollowResumesOverARestart(t *testing.T) {
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints())
 	f := follow(t, s)
-	f.complete()
+	f.readListing()
 	for i := range 2 {
 		e.Stop()
 		e.Start(t)
 		rev := commit(t, s, put(fmt.Sprintf("claims/a/%d", i))).Rev
-		if told := f.reaches(rev); len(told) != 1 || told[0].Rev != rev {
+		if told := f.readToRevision(rev); len(told) != 1 || told[0].Rev != rev {
 			t.Errorf("after restart %d: %+v; want the one change and no listing", i, told)
 		}
 	}
@@ -136,9 +136,9 @@ func TestFreshComesOnlyAfterEverythingBefore(t *testing.T) {
 	etcd := etcdtest.Processes(t, 3)
 	s := open(t, etcd.Endpoints())
 	follower := (etcd.Leader() + 1) % 3
-	s.best.Store(s.all()[follower])
+	s.preferred.Store(s.currentMembers()[follower])
 	f := follow(t, s)
-	f.reaches(commit(t, s, put("claims/a/0")).Rev)
+	f.readToRevision(commit(t, s, put("claims/a/0")).Rev)
 	var told int64
 	see := func(b cluster.Batch) bool {
 		for _, r := range b.Records {
@@ -153,7 +153,7 @@ func TestFreshComesOnlyAfterEverythingBefore(t *testing.T) {
 		rev := commit(t, other, put(fmt.Sprintf("claims/a/%d", i))).Rev
 		committed := Boottime()
 		for {
-			read := f.until("a fresh batch", see)
+			read := f.readUntil("a fresh batch", see)
 			if read[len(read)-1].Fresh > committed {
 				break
 			}
@@ -177,7 +177,7 @@ func TestFollowListsInTheBackground(t *testing.T) {
 	}
 	commit(t, direct, ops...)
 	f := follow(t, s)
-	f.complete()
+	f.readListing()
 	last, view, listings := int64(0), map[string]int64{}, 0
 	written := make(chan int64, 1)
 	go func() {
@@ -195,7 +195,7 @@ func TestFollowListsInTheBackground(t *testing.T) {
 		}
 		written <- rev
 	}()
-	f.until("the end and five listings", func(b cluster.Batch) bool {
+	f.readUntil("the end and five listings", func(b cluster.Batch) bool {
 		for _, r := range b.Records {
 			if b.Listing && r.Rev < view[r.Path] {
 				t.Errorf("a listing took %s back from %d to %d", r.Path, view[r.Path], r.Rev)

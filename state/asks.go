@@ -25,15 +25,15 @@ type Ask struct {
 	Rev   int64
 }
 
-// asks are what operators ask of all resources, and the pages that want to know.
-type asks struct {
+// askRegistry are what operators ask of all resources, and the pages that want to know.
+type askRegistry struct {
 	mu      sync.Mutex
 	pending map[cluster.Key]map[string]Ask
 	pages   map[cluster.Key]*Page
 }
 
-func newAsks() asks {
-	return asks{pending: map[cluster.Key]map[string]Ask{}, pages: map[cluster.Key]*Page{}}
+func newAskRegistry() askRegistry {
+	return askRegistry{pending: map[cluster.Key]map[string]Ask{}, pages: map[cluster.Key]*Page{}}
 }
 
 // askRoot is what the path of every ask begins with.
@@ -50,7 +50,7 @@ func (b *Book) followAsks(ctx context.Context) {
 			err := b.store.FollowRange(ctx, lease.Range{Below: askRoot}, batches)
 			if ctx.Err() == nil {
 				b.o.Log.Warn("following what operators ask starts over", "err", err)
-				_ = times.Pause(ctx, maxPause)
+				_ = times.Pause(ctx, maxRetryDelay)
 			}
 		}
 	})
@@ -59,14 +59,14 @@ func (b *Book) followAsks(ctx context.Context) {
 	for batch := range batches {
 		batch.Records = b.dispatchRestarts(ctx, batch.Records)
 		if !batch.Listing {
-			b.asks.fold(batch.Records)
+			b.asks.apply(batch.Records)
 			continue
 		}
 		if batch.Rev != rev {
 			listed, rev = map[cluster.Key]map[string]Ask{}, batch.Rev
 		}
 		for _, r := range batch.Records {
-			note(listed, r)
+			applyAskRecord(listed, r)
 		}
 		if batch.Complete {
 			b.asks.replace(listed)
@@ -97,8 +97,8 @@ func parseAskPath(path string) (key cluster.Key, name string, ok bool) {
 	return cluster.Key{Kind: kind, ID: id}, name, ok
 }
 
-// note takes in a record and returns whose it is. ok is false if the page need not be woken.
-func note(pending map[cluster.Key]map[string]Ask, r cluster.Record) (k cluster.Key, ok bool) {
+// applyAskRecord takes in a record and returns whose it is. ok is false if the page need not be woken.
+func applyAskRecord(pending map[cluster.Key]map[string]Ask, r cluster.Record) (k cluster.Key, ok bool) {
 	k, name, ok := parseAskPath(r.Path)
 	if !ok {
 		return k, false
@@ -117,27 +117,27 @@ func note(pending map[cluster.Key]map[string]Ask, r cluster.Record) (k cluster.K
 	return k, true
 }
 
-func (a *asks) fold(records []cluster.Record) {
+func (a *askRegistry) apply(records []cluster.Record) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, r := range records {
-		if k, ok := note(a.pending, r); ok {
-			a.tell(k)
+		if k, ok := applyAskRecord(a.pending, r); ok {
+			a.wakePage(k)
 		}
 	}
 }
 
-func (a *asks) replace(listed map[cluster.Key]map[string]Ask) {
+func (a *askRegistry) replace(listed map[cluster.Key]map[string]Ask) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.pending = listed
 	for k := range listed {
-		a.tell(k)
+		a.wakePage(k)
 	}
 }
 
-// tell wakes the page of a resource.
-func (a *asks) tell(k cluster.Key) {
+// wakePage wakes the page of a resource.
+func (a *askRegistry) wakePage(k cluster.Key) {
 	if p := a.pages[k]; p != nil {
 		select {
 		case p.asked <- struct{}{}:
@@ -153,7 +153,7 @@ func (p *Page) Asked() <-chan struct{} {
 	defer a.mu.Unlock()
 	a.pages[p.key] = p
 	if len(a.pending[p.key]) > 0 {
-		a.tell(p.key)
+		a.wakePage(p.key)
 	}
 	return p.asked
 }
@@ -189,36 +189,36 @@ var ErrUnanswered = errors.New("not done in time, and taken back")
 // Request asks the holder of a resource to do something, and returns when it has. The revision of the ask is what kinds
 // keep their answers by. When ctx ends before that, the ask is taken back: ErrUnanswered, with the node that holds the
 // resource, if one does.
-func Request(ctx context.Context, store *lease.Store, k cluster.Key, what any) (rev int64, err error) {
-	value, err := json.Marshal(what)
+func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any) (rev int64, err error) {
+	value, err := json.Marshal(request)
 	if err != nil {
 		return 0, fmt.Errorf("encode ask: %w", err)
 	}
 	// What was written has to be known and taken back when nobody waits any more.
-	tidy, cancel := outlast(ctx, 10*time.Second)
+	cleanupCtx, cancel := withGracePeriod(ctx, 10*time.Second)
 	defer cancel()
 	path := cluster.AskPath(k, rand.Text())
-	answer, err := store.Commit(tidy, []cluster.Op{{Path: path, Value: value}})
+	answer, err := store.Commit(cleanupCtx, []cluster.Op{{Path: path, Value: value}})
 	switch {
 	case errors.Is(err, cluster.ErrRefused):
 		return 0, fmt.Errorf("ask %s: %w", k, err)
 	case err != nil:
 		return 0, fmt.Errorf("ask %s: %w; it may still be done", k, err)
-	case await(ctx, store, path):
+	case awaitDeletion(ctx, store, path):
 		return answer.Rev, nil
 	}
-	return answer.Rev, takeBack(tidy, store, k, cluster.Guard{Path: path, Rev: answer.Rev})
+	return answer.Rev, withdrawAsk(cleanupCtx, store, k, cluster.Guard{Path: path, Rev: answer.Rev})
 }
 
-// outlast returns a context that is over some time after ctx.
-func outlast(ctx context.Context, by time.Duration) (context.Context, context.CancelFunc) {
+// withGracePeriod returns a context that is over some time after ctx.
+func withGracePeriod(ctx context.Context, by time.Duration) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(by, cancel) })
 	return longer, func() { stop(); cancel() }
 }
 
-// takeBack deletes an ask that nobody has done yet.
-func takeBack(ctx context.Context, store *lease.Store, k cluster.Key, ask cluster.Guard) error {
+// withdrawAsk deletes an ask that nobody has done yet.
+func withdrawAsk(ctx context.Context, store *lease.Store, k cluster.Key, ask cluster.Guard) error {
 	back, err := store.Commit(ctx, []cluster.Op{{
 		If: []cluster.Guard{ask}, Path: ask.Path, Delete: true, Read: []string{cluster.ClaimPath(k)},
 	}})
@@ -228,11 +228,11 @@ func takeBack(ctx context.Context, store *lease.Store, k cluster.Key, ask cluste
 	case !back.Results[0].Done:
 		return nil
 	}
-	return fmt.Errorf("ask %s: %w; %s", k, ErrUnanswered, holder(back.Results[0].Read[0]))
+	return fmt.Errorf("ask %s: %w; %s", k, ErrUnanswered, describeHolder(back.Results[0].Read[0]))
 }
 
-// await returns true when a key is gone, false when ctx ends before that.
-func await(ctx context.Context, store *lease.Store, path string) bool {
+// awaitDeletion returns true when a key is gone, false when ctx ends before that.
+func awaitDeletion(ctx context.Context, store *lease.Store, path string) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	batches := make(chan cluster.Batch)
 	var following sync.WaitGroup
@@ -254,7 +254,7 @@ func await(ctx context.Context, store *lease.Store, path string) bool {
 	return false
 }
 
-func holder(claim cluster.Record) string {
+func describeHolder(claim cluster.Record) string {
 	var v cluster.ClaimValue
 	if claim.Deleted || json.Unmarshal(claim.Value, &v) != nil {
 		return "nobody holds it"
@@ -264,9 +264,9 @@ func holder(claim cluster.Record) string {
 
 // outbox holds the asks and token records that runs have left for the next holders, until etcd has them.
 type outbox struct {
-	mu     sync.Mutex
-	ops    []cluster.Op
-	filled chan struct{} // has room for one signal
+	mu   sync.Mutex
+	ops  []cluster.Op
+	wake chan struct{} // has room for one signal
 }
 
 // AskNextHolder queues an ask for the node that holds the resource next. The ask needs no claim, so a run that has lost
@@ -281,7 +281,7 @@ func (o *outbox) add(op cluster.Op) {
 	defer o.mu.Unlock()
 	o.ops = append(o.ops, op)
 	select {
-	case o.filled <- struct{}{}:
+	case o.wake <- struct{}{}:
 	default:
 	}
 }
@@ -319,13 +319,13 @@ func (b *Book) sendOutbox(ctx context.Context) {
 		ops := o.peek()
 		if len(ops) == 0 {
 			select {
-			case <-o.filled:
+			case <-o.wake:
 			case <-ctx.Done():
 			}
 			continue
 		}
 		if _, err := b.store.Commit(ctx, ops); err != nil {
-			_ = times.Pause(ctx, maxPause/4) // the node logs that etcd is away
+			_ = times.Pause(ctx, maxRetryDelay/4) // the node logs that etcd is away
 			continue
 		}
 		o.mu.Lock()

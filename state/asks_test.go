@@ -16,21 +16,21 @@ func TestTheHolderDoesWhatIsAsked(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	c := claim(t, s, "a")
 	commit(t, s, cluster.Op{Path: cluster.AskPath(c.Key, "before"), Value: []byte(`{"do":"before"}`)})
-	p := run(t, s, Options{}).Page(c)
+	p := runBook(t, s, Options{}).Page(c)
 	defer p.Close()
 	answers := map[string]bool{}
 	for _, want := range []string{`{"do":"before"}`, `{"do":"drop"}`, `{"do":"drop"}`} {
 		answered := make(chan error, 1)
 		if strings.Contains(want, "drop") {
 			go func() {
-				_, err := Request(timeout(t), s, c.Key, map[string]string{"do": "drop"})
+				_, err := Request(testContext(t), s, c.Key, map[string]string{"do": "drop"})
 				answered <- err
 			}()
 		} else {
 			answered <- nil
 		}
 		var pending []Ask
-		for late := timeout(t); len(pending) == 0; {
+		for late := testContext(t); len(pending) == 0; {
 			select {
 			case <-p.Asked():
 				// What was answered may still be there for a moment.
@@ -42,7 +42,7 @@ func TestTheHolderDoesWhatIsAsked(t *testing.T) {
 		if len(pending) != 1 || string(pending[0].Value) != want {
 			t.Fatalf("asked %+v; want %s", pending, want)
 		}
-		if err := p.Answer(timeout(t), pending[0], put("done", want)); err != nil {
+		if err := p.Answer(testContext(t), pending[0], put("done", want)); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-answered; err != nil {
@@ -50,7 +50,7 @@ func TestTheHolderDoesWhatIsAsked(t *testing.T) {
 		}
 		answers[pending[0].Name] = true
 	}
-	if found := kept(t, s, c.Key); found["done"] != `{"do":"drop"}` {
+	if found := loadState(t, s, c.Key); found["done"] != `{"do":"drop"}` {
 		t.Errorf("kept %v", found)
 	}
 }
@@ -63,13 +63,13 @@ func TestAnAskThatWasWrittenAgainStays(t *testing.T) {
 	path := cluster.AskPath(c.Key, "x")
 	ask := Ask{Name: "x", Rev: commit(t, s, cluster.Op{Path: path}).Rev}
 	commit(t, s, cluster.Op{Path: path, Value: []byte("again")})
-	p := run(t, s, Options{}).Page(c)
+	p := runBook(t, s, Options{}).Page(c)
 	for _, changes := range [][]Change{nil, {put("done", "…")}} {
-		if err := p.Answer(timeout(t), ask, changes...); err != nil {
+		if err := p.Answer(testContext(t), ask, changes...); err != nil {
 			t.Errorf("answer with %d changes: %v", len(changes), err)
 		}
 	}
-	if found, err := s.Read(timeout(t), path); err != nil || found[0].Deleted || len(kept(t, s, c.Key)) != 1 {
+	if found, err := s.Read(testContext(t), path); err != nil || found[0].Deleted || len(loadState(t, s, c.Key)) != 1 {
 		t.Errorf("the second ask: %+v, %v", found, err)
 	}
 }
@@ -88,7 +88,7 @@ func TestWhatNobodyDoesIsTakenBack(t *testing.T) {
 			t.Errorf("%s: %v; want that it was taken back, and that %s", want.key, err, want.says)
 		}
 	}
-	if err := s.List(timeout(t), lease.Range{Below: askRoot}, func(b cluster.Batch) error {
+	if err := s.List(testContext(t), lease.Range{Below: askRoot}, func(b cluster.Batch) error {
 		if len(b.Records) != 0 {
 			t.Errorf("left behind: %+v", b.Records)
 		}

@@ -42,13 +42,13 @@ type Store interface {
 
 // Book commits the writes of all resources that a node holds. All methods may be called concurrently.
 type Book struct {
-	store  Store
-	o      Options
-	writes chan *write
-	begun  chan struct{} // closed when Run was called
-	ended  chan struct{} // closed when it has returned
-	asks   asks
-	outbox outbox
+	store   Store
+	o       Options
+	writes  chan *pendingWrite
+	started chan struct{} // closed when Run was called
+	stopped chan struct{} // closed when it has returned
+	asks    askRegistry
+	outbox  outbox
 }
 
 // Errors of writes that were not made because the Book doesn't run.
@@ -59,8 +59,8 @@ var (
 	ErrNotRun = errors.New("nothing is written before the book's Run was called: call it beside the node's loop")
 )
 
-// patience is how long a write waits for Run to be called: those who start both may start the loop first.
-const patience = 5 * time.Second
+// runStartTimeout is how long a write waits for Run to be called: those who start both may start the loop first.
+const runStartTimeout = 5 * time.Second
 
 // Open is New on etcd.
 //
@@ -79,27 +79,27 @@ func New(store Store, o Options) *Book {
 		o.Opened = func() {}
 	}
 	return &Book{
-		store: store, o: o, writes: make(chan *write), begun: make(chan struct{}), ended: make(chan struct{}),
-		asks: newAsks(), outbox: outbox{filled: make(chan struct{}, 1)},
+		store: store, o: o, writes: make(chan *pendingWrite), started: make(chan struct{}), stopped: make(chan struct{}),
+		asks: newAskRegistry(), outbox: outbox{wake: make(chan struct{}, 1)},
 	}
 }
 
 // Run commits what is written and follows what operators ask, until ctx ends; then it returns nil. Call it once.
 func (b *Book) Run(ctx context.Context) error {
-	close(b.begun)
-	defer close(b.ended)
+	close(b.started)
+	defer close(b.stopped)
 	var following sync.WaitGroup
 	defer following.Wait()
 	following.Go(func() { b.followAsks(ctx) })
 	following.Go(func() { b.sendOutbox(ctx) })
-	d := &desk{b: b, done: make(chan struct{}, maxFlying), turn: time.NewTimer(0)}
-	defer d.turn.Stop()
+	d := &batcher{b: b, done: make(chan struct{}, maxInFlight), timer: time.NewTimer(0)}
+	defer d.timer.Stop()
 	d.run(ctx)
 	return nil
 }
 
 // submit hands a write over and waits for what becomes of it.
-func (b *Book) submit(ctx context.Context, w *write) (fence int64, err error) {
+func (b *Book) submit(ctx context.Context, w *pendingWrite) (fence int64, err error) {
 	w.ctx = ctx
 	if err := b.awaitRun(ctx); err != nil {
 		return 0, err
@@ -108,11 +108,11 @@ func (b *Book) submit(ctx context.Context, w *write) (fence int64, err error) {
 	case b.writes <- w:
 	case <-ctx.Done():
 		return 0, context.Cause(ctx)
-	case <-b.ended:
+	case <-b.stopped:
 		return 0, ErrClosed
 	}
 	select {
-	case v := <-w.answered:
+	case v := <-w.result:
 		return v.fence, v.err
 	case <-ctx.Done():
 		return 0, fmt.Errorf("%w: %w", context.Cause(ctx), ErrUnknownOutcome)
@@ -122,14 +122,14 @@ func (b *Book) submit(ctx context.Context, w *write) (fence int64, err error) {
 // awaitRun returns once Run was called, or says that it wasn't.
 func (b *Book) awaitRun(ctx context.Context) error {
 	select {
-	case <-b.begun:
+	case <-b.started:
 		return nil
 	default:
 	}
-	late := time.NewTimer(patience)
+	late := time.NewTimer(runStartTimeout)
 	defer late.Stop()
 	select {
-	case <-b.begun:
+	case <-b.started:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -138,7 +138,7 @@ func (b *Book) awaitRun(ctx context.Context) error {
 	}
 }
 
-func (b *Book) wrote(took time.Duration, err error) {
+func (b *Book) observeWrite(took time.Duration, err error) {
 	result := "unknown"
 	switch {
 	case err == nil:
@@ -152,97 +152,98 @@ func (b *Book) wrote(took time.Duration, err error) {
 }
 
 const (
-	// maxFlying is how many requests a Book has under way: more than one, so that a slow one doesn't hold up everybody.
-	maxFlying = 4
-	// gather is how long a write waits for others while requests are under way.
-	gather = 10 * time.Millisecond
+	// maxInFlight is how many requests a Book has under way: more than one, so that a slow one doesn't hold up everybody.
+	maxInFlight = 4
+	// batchDelay is how long a write waits for others while requests are under way.
+	batchDelay = 10 * time.Millisecond
 	// maxOps is how many ops one request carries, unless a single write has more. Each has two guards, and with no more
 	// guards than that the store can send a plain transaction, which costs etcd less than nested ones.
 	maxOps = cluster.MaxCommit / 2
 	// maxBytes is how much one request carries, unless a single write is larger: etcd takes 1.5 MiB.
 	maxBytes = 1 << 20
-	// minPause and maxPause bound how long to wait before a request whose outcome is unknown is sent again.
-	minPause, maxPause = 50 * time.Millisecond, time.Second
+	// minRetryDelay and maxPause bound how long to wait before a request whose outcome is unknown is sent again.
+	minRetryDelay, maxRetryDelay = 50 * time.Millisecond, time.Second
 )
 
-// desk is where writes wait for their request. It belongs to the goroutine of Run.
-type desk struct {
-	b       *Book
-	queue   []*write // oldest first
-	ops     int      // in queue
-	since   time.Time
-	flying  int
-	done    chan struct{} // one for each request that is over
-	turn    *time.Timer   // the oldest has waited long enough
-	sending sync.WaitGroup
+// batcher is where writes wait for their request. It belongs to the goroutine of Run.
+type batcher struct {
+	b            *Book
+	queue        []*pendingWrite // oldest first
+	ops          int             // in queue
+	waitingSince time.Time
+	inFlight     int
+	done         chan struct{} // one for each request that is over
+	timer        *time.Timer   // the oldest has waited long enough
+	sending      sync.WaitGroup
 }
 
-func (d *desk) run(ctx context.Context) {
+func (d *batcher) run(ctx context.Context) {
 	defer d.close()
 	for {
 		select {
 		case w := <-d.b.writes:
 			d.add(w)
 		case <-d.done:
-			d.flying--
-		case <-d.turn.C:
+			d.inFlight--
+		case <-d.timer.C:
 		case <-ctx.Done():
 			return
 		}
-		for d.due() {
-			d.send(ctx)
+		for d.isDue() {
+			d.sendBatch(ctx)
 		}
 	}
 }
 
-func (d *desk) close() {
+func (d *batcher) close() {
 	d.sending.Wait()
 	for _, w := range d.queue {
-		w.answered <- verdict{err: ErrClosed}
+		w.result <- writeResult{err: ErrClosed}
 	}
 }
 
-func (d *desk) add(w *write) {
+func (d *batcher) add(w *pendingWrite) {
 	if len(d.queue) == 0 {
-		d.wait()
+		d.startBatchTimer()
 	}
 	d.queue = append(d.queue, w)
 	d.ops += len(w.ops)
 }
 
-// wait starts the timer that ends the first write's wait for others.
-func (d *desk) wait() {
-	d.since = time.Now()
-	d.turn.Reset(gather)
+// startBatchTimer starts the timer that ends the first write's wait for others.
+func (d *batcher) startBatchTimer() {
+	d.waitingSince = time.Now()
+	d.timer.Reset(batchDelay)
 }
 
-// due tells whether a request is to be sent now.
-func (d *desk) due() bool {
-	if len(d.queue) == 0 || d.flying == maxFlying {
+// isDue tells whether a request is to be sent now.
+func (d *batcher) isDue() bool {
+	if len(d.queue) == 0 || d.inFlight == maxInFlight {
 		return false
 	}
-	return d.flying == 0 || d.ops >= maxOps || time.Since(d.since) >= gather
+	return d.inFlight == 0 || d.ops >= maxOps || time.Since(d.waitingSince) >= batchDelay
 }
 
-// send takes from the queue what fits into one request, and sends it.
-func (d *desk) send(ctx context.Context) {
-	n := fit(d.queue)
+// sendBatch takes from the queue what fits into one request, and sends it.
+func (d *batcher) sendBatch(ctx context.Context) {
+	n := countFitting(d.queue)
 	group := d.queue[:n:n]
-	if d.queue = d.queue[n:]; len(d.queue) > 0 {
-		d.wait()
+	d.queue = d.queue[n:]
+	if len(d.queue) > 0 {
+		d.startBatchTimer()
 	}
 	for _, w := range group {
 		d.ops -= len(w.ops)
 	}
-	d.flying++
+	d.inFlight++
 	d.sending.Go(func() {
-		d.b.sendUntilAnswered(ctx, group)
+		d.b.commitWithRetries(ctx, group)
 		d.done <- struct{}{}
 	})
 }
 
-// fit returns how many of the first writes go into one request; at least one.
-func fit(writes []*write) int {
+// countFitting returns how many of the first writes go into one request; at least one.
+func countFitting(writes []*pendingWrite) int {
 	ops, size := 0, 0
 	for i, w := range writes {
 		o, s := w.size()
@@ -253,14 +254,14 @@ func fit(writes []*write) int {
 	return len(writes)
 }
 
-// sendUntilAnswered sends a group of writes again and again, until each is answered or its caller has gone.
-func (b *Book) sendUntilAnswered(ctx context.Context, group []*write) {
-	for wait := minPause; len(group) > 0; wait = min(2*wait, maxPause) {
-		var left []*write
+// commitWithRetries sends a group of writes again and again, until each is answered or its caller has gone.
+func (b *Book) commitWithRetries(ctx context.Context, group []*pendingWrite) {
+	for wait := minRetryDelay; len(group) > 0; wait = min(2*wait, maxRetryDelay) {
+		var left []*pendingWrite
 		var failed error
 		for len(group) > 0 {
-			n := fit(group)
-			again, err := b.commit(ctx, group[:n])
+			n := countFitting(group)
+			again, err := b.commitOnce(ctx, group[:n])
 			left, failed, group = append(left, again...), errors.Join(failed, err), group[n:]
 		}
 		if group = left; ctx.Err() != nil {
@@ -272,19 +273,19 @@ func (b *Book) sendUntilAnswered(ctx context.Context, group []*write) {
 		}
 	}
 	for _, w := range group {
-		w.answered <- w.failure(ErrClosed)
+		w.result <- w.failure(ErrClosed)
 	}
 }
 
-// commit sends writes once and returns those that are to be sent again; the error says that their outcome is unknown.
-func (b *Book) commit(ctx context.Context, group []*write) (left []*write, err error) {
+// commitOnce sends writes once and returns those that are to be sent again; the error says that their outcome is unknown.
+func (b *Book) commitOnce(ctx context.Context, group []*pendingWrite) (left []*pendingWrite, err error) {
 	var ops []cluster.Op
-	var waited []*write
+	var waited []*pendingWrite
 	var first []int // index of each one's first op
 	for _, w := range group {
 		if w.ctx.Err() == nil {
 			waited, first = append(waited, w), append(first, len(ops))
-			ops = append(ops, w.request()...)
+			ops = append(ops, w.buildOps()...)
 		}
 	}
 	if len(waited) == 0 {
@@ -296,22 +297,22 @@ func (b *Book) commit(ctx context.Context, group []*write) (left []*write, err e
 		// etcd refuses a request as a whole. One bad write must not spoil the others.
 		var failed error
 		for _, w := range waited {
-			again, err := b.commit(ctx, []*write{w})
+			again, err := b.commitOnce(ctx, []*pendingWrite{w})
 			left, failed = append(left, again...), errors.Join(failed, err)
 		}
 		return left, failed
-	case errors.Is(err, cluster.ErrRefused) && !waited[0].repeated:
-		waited[0].answered <- verdict{err: err}
+	case errors.Is(err, cluster.ErrRefused) && !waited[0].retried:
+		waited[0].result <- writeResult{err: err}
 		return nil, nil
 	case err != nil:
 		for _, w := range waited {
-			w.repeated = true
+			w.retried = true
 		}
 		return waited, fmt.Errorf("commit %d writes: %w", len(waited), err)
 	}
 	for i, w := range waited {
-		if v, ok := w.judge(answer.Results[first[i]], answer.Rev); ok {
-			w.answered <- v
+		if v, ok := w.interpretResult(answer.Results[first[i]], answer.Rev); ok {
+			w.result <- v
 		} else {
 			left = append(left, w)
 		}
@@ -319,26 +320,26 @@ func (b *Book) commit(ctx context.Context, group []*write) (left []*write, err e
 	return left, nil
 }
 
-// write is one Write that waits, or is under way. It belongs to the Book from submit until it is answered.
-type write struct {
-	ctx      context.Context // of the caller: a write is not tried again once it has ended
-	claim    cluster.Guard
-	fence    cluster.Guard
-	number   int          // of its page's
-	ops      []cluster.Op // without the guards that all have
-	repeated bool         // it was sent before, with an unknown outcome
-	answered chan verdict // takes one
+// pendingWrite is one Write that waits, or is under way. It belongs to the Book from submit until it is answered.
+type pendingWrite struct {
+	ctx     context.Context // of the caller: a write is not tried again once it has ended
+	claim   cluster.Guard
+	fence   cluster.Guard
+	number  int              // of its page's
+	ops     []cluster.Op     // without the guards that all have
+	retried bool             // it was sent before, with an unknown outcome
+	result  chan writeResult // takes one
 }
 
-// verdict is what became of a write.
-type verdict struct {
+// writeResult is what became of a write.
+type writeResult struct {
 	fence int64 // its revision from now on
 	err   error
 }
 
-// request returns what is to be sent: the ops with the guards that all have. A repeated write also changes the fence,
+// buildOps returns what is to be sent: the ops with the guards that all have. A repeated write also changes the fence,
 // so that its other copies fail from then on.
-func (w *write) request() []cluster.Op {
+func (w *pendingWrite) buildOps() []cluster.Op {
 	ops := make([]cluster.Op, len(w.ops), len(w.ops)+1)
 	for i, op := range w.ops {
 		op.If = append([]cluster.Guard{w.claim, w.fence}, op.If...)
@@ -347,34 +348,34 @@ func (w *write) request() []cluster.Op {
 	if w.isOwnFence() {
 		return ops
 	}
-	if w.repeated {
-		ops = append(ops, cluster.Op{If: []cluster.Guard{w.claim, w.fence}, Path: w.fence.Path, Value: w.mark()})
+	if w.retried {
+		ops = append(ops, cluster.Op{If: []cluster.Guard{w.claim, w.fence}, Path: w.fence.Path, Value: w.fenceMarker()})
 	}
 	return ops
 }
 
 // isOwnFence reports whether the write is guarded by the revision of the key that it changes, and so needs no mark.
-func (w *write) isOwnFence() bool { return w.ops[0].Path == w.fence.Path }
+func (w *pendingWrite) isOwnFence() bool { return w.ops[0].Path == w.fence.Path }
 
-// mark is what it writes to the fence if it has to.
-func (w *write) mark() []byte { return fmt.Appendf(nil, "%d.%d", w.claim.Rev, w.number) }
+// fenceMarker is what it writes to the fence if it has to.
+func (w *pendingWrite) fenceMarker() []byte { return fmt.Appendf(nil, "%d.%d", w.claim.Rev, w.number) }
 
 // size is how many ops and about how many bytes it takes of a request.
-func (w *write) size() (ops, bytes int) {
+func (w *pendingWrite) size() (ops, bytes int) {
 	for _, op := range w.ops {
 		bytes += len(op.Value) + 4*len(op.Path) + 64
 	}
-	if w.repeated {
+	if w.retried {
 		return len(w.ops) + 1, bytes + 256
 	}
 	return len(w.ops), bytes
 }
 
-// judge says what an answer means for a write, by the result of its first op; ok is false when it is to be sent again.
-func (w *write) judge(result cluster.Result, rev int64) (v verdict, ok bool) {
+// interpretResult says what an answer means for a write, by the result of its first op; ok is false when it is to be sent again.
+func (w *pendingWrite) interpretResult(result cluster.Result, rev int64) (v writeResult, ok bool) {
 	if result.Done {
 		v.fence = w.fence.Rev
-		if w.repeated || w.isOwnFence() {
+		if w.retried || w.isOwnFence() {
 			v.fence = rev
 		}
 		return v, true
@@ -387,20 +388,20 @@ func (w *write) judge(result cluster.Result, rev int64) (v verdict, ok bool) {
 	case claim.Deleted || claim.Rev != w.claim.Rev:
 		return w.failure(ErrFenced), true
 	case fence.Rev == w.fence.Rev:
-		return verdict{fence: fence.Rev}, true // only an ask stands first, and it was taken back
-	case w.repeated && bytes.Equal(fence.Value, w.mark()):
-		return verdict{fence: fence.Rev}, true // it was made before, without our hearing of it
+		return writeResult{fence: fence.Rev}, true // only an ask stands first, and it was taken back
+	case w.retried && bytes.Equal(fence.Value, w.fenceMarker()):
+		return writeResult{fence: fence.Rev}, true // it was made before, without our hearing of it
 	}
 	// Somebody has changed the fence by hand, or an earlier write that is its own fence has arrived.
 	w.fence.Rev = fence.Rev
-	return verdict{}, false
+	return writeResult{}, false
 }
 
 // failure returns the verdict on a write that is given up because of err. If it was sent before without an answer, that
 // request may have made it.
-func (w *write) failure(err error) verdict {
-	if w.repeated {
+func (w *pendingWrite) failure(err error) writeResult {
+	if w.retried {
 		err = fmt.Errorf("%w: %w", err, ErrUnknownOutcome)
 	}
-	return verdict{err: err}
+	return writeResult{err: err}
 }

@@ -14,7 +14,7 @@ func BenchmarkWrite(b *testing.B) {
 	const resources, clients = 1000, 256
 	e := etcdtest.Processes(b, 1)
 	s := open(b, e.Endpoints())
-	book := run(b, s, Options{})
+	book := runBook(b, s, Options{})
 	pages := make([]*Page, resources)
 	for i := range pages {
 		pages[i] = book.Page(claim(b, s, fmt.Sprint(i)))

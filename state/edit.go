@@ -28,8 +28,8 @@ const maxEdits = cluster.MaxCommit / 2
 // claim is another's.
 func (p *Page) Edit(ctx context.Context, edits []Edit) (made []bool, err error) {
 	for len(edits) > 0 {
-		n := fitEdits(edits)
-		part, err := p.edit(ctx, edits[:n])
+		n := countFittingEdits(edits)
+		part, err := p.commitEdits(ctx, edits[:n])
 		made = append(made, part...)
 		if err != nil {
 			return made, fmt.Errorf("edit resources of %s: %w", p.key, err)
@@ -39,8 +39,8 @@ func (p *Page) Edit(ctx context.Context, edits []Edit) (made []bool, err error) 
 	return made, nil
 }
 
-// fitEdits returns how many of the first edits go into one request; at least one.
-func fitEdits(edits []Edit) int {
+// countFittingEdits returns how many of the first edits go into one request; at least one.
+func countFittingEdits(edits []Edit) int {
 	size := 0
 	for i, e := range edits {
 		if size += len(e.Spec) + len(e.Record.Value) + 512; i == maxEdits || i > 0 && size > maxBytes {
@@ -50,7 +50,7 @@ func fitEdits(edits []Edit) int {
 	return len(edits)
 }
 
-func (p *Page) edit(ctx context.Context, edits []Edit) (made []bool, err error) {
+func (p *Page) commitEdits(ctx context.Context, edits []Edit) (made []bool, err error) {
 	var ops []cluster.Op
 	first := make([]int, len(edits)) // index of each one's first op
 	for i, e := range edits {
@@ -71,7 +71,8 @@ func (p *Page) edit(ctx context.Context, edits []Edit) (made []bool, err error) 
 	made = make([]bool, len(edits))
 	for i := range edits {
 		result := answer.Results[first[i]]
-		if made[i] = result.Done; made[i] {
+		made[i] = result.Done
+		if made[i] {
 			continue
 		}
 		if claim := result.Read[0]; claim.Deleted || claim.Rev != p.claim.Rev {

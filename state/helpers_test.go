@@ -17,11 +17,11 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// within is how long a test waits for what should happen at once.
-var within = long.Patience()
+// waitLimit is how long a test waits for what should happen at once.
+var waitLimit = long.Patience()
 
-func timeout(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), within)
+func testContext(t testing.TB) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -40,8 +40,8 @@ func open(t testing.TB, endpoints []string, configure ...func(*lease.Config)) *l
 	return s
 }
 
-// run runs a book until the test ends.
-func run(t testing.TB, s *lease.Store, o Options) *Book {
+// runBook runs a book until the test ends.
+func runBook(t testing.TB, s *lease.Store, o Options) *Book {
 	t.Helper()
 	b := Open(s, o)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -64,17 +64,17 @@ func claim(t testing.TB, s *lease.Store, id string) cluster.Claim {
 
 func commit(t testing.TB, s *lease.Store, ops ...cluster.Op) cluster.Answer {
 	t.Helper()
-	a, err := s.Commit(timeout(t), ops)
+	a, err := s.Commit(testContext(t), ops)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return a
 }
 
-// kept returns what is kept of a resource.
-func kept(t testing.TB, s *lease.Store, k cluster.Key) map[string]string {
+// loadState returns what is kept of a resource.
+func loadState(t testing.TB, s *lease.Store, k cluster.Key) map[string]string {
 	t.Helper()
-	records, err := Load(timeout(t), s, k)
+	records, err := Load(testContext(t), s, k)
 	if err != nil {
 		t.Fatal(err)
 	}

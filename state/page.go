@@ -48,12 +48,12 @@ type Page struct {
 	claim cluster.Guard
 	// fence is a key that every repeated request writes, and whose revision every request is guarded by: once a write
 	// has been made, whatever copies of it are still on their way fail.
-	fence     cluster.Guard
-	fenced    bool  // the revision of fence is known
-	written   int   // writes so far: makes each one's mark on the fence its own
-	tokensRev int64 // of the token record, as last read or written
-	unsettled bool
-	asked     chan struct{}
+	fence       cluster.Guard
+	fenceLoaded bool  // the revision of fence is known
+	writeCount  int   // writes so far: makes each one's mark on the fence its own
+	tokensRev   int64 // of the token record, as last read or written
+	unsettled   bool
+	asked       chan struct{}
 }
 
 // fenceName is the name of the fence. Load doesn't tell of it.
@@ -73,22 +73,22 @@ func (b *Book) Page(c cluster.Claim) *Page {
 // Load reads what is kept, in the order of names. What an earlier holder may still have under way is void from there
 // on: so the fence, too, is as this run finds it, and nobody else writes it from there on.
 func (p *Page) Load(ctx context.Context) ([]Record, error) {
-	found, fence, err := load(ctx, p.book.store, p.key)
+	found, fence, err := loadRecords(ctx, p.book.store, p.key)
 	if err != nil {
 		return nil, err
 	}
-	p.fenced, p.fence.Rev = true, fence
+	p.fenceLoaded, p.fence.Rev = true, fence
 	return found, nil
 }
 
 // Load reads what is kept of a resource, in the order of names, for whoever may read; it is linearizable.
 func Load(ctx context.Context, store *lease.Store, k cluster.Key) ([]Record, error) {
-	found, _, err := load(ctx, store, k)
+	found, _, err := loadRecords(ctx, store, k)
 	return found, err
 }
 
-// load also returns the revision of the fence, 0 if there is none.
-func load(ctx context.Context, store Store, k cluster.Key) (found []Record, fence int64, err error) {
+// loadRecords also returns the revision of the fence, 0 if there is none.
+func loadRecords(ctx context.Context, store Store, k cluster.Key) (found []Record, fence int64, err error) {
 	below := cluster.StatePath(k, "")
 	err = store.List(ctx, lease.Range{Below: below, Few: true}, func(b cluster.Batch) error {
 		for _, r := range b.Records {
@@ -114,20 +114,20 @@ func (p *Page) Write(ctx context.Context, changes ...Change) error {
 }
 
 func (p *Page) write(ctx context.Context, ask *Ask, changes []Change) error {
-	err := p.check(changes)
-	if err == nil && !p.fenced {
+	err := p.validateChanges(changes)
+	if err == nil && !p.fenceLoaded {
 		err = p.readFence(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("write state of %s: %w", p.key, err)
 	}
-	w := p.prepare(ask, changes)
+	w := p.newWrite(ask, changes)
 	if len(w.ops) == 0 {
 		return nil
 	}
 	began := time.Now()
 	fence, err := p.book.submit(ctx, w)
-	p.book.wrote(time.Since(began), err)
+	p.book.observeWrite(time.Since(began), err)
 	switch {
 	case err == nil:
 		p.fence.Rev = fence
@@ -138,7 +138,7 @@ func (p *Page) write(ctx context.Context, ask *Ask, changes []Change) error {
 	return fmt.Errorf("write state of %s: %w", p.key, err)
 }
 
-func (p *Page) check(changes []Change) error {
+func (p *Page) validateChanges(changes []Change) error {
 	if p.unsettled {
 		return ErrUnsettled
 	}
@@ -160,17 +160,17 @@ func (p *Page) readFence(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.fenced = true
+	p.fenceLoaded = true
 	if !found[0].Deleted {
 		p.fence.Rev = found[0].Rev
 	}
 	return nil
 }
 
-func (p *Page) prepare(ask *Ask, changes []Change) *write {
-	p.written++
-	w := &write{
-		claim: p.claim, fence: p.fence, number: p.written, answered: make(chan verdict, 1),
+func (p *Page) newWrite(ask *Ask, changes []Change) *pendingWrite {
+	p.writeCount++
+	w := &pendingWrite{
+		claim: p.claim, fence: p.fence, number: p.writeCount, result: make(chan writeResult, 1),
 		ops: make([]cluster.Op, 0, len(changes)+1),
 	}
 	for _, c := range changes {
@@ -187,8 +187,8 @@ func (p *Page) prepare(ask *Ask, changes []Change) *write {
 // replaceKey writes a key outside state/ under the page's epoch, if it has the given revision. It returns the new one.
 func (p *Page) replaceKey(ctx context.Context, key cluster.Guard, value []byte) (int64, error) {
 	began := time.Now()
-	rev, err := p.book.submit(ctx, &write{claim: p.claim, fence: key, ops: []cluster.Op{{Path: key.Path, Value: value}}, answered: make(chan verdict, 1)})
-	p.book.wrote(time.Since(began), err)
+	rev, err := p.book.submit(ctx, &pendingWrite{claim: p.claim, fence: key, ops: []cluster.Op{{Path: key.Path, Value: value}}, result: make(chan writeResult, 1)})
+	p.book.observeWrite(time.Since(began), err)
 	return rev, err
 }
 

@@ -22,24 +22,24 @@ func TestOnlyTheHolderWrites(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
 	var results []string
-	b := run(t, s, Options{Wrote: func(r string, _ time.Duration) { results = append(results, r) }})
+	b := runBook(t, s, Options{Wrote: func(r string, _ time.Duration) { results = append(results, r) }})
 	c := claim(t, s, "a")
 	p := b.Page(c)
-	if err := p.Write(timeout(t), put("cursor", "1"), put("x/1", "…")); err != nil {
+	if err := p.Write(testContext(t), put("cursor", "1"), put("x/1", "…")); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.Write(timeout(t), put("cursor", "2"), Change{Name: "x/1", Delete: true}, Change{Name: "x/2", Delete: true}); err != nil {
+	if err := p.Write(testContext(t), put("cursor", "2"), Change{Name: "x/1", Delete: true}, Change{Name: "x/2", Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 	next := b.Page(claim(t, s, "a"))
-	if err := p.Write(timeout(t), put("cursor", "3"), put("x/3", "…")); !errors.Is(err, ErrFenced) {
+	if err := p.Write(testContext(t), put("cursor", "3"), put("x/3", "…")); !errors.Is(err, ErrFenced) {
 		t.Errorf("a write of the holder before: %v; want %v", err, ErrFenced)
 	}
-	records, err := next.Load(timeout(t))
+	records, err := next.Load(testContext(t))
 	if err != nil || len(records) != 1 || string(records[0].Value) != "2" {
 		t.Errorf("its successor finds %+v, %v; want the cursor at 2 alone", records, err)
 	}
-	if err := next.Write(timeout(t), put("cursor", "4")); err != nil {
+	if err := next.Write(testContext(t), put("cursor", "4")); err != nil {
 		t.Error(err)
 	}
 	if want := []string{"done", "done", "fenced", "done"}; fmt.Sprint(results) != fmt.Sprint(want) {
@@ -51,38 +51,38 @@ func TestOnlyTheHolderWrites(t *testing.T) {
 func TestALateCopyOfAWriteFails(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
-	p := run(t, s, Options{}).Page(claim(t, s, "a"))
-	if err := p.Write(timeout(t), put("cursor", "1")); err != nil {
+	p := runBook(t, s, Options{}).Page(claim(t, s, "a"))
+	if err := p.Write(testContext(t), put("cursor", "1")); err != nil {
 		t.Fatal(err)
 	}
-	w := p.prepare(nil, []Change{put("x", "…")})
-	late := w.request() // sent, and given up on
-	w.repeated = true
-	again := w.request()
+	w := p.newWrite(nil, []Change{put("x", "…")})
+	late := w.buildOps() // sent, and given up on
+	w.retried = true
+	again := w.buildOps()
 	for range 2 { // the second time, it is not known that the first has succeeded
 		answer := commit(t, s, again...)
-		v, ok := w.judge(answer.Results[0], answer.Rev)
+		v, ok := w.interpretResult(answer.Results[0], answer.Rev)
 		if !ok || v.err != nil {
 			t.Fatalf("repeated: %+v, %v", v, ok)
 		}
 		p.fence.Rev = v.fence
 	}
-	if err := p.Write(timeout(t), Change{Name: "x", Delete: true}); err != nil {
+	if err := p.Write(testContext(t), Change{Name: "x", Delete: true}); err != nil {
 		t.Fatal(err)
 	}
-	if commit(t, s, late...).Results[0].Done || len(kept(t, s, p.key)) != 1 {
-		t.Errorf("the late copy was taken: %v", kept(t, s, p.key))
+	if commit(t, s, late...).Results[0].Done || len(loadState(t, s, p.key)) != 1 {
+		t.Errorf("the late copy was taken: %v", loadState(t, s, p.key))
 	}
 }
 
-// losesAnswer makes one commit, has another node take the claim, and returns no answer.
-type losesAnswer struct {
+// responseLosingStore makes one commit, has another node take the claim, and returns no answer.
+type responseLosingStore struct {
 	*lease.Store
 	claim cluster.Claim
 	lost  bool
 }
 
-func (s *losesAnswer) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+func (s *responseLosingStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 	answer, err := s.Store.Commit(ctx, ops)
 	if s.lost || err != nil {
 		return answer, err
@@ -96,14 +96,14 @@ func TestAWriteThatIsFencedWhenRepeated(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
 	c := claim(t, s, "a")
-	b := New(&losesAnswer{Store: s, claim: c}, Options{})
+	b := New(&responseLosingStore{Store: s, claim: c}, Options{})
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
 	running.Go(func() { _ = b.Run(ctx) })
-	err := b.Page(c).Write(timeout(t), put("cursor", "1"))
-	if found := kept(t, s, c.Key); found["cursor"] != "1" || !errors.Is(err, ErrFenced) || !errors.Is(err, ErrUnknownOutcome) {
+	err := b.Page(c).Write(testContext(t), put("cursor", "1"))
+	if found := loadState(t, s, c.Key); found["cursor"] != "1" || !errors.Is(err, ErrFenced) || !errors.Is(err, ErrUnknownOutcome) {
 		t.Errorf("the write was made (%v), and returned %v", found, err)
 	}
 }
@@ -115,17 +115,17 @@ func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 	e := etcdtest.Processes(t, 1)
 	s := open(t, e.Endpoints(), func(c *lease.Config) { c.RequestTimeout = 300 * time.Millisecond })
 	repeated := make(chan struct{}, 1)
-	log := slog.New(slog.NewTextHandler(tells{repeated}, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	log := slog.New(slog.NewTextHandler(retryNotifier{repeated}, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	patient := open(t, e.Endpoints()) // for requests that are not retried
-	p := run(t, s, Options{Log: log}).Page(claim(t, patient, "a"))
+	p := runBook(t, s, Options{Log: log}).Page(claim(t, patient, "a"))
 	for round := range 3 {
-		if err := p.Write(timeout(t), put("cursor", "before"), put("x", "")); err != nil {
+		if err := p.Write(testContext(t), put("cursor", "before"), put("x", "")); err != nil {
 			t.Fatal(err)
 		}
 		e.Members[0].Stop()
 		written := make(chan error, 1)
 		write := func() {
-			written <- p.Write(timeout(t), put("cursor", fmt.Sprint(round)), Change{Name: "x", Delete: true})
+			written <- p.Write(testContext(t), put("cursor", fmt.Sprint(round)), Change{Name: "x", Delete: true})
 		}
 		go write()
 		for n := 0; n < 2; {
@@ -143,7 +143,7 @@ func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 		if err := <-written; err != nil {
 			t.Fatal(err)
 		}
-		if found := kept(t, patient, p.key); !maps.Equal(found, map[string]string{"cursor": fmt.Sprint(round)}) {
+		if found := loadState(t, patient, p.key); !maps.Equal(found, map[string]string{"cursor": fmt.Sprint(round)}) {
 			t.Errorf("round %d: found %v", round, found)
 		}
 	}
@@ -157,15 +157,15 @@ func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 		t.Errorf("given up on: %v", err)
 	}
 	e.Members[0].Cont()
-	if err := p.Write(timeout(t), put("cursor", "after")); !errors.Is(err, ErrUnsettled) {
+	if err := p.Write(testContext(t), put("cursor", "after")); !errors.Is(err, ErrUnsettled) {
 		t.Errorf("after a write that was given up on: %v; want %v", err, ErrUnsettled)
 	}
 }
 
-// tells sends on its channel when a request is to be repeated.
-type tells struct{ repeated chan struct{} }
+// retryNotifier sends on its channel when a request is to be repeated.
+type retryNotifier struct{ repeated chan struct{} }
 
-func (w tells) Write(b []byte) (int, error) {
+func (w retryNotifier) Write(b []byte) (int, error) {
 	if strings.Contains(string(b), "trying again") {
 		select {
 		case w.repeated <- struct{}{}:
@@ -186,12 +186,12 @@ func TestWritesThatWaitTogetherGoTogether(t *testing.T) {
 			}
 		}
 	})
-	b := run(t, s, Options{})
+	b := runBook(t, s, Options{})
 	const resources, rounds = 300, 5
 	pages := make([]*Page, resources)
 	for i := range pages {
 		pages[i] = b.Page(claim(t, s, fmt.Sprint(i)))
-		if err := pages[i].Write(timeout(t), put("cursor", "0")); err != nil {
+		if err := pages[i].Write(testContext(t), put("cursor", "0")); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -200,7 +200,7 @@ func TestWritesThatWaitTogetherGoTogether(t *testing.T) {
 	for i, p := range pages {
 		writing.Go(func() {
 			for round := range rounds {
-				if err := p.Write(timeout(t), put("cursor", fmt.Sprint(i+round)), put(fmt.Sprint("x/", round), "")); err != nil {
+				if err := p.Write(testContext(t), put("cursor", fmt.Sprint(i+round)), put(fmt.Sprint("x/", round), "")); err != nil {
 					t.Error(err)
 				}
 			}
@@ -211,7 +211,7 @@ func TestWritesThatWaitTogetherGoTogether(t *testing.T) {
 		t.Errorf("%d requests for %d writes", n, resources*rounds)
 	}
 	for i, p := range pages {
-		if found := kept(t, s, p.key); len(found) != rounds+1 || found["cursor"] != fmt.Sprint(i+rounds-1) {
+		if found := loadState(t, s, p.key); len(found) != rounds+1 || found["cursor"] != fmt.Sprint(i+rounds-1) {
 			t.Errorf("of %s was kept %v", p.key, found)
 		}
 	}
@@ -221,29 +221,29 @@ func TestOneRefusedWriteHarmsNoOther(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
 	b := Open(s, Options{})
-	var good, bad []*write
+	var good, bad []*pendingWrite
 	for i := range 3 {
-		good = append(good, b.Page(claim(t, s, fmt.Sprint("good", i))).prepare(nil, []Change{put("x", "…")}))
+		good = append(good, b.Page(claim(t, s, fmt.Sprint("good", i))).newWrite(nil, []Change{put("x", "…")}))
 	}
 	huge := b.Page(claim(t, s, "bad"))
-	bad = append(bad, huge.prepare(nil, []Change{put("x", strings.Repeat("x", 2<<20))}))
-	group := []*write{good[0], bad[0], good[1], good[2]}
+	bad = append(bad, huge.newWrite(nil, []Change{put("x", strings.Repeat("x", 2<<20))}))
+	group := []*pendingWrite{good[0], bad[0], good[1], good[2]}
 	for _, w := range group {
-		w.ctx = timeout(t)
+		w.ctx = testContext(t)
 	}
-	if left, err := b.commit(timeout(t), group); len(left) != 0 || err != nil {
+	if left, err := b.commitOnce(testContext(t), group); len(left) != 0 || err != nil {
 		t.Fatalf("left %d, %v", len(left), err)
 	}
 	for _, w := range good {
-		if v := <-w.answered; v.err != nil {
+		if v := <-w.result; v.err != nil {
 			t.Error(v.err)
 		}
 	}
-	if v := <-bad[0].answered; !errors.Is(v.err, cluster.ErrRefused) {
+	if v := <-bad[0].result; !errors.Is(v.err, cluster.ErrRefused) {
 		t.Errorf("a write of 2 MiB: %v", v.err)
 	}
 	for _, wrong := range [][]Change{{put("a", ""), put("a", "")}, {put("", "")}, {put(fenceName, "")}, make([]Change, MaxChanges+1)} {
-		if err := huge.Write(timeout(t), wrong...); !errors.Is(err, cluster.ErrRefused) {
+		if err := huge.Write(testContext(t), wrong...); !errors.Is(err, cluster.ErrRefused) {
 			t.Errorf("%d changes, %q: %v", len(wrong), wrong[0].Name, err)
 		}
 	}

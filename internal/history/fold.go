@@ -31,15 +31,15 @@ const (
 	Recovered  = "recovered"   // they are well again
 )
 
-// revokedWithin is how long after a node's key its first claim ends when somebody ends its term, who revokes all its
+// revocationWindow is how long after a node's key its first claim ends when somebody ends its term, who revokes all its
 // leases at once. Leases that run out do so a second apart.
-const revokedWithin = 250 * time.Millisecond
+const revocationWindow = 250 * time.Millisecond
 
 // fold takes in one change. Those of one revision come together, and the revisions in order.
-func (p *past) fold(r cluster.Record) {
+func (p *timeline) fold(r cluster.Record) {
 	family, rest, _ := strings.Cut(r.Path, "/")
-	if !p.known(r) {
-		p.note(step{rev: r.Rev, path: r.Path})
+	if !p.isAlreadyRecorded(r) {
+		p.recordChange(change{rev: r.Rev, path: r.Path})
 	}
 	switch family {
 	case "nodes":
@@ -57,10 +57,10 @@ func (p *past) fold(r cluster.Record) {
 	}
 }
 
-// known tells whether a change is in the history already, or happened before it begins.
-func (p *past) known(r cluster.Record) bool { return r.Rev <= p.before }
+// isAlreadyRecorded tells whether a change is in the history already, or happened before it begins.
+func (p *timeline) isAlreadyRecorded(r cluster.Record) bool { return r.Rev <= p.baseRev }
 
-func (p *past) foldNode(id string, r cluster.Record) {
+func (p *timeline) foldNode(id string, r cluster.Record) {
 	was, there := p.nodes[id]
 	var now node
 	if !r.Deleted && json.Unmarshal(r.Value, &now) != nil {
@@ -70,15 +70,15 @@ func (p *past) foldNode(id string, r cluster.Record) {
 		delete(p.nodes, id)
 		there = false
 		switch {
-		case was.Leaving || p.known(r):
+		case was.Leaving || p.isAlreadyRecorded(r):
 		case now.Over != nil && now.Over.Ended != "":
-			p.begin(cause{Died, id, now.Over.Ended}, r.Rev)
+			p.beginEntry(cause{Died, id, now.Over.Ended}, r.Rev)
 		case p.outage.explains(was, now.Over, p.now):
 			p.absorbEnd(id)
 		case now.Over != nil:
-			p.begin(cause{Lost, id, now.Over.Reason}, r.Rev)
+			p.beginEntry(cause{Lost, id, now.Over.Reason}, r.Rev)
 		default:
-			p.begin(cause{what: Lost, node: id}, r.Rev) // until something proves more
+			p.beginEntry(cause{what: Lost, node: id}, r.Rev) // until something proves more
 		}
 	}
 	if r.Deleted || now.Over != nil {
@@ -87,43 +87,43 @@ func (p *past) foldNode(id string, r cluster.Record) {
 	now.ID, now.created = id, r.Created
 	p.nodes[id] = now
 	switch {
-	case p.known(r), !there && p.outage.absorbJoin(id):
+	case p.isAlreadyRecorded(r), !there && p.outage.absorbJoin(id):
 	case !there:
-		p.begin(cause{what: Joined, node: id}, r.Rev)
+		p.beginEntry(cause{what: Joined, node: id}, r.Rev)
 	case now.Leaving && !was.Leaving:
-		p.begin(cause{what: Left, node: id}, r.Rev)
+		p.beginEntry(cause{what: Left, node: id}, r.Rev)
 	}
 }
 
-func (p *past) foldCordon(id string, r cluster.Record) {
+func (p *timeline) foldCordon(id string, r cluster.Record) {
 	was := p.cordoned[id]
 	if r.Deleted {
 		delete(p.cordoned, id)
 	} else {
 		p.cordoned[id] = true
 	}
-	if p.known(r) {
+	if p.isAlreadyRecorded(r) {
 		return
 	}
 	switch c := cluster.ReadCordon(r.Value); {
 	case r.Deleted && was:
-		p.begin(cause{what: Uncordoned, node: id}, r.Rev)
+		p.beginEntry(cause{what: Uncordoned, node: id}, r.Rev)
 	case r.Deleted:
 	case c.Drain:
-		p.begin(cause{Drained, id, c.Reason}, r.Rev)
+		p.beginEntry(cause{Drained, id, c.Reason}, r.Rev)
 	default:
-		p.begin(cause{Cordoned, id, c.Reason}, r.Rev)
+		p.beginEntry(cause{Cordoned, id, c.Reason}, r.Rev)
 	}
 }
 
 // foldResource takes in that a spec was written, or a resource removed. What its holder makes of that comes with the
 // claim.
-func (p *past) foldResource(path string, r cluster.Record) {
+func (p *timeline) foldResource(path string, r cluster.Record) {
 	was := p.resources[path]
 	now := was
-	now.exists, now.paused = !r.Deleted, !r.Deleted && pauses(r.Value)
-	p.keep(path, now)
-	if p.known(r) || r.Deleted && !was.exists {
+	now.exists, now.paused = !r.Deleted, !r.Deleted && isPausedSpec(r.Value)
+	p.storeResource(path, now)
+	if p.isAlreadyRecorded(r) || r.Deleted && !was.exists {
 		return
 	}
 	c := cause{what: Put, why: "changed"}
@@ -137,11 +137,11 @@ func (p *past) foldResource(path string, r cluster.Record) {
 	case was.paused && !now.paused:
 		c.why = "resumed"
 	}
-	p.add(p.among(c, r.Rev), move{resource: path, from: was.holder, to: was.holder, at: p.now, rev: r.Rev, gap: noGap}, true)
+	p.addMove(p.recentEntry(c, r.Rev), move{resource: path, from: was.holder, to: was.holder, at: p.now, rev: r.Rev, gap: noGap}, true)
 }
 
-// pauses tells whether a spec pauses its resource; few have the word in them.
-func pauses(spec []byte) bool {
+// isPausedSpec tells whether a spec pauses its resource; few have the word in them.
+func isPausedSpec(spec []byte) bool {
 	if !bytes.Contains(spec, []byte(`"paused"`)) {
 		return false
 	}
@@ -149,9 +149,9 @@ func pauses(spec []byte) bool {
 	return err == nil && shared.Paused
 }
 
-// keep notes what is known of a resource, as long as there is anything left of it.
-func (p *past) keep(path string, r resource) {
-	if !r.exists && r.holder == (name{}) {
+// storeResource notes what is known of a resource, as long as there is anything left of it.
+func (p *timeline) storeResource(path string, r resource) {
+	if !r.exists && r.holder == (nodeName{}) {
 		delete(p.resources, path)
 		return
 	}
@@ -159,64 +159,65 @@ func (p *past) keep(path string, r resource) {
 }
 
 // foldClaim takes in who holds a resource, or that nobody does.
-func (p *past) foldClaim(path string, r cluster.Record) {
+func (p *timeline) foldClaim(path string, r cluster.Record) {
 	was := p.resources[path]
 	now := was
-	now.holder, now.term, now.released = name{}, uint32(r.Lease.Term()), false
+	now.holder, now.term, now.released = nodeName{}, uint32(r.Lease.Term()), false
 	var c cluster.ClaimValue
 	if !r.Deleted {
-		if c.Node = claimer(r.Value); c.Node == "" || !p.known(r) {
+		c.Node = parseClaimNode(r.Value)
+		if c.Node == "" || !p.isAlreadyRecorded(r) {
 			decoded, _ := p.claims.Decode(r.Value) // a claim with another value is still a claim
 			c = *decoded
 		}
-		now.holder, now.released = named(cmp.Or(c.Node, "?")), c.Released
+		now.holder, now.released = internName(cmp.Or(c.Node, "?")), c.Released
 	}
 	stays := now.holder == was.holder && (r.Deleted || now.term == was.term)
 	if !stays {
 		now.gap = 0
 	}
-	p.keep(path, now)
-	if p.known(r) || stays {
+	p.storeResource(path, now)
+	if p.isAlreadyRecorded(r) || stays {
 		return
 	}
-	m := move{resource: path, from: was.holder, to: now.holder, at: p.now, rev: r.Rev, gap: p.gapOf(was, c)}
+	m := move{resource: path, from: was.holder, to: now.holder, at: p.now, rev: r.Rev, gap: p.claimGap(was, c)}
 	if !c.Since.IsZero() {
 		m.at = c.Since
 	}
-	switch last, open := p.open[path]; {
+	switch last, open := p.openMoves[path]; {
 	case r.Deleted:
-		p.let(was, m)
-	case was.holder == name{} && open:
-		p.complete(last, m)
-		delete(p.open, path)
-	case was.holder == name{}:
-		p.add(p.among(cause{what: Claimed}, r.Rev), m, false)
+		p.foldClaimDeletion(was, m)
+	case was.holder == nodeName{} && open:
+		p.completeMove(last, m)
+		delete(p.openMoves, path)
+	case was.holder == nodeName{}:
+		p.addMove(p.recentEntry(cause{what: Claimed}, r.Rev), m, false)
 	default:
-		p.add(p.handedOver(was, c, r.Rev), m, false)
+		p.addMove(p.handoffEntry(was, c, r.Rev), m, false)
 	}
 }
 
-// gapOf returns the gap that ends with a claim.
-func (p *past) gapOf(was resource, c cluster.ClaimValue) int32 {
+// claimGap returns the gap that ends with a claim.
+func (p *timeline) claimGap(was resource, c cluster.ClaimValue) int32 {
 	// A listing may show only a later hand-off, whose gap is not that after the holder's end.
-	skipped := p.relisting && c.From != "" && was.holder != name{} && c.Cause != cluster.CauseLeaving && p.hasEnded(was)
+	skipped := p.relisting && c.From != "" && was.holder != nodeName{} && c.Cause != cluster.CauseLeaving && p.hasEnded(was)
 	switch {
 	case c.GapUnknown || skipped:
 		return unknownGap
 	case c.Since.IsZero() || c.Cause == cluster.CauseNew:
 		return noGap
 	}
-	return milliseconds(c.Gap)
+	return gapMillis(c.Gap)
 }
 
 // hasEnded reports whether the term under which a resource was held is over.
-func (p *past) hasEnded(was resource) bool {
+func (p *timeline) hasEnded(was resource) bool {
 	n, there := p.nodes[was.holder.String()]
 	return !there || uint32(n.Term) != was.term
 }
 
-// claimer reads whose claim it is from the value that nodes write: a hundred thousand are not decoded for that.
-func claimer(claim []byte) string {
+// parseClaimNode reads whose claim it is from the value that nodes write: a hundred thousand are not decoded for that.
+func parseClaimNode(claim []byte) string {
 	rest, found := bytes.CutPrefix(claim, []byte(`{"node":"`))
 	if id, _, ended := bytes.Cut(rest, []byte(`"`)); found && ended {
 		return string(id) // nothing in it is ever escaped
@@ -224,84 +225,84 @@ func claimer(claim []byte) string {
 	return ""
 }
 
-// let notes that nobody holds a resource any more.
-func (p *past) let(was resource, m move) {
+// foldClaimDeletion notes that nobody holds a resource any more.
+func (p *timeline) foldClaimDeletion(was resource, m move) {
 	holder := was.holder.String()
-	last, open := p.open[m.resource]
+	last, open := p.openMoves[m.resource]
 	switch {
 	case open && (was.released || !was.exists): // it was paused, or removed
-		p.complete(last, m)
+		p.completeMove(last, m)
 	case p.hasEnded(was):
-		e := p.of(cause{what: Lost, node: holder}, m.rev)
-		if e.what == Lost && e.why == "" && !p.relisting && p.now.Sub(e.at) <= revokedWithin {
+		e := p.latestEntry(cause{what: Lost, node: holder}, m.rev)
+		if e.what == Lost && e.why == "" && !p.relisting && p.now.Sub(e.at) <= revocationWindow {
 			e.what = Died
 		}
-		p.add(e, m, true)
+		p.addMove(e, m, true)
 	case was.released:
-		p.add(p.among(cause{what: Freed, why: "their nodes gave them up"}, m.rev), m, true)
+		p.addMove(p.recentEntry(cause{what: Freed, why: "their nodes gave them up"}, m.rev), m, true)
 	case p.relisting:
-		p.add(p.among(cause{what: Freed, why: "their claims ended while this node was not following etcd"}, m.rev), m, true)
+		p.addMove(p.recentEntry(cause{what: Freed, why: "their claims ended while this node was not following etcd"}, m.rev), m, true)
 	default:
-		p.add(p.among(cause{what: Freed, why: "their claims were deleted by hand"}, m.rev), m, true)
+		p.addMove(p.recentEntry(cause{what: Freed, why: "their claims were deleted by hand"}, m.rev), m, true)
 	}
 }
 
-// whyMoved says for people why nodes that stay hand resources to each other.
-var whyMoved = map[string]string{
+// moveReasons says for people why nodes that stay hand resources to each other.
+var moveReasons = map[string]string{
 	cluster.CauseBalance: "to even out the load",
 	cluster.CauseReturn:  "back to where they were before",
 	cluster.CausePlace:   "to where they belong by what they require or prefer",
 	cluster.CauseTrial:   "they failed where they were",
 }
 
-// handedOver returns the entry for a resource that its holder has handed to another node, or that was taken over before
+// handoffEntry returns the entry for a resource that its holder has handed to another node, or that was taken over before
 // anybody saw it free.
-func (p *past) handedOver(was resource, c cluster.ClaimValue, rev int64) *entry {
+func (p *timeline) handoffEntry(was resource, c cluster.ClaimValue, rev int64) *entry {
 	from := was.holder.String()
 	last := p.nodes[from]
 	switch {
 	case c.Cause == cluster.CauseTakeover, p.hasEnded(was):
-		return p.of(cause{what: Lost, node: from}, rev)
+		return p.latestEntry(cause{what: Lost, node: from}, rev)
 	case c.Cause == cluster.CauseLeaving, c.Cause == "" && last.Leaving:
-		return p.of(cause{what: Left, node: from}, rev)
+		return p.latestEntry(cause{what: Left, node: from}, rev)
 	case c.Cause == cluster.CauseDrain, c.Cause == "" && p.cordoned[from]:
-		return p.of(cause{what: Drained, node: from}, rev)
+		return p.latestEntry(cause{what: Drained, node: from}, rev)
 	}
-	return p.among(cause{what: Balanced, why: whyMoved[c.Cause]}, rev)
+	return p.recentEntry(cause{what: Balanced, why: moveReasons[c.Cause]}, rev)
 }
 
 // foldStatus takes in what a holder notes of trouble with a resource, again and again while that goes on.
-func (p *past) foldStatus(path string, r cluster.Record) {
-	was, ill := p.troubled[path]
+func (p *timeline) foldStatus(path string, r cluster.Record) {
+	was, failing := p.troubled[path]
 	var s cluster.Status
 	if !r.Deleted && json.Unmarshal(r.Value, &s) != nil {
 		return
 	}
 	why := s.Trouble()
-	of := p.resources[path]
-	m := move{resource: path, from: of.holder, to: of.holder, at: p.now, rev: r.Rev, gap: noGap}
+	res := p.resources[path]
+	m := move{resource: path, from: res.holder, to: res.holder, at: p.now, rev: r.Rev, gap: noGap}
 	switch {
 	case why == "":
 		delete(p.troubled, path)
-		if ill && !p.known(r) && of.exists && !of.paused {
-			m.gap = milliseconds(cluster.Duration(p.now.Sub(was.since)))
-			p.add(p.among(cause{what: Recovered, why: was.why}, r.Rev), m, false)
+		if failing && !p.isAlreadyRecorded(r) && res.exists && !res.paused {
+			m.gap = gapMillis(cluster.Duration(p.now.Sub(was.since)))
+			p.addMove(p.recentEntry(cause{what: Recovered, why: was.why}, r.Rev), m, false)
 		}
-	case ill:
+	case failing:
 		was.rev = r.Rev
 		p.troubled[path] = was
 	default:
-		why = alike(why, path)
-		p.troubled[path] = trouble{s.Since, why, r.Rev}
-		if !p.known(r) {
+		why = normalizeError(why, path)
+		p.troubled[path] = failure{s.Since, why, r.Rev}
+		if !p.isAlreadyRecorded(r) {
 			m.at = s.Since
-			p.add(p.among(cause{what: Trouble, why: why}, r.Rev), m, false)
+			p.addMove(p.recentEntry(cause{what: Trouble, why: why}, r.Rev), m, false)
 		}
 	}
 }
 
-// alike makes the same text of errors that differ in the id of their resource alone.
-func alike(why, path string) string {
+// normalizeError makes the same text of errors that differ in the id of their resource alone.
+func normalizeError(why, path string) string {
 	if _, id, _ := strings.Cut(path, "/"); len(id) > 2 {
 		return strings.ReplaceAll(why, id, "…")
 	}
@@ -309,108 +310,108 @@ func alike(why, path string) string {
 }
 
 // foldRuns takes in when what came to a node was open there: what its claim says of that is too early.
-func (p *past) foldRuns(id string, r cluster.Record) {
-	var said cluster.Runs
-	if r.Deleted || json.Unmarshal(r.Value, &said) != nil {
+func (p *timeline) foldRuns(id string, r cluster.Record) {
+	var runs cluster.Runs
+	if r.Deleted || json.Unmarshal(r.Value, &runs) != nil {
 		return
 	}
-	holder, opened := named(id), make(map[string]cluster.Opened, len(said.Opened))
-	for _, o := range said.Opened {
-		if of := p.resources[o.Resource]; of.holder == holder {
-			of.gap = milliseconds(o.Gap)
-			p.resources[o.Resource], opened[o.Resource] = of, o
+	holder, opened := internName(id), make(map[string]cluster.Opened, len(runs.Opened))
+	for _, o := range runs.Opened {
+		if res := p.resources[o.Resource]; res.holder == holder {
+			res.gap = gapMillis(o.Gap)
+			p.resources[o.Resource], opened[o.Resource] = res, o
 		}
 	}
 	for _, e := range slices.Backward(p.entries) {
 		for i := len(e.moves) - 1; i >= 0 && len(opened) > 0; i-- {
 			m := e.moves[i]
-			o, told := opened[m.resource]
+			o, reported := opened[m.resource]
 			arrived := m.from != holder || m.gap >= 0 && e.what != Recovered // also back to the node that had it
-			if told && m.to == holder && arrived && m.rev <= o.Epoch {
+			if reported && m.to == holder && arrived && m.rev <= o.Epoch {
 				delete(opened, o.Resource)
-				p.correct(place{e, i}, milliseconds(o.Gap), r.Rev)
+				p.correctGap(moveRef{e, i}, gapMillis(o.Gap), r.Rev)
 			}
 		}
 	}
 }
 
-// milliseconds is a gap as it is kept.
-func milliseconds(gap cluster.Duration) int32 {
+// gapMillis is a gap as it is kept.
+func gapMillis(gap cluster.Duration) int32 {
 	return int32(min(max(time.Duration(gap).Milliseconds(), 0), 1<<31-1))
 }
 
 // listing is a listing after the first, while it comes. Listings come now and then, and when the watch has missed
 // something. What a complete one lacks is gone.
 type listing struct {
-	n      uint8 // its number, as resources remember it
-	rev    int64
-	ahead  []cluster.Record // records in it that were new
-	others map[string]bool  // paths in it that are not of resources; nil: none is under way
+	number     uint8 // its number, as resources remember it
+	rev        int64
+	newRecords []cluster.Record // records in it that were new
+	otherPaths map[string]bool  // paths in it that are not of resources; nil: none is under way
 }
 
-// list takes in a page of a later listing.
-func (p *past) list(n news) {
+// foldListing takes in a page of a later listing.
+func (p *timeline) foldListing(n update) {
 	l := &p.control
-	if n.aside != "" {
+	if n.auxPrefix != "" {
 		l = &p.statuses
 	}
-	if l.others == nil || l.rev != n.Rev {
-		*l = listing{n: l.n + 1, rev: n.Rev, others: map[string]bool{}}
+	if l.otherPaths == nil || l.rev != n.Rev {
+		*l = listing{number: l.number + 1, rev: n.Rev, otherPaths: map[string]bool{}}
 	}
 	for _, r := range n.Records {
-		if !p.mark(l, r.Path) {
-			l.others[r.Path] = true
+		if !p.markListed(l, r.Path) {
+			l.otherPaths[r.Path] = true
 		}
-		if n.aside != "" || r.Rev > p.rev {
-			l.ahead = append(l.ahead, r)
+		if n.auxPrefix != "" || r.Rev > p.rev {
+			l.newRecords = append(l.newRecords, r)
 		}
 	}
 	if !n.Complete {
 		return
 	}
 	switch {
-	case n.aside != "":
-		p.foldAll(l.ahead)
+	case n.auxPrefix != "":
+		p.foldAll(l.newRecords)
 		p.foldAll(p.missingStatuses(l))
 	case n.Rev > p.rev: // else the watch has told all of it
 		// Nodes go first: why resources moved follows from them.
 		p.relisting = true
 		gone := p.missingResources(l)
 		p.foldAll(p.missingNodes(l))
-		slices.SortStableFunc(l.ahead, func(a, b cluster.Record) int {
-			return cmp.Or(cmp.Compare(later(a), later(b)), cmp.Compare(a.Rev, b.Rev))
+		slices.SortStableFunc(l.newRecords, func(a, b cluster.Record) int {
+			return cmp.Or(cmp.Compare(foldOrder(a), foldOrder(b)), cmp.Compare(a.Rev, b.Rev))
 		})
-		p.foldAll(l.ahead)
+		p.foldAll(l.newRecords)
 		p.foldAll(gone)
 		p.rev, p.relisting = n.Rev, false
 	}
-	l.ahead, l.others = nil, nil
+	l.newRecords, l.otherPaths = nil, nil
 }
 
-func later(r cluster.Record) int {
+func foldOrder(r cluster.Record) int {
 	if strings.HasPrefix(r.Path, "nodes/") {
 		return 0
 	}
 	return 1
 }
 
-func (p *past) foldAll(records []cluster.Record) {
+func (p *timeline) foldAll(records []cluster.Record) {
 	for _, r := range records {
 		p.fold(r)
 	}
 }
 
-// mark notes that a listing has a claim or a spec. It returns false for other paths.
-func (p *past) mark(l *listing, path string) bool {
+// markListed notes that a listing has a claim or a spec. It returns false for other paths.
+func (p *timeline) markListed(l *listing, path string) bool {
 	family, rest, _ := strings.Cut(path, "/")
 	if family != "claims" && family != "resources" {
 		return false
 	}
 	if r, known := p.resources[rest]; known {
 		if family == "claims" {
-			r.claimIn = l.n
+			r.claimListing = l.number
 		} else {
-			r.specIn = l.n
+			r.specListing = l.number
 		}
 		p.resources[rest] = r
 	}
@@ -419,40 +420,40 @@ func (p *past) mark(l *listing, path string) bool {
 
 // The following functions return deletions for what a complete listing lacks.
 
-func (p *past) missingNodes(l *listing) (gone []cluster.Record) {
+func (p *timeline) missingNodes(l *listing) (gone []cluster.Record) {
 	for id := range p.nodes {
-		gone = l.missing(gone, cluster.NodePath(id))
+		gone = l.appendIfMissing(gone, cluster.NodePath(id))
 	}
 	for id := range p.cordoned {
-		gone = l.missing(gone, cluster.CordonPath(id))
+		gone = l.appendIfMissing(gone, cluster.CordonPath(id))
 	}
 	return gone
 }
 
-func (p *past) missingStatuses(l *listing) (gone []cluster.Record) {
+func (p *timeline) missingStatuses(l *listing) (gone []cluster.Record) {
 	for path, t := range p.troubled {
 		if t.rev <= l.rev {
-			gone = l.missing(gone, cluster.StatusRoot+path)
+			gone = l.appendIfMissing(gone, cluster.StatusRoot+path)
 		}
 	}
 	return gone
 }
 
-func (l *listing) missing(gone []cluster.Record, path string) []cluster.Record {
-	if l.others[path] {
+func (l *listing) appendIfMissing(gone []cluster.Record, path string) []cluster.Record {
+	if l.otherPaths[path] {
 		return gone
 	}
 	return append(gone, cluster.Record{Path: path, Rev: l.rev, Deleted: true})
 }
 
-func (p *past) missingResources(l *listing) (gone []cluster.Record) {
+func (p *timeline) missingResources(l *listing) (gone []cluster.Record) {
 	for path, r := range p.resources {
-		if r.exists && r.specIn != l.n {
+		if r.exists && r.specListing != l.number {
 			gone = append(gone, cluster.Record{Path: "resources/" + path, Rev: l.rev, Deleted: true})
 		}
 	}
 	for path, r := range p.resources {
-		if r.holder != (name{}) && r.claimIn != l.n {
+		if r.holder != (nodeName{}) && r.claimListing != l.number {
 			gone = append(gone, cluster.Record{Path: "claims/" + path, Rev: l.rev, Deleted: true})
 		}
 	}

@@ -16,15 +16,15 @@ import (
 
 // Watching returns a store for the node's loop. The history remembers whatever the loop follows through it. The loop
 // gets everything first, and never waits for the history.
-func (h *History) Watching(store cluster.Store) cluster.Store { return &watched{store, h} }
+func (h *History) Watching(store cluster.Store) cluster.Store { return &observedStore{store, h} }
 
-type watched struct {
+type observedStore struct {
 	cluster.Store
 	history *History
 }
 
 // Follow implements cluster.Store.
-func (w *watched) Follow(ctx context.Context, out chan<- cluster.Batch) error {
+func (w *observedStore) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 	in := make(chan cluster.Batch) // unbuffered: how full out is tells how far the loop is behind
 	var passing sync.WaitGroup
 	passing.Go(func() {
@@ -34,7 +34,7 @@ func (w *watched) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 				return
 			}
 			out <- b // whoever follows reads until Follow has returned
-			w.history.queue.put(news{Batch: b, at: time.Now(), begins: begins})
+			w.history.queue.push(update{Batch: b, at: time.Now(), isFirst: begins})
 		}
 	})
 	err := w.Store.Follow(ctx, in)
@@ -43,52 +43,52 @@ func (w *watched) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 	return err
 }
 
-// news is a batch that waits to be folded.
-type news struct {
+// update is a batch that waits to be folded.
+type update struct {
 	cluster.Batch
-	at     time.Time
-	begins bool           // the first batch since the loop began to follow
-	aside  string         // what the paths in it begin with, if the loop doesn't follow those
-	event  *cluster.Event // instead of a batch: ViewStale or ViewFresh
+	at        time.Time
+	isFirst   bool           // the first batch since the loop began to follow
+	auxPrefix string         // what the paths in it begin with, if the loop doesn't follow those
+	event     *cluster.Event // instead of a batch: ViewStale or ViewFresh
 }
 
-// queue has what was followed and is not folded yet. Whoever puts something in never waits.
-type queue struct {
-	mu   sync.Mutex
-	all  []news
-	more chan struct{}
+// updateQueue has what was followed and is not folded yet. Whoever puts something in never waits.
+type updateQueue struct {
+	mu      sync.Mutex
+	updates []update
+	wake    chan struct{}
 }
 
-func (q *queue) put(n news) {
+func (q *updateQueue) push(n update) {
 	q.mu.Lock()
-	q.all = append(q.all, n)
+	q.updates = append(q.updates, n)
 	q.mu.Unlock()
-	signal(q.more)
+	notify(q.wake)
 }
 
-// signal leaves a value in a channel that has room for one.
-func signal(c chan<- struct{}) {
+// notify leaves a value in a channel that has room for one.
+func notify(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
 	}
 }
 
-// take waits for something, or until ctx ends.
-func (q *queue) take(ctx context.Context) []news {
+// waitAndDrain waits for something, or until ctx ends.
+func (q *updateQueue) waitAndDrain(ctx context.Context) []update {
 	select {
-	case <-q.more:
+	case <-q.wake:
 	case <-ctx.Done():
 	}
-	return q.takeNow()
+	return q.drain()
 }
 
-// takeNow returns what there is.
-func (q *queue) takeNow() []news {
+// drain returns what there is.
+func (q *updateQueue) drain() []update {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	all := q.all
-	q.all = nil
+	all := q.updates
+	q.updates = nil
 	return all
 }
 
@@ -97,55 +97,55 @@ func (h *History) Run(ctx context.Context) error {
 	var following sync.WaitGroup
 	defer following.Wait()
 	for _, below := range []string{cluster.StatusRoot, cluster.RunsRoot} {
-		following.Go(func() { h.followAside(ctx, below) })
+		following.Go(func() { h.followAuxRange(ctx, below) })
 	}
-	var aside []news
+	var aux []update
 	for ctx.Err() == nil {
-		all := h.queue.take(ctx)
-		if slices.ContainsFunc(all, news.isRush) {
-			h.standBack(ctx)
-			all = append(all, h.queue.takeNow()...)
+		all := h.queue.waitAndDrain(ctx)
+		if slices.ContainsFunc(all, update.isBurst) {
+			h.yieldToBurst(ctx)
+			all = append(all, h.queue.drain()...)
 		}
 		for _, n := range all {
-			if n.aside != "" {
-				aside = append(aside, n)
+			if n.auxPrefix != "" {
+				aux = append(aux, n)
 			} else {
-				h.takeIn(ctx, n)
+				h.handleUpdate(ctx, n)
 			}
 			// When a resource is removed, its note of trouble goes too, which is no recovery. So notes wait until the
 			// rest is known up to their revision.
-			for len(aside) > 0 && h.seen(aside[0].Rev) {
-				h.takeIn(ctx, aside[0])
-				aside = aside[1:]
+			for len(aux) > 0 && h.hasReached(aux[0].Rev) {
+				h.handleUpdate(ctx, aux[0])
+				aux = aux[1:]
 			}
 		}
 	}
 	return nil
 }
 
-// rushWait is how long the history may lag while thousands of resources wait for the processor to be started.
-const rushWait = time.Second
+// burstDelay is how long the history may lag while thousands of resources wait for the processor to be started.
+const burstDelay = time.Second
 
-// isRush tells whether nodes claim as fast as they can, as after the loss of one.
-func (n news) isRush() bool { return !n.Listing && len(n.Records) >= cluster.MaxCommit }
+// isBurst tells whether nodes claim as fast as they can, as after the loss of one.
+func (n update) isBurst() bool { return !n.Listing && len(n.Records) >= cluster.MaxCommit }
 
-// standBack lets a rush go first, unless somebody waits for the history.
-func (h *History) standBack(ctx context.Context) {
+// yieldToBurst lets a rush go first, unless somebody waits for the history.
+func (h *History) yieldToBurst(ctx context.Context) {
 	select {
-	case <-time.After(rushWait):
-	case <-h.asked:
+	case <-time.After(burstDelay):
+	case <-h.demand:
 	case <-ctx.Done():
 	}
 }
 
-// followAside follows what holders note, which the loop doesn't.
-func (h *History) followAside(ctx context.Context, below string) {
+// followAuxRange follows what holders note, which the loop doesn't.
+func (h *History) followAuxRange(ctx context.Context, below string) {
 	for ctx.Err() == nil {
 		batches := make(chan cluster.Batch)
 		var passing sync.WaitGroup
 		passing.Go(func() {
 			for b := range batches {
-				h.queue.put(news{Batch: b, at: time.Now(), aside: below})
+				h.queue.push(update{Batch: b, at: time.Now(), auxPrefix: below})
 			}
 		})
 		_ = h.store.FollowRange(ctx, lease.Range{Below: below, Few: true}, batches) // the loop follows too, and its log says what is wrong
@@ -155,42 +155,42 @@ func (h *History) followAside(ctx context.Context, below string) {
 	}
 }
 
-// seen tells whether everything up to a revision is known.
-func (h *History) seen(rev int64) bool {
+// hasReached tells whether everything up to a revision is known.
+func (h *History) hasReached(rev int64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.ready && h.rev >= rev
 }
 
-// takeIn folds a batch.
-func (h *History) takeIn(ctx context.Context, n news) {
+// handleUpdate folds a batch.
+func (h *History) handleUpdate(ctx context.Context, n update) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if n.begins && n.Listing && n.Rev < h.rev {
-		next := h.next()
-		h.past = newPast() // the store was restored, and none of this has happened
+	if n.isFirst && n.Listing && n.Rev < h.rev {
+		next := h.nextIndex()
+		h.timeline = newTimeline() // the store was restored, and none of this has happened
 		h.dropped = next + 1
 	}
-	h.past.take(n)
+	h.timeline.applyUpdate(n)
 	if !h.ready && h.rev > 0 {
 		h.mu.Unlock()
-		told := h.askOthers(ctx)
+		peerHistory := h.fetchPeerHistory(ctx)
 		h.mu.Lock()
-		if told != nil {
-			h.adopt(told)
+		if peerHistory != nil {
+			h.adoptHistory(peerHistory)
 		}
 		h.ready = true
 	}
-	h.forget()
+	h.trim()
 	close(h.changed)
 	h.changed = make(chan struct{})
 }
 
-// take takes in a batch of either range.
-func (p *past) take(n news) {
+// applyUpdate takes in a batch of either range.
+func (p *timeline) applyUpdate(n update) {
 	p.now = n.at
-	if n.aside != "" {
-		p.noted[n.aside] = max(p.noted[n.aside], n.Rev)
+	if n.auxPrefix != "" {
+		p.auxRev[n.auxPrefix] = max(p.auxRev[n.auxPrefix], n.Rev)
 	}
 	defer p.settleOutage()
 	var stale *cluster.Stale
@@ -199,11 +199,11 @@ func (p *past) take(n news) {
 		p.beginOutage(stale)
 	case n.event != nil:
 		p.endOutage()
-	case n.Listing && p.rev == 0 && n.aside == "":
-		p.first(n.Batch)
-	case n.Listing && n.aside != cluster.RunsRoot:
-		p.list(n)
-	case n.aside != "":
+	case n.Listing && p.rev == 0 && n.auxPrefix == "":
+		p.foldFirstListing(n.Batch)
+	case n.Listing && n.auxPrefix != cluster.RunsRoot:
+		p.foldListing(n)
+	case n.auxPrefix != "":
 		for _, r := range n.Records {
 			p.fold(r)
 		}
@@ -217,30 +217,30 @@ func (p *past) take(n news) {
 	}
 }
 
-// first takes in a page of the first listing. What was before it, only other nodes can know.
-func (p *past) first(b cluster.Batch) {
-	if p.before != b.Rev { // an earlier listing broke off
+// foldFirstListing takes in a page of the first listing. What was before it, only other nodes can know.
+func (p *timeline) foldFirstListing(b cluster.Batch) {
+	if p.baseRev != b.Rev { // an earlier listing broke off
 		now := p.now
-		*p = newPast()
-		p.now, p.before = now, b.Rev
+		*p = newTimeline()
+		p.now, p.baseRev = now, b.Rev
 	}
 	for _, r := range b.Records {
 		p.fold(r)
 	}
 	if b.Complete {
-		p.rev, p.began, p.beganAt, p.after = b.Rev, p.now, b.Rev, b.Rev
+		p.rev, p.startTime, p.startRev, p.completeAfter = b.Rev, p.now, b.Rev, b.Rev
 	}
 }
 
 const (
-	// askMost is how many nodes are asked for the history before this node's, and askTimeout how long each may take.
-	askMost    = 3
-	askTimeout = 5 * time.Second
+	// maxPeersTried is how many nodes are asked for the history before this node's, and askTimeout how long each may take.
+	maxPeersTried = 3
+	peerTimeout   = 5 * time.Second
 )
 
-// askOthers returns the history of another node, asking those first that have run longest; nil when none answers.
-func (h *History) askOthers(ctx context.Context) *Told {
-	if h.ask == nil {
+// fetchPeerHistory returns the history of another node, asking those first that have run longest; nil when none answers.
+func (h *History) fetchPeerHistory(ctx context.Context) *Told {
+	if h.fetch == nil {
 		return nil
 	}
 	h.mu.Lock()
@@ -253,52 +253,52 @@ func (h *History) askOthers(ctx context.Context) *Told {
 	}
 	h.mu.Unlock()
 	slices.SortFunc(others, func(a, b node) int { return cmp.Or(cmp.Compare(a.created, b.created), strings.Compare(a.ID, b.ID)) })
-	for _, n := range others[:min(len(others), askMost)] {
-		within, cancel := context.WithTimeout(ctx, askTimeout)
-		told, err := h.ask(within, n.Node, rev)
+	for _, n := range others[:min(len(others), maxPeersTried)] {
+		peerCtx, cancel := context.WithTimeout(ctx, peerTimeout)
+		peerHistory, err := h.fetch(peerCtx, n.Node, rev)
 		cancel()
-		if err == nil && told.Rev >= rev {
-			return told
+		if err == nil && peerHistory.Rev >= rev {
+			return peerHistory
 		}
 	}
 	return nil
 }
 
-// adopt takes in another node's history. That may be ahead of this node's watch, so what the watch brings up to its
+// adoptHistory takes in another node's history. That may be ahead of this node's watch, so what the watch brings up to its
 // revision is no news.
-func (p *past) adopt(t *Told) {
-	p.before, p.after, p.began = t.Rev, t.Rev, t.Began
+func (p *timeline) adoptHistory(t *Told) {
+	p.baseRev, p.completeAfter, p.startTime = t.Rev, t.Rev, t.Began
 	newest := map[string]int64{}
-	for _, told := range t.Entries {
-		if told.What == Began {
-			p.beganAt = told.ID
+	for _, imported := range t.Entries {
+		if imported.What == Began {
+			p.startRev = imported.ID
 			continue
 		}
-		e := &entry{cause: cause{told.What, told.Node, told.Why}, id: told.ID, rev: told.ID, at: told.At, last: times.Later(told.At, told.Until), until: told.Until}
-		for i, m := range told.Moves {
-			e.moves = append(e.moves, m.read())
+		e := &entry{cause: cause{imported.What, imported.Node, imported.Why}, id: imported.ID, rev: imported.ID, at: imported.At, last: times.Later(imported.At, imported.Until), until: imported.Until}
+		for i, m := range imported.Moves {
+			e.moves = append(e.moves, m.toInternal())
 			e.rev, e.last = max(e.rev, m.Rev), times.Later(e.last, m.At)
 			if m.Rev < newest[m.Resource] {
 				continue
 			}
 			newest[m.Resource] = m.Rev
-			if of := p.resources[m.Resource]; m.Gap != nil && m.From != m.To && of.holder == named(m.To) {
-				of.gap = int32(*m.Gap)
-				p.resources[m.Resource] = of
+			if res := p.resources[m.Resource]; m.Gap != nil && m.From != m.To && res.holder == internName(m.To) {
+				res.gap = int32(*m.Gap)
+				p.resources[m.Resource] = res
 			}
-			delete(p.open, m.Resource)
-			if m.To == "" || told.What == Put || told.What == Removed {
-				p.open[m.Resource] = place{e, i}
+			delete(p.openMoves, m.Resource)
+			if m.To == "" || imported.What == Put || imported.What == Removed {
+				p.openMoves[m.Resource] = moveRef{e, i}
 			}
 		}
 		p.moves += len(e.moves)
 		p.entries = append(p.entries, e)
-		p.latest[e.root()] = e
+		p.latest[e.groupKey()] = e
 	}
 }
 
-func (m Move) read() move {
-	read := move{resource: m.Resource, from: named(m.From), to: named(m.To), at: m.At, rev: m.Rev, gap: noGap}
+func (m Move) toInternal() move {
+	read := move{resource: m.Resource, from: internName(m.From), to: internName(m.To), at: m.At, rev: m.Rev, gap: noGap}
 	if m.Gap != nil {
 		read.gap = int32(*m.Gap)
 	} else if m.GapUnknown {

@@ -91,8 +91,8 @@ func (r *rig) start(id string) *node {
 // settle waits until nothing moves any more.
 func (r *rig) settle() { time.Sleep(30 * time.Second) }
 
-// operator writes the values one after the other, or deletes the key where one is empty, and lets all settle each time.
-func (r *rig) operator(path string, values ...string) {
+// writeKey writes the values one after the other, or deletes the key where one is empty, and lets all settle each time.
+func (r *rig) writeKey(path string, values ...string) {
 	for _, value := range values {
 		if value == "" {
 			r.memory.Delete(path)
@@ -103,8 +103,8 @@ func (r *rig) operator(path string, values ...string) {
 	}
 }
 
-// leave has a node hand over what it holds and end.
-func (r *rig) leave(id string) {
+// stopGracefully has a node hand over what it holds and end.
+func (r *rig) stopGracefully(id string) {
 	r.nodes[id].end()
 	r.settle()
 	delete(r.nodes, id)
@@ -119,13 +119,13 @@ const (
 
 // kill ends a node without a word of its own, and lets all settle.
 func (r *rig) kill(id string, heard int) {
-	r.strike(id, heard)
+	r.beginKill(id, heard)
 	r.settle()
 	delete(r.nodes, id)
 }
 
-// strike is the beginning of that.
-func (r *rig) strike(id string, heard int) {
+// beginKill is the beginning of that.
+func (r *rig) beginKill(id string, heard int) {
 	n := r.nodes[id]
 	n.client.Cut(true)
 	record, _ := r.memory.Get(cluster.NodePath(id))
@@ -232,37 +232,37 @@ func TestCauses(t *testing.T) {
 		"a worker ends":                         {func(r *rig) { r.kill("b", fromItsSupervisor) }, []string{"died b it was killed: r1 b>a, r2 b>a"}},
 		"a machine is off":                      {func(r *rig) { r.kill("b", fromNobody) }, []string{"lost b: r1 b>a, r2 b>a"}},
 		"its supervisor is of an older version": {func(r *rig) { r.kill("b", fromAnOldSupervisor) }, []string{"died b: r1 b>a, r2 b>a"}},
-		"a node leaves":                         {func(r *rig) { r.leave("b") }, []string{"left b: r1 b>a, r2 b>a"}},
-		"it comes back": {func(r *rig) { r.leave("b"); r.start("b") }, []string{
+		"a node leaves":                         {func(r *rig) { r.stopGracefully("b") }, []string{"left b: r1 b>a, r2 b>a"}},
+		"it comes back": {func(r *rig) { r.stopGracefully("b"); r.start("b") }, []string{
 			"left b: r1 b>a, r2 b>a", "joined b", "balanced back to where they were before: r1 a>b, r2 a>b",
 		}},
-		"a drain": {func(r *rig) { r.operator("cordons/b", `{"reason":"new kernel","drain":true}`, "") }, []string{
+		"a drain": {func(r *rig) { r.writeKey("cordons/b", `{"reason":"new kernel","drain":true}`, "") }, []string{
 			"drained b new kernel: r1 b>a, r2 b>a", "uncordoned b", "balanced back to where they were before: r1 a>b, r2 a>b",
 		}},
-		"a cordon": {func(r *rig) { r.operator("cordons/b", "noisy disk", "") }, []string{"cordoned b noisy disk", "uncordoned b"}},
-		"nobody is left to take over": {func(r *rig) { r.operator("cordons/a", "x"); r.kill("b", fromItsSupervisor) }, []string{
+		"a cordon": {func(r *rig) { r.writeKey("cordons/b", "noisy disk", "") }, []string{"cordoned b noisy disk", "uncordoned b"}},
+		"nobody is left to take over": {func(r *rig) { r.writeKey("cordons/a", "x"); r.kill("b", fromItsSupervisor) }, []string{
 			"cordoned a x", "died b it was killed: r1 b>, r2 b>",
 		}},
 		"and then somebody is": {func(r *rig) {
-			r.operator("cordons/a", "x")
+			r.writeKey("cordons/a", "x")
 			r.kill("b", fromItsSupervisor)
-			r.operator("cordons/a", "")
+			r.writeKey("cordons/a", "")
 		}, []string{
 			"cordoned a x", "died b it was killed: r1 b>a, r2 b>a", "uncordoned a",
 		}},
 		"specs are put":  {func(r *rig) { r.put("r5", "{}"); r.put("r6", "{}"); r.settle() }, []string{"put new: r5 >a, r6 >b"}},
-		"one is changed": {func(r *rig) { r.operator("resources/x/r1", `{"a":1}`) }, []string{"put changed: r1 b"}},
-		"one is paused":  {func(r *rig) { r.operator("resources/x/r1", `{"paused":true}`, `{}`) }, []string{"put paused: r1 b>", "put resumed: r1 >b"}},
-		"one is removed": {func(r *rig) { r.operator("resources/x/r1", "") }, []string{"removed: r1 b>"}},
+		"one is changed": {func(r *rig) { r.writeKey("resources/x/r1", `{"a":1}`) }, []string{"put changed: r1 b"}},
+		"one is paused":  {func(r *rig) { r.writeKey("resources/x/r1", `{"paused":true}`, `{}`) }, []string{"put paused: r1 b>", "put resumed: r1 >b"}},
+		"one is removed": {func(r *rig) { r.writeKey("resources/x/r1", "") }, []string{"removed: r1 b>"}},
 		"one fails": {func(r *rig) {
-			r.operator("resources/x/r1", `{"fail":1}`)
+			r.writeKey("resources/x/r1", `{"fail":1}`)
 			r.settle() // the move follows four random backoffs, which alone can take 2+4+8+16 s
-			r.operator("resources/x/r1", `{}`)
+			r.writeKey("resources/x/r1", `{}`)
 		}, []string{
 			"put changed: r1 b", "trouble its r1 is refused: r1 b", "balanced they failed where they were: r1 b>a",
 			"put changed: r1 a", "recovered its r1 is refused: r1 a",
 		}},
-		"a claim is deleted": {func(r *rig) { r.operator("claims/x/r1", "") }, []string{"freed their claims were deleted by hand: r1 b"}},
+		"a claim is deleted": {func(r *rig) { r.writeKey("claims/x/r1", "") }, []string{"freed their claims were deleted by hand: r1 b"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -325,13 +325,13 @@ func TestAllTellTheSame(t *testing.T) {
 		first := r.start("a")
 		began := time.Now()
 		r.start("b")
-		r.operator("cordons/b", `{"drain":true}`, "")
+		r.writeKey("cordons/b", `{"drain":true}`, "")
 		r.kill("b", fromItsSupervisor)
 		r.start("b")
 		r.put("r7", "{}")
 		r.start("c")
 		want := overHTTP(t, first.Tell(history.Query{Moves: 1000}))
-		r.leave("a")
+		r.stopGracefully("a")
 		r.start("a")
 		r.kill("b", fromNobody)
 		r.start("b")
@@ -360,10 +360,10 @@ func TestAfterCompaction(t *testing.T) {
 		r.start("c")
 		began := time.Now()
 		a.client.Cut(true)
-		r.operator("cordons/c", "x")
-		r.operator("resources/x/r1", "")
+		r.writeKey("cordons/c", "x")
+		r.writeKey("resources/x/r1", "")
 		r.put("r5", "{}")
-		r.leave("c")
+		r.stopGracefully("c")
 		r.memory.Compact()
 		a.client.Cut(false)
 		r.settle()
@@ -389,7 +389,8 @@ func holders(n *node) map[string]string {
 			if m.Rev < at[m.Resource] {
 				continue
 			}
-			if at[m.Resource], held[m.Resource] = m.Rev, m.To; m.To == "" {
+			at[m.Resource], held[m.Resource] = m.Rev, m.To
+			if m.To == "" {
 				delete(held, m.Resource)
 			}
 		}
@@ -414,7 +415,7 @@ func TestARushGoesFirst(t *testing.T) {
 			}
 			r.start("a")
 			b := r.start("b")
-			r.strike("a", fromItsSupervisor)
+			r.beginKill("a", fromItsSupervisor)
 			time.Sleep(400 * time.Millisecond)
 			rev, asked := r.memory.Rev(), time.Now()
 			if at := b.Tell(history.Query{}).Rev; at >= rev {

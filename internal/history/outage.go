@@ -15,7 +15,7 @@ type outage struct {
 	*entry
 	observer string
 	terms    map[string]cluster.TermID // of the nodes when it began
-	away     map[string]bool           // nodes whose terms it has ended, and that have not joined again
+	down     map[string]bool           // nodes whose terms it has ended, and that have not joined again
 	// aftermath is for how long after the outage leases may still expire because of it.
 	aftermath time.Duration
 }
@@ -24,19 +24,19 @@ type outage struct {
 // has seen no outage. Observe doesn't block.
 func (h *History) Observe(e cluster.Event) {
 	if e.Type == cluster.ViewStale && e.Reason == "" || e.Type == cluster.ViewFresh {
-		h.queue.put(news{at: e.Time, event: &e})
+		h.queue.push(update{at: e.Time, event: &e})
 	}
 }
 
 // beginOutage begins the entry of an outage. No revision belongs to it, so it takes the last one that is free.
-func (p *past) beginOutage(stale *cluster.Stale) {
+func (p *timeline) beginOutage(stale *cluster.Stale) {
 	p.closeOutage()
-	id := max(p.rev, p.beganAt+1)
+	id := max(p.rev, p.startRev+1)
 	if n := len(p.entries); n > 0 {
 		id = max(id, p.entries[n-1].id+1)
 	}
-	o := &outage{observer: stale.Node, terms: map[string]cluster.TermID{}, away: map[string]bool{}}
-	o.entry = p.begin(cause{what: Outage, why: fmt.Sprintf("node %s has no contact with etcd", stale.Node)}, id)
+	o := &outage{observer: stale.Node, terms: map[string]cluster.TermID{}, down: map[string]bool{}}
+	o.entry = p.beginEntry(cause{what: Outage, why: fmt.Sprintf("node %s has no contact with etcd", stale.Node)}, id)
 	o.at = stale.Since
 	for id, n := range p.nodes {
 		o.terms[id], o.aftermath = n.Term, max(o.aftermath, 2*time.Duration(n.TTL))
@@ -45,14 +45,14 @@ func (p *past) beginOutage(stale *cluster.Stale) {
 }
 
 // endOutage records that etcd answers again.
-func (p *past) endOutage() {
+func (p *timeline) endOutage() {
 	o := p.outage
 	if o == nil || !o.until.IsZero() {
 		return
 	}
 	o.until, o.last = p.now, p.now
 	o.why = fmt.Sprintf("node %s had no contact with etcd for %v", o.observer, o.until.Sub(o.at).Round(100*time.Millisecond))
-	p.note(step{rev: p.rev + 1, in: o.entry, move: -1})
+	p.recordChange(change{rev: p.rev + 1, entry: o.entry, move: -1})
 }
 
 // explains reports whether a node's term has ended because of the outage.
@@ -67,29 +67,29 @@ func (o *outage) explains(was node, note *cluster.Over, now time.Time) bool {
 }
 
 // absorbEnd makes the outage the cause of what happens to a node's resources.
-func (p *past) absorbEnd(id string) {
-	p.outage.away[id] = true
-	p.latest[cause{what: Lost, node: id}.root()] = p.outage.entry
+func (p *timeline) absorbEnd(id string) {
+	p.outage.down[id] = true
+	p.latest[cause{what: Lost, node: id}.groupKey()] = p.outage.entry
 }
 
 // absorbJoin reports whether a node is only coming back from the outage.
 func (o *outage) absorbJoin(id string) bool {
-	if o == nil || !o.away[id] {
+	if o == nil || !o.down[id] {
 		return false
 	}
-	delete(o.away, id)
+	delete(o.down, id)
 	return true
 }
 
 // settleOutage closes the outage once its aftermath is over.
-func (p *past) settleOutage() {
+func (p *timeline) settleOutage() {
 	if o := p.outage; o != nil && !o.until.IsZero() && p.now.Sub(o.until) > o.aftermath {
 		p.closeOutage()
 	}
 }
 
 // closeOutage records the nodes that have not come back, and whether other nodes were spared.
-func (p *past) closeOutage() {
+func (p *timeline) closeOutage() {
 	o := p.outage
 	if o == nil {
 		return
@@ -98,11 +98,11 @@ func (p *past) closeOutage() {
 	for id, n := range p.nodes {
 		if o.terms[id] == n.Term && o.terms[o.observer] != p.nodes[o.observer].Term {
 			o.node, o.why = o.observer, o.why+"; other nodes kept running"
-			p.note(step{rev: p.rev + 1, in: o.entry, move: -1})
+			p.recordChange(change{rev: p.rev + 1, entry: o.entry, move: -1})
 			break
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(o.away)) {
-		p.begin(cause{Lost, id, "it has not come back since the outage of etcd"}, p.rev)
+	for _, id := range slices.Sorted(maps.Keys(o.down)) {
+		p.beginEntry(cause{Lost, id, "it has not come back since the outage of etcd"}, p.rev)
 	}
 }

@@ -66,13 +66,13 @@ type Query struct {
 	Moves        int       // how many of each entry
 }
 
-// in tells whether something that went on for a while is asked for.
-func (q Query) in(from, to time.Time) bool {
+// overlaps tells whether something that went on for a while is asked for.
+func (q Query) overlaps(from, to time.Time) bool {
 	return !to.Before(q.Since) && (q.Until.IsZero() || !from.After(q.Until))
 }
 
-// asks tells whether a move is asked for.
-func (q Query) asks(e *entry, m move) bool {
+// matches tells whether a move is asked for.
+func (q Query) matches(e *entry, m move) bool {
 	return (q.Resource == "" || m.resource == q.Resource) &&
 		(q.Node == "" || e.node == q.Node || m.from.String() == q.Node || m.to.String() == q.Node)
 }
@@ -84,17 +84,17 @@ func (h *History) Tell(q Query) *Told {
 	if !h.ready {
 		return nil
 	}
-	told := &Told{Rev: h.rev, Began: h.began, Entries: []Entry{}}
-	if q.in(h.began, h.began) {
-		told.add(q, h.beginning())
+	result := &Told{Rev: h.rev, Began: h.startTime, Entries: []Entry{}}
+	if q.overlaps(h.startTime, h.startTime) {
+		result.addEntry(q, h.initialEntry())
 	}
 	for _, e := range h.entries {
-		goesOn := e.what == Outage && e.until.IsZero()
-		if q.in(e.at, e.last) || goesOn && q.in(e.at, time.Now()) {
-			told.add(q, e)
+		ongoing := e.what == Outage && e.until.IsZero()
+		if q.overlaps(e.at, e.last) || ongoing && q.overlaps(e.at, time.Now()) {
+			result.addEntry(q, e)
 		}
 	}
-	return told
+	return result
 }
 
 // Reach waits until the history goes up to a revision, and returns false when ctx ends before. One that has not begun
@@ -107,7 +107,7 @@ func (h *History) Reach(ctx context.Context, rev int64) bool {
 		if !ready || reached {
 			return ready
 		}
-		signal(h.asked)
+		notify(h.demand)
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -125,25 +125,25 @@ func (h *History) Entry(id int64, after, limit int) (Entry, bool) {
 	switch {
 	case found:
 		e = h.entries[at]
-	case id == h.beganAt:
-		e = h.beginning()
+	case id == h.startRev:
+		e = h.initialEntry()
 	default:
 		return Entry{}, false
 	}
-	told := e.tell(e.moves, 0)
+	exported := e.export(e.moves, 0)
 	for _, m := range e.moves[min(after, len(e.moves)):min(after+limit, len(e.moves))] {
-		told.Moves = append(told.Moves, m.tell())
+		exported.Moves = append(exported.Moves, m.export())
 	}
-	return told, true
+	return exported, true
 }
 
-// add adds an entry, if any of it is asked for.
-func (t *Told) add(q Query, e *entry) {
+// addEntry adds an entry, if any of it is asked for.
+func (t *Told) addEntry(q Query, e *entry) {
 	moves := e.moves
 	if q.Resource != "" || q.Node != "" {
 		moves = nil
 		for _, m := range e.moves {
-			if q.asks(e, m) {
+			if q.matches(e, m) {
 				moves = append(moves, m)
 			}
 		}
@@ -151,49 +151,49 @@ func (t *Told) add(q Query, e *entry) {
 			return
 		}
 	}
-	t.Entries = append(t.Entries, e.tell(moves, q.Moves))
+	t.Entries = append(t.Entries, e.export(moves, q.Moves))
 }
 
-// tell tells of an entry, as far as it is about some moves, and of the first of those one by one.
-func (e *entry) tell(moves []move, most int) Entry {
-	told := Entry{ID: e.id, At: e.at, Until: e.until, What: e.what, Node: e.node, Why: e.why, Count: len(moves), Moves: []Move{}}
+// export tells of an entry, as far as it is about some moves, and of the first of those one by one.
+func (e *entry) export(moves []move, limit int) Entry {
+	exported := Entry{ID: e.id, At: e.at, Until: e.until, What: e.what, Node: e.node, Why: e.why, Count: len(moves), Moves: []Move{}}
 	var gaps []int32
-	flows := map[[2]name]int{}
+	flows := map[[2]nodeName]int{}
 	for i, m := range moves {
 		if m.from != m.to {
-			flows[[2]name{m.from, m.to}]++
+			flows[[2]nodeName{m.from, m.to}]++
 		}
-		if i < most {
-			told.Moves = append(told.Moves, m.tell())
+		if i < limit {
+			exported.Moves = append(exported.Moves, m.export())
 		}
 		if m.gap >= 0 {
 			gaps = append(gaps, m.gap)
 		} else if m.gap == unknownGap {
-			told.UnknownGaps++
+			exported.UnknownGaps++
 		}
 	}
 	for ends, n := range flows {
-		told.Flows = append(told.Flows, Flow{ends[0].String(), ends[1].String(), n})
+		exported.Flows = append(exported.Flows, Flow{ends[0].String(), ends[1].String(), n})
 	}
-	slices.SortFunc(told.Flows, func(a, b Flow) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
+	slices.SortFunc(exported.Flows, func(a, b Flow) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
 	if n := len(gaps); n > 0 {
 		slices.Sort(gaps)
-		told.Gap = &Gaps{Least: int64(gaps[0]), Middle: int64(gaps[n/2]), Most: int64(gaps[n-1])}
+		exported.Gap = &Gaps{Least: int64(gaps[0]), Middle: int64(gaps[n/2]), Most: int64(gaps[n-1])}
 	}
-	return told
+	return exported
 }
 
-func (m move) tell() Move {
-	told := Move{Resource: m.resource, From: m.from.String(), To: m.to.String(), At: m.at, GapUnknown: m.gap == unknownGap, Rev: m.rev}
+func (m move) export() Move {
+	exported := Move{Resource: m.resource, From: m.from.String(), To: m.to.String(), At: m.at, GapUnknown: m.gap == unknownGap, Rev: m.rev}
 	if m.gap >= 0 {
-		told.Gap = new(int64(m.gap))
+		exported.Gap = new(int64(m.gap))
 	}
-	return told
+	return exported
 }
 
-// beginning is an entry of who held what when all that is remembered began: who does now, with all moves taken back.
-func (p *past) beginning() *entry {
-	then := make(map[string]name, len(p.resources))
+// initialEntry is an entry of who held what when all that is remembered began: who does now, with all moves taken back.
+func (p *timeline) initialEntry() *entry {
+	then := make(map[string]nodeName, len(p.resources))
 	for path, r := range p.resources {
 		then[path] = r.holder
 	}
@@ -205,55 +205,55 @@ func (p *past) beginning() *entry {
 			}
 		}
 	}
-	b := &entry{cause: cause{what: Began}, id: p.beganAt, rev: p.beganAt, at: p.began, last: p.began}
+	b := &entry{cause: cause{what: Began}, id: p.startRev, rev: p.startRev, at: p.startTime, last: p.startTime}
 	for _, path := range slices.Sorted(maps.Keys(then)) {
-		if holder := then[path]; holder != (name{}) {
-			b.moves = append(b.moves, move{resource: path, from: holder, to: holder, at: p.began, rev: p.beganAt, gap: noGap})
+		if holder := then[path]; holder != (nodeName{}) {
+			b.moves = append(b.moves, move{resource: path, from: holder, to: holder, at: p.startTime, rev: p.startRev, gap: noGap})
 		}
 	}
 	return b
 }
 
 // Gap returns for how long nobody had run a resource when it was open at its holder, if that has said so.
-func (h *History) Gap(of cluster.Key) (gap time.Duration, said bool) {
+func (h *History) Gap(key cluster.Key) (gap time.Duration, known bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	ms := h.resources[of.String()].gap
+	ms := h.resources[key.String()].gap
 	return time.Duration(ms) * time.Millisecond, ms > 0
 }
 
-// keepSteps is how many of the last changes are kept. A follower that is further behind has to begin anew.
-const keepSteps = 50_000
+// maxChanges is how many of the last changes are kept. A follower that is further behind has to begin anew.
+const maxChanges = 50_000
 
-// log has the last changes in the order in which they came. Those who follow it are never waited for.
-type log struct {
-	steps   []step
-	dropped uint64 // how many there were before these
-	after   int64  // all that changed after this revision is among these
+// changeLog has the last changes in the order in which they came. Those who follow it are never waited for.
+type changeLog struct {
+	changes       []change
+	dropped       uint64 // how many there were before these
+	completeAfter int64  // all that changed after this revision is among these
 }
 
-// step is one change: of a key, or of a move within an entry; move -1 is the entry itself.
-type step struct {
-	rev  int64
-	path string
-	in   *entry
-	move int
+// change is one change: of a key, or of a move within an entry; move -1 is the entry itself.
+type change struct {
+	rev   int64
+	path  string
+	entry *entry
+	move  int
 }
 
-func (l *log) note(s step) {
-	if len(l.steps) == keepSteps {
-		old := l.steps[:keepSteps/2]
+func (l *changeLog) recordChange(s change) {
+	if len(l.changes) == maxChanges {
+		old := l.changes[:maxChanges/2]
 		for _, s := range old {
-			l.after = max(l.after, s.rev)
+			l.completeAfter = max(l.completeAfter, s.rev)
 		}
 		l.dropped += uint64(len(old))
-		l.steps = append(make([]step, 0, keepSteps), l.steps[len(old):]...)
+		l.changes = append(make([]change, 0, maxChanges), l.changes[len(old):]...)
 	}
-	l.steps = append(l.steps, s)
+	l.changes = append(l.changes, s)
 }
 
-// next is the number of the next step.
-func (l *log) next() uint64 { return l.dropped + uint64(len(l.steps)) }
+// nextIndex is the number of the next step.
+func (l *changeLog) nextIndex() uint64 { return l.dropped + uint64(len(l.changes)) }
 
 // Changes name what has changed since a moment. The follower then asks for the present state of those.
 type Changes struct {
@@ -269,34 +269,34 @@ type Changes struct {
 func (h *History) Since(rev int64) (at uint64, known bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	i := slices.IndexFunc(h.steps, func(s step) bool { return s.rev > rev })
+	i := slices.IndexFunc(h.changes, func(s change) bool { return s.rev > rev })
 	if i < 0 {
-		i = len(h.steps)
+		i = len(h.changes)
 	}
-	return h.dropped + uint64(i), h.ready && rev >= h.after
+	return h.dropped + uint64(i), h.ready && rev >= h.completeAfter
 }
 
 // Changes returns what has changed from a number on, false if that is too old to be known, and what is closed when
 // there is more.
 func (h *History) Changes(at uint64) (c Changes, known bool, more <-chan struct{}) {
-	signal(h.asked)
+	notify(h.demand)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c.Rev, c.Whole, c.Next = h.rev, min(h.rev, h.noted[cluster.StatusRoot], h.noted[cluster.RunsRoot]), h.next()
+	c.Rev, c.Whole, c.Next = h.rev, min(h.rev, h.auxRev[cluster.StatusRoot], h.auxRev[cluster.RunsRoot]), h.nextIndex()
 	if at < h.dropped || at > c.Next {
 		return c, false, h.changed
 	}
 	nodes, resources := map[string]bool{}, map[cluster.Key]bool{}
 	moves := map[*entry]map[int]bool{}
-	for _, s := range h.steps[at-h.dropped:] {
+	for _, s := range h.changes[at-h.dropped:] {
 		family, rest, _ := strings.Cut(s.path, "/")
 		switch {
-		case s.in != nil:
-			if moves[s.in] == nil {
-				moves[s.in] = map[int]bool{}
+		case s.entry != nil:
+			if moves[s.entry] == nil {
+				moves[s.entry] = map[int]bool{}
 			}
 			if s.move >= 0 {
-				moves[s.in][s.move] = true
+				moves[s.entry][s.move] = true
 			}
 		case family == "nodes" || family == "cordons":
 			nodes[rest] = true
@@ -308,11 +308,11 @@ func (h *History) Changes(at uint64) (c Changes, known bool, more <-chan struct{
 	}
 	c.Nodes, c.Resources = slices.Sorted(maps.Keys(nodes)), slices.SortedFunc(maps.Keys(resources), cluster.Key.Compare)
 	for _, e := range slices.SortedFunc(maps.Keys(moves), func(a, b *entry) int { return cmp.Compare(a.id, b.id) }) {
-		told := e.tell(e.moves, 0)
+		exported := e.export(e.moves, 0)
 		for _, i := range slices.Sorted(maps.Keys(moves[e])) {
-			told.Moves = append(told.Moves, e.moves[i].tell())
+			exported.Moves = append(exported.Moves, e.moves[i].export())
 		}
-		c.Entries = append(c.Entries, told)
+		c.Entries = append(c.Entries, exported)
 	}
 	return c, true, h.changed
 }

@@ -18,7 +18,7 @@ func TestRecentCrashes(t *testing.T) {
 			r.kill("b", heard)
 		}
 		r.start("c")
-		r.leave("c")
+		r.stopGracefully("c")
 		if got := witness.RecentCrashes(); !maps.Equal(got, map[string]int{"b": 3}) {
 			t.Errorf("crashes: %v, want 3 of b", got)
 		}

@@ -42,8 +42,8 @@ type AccessOptions struct {
 // permission but put.
 type Access struct {
 	AccessOptions
-	roster *certs.Reloader[roster]      // nil: there are no tokens
-	certs  *certs.Reloader[*tls.Config] // nil: plain HTTP
+	accessFile *certs.Reloader[accessList]  // nil: there are no tokens
+	certs      *certs.Reloader[*tls.Config] // nil: plain HTTP
 
 	offline bool // set by DisableCalls
 }
@@ -66,15 +66,17 @@ func OpenAccess(o AccessOptions) (*Access, error) {
 		if o.ClientCAFile != "" {
 			files = append(files, o.ClientCAFile)
 		}
-		if a.certs, err = certs.NewReloader(a.readCerts, files...); err != nil {
+		a.certs, err = certs.NewReloader(a.loadTLSConfig, files...)
+		if err != nil {
 			return nil, err
 		}
 	}
 	if o.RightsFile != "" {
-		if a.roster, err = certs.NewReloader(a.loadRoster, o.RightsFile); err != nil {
+		a.accessFile, err = certs.NewReloader(a.loadAccessFile, o.RightsFile)
+		if err != nil {
 			return nil, fmt.Errorf("read who may use the HTTP port: %w", err)
 		}
-		if len(refresh(a.roster, a.Log)) == 0 {
+		if len(refresh(a.accessFile, a.Log)) == 0 {
 			return nil, fmt.Errorf("the access file %s names nobody; write lines of NAME RIGHTS TOKEN, such as \"shop publish …\"", o.RightsFile)
 		}
 	}
@@ -94,16 +96,16 @@ func refresh[T any](r *certs.Reloader[T], log *slog.Logger) T {
 // rewriteGrace is how long the access file may be empty before that revokes every token.
 const rewriteGrace = 250 * time.Millisecond
 
-// loadRoster reads the access file. It reads an empty file twice, because a rewrite in place begins by truncating it.
-func (a *Access) loadRoster() (roster, error) {
-	if all, err := readRoster(a.RightsFile); err != nil || len(all) > 0 {
+// loadAccessFile reads the access file. It reads an empty file twice, because a rewrite in place begins by truncating it.
+func (a *Access) loadAccessFile() (accessList, error) {
+	if all, err := readAccessFile(a.RightsFile); err != nil || len(all) > 0 {
 		return all, err
 	}
 	time.Sleep(rewriteGrace)
-	return readRoster(a.RightsFile)
+	return readAccessFile(a.RightsFile)
 }
 
-func (a *Access) readCerts() (*tls.Config, error) {
+func (a *Access) loadTLSConfig() (*tls.Config, error) {
 	pair, err := certs.Pair(a.CertFile, a.KeyFile)
 	if err != nil {
 		return nil, fmt.Errorf("read certificate of the HTTP port: %w", err)
@@ -118,12 +120,12 @@ func (a *Access) readCerts() (*tls.Config, error) {
 	if a.ClientCAFile != "" {
 		// Who has no certificate may show a token, or ask how the node is.
 		config.ClientAuth = tls.VerifyClientCertIfGiven
-		config.ClientCAs, err = readAuthorities(a.ClientCAFile)
+		config.ClientCAs, err = readCAPool(a.ClientCAFile)
 	}
 	return config, err
 }
 
-func readAuthorities(path string) (*x509.CertPool, error) {
+func readCAPool(path string) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	if err := certs.Add(pool, path); err != nil {
 		return nil, fmt.Errorf("read authorities: %w", err)
@@ -135,7 +137,7 @@ func readAuthorities(path string) (*x509.CertPool, error) {
 func (a *Access) Secure() bool { return a != nil && a.certs != nil }
 
 // Asks tells whether anybody has to show credentials.
-func (a *Access) Asks() bool { return a != nil && (a.roster != nil || a.ClientCAFile != "") }
+func (a *Access) Asks() bool { return a != nil && (a.accessFile != nil || a.ClientCAFile != "") }
 
 // Describe writes into a node's key whether its port speaks TLS, and whether the node has credentials to show to
 // others.
@@ -148,11 +150,11 @@ func (a *Access) Describe(n *cluster.Node) {
 
 // nodeToken is the token that nodes show each other.
 func (a *Access) nodeToken() string {
-	if a.roster == nil {
+	if a.accessFile == nil {
 		return ""
 	}
-	for _, e := range refresh(a.roster, a.Log) {
-		if e.name == nodes && e.token != "" {
+	for _, e := range refresh(a.accessFile, a.Log) {
+		if e.name == nodesName && e.token != "" {
 			return e.token
 		}
 	}
@@ -171,7 +173,7 @@ func (a *Access) Warnings(at net.Addr) []string {
 	case !a.Asks():
 		all = append(all, "whoever reaches this port may publish, send on websockets, replay and drop events: "+
 			"see --access-file and --listen-client-ca, or --read-only; --metrics-listen lets Prometheus in alone")
-	case a.roster != nil && !a.Secure():
+	case a.accessFile != nil && !a.Secure():
 		all = append(all, "tokens come to this port in clear: see --listen-cert and --listen-key")
 	}
 	if a.Asks() && a.nodeToken() == "" && a.ClientCAFile == "" {
@@ -181,49 +183,49 @@ func (a *Access) Warnings(at net.Addr) []string {
 	return all
 }
 
-// caller is who has sent a request.
-type caller struct {
-	name string
-	may  rights
+// principal is who has sent a request.
+type principal struct {
+	name        string
+	permissions permissions
 }
 
 var (
-	errUnknown = errors.New("say who you are: this node asks for a token (Authorization: Bearer TOKEN) or a client certificate")
-	errToken   = errors.New("nobody has this token here; see the node's --access-file")
-	errPlain   = errors.New("this port speaks TLS: call it with https://")
+	errNoCredentials = errors.New("say who you are: this node asks for a token (Authorization: Bearer TOKEN) or a client certificate")
+	errUnknownToken  = errors.New("nobody has this token here; see the node's --access-file")
+	errPlaintext     = errors.New("this port speaks TLS: call it with https://")
 )
 
-// who finds out who has sent a request. A token counts more than a certificate, which programs show without being
+// authenticate finds out who has sent a request. A token counts more than a certificate, which programs show without being
 // asked.
-func (a *Access) who(r *http.Request) (caller, error) {
+func (a *Access) authenticate(r *http.Request) (principal, error) {
 	if !a.Asks() {
-		return caller{anonymous, toDefault}, nil
+		return principal{anonymousName, permDefault}, nil
 	}
-	var known roster
-	if a.roster != nil {
-		known = refresh(a.roster, a.Log)
+	var known accessList
+	if a.accessFile != nil {
+		known = refresh(a.accessFile, a.Log)
 	}
-	if token := tokenOf(r); token != "" {
-		e, ok := known.byToken(token)
+	if token := requestToken(r); token != "" {
+		e, ok := known.findByToken(token)
 		if !ok {
-			return caller{name: anonymous}, errToken
+			return principal{name: anonymousName}, errUnknownToken
 		}
-		return caller{e.name, e.may}, nil
+		return principal{e.name, e.permissions}, nil
 	}
 	if a.hasTrustedCertificate(r) {
-		names := namesOf(r.TLS.PeerCertificates[0])
-		if a.roster == nil {
-			return caller{names[0], toDefault}, nil
+		names := certificateNames(r.TLS.PeerCertificates[0])
+		if a.accessFile == nil {
+			return principal{names[0], permDefault}, nil
 		}
-		if e, ok := known.byName(names...); ok {
-			return caller{e.name, e.may}, nil
+		if e, ok := known.findByName(names...); ok {
+			return principal{e.name, e.permissions}, nil
 		}
-		return caller{name: names[0]}, nil
+		return principal{name: names[0]}, nil
 	}
-	if e, ok := known.byName(anonymous); ok {
-		return caller{anonymous, e.may}, nil
+	if e, ok := known.findByName(anonymousName); ok {
+		return principal{anonymousName, e.permissions}, nil
 	}
-	return caller{name: anonymous}, errUnknown
+	return principal{name: anonymousName}, errNoCredentials
 }
 
 // hasTrustedCertificate reports whether a request has a verified client certificate. A connection can outlive its CA's
@@ -239,8 +241,8 @@ func (a *Access) hasTrustedCertificate(r *http.Request) bool {
 	})
 }
 
-// tokenOf returns the token that a request brings, in the way of programs or, as a password, in that of browsers.
-func tokenOf(r *http.Request) string {
+// requestToken returns the token that a request brings, in the way of programs or, as a password, in that of browsers.
+func requestToken(r *http.Request) string {
 	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
 		return strings.TrimSpace(token)
 	}
@@ -248,8 +250,8 @@ func tokenOf(r *http.Request) string {
 	return password
 }
 
-// namesOf returns the names that a certificate proves, its common name first. There is always one.
-func namesOf(cert *x509.Certificate) []string {
+// certificateNames returns the names that a certificate proves, its common name first. There is always one.
+func certificateNames(cert *x509.Certificate) []string {
 	var names []string
 	if cert.Subject.CommonName != "" {
 		names = append(names, cert.Subject.CommonName)
@@ -262,26 +264,26 @@ func namesOf(cert *x509.Certificate) []string {
 	return append(names, "certificate "+cert.SerialNumber.String())
 }
 
-// rights are what somebody may do over HTTP; each is a bit.
-type rights uint8
+// permissions are what somebody may do over HTTP; each is a bit.
+type permissions uint8
 
 const (
-	toRead    rights = 1 << iota // all that nodes tell of the cluster and its topics
-	toPublish                    // events
-	toOperate                    // retry, send, replay, drop, test
-	toPut                        // create, change and remove resources
+	permRead    permissions = 1 << iota // all that nodes tell of the cluster and its topics
+	permPublish                         // events
+	permOperate                         // retry, send, replay, drop, test
+	permPut                             // create, change and remove resources
 
-	// toDefault applies without an access file. It lacks toPut, because a spec can send the node's secrets anywhere.
-	toDefault = toRead | toPublish | toOperate
-	toNothing = rights(0)
+	// permDefault applies without an access file. It lacks toPut, because a spec can send the node's secrets anywhere.
+	permDefault = permRead | permPublish | permOperate
+	permNone    = permissions(0)
 )
 
-// rightNames are in the order of the bits.
-var rightNames = []string{"read", "publish", "operate", "put"}
+// permissionNames are in the order of the bits.
+var permissionNames = []string{"read", "publish", "operate", "put"}
 
-func (r rights) String() string {
+func (r permissions) String() string {
 	var names []string
-	for i, name := range rightNames {
+	for i, name := range permissionNames {
 		if r&(1<<i) != 0 {
 			names = append(names, name)
 		}
@@ -289,9 +291,9 @@ func (r rights) String() string {
 	return strings.Join(names, ",")
 }
 
-func parseRights(words string) (r rights, err error) {
+func parsePermissions(words string) (r permissions, err error) {
 	for name := range strings.SplitSeq(words, ",") {
-		i := slices.Index(rightNames, name)
+		i := slices.Index(permissionNames, name)
 		if i < 0 { // it may be a token in the wrong place, so it isn't repeated
 			return 0, errors.New("its second word must be rights: read, publish, operate and put, with commas and no spaces between them")
 		}
@@ -302,20 +304,20 @@ func parseRights(words string) (r rights, err error) {
 
 // Names that mean something in a file of rights.
 const (
-	anonymous = "anonymous" // whoever shows no credentials
-	nodes     = "nodes"     // by whose token nodes call each other
+	anonymousName = "anonymous" // whoever shows no credentials
+	nodesName     = "nodes"     // by whose token nodes call each other
 )
 
-// entry is a line of such a file. Without a token it is about the client certificate of that name.
-type entry struct {
-	name   string
-	may    rights
-	token  string
-	digest [sha256.Size]byte // of the token
+// accessEntry is a line of such a file. Without a token it is about the client certificate of that name.
+type accessEntry struct {
+	name        string
+	permissions permissions
+	token       string
+	digest      [sha256.Size]byte // of the token
 }
 
-// minToken is the least length of a token: 16 characters in base64 are 96 bits.
-const minToken = 16
+// minTokenLength is the least length of a token: 16 characters in base64 are 96 bits.
+const minTokenLength = 16
 
 // placeholder matches a token that a shell, a template or a person should have replaced. Most forms must span the whole
 // token, so that generated passwords with punctuation stay valid.
@@ -329,11 +331,11 @@ var placeholder = sync.OnceValue(func() *regexp.Regexp {
 	}, "|"))
 })
 
-// roster is who may do what.
-type roster []entry
+// accessList is who may do what.
+type accessList []accessEntry
 
-// readRoster reads a file of lines such as "shop publish TOKEN"; those that begin with # are comments.
-func readRoster(path string) (roster, error) {
+// readAccessFile reads a file of lines such as "shop publish TOKEN"; those that begin with # are comments.
+func readAccessFile(path string) (accessList, error) {
 	raw, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -342,14 +344,14 @@ func readRoster(path string) (roster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s %w", path, err)
 	}
-	var all roster
+	var all accessList
 	for n, line := range strings.Split(string(clean), "\n") {
 		words := strings.Fields(line)
 		if len(words) == 0 || words[0][0] == '#' {
 			continue
 		}
-		e, err := readEntry(words)
-		if err == nil && slices.ContainsFunc(all, func(o entry) bool { return o.token == e.token && (e.token != "" || o.name == e.name) }) {
+		e, err := parseAccessEntry(words)
+		if err == nil && slices.ContainsFunc(all, func(o accessEntry) bool { return o.token == e.token && (e.token != "" || o.name == e.name) }) {
 			err = errors.New("a line before has the same token, or the same name and no token either")
 		}
 		if err != nil {
@@ -360,8 +362,8 @@ func readRoster(path string) (roster, error) {
 	return all, nil
 }
 
-// readEntry reads the words of a line. Errors repeat none of them: a token may be in any place.
-func readEntry(words []string) (e entry, err error) {
+// parseAccessEntry reads the words of a line. Errors repeat none of them: a token may be in any place.
+func parseAccessEntry(words []string) (e accessEntry, err error) {
 	if len(words) > 2 && placeholder().MatchString(strings.Join(words[2:], " ")) {
 		return e, errors.New("its token is an unfilled placeholder, and nothing is expanded in this file; write the token itself: openssl rand -base64 24 makes one")
 	}
@@ -369,25 +371,26 @@ func readEntry(words []string) (e entry, err error) {
 		return e, fmt.Errorf("it has %d words; write NAME RIGHTS TOKEN, or NAME RIGHTS for a client certificate", len(words))
 	}
 	e.name = words[0]
-	if e.may, err = parseRights(words[1]); err != nil || len(words) == 2 {
+	e.permissions, err = parsePermissions(words[1])
+	if err != nil || len(words) == 2 {
 		return e, err
 	}
-	if e.name == nodes {
-		e.may |= toRead // they ask each other, and each knows all of the cluster anyway
+	if e.name == nodesName {
+		e.permissions |= permRead // they ask each other, and each knows all of the cluster anyway
 	}
 	e.token = words[2]
 	e.digest = sha256.Sum256([]byte(e.token))
 	switch {
-	case e.name == anonymous:
+	case e.name == anonymousName:
 		return e, errors.New("who is anonymous has no token; leave it out")
-	case len(e.token) < minToken:
-		return e, fmt.Errorf("its token is shorter than %d characters; openssl rand -base64 24 makes one", minToken)
+	case len(e.token) < minTokenLength:
+		return e, fmt.Errorf("its token is shorter than %d characters; openssl rand -base64 24 makes one", minTokenLength)
 	}
 	return e, nil
 }
 
-// byToken finds whose token it is. How long that takes says nothing of any.
-func (r roster) byToken(token string) (found entry, ok bool) {
+// findByToken finds whose token it is. How long that takes says nothing of any.
+func (r accessList) findByToken(token string) (found accessEntry, ok bool) {
 	digest := sha256.Sum256([]byte(token))
 	for _, e := range r {
 		if subtle.ConstantTimeCompare(digest[:], e.digest[:]) == 1 && e.token != "" {
@@ -397,57 +400,57 @@ func (r roster) byToken(token string) (found entry, ok bool) {
 	return found, ok
 }
 
-// byName finds the line without a token that is about one of some names.
-func (r roster) byName(names ...string) (entry, bool) {
-	i := slices.IndexFunc(r, func(e entry) bool { return e.token == "" && slices.Contains(names, e.name) })
+// findByName finds the line without a token that is about one of some names.
+func (r accessList) findByName(names ...string) (accessEntry, bool) {
+	i := slices.IndexFunc(r, func(e accessEntry) bool { return e.token == "" && slices.Contains(names, e.name) })
 	if i < 0 {
-		return entry{}, false
+		return accessEntry{}, false
 	}
 	return r[i], true
 }
 
-// admitted serves a route to those who may use it, and has the log say who has written what.
-func (s *server) admitted(route route) http.HandlerFunc {
-	if route.needs == toNothing {
+// withAuthorization serves a route to those who may use it, and has the log say who has written what.
+func (s *server) withAuthorization(route route) http.HandlerFunc {
+	if route.permission == permNone {
 		return route.serve
 	}
 	return func(w http.ResponseWriter, r *http.Request) {
 		r = withTLS(r)
-		who, err := s.admit(route, r)
+		client, err := s.authorize(route, r)
 		if route.method != http.MethodGet {
-			noted := &notedWriter{ResponseWriter: w, status: http.StatusOK}
-			defer s.note(who, r, noted)
-			w = noted
+			recorder := &statusRecorder{ResponseWriter: w, status: http.StatusOK}
+			defer s.logWrite(client, r, recorder)
+			w = recorder
 		}
 		if err != nil {
 			if status, _ := StatusOf(err); status == http.StatusUnauthorized {
-				challenge(w)
+				setAuthChallenge(w)
 			}
-			s.refuse(w, err)
+			s.writeError(w, err)
 			return
 		}
 		if route.method == http.MethodGet && s.Access.Asks() {
-			s.serveUntilRevoked(route, who, w, r)
+			s.serveUntilRevoked(route, client, w, r)
 		} else {
 			route.serve(w, r) // a write is short, and cancelling it would leave its outcome unknown
 		}
 	}
 }
 
-// readmitInterval is how often the credentials of an open request are checked again.
-const readmitInterval = time.Second
+// reauthorizeInterval is how often the credentials of an open request are checked again.
+const reauthorizeInterval = time.Second
 
 // serveUntilRevoked serves a request, and cancels its context once the caller would no longer be admitted. This ends
 // the stream of any route.
-func (s *server) serveUntilRevoked(route route, who caller, w http.ResponseWriter, r *http.Request) {
+func (s *server) serveUntilRevoked(route route, client principal, w http.ResponseWriter, r *http.Request) {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	ctx, cancel := context.WithCancelCause(r.Context())
 	defer cancel(nil)
 	watcher.Go(func() {
-		for times.Pause(ctx, readmitInterval) == nil {
-			if _, err := s.admit(route, r); err != nil {
-				s.Log.Info("http request ended: access was revoked", "by", who.name, "path", r.URL.Path)
+		for times.Pause(ctx, reauthorizeInterval) == nil {
+			if _, err := s.authorize(route, r); err != nil {
+				s.Log.Info("http request ended: access was revoked", "by", client.name, "path", r.URL.Path)
 				cancel(err)
 			}
 		}
@@ -455,78 +458,78 @@ func (s *server) serveUntilRevoked(route route, who caller, w http.ResponseWrite
 	route.serve(w, r.Clone(ctx))
 }
 
-// challenge has programs and browsers ask for a token.
-func challenge(w http.ResponseWriter) {
+// setAuthChallenge has programs and browsers ask for a token.
+func setAuthChallenge(w http.ResponseWriter) {
 	w.Header().Add("WWW-Authenticate", "Bearer")
 	w.Header().Add("WWW-Authenticate", `Basic realm="drm, with a token as the password"`)
 }
 
-// admit returns who asks, and why he may not.
-func (s *server) admit(route route, r *http.Request) (caller, error) {
-	who, err := s.Access.who(r)
+// authorize returns who asks, and why he may not.
+func (s *server) authorize(route route, r *http.Request) (principal, error) {
+	client, err := s.Access.authenticate(r)
 	if s.Access.Secure() && r.TLS == nil {
-		who, err = caller{name: anonymous}, errPlain
+		client, err = principal{name: anonymousName}, errPlaintext
 	}
 	if err != nil && route.path == sendPath {
-		if node, bare := s.fromBareNode(r); bare {
-			who, err = caller{node, toOperate}, nil
+		if node, bare := s.isFromUnauthenticatedNode(r); bare {
+			client, err = principal{node, permOperate}, nil
 		}
 	}
 	switch {
 	case s.Access != nil && s.Access.ReadOnly && route.method != http.MethodGet:
-		return who, problem{http.StatusForbidden, "this node takes no writes over HTTP (--read-only)"}
-	case route.needs == toPut && who.may&toPut == 0 && (s.Access == nil || s.Access.roster == nil):
-		return who, problem{http.StatusForbidden, "changing resources needs the permission put, which nobody has without an access file; " +
+		return client, httpError{http.StatusForbidden, "this node takes no writes over HTTP (--read-only)"}
+	case route.permission == permPut && client.permissions&permPut == 0 && (s.Access == nil || s.Access.accessFile == nil):
+		return client, httpError{http.StatusForbidden, "changing resources needs the permission put, which nobody has without an access file; " +
 			"give this node an --access-file with a line such as \"backend read,put TOKEN\""}
-	case err != nil, who.may&route.needs == 0 && who.name == anonymous:
-		return who, problem{http.StatusUnauthorized, cmp.Or(err, errUnknown).Error()}
-	case who.may&route.needs == 0:
-		return who, problem{http.StatusForbidden, fmt.Sprintf("%s lacks the right to %s here; see this node's --access-file", who.name, route.needs)}
+	case err != nil, client.permissions&route.permission == 0 && client.name == anonymousName:
+		return client, httpError{http.StatusUnauthorized, cmp.Or(err, errNoCredentials).Error()}
+	case client.permissions&route.permission == 0:
+		return client, httpError{http.StatusForbidden, fmt.Sprintf("%s lacks the right to %s here; see this node's --access-file", client.name, route.permission)}
 	}
-	return who, nil
+	return client, nil
 }
 
-// note logs who has written what. If another node has passed a message on, that node's log names the sender.
-func (s *server) note(who caller, r *http.Request, w *notedWriter) {
+// logWrite logs who has written what. If another node has passed a message on, that node's log names the sender.
+func (s *server) logWrite(client principal, r *http.Request, w *statusRecorder) {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {
 		host = r.RemoteAddr
 	}
-	more := []any{"by", who.name, "from", host, "path", r.URL.Path, "status", w.status, "method", r.Method}
+	attrs := []any{"by", client.name, "from", host, "path", r.URL.Path, "status", w.status, "method", r.Method}
 	if tag := w.Header().Get("ETag"); tag != "" {
-		more = append(more, "spec_revision", strings.Trim(tag, `"`))
+		attrs = append(attrs, "spec_revision", strings.Trim(tag, `"`))
 	}
-	if node := r.Header.Get(forwardedBy); node != "" {
-		more = append(more, "through", node)
+	if node := r.Header.Get(forwardedByHeader); node != "" {
+		attrs = append(attrs, "through", node)
 	}
-	s.Log.Info("http write", more...)
+	s.Log.Info("http write", attrs...)
 }
 
-// notedWriter keeps the status that was answered.
-type notedWriter struct {
+// statusRecorder keeps the status that was answered.
+type statusRecorder struct {
 	http.ResponseWriter
 	status int
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (w *notedWriter) WriteHeader(status int) {
+func (w *statusRecorder) WriteHeader(status int) {
 	w.status = status
 	w.ResponseWriter.WriteHeader(status)
 }
 
 // Unwrap is for http.ResponseController.
-func (w *notedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w *statusRecorder) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// fromBareNode tells whether a request was passed on by a live node without credentials: one of an older version, or
+// isFromUnauthenticatedNode tells whether a request was passed on by a live node without credentials: one of an older version, or
 // one that has none yet. Anybody can send through such a node anyway, so believing it, when the request comes from its
 // own address, opens nothing new. And sending goes on working while a cluster is upgraded.
-func (s *server) fromBareNode(r *http.Request) (id string, bare bool) {
-	if id = r.Header.Get(forwardedBy); id == "" {
+func (s *server) isFromUnauthenticatedNode(r *http.Request) (id string, ok bool) {
+	if id = r.Header.Get(forwardedByHeader); id == "" {
 		return "", false
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 	defer cancel()
-	info, err := s.info(ctx)
+	info, err := s.fetchClusterInfo(ctx)
 	if err != nil {
 		return "", false
 	}
@@ -539,12 +542,12 @@ func (s *server) fromBareNode(r *http.Request) (id string, bare bool) {
 			from = n
 		}
 	}
-	return "node " + id, self != nil && from != nil && !from.Identified && comesFrom(ctx, r.RemoteAddr, from, self)
+	return "node " + id, self != nil && from != nil && !from.Identified && isNodeAddress(ctx, r.RemoteAddr, from, self)
 }
 
-// comesFrom tells whether a connection comes from the address of a node. A loopback address counts only if both nodes
+// isNodeAddress tells whether a connection comes from the address of a node. A loopback address counts only if both nodes
 // are on one machine: every machine has its own.
-func comesFrom(ctx context.Context, remote string, from, self *cluster.NodeInfo) bool {
+func isNodeAddress(ctx context.Context, remote string, from, self *cluster.NodeInfo) bool {
 	at, err := netip.ParseAddrPort(remote)
 	if err != nil {
 		return false

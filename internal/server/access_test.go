@@ -26,36 +26,36 @@ import (
 	"github.com/drm-cluster/drm/test/certtest"
 )
 
-// lines is a log that may be read while it is written.
-type lines struct {
+// syncBuffer is a log that may be read while it is written.
+type syncBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (l *lines) Write(b []byte) (int, error) {
+func (l *syncBuffer) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(b)
 }
 
-func (l *lines) String() string {
+func (l *syncBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.String()
 }
 
-// guarded is a node whose port is, and what it has sent.
-type guarded struct {
+// securedNode is a node whose port is, and what it has sent.
+type securedNode struct {
 	*node
 	id, addr, url string
-	log           *lines
+	log           *syncBuffer
 	access        *Access
 }
 
-// guard serves a node that holds the websockets named, until the test ends.
-func guard(t *testing.T, id string, o AccessOptions, holds ...string) *guarded {
+// startSecuredNode serves a node that holds the websockets named, until the test ends.
+func startSecuredNode(t *testing.T, id string, o AccessOptions, holds ...string) *securedNode {
 	t.Helper()
-	g := &guarded{node: newNode(), id: id, log: &lines{}}
+	g := &securedNode{node: newNode(), id: id, log: &syncBuffer{}}
 	o.Log = slog.New(slog.NewTextHandler(g.log, nil))
 	access, err := OpenAccess(o)
 	if err != nil {
@@ -89,9 +89,9 @@ func guard(t *testing.T, id string, o AccessOptions, holds ...string) *guarded {
 	return g
 }
 
-// ask sends a request with headers, by a client certificate if there is one, to a server that this authority has
+// request sends a request with headers, by a client certificate if there is one, to a server that this authority has
 // signed.
-func (g *guarded) ask(t *testing.T, client *tls.Config, method, path string, header ...string) (int, string) {
+func (g *securedNode) request(t *testing.T, client *tls.Config, method, path string, header ...string) (int, string) {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), method, g.url+path, strings.NewReader(map[string]string{"POST": "x"}[method]))
 	if err != nil {
@@ -114,8 +114,8 @@ func (g *guarded) ask(t *testing.T, client *tls.Config, method, path string, hea
 	return answer.StatusCode, string(body)
 }
 
-// client is a configuration that trusts an authority, and shows a certificate of it if a name is given.
-func client(t *testing.T, a *certtest.Authority, name string) *tls.Config {
+// clientTLSConfig is a configuration that trusts an authority, and shows a certificate of it if a name is given.
+func clientTLSConfig(t *testing.T, a *certtest.Authority, name string) *tls.Config {
 	t.Helper()
 	text, err := os.ReadFile(a.Cert("ca"))
 	if err != nil {
@@ -142,8 +142,8 @@ const (
 		"\nnodes operate " + nodesToken + "\nbilling publish\n"
 )
 
-// file writes a file anew, as an editor or Kubernetes does: another takes its place.
-func file(t *testing.T, path, text string) string {
+// replaceFile writes a file anew, as an editor or Kubernetes does: another takes its place.
+func replaceFile(t *testing.T, path, text string) string {
 	t.Helper()
 	if err := os.WriteFile(path+".new", []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -161,8 +161,8 @@ func TestWhoMayDoWhat(t *testing.T) {
 	for _, name := range []string{"node", "billing", "stranger"} {
 		ca.Leaf(name)
 	}
-	g := guard(t, "a", AccessOptions{
-		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Cert("ca"), RightsFile: file(t, filepath.Join(dir, "access"), people),
+	g := startSecuredNode(t, "a", AccessOptions{
+		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Cert("ca"), RightsFile: replaceFile(t, filepath.Join(dir, "access"), people),
 	})
 	routes := map[string][]string{
 		"read":    {"GET /", "GET /metrics", "GET /v1/cluster", "GET /v1/resources", "GET /v1/resources/websocket/a", "GET /v1/events/bad%20topic"},
@@ -183,20 +183,20 @@ func TestWhoMayDoWhat(t *testing.T) {
 		{"billing", "", "billing", "publish", 403},
 		{"stranger", "", "stranger", "", 403},
 	} {
-		as := client(t, ca, c.cert)
+		as := clientTLSConfig(t, ca, c.cert)
 		var header []string
 		if c.token != "" {
 			header = []string{"Authorization", "Bearer " + c.token}
 		}
 		for _, path := range []string{"/healthz", "/livez", "/readyz", "/-/healthy", "/-/ready"} {
-			if status, body := g.ask(t, as, "GET", path, header...); status != 200 {
+			if status, body := g.request(t, as, "GET", path, header...); status != 200 {
 				t.Errorf("%s: GET %s: %d %s", c.who, path, status, body)
 			}
 		}
 		for _, right := range slices.Sorted(maps.Keys(routes)) {
 			for _, route := range routes[right] {
 				method, path, _ := strings.Cut(route, " ")
-				status, body := g.ask(t, as, method, path, header...)
+				status, body := g.request(t, as, method, path, header...)
 				refused := status == 401 || status == 403
 				if refused == strings.Contains(c.may, right) || refused && status != c.otherwise || status == 0 {
 					t.Errorf("%s, who may %q: %s: %d %s", c.who, c.may, route, status, body)
@@ -207,7 +207,7 @@ func TestWhoMayDoWhat(t *testing.T) {
 	// A browser asks for a password, and has no other way to send a token.
 	request, _ := http.NewRequest("GET", "/", nil)
 	request.SetBasicAuth("whoever", readToken)
-	if status, body := g.ask(t, client(t, ca, ""), "GET", "/v1/cluster", "Authorization", request.Header.Get("Authorization")); status != 200 {
+	if status, body := g.request(t, clientTLSConfig(t, ca, ""), "GET", "/v1/cluster", "Authorization", request.Header.Get("Authorization")); status != 200 {
 		t.Errorf("a token as a password: %d %s", status, body)
 	}
 	// One line for each write, and by whom; never by what.
@@ -233,40 +233,40 @@ func TestCertificatesAloneAndAnonymous(t *testing.T) {
 	ca.Leaf("node")
 	other.Leaf("mallory")
 	certs := AccessOptions{CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Cert("ca")}
-	g := guard(t, "a", certs)
-	if status, body := g.ask(t, client(t, ca, "node"), "POST", "/v1/events/orders"); status != 201 && status != 200 {
+	g := startSecuredNode(t, "a", certs)
+	if status, body := g.request(t, clientTLSConfig(t, ca, "node"), "POST", "/v1/events/orders"); status != 201 && status != 200 {
 		t.Errorf("with a certificate: %d %s", status, body)
 	}
-	if status, body := g.ask(t, client(t, ca, ""), "POST", "/v1/events/orders"); status != 401 || !strings.Contains(body, "say who you are") {
+	if status, body := g.request(t, clientTLSConfig(t, ca, ""), "POST", "/v1/events/orders"); status != 401 || !strings.Contains(body, "say who you are") {
 		t.Errorf("without: %d %s", status, body)
 	}
-	alien := client(t, other, "mallory")
-	alien.RootCAs = client(t, ca, "").RootCAs
-	if status, body := g.ask(t, alien, "GET", "/v1/cluster"); status == 200 {
+	alien := clientTLSConfig(t, other, "mallory")
+	alien.RootCAs = clientTLSConfig(t, ca, "").RootCAs
+	if status, body := g.request(t, alien, "GET", "/v1/cluster"); status == 200 {
 		t.Errorf("with one of another authority: %d %s", status, body)
 	}
-	g = guard(t, "a", AccessOptions{RightsFile: file(t, filepath.Join(dir, "access"), "anonymous read\nshop publish "+publishToken)})
-	if status, body := g.ask(t, nil, "GET", "/v1/cluster"); status != 200 {
+	g = startSecuredNode(t, "a", AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), "anonymous read\nshop publish "+publishToken)})
+	if status, body := g.request(t, nil, "GET", "/v1/cluster"); status != 200 {
 		t.Errorf("anonymous may read: %d %s", status, body)
 	}
-	if status, _ := g.ask(t, nil, "POST", "/v1/events/orders"); status != 401 {
+	if status, _ := g.request(t, nil, "POST", "/v1/events/orders"); status != 401 {
 		t.Errorf("anonymous may not publish: %d", status)
 	}
 }
 
 // What is read-only takes no writes, whoever asks; without any access everything is as it was.
 func TestReadOnly(t *testing.T) {
-	g := guard(t, "a", AccessOptions{ReadOnly: true}, "w")
-	if status, body := g.ask(t, nil, "GET", "/v1/cluster"); status != 200 {
+	g := startSecuredNode(t, "a", AccessOptions{ReadOnly: true}, "w")
+	if status, body := g.request(t, nil, "GET", "/v1/cluster"); status != 200 {
 		t.Errorf("read: %d %s", status, body)
 	}
 	for _, path := range []string{"/v1/events/orders", "/v1/resources/websocket/w/send", "/v1/resources/websocket/w/retry"} {
-		if status, body := g.ask(t, nil, "POST", path); status != 403 || !strings.Contains(body, "--read-only") {
+		if status, body := g.request(t, nil, "POST", path); status != 403 || !strings.Contains(body, "--read-only") {
 			t.Errorf("POST %s: %d %s", path, status, body)
 		}
 	}
-	g = guard(t, "a", AccessOptions{}, "w")
-	if status, body := g.ask(t, nil, "POST", "/v1/resources/websocket/w/send"); status != 200 {
+	g = startSecuredNode(t, "a", AccessOptions{}, "w")
+	if status, body := g.request(t, nil, "POST", "/v1/resources/websocket/w/send"); status != 200 {
 		t.Errorf("open as ever: %d %s", status, body)
 	}
 	if log := g.log.String(); !strings.Contains(log, "by=anonymous from=127.0.0.1 path=/v1/resources/websocket/w/send status=200") {
@@ -279,36 +279,36 @@ func TestFilesOfThePortAreReadAnew(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("node")
-	path := file(t, filepath.Join(dir, "access"), "shop publish "+publishToken)
-	g := guard(t, "a", AccessOptions{CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), RightsFile: path})
+	path := replaceFile(t, filepath.Join(dir, "access"), "shop publish "+publishToken)
+	g := startSecuredNode(t, "a", AccessOptions{CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), RightsFile: path})
 	publish := func(token string) int {
 		t.Helper()
-		status, _ := g.ask(t, client(t, ca, ""), "POST", "/v1/events/orders", "Authorization", "Bearer "+token)
+		status, _ := g.request(t, clientTLSConfig(t, ca, ""), "POST", "/v1/events/orders", "Authorization", "Bearer "+token)
 		return status
 	}
 	if status := publish(publishToken); status > 201 {
 		t.Fatalf("the first token: %d", status)
 	}
-	file(t, path, "shop publish "+publishToken+"-2")
+	replaceFile(t, path, "shop publish "+publishToken+"-2")
 	if old, now := publish(publishToken), publish(publishToken+"-2"); old != 401 || now > 201 {
 		t.Errorf("after another took its place the old token gets %d and the new one %d", old, now)
 	}
-	file(t, path, "shop publish short")
+	replaceFile(t, path, "shop publish short")
 	if status := publish(publishToken + "-2"); status > 201 || !strings.Contains(g.log.String(), "line 1: its token is shorter than 16") {
 		t.Errorf("with a file that is wrong: %d\n%s", status, g.log)
 	}
 
-	before := client(t, ca, "")
+	before := clientTLSConfig(t, ca, "")
 	renewed := certtest.New(t, dir) // another authority: the old one's clients can't know the new certificate
 	renewed.Leaf("node")
-	if status, err := g.ask(t, before, "GET", "/healthz"); status != 0 || !strings.Contains(err, "unknown authority") {
+	if status, err := g.request(t, before, "GET", "/healthz"); status != 0 || !strings.Contains(err, "unknown authority") {
 		t.Errorf("the old certificate is still shown: %d %s", status, err)
 	}
-	if status, err := g.ask(t, client(t, renewed, ""), "GET", "/healthz"); status != 200 {
+	if status, err := g.request(t, clientTLSConfig(t, renewed, ""), "GET", "/healthz"); status != 200 {
 		t.Errorf("the new certificate is not shown: %d %s", status, err)
 	}
-	file(t, ca.Key("node"), "half a file")
-	if status, err := g.ask(t, client(t, renewed, ""), "GET", "/healthz"); status != 200 {
+	replaceFile(t, ca.Key("node"), "half a file")
+	if status, err := g.request(t, clientTLSConfig(t, renewed, ""), "GET", "/healthz"); status != 200 {
 		t.Errorf("with a key that is wrong: %d %s", status, err)
 	}
 }
@@ -330,7 +330,7 @@ func TestMistakesInAccess(t *testing.T) {
 		"a read hush-hush-hush-hush\nb read hush-hush-hush-hush": "line 2: a line before has the same token",
 		"a read\na publish": "line 2: a line before has",
 	} {
-		_, err := OpenAccess(AccessOptions{RightsFile: file(t, filepath.Join(dir, "access"), text)})
+		_, err := OpenAccess(AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), text)})
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hush") {
 			t.Errorf("%q: %v, want %s", text, err, want)
 		}
@@ -354,7 +354,7 @@ func TestWarnings(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("node")
-	path := file(t, filepath.Join(dir, "access"), people)
+	path := replaceFile(t, filepath.Join(dir, "access"), people)
 	everywhere, loopback := &net.TCPAddr{IP: net.IPv6zero, Port: 7376}, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 7376}
 	for _, c := range []struct {
 		o    AccessOptions
@@ -364,7 +364,7 @@ func TestWarnings(t *testing.T) {
 		{AccessOptions{ReadOnly: true}, "may read all that is published"},
 		{AccessOptions{RightsFile: path}, "tokens come to this port in clear"},
 		{AccessOptions{RightsFile: path, CertFile: ca.Cert("node"), KeyFile: ca.Key("node")}, ""},
-		{AccessOptions{RightsFile: file(t, path+"2", "a read "+readToken), CertFile: ca.Cert("node"), KeyFile: ca.Key("node")}, "nodes operate TOKEN"},
+		{AccessOptions{RightsFile: replaceFile(t, path+"2", "a read "+readToken), CertFile: ca.Cert("node"), KeyFile: ca.Key("node")}, "nodes operate TOKEN"},
 	} {
 		access, err := OpenAccess(c.o)
 		if err != nil {
@@ -383,7 +383,7 @@ func TestWarnings(t *testing.T) {
 // Health and metrics on a listener of their own are everybody's, and nothing else is there.
 func TestProbes(t *testing.T) {
 	dir := t.TempDir()
-	access, err := OpenAccess(AccessOptions{RightsFile: file(t, filepath.Join(dir, "access"), people)})
+	access, err := OpenAccess(AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), people)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -419,7 +419,7 @@ func TestRevocationEndsStreams(t *testing.T) {
 		{"invalid file", readToken, line, "former", false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			path := file(t, filepath.Join(t.TempDir(), "access"), c.before)
+			path := replaceFile(t, filepath.Join(t.TempDir(), "access"), c.before)
 			access, err := OpenAccess(AccessOptions{RightsFile: path})
 			if err != nil {
 				t.Fatal(err)
@@ -432,11 +432,11 @@ func TestRevocationEndsStreams(t *testing.T) {
 			request.TLS = &tls.ConnectionState{PeerCertificates: chain, VerifiedChains: [][]*x509.Certificate{chain}}
 			stream := func(_ http.ResponseWriter, r *http.Request) {
 				time.Sleep(2500 * time.Millisecond)
-				file(t, path, c.after)
+				replaceFile(t, path, c.after)
 				<-r.Context().Done()
 			}
 			s, answer := newServer(Options{Access: access, Control: control.New(control.Config{})}), httptest.NewRecorder()
-			s.admitted(route{method: "GET", serve: stream, needs: toRead})(answer, request)
+			s.withAuthorization(route{method: "GET", serve: stream, permission: permRead})(answer, request)
 			if ended := ctx.Err() == nil; ended != c.ends || answer.Code != 200 {
 				t.Errorf("%s: status %d, the stream ended: %t", c.name, answer.Code, ended)
 			}
@@ -447,8 +447,8 @@ func TestRevocationEndsStreams(t *testing.T) {
 func TestRemovedCAIsRefusedOnOpenConnections(t *testing.T) {
 	ca, other := certtest.New(t, t.TempDir()), certtest.New(t, t.TempDir())
 	ca.Leaf("node")
-	g := guard(t, "a", AccessOptions{CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Cert("ca")})
-	caller := &http.Client{Transport: &http.Transport{TLSClientConfig: client(t, ca, "node")}}
+	g := startSecuredNode(t, "a", AccessOptions{CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Cert("ca")})
+	caller := &http.Client{Transport: &http.Transport{TLSClientConfig: clientTLSConfig(t, ca, "node")}}
 	defer caller.CloseIdleConnections()
 	status := func() int {
 		answer, err := caller.Head(g.url + "/v1/cluster")
@@ -474,12 +474,12 @@ func TestPlaceholdersAreRefused(t *testing.T) {
 		"ENC[AES256_GCM,data:#]", "op://vault/#", "CHANGE_ME_#", "your-oncall-token-here", "$oncall_drm_token_1",
 	} {
 		token := strings.ReplaceAll(form, "#", "ONCALL_DRM_TOKEN")
-		if _, err := readEntry(strings.Fields("oncall read " + token)); err == nil || !strings.Contains(err.Error(), "placeholder") {
+		if _, err := parseAccessEntry(strings.Fields("oncall read " + token)); err == nil || !strings.Contains(err.Error(), "placeholder") {
 			t.Errorf("%s: %v", token, err)
 		}
 	}
 	for _, token := range []string{"QWxsIGhhaWwgdGh+/GhvbGRlci4=", "__xsIGhhaWwgdGh-_GhvbGRl__", "k9$Lm%2x<Q>v{7}@p&Zr%", "$2b$12$R9h/cIPz0gi.URNNX3kh2O"} {
-		if _, err := readEntry([]string{"oncall", "read", token}); err != nil {
+		if _, err := parseAccessEntry([]string{"oncall", "read", token}); err != nil {
 			t.Errorf("%s: %v", token, err)
 		}
 	}

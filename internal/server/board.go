@@ -15,17 +15,17 @@ import (
 )
 
 const (
-	// boardMost is how many resources are told of one by one. Of more, only those that somebody may have to look after.
-	boardMost = 100_000
-	// boardIll is how many those are at most.
-	boardIll = 1000
+	// maxBoardResources is how many resources are told of one by one. Of more, only those that somebody may have to look after.
+	maxBoardResources = 100_000
+	// maxBoardHighlights is how many those are at most.
+	maxBoardHighlights = 1000
 	// maxBoards is how many boards are put together at a time: each lists all claims.
 	maxBoards    = 2
 	boardTimeout = 20 * time.Second
 )
 
-// boardAnswer is all resources in short form, or how many there are. The stream of changes goes on from its revision.
-type boardAnswer struct {
+// boardResponse is all resources in short form, or how many there are. The stream of changes goes on from its revision.
+type boardResponse struct {
 	Rev       int64           `json:"revision,string"`
 	Stale     *cluster.Stale  `json:"stale,omitempty"`
 	Matches   int             `json:"matches"` // how many resources there are, or were found
@@ -35,104 +35,104 @@ type boardAnswer struct {
 
 	Environment *page.Environment `json:"environment,omitempty"`
 
-	of cluster.ClusterInfo
+	cluster cluster.ClusterInfo
 }
 
-// board tells who holds what, of all resources at once. Its answer is for programs, so it isn't indented.
-func (s *server) board(w http.ResponseWriter, r *http.Request) {
+// serveBoard tells who holds what, of all resources at once. Its answer is for programs, so it isn't indented.
+func (s *server) serveBoard(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), boardTimeout)
 	defer cancel()
 	select {
-	case s.boards <- struct{}{}:
-		defer func() { <-s.boards }()
+	case s.boardSlots <- struct{}{}:
+		defer func() { <-s.boardSlots }()
 	case <-ctx.Done():
-		s.refuse(w, problem{http.StatusServiceUnavailable, "others ask for the board here too; try again in a moment, or ask another node"})
+		s.writeError(w, httpError{http.StatusServiceUnavailable, "others ask for the board here too; try again in a moment, or ask another node"})
 		return
 	}
-	q, err := query(r, "q")
-	var answer *boardAnswer
+	q, err := parseQuery(r, "q")
+	var response *boardResponse
 	if err == nil {
-		answer, err = s.drawBoard(ctx, boardMost, q.Get("q"))
+		response, err = s.buildBoard(ctx, maxBoardResources, q.Get("q"))
 	}
 	if err != nil {
-		s.refuse(w, err)
+		s.writeError(w, err)
 		return
 	}
-	s.write(w, http.StatusOK, answer, "")
+	s.writeJSONWithIndent(w, http.StatusOK, response, "")
 }
 
-// drawBoard puts the board together, of all resources or of those that a search finds. Of more than most it tells of
+// buildBoard puts the board together, of all resources or of those that a search finds. Of more than most it tells of
 // few.
-func (s *server) drawBoard(ctx context.Context, most int, sought string) (*boardAnswer, error) {
+func (s *server) buildBoard(ctx context.Context, limit int, searchText string) (*boardResponse, error) {
 	// What changes while it is put together comes again with the stream, since that goes on from here.
-	before, err := s.info(ctx)
+	before, err := s.fetchClusterInfo(ctx)
 	if err != nil {
 		return nil, err
 	}
-	answer := &boardAnswer{Rev: before.Rev, Stale: before.Stale, Resources: []boardResource{}, of: before}
+	board := &boardResponse{Rev: before.Rev, Stale: before.Stale, Resources: []boardResource{}, cluster: before}
 	if s.Environment.Name != "" {
-		answer.Environment = &s.Environment
+		board.Environment = &s.Environment
 	}
-	records, err := s.Control.ListRecords(ctx, "", before.Resources <= most)
+	records, err := s.Control.ListRecords(ctx, "", before.Resources <= limit)
 	if err != nil {
-		if s.stale() == nil && !errors.Is(err, errors.ErrUnsupported) {
+		if s.staleness() == nil && !errors.Is(err, errors.ErrUnsupported) {
 			return nil, err
 		}
 		records = nil
 	}
-	search := control.NewSearch(sought, before.Nodes)
+	search := control.NewSearch(searchText, before.Nodes)
 	counts := map[boardCount]int{}
 	for after, more := (cluster.Key{}), true; more; {
-		few, err := s.some(ctx, after)
+		batch, err := s.fetchResourcePage(ctx, after)
 		if err != nil {
 			return nil, err
 		}
-		for _, info := range few {
+		for _, info := range batch {
 			report := s.Control.Report(info, records)
 			if !search.Match(&report) {
 				continue
 			}
-			resource := s.shorten(report)
-			answer.Matches++
-			needy := sought != "" || report.Phase == control.Troubled || report.Phase == control.Pending
-			if before.Resources <= most || needy && len(answer.Resources) < boardIll {
-				answer.Resources = append(answer.Resources, resource)
+			resource := s.newBoardResource(report)
+			board.Matches++
+			highlighted := searchText != "" || report.Phase == control.Troubled || report.Phase == control.Pending
+			if before.Resources <= limit || highlighted && len(board.Resources) < maxBoardHighlights {
+				board.Resources = append(board.Resources, resource)
 			}
-			if before.Resources > most {
+			if before.Resources > limit {
 				counts[boardCount{resource.Holder, info.Kind, resource.State, resource.Phase, resource.Reason, resource.Error != "", 0}]++
 			}
 		}
-		if more = len(few) == pageMost; more {
-			after = few[pageMost-1].Key
+		if more = len(batch) == maxPageSize; more {
+			after = batch[maxPageSize-1].Key
 		}
 	}
-	answer.Warnings = search.Warnings()
+	board.Warnings = search.Warnings()
 	for c, n := range counts {
 		c.Count = n
-		answer.Counts = append(answer.Counts, c)
+		board.Counts = append(board.Counts, c)
 	}
-	slices.SortFunc(answer.Counts, func(a, b boardCount) int {
+	slices.SortFunc(board.Counts, func(a, b boardCount) int {
 		return cmp.Or(cmp.Compare(a.Holder, b.Holder), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.State, b.State))
 	})
-	return answer, nil
+	return board, nil
 }
 
-// info asks the loop for the cluster.
-func (s *server) info(ctx context.Context) (cluster.ClusterInfo, error) {
-	if err := s.enter(ctx); err != nil {
+// fetchClusterInfo asks the loop for the cluster.
+func (s *server) fetchClusterInfo(ctx context.Context) (cluster.ClusterInfo, error) {
+	if err := s.acquireLoopSlot(ctx); err != nil {
 		return cluster.ClusterInfo{}, err
 	}
-	defer s.leave()
+	defer s.releaseLoopSlot()
 	return s.Cluster.Info(ctx)
 }
 
-// some asks the loop for the resources after one.
-func (s *server) some(ctx context.Context, after cluster.Key) ([]cluster.ResourceInfo, error) {
-	if err := s.enter(ctx); err != nil {
+// fetchResourcePage asks the loop for the resources after one.
+func (s *server) fetchResourcePage(ctx context.Context, after cluster.Key) ([]cluster.ResourceInfo, error) {
+	if err := s.acquireLoopSlot(ctx); err != nil {
 		return nil, err
 	}
-	defer s.leave()
-	return s.Cluster.Resources(ctx, "", after, pageMost)
+	defer s.releaseLoopSlot()
+	return s.Cluster.Resources(ctx, "", after, maxPageSize)
 }
 
 // boardResource is the short form of a resource, on the board and in the stream of changes. What is unknown or has its
@@ -167,8 +167,8 @@ type boardCount struct {
 	Count  int           `json:"count"`
 }
 
-// shorten returns the short form of a report.
-func (s *server) shorten(r control.Resource) boardResource {
+// newBoardResource returns the short form of a report.
+func (s *server) newBoardResource(r control.Resource) boardResource {
 	short := boardResource{
 		Resource: r.Key.String(), Holder: r.Holder, Phase: r.Phase, State: r.RunningState(), RecordedState: r.RecordedState,
 		Since: r.Since, From: r.From, Error: r.Error, Epoch: r.Epoch,
@@ -195,53 +195,53 @@ func (s *server) shorten(r control.Resource) boardResource {
 	return short
 }
 
-// pageNames is how many resources the page names before its script has asked for all.
-const pageNames = 500
+// maxPageResources is how many resources the page names before its script has asked for all.
+const maxPageResources = 500
 
-// signIn is the query by which the page has the browser ask for a token.
+// signInParam is the query by which the page has the browser ask for a token.
 //
 // The token is the password of HTTP's own Basic authentication, so no script ever has it, nor is it kept where one
 // could read it: the browser sends it along with what the page asks for, the stream of changes included. That it would
 // send it along with what pages of others ask for as well does no harm: they can't read the answers, and what they
 // would change is refused (http.CrossOriginProtection).
-const signIn = "sign-in"
+const signInParam = "sign-in"
 
-// page answers a browser.
-func (s *server) page(w http.ResponseWriter, r *http.Request) {
-	who, _ := s.Access.who(r) // it has been admitted
-	if r.URL.Query().Has(signIn) {
-		if who.name == anonymous && s.Access.Asks() {
-			challenge(w)
-			s.refuse(w, problem{http.StatusUnauthorized, errUnknown.Error()})
+// servePage answers a browser.
+func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
+	client, _ := s.Access.authenticate(r) // it has been admitted
+	if r.URL.Query().Has(signInParam) {
+		if client.name == anonymousName && s.Access.Asks() {
+			setAuthChallenge(w)
+			s.writeError(w, httpError{http.StatusUnauthorized, errNoCredentials.Error()})
 			return
 		}
 		w.Header().Set("Location", "./") // http.Redirect would make it absolute, which leaves a reverse proxy's sub-path
 		w.WriteHeader(http.StatusSeeOther)
 		return
 	}
-	mayTail := who.may&toOperate != 0 && !s.hidesMessages()
+	mayTail := client.permissions&permOperate != 0 && !s.hidesMessages()
 	if s.Access != nil && s.Access.ReadOnly {
-		who.may &= toRead
+		client.permissions &= permRead
 	}
 	v := page.View{
-		Node: s.Node, Environment: s.Environment, May: who.may.String(), Known: who.name != anonymous || !s.Access.Asks(), Dev: s.Dev,
+		Node: s.Node, Environment: s.Environment, May: client.permissions.String(), Known: client.name != anonymousName || !s.Access.Asks(), Dev: s.Dev,
 		StateWords: strings.Join(control.StateWords(), " "), MayTail: mayTail,
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
-	if board, err := s.drawBoard(ctx, pageNames, ""); err != nil {
+	if board, err := s.buildBoard(ctx, maxPageResources, ""); err != nil {
 		v.Error = err.Error()
 	} else {
-		v.Stale, v.Nodes, v.Total = board.Stale, board.of.Nodes, board.of.Resources
+		v.Stale, v.Nodes, v.Total = board.Stale, board.cluster.Nodes, board.cluster.Resources
 		for _, r := range board.Resources {
 			v.Resources = append(v.Resources, page.Row{Resource: r.Resource, Phase: string(r.Phase), State: r.State, Holder: r.Holder, Reason: cmp.Or(r.Error, r.Detail)})
 		}
 	}
-	s.failed(page.Write(w, v))
+	s.logResponseError(page.Write(w, v))
 }
 
-// failed notes what went wrong when there is nobody to tell.
-func (s *server) failed(err error) {
+// logResponseError notes what went wrong when there is nobody to tell.
+func (s *server) logResponseError(err error) {
 	if err != nil {
 		s.Log.Warn("http request not answered", "err", err)
 	}

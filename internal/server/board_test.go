@@ -17,8 +17,8 @@ import (
 	"github.com/drm-cluster/drm/internal/page"
 )
 
-// wrote has the store list a key.
-func (n *node) wrote(path string, rev int64, value any) {
+// addRecord has the store list a key.
+func (n *node) addRecord(path string, rev int64, value any) {
 	text, err := json.Marshal(value)
 	if err != nil {
 		panic(err)
@@ -31,15 +31,15 @@ func TestBoard(t *testing.T) {
 	at := time.Date(2026, 11, 24, 8, 0, 0, 0, time.UTC)
 	n.info = cluster.ClusterInfo{Rev: 1<<53 + 1, Resources: 4}
 	n.add(cluster.ResourceInfo{Key: ws("moved"), State: control.StateHeld, Holder: "b", Epoch: 7, Weight: 3})
-	n.wrote("claims/websocket/moved", 7, cluster.ClaimValue{Node: "b", Arrival: cluster.Arrival{Since: at, Lost: "a", Gap: cluster.Duration(37 * time.Millisecond)}})
+	n.addRecord("claims/websocket/moved", 7, cluster.ClaimValue{Node: "b", Arrival: cluster.Arrival{Since: at, Lost: "a", Gap: cluster.Duration(37 * time.Millisecond)}})
 	n.add(cluster.ResourceInfo{Key: ws("ill"), State: control.StateHeld, Holder: "b", Epoch: 8, Weight: 1})
-	n.wrote("claims/websocket/ill", 9, cluster.ClaimValue{Node: "c", From: "b"}) // newer than the view
-	n.wrote("status/websocket/ill", 8, cluster.Status{Node: "b", State: "backing_off", Error: "<b>refused</b>", Since: at})
+	n.addRecord("claims/websocket/ill", 9, cluster.ClaimValue{Node: "c", From: "b"}) // newer than the view
+	n.addRecord("status/websocket/ill", 8, cluster.Status{Node: "b", State: "backing_off", Error: "<b>refused</b>", Since: at})
 	n.add(cluster.ResourceInfo{Key: ws("back"), State: control.StateHeld, Holder: "b", Epoch: 8, Weight: 1})
-	n.wrote("status/websocket/back", 8, cluster.Status{Node: "a", State: "backing_off", Error: "of its last holder", Since: at})
+	n.addRecord("status/websocket/back", 8, cluster.Status{Node: "a", State: "backing_off", Error: "of its last holder", Since: at})
 	n.add(cluster.ResourceInfo{Key: ws("nowhere"), State: "pending", Weight: 1, Pending: &cluster.PendingInfo{Reason: "requires", Detail: "no node has the labels", Since: at}})
 
-	var got boardAnswer
+	var got boardResponse
 	n.get(t, "/v1/board", &got)
 	want := []boardResource{
 		{Resource: "websocket/back", Holder: "b", Phase: control.Running, State: "running", Epoch: 8},
@@ -55,16 +55,16 @@ func TestBoard(t *testing.T) {
 // Of more resources than a browser takes, only those are named that somebody may have to look after.
 func TestBoardOfMany(t *testing.T) {
 	n := newNode()
-	n.info = cluster.ClusterInfo{Rev: 9, Resources: boardMost + 1}
-	for i := range pageMost + 2 {
+	n.info = cluster.ClusterInfo{Rev: 9, Resources: maxBoardResources + 1}
+	for i := range maxPageSize + 2 {
 		n.add(cluster.ResourceInfo{Key: ws(fmt.Sprint("r", i)), State: control.StateHeld, Holder: "b", Epoch: 5, Weight: 1})
 	}
-	n.wrote("status/websocket/r7", 8, cluster.Status{Node: "b", State: "backing_off", Error: "refused"})
-	var got boardAnswer
+	n.addRecord("status/websocket/r7", 8, cluster.Status{Node: "b", State: "backing_off", Error: "refused"})
+	var got boardResponse
 	n.get(t, "/v1/board", &got)
 	counts := []boardCount{
 		{Holder: "b", Kind: "websocket", Phase: control.Troubled, State: "backing_off", Ill: true, Count: 1},
-		{Holder: "b", Kind: "websocket", Phase: control.Running, State: "running", Count: pageMost + 1},
+		{Holder: "b", Kind: "websocket", Phase: control.Running, State: "running", Count: maxPageSize + 1},
 	}
 	if !reflect.DeepEqual(got.Counts, counts) || len(got.Resources) != 1 || got.Resources[0].Resource != "websocket/r7" {
 		t.Errorf("got %+v and %+v, want %+v and websocket/r7", got.Counts, got.Resources, counts)
@@ -73,8 +73,8 @@ func TestBoardOfMany(t *testing.T) {
 
 const browser = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"
 
-// visit asks a node with such rights as a browser does.
-func visit(t *testing.T, rights, path, password string, readOnly bool) *httptest.ResponseRecorder {
+// visitPage asks a node with such rights as a browser does.
+func visitPage(t *testing.T, rights, path, password string, readOnly bool) *httptest.ResponseRecorder {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "rights")
 	if err := os.WriteFile(file, []byte(rights), 0o600); err != nil {
@@ -103,7 +103,7 @@ func visit(t *testing.T, rights, path, password string, readOnly bool) *httptest
 
 func TestPage(t *testing.T) {
 	const rights = "anonymous read\noncall read,operate 0123456789abcdef\n"
-	seen := visit(t, rights, "/", "", false)
+	seen := visitPage(t, rights, "/", "", false)
 	body, policy := seen.Body.String(), seen.Header().Get("Content-Security-Policy")
 	if !strings.Contains(body, `data-may="read"`) || !strings.Contains(body, "&lt;script&gt;alert(1)") || strings.Contains(body, "<script>alert") {
 		t.Errorf("the page is\n%s", body)
@@ -112,16 +112,16 @@ func TestPage(t *testing.T) {
 		t.Errorf("the policy is %s", policy)
 	}
 	// The browser asks for a token when the page has it do so, and then the page offers more.
-	if asked := visit(t, rights, "/?sign-in", "", false); asked.Code != http.StatusUnauthorized || !strings.Contains(strings.Join(asked.Header()["Www-Authenticate"], ","), "Basic") {
+	if asked := visitPage(t, rights, "/?sign-in", "", false); asked.Code != http.StatusUnauthorized || !strings.Contains(strings.Join(asked.Header()["Www-Authenticate"], ","), "Basic") {
 		t.Errorf("signing in is answered with %d and %v", asked.Code, asked.Header())
 	}
-	if back := visit(t, rights, "/?sign-in", "0123456789abcdef", false); back.Code != http.StatusSeeOther || back.Header().Get("Location") != "./" {
+	if back := visitPage(t, rights, "/?sign-in", "0123456789abcdef", false); back.Code != http.StatusSeeOther || back.Header().Get("Location") != "./" {
 		t.Errorf("having signed in is answered with %d and %v", back.Code, back.Header())
 	}
-	if known := visit(t, rights, "/", "0123456789abcdef", false).Body.String(); !strings.Contains(known, `data-may="read,operate" data-known`) {
+	if known := visitPage(t, rights, "/", "0123456789abcdef", false).Body.String(); !strings.Contains(known, `data-may="read,operate" data-known`) {
 		t.Errorf("whoever may operate gets\n%.300s", known)
 	}
-	if only := visit(t, rights, "/", "0123456789abcdef", true).Body.String(); !strings.Contains(only, `data-may="read"`) {
+	if only := visitPage(t, rights, "/", "0123456789abcdef", true).Body.String(); !strings.Contains(only, `data-may="read"`) {
 		t.Errorf("of a node that is read-only, whoever may operate gets\n%.300s", only)
 	}
 }
@@ -140,11 +140,11 @@ func TestOpenReadOnlyNodeRefusesTails(t *testing.T) {
 // Curl gets the list, and all that the page is made of is small.
 func TestPageIsForBrowsers(t *testing.T) {
 	n, size := newNode(), 0
-	if _, body := n.ask(t, "GET", "/"); !strings.HasPrefix(body, "drm v1.2.3, node Node-A") {
+	if _, body := n.request(t, "GET", "/"); !strings.HasPrefix(body, "drm v1.2.3, node Node-A") {
 		t.Errorf("without a browser's Accept the answer is\n%.200s", body)
 	}
 	for _, name := range append([]string{""}, page.Files...) {
-		answer, body := n.ask(t, "GET", "/"+name, "Accept", browser)
+		answer, body := n.request(t, "GET", "/"+name, "Accept", browser)
 		if answer.StatusCode != http.StatusOK {
 			t.Errorf("/%s: %s", name, answer.Status)
 		}

@@ -36,7 +36,7 @@ type Caller struct {
 // NewCaller returns a caller with what is set in another.
 func NewCaller(c Caller) *Caller {
 	// Without http.ProxyFromEnvironment: that is for what lies outside.
-	c.transport = &http.Transport{DialTLSContext: c.dial, MaxIdleConnsPerHost: 1, IdleConnTimeout: time.Second, MaxResponseHeaderBytes: maxAnswer}
+	c.transport = &http.Transport{DialTLSContext: c.dialTLS, MaxIdleConnsPerHost: 1, IdleConnTimeout: time.Second, MaxResponseHeaderBytes: maxResponseBytes}
 	return &c
 }
 
@@ -53,61 +53,61 @@ func DisableCalls(a *Access) { a.offline = true }
 
 // Send asks the node that holds a websocket to send a message. sort is the message's content type, by the node that
 // passes it on, if one does. An error of net with the Op "dial" says that nothing was sent.
-func (c *Caller) Send(ctx context.Context, to cluster.ResourceInfo, sort string, message []byte, by string) (*http.Response, error) {
+func (c *Caller) Send(ctx context.Context, to cluster.ResourceInfo, contentType string, message []byte, by string) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, to.HolderURL()+"/v1/resources/"+to.Key.String()+"/send", bytes.NewReader(message))
 	if err != nil {
 		return nil, err
 	}
-	if sort != "" {
-		request.Header.Set("Content-Type", sort)
+	if contentType != "" {
+		request.Header.Set("Content-Type", contentType)
 	}
 	if by != "" {
-		request.Header.Set(forwardedBy, by)
+		request.Header.Set(forwardedByHeader, by)
 	}
-	return c.call(request, to.Holder)
+	return c.roundTrip(request, to.Holder)
 }
 
 // Read reads the JSON that a node answers with at a path of its API, which may have a query. by is the node that passes
 // the question on, if one does.
-func (c *Caller) Read(ctx context.Context, of cluster.Node, path, by string, into any) error {
-	body, err := c.get(ctx, of, path, by)
+func (c *Caller) Read(ctx context.Context, node cluster.Node, path, by string, into any) error {
+	body, err := c.get(ctx, node, path, by)
 	if err != nil {
 		return err
 	}
 	defer body.Close()
 	if err := json.NewDecoder(body).Decode(into); err != nil {
-		return fmt.Errorf("read the answer of node %s at %s: %w", of.ID, of.Address, err)
+		return fmt.Errorf("read the answer of node %s at %s: %w", node.ID, node.Address, err)
 	}
 	return nil
 }
 
 // get returns the body of a node's response. Another status than 200 is a *Refusal.
-func (c *Caller) get(ctx context.Context, of cluster.Node, path, by string) (io.ReadCloser, error) {
-	if of.Address == "" {
-		return nil, fmt.Errorf("node %s has published no HTTP address", of.ID)
+func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (io.ReadCloser, error) {
+	if node.Address == "" {
+		return nil, fmt.Errorf("node %s has published no HTTP address", node.ID)
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, of.URL()+path, nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, node.URL()+path, nil)
 	if err != nil {
 		return nil, err
 	}
 	if by != "" {
-		request.Header.Set(forwardedBy, by)
+		request.Header.Set(forwardedByHeader, by)
 	}
-	answer, err := c.call(request, of.ID)
+	response, err := c.roundTrip(request, node.ID)
 	if err != nil {
-		return nil, fmt.Errorf("ask node %s at %s: %w", of.ID, of.Address, err)
+		return nil, fmt.Errorf("ask node %s at %s: %w", node.ID, node.Address, err)
 	}
-	if answer.StatusCode == http.StatusOK {
-		return answer.Body, nil
+	if response.StatusCode == http.StatusOK {
+		return response.Body, nil
 	}
-	defer answer.Body.Close()
-	var said struct {
+	defer response.Body.Close()
+	var failure struct {
 		Error string `json:"error"`
 	}
-	if err := json.NewDecoder(io.LimitReader(answer.Body, maxAnswer)).Decode(&said); err != nil {
-		return nil, fmt.Errorf("read the answer of node %s at %s (%s): %w", of.ID, of.Address, answer.Status, err)
+	if err := json.NewDecoder(io.LimitReader(response.Body, maxResponseBytes)).Decode(&failure); err != nil {
+		return nil, fmt.Errorf("read the answer of node %s at %s (%s): %w", node.ID, node.Address, response.Status, err)
 	}
-	return nil, &Refusal{Node: of.ID, Status: answer.StatusCode, Says: said.Error}
+	return nil, &Refusal{Node: node.ID, Status: response.StatusCode, Says: failure.Error}
 }
 
 // holderNode returns the holder of a resource, as far as a Caller needs it.
@@ -124,8 +124,8 @@ type Refusal struct {
 
 func (r *Refusal) Error() string { return fmt.Sprintf("node %s says: %s", r.Node, r.Says) }
 
-// call sends a request to a node, with what there is to show to it.
-func (c *Caller) call(request *http.Request, node string) (*http.Response, error) {
+// roundTrip sends a request to a node, with what there is to show to it.
+func (c *Caller) roundTrip(request *http.Request, node string) (*http.Response, error) {
 	request.Host = node // a name under which it answers, whatever its address is called
 	token := c.Token
 	if c.node != nil {
@@ -140,14 +140,14 @@ func (c *Caller) call(request *http.Request, node string) (*http.Response, error
 	return c.transport.RoundTrip(request)
 }
 
-// dial connects by TLS. Nodes of a cluster often share one certificate that doesn't name their addresses, so a node
+// dialTLS connects by TLS. Nodes of a cluster often share one certificate that doesn't name their addresses, so a node
 // also accepts the names in its own certificate for the others, and a command those in one that it was given as theirs.
-func (c *Caller) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (c *Caller) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
-	config, err := c.config(host)
+	config, err := c.tlsConfig(host)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 	}
@@ -162,7 +162,7 @@ func (c *Caller) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	return conn, nil
 }
 
-func (c *Caller) config(host string) (*tls.Config, error) {
+func (c *Caller) tlsConfig(host string) (*tls.Config, error) {
 	if c.node != nil && !c.node.Secure() {
 		// The cluster is getting certificates, and this node has none yet, so it can't check those of others. Up to now
 		// it sent everything unsecured.
@@ -193,12 +193,12 @@ func (c *Caller) config(host string) (*tls.Config, error) {
 		names = append(names, shared...)
 	}
 	config.InsecureSkipVerify = true // VerifyConnection does the same, for any of several names
-	config.VerifyConnection = func(state tls.ConnectionState) error { return verify(state.PeerCertificates, roots, names) }
+	config.VerifyConnection = func(state tls.ConnectionState) error { return verifyChain(state.PeerCertificates, roots, names) }
 	return config, nil
 }
 
-// verify does as package tls does for a server with one name.
-func verify(chain []*x509.Certificate, roots *x509.CertPool, names []string) error {
+// verifyChain does as package tls does for a server with one name.
+func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, names []string) error {
 	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
 	for _, cert := range chain[1:] {
 		options.Intermediates.AddCert(cert)

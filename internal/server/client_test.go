@@ -15,17 +15,17 @@ import (
 
 var errNotHeldForTest = sending.ErrNotHeld
 
-// knows has a node see another, which holds a websocket, as its key would tell.
-func (g *guarded) knows(other *guarded, holds string) {
+// addPeer has a node see another, which holds a websocket, as its key would tell.
+func (g *securedNode) addPeer(other *securedNode, holds string) {
 	key := cluster.Key{Kind: "websocket", ID: holds}
-	n := other.key()
+	n := other.nodeRecord()
 	g.add(cluster.ResourceInfo{Key: key, Holder: other.id, Address: n.Address, Scheme: n.Scheme})
 	g.info.Self = g.id
-	g.info.Nodes = []cluster.NodeInfo{{ID: g.id, Node: g.key()}, {ID: other.id, Node: n}}
+	g.info.Nodes = []cluster.NodeInfo{{ID: g.id, Node: g.nodeRecord()}, {ID: other.id, Node: n}}
 }
 
-// key is what the node's key in the store says of it; nodes of an older version say no more than where they are.
-func (g *guarded) key() cluster.Node {
+// nodeRecord is what the node's key in the store says of it; nodes of an older version say no more than where they are.
+func (g *securedNode) nodeRecord() cluster.Node {
 	n := cluster.Node{ID: g.id, Address: g.addr, Life: cluster.Life{Boot: "this", PIDNS: "this"}}
 	g.access.Describe(&n)
 	return n
@@ -36,29 +36,29 @@ func TestNodesKnowEachOther(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("drm.svc") // a name that all share, and that is no node's address
-	tokens := AccessOptions{RightsFile: file(t, filepath.Join(dir, "access"), people)}
+	tokens := AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), people)}
 	secured := tokens
 	secured.CertFile, secured.KeyFile = ca.Cert("drm.svc"), ca.Key("drm.svc")
 	certificates := secured
 	certificates.RightsFile, certificates.ClientCAFile = "", ca.Cert("ca")
 	for name, o := range map[string]AccessOptions{"tokens": tokens, "tokens by TLS": secured, "certificates": certificates} {
 		t.Run(name, func(t *testing.T) {
-			a, b := guard(t, "node-a", o), guard(t, "node-b", o, "feed")
-			a.knows(b, "feed")
-			b.knows(a, "other")
-			as := client(t, ca, "")
+			a, b := startSecuredNode(t, "node-a", o), startSecuredNode(t, "node-b", o, "feed")
+			a.addPeer(b, "feed")
+			b.addPeer(a, "other")
+			as := clientTLSConfig(t, ca, "")
 			header := []string{"Authorization", "Bearer " + operateToken}
 			if o.RightsFile == "" {
-				as, header = client(t, ca, "drm.svc"), nil
+				as, header = clientTLSConfig(t, ca, "drm.svc"), nil
 			}
-			if status, body := a.ask(t, as, "POST", "/v1/resources/websocket/feed/send", header...); status != 200 || !strings.Contains(body, "node-b") {
+			if status, body := a.request(t, as, "POST", "/v1/resources/websocket/feed/send", header...); status != 200 || !strings.Contains(body, "node-b") {
 				t.Errorf("sent through the other node: %d %s", status, body)
 			}
 			if log := b.log.String(); !strings.Contains(log, "through=node-a") || strings.Contains(log, "by=anonymous") {
 				t.Errorf("the holder says: %s", log)
 			}
 			// Its name alone opens nothing to who isn't that node.
-			if status, _ := b.ask(t, client(t, ca, ""), "POST", "/v1/resources/websocket/feed/send", forwardedBy, "node-a"); status != 401 {
+			if status, _ := b.request(t, clientTLSConfig(t, ca, ""), "POST", "/v1/resources/websocket/feed/send", forwardedByHeader, "node-a"); status != 401 {
 				t.Errorf("somebody who says that he is node-a: %d", status)
 			}
 		})
@@ -71,17 +71,17 @@ func TestNodesOfAnOldVersion(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("node")
-	b := guard(t, "node-b", AccessOptions{
-		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), RightsFile: file(t, filepath.Join(dir, "access"), people),
+	b := startSecuredNode(t, "node-b", AccessOptions{
+		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), RightsFile: replaceFile(t, filepath.Join(dir, "access"), people),
 	}, "feed")
 	old := cluster.Node{ID: "old", Address: "127.0.0.1:1", Life: cluster.Life{Boot: "this", PIDNS: "this"}}
 	see := func(n cluster.Node) {
-		b.info = cluster.ClusterInfo{Self: b.id, Nodes: []cluster.NodeInfo{{ID: b.id, Node: b.key()}, {ID: n.ID, Node: n, State: "ready"}}}
+		b.info = cluster.ClusterInfo{Self: b.id, Nodes: []cluster.NodeInfo{{ID: b.id, Node: b.nodeRecord()}, {ID: n.ID, Node: n, State: "ready"}}}
 	}
 	b.url = "http://" + b.addr
 	const send = "/v1/resources/websocket/feed/send"
 	see(old)
-	if status, body := b.ask(t, nil, "POST", send, forwardedBy, "old"); status != 200 {
+	if status, body := b.request(t, nil, "POST", send, forwardedByHeader, "old"); status != 200 {
 		t.Errorf("passed on by an old node: %d %s", status, body)
 	}
 	if !strings.Contains(b.log.String(), `by="node old"`) {
@@ -103,14 +103,14 @@ func TestNodesOfAnOldVersion(t *testing.T) {
 		see(n)
 		var header []string
 		if c.by != "" {
-			header = []string{forwardedBy, c.by}
+			header = []string{forwardedByHeader, c.by}
 		}
-		if status, body := b.ask(t, nil, "POST", c.path, header...); status != http.StatusUnauthorized || !strings.Contains(body, "https://") {
+		if status, body := b.request(t, nil, "POST", c.path, header...); status != http.StatusUnauthorized || !strings.Contains(body, "https://") {
 			t.Errorf("%s: %d %s", name, status, body)
 		}
 	}
 	// A token that comes in clear is known to whoever listens; it is not taken.
-	if status, _ := b.ask(t, nil, "POST", "/v1/events/orders", "Authorization", "Bearer "+publishToken); status != http.StatusUnauthorized {
+	if status, _ := b.request(t, nil, "POST", "/v1/events/orders", "Authorization", "Bearer "+publishToken); status != http.StatusUnauthorized {
 		t.Errorf("a token in clear: %d", status)
 	}
 }
@@ -124,7 +124,7 @@ func TestNodesAreKnownByTheCertificateTheyShare(t *testing.T) {
 		t.Fatal(err)
 	}
 	for file, known := range map[string]bool{"drm.svc": true, "ca": false} {
-		config, err := NewCaller(Caller{CAFile: ca.Cert(file)}).config("10.0.0.7")
+		config, err := NewCaller(Caller{CAFile: ca.Cert(file)}).tlsConfig("10.0.0.7")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,7 @@ type nodeRequest struct {
 }
 
 func readNodeRequest(r *http.Request) (request nodeRequest, err error) {
-	if _, err := query(r); err != nil {
+	if _, err := parseQuery(r); err != nil {
 		return request, err
 	}
 	d := json.NewDecoder(http.MaxBytesReader(nil, r.Body, 64<<10))
@@ -36,7 +36,7 @@ func readNodeRequest(r *http.Request) (request nodeRequest, err error) {
 	return request, nil
 }
 
-func (s *server) cordon(r *http.Request) (any, error) {
+func (s *server) cordonNode(r *http.Request) (any, error) {
 	request, err := readNodeRequest(r)
 	if err != nil {
 		return nil, err
@@ -44,7 +44,7 @@ func (s *server) cordon(r *http.Request) (any, error) {
 	return s.Control.Cordon(r.Context(), request.node, request.Reason, request.Force)
 }
 
-func (s *server) uncordon(r *http.Request) (any, error) {
+func (s *server) uncordonNode(r *http.Request) (any, error) {
 	request, err := readNodeRequest(r)
 	if err != nil {
 		return nil, err
@@ -52,14 +52,14 @@ func (s *server) uncordon(r *http.Request) (any, error) {
 	return s.Control.Uncordon(r.Context(), request.node)
 }
 
-func (s *server) drain(r *http.Request) (any, error) {
+func (s *server) drainNode(r *http.Request) (any, error) {
 	request, err := readNodeRequest(r)
 	if err != nil {
 		return nil, err
 	}
 	d, err := s.Control.Drain(r.Context(), request.node, control.DrainOptions{Reason: request.Reason, Force: request.Force, DryRun: request.DryRun})
 	if errors.Is(err, control.ErrBound) {
-		return nil, problem{http.StatusConflict, fmt.Sprintf(`%d of the resources that %s holds can go nowhere else, such as %s: %s; with "force": true they run on there`,
+		return nil, httpError{http.StatusConflict, fmt.Sprintf(`%d of the resources that %s holds can go nowhere else, such as %s: %s; with "force": true they run on there`,
 			len(d.Bound), d.Node, d.Bound[0].Key, d.Bound[0].Detail)}
 	}
 	return d, err
@@ -69,35 +69,35 @@ func (s *server) drain(r *http.Request) (any, error) {
 // logs of all nodes. Its field "of" names the node.
 const KillAsked = "kill asked for"
 
-// kill has the worker of a node killed. It answers first, since that may be the worker which answers.
-func (s *server) kill(w http.ResponseWriter, r *http.Request) {
+// killWorker has the worker of a node killed. It answers first, since that may be the worker which answers.
+func (s *server) killWorker(w http.ResponseWriter, r *http.Request) {
 	request, err := readNodeRequest(r)
 	var info cluster.ClusterInfo
 	if err == nil {
-		info, err = s.info(r.Context())
+		info, err = s.fetchClusterInfo(r.Context())
 	}
 	i := slices.IndexFunc(info.Nodes, func(n cluster.NodeInfo) bool { return n.ID == request.node && control.IsLive(n) })
 	if err == nil && i < 0 {
-		err = problem{http.StatusNotFound, fmt.Sprintf("no node %s is there; GET /v1/cluster lists those that are", request.node)}
+		err = httpError{http.StatusNotFound, fmt.Sprintf("no node %s is there; GET /v1/cluster lists those that are", request.node)}
 	}
 	if err != nil {
-		s.refuse(w, err)
+		s.writeError(w, err)
 		return
 	}
-	s.tell(w, http.StatusOK, control.Cordon{Node: request.node, Held: info.Nodes[i].Held})
+	s.writeJSON(w, http.StatusOK, control.Cordon{Node: request.node, Held: info.Nodes[i].Held})
 	_ = http.NewResponseController(w).Flush() // a caller who is gone needs no answer
 	s.Log.Info(KillAsked, "of", request.node)
 }
 
-type locksAnswer struct {
+type locksResponse struct {
 	Items []control.Lock `json:"items"`
 }
 
 // listLocks answers with every lock that is held, its holder and its waiters.
 func (s *server) listLocks(r *http.Request) (any, error) {
-	if _, err := query(r); err != nil {
+	if _, err := parseQuery(r); err != nil {
 		return nil, err
 	}
 	locks, err := s.Control.Locks(r.Context())
-	return locksAnswer{locks}, err
+	return locksResponse{locks}, err
 }

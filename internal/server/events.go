@@ -23,73 +23,74 @@ const (
 	maxPublishing = 64
 	// publishTimeout is how long etcd may take.
 	publishTimeout = 5 * time.Second
-	// fullPause is how many seconds a publisher is asked to wait while its topic is full.
-	fullPause = "5"
-	// maxBatch is how many bytes a batch of events may have.
-	maxBatch = 8 << 20
+	// topicFullRetryAfter is how many seconds a publisher is asked to wait while its topic is full.
+	topicFullRetryAfter = "5"
+	// maxBatchBytes is how many bytes a batch of events may have.
+	maxBatchBytes = 8 << 20
 )
 
-// receiptAnswer is what became of one event.
-type receiptAnswer struct {
+// receiptResponse is what became of one event.
+type receiptResponse struct {
 	ID        string `json:"id"`
 	Position  string `json:"position,omitempty"`
 	Duplicate bool   `json:"duplicate"`
 	Error     string `json:"error,omitempty"`
 }
 
-// batchAnswer is what became of a batch; Error says that not all of it was published.
-type batchAnswer struct {
-	Error  string          `json:"error,omitempty"`
-	Events []receiptAnswer `json:"events"`
+// batchResponse is what became of a batch; Error says that not all of it was published.
+type batchResponse struct {
+	Error  string            `json:"error,omitempty"`
+	Events []receiptResponse `json:"events"`
 }
 
-// publish answers when etcd has committed what is in the body.
-func (s *server) publish(w http.ResponseWriter, r *http.Request) {
+// servePublish answers when etcd has committed what is in the body.
+func (s *server) servePublish(w http.ResponseWriter, r *http.Request) {
 	select {
-	case s.publishing <- struct{}{}:
-		defer func() { <-s.publishing }()
+	case s.publishSlots <- struct{}{}:
+		defer func() { <-s.publishSlots }()
 	default:
 		w.Header().Set("Retry-After", "1")
-		s.refuse(w, problem{http.StatusTooManyRequests, "this node publishes as much as it can; try again in a second, or ask another node"})
+		s.writeError(w, httpError{http.StatusTooManyRequests, "this node publishes as much as it can; try again in a second, or ask another node"})
 		return
 	}
 	if err := s.Control.CheckTopicRoom(r.Context(), r.PathValue("topic")); err != nil { // before the body is read
-		w.Header().Set("Retry-After", fullPause)
-		s.refuse(w, problem{http.StatusTooManyRequests, err.Error()})
+		w.Header().Set("Retry-After", topicFullRetryAfter)
+		s.writeError(w, httpError{http.StatusTooManyRequests, err.Error()})
 		return
 	}
-	es, batch, err := read(w, r)
+	es, batch, err := readEvents(w, r)
 	if err != nil {
-		s.refuse(w, err)
+		s.writeError(w, err)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), publishTimeout)
 	defer cancel()
-	receipts := s.submit(ctx, es)
+	receipts := s.publishValid(ctx, es)
 	if slices.ContainsFunc(receipts, func(r events.Receipt) bool { return errors.Is(r.Err, events.ErrFull) }) {
-		w.Header().Set("Retry-After", fullPause)
+		w.Header().Set("Retry-After", topicFullRetryAfter)
 	}
 	if batch {
-		s.tellBatch(w, receipts)
+		s.writeBatchResponse(w, receipts)
 		return
 	}
-	status, answer := s.receipt(receipts[0])
-	if answer.Error != "" {
-		s.tell(w, status, struct {
+	status, response := s.newReceiptResponse(receipts[0])
+	if response.Error != "" {
+		s.writeJSON(w, status, struct {
 			Error string `json:"error"`
 			ID    string `json:"id,omitempty"`
-		}{answer.Error, answer.ID})
+		}{response.Error, response.ID})
 		return
 	}
-	s.tell(w, status, answer)
+	s.writeJSON(w, status, response)
 }
 
-// submit publishes what can be published.
-func (s *server) submit(ctx context.Context, all []submitted) []events.Receipt {
+// publishValid publishes what can be published.
+func (s *server) publishValid(ctx context.Context, all []parsedEvent) []events.Receipt {
 	receipts := make([]events.Receipt, len(all))
 	var good []events.Event
 	for i, e := range all {
-		if receipts[i] = (events.Receipt{ID: e.ID, Err: e.err}); e.err == nil {
+		receipts[i] = (events.Receipt{ID: e.ID, Err: e.err})
+		if e.err == nil {
 			good = append(good, e.Event)
 		}
 	}
@@ -102,53 +103,53 @@ func (s *server) submit(ctx context.Context, all []submitted) []events.Receipt {
 	return receipts
 }
 
-func (s *server) tellBatch(w http.ResponseWriter, receipts []events.Receipt) {
+func (s *server) writeBatchResponse(w http.ResponseWriter, receipts []events.Receipt) {
 	worst, failed := http.StatusOK, 0
-	answer := batchAnswer{Events: []receiptAnswer{}}
+	response := batchResponse{Events: []receiptResponse{}}
 	for _, r := range receipts {
-		status, told := s.receipt(r)
-		answer.Events = append(answer.Events, told)
-		if told.Error != "" {
+		status, receipt := s.newReceiptResponse(r)
+		response.Events = append(response.Events, receipt)
+		if receipt.Error != "" {
 			failed++
 			worst = max(worst, status)
 		}
 	}
 	if failed > 0 {
-		answer.Error = fmt.Sprintf("%d of %d events were not published; each says why", failed, len(receipts))
+		response.Error = fmt.Sprintf("%d of %d events were not published; each says why", failed, len(receipts))
 	}
-	s.tell(w, worst, answer)
+	s.writeJSON(w, worst, response)
 }
 
-// receipt returns what is told of one event, and the status if it is alone.
-func (s *server) receipt(r events.Receipt) (int, receiptAnswer) {
-	answer := receiptAnswer{ID: r.ID, Duplicate: r.Duplicate}
+// newReceiptResponse returns what is told of one event, and the status if it is alone.
+func (s *server) newReceiptResponse(r events.Receipt) (int, receiptResponse) {
+	response := receiptResponse{ID: r.ID, Duplicate: r.Duplicate}
 	if r.Err == nil {
-		answer.Position = r.At.String()
+		response.Position = r.At.String()
 		if r.Duplicate {
-			return http.StatusOK, answer
+			return http.StatusOK, response
 		}
-		return http.StatusCreated, answer
+		return http.StatusCreated, response
 	}
-	answer.Error = r.Err.Error()
+	response.Error = r.Err.Error()
 	switch {
 	case errors.Is(r.Err, events.ErrInvalid):
-		return http.StatusBadRequest, answer
+		return http.StatusBadRequest, response
 	case errors.Is(r.Err, events.ErrTooLarge):
-		return http.StatusRequestEntityTooLarge, answer
+		return http.StatusRequestEntityTooLarge, response
 	case errors.Is(r.Err, events.ErrFull):
-		return http.StatusTooManyRequests, answer
+		return http.StatusTooManyRequests, response
 	case errors.Is(r.Err, events.ErrConflict):
-		return http.StatusConflict, answer
+		return http.StatusConflict, response
 	case !errors.Is(r.Err, cluster.ErrRefused):
-		answer.Error += "; it may have been published all the same: say it again with this id"
+		response.Error += "; it may have been published all the same: say it again with this id"
 	}
 	s.Log.Warn("event not published", "id", r.ID, "err", r.Err)
-	return http.StatusServiceUnavailable, answer
+	return http.StatusServiceUnavailable, response
 }
 
-// read reads the events of a request. What a node does not understand is refused before anything is written.
-func read(w http.ResponseWriter, r *http.Request) (es []submitted, batch bool, err error) {
-	if _, err := query(r); err != nil {
+// readEvents reads the events of a request. What a node does not understand is refused before anything is written.
+func readEvents(w http.ResponseWriter, r *http.Request) (es []parsedEvent, batch bool, err error) {
+	if _, err := parseQuery(r); err != nil {
 		return nil, false, err
 	}
 	topic := r.PathValue("topic")
@@ -156,23 +157,23 @@ func read(w http.ResponseWriter, r *http.Request) (es []submitted, batch bool, e
 		return nil, false, badRequest("%v", err)
 	}
 	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
-		return nil, false, problem{http.StatusUnsupportedMediaType, fmt.Sprintf("the body is encoded as %s; send it as it is", encoding)}
+		return nil, false, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("the body is encoded as %s; send it as it is", encoding)}
 	}
 	format := mediaType(r)
 	batch = format == typeBatch
 	limit := int64(events.MaxBytes)
 	if batch {
-		limit = maxBatch
+		limit = maxBatchBytes
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	tooLarge := (*http.MaxBytesError)(nil)
 	switch {
 	case errors.As(err, &tooLarge):
-		return nil, false, problem{http.StatusRequestEntityTooLarge, "the body is larger than " + strconv.FormatInt(limit, 10) + " bytes; publish a reference to what is large"}
+		return nil, false, httpError{http.StatusRequestEntityTooLarge, "the body is larger than " + strconv.FormatInt(limit, 10) + " bytes; publish a reference to what is large"}
 	case err != nil:
 		return nil, false, badRequest("read the body: %v", err)
 	}
-	es, err = parse(format, r.Header, body)
+	es, err = parseEvents(format, r.Header, body)
 	if err != nil {
 		return nil, false, err
 	}
@@ -204,15 +205,15 @@ func mediaType(r *http.Request) string {
 	return format
 }
 
-// submitted is an event that is to be published, or why it can't be.
-type submitted struct {
+// parsedEvent is an event that is to be published, or why it can't be.
+type parsedEvent struct {
 	events.Event
 	err error
 }
 
-// parse reads the events of a body: one CloudEvent or a batch of them, or data, of which headers that begin with ce-
+// parseEvents reads the events of a body: one CloudEvent or a batch of them, or data, of which headers that begin with ce-
 // say the rest. In a batch each is good or not by itself.
-func parse(format string, header http.Header, body []byte) ([]submitted, error) {
+func parseEvents(format string, header http.Header, body []byte) ([]parsedEvent, error) {
 	if strings.HasSuffix(format, "json") {
 		var err error
 		if body, err = text.UTF8(body); err != nil {
@@ -225,26 +226,26 @@ func parse(format string, header http.Header, body []byte) ([]submitted, error) 
 		if err != nil {
 			return nil, badRequest("read the CloudEvent: %v", err)
 		}
-		return []submitted{{e, nil}}, nil
+		return []parsedEvent{{e, nil}}, nil
 	case format == typeBatch:
 		var all []json.RawMessage
 		if err := json.Unmarshal(body, &all); err != nil {
 			return nil, badRequest("read the batch: it is no JSON array: %v", err)
 		}
-		batch := make([]submitted, len(all))
+		batch := make([]parsedEvent, len(all))
 		for i, one := range all {
 			e, err := events.ReadJSON(one)
 			if err != nil {
 				err = fmt.Errorf("read event %d of the batch: %w: %w", i+1, events.ErrInvalid, err)
 			}
-			batch[i] = submitted{e, err}
+			batch[i] = parsedEvent{e, err}
 		}
 		return batch, nil
 	case strings.HasPrefix(format, "application/cloudevents"):
-		return nil, problem{http.StatusUnsupportedMediaType, fmt.Sprintf("%s is not understood; send %s or %s, or data of any other type", format, typeEvent, typeBatch)}
+		return nil, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("%s is not understood; send %s or %s, or data of any other type", format, typeEvent, typeBatch)}
 	case format == "application/x-www-form-urlencoded" || format == "multipart/form-data":
 		// That is what curl and browsers say when nobody has told them the type.
-		return nil, problem{http.StatusUnsupportedMediaType, format + " is what forms send; say what the data is: with curl, -H 'Content-Type: application/json'"}
+		return nil, httpError{http.StatusUnsupportedMediaType, format + " is what forms send; say what the data is: with curl, -H 'Content-Type: application/json'"}
 	case strings.HasSuffix(format, "json") && !json.Valid(body) && (len(body) > 0 || header.Get("ce-specversion") == ""):
 		return nil, badRequest("read the event: its Content-Type is %s, but the body is not JSON", format)
 	}
@@ -252,47 +253,47 @@ func parse(format string, header http.Header, body []byte) ([]submitted, error) 
 	if err != nil {
 		return nil, badRequest("read the event's headers: %v", err)
 	}
-	return []submitted{{e, nil}}, nil
+	return []parsedEvent{{e, nil}}, nil
 }
 
 const (
-	lookStandard = 20
-	lookMost     = 1000
-	// maxLooking is how many requests look at topics at a time: each lists all keys of one.
-	maxLooking  = 2
-	lookTimeout = 20 * time.Second
+	defaultEventLimit = 20
+	maxEventLimit     = 1000
+	// maxEventLists is how many requests look at topics at a time: each lists all keys of one.
+	maxEventLists    = 2
+	eventListTimeout = 20 * time.Second
 )
 
-// excerptAnswer is a part of a topic, in the order of the log. Next, if there are others after it, is to be asked for
+// eventsResponse is a part of a topic, in the order of the log. Next, if there are others after it, is to be asked for
 // as after.
-type excerptAnswer struct {
+type eventsResponse struct {
 	Items []events.Event `json:"items"`
 	Next  string         `json:"next,omitempty"`
 }
 
-// look tells the last events of a topic, or those after a position. It reads etcd, for longer than the loop is asked,
+// serveEvents tells the last events of a topic, or those after a position. It reads etcd, for longer than the loop is asked,
 // and so has places of its own.
-func (s *server) look(w http.ResponseWriter, r *http.Request) {
+func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 	select {
-	case s.looking <- struct{}{}:
-		defer func() { <-s.looking }()
+	case s.eventListSlots <- struct{}{}:
+		defer func() { <-s.eventListSlots }()
 	default:
 		w.Header().Set("Retry-After", "1")
-		s.refuse(w, problem{http.StatusTooManyRequests, "others look at topics here; try again in a second, or ask another node"})
+		s.writeError(w, httpError{http.StatusTooManyRequests, "others look at topics here; try again in a second, or ask another node"})
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), lookTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), eventListTimeout)
 	defer cancel()
-	answer, err := s.excerpt(r.WithContext(ctx))
+	response, err := s.listEvents(r.WithContext(ctx))
 	if err != nil {
-		s.refuse(w, err)
+		s.writeError(w, err)
 		return
 	}
-	s.tell(w, http.StatusOK, answer)
+	s.writeJSON(w, http.StatusOK, response)
 }
 
-func (s *server) excerpt(r *http.Request) (*excerptAnswer, error) {
-	q, err := query(r, "after", "limit")
+func (s *server) listEvents(r *http.Request) (*eventsResponse, error) {
+	q, err := parseQuery(r, "after", "limit")
 	if err != nil {
 		return nil, err
 	}
@@ -300,7 +301,7 @@ func (s *server) excerpt(r *http.Request) (*excerptAnswer, error) {
 	if err := events.CheckTopic(topic); err != nil {
 		return nil, badRequest("%v", err)
 	}
-	limit, err := Number("limit", q.Get("limit"), lookStandard, 1, lookMost)
+	limit, err := Number("limit", q.Get("limit"), defaultEventLimit, 1, maxEventLimit)
 	if err != nil {
 		return nil, err
 	}
@@ -316,9 +317,9 @@ func (s *server) excerpt(r *http.Request) (*excerptAnswer, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer := &excerptAnswer{Items: append([]events.Event{}, found.Events...)}
+	response := &eventsResponse{Items: append([]events.Event{}, found.Events...)}
 	if n := len(found.Events); found.More && n > 0 {
-		answer.Next = found.Events[n-1].At.String()
+		response.Next = found.Events[n-1].At.String()
 	}
-	return answer, nil
+	return response, nil
 }

@@ -20,14 +20,14 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// desk is a node to publish at, on a real etcd.
-type desk struct {
+// publishNode is a node to publish at, on a real etcd.
+type publishNode struct {
 	*httptest.Server
 	t     *testing.T
 	store *lease.Store
 }
 
-func newDesk(t *testing.T, flags ...string) (*desk, *etcdtest.Server) {
+func newPublishNode(t *testing.T, flags ...string) (*publishNode, *etcdtest.Server) {
 	t.Helper()
 	e := etcdtest.Start(t, flags...)
 	store, err := lease.Open(lease.Config{Endpoints: e.Endpoints()})
@@ -44,11 +44,11 @@ func newDesk(t *testing.T, flags ...string) (*desk, *etcdtest.Server) {
 	})
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
-	return &desk{server, t, store}, e
+	return &publishNode{server, t, store}, e
 }
 
 // post publishes, and returns the status and the answer; headers are written as name: value.
-func (d *desk) post(topic, body string, headers ...string) (int, map[string]any) {
+func (d *publishNode) post(topic, body string, headers ...string) (int, map[string]any) {
 	d.t.Helper()
 	request, err := http.NewRequestWithContext(d.t.Context(), http.MethodPost, d.URL+"/v1/events/"+topic, strings.NewReader(body))
 	if err != nil {
@@ -70,8 +70,8 @@ func (d *desk) post(topic, body string, headers ...string) (int, map[string]any)
 	return response.StatusCode, answer
 }
 
-// stored returns the value of an event.
-func (d *desk) stored(path string) string {
+// readStored returns the value of an event.
+func (d *publishNode) readStored(path string) string {
 	d.t.Helper()
 	found, err := d.store.Read(d.t.Context(), "topics/"+path)
 	if err != nil {
@@ -87,7 +87,7 @@ const (
 )
 
 func TestAnEventIsPublishedInEveryForm(t *testing.T) {
-	d, _ := newDesk(t)
+	d, _ := newPublishNode(t)
 	for id, c := range map[string]struct {
 		body    string
 		headers []string
@@ -104,7 +104,7 @@ func TestAnEventIsPublishedInEveryForm(t *testing.T) {
 		if status != http.StatusCreated || answer["id"] != id || answer["duplicate"] != false || answer["position"] == "" {
 			t.Errorf("%s: %d %v", id, status, answer)
 		}
-		if value := d.stored("orders/" + id); !strings.Contains(value, c.want) {
+		if value := d.readStored("orders/" + id); !strings.Contains(value, c.want) {
 			t.Errorf("%s is stored as %s; want %s in it", id, value, c.want)
 		}
 		if status, answer = d.post("orders", c.body, c.headers...); status != http.StatusOK || answer["duplicate"] != true {
@@ -122,23 +122,23 @@ func TestAnEventIsPublishedInEveryForm(t *testing.T) {
 }
 
 func TestABatchTellsOfEach(t *testing.T) {
-	d, _ := newDesk(t)
+	d, _ := newPublishNode(t)
 	status, answer := d.post("orders", `[{"specversion":"1.0","id":"a"},{"specversion":"1.0","id":"b","data":1}]`, asBatch)
-	if told, _ := answer["events"].([]any); status != http.StatusOK || len(told) != 2 || d.stored("orders/b") == "" {
+	if told, _ := answer["events"].([]any); status != http.StatusOK || len(told) != 2 || d.readStored("orders/b") == "" {
 		t.Errorf("a batch: %d %v", status, answer)
 	}
 	status, answer = d.post("orders", `[{"specversion":"1.0","id":"b","data":2},{"specversion":"1.0","id":"c"}]`, asBatch)
-	if told, _ := answer["events"].([]any); status != http.StatusConflict || len(told) != 2 || d.stored("orders/c") == "" {
+	if told, _ := answer["events"].([]any); status != http.StatusConflict || len(told) != 2 || d.readStored("orders/c") == "" {
 		t.Errorf("a batch with a conflict: %d %v", status, answer)
 	}
 	status, answer = d.post("orders", `[1,{"specversion":"1.0","id":"d","time":"today"},{"specversion":"1.0","id":"e"}]`, asBatch)
-	if told := fmt.Sprint(answer["events"]); status != http.StatusBadRequest || !strings.Contains(told, "no JSON object") || !strings.Contains(told, `time is "today"`) || d.stored("orders/e") == "" {
+	if told := fmt.Sprint(answer["events"]); status != http.StatusBadRequest || !strings.Contains(told, "no JSON object") || !strings.Contains(told, `time is "today"`) || d.readStored("orders/e") == "" {
 		t.Errorf("a batch with what is no event: %d %v", status, answer)
 	}
 }
 
 func TestWhatIsNoEventIsRefused(t *testing.T) {
-	d, _ := newDesk(t)
+	d, _ := newPublishNode(t)
 	for _, c := range []struct {
 		want               int
 		topic, body, says  string
@@ -178,7 +178,7 @@ func TestAFullOrAbsentStoreIsNoFaultOfThePublisher(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
 	// etcd knows its size as of its last batch, and a quick machine makes all these requests within one.
-	d, e := newDesk(t, fmt.Sprint("--quota-backend-bytes=", 2<<20), "--backend-batch-limit=1")
+	d, e := newPublishNode(t, fmt.Sprint("--quota-backend-bytes=", 2<<20), "--backend-batch-limit=1")
 	big := `"` + strings.Repeat("x", 900_000) + `"`
 	for i := 0; ; i++ {
 		status, answer := d.post("orders", big, asJSON)
@@ -239,7 +239,7 @@ func TestWhoPublishesTooMuchIsToldToWait(t *testing.T) {
 }
 
 // get asks for events and returns the status, what there are of them, and where they go on.
-func (d *desk) get(query string) (status int, said string, ids []string, next string) {
+func (d *publishNode) get(query string) (status int, said string, ids []string, next string) {
 	d.t.Helper()
 	request, err := http.NewRequestWithContext(d.t.Context(), http.MethodGet, d.URL+"/v1/events/"+query, nil)
 	if err != nil {
@@ -268,7 +268,7 @@ func (d *desk) get(query string) (status int, said string, ids []string, next st
 }
 
 func TestATopicIsShown(t *testing.T) {
-	d, _ := newDesk(t)
+	d, _ := newPublishNode(t)
 	for i := range 5 {
 		d.post("orders", fmt.Sprint(i), asJSON, fmt.Sprintf("ce-id: e%d", i))
 	}
@@ -316,7 +316,7 @@ func TestLooksAreBounded(t *testing.T) {
 		return answer.Code
 	}
 	var looking sync.WaitGroup
-	for range maxLooking {
+	for range maxEventLists {
 		looking.Go(func() {
 			if status := get(); status != http.StatusOK {
 				t.Errorf("one of those that may look: %d", status)

@@ -15,80 +15,80 @@ const (
 	// stuckAfter is how old the loop's last word may be. The loop tells its state several times a second whatever
 	// etcd does, so this is far beyond any turn that is merely slow.
 	stuckAfter = 30 * time.Second
-	// secondLook is how long a loop gets to speak whose last word is old. It is below the second that
+	// stuckGrace is how long a loop gets to speak whose last word is old. It is below the second that
 	// Kubernetes gives a probe by default.
-	secondLook = 700 * time.Millisecond
+	stuckGrace = 700 * time.Millisecond
 )
 
-// check is one thing that must be so.
-type check struct {
+// healthCheck is one thing that must be so.
+type healthCheck struct {
 	name string
 	err  error // what is wrong, and what to do
 }
 
-// live answers whether the process should go on, and nothing else: an orchestrator restarts it when not. It must not
+// serveLiveness answers whether the process should go on, and nothing else: an orchestrator restarts it when not. It must not
 // depend on etcd, or an outage of etcd would have every node restarted, with all that they hold.
-func (s *server) live(w http.ResponseWriter, r *http.Request) {
+func (s *server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 	// The page of a node that has gone looks here for another to go on at. It learns no more than that there is one.
 	w.Header().Set("Cross-Origin-Resource-Policy", "cross-origin")
-	s.report(w, r, []check{{"loop", s.loop(r.Context())}})
+	s.writeChecks(w, r, []healthCheck{{"loop", s.checkLoop(r.Context())}})
 }
 
-// ready answers whether the node takes its part: it has a term whose leases are trusted, has made
+// serveReadiness answers whether the node takes its part: it has a term whose leases are trusted, has made
 // its first plan, and is not leaving; and it could take more, as far as the store is concerned.
-func (s *server) ready(w http.ResponseWriter, r *http.Request) {
-	loop := s.loop(r.Context())
+func (s *server) serveReadiness(w http.ResponseWriter, r *http.Request) {
+	loop := s.checkLoop(r.Context())
 	stats := s.Cluster.Stats()
-	checks := []check{{"loop", loop}, {"term", term(stats)}, {"trust", trust(stats)}, {"plan", plan(stats)}, {"stays", stays(stats)}}
-	etcd := s.trouble()
+	checks := []healthCheck{{"loop", loop}, {"term", checkTerm(stats)}, {"trust", checkTrust(stats)}, {"plan", checkPlan(stats)}, {"stays", checkNotLeaving(stats)}}
+	etcd := s.storeError()
 	if etcd == nil && stats.Stale != nil {
 		etcd = stats.Stale
 	}
 	if etcd != nil || s.Trouble != nil {
-		checks = append(checks, check{"etcd", etcd})
+		checks = append(checks, healthCheck{"etcd", etcd})
 	}
-	s.report(w, r, checks)
+	s.writeChecks(w, r, checks)
 }
 
-func (s *server) trouble() error {
+func (s *server) storeError() error {
 	if s.Trouble == nil {
 		return nil
 	}
 	return s.Trouble()
 }
 
-// loop says whether the loop still moves.
+// checkLoop says whether the loop still moves.
 //
 // Ages are taken on Go's monotonic clock, which stands still while the machine is suspended: one that wakes up is not
 // found stuck for having slept. It does not stand still for a process that alone was stopped, by SIGSTOP or a
 // frozen container; that one's loop says something within moments, so it is given those.
-func (s *server) loop(ctx context.Context) error {
-	if silence(s.Cluster.Stats()) <= stuckAfter {
+func (s *server) checkLoop(ctx context.Context) error {
+	if statsAge(s.Cluster.Stats()) <= stuckAfter {
 		return nil
 	}
-	again := time.NewTimer(secondLook)
-	defer again.Stop()
+	grace := time.NewTimer(stuckGrace)
+	defer grace.Stop()
 	select {
-	case <-again.C:
+	case <-grace.C:
 	case <-ctx.Done():
 	}
-	if d := silence(s.Cluster.Stats()); d > stuckAfter {
+	if d := statsAge(s.Cluster.Stats()); d > stuckAfter {
 		return fmt.Errorf("the node's loop has not moved for %s; restart the process, and report its goroutines if you can",
 			d.Round(time.Second))
 	}
 	return nil
 }
 
-// silence is how long the loop has said nothing. One that has not begun to speak is not silent: the process is
+// statsAge is how long the loop has said nothing. One that has not begun to speak is not silent: the process is
 // starting.
-func silence(s cluster.Stats) time.Duration {
+func statsAge(s cluster.Stats) time.Duration {
 	if s.At.IsZero() {
 		return 0
 	}
 	return time.Since(s.At)
 }
 
-func term(s cluster.Stats) error {
+func checkTerm(s cluster.Stats) error {
 	if s.Term == 0 {
 		return errors.New("the node has no term: etcd has given it no lease yet, or it waits to come back after losing one; " +
 			"its log says which")
@@ -96,29 +96,29 @@ func term(s cluster.Stats) error {
 	return nil
 }
 
-func trust(s cluster.Stats) error {
-	if left := s.Trust - silence(s); s.Term != 0 && left > 0 {
+func checkTrust(s cluster.Stats) error {
+	if left := s.Trust - statsAge(s); s.Term != 0 && left > 0 {
 		return nil
 	}
 	return errors.New("the node's leases are not trusted: etcd has not renewed them in time")
 }
 
-func plan(s cluster.Stats) error {
+func checkPlan(s cluster.Stats) error {
 	if !s.Planned {
 		return errors.New("the first plan is not made yet: the node has not seen the whole cluster")
 	}
 	return nil
 }
 
-func stays(s cluster.Stats) error {
+func checkNotLeaving(s cluster.Stats) error {
 	if s.Leaving {
 		return errors.New("the node is leaving: it hands off what it holds")
 	}
 	return nil
 }
 
-// report tells the outcome of checks as text: 200 when all hold, else 503 with the reasons.
-func (s *server) report(w http.ResponseWriter, r *http.Request, checks []check) {
+// writeChecks tells the outcome of checks as text: 200 when all hold, else 503 with the reasons.
+func (s *server) writeChecks(w http.ResponseWriter, r *http.Request, checks []healthCheck) {
 	var body strings.Builder
 	status := http.StatusOK
 	verbose := r.URL.Query().Has("verbose")

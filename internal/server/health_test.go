@@ -19,14 +19,14 @@ func (n *node) probe(path string) (status int, body string) {
 
 func TestHealthyAndReady(t *testing.T) {
 	for _, path := range []string{"/healthz", "/livez", "/-/healthy", "/readyz", "/-/ready"} {
-		if answer, body := newNode().ask(t, "GET", path); answer.StatusCode != 200 || body != "ok\n" {
+		if answer, body := newNode().request(t, "GET", path); answer.StatusCode != 200 || body != "ok\n" {
 			t.Errorf("%s: %s %q", path, answer.Status, body)
 		}
-		if answer, body := newNode().ask(t, "HEAD", path); answer.StatusCode != 200 || body != "" {
+		if answer, body := newNode().request(t, "HEAD", path); answer.StatusCode != 200 || body != "" {
 			t.Errorf("HEAD %s: %s %q", path, answer.Status, body)
 		}
 	}
-	if _, body := newNode().ask(t, "GET", "/readyz?verbose"); body != "[+] loop\n[+] term\n[+] trust\n[+] plan\n[+] stays\nok\n" {
+	if _, body := newNode().request(t, "GET", "/readyz?verbose"); body != "[+] loop\n[+] term\n[+] trust\n[+] plan\n[+] stays\nok\n" {
 		t.Errorf("verbose: %q", body)
 	}
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// noTrouble is a range in which nothing is ever written.
-type noTrouble struct{ *clustertest.Memory }
+// emptyRangeStore is a range in which nothing is ever written.
+type emptyRangeStore struct{ *clustertest.Memory }
 
-func (m noTrouble) FollowRange(ctx context.Context, _ lease.Range, out chan<- cluster.Batch) error {
+func (m emptyRangeStore) FollowRange(ctx context.Context, _ lease.Range, out chan<- cluster.Batch) error {
 	for ctx.Err() == nil {
 		out <- cluster.Batch{Rev: m.Rev()}
 		_ = times.Pause(ctx, time.Millisecond)
@@ -29,9 +29,9 @@ func (m noTrouble) FollowRange(ctx context.Context, _ lease.Range, out chan<- cl
 	return ctx.Err()
 }
 
-// remember has the node remember from now on, until the test ends, what is written to its store.
-func (n *node) remember(t *testing.T) {
-	n.past = history.New(noTrouble{n.memory}, nil)
+// startHistory has the node remember from now on, until the test ends, what is written to its store.
+func (n *node) startHistory(t *testing.T) {
+	n.past = history.New(emptyRangeStore{n.memory}, nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	var following sync.WaitGroup
 	t.Cleanup(func() { cancel(); following.Wait() })
@@ -56,11 +56,11 @@ func (n *node) remember(t *testing.T) {
 
 func TestHistory(t *testing.T) {
 	n := newNode()
-	n.past = history.New(noTrouble{n.memory}, nil)
-	if answer, body := n.ask(t, "GET", "/v1/history"); answer.StatusCode != http.StatusServiceUnavailable {
+	n.past = history.New(emptyRangeStore{n.memory}, nil)
+	if answer, body := n.request(t, "GET", "/v1/history"); answer.StatusCode != http.StatusServiceUnavailable {
 		t.Errorf("before anything is known: %s %s", answer.Status, body)
 	}
-	n.remember(t)
+	n.startHistory(t)
 	n.memory.Put("nodes/a", `{"term":1,"weight":1}`)
 	for _, id := range []string{"1", "2", "3"} {
 		n.memory.Put("resources/x/"+id, `{}`)
@@ -96,21 +96,21 @@ func TestHistory(t *testing.T) {
 		"/v1/history?since=yesterday": 400, "/v1/history?moves=-1": 400, "/v1/history?at=x": 400, "/v1/history?sinec=1m": 400,
 		"/v1/history/999999": 404, "/v1/history/x": 400, "/v1/history/1?limit=0": 400,
 	} {
-		if answer, body := n.ask(t, "GET", path); answer.StatusCode != status {
+		if answer, body := n.request(t, "GET", path); answer.StatusCode != status {
 			t.Errorf("%s: %s %s", path, answer.Status, body)
 		}
 	}
 }
 
-// reader reads the stream of changes of a node.
-type reader struct {
+// changeReader reads the stream of changes of a node.
+type changeReader struct {
 	t     *testing.T
 	lines *bufio.Scanner
 	close func()
 	last  string // id
 }
 
-func (n *node) read(t *testing.T, server *httptest.Server, last string) *reader {
+func (n *node) openChanges(t *testing.T, server *httptest.Server, last string) *changeReader {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL+"/v1/changes", nil)
 	if err != nil {
@@ -126,11 +126,11 @@ func (n *node) read(t *testing.T, server *httptest.Server, last string) *reader 
 	if got := answer.Header.Get("Content-Type"); got != "text/event-stream" {
 		t.Fatalf("%s, of type %s", answer.Status, got)
 	}
-	return &reader{t: t, lines: bufio.NewScanner(answer.Body), close: func() { answer.Body.Close() }}
+	return &changeReader{t: t, lines: bufio.NewScanner(answer.Body), close: func() { answer.Body.Close() }}
 }
 
 // next returns the next event that is not now.
-func (r *reader) next() (event string) {
+func (r *changeReader) next() (event string) {
 	r.t.Helper()
 	for r.lines.Scan() {
 		field, value, _ := strings.Cut(r.lines.Text(), ": ")
@@ -149,7 +149,7 @@ func (r *reader) next() (event string) {
 	return ""
 }
 
-func (r *reader) expect(events ...string) {
+func (r *changeReader) expect(events ...string) {
 	r.t.Helper()
 	for _, want := range events {
 		if got := r.next(); !strings.HasPrefix(got, want) {
@@ -161,10 +161,10 @@ func (r *reader) expect(events ...string) {
 // Whoever follows the changes hears of each, and goes on at another node where he was.
 func TestChanges(t *testing.T) {
 	n := newNode()
-	n.remember(t)
+	n.startHistory(t)
 	server := httptest.NewServer(n.handler())
 	defer server.Close()
-	first := n.read(t, server, "")
+	first := n.openChanges(t, server, "")
 	first.lines.Scan() // it has begun
 	n.set(func(n *node) { n.add(cluster.ResourceInfo{Key: ws("a"), SpecRev: 1, State: "pending", Weight: 1}) })
 	n.memory.Put("resources/websocket/a", `{}`)
@@ -177,12 +177,12 @@ func TestChanges(t *testing.T) {
 	for missed := range 3 {
 		n.memory.Put(fmt.Sprintf("resources/websocket/missed-%d", missed), `{}`)
 	}
-	again := n.read(t, server, first.last)
+	again := n.openChanges(t, server, first.last)
 	defer again.close()
 	for got := ""; !strings.Contains(got, "missed-2"); {
 		got = again.next()
 	}
-	old := n.read(t, server, "0")
+	old := n.openChanges(t, server, "0")
 	defer old.close()
 	old.expect("reset {}")
 }

@@ -24,16 +24,16 @@ var secretWords = []string{
 // nothing forces them to, so literal values of fields with telling names are masked, and credentials and query values
 // in URLs. A secret under a harmless name can't be recognised: docs/api.md says so.
 func redact(spec []byte) (json.RawMessage, []string, error) {
-	value, err := decode(spec)
+	value, err := decodeJSON(spec)
 	if err != nil {
 		return nil, nil, fmt.Errorf("the spec is not JSON: %w", err)
 	}
 	var r redactor
-	text, err := encode(r.value(value, "", false))
+	text, err := encodeJSON(r.redactValue(value, "", false))
 	if err != nil {
 		return nil, nil, fmt.Errorf("show spec: %w", err)
 	}
-	return text, r.places, nil
+	return text, r.paths, nil
 }
 
 // Redact returns a spec with the secrets in it masked, as nodes show it.
@@ -42,8 +42,8 @@ func Redact(spec []byte) (json.RawMessage, error) {
 	return masked, err
 }
 
-// decode keeps numbers as they are written.
-func decode(text []byte) (value any, err error) {
+// decodeJSON keeps numbers as they are written.
+func decodeJSON(text []byte) (value any, err error) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()
 	if err := decoder.Decode(&value); err != nil {
@@ -55,7 +55,7 @@ func decode(text []byte) (value any, err error) {
 	return value, nil
 }
 
-func encode(value any) ([]byte, error) {
+func encodeJSON(value any) ([]byte, error) {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
@@ -63,95 +63,95 @@ func encode(value any) ([]byte, error) {
 	return bytes.TrimSpace(text.Bytes()), err
 }
 
-type redactor struct{ places []string }
+type redactor struct{ paths []string }
 
-// value returns v with secrets masked; all of it is one when secret is true.
-func (r *redactor) value(v any, place string, secret bool) any {
+// redactValue returns v with secrets masked; all of it is one when secret is true.
+func (r *redactor) redactValue(v any, path string, secret bool) any {
 	switch v := v.(type) {
 	case map[string]any:
-		if reference(v) {
-			return r.named(v, place)
+		if isSecretReference(v) {
+			return r.redactReference(v, path)
 		}
 		// Sorted as they will be written, so that places are in the order of the text.
 		for _, name := range slices.Sorted(maps.Keys(v)) {
-			inner := strings.TrimPrefix(place+"."+name, ".")
-			v[name] = r.value(v[name], inner, secret || telling(name))
+			inner := strings.TrimPrefix(path+"."+name, ".")
+			v[name] = r.redactValue(v[name], inner, secret || isSecretName(name))
 		}
 	case []any:
 		for i := range v {
-			v[i] = r.value(v[i], fmt.Sprintf("%s[%d]", place, i), secret)
+			v[i] = r.redactValue(v[i], fmt.Sprintf("%s[%d]", path, i), secret)
 		}
 	case string:
 		if secret && v != "" {
-			return r.masked(place)
+			return r.mask(path)
 		}
-		return r.text(v, place)
+		return r.redactString(v, path)
 	case json.Number:
 		if secret {
-			return r.masked(place)
+			return r.mask(path)
 		}
 	}
 	return v
 }
 
-func (r *redactor) masked(place string) string {
-	r.places = append(r.places, place)
+func (r *redactor) mask(path string) string {
+	r.paths = append(r.paths, path)
 	return mask.Sign
 }
 
-// text masks what is secret in a string: in a URL, and in JSON within JSON, as in messages to be sent.
-func (r *redactor) text(s, place string) string {
+// redactString masks what is secret in a string: in a URL, and in JSON within JSON, as in messages to be sent.
+func (r *redactor) redactString(s, path string) string {
 	if strings.Contains(s, "://") {
 		if masked := mask.SpecURL(s, false); masked != s {
-			r.places = append(r.places, place)
+			r.paths = append(r.paths, path)
 			return masked
 		}
 		return s
 	}
 	if strings.HasPrefix(s, "{") || strings.HasPrefix(s, "[") {
-		inner, err := decode([]byte(s))
+		inner, err := decodeJSON([]byte(s))
 		if err != nil {
-			return r.plain(s, place)
+			return r.redactText(s, path)
 		}
-		before := len(r.places)
-		masked, err := encode(r.value(inner, place, false))
-		if err != nil || len(r.places) == before {
+		before := len(r.paths)
+		masked, err := encodeJSON(r.redactValue(inner, path, false))
+		if err != nil || len(r.paths) == before {
 			return s
 		}
 		return string(masked)
 	}
-	return r.plain(s, place)
+	return r.redactText(s, path)
 }
 
-// named masks what looks like a token where the name of a variable or a file should stand.
-func (r *redactor) named(v map[string]any, place string) any {
+// redactReference masks what looks like a token where the name of a variable or a file should stand.
+func (r *redactor) redactReference(v map[string]any, path string) any {
 	for name, value := range v {
 		if text, isText := value.(string); isText && mask.File(text) != text {
-			v[name] = r.masked(place + "." + name)
+			v[name] = r.mask(path + "." + name)
 		}
 	}
 	return v
 }
 
-// plain masks what looks like a token in any other text.
-func (r *redactor) plain(s, place string) string {
+// redactText masks what looks like a token in any other text.
+func (r *redactor) redactText(s, path string) string {
 	masked := mask.Text(s)
 	if masked != s {
-		r.places = append(r.places, place)
+		r.paths = append(r.paths, path)
 	}
 	return masked
 }
 
-// reference tells whether an object says where a secret is instead of what it is: {"from_env": "TOKEN"}.
-func reference(v map[string]any) bool {
+// isSecretReference tells whether an object says where a secret is instead of what it is: {"from_env": "TOKEN"}.
+func isSecretReference(v map[string]any) bool {
 	for name := range v {
 		return len(v) == 1 && strings.HasPrefix(name, "from_")
 	}
 	return false
 }
 
-// telling tells whether a name says that its value is secret, however it is spelt: X-Api-Key, api_key, apiKey.
-func telling(name string) bool {
+// isSecretName tells whether a name says that its value is secret, however it is spelt: X-Api-Key, api_key, apiKey.
+func isSecretName(name string) bool {
 	letters := strings.Map(func(c rune) rune {
 		if unicode.IsLetter(c) {
 			return unicode.ToLower(c)

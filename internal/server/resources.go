@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	pageStandard = 500
-	pageMost     = 5000
+	defaultPageSize = 500
+	maxPageSize     = 5000
 )
 
-func (s *server) clusterInfo(r *http.Request) (any, error) {
-	if _, err := query(r); err != nil {
+func (s *server) getCluster(r *http.Request) (any, error) {
+	if _, err := parseQuery(r); err != nil {
 		return nil, err
 	}
 	info, err := s.Cluster.Info(r.Context())
@@ -36,23 +36,23 @@ func (s *server) clusterInfo(r *http.Request) (any, error) {
 	info.Nodes = append([]cluster.NodeInfo{}, info.Nodes...)
 	info.Examples = append([]cluster.PendingInfo{}, info.Examples...)
 	for i := range info.Examples {
-		info.Examples[i].Hindered(s.trouble())
+		info.Examples[i].Hindered(s.storeError())
 	}
 	info.Malformed = append([]cluster.MalformedInfo{}, info.Malformed...)
 	if info.Pending == nil {
 		info.Pending = map[string]cluster.Unheld{}
 	}
-	return clusterAnswer{info, info.Rev}, nil
+	return clusterResponse{info, info.Rev}, nil
 }
 
-// resources tells a page of resources in the order of their keys.
-func (s *server) resources(r *http.Request) (any, error) {
-	q, err := query(r, "kind", "state", "limit", "after")
+// listResources tells a page of resources in the order of their keys.
+func (s *server) listResources(r *http.Request) (any, error) {
+	q, err := parseQuery(r, "kind", "state", "limit", "after")
 	if err != nil {
 		return nil, err
 	}
 	kind, after := q.Get("kind"), cluster.Key{}
-	limit, err := Number("limit", q.Get("limit"), pageStandard, 1, pageMost)
+	limit, err := Number("limit", q.Get("limit"), defaultPageSize, 1, maxPageSize)
 	if err != nil {
 		return nil, err
 	}
@@ -75,10 +75,10 @@ func (s *server) resources(r *http.Request) (any, error) {
 }
 
 // resourcePage returns the first limit resources after a key that the filter selects.
-func (s *server) resourcePage(ctx context.Context, kind string, filter control.StateFilter, after cluster.Key, limit int) (pageAnswer, error) {
-	page := pageAnswer{Stale: s.stale(), Items: []resourceAnswer{}}
+func (s *server) resourcePage(ctx context.Context, kind string, filter control.StateFilter, after cluster.Key, limit int) (pageResponse, error) {
+	page := pageResponse{Stale: s.staleness(), Items: []resourceResponse{}}
 	// One more than the limit shows whether there is a next page.
-	for batch := limit + 1; ; batch = pageMost {
+	for batch := limit + 1; ; batch = maxPageSize {
 		infos, err := s.Cluster.Resources(ctx, kind, after, batch)
 		if err != nil {
 			return page, err
@@ -95,7 +95,7 @@ func (s *server) resourcePage(ctx context.Context, kind string, filter control.S
 				page.Next = page.Items[limit-1].Key.String()
 				break
 			}
-			page.Items = append(page.Items, s.outline(report))
+			page.Items = append(page.Items, s.newResourceResponse(report))
 		}
 		if page.Next != "" || len(infos) < batch {
 			page.Warnings = append(page.Warnings, filter.Warnings()...)
@@ -107,11 +107,11 @@ func (s *server) resourcePage(ctx context.Context, kind string, filter control.S
 
 // getResource serves one resource, with the revision of its spec as the ETag.
 func (s *server) getResource(w http.ResponseWriter, r *http.Request) {
-	s.asked(func(r *http.Request) (any, error) { return s.resource(w.Header(), r) })(w, r)
+	s.loopHandler(func(r *http.Request) (any, error) { return s.describeResource(w.Header(), r) })(w, r)
 }
 
-// resource answers with one resource and its spec. If the store doesn't answer, it answers with what the view has.
-func (s *server) resource(header http.Header, r *http.Request) (any, error) {
+// describeResource answers with one resource and its spec. If the store doesn't answer, it answers with what the view has.
+func (s *server) describeResource(header http.Header, r *http.Request) (any, error) {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
 		return nil, err
@@ -128,26 +128,27 @@ func (s *server) resource(header http.Header, r *http.Request) (any, error) {
 	report, spec, err := s.Control.Detail(r.Context(), key, view, viewRev)
 	switch {
 	case errors.Is(err, cluster.ErrNoResource):
-		return nil, s.unknown(key)
+		return nil, s.resourceNotFound(key)
 	case err != nil && !known:
 		return nil, err
 	case err != nil:
-		return detailAnswer{resourceAnswer: s.outline(s.Control.Report(info, nil)), Stale: s.stale(), SpecError: "etcd was not read: " + err.Error()}, nil
+		return detailResponse{resourceResponse: s.newResourceResponse(s.Control.Report(info, nil)), Stale: s.staleness(), SpecError: "etcd was not read: " + err.Error()}, nil
 	}
-	d := detailAnswer{resourceAnswer: s.outline(report), Status: report.Status}
+	d := detailResponse{resourceResponse: s.newResourceResponse(report), Status: report.Status}
 	if spec.Deleted {
 		d.SpecError = "it has been removed"
 		return d, precondition(r)(0)
 	}
-	if d.Spec, d.Redacted, err = redact(spec.Value); err != nil {
+	d.Spec, d.Redacted, err = redact(spec.Value)
+	if err != nil {
 		d.SpecError = err.Error()
 	}
 	header.Set("ETag", entityTag(spec.Rev))
 	return d, precondition(r)(spec.Rev)
 }
 
-// explain answers why a resource is where it is, by the plan that all nodes make.
-func (s *server) explain(r *http.Request) (any, error) {
+// explainPlacement answers why a resource is where it is, by the plan that all nodes make.
+func (s *server) explainPlacement(r *http.Request) (any, error) {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
 		return nil, err
@@ -158,7 +159,7 @@ func (s *server) explain(r *http.Request) (any, error) {
 	}
 	e, err := s.Control.Explain(r.Context(), snapshot, key)
 	if errors.Is(err, cluster.ErrNoResource) {
-		return nil, s.unknown(key)
+		return nil, s.resourceNotFound(key)
 	} else if err != nil {
 		return nil, err
 	}
@@ -166,8 +167,8 @@ func (s *server) explain(r *http.Request) (any, error) {
 	return e, nil
 }
 
-// unknown says that there is no such resource, and how to find those there are.
-func (s *server) unknown(key cluster.Key) problem {
+// resourceNotFound says that there is no such resource, and how to find those there are.
+func (s *server) resourceNotFound(key cluster.Key) httpError {
 	kinds := slices.Sorted(maps.Keys(s.Cluster.Stats().Resources))
 	hint := "those of its kind are at /v1/resources?kind=" + key.Kind
 	if !slices.Contains(kinds, key.Kind) {
@@ -176,20 +177,20 @@ func (s *server) unknown(key cluster.Key) problem {
 			hint += "; kinds there are: " + strings.Join(kinds[:min(len(kinds), 20)], ", ")
 		}
 	}
-	return problem{http.StatusNotFound, fmt.Sprintf("no resource %s (no key %s%s); %s",
+	return httpError{http.StatusNotFound, fmt.Sprintf("no resource %s (no key %s%s); %s",
 		key, s.Prefix, cluster.ResourcePath(key), hint)}
 }
 
 // keyWithoutQuery returns the resource that the path of a request names, for a route without parameters.
 func keyWithoutQuery(r *http.Request) (cluster.Key, error) {
-	if _, err := query(r); err != nil {
+	if _, err := parseQuery(r); err != nil {
 		return cluster.Key{}, err
 	}
 	return Key(r)
 }
 
-// query reads the query strictly: a parameter misspelt would otherwise be one left out.
-func query(r *http.Request, allowed ...string) (url.Values, error) {
+// parseQuery reads the query strictly: a parameter misspelt would otherwise be one left out.
+func parseQuery(r *http.Request, allowed ...string) (url.Values, error) {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return nil, badRequest("read query: %v", err)
@@ -228,7 +229,7 @@ func (s *server) putResource(w http.ResponseWriter, r *http.Request) {
 		})
 	}
 	if err != nil {
-		s.refuse(w, err)
+		s.writeError(w, err)
 		return
 	}
 	status := http.StatusOK
@@ -236,7 +237,7 @@ func (s *server) putResource(w http.ResponseWriter, r *http.Request) {
 		status = http.StatusCreated // without Location, which then is the request's URL
 	}
 	w.Header().Set("ETag", entityTag(result.Rev))
-	s.tell(w, status, result)
+	s.writeJSON(w, status, result)
 }
 
 // deleteResource removes a resource and its saved values.
@@ -244,12 +245,12 @@ func (s *server) deleteResource(w http.ResponseWriter, r *http.Request) {
 	err := s.queueSpecWrite(w, r, func(ctx context.Context, key cluster.Key) error {
 		err := s.Control.RemoveIf(ctx, key, precondition(r))
 		if errors.Is(err, cluster.ErrNoResource) {
-			return s.unknown(key)
+			return s.resourceNotFound(key)
 		}
 		return err
 	})
 	if err != nil {
-		s.refuse(w, err)
+		s.writeError(w, err)
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -264,9 +265,9 @@ func (s *server) queueSpecWrite(w http.ResponseWriter, r *http.Request, write fu
 	queue := s.specWrites[crc32.ChecksumIEEE([]byte(key.String()))%specQueues]
 	waiting, stop := context.WithTimeout(r.Context(), specQueueTimeout)
 	defer stop()
-	if take(waiting, queue) != nil {
+	if acquireSlot(waiting, queue) != nil {
 		w.Header().Set("Retry-After", "1")
-		return problem{http.StatusTooManyRequests, "too many writes are waiting for etcd; nothing was changed, try again"}
+		return httpError{http.StatusTooManyRequests, "too many writes are waiting for etcd; nothing was changed, try again"}
 	}
 	defer func() { <-queue }()
 	ctx, cancel := context.WithTimeout(r.Context(), specWriteTimeout)
@@ -277,11 +278,11 @@ func (s *server) queueSpecWrite(w http.ResponseWriter, r *http.Request, write fu
 // readSpec reads the body of a PUT. It ignores Content-Type, which curl -d sets to that of a form.
 func readSpec(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
-		return nil, problem{http.StatusUnsupportedMediaType, fmt.Sprintf("the body is encoded as %s; send it uncompressed", encoding)}
+		return nil, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("the body is encoded as %s; send it uncompressed", encoding)}
 	}
 	spec, err := io.ReadAll(http.MaxBytesReader(w, r.Body, control.MaxSpec))
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
-		return nil, problem{http.StatusRequestEntityTooLarge, fmt.Sprintf("the spec is larger than %d bytes", control.MaxSpec)}
+		return nil, httpError{http.StatusRequestEntityTooLarge, fmt.Sprintf("the spec is larger than %d bytes", control.MaxSpec)}
 	} else if err != nil {
 		return nil, badRequest("read the body: %v", err)
 	}
@@ -312,11 +313,11 @@ func precondition(r *http.Request) control.Precondition {
 			switch {
 			case r.Header.Values(name) == nil:
 			case !tagListPattern.MatchString(list):
-				return problem{http.StatusPreconditionFailed, name + ` must be * or ETags in double quotes, such as "48190"`}
+				return httpError{http.StatusPreconditionFailed, name + ` must be * or ETags in double quotes, such as "48190"`}
 			case negated && matches && (r.Method == http.MethodGet || r.Method == http.MethodHead):
-				return problem{http.StatusNotModified, state} // net/http drops the body
+				return httpError{http.StatusNotModified, state} // net/http drops the body
 			case matches == negated:
-				return problem{http.StatusPreconditionFailed, name + " failed: " + state}
+				return httpError{http.StatusPreconditionFailed, name + " failed: " + state}
 			}
 		}
 		return nil
@@ -326,8 +327,8 @@ func precondition(r *http.Request) control.Precondition {
 // retryTimeout is how long a retry may take: it may wait for the holder of a webhook.
 const retryTimeout = 15 * time.Second
 
-// retry has a resource tried again, whichever node holds it.
-func (s *server) retry(r *http.Request) (any, error) {
+// retryResource has a resource tried again, whichever node holds it.
+func (s *server) retryResource(r *http.Request) (any, error) {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
 		return nil, err
@@ -347,7 +348,7 @@ func (s *server) restartResource(r *http.Request) (any, error) {
 	defer cancel()
 	next, err := s.Control.Restart(ctx, key)
 	if errors.Is(err, control.ErrNotRestartable) {
-		err = problem{http.StatusConflict, err.Error()}
+		err = httpError{http.StatusConflict, err.Error()}
 	}
 	return next, err
 }
@@ -358,26 +359,26 @@ const defaultRates, maxRates = 1000, 1_000_000
 // activityRoutes returns the routes about the activity of running resources.
 func (s *server) activityRoutes() []route {
 	return []route{
-		{"GET", "/v1/rates", "messages, deliveries and errors a second, and backlogs, of what this node holds; of one resource by any node: ?resource= ?limit=", s.rates, toRead},
-		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of its messages, from whichever node holds it (text/event-stream)", s.tailHandler(), toOperate},
-		{"POST", "/v1/resources/{kind}/{id}/restart", "stop it gracefully and start it again", s.answered(s.restartResource), toOperate},
+		{"GET", "/v1/rates", "messages, deliveries and errors a second, and backlogs, of what this node holds; of one resource by any node: ?resource= ?limit=", s.serveRates, permRead},
+		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of its messages, from whichever node holds it (text/event-stream)", s.tailHandler(), permOperate},
+		{"POST", "/v1/resources/{kind}/{id}/restart", "stop it gracefully and start it again", s.jsonHandler(s.restartResource), permOperate},
 	}
 }
 
-// rates tells what resources do in a second: all that this node holds, or one, whoever holds it.
-func (s *server) rates(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
+// serveRates tells what resources do in a second: all that this node holds, or one, whoever holds it.
+func (s *server) serveRates(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
-	told, err := s.ratesOf(ctx, r)
+	result, err := s.fetchRates(ctx, r)
 	if err != nil {
-		s.refuse(w, err)
+		s.writeError(w, err)
 		return
 	}
-	s.tell(w, http.StatusOK, told)
+	s.writeJSON(w, http.StatusOK, result)
 }
 
-func (s *server) ratesOf(ctx context.Context, r *http.Request) (*rates.Told, error) {
-	q, err := query(r, "resource", "limit")
+func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Told, error) {
+	q, err := parseQuery(r, "resource", "limit")
 	if err != nil {
 		return nil, err
 	}
@@ -386,54 +387,54 @@ func (s *server) ratesOf(ctx context.Context, r *http.Request) (*rates.Told, err
 		return nil, err
 	}
 	if s.Rates == nil {
-		return nil, problem{http.StatusNotFound, "this node doesn't count what its resources do"}
+		return nil, httpError{http.StatusNotFound, "this node doesn't count what its resources do"}
 	}
 	if !q.Has("resource") {
-		told := s.Rates.Tell(limit)
-		return &told, nil
+		result := s.Rates.Tell(limit)
+		return &result, nil
 	}
 	kind, id, _ := strings.Cut(q.Get("resource"), "/")
 	key, err := control.ParseKey(kind, id)
 	if err != nil {
 		return nil, badRequest("resource is %q; it must be KIND/ID: %v", q.Get("resource"), err)
 	}
-	info, known, err := s.find(ctx, key)
+	info, known, err := s.findResource(ctx, key)
 	switch {
 	case err != nil:
 		return nil, err
 	case !known:
-		return nil, s.unknown(key)
+		return nil, s.resourceNotFound(key)
 	case info.Holder == s.Node:
-		told := s.Rates.Of(key)
-		return &told, nil
-	case r.Header.Get(forwardedBy) != "":
-		return nil, problem{http.StatusConflict, fmt.Sprintf("%s has moved; try again", key)}
+		result := s.Rates.Of(key)
+		return &result, nil
+	case r.Header.Get(forwardedByHeader) != "":
+		return nil, httpError{http.StatusConflict, fmt.Sprintf("%s has moved; try again", key)}
 	case info.Holder == "":
-		return nil, problem{http.StatusServiceUnavailable, fmt.Sprintf("nobody runs %s now; GET /v1/resources/%s says why", key, key)}
+		return nil, httpError{http.StatusServiceUnavailable, fmt.Sprintf("nobody runs %s now; GET /v1/resources/%s says why", key, key)}
 	}
-	told, err := s.between.Rates(ctx, holderNode(info), key, s.Node)
+	result, err := s.peers.Rates(ctx, holderNode(info), key, s.Node)
 	if err != nil {
-		return nil, problem{http.StatusBadGateway, err.Error()}
+		return nil, httpError{http.StatusBadGateway, err.Error()}
 	}
-	return told, nil
+	return result, nil
 }
 
-// find asks the loop for a resource.
-func (s *server) find(ctx context.Context, key cluster.Key) (cluster.ResourceInfo, bool, error) {
-	if err := s.enter(ctx); err != nil {
+// findResource asks the loop for a resource.
+func (s *server) findResource(ctx context.Context, key cluster.Key) (cluster.ResourceInfo, bool, error) {
+	if err := s.acquireLoopSlot(ctx); err != nil {
 		return cluster.ResourceInfo{}, false, err
 	}
-	defer s.leave()
+	defer s.releaseLoopSlot()
 	return s.Cluster.Resource(ctx, key)
 }
 
 // Rates asks a node what it does in a second: all that it holds or, with a key, one resource. by is the node that
 // passes the question on, if one does.
-func (c *Caller) Rates(ctx context.Context, of cluster.Node, key cluster.Key, by string) (*rates.Told, error) {
+func (c *Caller) Rates(ctx context.Context, node cluster.Node, key cluster.Key, by string) (*rates.Told, error) {
 	path := "/v1/rates"
 	if key != (cluster.Key{}) {
 		path += "?resource=" + url.QueryEscape(key.String())
 	}
-	told := &rates.Told{}
-	return told, c.Read(ctx, of, path, by, told)
+	result := &rates.Told{}
+	return result, c.Read(ctx, node, path, by, result)
 }

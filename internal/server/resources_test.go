@@ -122,8 +122,8 @@ func (c detailCase) run(t *testing.T) {
 	}
 }
 
-// trouble writes what a node has to say of websocket/a.
-func (n *node) trouble(node string, epoch int64) {
+// putStatus writes what a node has to say of websocket/a.
+func (n *node) putStatus(node string, epoch int64) {
 	text, _ := json.Marshal(cluster.Status{Node: node, Epoch: epoch, State: "failed", Error: "refused", SpecRev: 2})
 	n.memory.Put(cluster.StatusPath(ws("a")), string(text))
 }
@@ -141,14 +141,14 @@ func TestResource(t *testing.T) {
 		}, detail{Holder: "b", Epoch: "3", State: "running", SpecRev: "2"}},
 		{"held elsewhere, in trouble", func(n *node) {
 			epoch := n.put(key, `{}`)
-			n.trouble("b", epoch)
+			n.putStatus("b", epoch)
 			n.add(cluster.ResourceInfo{Key: key, Holder: "b", Epoch: epoch, State: "held"})
 		}, detail{Holder: "b", Epoch: "3", State: "failed", LastError: "refused", SpecRev: "2", Status: map[string]any{
 			"node": "b", "epoch": "3", "state": "failed", "last_error": "refused", "spec_revision": "2", "since": "0001-01-01T00:00:00Z",
 		}}},
 		{"trouble of an earlier holder", func(n *node) {
 			epoch := n.put(key, `{}`)
-			n.trouble("c", 1)
+			n.putStatus("c", 1)
 			n.add(cluster.ResourceInfo{Key: key, Holder: "b", Epoch: epoch, State: "held"})
 		}, detail{Holder: "b", Epoch: "3", State: "held", SpecRev: "2", Status: map[string]any{
 			"node": "c", "epoch": "1", "state": "failed", "last_error": "refused", "spec_revision": "2", "since": "0001-01-01T00:00:00Z",
@@ -202,7 +202,7 @@ func TestResourceAsOfNow(t *testing.T) {
 func TestResourceUnknownWithoutStore(t *testing.T) {
 	n := newNode()
 	n.storeErr = errors.New("no leader")
-	if answer, body := n.ask(t, "GET", "/v1/resources/websocket/a"); answer.StatusCode != 503 || !strings.Contains(body, "no leader") {
+	if answer, body := n.request(t, "GET", "/v1/resources/websocket/a"); answer.StatusCode != 503 || !strings.Contains(body, "no leader") {
 		t.Errorf("%s %s", answer.Status, body)
 	}
 }
@@ -315,9 +315,9 @@ func TestPagesTellOfTrouble(t *testing.T) {
 const putToken = "w-token-of-the-backend"
 
 // newWriter returns a function that sends requests about resources of the kind job, and the node's log.
-func newWriter(t *testing.T) (func(method, id, body string, header ...string) *httptest.ResponseRecorder, *lines) {
+func newWriter(t *testing.T) (func(method, id, body string, header ...string) *httptest.ResponseRecorder, *syncBuffer) {
 	t.Helper()
-	g := guard(t, "a", AccessOptions{RightsFile: file(t, filepath.Join(t.TempDir(), "access"), "backend read,put "+putToken)})
+	g := startSecuredNode(t, "a", AccessOptions{RightsFile: replaceFile(t, filepath.Join(t.TempDir(), "access"), "backend read,put "+putToken)})
 	handler := New(Options{Cluster: g.cluster(), Control: g.control(control.Config{}), Metrics: http.NotFoundHandler(), Access: g.access, Log: g.access.Log})
 	return func(method, id, body string, header ...string) *httptest.ResponseRecorder {
 		request, answer := httptest.NewRequest(method, "http://localhost/v1/resources/job/"+id, strings.NewReader(body)), httptest.NewRecorder()
@@ -425,7 +425,7 @@ func TestPutPermission(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("node")
-	path := file(t, filepath.Join(dir, "access"), "oncall read,publish,operate "+operateToken+"\nnode put\nbackend put "+putToken)
+	path := replaceFile(t, filepath.Join(dir, "access"), "oncall read,publish,operate "+operateToken+"\nnode put\nbackend put "+putToken)
 	certs := AccessOptions{CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Cert("ca")}
 	both := certs
 	both.RightsFile = path
@@ -443,9 +443,9 @@ func TestPutPermission(t *testing.T) {
 		{"a token with put", both, putToken, 422, 404},
 		{"a certificate with put", both, "", 422, 404},
 	} {
-		g := guard(t, "a", c.options)
+		g := startSecuredNode(t, "a", c.options)
 		for method, want := range map[string]int{"PUT": c.put, "DELETE": c.delete} {
-			if status, body := g.ask(t, client(t, ca, "node"), method, "/v1/resources/job/a", "Authorization", "Bearer "+c.token); status != want {
+			if status, body := g.request(t, clientTLSConfig(t, ca, "node"), method, "/v1/resources/job/a", "Authorization", "Bearer "+c.token); status != want {
 				t.Errorf("%s: %s: %d %s, want %d", c.name, method, status, body, want)
 			}
 		}
@@ -471,9 +471,9 @@ func TestRetry(t *testing.T) {
 	n := newNode()
 	key := ws("a")
 	epoch := n.put(key, `{"url":"ws://h/"}`)
-	n.trouble("b", epoch)
+	n.putStatus("b", epoch)
 	ask := func(method, path string) int {
-		answer, _ := n.ask(t, method, path)
+		answer, _ := n.request(t, method, path)
 		return answer.StatusCode
 	}
 	spec := func() cluster.Record {

@@ -39,7 +39,7 @@ func newSender(t *testing.T, id string, errs map[string]error) *sender {
 		},
 	})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if by := r.Header.Get(forwardedBy); by != "" && r.Host != id {
+		if by := r.Header.Get(forwardedByHeader); by != "" && r.Host != id {
 			t.Errorf("%s was asked by %s under the name %s", id, by, r.Host)
 		}
 		handler.ServeHTTP(w, r)
@@ -72,13 +72,13 @@ func TestSend(t *testing.T) {
 	})
 	at := func(holder *sender) string { return strings.TrimPrefix(holder.url, "http://") }
 	addr := func(id, holder, address string) {
-		a.add(cluster.ResourceInfo{Key: cluster.Key{Kind: webSocket, ID: id}, Holder: holder, Address: address})
+		a.add(cluster.ResourceInfo{Key: cluster.Key{Kind: webSocketKind, ID: id}, Holder: holder, Address: address})
 	}
 	for id := range b.errs {
 		addr(id, "node-b", at(b))
 	}
 	addr("gone", "node-b", at(b)) // as a sees it; b sees that a has it
-	b.add(cluster.ResourceInfo{Key: cluster.Key{Kind: webSocket, ID: "gone"}, Holder: "node-a", Address: at(a)})
+	b.add(cluster.ResourceInfo{Key: cluster.Key{Kind: webSocketKind, ID: "gone"}, Holder: "node-a", Address: at(a)})
 	addr("pending", "", "")
 	addr("lost", "node-c", "127.0.0.1:1")
 	for _, c := range []struct {
@@ -99,7 +99,7 @@ func TestSend(t *testing.T) {
 		{"websocket/feed/send", "text/plain", "\xff", 400, "not UTF-8"},
 		{"websocket/feed/send", "", "", 400, "empty"},
 		{"websocket/feed/send?text=x", "", "x", 400, "unknown parameter"},
-		{"websocket/feed/send", "", strings.Repeat("x", maxMessage+1), 413, "larger than 1048576 bytes"},
+		{"websocket/feed/send", "", strings.Repeat("x", maxMessageBytes+1), 413, "larger than 1048576 bytes"},
 	} {
 		status, said := a.post(t, c.path, c.contentType, c.body)
 		if status != c.status || !strings.Contains(said, c.says) {

@@ -19,8 +19,8 @@ import (
 const (
 	writeTimeout = 30 * time.Second
 	// closeTimeout is how long requests that are being answered may take once the server is to end.
-	closeTimeout = 2 * time.Second
-	maxHeader    = 16 << 10
+	closeTimeout   = 2 * time.Second
+	maxHeaderBytes = 16 << 10
 )
 
 // Serve answers requests on ln until ctx ends, then lets those under way finish for up to two seconds, cuts the
@@ -29,14 +29,14 @@ func Serve(ctx context.Context, ln net.Listener, handler http.Handler) error {
 	return serve(ctx, ln, handler, writeTimeout)
 }
 
-func serve(ctx context.Context, ln net.Listener, handler http.Handler, write time.Duration) error {
+func serve(ctx context.Context, ln net.Listener, handler http.Handler, timeout time.Duration) error {
 	server := &http.Server{
 		Handler:           handler,
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
-		WriteTimeout:      write,
+		WriteTimeout:      timeout,
 		IdleTimeout:       2 * time.Minute,
-		MaxHeaderBytes:    maxHeader,
+		MaxHeaderBytes:    maxHeaderBytes,
 		ConnContext:       withConn,
 		BaseContext:       func(net.Listener) context.Context { return context.WithValue(context.Background(), closingKey{}, ctx) },
 		ErrorLog:          slog.NewLogLogger(slog.Default().Handler(), slog.LevelWarn),
@@ -48,9 +48,9 @@ func serve(ctx context.Context, ln net.Listener, handler http.Handler, write tim
 		return fmt.Errorf("serve http on %s: %w", ln.Addr(), err)
 	case <-ctx.Done():
 	}
-	orderly, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
-	err := server.Shutdown(orderly)
+	err := server.Shutdown(shutdownCtx)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = server.Close()
 	}
@@ -113,7 +113,7 @@ func debugHandler() http.Handler {
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
-	return secured(newHostCheck(nil, mux))
+	return withSecurityHeaders(newHostCheck(nil, mux))
 }
 
 // Listen returns a listener that speaks TLS, if the port is to.
@@ -125,81 +125,81 @@ func (a *Access) Listen(ln net.Listener) net.Listener {
 		return ln
 	}
 	config := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return refresh(a.certs, a.Log), nil }}
-	return &eitherListener{ln, config}
+	return &sniffingListener{ln, config}
 }
 
-type eitherListener struct {
+type sniffingListener struct {
 	net.Listener
 	config *tls.Config
 }
 
 // Accept implements net.Listener.
-func (l *eitherListener) Accept() (net.Conn, error) {
+func (l *sniffingListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return &eitherConn{Conn: conn, config: l.config}, nil
+	return &sniffingConn{Conn: conn, config: l.config}, nil
 }
 
-// eitherConn is a connection on which the other side begins, by TLS or without.
-type eitherConn struct {
+// sniffingConn is a connection on which the other side begins, by TLS or without.
+type sniffingConn struct {
 	net.Conn
-	config *tls.Config
-	begun  bool // by whoever reads; that is one at a time
-	secure atomic.Pointer[tls.Conn]
+	config  *tls.Config
+	sniffed bool // by whoever reads; that is one at a time
+	tlsConn atomic.Pointer[tls.Conn]
 }
 
-// clientHello is the first byte of a connection by TLS: the type of the record that holds the handshake.
-const clientHello = 0x16
+// tlsHandshakeRecord is the first byte of a connection by TLS: the type of the record that holds the handshake.
+const tlsHandshakeRecord = 0x16
 
 // Read implements net.Conn.
-func (c *eitherConn) Read(b []byte) (int, error) {
-	if !c.begun && len(b) > 0 {
+func (c *sniffingConn) Read(b []byte) (int, error) {
+	if !c.sniffed && len(b) > 0 {
 		first := make([]byte, 1)
 		if _, err := c.Conn.Read(first); err != nil {
 			return 0, err
 		}
-		c.begun = true
-		if first[0] != clientHello {
+		c.sniffed = true
+		if first[0] != tlsHandshakeRecord {
 			b[0] = first[0]
 			return 1, nil
 		}
-		c.secure.Store(tls.Server(&replayed{c.Conn, first}, c.config))
+		c.tlsConn.Store(tls.Server(&prefixedConn{c.Conn, first}, c.config))
 	}
-	if secure := c.secure.Load(); secure != nil {
+	if secure := c.tlsConn.Load(); secure != nil {
 		return secure.Read(b)
 	}
 	return c.Conn.Read(b)
 }
 
 // Write implements net.Conn.
-func (c *eitherConn) Write(b []byte) (int, error) {
-	if secure := c.secure.Load(); secure != nil {
+func (c *sniffingConn) Write(b []byte) (int, error) {
+	if secure := c.tlsConn.Load(); secure != nil {
 		return secure.Write(b)
 	}
 	return c.Conn.Write(b)
 }
 
 // Close implements net.Conn.
-func (c *eitherConn) Close() error {
-	if secure := c.secure.Load(); secure != nil {
+func (c *sniffingConn) Close() error {
+	if secure := c.tlsConn.Load(); secure != nil {
 		return secure.Close()
 	}
 	return c.Conn.Close()
 }
 
-// replayed is a connection of which something was read already.
-type replayed struct {
+// prefixedConn is a connection of which something was read already.
+type prefixedConn struct {
 	net.Conn
-	read []byte
+	prefix []byte
 }
 
 // Read implements net.Conn.
-func (r *replayed) Read(b []byte) (int, error) {
-	if len(r.read) > 0 {
-		n := copy(b, r.read)
-		r.read = r.read[n:]
+func (r *prefixedConn) Read(b []byte) (int, error) {
+	if len(r.prefix) > 0 {
+		n := copy(b, r.prefix)
+		r.prefix = r.prefix[n:]
 		return n, nil
 	}
 	return r.Conn.Read(b)
@@ -209,19 +209,19 @@ type connKey struct{}
 
 // withConn has requests know the connection that they came on.
 func withConn(ctx context.Context, conn net.Conn) context.Context {
-	if either, ok := conn.(*eitherConn); ok {
-		return context.WithValue(ctx, connKey{}, either)
+	if sniffing, ok := conn.(*sniffingConn); ok {
+		return context.WithValue(ctx, connKey{}, sniffing)
 	}
 	return ctx
 }
 
 // withTLS returns the request with what TLS says of its connection, which http.Server knows only of its own.
 func withTLS(r *http.Request) *http.Request {
-	either, ok := r.Context().Value(connKey{}).(*eitherConn)
+	sniffing, ok := r.Context().Value(connKey{}).(*sniffingConn)
 	if !ok {
 		return r
 	}
-	if secure := either.secure.Load(); secure != nil {
+	if secure := sniffing.tlsConn.Load(); secure != nil {
 		state := secure.ConnectionState()
 		r.TLS = &state
 	}
@@ -292,9 +292,9 @@ func hostName(host string) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-// secured sets what browsers are to be told of every answer: nothing is to be kept, run, framed, guessed at or used by
+// withSecurityHeaders sets what browsers are to be told of every answer: nothing is to be kept, run, framed, guessed at or used by
 // pages of others.
-func secured(next http.Handler) http.Handler {
+func withSecurityHeaders(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		header := w.Header()
 		header.Set("Cache-Control", "no-store")

@@ -211,7 +211,7 @@ func TestHosts(t *testing.T) {
 		"0x7f000001":                   false,
 	} {
 		for _, path := range []string{"/", "/metrics", "/healthz", "/v1/cluster", "/nowhere"} {
-			answer, body := newNode().ask(t, "GET", path, "Host", host)
+			answer, body := newNode().request(t, "GET", path, "Host", host)
 			if refused := answer.StatusCode == http.StatusMisdirectedRequest; refused == allowed {
 				t.Errorf("Host %s, %s: %s", host, path, answer.Status)
 			}
@@ -240,7 +240,7 @@ func TestNoHost(t *testing.T) {
 // A page of another origin can't write, even once something can be written.
 func TestCrossOrigin(t *testing.T) {
 	for _, header := range [][]string{{"Sec-Fetch-Site", "cross-site"}, {"Origin", "https://evil.example"}} {
-		answer, body := newNode().ask(t, "POST", "/v1/resources/websocket/a", header...)
+		answer, body := newNode().request(t, "POST", "/v1/resources/websocket/a", header...)
 		if answer.StatusCode != http.StatusForbidden || !strings.Contains(body, `"error"`) {
 			t.Errorf("%v: %s %s", header, answer.Status, body)
 		}
@@ -250,7 +250,7 @@ func TestCrossOrigin(t *testing.T) {
 // Every answer, errors among them, tells browsers to keep and trust nothing.
 func TestSecurityHeaders(t *testing.T) {
 	for _, path := range []string{"/", "/metrics", "/readyz", "/v1/cluster", "/v1/resources/websocket/nope", "/nowhere"} {
-		answer, _ := newNode().ask(t, "GET", path)
+		answer, _ := newNode().request(t, "GET", path)
 		for header, want := range map[string]string{
 			"Cache-Control":                "no-store",
 			"X-Content-Type-Options":       "nosniff",

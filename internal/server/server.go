@@ -70,40 +70,40 @@ type Cluster struct {
 }
 
 const (
-	// askTimeout is how long a request may wait for the loop and the store.
-	askTimeout = 5 * time.Second
-	// maxAsking is how many requests may ask the loop at a time: it answers between its own turns, and
+	// queryTimeout is how long a request may wait for the loop and the store.
+	queryTimeout = 5 * time.Second
+	// maxLoopQueries is how many requests may ask the loop at a time: it answers between its own turns, and
 	// nobody who reads may keep it from renewing.
-	maxAsking = 2
+	maxLoopQueries = 2
 )
 
 // New returns the handler of everything that a node serves. It may be used concurrently.
 func New(o Options) http.Handler {
 	s := newServer(o)
-	return s.handler(s.routes())
+	return s.newHandler(s.routes())
 }
 
 // NewProbes returns the handler of a node's health and metrics alone, for a listener of their own: whoever reaches that
 // may see them.
 func NewProbes(o Options) http.Handler {
 	s := newServer(o)
-	s.probes = true
+	s.probesOnly = true
 	var probes []route
 	for _, r := range s.routes() {
 		if !strings.HasPrefix(r.path, "/v1/") {
-			r.needs = toNothing
+			r.permission = permNone
 			probes = append(probes, r)
 		}
 	}
-	return s.handler(probes)
+	return s.newHandler(probes)
 }
 
 func newServer(o Options) *server {
 	s := &server{
-		Options: o,
-		asking:  make(chan struct{}, maxAsking), publishing: make(chan struct{}, maxPublishing),
-		sending: make(chan struct{}, maxSending), looking: make(chan struct{}, maxLooking), boards: make(chan struct{}, maxBoards),
-		recalling: make(chan struct{}, maxAsking), streaming: make(chan struct{}, maxStreaming), between: o.Access.Caller(),
+		Options:   o,
+		loopSlots: make(chan struct{}, maxLoopQueries), publishSlots: make(chan struct{}, maxPublishing),
+		sendSlots: make(chan struct{}, maxSending), eventListSlots: make(chan struct{}, maxEventLists), boardSlots: make(chan struct{}, maxBoards),
+		historySlots: make(chan struct{}, maxLoopQueries), streamSlots: make(chan struct{}, maxStreams), peers: o.Access.Caller(),
 	}
 	for range specQueues {
 		s.specWrites = append(s.specWrites, make(chan struct{}, 1))
@@ -116,7 +116,7 @@ func newServer(o Options) *server {
 	}
 	// A request to a store that doesn't answer would wait for its timeout, and keep others from the loop meanwhile.
 	s.Control = o.Control.WithCheck(func(context.Context) error {
-		if stale := s.stale(); stale != nil {
+		if stale := s.staleness(); stale != nil {
 			return stale
 		}
 		return nil
@@ -124,136 +124,136 @@ func newServer(o Options) *server {
 	return s
 }
 
-// handler serves some routes.
-func (s *server) handler(routes []route) http.Handler {
+// newHandler serves some routes.
+func (s *server) newHandler(routes []route) http.Handler {
 	s.served = routes
 	mux := http.NewServeMux()
 	methods := map[string][]string{} // by path
 	for _, r := range routes {
-		mux.HandleFunc(r.method+" "+r.path, s.admitted(r))
+		mux.HandleFunc(r.method+" "+r.path, s.withAuthorization(r))
 		methods[r.path] = append(methods[r.path], r.method)
 	}
 	for path, served := range methods {
-		mux.HandleFunc(path, s.wrongMethod(served))
+		mux.HandleFunc(path, s.methodNotAllowed(served))
 	}
 	mux.HandleFunc("/", s.notFound)
 
 	// Pages of other origins, in the browser of somebody who can reach this node, are not to change anything.
-	if !s.probes {
+	if !s.probesOnly {
 		for _, name := range page.Files {
-			mux.HandleFunc("GET /"+name, func(w http.ResponseWriter, _ *http.Request) { s.failed(page.File(w, name)) })
+			mux.HandleFunc("GET /"+name, func(w http.ResponseWriter, _ *http.Request) { s.logResponseError(page.File(w, name)) })
 		}
 	}
 	crossOrigin := http.NewCrossOriginProtection()
-	crossOrigin.SetDenyHandler(http.HandlerFunc(s.crossOrigin))
-	return secured(newHostCheck(append([]string{s.Node}, s.AllowedHosts...), crossOrigin.Handler(s.markStale(mux))))
+	crossOrigin.SetDenyHandler(http.HandlerFunc(s.denyCrossOrigin))
+	return withSecurityHeaders(newHostCheck(append([]string{s.Node}, s.AllowedHosts...), crossOrigin.Handler(s.markStale(mux))))
 }
 
 type server struct {
 	Options
-	served     []route
-	probes     bool          // nothing but health and metrics
-	asking     chan struct{} // holds a place per request that asks the loop
-	publishing chan struct{} // and one per request that publishes
-	sending    chan struct{} // and one per message that is sent
-	looking    chan struct{} // and one per request that looks at a topic
-	boards     chan struct{} // and one per board that is put together
-	recalling  chan struct{} // and one per request that asks the history
-	streaming  chan struct{} // and one per stream of changes
-	between    *Caller       // of other nodes
+	served         []route
+	probesOnly     bool          // nothing but health and metrics
+	loopSlots      chan struct{} // holds a place per request that asks the loop
+	publishSlots   chan struct{} // and one per request that publishes
+	sendSlots      chan struct{} // and one per message that is sent
+	eventListSlots chan struct{} // and one per request that looks at a topic
+	boardSlots     chan struct{} // and one per board that is put together
+	historySlots   chan struct{} // and one per request that asks the history
+	streamSlots    chan struct{} // and one per stream of changes
+	peers          *Caller       // of other nodes
 
 	specWrites []chan struct{} // one semaphore for each of specQueues
 }
 
 // route is one thing that is served, for the mux and for the index.
 type route struct {
-	method string // any but GET is a write: it is logged, and refused by --read-only
-	path   string // a pattern of http.ServeMux
-	says   string
-	serve  http.HandlerFunc
-	needs  rights // one of them; none: it is for everybody
+	method     string // any but GET is a write: it is logged, and refused by --read-only
+	path       string // a pattern of http.ServeMux
+	summary    string
+	serve      http.HandlerFunc
+	permission permissions // one of them; none: it is for everybody
 }
 
 func (s *server) routes() []route {
 	routes := []route{
-		{"GET", "/{$}", "this list; to browsers a page of who holds what, and what happened", s.index, toRead},
-		{"GET", "/metrics", "metrics for Prometheus", s.Metrics.ServeHTTP, toRead},
-		{"GET", "/healthz", "200 while the node itself works, whether or not etcd does; ?verbose lists each check", s.live, toNothing},
-		{"GET", "/livez", "the same, as Kubernetes names it", s.live, toNothing},
-		{"GET", "/-/healthy", "the same, as Prometheus names it", s.live, toNothing},
-		{"GET", "/readyz", "200 once the node holds a trusted lease and has made its first plan; ?verbose lists each check", s.ready, toNothing},
-		{"GET", "/-/ready", "the same, as Prometheus names it", s.ready, toNothing},
-		{"GET", "/v1/openapi.json", "this API as an OpenAPI 3.1 document", s.answered(s.openAPI), toRead},
-		{"GET", "/v1/cluster", "the nodes, how much each holds, and what has no holder and why", s.asked(s.clusterInfo), toRead},
-		{"GET", "/v1/board", "who holds what, of all resources at once and in short; ?q=", s.board, toRead},
-		{"GET", "/v1/history", "what has happened, by its causes; ?since= ?until= ?resource= ?node= ?moves=", s.recalled(s.history), toRead},
-		{"GET", "/v1/history/{id}", "one of them, with all that followed from it; ?after= ?limit=", s.recalled(s.historyEntry), toRead},
-		{"GET", "/v1/changes", "a stream of what changes, as it does (text/event-stream); ?after=", s.changes, toRead},
-		{"GET", "/v1/resources", "resources and their holders, in pages; ?kind= ?state= ?limit= ?after=", s.asked(s.resources), toRead},
-		{"GET", "/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.getResource, toRead},
-		{"PUT", "/v1/resources/{kind}/{id}", "create a resource or replace its spec; If-Match, If-None-Match", s.putResource, toPut},
-		{"DELETE", "/v1/resources/{kind}/{id}", "remove a resource; If-Match", s.deleteResource, toPut},
-		{"POST", "/v1/resources/{kind}/{id}/retry", "try it again now, if it failed or was given up", s.answered(s.retry), toOperate},
-		{"GET", "/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.look, toRead},
-		{"POST", "/v1/events/{topic}", "publish an event, or a batch of CloudEvents; answered when etcd has it", s.publish, toPublish},
-		{"GET", "/v1/resources/{kind}/{id}/explain", "why it is where it is, or why it is nowhere, and what speaks against each node", s.asked(s.explain), toRead},
-		{"POST", "/v1/nodes/{node}/cordon", "give a node nothing more; what it holds stays", s.asked(s.cordon), toOperate},
-		{"POST", "/v1/nodes/{node}/drain", "move everything from a node to others, or say where it would go", s.asked(s.drain), toOperate},
-		{"POST", "/v1/nodes/{node}/uncordon", "let a node take its part again; ends a drain too", s.asked(s.uncordon), toOperate},
-		{"GET", "/v1/locks", "the locks that are held, each with its holder and waiters", s.asked(s.listLocks), toRead},
+		{"GET", "/{$}", "this list; to browsers a page of who holds what, and what happened", s.serveIndex, permRead},
+		{"GET", "/metrics", "metrics for Prometheus", s.Metrics.ServeHTTP, permRead},
+		{"GET", "/healthz", "200 while the node itself works, whether or not etcd does; ?verbose lists each check", s.serveLiveness, permNone},
+		{"GET", "/livez", "the same, as Kubernetes names it", s.serveLiveness, permNone},
+		{"GET", "/-/healthy", "the same, as Prometheus names it", s.serveLiveness, permNone},
+		{"GET", "/readyz", "200 once the node holds a trusted lease and has made its first plan; ?verbose lists each check", s.serveReadiness, permNone},
+		{"GET", "/-/ready", "the same, as Prometheus names it", s.serveReadiness, permNone},
+		{"GET", "/v1/openapi.json", "this API as an OpenAPI 3.1 document", s.jsonHandler(s.getOpenAPI), permRead},
+		{"GET", "/v1/cluster", "the nodes, how much each holds, and what has no holder and why", s.loopHandler(s.getCluster), permRead},
+		{"GET", "/v1/board", "who holds what, of all resources at once and in short; ?q=", s.serveBoard, permRead},
+		{"GET", "/v1/history", "what has happened, by its causes; ?since= ?until= ?resource= ?node= ?moves=", s.historyHandler(s.getHistory), permRead},
+		{"GET", "/v1/history/{id}", "one of them, with all that followed from it; ?after= ?limit=", s.historyHandler(s.getHistoryEntry), permRead},
+		{"GET", "/v1/changes", "a stream of what changes, as it does (text/event-stream); ?after=", s.serveChanges, permRead},
+		{"GET", "/v1/resources", "resources and their holders, in pages; ?kind= ?state= ?limit= ?after=", s.loopHandler(s.listResources), permRead},
+		{"GET", "/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.getResource, permRead},
+		{"PUT", "/v1/resources/{kind}/{id}", "create a resource or replace its spec; If-Match, If-None-Match", s.putResource, permPut},
+		{"DELETE", "/v1/resources/{kind}/{id}", "remove a resource; If-Match", s.deleteResource, permPut},
+		{"POST", "/v1/resources/{kind}/{id}/retry", "try it again now, if it failed or was given up", s.jsonHandler(s.retryResource), permOperate},
+		{"GET", "/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.serveEvents, permRead},
+		{"POST", "/v1/events/{topic}", "publish an event, or a batch of CloudEvents; answered when etcd has it", s.servePublish, permPublish},
+		{"GET", "/v1/resources/{kind}/{id}/explain", "why it is where it is, or why it is nowhere, and what speaks against each node", s.loopHandler(s.explainPlacement), permRead},
+		{"POST", "/v1/nodes/{node}/cordon", "give a node nothing more; what it holds stays", s.loopHandler(s.cordonNode), permOperate},
+		{"POST", "/v1/nodes/{node}/drain", "move everything from a node to others, or say where it would go", s.loopHandler(s.drainNode), permOperate},
+		{"POST", "/v1/nodes/{node}/uncordon", "let a node take its part again; ends a drain too", s.loopHandler(s.uncordonNode), permOperate},
+		{"GET", "/v1/locks", "the locks that are held, each with its holder and waiters", s.loopHandler(s.listLocks), permRead},
 	}
 	routes = append(routes, s.activityRoutes()...)
 	if s.Dev {
-		routes = append(routes, route{"POST", "/v1/nodes/{node}/kill", "kill a node's worker, to see what happens", s.kill, toOperate})
+		routes = append(routes, route{"POST", "/v1/nodes/{node}/kill", "kill a node's worker, to see what happens", s.killWorker, permOperate})
 	}
 	if s.Send != nil {
 		routes = append(routes, route{
-			"POST", sendPath, "of a websocket: send the body as a message; answered when it is written to the connection", s.send, toOperate,
+			"POST", sendPath, "of a websocket: send the body as a message; answered when it is written to the connection", s.serveSend, permOperate,
 		})
 	}
 	for _, r := range s.More {
-		method, needs := http.MethodGet, toRead
+		method, needs := http.MethodGet, permRead
 		if r.Posts {
-			method, needs = http.MethodPost, toOperate
+			method, needs = http.MethodPost, permOperate
 		}
-		routes = append(routes, route{method, r.Path, r.Says, s.answered(r.Answer), needs})
+		routes = append(routes, route{method, r.Path, r.Says, s.jsonHandler(r.Answer), needs})
 	}
 	return slices.DeleteFunc(routes, func(r route) bool { return slices.Contains(s.Without, r.path) })
 }
 
-// asked makes a handler of a function that asks the loop or the store: its answer, or its error, is told as JSON.
-func (s *server) asked(answer func(*http.Request) (any, error)) http.HandlerFunc {
+// loopHandler makes a handler of a function that asks the loop or the store: its answer, or its error, is told as JSON.
+func (s *server) loopHandler(handle func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
+		ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 		defer cancel()
-		if err := s.enter(ctx); err != nil {
-			s.refuse(w, err)
+		if err := s.acquireLoopSlot(ctx); err != nil {
+			s.writeError(w, err)
 			return
 		}
-		defer s.leave()
-		value, err := answer(r.WithContext(ctx))
+		defer s.releaseLoopSlot()
+		value, err := handle(r.WithContext(ctx))
 		if err != nil {
-			s.refuse(w, err)
+			s.writeError(w, err)
 			return
 		}
-		s.tell(w, http.StatusOK, value)
+		s.writeJSON(w, http.StatusOK, value)
 	}
 }
 
-// enter waits until the loop may be asked; leave is to be called when it has answered.
-func (s *server) enter(ctx context.Context) error { return take(ctx, s.asking) }
+// acquireLoopSlot waits until the loop may be asked; leave is to be called when it has answered.
+func (s *server) acquireLoopSlot(ctx context.Context) error { return acquireSlot(ctx, s.loopSlots) }
 
-// take waits for one of some places.
-func take(ctx context.Context, places chan<- struct{}) error {
+// acquireSlot waits for one of some places.
+func acquireSlot(ctx context.Context, slots chan<- struct{}) error {
 	select {
-	case places <- struct{}{}:
+	case slots <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return problem{http.StatusServiceUnavailable, "others ask this node too; try again in a moment, or ask another node"}
+		return httpError{http.StatusServiceUnavailable, "others ask this node too; try again in a moment, or ask another node"}
 	}
 }
 
-func (s *server) leave() { <-s.asking }
+func (s *server) releaseLoopSlot() { <-s.loopSlots }
 
 // Route is something that a program serves beside what every node does, such as what a kind has to say.
 type Route struct {
@@ -264,17 +264,17 @@ type Route struct {
 }
 
 // Problem is an error that the caller can do something about; its text says what.
-func Problem(status int, text string) error { return problem{status, text} }
+func Problem(status int, text string) error { return httpError{status, text} }
 
 // StatusOf returns the status of a Problem.
 func StatusOf(err error) (status int, ok bool) {
-	var p problem
+	var p httpError
 	ok = errors.As(err, &p)
 	return p.status, ok
 }
 
 // Query reads the query strictly: a parameter that is not among those allowed is a Problem.
-func Query(r *http.Request, allowed ...string) (url.Values, error) { return query(r, allowed...) }
+func Query(r *http.Request, allowed ...string) (url.Values, error) { return parseQuery(r, allowed...) }
 
 // Key is the resource that the path of a request names.
 func Key(r *http.Request) (cluster.Key, error) {
@@ -285,23 +285,23 @@ func Key(r *http.Request) (cluster.Key, error) {
 	return key, nil
 }
 
-// answered makes a handler of a Route's function.
-func (s *server) answered(answer func(*http.Request) (any, error)) http.HandlerFunc {
+// jsonHandler makes a handler of a Route's function.
+func (s *server) jsonHandler(handle func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		value, err := answer(r)
+		value, err := handle(r)
 		if errors.Is(err, cluster.ErrNoResource) {
-			if key, wrong := Key(r); wrong == nil {
-				err = s.unknown(key)
+			if key, keyErr := Key(r); keyErr == nil {
+				err = s.resourceNotFound(key)
 			}
 		}
 		if status, ok := StatusOf(err); ok && status == http.StatusTooManyRequests {
 			w.Header().Set("Retry-After", "1")
 		}
 		if err != nil {
-			s.refuse(w, err)
+			s.writeError(w, err)
 			return
 		}
-		s.tell(w, http.StatusOK, value)
+		s.writeJSON(w, http.StatusOK, value)
 	}
 }
 
@@ -310,9 +310,9 @@ func (s *server) answered(answer func(*http.Request) (any, error)) http.HandlerF
 //go:embed openapi.json
 var openAPIDocument []byte
 
-// openAPI returns the OpenAPI document without the paths that this node doesn't serve.
-func (s *server) openAPI(r *http.Request) (any, error) {
-	if _, err := query(r); err != nil {
+// getOpenAPI returns the OpenAPI document without the paths that this node doesn't serve.
+func (s *server) getOpenAPI(r *http.Request) (any, error) {
+	if _, err := parseQuery(r); err != nil {
 		return nil, err
 	}
 	var document struct {
@@ -334,8 +334,8 @@ func (s *server) openAPI(r *http.Request) (any, error) {
 // staleHeader is on every answer of a node whose view is stale. Its value is when etcd last answered.
 const staleHeader = "Drm-Stale-Since"
 
-// stale returns why the node's view is out of date, nil if it is fresh. A server without Stats has no view.
-func (s *server) stale() *cluster.Stale {
+// staleness returns why the node's view is out of date, nil if it is fresh. A server without Stats has no view.
+func (s *server) staleness() *cluster.Stale {
 	if s.Cluster.Stats == nil {
 		return nil
 	}
@@ -345,7 +345,7 @@ func (s *server) stale() *cluster.Stale {
 // markStale adds staleHeader to the answers of next.
 func (s *server) markStale(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if stale := s.stale(); stale != nil {
+		if stale := s.staleness(); stale != nil {
 			w.Header().Set(staleHeader, stale.Since.Format(time.RFC3339))
 		}
 		next.ServeHTTP(w, r)

@@ -121,8 +121,8 @@ func (n *node) handler() http.Handler {
 	})
 }
 
-// ask sends one request to a real server and returns the answer with its body.
-func (n *node) ask(t *testing.T, method, path string, header ...string) (*http.Response, string) {
+// request sends one request to a real server and returns the answer with its body.
+func (n *node) request(t *testing.T, method, path string, header ...string) (*http.Response, string) {
 	t.Helper()
 	server := httptest.NewServer(n.handler())
 	defer server.Close()
@@ -151,7 +151,7 @@ func (n *node) ask(t *testing.T, method, path string, header ...string) (*http.R
 // get reads one JSON answer into value.
 func (n *node) get(t *testing.T, path string, value any) {
 	t.Helper()
-	answer, body := n.ask(t, "GET", path)
+	answer, body := n.request(t, "GET", path)
 	if answer.StatusCode != http.StatusOK || answer.Header.Get("Content-Type") != "application/json" {
 		t.Fatalf("GET %s: %s\n%s", path, answer.Status, body)
 	}
@@ -187,7 +187,7 @@ func TestErrors(t *testing.T) {
 		{"post to health", "POST", "/healthz", 405, "only GET"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			answer, body := newNode().ask(t, c.method, c.path)
+			answer, body := newNode().request(t, c.method, c.path)
 			var told struct{ Error string }
 			if err := json.Unmarshal([]byte(body), &told); err != nil {
 				t.Fatalf("%s: %v\n%s", answer.Status, err, body)
@@ -207,7 +207,7 @@ func TestLoopDoesNotAnswer(t *testing.T) {
 	n := newNode()
 	n.loopErr = errors.New("ask the loop: context deadline exceeded")
 	for _, path := range []string{"/v1/cluster", "/v1/resources", "/v1/resources/websocket/a"} {
-		answer, body := n.ask(t, "GET", path)
+		answer, body := n.request(t, "GET", path)
 		if answer.StatusCode != 503 || !strings.Contains(body, "ask another node") {
 			t.Errorf("GET %s: %s %s", path, answer.Status, body)
 		}
@@ -216,7 +216,7 @@ func TestLoopDoesNotAnswer(t *testing.T) {
 
 // No more than two requests ask the loop at once; who waits in vain is told so.
 func TestFewAskAtOnce(t *testing.T) {
-	inside, leave := make(chan struct{}, maxAsking+1), make(chan struct{})
+	inside, leave := make(chan struct{}, maxLoopQueries+1), make(chan struct{})
 	n := newNode()
 	c := n.cluster()
 	c.Info = func(ctx context.Context) (cluster.ClusterInfo, error) {
@@ -229,7 +229,7 @@ func TestFewAskAtOnce(t *testing.T) {
 	}
 	handler := New(Options{Cluster: c, Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a"})
 	var done sync.WaitGroup
-	for range maxAsking {
+	for range maxLoopQueries {
 		done.Go(func() {
 			handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "http://localhost/v1/cluster", nil))
 		})
@@ -247,12 +247,12 @@ func TestFewAskAtOnce(t *testing.T) {
 }
 
 func TestIndex(t *testing.T) {
-	_, text := newNode().ask(t, "GET", "/")
+	_, text := newNode().request(t, "GET", "/")
 	if !strings.HasPrefix(text, "drm v1.2.3, node Node-A\n") || !strings.Contains(text, "\nGET /v1/resources/{kind}/{id}  ") ||
 		!strings.Contains(text, "\nPOST /v1/resources/{kind}/{id}/retry  ") {
 		t.Errorf("index is\n%s", text)
 	}
-	answer, body := newNode().ask(t, "GET", "/", "Accept", "application/json")
+	answer, body := newNode().request(t, "GET", "/", "Accept", "application/json")
 	var index struct {
 		Node      string
 		Endpoints []struct{ Method, Path, Says string }
@@ -271,7 +271,7 @@ var staleSinceNoon = &cluster.Stale{Node: "a", Since: time.Date(2026, 11, 24, 12
 // The store never answers here, so each answer also shows that it was not waited for.
 func TestEveryAnswerSaysThatTheViewIsStale(t *testing.T) {
 	n := newNode()
-	n.remember(t)
+	n.startHistory(t)
 	n.add(cluster.ResourceInfo{Key: ws("a"), SpecRev: 1, Holder: "b", State: "unknown", Weight: 1})
 	n.store.Cut(true)
 	n.setStale(staleSinceNoon)
@@ -279,7 +279,7 @@ func TestEveryAnswerSaysThatTheViewIsStale(t *testing.T) {
 		"/v1/cluster": 200, "/v1/board": 200, "/v1/history": 200, "/v1/resources": 200, "/v1/resources/websocket/a": 200,
 		"/v1/resources/websocket/other": 503, "/v1/locks": 503, "/readyz": 503, "/": 200,
 	} {
-		answer, body := n.ask(t, "GET", path, "Accept", "text/html")
+		answer, body := n.request(t, "GET", path, "Accept", "text/html")
 		if answer.StatusCode != status || answer.Header.Get(staleHeader) != "2026-11-24T12:00:00Z" ||
 			!strings.Contains(body, "no contact with etcd since 2026-11-24T12:00:00Z; it runs no resources") || strings.Contains(body, "are held") {
 			t.Errorf("%s: %s, %v\n%s", path, answer.Status, answer.Header, body)
@@ -292,10 +292,10 @@ func TestEveryAnswerSaysThatTheViewIsStale(t *testing.T) {
 
 func TestTheStreamSaysThatTheViewIsStale(t *testing.T) {
 	n := newNode()
-	n.remember(t)
+	n.startHistory(t)
 	server := httptest.NewServer(n.handler())
 	defer server.Close()
-	stream := n.read(t, server, "")
+	stream := n.openChanges(t, server, "")
 	defer stream.close()
 	n.setStale(staleSinceNoon)
 	stream.expect(`stale {"node":"a","since":"2026-11-24T12:00:00Z","stopped":true,"detail":`)

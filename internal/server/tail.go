@@ -27,7 +27,7 @@ func (s *server) tailHandler() http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		key, err := s.checkTail(r)
 		if err != nil {
-			s.refuse(w, err)
+			s.writeError(w, err)
 			return
 		}
 		select {
@@ -35,7 +35,7 @@ func (s *server) tailHandler() http.HandlerFunc {
 			defer func() { <-slots }()
 		default:
 			w.Header().Set("Retry-After", "1")
-			s.refuse(w, problem{http.StatusTooManyRequests, fmt.Sprintf("this node serves %d tails already", maxTails)})
+			s.writeError(w, httpError{http.StatusTooManyRequests, fmt.Sprintf("this node serves %d tails already", maxTails)})
 			return
 		}
 		ctx, cancel := untilClosing(r.Context())
@@ -43,7 +43,7 @@ func (s *server) tailHandler() http.HandlerFunc {
 		emit := startTailStream(w)
 		switch {
 		case r.Method == http.MethodHead:
-		case r.Header.Get(forwardedBy) != "": // the caller follows the resource itself
+		case r.Header.Get(forwardedByHeader) != "": // the caller follows the resource itself
 			err = s.tailLocally(ctx, key, emit)
 		default:
 			err = s.newTail(key).Run(ctx, emit)
@@ -61,14 +61,14 @@ func (s *server) checkTail(r *http.Request) (cluster.Key, error) {
 	case err != nil:
 		return key, err
 	case s.hidesMessages():
-		return key, problem{http.StatusForbidden, "a --read-only node shows messages only to callers with the permission operate; see --access-file"}
-	case r.Header.Get(forwardedBy) != "":
+		return key, httpError{http.StatusForbidden, "a --read-only node shows messages only to callers with the permission operate; see --access-file"}
+	case r.Header.Get(forwardedByHeader) != "":
 		return key, s.checkHasMessages(key)
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
 	if _, err = s.Control.Spec(ctx, key); errors.Is(err, cluster.ErrNoResource) {
-		err = s.unknown(key)
+		err = s.resourceNotFound(key)
 	}
 	return key, err
 }
@@ -80,7 +80,7 @@ func (s *server) hidesMessages() bool {
 
 func (s *server) checkHasMessages(key cluster.Key) error {
 	if s.Rates == nil || !slices.Contains(s.Rates.MessageKinds, key.Kind) {
-		return problem{http.StatusUnprocessableEntity, fmt.Sprintf("resources of kind %s have no messages that drm could show", key.Kind)}
+		return httpError{http.StatusUnprocessableEntity, fmt.Sprintf("resources of kind %s have no messages that drm could show", key.Kind)}
 	}
 	return nil
 }
@@ -89,9 +89,9 @@ func (s *server) checkHasMessages(key cluster.Key) error {
 func (s *server) newTail(key cluster.Key) Tail {
 	return Tail{
 		Locate: func(ctx context.Context) (cluster.ResourceInfo, error) {
-			ctx, cancel := context.WithTimeout(ctx, askTimeout)
+			ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 			defer cancel()
-			info, known, err := s.find(ctx, key)
+			info, known, err := s.findResource(ctx, key)
 			if err == nil && !known { // the view may lag
 				_, err = s.Control.Spec(ctx, key)
 			}
@@ -101,7 +101,7 @@ func (s *server) newTail(key cluster.Key) Tail {
 			if info.Holder == s.Node {
 				return s.tailLocally(ctx, key, emit)
 			}
-			return ReadTail(ctx, s.between, info, emit)
+			return ReadTail(ctx, s.peers, info, emit)
 		},
 	}
 }
@@ -139,7 +139,7 @@ func startTailStream(w http.ResponseWriter) func([]TailEvent) error {
 			appendEvent(&text, e.Type, e)
 		}
 		if len(events) == 0 {
-			if time.Since(sent) < streamBeat {
+			if time.Since(sent) < heartbeatInterval {
 				return nil
 			}
 			text.WriteString(": heartbeat\n\n")
@@ -152,8 +152,8 @@ func startTailStream(w http.ResponseWriter) func([]TailEvent) error {
 const (
 	// tailInterval is how often a tail drains its tap and looks up the holder. With the tap's size, it bounds the rate.
 	tailInterval = 200 * time.Millisecond
-	// tailRetry is the delay before a tail connects to the same holder again.
-	tailRetry = time.Second
+	// tailRetryDelay is the delay before a tail connects to the same holder again.
+	tailRetryDelay = time.Second
 	// maxTailLine bounds one event of another node: a truncated message and subject, with every byte escaped.
 	maxTailLine = 1 << 20
 )
@@ -247,7 +247,7 @@ func (t Tail) readHolder(ctx context.Context, info cluster.ResourceInfo, out *ta
 		default:
 			out.reportWaiting(err.Error())
 		}
-		_ = times.Pause(ctx, tailRetry)
+		_ = times.Pause(ctx, tailRetryDelay)
 	}
 }
 
@@ -304,7 +304,7 @@ func (o *tailOutput) send(events []TailEvent) error {
 func ReadTail(ctx context.Context, c *Caller, info cluster.ResourceInfo, emit func([]TailEvent) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := time.AfterFunc(streamBeat, func() { cancel(errors.New("no answer")) })
+	silence := time.AfterFunc(heartbeatInterval, func() { cancel(errors.New("no answer")) })
 	defer silence.Stop()
 	body, err := c.get(ctx, holderNode(info), "/v1/resources/"+info.Key.String()+"/tail", "tail")
 	if err != nil {
@@ -321,7 +321,7 @@ func ReadTail(ctx context.Context, c *Caller, info cluster.ResourceInfo, emit fu
 				err = emit([]TailEvent{e})
 			}
 		}
-		silence.Reset(2 * streamBeat)
+		silence.Reset(2 * heartbeatInterval)
 	}
 	return fmt.Errorf("lost the stream of node %s: %w", info.Holder, cmp.Or(lines.Err(), err, errors.New("the node closed it")))
 }

@@ -14,7 +14,7 @@ var historyMutants = []mutant{
 	},
 	{
 		rule: "The history names the real cause.", broken: "an outage is told only when it begins",
-		edits: []edit{{"internal/history/query.go", "goesOn := e.what == Outage && e.until.IsZero()", "goesOn := false"}},
+		edits: []edit{{"internal/history/query.go", "ongoing := e.what == Outage && e.until.IsZero()", "ongoing := false"}},
 		test:  "TestAnOutageIsToldWhileItLasts", says: `want`, in: "internal/history",
 	},
 	{

@@ -24,17 +24,17 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "Ordinary events close nothing.", broken: "a silent connection is kept",
-		edits: []edit{{"lease/channel.go", "\t\t\tc.use(working)\n", "\t\t\t_ = working.Close()\n"}},
+		edits: []edit{{"lease/channel.go", "			c.setConn(working)\n", "\t\t\t_ = working.Close()\n"}},
 		test:  "TestSilentConnectionsAreReplaced", says: `renew 1 of 1`, in: "lease",
 	},
 	{
 		rule: "Ordinary events close nothing.", broken: "a replaced connection is closed under its calls",
-		edits: []edit{{"lease/channel.go", "if conn.users == 0 {", "if conn != c.conn && conn.users == 1 {"}},
+		edits: []edit{{"lease/channel.go", "if conn.refs == 0 {", "if conn != c.conn && conn.refs == 1 {"}},
 		test:  "TestAReplacedConnectionFinishesItsCalls", says: `closing`, in: "lease",
 	},
 	{
 		rule: "Ordinary events close nothing.", broken: "a waiting call is checked only once",
-		edits: []edit{{"lease/channel.go", "\t\t\ttime.AfterFunc(lateAfter, repeat)\n", ""}},
+		edits: []edit{{"lease/channel.go", "			time.AfterFunc(checkInterval, repeat)\n", ""}},
 		test:  "TestAWaitingCallIsCheckedRepeatedly", says: `1 pings`, in: "lease",
 	},
 	{
@@ -54,7 +54,7 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "No read fails because another was given up.", broken: "joint reads fail together",
-		edits: []edit{{"lease/read.go", "return s.readAlone(ctx, ranges)", "return nil, context.Canceled"}},
+		edits: []edit{{"lease/read.go", "return s.readUnbatched(ctx, ranges)", "return nil, context.Canceled"}},
 		in:    "lease", test: "TestAReadOutlivesTheOneItJoined", says: `is read as`,
 	},
 	{
@@ -64,7 +64,7 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "A new holder finds the trouble of the last, however many have some.", broken: "only the first statuses are read",
-		edits: []edit{{"lease/read.go", "if !there.More {", "if true {"}},
+		edits: []edit{{"lease/read.go", "if !span.More {", "if true {"}},
 		in:    "lease", test: "TestStatusesAreFoundAmongMany", says: `is read as`,
 	},
 }

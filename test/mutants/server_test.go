@@ -19,22 +19,22 @@ var serverMutants = []mutant{
 	},
 	{
 		rule: "A stale view is reported.", broken: "the stream reports an outage as another event",
-		edits: []edit{{"internal/server/history.go", "s.event(\"stale\", stale)", "s.event(\"node\", stale)"}},
+		edits: []edit{{"internal/server/history.go", `s.addEvent("stale", stale)`, `s.addEvent("node", stale)`}},
 		test:  "TestTheStreamSaysThatTheViewIsStale", says: `want stale`, in: "internal/server",
 	},
 	{
 		rule: "Nobody has the permission put without an access file.", broken: "put is among the default permissions",
-		edits: []edit{{"internal/server/access.go", "toRead | toPublish | toOperate", "toRead | toPublish | toOperate | toPut"}},
+		edits: []edit{{"internal/server/access.go", "permRead | permPublish | permOperate", "permRead | permPublish | permOperate | permPut"}},
 		in:    "internal/server", test: "TestPutPermission", says: `no access file: PUT`,
 	},
 	{
 		rule: "Who has one right over HTTP has no other.", broken: "whoever is known may do everything",
-		edits: []edit{{"internal/server/access.go", "	case who.may&route.needs == 0:\n", "	case who.may == 0:\n"}},
+		edits: []edit{{"internal/server/access.go", "	case client.permissions&route.permission == 0:\n", "	case client.permissions == 0:\n"}},
 		in:    "internal/server", test: "TestWhoMayDoWhat", says: `who may "read": POST`, short: true,
 	},
 	{
 		rule: "A node's word is taken without credentials only where it has none.", broken: "whoever names a node is taken for it",
-		edits: []edit{{"internal/server/access.go", "!from.Identified && comesFrom(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
+		edits: []edit{{"internal/server/access.go", "!from.Identified && isNodeAddress(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
 		in:    "internal/server", test: "TestNodesOfAnOldVersion", says: `a node with credentials: 200`,
 	},
 	{

@@ -9,7 +9,7 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A copy of a write that was given up on can't undo a later one.", broken: "a write that is repeated leaves the fence as it is",
-		edits: []edit{{"state/book.go", "	if w.repeated {\n		ops = append(ops,", "	if w.repeated && w.fence.Rev < 0 {\n		ops = append(ops,"}},
+		edits: []edit{{"state/book.go", "	if w.retried {\n		ops = append(ops,", "	if w.retried && w.fence.Rev < 0 {\n		ops = append(ops,"}},
 		in:    "state", test: "TestALateCopyOfAWriteFails", says: `the late copy was taken`,
 	},
 	{
@@ -29,7 +29,7 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A write that is fenced when it is repeated may have been made before.", broken: "the first request is forgotten",
-		edits: []edit{{"state/book.go", "return w.failure(ErrFenced), true", "return verdict{err: ErrFenced}, true"}},
+		edits: []edit{{"state/book.go", "return w.failure(ErrFenced), true", "return writeResult{err: ErrFenced}, true"}},
 		test:  "TestAWriteThatIsFencedWhenRepeated", says: `was made`, in: "state",
 	},
 	{

@@ -18,76 +18,76 @@ import (
 )
 
 const (
-	// maxOperating is how many requests may ask about deliveries, or for them, at a time: each may wait for another
+	// maxRequests is how many requests may ask about deliveries, or for them, at a time: each may wait for another
 	// node.
-	maxOperating = 8
-	// operateTimeout is how long a webhook's holder may take.
-	operateTimeout = 10 * time.Second
-	// maxChoice is how large the body of such a request may be.
-	maxChoice = 64 << 10
+	maxRequests = 8
+	// requestTimeout is how long a webhook's holder may take.
+	requestTimeout = 10 * time.Second
+	// maxBodyBytes is how large the body of such a request may be.
+	maxBodyBytes = 64 << 10
 
-	deliveriesStandard = 100
-	deliveriesMost     = 10_000
+	defaultLimit = 100
+	maxLimit     = 10_000
 )
 
-// deliveriesAnswer is what became of the events of a webhook.
-type deliveriesAnswer struct {
+// deliveriesResponse is what became of the events of a webhook.
+type deliveriesResponse struct {
 	cluster.Key
 	webhook.Deliveries
 	Left int `json:"left,omitempty"` // events beyond the limit
 }
 
-// decidedAnswer is what was planned, and to how many events it was done.
-type decidedAnswer struct {
+// actionResponse is what was planned, and to how many events it was done.
+type actionResponse struct {
 	*webhook.Plan
 	Done int `json:"done"`
 }
 
-// operator serves what became of the events of webhooks, and has them sent or forgotten.
-type operator struct {
-	webhooks  *webhook.Operator
-	operating chan struct{} // holds a place per request
+// handlers serves what became of the events of webhooks, and has them sent or forgotten.
+type handlers struct {
+	webhooks *webhook.Operator
+	slots    chan struct{} // holds a place per request
 }
 
 // Routes returns the routes about the deliveries of webhooks.
 func Routes(webhooks *webhook.Operator) []server.Route {
-	o := &operator{webhooks, make(chan struct{}, maxOperating)}
+	o := &handlers{webhooks, make(chan struct{}, maxRequests)}
 	return []server.Route{
 		{
-			Path: "/v1/resources/{kind}/{id}/deliveries", Answer: o.operated(o.deliveries),
+			Path: "/v1/resources/{kind}/{id}/deliveries", Answer: o.withWebhook(o.listDeliveries),
 			Says: "of a webhook: how far it is, what waits, is in doubt or dead; ?state= ?since= ?limit=",
 		},
 		{
-			Path: "/v1/resources/{kind}/{id}/deliveries/{event...}", Answer: o.operated(o.findEvent),
+			Path: "/v1/resources/{kind}/{id}/deliveries/{event...}", Answer: o.withWebhook(o.findEvent),
 			Says: "of a webhook: what became of one event, named by its id or topic/id",
 		},
 		{
-			Path: "/v1/resources/{kind}/{id}/test", Answer: o.operated(o.sendTestEvent), Posts: true,
+			Path: "/v1/resources/{kind}/{id}/test", Answer: o.withWebhook(o.sendTestEvent), Posts: true,
 			Says: "send a test event to a webhook, and return the receiver's answer",
 		},
 		{
-			Path: "/v1/resources/{kind}/{id}/replay", Answer: o.operated(o.decide(webhook.Replay)), Posts: true,
+			Path: "/v1/resources/{kind}/{id}/replay", Answer: o.withWebhook(o.actionHandler(webhook.Replay)), Posts: true,
 			Says: "have a webhook send events now, whatever has happened to them",
 		},
 		{
-			Path: "/v1/resources/{kind}/{id}/drop", Answer: o.operated(o.decide(webhook.Drop)), Posts: true,
+			Path: "/v1/resources/{kind}/{id}/drop", Answer: o.withWebhook(o.actionHandler(webhook.Drop)), Posts: true,
 			Says: "have a webhook forget events that wait, are in doubt or dead",
 		},
 	}
 }
 
-// operated makes an answer of a function that reads or decides about the deliveries of a webhook.
-func (o *operator) operated(answer func(*http.Request, string) (any, error)) func(*http.Request) (any, error) {
+// withWebhook makes an answer of a function that reads or decides about the deliveries of a webhook.
+func (o *handlers) withWebhook(answer func(*http.Request, string) (any, error)) func(*http.Request) (any, error) {
 	return func(r *http.Request) (any, error) {
 		select {
-		case o.operating <- struct{}{}:
-			defer func() { <-o.operating }()
+		case o.slots <- struct{}{}:
+			defer func() { <-o.slots }()
 		default:
 			return nil, server.Problem(http.StatusTooManyRequests, "this node is asked about deliveries as often as it can answer; try again in a second, or ask another node")
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), operateTimeout)
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
-		r.Body = http.MaxBytesReader(nil, r.Body, maxChoice)
+		r.Body = http.MaxBytesReader(nil, r.Body, maxBodyBytes)
 		key, err := server.Key(r)
 		if err != nil {
 			return nil, err
@@ -96,12 +96,12 @@ func (o *operator) operated(answer func(*http.Request, string) (any, error)) fun
 			return nil, server.Problem(http.StatusNotFound, fmt.Sprintf("%s is of kind %s; only resources of kind %s deliver events", key, key.Kind, webhook.Kind))
 		}
 		value, err := answer(r.WithContext(ctx), key.ID)
-		return value, explain(err, key)
+		return value, withHTTPStatus(err, key)
 	}
 }
 
-// explain gives an error its status.
-func explain(err error, key cluster.Key) error {
+// withHTTPStatus gives an error its status.
+func withHTTPStatus(err error, key cluster.Key) error {
 	switch {
 	case errors.Is(err, webhook.ErrNoEvent):
 		return server.Problem(http.StatusNotFound, err.Error())
@@ -119,8 +119,8 @@ func badRequest(format string, args ...any) error {
 	return server.Problem(http.StatusBadRequest, fmt.Sprintf(format, args...))
 }
 
-// deliveries tells what is on record of a webhook's deliveries.
-func (o *operator) deliveries(r *http.Request, id string) (any, error) {
+// listDeliveries tells what is on record of a webhook's deliveries.
+func (o *handlers) listDeliveries(r *http.Request, id string) (any, error) {
 	q, err := server.Query(r, "state", "since", "limit")
 	if err != nil {
 		return nil, err
@@ -135,7 +135,7 @@ func (o *operator) deliveries(r *http.Request, id string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	limit, err := server.Number("limit", q.Get("limit"), deliveriesStandard, 1, deliveriesMost)
+	limit, err := server.Number("limit", q.Get("limit"), defaultLimit, 1, maxLimit)
 	if err != nil {
 		return nil, err
 	}
@@ -143,13 +143,13 @@ func (o *operator) deliveries(r *http.Request, id string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer := deliveriesAnswer{Key: cluster.Key{Kind: webhook.Kind, ID: id}, Deliveries: d}
+	answer := deliveriesResponse{Key: cluster.Key{Kind: webhook.Kind, ID: id}, Deliveries: d}
 	answer.Left = answer.Narrow(states, since, limit)
 	return answer, nil
 }
 
 // findEvent returns what became of one event.
-func (o *operator) findEvent(r *http.Request, id string) (any, error) {
+func (o *handlers) findEvent(r *http.Request, id string) (any, error) {
 	if _, err := server.Query(r); err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func (o *operator) findEvent(r *http.Request, id string) (any, error) {
 }
 
 // sendTestEvent returns the receiver's answer to a test event. An empty body asks for the default event.
-func (o *operator) sendTestEvent(r *http.Request, id string) (any, error) {
+func (o *handlers) sendTestEvent(r *http.Request, id string) (any, error) {
 	if _, err := server.Query(r); err != nil {
 		return nil, err
 	}
@@ -170,8 +170,8 @@ func (o *operator) sendTestEvent(r *http.Request, id string) (any, error) {
 	return o.webhooks.Test(r.Context(), id, e)
 }
 
-// decide has a webhook's holder replay or drop events, and answers when that is on record.
-func (o *operator) decide(do webhook.Action) func(*http.Request, string) (any, error) {
+// actionHandler has a webhook's holder replay or drop events, and answers when that is on record.
+func (o *handlers) actionHandler(do webhook.Action) func(*http.Request, string) (any, error) {
 	return func(r *http.Request, id string) (any, error) {
 		if _, err := server.Query(r); err != nil {
 			return nil, err
@@ -182,16 +182,16 @@ func (o *operator) decide(do webhook.Action) func(*http.Request, string) (any, e
 		}
 		plan, err := o.webhooks.Plan(r.Context(), id, do, choice)
 		if err != nil || dry {
-			return decidedAnswer{Plan: plan}, err
+			return actionResponse{Plan: plan}, err
 		}
 		done, err := o.webhooks.Carry(r.Context(), plan)
-		return decidedAnswer{plan, done}, err
+		return actionResponse{plan, done}, err
 	}
 }
 
 // readChoice reads which events are meant.
 func readChoice(body io.Reader) (c webhook.Choice, dry bool, err error) {
-	var said struct {
+	var request struct {
 		Events []string      `json:"events"`
 		All    webhook.State `json:"all"`
 		After  string        `json:"after"`
@@ -201,15 +201,15 @@ func readChoice(body io.Reader) (c webhook.Choice, dry bool, err error) {
 	}
 	d := json.NewDecoder(body)
 	d.DisallowUnknownFields()
-	if err := d.Decode(&said); err != nil || d.More() {
+	if err := d.Decode(&request); err != nil || d.More() {
 		return c, false, badRequest(`the body is not {"events": […]}, {"all": …}, {"after": …} or {"since": …}, with "dry_run" if you like: %v`, err)
 	}
-	c.Events, c.All = said.Events, said.All
+	c.Events, c.All = request.Events, request.All
 	for _, end := range []struct {
 		name, position, time string
 		at                   **events.Position
 		moment               *time.Time
-	}{{"since", said.After, said.Since, &c.After, &c.Since}, {"until", "", said.Until, &c.Until, &c.Before}} {
+	}{{"since", request.After, request.Since, &c.After, &c.Since}, {"until", "", request.Until, &c.Until, &c.Before}} {
 		if end.position != "" {
 			at, err := events.ParsePosition(end.position)
 			if err != nil {
@@ -217,9 +217,10 @@ func readChoice(body io.Reader) (c webhook.Choice, dry bool, err error) {
 			}
 			*end.at = &at
 		}
-		if *end.moment, err = server.Moment(end.name, end.time); err != nil {
+		*end.moment, err = server.Moment(end.name, end.time)
+		if err != nil {
 			return c, false, err
 		}
 	}
-	return c, said.Dry, nil
+	return c, request.Dry, nil
 }

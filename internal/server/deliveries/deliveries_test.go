@@ -15,7 +15,7 @@ func TestErrorsOfOperatorsHaveTheirStatus(t *testing.T) {
 	for err, want := range map[error]int{
 		webhook.ErrNoEvent: 404, webhook.ErrWrong: 400, webhook.ErrRefused: 409, state.ErrUnanswered: 504,
 	} {
-		got := explain(fmt.Errorf("do it: %w", err), cluster.Key{Kind: webhook.Kind, ID: "shop"})
+		got := withHTTPStatus(fmt.Errorf("do it: %w", err), cluster.Key{Kind: webhook.Kind, ID: "shop"})
 		if status, ok := server.StatusOf(got); !ok || status != want {
 			t.Errorf("%v: %v; want status %d", err, got, want)
 		}
