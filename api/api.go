@@ -1,4 +1,4 @@
-// Package api assembles the HTTP side of a node from its parts, for programs that were written before package drm.
+// Package api builds a node's HTTP server from its parts, for programs that were written before package drm.
 //
 // Deprecated: Use drm.Node.Handler, Probes or Serve, with drm.Options.Access and kinds.Add.
 package api
@@ -19,38 +19,36 @@ import (
 	"github.com/drm-cluster/drm/resources/webhook"
 )
 
-// Options says what a node's HTTP side is made of. Cluster, Metrics and Node are required.
+// Options configures a node's HTTP server. Cluster, Metrics and Node are required.
 //
 // Deprecated: Use drm.Options.
 type Options struct {
 	Cluster Cluster
-	// Publish is that of an *events.Publisher.
+	// Publish is the Publish method of an *events.Publisher.
 	Publish func(context.Context, []events.Event) []events.Receipt
-	// Full returns an error that says what to do when a topic takes no more events for now, else nil; nil: all always
-	// do.
+	// Full returns an error, with advice, while a topic accepts no more events. If Full is nil, topics are never full.
 	Full func(ctx context.Context, topic string) error
-	// Look is events.Look on the node's store.
+	// Look reads the events of a topic: events.Look on the node's store.
 	Look func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error)
-	// Webhooks shows what became of events, and has them sent or forgotten.
+	// Webhooks lists, replays and drops the deliveries of webhooks.
 	Webhooks *webhook.Operator
-	// Send is that of a *websocket.Runner.
+	// Send is the Send method of a *websocket.Runner.
 	Send func(ctx context.Context, id string, data []byte, binary bool) (epoch int64, err error)
-	// Trouble returns what keeps the store from doing what it is asked, though it answers, and what to do; nil for
-	// nothing.
+	// Trouble returns an error, with advice, while the store is reachable but unusable, and nil otherwise.
 	Trouble func() error
 	Metrics http.Handler
-	Node    string // the node's id; also a name under which it may be called
-	Version string // of the program
-	Prefix  string // of drm's keys in the store, to name them in full; default /drm/
-	// AllowedHosts are further names under which the node may be called, each with or without a port. One that begins
-	// with a dot stands for every name that ends with it. localhost and IP addresses always may.
+	Node    string // the node's ID, which is also an allowed host name
+	Version string // the program's version
+	Prefix  string // prefix of drm's etcd keys, for showing full keys; default /drm/
+	// AllowedHosts are additional names that the Host header may have, each with or without a port. A name with a
+	// leading dot matches all its subdomains. localhost and IP addresses are always allowed.
 	AllowedHosts []string
-	Access       *Access      // who may do what; nil: everybody has every permission but put
-	Log          *slog.Logger // of what goes wrong in answering; nil: nowhere
+	Access       *Access      // access control; if nil, every client has every permission but put
+	Log          *slog.Logger // if nil, nothing is logged
 }
 
-// Cluster is what the HTTP side asks of the node: the methods of a *cluster.Loop and of its store. All may be called
-// concurrently.
+// Cluster gives the HTTP server access to the node, through the methods of a *cluster.Loop and of its store. All must
+// be safe for concurrent use.
 //
 // Deprecated: Use drm.Node.Handler.
 type Cluster struct {
@@ -60,13 +58,14 @@ type Cluster struct {
 	Resources func(ctx context.Context, kind string, after cluster.Key, limit int) ([]cluster.ResourceInfo, error)
 	Find      func(ctx context.Context, keys []cluster.Key) (found []cluster.ResourceInfo, rev int64, err error)
 	Commit    func(context.Context, []cluster.Op) (cluster.Answer, error)
-	// List reads the keys whose paths begin with below; nil: the board has no phases, and locks are not served.
+	// List reads the keys whose paths begin with below. If it is nil, the board has no phases and locks are not served.
 	List func(ctx context.Context, below string, each func(cluster.Record)) error
-	// Look is cluster.Look on the node's store; nil: nothing is explained here, and no node cordoned or drained.
+	// Look is cluster.Look on the node's store. If it is nil, the explain, cordon, drain and uncordon routes are not
+	// served.
 	Look func(context.Context) (*cluster.Snapshot, error)
 }
 
-// storeAdapter adapts a Cluster to control.Store, as far as the routes use that.
+// storeAdapter adapts a Cluster to the part of control.Store that the routes use.
 type storeAdapter struct{ c Cluster }
 
 func (s storeAdapter) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
@@ -84,6 +83,7 @@ func (s storeAdapter) List(ctx context.Context, r lease.Range, each func(cluster
 	return each(batch)
 }
 
+// Watch calls see with one snapshot. It returns errors.ErrUnsupported if see wants more.
 func (s storeAdapter) Watch(ctx context.Context, see func(*cluster.Snapshot) bool) error {
 	snapshot, err := s.c.Look(ctx)
 	if err == nil && see(snapshot) {
@@ -105,42 +105,43 @@ func (storeAdapter) Silence(context.Context, []cluster.LeaseID) (cluster.Silence
 // Deprecated: Use kinds.Add.
 func Deliveries(webhooks *webhook.Operator) []server.Route { return deliveries.Routes(webhooks) }
 
-// Access decides who may do what on a node's HTTP port.
+// Access authenticates the clients of a node's HTTP port and determines their permissions.
 //
 // Deprecated: Use drm.Options.Access.
 type Access = server.Access
 
-// AccessOptions say who that is.
+// AccessOptions configure TLS and access control for a node's HTTP port.
 //
 // Deprecated: Use drm.Access.
 type AccessOptions = server.AccessOptions
 
-// Caller calls nodes over HTTP, with what it has to show them.
+// Caller is an HTTP client that calls nodes with its credentials.
 //
 // Deprecated: Use an http.Client, as docs/api.md describes.
 type Caller = server.Caller
 
-// NewCaller returns a caller with what is set in another.
+// NewCaller returns a Caller with the settings of c.
 //
 // Deprecated: Use an http.Client, as docs/api.md describes.
 func NewCaller(c Caller) *Caller { return server.NewCaller(c) }
 
-// OpenAccess reads the files that they name.
+// OpenAccess validates o and loads the files that it names.
 //
 // Deprecated: Use drm.Options.Access.
 func OpenAccess(o AccessOptions) (*Access, error) { return server.OpenAccess(o) }
 
-// New returns the handler of everything that a node serves. It may be used concurrently.
+// New returns the handler of all routes of a node. It is safe for concurrent use.
 //
 // Deprecated: Use drm.Node.Handler.
 func New(o Options) http.Handler { return server.New(o.serverOptions()) }
 
-// NewProbes returns the handler of a node's health and metrics alone, for a listener of their own: whoever reaches that
-// may see them.
+// NewProbes returns a handler of only the health and metrics routes, for a separate listener. It requires no
+// authentication.
 //
 // Deprecated: Use drm.Node.Probes.
 func NewProbes(o Options) http.Handler { return server.NewProbes(o.serverOptions()) }
 
+// serverOptions converts o, and disables the routes for which o.Cluster lacks a function.
 func (o Options) serverOptions() server.Options {
 	c := o.Cluster
 	all := server.Options{
@@ -158,6 +159,7 @@ func (o Options) serverOptions() server.Options {
 	return all
 }
 
+// controlKind returns the operations specific to a kind. Only webhooks have one: Retry.
 func (o Options) controlKind(name string) control.Kind {
 	if name != webhook.Kind || o.Webhooks == nil {
 		return control.Kind{}
@@ -165,16 +167,16 @@ func (o Options) controlKind(name string) control.Kind {
 	return control.Kind{Retry: o.Webhooks.Retry}
 }
 
-// Serve answers requests on ln until ctx ends, then lets those under way finish for up to two seconds, cuts the
-// rest, and returns nil. It closes ln. An error says that ln broke.
+// Serve serves HTTP on ln until ctx ends. It then gives requests in progress up to two seconds, closes the remaining
+// connections and ln, and returns nil. An error means that ln has failed.
 //
 // Deprecated: Use drm.Node.Serve.
 func Serve(ctx context.Context, ln net.Listener, handler http.Handler) error {
 	return server.Serve(ctx, ln, handler)
 }
 
-// Debug serves Go's profiles under /debug/pprof/ at addr until ctx ends, then returns nil. It refuses an address
-// that is not loopback: a heap profile holds secrets, and a CPU profile costs time.
+// Debug serves Go's profiles under /debug/pprof/ at addr until ctx ends, and then returns nil. It rejects an address
+// that is not loopback, because a heap profile contains secrets and a CPU profile costs time.
 //
 // Deprecated: Use net/http/pprof.
 func Debug(ctx context.Context, addr string) error { return server.Debug(ctx, addr) }

@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// What is on record of a webhook is told, what is to be decided is understood or refused with what is wrong, and a dry
-// run asks nobody.
+// A webhook's deliveries are listed, a replay or drop is accepted or rejected with the reason, and a dry run sends no
+// request to the holder.
 func TestDeliveries(t *testing.T) {
 	store, err := lease.Open(lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
 	if err != nil {
@@ -84,7 +84,7 @@ func TestDeliveries(t *testing.T) {
 	}
 }
 
-// request sends a request, and returns the status and the answer as it is.
+// request sends a request to handler, and returns the status and the raw body.
 func request(t *testing.T, handler http.Handler, method, path, body string) (int, string) {
 	t.Helper()
 	recorder := httptest.NewRecorder()

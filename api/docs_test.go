@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Every route has a heading in docs/api.md and, before the next, a curl of it; and there is no heading of a route that
-// isn't served.
+// Every route has a heading in docs/api.md with a curl example below it, and every such heading belongs to a served
+// route.
 func TestDocumentation(t *testing.T) {
 	text, err := os.ReadFile("../docs/api.md")
 	if err != nil {
@@ -51,7 +51,7 @@ func TestDocumentation(t *testing.T) {
 
 type endpoint struct{ Method, Path string }
 
-// servedEndpoints is what a node lists as served.
+// servedEndpoints returns the routes that a node lists in its index.
 func servedEndpoints(t *testing.T) []endpoint {
 	t.Helper()
 	answer := httptest.NewRecorder()

@@ -17,15 +17,16 @@ import (
 )
 
 const (
-	// checkInterval is how long a call may wait for its answer before its connection is checked.
+	// checkInterval is how long a call may wait for its response before its connection is checked.
 	checkInterval = 150 * time.Millisecond
-	// pingTimeout is how long a connection has to answer that check. etcd answers it from memory, so a member that is
-	// only slow to commit keeps its connections.
+	// pingTimeout limits that check. etcd serves a ping from memory, so a member that is only slow to commit keeps its
+	// connections.
 	pingTimeout = 500 * time.Millisecond
-	// candidateTimeout is how long a new connection has to answer. After a second, TCP would repeat its first packet.
+	// candidateTimeout is how long a new connection has to respond. After a second, TCP would retransmit its first
+	// packet.
 	candidateTimeout = time.Second
 
-	// The pauses between two new connections. The pause grows with the outage, up to redialSlowest.
+	// The delays between two new connections. The delay grows with the outage, up to maxRedialDelay.
 	keepaliveRedialDelay = 100 * time.Millisecond
 	defaultRedialDelay   = 500 * time.Millisecond
 	maxRedialDelay       = 2 * time.Second
@@ -41,26 +42,27 @@ const (
 // has ended: a write that is cut off would have an unknown outcome.
 type channel struct {
 	dial        func() (*grpc.ClientConn, error)
-	redialDelay time.Duration // the shortest pause between two new connections
+	redialDelay time.Duration // the shortest delay between two new connections
 	onReconnect func()        // called when the channel works again after a failed check
 
-	ctx      context.Context // ends with close
+	ctx      context.Context // cancelled by close
 	cancel   context.CancelFunc
 	work     sync.WaitGroup
 	checking atomic.Bool
-	failing  atomic.Bool // a check has failed, and no connection has answered since
+	failing  atomic.Bool // a check has failed, and no connection has responded since
 
-	mu   sync.Mutex // guards conn, the users of each connection, and the start of work
+	mu   sync.Mutex // guards conn, the refs of each connection, and additions to work
 	conn *connection
 }
 
 // connection is one gRPC connection of a channel.
 type connection struct {
 	*grpc.ClientConn
-	refs   int           // calls under way, and the channel while this is its connection
-	unused chan struct{} // closed when users is 0
+	refs   int           // one for each call in flight, plus one while this is the channel's connection
+	unused chan struct{} // closed when refs reaches 0
 }
 
+// newChannel returns a channel with its first connection. restored is called whenever the channel recovers.
 func newChannel(dial func() (*grpc.ClientConn, error), redial time.Duration, restored func()) (*channel, error) {
 	conn, err := dial()
 	if err != nil {
@@ -72,7 +74,7 @@ func newChannel(dial func() (*grpc.ClientConn, error), redial time.Duration, res
 	return c, nil
 }
 
-// close ends all calls and closes all connections.
+// close cancels all calls and closes all connections.
 func (c *channel) close() {
 	c.mu.Lock()
 	c.cancel()
@@ -80,7 +82,7 @@ func (c *channel) close() {
 	c.work.Wait()
 }
 
-// setConn makes conn the channel's connection.
+// setConn makes conn the channel's connection. The previous connection is closed when its last call ends.
 func (c *channel) setConn(conn *grpc.ClientConn) {
 	next := &connection{ClientConn: conn, refs: 1, unused: make(chan struct{})}
 	c.work.Go(func() {
@@ -113,6 +115,7 @@ func (c *channel) acquire() *connection {
 	return c.conn
 }
 
+// release drops a reference to conn. Dropping the last one closes the connection.
 func (c *channel) release(conn *connection) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -134,8 +137,8 @@ func (c *channel) Invoke(ctx context.Context, method string, request, reply any,
 	return err
 }
 
-// NewStream implements grpc.ClientConnInterface. The caller must end ctx when it is done with the stream, and call
-// check when an answer is late.
+// NewStream implements grpc.ClientConnInterface. The caller must cancel ctx when it is done with the stream, and call
+// startCheck when a response is late.
 func (c *channel) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
 	conn := c.acquire()
 	context.AfterFunc(ctx, func() { c.release(conn) })
@@ -165,8 +168,8 @@ func (c *channel) awaitConnected(ctx context.Context) bool {
 	}
 }
 
-// checkWhileWaiting checks the connection every lateAfter until stop is called. One check is not enough: the connection
-// may fall silent after it has passed, and a check is skipped while another is under way.
+// checkWhileWaiting checks the connection every checkInterval until stop is called. One check is not enough: the
+// connection may stall after it has passed, and a check is skipped while another is in progress.
 func (c *channel) checkWhileWaiting() (stop func()) {
 	var stopped atomic.Bool
 	var repeat func()
@@ -183,7 +186,7 @@ func (c *channel) checkWhileWaiting() (stop func()) {
 	}
 }
 
-// startCheck pings the connection in the background, and replaces it if it doesn't answer. It doesn't block.
+// startCheck pings the connection in the background, and replaces it if it doesn't respond. It doesn't block.
 func (c *channel) startCheck() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -212,8 +215,8 @@ func (c *channel) startCheck() {
 	})
 }
 
-// findWorking races the old connection against a series of new ones, and returns the first that answers a ping. It
-// returns nil if the channel is closed before.
+// findWorking races the old connection against a series of new ones, and returns the first that responds to a ping. It
+// returns nil if the channel is closed first.
 func (c *channel) findWorking(old *grpc.ClientConn) *grpc.ClientConn {
 	var pings sync.WaitGroup
 	defer pings.Wait()
@@ -243,7 +246,7 @@ func (c *channel) findWorking(old *grpc.ClientConn) *grpc.ClientConn {
 			ctx, cancel := context.WithTimeout(ctx, candidateTimeout)
 			defer cancel()
 			if conn, err := c.dial(); err == nil && !try(ctx, conn) {
-				_ = conn.Close() // it has done nothing yet
+				_ = conn.Close() // no call has used the connection
 			}
 		})
 		pause := max(c.redialDelay, min(time.Since(began)/30, maxRedialDelay))
@@ -260,7 +263,7 @@ func (c *channel) findWorking(old *grpc.ClientConn) *grpc.ClientConn {
 	}
 }
 
-// ping returns an error unless a connection leads to a member that knows a leader. A refusal is an answer too.
+// ping returns an error unless conn leads to a member that knows a leader. A refusal counts as a response.
 func ping(ctx context.Context, conn *grpc.ClientConn) error {
 	_, err := healthpb.NewHealthClient(conn).Check(withRequestMetadata(ctx, ""), &healthpb.HealthCheckRequest{})
 	if code := codeOf(err); code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled {
@@ -272,11 +275,11 @@ func ping(ctx context.Context, conn *grpc.ClientConn) error {
 // reconnectSignal lets retries skip their backoff when a channel works again.
 type reconnectSignal struct {
 	mu     sync.Mutex
-	next   context.Context // ends at the next reconnect; nil: nobody waits
+	next   context.Context // cancelled at the next reconnect; nil if there are no waiters
 	cancel context.CancelFunc
 }
 
-// notify ends the contexts that until has returned.
+// notify cancels the contexts that withCancelOnReconnect has returned.
 func (r *reconnectSignal) notify() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -286,7 +289,7 @@ func (r *reconnectSignal) notify() {
 	}
 }
 
-// withCancelOnReconnect returns a context that ends with ctx and at the next reconnect.
+// withCancelOnReconnect returns a child of ctx that is also cancelled at the next reconnect.
 func (r *reconnectSignal) withCancelOnReconnect(ctx context.Context) (context.Context, context.CancelFunc) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

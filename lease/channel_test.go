@@ -18,7 +18,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// balancer gives new connections to one of several endpoints, as a load balancer or a name in DNS does.
+// balancer routes new connections to one of several endpoints, as a load balancer or a DNS name does.
 type balancer struct {
 	to    atomic.Pointer[string]
 	dials atomic.Int32
@@ -44,7 +44,7 @@ func renewOnce(t *testing.T, s *Store, id cluster.LeaseID) {
 	}
 }
 
-// The connections stay open and say nothing more, and new ones would work.
+// The existing connections stay open but go silent, while new ones would work.
 func TestSilentConnectionsAreReplaced(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
@@ -66,7 +66,7 @@ func TestSilentConnectionsAreReplaced(t *testing.T) {
 	}
 }
 
-// A write is under way when its connection is replaced. Its answer still counts, and then the connection is closed.
+// A write is in flight when its connection is replaced. Its response still counts, and then the connection is closed.
 func TestAReplacedConnectionFinishesItsCalls(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
@@ -89,7 +89,7 @@ func TestAReplacedConnectionFinishesItsCalls(t *testing.T) {
 	}
 }
 
-// slowServer answers pings at once, and other calls never.
+// slowServer responds to pings immediately, and never to other calls.
 type slowServer struct {
 	healthpb.UnimplementedHealthServer
 	pings atomic.Int32

@@ -14,21 +14,22 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// largeHistory is the number of revisions at which keeping all of them is no longer an etcd that is just new.
+// largeHistory is the revision from which an etcd that has never compacted is considered misconfigured, not just new.
 const largeHistory = 10_000
 
-// What Check finds wrong with an etcd that answers.
+// Errors that Check returns for an etcd that is reachable.
 var (
-	// ErrUnfit: drm can't work with this etcd, however long it waits: it is too old.
+	// ErrUnfit means that this etcd is too old for drm. Waiting does not help.
 	ErrUnfit = errors.New("this etcd won't do")
-	// ErrAlarm: etcd has raised an alarm (no space left, or corrupt data) and takes no writes until somebody
-	// has mended that.
+	// ErrAlarm means that etcd has raised an alarm (NOSPACE or CORRUPT), and rejects writes until an operator has fixed
+	// the cause.
 	ErrAlarm = errors.New("etcd has raised an alarm")
 )
 
-// Check tells whether this etcd will do: the error says what has to be mended first, the warnings what should
-// be. It is ErrUnfit or ErrAlarm, cluster.ErrRefused for lack of permission and the like, else no member could be
-// reached. Check changes nothing in etcd, and blocks for at most twice the request timeout.
+// Check verifies that drm can work with this etcd. The error describes what must be fixed first, and the warnings what
+// should be fixed. The error matches ErrUnfit, ErrAlarm, or cluster.ErrRefused for missing permissions and the like;
+// any other error means that no member was reachable. Check changes nothing in etcd, and blocks for at most twice the
+// request timeout.
 func (s *Store) Check(ctx context.Context) (warnings []string, err error) {
 	var unreachable []error
 	statuses := s.fetchMemberStatuses(ctx)
@@ -64,15 +65,15 @@ func (s *Store) Check(ctx context.Context) (warnings []string, err error) {
 	return append(warnings, w...), nil
 }
 
-// memberStatus is what one member says of itself.
+// memberStatus is the result of a status request to one member.
 type memberStatus struct {
 	endpoint string
 	*pb.StatusResponse
 	err     error
-	isProxy bool // it is etcd's grpc-proxy
+	isProxy bool // the endpoint is etcd's grpc-proxy
 }
 
-// fetchMemberStatuses asks every member what it is.
+// fetchMemberStatuses requests the status of all members concurrently, and detects proxies.
 func (s *Store) fetchMemberStatuses(ctx context.Context) []memberStatus {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
@@ -88,7 +89,8 @@ func (s *Store) fetchMemberStatuses(ctx context.Context) []memberStatus {
 	return statuses
 }
 
-// checkMember says what is wrong with a member: the error with what can't be worked with, the warnings with the rest.
+// checkMember evaluates a member's status. It returns an error if the member is unusable, and warnings for lesser
+// problems.
 func checkMember(status memberStatus) (warnings []string, err error) {
 	if status.isProxy {
 		warnings = append(warnings, fmt.Sprintf("%s is etcd's grpc-proxy, which answers renewals with those that it sent earlier: a node could go on "+
@@ -117,12 +119,12 @@ func checkMember(status memberStatus) (warnings []string, err error) {
 	return warnings, nil
 }
 
-// recommendedVersions are those from which on etcd has no fault that matters here.
+// recommendedVersions lists the first release of each etcd series without a known bug that affects drm.
 const recommendedVersions = "3.5.33, 3.6.14, 3.7.1 or later"
 
-// checkVersion refuses what has reached its end of life and warns of faults: a linearizable read after a pause may give
-// stale data, which looks like a restored store; and writes in nested transactions, as many of drm's are, weren't
-// counted, so that etcd grew beyond its quota.
+// checkVersion rejects etcd versions that have reached their end of life, and warns of two bugs. A linearizable read
+// after a pause may return stale data, which looks like a restored store. Writes in nested transactions, which drm
+// often uses, were not counted, so that etcd grew beyond its quota.
 func checkVersion(version string) (warning string, err error) {
 	core, _, _ := strings.Cut(version, "-")
 	var n [3]int
@@ -136,7 +138,7 @@ func checkVersion(version string) (warning string, err error) {
 			return "", fmt.Errorf("read version %q of etcd: %w", version, err)
 		}
 	}
-	before := func(patches ...int) bool { // of 3.5, 3.6 and so on
+	before := func(patches ...int) bool { // the first fixed patch release of 3.5, 3.6 and so on
 		minor := n[1] - 5
 		return n[0] == 3 && minor < len(patches) && n[2] < patches[minor]
 	}
@@ -151,8 +153,7 @@ func checkVersion(version string) (warning string, err error) {
 	return "", nil
 }
 
-// checkAccess asks for everything that drm does in its prefix: whether the user may read and write all of it, and
-// whether there is room.
+// checkAccess verifies that the user may read and write the whole prefix, and that etcd has space for writes.
 func (s *Store) checkAccess(ctx context.Context) error {
 	all := []keyRange{s.rangeKeys(Range{})}
 	err := s.probePermission(ctx, all, true)
@@ -165,7 +166,7 @@ func (s *Store) checkAccess(ctx context.Context) error {
 	return err
 }
 
-// probeWrite asks for a write on a condition that never holds: etcd looks at permissions and for room first.
+// probeWrite sends a put whose condition never holds. It changes nothing, but etcd checks permissions and quota first.
 func (s *Store) probeWrite(ctx context.Context) error {
 	write := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: s.key(cluster.ControlFirst)}}}
 	first, end := s.key(""), s.key("")
@@ -183,7 +184,7 @@ func (s *Store) probeWrite(ctx context.Context) error {
 	return err
 }
 
-// checkCompaction warns when etcd still has its first revisions though there are many.
+// checkCompaction warns if etcd has many revisions and has never compacted them.
 func (s *Store) checkCompaction(ctx context.Context) (warnings []string, err error) {
 	rev, err := s.readRevision(ctx)
 	if err != nil || rev < largeHistory {
@@ -199,16 +200,16 @@ func (s *Store) checkCompaction(ctx context.Context) (warnings []string, err err
 	return []string{fmt.Sprintf("etcd keeps all of its %d revisions and will run out of space: start it with --auto-compaction-mode=periodic --auto-compaction-retention=1h", rev)}, nil
 }
 
-// Space is how full etcd is, in bytes.
+// Space is the size of etcd's database, in bytes.
 type Space struct {
-	Used int64 // by what is kept of the past as well
-	// File is how large the database is with what has become free in it. When that comes to the quota etcd takes no
-	// writes, until it is defragmented.
+	Used int64 // in use, including the history
+	// File is the size of the database including free pages. When it reaches the quota, etcd rejects writes until it is
+	// defragmented.
 	File  int64
-	Quota int64 // 0: etcd doesn't say, as before 3.6
+	Quota int64 // 0 if etcd doesn't report it, as before 3.6
 }
 
-// Space asks how full etcd is.
+// Space returns the database size and quota of one member.
 func (s *Store) Space(ctx context.Context) (Space, error) {
 	status, err := hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (status *pb.StatusResponse, err error) {
 		err = m.call(ctx, func(ctx context.Context) (err error) {
@@ -220,9 +221,8 @@ func (s *Store) Space(ctx context.Context) (Space, error) {
 	return Space{status.GetDbSizeInUse(), status.GetDbSize(), status.GetDbSizeQuota()}, s.wrapError("ask how full etcd is", err)
 }
 
-// Trouble returns what keeps etcd from doing what it is asked though it answers, and what to do about it: an alarm,
-// or a login that it refuses; nil while there is no such thing. It blocks on nothing: an alarm is known once a request
-// has met with it, or within Config.TendEvery.
+// Trouble returns an error, with advice, if etcd is reachable but unusable because of an alarm or a refused login.
+// Otherwise it returns nil. It doesn't block: an alarm is known once a request has hit it, or within Config.TendEvery.
 func (s *Store) Trouble() error {
 	if err := s.account.loginError(); err != nil {
 		return fmt.Errorf("etcd refuses the login: %w; %s", err, s.adviceFor(err))
@@ -230,26 +230,28 @@ func (s *Store) Trouble() error {
 	return s.alarm.current()
 }
 
-// Alarm asks etcd whether it has raised an alarm, and returns it with what to do; nil as well when it can't be told.
+// Alarm queries etcd for an active alarm, and returns it with advice. It returns nil if there is none or the query
+// fails.
 func (s *Store) Alarm(ctx context.Context) error {
 	_, alarm := s.queryAlarm(ctx, true)
 	return alarm
 }
 
-// alarmState is the one that etcd has raised, as far as is known.
+// alarmState is the last known alarm of etcd.
 type alarmState struct {
 	mu     sync.Mutex
 	err    error
-	raised int // how often a request has met with one
+	raised int // number of calls of set
 }
 
+// current returns the known alarm, or nil.
 func (a *alarmState) current() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.err
 }
 
-// set takes in an alarm and tells whether that is news.
+// set records an alarm, and reports whether none was known before.
 func (a *alarmState) set(err error) (isNew bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -259,8 +261,8 @@ func (a *alarmState) set(err error) (isNew bool) {
 	return isNew
 }
 
-// clearIfUnchanged takes in that there is none, unless a request has met with one since it was asked about, and tells whether that
-// is news.
+// clearIfUnchanged clears the alarm, unless set has been called since raisedCount returned raised. It reports whether
+// an alarm was cleared.
 func (a *alarmState) clearIfUnchanged(raised int) (cleared bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -271,13 +273,14 @@ func (a *alarmState) clearIfUnchanged(raised int) (cleared bool) {
 	return cleared
 }
 
+// raisedCount returns how often set has been called.
 func (a *alarmState) raisedCount() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.raised
 }
 
-// alarmFromError returns the alarm that an error tells of, with what it means; nil if it tells of none.
+// alarmFromError returns an ErrAlarm with consequences and advice if err indicates an alarm, and nil otherwise.
 func (s *Store) alarmFromError(err error) error {
 	switch {
 	case errors.Is(err, rpctypes.ErrNoSpace):
@@ -288,17 +291,18 @@ func (s *Store) alarmFromError(err error) error {
 	return nil
 }
 
-// recordAlarm takes in that etcd has raised an alarm. The log tells of it where somebody looks for its end.
+// recordAlarm records an alarm. It logs a new one only if monitorEtcd runs, which will also log its end.
 func (s *Store) recordAlarm(alarm error) {
 	if s.alarm.set(alarm) && s.cfg.TendEvery > 0 {
 		s.cfg.Log.Error(alarm.Error())
 	}
 }
 
-// refreshAlarm looks whether an alarm has been raised, or is over.
+// refreshAlarm queries etcd, and records that an alarm has been raised or cleared.
 func (s *Store) refreshAlarm(ctx context.Context) {
 	raised := s.alarm.raisedCount()
-	known, alarm := s.queryAlarm(ctx, s.alarm.current() != nil) // what requests have met with may be over
+	// probe with a write only to see whether a known alarm has ended
+	known, alarm := s.queryAlarm(ctx, s.alarm.current() != nil)
 	switch {
 	case alarm != nil:
 		s.recordAlarm(alarm)
@@ -307,8 +311,9 @@ func (s *Store) refreshAlarm(ctx context.Context) {
 	}
 }
 
-// queryAlarm asks one member, since all have the same alarms. An etcd that tells only root can be asked for a write
-// on a condition that never holds, which is a step for all members. It returns false when it can't be told.
+// queryAlarm reads the alarm from one member's status; all members have the same alarms. If only root may read the
+// status and mayProbe is set, it uses probeWrite, which costs a consensus round. known is false if the state could not
+// be determined.
 func (s *Store) queryAlarm(ctx context.Context, mayProbe bool) (known bool, alarm error) {
 	status, err := hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (*pb.StatusResponse, error) { return m.fetchStatus(ctx) })
 	switch {
@@ -322,7 +327,8 @@ func (s *Store) queryAlarm(ctx context.Context, mayProbe bool) (known bool, alar
 	return false, nil
 }
 
-// alarmFromStatus returns the alarm that a member tells of, as a request would meet with it.
+// alarmFromStatus returns the error that a write would get under the alarms in status, or nil. CORRUPT takes
+// precedence.
 func alarmFromStatus(status *pb.StatusResponse) error {
 	for _, trouble := range status.Errors {
 		if strings.Contains(trouble, "CORRUPT") {

@@ -6,7 +6,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Boottime returns the time on CLOCK_MONOTONIC, which on macOS goes on while the machine sleeps.
+// Boottime returns the time on CLOCK_MONOTONIC, which on macOS keeps running while the machine sleeps.
 func Boottime() cluster.Instant {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &t); err != nil {

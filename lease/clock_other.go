@@ -10,6 +10,6 @@ import (
 
 var started = time.Now()
 
-// Boottime returns the time since the process started. Here the clock stops during suspend, so a machine that
-// may sleep is not one to hold resources.
+// Boottime returns the time since the process started. On these systems the clock stops during suspend, so a machine
+// that may sleep should not hold resources.
 func Boottime() cluster.Instant { return cluster.Instant(time.Since(started)) }

@@ -6,6 +6,6 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Boottime returns the time since the machine was started, sleep included. It moves in steps of up to 16 ms, which is
-// little beside the margin that is left of each lease.
+// Boottime returns the time since the machine booted, including sleep. It advances in steps of up to 16 ms, which is
+// small compared with the safety margin of a lease.
 func Boottime() cluster.Instant { return cluster.Instant(windows.DurationSinceBoot()) }

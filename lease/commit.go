@@ -17,7 +17,7 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// Commit does the ops in one transaction. See cluster.Store. What is wrong with the ops themselves is ErrRefused too.
+// Commit executes ops in one transaction. See cluster.Store. Invalid ops also cause cluster.ErrRefused.
 func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, err error) {
 	if len(ops) == 0 {
 		return cluster.Answer{}, nil
@@ -46,8 +46,9 @@ func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.An
 	return answer, s.wrapError("commit", s.diagnoseOps(ctx, err, ops...))
 }
 
-// commitAll does all ops if all their guards hold, and else none. They nearly always do, and one plain transaction
-// costs etcd less than a nested one for each. It does nothing for ops with which that would gain little, or not fit.
+// commitAll tries ops as one flat transaction, which applies all of them if all guards hold and none otherwise. The
+// guards nearly always hold, and a flat transaction costs etcd less than a nested one for each op. It sends nothing,
+// and returns done == false, if there are too few ops to gain from this or they don't fit into a flat transaction.
 func (s *Store) commitAll(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, done bool, err error) {
 	guards := 0
 	for _, op := range ops {
@@ -68,10 +69,10 @@ func (s *Store) commitAll(ctx context.Context, ops []cluster.Op) (answer cluster
 	return cluster.Answer{Rev: response.Header.Revision, Results: slices.Repeat([]cluster.Result{{Done: true}}, len(ops))}, true, nil
 }
 
-// minFlatOps is from how many ops on it pays to risk a request in vain.
+// minFlatOps is the number of ops from which a combined request is worth the risk of needing a second one.
 const minFlatOps = 16
 
-// commitEach does each op in a nested transaction, which reads the guarded keys if it fails.
+// commitEach executes each op in its own nested transaction, which reads the guarded keys if a guard fails.
 func (s *Store) commitEach(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 	request := &pb.TxnRequest{Success: make([]*pb.RequestOp, len(ops))}
 	for i, op := range ops {
@@ -89,6 +90,7 @@ func (s *Store) commitEach(ctx context.Context, ops []cluster.Op) (cluster.Answe
 	return s.decodeAnswer(ops, response), nil
 }
 
+// checkOps returns an error if ops exceed the limits of one request, write a key twice or misuse leases.
 func checkOps(ops []cluster.Op) error {
 	if len(ops) > cluster.MaxCommit {
 		return fmt.Errorf("%d ops in one request; %d is the most", len(ops), cluster.MaxCommit)
@@ -121,7 +123,7 @@ func checkOps(ops []cluster.Op) error {
 	return nil
 }
 
-// addOp adds the guards of an op to a transaction, and what is done if they hold.
+// addOp adds the guards of op to the conditions of t, and its write and reads to the success branch.
 func (s *Store) addOp(t *pb.TxnRequest, op cluster.Op) {
 	for _, g := range op.If {
 		key := s.key(g.Path)
@@ -144,10 +146,12 @@ func (s *Store) addOp(t *pb.TxnRequest, op cluster.Op) {
 	}
 }
 
+// getOp returns an operation that reads one key.
 func getOp(key []byte) *pb.RequestOp { return rangeOp(&pb.RangeRequest{Key: key}) }
 
-// sendTxn sends a transaction until a member takes it: one that isn't connected, knows no leader, only learns or has too
-// much to do certainly has not. After any other trouble nobody can tell, so it is not sent again.
+// sendTxn sends a transaction at most once. It moves on to the next member only if the error proves that nothing was
+// applied: the member is not connected, has no leader, is a learner or is overloaded. After any other error the outcome
+// is unknown, so the transaction is not resent.
 func (s *Store) sendTxn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnResponse, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
@@ -159,7 +163,8 @@ func (s *Store) sendTxn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnRes
 			return response, nil
 		}
 		if ctx.Err() != nil {
-			s.preferred.CompareAndSwap(m, s.nextMember(m)) // it may be frozen: let the next request try another
+			// the member may be frozen, so the next request starts with another
+			s.preferred.CompareAndSwap(m, s.nextMember(m))
 			return nil, contextError(ctx, err)
 		}
 		if !isTransientRejection(err) {
@@ -174,6 +179,8 @@ func (s *Store) sendTxn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnRes
 
 var errNotSent = errors.New("not connected")
 
+// sendTxnTo sends a transaction to one member, and checks the response for signs of a restore. It returns errNotSent if
+// the member is not connected.
 func (s *Store) sendTxnTo(ctx context.Context, m *member, request *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if !m.requests.awaitConnected(ctx) {
 		return nil, fmt.Errorf("%s: %w", m.endpoint, errNotSent)
@@ -193,6 +200,7 @@ func (s *Store) sendTxnTo(ctx context.Context, m *member, request *pb.TxnRequest
 	return response, s.restore.checkResponse(before, response.Header)
 }
 
+// decodeAnswer converts the response to commitEach's transaction into one result for each op.
 func (s *Store) decodeAnswer(ops []cluster.Op, response *pb.TxnResponse) cluster.Answer {
 	a := cluster.Answer{Rev: response.Header.Revision, Results: make([]cluster.Result, len(ops))}
 	for i, op := range ops {
@@ -214,7 +222,7 @@ func (s *Store) decodeAnswer(ops []cluster.Op, response *pb.TxnResponse) cluster
 	return a
 }
 
-// recordOrAbsent is the record of one path read at a revision.
+// recordOrAbsent returns the record of a path that was read at rev. The record is marked Deleted if kvs is empty.
 func (s *Store) recordOrAbsent(path string, kvs []*mvccpb.KeyValue, rev int64) cluster.Record {
 	if len(kvs) == 0 {
 		return cluster.Record{Path: path, Rev: rev, Deleted: true}
@@ -222,6 +230,7 @@ func (s *Store) recordOrAbsent(path string, kvs []*mvccpb.KeyValue, rev int64) c
 	return s.decodeRecord(kvs[0])
 }
 
+// decodeRecord converts an etcd key-value pair into a record, whose path lacks the store's prefix.
 func (s *Store) decodeRecord(kv *mvccpb.KeyValue) cluster.Record {
 	return cluster.Record{
 		Path: string(kv.Key[len(s.cfg.Prefix):]), Value: kv.Value, Lease: cluster.LeaseID(kv.Lease),
@@ -231,20 +240,21 @@ func (s *Store) decodeRecord(kv *mvccpb.KeyValue) cluster.Record {
 
 func (s *Store) key(path string) []byte { return []byte(s.cfg.Prefix + path) }
 
-// etcd looks at its quota before a request and again when it is made. When only the second look finds no room left,
-// etcd makes the write all the same, and answers that there is no space. Who took that for a refusal would publish an
-// event twice. So what is there afterwards decides.
+// etcd checks its quota before a request and again when it applies the request. If only the second check fails, etcd
+// applies the write and still returns NOSPACE. A caller that took this for a refusal would publish an event twice, so
+// the outcome is determined by reading the keys.
 
-// errNoSpaceInDoubt says that etcd answered that there is no space, and that others have written since where it could be seen
-// whether the write was made.
+// errNoSpaceInDoubt means that etcd returned NOSPACE and it is unknown whether the write was applied, for example
+// because the keys have been overwritten since.
 var errNoSpaceInDoubt = fmt.Errorf("%w: NOSPACE: there is no space left, and the write may have been made all the same", ErrAlarm)
 
-// noSpaceInDoubt is errOpen where it can't be found out. The cause is text alone: that a question was refused doesn't say that
-// the write was.
+// noSpaceInDoubt returns errNoSpaceInDoubt for a failed read of the keys. It includes err only as text, because a
+// refused read does not mean that the write was refused.
 func noSpaceInDoubt(err error) error { return fmt.Errorf("%w: %s", errNoSpaceInDoubt, err.Error()) }
 
-// resolveNoSpace returns the answer to ops for which etcd said that there is no space, if it has made them; seen is a
-// revision from before. The error is the one given when nothing was written.
+// resolveNoSpace determines whether etcd has applied ops although it returned the error noSpace. If so, it returns
+// their answer. If nothing was written it returns noSpace, and otherwise errNoSpaceInDoubt. seen is a revision from
+// before the commit.
 func (s *Store) resolveNoSpace(ctx context.Context, ops []cluster.Op, seen int64, noSpace error) (cluster.Answer, error) {
 	var paths []string
 	for _, op := range ops {
@@ -276,7 +286,8 @@ func (s *Store) resolveNoSpace(ctx context.Context, ops []cluster.Op, seen int64
 	return cluster.Answer{}, noSpace
 }
 
-// reconstructAnswer puts together what etcd would have answered to ops that it did at a revision.
+// reconstructAnswer builds the answer to ops that etcd applied at rev, by reading their guards at rev-1 and their reads
+// at rev.
 func (s *Store) reconstructAnswer(ctx context.Context, ops []cluster.Op, rev int64) (cluster.Answer, error) {
 	var guarded, read []string
 	for _, op := range ops {
@@ -310,16 +321,15 @@ func (s *Store) reconstructAnswer(ctx context.Context, ops []cluster.Op, rev int
 
 func isNoSpace(err error) bool { return errors.Is(err, rpctypes.ErrNoSpace) }
 
-// The log at level debug tells every write before it is sent and again when it was answered, each with the time on
-// CLOCK_BOOTTIME, which the processes of a machine share and nobody can set. From the logs of all nodes, those of nodes
-// that were killed included, it can be put together afterwards what was done to a key and in what order it can have
-// happened.
+// At level debug, every commit is logged before it is sent and again after its response. Both lines have the time on
+// CLOCK_BOOTTIME, which all processes of a machine share and which can't be set. The logs of all nodes, including
+// killed ones, are then enough to reconstruct the writes to a key and their possible orders.
 const (
 	commitSent     = "commit sent"
 	commitAnswered = "commit answered"
 )
 
-// tracedOp is an op as the log tells of it: never its value, which may hold what is nobody's business.
+// tracedOp is an op as it is logged. It omits the value, which may contain secrets.
 type tracedOp struct {
 	Path   string          `json:"path"`
 	Delete bool            `json:"delete,omitempty"`
@@ -327,7 +337,7 @@ type tracedOp struct {
 	If     []cluster.Guard `json:"if,omitempty"`
 }
 
-// tracedResult is what became of one: done, or what was found under its guards instead.
+// tracedResult is the logged result of an op: either it was done, or Found has the state of its guarded keys.
 type tracedResult struct {
 	Done  bool          `json:"done,omitempty"`
 	Found []tracedFound `json:"found,omitempty"`
@@ -335,11 +345,11 @@ type tracedResult struct {
 
 type tracedFound struct {
 	Path  string          `json:"path"`
-	Rev   int64           `json:"rev"` // 0: absent
+	Rev   int64           `json:"rev"` // 0 if the key is absent
 	Lease cluster.LeaseID `json:"lease,omitempty"`
 }
 
-// traceCommit tells of a Commit that is about to be sent, and returns what is to be called once it was answered.
+// traceCommit logs a commit that is about to be sent, and returns a function that logs its outcome.
 func (s *Store) traceCommit(ctx context.Context, ops []cluster.Op) func(cluster.Answer, error) {
 	if !s.cfg.Log.Enabled(ctx, slog.LevelDebug) {
 		return func(cluster.Answer, error) {}
@@ -361,6 +371,7 @@ func (s *Store) traceCommit(ctx context.Context, ops []cluster.Op) func(cluster.
 	}
 }
 
+// tracedResults converts the results of a commit for the log.
 func tracedResults(a cluster.Answer) []tracedResult {
 	traced := make([]tracedResult, len(a.Results))
 	for i, r := range a.Results {

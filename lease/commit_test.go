@@ -116,7 +116,7 @@ func TestCommitReturnsTheErrorOfItsContext(t *testing.T) {
 	}
 }
 
-// The answer is lost and then the connection.
+// The response is lost, and then the connection.
 func TestCommitWithoutAnAnswerIsUnknownAndNotSentAgain(t *testing.T) {
 	e := etcdtest.Start(t)
 	p := newProxy(t, e.Endpoint)
@@ -146,7 +146,7 @@ func TestCommitPassesOverADeadMember(t *testing.T) {
 	t.Logf("first commit after %v", time.Since(began))
 }
 
-// Many ops are first tried as one. A guard that doesn't hold still costs only its own op.
+// Many ops are first tried as one transaction. A failed guard still fails only its own op.
 func TestOneOfManyOpsFailsAlone(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
@@ -196,8 +196,8 @@ func TestStatusesAreFoundAmongMany(t *testing.T) {
 	}
 }
 
-// etcd may say that there is no space after it has made a write. What became of it is found out, so that nobody makes
-// it twice, nor takes it for made.
+// etcd may return NOSPACE after it has applied a write. The store determines the outcome, so that the caller neither
+// repeats the write nor wrongly assumes success.
 func TestAWriteMadeDespiteNoSpaceIsKnown(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	grant(t, s, 1<<16, time.Minute)
@@ -222,13 +222,13 @@ func TestAWriteMadeDespiteNoSpaceIsKnown(t *testing.T) {
 			t.Errorf("%s, made:\n%+v, %v; want what etcd answered:\n%+v", name, answer, err, made)
 		}
 	}
-	// Another one has written since.
+	// Another client has written since.
 	if _, err := s.resolveNoSpace(testContext(t), []cluster.Op{{If: []cluster.Guard{{Path: "claims/a/1"}}, Path: "claims/a/1", Value: []byte("z")}}, here, rpctypes.ErrNoSpace); !errors.Is(err, errNoSpaceInDoubt) {
 		t.Errorf("with another write there: %v; want it left open", err)
 	}
 }
 
-// An alarm is told for as long as it stands, without anybody having to write.
+// An alarm is reported for as long as it is active, even if no client writes.
 func TestAnAlarmIsToldUntilItIsOver(t *testing.T) {
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints(), withMonitoring)
@@ -245,8 +245,7 @@ func TestAnAlarmIsToldUntilItIsOver(t *testing.T) {
 	}
 }
 
-// From the log at level debug it can be told what was written, on which lease and under which guards, what came of it,
-// and when: but never a value.
+// The debug log shows what was written, with its lease, guards, outcome and time, but never a value.
 func TestTheLogTellsOfWrites(t *testing.T) {
 	var text bytes.Buffer
 	s := open(t, etcdtest.Start(t).Endpoints(), func(c *Config) {

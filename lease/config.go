@@ -21,48 +21,48 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// Config says how to reach etcd. Only Endpoints is required; Validate fills in the rest.
+// Config describes how to connect to etcd. Only Endpoints is required; the other fields have defaults.
 type Config struct {
 	Endpoints []string // http://host:port, https://host:port or host:port
-	Prefix    string   // of every key; ends in /; default /drm/
+	Prefix    string   // prefix of every key; ends in /; default /drm/
 
-	CACert     string // file of the authorities to trust; default: the system's
-	Cert, Key  string // files of the client certificate
-	ServerName string // that the server's certificate must have; default: the endpoint's host
-	// TLS, if set, stands for all of these, and DialOptions go to gRPC beside the store's own: for programs that have
-	// them in memory.
+	CACert     string // file of trusted CA certificates; default: the system's
+	Cert, Key  string // files of the client certificate and its key
+	ServerName string // name that the server's certificate must have; default: the endpoint's host
+	// TLS, if set, replaces the fields above, for programs that have their certificates in memory. DialOptions are
+	// passed to gRPC in addition to the store's own.
 	TLS         *tls.Config
 	DialOptions []grpc.DialOption
 	// InsecureSkipVerify accepts any server certificate.
 	InsecureSkipVerify bool
-	// InsecureTransport speaks plain text to an endpoint without http:// or https://, even when TLS fields are set.
+	// InsecureTransport uses plaintext for an endpoint without http:// or https://, even when TLS fields are set.
 	InsecureTransport bool
 
 	User, Password string
 
-	DialTimeout    time.Duration // for one attempt to connect; default 2 s
-	RequestTimeout time.Duration // for each request, all its attempts included; default 5 s
-	PingEvery      time.Duration // how often an idle connection is tested; default and least 10 s
-	PingTimeout    time.Duration // how long such a test may take; default 6 s
+	DialTimeout    time.Duration // for one connection attempt; default 2 s
+	RequestTimeout time.Duration // for each request, including all its attempts; default 5 s
+	PingEvery      time.Duration // interval of gRPC keepalive pings; default and minimum 10 s
+	PingTimeout    time.Duration // timeout of such a ping; default 6 s
 
 	FreshEvery     time.Duration // how often Follow proves that it is up to date; default 700 ms
-	ReconcileEvery time.Duration // how often Follow lists again in the background; default 10 min
-	PageSize       int           // keys in a page of a listing, from an etcd that can't stream it; default 50,000
-	// TendEvery is how often etcd's list of its members and its alarms are looked at, for as long as the store is open:
-	// members are replaced one after the other. 0: never; Endpoints are all that is asked.
+	ReconcileEvery time.Duration // how often Follow relists in the background; default 10 min
+	PageSize       int           // keys per page when etcd can't stream a listing; default 50,000
+	// TendEvery is how often the store polls etcd's member list and alarms, so that it can follow when members are
+	// replaced one by one. If it is 0, the store never polls and uses only Endpoints.
 	TendEvery time.Duration
 
-	// Observe is told every request when it is over: its name (auth, check, commit, grant, list, read, renew,
-	// revoke), how long it took with all its attempts, and its outcome. It must not block.
+	// Observe is called after every request with its name (auth, check, commit, grant, list, read, renew, revoke), its
+	// duration including all attempts, and its error. It must not block.
 	Observe func(op string, took time.Duration, err error)
-	// Notice is told when Follow starts over: compacted, lost, silent, no_leader, auth, restored; and reconcile
-	// when it lists again in the background. It must not block.
+	// Notice is called when Follow restarts, with the reason: compacted, lost, silent, no_leader, auth or restored. It
+	// is called with reconcile when Follow relists in the background. It must not block.
 	Notice func(reason string)
 	Log    *slog.Logger // default: none
 }
 
-// FromEnv returns the configuration that etcdctl would use with the same environment; lookup is os.LookupEnv
-// or a part of it. The error names the variable.
+// FromEnv returns the configuration that etcdctl would use in the same environment. lookup is os.LookupEnv or a
+// replacement for it. An error names the invalid variable.
 func FromEnv(lookup func(string) (string, bool)) (Config, error) {
 	e := envReader{lookup: lookup}
 	c := Config{
@@ -86,7 +86,7 @@ func FromEnv(lookup func(string) (string, bool)) (Config, error) {
 		e.errs = append(e.errs, errors.New("read ETCDCTL_DISCOVERY_SRV: DNS discovery is not supported; list the members in ETCDCTL_ENDPOINTS"))
 	}
 	if c.Password == "" {
-		// etcdctl takes the password from the user's variable only when it has none of its own.
+		// etcdctl splits ETCDCTL_USER into user and password only if ETCDCTL_PASSWORD is not set.
 		c.User, c.Password, _ = strings.Cut(c.User, ":")
 	}
 	if !e.readBool("INSECURE_TRANSPORT", true) {
@@ -99,12 +99,13 @@ func FromEnv(lookup func(string) (string, bool)) (Config, error) {
 	return c, errors.Join(e.errs...)
 }
 
-// envReader reads ETCDCTL_ variables and gathers what is wrong with them.
+// envReader reads ETCDCTL_ variables and collects their errors.
 type envReader struct {
 	lookup func(string) (string, bool)
 	errs   []error
 }
 
+// readString returns the trimmed value of ETCDCTL_name, or "" if it is not set.
 func (e *envReader) readString(name string) string {
 	v, ok := e.lookup("ETCDCTL_" + name)
 	if !ok {
@@ -113,6 +114,7 @@ func (e *envReader) readString(name string) string {
 	return strings.TrimSpace(v)
 }
 
+// readBool parses ETCDCTL_name as a boolean. It returns fallback if the variable is not set.
 func (e *envReader) readBool(name string, fallback bool) bool {
 	v := e.readString(name)
 	if v == "" {
@@ -125,6 +127,7 @@ func (e *envReader) readBool(name string, fallback bool) bool {
 	return b
 }
 
+// readDuration parses ETCDCTL_name as a positive duration. It returns 0 if the variable is not set.
 func (e *envReader) readDuration(name string) time.Duration {
 	v := e.readString(name)
 	if v == "" {
@@ -137,7 +140,7 @@ func (e *envReader) readDuration(name string) time.Duration {
 	return d
 }
 
-// Validate says what is wrong and what to do about it. It reads the certificate files.
+// Validate returns an error that describes the first invalid setting and how to fix it. It reads the certificate files.
 func (c Config) Validate() error {
 	if len(c.Endpoints) == 0 {
 		return errors.New("configure etcd: no endpoints; give at least one, such as http://127.0.0.1:2379")
@@ -175,14 +178,16 @@ func (c Config) Validate() error {
 	return nil
 }
 
-// endpointAddress is an endpoint taken apart.
+// endpointAddress is a parsed endpoint.
 type endpointAddress struct {
 	address string // host:port
 	secure  bool
 }
 
+// parseEndpoint parses an endpoint. One without a scheme uses TLS if TLS is configured and InsecureTransport is not
+// set.
 func (c Config) parseEndpoint(endpoint string) (endpointAddress, error) {
-	if strings.Contains(endpoint, "@") { // first, for the other errors show the endpoint
+	if strings.Contains(endpoint, "@") { // checked first, because the other errors would show the password
 		return endpointAddress{}, errors.New("read endpoint: user and password don't belong there; give them by themselves")
 	}
 	e := strings.TrimSpace(endpoint)
@@ -220,7 +225,7 @@ func (c Config) prefix() string {
 	return c.Prefix
 }
 
-// withDefaults returns the configuration with defaults for what is not set.
+// withDefaults returns c with defaults for the fields that are not set.
 func (c Config) withDefaults() Config {
 	c.Prefix = c.prefix()
 	setDefault(&c.DialTimeout, 2*time.Second)
@@ -248,6 +253,7 @@ func setDefault[T ~int | ~int64](v *T, fallback T) {
 	}
 }
 
+// loadTLS returns a copy of c.TLS if it is set, or else builds a TLS configuration from the certificate files.
 func (c Config) loadTLS() (*tls.Config, error) {
 	if c.TLS != nil {
 		return c.TLS.Clone(), nil
@@ -269,14 +275,15 @@ func (c Config) loadTLS() (*tls.Config, error) {
 	return t, nil
 }
 
-// reloadingCredentials are transport credentials that read the files for each new connection, the authorities too: certificates
-// that live for hours are renewed in place, and nobody sends a signal then. What was read last stays in use while the
-// files can't be used, such as a certificate whose key has not been written yet.
+// reloadingCredentials are gRPC transport credentials that reload the certificate files, including the CAs, for each
+// new connection. Short-lived certificates are renewed in place, without a signal. The last good certificates stay in
+// use while the files are unusable, such as when a new key has not been written yet.
 type reloadingCredentials struct {
-	cfg      atomic.Pointer[Config] // that names the files
+	cfg      atomic.Pointer[Config] // names the files
 	reloader *certs.Reloader[*tls.Config]
 }
 
+// newReloadingCredentials loads the certificate files of cfg, and fails if they are unusable.
 func newReloadingCredentials(cfg Config) (r *reloadingCredentials, err error) {
 	r = &reloadingCredentials{}
 	r.cfg.Store(&cfg)
@@ -284,10 +291,12 @@ func newReloadingCredentials(cfg Config) (r *reloadingCredentials, err error) {
 	return r, err
 }
 
+// current returns credentials with the last good certificates.
 func (r *reloadingCredentials) current() credentials.TransportCredentials {
 	return credentials.NewTLS(r.reloader.Value())
 }
 
+// ClientHandshake reloads the certificate files and performs the TLS handshake.
 func (r *reloadingCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if err := r.reloader.Reload(); err != nil {
 		r.cfg.Load().Log.Warn("connect to etcd with the certificates read before; those in the files can't be used", "err", err)
@@ -301,14 +310,14 @@ func (r *reloadingCredentials) ServerHandshake(net.Conn) (net.Conn, credentials.
 
 func (r *reloadingCredentials) Info() credentials.ProtocolInfo { return r.current().Info() }
 
-// Clone returns r: a connection must see what is read later.
+// Clone returns r itself, so that a connection sees later reloads.
 func (r *reloadingCredentials) Clone() credentials.TransportCredentials { return r }
 
-// OverrideServerName is part of gRPC's interface and not used by it any more; the name comes from Config.
+// OverrideServerName is required by gRPC's interface but no longer called. The name comes from Config.
 func (r *reloadingCredentials) OverrideServerName(string) error { return nil }
 
-// ReloadTLS reads the certificate files, as each new connection does by itself; connections that are open stay. When a
-// file can't be used, the error says so and nothing changes. Without TLS it does nothing.
+// ReloadTLS reloads the certificate files, as each new connection also does. Open connections are not affected. If a
+// file is unusable, it returns an error and the previous certificates stay in use. Without TLS it does nothing.
 func (s *Store) ReloadTLS() error {
 	if s.tls == nil {
 		return nil

@@ -80,7 +80,7 @@ func TestValidateSaysWhatToMend(t *testing.T) {
 	}
 }
 
-// Nodes that are given the same endpoints don't all begin with the same one.
+// Nodes with the same endpoints don't all start with the same member.
 func TestStoresSpreadOverMembers(t *testing.T) {
 	began := map[int]int{}
 	for range 60 {
@@ -92,7 +92,7 @@ func TestStoresSpreadOverMembers(t *testing.T) {
 	}
 }
 
-// startTLSEtcd starts an etcd that wants client certificates of the authority.
+// startTLSEtcd starts an etcd that requires client certificates from the CA a.
 func startTLSEtcd(t *testing.T, a *certtest.Authority) *etcdtest.Server {
 	a.Leaf("server")
 	return etcdtest.Start(t, "--cert-file="+a.Cert("server"), "--key-file="+a.Key("server"),
@@ -129,8 +129,8 @@ func TestTLSWithClientCertificates(t *testing.T) {
 	wantErrorContains(t, err, "certificate", "reach etcd")
 }
 
-// Everything changes hands, authority and all, and nobody says so: the next connection uses what is in the files by
-// then. While they can't be used, those read before do.
+// All certificates and the CA are replaced without a signal, and the next connection uses the new files. While the
+// files are unusable, the previous certificates stay in use.
 func TestCertificatesAreReadForEachConnection(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -20,6 +20,7 @@ import (
 // ErrClosed is returned by a Store that was closed.
 var ErrClosed = errors.New("the connection to etcd was closed")
 
+// codeOf returns the gRPC status code of err, which may be an etcd client error.
 func codeOf(err error) codes.Code {
 	var e rpctypes.EtcdError
 	if errors.As(err, &e) {
@@ -28,15 +29,15 @@ func codeOf(err error) codes.Code {
 	return status.Code(err)
 }
 
-// isTransientRejection tells whether an error proves that a member took nothing, and says nothing of what another one would do, or
-// the same one later: it is not connected, knows no leader, only learns, or has too much to do.
+// isTransientRejection reports whether err proves that the member applied nothing, although another member or a later
+// attempt may succeed: the member is not connected, has no leader, is a learner or is overloaded.
 func isTransientRejection(err error) bool {
 	return errors.Is(err, errNotSent) || errors.Is(err, rpctypes.ErrNoLeader) ||
 		errors.Is(err, rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner)) || errors.Is(err, rpctypes.ErrTooManyRequests)
 }
 
-// isRefusal tells whether an error proves that etcd took nothing of the request, and would not the next time. What is not
-// on the list, a time-out above all, leaves the outcome open.
+// isRefusal reports whether err proves that etcd applied nothing and would reject the request again. Errors that are
+// not listed here, above all timeouts, leave the outcome unknown.
 func isRefusal(err error) bool {
 	if isTransientRejection(err) {
 		return false
@@ -49,7 +50,7 @@ func isRefusal(err error) bool {
 	return false
 }
 
-// isRetryable tells whether another member may give a better answer, or the same one later.
+// isRetryable reports whether another member or a later attempt may succeed.
 func isRetryable(err error) bool {
 	if errors.Is(err, cluster.ErrRestored) {
 		return false
@@ -57,14 +58,15 @@ func isRetryable(err error) bool {
 	return !isRefusal(err)
 }
 
-// isTokenRejected tells whether a new login may help: the token expired, its member restarted, users or roles
-// changed, or authentication was switched on.
+// isTokenRejected reports whether a new login may help: the token expired, its member restarted, users or roles
+// changed, or authentication was enabled.
 func isTokenRejected(err error) bool {
 	return errors.Is(err, rpctypes.ErrInvalidAuthToken) || errors.Is(err, rpctypes.ErrAuthOldRevision) ||
 		errors.Is(err, rpctypes.ErrUserEmpty)
 }
 
-// wrapError wraps an error of etcd as the port wants it, and adds what to do about it where that is known.
+// wrapError prefixes err with op, and maps it to the errors that cluster.Store specifies. It adds advice where there is
+// any, and records an alarm that err indicates. It returns nil if err is nil.
 func (s *Store) wrapError(op string, err error) error {
 	switch {
 	case err == nil:
@@ -86,6 +88,7 @@ func (s *Store) wrapError(op string, err error) error {
 	return fmt.Errorf("%s: %w: %w", op, cluster.ErrRefused, err)
 }
 
+// adviceFor returns what an operator can do about an error of etcd, or "" if there is no advice.
 func (s *Store) adviceFor(err error) string {
 	switch {
 	case errors.Is(err, rpctypes.ErrNoSpace):
@@ -140,7 +143,7 @@ func grantCommand(mode, prefix string) string {
 	return "etcdctl role grant-permission ROLE " + mode + " --prefix " + prefix
 }
 
-// keyAccess is what a request reads and writes below one prefix.
+// keyAccess lists the keys that a request reads and writes below one prefix.
 type keyAccess struct{ reads, writes []keyRange }
 
 // diagnoseOps adds the missing permissions to err if etcd has denied ops. Other errors are returned unchanged.
@@ -188,8 +191,8 @@ func grantPrefix(path string) string {
 	return strings.Join(parts[:max(1, len(parts)-1)], "")
 }
 
-// findMissingPermissions asks etcd which of needs, by prefix, it denies. Reading the user's roles instead would need the user's
-// name, which etcd may take from a certificate.
+// findMissingPermissions probes each prefix in needs, and returns a deniedError with the permissions that etcd denies.
+// Reading the user's roles instead would need the user's name, which etcd may take from a certificate.
 func (s *Store) findMissingPermissions(ctx context.Context, needs map[string]keyAccess, lease cluster.LeaseID) error {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()

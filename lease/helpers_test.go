@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// waitLimit is how long a test waits for what should happen at once.
+// waitLimit is how long a test waits for something that should happen immediately.
 var waitLimit = long.Patience()
 
 func open(t *testing.T, endpoints []string, configure ...func(*Config)) *Store {
@@ -55,7 +55,7 @@ func testContext(t *testing.T) context.Context {
 	return ctx
 }
 
-// followRun is a Follow under way.
+// followRun is a running call of Follow.
 type followRun struct {
 	t       *testing.T
 	batches chan cluster.Batch
@@ -72,7 +72,7 @@ func follow(t *testing.T, s *Store) *followRun {
 	return f
 }
 
-// readUntil reads batches until one pleases, and returns all that were read.
+// readUntil reads batches until one satisfies the predicate, and returns all that it has read.
 func (f *followRun) readUntil(what string, pleases func(cluster.Batch) bool) []cluster.Batch {
 	f.t.Helper()
 	late := time.NewTimer(waitLimit)
@@ -97,7 +97,7 @@ func (f *followRun) readListing() []cluster.Batch {
 	return f.readUntil("a whole listing", func(b cluster.Batch) bool { return b.Complete })
 }
 
-// readToRevision reads until everything up to a revision has been told, and returns the records.
+// readToRevision reads until everything up to rev has been delivered, and returns the records.
 func (f *followRun) readToRevision(rev int64) []cluster.Record {
 	f.t.Helper()
 	return records(f.readUntil("a revision", func(b cluster.Batch) bool { return b.Rev >= rev && (!b.Listing || b.Complete) }))
@@ -138,12 +138,12 @@ func wantErrorContains(t *testing.T, err error, words ...string) {
 	}
 }
 
-// proxy passes connections on to etcd; while deaf it loses what etcd answers, and when slow or late it takes its time.
+// proxy is a TCP proxy for etcd that can drop, throttle or delay responses.
 type proxy struct {
 	Endpoint       string
 	dropResponses  atomic.Bool
-	bytesPerSecond atomic.Int64 // bytes a second; 0: no limit
-	delay          atomic.Int64 // nanoseconds for which it keeps what has come
+	bytesPerSecond atomic.Int64 // 0 means no limit
+	delay          atomic.Int64 // added to each response, in nanoseconds
 
 	mu   sync.Mutex
 	open []net.Conn
@@ -182,7 +182,7 @@ func newProxy(t *testing.T, endpoint string) *proxy {
 	return p
 }
 
-// closeConnections ends every connection and lets the proxy hear again.
+// closeConnections closes every connection and stops dropping responses.
 func (p *proxy) closeConnections() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -209,7 +209,7 @@ func (h throttledConn) Write(b []byte) (int, error) {
 	return h.Conn.Write(b)
 }
 
-// wait lets time pass for something outside this process's reach, which tells of no event.
+// wait sleeps for d, for an external process that offers no event to wait for.
 func wait(t *testing.T, what string, d time.Duration) {
 	t.Helper()
 	if err := times.Pause(t.Context(), d); err != nil {
@@ -217,7 +217,7 @@ func wait(t *testing.T, what string, d time.Duration) {
 	}
 }
 
-// eventually looks again and again until something holds.
+// eventually polls until holds returns true.
 func eventually(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for late := time.Now().Add(waitLimit); !holds(); {
@@ -228,7 +228,7 @@ func eventually(t *testing.T, what string, holds func() bool) {
 	}
 }
 
-// waitSent waits until a stream has sent so many unanswered requests for a lease, and returns when that was seen.
+// waitSent waits until a stream has n outstanding requests for a lease, and returns when it saw them.
 func waitSent(t *testing.T, st *keepaliveStream, id cluster.LeaseID, n int) cluster.Instant {
 	t.Helper()
 	eventually(t, "requests to be sent", func() bool {
@@ -239,7 +239,7 @@ func waitSent(t *testing.T, st *keepaliveStream, id cluster.LeaseID, n int) clus
 	return Boottime()
 }
 
-// waitAcks waits until a round has had so many answers.
+// waitAcks waits until a round has received n acks.
 func waitAcks(t *testing.T, r *renewalRound, n int) (acks []cluster.Ack) {
 	t.Helper()
 	eventually(t, "acks", func() bool {

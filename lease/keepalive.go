@@ -18,18 +18,19 @@ import (
 // errAbandoned ends a stream that was silent for too long.
 var errAbandoned = errors.New("the keepalive stream was silent for too long")
 
-// hedgeDelay is how long a round waits for one member before it asks the next one too.
+// hedgeDelay returns how long a renewal or a small read waits for one member before it also tries the next.
 func (s *Store) hedgeDelay() time.Duration {
 	return min(150*time.Millisecond, s.shortestTTL()/10)
 }
 
-// resendInterval is how long a round waits before it asks again, on new streams where the old ones are silent. An election
-// takes about this long, and a follower that forwards to a leader which is frozen doesn't notice that there is a new
+// resendInterval returns how long a round waits before it resends its renewals, on new streams where the old ones are
+// silent. An election takes about this long, and a follower that forwards to a frozen leader doesn't notice the new
 // one.
 func (s *Store) resendInterval() time.Duration {
 	return min(time.Second, s.shortestTTL()/8)
 }
 
+// shortestTTL returns the shortest TTL that this store has renewed, or 8 s before the first renewal.
 func (s *Store) shortestTTL() time.Duration {
 	if ttl := time.Duration(s.minTTL.Load()); ttl > 0 {
 		return ttl
@@ -53,10 +54,10 @@ func (s *Store) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clust
 		if s.rounds.Load() == n {
 			s.sendRound(attempt, r, ack)
 		} else {
-			s.collectAcks(attempt, r, nil, ack) // the newest round asks for all; this one only listens
+			s.collectAcks(attempt, r, nil, ack) // only the newest round resends; this one just waits
 		}
 		if len(r.pending) > 0 {
-			_ = times.Pause(attempt, memberRetryDelay(0, 1)) // so as not to spin when every member fails at once
+			_ = times.Pause(attempt, memberRetryDelay(0, 1)) // avoids a busy loop when every member fails immediately
 		}
 		done()
 		if len(r.pending) == 0 {
@@ -68,8 +69,8 @@ func (s *Store) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clust
 	}
 }
 
-// sendRound sends what is left of a round to one member after the other, each time that no answer came for as long as
-// patience.
+// sendRound sends the pending renewals of r to one member after another, moving on after each hedgeDelay without a
+// complete response. It returns when r is complete, or after resendInterval at the latest.
 func (s *Store) sendRound(ctx context.Context, r *renewalRound, ack func(cluster.Ack)) {
 	whole, cancel := context.WithTimeout(ctx, s.resendInterval())
 	defer cancel()
@@ -94,8 +95,8 @@ func (s *Store) sendRound(ctx context.Context, r *renewalRound, ack func(cluster
 	}
 }
 
-// rankStreams returns a stream to each member: first to the one that answered last, and last to those that are late
-// with an answer or have no working connection.
+// rankStreams returns a stream for each member, starting with the preferred member. Members that are late with a
+// response or have no working connection come last.
 func (s *Store) rankStreams() []*keepaliveStream {
 	now := Boottime()
 	var healthy, late []*keepaliveStream
@@ -112,13 +113,13 @@ func (s *Store) rankStreams() []*keepaliveStream {
 	return append(healthy, late...)
 }
 
-// ensureStream returns the stream to a member, a new one when the last has ended, is silent or is on a connection that was
-// replaced. The old stream is heard for as long as its answers are worth anything: the member may just be slow, and
-// then the new stream is no faster.
+// ensureStream returns the keepalive stream to m. It opens a new one if the last has ended, is silent, or uses a
+// connection that was replaced. Responses on the old stream are accepted for one more TTL: the member may just be slow,
+// and then the new stream is no faster.
 func (s *Store) ensureStream(m *member, now cluster.Instant) *keepaliveStream {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// A stream that is behind by half of giveUp was asked in the round before.
+	// A stream that has waited for half of resendInterval was used by the previous attempt.
 	silent := m.stream != nil && (m.stream.oldestWait(now) > s.resendInterval()/2 || m.stream.conn != m.keepalives.current())
 	if silent {
 		old := m.stream
@@ -130,8 +131,8 @@ func (s *Store) ensureStream(m *member, now cluster.Instant) *keepaliveStream {
 	return m.stream
 }
 
-// collectAcks passes answers on until the round is complete, the stream last asked, if there is one, has failed, or ctx
-// ends.
+// collectAcks calls ack for the first response for each lease of r. It returns when r is complete, st (if not nil) has
+// failed, or ctx ends.
 func (s *Store) collectAcks(ctx context.Context, r *renewalRound, st *keepaliveStream, ack func(cluster.Ack)) {
 	for {
 		acks, from := r.drainAcks()
@@ -159,16 +160,17 @@ func (s *Store) collectAcks(ctx context.Context, r *renewalRound, st *keepaliveS
 	}
 }
 
-// renewalRound is one Renew. order and left belong to the goroutine that called Renew, the rest is shared with streams.
+// renewalRound is the state of one call of Renew. Only the calling goroutine accesses order and pending; the other
+// fields are shared with the streams.
 type renewalRound struct {
 	order   []cluster.LeaseID
-	pending map[cluster.LeaseID]bool // not answered yet
+	pending map[cluster.LeaseID]bool // leases without a response
 
 	wake chan struct{}
 	mu   sync.Mutex
 	acks []cluster.Ack
-	from *member // who answered last
-	err  error   // of the stream that failed last
+	from *member // the member that responded last
+	err  error   // error of the stream that failed last
 }
 
 func newRenewalRound(ids []cluster.LeaseID) *renewalRound {
@@ -179,8 +181,8 @@ func newRenewalRound(ids []cluster.LeaseID) *renewalRound {
 	return r
 }
 
-// nextOrder returns what is left, in the order in which to send it: what was first before comes last now,
-// because it may be what holds up a stream.
+// nextOrder returns the pending leases in the order in which to send them. Each call rotates the first lease to the
+// end, because that lease may be the one that blocks a stream.
 func (r *renewalRound) nextOrder() []cluster.LeaseID {
 	r.order = slices.DeleteFunc(r.order, func(id cluster.LeaseID) bool { return !r.pending[id] })
 	ids := slices.Clone(r.order)
@@ -188,6 +190,7 @@ func (r *renewalRound) nextOrder() []cluster.LeaseID {
 	return ids
 }
 
+// drainAcks removes and returns the acks received so far, and the member that sent the last one.
 func (r *renewalRound) drainAcks() ([]cluster.Ack, *member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -202,6 +205,7 @@ func (r *renewalRound) lastError() error {
 	return r.err
 }
 
+// recordAck stores an ack from a member and wakes the caller of Renew.
 func (r *renewalRound) recordAck(from *member, a cluster.Ack) {
 	r.mu.Lock()
 	r.acks, r.from = append(r.acks, a), from
@@ -209,6 +213,7 @@ func (r *renewalRound) recordAck(from *member, a cluster.Ack) {
 	r.signal()
 }
 
+// recordError stores the error of a stream and wakes the caller of Renew.
 func (r *renewalRound) recordError(err error) {
 	r.mu.Lock()
 	r.err = err
@@ -216,6 +221,7 @@ func (r *renewalRound) recordError(err error) {
 	r.signal()
 }
 
+// signal wakes the caller of Renew without blocking.
 func (r *renewalRound) signal() {
 	select {
 	case r.wake <- struct{}{}:
@@ -223,31 +229,31 @@ func (r *renewalRound) signal() {
 	}
 }
 
-// keepaliveStream is one LeaseKeepAlive stream to one member. etcd answers a stream strictly in order, so the k-th answer
-// for a lease answers the k-th request for that lease on that stream, and no other. A request for a lease that has
-// expired is answered only when its revoke is done, and holds up everything behind it; so does a member that is
-// frozen. Such a stream is abandoned, and what it might still say is never heard.
+// keepaliveStream is one LeaseKeepAlive stream to one member. etcd responds strictly in order, so the k-th response for
+// a lease matches the k-th request for that lease on that stream. A request for an expired lease gets its response only
+// when the revocation is done, and blocks all later ones; a frozen member does the same. Such a stream is abandoned,
+// and its late responses are discarded.
 type keepaliveStream struct {
 	member    *member
-	conn      *connection // of from.keepalives, when the stream was opened
+	conn      *connection // the connection of member.keepalives when the stream was opened
 	cancel    context.CancelFunc
 	elections *elections
 
 	mu    sync.Mutex
-	queue []renewal // to be sent; the sender takes all of it
+	queue []renewal // not sent yet
 	wake  chan struct{}
-	sent  map[cluster.LeaseID][]renewal // sent and unanswered, oldest first
-	err   error                         // why the stream is over; nil while it lives
+	sent  map[cluster.LeaseID][]renewal // sent and without a response, oldest first
+	err   error                         // why the stream has ended; nil while it is open
 }
 
-// renewal is one renewal of one lease.
+// renewal is one request to renew one lease.
 type renewal struct {
 	lease  cluster.LeaseID
 	round  *renewalRound
-	sentAt cluster.Instant // taken before it was sent; before that, when it was queued
+	sentAt cluster.Instant // read just before sending; until then, the time of queueing
 }
 
-// openStream starts a stream; it connects and logs in by itself.
+// openStream returns a new stream to m, which logs in and connects in the background.
 func (s *Store) openStream(m *member) *keepaliveStream {
 	ctx, cancel := context.WithCancel(s.ctx)
 	st := &keepaliveStream{
@@ -266,9 +272,9 @@ func (s *Store) openStream(m *member) *keepaliveStream {
 	return st
 }
 
-// run sends what is queued until the stream ends, and joins the receiver.
+// run opens the gRPC stream and sends queued renewals until the stream ends. It then waits for the receiver goroutine.
 func (st *keepaliveStream) run(ctx context.Context, token string) error {
-	// Without the demand for a leader, which would end the stream in every election.
+	// The stream doesn't require a leader, because that would end it in every election.
 	remote, err := pb.NewLeaseClient(st.member.keepalives).LeaseKeepAlive(withToken(ctx, token))
 	if err != nil {
 		return rpctypes.Error(err)
@@ -295,14 +301,14 @@ func (st *keepaliveStream) run(ctx context.Context, token string) error {
 				break
 			}
 			if err := remote.Send(&pb.LeaseKeepAliveRequest{ID: int64(r)}); err != nil {
-				// The reason is what the receiver gets.
+				// Recv returns the actual error.
 				return nil
 			}
 		}
 	}
 }
 
-// dequeue takes a request from the queue and counts it as sent, as of now.
+// dequeue moves the oldest queued renewal to sent, with the current time, and returns its lease.
 func (st *keepaliveStream) dequeue() (cluster.LeaseID, bool) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -316,6 +322,7 @@ func (st *keepaliveStream) dequeue() (cluster.LeaseID, bool) {
 	return r.lease, true
 }
 
+// receive matches each response with its renewal and passes the ack to that renewal's round, until the stream fails.
 func (st *keepaliveStream) receive(remote pb.Lease_LeaseKeepAliveClient) error {
 	for {
 		answer, err := remote.Recv()
@@ -325,7 +332,7 @@ func (st *keepaliveStream) receive(remote pb.Lease_LeaseKeepAliveClient) error {
 		id := cluster.LeaseID(answer.ID)
 		st.mu.Lock()
 		waiting := st.sent[id]
-		if len(waiting) == 0 { // What an abandoned stream still says.
+		if len(waiting) == 0 { // a late response on an abandoned stream
 			st.mu.Unlock()
 			continue
 		}
@@ -342,7 +349,7 @@ func (st *keepaliveStream) receive(remote pb.Lease_LeaseKeepAliveClient) error {
 	}
 }
 
-// enqueue queues renewals of a round. It returns false when the stream is over.
+// enqueue queues a renewal of each lease for the round r. It returns false if the stream has ended.
 func (st *keepaliveStream) enqueue(r *renewalRound, ids []cluster.LeaseID) bool {
 	now := Boottime()
 	st.mu.Lock()
@@ -360,7 +367,7 @@ func (st *keepaliveStream) enqueue(r *renewalRound, ids []cluster.LeaseID) bool 
 	return true
 }
 
-// oldestWait returns how long the oldest unanswered request has waited, 0 when there is none.
+// oldestWait returns how long the oldest renewal without a response has waited, or 0 if there is none.
 func (st *keepaliveStream) oldestWait(now cluster.Instant) time.Duration {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -399,18 +406,18 @@ func (st *keepaliveStream) fail(err error) {
 	}
 }
 
-// isClosed tells whether the stream has ended.
+// isClosed reports whether the stream has ended.
 func (st *keepaliveStream) isClosed() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	return st.err != nil
 }
 
-// elections tracks the raft term in etcd's answers about leases, for cluster.Ack.Elected.
+// elections tracks the raft term in etcd's lease responses, for cluster.Ack.Elected.
 type elections struct {
 	mu        sync.Mutex
 	term      uint64
-	noticedAt cluster.Instant // when the term last changed; 0: it hasn't
+	noticedAt cluster.Instant // when the term last changed; 0 if it hasn't
 }
 
 // observeGrant records the term in which a grant was applied. After a restore, that may be lower than before.
@@ -420,7 +427,7 @@ func (e *elections) observeGrant(term uint64) {
 	e.setTerm(term)
 }
 
-// observeRenewal records the term of a renewal's answer, and returns when the last election was noticed. It ignores a
+// observeRenewal records the term of a renewal's response, and returns when the last election was noticed. It ignores a
 // lower term, which comes from a member that lags.
 func (e *elections) observeRenewal(term uint64) cluster.Instant {
 	e.mu.Lock()
@@ -429,6 +436,7 @@ func (e *elections) observeRenewal(term uint64) cluster.Instant {
 	return e.noticedAt
 }
 
+// setTerm stores term, and records the time if it differs from a known term. The caller must hold e.mu.
 func (e *elections) setTerm(term uint64) {
 	if e.term != 0 && e.term != term {
 		e.noticedAt = Boottime()
@@ -436,20 +444,20 @@ func (e *elections) setTerm(term uint64) {
 	e.term = term
 }
 
-// Only etcd's leader knows when a lease was last renewed, and a member asks whom it takes for the leader. One that was
-// deposed while it stood still answers as if nothing had happened, and the header of the answer names the term of the
-// member that was asked. So the question is put between two linearizable reads, which the leader itself confirms: when
-// all three answers are of one member in one term, it was the leader of that term who knew.
+// Only etcd's leader knows when a lease was last renewed, and a member forwards the query to the node that it considers
+// the leader. A leader that was deposed while frozen responds as if nothing had happened, and the response header has
+// the term of the queried member. The query is therefore sent between two linearizable reads, which the leader itself
+// confirms. If all three responses come from one member in one term, the leader of that term has served the query.
 
-// leaderTenure is the present leader's, as far as it has been seen.
+// leaderTenure tracks how long the current etcd leader has been observed.
 type leaderTenure struct {
 	mu    sync.Mutex
-	term  uint64          // of raft
-	since cluster.Instant // when it was first seen
+	term  uint64          // the raft term
+	since cluster.Instant // when term was first seen
 }
 
-// observe notes the term in which a linearizable read was answered, and returns for how long it has lasted at least. An
-// older term is over.
+// observe records the term of a linearizable response, and returns a lower bound on how long the term has lasted. It
+// returns 0 for an older term.
 func (r *leaderTenure) observe(term uint64) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -462,10 +470,10 @@ func (r *leaderTenure) observe(term uint64) time.Duration {
 	return Boottime().Sub(r.since)
 }
 
-// errOtherLeader says that leaders changed while one was asked.
+// errOtherLeader means that the leader changed during a query.
 var errOtherLeader = errors.New("etcd has elected another leader meanwhile")
 
-// Silence tells for how long leases have not been renewed. See cluster.Store.
+// Silence returns how long each lease has gone without a renewal. See cluster.Store.
 func (s *Store) Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Silence, error) {
 	answer, err := hedge(ctx, s, "read", slowHedgeDelay, func(ctx context.Context, m *member) (cluster.Silence, error) {
 		before, err := s.confirmLeader(ctx, m)
@@ -485,7 +493,8 @@ func (s *Store) Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Sil
 	return answer, s.wrapError(fmt.Sprintf("ask when %d leases were renewed", len(ids)), err)
 }
 
-// confirmLeader makes a linearizable read, whose header has the term of the leader that has confirmed it.
+// confirmLeader makes a linearizable read through m and returns its header, which has the term of the confirming
+// leader.
 func (s *Store) confirmLeader(ctx context.Context, m *member) (*pb.ResponseHeader, error) {
 	answer, err := s.sendTxnTo(ctx, m, &pb.TxnRequest{Success: []*pb.RequestOp{getOp(s.key("claims/"))}})
 	return answer.GetHeader(), err
@@ -495,7 +504,8 @@ func sameMemberAndTerm(a, b *pb.ResponseHeader) bool {
 	return a.GetMemberId() == b.GetMemberId() && a.GetRaftTerm() == b.GetRaftTerm()
 }
 
-// fetchSilence asks for each lease how long it has to live.
+// fetchSilence queries the remaining TTL of each lease, and returns minSilenceOf for each. It fails if a response comes
+// from another member or term than before.
 func (m *member) fetchSilence(ctx context.Context, ids []cluster.LeaseID, before *pb.ResponseHeader) ([]time.Duration, error) {
 	const atOnce = 8
 	silent, errs := make([]time.Duration, len(ids)), make([]error, len(ids))
@@ -519,9 +529,9 @@ func (m *member) fetchSilence(ctx context.Context, ids []cluster.LeaseID, before
 	return silent, errors.Join(errs...)
 }
 
-// minSilenceOf returns for how long at least a lease has not been renewed, -1 when that can't be told: a new leader gives
-// every lease more than was granted, and of one that is gone nothing is known. What is left is told in whole seconds,
-// rounded down.
+// minSilenceOf returns a lower bound on the time since a lease was last renewed. It returns -1 if there is none: a new
+// leader extends every lease beyond its granted TTL, and an expired lease has no TTL. etcd rounds the remaining TTL
+// down to whole seconds.
 func minSilenceOf(answer *pb.LeaseTimeToLiveResponse) time.Duration {
 	if left, granted := answer.GetTTL(), answer.GetGrantedTTL(); left >= 0 && left <= granted {
 		return time.Duration(max(0, granted-left-1)) * time.Second

@@ -136,7 +136,7 @@ func TestAnAbandonedStreamIsNotHeard(t *testing.T) {
 	}
 }
 
-// A store that is slow for all is asked on another stream in vain; what the silent one says at last counts.
+// If all members are slow, a second stream doesn't help. The late response on the first stream still counts.
 func TestASlowAnswerCounts(t *testing.T) {
 	t.Parallel()
 	p := newProxy(t, etcdtest.Start(t).Endpoint)
@@ -151,7 +151,7 @@ func TestASlowAnswerCounts(t *testing.T) {
 	}
 }
 
-// Of the rounds that wait for a silent store the newest alone asks again, or each would add to what keeps it busy.
+// Of the rounds that wait for a silent etcd, only the newest resends. Otherwise each would add to etcd's load.
 func TestTheNewestRoundAsksForAll(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -197,12 +197,12 @@ func countRenewals(t *testing.T, e *etcdtest.Server) (n int) {
 	return n
 }
 
-// stallLease grants a lease and lets it expire while etcd can't finish the revoke, so that a renewal of it holds up its
-// stream. The returned function lets etcd go on; it may be called again.
+// stallLease grants a lease and lets it expire while etcd can't finish revoking it, so that its renewal blocks the
+// stream. The returned function unblocks etcd, and may be called repeatedly.
 func stallLease(t *testing.T, e *etcdtest.Server, s *Store, id cluster.LeaseID) func() {
 	t.Helper()
 	grant(t, s, id, time.Second)
-	s.minTTL.Store(int64(8 * time.Second)) // It would make rounds hasty.
+	s.minTTL.Store(int64(8 * time.Second)) // The short TTL would shorten the delays of later rounds.
 	resume := e.BlockWrites(t)
 	wait(t, "the lease to be due", 1500*time.Millisecond)
 	return resume
@@ -247,20 +247,20 @@ func TestElectionsAreNoticed(t *testing.T) {
 	}
 }
 
-// A leader that stood still knows nothing of what was renewed meanwhile, and wakes up believing that it leads, for some
-// milliseconds. It finds questions waiting for it then, and is asked again and again: no answer may have a lease silent
-// for longer than it has been.
+// A frozen leader misses the renewals made meanwhile, and still considers itself the leader for some milliseconds after
+// it resumes. Queries wait for it at that moment and keep coming. No response may overstate how long a lease has gone
+// without a renewal.
 func TestADeposedLeaderIsNotBelieved(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3)
 	s := open(t, etcd.Endpoints())
 	const id = cluster.LeaseID(1 << 16)
-	grant(t, s, id, 4*time.Minute) // below five, where etcd writes down how long leases have left
+	grant(t, s, id, 4*time.Minute) // below 5 minutes, from which etcd checkpoints the remaining TTL
 	old := etcd.Leader()
 	woken := open(t, []string{etcd.Members[old].Endpoint})
 	silence := func() (cluster.Silence, error) {
-		ctx, cancel := context.WithTimeout(t.Context(), waitLimit/10) // several times
+		ctx, cancel := context.WithTimeout(t.Context(), waitLimit/10) // leaves time for several attempts
 		defer cancel()
 		return woken.Silence(ctx, []cluster.LeaseID{id})
 	}
@@ -293,7 +293,7 @@ func TestADeposedLeaderIsNotBelieved(t *testing.T) {
 	const questions = 50
 	for range questions {
 		go func() {
-			answer, _ := silence() // none has nobody silent
+			answer, _ := silence() // after an error, no lease is reported as silent
 			waiting <- answer
 		}()
 	}

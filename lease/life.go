@@ -9,16 +9,17 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// process is what a kernel says of a process id.
+// process is the kernel's information about a PID.
 type process struct {
 	exists    bool
 	known     bool   // the fields below could be read
 	startTime uint64 // field 22 of /proc/PID/stat
-	exited    bool   // a zombie without threads: its files are closed, and only its parent has not heard of it
-	zombie    bool   // perhaps with threads that go on
+	exited    bool   // a zombie without threads: its files are closed, and it only waits to be reaped
+	zombie    bool   // it may still have running threads
 }
 
-// judgeLife compares a published life with this process's own. look tells of a process in this pid namespace.
+// judgeLife determines whether the process other is alive, as seen from the process self. inspect looks up a PID in
+// self's PID namespace.
 func judgeLife(self, other cluster.Life, inspect func(pid int) process) cluster.Verdict {
 	switch {
 	case other.Boot == "" || self.Boot == "":
@@ -27,7 +28,7 @@ func judgeLife(self, other cluster.Life, inspect func(pid int) process) cluster.
 		// The machine may have rebooted, or this may be a clone of it, with the same machine id, while it still runs.
 		return cluster.Unknown
 	case other.PIDNS == "" || other.PIDNS != self.PIDNS || other.PID <= 0:
-		// Two containers share a boot id, and a pid of theirs can't be looked up here.
+		// Containers share a boot ID, but a PID of another namespace can't be looked up here.
 		return cluster.Unknown
 	}
 	p := inspect(other.PID)
@@ -44,8 +45,8 @@ func judgeLife(self, other cluster.Life, inspect func(pid int) process) cluster.
 	return cluster.Alive
 }
 
-// parseStat reads /proc/PID/stat. The name in it may hold spaces and brackets, so the fields are counted from the
-// last bracket.
+// parseStat parses the content of /proc/PID/stat. The command name may contain spaces and parentheses, so fields are
+// counted from the last closing parenthesis.
 func parseStat(stat string) (process, error) {
 	i := strings.LastIndexByte(stat, ')')
 	if i < 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Boottime returns the time on CLOCK_BOOTTIME, which goes on during suspend.
+// Boottime returns the time on CLOCK_BOOTTIME, which keeps running during suspend.
 func Boottime() cluster.Instant {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &t); err != nil {
@@ -21,11 +21,11 @@ func Boottime() cluster.Instant {
 	return cluster.Instant(t.Nano())
 }
 
-// initialPIDNS is the inode of the pid namespace that a machine starts with, a constant of Linux.
+// initialPIDNS is the inode of the initial PID namespace, a constant in Linux.
 const initialPIDNS = "4026531836"
 
-// Self returns what proves that this process is dead once it is. Machine is left out in a container, where the
-// machine id is the image's and the same on every host.
+// Self returns the identity of this process, with which Judge can later prove that it has exited. Machine is empty in a
+// container, where the machine ID comes from the image and is the same on every host.
 func Self() (cluster.Life, error) {
 	l := cluster.Life{PID: os.Getpid()}
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
@@ -50,7 +50,8 @@ func Self() (cluster.Life, error) {
 	return l, err
 }
 
-// Judge says whether the process that published a life has ended, as far as can be told from here.
+// Judge reports whether the process identified by l is alive or dead. It returns cluster.Unknown if that can't be
+// proven from this process.
 func Judge(l cluster.Life) cluster.Verdict {
 	self, err := Self()
 	if err != nil {
@@ -59,13 +60,14 @@ func Judge(l cluster.Life) cluster.Verdict {
 	return judgeLife(self, l, inspectProcess)
 }
 
-// inspectProcess asks the kernel twice, because /proc may hide the processes of others (hidepid).
+// inspectProcess reads /proc/PID/stat. If that fails, it tests for the process with signal 0, because /proc may hide
+// the processes of other users (hidepid).
 func inspectProcess(pid int) process {
 	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
 		return process{exists: !errors.Is(unix.Kill(pid, 0), unix.ESRCH)}
 	}
-	p, _ := parseStat(string(stat)) // what can't be read is not known
+	p, _ := parseStat(string(stat)) // after an error, p.known is false
 	p.exists = true
 	return p
 }

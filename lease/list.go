@@ -17,30 +17,30 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// Range is all keys whose paths begin with Below, which must not be empty.
+// Range selects all keys whose paths begin with Below, which must not be empty.
 type Range struct {
 	Below string
-	// KeysOnly leaves values out of listings. What is watched has them all the same.
+	// KeysOnly omits values from listings. Watch events still have them.
 	KeysOnly bool
-	// Few: there are few keys as a rule. A listing then takes one question to the store instead of two.
+	// Few is a hint that the range usually has few keys. A listing then takes one request instead of two.
 	Few bool
-	// At has a listing tell what was there at that revision, as far back as etcd keeps its history; 0: now.
+	// At is the revision to list, which etcd must not have compacted. 0 means the current revision.
 	At int64
 }
 
-// keyRange are what a listing or a watch is about.
+// keyRange is the range and the options of a listing or watch.
 type keyRange struct {
 	name           string // for the log
 	below          string // the narrowest path prefix that covers the keys
 	first, end     []byte
-	keysOnly       bool          // no values in listings
-	few            bool          // one question gives them all, as a rule
-	at             int64         // the revision to list; 0: the present one
+	keysOnly       bool          // omit values from listings
+	few            bool          // one request usually returns all keys
+	at             int64         // the revision to list; 0 means the current one
 	freshInterval  time.Duration // how often the watch is proven to be up to date
-	relistInterval time.Duration // how often all is listed again in the background
+	relistInterval time.Duration // how often the range is relisted in the background
 }
 
-// controlKeys is what planning needs.
+// controlKeys returns the control range, which holds the keys that planning needs.
 func (s *Store) controlKeys() keyRange {
 	return keyRange{
 		name: "control", first: s.key(cluster.ControlFirst), end: s.key(cluster.ControlEnd),
@@ -48,17 +48,18 @@ func (s *Store) controlKeys() keyRange {
 	}
 }
 
-// rangeFreshFactor is how much more seldom than the control range other keys are proven to be up to date: no trust hangs on
-// them, and each proof is a request. What it finds out is that a watch has fallen silent.
+// rangeFreshFactor multiplies Config.FreshEvery for ranges other than the control range. No lease trust depends on
+// them, and each proof of freshness costs a request. The proof only serves to detect a stalled watch.
 const rangeFreshFactor = 4
 
-// neverRelist is when keys beside the control range are listed in the background. Who follows them notices a lost event when
-// it next reads the key.
+// neverRelist is the relist interval of ranges other than the control range. Their followers notice a lost event when
+// they next read the key.
 const neverRelist = time.Duration(math.MaxInt64 / 2)
 
+// rangeKeys converts r into a range of etcd keys.
 func (s *Store) rangeKeys(r Range) keyRange {
 	end := s.key(r.Below)
-	end[len(end)-1]++ // paths are ASCII up to where they are cut, so nothing is carried over
+	end[len(end)-1]++ // the prefix ends in an ASCII byte, so this can't overflow
 	return keyRange{
 		name: r.Below, below: r.Below, first: s.key(r.Below), end: end, keysOnly: r.KeysOnly, few: r.Few, at: r.At,
 		freshInterval: rangeFreshFactor * s.cfg.FreshEvery, relistInterval: neverRelist,
@@ -77,11 +78,11 @@ func (s *Store) FollowRange(ctx context.Context, r Range, out chan<- cluster.Bat
 	return s.followKeys(ctx, era, s.rangeKeys(r), out)
 }
 
-// ErrForgotten says that etcd's history doesn't go back to the revision asked for.
+// ErrForgotten means that etcd has compacted the requested revision.
 var ErrForgotten = errors.New("etcd has compacted its history since then")
 
-// List reads a range as of one revision and passes pages of records on, in the order of paths; at least one, even when
-// it is empty. An error of each ends it.
+// List reads a range at one revision and calls each with pages of records, ordered by path. It calls each at least
+// once, even for an empty range, and stops at the first error of each.
 func (s *Store) List(ctx context.Context, r Range, each func(cluster.Batch) error) error {
 	err := s.listKeys(ctx, s.rangeKeys(r), each)
 	if r.At != 0 && errors.Is(err, rpctypes.ErrCompacted) {
@@ -90,7 +91,7 @@ func (s *Store) List(ctx context.Context, r Range, each func(cluster.Batch) erro
 	return err
 }
 
-// Count tells how many keys a range has, and the store's revision. It costs far less than a listing.
+// Count returns the number of keys in a range, and etcd's revision. It costs far less than a listing.
 func (s *Store) Count(ctx context.Context, r Range) (n, rev int64, err error) {
 	keys := s.rangeKeys(r)
 	answer, err := s.readRange(ctx, "read", &pb.RangeRequest{Key: keys.first, RangeEnd: keys.end, CountOnly: true})
@@ -100,19 +101,19 @@ func (s *Store) Count(ctx context.Context, r Range) (n, rev int64, err error) {
 	return answer.Count, answer.Header.Revision, nil
 }
 
-// lister reads keys as of one revision and passes them on in batches: at least one, even when there are none.
-// Whatever interrupts it, it goes on after the last key that it has passed on, with another member if need be.
+// lister reads a key range at one revision and passes it to a callback in batches: at least one batch, even for an
+// empty range. After an interruption it resumes behind the last delivered key, on another member if necessary.
 type lister struct {
 	s           *Store
 	keys        keyRange
 	each        func(cluster.Batch) error
-	rev         int64  // that is listed
-	nextKey     []byte // the first key not passed on yet
+	rev         int64  // the revision that is listed
+	nextKey     []byte // the first key not delivered yet
 	done        bool
-	callbackErr error // what each returned: the end
+	callbackErr error // the error of each, which ends the listing
 }
 
-// listKeys reads keys. etcd before 3.7 can't stream them, and gives pages.
+// listKeys lists a key range. It streams the keys, or reads pages from an etcd before 3.7, which can't stream.
 func (s *Store) listKeys(ctx context.Context, keys keyRange, each func(cluster.Batch) error) error {
 	l := &lister{s: s, keys: keys, each: each, nextKey: keys.first}
 	err := l.resolveRevision(ctx)
@@ -128,17 +129,18 @@ func (s *Store) listKeys(ctx context.Context, keys keyRange, each func(cluster.B
 	return s.wrapError("list keys", s.diagnoseRange(ctx, err, keys))
 }
 
-// fewKeys is how many keys are few.
+// fewKeys is the limit of the first read of a range that is marked Range.Few.
 const fewKeys = 100
 
-// resolveRevision finds out what the present revision is. Where there are few keys, it has them from the same answer.
+// resolveRevision sets the revision to list. For a range with few keys, it also delivers the keys from the same
+// response.
 func (l *lister) resolveRevision(ctx context.Context) error {
 	if l.keys.at != 0 {
 		l.rev = l.keys.at
 		return nil
 	}
 	if !l.keys.few {
-		// The key is in the range, because the user may have no permission for any other.
+		// The key is inside the range, because the user may lack permission for any other.
 		answer, err := l.s.readRange(ctx, "read", &pb.RangeRequest{Key: l.nextKey, CountOnly: true})
 		l.rev = answer.GetHeader().GetRevision()
 		return err
@@ -154,7 +156,8 @@ func (l *lister) resolveRevision(ctx context.Context) error {
 	return nil
 }
 
-// streamRemaining has one member after the other stream what is left, until it is done or no member gets any further.
+// streamRemaining streams the remaining keys from one member after another, until the listing is complete or no member
+// makes progress.
 func (l *lister) streamRemaining(ctx context.Context) error {
 	m := l.s.preferred.Load()
 	for failed := 1; ; failed++ {
@@ -170,15 +173,15 @@ func (l *lister) streamRemaining(ctx context.Context) error {
 			return err
 		}
 		m = l.s.nextMember(m)
-		_ = times.Pause(ctx, memberRetryDelay(failed, len(l.s.currentMembers()))) // the next attempt looks at ctx
+		_ = times.Pause(ctx, memberRetryDelay(failed, len(l.s.currentMembers()))) // the next attempt checks ctx
 	}
 }
 
-// errListStalled ends a stream that says nothing for as long as a request may take.
+// errListStalled ends a listing stream that sends nothing for a whole request timeout.
 var errListStalled = errors.New("the member was silent for too long")
 
-// streamFrom passes on what a member streams. etcd chooses the size of each part, about 1.5 MiB, and holds the next one
-// back until this one is taken, so that neither side ever has the whole range in memory.
+// streamFrom delivers the keys that m streams. etcd chooses the chunk size, about 1.5 MiB, and holds back each chunk
+// until the previous one is received, so neither side has the whole range in memory.
 func (l *lister) streamFrom(ctx context.Context, m *member) error {
 	before, err := l.s.restore.checkpoint()
 	if err != nil {
@@ -206,7 +209,7 @@ func (l *lister) streamFrom(ctx context.Context, m *member) error {
 		case errors.Is(context.Cause(ctx), errListStalled):
 			return errListStalled
 		case errors.Is(err, io.EOF):
-			return io.ErrUnexpectedEOF // the last part is known by its header
+			return io.ErrUnexpectedEOF // only a chunk with a header ends the stream properly
 		case err != nil:
 			return err
 		}
@@ -223,8 +226,8 @@ func (l *lister) streamFrom(ctx context.Context, m *member) error {
 	}
 }
 
-// readPages reads what is left in pages. They are large, because etcd walks the rest of the range for each of them to count
-// it.
+// readPages reads the remaining keys in pages. Pages are large, because for each one etcd walks the rest of the range
+// to count it.
 func (l *lister) readPages(ctx context.Context) error {
 	for !l.done && l.callbackErr == nil {
 		page, err := l.s.readRange(ctx, "list", &pb.RangeRequest{
@@ -238,7 +241,7 @@ func (l *lister) readPages(ctx context.Context) error {
 	return nil
 }
 
-// deliver passes a part of the range on.
+// deliver passes kvs to the callback as one batch, and advances nextKey. complete marks the last batch.
 func (l *lister) deliver(kvs []*mvccpb.KeyValue, complete bool) {
 	batch := cluster.Batch{Rev: l.rev, Listing: true, Complete: complete, Records: make([]cluster.Record, len(kvs))}
 	for i, kv := range kvs {

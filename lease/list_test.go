@@ -32,7 +32,7 @@ func TestFollowListsAStreamOfOneRevision(t *testing.T) {
 	checkListsOneRevision(t, open(t, etcdtest.Start(t).Endpoints()), 1)
 }
 
-// checkListsOneRevision has ten keys listed in so many parts.
+// checkListsOneRevision checks that ten keys are listed at one revision, in the given number of batches.
 func checkListsOneRevision(t *testing.T, s *Store, parts int) {
 	t.Helper()
 	empty := follow(t, s).readListing()
@@ -55,8 +55,8 @@ func checkListsOneRevision(t *testing.T, s *Store, parts int) {
 	}
 }
 
-// A listing that loses its connection goes on where it was, as of the same revision: a million keys are not told twice
-// because a member restarts.
+// A listing that loses its connection resumes at the same key and revision, so a member's restart doesn't deliver a
+// million keys twice.
 func TestAListingGoesOnAfterACut(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
@@ -79,7 +79,7 @@ func TestAListingGoesOnAfterACut(t *testing.T) {
 		if len(got) > (cuts+1)*keys/4 && cuts < 2 {
 			cuts++
 			p.closeConnections()
-			// What was changed meanwhile is none of the listing's.
+			// Changes made meanwhile don't appear in the listing.
 			commit(t, direct, cluster.Op{Path: "resources/a/000", Delete: cuts == 1, Value: []byte("new")})
 		}
 	}
@@ -88,7 +88,7 @@ func TestAListingGoesOnAfterACut(t *testing.T) {
 	}
 }
 
-// A member that falls silent in the midst of a listing costs a request timeout, and another one goes on.
+// A member that goes silent during a listing costs one request timeout, and then another member continues.
 func TestAListingGoesOnWithAnotherMember(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
@@ -148,7 +148,7 @@ func TestARangeIsListedAndFollowed(t *testing.T) {
 	}
 }
 
-// A range of few keys is listed by one question; when there are more than that, the rest comes as of the same revision.
+// A range with few keys is listed in one request. If it has more, the rest is read at the same revision.
 func TestFewKeysAreListedByOneQuestion(t *testing.T) {
 	t.Parallel()
 	var asked atomic.Int64
@@ -172,7 +172,7 @@ func TestFewKeysAreListedByOneQuestion(t *testing.T) {
 		err := s.List(testContext(t), Range{Below: below, Few: true}, func(b cluster.Batch) error {
 			revs[b.Rev] = true
 			if seen == 0 {
-				commit(t, s, put(below+"9999")) // what comes meanwhile is not in it
+				commit(t, s, put(below+"9999")) // a concurrent write is not listed
 			}
 			seen += len(b.Records)
 			return nil
@@ -225,7 +225,7 @@ func TestALeaseIsShared(t *testing.T) {
 	}
 }
 
-// A restored store is first of all told to whoever holds resources.
+// A restore is reported first to the Follow of the node, which holds the resources.
 func TestARangeDoesNotHideThatTheStoreWasRestored(t *testing.T) {
 	long.Only(t)
 	t.Parallel()

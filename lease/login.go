@@ -11,25 +11,25 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// loginRetryDelay is for how long no login is tried after one was refused: each costs etcd a password hash.
+// loginRetryDelay is the delay after a refused login, because each attempt costs etcd a password hash.
 const loginRetryDelay = time.Second
 
-// identity is a user of etcd and its password.
+// identity is an etcd user and its password.
 type identity struct{ user, password string }
 
-// account is who this program is to etcd, to every member the same.
+// account holds this program's etcd credentials, which are the same for all members.
 //
-// A password is changed in etcd and in the settings, one after the other, in either order. So what was read last is
-// tried first, and what etcd took before is tried until it has taken the new one.
+// A password is rotated in etcd and in the settings, in either order. The configured identity is therefore tried first,
+// and the last accepted one is the fallback until etcd accepts the new one.
 type account struct {
 	observe func(op string, took time.Duration, err error)
 	log     *slog.Logger
 
 	mu         sync.Mutex
-	configured identity  // last
-	accepted   identity  // by etcd, last
-	refusal    error     // of everything that there is to try; nil: none
-	retryAt    time.Time // nothing is tried before
+	configured identity  // from the latest settings
+	accepted   identity  // last accepted by etcd
+	refusal    error     // set while etcd refuses all candidates
+	retryAt    time.Time // no login is attempted before this time
 }
 
 func newAccount(cfg Config) *account {
@@ -37,7 +37,7 @@ func newAccount(cfg Config) *account {
 	return &account{observe: cfg.Observe, log: cfg.Log, configured: c, accepted: c}
 }
 
-// setIdentity takes in a login that was read anew, and tells whether it is another.
+// setIdentity replaces the configured identity, ends any retry delay, and reports whether the identity has changed.
 func (a *account) setIdentity(c identity) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -47,8 +47,8 @@ func (a *account) setIdentity(c identity) bool {
 	return changed
 }
 
-// candidates returns what to log in with, in order; nothing where no login is needed. The error is that of a login which
-// was refused a moment ago.
+// candidates returns the identities to try, in order, or none if no login is needed. During loginRetryDelay it returns
+// the error of the refused login.
 func (a *account) candidates() ([]identity, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -63,7 +63,7 @@ func (a *account) candidates() ([]identity, error) {
 	return []identity{a.configured, a.accepted}, nil
 }
 
-// logIn asks a member for a token, "" if etcd wants none.
+// logIn requests an auth token from a member. It returns "" if no user is configured or authentication is disabled.
 func (a *account) logIn(ctx context.Context, auth pb.AuthClient) (token string, err error) {
 	choices, err := a.candidates()
 	for _, c := range choices {
@@ -89,6 +89,7 @@ func (a *account) logIn(ctx context.Context, auth pb.AuthClient) (token string, 
 	return "", err
 }
 
+// recordSuccess records that etcd has accepted an identity, and logs any change of state.
 func (a *account) recordSuccess(with identity) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -103,6 +104,8 @@ func (a *account) recordSuccess(with identity) {
 	a.accepted, a.refusal = with, nil
 }
 
+// recordRefusal records that etcd has refused all candidates, and starts the retry delay. It logs only the first
+// refusal in a row.
 func (a *account) recordRefusal(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -112,22 +115,22 @@ func (a *account) recordRefusal(err error) {
 	a.refusal, a.retryAt = err, time.Now().Add(loginRetryDelay)
 }
 
-// loginError returns why nobody can log in, nil if that is not so.
+// loginError returns the error with which etcd currently refuses the login, or nil.
 func (a *account) loginError() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.refusal
 }
 
-// user is whom a refusal is about.
+// user returns the configured user name.
 func (a *account) user() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.configured.user
 }
 
-// tokenSource holds the token of one member. Tokens are kept because a login costs etcd a password hash and a
-// consensus round, and etcd's simple tokens expire by the member.
+// tokenSource caches the auth token for one member. A login costs etcd a password hash and a consensus round, and
+// etcd's simple tokens expire separately on each member.
 type tokenSource struct {
 	account *account
 	auth    pb.AuthClient
@@ -135,26 +138,26 @@ type tokenSource struct {
 	mu      sync.Mutex
 	value   string
 	valid   bool
-	pending *loginAttempt // nil: nobody logs in
+	pending *loginAttempt // nil if no login is in progress
 }
 
-// loginAttempt is one login, for all who wait for it.
+// loginAttempt is one login, shared by all callers that wait for it.
 type loginAttempt struct {
 	done  chan struct{}
 	token string
 	err   error
 }
 
-// loginTimeout bounds one login. It is long because an etcd that is behind with its hashes, as when a member was started
-// again and everybody's token is void, would only get more of them from who gives up and asks anew.
+// loginTimeout limits one login. It is long because etcd may have a backlog of password hashes, such as after a restart
+// has invalidated all tokens, and clients that time out and retry would only add to it.
 const loginTimeout = time.Minute
 
 func newTokenSource(as *account, auth pb.AuthClient) *tokenSource {
 	return &tokenSource{account: as, auth: auth}
 }
 
-// token returns the token to use, "" when none is needed. It logs in when there is none; that goes on when ctx ends,
-// for whoever asks next.
+// token returns the cached token, or "" if none is needed. Without a cached token it logs in. That login continues
+// after ctx ends, for the next caller.
 func (l *tokenSource) token(ctx context.Context) (string, error) {
 	l.mu.Lock()
 	if l.valid {
@@ -176,6 +179,7 @@ func (l *tokenSource) token(ctx context.Context) (string, error) {
 	}
 }
 
+// runAttempt logs in, caches the token on success, and wakes the callers that wait for a.
 func (l *tokenSource) runAttempt(a *loginAttempt) {
 	ctx, cancel := context.WithTimeout(context.Background(), loginTimeout)
 	defer cancel()
@@ -189,7 +193,7 @@ func (l *tokenSource) runAttempt(a *loginAttempt) {
 	}
 }
 
-// wait waits for a login that is under way. Its connection is closed, so that is soon.
+// wait waits for a login in progress. Close the connection first, so that the login ends promptly.
 func (l *tokenSource) wait() {
 	l.mu.Lock()
 	a := l.pending
@@ -199,7 +203,7 @@ func (l *tokenSource) wait() {
 	}
 }
 
-// invalidate forgets a token that was refused, unless it has been replaced already.
+// invalidate discards a rejected token, unless it has been replaced already.
 func (l *tokenSource) invalidate(token string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -208,7 +212,7 @@ func (l *tokenSource) invalidate(token string) {
 	}
 }
 
-// reset has the next request log in anew.
+// reset discards the cached token, so that the next request logs in again.
 func (l *tokenSource) reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -19,7 +19,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// A password is changed in etcd and in the settings, in either order, and no renewal is missed for it.
+// A password is changed in etcd and in the settings, in either order, without a missed renewal.
 func TestAPasswordIsChangedInEitherOrder(t *testing.T) {
 	t.Parallel()
 	for order, settingsFirst := range map[string]bool{"settings first": true, "etcd first": false} {
@@ -45,7 +45,7 @@ func TestAPasswordIsChangedInEitherOrder(t *testing.T) {
 					t.Fatal(err)
 				}
 				if i == 0 && !settingsFirst {
-					continue // until the settings say it, nobody can know it
+					continue // the store can't know the new password yet
 				}
 				if acks, err := renew(t, s, waitLimit, 1<<16); err != nil || acks[1<<16].TTL != time.Minute {
 					t.Errorf("renew after step %d: %v, %v", i, acks, err)
@@ -76,8 +76,7 @@ func TestARefusedLoginIsTold(t *testing.T) {
 	}
 }
 
-// An etcd that is behind with its hashes gets no more of them from who gave up waiting: the login that was begun is for
-// whoever asks next.
+// A caller that times out doesn't add to etcd's backlog of password hashes: its login continues for the next caller.
 func TestALoginOutlivesWhoAskedForIt(t *testing.T) {
 	t.Parallel()
 	var logins atomic.Int32
@@ -104,7 +103,7 @@ func TestALoginOutlivesWhoAskedForIt(t *testing.T) {
 	}
 }
 
-// The log says once that the login is refused, not at each thing that fails for it.
+// A refused login is logged once, not for each request that fails because of it.
 func TestARefusedLoginIsToldOnce(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
@@ -118,7 +117,7 @@ func TestARefusedLoginIsToldOnce(t *testing.T) {
 	}
 }
 
-// etcd ends a watch with a reason that is written as gRPC writes errors: a token that it refuses is to be replaced.
+// etcd formats a watch's cancel reason as a gRPC error. A rejected token must be recognized in it, and replaced.
 func TestAWatchRefusedForItsTokenIsKnown(t *testing.T) {
 	for _, err := range []error{rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCUserEmpty} {
 		if !isTokenRejected(parseCancelReason(err.Error())) {
@@ -130,8 +129,8 @@ func TestAWatchRefusedForItsTokenIsKnown(t *testing.T) {
 	}
 }
 
-// "Too many requests" has the code of a request that is too large, and means the opposite: the same request is taken
-// later, or by another member.
+// "Too many requests" has the same code as an oversized request, but is transient: another member or a later attempt
+// accepts the request.
 func TestABusyMemberRefusesNothing(t *testing.T) {
 	for _, err := range []error{rpctypes.ErrTooManyRequests, rpctypes.ErrNoLeader, rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner)} {
 		if !isTransientRejection(err) || isRefusal(err) {
@@ -143,7 +142,7 @@ func TestABusyMemberRefusesNothing(t *testing.T) {
 	}
 }
 
-// startAuthEtcd starts an etcd with authentication on, where user drm may use /drm/ only.
+// startAuthEtcd starts an etcd with authentication enabled, where the user drm may use only /drm/.
 func startAuthEtcd(t *testing.T, flags ...string) *etcdtest.Server {
 	t.Helper()
 	e := etcdtest.Start(t, append(flags, "--bcrypt-cost=4")...)
@@ -172,7 +171,7 @@ func withUser(user, password string) func(*Config) {
 	return func(c *Config) { c.User, c.Password = user, password }
 }
 
-// A user with the prefix and no more can do all that drm does.
+// A user with permission for only the prefix can do everything that drm does.
 func TestAUserOfThePrefixAloneWillDo(t *testing.T) {
 	s := open(t, startAuthEtcd(t).Endpoints(), withUser("drm", "pass"))
 	if warnings, err := s.Check(testContext(t)); err != nil || len(warnings) != 0 {
@@ -218,14 +217,14 @@ func TestTroubleWithUsersSaysWhatToDo(t *testing.T) {
 	}
 }
 
-// Tokens of etcd's simple kind live in the member's memory: a restart ends them all, as does their TTL, here 1 s.
+// etcd keeps simple tokens in the member's memory. They end with a restart or with their TTL, here 1 s.
 func TestAnExpiredTokenIsReplaced(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
 	e := startAuthEtcd(t, "--auth-token-ttl=1")
 	var logins atomic.Int32
 	s := open(t, e.Endpoints(), withUser("drm", "pass"), func(c *Config) {
-		c.FreshEvery = time.Hour // Its reads would keep the token alive.
+		c.FreshEvery = time.Hour // The freshness probes would keep the token alive.
 		c.Observe = func(op string, _ time.Duration, err error) {
 			if op == "auth" && err == nil {
 				logins.Add(1)
@@ -277,7 +276,8 @@ func TestAFullStoreRefusesAndCheckNamesIt(t *testing.T) {
 	}
 }
 
-// A put on a lease costs a user of the prefix a look at each key on it, so nodes are told to put few on one.
+// For a non-root user, a put on a lease checks the permission for each of its keys, so nodes should put few keys on
+// one.
 func TestFewClaimsOnALeaseWhereAuthenticationIsOn(t *testing.T) {
 	guarded, free := startAuthEtcd(t).Endpoints(), etcdtest.Start(t).Endpoints()
 	for name, c := range map[string]struct {

@@ -28,20 +28,20 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// member is one endpoint: a channel each for keepalives, watches and requests, so that neither a long listing nor
-// a burst of events delays a renewal, and the login that they share. The etcd client's own balancer isn't used
-// because it goes on asking a member that is frozen.
+// member is one etcd endpoint. It has separate channels for keepalives, watches and requests, so that neither a long
+// listing nor a burst of events delays a renewal. The channels share one auth token. The etcd client's balancer isn't
+// used because it keeps sending to a frozen member.
 type member struct {
 	endpoint   string
 	login      *tokenSource
-	configured atomic.Bool // by the operator, not by etcd
+	configured atomic.Bool // listed in Config.Endpoints, not just discovered
 
-	id, clusterID atomic.Uint64 // which it is, of which etcd, as it last said; 0: it has not said yet
+	id, clusterID atomic.Uint64 // as the member last reported them; 0 if unknown
 
 	keepalives, watches, requests *channel
 
 	mu     sync.Mutex
-	stream *keepaliveStream // of keepalives; nil before the first and after a failure
+	stream *keepaliveStream // nil before the first renewal
 }
 
 // newMember returns a member that is not connected yet. restored is called when one of its channels works again.
@@ -53,7 +53,7 @@ func newMember(cfg Config, endpoint string, tls credentials.TransportCredentials
 	if !to.secure {
 		tls = insecure.NewCredentials()
 	}
-	// gRPC would wait up to two minutes before it tries a dead member again.
+	// By default, gRPC would wait up to two minutes before it redials a dead member.
 	retry := backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second}
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(tls),
@@ -76,6 +76,7 @@ func newMember(cfg Config, endpoint string, tls credentials.TransportCredentials
 	return m, nil
 }
 
+// close closes the member's channels and waits for a login in progress.
 func (m *member) close() {
 	for _, c := range []*channel{m.keepalives, m.watches, m.requests} {
 		if c != nil {
@@ -87,8 +88,8 @@ func (m *member) close() {
 	}
 }
 
-// call does one unary request with a valid token: a request with a refused one wasn't looked at, so it is sent
-// again after a new login. It asks that the member knows a leader, so that one which is cut off says so at once.
+// call runs one request with a valid auth token. etcd does not execute a request whose token it rejects, so call
+// retries once after a new login. The request requires a leader, so that a partitioned member fails immediately.
 func (m *member) call(ctx context.Context, do func(context.Context) error) error {
 	for retried := false; ; retried = true {
 		token, err := m.login.token(ctx)
@@ -103,12 +104,13 @@ func (m *member) call(ctx context.Context, do func(context.Context) error) error
 	}
 }
 
-// withRequestMetadata adds to a request what etcd wants to know of it.
+// withRequestMetadata adds the auth token and the require-leader flag to the outgoing metadata of ctx.
 func withRequestMetadata(ctx context.Context, token string) context.Context {
 	ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 	return withToken(ctx, token)
 }
 
+// withToken adds the auth token, if there is one, to the outgoing metadata of ctx.
 func withToken(ctx context.Context, token string) context.Context {
 	if token == "" {
 		return ctx
@@ -116,8 +118,8 @@ func withToken(ctx context.Context, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
 }
 
-// listMembers reads the member's list of members, as it knows it or, linearizable, as it is. The answer's header tells who it
-// is.
+// listMembers reads the member list from m: its local copy, or the current list if linearizable is set. The response
+// header identifies m.
 func (m *member) listMembers(ctx context.Context, linearizable bool) (answer *pb.MemberListResponse, err error) {
 	err = m.call(ctx, func(ctx context.Context) (err error) {
 		answer, err = pb.NewClusterClient(m.requests).MemberList(ctx, &pb.MemberListRequest{Linearizable: linearizable})
@@ -126,7 +128,8 @@ func (m *member) listMembers(ctx context.Context, linearizable bool) (answer *pb
 	return answer, err
 }
 
-// fetchStatus is what the member says of itself. It answers also when it only learns, but some versions tell only root.
+// fetchStatus requests the member's status. Learners respond too, but some etcd versions allow the request only for
+// root.
 func (m *member) fetchStatus(ctx context.Context) (answer *pb.StatusResponse, err error) {
 	err = m.call(ctx, func(ctx context.Context) (err error) {
 		answer, err = pb.NewMaintenanceClient(m.requests).Status(ctx, &pb.StatusRequest{})
@@ -135,15 +138,16 @@ func (m *member) fetchStatus(ctx context.Context) (answer *pb.StatusResponse, er
 	return answer, err
 }
 
-// isProxy tells whether this is etcd's grpc-proxy: of all that speaks etcd's API, it alone has no health service.
+// isProxy reports whether the endpoint is etcd's grpc-proxy, the only server of etcd's API without a health service.
 func (m *member) isProxy(ctx context.Context) bool {
 	_, err := healthpb.NewHealthClient(m.requests).Check(ctx, &healthpb.HealthCheckRequest{})
 	return status.Code(err) == codes.Unimplemented
 }
 
-// hedge does a request that may safely be done twice, and returns the first answer. It starts with the member that
-// answered last; when that is silent for as long as patience, or fails, the next one is asked too, and so on round
-// the members until ctx or the request timeout ends. A silent member is asked again once its connection is replaced.
+// hedge sends an idempotent request as a hedged request, and returns the first success or non-retryable error. It
+// starts with the preferred member. If that member fails or has not responded after delay, the next member is tried
+// too, round robin, until ctx ends or the request timeout expires. A member that has not responded is tried again only
+// once its connection is replaced. op names the request for Config.Observe.
 func hedge[T any](ctx context.Context, s *Store, op string, delay time.Duration, call func(context.Context, *member) (T, error)) (value T, err error) {
 	began := time.Now()
 	defer func() { s.cfg.Observe(op, time.Since(began), err) }()
@@ -197,8 +201,8 @@ func hedge[T any](ctx context.Context, s *Store, op string, delay time.Duration,
 	}
 }
 
-// memberRetryDelay is how long to wait before the next member is asked after one has failed: not at all until all
-// have failed, then a little.
+// memberRetryDelay returns the delay between a failed attempt and the next member's: zero until all members have been
+// tried, then 50 to 150 ms.
 func memberRetryDelay(attempts, members int) time.Duration {
 	if attempts%members != 0 {
 		return 0
@@ -206,7 +210,7 @@ func memberRetryDelay(attempts, members int) time.Duration {
 	return 50*time.Millisecond + rand.N(100*time.Millisecond)
 }
 
-// contextError is the error of a request whose time is over; last is the latest error of a member, if any.
+// contextError returns the error of a request whose context has ended. last is the latest error of a member, if any.
 func contextError(ctx context.Context, last error) error {
 	if last == nil || errors.Is(last, context.Cause(ctx)) {
 		return context.Cause(ctx)
@@ -214,23 +218,22 @@ func contextError(ctx context.Context, last error) error {
 	return fmt.Errorf("%w; the last error was: %w", context.Cause(ctx), last)
 }
 
-// The members that are asked are those that the operator has named and those that etcd itself lists. etcd's machines
-// are replaced one after the other, and a program that knew only the first three would be cut off in the end, while
-// etcd is well. What etcd lists are addresses that others may not be able to reach, or that mean another machine from
-// here; so only what answers, and is the member that it should be, is added.
+// The store uses the configured endpoints and those in etcd's own member list. etcd's machines get replaced one by one,
+// so a program that knew only the original endpoints would end up cut off from a healthy etcd. An advertised address
+// may be unreachable from here or refer to another machine, so it is added only if the expected member responds there.
 
-// currentMembers returns the members; the slice is replaced when they change, and never changed.
+// currentMembers returns the members in use. The slice is immutable; a change replaces it.
 func (s *Store) currentMembers() []*member { return *s.members.Load() }
 
-// nextMember returns the next member in turn; the first one after a member that is gone.
+// nextMember returns the member after m in round-robin order, or the first member if m has been dropped.
 func (s *Store) nextMember(m *member) *member {
 	all := s.currentMembers()
 	return all[(slices.Index(all, m)+1)%len(all)]
 }
 
-// Reload takes in what of the settings may change while the program runs: endpoints, user, password, and the names and
-// contents of the certificate files. What can't work leaves everything as it was. A login that etcd refuses is no
-// error: the one before is used until etcd takes the new one, in whichever order the two are changed.
+// Reload applies the settings that may change at run time: endpoints, user, password, and the names and contents of the
+// certificate files. Invalid settings change nothing. A login that etcd refuses is not an error: the previous login is
+// used until etcd accepts the new one, so etcd and the settings may be changed in either order.
 func (s *Store) Reload(cfg Config) error {
 	if err := cfg.Validate(); err != nil {
 		return fmt.Errorf("%w; the settings before stay in use", err)
@@ -257,7 +260,8 @@ func (s *Store) Reload(cfg Config) error {
 	return s.setEndpoints(cfg.Endpoints)
 }
 
-// setEndpoints makes endpoints those that the operator has named. Those named before go when etcd doesn't list them.
+// setEndpoints replaces the configured endpoints. A formerly configured endpoint is dropped later, unless etcd lists
+// it.
 func (s *Store) setEndpoints(endpoints []string) error {
 	s.membersMu.Lock()
 	defer s.membersMu.Unlock()
@@ -284,7 +288,7 @@ func (s *Store) setEndpoints(endpoints []string) error {
 	return nil
 }
 
-// Endpoints returns where etcd is asked: those of the configuration at first, and others as its members come and go.
+// Endpoints returns the endpoints in use: the configured ones, and those discovered from etcd's member list.
 func (s *Store) Endpoints() (all []string) {
 	for _, m := range s.currentMembers() {
 		all = append(all, m.endpoint)
@@ -292,7 +296,7 @@ func (s *Store) Endpoints() (all []string) {
 	return all
 }
 
-// monitorEtcd follows etcd's list of members and its alarms until the store is closed.
+// monitorEtcd polls etcd's alarms and member list, and adds and drops members, until the store is closed.
 func (s *Store) monitorEtcd() {
 	ticker := time.NewTicker(s.cfg.TendEvery)
 	defer ticker.Stop()
@@ -317,14 +321,14 @@ func (s *Store) monitorEtcd() {
 	}
 }
 
-// listMembers reads etcd's list of its members.
+// listMembers reads etcd's member list linearizably.
 func (s *Store) listMembers(ctx context.Context) (*pb.MemberListResponse, error) {
 	return hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (*pb.MemberListResponse, error) {
 		return m.listMembers(ctx, true)
 	})
 }
 
-// identifyMembers asks members who they are, and returns those that answer.
+// identifyMembers updates the member ID and cluster ID of each member, and returns the members that respond.
 func (s *Store) identifyMembers(ctx context.Context, members []*member) (working []*member) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.DialTimeout)
 	defer cancel()
@@ -336,7 +340,7 @@ func (s *Store) identifyMembers(ctx context.Context, members []*member) (working
 				answered <- nil
 				return
 			}
-			m.id.Store(answer.GetHeader().GetMemberId()) // a grpc-proxy answers without a header
+			m.id.Store(answer.GetHeader().GetMemberId()) // a grpc-proxy responds without a header
 			m.clusterID.Store(answer.GetHeader().GetClusterId())
 			answered <- m
 		}()
@@ -349,7 +353,7 @@ func (s *Store) identifyMembers(ctx context.Context, members []*member) (working
 	return working
 }
 
-// addListedMembers takes in members that etcd lists, that none of those who work is, and that can be reached from here.
+// addListedMembers adds each listed voting member that is not among working, at its first usable client URL.
 func (s *Store) addListedMembers(ctx context.Context, listed []*pb.Member, working []*member) {
 	for _, l := range listed {
 		if l.IsLearner || slices.ContainsFunc(working, func(m *member) bool { return m.id.Load() == l.ID }) {
@@ -363,7 +367,7 @@ func (s *Store) addListedMembers(ctx context.Context, listed []*pb.Member, worki
 	}
 }
 
-// tryAddMember takes in the member at an address if it is the one that it should be.
+// tryAddMember adds endpoint if it is new and the member id of this cluster responds there. It reports whether it did.
 func (s *Store) tryAddMember(ctx context.Context, endpoint string, id uint64) bool {
 	if !s.isUsableEndpoint(endpoint) || slices.ContainsFunc(s.currentMembers(), func(m *member) bool { return m.endpoint == endpoint }) {
 		return false
@@ -383,8 +387,9 @@ func (s *Store) tryAddMember(ctx context.Context, endpoint string, id uint64) bo
 	return true
 }
 
-// isUsableEndpoint tells whether an address that a member has published can mean that member from here. One that was never
-// told its address publishes localhost, and whoever listens there on another machine must not be given a password.
+// isUsableEndpoint reports whether an advertised address has the right scheme and can refer to its member from here. A
+// member without a configured address advertises localhost, and a process that listens there on another machine must
+// not receive the password.
 func (s *Store) isUsableEndpoint(endpoint string) bool {
 	to, err := s.cfg.parseEndpoint(endpoint)
 	if err != nil || to.secure != (s.tls != nil) {
@@ -393,6 +398,7 @@ func (s *Store) isUsableEndpoint(endpoint string) bool {
 	return !isLocalEndpoint(endpoint) || slices.ContainsFunc(s.currentMembers(), func(m *member) bool { return isLocalEndpoint(m.endpoint) })
 }
 
+// isLocalEndpoint reports whether the host of endpoint is localhost, a loopback address or the unspecified address.
 func isLocalEndpoint(endpoint string) bool {
 	if !strings.Contains(endpoint, "://") {
 		endpoint = "http://" + endpoint
@@ -405,7 +411,8 @@ func isLocalEndpoint(endpoint string) bool {
 	return u.Hostname() == "localhost" || ip.IsLoopback() || ip.IsUnspecified()
 }
 
-// dropUnlistedMembers forgets members that neither the operator nor etcd names any more, but never the last that works.
+// dropUnlistedMembers removes the members that are neither configured nor listed by etcd, as long as another working
+// member remains.
 func (s *Store) dropUnlistedMembers(listed []*pb.Member, working []*member) {
 	s.membersMu.Lock()
 	defer s.membersMu.Unlock()
@@ -419,7 +426,7 @@ func (s *Store) dropUnlistedMembers(listed []*pb.Member, working []*member) {
 		next = slices.DeleteFunc(next, func(other *member) bool { return other == m })
 		s.cfg.Log.Info("etcd has a member no more", "endpoint", m.endpoint)
 		s.work.Go(func() {
-			_ = times.Pause(s.ctx, s.cfg.RequestTimeout) // for requests that are under way
+			_ = times.Pause(s.ctx, s.cfg.RequestTimeout) // lets requests in flight finish
 			m.close()
 		})
 	}

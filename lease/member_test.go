@@ -21,7 +21,7 @@ func usesEndpoint(s *Store, endpoint string) bool {
 	return slices.ContainsFunc(s.currentMembers(), func(m *member) bool { return m.endpoint == endpoint })
 }
 
-// A store that was given one member's address goes on when that member has been replaced by another.
+// A store configured with one member's address keeps working when that member is replaced.
 func TestMembersComeAndGo(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -40,7 +40,8 @@ func TestMembersComeAndGo(t *testing.T) {
 		if slices.Contains(m.ClientURLs, first.Endpoint) {
 			eventually(t, "the first member to be removed", func() bool {
 				_, err := client.MemberRemove(ctx, m.ID)
-				return err == nil || errors.Is(err, rpctypes.ErrMemberNotFound) // by an attempt that had no answer
+				// removed by an attempt that got no response
+				return err == nil || errors.Is(err, rpctypes.ErrMemberNotFound)
 			})
 		}
 	}
@@ -68,14 +69,14 @@ func TestMembersComeAndGo(t *testing.T) {
 	commit(t, s, put("claims/a/2"))
 }
 
-// What a member publishes may be of no use from here.
+// The address that a member advertises may be unusable from here.
 func TestWhatCannotBeReachedIsNotAsked(t *testing.T) {
 	for _, c := range []struct {
 		known, listed string
 		may           bool
 	}{
 		{"http://127.0.0.1:1", "http://localhost:2379", true},
-		{"http://10.0.0.1:2379", "http://localhost:2379", false}, // another one here
+		{"http://10.0.0.1:2379", "http://localhost:2379", false}, // localhost is another machine here
 		{"http://10.0.0.1:2379", "http://0.0.0.0:2379", false},
 		{"http://10.0.0.1:2379", "http://[::1]:2379", false},
 		{"http://10.0.0.1:2379", "http://10.0.0.2:2379", true},
@@ -89,7 +90,7 @@ func TestWhatCannotBeReachedIsNotAsked(t *testing.T) {
 	}
 }
 
-// A learner among the endpoints, even as the first that is asked, costs nothing but a warning.
+// A learner among the endpoints causes only a warning, even if it is tried first.
 func TestALearnerIsPassedOver(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 1)
@@ -140,8 +141,8 @@ func TestReloadLeavesWhatCannotWork(t *testing.T) {
 	commit(t, s, put("claims/a/1"))
 }
 
-// Renewals go on while a member is frozen: without delay when it is the follower that answered them, and after an
-// election when it is the leader.
+// Renewals continue while a member is frozen: without delay if it is the follower that served them, and after an
+// election if it is the leader.
 func TestAFrozenMemberDoesNotEndALease(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3)
@@ -151,7 +152,7 @@ func TestAFrozenMemberDoesNotEndALease(t *testing.T) {
 		grant(t, s, id, time.Hour)
 	}
 	for name, c := range map[string]struct {
-		of     int // from the leader on
+		of     int // the member to freeze, counted from the leader
 		within time.Duration
 	}{"follower": {1, 4 * time.Second}, "leader": {0, 7 * time.Second}} {
 		long.AtBest(t, c.within, func() time.Duration {
@@ -164,7 +165,7 @@ func TestAFrozenMemberDoesNotEndALease(t *testing.T) {
 	}
 }
 
-// renewWhileFrozen freezes a member until each lease has been renewed since, and returns how long that took.
+// renewWhileFrozen freezes a member until each lease has been renewed, and returns how long that took.
 func renewWhileFrozen(t *testing.T, s *Store, ids []cluster.LeaseID, m *etcdtest.Member) time.Duration {
 	t.Helper()
 	m.Stop()
@@ -190,7 +191,7 @@ func renewWhileFrozen(t *testing.T, s *Store, ids []cluster.LeaseID, m *etcdtest
 	return Boottime().Sub(began)
 }
 
-// A commit and Follow move on from a frozen member too; the keepalives tell which one answers.
+// Commit and Follow also fail over from a frozen member. The keepalives determine which member responds.
 func TestFollowMovesOnFromAFrozenMember(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3)

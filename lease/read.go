@@ -12,10 +12,10 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// maxReadKeys is how many keys are read in one request: what etcd takes by default.
+// maxReadKeys is the maximum number of keys in one read request: etcd's default --max-txn-ops.
 const maxReadKeys = 128
 
-// readOnlyPaths tells whether ops ask for nothing but reads, and of what.
+// readOnlyPaths reports whether ops have neither writes nor guards, and if so returns the paths that they read.
 func readOnlyPaths(ops []cluster.Op) (paths []string, only bool) {
 	for _, op := range ops {
 		if op.Path != "" || len(op.If) > 0 {
@@ -26,9 +26,9 @@ func readOnlyPaths(ops []cluster.Op) (paths []string, only bool) {
 	return paths, true
 }
 
-// commitReads does ops that only read, all as of one revision. etcd answers a transaction of plain reads from one member,
-// after a word with the leader; nested ones, as ops that write need them, go through the log, and every member reads
-// all of it in turn.
+// commitReads executes read-only ops at one revision. A single member serves a flat transaction of reads, after
+// confirming with the leader. The nested transactions that writes need would go through the raft log, and every member
+// would execute all their reads.
 func (s *Store) commitReads(ctx context.Context, ops []cluster.Op, paths []string) (answer cluster.Answer, err error) {
 	found, rev, err := s.readWithStatuses(ctx, paths)
 	if err != nil {
@@ -42,8 +42,9 @@ func (s *Store) commitReads(ctx context.Context, ops []cluster.Op, paths []strin
 	return answer, nil
 }
 
-// readWithStatuses does as find at the newest revision. Only resources in trouble have a status, so for many of them it
-// asks once what there is from the first to the last, and for each only if that is too much.
+// readWithStatuses is like readAt for the newest revision, but cheaper for many status keys. Only failing resources
+// have a status, so it reads the range from the first status path to the last, and reads single keys only if that range
+// holds too many.
 func (s *Store) readWithStatuses(ctx context.Context, paths []string) ([]cluster.Record, int64, error) {
 	var statuses, others []string
 	for _, path := range paths {
@@ -80,7 +81,8 @@ func (s *Store) readWithStatuses(ctx context.Context, paths []string) ([]cluster
 	return found, rev, nil
 }
 
-// matchRecords returns the records of paths from a few keys that are all there is in their range.
+// matchRecords returns a record for each path. kvs must hold all keys that exist in the range of paths, and should be
+// few.
 func (s *Store) matchRecords(kvs []*mvccpb.KeyValue, paths []string, rev int64) []cluster.Record {
 	found := make([]cluster.Record, len(paths))
 	for i, path := range paths {
@@ -94,8 +96,8 @@ func (s *Store) matchRecords(kvs []*mvccpb.KeyValue, paths []string, rev int64) 
 	return found
 }
 
-// Read returns the records of paths, any number of them, as of one revision; Deleted where there is nothing. It is
-// linearizable.
+// Read returns the records of any number of paths at one revision. The record of an absent key is marked Deleted. The
+// read is linearizable.
 func (s *Store) Read(ctx context.Context, paths ...string) ([]cluster.Record, error) {
 	if len(paths) == 0 || len(paths) > maxReadKeys {
 		found, _, err := s.readAt(ctx, paths, 0)
@@ -108,8 +110,8 @@ func (s *Store) Read(ctx context.Context, paths ...string) ([]cluster.Record, er
 	return s.decodeRecords(response, paths, response.Header.Revision), nil
 }
 
-// readAt reads the records of paths as of a revision, and returns it; 0 stands for the newest, which is read even if
-// there are no paths.
+// readAt reads the records of paths at the revision at, and returns that revision. If at is 0 it uses the newest
+// revision, which it reads even if there are no paths.
 func (s *Store) readAt(ctx context.Context, paths []string, at int64) (found []cluster.Record, rev int64, err error) {
 	rev = at
 	found = make([]cluster.Record, 0, len(paths))
@@ -127,7 +129,7 @@ func (s *Store) readAt(ctx context.Context, paths []string, at int64) (found []c
 	return found, rev, nil
 }
 
-// rangeOps asks for paths as of a revision, 0 for the newest.
+// rangeOps returns an operation for each path that reads it at rev, or at the newest revision if rev is 0.
 func (s *Store) rangeOps(paths []string, rev int64) []*pb.RequestOp {
 	ranges := make([]*pb.RequestOp, len(paths))
 	for i, path := range paths {
@@ -140,7 +142,7 @@ func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 }
 
-// decodeRecords returns the records of paths from the response to their ranges.
+// decodeRecords returns the records of paths from the response to their rangeOps.
 func (s *Store) decodeRecords(response *pb.TxnResponse, paths []string, rev int64) []cluster.Record {
 	found := make([]cluster.Record, len(paths))
 	for i, path := range paths {
@@ -149,32 +151,33 @@ func (s *Store) decodeRecords(response *pb.TxnResponse, paths []string, rev int6
 	return found
 }
 
-// readUnbatched reads ranges by a request of their own. It may be done twice, so a member that is late costs little.
+// readUnbatched reads ranges in a transaction of their own. The request is hedged, so a slow member costs little.
 func (s *Store) readUnbatched(ctx context.Context, ranges []*pb.RequestOp) (*pb.TxnResponse, error) {
 	request := &pb.TxnRequest{Success: ranges}
 	return hedge(ctx, s, "read", slowHedgeDelay, func(ctx context.Context, m *member) (*pb.TxnResponse, error) { return s.sendTxnTo(ctx, m, request) })
 }
 
-// maxReadBatches is how many joint reads are under way: more than one, so that a slow one doesn't hold up everybody.
+// maxReadBatches is the maximum number of read batches in flight. It is above one so that a slow batch doesn't block
+// all reads.
 const maxReadBatches = 2
 
-// readBatcher lets reads that come at the same time share a request, which costs as much as twenty keys in it. A
-// thousand resources that are taken over all read their state at once.
+// readBatcher combines concurrent reads into one request, because a request costs as much as twenty keys in it. After a
+// failover, a thousand resources read their state at the same time.
 type readBatcher struct {
-	inFlight chan struct{} // has an element for each request
+	inFlight chan struct{} // semaphore with one element for each request in flight
 
 	mu   sync.Mutex
-	open *readBatch // waits for its turn, and can still be joined; nil: none
+	open *readBatch // the batch that still accepts reads; nil if there is none
 }
 
-// readBatch is one request. Whoever came first sends it.
+// readBatch is one combined request. The caller that joined it first sends it.
 type readBatch struct {
 	ranges   []*pb.RequestOp
 	done     chan struct{}
-	response *pb.TxnResponse // once done; nil if it failed
+	response *pb.TxnResponse // set before done is closed; nil if the request failed
 }
 
-// join adds ranges to the request that is sent next, and tells where in it they begin.
+// join adds ranges to the open batch, and returns the batch and the index of the first added range.
 func (j *readBatcher) join(ranges []*pb.RequestOp) (r *readBatch, from int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -186,7 +189,8 @@ func (j *readBatcher) join(ranges []*pb.RequestOp) (r *readBatch, from int) {
 	return j.open, from
 }
 
-// seal lets nobody join a request any more: who came after it was sent could miss a write that they know of.
+// seal closes r to further reads. A read that joined after the batch was sent could miss a write that its caller knows
+// of.
 func (j *readBatcher) seal(r *readBatch) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -195,8 +199,9 @@ func (j *readBatcher) seal(r *readBatch) {
 	}
 }
 
-// readBatched does as readAlone with at least one range, but may share its request. If that fails, each asks alone:
-// nobody gets an error for what another may not read, or has stopped waiting for.
+// readBatched is like readUnbatched, but may share its request with concurrent reads. ranges must not be empty. If the
+// shared request fails, each caller retries alone, so that none gets an error for another's missing permission or
+// cancellation.
 func (s *Store) readBatched(ctx context.Context, ranges []*pb.RequestOp) (*pb.TxnResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
@@ -217,13 +222,13 @@ func (s *Store) readBatched(ctx context.Context, ranges []*pb.RequestOp) (*pb.Tx
 	return &pb.TxnResponse{Header: r.response.Header, Responses: r.response.Responses[from:][:len(ranges)]}, nil
 }
 
-// sendReadBatch sends a request when its turn has come.
+// sendReadBatch waits for a free slot, seals r and sends it.
 func (s *Store) sendReadBatch(ctx context.Context, r *readBatch) error {
 	defer close(r.done)
 	select {
 	case s.readBatcher.inFlight <- struct{}{}:
 		defer func() { <-s.readBatcher.inFlight }()
-	case <-ctx.Done(): // the read says so
+	case <-ctx.Done(): // readUnbatched returns the error
 	}
 	s.readBatcher.seal(r)
 	response, err := s.readUnbatched(ctx, r.ranges)
@@ -233,13 +238,13 @@ func (s *Store) sendReadBatch(ctx context.Context, r *readBatch) error {
 	return err
 }
 
-// Revision reads the store's revision: everything committed before the call is at or below it.
+// Revision returns etcd's current revision. Every write committed before the call is at or below it.
 func (s *Store) Revision(ctx context.Context) (int64, error) {
 	rev, err := s.readRevision(ctx)
 	return rev, s.wrapError("read the revision", err)
 }
 
-// readRevision reads the store's revision: everything committed before the call is at or below it.
+// readRevision is Revision without the wrapping of errors.
 func (s *Store) readRevision(ctx context.Context) (int64, error) {
 	header, err := s.readHeader(ctx)
 	return header.GetRevision(), err
@@ -251,7 +256,8 @@ func (s *Store) readHeader(ctx context.Context) (*pb.ResponseHeader, error) {
 	return answer.GetHeader(), err
 }
 
-// readRange does a linearizable read, judged by the pin.
+// readRange sends a hedged linearizable read, and checks the response for signs of a restore. op names the request for
+// Config.Observe.
 func (s *Store) readRange(ctx context.Context, op string, request *pb.RangeRequest) (*pb.RangeResponse, error) {
 	delay := s.hedgeDelay()
 	if op == "list" {

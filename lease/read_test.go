@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// holdReads keeps joint reads from being sent until release is called.
+// holdReads blocks batched reads until release is called.
 func holdReads(s *Store) (release func()) {
 	for range maxReadBatches {
 		s.readBatcher.inFlight <- struct{}{}
@@ -22,7 +22,7 @@ func holdReads(s *Store) (release func()) {
 	return func() { <-s.readBatcher.inFlight }
 }
 
-// awaitJoined waits until the next request has so many ranges.
+// awaitJoined waits until the open batch has the given number of ranges.
 func awaitJoined(t *testing.T, s *Store, ranges int) {
 	t.Helper()
 	eventually(t, "reads to join", func() bool {

@@ -30,16 +30,16 @@ type Store struct {
 	reconnects reconnectSignal
 
 	members     atomic.Pointer[[]*member]
-	membersMu   sync.Mutex             // held by whoever changes the members
-	wakeMonitor chan struct{}          // has them looked at now
-	preferred   atomic.Pointer[member] // that answered last
+	membersMu   sync.Mutex             // serializes changes of members
+	wakeMonitor chan struct{}          // makes monitorEtcd poll immediately
+	preferred   atomic.Pointer[member] // the member that responded last
 
-	rounds atomic.Int64 // begun
-	minTTL atomic.Int64 // the shortest TTL renewed here, in nanoseconds; 0: none yet
+	rounds atomic.Int64 // number of renewal rounds started
+	minTTL atomic.Int64 // the shortest TTL renewed, in nanoseconds; 0 before the first renewal
 
-	commits atomic.Int64 // that the log has told of
+	commits atomic.Int64 // number of commits traced in the log
 
-	ctx    context.Context // ends with Close
+	ctx    context.Context // cancelled by Close
 	cancel context.CancelCauseFunc
 	work   sync.WaitGroup // goroutines that end with ctx
 	close  func()
@@ -47,8 +47,8 @@ type Store struct {
 
 var _ cluster.Store = (*Store)(nil)
 
-// Open returns a store of an etcd that need not be reachable yet; Check tells whether it is. The error is about
-// the configuration.
+// Open returns a store without waiting for etcd; use Check to test the connection. It fails only for an invalid
+// configuration.
 func Open(cfg Config) (*Store, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func Open(cfg Config) (*Store, error) {
 	if err := s.setEndpoints(cfg.Endpoints); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
-	// Else all nodes of a cluster would begin with the same member, and stay there with their watches.
+	// Start at random. Otherwise all nodes would begin with the same member and keep their watches there.
 	s.preferred.Store(s.currentMembers()[rand.IntN(len(s.currentMembers()))])
 	if s.cfg.TendEvery > 0 {
 		s.work.Go(s.monitorEtcd)
@@ -76,6 +76,7 @@ func Open(cfg Config) (*Store, error) {
 	return s, nil
 }
 
+// newMember returns a member for endpoint that uses the store's credentials.
 func (s *Store) newMember(endpoint string) (*member, error) {
 	var tls credentials.TransportCredentials
 	if s.tls != nil {
@@ -84,11 +85,11 @@ func (s *Store) newMember(endpoint string) (*member, error) {
 	return newMember(s.cfg, endpoint, tls, s.account, s.reconnects.notify)
 }
 
-// Prefix is what every key of the cluster begins with; it ends in /.
+// Prefix returns the prefix of all keys of the cluster. It ends in /.
 func (s *Store) Prefix() string { return s.cfg.Prefix }
 
-// Close ends every call in progress with ErrClosed and closes the connections. Leases live on until they expire.
-// Closing again does nothing.
+// Close fails every call in progress with ErrClosed and closes the connections. Leases remain until they expire.
+// Further calls of Close do nothing.
 func (s *Store) Close() error {
 	s.close()
 	return nil
@@ -102,21 +103,21 @@ func (s *Store) closeOnce() {
 	}
 }
 
-// withStoreCancel returns a context that ends with ctx and with the store.
+// withStoreCancel returns a child of ctx that is also cancelled, with ErrClosed, when the store is closed.
 func (s *Store) withStoreCancel(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(s.ctx, func() { cancel(ErrClosed) })
 	return ctx, func() { stop(); cancel(nil) }
 }
 
-// withRequestTimeout returns a context for one request.
+// withRequestTimeout is withStoreCancel with the request timeout as a deadline.
 func (s *Store) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := s.withStoreCancel(ctx)
 	ctx, done := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	return ctx, func() { done(); cancel() }
 }
 
-// slowHedgeDelay is how long a small write or a page may take before another member is asked too.
+// slowHedgeDelay is the hedge delay of requests that may be slow, such as a small write or a page of a listing.
 const slowHedgeDelay = time.Second
 
 // Grant creates a lease. See cluster.Store.
@@ -144,7 +145,7 @@ func (s *Store) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duration
 	return time.Duration(granted) * time.Second, nil
 }
 
-// fetchGrantedTTL reads the TTL of a lease that an earlier attempt of the same call has granted.
+// fetchGrantedTTL returns the granted TTL of an existing lease in seconds, or rpctypes.ErrLeaseNotFound.
 func fetchGrantedTTL(ctx context.Context, m *member, id cluster.LeaseID) (int64, error) {
 	var answer *pb.LeaseTimeToLiveResponse
 	err := m.call(ctx, func(ctx context.Context) (err error) {
@@ -157,7 +158,7 @@ func fetchGrantedTTL(ctx context.Context, m *member, id cluster.LeaseID) (int64,
 	return answer.GetGrantedTTL(), err
 }
 
-// observeTTL notes a granted TTL: how long to wait for a renewal depends on the shortest.
+// observeTTL records the TTL of a renewed lease. The shortest TTL determines how long renewals wait for a member.
 func (s *Store) observeTTL(seconds int64) {
 	ttl := seconds * int64(time.Second)
 	for {
@@ -168,7 +169,7 @@ func (s *Store) observeTTL(seconds int64) {
 	}
 }
 
-// Revoke ends a lease. See cluster.Store.
+// Revoke revokes a lease. See cluster.Store.
 func (s *Store) Revoke(ctx context.Context, id cluster.LeaseID) error {
 	_, err := hedge(ctx, s, "revoke", slowHedgeDelay, func(ctx context.Context, m *member) (struct{}, error) {
 		err := m.call(ctx, func(ctx context.Context) error {
@@ -183,17 +184,18 @@ func (s *Store) Revoke(ctx context.Context, id cluster.LeaseID) error {
 	return s.wrapError(fmt.Sprintf("revoke lease %v", id), err)
 }
 
-// ClaimsPerLease returns how many claims nodes do best to put on one lease of this etcd, 0 for as many as ever. It asks
-// one member.
+// ClaimsPerLease returns the recommended number of claims per lease for this etcd, or 0 for the default. It sends one
+// request to find out whether authentication is enabled.
 //
-// For a user who isn't root, etcd looks up the right to each key on a lease for every put on it. With as many claims as
-// fit into one request it finds an empty lease each time.
+// For a user other than root, each put on a lease makes etcd check the permission for every key on that lease. If a
+// lease takes only the claims of one request, it is empty at that check.
 func (s *Store) ClaimsPerLease(ctx context.Context) int {
 	if s.cfg.User == "" && s.cfg.Cert == "" {
-		return 0 // whoever has no name can do nothing while authentication is on
+		return 0 // an anonymous client only works if authentication is disabled
 	}
 	_, err := hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (*pb.AuthenticateResponse, error) {
-		answer, err := m.login.auth.Authenticate(ctx, &pb.AuthenticateRequest{}) // of nobody: only whether it is on is asked
+		// an empty login only tests whether authentication is enabled
+		answer, err := m.login.auth.Authenticate(ctx, &pb.AuthenticateRequest{})
 		return answer, rpctypes.Error(err)
 	})
 	if errors.Is(err, rpctypes.ErrAuthNotEnabled) {
@@ -202,8 +204,8 @@ func (s *Store) ClaimsPerLease(ctx context.Context) int {
 	return cluster.MaxCommit
 }
 
-// Share grants a lease that others may have granted already, and tells whether they had: then nothing was changed. It
-// asks first, since etcd's log warns of each lease that is asked for twice.
+// Share grants a lease that other processes may have granted already, and reports whether it existed. An existing lease
+// is not changed. Share looks the lease up first, because etcd logs a warning for each duplicate grant.
 func (s *Store) Share(ctx context.Context, id cluster.LeaseID, ttl time.Duration) (existed bool, err error) {
 	existed, err = hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (bool, error) {
 		_, err := fetchGrantedTTL(ctx, m, id)
@@ -222,46 +224,49 @@ func (s *Store) Share(ctx context.Context, id cluster.LeaseID, ttl time.Duration
 	return false, err
 }
 
-// restoreDetector remembers which etcd this is: the cluster's id and the highest revision seen. etcd restored from a
-// snapshot may keep its id, but its revision falls, and a watch that waits for a later one waits in silence.
+// restoreDetector detects that etcd was restored or replaced, by tracking the cluster ID and the highest revision seen.
+// An etcd restored from a snapshot may keep its ID, but its revision drops, and a watch for a later revision would
+// block silently.
 //
-// A breach voids the era in which it was found: everything fails with ErrRestored until a Follow begins the
-// next era, because nothing that was learnt before may be acted on, and a listing is where a term starts. A
-// store that nobody follows has no term, so there the next request begins the next era.
-// Headers of keepalives and status are never judged: a member that lags answers them with an older revision.
+// A detected restore voids the current era. Every request then fails with ErrRestored until Follow begins the next era,
+// because nothing read earlier may be acted on, and a node's term starts with a listing. A store without a Follow has
+// no term, so its next request begins the next era.
+//
+// Headers of keepalive and status responses are never checked, because a lagging member sends them with an older
+// revision.
 type restoreDetector struct {
 	mu         sync.Mutex
 	era        *era
 	restoreErr error
 	clusterID  uint64
 	rev        int64
-	// followers counts the calls of Follow that have not been cancelled. One that has failed counts on: its caller may
-	// still act on what it has seen.
+	// followers counts the calls of Follow that have not been cancelled. A call that has failed still counts, because
+	// its caller may still act on what it has seen.
 	followers int
 }
 
-// era is the time during which the pin held.
+// era is a period in which no restore was detected.
 type era struct {
-	voided chan struct{} // closed when the store turned out to be another one
+	voided chan struct{} // closed when a restore is detected
 }
 
 func newRestoreDetector() *restoreDetector {
 	return &restoreDetector{era: &era{voided: make(chan struct{})}}
 }
 
-// currentEra returns the era that holds now, or why none does.
+// currentEra returns the current era, and an error if it has been voided.
 func (p *restoreDetector) currentEra() (*era, error) {
 	m, err := p.checkpoint()
 	return m.era, err
 }
 
-// checkpoint is what was known when a request was sent.
+// checkpoint is the era and the highest known revision at the time a request is sent.
 type checkpoint struct {
 	era *era
 	rev int64
 }
 
-// beginFollow starts a new era when the last one was voided, and returns the present one.
+// beginFollow records a call of Follow, starts a new era if the last one was voided, and returns the current era.
 func (p *restoreDetector) beginFollow() *era {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -270,21 +275,22 @@ func (p *restoreDetector) beginFollow() *era {
 	return p.era
 }
 
-// endFollow records that the caller of a Follow has cancelled it.
+// endFollow records that the caller of Follow has cancelled it.
 func (p *restoreDetector) endFollow() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.followers--
 }
 
+// replaceVoidedEra starts a new era if a restore was detected. The caller must hold p.mu.
 func (p *restoreDetector) replaceVoidedEra() {
 	if p.restoreErr != nil {
 		p.era, p.restoreErr, p.clusterID, p.rev = &era{voided: make(chan struct{})}, nil, 0, 0
 	}
 }
 
-// checkpoint is to be taken before a request is sent: answers may come out of order, so what is seen while it is on its
-// way proves nothing about it.
+// checkpoint returns the state with which checkResponse compares a response, and an error if the era is voided. Call it
+// before sending the request: responses may arrive out of order, so revisions seen in the meantime prove nothing.
 func (p *restoreDetector) checkpoint() (checkpoint, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -294,7 +300,8 @@ func (p *restoreDetector) checkpoint() (checkpoint, error) {
 	return checkpoint{p.era, p.rev}, p.restoreErr
 }
 
-// checkResponse judges the header of a linearizable answer.
+// checkResponse compares the header of a linearizable response with the checkpoint m. It returns cluster.ErrRestored if
+// the era has ended, the cluster ID has changed or the revision has dropped.
 func (p *restoreDetector) checkResponse(m checkpoint, h *pb.ResponseHeader) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -312,7 +319,8 @@ func (p *restoreDetector) checkResponse(m checkpoint, h *pb.ResponseHeader) erro
 	return nil
 }
 
-// observeWatch notes a revision of a watch in that era: it was committed, so later reads can't be below it.
+// observeWatch records a revision that a watch of era l has delivered. The revision is committed, so later reads can't
+// be below it. It returns cluster.ErrRestored if the era has ended or the cluster ID has changed.
 func (p *restoreDetector) observeWatch(l *era, h *pb.ResponseHeader, rev int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -326,20 +334,21 @@ func (p *restoreDetector) observeWatch(l *era, h *pb.ResponseHeader, rev int64) 
 	return nil
 }
 
-// highestRevision returns the highest revision that is known to have been committed.
+// highestRevision returns the highest revision that is known to be committed.
 func (p *restoreDetector) highestRevision() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.rev
 }
 
-// matchesCluster tells whether a cluster id is that of the store, as far as it is known.
+// matchesCluster reports whether cluster is the ID of this etcd, or no ID is known yet.
 func (p *restoreDetector) matchesCluster(cluster uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.clusterID == 0 || p.clusterID == cluster
 }
 
+// voidEra ends the current era and returns an error with the evidence. The caller must hold p.mu.
 func (p *restoreDetector) voidEra(format string, was, is any) error {
 	p.restoreErr = fmt.Errorf("%w: "+format, cluster.ErrRestored, was, is)
 	close(p.era.voided)

@@ -98,7 +98,7 @@ func TestClosedStoreSaysSo(t *testing.T) {
 	}
 }
 
-// TestARestoredStoreIsNoticed starts etcd on an older copy of its data: the cluster's id stays, the revision falls.
+// TestARestoredStoreIsNoticed starts etcd on an older copy of its data: the cluster ID stays, and the revision drops.
 func TestARestoredStoreIsNoticed(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)

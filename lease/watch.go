@@ -20,40 +20,41 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// maxRefusals is how many times in a row etcd may refuse a listing or a watch before Follow gives up: with the
-// pauses between, about four seconds in which an operator may be changing roles.
+// maxRefusals is how many consecutive refusals of a listing or watch make Follow fail. With the backoff, that leaves an
+// operator about four seconds to change roles.
 const maxRefusals = 6
 
-// The bounds of the pause before Follow starts over.
+// The bounds of the backoff before Follow restarts.
 const (
 	minRestartDelay = 20 * time.Millisecond
 	maxRestartDelay = 2 * time.Second
 )
 
-// The bounds of how long a member may say nothing while it owes events or progress, before another is watched. It
-// doubles each time, because a large revision on a slow network is silent until all of it has come.
+// The bounds of how long a watch may be silent while events or progress are due, before Follow switches to another
+// member. The timeout doubles each time, because a large revision on a slow network is silent until all of it has
+// arrived.
 const (
 	minSilenceTimeout = time.Second
 	maxSilenceTimeout = time.Minute
 )
 
-// errSilent ends a watch whose member owes events or progress and says nothing.
+// errSilent ends a watch that sends nothing although events or progress are due.
 var errSilent = errors.New("the watch was silent for too long")
 
-// follower is one Follow. Its fields belong to the goroutine that called it.
+// follower is the state of one call of Follow or FollowRange. Only the calling goroutine accesses its fields.
 type follower struct {
 	s              *Store
 	keys           keyRange
 	out            chan<- cluster.Batch
 	era            *era
-	rev            int64   // everything up to here has been delivered; 0: to be listed
-	member         *member // to watch
+	rev            int64   // everything up to this revision has been delivered; 0 if a listing is needed
+	member         *member // the member to watch
 	silenceTimeout time.Duration
 	relistAt       time.Time
 }
 
-// Follow lists and then watches the control range. See cluster.Store. The Fresh of a listing's last page is from
-// before the listing. A page of a listing whose Rev differs from that of the page before begins a new listing.
+// Follow lists and then watches the control range. See cluster.Store. The Fresh of a listing's last page is a time
+// before the listing began. A page whose Rev differs from that of the previous page begins a new listing.
 func (s *Store) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 	err := s.followKeys(ctx, s.restore.beginFollow(), s.controlKeys(), out)
 	if ctx.Err() != nil {
@@ -62,7 +63,8 @@ func (s *Store) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 	return err
 }
 
-// followKeys is Follow of any keys, in an era of the pin.
+// followKeys implements Follow for any key range, within one era. It restarts the listing or watch with backoff until
+// ctx ends, etcd is restored, or etcd has refused maxRefusals times in a row.
 func (s *Store) followKeys(ctx context.Context, era *era, keys keyRange, out chan<- cluster.Batch) error {
 	ctx, cancel := s.withStoreCancel(ctx)
 	defer cancel()
@@ -110,7 +112,8 @@ func (s *Store) followKeys(ctx context.Context, era *era, keys keyRange, out cha
 	}
 }
 
-// listAndWatch lists if need be and then watches, until something ends it.
+// listAndWatch lists the keys if necessary, and then watches them until an error occurs. Unless the error is a
+// compaction, it selects the next member for the next watch.
 func (f *follower) listAndWatch(ctx context.Context) error {
 	if f.rev == 0 {
 		began := Boottime()
@@ -135,7 +138,7 @@ func (f *follower) listAndWatch(ctx context.Context) error {
 	return err
 }
 
-// send delivers a batch, for as long as its reader takes.
+// send delivers a batch. It blocks until the reader receives the batch, ctx ends or a restore is detected.
 func (f *follower) send(ctx context.Context, b cluster.Batch) error {
 	select {
 	case f.out <- b:
@@ -147,13 +150,13 @@ func (f *follower) send(ctx context.Context, b cluster.Batch) error {
 	}
 }
 
-// scheduleRelist sets when the keys are to be listed again in the background.
+// scheduleRelist sets the time of the next background listing, with 10% jitter.
 func (f *follower) scheduleRelist() {
 	every := f.keys.relistInterval
 	f.relistAt = time.Now().Add(every - every/10 + rand.N(every/5+1))
 }
 
-// restartReason names the reason for which Follow starts over, out of a bounded set.
+// restartReason returns the reason for a restart of Follow, as one of the fixed values of Config.Notice.
 func restartReason(err error) string {
 	switch {
 	case errors.Is(err, cluster.ErrRestored):
@@ -170,41 +173,44 @@ func restartReason(err error) string {
 	return "lost"
 }
 
-// progressInterval is how often progress is asked for while it is owed: a member that lags, or whose watch is
-// catching up, doesn't answer.
+// progressInterval is how often a progress request is repeated while one is due. A member that lags, or whose watch is
+// catching up, ignores the request.
 const progressInterval = 50 * time.Millisecond
 
-// progressRequest asks where the watch stands. The watch has its stream to itself, so the answer is about it alone.
+// progressRequest requests the revision that the watch has reached. The watch has its own stream, so the response
+// applies to it alone.
 var progressRequest = &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
 
-// watchResult is what a watch stream said: one response or the end.
+// watchResult is one response of a watch stream, or the error that ended the stream.
 type watchResult struct {
 	response *pb.WatchResponse
 	err      error
 }
 
-// revisionProbe is a linearizable read of the revision: what was committed before at is at or below rev.
+// revisionProbe is the result of a linearizable read of the revision. Every write committed before at is at or below
+// rev.
 type revisionProbe struct {
 	at       cluster.Instant
 	rev      int64
-	raftTerm uint64 // the raft term
+	raftTerm uint64
 	err      error
 }
 
-// watchSession is one watch stream and what goes on beside it. Its fields belong to the follower's goroutine.
+// watchSession is one watch stream with its freshness probes and background listing. Only the follower's goroutine
+// accesses its fields.
 //
-// The stream is read only as fast as batches are taken, so a slow reader pushes back on etcd instead of
-// filling this process; in the worst case it finds its revision compacted, and lists.
+// The stream is read only as fast as batches are consumed, so a slow reader causes backpressure on etcd instead of
+// using memory here. At worst its revision is compacted, and it lists again.
 type watchSession struct {
 	*follower
 	remote        pb.Watch_WatchClient
 	token         string
 	created       bool
-	pendingProbes []revisionProbe // not yet reached by the watch, oldest first
+	pendingProbes []revisionProbe // probes whose revision the watch has not reached, oldest first
 	listing       *relisting
 }
 
-// watch follows the keys from the revision after f.rev until something ends it.
+// watch watches the keys on f.member, starting after f.rev, until an error occurs.
 func (f *follower) watch(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	m := f.member
@@ -224,10 +230,10 @@ func (f *follower) watch(ctx context.Context) error {
 	if err != nil {
 		return f.s.wrapError("watch", rpctypes.Error(err))
 	}
-	// No fragments: etcd takes quadratic time to cut a response, minutes for one of 40,000 events, and they would
-	// have to be put together again, because a revision is told as a whole.
+	// Fragments are not used. etcd takes quadratic time to split a response (minutes for 40,000 events), and a revision
+	// must be delivered as a whole anyway.
 	create := &pb.WatchCreateRequest{Key: f.keys.first, RangeEnd: f.keys.end, StartRevision: f.rev + 1}
-	// An error of Send is told by Recv.
+	// Recv reports any error of Send.
 	_ = remote.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 
 	results, probes := make(chan watchResult), make(chan revisionProbe)
@@ -239,6 +245,8 @@ func (f *follower) watch(ctx context.Context) error {
 	return w.run(ctx, results, probes)
 }
 
+// run is the session's event loop. It handles watch responses, probes and background listings, and returns errSilent if
+// the watch stays silent while a response is due.
 func (w *watchSession) run(ctx context.Context, results <-chan watchResult, probes <-chan revisionProbe) error {
 	silent := time.NewTimer(w.silenceTimeout)
 	defer silent.Stop()
@@ -293,7 +301,8 @@ func (w *watchSession) run(ctx context.Context, results <-chan watchResult, prob
 	}
 }
 
-// handleResponse takes one response: creation, events, progress or the end.
+// handleResponse handles one result of the stream: its creation, events, a progress notification or its end. It
+// delivers a batch if the revision has advanced.
 func (w *watchSession) handleResponse(ctx context.Context, result watchResult) error {
 	if result.err != nil {
 		return w.handleEnd(rpctypes.Error(result.err))
@@ -316,8 +325,8 @@ func (w *watchSession) handleResponse(ctx context.Context, result watchResult) e
 		rev = max(rev, e.Kv.ModRevision)
 	}
 	if len(r.Events) == 0 {
-		// Progress: the watch has told everything up to the revision of the header. With events the header may be
-		// ahead of them, so there only the events count.
+		// A progress notification: the watch has delivered everything up to the header's revision. In a response with
+		// events, the header may be ahead of them, so only the events count.
 		rev = max(rev, r.Header.Revision)
 	}
 	if err := w.s.restore.observeWatch(w.era, r.Header, rev); err != nil {
@@ -333,7 +342,8 @@ func (w *watchSession) handleResponse(ctx context.Context, result watchResult) e
 	return w.send(ctx, b)
 }
 
-// parseCancelReason returns the error that a member gives for ending a watch. It writes some of them as gRPC does.
+// parseCancelReason converts the reason for which a member cancelled a watch into an etcd error. Some reasons are
+// formatted as gRPC errors.
 func parseCancelReason(reason string) error {
 	if _, description, ok := strings.Cut(reason, " desc = "); ok {
 		reason = description
@@ -341,7 +351,8 @@ func parseCancelReason(reason string) error {
 	return rpctypes.Error(errors.New(reason))
 }
 
-// handleEnd judges why a watch has ended.
+// handleEnd returns the error for a watch that has ended with err. It starts a connection check or invalidates the auth
+// token if err calls for that.
 func (w *watchSession) handleEnd(err error) error {
 	if codeOf(err) == codes.Unavailable {
 		w.member.watches.startCheck()
@@ -353,7 +364,8 @@ func (w *watchSession) handleEnd(err error) error {
 	return w.s.wrapError("watch", w.s.diagnoseRange(w.s.ctx, err, w.keys))
 }
 
-// handleProbe notes that the watch must reach the revision of a probe, or says so when it has.
+// handleProbe delivers a freshness batch if the watch has reached the revision of p. Otherwise it queues p and requests
+// progress. It ignores a failed probe, unless it detected a restore.
 func (w *watchSession) handleProbe(ctx context.Context, p revisionProbe) error {
 	switch {
 	case errors.Is(p.err, cluster.ErrRestored):
@@ -370,7 +382,7 @@ func (w *watchSession) handleProbe(ctx context.Context, p revisionProbe) error {
 	return nil
 }
 
-// popReachedProbes takes the probes that the watch has reached and returns the newest, the zero probe for none.
+// popReachedProbes removes the probes whose revision the watch has reached, and returns the newest, or the zero value.
 func (w *watchSession) popReachedProbes() (newest revisionProbe) {
 	for len(w.pendingProbes) > 0 && w.pendingProbes[0].rev <= w.rev {
 		newest, w.pendingProbes = w.pendingProbes[0], w.pendingProbes[1:]
@@ -378,7 +390,7 @@ func (w *watchSession) popReachedProbes() (newest revisionProbe) {
 	return newest
 }
 
-// receiveWatch receives responses and passes them on, until the stream or ctx ends.
+// receiveWatch sends the responses of a watch stream to results, until the stream or ctx ends.
 func receiveWatch(ctx context.Context, remote pb.Watch_WatchClient, results chan<- watchResult) {
 	for {
 		r, err := remote.Recv()
@@ -393,7 +405,7 @@ func receiveWatch(ctx context.Context, remote pb.Watch_WatchClient, results chan
 	}
 }
 
-// runProbes reads the revision now and then at intervals.
+// runProbes reads the revision immediately and then periodically, and sends each result to probes, until ctx ends.
 func (s *Store) runProbes(ctx context.Context, every time.Duration, probes chan<- revisionProbe) {
 	for ctx.Err() == nil {
 		began := time.Now()
@@ -405,21 +417,22 @@ func (s *Store) runProbes(ctx context.Context, every time.Duration, probes chan<
 		case <-ctx.Done():
 			return
 		}
-		_ = times.Pause(ctx, every-time.Since(began)) // The loop looks at ctx.
+		_ = times.Pause(ctx, every-time.Since(began)) // the loop checks ctx
 	}
 }
 
-// relisting is a listing in the background of a watch. It must not undo what the watch has told since: it waits
-// until the watch has reached its revision, so that a difference is a lost event and not a late one; and what
-// the watch has told at a later revision is left out of it.
+// relisting is a listing that runs in the background of a watch, to repair lost events. It must not undo what the watch
+// has delivered since. Each page is therefore held until the watch has reached its revision, so that a difference is a
+// lost event and not a late one, and keys that the watch has delivered at a later revision are omitted.
 type relisting struct {
 	running sync.WaitGroup
 	pages   chan cluster.Batch // closed at the end
-	err     error              // why it ended; to be read when pages is closed
-	held    *cluster.Batch     // came before the watch had reached its revision
-	changed map[string]int64   // what the watch has told meanwhile: its path and revision
+	err     error              // the listing's error; valid once pages is closed
+	held    *cluster.Batch     // a page that arrived before the watch reached its revision
+	changed map[string]int64   // revision by path of the changes that the watch has delivered meanwhile
 }
 
+// startListing starts a background listing of the watched range.
 func (w *watchSession) startListing(ctx context.Context) {
 	w.s.cfg.Notice("reconcile")
 	l := &relisting{pages: make(chan cluster.Batch), changed: map[string]int64{}}
@@ -437,7 +450,7 @@ func (w *watchSession) startListing(ctx context.Context) {
 	w.listing = l
 }
 
-// pageChannel returns where the next page comes from; nil while none is wanted.
+// pageChannel returns the channel of the next page, or nil if there is no listing or a page is still held.
 func (l *relisting) pageChannel() <-chan cluster.Batch {
 	if l == nil || l.held != nil {
 		return nil
@@ -445,7 +458,7 @@ func (l *relisting) pageChannel() <-chan cluster.Batch {
 	return l.pages
 }
 
-// recordChanges remembers what the watch has told.
+// recordChanges records the changes that the watch has delivered. l may be nil.
 func (l *relisting) recordChanges(records []cluster.Record) {
 	if l == nil {
 		return
@@ -455,13 +468,15 @@ func (l *relisting) recordChanges(records []cluster.Record) {
 	}
 }
 
+// wait waits for the listing's goroutine. l may be nil.
 func (l *relisting) wait() {
 	if l != nil {
 		l.running.Wait()
 	}
 }
 
-// endListing joins a listing that is over and plans the next.
+// endListing cleans up after a background listing and schedules the next. It logs the listing's error, and returns an
+// error only after a restore.
 func (w *watchSession) endListing() error {
 	w.listing.wait()
 	err := w.listing.err
@@ -476,7 +491,7 @@ func (w *watchSession) endListing() error {
 	return nil
 }
 
-// deliverHeldPage delivers the page that is held, once the watch has reached it.
+// deliverHeldPage delivers the held page of the background listing, once the watch has reached its revision.
 func (w *watchSession) deliverHeldPage(ctx context.Context) error {
 	if w.listing == nil || w.listing.held == nil || w.rev < w.listing.held.Rev {
 		return nil

@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// TestFollowTellsALargeRevisionInOneBatch tells 2.7 MB over a network that takes seconds for it.
+// TestFollowTellsALargeRevisionInOneBatch delivers a revision of 2.7 MB over a network that takes seconds for it.
 func TestFollowTellsALargeRevisionInOneBatch(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -57,7 +57,7 @@ func TestFollowListsAgainAfterACompaction(t *testing.T) {
 	commit(t, direct, put("claims/a/1"), put("claims/a/2"))
 	f := follow(t, s)
 	f.readListing()
-	// The reader hears nothing while changes are made and compacted, and then starts over.
+	// The reader receives nothing while changes are made and compacted, and then restarts.
 	p.dropResponses.Store(true)
 	commit(t, direct, cluster.Op{Path: "claims/a/1", Delete: true})
 	rev := commit(t, direct, put("claims/a/3")).Rev
@@ -77,7 +77,7 @@ func TestFollowListsAgainAfterACompaction(t *testing.T) {
 	f.readToRevision(commit(t, direct, put("claims/a/4")).Rev)
 }
 
-// A reader that takes nothing pushes back on etcd; what it then finds compacted it is told by a listing.
+// A reader that consumes nothing causes backpressure. If its revision is compacted meanwhile, it gets a listing.
 func TestFollowServesASlowReader(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
@@ -164,8 +164,8 @@ func TestFreshComesOnlyAfterEverythingBefore(t *testing.T) {
 	}
 }
 
-// TestFollowListsInTheBackground writes and deletes all the time while listings run in small pages, and holds what was
-// told against what is there.
+// TestFollowListsInTheBackground writes and deletes continuously while listings run in small pages, and compares the
+// delivered records with etcd's content.
 func TestFollowListsInTheBackground(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
@@ -188,7 +188,7 @@ func TestFollowListsInTheBackground(t *testing.T) {
 				break
 			}
 			rev = a.Rev
-			// The revision also moves where Follow doesn't look.
+			// Writes outside the followed range also advance the revision.
 			if _, err = direct.Commit(t.Context(), []cluster.Op{put("status/a/1"), put("status/a/2")}); err != nil {
 				break
 			}

@@ -18,14 +18,15 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Ask is something that an operator asks the holder of a resource to do.
+// Ask is an operator request to the holder of a resource, such as to replay events. It is stored below asks/ until the
+// holder has executed it.
 type Ask struct {
 	Name  string
-	Value []byte // JSON, in the words of the kind
+	Value []byte // JSON in a format that the kind defines
 	Rev   int64
 }
 
-// askRegistry are what operators ask of all resources, and the pages that want to know.
+// askRegistry holds the pending operator requests of all resources, and the pages to notify of them.
 type askRegistry struct {
 	mu      sync.Mutex
 	pending map[cluster.Key]map[string]Ask
@@ -36,10 +37,10 @@ func newAskRegistry() askRegistry {
 	return askRegistry{pending: map[cluster.Key]map[string]Ask{}, pages: map[cluster.Key]*Page{}}
 }
 
-// askRoot is what the path of every ask begins with.
+// askRoot is the prefix of the keys of operator requests.
 const askRoot = "asks/"
 
-// followAsks keeps the asks up to date until ctx ends.
+// followAsks watches the operator requests in the store and keeps b.asks up to date, until ctx ends.
 func (b *Book) followAsks(ctx context.Context) {
 	batches := make(chan cluster.Batch)
 	var following sync.WaitGroup
@@ -91,13 +92,15 @@ func (b *Book) dispatchRestarts(ctx context.Context, records []cluster.Record) (
 	return others
 }
 
+// parseAskPath splits a path of the form asks/KIND/ID/NAME.
 func parseAskPath(path string) (key cluster.Key, name string, ok bool) {
 	kind, rest, _ := strings.Cut(strings.TrimPrefix(path, askRoot), "/")
 	id, name, ok := strings.Cut(rest, "/")
 	return cluster.Key{Kind: kind, ID: id}, name, ok
 }
 
-// applyAskRecord takes in a record and returns whose it is. ok is false if the page need not be woken.
+// applyAskRecord applies a record to pending and returns the key of its resource. ok is true if a request was added or
+// changed, so that the resource's page must be woken.
 func applyAskRecord(pending map[cluster.Key]map[string]Ask, r cluster.Record) (k cluster.Key, ok bool) {
 	k, name, ok := parseAskPath(r.Path)
 	if !ok {
@@ -117,6 +120,7 @@ func applyAskRecord(pending map[cluster.Key]map[string]Ask, r cluster.Record) (k
 	return k, true
 }
 
+// apply applies watch events, and wakes the pages that have new requests.
 func (a *askRegistry) apply(records []cluster.Record) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -127,6 +131,7 @@ func (a *askRegistry) apply(records []cluster.Record) {
 	}
 }
 
+// replace replaces all pending requests with those of a listing, and wakes their pages.
 func (a *askRegistry) replace(listed map[cluster.Key]map[string]Ask) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -136,7 +141,7 @@ func (a *askRegistry) replace(listed map[cluster.Key]map[string]Ask) {
 	}
 }
 
-// wakePage wakes the page of a resource.
+// wakePage signals the page of the resource k, if there is one. The caller must hold a.mu.
 func (a *askRegistry) wakePage(k cluster.Key) {
 	if p := a.pages[k]; p != nil {
 		select {
@@ -146,7 +151,7 @@ func (a *askRegistry) wakePage(k cluster.Key) {
 	}
 }
 
-// Asked returns a channel that receives when there may be something in Pending.
+// Asked subscribes to operator requests. The returned channel receives a value when Pending may have a new one.
 func (p *Page) Asked() <-chan struct{} {
 	a := &p.book.asks
 	a.mu.Lock()
@@ -158,7 +163,8 @@ func (p *Page) Asked() <-chan struct{} {
 	return p.asked
 }
 
-// Pending returns what operators ask of this resource, oldest first. What was answered may still be in it for a moment.
+// Pending returns the operator requests for this resource, oldest first. A request may still be listed briefly after
+// Answer.
 func (p *Page) Pending() []Ask {
 	a := &p.book.asks
 	a.mu.Lock()
@@ -168,12 +174,12 @@ func (p *Page) Pending() []Ask {
 	})
 }
 
-// Answer does as Write, and in the same transaction tells the operator that the ask was done.
+// Answer is like Write, but also deletes ask in the same transaction, which signals its completion to the operator.
 func (p *Page) Answer(ctx context.Context, ask Ask, changes ...Change) error {
 	return p.write(ctx, &ask, changes)
 }
 
-// Close ends what Asked began.
+// Close cancels the subscription that Asked has made.
 func (p *Page) Close() {
 	a := &p.book.asks
 	a.mu.Lock()
@@ -183,18 +189,18 @@ func (p *Page) Close() {
 	}
 }
 
-// ErrUnanswered says that nobody did in time what was asked. The ask was taken back, so nobody will.
+// ErrUnanswered means that no holder executed a request in time. The request was withdrawn, so it will not be executed.
 var ErrUnanswered = errors.New("not done in time, and taken back")
 
-// Request asks the holder of a resource to do something, and returns when it has. The revision of the ask is what kinds
-// keep their answers by. When ctx ends before that, the ask is taken back: ErrUnanswered, with the node that holds the
-// resource, if one does.
+// Request sends an operator request to the holder of a resource, and returns once the holder has executed it. It
+// returns the revision of the request, under which kinds store their results. If ctx ends first, Request withdraws the
+// request and returns ErrUnanswered, naming the resource's holder if there is one.
 func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any) (rev int64, err error) {
 	value, err := json.Marshal(request)
 	if err != nil {
 		return 0, fmt.Errorf("encode ask: %w", err)
 	}
-	// What was written has to be known and taken back when nobody waits any more.
+	// The write must complete, and be withdrawn if necessary, even after ctx has ended.
 	cleanupCtx, cancel := withGracePeriod(ctx, 10*time.Second)
 	defer cancel()
 	path := cluster.AskPath(k, rand.Text())
@@ -210,14 +216,15 @@ func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any
 	return answer.Rev, withdrawAsk(cleanupCtx, store, k, cluster.Guard{Path: path, Rev: answer.Rev})
 }
 
-// withGracePeriod returns a context that is over some time after ctx.
+// withGracePeriod returns a context that is cancelled the duration by after ctx.
 func withGracePeriod(ctx context.Context, by time.Duration) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(by, cancel) })
 	return longer, func() { stop(); cancel() }
 }
 
-// withdrawAsk deletes an ask that nobody has done yet.
+// withdrawAsk deletes a pending request and returns ErrUnanswered. It returns nil if the holder has executed the
+// request in the meantime.
 func withdrawAsk(ctx context.Context, store *lease.Store, k cluster.Key, ask cluster.Guard) error {
 	back, err := store.Commit(ctx, []cluster.Op{{
 		If: []cluster.Guard{ask}, Path: ask.Path, Delete: true, Read: []string{cluster.ClaimPath(k)},
@@ -231,7 +238,7 @@ func withdrawAsk(ctx context.Context, store *lease.Store, k cluster.Key, ask clu
 	return fmt.Errorf("ask %s: %w; %s", k, ErrUnanswered, describeHolder(back.Results[0].Read[0]))
 }
 
-// awaitDeletion returns true when a key is gone, false when ctx ends before that.
+// awaitDeletion waits until the key at path is absent. It returns false if ctx ends or the watch fails first.
 func awaitDeletion(ctx context.Context, store *lease.Store, path string) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	batches := make(chan cluster.Batch)
@@ -240,7 +247,7 @@ func awaitDeletion(ctx context.Context, store *lease.Store, path string) bool {
 	defer cancel()
 	following.Go(func() {
 		defer close(batches)
-		_ = store.FollowRange(ctx, lease.Range{Below: path}, batches) // its end is told by the channel's
+		_ = store.FollowRange(ctx, lease.Range{Below: path}, batches) // closing batches signals the end
 	})
 	there := false
 	for b := range batches {
@@ -254,6 +261,7 @@ func awaitDeletion(ctx context.Context, store *lease.Store, path string) bool {
 	return false
 }
 
+// describeHolder names the node that holds claim, for an error message.
 func describeHolder(claim cluster.Record) string {
 	var v cluster.ClaimValue
 	if claim.Deleted || json.Unmarshal(claim.Value, &v) != nil {
@@ -262,20 +270,22 @@ func describeHolder(claim cluster.Record) string {
 	return fmt.Sprintf("node %s holds it; see its log", v.Node)
 }
 
-// outbox holds the asks and token records that runs have left for the next holders, until etcd has them.
+// outbox queues the operator requests and token records that runs leave for the next holders, until etcd has stored
+// them.
 type outbox struct {
 	mu   sync.Mutex
 	ops  []cluster.Op
-	wake chan struct{} // has room for one signal
+	wake chan struct{} // signals that ops is not empty; capacity 1
 }
 
-// AskNextHolder queues an ask for the node that holds the resource next. The ask needs no claim, so a run that has lost
-// its claim can still pass on what it knows. The Book retries until etcd takes the ask or Run ends; it may arrive twice.
-// AskNextHolder doesn't block. Call it at most once for each page.
+// AskNextHolder queues a request (an Ask) for the resource's next holder. The request needs no claim, so a run that has
+// lost its claim can still pass on what it knows. The Book retries until etcd stores the request or Run ends; it may
+// arrive twice. AskNextHolder doesn't block. Call it at most once for each page.
 func (p *Page) AskNextHolder(value []byte) {
 	p.book.outbox.add(cluster.Op{Path: cluster.AskPath(p.key, fmt.Sprintf("epoch-%d", p.claim.Rev)), Value: value})
 }
 
+// add queues op and wakes sendOutbox.
 func (o *outbox) add(op cluster.Op) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -325,7 +335,7 @@ func (b *Book) sendOutbox(ctx context.Context) {
 			continue
 		}
 		if _, err := b.store.Commit(ctx, ops); err != nil {
-			_ = times.Pause(ctx, maxRetryDelay/4) // the node logs that etcd is away
+			_ = times.Pause(ctx, maxRetryDelay/4) // the node already logs that etcd is down
 			continue
 		}
 		o.mu.Lock()

@@ -33,7 +33,7 @@ func TestTheHolderDoesWhatIsAsked(t *testing.T) {
 		for late := testContext(t); len(pending) == 0; {
 			select {
 			case <-p.Asked():
-				// What was answered may still be there for a moment.
+				// A completed request may still be listed briefly.
 				pending = slices.DeleteFunc(p.Pending(), func(a Ask) bool { return answers[a.Name] })
 			case <-late.Done():
 				t.Fatalf("not told of %s", want)
@@ -55,7 +55,7 @@ func TestTheHolderDoesWhatIsAsked(t *testing.T) {
 	}
 }
 
-// An ask that was written again is another one.
+// A request that was rewritten is a new request.
 func TestAnAskThatWasWrittenAgainStays(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())

@@ -14,25 +14,26 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Options says whom a Book tells. Nothing is required.
+// Options holds the callbacks and the logger of a Book. All fields are optional.
 type Options struct {
-	// Wrote is told every write when it is over: how long it took, with waiting, and what became of it, one of Results.
-	// It must not block.
+	// Wrote is called after every write with its outcome, one of Results, and its duration including queueing. It must
+	// not block.
 	Wrote func(result string, took time.Duration)
-	// Opened is told of each page, before anything is kept there. It must not block.
+	// Opened is called for each new Page, before it stores anything. It must not block.
 	Opened func()
-	// Restart receives each ask {"do":"restart"} and its revision, possibly more than once. No Page sees these asks.
+	// Restart receives each operator request {"do":"restart"} and its revision, possibly more than once. No Page sees
+	// these requests.
 	Restart func(ctx context.Context, key cluster.Key, rev int64)
 	Log     *slog.Logger // default: none
 }
 
-// Fenced is the one of Results that says that the claim was at another epoch.
+// Fenced is the result of a write that was rejected because the claim was at another epoch.
 const Fenced = "fenced"
 
-// Results returns what can become of a write.
+// Results returns the possible outcomes of a write, as passed to Options.Wrote.
 func Results() []string { return []string{"done", Fenced, "refused", "unknown"} }
 
-// Store is what a Book needs of the store: a *lease.Store has it, and so has the memory of package drmtest.
+// Store is the part of the store that a Book uses. *lease.Store and drmtest's in-memory store implement it.
 type Store interface {
 	Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error)
 	Read(ctx context.Context, paths ...string) ([]cluster.Record, error)
@@ -40,26 +41,27 @@ type Store interface {
 	FollowRange(ctx context.Context, r lease.Range, out chan<- cluster.Batch) error
 }
 
-// Book commits the writes of all resources that a node holds. All methods may be called concurrently.
+// Book batches and commits the state writes of all resources that a node holds, and delivers operator requests to them.
+// It is safe for concurrent use.
 type Book struct {
 	store   Store
 	o       Options
 	writes  chan *pendingWrite
-	started chan struct{} // closed when Run was called
-	stopped chan struct{} // closed when it has returned
+	started chan struct{} // closed when Run is called
+	stopped chan struct{} // closed when Run returns
 	asks    askRegistry
 	outbox  outbox
 }
 
-// Errors of writes that were not made because the Book doesn't run.
+// Errors of writes while the Book is not running.
 var (
-	// ErrClosed: the Book's end has cut the write off.
+	// ErrClosed means that Run has returned before the write completed.
 	ErrClosed = errors.New("the node's book is closed")
-	// ErrNotRun: nobody has called Run.
+	// ErrNotRun means that Run has not been called.
 	ErrNotRun = errors.New("nothing is written before the book's Run was called: call it beside the node's loop")
 )
 
-// runStartTimeout is how long a write waits for Run to be called: those who start both may start the loop first.
+// runStartTimeout is how long a write waits for Run to be called, because a program may start the node's loop first.
 const runStartTimeout = 5 * time.Second
 
 // Open is New on etcd.
@@ -67,7 +69,7 @@ const runStartTimeout = 5 * time.Second
 // Deprecated: Use New.
 func Open(store *lease.Store, o Options) *Book { return New(store, o) }
 
-// New returns a book that writes as soon as Run does.
+// New returns a Book for store. It commits nothing until Run is called.
 func New(store Store, o Options) *Book {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
@@ -84,7 +86,7 @@ func New(store Store, o Options) *Book {
 	}
 }
 
-// Run commits what is written and follows what operators ask, until ctx ends; then it returns nil. Call it once.
+// Run commits writes and watches operator requests until ctx ends, and then returns nil. Call it once.
 func (b *Book) Run(ctx context.Context) error {
 	close(b.started)
 	defer close(b.stopped)
@@ -98,7 +100,7 @@ func (b *Book) Run(ctx context.Context) error {
 	return nil
 }
 
-// submit hands a write over and waits for what becomes of it.
+// submit queues w and waits for its result. It returns the new revision of the write's fence key.
 func (b *Book) submit(ctx context.Context, w *pendingWrite) (fence int64, err error) {
 	w.ctx = ctx
 	if err := b.awaitRun(ctx); err != nil {
@@ -119,7 +121,7 @@ func (b *Book) submit(ctx context.Context, w *pendingWrite) (fence int64, err er
 	}
 }
 
-// awaitRun returns once Run was called, or says that it wasn't.
+// awaitRun waits until Run has been called. It returns ErrNotRun after runStartTimeout.
 func (b *Book) awaitRun(ctx context.Context) error {
 	select {
 	case <-b.started:
@@ -138,6 +140,7 @@ func (b *Book) awaitRun(ctx context.Context) error {
 	}
 }
 
+// observeWrite classifies the outcome of a write and reports it to Options.Wrote.
 func (b *Book) observeWrite(took time.Duration, err error) {
 	result := "unknown"
 	switch {
@@ -152,31 +155,33 @@ func (b *Book) observeWrite(took time.Duration, err error) {
 }
 
 const (
-	// maxInFlight is how many requests a Book has under way: more than one, so that a slow one doesn't hold up everybody.
+	// maxInFlight is the maximum number of concurrent requests of a Book. It is above one so that a slow request
+	// doesn't block all writes.
 	maxInFlight = 4
-	// batchDelay is how long a write waits for others while requests are under way.
+	// batchDelay is how long a write waits for others to batch with, while requests are in flight.
 	batchDelay = 10 * time.Millisecond
-	// maxOps is how many ops one request carries, unless a single write has more. Each has two guards, and with no more
-	// guards than that the store can send a plain transaction, which costs etcd less than nested ones.
+	// maxOps limits the ops in one request, unless a single write has more. Each op has two guards, and up to this many
+	// the store can send a flat transaction, which costs etcd less than nested ones.
 	maxOps = cluster.MaxCommit / 2
-	// maxBytes is how much one request carries, unless a single write is larger: etcd takes 1.5 MiB.
+	// maxBytes limits the size of one request, unless a single write is larger. etcd's limit is 1.5 MiB.
 	maxBytes = 1 << 20
-	// minRetryDelay and maxPause bound how long to wait before a request whose outcome is unknown is sent again.
+	// minRetryDelay and maxRetryDelay bound the backoff before a request with an unknown outcome is resent.
 	minRetryDelay, maxRetryDelay = 50 * time.Millisecond, time.Second
 )
 
-// batcher is where writes wait for their request. It belongs to the goroutine of Run.
+// batcher groups queued writes into requests. Only the goroutine of Run accesses its fields.
 type batcher struct {
 	b            *Book
 	queue        []*pendingWrite // oldest first
-	ops          int             // in queue
+	ops          int             // number of ops in queue
 	waitingSince time.Time
 	inFlight     int
-	done         chan struct{} // one for each request that is over
-	timer        *time.Timer   // the oldest has waited long enough
+	done         chan struct{} // receives a value for each finished request
+	timer        *time.Timer   // fires when the oldest write has waited for batchDelay
 	sending      sync.WaitGroup
 }
 
+// run receives writes and sends them in batches until ctx ends.
 func (d *batcher) run(ctx context.Context) {
 	defer d.close()
 	for {
@@ -195,6 +200,7 @@ func (d *batcher) run(ctx context.Context) {
 	}
 }
 
+// close waits for the requests in flight, and fails the queued writes with ErrClosed.
 func (d *batcher) close() {
 	d.sending.Wait()
 	for _, w := range d.queue {
@@ -202,6 +208,7 @@ func (d *batcher) close() {
 	}
 }
 
+// add queues w, and starts the batch timer if the queue was empty.
 func (d *batcher) add(w *pendingWrite) {
 	if len(d.queue) == 0 {
 		d.startBatchTimer()
@@ -210,13 +217,14 @@ func (d *batcher) add(w *pendingWrite) {
 	d.ops += len(w.ops)
 }
 
-// startBatchTimer starts the timer that ends the first write's wait for others.
+// startBatchTimer starts the batchDelay of the oldest queued write.
 func (d *batcher) startBatchTimer() {
 	d.waitingSince = time.Now()
 	d.timer.Reset(batchDelay)
 }
 
-// isDue tells whether a request is to be sent now.
+// isDue reports whether to send a batch now: a slot is free, and nothing is in flight, the batch is full or batchDelay
+// has passed.
 func (d *batcher) isDue() bool {
 	if len(d.queue) == 0 || d.inFlight == maxInFlight {
 		return false
@@ -224,7 +232,7 @@ func (d *batcher) isDue() bool {
 	return d.inFlight == 0 || d.ops >= maxOps || time.Since(d.waitingSince) >= batchDelay
 }
 
-// sendBatch takes from the queue what fits into one request, and sends it.
+// sendBatch dequeues the writes that fit into one request, and commits them in a new goroutine.
 func (d *batcher) sendBatch(ctx context.Context) {
 	n := countFitting(d.queue)
 	group := d.queue[:n:n]
@@ -242,7 +250,7 @@ func (d *batcher) sendBatch(ctx context.Context) {
 	})
 }
 
-// countFitting returns how many of the first writes go into one request; at least one.
+// countFitting returns how many of the first writes fit into one request, at least one.
 func countFitting(writes []*pendingWrite) int {
 	ops, size := 0, 0
 	for i, w := range writes {
@@ -254,7 +262,8 @@ func countFitting(writes []*pendingWrite) int {
 	return len(writes)
 }
 
-// commitWithRetries sends a group of writes again and again, until each is answered or its caller has gone.
+// commitWithRetries commits a group of writes, with backoff, until each has a result or its caller has cancelled it.
+// When ctx ends, the remaining writes fail with ErrClosed.
 func (b *Book) commitWithRetries(ctx context.Context, group []*pendingWrite) {
 	for wait := minRetryDelay; len(group) > 0; wait = min(2*wait, maxRetryDelay) {
 		var left []*pendingWrite
@@ -277,11 +286,12 @@ func (b *Book) commitWithRetries(ctx context.Context, group []*pendingWrite) {
 	}
 }
 
-// commitOnce sends writes once and returns those that are to be sent again; the error says that their outcome is unknown.
+// commitOnce sends the writes of group in one request, delivers the final results, and returns the writes to retry. An
+// error means that their outcome is unknown.
 func (b *Book) commitOnce(ctx context.Context, group []*pendingWrite) (left []*pendingWrite, err error) {
 	var ops []cluster.Op
 	var waited []*pendingWrite
-	var first []int // index of each one's first op
+	var first []int // index of the first op of each
 	for _, w := range group {
 		if w.ctx.Err() == nil {
 			waited, first = append(waited, w), append(first, len(ops))
@@ -294,7 +304,7 @@ func (b *Book) commitOnce(ctx context.Context, group []*pendingWrite) (left []*p
 	answer, err := b.store.Commit(ctx, ops)
 	switch {
 	case errors.Is(err, cluster.ErrRefused) && len(waited) > 1:
-		// etcd refuses a request as a whole. One bad write must not spoil the others.
+		// etcd refuses a request as a whole. Send the writes separately, so that one bad write doesn't fail the others.
 		var failed error
 		for _, w := range waited {
 			again, err := b.commitOnce(ctx, []*pendingWrite{w})
@@ -320,25 +330,25 @@ func (b *Book) commitOnce(ctx context.Context, group []*pendingWrite) (left []*p
 	return left, nil
 }
 
-// pendingWrite is one Write that waits, or is under way. It belongs to the Book from submit until it is answered.
+// pendingWrite is a write that is queued or in flight. The Book owns it from submit until its result is sent.
 type pendingWrite struct {
-	ctx     context.Context // of the caller: a write is not tried again once it has ended
+	ctx     context.Context // the caller's context; the write is not retried after it ends
 	claim   cluster.Guard
 	fence   cluster.Guard
-	number  int              // of its page's
-	ops     []cluster.Op     // without the guards that all have
+	number  int              // sequence number within the page
+	ops     []cluster.Op     // without the claim and fence guards
 	retried bool             // it was sent before, with an unknown outcome
-	result  chan writeResult // takes one
+	result  chan writeResult // capacity 1
 }
 
-// writeResult is what became of a write.
+// writeResult is the outcome of a write.
 type writeResult struct {
-	fence int64 // its revision from now on
+	fence int64 // the revision of the fence after the write
 	err   error
 }
 
-// buildOps returns what is to be sent: the ops with the guards that all have. A repeated write also changes the fence,
-// so that its other copies fail from then on.
+// buildOps returns the ops to send, each with the claim and fence guards. A retry also writes the fence, so that other
+// copies of the write fail afterwards.
 func (w *pendingWrite) buildOps() []cluster.Op {
 	ops := make([]cluster.Op, len(w.ops), len(w.ops)+1)
 	for i, op := range w.ops {
@@ -354,13 +364,13 @@ func (w *pendingWrite) buildOps() []cluster.Op {
 	return ops
 }
 
-// isOwnFence reports whether the write is guarded by the revision of the key that it changes, and so needs no mark.
+// isOwnFence reports whether the write is guarded by the revision of the key that it changes, and so needs no marker.
 func (w *pendingWrite) isOwnFence() bool { return w.ops[0].Path == w.fence.Path }
 
-// fenceMarker is what it writes to the fence if it has to.
+// fenceMarker returns the value that a retry writes to the fence. It identifies the write by epoch and number.
 func (w *pendingWrite) fenceMarker() []byte { return fmt.Appendf(nil, "%d.%d", w.claim.Rev, w.number) }
 
-// size is how many ops and about how many bytes it takes of a request.
+// size returns the number of ops and the approximate number of bytes that the write adds to a request.
 func (w *pendingWrite) size() (ops, bytes int) {
 	for _, op := range w.ops {
 		bytes += len(op.Value) + 4*len(op.Path) + 64
@@ -371,7 +381,8 @@ func (w *pendingWrite) size() (ops, bytes int) {
 	return len(w.ops), bytes
 }
 
-// interpretResult says what an answer means for a write, by the result of its first op; ok is false when it is to be sent again.
+// interpretResult determines the outcome of a write from the result of its first op, committed at rev. ok is false if
+// the write must be resent.
 func (w *pendingWrite) interpretResult(result cluster.Result, rev int64) (v writeResult, ok bool) {
 	if result.Done {
 		v.fence = w.fence.Rev
@@ -388,17 +399,17 @@ func (w *pendingWrite) interpretResult(result cluster.Result, rev int64) (v writ
 	case claim.Deleted || claim.Rev != w.claim.Rev:
 		return w.failure(ErrFenced), true
 	case fence.Rev == w.fence.Rev:
-		return writeResult{fence: fence.Rev}, true // only an ask stands first, and it was taken back
+		return writeResult{fence: fence.Rev}, true // the only op deletes a request, which was withdrawn
 	case w.retried && bytes.Equal(fence.Value, w.fenceMarker()):
-		return writeResult{fence: fence.Rev}, true // it was made before, without our hearing of it
+		return writeResult{fence: fence.Rev}, true // an earlier attempt was applied, but its response was lost
 	}
-	// Somebody has changed the fence by hand, or an earlier write that is its own fence has arrived.
+	// The fence was changed by hand, or an earlier write that is its own fence has arrived.
 	w.fence.Rev = fence.Rev
 	return writeResult{}, false
 }
 
-// failure returns the verdict on a write that is given up because of err. If it was sent before without an answer, that
-// request may have made it.
+// failure returns the result of a write that is abandoned because of err. It adds ErrUnknownOutcome if an earlier
+// attempt got no response.
 func (w *pendingWrite) failure(err error) writeResult {
 	if w.retried {
 		err = fmt.Errorf("%w: %w", err, ErrUnknownOutcome)

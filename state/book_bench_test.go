@@ -8,8 +8,8 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// BenchmarkWrite compares guarded writes of 1,000 resources at once with 256 clients that put the same. Each is to be
-// read beside the other of the same run.
+// BenchmarkWrite compares concurrent guarded writes of 1,000 resources with plain puts of the same data by 256 clients.
+// Compare only figures from the same run.
 func BenchmarkWrite(b *testing.B) {
 	const resources, clients = 1000, 256
 	e := etcdtest.Processes(b, 1)

@@ -1,19 +1,21 @@
-// Package state keeps what must survive the holder of a resource, such as a cursor, guarded by the holder's epoch.
+// Package state stores the data of a resource that must survive a failover, such as a cursor. The holder's epoch is the
+// fencing token of every write.
 //
 //	runner ─▶ Page.Write ─┐                       state/<kind>/<id>/…
-//	runner ─▶ Page.Write ─┼─▶ Book.Run ─▶ Commit ─▶ each op: if the claim is at this epoch, and nobody wrote since
-//	runner ─▶ Page.Write ─┘      (one request for what waits at the same time)
+//	runner ─▶ Page.Write ─┼─▶ Book.Run ─▶ Commit ─▶ each op: if the claim is at this epoch and the fence is unchanged
+//	runner ─▶ Page.Write ─┘      (concurrent writes share one request)
 //	operator ─▶ Request ─▶ asks/<kind>/<id>/… ─▶ Page.Asked, Page.Answer
 //	ended run ─▶ Page.AskNextHolder ─┘
 //	login ─▶ Page.SaveTokens ─▶ tokens/<kind>/<id>
 //
-// # What it promises
+// Each node has one Book, which batches the writes. Each run of a resource has one Page, through which it reads and
+// writes.
 //
-//   - A write is done whole or not at all, and only while the claim is at the writer's epoch: the holder before can't
-//     undo what its successor has read. ErrFenced says that the claim is another's.
-//   - A request that was given up on can't overtake: each write is also guarded by the revision of a key that it
-//     changes, so that of one epoch, too, what was written last stays.
-//   - Writes that come while nothing is under way are sent at once. Those that come meanwhile share the next request.
+// # Guarantees
 //
-// A Book is one node's; a Page is one run's of one resource, and holds the revisions of that resource's keys.
+//   - A write is atomic, and is applied only while the claim is at the writer's epoch. A former holder therefore can't
+//     change what its successor has read; it gets ErrFenced.
+//   - A delayed copy of a request can't overwrite a later write of the same epoch. Each write is also guarded by the
+//     revision of a fence key, which every retry changes.
+//   - A write is sent immediately if no request is in flight. Otherwise it shares the next request with other writes.
 package state

@@ -8,24 +8,24 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Edit changes one resource on behalf of another, whose page this is, together with the record that the page keeps of
-// it. Both are written or neither, and only while the page's epoch holds and the resource is as it was when the edit
-// was decided on. So records can be trusted, and an edit that arrives late, or twice, does nothing.
+// Edit is a change to another resource, made on behalf of the page's resource, together with a change to the page's
+// record of it. Both are written atomically, and only if the page's epoch is current and the resource is still at Rev.
+// The records are therefore reliable, and a late or duplicate edit has no effect.
 type Edit struct {
-	Key cluster.Key // of the resource
-	Rev int64       // as of which the edit was decided on; 0: it was not there
-	// Spec is what is put; nil: the resource is removed if Remove is set, else left as it is.
+	Key cluster.Key // the resource to change
+	Rev int64       // the expected revision of its spec; 0 if it must not exist
+	// Spec is the new spec. If it is nil, the resource is removed if Remove is set, and otherwise left unchanged.
 	Spec   []byte
 	Remove bool
-	Record Change // in the page's state
+	Record Change // the change to the page's state
 }
 
-// maxEdits is how many edits one request carries, of two ops each.
+// maxEdits is the maximum number of edits in one request. Each takes two ops.
 const maxEdits = cluster.MaxCommit / 2
 
-// Edit makes edits, each by itself, and tells which were made: all but those whose resource has changed meanwhile.
-// After an error, nothing is known of the edits behind the last one reported: read again what there is. ErrFenced: the
-// claim is another's.
+// Edit applies each edit independently, and reports which were applied: all but those whose resource has changed. After
+// an error, the outcome of the edits beyond len(made) is unknown, and the caller must reload. It returns ErrFenced if
+// the claim is at another epoch.
 func (p *Page) Edit(ctx context.Context, edits []Edit) (made []bool, err error) {
 	for len(edits) > 0 {
 		n := countFittingEdits(edits)
@@ -39,7 +39,7 @@ func (p *Page) Edit(ctx context.Context, edits []Edit) (made []bool, err error) 
 	return made, nil
 }
 
-// countFittingEdits returns how many of the first edits go into one request; at least one.
+// countFittingEdits returns how many of the first edits fit into one request, at least one.
 func countFittingEdits(edits []Edit) int {
 	size := 0
 	for i, e := range edits {
@@ -50,9 +50,10 @@ func countFittingEdits(edits []Edit) int {
 	return len(edits)
 }
 
+// commitEdits sends edits in one request, and reports which were applied.
 func (p *Page) commitEdits(ctx context.Context, edits []Edit) (made []bool, err error) {
 	var ops []cluster.Op
-	first := make([]int, len(edits)) // index of each one's first op
+	first := make([]int, len(edits)) // index of the first op of each
 	for i, e := range edits {
 		path := cluster.ResourcePath(e.Key)
 		guards := []cluster.Guard{p.claim, {Path: path, Rev: e.Rev}}
@@ -82,7 +83,7 @@ func (p *Page) commitEdits(ctx context.Context, edits []Edit) (made []bool, err 
 	return made, nil
 }
 
-// Resources reads the resources of a kind whose ids begin with a prefix, in pages.
+// Resources calls each for every resource of a kind whose ID begins with prefix. It reads in pages.
 func (p *Page) Resources(ctx context.Context, kind, prefix string, each func(k cluster.Key, spec []byte, rev int64)) error {
 	below := cluster.ResourcePath(cluster.Key{Kind: kind})
 	err := p.book.store.List(ctx, lease.Range{Below: below + prefix}, func(b cluster.Batch) error {

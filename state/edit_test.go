@@ -12,8 +12,7 @@ import (
 
 func target(id string) cluster.Key { return cluster.Key{Kind: "websocket", ID: id} }
 
-// An edit is made with its record or not at all, and apart from the others: one whose resource has changed leaves both
-// as they are.
+// Each edit is atomic with its record and independent of the others. If its resource has changed, neither is written.
 func TestEditsAreMadeWhole(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	p := runBook(t, s, Options{}).Page(claim(t, s, "a"))
@@ -57,7 +56,7 @@ func TestEditsAreMadeWhole(t *testing.T) {
 	}
 }
 
-// A holder that was replaced edits nothing any more.
+// A former holder can't edit.
 func TestEditIsFenced(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	p := runBook(t, s, Options{}).Page(claim(t, s, "a"))
@@ -68,7 +67,7 @@ func TestEditIsFenced(t *testing.T) {
 	}
 }
 
-// Many edits, and large ones, are cut into requests that etcd takes.
+// Many or large edits are split into requests within etcd's limits.
 func TestManyEdits(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	p := runBook(t, s, Options{}).Page(claim(t, s, "a"))

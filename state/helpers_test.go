@@ -17,7 +17,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// waitLimit is how long a test waits for what should happen at once.
+// waitLimit is how long a test waits for something that should happen immediately.
 var waitLimit = long.Patience()
 
 func testContext(t testing.TB) context.Context {
@@ -40,7 +40,7 @@ func open(t testing.TB, endpoints []string, configure ...func(*lease.Config)) *l
 	return s
 }
 
-// runBook runs a book until the test ends.
+// runBook runs a Book until the test ends.
 func runBook(t testing.TB, s *lease.Store, o Options) *Book {
 	t.Helper()
 	b := Open(s, o)
@@ -55,7 +55,7 @@ func runBook(t testing.TB, s *lease.Store, o Options) *Book {
 	return b
 }
 
-// claim puts a claim and returns it as its holder has it.
+// claim writes a claim and returns it as its holder sees it.
 func claim(t testing.TB, s *lease.Store, id string) cluster.Claim {
 	t.Helper()
 	k := cluster.Key{Kind: "webhook", ID: id}
@@ -71,7 +71,7 @@ func commit(t testing.TB, s *lease.Store, ops ...cluster.Op) cluster.Answer {
 	return a
 }
 
-// loadState returns what is kept of a resource.
+// loadState returns the stored values of a resource by name.
 func loadState(t testing.TB, s *lease.Store, k cluster.Key) map[string]string {
 	t.Helper()
 	records, err := Load(testContext(t), s, k)

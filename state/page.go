@@ -11,55 +11,55 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// MaxChanges is how many changes one Write takes.
+// MaxChanges is the maximum number of changes in one Write.
 const MaxChanges = 100
 
-// Change is one key to put or to delete, below state/<kind>/<id>/.
+// Change writes or deletes one key below state/<kind>/<id>/.
 type Change struct {
 	Name   string
 	Value  []byte
 	Delete bool
 }
 
-// Record is one key as of its last change.
+// Record is one stored key, with the revision of its last change.
 type Record struct {
 	Name  string // below state/<kind>/<id>/
 	Value []byte
 	Rev   int64
 }
 
-// Errors that a caller branches on.
+// Errors that callers test for.
 var (
-	// ErrFenced: the claim is not at this epoch any more, and the run is over. Nothing was written, unless the error
-	// matches ErrUnknownOutcome too.
+	// ErrFenced means that the claim is no longer at this epoch, so the run has ended. Nothing was written, unless the
+	// error also matches ErrUnknownOutcome.
 	ErrFenced = errors.New("the claim is not at this epoch any more")
-	// ErrUnknownOutcome: the write was sent and no answer came, so it may have been made.
+	// ErrUnknownOutcome means that the write was sent but got no response, so it may have been applied.
 	ErrUnknownOutcome = errors.New("the write may or may not have been made")
-	// ErrUnsettled: it is not known whether an earlier write was made, which was given up on. Only a new run, under a
-	// new epoch, can write again.
+	// ErrUnsettled means that an earlier write was abandoned with an unknown outcome. Only a new run, under a new
+	// epoch, can write again.
 	ErrUnsettled = errors.New("an earlier write was given up on, and may still be made")
 )
 
-// Page is what one run of a resource keeps. Asked and Pending may be called at any time; of the methods that read or
-// write, one at a time.
+// Page gives one run of a resource access to its stored state. Asked and Pending are safe for concurrent use. The
+// methods that read or write must not be called concurrently.
 type Page struct {
 	book  *Book
 	key   cluster.Key
 	claim cluster.Guard
-	// fence is a key that every repeated request writes, and whose revision every request is guarded by: once a write
-	// has been made, whatever copies of it are still on their way fail.
+	// fence guards every request by the revision of a key that every retry writes. Once a retry has been applied, all
+	// copies of the write that are still in flight fail.
 	fence       cluster.Guard
 	fenceLoaded bool  // the revision of fence is known
-	writeCount  int   // writes so far: makes each one's mark on the fence its own
+	writeCount  int   // number of writes so far; makes each fence marker unique
 	tokensRev   int64 // of the token record, as last read or written
 	unsettled   bool
 	asked       chan struct{}
 }
 
-// fenceName is the name of the fence. Load doesn't tell of it.
+// fenceName is the name of the fence key. Load omits it.
 const fenceName = "fence"
 
-// Page returns the page of one run of a resource. Close it when the run ends.
+// Page returns the Page for the run of the claim c. Close it when the run ends.
 func (b *Book) Page(c cluster.Claim) *Page {
 	b.o.Opened()
 	return &Page{
@@ -70,8 +70,8 @@ func (b *Book) Page(c cluster.Claim) *Page {
 	}
 }
 
-// Load reads what is kept, in the order of names. What an earlier holder may still have under way is void from there
-// on: so the fence, too, is as this run finds it, and nobody else writes it from there on.
+// Load returns the resource's stored records, ordered by name. It also reads the fence's revision, which stays valid
+// because the epoch guard rejects any write of an earlier holder that is still in flight.
 func (p *Page) Load(ctx context.Context) ([]Record, error) {
 	found, fence, err := loadRecords(ctx, p.book.store, p.key)
 	if err != nil {
@@ -81,13 +81,13 @@ func (p *Page) Load(ctx context.Context) ([]Record, error) {
 	return found, nil
 }
 
-// Load reads what is kept of a resource, in the order of names, for whoever may read; it is linearizable.
+// Load returns the stored records of any resource, ordered by name. It needs no claim, and is linearizable.
 func Load(ctx context.Context, store *lease.Store, k cluster.Key) ([]Record, error) {
 	found, _, err := loadRecords(ctx, store, k)
 	return found, err
 }
 
-// loadRecords also returns the revision of the fence, 0 if there is none.
+// loadRecords returns the stored records of k, and the revision of its fence, or 0 if there is none.
 func loadRecords(ctx context.Context, store Store, k cluster.Key) (found []Record, fence int64, err error) {
 	below := cluster.StatePath(k, "")
 	err = store.List(ctx, lease.Range{Below: below, Few: true}, func(b cluster.Batch) error {
@@ -106,13 +106,14 @@ func loadRecords(ctx context.Context, store Store, k cluster.Key) (found []Recor
 	return found, fence, nil
 }
 
-// Write makes all changes at once, or none of them, and returns when they are committed. It goes on trying until ctx
-// ends, or until it is known that nothing was written: ErrFenced, or cluster.ErrRefused with etcd's reason. ctx should
-// be that of the run: after one that ended too early every later write fails with ErrUnsettled.
+// Write applies changes atomically, and returns when they are committed. It retries until ctx ends or the write has
+// definitely failed, with ErrFenced or with cluster.ErrRefused and etcd's reason. Pass the run's context: after a write
+// is cancelled, every later write fails with ErrUnsettled.
 func (p *Page) Write(ctx context.Context, changes ...Change) error {
 	return p.write(ctx, nil, changes)
 }
 
+// write implements Write and, if ask is not nil, Answer. It marks the page unsettled if the outcome is unknown.
 func (p *Page) write(ctx context.Context, ask *Ask, changes []Change) error {
 	err := p.validateChanges(changes)
 	if err == nil && !p.fenceLoaded {
@@ -138,6 +139,8 @@ func (p *Page) write(ctx context.Context, ask *Ask, changes []Change) error {
 	return fmt.Errorf("write state of %s: %w", p.key, err)
 }
 
+// validateChanges returns an error if the page is unsettled, or if changes are too many or have an invalid or duplicate
+// name.
 func (p *Page) validateChanges(changes []Change) error {
 	if p.unsettled {
 		return ErrUnsettled
@@ -154,7 +157,7 @@ func (p *Page) validateChanges(changes []Change) error {
 	return nil
 }
 
-// readFence is for a run that has loaded nothing.
+// readFence reads the revision of the fence, for a run that writes without having called Load.
 func (p *Page) readFence(ctx context.Context) error {
 	found, err := p.book.store.Read(ctx, p.fence.Path)
 	if err != nil {
@@ -167,6 +170,7 @@ func (p *Page) readFence(ctx context.Context) error {
 	return nil
 }
 
+// newWrite returns a write that applies changes and deletes ask, if that is not nil.
 func (p *Page) newWrite(ask *Ask, changes []Change) *pendingWrite {
 	p.writeCount++
 	w := &pendingWrite{
@@ -177,7 +181,7 @@ func (p *Page) newWrite(ask *Ask, changes []Change) *pendingWrite {
 		w.ops = append(w.ops, cluster.Op{Path: cluster.StatePath(p.key, c.Name), Value: c.Value, Delete: c.Delete})
 	}
 	if ask != nil {
-		// If the operator has written it again meanwhile, it is another ask, and stays.
+		// If the operator has rewritten the key meanwhile, it is a new request and must stay.
 		path := cluster.AskPath(p.key, ask.Name)
 		w.ops = append(w.ops, cluster.Op{Path: path, Delete: true, If: []cluster.Guard{{Path: path, Rev: ask.Rev}}})
 	}

@@ -47,7 +47,7 @@ func TestOnlyTheHolderWrites(t *testing.T) {
 	}
 }
 
-// A copy of a request that etcd was slow to take must not undo what was written after it.
+// A delayed copy of a request must not undo later writes.
 func TestALateCopyOfAWriteFails(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
@@ -56,10 +56,10 @@ func TestALateCopyOfAWriteFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := p.newWrite(nil, []Change{put("x", "…")})
-	late := w.buildOps() // sent, and given up on
+	late := w.buildOps() // sent, and then abandoned
 	w.retried = true
 	again := w.buildOps()
-	for range 2 { // the second time, it is not known that the first has succeeded
+	for range 2 { // the second attempt doesn't know that the first has succeeded
 		answer := commit(t, s, again...)
 		v, ok := w.interpretResult(answer.Results[0], answer.Rev)
 		if !ok || v.err != nil {
@@ -75,7 +75,8 @@ func TestALateCopyOfAWriteFails(t *testing.T) {
 	}
 }
 
-// responseLosingStore makes one commit, has another node take the claim, and returns no answer.
+// responseLosingStore applies one commit, gives the claim to another node, and returns an error instead of the
+// response.
 type responseLosingStore struct {
 	*lease.Store
 	claim cluster.Claim
@@ -108,7 +109,7 @@ func TestAWriteThatIsFencedWhenRepeated(t *testing.T) {
 	}
 }
 
-// While etcd is frozen a write is repeated; when it thaws it takes all copies.
+// A write is retried while etcd is frozen. When etcd resumes, it receives all copies.
 func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -136,7 +137,7 @@ func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				go write() // the one before got through before etcd froze
+				go write() // the previous write completed before etcd froze
 			}
 		}
 		e.Members[0].Cont()
@@ -162,7 +163,7 @@ func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 	}
 }
 
-// retryNotifier sends on its channel when a request is to be repeated.
+// retryNotifier is a log writer that signals its channel when a request is about to be retried.
 type retryNotifier struct{ repeated chan struct{} }
 
 func (w retryNotifier) Write(b []byte) (int, error) {

@@ -1,5 +1,6 @@
-// Package certs reads certificates and keys in PEM. Unlike crypto/tls and crypto/x509, which skip a block that they can't
-// decode, it reads every block of a concatenated file or returns an error that names the block.
+// Package certs reads PEM certificates and keys, and reloads them when their files change. Unlike crypto/tls and
+// crypto/x509, which skip a block that they can't decode, it reads every block of a concatenated file or returns an
+// error that names the block.
 package certs
 
 import (

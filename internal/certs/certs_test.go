@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/test/certtest"
 )
 
-// Each certificate of a file counts, however the file was saved.
+// Every certificate in a file is read, regardless of the file's encoding and line endings.
 func TestAsSaved(t *testing.T) {
 	server := httptest.NewTLSServer(nil)
 	defer server.Close()
@@ -111,7 +111,7 @@ func TestDamagedFiles(t *testing.T) {
 	}
 }
 
-// Whatever stands between two certificates, both are read or there is an error.
+// With any text between two certificates, either both are read or there is an error.
 func FuzzDecode(f *testing.F) {
 	const block = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----"
 	f.Add("")

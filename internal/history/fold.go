@@ -11,31 +11,31 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// What has happened, as an entry says it.
+// The values of Entry.What.
 const (
-	Began      = "began"       // the history begins; its moves are who held what by then
-	Joined     = "joined"      // a node has come
-	Died       = "died"        // its process has ended, and somebody has proven it
-	Lost       = "lost"        // its leases ran out, or it gave them up
+	Began      = "began"       // the history begins; its moves list the holders at that time
+	Joined     = "joined"      // a node joined
+	Died       = "died"        // a node's process exited, and that was proven
+	Lost       = "lost"        // a node's leases expired, or it abandoned them
 	Outage     = "etcd_outage" // this node had no contact with etcd
-	Left       = "left"        // it handed over what it held, and ended
-	Drained    = "drained"     // an operator has it hand over what it holds
-	Cordoned   = "cordoned"    // an operator has it given nothing
-	Uncordoned = "uncordoned"  // it may be given something again
-	Balanced   = "balanced"    // nodes that stay handed resources to each other
+	Left       = "left"        // a node handed off its resources and exited
+	Drained    = "drained"     // an operator drained a node
+	Cordoned   = "cordoned"    // an operator cordoned a node
+	Uncordoned = "uncordoned"  // an operator ended a cordon or drain
+	Balanced   = "balanced"    // resources moved between live nodes
 	Put        = "put"         // specs were written
 	Removed    = "removed"     // resources were removed
 	Freed      = "freed"       // claims were deleted by hand
-	Claimed    = "claimed"     // what had waited for a node was given one
-	Trouble    = "trouble"     // resources fail
-	Recovered  = "recovered"   // they are well again
+	Claimed    = "claimed"     // unassigned resources got a holder
+	Trouble    = "trouble"     // resources began to fail
+	Recovered  = "recovered"   // resources stopped failing
 )
 
-// revocationWindow is how long after a node's key its first claim ends when somebody ends its term, who revokes all its
-// leases at once. Leases that run out do so a second apart.
+// revocationWindow is the longest delay between the deletion of a node's key and that of its first claim when all its
+// leases are revoked together. Leases that expire do so a second apart.
 const revocationWindow = 250 * time.Millisecond
 
-// fold takes in one change. Those of one revision come together, and the revisions in order.
+// fold applies one change to the timeline. Changes must arrive in revision order.
 func (p *timeline) fold(r cluster.Record) {
 	family, rest, _ := strings.Cut(r.Path, "/")
 	if !p.isAlreadyRecorded(r) {
@@ -57,16 +57,19 @@ func (p *timeline) fold(r cluster.Record) {
 	}
 }
 
-// isAlreadyRecorded tells whether a change is in the history already, or happened before it begins.
+// isAlreadyRecorded reports whether r predates the history, or is covered by the history copied from another node. Such
+// a change updates the state but creates no entry.
 func (p *timeline) isAlreadyRecorded(r cluster.Record) bool { return r.Rev <= p.baseRev }
 
+// foldNode applies a change of a node's key, and begins an entry if the node has joined, is leaving or has ended its
+// term.
 func (p *timeline) foldNode(id string, r cluster.Record) {
 	was, there := p.nodes[id]
 	var now node
 	if !r.Deleted && json.Unmarshal(r.Value, &now) != nil {
 		return
 	}
-	if there && (now.Term != was.Term || now.Over != nil) { // also when it was deleted
+	if there && (now.Term != was.Term || now.Over != nil) { // also true for a deletion
 		delete(p.nodes, id)
 		there = false
 		switch {
@@ -78,7 +81,7 @@ func (p *timeline) foldNode(id string, r cluster.Record) {
 		case now.Over != nil:
 			p.beginEntry(cause{Lost, id, now.Over.Reason}, r.Rev)
 		default:
-			p.beginEntry(cause{what: Lost, node: id}, r.Rev) // until something proves more
+			p.beginEntry(cause{what: Lost, node: id}, r.Rev) // may become Died in foldClaimDeletion
 		}
 	}
 	if r.Deleted || now.Over != nil {
@@ -95,6 +98,7 @@ func (p *timeline) foldNode(id string, r cluster.Record) {
 	}
 }
 
+// foldCordon applies a change of a node's cordon, and begins an entry for the cordon, drain or uncordon.
 func (p *timeline) foldCordon(id string, r cluster.Record) {
 	was := p.cordoned[id]
 	if r.Deleted {
@@ -116,7 +120,7 @@ func (p *timeline) foldCordon(id string, r cluster.Record) {
 	}
 }
 
-// foldResource takes in that a spec was written, or a resource removed. What its holder makes of that comes with the
+// foldResource records that a spec was written or a resource removed. The move stays open for the next change of the
 // claim.
 func (p *timeline) foldResource(path string, r cluster.Record) {
 	was := p.resources[path]
@@ -140,7 +144,7 @@ func (p *timeline) foldResource(path string, r cluster.Record) {
 	p.addMove(p.recentEntry(c, r.Rev), move{resource: path, from: was.holder, to: was.holder, at: p.now, rev: r.Rev, gap: noGap}, true)
 }
 
-// isPausedSpec tells whether a spec pauses its resource; few have the word in them.
+// isPausedSpec reports whether spec pauses its resource. It decodes only the few specs that contain the word.
 func isPausedSpec(spec []byte) bool {
 	if !bytes.Contains(spec, []byte(`"paused"`)) {
 		return false
@@ -149,7 +153,7 @@ func isPausedSpec(spec []byte) bool {
 	return err == nil && shared.Paused
 }
 
-// storeResource notes what is known of a resource, as long as there is anything left of it.
+// storeResource stores the state of a resource, or drops it once the resource has neither a spec nor a holder.
 func (p *timeline) storeResource(path string, r resource) {
 	if !r.exists && r.holder == (nodeName{}) {
 		delete(p.resources, path)
@@ -158,7 +162,7 @@ func (p *timeline) storeResource(path string, r resource) {
 	p.resources[path] = r
 }
 
-// foldClaim takes in who holds a resource, or that nobody does.
+// foldClaim applies a change of a claim, and records a move if the holder or its term has changed.
 func (p *timeline) foldClaim(path string, r cluster.Record) {
 	was := p.resources[path]
 	now := was
@@ -167,7 +171,7 @@ func (p *timeline) foldClaim(path string, r cluster.Record) {
 	if !r.Deleted {
 		c.Node = parseClaimNode(r.Value)
 		if c.Node == "" || !p.isAlreadyRecorded(r) {
-			decoded, _ := p.claims.Decode(r.Value) // a claim with another value is still a claim
+			decoded, _ := p.claims.Decode(r.Value) // a malformed claim still counts as a claim
 			c = *decoded
 		}
 		now.holder, now.released = internName(cmp.Or(c.Node, "?")), c.Released
@@ -197,7 +201,7 @@ func (p *timeline) foldClaim(path string, r cluster.Record) {
 	}
 }
 
-// claimGap returns the gap that ends with a claim.
+// claimGap returns the downtime in milliseconds that ends with the claim c, or noGap or unknownGap.
 func (p *timeline) claimGap(was resource, c cluster.ClaimValue) int32 {
 	// A listing may show only a later hand-off, whose gap is not that after the holder's end.
 	skipped := p.relisting && c.From != "" && was.holder != nodeName{} && c.Cause != cluster.CauseLeaving && p.hasEnded(was)
@@ -216,16 +220,17 @@ func (p *timeline) hasEnded(was resource) bool {
 	return !there || uint32(n.Term) != was.term
 }
 
-// parseClaimNode reads whose claim it is from the value that nodes write: a hundred thousand are not decoded for that.
+// parseClaimNode extracts the node ID from a claim as nodes write it, or returns "". It avoids decoding the JSON of
+// 100,000 claims.
 func parseClaimNode(claim []byte) string {
 	rest, found := bytes.CutPrefix(claim, []byte(`{"node":"`))
 	if id, _, ended := bytes.Cut(rest, []byte(`"`)); found && ended {
-		return string(id) // nothing in it is ever escaped
+		return string(id) // a node ID needs no escaping
 	}
 	return ""
 }
 
-// foldClaimDeletion notes that nobody holds a resource any more.
+// foldClaimDeletion records that a resource has lost its holder, under the entry for the cause.
 func (p *timeline) foldClaimDeletion(was resource, m move) {
 	holder := was.holder.String()
 	last, open := p.openMoves[m.resource]
@@ -247,7 +252,7 @@ func (p *timeline) foldClaimDeletion(was resource, m move) {
 	}
 }
 
-// moveReasons says for people why nodes that stay hand resources to each other.
+// moveReasons has the text for each cause of a move between live nodes.
 var moveReasons = map[string]string{
 	cluster.CauseBalance: "to even out the load",
 	cluster.CauseReturn:  "back to where they were before",
@@ -255,8 +260,8 @@ var moveReasons = map[string]string{
 	cluster.CauseTrial:   "they failed where they were",
 }
 
-// handoffEntry returns the entry for a resource that its holder has handed to another node, or that was taken over before
-// anybody saw it free.
+// handoffEntry returns the entry for a resource that has moved directly to another node, by a hand-off or by a takeover
+// whose deletion of the claim was not seen.
 func (p *timeline) handoffEntry(was resource, c cluster.ClaimValue, rev int64) *entry {
 	from := was.holder.String()
 	last := p.nodes[from]
@@ -271,7 +276,8 @@ func (p *timeline) handoffEntry(was resource, c cluster.ClaimValue, rev int64) *
 	return p.recentEntry(cause{what: Balanced, why: moveReasons[c.Cause]}, rev)
 }
 
-// foldStatus takes in what a holder notes of trouble with a resource, again and again while that goes on.
+// foldStatus applies a change of a resource's error status, and records when a failure begins or ends. The holder
+// rewrites the status while the failure lasts.
 func (p *timeline) foldStatus(path string, r cluster.Record) {
 	was, failing := p.troubled[path]
 	var s cluster.Status
@@ -301,7 +307,8 @@ func (p *timeline) foldStatus(path string, r cluster.Record) {
 	}
 }
 
-// normalizeError makes the same text of errors that differ in the id of their resource alone.
+// normalizeError replaces the resource's ID in an error text, so that equal errors of different resources share an
+// entry.
 func normalizeError(why, path string) string {
 	if _, id, _ := strings.Cut(path, "/"); len(id) > 2 {
 		return strings.ReplaceAll(why, id, "…")
@@ -309,7 +316,8 @@ func normalizeError(why, path string) string {
 	return why
 }
 
-// foldRuns takes in when what came to a node was open there: what its claim says of that is too early.
+// foldRuns applies a node's report of the downtime of its resources up to when they were connected. It corrects their
+// moves, whose gaps ended too early, at the claim.
 func (p *timeline) foldRuns(id string, r cluster.Record) {
 	var runs cluster.Runs
 	if r.Deleted || json.Unmarshal(r.Value, &runs) != nil {
@@ -326,7 +334,7 @@ func (p *timeline) foldRuns(id string, r cluster.Record) {
 		for i := len(e.moves) - 1; i >= 0 && len(opened) > 0; i-- {
 			m := e.moves[i]
 			o, reported := opened[m.resource]
-			arrived := m.from != holder || m.gap >= 0 && e.what != Recovered // also back to the node that had it
+			arrived := m.from != holder || m.gap >= 0 && e.what != Recovered // includes a return to the previous holder
 			if reported && m.to == holder && arrived && m.rev <= o.Epoch {
 				delete(opened, o.Resource)
 				p.correctGap(moveRef{e, i}, gapMillis(o.Gap), r.Rev)
@@ -335,21 +343,22 @@ func (p *timeline) foldRuns(id string, r cluster.Record) {
 	}
 }
 
-// gapMillis is a gap as it is kept.
+// gapMillis converts gap to milliseconds, clamped to the non-negative range of an int32.
 func gapMillis(gap cluster.Duration) int32 {
 	return int32(min(max(time.Duration(gap).Milliseconds(), 0), 1<<31-1))
 }
 
-// listing is a listing after the first, while it comes. Listings come now and then, and when the watch has missed
-// something. What a complete one lacks is gone.
+// listing is the state of a listing in progress, other than the first. Listings arrive periodically, and when the watch
+// has missed events. A key that a complete listing lacks has been deleted.
 type listing struct {
-	number     uint8 // its number, as resources remember it
+	number     uint8 // its sequence number, as stored in resource
 	rev        int64
-	newRecords []cluster.Record // records in it that were new
-	otherPaths map[string]bool  // paths in it that are not of resources; nil: none is under way
+	newRecords []cluster.Record // records that are newer than the timeline
+	otherPaths map[string]bool  // listed paths other than specs and claims; nil if no listing is in progress
 }
 
-// foldListing takes in a page of a later listing.
+// foldListing collects a page of a later listing. After the last page, it applies the new records and deletes the keys
+// that the listing lacks.
 func (p *timeline) foldListing(n update) {
 	l := &p.control
 	if n.auxPrefix != "" {
@@ -373,8 +382,8 @@ func (p *timeline) foldListing(n update) {
 	case n.auxPrefix != "":
 		p.foldAll(l.newRecords)
 		p.foldAll(p.missingStatuses(l))
-	case n.Rev > p.rev: // else the watch has told all of it
-		// Nodes go first: why resources moved follows from them.
+	case n.Rev > p.rev: // otherwise the watch has delivered all of it
+		// Nodes come first, because they determine why resources moved.
 		p.relisting = true
 		gone := p.missingResources(l)
 		p.foldAll(p.missingNodes(l))
@@ -388,6 +397,7 @@ func (p *timeline) foldListing(n update) {
 	l.newRecords, l.otherPaths = nil, nil
 }
 
+// foldOrder returns a sort key that puts node records before all others.
 func foldOrder(r cluster.Record) int {
 	if strings.HasPrefix(r.Path, "nodes/") {
 		return 0
@@ -401,7 +411,7 @@ func (p *timeline) foldAll(records []cluster.Record) {
 	}
 }
 
-// markListed notes that a listing has a claim or a spec. It returns false for other paths.
+// markListed records that l contains the claim or spec at path. It returns false for any other path.
 func (p *timeline) markListed(l *listing, path string) bool {
 	family, rest, _ := strings.Cut(path, "/")
 	if family != "claims" && family != "resources" {
@@ -418,8 +428,7 @@ func (p *timeline) markListed(l *listing, path string) bool {
 	return true
 }
 
-// The following functions return deletions for what a complete listing lacks.
-
+// missingNodes returns deletions for the known nodes and cordons that the complete listing l lacks.
 func (p *timeline) missingNodes(l *listing) (gone []cluster.Record) {
 	for id := range p.nodes {
 		gone = l.appendIfMissing(gone, cluster.NodePath(id))
@@ -430,6 +439,8 @@ func (p *timeline) missingNodes(l *listing) (gone []cluster.Record) {
 	return gone
 }
 
+// missingStatuses returns deletions for the known statuses that the complete listing l lacks, unless they are newer
+// than l.
 func (p *timeline) missingStatuses(l *listing) (gone []cluster.Record) {
 	for path, t := range p.troubled {
 		if t.rev <= l.rev {
@@ -439,6 +450,7 @@ func (p *timeline) missingStatuses(l *listing) (gone []cluster.Record) {
 	return gone
 }
 
+// appendIfMissing appends a deletion of path to gone, unless the listing contains path.
 func (l *listing) appendIfMissing(gone []cluster.Record, path string) []cluster.Record {
 	if l.otherPaths[path] {
 		return gone
@@ -446,6 +458,7 @@ func (l *listing) appendIfMissing(gone []cluster.Record, path string) []cluster.
 	return append(gone, cluster.Record{Path: path, Rev: l.rev, Deleted: true})
 }
 
+// missingResources returns deletions for the known specs, and then claims, that the complete listing l lacks.
 func (p *timeline) missingResources(l *listing) (gone []cluster.Record) {
 	for path, r := range p.resources {
 		if r.exists && r.specListing != l.number {

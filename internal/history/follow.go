@@ -14,8 +14,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Watching returns a store for the node's loop. The history remembers whatever the loop follows through it. The loop
-// gets everything first, and never waits for the history.
+// Watching wraps the store of the node's loop, so that the history receives every batch of Follow. The loop gets each
+// batch first, and never waits for the history.
 func (h *History) Watching(store cluster.Store) cluster.Store { return &observedStore{store, h} }
 
 type observedStore struct {
@@ -25,7 +25,7 @@ type observedStore struct {
 
 // Follow implements cluster.Store.
 func (w *observedStore) Follow(ctx context.Context, out chan<- cluster.Batch) error {
-	in := make(chan cluster.Batch) // unbuffered: how full out is tells how far the loop is behind
+	in := make(chan cluster.Batch) // unbuffered, because the length of out measures the loop's lag
 	var passing sync.WaitGroup
 	passing.Go(func() {
 		for begins := true; ; begins = false {
@@ -33,7 +33,7 @@ func (w *observedStore) Follow(ctx context.Context, out chan<- cluster.Batch) er
 			if !more {
 				return
 			}
-			out <- b // whoever follows reads until Follow has returned
+			out <- b // the caller reads until Follow has returned
 			w.history.queue.push(update{Batch: b, at: time.Now(), isFirst: begins})
 		}
 	})
@@ -43,22 +43,23 @@ func (w *observedStore) Follow(ctx context.Context, out chan<- cluster.Batch) er
 	return err
 }
 
-// update is a batch that waits to be folded.
+// update is a batch or an event that waits to be applied.
 type update struct {
 	cluster.Batch
 	at        time.Time
-	isFirst   bool           // the first batch since the loop began to follow
-	auxPrefix string         // what the paths in it begin with, if the loop doesn't follow those
+	isFirst   bool           // the first batch of a call of Follow
+	auxPrefix string         // the batch's auxiliary range; empty for the control range
 	event     *cluster.Event // instead of a batch: ViewStale or ViewFresh
 }
 
-// updateQueue has what was followed and is not folded yet. Whoever puts something in never waits.
+// updateQueue is an unbounded queue of updates, so producers never block.
 type updateQueue struct {
 	mu      sync.Mutex
 	updates []update
 	wake    chan struct{}
 }
 
+// push appends an update and wakes the consumer.
 func (q *updateQueue) push(n update) {
 	q.mu.Lock()
 	q.updates = append(q.updates, n)
@@ -66,7 +67,7 @@ func (q *updateQueue) push(n update) {
 	notify(q.wake)
 }
 
-// notify leaves a value in a channel that has room for one.
+// notify sends on c, which has capacity 1, without blocking.
 func notify(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -74,7 +75,7 @@ func notify(c chan<- struct{}) {
 	}
 }
 
-// waitAndDrain waits for something, or until ctx ends.
+// waitAndDrain waits for an update or the end of ctx, and then drains the queue.
 func (q *updateQueue) waitAndDrain(ctx context.Context) []update {
 	select {
 	case <-q.wake:
@@ -83,7 +84,7 @@ func (q *updateQueue) waitAndDrain(ctx context.Context) []update {
 	return q.drain()
 }
 
-// drain returns what there is.
+// drain removes and returns all queued updates.
 func (q *updateQueue) drain() []update {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -92,7 +93,7 @@ func (q *updateQueue) drain() []update {
 	return all
 }
 
-// Run remembers what happens until ctx ends.
+// Run records the history until ctx ends.
 func (h *History) Run(ctx context.Context) error {
 	var following sync.WaitGroup
 	defer following.Wait()
@@ -112,8 +113,8 @@ func (h *History) Run(ctx context.Context) error {
 			} else {
 				h.handleUpdate(ctx, n)
 			}
-			// When a resource is removed, its note of trouble goes too, which is no recovery. So notes wait until the
-			// rest is known up to their revision.
+			// Removing a resource also deletes its status, which is not a recovery. Auxiliary updates therefore wait
+			// until the control range has reached their revision.
 			for len(aux) > 0 && h.hasReached(aux[0].Rev) {
 				h.handleUpdate(ctx, aux[0])
 				aux = aux[1:]
@@ -123,13 +124,13 @@ func (h *History) Run(ctx context.Context) error {
 	return nil
 }
 
-// burstDelay is how long the history may lag while thousands of resources wait for the processor to be started.
+// burstDelay is how long the history may lag to leave the CPU to thousands of starting resources.
 const burstDelay = time.Second
 
-// isBurst tells whether nodes claim as fast as they can, as after the loss of one.
+// isBurst reports whether the batch is as large as a full commit, as when nodes claim at full speed during a failover.
 func (n update) isBurst() bool { return !n.Listing && len(n.Records) >= cluster.MaxCommit }
 
-// yieldToBurst lets a rush go first, unless somebody waits for the history.
+// yieldToBurst waits for burstDelay, or until a reader needs the history.
 func (h *History) yieldToBurst(ctx context.Context) {
 	select {
 	case <-time.After(burstDelay):
@@ -138,7 +139,8 @@ func (h *History) yieldToBurst(ctx context.Context) {
 	}
 }
 
-// followAuxRange follows what holders note, which the loop doesn't.
+// followAuxRange queues the changes of a range that the loop doesn't follow, such as the holders' statuses, until ctx
+// ends.
 func (h *History) followAuxRange(ctx context.Context, below string) {
 	for ctx.Err() == nil {
 		batches := make(chan cluster.Batch)
@@ -148,27 +150,29 @@ func (h *History) followAuxRange(ctx context.Context, below string) {
 				h.queue.push(update{Batch: b, at: time.Now(), auxPrefix: below})
 			}
 		})
-		_ = h.store.FollowRange(ctx, lease.Range{Below: below, Few: true}, batches) // the loop follows too, and its log says what is wrong
+		// the loop's own Follow logs the same errors
+		_ = h.store.FollowRange(ctx, lease.Range{Below: below, Few: true}, batches)
 		close(batches)
 		passing.Wait()
-		_ = times.Pause(ctx, time.Second) // ctx is looked at above
+		_ = times.Pause(ctx, time.Second) // the loop checks ctx
 	}
 }
 
-// hasReached tells whether everything up to a revision is known.
+// hasReached reports whether the history is ready and has applied everything up to rev.
 func (h *History) hasReached(rev int64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.ready && h.rev >= rev
 }
 
-// handleUpdate folds a batch.
+// handleUpdate applies an update, trims the history and wakes its readers. After the first listing, it copies the
+// earlier history from another node.
 func (h *History) handleUpdate(ctx context.Context, n update) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if n.isFirst && n.Listing && n.Rev < h.rev {
 		next := h.nextIndex()
-		h.timeline = newTimeline() // the store was restored, and none of this has happened
+		h.timeline = newTimeline() // etcd was restored, so the recorded history is invalid
 		h.dropped = next + 1
 	}
 	h.timeline.applyUpdate(n)
@@ -186,7 +190,7 @@ func (h *History) handleUpdate(ctx context.Context, n update) {
 	h.changed = make(chan struct{})
 }
 
-// applyUpdate takes in a batch of either range.
+// applyUpdate applies a batch of the control range or an auxiliary range, or an outage event.
 func (p *timeline) applyUpdate(n update) {
 	p.now = n.at
 	if n.auxPrefix != "" {
@@ -217,9 +221,10 @@ func (p *timeline) applyUpdate(n update) {
 	}
 }
 
-// foldFirstListing takes in a page of the first listing. What was before it, only other nodes can know.
+// foldFirstListing applies a page of the first listing. It creates no entries, because only other nodes know the
+// earlier history.
 func (p *timeline) foldFirstListing(b cluster.Batch) {
-	if p.baseRev != b.Rev { // an earlier listing broke off
+	if p.baseRev != b.Rev { // the first page, or an earlier listing was interrupted
 		now := p.now
 		*p = newTimeline()
 		p.now, p.baseRev = now, b.Rev
@@ -233,12 +238,12 @@ func (p *timeline) foldFirstListing(b cluster.Batch) {
 }
 
 const (
-	// maxPeersTried is how many nodes are asked for the history before this node's, and askTimeout how long each may take.
+	// maxPeersTried is how many nodes are tried for the earlier history, and peerTimeout limits each request.
 	maxPeersTried = 3
 	peerTimeout   = 5 * time.Second
 )
 
-// fetchPeerHistory returns the history of another node, asking those first that have run longest; nil when none answers.
+// fetchPeerHistory fetches the history of another node, trying the oldest nodes first. It returns nil if none responds.
 func (h *History) fetchPeerHistory(ctx context.Context) *Told {
 	if h.fetch == nil {
 		return nil
@@ -264,8 +269,8 @@ func (h *History) fetchPeerHistory(ctx context.Context) *Told {
 	return nil
 }
 
-// adoptHistory takes in another node's history. That may be ahead of this node's watch, so what the watch brings up to its
-// revision is no news.
+// adoptHistory copies the entries of another node's history. That may be ahead of this node's watch, so changes up to
+// its revision create no further entries.
 func (p *timeline) adoptHistory(t *Told) {
 	p.baseRev, p.completeAfter, p.startTime = t.Rev, t.Rev, t.Began
 	newest := map[string]int64{}
@@ -297,6 +302,7 @@ func (p *timeline) adoptHistory(t *Told) {
 	}
 }
 
+// toInternal converts a move from its JSON form.
 func (m Move) toInternal() move {
 	read := move{resource: m.Resource, from: internName(m.From), to: internName(m.To), at: m.At, rev: m.Rev, gap: noGap}
 	if m.Gap != nil {

@@ -1,13 +1,13 @@
-// Package history remembers what has become of the nodes and resources of a cluster: who took what from whom, why, and
-// for how long nobody ran it.
+// Package history records the events of a cluster: which nodes joined and left, which resources moved where, why, and
+// with how much downtime.
 //
-//	cluster.Store ──Follow──▶ what it tells ──▶ the node's loop
-//	                               │
-//	                               └──▶ History ──▶ GET /v1/history, GET /v1/changes
+//	cluster.Store ──Follow──▶ batches ──▶ the node's loop
+//	                             │
+//	                             └──▶ History ──▶ GET /v1/history, GET /v1/changes
 //
-// Every node makes it by itself, out of the keys that its loop follows anyway and beside the loop, which knows nothing
-// of it. Claims say how they came about, so that all nodes tell the same, and one that has just started asks another
-// for what was before. What has one cause is one entry, however many resources it is about.
+// Each node derives the history from the keys that its loop follows anyway; the loop knows nothing of it. Claims record
+// their cause, so all nodes derive the same history. A starting node copies the earlier history from another node. All
+// moves with one cause form one entry, however many resources they affect.
 package history
 
 import (
@@ -23,34 +23,34 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// The bounds of what is kept: the last hours, in some megabytes.
+// The limits of the retained history, which keep it within a few megabytes.
 const (
 	retention  = 24 * time.Hour
 	maxEntries = 10_000
 	maxMoves   = 100_000
 )
 
-// History is what one node remembers. All methods may be called concurrently.
+// History is one node's record of the cluster's history. It is safe for concurrent use.
 type History struct {
 	store  Store
 	fetch  Ask
 	queue  updateQueue
-	demand chan struct{} // has a value when somebody waits for what is in the queue
+	demand chan struct{} // signalled when a reader waits for queued updates
 
 	mu      sync.Mutex
-	changed chan struct{} // closed when something is new
+	changed chan struct{} // closed and replaced after each update
 	timeline
 }
 
-// Store is what a history follows beside what the loop does.
+// Store is the store from which a History follows the ranges that the loop doesn't.
 type Store interface {
 	FollowRange(ctx context.Context, r lease.Range, out chan<- cluster.Batch) error
 }
 
-// Ask asks another node for all that it remembers, once it has seen a revision.
+// Ask fetches the complete history of another node, once that has reached rev.
 type Ask func(ctx context.Context, other cluster.Node, rev int64) (*Told, error)
 
-// New returns a history that has not begun. ask may be nil: then what was before it is nobody's to tell.
+// New returns an empty History. ask may be nil, in which case the history begins when this node starts.
 func New(store Store, ask Ask) *History {
 	return &History{
 		store: store, fetch: ask, queue: updateQueue{wake: make(chan struct{}, 1)}, demand: make(chan struct{}, 1),
@@ -58,23 +58,23 @@ func New(store Store, ask Ask) *History {
 	}
 }
 
-// timeline is all that is remembered, as of a revision. It is made by fold.
+// timeline is the recorded history and the cluster's state at one revision. fold updates it.
 type timeline struct {
-	now     time.Time        // when what is folded had come
-	rev     int64            // everything up to this revision is known
-	auxRev  map[string]int64 // and what holders note, up to these: by what their paths begin with
-	baseRev int64            // what happened up to this one only other nodes can tell
-	ready   bool             // others were asked for what was before
+	now     time.Time        // arrival time of the update being applied
+	rev     int64            // the control range is applied up to this revision
+	auxRev  map[string]int64 // the same for each auxiliary range, by prefix
+	baseRev int64            // entries up to this revision come only from other nodes
+	ready   bool             // the attempt to copy the earlier history has finished
 
-	startTime time.Time // since when all is remembered,
-	startRev  int64     // and since which revision
-	entries   []*entry  // by id
-	moves     int       // in all of them
+	startTime time.Time // the history is complete since this time
+	startRev  int64     // and since this revision
+	entries   []*entry  // ordered by id
+	moves     int       // total number of moves in entries
 	latest    map[cause]*entry
-	openMoves map[string]moveRef // moves that are not complete, by resource: see settle
+	openMoves map[string]moveRef // incomplete moves by resource; see addMove
 
 	resources map[string]resource // by KIND/ID
-	nodes     map[string]node     // that are there
+	nodes     map[string]node     // the live nodes
 	cordoned  map[string]bool
 	troubled  map[string]failure
 
@@ -92,7 +92,7 @@ func newTimeline() timeline {
 	}
 }
 
-// nodeName is a node's; the zero name is nobody's. All that have the same share one copy.
+// nodeName is an interned node ID. The zero value means no node.
 type nodeName unique.Handle[string]
 
 func internName(id string) nodeName {
@@ -109,21 +109,21 @@ func (n nodeName) String() string {
 	return unique.Handle[string](n).Value()
 }
 
-// resource is what is known of one of the cluster's, so it is small.
+// resource is the tracked state of one resource. It is small, because there is one for each resource of the cluster.
 type resource struct {
 	holder   nodeName
-	exists   bool // it was not removed
+	exists   bool // it has a spec
 	paused   bool
-	released bool   // its claim says that it is about to be deleted
+	released bool   // its claim is marked for deletion
 	term     uint32 // the low bits of its claim's term
-	gap      int32  // milliseconds for which nobody had run it when its holder did; 0: that has not said so
+	gap      int32  // downtime in milliseconds before its holder ran it; 0 if not reported
 
-	claimListing, specListing uint8 // the last listings that had them
+	claimListing, specListing uint8 // numbers of the last listings that had its claim and its spec
 }
 
 type node struct {
 	cluster.Node
-	created int64 // the revision at which it came; the least is there for longest
+	created int64 // the revision at which the node joined; the lowest is the oldest node
 }
 
 type failure struct {
@@ -132,20 +132,20 @@ type failure struct {
 	rev   int64
 }
 
-// cause is what things have in common that are told as one entry.
+// cause identifies the reason that the moves of one entry share.
 type cause struct{ what, node, why string }
 
-// entry is what had one cause.
+// entry is a group of moves with one cause.
 type entry struct {
 	cause
-	id, rev  int64 // revisions of the first and the last that belongs to it
+	id, rev  int64 // revisions of its first and last change
 	at, last time.Time
-	until    time.Time // of an outage: when it ended
+	until    time.Time // the end of an outage
 	moves    []move
 }
 
-// groupKey is the key under which the latest entry of a cause is found. Died, Lost and Left share one, since how a node
-// ended shows only later; an operator's reason doesn't count.
+// groupKey returns the key of c in timeline.latest. Died, Lost and Left share a key, because how a node ended becomes
+// clear only later. The operator's reason for a drain is ignored.
 func (c cause) groupKey() cause {
 	switch c.what {
 	case Died, Lost, Left:
@@ -156,13 +156,13 @@ func (c cause) groupKey() cause {
 	return c
 }
 
-// move is what has become of a resource.
+// move is a change of one resource, usually of its holder.
 type move struct {
 	resource string
-	from, to nodeName // the same: it stayed where it was
+	from, to nodeName // equal if the resource stayed on its node
 	at       time.Time
 	rev      int64
-	gap      int32 // for how long nobody ran it, in milliseconds; or noGap, or unknownGap
+	gap      int32 // downtime in milliseconds, or noGap or unknownGap
 }
 
 const (
@@ -170,13 +170,13 @@ const (
 	unknownGap = -2 // its gap has an unknown length
 )
 
-// moveRef is where a move is.
+// moveRef refers to the move with index i in an entry.
 type moveRef struct {
 	*entry
 	i int
 }
 
-// beginEntry begins an entry.
+// beginEntry appends a new entry for the cause c, with rev as its ID.
 func (p *timeline) beginEntry(c cause, rev int64) *entry {
 	e := &entry{cause: c, id: rev, rev: rev, at: p.now, last: p.now}
 	p.entries = append(p.entries, e)
@@ -185,7 +185,7 @@ func (p *timeline) beginEntry(c cause, rev int64) *entry {
 	return e
 }
 
-// latestEntry returns the latest entry about a node's end or drain, or a new one if that is no longer remembered.
+// latestEntry returns the latest entry about a node's end or drain, or begins one if none is retained.
 func (p *timeline) latestEntry(c cause, rev int64) *entry {
 	if e := p.latest[c.groupKey()]; e != nil {
 		return e
@@ -193,10 +193,11 @@ func (p *timeline) latestEntry(c cause, rev int64) *entry {
 	return p.beginEntry(c, rev)
 }
 
-// groupingWindow is how close in time things must be to count as having one cause, when nothing else tells.
+// groupingWindow is the longest interval between moves that are grouped into one entry only because their causes are
+// equal.
 const groupingWindow = 10 * time.Second
 
-// recentEntry returns the entry of the last thing that had the same cause, if it was lately, else a new one.
+// recentEntry returns the latest entry for c if it was updated within groupingWindow, or else begins one.
 func (p *timeline) recentEntry(c cause, rev int64) *entry {
 	if e := p.latest[c]; e != nil && p.now.Sub(e.last) <= groupingWindow {
 		return e
@@ -204,7 +205,7 @@ func (p *timeline) recentEntry(c cause, rev int64) *entry {
 	return p.beginEntry(c, rev)
 }
 
-// addMove adds a move to an entry. While the move is open, the next change of the resource completes it.
+// addMove adds m to e. If open is set, the next change of the resource's claim may complete the move.
 func (p *timeline) addMove(e *entry, m move, open bool) {
 	e.moves = append(e.moves, m)
 	e.last, e.rev = p.now, m.rev
@@ -216,7 +217,7 @@ func (p *timeline) addMove(e *entry, m move, open bool) {
 	}
 }
 
-// completeMove completes an open move with what has come of it.
+// completeMove replaces an open move with m, keeping its original source node.
 func (p *timeline) completeMove(at moveRef, m move) {
 	m.from = at.moves[at.i].from
 	at.moves[at.i] = m
@@ -224,7 +225,8 @@ func (p *timeline) completeMove(at moveRef, m move) {
 	p.recordChange(change{rev: m.rev, entry: at.entry, move: at.i})
 }
 
-// correctGap takes in for how long nobody had run what has moved when it was open at its new holder.
+// correctGap sets the gap of a move to the downtime that the new holder has reported, and shifts the move's time
+// accordingly. An unknown gap stays unknown.
 func (p *timeline) correctGap(at moveRef, gap int32, rev int64) {
 	m := &at.moves[at.i]
 	if m.gap == gap || m.gap == unknownGap {
@@ -237,7 +239,7 @@ func (p *timeline) correctGap(at moveRef, gap int32, rev int64) {
 	p.recordChange(change{rev: rev, entry: at.entry, move: at.i})
 }
 
-// trim drops the oldest of what is too old, or too much.
+// trim drops the oldest entries while they exceed retention, maxEntries or maxMoves. It always keeps the newest entry.
 func (p *timeline) trim() {
 	n := 0
 	for ; n < len(p.entries)-1; n++ {

@@ -21,7 +21,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// rig is a cluster in memory of the nodes that ship, each with its history. Make it inside a synctest bubble.
+// rig is an in-memory cluster of real nodes, each with its own history. Create it inside a synctest bubble.
 type rig struct {
 	t      *testing.T
 	memory *clustertest.Memory
@@ -52,7 +52,7 @@ func newRig(t *testing.T, resources ...string) *rig {
 
 func (r *rig) put(id, spec string) { r.memory.Put("resources/x/"+id, spec) }
 
-// start starts a node and lets all settle. It finds the others' histories, as long as they live.
+// start starts a node and lets the cluster settle. The node can fetch the history of any live node.
 func (r *rig) start(id string) *node {
 	r.t.Helper()
 	n := &node{client: r.memory.Client(id), abort: make(chan struct{})}
@@ -88,10 +88,10 @@ func (r *rig) start(id string) *node {
 	return n
 }
 
-// settle waits until nothing moves any more.
+// settle waits until no resource moves any more.
 func (r *rig) settle() { time.Sleep(30 * time.Second) }
 
-// writeKey writes the values one after the other, or deletes the key where one is empty, and lets all settle each time.
+// writeKey writes each value to path, or deletes the key for an empty value, and lets the cluster settle each time.
 func (r *rig) writeKey(path string, values ...string) {
 	for _, value := range values {
 		if value == "" {
@@ -103,28 +103,28 @@ func (r *rig) writeKey(path string, values ...string) {
 	}
 }
 
-// stopGracefully has a node hand over what it holds and end.
+// stopGracefully makes a node hand off its resources and exit.
 func (r *rig) stopGracefully(id string) {
 	r.nodes[id].end()
 	r.settle()
 	delete(r.nodes, id)
 }
 
-// How others hear that a node has died.
+// The ways in which other nodes learn that a node has died.
 const (
 	fromNobody = iota
 	fromItsSupervisor
 	fromAnOldSupervisor // which revokes its leases
 )
 
-// kill ends a node without a word of its own, and lets all settle.
+// kill stops a node abruptly, and lets the cluster settle.
 func (r *rig) kill(id string, heard int) {
 	r.beginKill(id, heard)
 	r.settle()
 	delete(r.nodes, id)
 }
 
-// beginKill is the beginning of that.
+// beginKill is kill without waiting for the cluster to settle.
 func (r *rig) beginKill(id string, heard int) {
 	n := r.nodes[id]
 	n.client.Cut(true)
@@ -166,7 +166,7 @@ func (r *rig) FollowRange(ctx context.Context, of lease.Range, out chan<- cluste
 	return ctx.Err()
 }
 
-// runner fails as long as its spec says so. It takes its time to connect.
+// runner fails for as long as its spec says so, and takes some time to connect.
 type runner struct{}
 
 const connects = 700 * time.Millisecond
@@ -187,7 +187,7 @@ func (runner) Run(ctx context.Context, c cluster.Claim) error {
 	return nil
 }
 
-// overHTTP returns what another node would have read.
+// overHTTP returns a history after a JSON round trip, as another node would read it.
 func overHTTP(t *testing.T, told *history.Told) *history.Told {
 	t.Helper()
 	text, err := json.Marshal(told)
@@ -198,7 +198,7 @@ func overHTTP(t *testing.T, told *history.Told) *history.Told {
 	return read
 }
 
-// lines are a history as a test names it: "died b: r1 b>a".
+// lines formats a history for comparison, with lines such as "died b: r1 b>a".
 func lines(told *history.Told) (all []string) {
 	for _, e := range told.Entries {
 		head := strings.Join(strings.Fields(e.What+" "+e.Node+" "+e.Why), " ")
@@ -223,7 +223,7 @@ func (r *rig) expect(of *node, since time.Time, want ...string) {
 	}
 }
 
-// Each thing that happens is one entry, with all that followed from it. a holds r3 and r4 before it, b r1 and r2.
+// Each event is one entry with all its moves. Initially a holds r3 and r4, and b holds r1 and r2.
 func TestCauses(t *testing.T) {
 	for name, test := range map[string]struct {
 		what func(*rig)
@@ -277,8 +277,8 @@ func TestCauses(t *testing.T) {
 	}
 }
 
-// Nobody runs a resource until it is open at its new holder, which is after the claim was made. All nodes tell so, also
-// one that comes later, and whoever follows the changes is told.
+// A gap ends when the resource is connected on its new holder, which is after the claim. All nodes report that gap,
+// including one that joins later, and the change log includes the correction.
 func TestGapEndsWhenOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, "r1", "r2", "r3", "r4")
@@ -318,7 +318,7 @@ func TestGapEndsWhenOpen(t *testing.T) {
 	})
 }
 
-// Whoever is asked tells the same, also one that came later, or missed a part, and nobody's restart loses anything.
+// All nodes report the same history, including one that joined later or missed a part, and a restart loses nothing.
 func TestAllTellTheSame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, "r1", "r2", "r3", "r4", "r5", "r6")
@@ -351,7 +351,7 @@ func TestAllTellTheSame(t *testing.T) {
 	})
 }
 
-// What a node's watch has missed it finds when it lists again.
+// A node recovers the changes that its watch has missed from the next listing.
 func TestAfterCompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, "r1", "r2", "r3", "r4")
@@ -381,7 +381,7 @@ func TestAfterCompaction(t *testing.T) {
 	})
 }
 
-// holders follows a history from its beginning to its end: who holds what by then.
+// holders replays a node's history and returns the final holder of each resource.
 func holders(n *node) map[string]string {
 	held, at := map[string]string{}, map[string]int64{}
 	for _, e := range n.Tell(history.Query{Moves: 1000}).Entries {
@@ -398,7 +398,7 @@ func holders(n *node) map[string]string {
 	return held
 }
 
-// When hundreds are taken over at once, the history waits a second, but not if somebody waits for it.
+// During a takeover of hundreds of resources, the history lags by a second, unless a reader waits for it.
 func TestARushGoesFirst(t *testing.T) {
 	for name, test := range map[string]struct {
 		then   func(n *node, rev int64)

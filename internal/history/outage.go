@@ -9,26 +9,27 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// outage is a time in which this node had no contact with etcd, and its aftermath. Nodes that stop their resources and
-// join again because of it belong to its entry: none of them has died.
+// outage is a period in which this node had no contact with etcd, and its aftermath. Nodes that stop their resources
+// and rejoin because of the outage belong to its entry: none of them has died.
 type outage struct {
 	*entry
 	observer string
-	terms    map[string]cluster.TermID // of the nodes when it began
-	down     map[string]bool           // nodes whose terms it has ended, and that have not joined again
+	terms    map[string]cluster.TermID // each node's term when the outage began
+	down     map[string]bool           // nodes whose terms the outage has ended, and that have not rejoined
 	// aftermath is for how long after the outage leases may still expire because of it.
 	aftermath time.Duration
 }
 
-// Observe takes the events of the node's loop, which tell when etcd doesn't answer. A process that was paused
-// has seen no outage. Observe doesn't block.
+// Observe receives the events of the node's loop, and records when the view becomes stale or fresh. It ignores
+// staleness with a reason, such as a paused process, which is not an outage. Observe doesn't block.
 func (h *History) Observe(e cluster.Event) {
 	if e.Type == cluster.ViewStale && e.Reason == "" || e.Type == cluster.ViewFresh {
 		h.queue.push(update{at: e.Time, event: &e})
 	}
 }
 
-// beginOutage begins the entry of an outage. No revision belongs to it, so it takes the last one that is free.
+// beginOutage begins the entry of an outage. An outage has no revision, so its ID is the current revision or the next
+// unused ID.
 func (p *timeline) beginOutage(stale *cluster.Stale) {
 	p.closeOutage()
 	id := max(p.rev, p.startRev+1)
@@ -44,7 +45,7 @@ func (p *timeline) beginOutage(stale *cluster.Stale) {
 	p.outage = o
 }
 
-// endOutage records that etcd answers again.
+// endOutage records that etcd responds again.
 func (p *timeline) endOutage() {
 	o := p.outage
 	if o == nil || !o.until.IsZero() {
@@ -66,13 +67,13 @@ func (o *outage) explains(was node, note *cluster.Over, now time.Time) bool {
 	return note.Ended == "" && (o.until.IsZero() || now.Add(-time.Duration(note.Silent)).Before(o.until))
 }
 
-// absorbEnd makes the outage the cause of what happens to a node's resources.
+// absorbEnd attributes the end of a node's term, and the moves of its resources, to the outage.
 func (p *timeline) absorbEnd(id string) {
 	p.outage.down[id] = true
 	p.latest[cause{what: Lost, node: id}.groupKey()] = p.outage.entry
 }
 
-// absorbJoin reports whether a node is only coming back from the outage.
+// absorbJoin reports whether a joining node is only returning from the outage, and if so marks it as returned.
 func (o *outage) absorbJoin(id string) bool {
 	if o == nil || !o.down[id] {
 		return false

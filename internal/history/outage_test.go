@@ -10,7 +10,7 @@ import (
 	"github.com/drm-cluster/drm/internal/history"
 )
 
-// causes returns what the entries since a moment are, without those of balancing.
+// causes returns the causes of the entries since a time, except for rebalancing.
 func causes(n *node, since time.Time) (all []string) {
 	for _, e := range n.Tell(history.Query{Since: since}).Entries {
 		if e.What != history.Balanced {
@@ -86,7 +86,7 @@ func TestANodeThatDoesNotComeBackIsLost(t *testing.T) {
 	})
 }
 
-// Only one node is cut off. It says that the outage was its own, and the other that it was lost, not that it died.
+// Only one node is cut off. It reports the outage as its own, and the other node reports it as lost, not as dead.
 func TestOneNodeIsCutOff(t *testing.T) {
 	for _, length := range []time.Duration{4200 * time.Millisecond, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {

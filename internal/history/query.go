@@ -11,73 +11,74 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Told is a part of a history, as nodes tell it over HTTP.
+// Told is the result of a history query, and the JSON body of GET /v1/history.
 type Told struct {
-	Rev     int64     `json:"revision,string"` // up to which it goes
-	Began   time.Time `json:"began"`           // since when anything is remembered
-	Entries []Entry   `json:"entries"`         // the oldest first
+	Rev     int64     `json:"revision,string"` // the revision that the history has reached
+	Began   time.Time `json:"began"`           // the start of the retained history
+	Entries []Entry   `json:"entries"`         // oldest first
 }
 
-// Entry is what had one cause.
+// Entry is one event in the history, with the moves that it caused.
 type Entry struct {
 	ID          int64     `json:"id,string"` // the revision at which it began, the same on every node
 	At          time.Time `json:"at"`
-	Until       time.Time `json:"until,omitzero"` // of an outage: when it ended
-	What        string    `json:"what"`           // one of the constants
+	Until       time.Time `json:"until,omitzero"` // the end of an outage
+	What        string    `json:"what"`           // the type of event: Joined, Died and so on
 	Node        string    `json:"node,omitempty"`
-	Why         string    `json:"why,omitempty"` // for people
-	Count       int       `json:"count"`         // of moves
+	Why         string    `json:"why,omitempty"` // the reason, as text for people
+	Count       int       `json:"count"`         // number of moves
 	Gap         *Gaps     `json:"gap_ms,omitempty"`
-	UnknownGaps int       `json:"unknown_gaps,omitempty"` // how many moves have a gap of unknown length, which Gap leaves out
-	Flows       []Flow    `json:"flows,omitempty"`        // how many went from whom to whom
-	Moves       []Move    `json:"moves"`                  // the first of them
+	UnknownGaps int       `json:"unknown_gaps,omitempty"` // number of moves with a gap of unknown length, which Gap omits
+	Flows       []Flow    `json:"flows,omitempty"`        // number of moves for each pair of nodes
+	Moves       []Move    `json:"moves"`                  // the first moves, up to the query's limit
 }
 
-// Flow is how many resources have gone from one node to another.
+// Flow is the number of resources that moved from one node to another.
 type Flow struct {
-	From  string `json:"from,omitempty"` // empty: nobody had them
-	To    string `json:"to,omitempty"`   // empty: nobody has
+	From  string `json:"from,omitempty"` // empty if they were unassigned
+	To    string `json:"to,omitempty"`   // empty if they became unassigned
 	Count int    `json:"count"`
 }
 
-// Gaps are for how long nobody ran resources, in milliseconds.
+// Gaps has the minimum, median and maximum downtime of an entry's resources, in milliseconds.
 type Gaps struct {
 	Least  int64 `json:"least"`
 	Middle int64 `json:"middle"`
 	Most   int64 `json:"most"`
 }
 
-// Move is what has become of a resource.
+// Move is a change of one resource, usually of its holder.
 type Move struct {
-	Resource   string    `json:"resource"`       // KIND/ID
-	From       string    `json:"from,omitempty"` // who held it; empty: nobody did
-	To         string    `json:"to,omitempty"`   // who holds it since; the same: it has stayed
-	At         time.Time `json:"at"`
-	Gap        *int64    `json:"gap_ms,omitempty"`      // for how long nobody ran it, if that is known; of what recovered, for how long it was in trouble
-	GapUnknown bool      `json:"gap_unknown,omitempty"` // there was a gap, and its length is unknown
-	Rev        int64     `json:"epoch,string"`          // of the claim, or the revision of what else has happened
+	Resource string    `json:"resource"`       // KIND/ID
+	From     string    `json:"from,omitempty"` // the previous holder; empty if there was none
+	To       string    `json:"to,omitempty"`   // the new holder; equal to From if the resource stayed
+	At       time.Time `json:"at"`
+	// the downtime, if known; after a recovery, the duration of the failure
+	Gap        *int64 `json:"gap_ms,omitempty"`
+	GapUnknown bool   `json:"gap_unknown,omitempty"` // there was a gap, and its length is unknown
+	Rev        int64  `json:"epoch,string"`          // the claim's epoch, or the revision of any other change
 }
 
-// Query says what is to be told.
+// Query selects a part of the history.
 type Query struct {
-	Since, Until time.Time // zero: as far as there is anything
-	Resource     string    // KIND/ID: what has become of that alone; empty: of all
-	Node         string    // only what concerns it
-	Moves        int       // how many of each entry
+	Since, Until time.Time // a zero time means no bound
+	Resource     string    // only moves of this KIND/ID, if set
+	Node         string    // only entries and moves that involve this node, if set
+	Moves        int       // maximum number of moves per entry
 }
 
-// overlaps tells whether something that went on for a while is asked for.
+// overlaps reports whether the interval from from to to overlaps the query's time range.
 func (q Query) overlaps(from, to time.Time) bool {
 	return !to.Before(q.Since) && (q.Until.IsZero() || !from.After(q.Until))
 }
 
-// matches tells whether a move is asked for.
+// matches reports whether the move m of e passes the query's resource and node filters.
 func (q Query) matches(e *entry, m move) bool {
 	return (q.Resource == "" || m.resource == q.Resource) &&
 		(q.Node == "" || e.node == q.Node || m.from.String() == q.Node || m.to.String() == q.Node)
 }
 
-// Tell returns a part of the history; nil while it has not begun.
+// Tell returns the part of the history that q selects, or nil if the history is not ready yet.
 func (h *History) Tell(q Query) *Told {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -97,8 +98,8 @@ func (h *History) Tell(q Query) *Told {
 	return result
 }
 
-// Reach waits until the history goes up to a revision, and returns false when ctx ends before. One that has not begun
-// doesn't get there.
+// Reach waits until the history has reached rev. It returns false if ctx ends first, and immediately if the history is
+// not ready yet.
 func (h *History) Reach(ctx context.Context, rev int64) bool {
 	for {
 		h.mu.Lock()
@@ -116,7 +117,8 @@ func (h *History) Reach(ctx context.Context, rev int64) bool {
 	}
 }
 
-// Entry returns one entry with the moves after some, and false if it is not remembered.
+// Entry returns the entry with the given ID and up to limit of its moves, skipping the first after. It returns false if
+// the entry is not retained.
 func (h *History) Entry(id int64, after, limit int) (Entry, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -137,7 +139,7 @@ func (h *History) Entry(id int64, after, limit int) (Entry, bool) {
 	return exported, true
 }
 
-// addEntry adds an entry, if any of it is asked for.
+// addEntry appends e with the moves that match q, unless q's filters exclude the entry.
 func (t *Told) addEntry(q Query, e *entry) {
 	moves := e.moves
 	if q.Resource != "" || q.Node != "" {
@@ -154,7 +156,8 @@ func (t *Told) addEntry(q Query, e *entry) {
 	t.Entries = append(t.Entries, e.export(moves, q.Moves))
 }
 
-// export tells of an entry, as far as it is about some moves, and of the first of those one by one.
+// export converts e to its JSON form. The counts, flows and gaps summarize moves, of which the first limit are
+// included.
 func (e *entry) export(moves []move, limit int) Entry {
 	exported := Entry{ID: e.id, At: e.at, Until: e.until, What: e.what, Node: e.node, Why: e.why, Count: len(moves), Moves: []Move{}}
 	var gaps []int32
@@ -183,6 +186,7 @@ func (e *entry) export(moves []move, limit int) Entry {
 	return exported
 }
 
+// export converts m to its JSON form.
 func (m move) export() Move {
 	exported := Move{Resource: m.resource, From: m.from.String(), To: m.to.String(), At: m.at, GapUnknown: m.gap == unknownGap, Rev: m.rev}
 	if m.gap >= 0 {
@@ -191,7 +195,8 @@ func (m move) export() Move {
 	return exported
 }
 
-// initialEntry is an entry of who held what when all that is remembered began: who does now, with all moves taken back.
+// initialEntry returns a synthetic Began entry with each resource's holder at the start of the retained history. It
+// derives them by undoing all moves from the current holders.
 func (p *timeline) initialEntry() *entry {
 	then := make(map[string]nodeName, len(p.resources))
 	for path, r := range p.resources {
@@ -214,7 +219,8 @@ func (p *timeline) initialEntry() *entry {
 	return b
 }
 
-// Gap returns for how long nobody had run a resource when it was open at its holder, if that has said so.
+// Gap returns the downtime of a resource before it was connected on its current holder. known is false if the holder
+// has not reported any.
 func (h *History) Gap(key cluster.Key) (gap time.Duration, known bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -222,17 +228,18 @@ func (h *History) Gap(key cluster.Key) (gap time.Duration, known bool) {
 	return time.Duration(ms) * time.Millisecond, ms > 0
 }
 
-// maxChanges is how many of the last changes are kept. A follower that is further behind has to begin anew.
+// maxChanges is the maximum number of recent changes that are retained. A client that is further behind must reload.
 const maxChanges = 50_000
 
-// changeLog has the last changes in the order in which they came. Those who follow it are never waited for.
+// changeLog holds the recent changes in arrival order. It never waits for its readers.
 type changeLog struct {
 	changes       []change
-	dropped       uint64 // how many there were before these
-	completeAfter int64  // all that changed after this revision is among these
+	dropped       uint64 // number of changes dropped from the front
+	completeAfter int64  // the log has every change after this revision
 }
 
-// change is one change: of a key, or of a move within an entry; move -1 is the entry itself.
+// change is a change of the key at path, or of the move with the index move in entry. The index -1 means the entry
+// itself.
 type change struct {
 	rev   int64
 	path  string
@@ -240,6 +247,7 @@ type change struct {
 	move  int
 }
 
+// recordChange appends a change. If the log is full, it first drops the older half.
 func (l *changeLog) recordChange(s change) {
 	if len(l.changes) == maxChanges {
 		old := l.changes[:maxChanges/2]
@@ -252,20 +260,22 @@ func (l *changeLog) recordChange(s change) {
 	l.changes = append(l.changes, s)
 }
 
-// nextIndex is the number of the next step.
+// nextIndex returns the sequence number of the next change.
 func (l *changeLog) nextIndex() uint64 { return l.dropped + uint64(len(l.changes)) }
 
-// Changes name what has changed since a moment. The follower then asks for the present state of those.
+// Changes lists the objects that have changed since a position in the change log. The reader fetches their current
+// state.
 type Changes struct {
 	Nodes     []string
 	Resources []cluster.Key
-	Entries   []Entry // only with new moves; a move told again replaces the last one of its resource
-	Rev       int64   // up to which this goes
-	Whole     int64   // up to which nothing is missing: what holders note is known a little later than the rest
-	Next      uint64  // where to go on
+	Entries   []Entry // with only the changed moves; a repeated move replaces the last one of its resource
+	Rev       int64   // the revision that the history has reached
+	Whole     int64   // no change up to this revision is missing; holders' reports may lag behind Rev
+	Next      uint64  // the position for the next call
 }
 
-// Since returns the number of the first change after a revision, and false if that is too old to be known.
+// Since returns the position of the first change after rev. known is false if the log doesn't go back that far, or the
+// history is not ready.
 func (h *History) Since(rev int64) (at uint64, known bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -276,8 +286,8 @@ func (h *History) Since(rev int64) (at uint64, known bool) {
 	return h.dropped + uint64(i), h.ready && rev >= h.completeAfter
 }
 
-// Changes returns what has changed from a number on, false if that is too old to be known, and what is closed when
-// there is more.
+// Changes returns the changes from the position at onward. known is false if at is outside the log. more is closed when
+// the history is next updated.
 func (h *History) Changes(at uint64) (c Changes, known bool, more <-chan struct{}) {
 	notify(h.demand)
 	h.mu.Lock()

@@ -27,28 +27,28 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// AccessOptions say who may do what on a node's HTTP port. All files are read again when they have changed.
+// AccessOptions configure TLS and access control for a node's HTTP port. Each file is reloaded when it changes.
 type AccessOptions struct {
-	CertFile, KeyFile string // the port's certificate and its key; none: it speaks plain HTTP
-	ClientCAFile      string // authorities of client certificates, and of the other nodes' own
-	// RightsFile has lines of NAME RIGHTS TOKEN. Without it whoever has a client certificate has every permission
-	// but put, and without ClientCAFile too everybody has.
+	CertFile, KeyFile string // the port's certificate and key; if empty, the port uses plain HTTP
+	ClientCAFile      string // CAs of client certificates and of other nodes' server certificates
+	// RightsFile is the access file, with lines of the form NAME RIGHTS TOKEN. Without it, a client certificate grants
+	// every permission but put. If ClientCAFile is empty too, every client has those permissions.
 	RightsFile string
-	ReadOnly   bool // nothing is written over HTTP, whoever asks
+	ReadOnly   bool // reject all writes, regardless of permissions
 	Log        *slog.Logger
 }
 
-// Access decides who may do what on a node's HTTP port. It may be used concurrently; nil gives everybody every
-// permission but put.
+// Access authenticates the clients of a node's HTTP port and determines their permissions. It is safe for concurrent
+// use. A nil *Access grants every client every permission but put.
 type Access struct {
 	AccessOptions
-	accessFile *certs.Reloader[accessList]  // nil: there are no tokens
-	certs      *certs.Reloader[*tls.Config] // nil: plain HTTP
+	accessFile *certs.Reloader[accessList]  // nil without RightsFile
+	certs      *certs.Reloader[*tls.Config] // nil for plain HTTP
 
 	offline bool // set by DisableCalls
 }
 
-// OpenAccess reads the files. Errors name them, and hold nothing secret.
+// OpenAccess validates o and loads the files that it names. Errors name the file and contain no secrets.
 func OpenAccess(o AccessOptions) (*Access, error) {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
@@ -96,7 +96,8 @@ func refresh[T any](r *certs.Reloader[T], log *slog.Logger) T {
 // rewriteGrace is how long the access file may be empty before that revokes every token.
 const rewriteGrace = 250 * time.Millisecond
 
-// loadAccessFile reads the access file. It reads an empty file twice, because a rewrite in place begins by truncating it.
+// loadAccessFile reads the access file. It reads an empty file twice, because a rewrite in place begins by truncating
+// it.
 func (a *Access) loadAccessFile() (accessList, error) {
 	if all, err := readAccessFile(a.RightsFile); err != nil || len(all) > 0 {
 		return all, err
@@ -105,6 +106,7 @@ func (a *Access) loadAccessFile() (accessList, error) {
 	return readAccessFile(a.RightsFile)
 }
 
+// loadTLSConfig builds the port's TLS configuration from the certificate, key and client CA files.
 func (a *Access) loadTLSConfig() (*tls.Config, error) {
 	pair, err := certs.Pair(a.CertFile, a.KeyFile)
 	if err != nil {
@@ -114,17 +116,18 @@ func (a *Access) loadTLSConfig() (*tls.Config, error) {
 		Certificates: []tls.Certificate{pair},
 		MinVersion:   tls.VersionTLS12,
 		NextProtos:   []string{"http/1.1"},
-		// A resumed session would still be let in after its authority was removed.
+		// A resumed session would still be accepted after its CA was removed.
 		SessionTicketsDisabled: true,
 	}
 	if a.ClientCAFile != "" {
-		// Who has no certificate may show a token, or ask how the node is.
+		// A client without a certificate may still send a token or call the health endpoints.
 		config.ClientAuth = tls.VerifyClientCertIfGiven
 		config.ClientCAs, err = readCAPool(a.ClientCAFile)
 	}
 	return config, err
 }
 
+// readCAPool returns a pool of the CA certificates in a file.
 func readCAPool(path string) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	if err := certs.Add(pool, path); err != nil {
@@ -133,14 +136,13 @@ func readCAPool(path string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// Secure tells whether the port speaks TLS.
+// Secure reports whether the port uses TLS.
 func (a *Access) Secure() bool { return a != nil && a.certs != nil }
 
-// Asks tells whether anybody has to show credentials.
+// Asks reports whether authentication is configured, by an access file or a client CA.
 func (a *Access) Asks() bool { return a != nil && (a.accessFile != nil || a.ClientCAFile != "") }
 
-// Describe writes into a node's key whether its port speaks TLS, and whether the node has credentials to show to
-// others.
+// Describe records in n whether the node's port uses TLS, and whether the node has credentials for calling other nodes.
 func (a *Access) Describe(n *cluster.Node) {
 	if a.Secure() {
 		n.Scheme = "https"
@@ -148,7 +150,7 @@ func (a *Access) Describe(n *cluster.Node) {
 	n.Identified = a != nil && (a.ClientCAFile != "" || a.nodeToken() != "")
 }
 
-// nodeToken is the token that nodes show each other.
+// nodeToken returns the token with which nodes authenticate to each other, or "" if there is none.
 func (a *Access) nodeToken() string {
 	if a.accessFile == nil {
 		return ""
@@ -161,7 +163,7 @@ func (a *Access) nodeToken() string {
 	return ""
 }
 
-// Warnings say what an operator may have overlooked about a port that listens at this address.
+// Warnings returns security warnings for a port that listens on the address at. A loopback address has none.
 func (a *Access) Warnings(at net.Addr) []string {
 	var all []string
 	if tcp, ok := at.(*net.TCPAddr); ok && tcp.IP.IsLoopback() {
@@ -183,7 +185,7 @@ func (a *Access) Warnings(at net.Addr) []string {
 	return all
 }
 
-// principal is who has sent a request.
+// principal is the authenticated sender of a request.
 type principal struct {
 	name        string
 	permissions permissions
@@ -195,8 +197,8 @@ var (
 	errPlaintext     = errors.New("this port speaks TLS: call it with https://")
 )
 
-// authenticate finds out who has sent a request. A token counts more than a certificate, which programs show without being
-// asked.
+// authenticate identifies the sender of r. A token takes precedence over a certificate, which clients often send
+// automatically.
 func (a *Access) authenticate(r *http.Request) (principal, error) {
 	if !a.Asks() {
 		return principal{anonymousName, permDefault}, nil
@@ -241,7 +243,7 @@ func (a *Access) hasTrustedCertificate(r *http.Request) bool {
 	})
 }
 
-// requestToken returns the token that a request brings, in the way of programs or, as a password, in that of browsers.
+// requestToken returns the bearer token of r, or else its Basic password, which is how browsers send a token.
 func requestToken(r *http.Request) string {
 	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
 		return strings.TrimSpace(token)
@@ -250,7 +252,8 @@ func requestToken(r *http.Request) string {
 	return password
 }
 
-// certificateNames returns the names that a certificate proves, its common name first. There is always one.
+// certificateNames returns the names in cert: the common name, the SANs, and last a name made from the serial number.
+// The result is never empty.
 func certificateNames(cert *x509.Certificate) []string {
 	var names []string
 	if cert.Subject.CommonName != "" {
@@ -264,21 +267,22 @@ func certificateNames(cert *x509.Certificate) []string {
 	return append(names, "certificate "+cert.SerialNumber.String())
 }
 
-// permissions are what somebody may do over HTTP; each is a bit.
+// permissions is a bit set of what a client may do over HTTP.
 type permissions uint8
 
 const (
-	permRead    permissions = 1 << iota // all that nodes tell of the cluster and its topics
-	permPublish                         // events
+	permRead    permissions = 1 << iota // read the cluster's state and its topics
+	permPublish                         // publish events
 	permOperate                         // retry, send, replay, drop, test
 	permPut                             // create, change and remove resources
 
-	// permDefault applies without an access file. It lacks toPut, because a spec can send the node's secrets anywhere.
+	// permDefault applies without an access file. It lacks permPut, because a spec can send the node's secrets
+	// anywhere.
 	permDefault = permRead | permPublish | permOperate
 	permNone    = permissions(0)
 )
 
-// permissionNames are in the order of the bits.
+// permissionNames has the name of each permission, in bit order.
 var permissionNames = []string{"read", "publish", "operate", "put"}
 
 func (r permissions) String() string {
@@ -291,10 +295,11 @@ func (r permissions) String() string {
 	return strings.Join(names, ",")
 }
 
+// parsePermissions parses a comma-separated list of permission names.
 func parsePermissions(words string) (r permissions, err error) {
 	for name := range strings.SplitSeq(words, ",") {
 		i := slices.Index(permissionNames, name)
-		if i < 0 { // it may be a token in the wrong place, so it isn't repeated
+		if i < 0 { // the error omits the name, which may be a misplaced token
 			return 0, errors.New("its second word must be rights: read, publish, operate and put, with commas and no spaces between them")
 		}
 		r |= 1 << i
@@ -302,21 +307,21 @@ func parsePermissions(words string) (r permissions, err error) {
 	return r, nil
 }
 
-// Names that mean something in a file of rights.
+// Names with a special meaning in the access file.
 const (
-	anonymousName = "anonymous" // whoever shows no credentials
-	nodesName     = "nodes"     // by whose token nodes call each other
+	anonymousName = "anonymous" // clients without credentials
+	nodesName     = "nodes"     // its token authenticates nodes to each other
 )
 
-// accessEntry is a line of such a file. Without a token it is about the client certificate of that name.
+// accessEntry is one line of the access file. Without a token, it applies to the client certificate with that name.
 type accessEntry struct {
 	name        string
 	permissions permissions
 	token       string
-	digest      [sha256.Size]byte // of the token
+	digest      [sha256.Size]byte // SHA-256 of token
 }
 
-// minTokenLength is the least length of a token: 16 characters in base64 are 96 bits.
+// minTokenLength is the minimum length of a token: 16 base64 characters are 96 bits.
 const minTokenLength = 16
 
 // placeholder matches a token that a shell, a template or a person should have replaced. Most forms must span the whole
@@ -331,10 +336,10 @@ var placeholder = sync.OnceValue(func() *regexp.Regexp {
 	}, "|"))
 })
 
-// accessList is who may do what.
+// accessList is the parsed access file.
 type accessList []accessEntry
 
-// readAccessFile reads a file of lines such as "shop publish TOKEN"; those that begin with # are comments.
+// readAccessFile parses a file of lines such as "shop publish TOKEN". Lines that begin with # are comments.
 func readAccessFile(path string) (accessList, error) {
 	raw, err := os.ReadFile(path)
 	if err != nil {
@@ -362,7 +367,7 @@ func readAccessFile(path string) (accessList, error) {
 	return all, nil
 }
 
-// parseAccessEntry reads the words of a line. Errors repeat none of them: a token may be in any place.
+// parseAccessEntry parses the words of one line. Errors quote none of them, because any word may be a token.
 func parseAccessEntry(words []string) (e accessEntry, err error) {
 	if len(words) > 2 && placeholder().MatchString(strings.Join(words[2:], " ")) {
 		return e, errors.New("its token is an unfilled placeholder, and nothing is expanded in this file; write the token itself: openssl rand -base64 24 makes one")
@@ -376,7 +381,7 @@ func parseAccessEntry(words []string) (e accessEntry, err error) {
 		return e, err
 	}
 	if e.name == nodesName {
-		e.permissions |= permRead // they ask each other, and each knows all of the cluster anyway
+		e.permissions |= permRead // nodes query each other, and each knows the whole cluster anyway
 	}
 	e.token = words[2]
 	e.digest = sha256.Sum256([]byte(e.token))
@@ -389,7 +394,7 @@ func parseAccessEntry(words []string) (e accessEntry, err error) {
 	return e, nil
 }
 
-// findByToken finds whose token it is. How long that takes says nothing of any.
+// findByToken returns the entry with the given token. It compares in constant time.
 func (r accessList) findByToken(token string) (found accessEntry, ok bool) {
 	digest := sha256.Sum256([]byte(token))
 	for _, e := range r {
@@ -400,7 +405,7 @@ func (r accessList) findByToken(token string) (found accessEntry, ok bool) {
 	return found, ok
 }
 
-// findByName finds the line without a token that is about one of some names.
+// findByName returns the first entry without a token whose name is one of names.
 func (r accessList) findByName(names ...string) (accessEntry, bool) {
 	i := slices.IndexFunc(r, func(e accessEntry) bool { return e.token == "" && slices.Contains(names, e.name) })
 	if i < 0 {
@@ -409,7 +414,8 @@ func (r accessList) findByName(names ...string) (accessEntry, bool) {
 	return r[i], true
 }
 
-// withAuthorization serves a route to those who may use it, and has the log say who has written what.
+// withAuthorization returns a handler that serves route only to authorized clients, and writes an audit log line for
+// each write request.
 func (s *server) withAuthorization(route route) http.HandlerFunc {
 	if route.permission == permNone {
 		return route.serve
@@ -440,8 +446,8 @@ func (s *server) withAuthorization(route route) http.HandlerFunc {
 // reauthorizeInterval is how often the credentials of an open request are checked again.
 const reauthorizeInterval = time.Second
 
-// serveUntilRevoked serves a request, and cancels its context once the caller would no longer be admitted. This ends
-// the stream of any route.
+// serveUntilRevoked serves a request, and cancels its context once the client is no longer authorized. This ends the
+// stream of any route.
 func (s *server) serveUntilRevoked(route route, client principal, w http.ResponseWriter, r *http.Request) {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
@@ -458,13 +464,13 @@ func (s *server) serveUntilRevoked(route route, client principal, w http.Respons
 	route.serve(w, r.Clone(ctx))
 }
 
-// setAuthChallenge has programs and browsers ask for a token.
+// setAuthChallenge sets the WWW-Authenticate headers, which make browsers prompt for a token.
 func setAuthChallenge(w http.ResponseWriter) {
 	w.Header().Add("WWW-Authenticate", "Bearer")
 	w.Header().Add("WWW-Authenticate", `Basic realm="drm, with a token as the password"`)
 }
 
-// authorize returns who asks, and why he may not.
+// authorize identifies the sender of r, and returns a 401 or 403 error if the sender may not use route.
 func (s *server) authorize(route route, r *http.Request) (principal, error) {
 	client, err := s.Access.authenticate(r)
 	if s.Access.Secure() && r.TLS == nil {
@@ -489,7 +495,8 @@ func (s *server) authorize(route route, r *http.Request) (principal, error) {
 	return client, nil
 }
 
-// logWrite logs who has written what. If another node has passed a message on, that node's log names the sender.
+// logWrite writes the audit log line of a write request. For a forwarded message, the forwarding node's log names the
+// original sender.
 func (s *server) logWrite(client principal, r *http.Request, w *statusRecorder) {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {
@@ -505,7 +512,7 @@ func (s *server) logWrite(client principal, r *http.Request, w *statusRecorder) 
 	s.Log.Info("http write", attrs...)
 }
 
-// statusRecorder keeps the status that was answered.
+// statusRecorder records the status code of a response.
 type statusRecorder struct {
 	http.ResponseWriter
 	status int
@@ -520,9 +527,9 @@ func (w *statusRecorder) WriteHeader(status int) {
 // Unwrap is for http.ResponseController.
 func (w *statusRecorder) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// isFromUnauthenticatedNode tells whether a request was passed on by a live node without credentials: one of an older version, or
-// one that has none yet. Anybody can send through such a node anyway, so believing it, when the request comes from its
-// own address, opens nothing new. And sending goes on working while a cluster is upgraded.
+// isFromUnauthenticatedNode reports whether r was forwarded by a live node that has no credentials, because it runs an
+// older version or is not configured yet. Any client can send through such a node anyway, so trusting requests from its
+// address grants nothing new. This keeps sending available during a rolling upgrade.
 func (s *server) isFromUnauthenticatedNode(r *http.Request) (id string, ok bool) {
 	if id = r.Header.Get(forwardedByHeader); id == "" {
 		return "", false
@@ -545,8 +552,8 @@ func (s *server) isFromUnauthenticatedNode(r *http.Request) (id string, ok bool)
 	return "node " + id, self != nil && from != nil && !from.Identified && isNodeAddress(ctx, r.RemoteAddr, from, self)
 }
 
-// isNodeAddress tells whether a connection comes from the address of a node. A loopback address counts only if both nodes
-// are on one machine: every machine has its own.
+// isNodeAddress reports whether remote is an address of the node from. A loopback address counts only if from and self
+// run on the same machine, in the same PID namespace.
 func isNodeAddress(ctx context.Context, remote string, from, self *cluster.NodeInfo) bool {
 	at, err := netip.ParseAddrPort(remote)
 	if err != nil {
@@ -560,7 +567,7 @@ func isNodeAddress(ctx context.Context, remote string, from, self *cluster.NodeI
 	if err != nil {
 		return false
 	}
-	known, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // one that can't be looked up has no address
+	known, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // after an error there is no address to match
 	for _, k := range known {
 		if k.Unmap().WithZone("") == addr.WithZone("") {
 			return true

@@ -26,7 +26,7 @@ import (
 	"github.com/drm-cluster/drm/test/certtest"
 )
 
-// syncBuffer is a log that may be read while it is written.
+// syncBuffer is a log buffer that may be read while it is written.
 type syncBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -44,7 +44,7 @@ func (l *syncBuffer) String() string {
 	return l.text.String()
 }
 
-// securedNode is a node whose port is, and what it has sent.
+// securedNode is a node with access control, and the messages that it has sent.
 type securedNode struct {
 	*node
 	id, addr, url string
@@ -52,7 +52,7 @@ type securedNode struct {
 	access        *Access
 }
 
-// startSecuredNode serves a node that holds the websockets named, until the test ends.
+// startSecuredNode serves a node that holds the given websockets, until the test ends.
 func startSecuredNode(t *testing.T, id string, o AccessOptions, holds ...string) *securedNode {
 	t.Helper()
 	g := &securedNode{node: newNode(), id: id, log: &syncBuffer{}}
@@ -89,8 +89,7 @@ func startSecuredNode(t *testing.T, id string, o AccessOptions, holds ...string)
 	return g
 }
 
-// request sends a request with headers, by a client certificate if there is one, to a server that this authority has
-// signed.
+// request sends a request with the given headers, over TLS if client is not nil, and returns the status and the body.
 func (g *securedNode) request(t *testing.T, client *tls.Config, method, path string, header ...string) (int, string) {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), method, g.url+path, strings.NewReader(map[string]string{"POST": "x"}[method]))
@@ -114,7 +113,7 @@ func (g *securedNode) request(t *testing.T, client *tls.Config, method, path str
 	return answer.StatusCode, string(body)
 }
 
-// clientTLSConfig is a configuration that trusts an authority, and shows a certificate of it if a name is given.
+// clientTLSConfig returns a configuration that trusts the CA a, with the client certificate name unless that is empty.
 func clientTLSConfig(t *testing.T, a *certtest.Authority, name string) *tls.Config {
 	t.Helper()
 	text, err := os.ReadFile(a.Cert("ca"))
@@ -142,7 +141,7 @@ const (
 		"\nnodes operate " + nodesToken + "\nbilling publish\n"
 )
 
-// replaceFile writes a file anew, as an editor or Kubernetes does: another takes its place.
+// replaceFile replaces a file by renaming a new one over it, as editors and Kubernetes do.
 func replaceFile(t *testing.T, path, text string) string {
 	t.Helper()
 	if err := os.WriteFile(path+".new", []byte(text), 0o600); err != nil {
@@ -154,7 +153,7 @@ func replaceFile(t *testing.T, path, text string) string {
 	return path
 }
 
-// Each may do what his line says and nothing else; how the node is, everybody may ask.
+// Each client has exactly the permissions of its line. The health routes are public.
 func TestWhoMayDoWhat(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
@@ -204,13 +203,13 @@ func TestWhoMayDoWhat(t *testing.T) {
 			}
 		}
 	}
-	// A browser asks for a password, and has no other way to send a token.
+	// A browser can send a token only as a Basic password.
 	request, _ := http.NewRequest("GET", "/", nil)
 	request.SetBasicAuth("whoever", readToken)
 	if status, body := g.request(t, clientTLSConfig(t, ca, ""), "GET", "/v1/cluster", "Authorization", request.Header.Get("Authorization")); status != 200 {
 		t.Errorf("a token as a password: %d %s", status, body)
 	}
-	// One line for each write, and by whom; never by what.
+	// Each write is logged once, with the client's name but never its token.
 	log := g.log.String()
 	for _, want := range []string{
 		`msg="http write" by=shop from=127.0.0.1 path=/v1/events/orders status=20`, `by=billing from=127.0.0.1 path=/v1/events/orders status=20`,
@@ -226,7 +225,8 @@ func TestWhoMayDoWhat(t *testing.T) {
 	}
 }
 
-// Whoever has a certificate may do everything where no file says less, and those without may be given something.
+// Without an access file, a client certificate grants the default permissions. An access file can grant permissions to
+// anonymous clients.
 func TestCertificatesAloneAndAnonymous(t *testing.T) {
 	dir := t.TempDir()
 	ca, other := certtest.New(t, dir), certtest.New(t, t.TempDir())
@@ -254,7 +254,7 @@ func TestCertificatesAloneAndAnonymous(t *testing.T) {
 	}
 }
 
-// What is read-only takes no writes, whoever asks; without any access everything is as it was.
+// A read-only node rejects writes from every client. Without access options, writes are allowed.
 func TestReadOnly(t *testing.T) {
 	g := startSecuredNode(t, "a", AccessOptions{ReadOnly: true}, "w")
 	if status, body := g.request(t, nil, "GET", "/v1/cluster"); status != 200 {
@@ -274,7 +274,7 @@ func TestReadOnly(t *testing.T) {
 	}
 }
 
-// Files count as they are now. One that can't be used leaves everything as it was.
+// Changed files take effect immediately. An unusable file leaves the previous content in use.
 func TestFilesOfThePortAreReadAnew(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
@@ -299,7 +299,7 @@ func TestFilesOfThePortAreReadAnew(t *testing.T) {
 	}
 
 	before := clientTLSConfig(t, ca, "")
-	renewed := certtest.New(t, dir) // another authority: the old one's clients can't know the new certificate
+	renewed := certtest.New(t, dir) // a new CA: clients that trust the old one reject the new certificate
 	renewed.Leaf("node")
 	if status, err := g.request(t, before, "GET", "/healthz"); status != 0 || !strings.Contains(err, "unknown authority") {
 		t.Errorf("the old certificate is still shown: %d %s", status, err)
@@ -313,7 +313,7 @@ func TestFilesOfThePortAreReadAnew(t *testing.T) {
 	}
 }
 
-// Mistakes are found at start, and no token is in what is said of them.
+// Configuration errors are reported at startup, and never contain a token.
 func TestMistakesInAccess(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
@@ -349,7 +349,7 @@ func TestMistakesInAccess(t *testing.T) {
 	}
 }
 
-// Warnings name what is open, and nothing is said of loopback.
+// Warnings describe what is exposed. A loopback address gets none.
 func TestWarnings(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
@@ -380,7 +380,7 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-// Health and metrics on a listener of their own are everybody's, and nothing else is there.
+// A separate probe listener serves health and metrics without authentication, and nothing else.
 func TestProbes(t *testing.T) {
 	dir := t.TempDir()
 	access, err := OpenAccess(AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), people)})

@@ -15,22 +15,24 @@ import (
 )
 
 const (
-	// maxBoardResources is how many resources are told of one by one. Of more, only those that somebody may have to look after.
+	// maxBoardResources is the largest number of resources that the board lists in full. Above it, the board has counts
+	// and lists only resources that need attention or match a search.
 	maxBoardResources = 100_000
-	// maxBoardHighlights is how many those are at most.
+	// maxBoardHighlights limits the resources that are listed in that case.
 	maxBoardHighlights = 1000
-	// maxBoards is how many boards are put together at a time: each lists all claims.
+	// maxBoards limits the boards that are built concurrently, because each lists all claims.
 	maxBoards    = 2
 	boardTimeout = 20 * time.Second
 )
 
-// boardResponse is all resources in short form, or how many there are. The stream of changes goes on from its revision.
+// boardResponse is the response of GET /v1/board: a summary of all resources, or their counts. A client continues with
+// the change stream from Rev.
 type boardResponse struct {
 	Rev       int64           `json:"revision,string"`
 	Stale     *cluster.Stale  `json:"stale,omitempty"`
-	Matches   int             `json:"matches"` // how many resources there are, or were found
+	Matches   int             `json:"matches"` // number of resources that match the search, or of all
 	Resources []boardResource `json:"resources"`
-	Counts    []boardCount    `json:"counts,omitempty"` // of all, when there are too many to name each
+	Counts    []boardCount    `json:"counts,omitempty"` // set when there are too many resources to list
 	Warnings  []string        `json:"warnings,omitempty"`
 
 	Environment *page.Environment `json:"environment,omitempty"`
@@ -38,7 +40,7 @@ type boardResponse struct {
 	cluster cluster.ClusterInfo
 }
 
-// serveBoard tells who holds what, of all resources at once. Its answer is for programs, so it isn't indented.
+// serveBoard handles GET /v1/board. The response is meant for programs, so it isn't indented.
 func (s *server) serveBoard(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), boardTimeout)
 	defer cancel()
@@ -61,10 +63,10 @@ func (s *server) serveBoard(w http.ResponseWriter, r *http.Request) {
 	s.writeJSONWithIndent(w, http.StatusOK, response, "")
 }
 
-// buildBoard puts the board together, of all resources or of those that a search finds. Of more than most it tells of
-// few.
+// buildBoard builds the board of the resources that match searchText, or of all if it is empty. If the cluster has more
+// than limit resources, it returns counts and at most maxBoardHighlights resources.
 func (s *server) buildBoard(ctx context.Context, limit int, searchText string) (*boardResponse, error) {
-	// What changes while it is put together comes again with the stream, since that goes on from here.
+	// The change stream resumes from this revision, so it repeats any change made while the board is built.
 	before, err := s.fetchClusterInfo(ctx)
 	if err != nil {
 		return nil, err
@@ -117,7 +119,7 @@ func (s *server) buildBoard(ctx context.Context, limit int, searchText string) (
 	return board, nil
 }
 
-// fetchClusterInfo asks the loop for the cluster.
+// fetchClusterInfo queries the loop for the cluster's state, within the limit of concurrent queries.
 func (s *server) fetchClusterInfo(ctx context.Context) (cluster.ClusterInfo, error) {
 	if err := s.acquireLoopSlot(ctx); err != nil {
 		return cluster.ClusterInfo{}, err
@@ -126,7 +128,7 @@ func (s *server) fetchClusterInfo(ctx context.Context) (cluster.ClusterInfo, err
 	return s.Cluster.Info(ctx)
 }
 
-// fetchResourcePage asks the loop for the resources after one.
+// fetchResourcePage queries the loop for up to maxPageSize resources after the key after.
 func (s *server) fetchResourcePage(ctx context.Context, after cluster.Key) ([]cluster.ResourceInfo, error) {
 	if err := s.acquireLoopSlot(ctx); err != nil {
 		return nil, err
@@ -135,39 +137,41 @@ func (s *server) fetchResourcePage(ctx context.Context, after cluster.Key) ([]cl
 	return s.Cluster.Resources(ctx, "", after, maxPageSize)
 }
 
-// boardResource is the short form of a resource, on the board and in the stream of changes. What is unknown or has its
-// default is left out.
+// boardResource is the summary of a resource on the board and in the change stream. Unknown and default values are
+// omitted.
 type boardResource struct {
 	Resource      string        `json:"resource"` // KIND/ID
 	Holder        string        `json:"holder,omitempty"`
 	Phase         control.Phase `json:"phase,omitempty"`
 	State         string        `json:"state,omitempty"`
 	RecordedState string        `json:"recorded_state,omitempty"` // for the page's search
-	Since         time.Time     `json:"since,omitzero"`           // when it came to its holder, or was first seen without one
-	From          string        `json:"from,omitempty"`           // the node that held it before
-	Gap           int64         `json:"gap_ms,omitempty"`         // for how long nobody had run it when it came here
-	GapUnknown    bool          `json:"gap_unknown,omitempty"`    // there was a gap, and its length is unknown
-	Weight        int64         `json:"weight,omitempty"`         // unless it is 1
-	Error         string        `json:"error,omitempty"`          // while it is in trouble
-	Troubled      time.Time     `json:"error_since,omitzero"`     // since when it has been
-	Reason        string        `json:"reason,omitempty"`         // why nobody holds it: one of cluster's Unheld constants
-	Detail        string        `json:"detail,omitempty"`         // the same as a sentence
-	Epoch         int64         `json:"epoch,omitempty,string"`   // under which it is held
-	Removed       bool          `json:"removed,omitempty"`        // only in the stream
+	// when its holder got it, or when it was first seen unassigned
+	Since      time.Time `json:"since,omitzero"`
+	From       string    `json:"from,omitempty"`         // the previous holder
+	Gap        int64     `json:"gap_ms,omitempty"`       // downtime before the current holder ran it
+	GapUnknown bool      `json:"gap_unknown,omitempty"`  // there was a gap, and its length is unknown
+	Weight     int64     `json:"weight,omitempty"`       // omitted if 1
+	Error      string    `json:"error,omitempty"`        // set while it is failing
+	Troubled   time.Time `json:"error_since,omitzero"`   // when it began to fail
+	Reason     string    `json:"reason,omitempty"`       // why it is unassigned: one of cluster's Unheld constants
+	Detail     string    `json:"detail,omitempty"`       // Reason as a sentence
+	Epoch      int64     `json:"epoch,omitempty,string"` // the epoch of its claim
+	Removed    bool      `json:"removed,omitempty"`      // only in the stream
 }
 
-// boardCount is how many resources are alike.
+// boardCount is the number of resources that have the same values in the other fields.
 type boardCount struct {
 	Holder string        `json:"holder,omitempty"`
 	Kind   string        `json:"kind"`
 	State  string        `json:"state"`
 	Phase  control.Phase `json:"phase"`
 	Reason string        `json:"reason,omitempty"`
-	Ill    bool          `json:"ill,omitempty"` // they have an error
+	Ill    bool          `json:"ill,omitempty"` // the resources have an error
 	Count  int           `json:"count"`
 }
 
-// newBoardResource returns the short form of a report.
+// newBoardResource summarizes r. It prefers the gap in the history, which includes the time to connect, to that in the
+// claim.
 func (s *server) newBoardResource(r control.Resource) boardResource {
 	short := boardResource{
 		Resource: r.Key.String(), Holder: r.Holder, Phase: r.Phase, State: r.RunningState(), RecordedState: r.RecordedState,
@@ -195,20 +199,20 @@ func (s *server) newBoardResource(r control.Resource) boardResource {
 	return short
 }
 
-// maxPageResources is how many resources the page names before its script has asked for all.
+// maxPageResources is the largest number of resources that the initial HTML lists in full. The page's script then loads
+// all.
 const maxPageResources = 500
 
-// signInParam is the query by which the page has the browser ask for a token.
+// signInParam is the query parameter with which the page makes the browser prompt for a token.
 //
-// The token is the password of HTTP's own Basic authentication, so no script ever has it, nor is it kept where one
-// could read it: the browser sends it along with what the page asks for, the stream of changes included. That it would
-// send it along with what pages of others ask for as well does no harm: they can't read the answers, and what they
-// would change is refused (http.CrossOriginProtection).
+// The token is the password of HTTP Basic authentication, so scripts never see or store it. The browser adds it to the
+// page's requests, including the change stream. The browser also adds it to requests from other origins, which is
+// harmless: they can't read the responses, and http.CrossOriginProtection rejects their writes.
 const signInParam = "sign-in"
 
-// servePage answers a browser.
+// servePage renders the web page, or handles the sign-in redirect.
 func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
-	client, _ := s.Access.authenticate(r) // it has been admitted
+	client, _ := s.Access.authenticate(r) // the request is already authorized
 	if r.URL.Query().Has(signInParam) {
 		if client.name == anonymousName && s.Access.Asks() {
 			setAuthChallenge(w)
@@ -240,7 +244,7 @@ func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
 	s.logResponseError(page.Write(w, v))
 }
 
-// logResponseError notes what went wrong when there is nobody to tell.
+// logResponseError logs err, if any, when it is too late to report it to the client.
 func (s *server) logResponseError(err error) {
 	if err != nil {
 		s.Log.Warn("http request not answered", "err", err)

@@ -17,7 +17,7 @@ import (
 	"github.com/drm-cluster/drm/internal/page"
 )
 
-// addRecord has the store list a key.
+// addRecord adds a key to the store's listing.
 func (n *node) addRecord(path string, rev int64, value any) {
 	text, err := json.Marshal(value)
 	if err != nil {
@@ -52,7 +52,7 @@ func TestBoard(t *testing.T) {
 	}
 }
 
-// Of more resources than a browser takes, only those are named that somebody may have to look after.
+// With more resources than a browser can handle, only those that need attention are listed.
 func TestBoardOfMany(t *testing.T) {
 	n := newNode()
 	n.info = cluster.ClusterInfo{Rev: 9, Resources: maxBoardResources + 1}
@@ -73,7 +73,7 @@ func TestBoardOfMany(t *testing.T) {
 
 const browser = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"
 
-// visitPage asks a node with such rights as a browser does.
+// visitPage sends a browser's request to a node with the given access file.
 func visitPage(t *testing.T, rights, path, password string, readOnly bool) *httptest.ResponseRecorder {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "rights")
@@ -111,7 +111,7 @@ func TestPage(t *testing.T) {
 	if !strings.HasPrefix(policy, "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src 'self' http://10.0.0.2:7376/livez; form-action") {
 		t.Errorf("the policy is %s", policy)
 	}
-	// The browser asks for a token when the page has it do so, and then the page offers more.
+	// The sign-in link makes the browser prompt for a token, after which the page offers more actions.
 	if asked := visitPage(t, rights, "/?sign-in", "", false); asked.Code != http.StatusUnauthorized || !strings.Contains(strings.Join(asked.Header()["Www-Authenticate"], ","), "Basic") {
 		t.Errorf("signing in is answered with %d and %v", asked.Code, asked.Header())
 	}
@@ -137,7 +137,7 @@ func TestOpenReadOnlyNodeRefusesTails(t *testing.T) {
 	}
 }
 
-// Curl gets the list, and all that the page is made of is small.
+// curl gets the list of routes, and the page's files are small.
 func TestPageIsForBrowsers(t *testing.T) {
 	n, size := newNode(), 0
 	if _, body := n.request(t, "GET", "/"); !strings.HasPrefix(body, "drm v1.2.3, node Node-A") {

@@ -22,25 +22,25 @@ import (
 	"github.com/drm-cluster/drm/internal/rates"
 )
 
-// Caller calls nodes over HTTP, for other nodes and for drm send. It shows them its credentials and checks their
-// certificates. It may be used concurrently.
+// Caller is the HTTP client with which nodes and commands call nodes. It sends its credentials and verifies the nodes'
+// certificates. It is safe for concurrent use.
 type Caller struct {
-	CAFile            string // authorities of nodes' certificates, beside the system's
-	CertFile, KeyFile string // its own certificate, for nodes that ask for one
+	CAFile            string // CAs of the nodes' certificates, in addition to the system's
+	CertFile, KeyFile string // the client certificate, for nodes that request one
 	Token             string
 
-	node      *Access // that of the node whose caller it is; nil: it is no node's
+	node      *Access // of the calling node; nil if the caller is not a node
 	transport *http.Transport
 }
 
-// NewCaller returns a caller with what is set in another.
+// NewCaller returns a Caller with the settings of c.
 func NewCaller(c Caller) *Caller {
-	// Without http.ProxyFromEnvironment: that is for what lies outside.
+	// No http.ProxyFromEnvironment: a proxy is meant for traffic that leaves the cluster.
 	c.transport = &http.Transport{DialTLSContext: c.dialTLS, MaxIdleConnsPerHost: 1, IdleConnTimeout: time.Second, MaxResponseHeaderBytes: maxResponseBytes}
 	return &c
 }
 
-// Caller returns how the node itself calls others.
+// Caller returns a Caller with the node's own credentials.
 func (a *Access) Caller() *Caller {
 	if a == nil {
 		a = &Access{}
@@ -51,8 +51,8 @@ func (a *Access) Caller() *Caller {
 // DisableCalls makes the callers of a simulated node fail without connecting. A method would be public, through api.Access.
 func DisableCalls(a *Access) { a.offline = true }
 
-// Send asks the node that holds a websocket to send a message. sort is the message's content type, by the node that
-// passes it on, if one does. An error of net with the Op "dial" says that nothing was sent.
+// Send sends a message through the node that holds a websocket. by is the ID of the forwarding node, or empty. A
+// *net.OpError with the Op "dial" means that nothing was sent.
 func (c *Caller) Send(ctx context.Context, to cluster.ResourceInfo, contentType string, message []byte, by string) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, to.HolderURL()+"/v1/resources/"+to.Key.String()+"/send", bytes.NewReader(message))
 	if err != nil {
@@ -67,8 +67,8 @@ func (c *Caller) Send(ctx context.Context, to cluster.ResourceInfo, contentType 
 	return c.roundTrip(request, to.Holder)
 }
 
-// Read reads the JSON that a node answers with at a path of its API, which may have a query. by is the node that passes
-// the question on, if one does.
+// Read sends a GET request for path, which may include a query, to a node, and decodes the JSON response into the value
+// into. by is the ID of the forwarding node, or empty.
 func (c *Caller) Read(ctx context.Context, node cluster.Node, path, by string, into any) error {
 	body, err := c.get(ctx, node, path, by)
 	if err != nil {
@@ -81,7 +81,7 @@ func (c *Caller) Read(ctx context.Context, node cluster.Node, path, by string, i
 	return nil
 }
 
-// get returns the body of a node's response. Another status than 200 is a *Refusal.
+// get sends a GET request to a node and returns the response body. A status other than 200 is returned as a *Refusal.
 func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (io.ReadCloser, error) {
 	if node.Address == "" {
 		return nil, fmt.Errorf("node %s has published no HTTP address", node.ID)
@@ -110,12 +110,12 @@ func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (i
 	return nil, &Refusal{Node: node.ID, Status: response.StatusCode, Says: failure.Error}
 }
 
-// holderNode returns the holder of a resource, as far as a Caller needs it.
+// holderNode returns the holder of a resource, with only the fields that a Caller needs.
 func holderNode(info cluster.ResourceInfo) cluster.Node {
 	return cluster.Node{ID: info.Holder, Address: info.Address, Scheme: info.Scheme}
 }
 
-// Refusal is what a node says instead of an answer.
+// Refusal is an error response of a node. Says is the node's error message.
 type Refusal struct {
 	Node   string
 	Status int
@@ -124,9 +124,9 @@ type Refusal struct {
 
 func (r *Refusal) Error() string { return fmt.Sprintf("node %s says: %s", r.Node, r.Says) }
 
-// roundTrip sends a request to a node, with what there is to show to it.
+// roundTrip sends request to a node, with the caller's token.
 func (c *Caller) roundTrip(request *http.Request, node string) (*http.Response, error) {
-	request.Host = node // a name under which it answers, whatever its address is called
+	request.Host = node // a node always accepts its ID as the host, whatever its address
 	token := c.Token
 	if c.node != nil {
 		token = c.node.nodeToken()
@@ -140,8 +140,7 @@ func (c *Caller) roundTrip(request *http.Request, node string) (*http.Response, 
 	return c.transport.RoundTrip(request)
 }
 
-// dialTLS connects by TLS. Nodes of a cluster often share one certificate that doesn't name their addresses, so a node
-// also accepts the names in its own certificate for the others, and a command those in one that it was given as theirs.
+// dialTLS opens a TLS connection. It reports TLS errors as dial errors, because no request has been sent.
 func (c *Caller) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -162,10 +161,13 @@ func (c *Caller) dialTLS(ctx context.Context, network, addr string) (net.Conn, e
 	return conn, nil
 }
 
+// tlsConfig reads the certificate files and returns the TLS configuration for a connection to host. Nodes often share
+// one certificate that doesn't name their addresses. A node therefore also accepts the names in its own certificate,
+// and any caller those of the non-CA certificates in CAFile.
 func (c *Caller) tlsConfig(host string) (*tls.Config, error) {
 	if c.node != nil && !c.node.Secure() {
-		// The cluster is getting certificates, and this node has none yet, so it can't check those of others. Up to now
-		// it sent everything unsecured.
+		// TLS is being rolled out and this node has no certificates yet, so it can't verify other nodes. Until now it
+		// has sent everything in plaintext.
 		return &tls.Config{InsecureSkipVerify: true}, nil
 	}
 	names := []string{host}
@@ -192,12 +194,12 @@ func (c *Caller) tlsConfig(host string) (*tls.Config, error) {
 		}
 		names = append(names, shared...)
 	}
-	config.InsecureSkipVerify = true // VerifyConnection does the same, for any of several names
+	config.InsecureSkipVerify = true // VerifyConnection verifies instead, accepting several names
 	config.VerifyConnection = func(state tls.ConnectionState) error { return verifyChain(state.PeerCertificates, roots, names) }
 	return config, nil
 }
 
-// verifyChain does as package tls does for a server with one name.
+// verifyChain verifies a server's certificate chain as crypto/tls does, but accepts any of names.
 func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, names []string) error {
 	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
 	for _, cert := range chain[1:] {
@@ -212,7 +214,7 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, names []string
 	return nil
 }
 
-// CallTimeout is how long a node may take to answer a command that asks several.
+// CallTimeout is the timeout of the calls that CallEach makes.
 const CallTimeout = 3 * time.Second
 
 // CallEach calls call for all nodes concurrently, with a context that ends after CallTimeout.
@@ -226,15 +228,15 @@ func CallEach(ctx context.Context, nodes []cluster.Node, call func(ctx context.C
 	calling.Wait()
 }
 
-// LastMessage is when a resource had its last message. Only its holder knows that.
+// LastMessage is the time of a resource's last message, which only its holder knows.
 type LastMessage struct {
 	At      time.Time `json:"last_message,omitzero"`
-	Unknown string    `json:"last_message_error,omitempty"` // why the holder could not be asked
+	Unknown string    `json:"last_message_error,omitempty"` // the error of the request to the holder
 	None    bool      `json:"-"`                            // the kind has messages, but this run has had none
 }
 
-// ReadLastMessages asks the holders of resources concurrently. It waits only about a second, so that a lost node hardly
-// delays a listing.
+// ReadLastMessages queries the holders of resources concurrently. It waits only about a second, so that a lost node
+// hardly delays a listing.
 func ReadLastMessages(ctx context.Context, c *Caller, resources []cluster.ResourceInfo) map[cluster.Key]LastMessage {
 	ctx, cancel := context.WithTimeout(ctx, time.Second+time.Duration(len(resources))*50*time.Microsecond)
 	defer cancel()

@@ -15,7 +15,7 @@ import (
 
 var errNotHeldForTest = sending.ErrNotHeld
 
-// addPeer has a node see another, which holds a websocket, as its key would tell.
+// addPeer adds another node to g's view, as the holder of a websocket.
 func (g *securedNode) addPeer(other *securedNode, holds string) {
 	key := cluster.Key{Kind: "websocket", ID: holds}
 	n := other.nodeRecord()
@@ -24,18 +24,18 @@ func (g *securedNode) addPeer(other *securedNode, holds string) {
 	g.info.Nodes = []cluster.NodeInfo{{ID: g.id, Node: g.nodeRecord()}, {ID: other.id, Node: n}}
 }
 
-// nodeRecord is what the node's key in the store says of it; nodes of an older version say no more than where they are.
+// nodeRecord returns the value of the node's key in etcd. Nodes of an older version publish only their address.
 func (g *securedNode) nodeRecord() cluster.Node {
 	n := cluster.Node{ID: g.id, Address: g.addr, Life: cluster.Life{Boot: "this", PIDNS: "this"}}
 	g.access.Describe(&n)
 	return n
 }
 
-// Nodes pass messages on to each other by the token that they share, or by their certificates, whatever the caller had.
+// Nodes forward messages with their shared token or their certificates, regardless of the client's credentials.
 func TestNodesKnowEachOther(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
-	ca.Leaf("drm.svc") // a name that all share, and that is no node's address
+	ca.Leaf("drm.svc") // a name that all nodes share, and that is no node's address
 	tokens := AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), people)}
 	secured := tokens
 	secured.CertFile, secured.KeyFile = ca.Cert("drm.svc"), ca.Key("drm.svc")
@@ -57,7 +57,7 @@ func TestNodesKnowEachOther(t *testing.T) {
 			if log := b.log.String(); !strings.Contains(log, "through=node-a") || strings.Contains(log, "by=anonymous") {
 				t.Errorf("the holder says: %s", log)
 			}
-			// Its name alone opens nothing to who isn't that node.
+			// A client gains nothing by merely naming a node as the forwarder.
 			if status, _ := b.request(t, clientTLSConfig(t, ca, ""), "POST", "/v1/resources/websocket/feed/send", forwardedByHeader, "node-a"); status != 401 {
 				t.Errorf("somebody who says that he is node-a: %d", status)
 			}
@@ -65,8 +65,8 @@ func TestNodesKnowEachOther(t *testing.T) {
 	}
 }
 
-// While a cluster is rolled, nodes of the old version pass messages on as they did: without credentials, and in plain
-// HTTP. Only they may, from where they are, and only that.
+// During a rolling upgrade, old nodes forward messages without credentials and in plain HTTP. That is allowed only for
+// them, from their own address, and only for sending.
 func TestNodesOfAnOldVersion(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
@@ -109,13 +109,14 @@ func TestNodesOfAnOldVersion(t *testing.T) {
 			t.Errorf("%s: %d %s", name, status, body)
 		}
 	}
-	// A token that comes in clear is known to whoever listens; it is not taken.
+	// A token sent in plaintext is exposed to eavesdroppers, so it is rejected.
 	if status, _ := b.request(t, nil, "POST", "/v1/events/orders", "Authorization", "Bearer "+publishToken); status != http.StatusUnauthorized {
 		t.Errorf("a token in clear: %d", status)
 	}
 }
 
-// In Kubernetes a node's address is in no certificate. Who has the one that all nodes share knows them by that.
+// In Kubernetes no certificate names a node's address. A caller that has the nodes' shared certificate verifies them by
+// its names.
 func TestNodesAreKnownByTheCertificateTheyShare(t *testing.T) {
 	ca := certtest.New(t, t.TempDir())
 	ca.Leaf("drm.svc")

@@ -12,7 +12,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 )
 
-// nodeRequest is the body of a request about a node; it may be empty.
+// nodeRequest is the body of a request about a node. The body may be empty.
 type nodeRequest struct {
 	node   string
 	Reason string
@@ -20,6 +20,7 @@ type nodeRequest struct {
 	DryRun bool `json:"dry_run"`
 }
 
+// readNodeRequest parses the body of r, and the node ID in its path.
 func readNodeRequest(r *http.Request) (request nodeRequest, err error) {
 	if _, err := parseQuery(r); err != nil {
 		return request, err
@@ -36,6 +37,7 @@ func readNodeRequest(r *http.Request) (request nodeRequest, err error) {
 	return request, nil
 }
 
+// cordonNode handles POST /v1/nodes/{node}/cordon.
 func (s *server) cordonNode(r *http.Request) (any, error) {
 	request, err := readNodeRequest(r)
 	if err != nil {
@@ -44,6 +46,7 @@ func (s *server) cordonNode(r *http.Request) (any, error) {
 	return s.Control.Cordon(r.Context(), request.node, request.Reason, request.Force)
 }
 
+// uncordonNode handles POST /v1/nodes/{node}/uncordon.
 func (s *server) uncordonNode(r *http.Request) (any, error) {
 	request, err := readNodeRequest(r)
 	if err != nil {
@@ -52,6 +55,8 @@ func (s *server) uncordonNode(r *http.Request) (any, error) {
 	return s.Control.Uncordon(r.Context(), request.node)
 }
 
+// drainNode handles POST /v1/nodes/{node}/drain. It fails with 409 if a resource can run nowhere else and force is not
+// set.
 func (s *server) drainNode(r *http.Request) (any, error) {
 	request, err := readNodeRequest(r)
 	if err != nil {
@@ -65,11 +70,12 @@ func (s *server) drainNode(r *http.Request) (any, error) {
 	return d, err
 }
 
-// KillAsked is the log line by which a node of drm dev has a worker killed, whose process drm dev knows: it reads the
-// logs of all nodes. Its field "of" names the node.
+// KillAsked is the log message with which a node requests that drm dev kill a worker. drm dev reads the logs of all
+// nodes and knows their processes. The attribute "of" names the node.
 const KillAsked = "kill asked for"
 
-// killWorker has the worker of a node killed. It answers first, since that may be the worker which answers.
+// killWorker handles POST /v1/nodes/{node}/kill by logging KillAsked. It responds first, because the worker to be
+// killed may be this process.
 func (s *server) killWorker(w http.ResponseWriter, r *http.Request) {
 	request, err := readNodeRequest(r)
 	var info cluster.ClusterInfo
@@ -85,7 +91,7 @@ func (s *server) killWorker(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.writeJSON(w, http.StatusOK, control.Cordon{Node: request.node, Held: info.Nodes[i].Held})
-	_ = http.NewResponseController(w).Flush() // a caller who is gone needs no answer
+	_ = http.NewResponseController(w).Flush() // fails only if the client is gone
 	s.Log.Info(KillAsked, "of", request.node)
 }
 
@@ -93,7 +99,7 @@ type locksResponse struct {
 	Items []control.Lock `json:"items"`
 }
 
-// listLocks answers with every lock that is held, its holder and its waiters.
+// listLocks handles GET /v1/locks. It returns every held lock with its holder and waiters.
 func (s *server) listLocks(r *http.Request) (any, error) {
 	if _, err := parseQuery(r); err != nil {
 		return nil, err

@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 )
 
-// onKill is a log that calls itself when drm dev would kill a worker.
+// onKill is a log writer that calls the function when drm dev would kill a worker.
 type onKill func()
 
 func (f onKill) Write(line []byte) (int, error) {
@@ -23,7 +23,7 @@ func (f onKill) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// The page of drm dev has the button that kills the very worker which serves it. Whoever presses it gets an answer.
+// The page of drm dev can kill the worker that serves it. The client still gets a response.
 func TestKillAnswersFirst(t *testing.T) {
 	n := newNode()
 	n.info.Nodes = []cluster.NodeInfo{{ID: "a", State: "ready", Held: 4}}

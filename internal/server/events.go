@@ -19,17 +19,18 @@ import (
 )
 
 const (
-	// maxPublishing is how many requests publish at a time. More would only wait for etcd, with their bodies in memory.
+	// maxPublishing limits concurrent publish requests. Further ones would only wait for etcd, with their bodies in
+	// memory.
 	maxPublishing = 64
-	// publishTimeout is how long etcd may take.
+	// publishTimeout limits the write to etcd.
 	publishTimeout = 5 * time.Second
-	// topicFullRetryAfter is how many seconds a publisher is asked to wait while its topic is full.
+	// topicFullRetryAfter is the Retry-After value, in seconds, for a full topic.
 	topicFullRetryAfter = "5"
-	// maxBatchBytes is how many bytes a batch of events may have.
+	// maxBatchBytes is the maximum size of a batch of events.
 	maxBatchBytes = 8 << 20
 )
 
-// receiptResponse is what became of one event.
+// receiptResponse is the outcome of publishing one event.
 type receiptResponse struct {
 	ID        string `json:"id"`
 	Position  string `json:"position,omitempty"`
@@ -37,13 +38,13 @@ type receiptResponse struct {
 	Error     string `json:"error,omitempty"`
 }
 
-// batchResponse is what became of a batch; Error says that not all of it was published.
+// batchResponse is the outcome of publishing a batch. Error is set if any event was not published.
 type batchResponse struct {
 	Error  string            `json:"error,omitempty"`
 	Events []receiptResponse `json:"events"`
 }
 
-// servePublish answers when etcd has committed what is in the body.
+// servePublish handles POST /v1/events/{topic}. It responds after etcd has committed the events.
 func (s *server) servePublish(w http.ResponseWriter, r *http.Request) {
 	select {
 	case s.publishSlots <- struct{}{}:
@@ -84,7 +85,7 @@ func (s *server) servePublish(w http.ResponseWriter, r *http.Request) {
 	s.writeJSON(w, status, response)
 }
 
-// publishValid publishes what can be published.
+// publishValid publishes the valid events, and returns a receipt for each of all, in order.
 func (s *server) publishValid(ctx context.Context, all []parsedEvent) []events.Receipt {
 	receipts := make([]events.Receipt, len(all))
 	var good []events.Event
@@ -103,6 +104,7 @@ func (s *server) publishValid(ctx context.Context, all []parsedEvent) []events.R
 	return receipts
 }
 
+// writeBatchResponse sends the receipts of a batch. The status is 200, or the highest status among the failed events.
 func (s *server) writeBatchResponse(w http.ResponseWriter, receipts []events.Receipt) {
 	worst, failed := http.StatusOK, 0
 	response := batchResponse{Events: []receiptResponse{}}
@@ -120,7 +122,7 @@ func (s *server) writeBatchResponse(w http.ResponseWriter, receipts []events.Rec
 	s.writeJSON(w, worst, response)
 }
 
-// newReceiptResponse returns what is told of one event, and the status if it is alone.
+// newReceiptResponse converts a receipt, and returns the HTTP status that a request with only this event gets.
 func (s *server) newReceiptResponse(r events.Receipt) (int, receiptResponse) {
 	response := receiptResponse{ID: r.ID, Duplicate: r.Duplicate}
 	if r.Err == nil {
@@ -147,7 +149,8 @@ func (s *server) newReceiptResponse(r events.Receipt) (int, receiptResponse) {
 	return http.StatusServiceUnavailable, response
 }
 
-// readEvents reads the events of a request. What a node does not understand is refused before anything is written.
+// readEvents reads and parses the events of a publish request, so that a malformed request is rejected before any
+// write. batch reports whether the body is a batch.
 func readEvents(w http.ResponseWriter, r *http.Request) (es []parsedEvent, batch bool, err error) {
 	if _, err := parseQuery(r); err != nil {
 		return nil, false, err
@@ -191,12 +194,13 @@ func readEvents(w http.ResponseWriter, r *http.Request) (es []parsedEvent, batch
 	return es, batch, nil
 }
 
-// The formats of CloudEvents that a body may have. What is of any other type is data.
+// The media types of structured CloudEvents. A body of any other type is the data of one event.
 const (
 	typeEvent = "application/cloudevents+json"
 	typeBatch = "application/cloudevents-batch+json"
 )
 
+// mediaType returns the Content-Type of r without parameters, or "" if it is missing or malformed.
 func mediaType(r *http.Request) string {
 	format, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	if err != nil {
@@ -205,14 +209,14 @@ func mediaType(r *http.Request) string {
 	return format
 }
 
-// parsedEvent is an event that is to be published, or why it can't be.
+// parsedEvent is an event to publish, or the error that makes it invalid.
 type parsedEvent struct {
 	events.Event
 	err error
 }
 
-// parseEvents reads the events of a body: one CloudEvent or a batch of them, or data, of which headers that begin with ce-
-// say the rest. In a batch each is good or not by itself.
+// parseEvents parses a request body as one structured CloudEvent, a batch, or the data of an event whose attributes are
+// in ce- headers. Each event of a batch is validated separately.
 func parseEvents(format string, header http.Header, body []byte) ([]parsedEvent, error) {
 	if strings.HasSuffix(format, "json") {
 		var err error
@@ -244,7 +248,7 @@ func parseEvents(format string, header http.Header, body []byte) ([]parsedEvent,
 	case strings.HasPrefix(format, "application/cloudevents"):
 		return nil, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("%s is not understood; send %s or %s, or data of any other type", format, typeEvent, typeBatch)}
 	case format == "application/x-www-form-urlencoded" || format == "multipart/form-data":
-		// That is what curl and browsers say when nobody has told them the type.
+		// curl and browsers send these types by default.
 		return nil, httpError{http.StatusUnsupportedMediaType, format + " is what forms send; say what the data is: with curl, -H 'Content-Type: application/json'"}
 	case strings.HasSuffix(format, "json") && !json.Valid(body) && (len(body) > 0 || header.Get("ce-specversion") == ""):
 		return nil, badRequest("read the event: its Content-Type is %s, but the body is not JSON", format)
@@ -259,20 +263,20 @@ func parseEvents(format string, header http.Header, body []byte) ([]parsedEvent,
 const (
 	defaultEventLimit = 20
 	maxEventLimit     = 1000
-	// maxEventLists is how many requests look at topics at a time: each lists all keys of one.
+	// maxEventLists limits concurrent listings of events, because each lists all keys of a topic.
 	maxEventLists    = 2
 	eventListTimeout = 20 * time.Second
 )
 
-// eventsResponse is a part of a topic, in the order of the log. Next, if there are others after it, is to be asked for
-// as after.
+// eventsResponse is a page of a topic's events, in log order. If more follow, Next is the after parameter for the next
+// page.
 type eventsResponse struct {
 	Items []events.Event `json:"items"`
 	Next  string         `json:"next,omitempty"`
 }
 
-// serveEvents tells the last events of a topic, or those after a position. It reads etcd, for longer than the loop is asked,
-// and so has places of its own.
+// serveEvents handles GET /v1/events/{topic}. Reading etcd takes longer than a query of the loop, so it has its own
+// semaphore.
 func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 	select {
 	case s.eventListSlots <- struct{}{}:
@@ -292,6 +296,7 @@ func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 	s.writeJSON(w, http.StatusOK, response)
 }
 
+// listEvents returns the last events of the topic that r names, or those after a position.
 func (s *server) listEvents(r *http.Request) (*eventsResponse, error) {
 	q, err := parseQuery(r, "after", "limit")
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// publishNode is a node to publish at, on a real etcd.
+// publishNode is a node that accepts events, on a real etcd.
 type publishNode struct {
 	*httptest.Server
 	t     *testing.T
@@ -47,7 +47,7 @@ func newPublishNode(t *testing.T, flags ...string) (*publishNode, *etcdtest.Serv
 	return &publishNode{server, t, store}, e
 }
 
-// post publishes, and returns the status and the answer; headers are written as name: value.
+// post publishes body, and returns the status and the response. Each header has the form "name: value".
 func (d *publishNode) post(topic, body string, headers ...string) (int, map[string]any) {
 	d.t.Helper()
 	request, err := http.NewRequestWithContext(d.t.Context(), http.MethodPost, d.URL+"/v1/events/"+topic, strings.NewReader(body))
@@ -70,7 +70,7 @@ func (d *publishNode) post(topic, body string, headers ...string) (int, map[stri
 	return response.StatusCode, answer
 }
 
-// readStored returns the value of an event.
+// readStored returns the stored value of an event.
 func (d *publishNode) readStored(path string) string {
 	d.t.Helper()
 	found, err := d.store.Read(d.t.Context(), "topics/"+path)
@@ -91,7 +91,7 @@ func TestAnEventIsPublishedInEveryForm(t *testing.T) {
 	for id, c := range map[string]struct {
 		body    string
 		headers []string
-		want    string // in what is stored
+		want    string // a substring of the stored value
 	}{
 		"plain":      {`{"n":1}`, []string{asJSON, "Idempotency-Key: plain"}, `"data":{"n":1}`},
 		"binary":     {"…", []string{"Content-Type: text/plain", "ce-id: binary", "ce-type: order.paid", "ce-shard: 7", "ce-subject: caf%C3%A9"}, `"type":"order.paid","subject":"café","datacontenttype":"text/plain","shard":"7","data":"…"`},
@@ -177,7 +177,7 @@ func TestWhatIsNoEventIsRefused(t *testing.T) {
 func TestAFullOrAbsentStoreIsNoFaultOfThePublisher(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	// etcd knows its size as of its last batch, and a quick machine makes all these requests within one.
+	// etcd updates its size only after each batch, and a fast machine makes all these requests within one.
 	d, e := newPublishNode(t, fmt.Sprint("--quota-backend-bytes=", 2<<20), "--backend-batch-limit=1")
 	big := `"` + strings.Repeat("x", 900_000) + `"`
 	for i := 0; ; i++ {
@@ -238,7 +238,7 @@ func TestWhoPublishesTooMuchIsToldToWait(t *testing.T) {
 	}
 }
 
-// get asks for events and returns the status, what there are of them, and where they go on.
+// get lists events, and returns the status, the response text, the event IDs and the next position.
 func (d *publishNode) get(query string) (status int, said string, ids []string, next string) {
 	d.t.Helper()
 	request, err := http.NewRequestWithContext(d.t.Context(), http.MethodGet, d.URL+"/v1/events/"+query, nil)

@@ -12,30 +12,31 @@ import (
 )
 
 const (
-	// stuckAfter is how old the loop's last word may be. The loop tells its state several times a second whatever
-	// etcd does, so this is far beyond any turn that is merely slow.
+	// stuckAfter is the age of the loop's stats at which the loop counts as stuck. The loop publishes them several
+	// times a second regardless of etcd, so this is far beyond a slow iteration.
 	stuckAfter = 30 * time.Second
-	// stuckGrace is how long a loop gets to speak whose last word is old. It is below the second that
-	// Kubernetes gives a probe by default.
+	// stuckGrace is the extra time that a loop with old stats gets to publish new ones. It is below Kubernetes' default
+	// probe timeout of one second.
 	stuckGrace = 700 * time.Millisecond
 )
 
-// healthCheck is one thing that must be so.
+// healthCheck is the result of one liveness or readiness check.
 type healthCheck struct {
 	name string
-	err  error // what is wrong, and what to do
+	err  error // nil if the check passed
 }
 
-// serveLiveness answers whether the process should go on, and nothing else: an orchestrator restarts it when not. It must not
-// depend on etcd, or an outage of etcd would have every node restarted, with all that they hold.
+// serveLiveness handles the liveness probe, whose failure makes an orchestrator restart the process. It must not depend
+// on etcd, or an etcd outage would restart every node and all their resources.
 func (s *server) serveLiveness(w http.ResponseWriter, r *http.Request) {
-	// The page of a node that has gone looks here for another to go on at. It learns no more than that there is one.
+	// The web page of a lost node probes this route to find another node. The response reveals only that the node
+	// exists.
 	w.Header().Set("Cross-Origin-Resource-Policy", "cross-origin")
 	s.writeChecks(w, r, []healthCheck{{"loop", s.checkLoop(r.Context())}})
 }
 
-// serveReadiness answers whether the node takes its part: it has a term whose leases are trusted, has made
-// its first plan, and is not leaving; and it could take more, as far as the store is concerned.
+// serveReadiness handles the readiness probe. A node is ready if it has a term with trusted leases, has made its first
+// plan, is not leaving, and can use etcd.
 func (s *server) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	loop := s.checkLoop(r.Context())
 	stats := s.Cluster.Stats()
@@ -50,6 +51,7 @@ func (s *server) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	s.writeChecks(w, r, checks)
 }
 
+// storeError returns the result of Options.Trouble, or nil if that is not set.
 func (s *server) storeError() error {
 	if s.Trouble == nil {
 		return nil
@@ -57,11 +59,11 @@ func (s *server) storeError() error {
 	return s.Trouble()
 }
 
-// checkLoop says whether the loop still moves.
+// checkLoop returns an error if the loop is stuck.
 //
-// Ages are taken on Go's monotonic clock, which stands still while the machine is suspended: one that wakes up is not
-// found stuck for having slept. It does not stand still for a process that alone was stopped, by SIGSTOP or a
-// frozen container; that one's loop says something within moments, so it is given those.
+// Ages use Go's monotonic clock, which stops while the machine is suspended, so a machine that resumes is not
+// considered stuck. The clock does keep running while only the process is stopped, by SIGSTOP or a frozen container.
+// The loop of such a process publishes stats moments after it resumes, and stuckGrace allows for that.
 func (s *server) checkLoop(ctx context.Context) error {
 	if statsAge(s.Cluster.Stats()) <= stuckAfter {
 		return nil
@@ -79,7 +81,7 @@ func (s *server) checkLoop(ctx context.Context) error {
 	return nil
 }
 
-// statsAge is how long the loop has said nothing. One that has not begun to speak is not silent: the process is
+// statsAge returns the time since the loop published s. It returns 0 before the first stats, while the process is
 // starting.
 func statsAge(s cluster.Stats) time.Duration {
 	if s.At.IsZero() {
@@ -88,6 +90,7 @@ func statsAge(s cluster.Stats) time.Duration {
 	return time.Since(s.At)
 }
 
+// checkTerm returns an error if the node has no term, that is, no leases.
 func checkTerm(s cluster.Stats) error {
 	if s.Term == 0 {
 		return errors.New("the node has no term: etcd has given it no lease yet, or it waits to come back after losing one; " +
@@ -96,6 +99,7 @@ func checkTerm(s cluster.Stats) error {
 	return nil
 }
 
+// checkTrust returns an error unless the node's leases are within their trust window.
 func checkTrust(s cluster.Stats) error {
 	if left := s.Trust - statsAge(s); s.Term != 0 && left > 0 {
 		return nil
@@ -103,6 +107,7 @@ func checkTrust(s cluster.Stats) error {
 	return errors.New("the node's leases are not trusted: etcd has not renewed them in time")
 }
 
+// checkPlan returns an error until the node has made its first plan.
 func checkPlan(s cluster.Stats) error {
 	if !s.Planned {
 		return errors.New("the first plan is not made yet: the node has not seen the whole cluster")
@@ -110,6 +115,7 @@ func checkPlan(s cluster.Stats) error {
 	return nil
 }
 
+// checkNotLeaving returns an error while the node is leaving the cluster.
 func checkNotLeaving(s cluster.Stats) error {
 	if s.Leaving {
 		return errors.New("the node is leaving: it hands off what it holds")
@@ -117,7 +123,8 @@ func checkNotLeaving(s cluster.Stats) error {
 	return nil
 }
 
-// writeChecks tells the outcome of checks as text: 200 when all hold, else 503 with the reasons.
+// writeChecks responds in plain text: 200 if all checks passed, or else 503 with the failures. With ?verbose it lists
+// passed checks too.
 func (s *server) writeChecks(w http.ResponseWriter, r *http.Request, checks []healthCheck) {
 	var body strings.Builder
 	status := http.StatusOK
@@ -136,5 +143,5 @@ func (s *server) writeChecks(w http.ResponseWriter, r *http.Request, checks []he
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.WriteHeader(status)
-	w.Write([]byte(body.String())) //nolint:errcheck // a caller who is gone needs no answer
+	w.Write([]byte(body.String())) //nolint:errcheck // fails only if the client is gone
 }

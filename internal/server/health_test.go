@@ -10,7 +10,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// probe asks without a socket, which can't be used in a synctest bubble.
+// probe calls the handler directly, because sockets can't be used in a synctest bubble.
 func (n *node) probe(path string) (status int, body string) {
 	answer := httptest.NewRecorder()
 	n.handler().ServeHTTP(answer, httptest.NewRequest("GET", "http://localhost"+path, nil))
@@ -31,8 +31,7 @@ func TestHealthyAndReady(t *testing.T) {
 	}
 }
 
-// Without a term, without trust, without a plan a node is not ready, and all the same alive: liveness doesn't depend on
-// etcd.
+// A node without a term, trust or plan is not ready, but still alive: liveness doesn't depend on etcd.
 func TestNotReadyButAlive(t *testing.T) {
 	for name, change := range map[string]func(*cluster.Stats){
 		"term":  func(s *cluster.Stats) { s.Term, s.Trust, s.Planned = 0, 0, false },
@@ -54,8 +53,8 @@ func TestNotReadyButAlive(t *testing.T) {
 	}
 }
 
-// A loop that says nothing for half a minute is stuck: the process is neither alive nor ready. Trust runs out
-// meanwhile, whatever the last word was.
+// A loop that publishes no stats for 30 s is stuck, and the process is neither alive nor ready. Trust expires
+// meanwhile, regardless of the last stats.
 func TestStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode()
@@ -78,7 +77,7 @@ func TestStuck(t *testing.T) {
 	})
 }
 
-// A process that was stopped for an hour is alive when it goes on: its loop speaks within moments.
+// A process that was stopped for an hour is alive when it resumes, because its loop publishes stats within moments.
 func TestStoppedAndContinued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode()
@@ -93,7 +92,7 @@ func TestStoppedAndContinued(t *testing.T) {
 	})
 }
 
-// Before its loop has said anything a process is alive and not ready.
+// Before the loop's first stats, a process is alive but not ready.
 func TestStarting(t *testing.T) {
 	n := newNode()
 	n.stats = cluster.Stats{}

@@ -19,10 +19,11 @@ import (
 
 const (
 	defaultMoves = 100
-	maxMoves     = 1_000_000 // all that a node remembers
+	maxMoves     = 1_000_000 // more than a node retains
 )
 
-// historyHandler makes a handler of a function that asks the history. Some may be asked at a time: an answer can be long.
+// historyHandler is jsonHandler for a function that queries the history. It limits concurrent requests, because a
+// response can be large.
 func (s *server) historyHandler(handle func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
@@ -40,7 +41,8 @@ func (s *server) historyHandler(handle func(*http.Request) (any, error)) http.Ha
 	}
 }
 
-// getHistory tells what has happened. Other nodes ask for all of it, once it goes up to a revision.
+// getHistory handles GET /v1/history. With ?at=, which a starting node uses to copy the history, it waits until the
+// history has reached that revision.
 func (s *server) getHistory(r *http.Request) (any, error) {
 	q, err := parseQuery(r, "since", "until", "resource", "node", "moves", "at")
 	if err != nil {
@@ -84,13 +86,13 @@ type historyResponse struct {
 
 var errNoHistory = httpError{http.StatusServiceUnavailable, "this node has just started, and asks the others what was before; ask another, or again in a moment"}
 
-// History asks a node for its history. What that says is wrong is an error of its own words.
+// History fetches a node's history. An error response of the node is returned as a *Refusal.
 func (c *Caller) History(ctx context.Context, node cluster.Node, query url.Values) (*history.Told, error) {
 	result := &history.Told{}
 	return result, c.Read(ctx, node, "/v1/history?"+query.Encode(), "", result)
 }
 
-// HistoryEntry asks for one entry with all its moves.
+// HistoryEntry fetches one history entry with all its moves, page by page.
 func (c *Caller) HistoryEntry(ctx context.Context, node cluster.Node, id string) (*history.Entry, error) {
 	whole := &history.Entry{}
 	for {
@@ -105,11 +107,12 @@ func (c *Caller) HistoryEntry(ctx context.Context, node cluster.Node, id string)
 	}
 }
 
-// WholeHistory asks for all that a node remembers, once it has seen a revision.
+// WholeHistory fetches a node's complete history, once it has reached rev.
 func (c *Caller) WholeHistory(ctx context.Context, node cluster.Node, rev int64) (*history.Told, error) {
 	return c.History(ctx, node, url.Values{"moves": {strconv.Itoa(maxMoves)}, "at": {strconv.FormatInt(rev, 10)}})
 }
 
+// getHistoryEntry handles GET /v1/history/{id}.
 func (s *server) getHistoryEntry(r *http.Request) (any, error) {
 	q, err := parseQuery(r, "after", "limit")
 	if err != nil {
@@ -133,7 +136,8 @@ func (s *server) getHistoryEntry(r *http.Request) (any, error) {
 	return nil, httpError{http.StatusNotFound, "nothing with the id " + r.PathValue("id") + " is remembered here; GET /v1/history lists what is"}
 }
 
-// Moment reads a parameter that is a time, or how long ago that was; none is the zero time.
+// Moment parses the parameter name as a time or an age such as 10m. It returns the zero time for an empty text, and a
+// 400 error for an invalid one.
 func Moment(name, text string) (time.Time, error) {
 	at, ok := times.Read(text)
 	if !ok && text != "" {
@@ -142,7 +146,8 @@ func Moment(name, text string) (time.Time, error) {
 	return at, nil
 }
 
-// Number reads a parameter that is a number; none is the usual one.
+// Number parses the parameter name as an integer from lowest to highest. It returns fallback for an empty text, and a
+// 400 error for an invalid one.
 func Number(name, text string, fallback, lowest, highest int) (int, error) {
 	if text == "" {
 		return fallback, nil
@@ -154,6 +159,7 @@ func Number(name, text string, fallback, lowest, highest int) (int, error) {
 	return n, nil
 }
 
+// parseRevision parses the parameter name as an etcd revision. It returns a 400 error for an invalid text.
 func parseRevision(name, text string) (int64, error) {
 	rev, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || rev < 0 {
@@ -163,31 +169,34 @@ func parseRevision(name, text string) (int64, error) {
 }
 
 const (
-	// maxStreams is how many follow the changes at a time.
+	// maxStreams is the maximum number of concurrent change streams.
 	maxStreams = 200
-	// streamFlushInterval is the least time between two messages: what changes twice in between is told once.
+	// streamFlushInterval is the minimum time between two flushes. Changes of one object within it are coalesced.
 	streamFlushInterval = 250 * time.Millisecond
-	// heartbeatInterval is how often something is sent, so that readers notice silence.
+	// heartbeatInterval is the longest time for which a stream sends nothing, so that clients can detect a dead
+	// connection.
 	heartbeatInterval = 5 * time.Second
-	// streamWriteTimeout is how long a reader may take for what was sent before it is cut off.
+	// streamWriteTimeout is how long a client may take to read a flush before it is disconnected.
 	streamWriteTimeout = 10 * time.Second
-	// loopPollInterval is how long to wait for the loop to reach the revision of the history: both are told together.
+	// loopPollInterval is the interval at which a stream polls until the loop has reached the history's revision,
+	// because their data is sent together.
 	loopPollInterval = 25 * time.Millisecond
-	// maxFindKeys is how many resources one question to the loop may name: the loop does nothing else meanwhile.
+	// maxFindKeys limits the resources in one query, because the loop is blocked while it serves the query.
 	maxFindKeys = 500
 )
 
-// changeStream is one who follows the changes.
+// changeStream is one client's stream of GET /v1/changes.
 type changeStream struct {
 	*server
 	w         http.ResponseWriter
-	buffer    bytes.Buffer   // to be sent
-	sentAt    time.Time      // when something was last sent
-	lastStale *cluster.Stale // as it was then
+	buffer    bytes.Buffer   // events that are not flushed yet
+	sentAt    time.Time      // time of the last flush
+	lastStale *cluster.Stale // the staleness last reported to the client
 }
 
-// serveChanges streams what changes. Every reader gets, at its own pace, the state as it is by then. Nobody waits for slow
-// readers: the last changes are kept anyway, and who falls too far behind has to begin anew.
+// serveChanges handles GET /v1/changes. Each client receives, at its own pace, the current state of the objects that
+// have changed. Slow clients block nothing: the history retains recent changes anyway, and a client that falls too far
+// behind gets a reset event.
 func (s *server) serveChanges(w http.ResponseWriter, r *http.Request) {
 	q, err := parseQuery(r, "after")
 	if err == nil && s.History == nil {
@@ -195,7 +204,7 @@ func (s *server) serveChanges(w http.ResponseWriter, r *http.Request) {
 	}
 	after := q.Get("after")
 	if last := r.Header.Get("Last-Event-ID"); last != "" {
-		after = last // a browser that reconnects sends it, and the old address
+		after = last // a reconnecting browser sends this header with the original URL
 	}
 	rev := int64(0)
 	if err == nil && after != "" {
@@ -216,17 +225,18 @@ func (s *server) serveChanges(w http.ResponseWriter, r *http.Request) {
 	setStreamHeaders(w)
 	ctx, cancel := untilClosing(r.Context())
 	defer cancel()
-	_ = (&changeStream{server: s, w: w}).run(ctx, after != "", rev) // who is gone, or cut off, comes again by itself
+	_ = (&changeStream{server: s, w: w}).run(ctx, after != "", rev) // a disconnected client reconnects by itself
 }
 
-// run tells of changes until ctx ends or the reader doesn't take them.
+// run sends changes until ctx ends or a write fails. If resumed is set it starts after the revision after, and
+// otherwise at the current one.
 func (s *changeStream) run(ctx context.Context, resumed bool, after int64) error {
 	at, known := s.History.Since(after)
 	if !resumed {
 		now, _, _ := s.History.Changes(at)
 		at, known = now.Next, true
 	}
-	staleCheck := time.NewTicker(time.Second) // at whether the view is stale
+	staleCheck := time.NewTicker(time.Second) // polls whether the view is stale
 	defer staleCheck.Stop()
 	for {
 		changes, all, more := s.History.Changes(at)
@@ -262,10 +272,11 @@ func (s *changeStream) run(ctx context.Context, resumed bool, after int64) error
 	}
 }
 
-// addEvent adds an event to what is to be sent.
+// addEvent buffers an event for the next flush.
 func (s *changeStream) addEvent(name string, data any) { appendEvent(&s.buffer, name, data) }
 
-// flushAt ends what is sent together: with the revision from which to go on, since all before it has been told.
+// flushAt appends a "now" event and flushes the buffer. All changes up to rev have been sent, so the client can resume
+// from there.
 func (s *changeStream) flushAt(rev int64) error {
 	fmt.Fprintf(&s.buffer, "id: %d\n", rev)
 	s.addEvent("now", struct {
@@ -277,7 +288,7 @@ func (s *changeStream) flushAt(rev int64) error {
 	return flushEvents(s.w, &s.buffer)
 }
 
-// addCurrentState tells how nodes and resources are, as of a revision or later.
+// addCurrentState buffers an event with the state of each of the nodes and resources, as of rev or later.
 func (s *changeStream) addCurrentState(ctx context.Context, nodes []string, resources []cluster.Key, rev int64) error {
 	if len(nodes) > 0 {
 		info, err := s.fetchClusterInfo(ctx)
@@ -323,7 +334,7 @@ func (s *changeStream) addCurrentState(ctx context.Context, nodes []string, reso
 	return nil
 }
 
-// findAtRevision asks the loop for resources, once it has come as far as the history.
+// findAtRevision queries the loop for resources, polling until its view has reached rev.
 func (s *changeStream) findAtRevision(ctx context.Context, keys []cluster.Key, rev int64) ([]cluster.ResourceInfo, error) {
 	for {
 		if err := s.acquireLoopSlot(ctx); err != nil {
@@ -349,7 +360,7 @@ func setStreamHeaders(w http.ResponseWriter) {
 // appendEvent appends a server-sent event whose data is one line of JSON.
 func appendEvent(text *bytes.Buffer, name string, data any) {
 	fmt.Fprintf(text, "event: %s\ndata: ", name)
-	encoder := json.NewEncoder(text) // it ends with a line feed
+	encoder := json.NewEncoder(text) // Encode appends a newline
 	encoder.SetEscapeHTML(false)
 	if err := encoder.Encode(data); err != nil {
 		panic(err) // strings, numbers and times always encode
@@ -357,7 +368,7 @@ func appendEvent(text *bytes.Buffer, name string, data any) {
 	text.WriteByte('\n')
 }
 
-// flushEvents sends and empties text. It fails if the client doesn't read within streamPatience.
+// flushEvents sends and empties text. It fails if the client doesn't read within streamWriteTimeout.
 func flushEvents(w http.ResponseWriter, text *bytes.Buffer) error {
 	response := http.NewResponseController(w)
 	if err := response.SetWriteDeadline(time.Now().Add(streamWriteTimeout)); err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// emptyRangeStore is a range in which nothing is ever written.
+// emptyRangeStore is a store whose auxiliary ranges are always empty.
 type emptyRangeStore struct{ *clustertest.Memory }
 
 func (m emptyRangeStore) FollowRange(ctx context.Context, _ lease.Range, out chan<- cluster.Batch) error {
@@ -29,7 +29,7 @@ func (m emptyRangeStore) FollowRange(ctx context.Context, _ lease.Range, out cha
 	return ctx.Err()
 }
 
-// startHistory has the node remember from now on, until the test ends, what is written to its store.
+// startHistory records the history of the node's store until the test ends.
 func (n *node) startHistory(t *testing.T) {
 	n.past = history.New(emptyRangeStore{n.memory}, nil)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -47,7 +47,7 @@ func (n *node) startHistory(t *testing.T) {
 	<-listed
 	for {
 		_, _, more := n.past.Changes(0)
-		if n.past.Tell(history.Query{}) != nil { // it has begun
+		if n.past.Tell(history.Query{}) != nil { // the start has completed
 			return
 		}
 		<-more
@@ -102,12 +102,12 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// changeReader reads the stream of changes of a node.
+// changeReader reads the change stream of a node.
 type changeReader struct {
 	t     *testing.T
 	lines *bufio.Scanner
 	close func()
-	last  string // id
+	last  string // the last event ID
 }
 
 func (n *node) openChanges(t *testing.T, server *httptest.Server, last string) *changeReader {
@@ -129,7 +129,7 @@ func (n *node) openChanges(t *testing.T, server *httptest.Server, last string) *
 	return &changeReader{t: t, lines: bufio.NewScanner(answer.Body), close: func() { answer.Body.Close() }}
 }
 
-// next returns the next event that is not now.
+// next returns the next event other than "now".
 func (r *changeReader) next() (event string) {
 	r.t.Helper()
 	for r.lines.Scan() {
@@ -158,14 +158,14 @@ func (r *changeReader) expect(events ...string) {
 	}
 }
 
-// Whoever follows the changes hears of each, and goes on at another node where he was.
+// A client receives every change, and can resume on another node where it left off.
 func TestChanges(t *testing.T) {
 	n := newNode()
 	n.startHistory(t)
 	server := httptest.NewServer(n.handler())
 	defer server.Close()
 	first := n.openChanges(t, server, "")
-	first.lines.Scan() // it has begun
+	first.lines.Scan() // the start has completed
 	n.set(func(n *node) { n.add(cluster.ResourceInfo{Key: ws("a"), SpecRev: 1, State: "pending", Weight: 1}) })
 	n.memory.Put("resources/websocket/a", `{}`)
 	first.expect(`resource {"resource":"websocket/a","phase":"pending","state":"pending"}`, `history {"id":"`)

@@ -13,16 +13,16 @@ import (
 	"github.com/drm-cluster/drm/internal/mask"
 )
 
-// secretWords are found in the names of fields, headers and query parameters whose values are secret.
+// secretWords mark a field, header or query parameter as secret if its name contains one of them.
 var secretWords = []string{
 	"auth", "cookie", "token", "secret", "passw", "passphrase", "apikey", "accesskey", "privatekey", "credential",
 	"signature", "bearer",
 }
 
-// redact returns a spec with the secrets in it masked, and where. Whoever can read the store can read the spec as it
-// is; whoever can reach this port need not be the same people. Secrets should stand in a spec by reference only, but
-// nothing forces them to, so literal values of fields with telling names are masked, and credentials and query values
-// in URLs. A secret under a harmless name can't be recognised: docs/api.md says so.
+// redact returns spec with its secrets masked, and the paths of the masked fields. Clients of this port need not be
+// trusted like readers of etcd, who see the spec unmasked. Specs should only reference secrets, but nothing enforces
+// that. So redact masks literal values of fields with secret-like names, and credentials and query values in URLs. A
+// secret under a harmless name can't be recognized, as docs/api.md warns.
 func redact(spec []byte) (json.RawMessage, []string, error) {
 	value, err := decodeJSON(spec)
 	if err != nil {
@@ -36,13 +36,13 @@ func redact(spec []byte) (json.RawMessage, []string, error) {
 	return text, r.paths, nil
 }
 
-// Redact returns a spec with the secrets in it masked, as nodes show it.
+// Redact returns spec with its secrets masked, as the HTTP API shows it.
 func Redact(spec []byte) (json.RawMessage, error) {
 	masked, _, err := redact(spec)
 	return masked, err
 }
 
-// decodeJSON keeps numbers as they are written.
+// decodeJSON decodes one JSON value, preserving the text of numbers.
 func decodeJSON(text []byte) (value any, err error) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()
@@ -55,6 +55,7 @@ func decodeJSON(text []byte) (value any, err error) {
 	return value, nil
 }
 
+// encodeJSON encodes value without HTML escaping or a trailing newline.
 func encodeJSON(value any) ([]byte, error) {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
@@ -63,16 +64,17 @@ func encodeJSON(value any) ([]byte, error) {
 	return bytes.TrimSpace(text.Bytes()), err
 }
 
+// redactor masks secrets in a decoded JSON value and records their paths.
 type redactor struct{ paths []string }
 
-// redactValue returns v with secrets masked; all of it is one when secret is true.
+// redactValue returns v with its secrets masked. If secret is set, it masks every string and number in v.
 func (r *redactor) redactValue(v any, path string, secret bool) any {
 	switch v := v.(type) {
 	case map[string]any:
 		if isSecretReference(v) {
 			return r.redactReference(v, path)
 		}
-		// Sorted as they will be written, so that places are in the order of the text.
+		// Sorted as in the output, so that the paths are in the order of the text.
 		for _, name := range slices.Sorted(maps.Keys(v)) {
 			inner := strings.TrimPrefix(path+"."+name, ".")
 			v[name] = r.redactValue(v[name], inner, secret || isSecretName(name))
@@ -94,12 +96,14 @@ func (r *redactor) redactValue(v any, path string, secret bool) any {
 	return v
 }
 
+// mask records path as masked and returns the replacement text.
 func (r *redactor) mask(path string) string {
 	r.paths = append(r.paths, path)
 	return mask.Sign
 }
 
-// redactString masks what is secret in a string: in a URL, and in JSON within JSON, as in messages to be sent.
+// redactString masks the secrets in a string, which may be a URL, embedded JSON such as a message to send, or plain
+// text.
 func (r *redactor) redactString(s, path string) string {
 	if strings.Contains(s, "://") {
 		if masked := mask.SpecURL(s, false); masked != s {
@@ -123,7 +127,8 @@ func (r *redactor) redactString(s, path string) string {
 	return r.redactText(s, path)
 }
 
-// redactReference masks what looks like a token where the name of a variable or a file should stand.
+// redactReference masks a value that looks like a token in a secret reference, where the name of a variable or file
+// belongs.
 func (r *redactor) redactReference(v map[string]any, path string) any {
 	for name, value := range v {
 		if text, isText := value.(string); isText && mask.File(text) != text {
@@ -133,7 +138,7 @@ func (r *redactor) redactReference(v map[string]any, path string) any {
 	return v
 }
 
-// redactText masks what looks like a token in any other text.
+// redactText masks the parts of plain text that look like tokens.
 func (r *redactor) redactText(s, path string) string {
 	masked := mask.Text(s)
 	if masked != s {
@@ -142,7 +147,7 @@ func (r *redactor) redactText(s, path string) string {
 	return masked
 }
 
-// isSecretReference tells whether an object says where a secret is instead of what it is: {"from_env": "TOKEN"}.
+// isSecretReference reports whether v refers to a secret instead of containing it, as {"from_env": "TOKEN"} does.
 func isSecretReference(v map[string]any) bool {
 	for name := range v {
 		return len(v) == 1 && strings.HasPrefix(name, "from_")
@@ -150,7 +155,8 @@ func isSecretReference(v map[string]any) bool {
 	return false
 }
 
-// isSecretName tells whether a name says that its value is secret, however it is spelt: X-Api-Key, api_key, apiKey.
+// isSecretName reports whether name contains one of secretWords, ignoring case and punctuation: X-Api-Key, api_key,
+// apiKey.
 func isSecretName(name string) bool {
 	letters := strings.Map(func(c rune) rune {
 		if unicode.IsLetter(c) {

@@ -24,6 +24,7 @@ const (
 	maxPageSize     = 5000
 )
 
+// getCluster handles GET /v1/cluster.
 func (s *server) getCluster(r *http.Request) (any, error) {
 	if _, err := parseQuery(r); err != nil {
 		return nil, err
@@ -32,7 +33,7 @@ func (s *server) getCluster(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Whoever reads a list wants one that is empty, not null.
+	// Empty lists are encoded as [], not as null.
 	info.Nodes = append([]cluster.NodeInfo{}, info.Nodes...)
 	info.Examples = append([]cluster.PendingInfo{}, info.Examples...)
 	for i := range info.Examples {
@@ -45,7 +46,7 @@ func (s *server) getCluster(r *http.Request) (any, error) {
 	return clusterResponse{info, info.Rev}, nil
 }
 
-// listResources tells a page of resources in the order of their keys.
+// listResources handles GET /v1/resources. It returns a page of resources, ordered by key.
 func (s *server) listResources(r *http.Request) (any, error) {
 	q, err := parseQuery(r, "kind", "state", "limit", "after")
 	if err != nil {
@@ -84,7 +85,7 @@ func (s *server) resourcePage(ctx context.Context, kind string, filter control.S
 			return page, err
 		}
 		reports, err := s.Control.Reports(ctx, infos...)
-		if err != nil && page.Stale == nil { // who holds what is worth having without phases
+		if err != nil && page.Stale == nil { // the holders are useful even without phases
 			page.Warnings = []string{"phases are unknown: " + err.Error()}
 		}
 		for _, report := range reports {
@@ -110,7 +111,8 @@ func (s *server) getResource(w http.ResponseWriter, r *http.Request) {
 	s.loopHandler(func(r *http.Request) (any, error) { return s.describeResource(w.Header(), r) })(w, r)
 }
 
-// describeResource answers with one resource and its spec. If the store doesn't answer, it answers with what the view has.
+// describeResource returns one resource with its masked spec, and sets the ETag in header. If etcd can't be read, it
+// returns the resource from the view, without the spec.
 func (s *server) describeResource(header http.Header, r *http.Request) (any, error) {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
@@ -147,7 +149,7 @@ func (s *server) describeResource(header http.Header, r *http.Request) (any, err
 	return d, precondition(r)(spec.Rev)
 }
 
-// explainPlacement answers why a resource is where it is, by the plan that all nodes make.
+// explainPlacement handles GET /v1/resources/{kind}/{id}/explain, using the plan that all nodes compute.
 func (s *server) explainPlacement(r *http.Request) (any, error) {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
@@ -167,7 +169,7 @@ func (s *server) explainPlacement(r *http.Request) (any, error) {
 	return e, nil
 }
 
-// resourceNotFound says that there is no such resource, and how to find those there are.
+// resourceNotFound returns the 404 error for key, with a hint at the existing resources or kinds.
 func (s *server) resourceNotFound(key cluster.Key) httpError {
 	kinds := slices.Sorted(maps.Keys(s.Cluster.Stats().Resources))
 	hint := "those of its kind are at /v1/resources?kind=" + key.Kind
@@ -189,7 +191,7 @@ func keyWithoutQuery(r *http.Request) (cluster.Key, error) {
 	return Key(r)
 }
 
-// parseQuery reads the query strictly: a parameter misspelt would otherwise be one left out.
+// parseQuery parses the query of r. It rejects unknown and repeated parameters, so that a typo is not silently ignored.
 func parseQuery(r *http.Request, allowed ...string) (url.Values, error) {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -218,7 +220,7 @@ const (
 	specWriteTimeout = 8 * time.Second
 )
 
-// putResource creates a resource or replaces its spec.
+// putResource handles PUT of a resource, which creates it or replaces its spec.
 func (s *server) putResource(w http.ResponseWriter, r *http.Request) {
 	spec, err := readSpec(w, r)
 	var result control.PutResult
@@ -240,7 +242,7 @@ func (s *server) putResource(w http.ResponseWriter, r *http.Request) {
 	s.writeJSON(w, status, result)
 }
 
-// deleteResource removes a resource and its saved values.
+// deleteResource handles DELETE of a resource, which also removes its saved values.
 func (s *server) deleteResource(w http.ResponseWriter, r *http.Request) {
 	err := s.queueSpecWrite(w, r, func(ctx context.Context, key cluster.Key) error {
 		err := s.Control.RemoveIf(ctx, key, precondition(r))
@@ -256,7 +258,8 @@ func (s *server) deleteResource(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// queueSpecWrite calls write for the resource that r names, when it is the request's turn.
+// queueSpecWrite waits in the queue of the resource that r names, and then calls write. It returns a 429 error if the
+// wait times out.
 func (s *server) queueSpecWrite(w http.ResponseWriter, r *http.Request, write func(context.Context, cluster.Key) error) error {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
@@ -324,10 +327,10 @@ func precondition(r *http.Request) control.Precondition {
 	}
 }
 
-// retryTimeout is how long a retry may take: it may wait for the holder of a webhook.
+// retryTimeout limits a retry request, which may wait for the holder of a webhook.
 const retryTimeout = 15 * time.Second
 
-// retryResource has a resource tried again, whichever node holds it.
+// retryResource retries a failed resource, whichever node holds it.
 func (s *server) retryResource(r *http.Request) (any, error) {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
@@ -365,7 +368,7 @@ func (s *server) activityRoutes() []route {
 	}
 }
 
-// serveRates tells what resources do in a second: all that this node holds, or one, whoever holds it.
+// serveRates handles GET /v1/rates.
 func (s *server) serveRates(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
@@ -377,6 +380,8 @@ func (s *server) serveRates(w http.ResponseWriter, r *http.Request) {
 	s.writeJSON(w, http.StatusOK, result)
 }
 
+// fetchRates returns the per-second rates of this node's resources or, with ?resource=, of one resource. It forwards
+// the request if another node holds that resource.
 func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Told, error) {
 	q, err := parseQuery(r, "resource", "limit")
 	if err != nil {
@@ -419,7 +424,7 @@ func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Told, 
 	return result, nil
 }
 
-// findResource asks the loop for a resource.
+// findResource queries the loop for one resource, and reports whether the view has it.
 func (s *server) findResource(ctx context.Context, key cluster.Key) (cluster.ResourceInfo, bool, error) {
 	if err := s.acquireLoopSlot(ctx); err != nil {
 		return cluster.ResourceInfo{}, false, err
@@ -428,8 +433,8 @@ func (s *server) findResource(ctx context.Context, key cluster.Key) (cluster.Res
 	return s.Cluster.Resource(ctx, key)
 }
 
-// Rates asks a node what it does in a second: all that it holds or, with a key, one resource. by is the node that
-// passes the question on, if one does.
+// Rates fetches the per-second rates of a node's resources, or of one resource if key is not zero. by is the ID of the
+// forwarding node, or empty.
 func (c *Caller) Rates(ctx context.Context, node cluster.Node, key cluster.Key, by string) (*rates.Told, error) {
 	path := "/v1/rates"
 	if key != (cluster.Key{}) {

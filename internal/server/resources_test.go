@@ -45,7 +45,7 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// A list is read to its end by following next, each resource once, of one kind or of all.
+// Following next returns each resource once, with or without a kind filter.
 func TestPages(t *testing.T) {
 	n := newNode()
 	for i := range 10 {
@@ -109,7 +109,7 @@ type detailCase struct {
 	want    detail
 }
 
-// run asks a node that has been prepared for websocket/a and compares.
+// run requests websocket/a from a node that is prepared for the case, and compares the response.
 func (c detailCase) run(t *testing.T) {
 	n := newNode()
 	c.prepare(n)
@@ -122,13 +122,13 @@ func (c detailCase) run(t *testing.T) {
 	}
 }
 
-// putStatus writes what a node has to say of websocket/a.
+// putStatus writes a node's error status for websocket/a.
 func (n *node) putStatus(node string, epoch int64) {
 	text, _ := json.Marshal(cluster.Status{Node: node, Epoch: epoch, State: "failed", Error: "refused", SpecRev: 2})
 	n.memory.Put(cluster.StatusPath(ws("a")), string(text))
 }
 
-// How a resource fares is its holder's word, wherever that is.
+// The state of a resource is the one that its holder reports, on whichever node.
 func TestResource(t *testing.T) {
 	key := ws("a")
 	for _, c := range []detailCase{
@@ -158,8 +158,8 @@ func TestResource(t *testing.T) {
 	}
 }
 
-// What is told of one resource is what the store has, where it knows better than the view, and what the view has, where
-// the store doesn't answer.
+// A resource is described from the store if that is newer than the view, and from the view if the store doesn't
+// respond.
 func TestResourceAsOfNow(t *testing.T) {
 	key := ws("a")
 	for _, c := range []detailCase{
@@ -198,7 +198,7 @@ func TestResourceAsOfNow(t *testing.T) {
 	}
 }
 
-// What neither the view nor the store can tell of is not told to be absent.
+// A resource that is not in the view is not reported as absent while the store doesn't respond.
 func TestResourceUnknownWithoutStore(t *testing.T) {
 	n := newNode()
 	n.storeErr = errors.New("no leader")
@@ -207,7 +207,7 @@ func TestResourceUnknownWithoutStore(t *testing.T) {
 	}
 }
 
-// Secrets in a spec don't pass; all else does, as it was written.
+// Secrets in a spec are masked, and everything else is preserved.
 func TestRedact(t *testing.T) {
 	for _, c := range []struct{ name, spec, want, places string }{
 		{"nothing to hide", `{"url":"ws://h:1/p","weight":12345678901234567890}`, `{"url":"ws://h:1/p","weight":12345678901234567890}`, ""},
@@ -250,7 +250,7 @@ func TestRedact(t *testing.T) {
 	}
 }
 
-// A list tells of trouble wherever the holder is, for more resources than one request to the store takes.
+// A list includes errors from any holder, for more resources than fit into one request to the store.
 func TestPagesTellOfTrouble(t *testing.T) {
 	n := newNode()
 	troubled := []int{0, 7, 8, 500, 959, 960, 1199}
@@ -465,8 +465,7 @@ func FuzzIfMatch(f *testing.F) {
 	})
 }
 
-// What is in trouble is tried again by putting its spec again, what is well stays as it is, and what isn't there is
-// told.
+// A failing resource is retried by rewriting its spec, a healthy one is left alone, and a missing one is reported.
 func TestRetry(t *testing.T) {
 	n := newNode()
 	key := ws("a")

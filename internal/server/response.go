@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 )
 
-// httpError is an error that the caller can do something about; its text says what.
+// httpError is an error with an HTTP status. Its text is sent to the client, and should include what to do.
 type httpError struct {
 	status int
 	text   string
@@ -26,7 +26,8 @@ func badRequest(format string, args ...any) httpError {
 	return httpError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
-// writeError tells an error. One that is no problem of the caller's is the node's: it can't reach its loop in time.
+// writeError sends err as a JSON error response. An error without a known status is the node's own, such as a timeout
+// of its loop, and is logged and sent as 503.
 func (s *server) writeError(w http.ResponseWriter, err error) {
 	if invalid, ok := errors.AsType[*control.InvalidSpecError](err); ok {
 		s.writeJSON(w, http.StatusUnprocessableEntity, invalidSpecResponse{invalid.Error(), invalid.Mistakes[0].Field, invalid.Mistakes})
@@ -45,12 +46,12 @@ func (s *server) writeError(w http.ResponseWriter, err error) {
 	s.writeJSON(w, p.status, map[string]string{"error": p.text})
 }
 
-// writeJSON sends a value as JSON, indented: it is read with curl as often as by a program.
+// writeJSON sends value as JSON. It indents the output, which is often read with curl.
 func (s *server) writeJSON(w http.ResponseWriter, status int, value any) {
 	s.writeJSONWithIndent(w, status, value, "  ")
 }
 
-// writeJSONWithIndent sends a value as JSON.
+// writeJSONWithIndent sends value as JSON. An empty indent gives compact output.
 func (s *server) writeJSONWithIndent(w http.ResponseWriter, status int, value any, indent string) {
 	var body bytes.Buffer
 	encoder := json.NewEncoder(&body)
@@ -63,12 +64,12 @@ func (s *server) writeJSONWithIndent(w http.ResponseWriter, status int, value an
 		body.WriteString(`{"error": "this node can't encode its answer; its log says more"}` + "\n")
 	}
 	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Content-Length", strconv.Itoa(body.Len())) // so that it is whole as soon as it is flushed
+	w.Header().Set("Content-Length", strconv.Itoa(body.Len())) // so that a flush completes the response
 	w.WriteHeader(status)
-	w.Write(body.Bytes()) //nolint:errcheck // a caller who is gone needs no answer
+	w.Write(body.Bytes()) //nolint:errcheck // fails only if the client is gone
 }
 
-// methodNotAllowed refuses what is not one of the methods that a path serves.
+// methodNotAllowed returns a handler that responds with 405 and lists the served methods.
 func (s *server) methodNotAllowed(served []string) http.HandlerFunc {
 	allowed := strings.ReplaceAll(strings.Join(served, ", "), http.MethodGet, "GET, HEAD")
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -77,6 +78,7 @@ func (s *server) methodNotAllowed(served []string) http.HandlerFunc {
 	}
 }
 
+// notFound responds with 404 and a hint at the right path.
 func (s *server) notFound(w http.ResponseWriter, r *http.Request) {
 	hint := "GET / lists what there is"
 	if kind, ok := strings.CutPrefix(r.URL.Path, "/v1/resources/"); ok && kind != "" {
@@ -86,11 +88,13 @@ func (s *server) notFound(w http.ResponseWriter, r *http.Request) {
 	s.writeError(w, httpError{http.StatusNotFound, fmt.Sprintf("there is nothing at %s; %s", r.URL.Path, hint)})
 }
 
+// denyCrossOrigin responds with 403 to a write from a page of another origin.
 func (s *server) denyCrossOrigin(w http.ResponseWriter, r *http.Request) {
 	s.writeError(w, httpError{http.StatusForbidden, "a page of another origin sent this; nothing can be written from there. A reverse proxy must pass the Host header on"})
 }
 
-// serveIndex lists what there is: as JSON to those who ask for it, else as text. Browsers get the page.
+// serveIndex serves the web page to browsers. To other clients it lists the routes, as JSON or text according to
+// Accept.
 func (s *server) serveIndex(w http.ResponseWriter, r *http.Request) {
 	if strings.Contains(r.Header.Get("Accept"), "text/html") && !s.probesOnly {
 		s.servePage(w, r)
@@ -121,17 +125,17 @@ func (s *server) serveIndex(w http.ResponseWriter, r *http.Request) {
 	}
 	columns.Flush()
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	w.Write(body.Bytes()) //nolint:errcheck // a caller who is gone needs no answer
+	w.Write(body.Bytes()) //nolint:errcheck // fails only if the client is gone
 }
 
 type invalidSpecResponse struct {
 	Error    string            `json:"error"`
-	Field    string            `json:"field,omitempty"` // of the first mistake
+	Field    string            `json:"field,omitempty"` // the field of the first mistake
 	Mistakes []control.Mistake `json:"mistakes"`
 }
 
-// The types below are those of package cluster with their 64-bit numbers told as strings: a field of the outer
-// struct hides the inner one of the same name.
+// The following types embed types of package cluster and encode their 64-bit numbers as strings. A field of the outer
+// struct hides the embedded field of the same name.
 
 type clusterResponse struct {
 	cluster.ClusterInfo
@@ -139,7 +143,7 @@ type clusterResponse struct {
 }
 
 type resourceResponse struct {
-	Path string `json:"key"` // in the store, in full
+	Path string `json:"key"` // the full etcd key
 	control.Resource
 }
 
@@ -147,20 +151,22 @@ type detailResponse struct {
 	resourceResponse
 	Stale     *cluster.Stale  `json:"stale,omitempty"`
 	Spec      json.RawMessage `json:"spec"`
-	Redacted  []string        `json:"redacted,omitempty"` // where in spec something is masked
+	Redacted  []string        `json:"redacted,omitempty"` // paths of the masked fields in spec
 	SpecError string          `json:"spec_error,omitempty"`
-	Status    *control.Status `json:"status,omitempty"` // what its holder wrote about its trouble
+	Status    *control.Status `json:"status,omitempty"` // the holder's error report
 }
 
 type pageResponse struct {
 	Stale    *cluster.Stale     `json:"stale,omitempty"`
 	Items    []resourceResponse `json:"items"`
-	Next     string             `json:"next,omitempty"` // the after of the next page; absent on the last
+	Next     string             `json:"next,omitempty"` // the after parameter for the next page; absent on the last page
 	Warnings []string           `json:"warnings,omitempty"`
 }
 
+// newResourceResponse adds the full etcd key to r, and sets its state to the running state unless it has a status
+// record.
 func (s *server) newResourceResponse(r control.Resource) resourceResponse {
-	if r.Status == nil { // else an earlier holder's trouble may still go on
+	if r.Status == nil { // otherwise an earlier holder's failure may still apply
 		r.State = r.RunningState()
 	}
 	return resourceResponse{s.Prefix + cluster.ResourcePath(r.Key), r}

@@ -18,36 +18,36 @@ import (
 
 const (
 	sendPath = "/v1/resources/{kind}/{id}/send"
-	// maxSending is how many messages are on their way at a time, with their bodies in memory.
+	// maxSending limits concurrent send requests, whose bodies are held in memory.
 	maxSending = 64
-	// sendTimeout is how long one may take, on its way to another node as well.
+	// sendTimeout limits one send request, including forwarding to another node.
 	sendTimeout = 10 * time.Second
-	// maxMessageBytes is how many bytes one may have.
+	// maxMessageBytes is the maximum size of a message.
 	maxMessageBytes = 1 << 20
-	// maxResponseBytes is how much is read of another node's answer.
+	// maxResponseBytes limits the headers, and an error or send response, that are read from another node.
 	maxResponseBytes = 64 << 10
-	// forwardedByHeader says which node has passed a request on. Such a one goes no further: two nodes whose views differ
-	// would pass it to and fro.
+	// forwardedByHeader names the node that has forwarded a request. Such a request is not forwarded again, because two
+	// nodes with different views would forward it in a loop.
 	forwardedByHeader = "Drm-Forwarded-By"
-	// webSocketKind is the kind whose resources can send.
+	// webSocketKind is the only kind whose resources can send.
 	webSocketKind = "websocket"
 )
 
-// sendResponse says who has written a message to the connection, and under which epoch.
+// sendResponse names the node that has written a message to the connection, and the epoch of its claim.
 type sendResponse struct {
 	Node  string `json:"node"`
 	Epoch string `json:"epoch"`
 }
 
-// outgoingMessage is a message to be sent.
+// outgoingMessage is a message to send on a websocket.
 type outgoingMessage struct {
 	key    cluster.Key
 	data   []byte
 	binary bool
 }
 
-// serveSend has a message sent on a websocket, by this node or by the one that holds it, and answers when it is written to
-// the connection.
+// serveSend handles POST /v1/resources/{kind}/{id}/send. It sends the body on the websocket, or forwards it to the
+// holder, and responds once the message is written to the connection.
 func (s *server) serveSend(w http.ResponseWriter, r *http.Request) {
 	select {
 	case s.sendSlots <- struct{}{}:
@@ -83,7 +83,7 @@ func (s *server) serveSend(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// readMessage reads what is to be sent, and to whom.
+// readMessage reads and validates the target and the body of a send request.
 func readMessage(w http.ResponseWriter, r *http.Request) (m outgoingMessage, err error) {
 	m.key, err = keyWithoutQuery(r)
 	if err != nil {
@@ -109,7 +109,7 @@ func readMessage(w http.ResponseWriter, r *http.Request) (m outgoingMessage, err
 	return m, nil
 }
 
-// forwardMessage passes a message on to the node that holds the resource, and its answer back.
+// forwardMessage forwards m to the node that holds its resource, and relays that node's response.
 func (s *server) forwardMessage(ctx context.Context, w http.ResponseWriter, r *http.Request, m outgoingMessage) {
 	info, err := s.findRemoteHolder(ctx, m.key)
 	if err != nil {
@@ -136,10 +136,10 @@ func (s *server) forwardMessage(ctx context.Context, w http.ResponseWriter, r *h
 		}
 	}
 	w.WriteHeader(response.StatusCode)
-	w.Write(body) //nolint:errcheck // a caller who is gone needs no answer
+	w.Write(body) //nolint:errcheck // fails only if the client is gone
 }
 
-// findRemoteHolder returns a resource that another node holds.
+// findRemoteHolder returns the resource key if another node with an HTTP address holds it, and otherwise an error.
 func (s *server) findRemoteHolder(ctx context.Context, key cluster.Key) (cluster.ResourceInfo, error) {
 	info, known, err := s.findResource(ctx, key)
 	switch {

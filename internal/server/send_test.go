@@ -14,11 +14,11 @@ import (
 	"github.com/drm-cluster/drm/internal/sending"
 )
 
-// sender is a node that holds some websockets, or says why it can't send.
+// sender is a node that holds some websockets, and fails to send on others.
 type sender struct {
 	*node
 	id   string
-	errs map[string]error // by resource; none: it is sent
+	errs map[string]error // by resource; nil means success
 	sent []string
 	url  string
 }
@@ -63,8 +63,8 @@ func (s *sender) post(t *testing.T, path, contentType, body string) (int, string
 	return answer.StatusCode, string(said)
 }
 
-// Whichever node is asked, the holder sends, under its own name whatever its address; and each reason why nothing is
-// sent has its status. Two nodes that each take the other for the holder pass nothing to and fro.
+// Whichever node gets the request, the holder sends the message, and each failure has its own status. Two nodes that
+// each consider the other the holder don't forward in a loop.
 func TestSend(t *testing.T) {
 	a := newSender(t, "node-a", nil)
 	b := newSender(t, "node-b", map[string]error{
@@ -77,7 +77,7 @@ func TestSend(t *testing.T) {
 	for id := range b.errs {
 		addr(id, "node-b", at(b))
 	}
-	addr("gone", "node-b", at(b)) // as a sees it; b sees that a has it
+	addr("gone", "node-b", at(b)) // in a's view; in b's view, a holds it
 	b.add(cluster.ResourceInfo{Key: cluster.Key{Kind: webSocketKind, ID: "gone"}, Holder: "node-a", Address: at(a)})
 	addr("pending", "", "")
 	addr("lost", "node-c", "127.0.0.1:1")

@@ -18,17 +18,18 @@ import (
 
 const (
 	writeTimeout = 30 * time.Second
-	// closeTimeout is how long requests that are being answered may take once the server is to end.
+	// closeTimeout is how long requests in progress may take during shutdown.
 	closeTimeout   = 2 * time.Second
 	maxHeaderBytes = 16 << 10
 )
 
-// Serve answers requests on ln until ctx ends, then lets those under way finish for up to two seconds, cuts the
-// rest, and returns nil. It closes ln. An error says that ln broke.
+// Serve serves HTTP on ln until ctx ends. It then gives requests in progress up to two seconds, closes the remaining
+// connections and ln, and returns nil. An error means that ln has failed.
 func Serve(ctx context.Context, ln net.Listener, handler http.Handler) error {
 	return serve(ctx, ln, handler, writeTimeout)
 }
 
+// serve is Serve with the given write timeout; 0 means none.
 func serve(ctx context.Context, ln net.Listener, handler http.Handler, timeout time.Duration) error {
 	server := &http.Server{
 		Handler:           handler,
@@ -63,8 +64,8 @@ func serve(ctx context.Context, ln net.Listener, handler http.Handler, timeout t
 
 type closingKey struct{}
 
-// untilClosing returns a request's context that ends when the server is to end: who would go on for ever must not keep
-// it from that.
+// untilClosing returns a child of a request's context that is also cancelled when shutdown begins, so that endless
+// streams don't delay it.
 func untilClosing(request context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(request)
 	if serving, ok := request.Value(closingKey{}).(context.Context); ok {
@@ -74,17 +75,18 @@ func untilClosing(request context.Context) (context.Context, context.CancelFunc)
 	return ctx, cancel
 }
 
-// Debug serves Go's profiles under /debug/pprof/ at addr until ctx ends, then returns nil. It refuses an address
-// that is not loopback: a heap profile holds secrets, and a CPU profile costs time.
+// Debug serves Go's profiles under /debug/pprof/ at addr until ctx ends, and then returns nil. It rejects an address
+// that is not loopback, because a heap profile contains secrets and a CPU profile costs time.
 func Debug(ctx context.Context, addr string) error {
 	ln, err := listenLoopback(ctx, addr)
 	if err != nil {
 		return err
 	}
-	// A profile takes as long as its caller asks for, so there is no limit on writing.
+	// The client chooses the duration of a profile, so there is no write timeout.
 	return serve(ctx, ln, debugHandler(), 0)
 }
 
+// listenLoopback listens on addr, and fails unless addr resolves to a loopback address.
 func listenLoopback(ctx context.Context, addr string) (net.Listener, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -98,7 +100,7 @@ func listenLoopback(ctx context.Context, addr string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for debugging: %w", err)
 	}
-	// What the name resolved to counts, and nothing is accepted before it is looked at.
+	// Check the address that the name resolved to, before any connection is accepted.
 	if bound, ok := ln.Addr().(*net.TCPAddr); !ok || !bound.IP.IsLoopback() {
 		return nil, errors.Join(
 			fmt.Errorf("listen for debugging on %q: that can be reached from outside; write it as 127.0.0.1:PORT", addr), ln.Close())
@@ -106,6 +108,7 @@ func listenLoopback(ctx context.Context, addr string) (net.Listener, error) {
 	return ln, nil
 }
 
+// debugHandler returns the handler of the pprof routes, protected against DNS rebinding.
 func debugHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
@@ -116,10 +119,10 @@ func debugHandler() http.Handler {
 	return withSecurityHeaders(newHostCheck(nil, mux))
 }
 
-// Listen returns a listener that speaks TLS, if the port is to.
+// Listen wraps ln for TLS, if the port has a certificate.
 //
-// Nodes of an older version know nothing of TLS, and pass messages on in plain HTTP while a cluster is rolled. So the
-// first byte of a connection decides how it goes on, and for what comes unsecured nobody but they are admitted.
+// During a rolling upgrade, nodes of an older version forward messages in plain HTTP. The first byte of each connection
+// therefore selects TLS or plaintext, and authorize accepts plaintext requests only from such nodes.
 func (a *Access) Listen(ln net.Listener) net.Listener {
 	if !a.Secure() {
 		return ln
@@ -128,6 +131,7 @@ func (a *Access) Listen(ln net.Listener) net.Listener {
 	return &sniffingListener{ln, config}
 }
 
+// sniffingListener accepts both TLS and plaintext connections.
 type sniffingListener struct {
 	net.Listener
 	config *tls.Config
@@ -142,15 +146,15 @@ func (l *sniffingListener) Accept() (net.Conn, error) {
 	return &sniffingConn{Conn: conn, config: l.config}, nil
 }
 
-// sniffingConn is a connection on which the other side begins, by TLS or without.
+// sniffingConn is a server connection that switches to TLS if the client's first byte begins a TLS handshake.
 type sniffingConn struct {
 	net.Conn
 	config  *tls.Config
-	sniffed bool // by whoever reads; that is one at a time
+	sniffed bool // the first byte has been read; needs no lock, because reads are not concurrent
 	tlsConn atomic.Pointer[tls.Conn]
 }
 
-// tlsHandshakeRecord is the first byte of a connection by TLS: the type of the record that holds the handshake.
+// tlsHandshakeRecord is the record type of a handshake, and so the first byte of a TLS connection.
 const tlsHandshakeRecord = 0x16
 
 // Read implements net.Conn.
@@ -189,7 +193,7 @@ func (c *sniffingConn) Close() error {
 	return c.Conn.Close()
 }
 
-// prefixedConn is a connection of which something was read already.
+// prefixedConn is a connection that returns prefix, which was already read, before any further data.
 type prefixedConn struct {
 	net.Conn
 	prefix []byte
@@ -207,7 +211,7 @@ func (r *prefixedConn) Read(b []byte) (int, error) {
 
 type connKey struct{}
 
-// withConn has requests know the connection that they came on.
+// withConn stores a sniffingConn in the context of its requests.
 func withConn(ctx context.Context, conn net.Conn) context.Context {
 	if sniffing, ok := conn.(*sniffingConn); ok {
 		return context.WithValue(ctx, connKey{}, sniffing)
@@ -215,7 +219,7 @@ func withConn(ctx context.Context, conn net.Conn) context.Context {
 	return ctx
 }
 
-// withTLS returns the request with what TLS says of its connection, which http.Server knows only of its own.
+// withTLS sets r.TLS from the request's sniffingConn and returns r. http.Server sets the field only for a *tls.Conn.
 func withTLS(r *http.Request) *http.Request {
 	sniffing, ok := r.Context().Value(connKey{}).(*sniffingConn)
 	if !ok {
@@ -228,19 +232,22 @@ func withTLS(r *http.Request) *http.Request {
 	return r
 }
 
-// hostCheck answers only requests made under a name that is the node's.
+// hostCheck is middleware that protects against DNS rebinding, by rejecting requests for unknown host names.
 //
-// A page in a browser may read what its own origin serves. DNS rebinding makes a node part of that origin: the
-// attacker's name first resolves to the attacker's server and then to the node's address, and neither the same-origin
-// policy nor a check of Origin sees a difference. The Host header shows it, since it still bears the attacker's name.
-// An IP address in it is always fine: it can't be made to resolve to another, so the page came from there too. It need
-// not be an address of this machine's, which it isn't behind a published container port.
+// A web page may read what its own origin serves. DNS rebinding makes a node part of that origin: the attacker's name
+// first resolves to the attacker's server and then to the node, which neither the same-origin policy nor an Origin
+// check notices. The Host header still has the attacker's name, however.
+//
+// An IP address is always allowed, because it can't be rebound. It need not be an address of this machine, and isn't
+// behind a published container port.
 type hostCheck struct {
 	names    map[string]bool
-	suffixes []string // with their dot
+	suffixes []string // each with its leading dot
 	next     http.Handler
 }
 
+// newHostCheck returns a hostCheck that allows localhost and the names in allowed. A name with a leading dot matches
+// its subdomains.
 func newHostCheck(allowed []string, next http.Handler) *hostCheck {
 	h := &hostCheck{names: map[string]bool{"localhost": true}, suffixes: []string{".localhost"}, next: next}
 	for _, name := range allowed {
@@ -254,22 +261,23 @@ func newHostCheck(allowed []string, next http.Handler) *hostCheck {
 	return h
 }
 
-// ServeHTTP passes the request on, or answers 421 with what to do if the name is the node's after all.
+// ServeHTTP calls the next handler, or responds with 421 and how to allow the host name.
 func (h *hostCheck) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if h.allows(r.Host) {
 		h.next.ServeHTTP(w, r)
 		return
 	}
 	text, _ := json.Marshal(fmt.Sprintf("this node is not known as %q; call it by IP address or as localhost, or, if the name is "+
-		"its own, start drm with --allow-host %s", r.Host, hostName(r.Host))) // of a string
+		"its own, start drm with --allow-host %s", r.Host, hostName(r.Host))) // a string always encodes
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusMisdirectedRequest)
 	fmt.Fprintf(w, "{\"error\": %s}\n", text)
 }
 
+// allows reports whether the Host header host is empty, an IP address or an allowed name.
 func (h *hostCheck) allows(host string) bool {
 	if host == "" {
-		return true // HTTP/1.0, as simple health checkers speak it; every browser names a host
+		return true // simple health checkers use HTTP/1.0 without Host; browsers always send it
 	}
 	name := hostName(host)
 	if _, err := netip.ParseAddr(name); err == nil || h.names[name] {
@@ -283,7 +291,7 @@ func (h *hostCheck) allows(host string) bool {
 	return false
 }
 
-// hostName takes the port, the brackets of IPv6 and a final dot off, and case with them.
+// hostName returns host in lower case, without port, IPv6 brackets or trailing dot.
 func hostName(host string) string {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -292,8 +300,8 @@ func hostName(host string) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-// withSecurityHeaders sets what browsers are to be told of every answer: nothing is to be kept, run, framed, guessed at or used by
-// pages of others.
+// withSecurityHeaders sets headers on every response that forbid caching, scripts, framing, MIME sniffing and use by
+// other origins.
 func withSecurityHeaders(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		header := w.Header()

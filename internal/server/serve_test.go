@@ -15,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// serveForTest serves until the test ends, and returns where.
+// serveForTest serves handler until the test ends, and returns the address.
 func serveForTest(t *testing.T, handler http.Handler) (address string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -39,7 +39,7 @@ func startServing(t *testing.T, serve func(context.Context) error) (stop func(),
 	return cancel, result
 }
 
-// A request under way when the server is told to end is answered; then Serve returns, and nothing listens.
+// A request in progress at shutdown gets its response. Then Serve returns and the listener is closed.
 func TestServeFinishesRequests(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -72,7 +72,7 @@ func TestServeFinishesRequests(t *testing.T) {
 	}
 }
 
-// A request that doesn't end is cut, so that a process can.
+// An endless request is aborted, so that the process can exit.
 func TestServeCutsRequests(t *testing.T) {
 	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -145,10 +145,11 @@ func fetch(url string) string {
 	return string(body)
 }
 
-// Profiles are served on loopback only, and to nobody under another name.
+// Profiles are served only on loopback, and not under other host names.
 func TestDebug(t *testing.T) {
 	for _, addr := range []string{":0", "0.0.0.0:0", "[::]:0", "6060", "127.0.0.1:notaport"} {
-		ctx, cancel := context.WithTimeout(t.Context(), long.Patience()) // or a refusal that doesn't come would hang the test
+		// otherwise the test would hang if the address is accepted
+		ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
 		err := Debug(ctx, addr)
 		cancel()
 		if err == nil || !strings.Contains(err.Error(), "listen for debugging") {
@@ -186,7 +187,7 @@ func TestDebug(t *testing.T) {
 	}
 }
 
-// Only names that are the node's are answered to.
+// Only the node's own host names are served.
 func TestHosts(t *testing.T) {
 	for host, allowed := range map[string]bool{
 		"localhost":                    true,
@@ -222,7 +223,7 @@ func TestHosts(t *testing.T) {
 	}
 }
 
-// A health checker that speaks HTTP/1.0 names no host.
+// A health checker that uses HTTP/1.0 sends no Host header.
 func TestNoHost(t *testing.T) {
 	server := httptest.NewServer(newNode().handler())
 	defer server.Close()
@@ -237,7 +238,7 @@ func TestNoHost(t *testing.T) {
 	}
 }
 
-// A page of another origin can't write, even once something can be written.
+// A page of another origin can't write.
 func TestCrossOrigin(t *testing.T) {
 	for _, header := range [][]string{{"Sec-Fetch-Site", "cross-site"}, {"Origin", "https://evil.example"}} {
 		answer, body := newNode().request(t, "POST", "/v1/resources/websocket/a", header...)
@@ -247,7 +248,7 @@ func TestCrossOrigin(t *testing.T) {
 	}
 }
 
-// Every answer, errors among them, tells browsers to keep and trust nothing.
+// Every response, including errors, has the security headers.
 func TestSecurityHeaders(t *testing.T) {
 	for _, path := range []string{"/", "/metrics", "/readyz", "/v1/cluster", "/v1/resources/websocket/nope", "/nowhere"} {
 		answer, _ := newNode().request(t, "GET", path)
@@ -266,8 +267,7 @@ func TestSecurityHeaders(t *testing.T) {
 	}
 }
 
-// Headers beyond 16 KiB (and the little that net/http adds) are refused, so that nobody fills the node's memory with
-// them.
+// Headers beyond 16 KiB (plus net/http's allowance) are rejected, so that a client can't exhaust the node's memory.
 func TestHugeHeader(t *testing.T) {
 	address := serveForTest(t, newNode().handler())
 	request, err := http.NewRequestWithContext(t.Context(), "GET", "http://"+address+"/healthz", nil)

@@ -1,10 +1,11 @@
-// Package server is the HTTP side of a node: is it well, who holds what, and its metrics.
+// Package server implements a node's HTTP API, health probes and metrics endpoint, and a client for them.
 //
-// Any node answers for the whole cluster, because every node's view has all of it. A GET changes nothing. Access
-// decides who may use which route, and hostCheck protects against DNS rebinding. openapi.json describes every route.
+// Any node can respond for the whole cluster, because every node's view covers all of it. A GET changes nothing. Access
+// controls which client may use which route, and hostCheck protects against DNS rebinding. openapi.json describes every
+// route.
 //
-// Revisions and epochs are 64 bits wide and travel as decimal strings, as in etcd's own JSON: JavaScript and jq would
-// round large ones silently. They are to be compared as integers. All other numbers are small.
+// Revisions and epochs have 64 bits and are encoded as decimal strings, as in etcd's own JSON, because JavaScript and
+// jq would silently round large numbers. Clients should compare them as integers. All other numbers are small.
 package server
 
 import (
@@ -28,39 +29,38 @@ import (
 	"github.com/drm-cluster/drm/internal/rates"
 )
 
-// Options says what a node's HTTP side is made of. Cluster, Control, Metrics and Node are required.
+// Options configures a node's HTTP server. Cluster, Control, Metrics and Node are required.
 type Options struct {
 	Cluster Cluster
 	Control *control.Client
 	// Without lists the paths of routes that are not served.
 	Without []string
-	// Look is events.Look on the node's store.
+	// Look reads the events of a topic: events.Look on the node's store.
 	Look func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error)
-	// More are routes beside the node's own.
+	// More lists additional routes.
 	More []Route
-	// Send is that of a *websocket.Runner; nil: nothing is sent here.
+	// Send is the Send method of a *websocket.Runner. If it is nil, the send route is not served.
 	Send func(ctx context.Context, id string, data []byte, binary bool) (epoch int64, err error)
-	// Rates tells what resources held here do in a second; nil: nobody counts.
+	// Rates measures the activity of this node's resources. It may be nil.
 	Rates *rates.Rates
-	// Trouble returns what keeps the store from doing what it is asked, though it answers, and what to do; nil for
-	// nothing.
+	// Trouble returns an error, with advice, while the store is reachable but unusable, and nil otherwise.
 	Trouble func() error
-	History *history.History // nil: nothing is remembered
+	History *history.History // if nil, there is no history and no change stream
 	Metrics http.Handler
-	Node    string // the node's id; also a name under which it may be called
-	Version string // of the program
-	Prefix  string // of drm's keys in the store, to name them in full; default /drm/
-	// Environment is what the page says at its top.
+	Node    string // the node's ID, which is also an allowed host name
+	Version string // the program's version
+	Prefix  string // prefix of drm's etcd keys, for showing full keys; default /drm/
+	// Environment is the label at the top of the web page.
 	Environment page.Environment
-	Dev         bool // the cluster is that of drm dev
-	// AllowedHosts are further names under which the node may be called, each with or without a port. One that begins
-	// with a dot stands for every name that ends with it. localhost and IP addresses always may.
+	Dev         bool // the node belongs to drm dev
+	// AllowedHosts are additional names that the Host header may have, each with or without a port. A name with a
+	// leading dot matches all its subdomains. localhost and IP addresses are always allowed.
 	AllowedHosts []string
-	Access       *Access      // who may do what; nil: everybody has every permission but put
-	Log          *slog.Logger // of what goes wrong in answering; nil: nowhere
+	Access       *Access      // access control; if nil, every client has every permission but put
+	Log          *slog.Logger // if nil, nothing is logged
 }
 
-// Cluster is the node's view: the methods of a *cluster.Loop. All may be called concurrently.
+// Cluster gives access to the node's view, through the methods of a *cluster.Loop. All must be safe for concurrent use.
 type Cluster struct {
 	Stats     func() cluster.Stats
 	Info      func(context.Context) (cluster.ClusterInfo, error)
@@ -72,19 +72,19 @@ type Cluster struct {
 const (
 	// queryTimeout is how long a request may wait for the loop and the store.
 	queryTimeout = 5 * time.Second
-	// maxLoopQueries is how many requests may ask the loop at a time: it answers between its own turns, and
-	// nobody who reads may keep it from renewing.
+	// maxLoopQueries limits concurrent queries of the loop. The loop serves them between its own iterations, and
+	// readers must not delay its lease renewals.
 	maxLoopQueries = 2
 )
 
-// New returns the handler of everything that a node serves. It may be used concurrently.
+// New returns the handler of all routes of a node. It is safe for concurrent use.
 func New(o Options) http.Handler {
 	s := newServer(o)
 	return s.newHandler(s.routes())
 }
 
-// NewProbes returns the handler of a node's health and metrics alone, for a listener of their own: whoever reaches that
-// may see them.
+// NewProbes returns a handler of only the health and metrics routes, for a separate listener. It requires no
+// authentication.
 func NewProbes(o Options) http.Handler {
 	s := newServer(o)
 	s.probesOnly = true
@@ -98,6 +98,7 @@ func NewProbes(o Options) http.Handler {
 	return s.newHandler(probes)
 }
 
+// newServer returns a server with defaults for the unset options.
 func newServer(o Options) *server {
 	s := &server{
 		Options:   o,
@@ -114,7 +115,7 @@ func newServer(o Options) *server {
 	if s.Prefix == "" {
 		s.Prefix = "/drm/"
 	}
-	// A request to a store that doesn't answer would wait for its timeout, and keep others from the loop meanwhile.
+	// Fail fast while the view is stale. A request to an unreachable etcd would hold a loop slot until it times out.
 	s.Control = o.Control.WithCheck(func(context.Context) error {
 		if stale := s.staleness(); stale != nil {
 			return stale
@@ -124,7 +125,8 @@ func newServer(o Options) *server {
 	return s
 }
 
-// newHandler serves some routes.
+// newHandler returns the handler of routes, wrapped in authorization, cross-origin protection, the host check and
+// security headers.
 func (s *server) newHandler(routes []route) http.Handler {
 	s.served = routes
 	mux := http.NewServeMux()
@@ -138,12 +140,12 @@ func (s *server) newHandler(routes []route) http.Handler {
 	}
 	mux.HandleFunc("/", s.notFound)
 
-	// Pages of other origins, in the browser of somebody who can reach this node, are not to change anything.
 	if !s.probesOnly {
 		for _, name := range page.Files {
 			mux.HandleFunc("GET /"+name, func(w http.ResponseWriter, _ *http.Request) { s.logResponseError(page.File(w, name)) })
 		}
 	}
+	// A page of another origin must not write through the browser of a user who can reach this node.
 	crossOrigin := http.NewCrossOriginProtection()
 	crossOrigin.SetDenyHandler(http.HandlerFunc(s.denyCrossOrigin))
 	return withSecurityHeaders(newHostCheck(append([]string{s.Node}, s.AllowedHosts...), crossOrigin.Handler(s.markStale(mux))))
@@ -152,28 +154,29 @@ func (s *server) newHandler(routes []route) http.Handler {
 type server struct {
 	Options
 	served         []route
-	probesOnly     bool          // nothing but health and metrics
-	loopSlots      chan struct{} // holds a place per request that asks the loop
-	publishSlots   chan struct{} // and one per request that publishes
-	sendSlots      chan struct{} // and one per message that is sent
-	eventListSlots chan struct{} // and one per request that looks at a topic
-	boardSlots     chan struct{} // and one per board that is put together
-	historySlots   chan struct{} // and one per request that asks the history
-	streamSlots    chan struct{} // and one per stream of changes
-	peers          *Caller       // of other nodes
+	probesOnly     bool          // serves only health and metrics
+	loopSlots      chan struct{} // semaphore for queries of the loop
+	publishSlots   chan struct{} // semaphore for publish requests
+	sendSlots      chan struct{} // semaphore for send requests
+	eventListSlots chan struct{} // semaphore for listings of events
+	boardSlots     chan struct{} // semaphore for building boards
+	historySlots   chan struct{} // semaphore for history requests
+	streamSlots    chan struct{} // semaphore for change streams
+	peers          *Caller       // client for other nodes
 
 	specWrites []chan struct{} // one semaphore for each of specQueues
 }
 
-// route is one thing that is served, for the mux and for the index.
+// route describes one endpoint, for the mux and for the index.
 type route struct {
 	method     string // any but GET is a write: it is logged, and refused by --read-only
 	path       string // a pattern of http.ServeMux
 	summary    string
 	serve      http.HandlerFunc
-	permission permissions // one of them; none: it is for everybody
+	permission permissions // the required permission; permNone means public
 }
 
+// routes returns all routes that the options enable.
 func (s *server) routes() []route {
 	routes := []route{
 		{"GET", "/{$}", "this list; to browsers a page of who holds what, and what happened", s.serveIndex, permRead},
@@ -221,7 +224,8 @@ func (s *server) routes() []route {
 	return slices.DeleteFunc(routes, func(r route) bool { return slices.Contains(s.Without, r.path) })
 }
 
-// loopHandler makes a handler of a function that asks the loop or the store: its answer, or its error, is told as JSON.
+// loopHandler returns a handler that calls handle with a loop slot and queryTimeout, and sends its result or error as
+// JSON.
 func (s *server) loopHandler(handle func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
@@ -240,10 +244,10 @@ func (s *server) loopHandler(handle func(*http.Request) (any, error)) http.Handl
 	}
 }
 
-// acquireLoopSlot waits until the loop may be asked; leave is to be called when it has answered.
+// acquireLoopSlot waits until the loop may be queried. After success, the caller must call releaseLoopSlot.
 func (s *server) acquireLoopSlot(ctx context.Context) error { return acquireSlot(ctx, s.loopSlots) }
 
-// acquireSlot waits for one of some places.
+// acquireSlot acquires the semaphore slots. It returns a 503 error if ctx ends first.
 func acquireSlot(ctx context.Context, slots chan<- struct{}) error {
 	select {
 	case slots <- struct{}{}:
@@ -255,28 +259,29 @@ func acquireSlot(ctx context.Context, slots chan<- struct{}) error {
 
 func (s *server) releaseLoopSlot() { <-s.loopSlots }
 
-// Route is something that a program serves beside what every node does, such as what a kind has to say.
+// Route is an additional route that a program serves, such as one for a resource kind. Answer returns the value to send
+// as JSON.
 type Route struct {
 	Path   string // a pattern of http.ServeMux
-	Says   string // for the index
-	Posts  bool   // it does something, so it is asked for with POST
+	Says   string // the description in the index
+	Posts  bool   // the route uses POST and needs the permission operate, instead of GET and read
 	Answer func(*http.Request) (any, error)
 }
 
-// Problem is an error that the caller can do something about; its text says what.
+// Problem returns an error that is sent to the client with the given HTTP status. text should include what to do.
 func Problem(status int, text string) error { return httpError{status, text} }
 
-// StatusOf returns the status of a Problem.
+// StatusOf returns the HTTP status of an error made by Problem, and whether err is one.
 func StatusOf(err error) (status int, ok bool) {
 	var p httpError
 	ok = errors.As(err, &p)
 	return p.status, ok
 }
 
-// Query reads the query strictly: a parameter that is not among those allowed is a Problem.
+// Query parses the query of r. It returns a 400 error for a parameter that is repeated or not in allowed.
 func Query(r *http.Request, allowed ...string) (url.Values, error) { return parseQuery(r, allowed...) }
 
-// Key is the resource that the path of a request names.
+// Key returns the key of the resource that the path of r names, or a 400 error.
 func Key(r *http.Request) (cluster.Key, error) {
 	key, err := control.ParseKey(r.PathValue("kind"), r.PathValue("id"))
 	if err != nil {
@@ -285,7 +290,8 @@ func Key(r *http.Request) (cluster.Key, error) {
 	return key, nil
 }
 
-// jsonHandler makes a handler of a Route's function.
+// jsonHandler returns a handler that sends the result of handle as JSON. It maps cluster.ErrNoResource to 404, and adds
+// Retry-After to a 429.
 func (s *server) jsonHandler(handle func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		value, err := handle(r)
@@ -331,10 +337,10 @@ func (s *server) getOpenAPI(r *http.Request) (any, error) {
 	return document, err
 }
 
-// staleHeader is on every answer of a node whose view is stale. Its value is when etcd last answered.
+// staleHeader is set on every response of a node whose view is stale. Its value is when etcd last responded.
 const staleHeader = "Drm-Stale-Since"
 
-// staleness returns why the node's view is out of date, nil if it is fresh. A server without Stats has no view.
+// staleness returns why the node's view is out of date, or nil if it is fresh. A server without Stats has no view.
 func (s *server) staleness() *cluster.Stale {
 	if s.Cluster.Stats == nil {
 		return nil
@@ -342,7 +348,7 @@ func (s *server) staleness() *cluster.Stale {
 	return s.Cluster.Stats().Stale
 }
 
-// markStale adds staleHeader to the answers of next.
+// markStale adds staleHeader to the responses of next while the view is stale.
 func (s *server) markStale(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if stale := s.staleness(); stale != nil {

@@ -22,7 +22,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// node stands for a running node: what its loop would answer, and a store that is real but for being in memory.
+// node is a fake node, with canned responses of its loop and an in-memory store.
 type node struct {
 	mu        sync.Mutex
 	stats     cluster.Stats
@@ -30,7 +30,7 @@ type node struct {
 	resources map[cluster.Key]cluster.ResourceInfo
 	loopErr   error
 	storeErr  error
-	records   []cluster.Record // that List finds
+	records   []cluster.Record // returned by List
 	past      *history.History
 
 	memory *clustertest.Memory
@@ -88,7 +88,7 @@ func (n *node) cluster() Cluster {
 	}
 }
 
-// control returns the client of the node's store; cfg may have what publishing needs.
+// control returns a client of the node's store. cfg may have the fields that publishing needs.
 func (n *node) control(cfg control.Config) *control.Client {
 	cfg.Store = nodeStore{n: n}
 	return control.New(cfg)
@@ -121,7 +121,7 @@ func (n *node) handler() http.Handler {
 	})
 }
 
-// request sends one request to a real server and returns the answer with its body.
+// request sends one request to a real server, and returns the response and its body.
 func (n *node) request(t *testing.T, method, path string, header ...string) (*http.Response, string) {
 	t.Helper()
 	server := httptest.NewServer(n.handler())
@@ -148,7 +148,7 @@ func (n *node) request(t *testing.T, method, path string, header ...string) (*ht
 	return answer, string(body)
 }
 
-// get reads one JSON answer into value.
+// get decodes one JSON response into value.
 func (n *node) get(t *testing.T, path string, value any) {
 	t.Helper()
 	answer, body := n.request(t, "GET", path)
@@ -160,7 +160,7 @@ func (n *node) get(t *testing.T, path string, value any) {
 	}
 }
 
-// Every refusal is JSON with one sentence that says what to do.
+// Every error is JSON with one sentence that includes what to do.
 func TestErrors(t *testing.T) {
 	for _, c := range []struct {
 		name, method, path string
@@ -202,7 +202,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// A node that can't answer says so, and that others can.
+// A node whose loop doesn't respond reports that, and refers to other nodes.
 func TestLoopDoesNotAnswer(t *testing.T) {
 	n := newNode()
 	n.loopErr = errors.New("ask the loop: context deadline exceeded")
@@ -214,7 +214,7 @@ func TestLoopDoesNotAnswer(t *testing.T) {
 	}
 }
 
-// No more than two requests ask the loop at once; who waits in vain is told so.
+// At most two requests query the loop concurrently. A request that times out waiting gets an error.
 func TestFewAskAtOnce(t *testing.T) {
 	inside, leave := make(chan struct{}, maxLoopQueries+1), make(chan struct{})
 	n := newNode()
@@ -268,7 +268,7 @@ func (n *node) setStale(stale *cluster.Stale) {
 
 var staleSinceNoon = &cluster.Stale{Node: "a", Since: time.Date(2026, 11, 24, 12, 0, 0, 0, time.UTC), Stopped: true}
 
-// The store never answers here, so each answer also shows that it was not waited for.
+// The store never responds here, so each response also shows that the server didn't wait for it.
 func TestEveryAnswerSaysThatTheViewIsStale(t *testing.T) {
 	n := newNode()
 	n.startHistory(t)

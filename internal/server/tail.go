@@ -43,7 +43,7 @@ func (s *server) tailHandler() http.HandlerFunc {
 		emit := startTailStream(w)
 		switch {
 		case r.Method == http.MethodHead:
-		case r.Header.Get(forwardedByHeader) != "": // the caller follows the resource itself
+		case r.Header.Get(forwardedByHeader) != "": // the caller follows the resource across moves itself
 			err = s.tailLocally(ctx, key, emit)
 		default:
 			err = s.newTail(key).Run(ctx, emit)
@@ -73,11 +73,13 @@ func (s *server) checkTail(r *http.Request) (cluster.Key, error) {
 	return key, err
 }
 
-// hidesMessages reports whether the node is read-only and open to everybody. Its callers are meant to be readers.
+// hidesMessages reports whether the node is read-only and has no authentication. Its clients are meant to be mere
+// readers, so they may not tail messages.
 func (s *server) hidesMessages() bool {
 	return s.Access != nil && s.Access.ReadOnly && !s.Access.Asks()
 }
 
+// checkHasMessages returns a 422 error unless resources of the kind of key have messages to tail.
 func (s *server) checkHasMessages(key cluster.Key) error {
 	if s.Rates == nil || !slices.Contains(s.Rates.MessageKinds, key.Kind) {
 		return httpError{http.StatusUnprocessableEntity, fmt.Sprintf("resources of kind %s have no messages that drm could show", key.Kind)}
@@ -263,10 +265,13 @@ type tailOutput struct {
 	reattached bool   // and no message has been shown since
 }
 
+// reportWaiting emits a notice that the tail is waiting, and why.
 func (o *tailOutput) reportWaiting(reason string) {
 	_ = o.send([]TailEvent{{Type: tailWaiting, Detail: "waiting: " + reason}}) // an error ends the tail
 }
 
+// send emits events, without repeated waiting notices and with a count of the messages missed before a reattachment. An
+// error of emit ends the tail.
 func (o *tailOutput) send(events []TailEvent) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()

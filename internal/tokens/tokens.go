@@ -68,12 +68,13 @@ type Grant struct {
 
 // result is the outcome of a login, which is reused until it expires.
 type result struct {
-	token    string // with err: the previous token
+	token    string // the previous token if err is set
 	err      error
 	expires  time.Time
-	refusals int // in a row
+	refusals int // consecutive refusals
 }
 
+// isUsable reports whether r has a token that has not expired.
 func (r result) isUsable() bool { return r.err == nil && time.Now().Before(r.expires) }
 
 // Cache holds the tokens of one run. It may be used concurrently.
@@ -233,6 +234,7 @@ func (c *Cache) setResult(secret string, r result) {
 	c.results[secret] = r
 }
 
+// lock acquires c.busy, unless ctx ends first.
 func (c *Cache) lock(ctx context.Context) error {
 	select {
 	case c.busy <- struct{}{}:

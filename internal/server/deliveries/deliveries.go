@@ -1,4 +1,5 @@
-// Package deliveries has the HTTP routes of webhooks. They are apart from package server, which links no built-in kind.
+// Package deliveries implements the HTTP routes of webhooks. It is separate from package server, which links no
+// built-in kind.
 package deliveries
 
 import (
@@ -18,35 +19,34 @@ import (
 )
 
 const (
-	// maxRequests is how many requests may ask about deliveries, or for them, at a time: each may wait for another
-	// node.
+	// maxRequests limits concurrent requests to these routes, because each may wait for another node.
 	maxRequests = 8
-	// requestTimeout is how long a webhook's holder may take.
+	// requestTimeout is how long a request may wait for the webhook's holder.
 	requestTimeout = 10 * time.Second
-	// maxBodyBytes is how large the body of such a request may be.
+	// maxBodyBytes is the maximum size of a request body.
 	maxBodyBytes = 64 << 10
 
 	defaultLimit = 100
 	maxLimit     = 10_000
 )
 
-// deliveriesResponse is what became of the events of a webhook.
+// deliveriesResponse is the delivery state of a webhook's events.
 type deliveriesResponse struct {
 	cluster.Key
 	webhook.Deliveries
-	Left int `json:"left,omitempty"` // events beyond the limit
+	Left int `json:"left,omitempty"` // number of events beyond the limit
 }
 
-// actionResponse is what was planned, and to how many events it was done.
+// actionResponse is the plan of a replay or drop, and the number of events to which it was applied.
 type actionResponse struct {
 	*webhook.Plan
 	Done int `json:"done"`
 }
 
-// handlers serves what became of the events of webhooks, and has them sent or forgotten.
+// handlers implements the routes that list, test, replay and drop a webhook's deliveries.
 type handlers struct {
 	webhooks *webhook.Operator
-	slots    chan struct{} // holds a place per request
+	slots    chan struct{} // semaphore for requests
 }
 
 // Routes returns the routes about the deliveries of webhooks.
@@ -76,7 +76,8 @@ func Routes(webhooks *webhook.Operator) []server.Route {
 	}
 }
 
-// withWebhook makes an answer of a function that reads or decides about the deliveries of a webhook.
+// withWebhook wraps a handler that takes a webhook's ID. The wrapper applies the concurrency, time and size limits,
+// rejects other kinds, and maps errors to HTTP statuses.
 func (o *handlers) withWebhook(answer func(*http.Request, string) (any, error)) func(*http.Request) (any, error) {
 	return func(r *http.Request) (any, error) {
 		select {
@@ -100,7 +101,7 @@ func (o *handlers) withWebhook(answer func(*http.Request, string) (any, error)) 
 	}
 }
 
-// withHTTPStatus gives an error its status.
+// withHTTPStatus maps the errors of a webhook.Operator to HTTP statuses. It returns other errors unchanged.
 func withHTTPStatus(err error, key cluster.Key) error {
 	switch {
 	case errors.Is(err, webhook.ErrNoEvent):
@@ -119,7 +120,7 @@ func badRequest(format string, args ...any) error {
 	return server.Problem(http.StatusBadRequest, fmt.Sprintf(format, args...))
 }
 
-// listDeliveries tells what is on record of a webhook's deliveries.
+// listDeliveries returns the recorded deliveries of a webhook, filtered by the query.
 func (o *handlers) listDeliveries(r *http.Request, id string) (any, error) {
 	q, err := server.Query(r, "state", "since", "limit")
 	if err != nil {
@@ -148,7 +149,7 @@ func (o *handlers) listDeliveries(r *http.Request, id string) (any, error) {
 	return answer, nil
 }
 
-// findEvent returns what became of one event.
+// findEvent returns the delivery state of one event.
 func (o *handlers) findEvent(r *http.Request, id string) (any, error) {
 	if _, err := server.Query(r); err != nil {
 		return nil, err
@@ -156,7 +157,7 @@ func (o *handlers) findEvent(r *http.Request, id string) (any, error) {
 	return o.webhooks.Find(r.Context(), id, r.PathValue("event"))
 }
 
-// sendTestEvent returns the receiver's answer to a test event. An empty body asks for the default event.
+// sendTestEvent returns the receiver's response to a test event. An empty body selects the default event.
 func (o *handlers) sendTestEvent(r *http.Request, id string) (any, error) {
 	if _, err := server.Query(r); err != nil {
 		return nil, err
@@ -170,7 +171,8 @@ func (o *handlers) sendTestEvent(r *http.Request, id string) (any, error) {
 	return o.webhooks.Test(r.Context(), id, e)
 }
 
-// actionHandler has a webhook's holder replay or drop events, and answers when that is on record.
+// actionHandler returns a handler that makes a webhook's holder replay or drop events. The handler returns once the
+// holder has recorded the action, or only returns the plan for a dry run.
 func (o *handlers) actionHandler(do webhook.Action) func(*http.Request, string) (any, error) {
 	return func(r *http.Request, id string) (any, error) {
 		if _, err := server.Query(r); err != nil {
@@ -189,7 +191,7 @@ func (o *handlers) actionHandler(do webhook.Action) func(*http.Request, string) 
 	}
 }
 
-// readChoice reads which events are meant.
+// readChoice parses the body of a replay or drop request: the selected events, and whether it is a dry run.
 func readChoice(body io.Reader) (c webhook.Choice, dry bool, err error) {
 	var request struct {
 		Events []string      `json:"events"`

@@ -10,7 +10,7 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// Each error of an operator has a status by which a program can tell what to do.
+// Each error of a webhook.Operator has a status from which a client can decide what to do.
 func TestErrorsOfOperatorsHaveTheirStatus(t *testing.T) {
 	for err, want := range map[error]int{
 		webhook.ErrNoEvent: 404, webhook.ErrWrong: 400, webhook.ErrRefused: 409, state.ErrUnanswered: 504,
