@@ -20,7 +20,7 @@ const largeHistory = 10_000
 // Errors that Check returns for an etcd that is reachable.
 var (
 	// ErrUnfit means that this etcd is too old for drm. Waiting does not help.
-	ErrUnfit = errors.New("this etcd won't do")
+	ErrUnfit = errors.New("unsupported etcd")
 	// ErrAlarm means that etcd has raised an alarm (NOSPACE or CORRUPT), and rejects writes until an operator has fixed
 	// the cause.
 	ErrAlarm = errors.New("etcd has raised an alarm")
@@ -39,7 +39,7 @@ func (s *Store) Check(ctx context.Context) (warnings []string, err error) {
 		case errors.Is(err, ErrUnfit), isRefusal(err) && s.alarmFromError(err) == nil:
 			return warnings, s.wrapError("check "+status.endpoint, err)
 		case err != nil && s.alarmFromError(err) == nil:
-			unreachable = append(unreachable, fmt.Errorf("%s: %w", status.endpoint, err))
+			unreachable = append(unreachable, endpointError(status.endpoint, err))
 		}
 		if alarm := s.alarmFromError(err); alarm != nil {
 			return warnings, fmt.Errorf("check %s: %w", status.endpoint, alarm)
@@ -47,10 +47,10 @@ func (s *Store) Check(ctx context.Context) (warnings []string, err error) {
 		warnings = append(warnings, w...)
 	}
 	if len(unreachable) == len(statuses) {
-		return warnings, fmt.Errorf("reach etcd: %w; is it running, are the endpoints right, and is it https:// or http:// as etcd has it?", errors.Join(unreachable...))
+		return warnings, fmt.Errorf("reach etcd: %w; check the address and the scheme (http or https)", errors.Join(unreachable...))
 	}
 	for _, e := range unreachable {
-		warnings = append(warnings, fmt.Sprintf("one endpoint can't be used now: %v", e))
+		warnings = append(warnings, fmt.Sprintf("one endpoint is unavailable: %v", e))
 	}
 	if err := s.checkAccess(ctx); err != nil {
 		if alarm := s.alarmFromError(err); alarm != nil {
@@ -93,12 +93,12 @@ func (s *Store) fetchMemberStatuses(ctx context.Context) []memberStatus {
 // problems.
 func checkMember(status memberStatus) (warnings []string, err error) {
 	if status.isProxy {
-		warnings = append(warnings, fmt.Sprintf("%s is etcd's grpc-proxy, which answers renewals with those that it sent earlier: a node could go on "+
-			"with what others hold by then; name etcd's members instead", status.endpoint))
+		warnings = append(warnings, fmt.Sprintf("%s is etcd's grpc-proxy, which responds to lease renewals with earlier results: a node could keep running "+
+			"resources that have failed over; use the endpoints of etcd's members instead", status.endpoint))
 	}
 	switch {
 	case errors.Is(status.err, rpctypes.ErrPermissionDenied):
-		return append(warnings, fmt.Sprintf("%s tells its version only to root, as etcd 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 do; upgrade to %s",
+		return append(warnings, fmt.Sprintf("%s reports its version only to root, as etcd 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 do; upgrade to %s",
 			status.endpoint, recommendedVersions)), nil
 	case status.err != nil:
 		return warnings, status.err
@@ -107,7 +107,7 @@ func checkMember(status memberStatus) (warnings []string, err error) {
 		return warnings, err
 	}
 	if status.IsLearner {
-		warnings = append(warnings, fmt.Sprintf("%s is a learner and answers nothing yet; others are asked until it is promoted", status.endpoint))
+		warnings = append(warnings, fmt.Sprintf("%s is a learner and serves no requests yet; other members are used until it is promoted", status.endpoint))
 	}
 	warning, err := checkVersion(status.Version)
 	if err != nil {
@@ -146,9 +146,9 @@ func checkVersion(version string) (warning string, err error) {
 	case n[0] < 3 || n[0] == 3 && n[1] < 5:
 		return "", fmt.Errorf("%w: etcd %s is too old; upgrade to %s", ErrUnfit, version, recommendedVersions)
 	case before(28, 9):
-		return fmt.Sprintf("etcd %s has faults that matter here (stale reads after a pause, lost watch events); upgrade to %s", version, recommendedVersions), nil
+		return fmt.Sprintf("etcd %s has bugs that affect drm (stale reads after a pause, lost watch events); upgrade to %s", version, recommendedVersions), nil
 	case before(33, 14, 1):
-		return fmt.Sprintf("the quota of etcd %s doesn't count what drm writes, so its disk may fill up; upgrade to %s", version, recommendedVersions), nil
+		return fmt.Sprintf("the quota of etcd %s doesn't count drm's writes, so its disk may fill up; upgrade to %s", version, recommendedVersions), nil
 	}
 	return "", nil
 }
@@ -218,7 +218,7 @@ func (s *Store) Space(ctx context.Context) (Space, error) {
 		})
 		return status, err
 	})
-	return Space{status.GetDbSizeInUse(), status.GetDbSize(), status.GetDbSizeQuota()}, s.wrapError("ask how full etcd is", err)
+	return Space{status.GetDbSizeInUse(), status.GetDbSize(), status.GetDbSizeQuota()}, s.wrapError("read etcd's database size", err)
 }
 
 // Trouble returns an error, with advice, if etcd is reachable but unusable because of an alarm or a refused login.
@@ -284,9 +284,9 @@ func (a *alarmState) raisedCount() int {
 func (s *Store) alarmFromError(err error) error {
 	switch {
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		return fmt.Errorf("%w: NOSPACE: %w: what is held stays held, but nothing else can be claimed or published; %s", ErrAlarm, rpctypes.ErrNoSpace, s.adviceFor(err))
+		return fmt.Errorf("%w: NOSPACE: %w: every claimed resource stays held, but no other can be claimed and no event published; %s", ErrAlarm, rpctypes.ErrNoSpace, s.adviceFor(err))
 	case errors.Is(err, rpctypes.ErrCorrupt):
-		return fmt.Errorf("%w: CORRUPT: %w: what is held stays held, but nothing falls free and nothing can be claimed or published; %s", ErrAlarm, rpctypes.ErrCorrupt, s.adviceFor(err))
+		return fmt.Errorf("%w: CORRUPT: %w: every claimed resource stays held, but there is no failover, and no resource can be claimed or event published; %s", ErrAlarm, rpctypes.ErrCorrupt, s.adviceFor(err))
 	}
 	return nil
 }
@@ -307,7 +307,7 @@ func (s *Store) refreshAlarm(ctx context.Context) {
 	case alarm != nil:
 		s.recordAlarm(alarm)
 	case known && s.alarm.clearIfUnchanged(raised):
-		s.cfg.Log.Info("etcd's alarm is over")
+		s.cfg.Log.Info("etcd's alarm was cleared")
 	}
 }
 

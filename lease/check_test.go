@@ -16,7 +16,7 @@ import (
 func TestCheckTellsWhenNothingAnswers(t *testing.T) {
 	s := open(t, []string{"http://127.0.0.1:1"}, func(c *Config) { c.RequestTimeout = time.Second })
 	_, err := s.Check(testContext(t))
-	wantErrorContains(t, err, "reach etcd", "127.0.0.1:1", "connection refused", "endpoints right")
+	wantErrorContains(t, err, "reach etcd", "127.0.0.1:1", "connection refused", "check the address")
 
 	e := etcdtest.Start(t)
 	half := open(t, []string{e.Endpoint, "http://127.0.0.1:1"}, func(c *Config) { c.RequestTimeout = time.Second })

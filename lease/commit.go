@@ -27,7 +27,7 @@ func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.An
 	}
 	if paths, only := readOnlyPaths(ops); only {
 		answer, err := s.commitReads(ctx, ops, paths)
-		return answer, s.wrapError("look up", s.diagnoseOps(ctx, err, ops...))
+		return answer, s.wrapError("read keys", s.diagnoseOps(ctx, err, ops...))
 	}
 	began, answered := time.Now(), s.traceCommit(ctx, ops)
 	defer func() {
@@ -93,7 +93,7 @@ func (s *Store) commitEach(ctx context.Context, ops []cluster.Op) (cluster.Answe
 // checkOps returns an error if ops exceed the limits of one request, write a key twice or misuse leases.
 func checkOps(ops []cluster.Op) error {
 	if len(ops) > cluster.MaxCommit {
-		return fmt.Errorf("%d ops in one request; %d is the most", len(ops), cluster.MaxCommit)
+		return fmt.Errorf("%d ops in one request; the limit is %d", len(ops), cluster.MaxCommit)
 	}
 	written := make(map[string]bool, len(ops))
 	var lease cluster.LeaseID
@@ -104,14 +104,14 @@ func checkOps(ops []cluster.Op) error {
 		}
 		switch {
 		case written[op.Path]:
-			return fmt.Errorf("%s is written twice in one request; put the writes into two", op.Path)
+			return fmt.Errorf("%s is written twice in one request; split the writes into two requests", op.Path)
 		case len(op.If) > cluster.MaxParts || parts > cluster.MaxParts:
-			return fmt.Errorf("the op on %q has %d guards and %d reads and writes; %d of each is the most",
+			return fmt.Errorf("the op on %q has %d guards and %d reads and writes; the limit is %d of each",
 				op.Path, len(op.If), parts, cluster.MaxParts)
 		case op.Lease != 0 && (op.Delete || op.Path == ""):
-			return fmt.Errorf("the op on %q names a lease but puts nothing", op.Path)
+			return fmt.Errorf("the op on %q names a lease but writes no value", op.Path)
 		case op.Lease != 0 && lease != 0 && op.Lease != lease:
-			return fmt.Errorf("leases %v and %v in one request; a lease that is gone would fail the other's ops", lease, op.Lease)
+			return fmt.Errorf("leases %v and %v in one request; an expired lease would fail the other's ops", lease, op.Lease)
 		}
 		if op.Path != "" {
 			written[op.Path] = true
@@ -177,13 +177,14 @@ func (s *Store) sendTxn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnRes
 	}
 }
 
-var errNotSent = errors.New("not connected")
+// errNotSent means that a request was not sent because its member is not connected.
+var errNotSent = errors.New("no connection")
 
 // sendTxnTo sends a transaction to one member, and checks the response for signs of a restore. It returns errNotSent if
 // the member is not connected.
 func (s *Store) sendTxnTo(ctx context.Context, m *member, request *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if !m.requests.awaitConnected(ctx) {
-		return nil, fmt.Errorf("%s: %w", m.endpoint, errNotSent)
+		return nil, fmt.Errorf("%w to %s", errNotSent, m.endpoint)
 	}
 	var response *pb.TxnResponse
 	before, err := s.restore.checkpoint()
@@ -246,7 +247,7 @@ func (s *Store) key(path string) []byte { return []byte(s.cfg.Prefix + path) }
 
 // errNoSpaceInDoubt means that etcd returned NOSPACE and it is unknown whether the write was applied, for example
 // because the keys have been overwritten since.
-var errNoSpaceInDoubt = fmt.Errorf("%w: NOSPACE: there is no space left, and the write may have been made all the same", ErrAlarm)
+var errNoSpaceInDoubt = fmt.Errorf("%w: NOSPACE: there is no space left, but the write may have been applied", ErrAlarm)
 
 // noSpaceInDoubt returns errNoSpaceInDoubt for a failed read of the keys. It includes err only as text, because a
 // refused read does not mean that the write was refused.

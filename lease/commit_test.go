@@ -76,7 +76,7 @@ func TestCommitRefusesWhatCannotBe(t *testing.T) {
 		"two leases":       {[]cluster.Op{{Path: "claims/a/1", Lease: 1}, {Path: "claims/a/2", Lease: 2}}, cluster.ErrRefused, "leases 1 and 2"},
 		"too many":         {make([]cluster.Op, cluster.MaxCommit+1), cluster.ErrRefused, "121 ops"},
 		"too many guards":  {[]cluster.Op{{If: make([]cluster.Guard, cluster.MaxParts+1)}}, cluster.ErrRefused, "9 guards"},
-		"lease on nothing": {[]cluster.Op{{Path: "claims/a/1", Delete: true, Lease: 1}}, cluster.ErrRefused, "puts nothing"},
+		"lease on nothing": {[]cluster.Op{{Path: "claims/a/1", Delete: true, Lease: 1}}, cluster.ErrRefused, "writes no value"},
 		"no such lease":    {[]cluster.Op{put("claims/a/1"), {Path: "claims/a/2", Lease: 99}}, cluster.ErrLeaseNotFound, "lease not found"},
 		"too large":        {[]cluster.Op{{Path: "claims/a/1", Value: bytes.Repeat([]byte("x"), 1600<<10)}}, cluster.ErrRefused, "--max-request-bytes"},
 		"far too large":    {[]cluster.Op{{Path: "claims/a/1", Value: bytes.Repeat([]byte("x"), 3<<20)}}, cluster.ErrRefused, "--max-request-bytes"},

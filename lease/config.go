@@ -80,7 +80,7 @@ func FromEnv(lookup func(string) (string, bool)) (Config, error) {
 	if list := e.readString("ENDPOINTS"); list != "" {
 		c.Endpoints = text.SplitList(list)
 		if len(c.Endpoints) == 0 {
-			e.errs = append(e.errs, fmt.Errorf("read ETCDCTL_ENDPOINTS %q: it names no endpoint", list))
+			e.errs = append(e.errs, fmt.Errorf("read ETCDCTL_ENDPOINTS %q: the list has no endpoint", list))
 		}
 	} else if e.readString("DISCOVERY_SRV") != "" {
 		e.errs = append(e.errs, errors.New("read ETCDCTL_DISCOVERY_SRV: DNS discovery is not supported; list the members in ETCDCTL_ENDPOINTS"))
@@ -155,7 +155,7 @@ func (c Config) Validate() error {
 	}
 	switch {
 	case len(secure) == 2:
-		return fmt.Errorf("configure etcd: %s is spoken to with TLS and %s without; give all endpoints the same scheme", secure[true], secure[false])
+		return fmt.Errorf("configure etcd: %s uses TLS and %s does not; give all endpoints the same scheme", secure[true], secure[false])
 	case !strings.HasSuffix(c.prefix(), "/") || len(c.prefix()) > 256:
 		return fmt.Errorf("configure etcd: prefix %q must end in / and have at most 256 bytes, such as /drm/", c.Prefix)
 	case (c.Cert == "") != (c.Key == ""):
@@ -188,7 +188,7 @@ type endpointAddress struct {
 // set.
 func (c Config) parseEndpoint(endpoint string) (endpointAddress, error) {
 	if strings.Contains(endpoint, "@") { // checked first, because the other errors would show the password
-		return endpointAddress{}, errors.New("read endpoint: user and password don't belong there; give them by themselves")
+		return endpointAddress{}, errors.New("read endpoint: user and password don't belong there; set them separately")
 	}
 	e := strings.TrimSpace(endpoint)
 	if !strings.Contains(e, "://") {
@@ -299,13 +299,13 @@ func (r *reloadingCredentials) current() credentials.TransportCredentials {
 // ClientHandshake reloads the certificate files and performs the TLS handshake.
 func (r *reloadingCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if err := r.reloader.Reload(); err != nil {
-		r.cfg.Load().Log.Warn("connect to etcd with the certificates read before; those in the files can't be used", "err", err)
+		r.cfg.Load().Log.Warn("the certificate files for etcd are unusable; connecting with the previous certificates", "err", err)
 	}
 	return r.current().ClientHandshake(ctx, authority, conn)
 }
 
 func (r *reloadingCredentials) ServerHandshake(net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return nil, nil, errors.New("shake hands: these credentials are a client's")
+	return nil, nil, errors.New("TLS handshake: these credentials are for clients only")
 }
 
 func (r *reloadingCredentials) Info() credentials.ProtocolInfo { return r.current().Info() }
@@ -323,7 +323,7 @@ func (s *Store) ReloadTLS() error {
 		return nil
 	}
 	if err := s.tls.reloader.Reload(); err != nil {
-		return fmt.Errorf("reload certificates: %w; the ones read before stay in use", err)
+		return fmt.Errorf("reload certificates: %w; the previous certificates stay in use", err)
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -19,6 +20,35 @@ import (
 
 // ErrClosed is returned by a Store that was closed.
 var ErrClosed = errors.New("the connection to etcd was closed")
+
+// shortError replaces the text of the errors that it wraps.
+type shortError struct {
+	text   string
+	causes []error
+}
+
+func (e *shortError) Error() string   { return e.text }
+func (e *shortError) Unwrap() []error { return e.causes }
+
+// shorten returns err without the prefixes in which gRPC wraps a connection error. Other errors are returned unchanged.
+func shorten(err error) error {
+	_, quoted, _ := strings.Cut(err.Error(), "connection error: desc = ")
+	text, syntaxErr := strconv.Unquote(quoted)
+	if syntaxErr != nil {
+		return err
+	}
+	text = strings.TrimPrefix(strings.TrimPrefix(text, "transport: "), "Error while dialing: ")
+	return &shortError{text, []error{err}}
+}
+
+// endpointError shortens err, and prefixes it with endpoint unless it names that address already.
+func endpointError(endpoint string, err error) error {
+	err = shorten(err)
+	if address := endpoint[strings.LastIndex(endpoint, "/")+1:]; address != "" && strings.Contains(err.Error(), address+":") {
+		return err
+	}
+	return fmt.Errorf("%s: %w", endpoint, err)
+}
 
 // codeOf returns the gRPC status code of err, which may be an etcd client error.
 func codeOf(err error) codes.Code {
@@ -92,15 +122,15 @@ func (s *Store) wrapError(op string, err error) error {
 func (s *Store) adviceFor(err error) string {
 	switch {
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		return "compact and defragment etcd, raise --quota-backend-bytes if need be, then run: etcdctl alarm disarm"
+		return "compact and defragment etcd, raise --quota-backend-bytes if necessary, then run: etcdctl alarm disarm"
 	case errors.Is(err, rpctypes.ErrCorrupt):
-		return "etcd's members disagree: see etcd's guide to data corruption before anything else"
+		return "etcd's members have inconsistent data: see etcd's guide to data corruption before anything else"
 	case errors.Is(err, rpctypes.ErrPermissionDenied):
 		return s.adviseOnPermission(err)
 	case errors.Is(err, rpctypes.ErrAuthFailed):
 		return adviceOnPassword(s.account.user())
 	case errors.Is(err, rpctypes.ErrUserEmpty):
-		return "etcd wants authentication: give a user and password (ETCDCTL_USER=name:password) or a client certificate"
+		return "etcd requires authentication: give a user and password (ETCDCTL_USER=name:password) or a client certificate"
 	case errors.Is(err, rpctypes.ErrTooManyOps):
 		return "etcd's --max-txn-ops must be 128 (its default) or more"
 	case errors.Is(err, rpctypes.ErrRequestTooLarge), codeOf(err) == codes.ResourceExhausted:

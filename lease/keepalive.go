@@ -471,7 +471,7 @@ func (r *leaderTenure) observe(term uint64) time.Duration {
 }
 
 // errOtherLeader means that the leader changed during a query.
-var errOtherLeader = errors.New("etcd has elected another leader meanwhile")
+var errOtherLeader = errors.New("etcd's leader changed during the request")
 
 // Silence returns how long each lease has gone without a renewal. See cluster.Store.
 func (s *Store) Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Silence, error) {
@@ -490,7 +490,7 @@ func (s *Store) Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Sil
 		}
 		return cluster.Silence{Leases: leases, Led: s.leaderTenure.observe(after.GetRaftTerm())}, err
 	})
-	return answer, s.wrapError(fmt.Sprintf("ask when %d leases were renewed", len(ids)), err)
+	return answer, s.wrapError(fmt.Sprintf("read the last renewal of %d leases", len(ids)), err)
 }
 
 // confirmLeader makes a linearizable read through m and returns its header, which has the term of the confirming

@@ -86,7 +86,7 @@ var ErrForgotten = errors.New("etcd has compacted its history since then")
 func (s *Store) List(ctx context.Context, r Range, each func(cluster.Batch) error) error {
 	err := s.listKeys(ctx, s.rangeKeys(r), each)
 	if r.At != 0 && errors.Is(err, rpctypes.ErrCompacted) {
-		return fmt.Errorf("list what was there at revision %d: %w", r.At, ErrForgotten)
+		return fmt.Errorf("list keys at revision %d: %w", r.At, ErrForgotten)
 	}
 	return err
 }

@@ -95,11 +95,11 @@ func (a *account) recordSuccess(with identity) {
 	defer a.mu.Unlock()
 	switch {
 	case a.refusal != nil:
-		a.log.Info("etcd takes the login again", "user", with.user)
+		a.log.Info("etcd accepts the login again", "user", with.user)
 	case with != a.configured:
-		a.log.Warn("etcd refuses the login that was read last; the one before is used until etcd takes the new one", "user", a.configured.user)
+		a.log.Warn("etcd refuses the new login; using the previous one until etcd accepts it", "user", a.configured.user)
 	case with != a.accepted:
-		a.log.Info("etcd takes the new login", "user", with.user)
+		a.log.Info("etcd accepts the new login", "user", with.user)
 	}
 	a.accepted, a.refusal = with, nil
 }
@@ -110,7 +110,7 @@ func (a *account) recordRefusal(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.refusal == nil {
-		a.log.Error("etcd refuses the login: nothing can be renewed or claimed; "+adviceOnPassword(a.configured.user), "err", err)
+		a.log.Error("etcd refuses the login: leases can't be renewed and resources can't be claimed; "+adviceOnPassword(a.configured.user), "err", err)
 	}
 	a.refusal, a.retryAt = err, time.Now().Add(loginRetryDelay)
 }

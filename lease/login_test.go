@@ -112,7 +112,7 @@ func TestARefusedLoginIsToldOnce(t *testing.T) {
 		t.Errorf("following ends with %v", err)
 	}
 	s.Close()
-	if lines := log.String(); strings.Count(lines, "level=ERROR") != 1 || strings.Contains(lines, "starts over") {
+	if lines := log.String(); strings.Count(lines, "level=ERROR") != 1 || strings.Contains(lines, "restarting the etcd watch") {
 		t.Errorf("the log says:\n%s", lines)
 	}
 }

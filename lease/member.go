@@ -215,7 +215,11 @@ func contextError(ctx context.Context, last error) error {
 	if last == nil || errors.Is(last, context.Cause(ctx)) {
 		return context.Cause(ctx)
 	}
-	return fmt.Errorf("%w; the last error was: %w", context.Cause(ctx), last)
+	cause := context.Cause(ctx)
+	if errors.Is(cause, context.DeadlineExceeded) && (errors.Is(last, errNotSent) || codeOf(last) == codes.Unavailable) {
+		return &shortError{shorten(last).Error(), []error{cause, last}} // the timeout is only a consequence
+	}
+	return fmt.Errorf("%w; last error: %w", cause, shorten(last))
 }
 
 // The store uses the configured endpoints and those in etcd's own member list. etcd's machines get replaced one by one,
@@ -236,14 +240,14 @@ func (s *Store) nextMember(m *member) *member {
 // used until etcd accepts the new one, so etcd and the settings may be changed in either order.
 func (s *Store) Reload(cfg Config) error {
 	if err := cfg.Validate(); err != nil {
-		return fmt.Errorf("%w; the settings before stay in use", err)
+		return fmt.Errorf("%w; the previous settings stay in use", err)
 	}
 	to, err := cfg.parseEndpoint(cfg.Endpoints[0])
 	if err != nil {
 		return err
 	}
 	if to.secure != (s.tls != nil) {
-		return errors.New("reload etcd's settings: to begin or to end speaking TLS takes a restart; the settings before stay in use")
+		return errors.New("reload etcd's settings: enabling or disabling TLS takes a restart; the previous settings stay in use")
 	}
 	if s.tls != nil {
 		cfg.Log = s.cfg.Log
@@ -383,7 +387,7 @@ func (s *Store) tryAddMember(ctx context.Context, endpoint string, id uint64) bo
 	s.membersMu.Lock()
 	defer s.membersMu.Unlock()
 	s.members.Store(new(append(slices.Clone(s.currentMembers()), m)))
-	s.cfg.Log.Info("etcd has a member that can be asked too", "endpoint", endpoint)
+	s.cfg.Log.Info("discovered an etcd member", "endpoint", endpoint)
 	return true
 }
 
@@ -424,7 +428,7 @@ func (s *Store) dropUnlistedMembers(listed []*pb.Member, working []*member) {
 			continue
 		}
 		next = slices.DeleteFunc(next, func(other *member) bool { return other == m })
-		s.cfg.Log.Info("etcd has a member no more", "endpoint", m.endpoint)
+		s.cfg.Log.Info("dropped an endpoint that etcd no longer lists", "endpoint", m.endpoint)
 		s.work.Go(func() {
 			_ = times.Pause(s.ctx, s.cfg.RequestTimeout) // lets requests in flight finish
 			m.close()

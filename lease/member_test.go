@@ -136,7 +136,7 @@ func TestReloadLeavesWhatCannotWork(t *testing.T) {
 	for words, c := range map[string]Config{
 		"no endpoints": {}, "a restart": {Endpoints: []string{"https://127.0.0.1:1"}}, "host and port": {Endpoints: []string{"x"}},
 	} {
-		wantErrorContains(t, s.Reload(c), words, "the settings before stay in use")
+		wantErrorContains(t, s.Reload(c), words, "the previous settings stay in use")
 	}
 	commit(t, s, put("claims/a/1"))
 }

@@ -215,7 +215,7 @@ func (s *Store) Share(ctx context.Context, id cluster.LeaseID, ttl time.Duration
 		return err == nil, err
 	})
 	if existed || err != nil {
-		return existed, s.wrapError(fmt.Sprintf("look for lease %v", id), err)
+		return existed, s.wrapError(fmt.Sprintf("look up lease %v", id), err)
 	}
 	_, err = s.Grant(ctx, id, ttl)
 	if errors.Is(err, rpctypes.ErrLeaseExist) {
@@ -307,13 +307,13 @@ func (p *restoreDetector) checkResponse(m checkpoint, h *pb.ResponseHeader) erro
 	defer p.mu.Unlock()
 	switch {
 	case p.era != m.era:
-		return fmt.Errorf("%w: this answer was asked for before", cluster.ErrRestored)
+		return fmt.Errorf("%w: the request was sent before that", cluster.ErrRestored)
 	case p.restoreErr != nil:
 		return p.restoreErr
 	case p.clusterID != 0 && h.ClusterId != p.clusterID:
-		return p.voidEra("its cluster id was %x and is %x", p.clusterID, h.ClusterId)
+		return p.voidEra("its cluster ID changed from %x to %x", p.clusterID, h.ClusterId)
 	case h.Revision < m.rev:
-		return p.voidEra("its revision was %d and is %d", m.rev, h.Revision)
+		return p.voidEra("its revision dropped from %d to %d", m.rev, h.Revision)
 	}
 	p.clusterID, p.rev = h.ClusterId, max(p.rev, h.Revision)
 	return nil
@@ -328,7 +328,7 @@ func (p *restoreDetector) observeWatch(l *era, h *pb.ResponseHeader, rev int64) 
 	case p.era != l || p.restoreErr != nil:
 		return cluster.ErrRestored
 	case p.clusterID != 0 && h.ClusterId != p.clusterID:
-		return p.voidEra("its cluster id was %x and is %x", p.clusterID, h.ClusterId)
+		return p.voidEra("its cluster ID changed from %x to %x", p.clusterID, h.ClusterId)
 	}
 	p.rev = max(p.rev, rev)
 	return nil

@@ -86,7 +86,7 @@ func (s *Store) followKeys(ctx context.Context, era *era, keys keyRange, out cha
 		if isRetryable(err) {
 			level = slog.LevelDebug // another member takes over, or the node logs the outage once
 		}
-		s.cfg.Log.Log(ctx, level, "following etcd starts over", "keys", keys.name, "reason", reason, "revision", f.rev, "err", err)
+		s.cfg.Log.Log(ctx, level, "restarting the etcd watch", "keys", keys.name, "reason", reason, "revision", f.rev, "err", err)
 		if f.rev > before {
 			wait, refusals, f.silenceTimeout = minRestartDelay, 0, minSilenceTimeout
 		} else if errors.Is(err, errSilent) {
@@ -224,7 +224,7 @@ func (f *follower) watch(ctx context.Context) error {
 		return f.s.wrapError("watch", err)
 	}
 	if !m.watches.awaitConnected(limited) {
-		return fmt.Errorf("watch %s: %w", m.endpoint, errNotSent)
+		return fmt.Errorf("watch: %w to %s", errNotSent, m.endpoint)
 	}
 	remote, err := pb.NewWatchClient(m.watches).Watch(withRequestMetadata(ctx, token))
 	if err != nil {
@@ -486,7 +486,7 @@ func (w *watchSession) endListing() error {
 		return fmt.Errorf("follow: %w", err)
 	}
 	if err != nil {
-		w.s.cfg.Log.Warn("listing etcd in the background failed; the watch goes on", "err", err)
+		w.s.cfg.Log.Warn("background listing of etcd failed; the watch continues", "err", err)
 	}
 	return nil
 }

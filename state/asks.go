@@ -50,7 +50,7 @@ func (b *Book) followAsks(ctx context.Context) {
 		for ctx.Err() == nil {
 			err := b.store.FollowRange(ctx, lease.Range{Below: askRoot}, batches)
 			if ctx.Err() == nil {
-				b.o.Log.Warn("following what operators ask starts over", "err", err)
+				b.o.Log.Warn("restarting the watch of operator requests", "err", err)
 				_ = times.Pause(ctx, maxRetryDelay)
 			}
 		}
@@ -190,7 +190,7 @@ func (p *Page) Close() {
 }
 
 // ErrUnanswered means that no holder executed a request in time. The request was withdrawn, so it will not be executed.
-var ErrUnanswered = errors.New("not done in time, and taken back")
+var ErrUnanswered = errors.New("timed out and was withdrawn")
 
 // Request sends an operator request to the holder of a resource, and returns once the holder has executed it. It
 // returns the revision of the request, under which kinds store their results. If ctx ends first, Request withdraws the
@@ -198,7 +198,7 @@ var ErrUnanswered = errors.New("not done in time, and taken back")
 func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any) (rev int64, err error) {
 	value, err := json.Marshal(request)
 	if err != nil {
-		return 0, fmt.Errorf("encode ask: %w", err)
+		return 0, fmt.Errorf("encode operator request: %w", err)
 	}
 	// The write must complete, and be withdrawn if necessary, even after ctx has ended.
 	cleanupCtx, cancel := withGracePeriod(ctx, 10*time.Second)
@@ -207,9 +207,9 @@ func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any
 	answer, err := store.Commit(cleanupCtx, []cluster.Op{{Path: path, Value: value}})
 	switch {
 	case errors.Is(err, cluster.ErrRefused):
-		return 0, fmt.Errorf("ask %s: %w", k, err)
+		return 0, fmt.Errorf("request to %s: %w", k, err)
 	case err != nil:
-		return 0, fmt.Errorf("ask %s: %w; it may still be done", k, err)
+		return 0, fmt.Errorf("request to %s: %w; it may still be executed", k, err)
 	case awaitDeletion(ctx, store, path):
 		return answer.Rev, nil
 	}
@@ -231,11 +231,11 @@ func withdrawAsk(ctx context.Context, store *lease.Store, k cluster.Key, ask clu
 	}})
 	switch {
 	case err != nil:
-		return fmt.Errorf("take back what was asked of %s: %w; it may still be done", k, err)
+		return fmt.Errorf("withdraw the request to %s: %w; it may still be executed", k, err)
 	case !back.Results[0].Done:
 		return nil
 	}
-	return fmt.Errorf("ask %s: %w; %s", k, ErrUnanswered, describeHolder(back.Results[0].Read[0]))
+	return fmt.Errorf("request to %s: %w; %s", k, ErrUnanswered, describeHolder(back.Results[0].Read[0]))
 }
 
 // awaitDeletion waits until the key at path is absent. It returns false if ctx ends or the watch fails first.
@@ -265,7 +265,7 @@ func awaitDeletion(ctx context.Context, store *lease.Store, path string) bool {
 func describeHolder(claim cluster.Record) string {
 	var v cluster.ClaimValue
 	if claim.Deleted || json.Unmarshal(claim.Value, &v) != nil {
-		return "nobody holds it"
+		return "no node holds it"
 	}
 	return fmt.Sprintf("node %s holds it; see its log", v.Node)
 }

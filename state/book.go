@@ -56,9 +56,9 @@ type Book struct {
 // Errors of writes while the Book is not running.
 var (
 	// ErrClosed means that Run has returned before the write completed.
-	ErrClosed = errors.New("the node's book is closed")
+	ErrClosed = errors.New("the node's state book is closed")
 	// ErrNotRun means that Run has not been called.
-	ErrNotRun = errors.New("nothing is written before the book's Run was called: call it beside the node's loop")
+	ErrNotRun = errors.New("the state book is not running: call Book.Run concurrently with the node's loop")
 )
 
 // runStartTimeout is how long a write waits for Run to be called, because a program may start the node's loop first.

@@ -37,7 +37,7 @@ var (
 	ErrUnknownOutcome = errors.New("the write may or may not have been made")
 	// ErrUnsettled means that an earlier write was abandoned with an unknown outcome. Only a new run, under a new
 	// epoch, can write again.
-	ErrUnsettled = errors.New("an earlier write was given up on, and may still be made")
+	ErrUnsettled = errors.New("an earlier write was abandoned and may still be applied")
 )
 
 // Page gives one run of a resource access to its stored state. Asked and Pending are safe for concurrent use. The
@@ -146,12 +146,12 @@ func (p *Page) validateChanges(changes []Change) error {
 		return ErrUnsettled
 	}
 	if len(changes) > MaxChanges {
-		return fmt.Errorf("%w: %d changes at once; %d is the most", cluster.ErrRefused, len(changes), MaxChanges)
+		return fmt.Errorf("%w: %d changes in one write; the limit is %d", cluster.ErrRefused, len(changes), MaxChanges)
 	}
 	for i, c := range changes {
 		twice := slices.ContainsFunc(changes[:i], func(before Change) bool { return before.Name == c.Name })
 		if c.Name == "" || c.Name == fenceName || twice {
-			return fmt.Errorf("%w: %q is changed twice, or is no name", cluster.ErrRefused, c.Name)
+			return fmt.Errorf("%w: %q is changed twice, or is not a valid name", cluster.ErrRefused, c.Name)
 		}
 	}
 	return nil

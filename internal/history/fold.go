@@ -244,7 +244,7 @@ func (p *timeline) foldClaimDeletion(was resource, m move) {
 		}
 		p.addMove(e, m, true)
 	case was.released:
-		p.addMove(p.recentEntry(cause{what: Freed, why: "their nodes gave them up"}, m.rev), m, true)
+		p.addMove(p.recentEntry(cause{what: Freed, why: "their nodes released them"}, m.rev), m, true)
 	case p.relisting:
 		p.addMove(p.recentEntry(cause{what: Freed, why: "their claims ended while this node was not following etcd"}, m.rev), m, true)
 	default:
@@ -255,9 +255,9 @@ func (p *timeline) foldClaimDeletion(was resource, m move) {
 // moveReasons has the text for each cause of a move between live nodes.
 var moveReasons = map[string]string{
 	cluster.CauseBalance: "to even out the load",
-	cluster.CauseReturn:  "back to where they were before",
-	cluster.CausePlace:   "to where they belong by what they require or prefer",
-	cluster.CauseTrial:   "they failed where they were",
+	cluster.CauseReturn:  "back to their previous nodes",
+	cluster.CausePlace:   "to nodes that they require or prefer",
+	cluster.CauseTrial:   "they failed on their previous nodes",
 }
 
 // handoffEntry returns the entry for a resource that has moved directly to another node, by a hand-off or by a takeover

@@ -234,10 +234,10 @@ func TestCauses(t *testing.T) {
 		"its supervisor is of an older version": {func(r *rig) { r.kill("b", fromAnOldSupervisor) }, []string{"died b: r1 b>a, r2 b>a"}},
 		"a node leaves":                         {func(r *rig) { r.stopGracefully("b") }, []string{"left b: r1 b>a, r2 b>a"}},
 		"it comes back": {func(r *rig) { r.stopGracefully("b"); r.start("b") }, []string{
-			"left b: r1 b>a, r2 b>a", "joined b", "balanced back to where they were before: r1 a>b, r2 a>b",
+			"left b: r1 b>a, r2 b>a", "joined b", "balanced back to their previous nodes: r1 a>b, r2 a>b",
 		}},
 		"a drain": {func(r *rig) { r.writeKey("cordons/b", `{"reason":"new kernel","drain":true}`, "") }, []string{
-			"drained b new kernel: r1 b>a, r2 b>a", "uncordoned b", "balanced back to where they were before: r1 a>b, r2 a>b",
+			"drained b new kernel: r1 b>a, r2 b>a", "uncordoned b", "balanced back to their previous nodes: r1 a>b, r2 a>b",
 		}},
 		"a cordon": {func(r *rig) { r.writeKey("cordons/b", "noisy disk", "") }, []string{"cordoned b noisy disk", "uncordoned b"}},
 		"nobody is left to take over": {func(r *rig) { r.writeKey("cordons/a", "x"); r.kill("b", fromItsSupervisor) }, []string{
@@ -259,7 +259,7 @@ func TestCauses(t *testing.T) {
 			r.settle() // the move follows four random backoffs, which alone can take 2+4+8+16 s
 			r.writeKey("resources/x/r1", `{}`)
 		}, []string{
-			"put changed: r1 b", "trouble its r1 is refused: r1 b", "balanced they failed where they were: r1 b>a",
+			"put changed: r1 b", "trouble its r1 is refused: r1 b", "balanced they failed on their previous nodes: r1 b>a",
 			"put changed: r1 a", "recovered its r1 is refused: r1 a",
 		}},
 		"a claim is deleted": {func(r *rig) { r.writeKey("claims/x/r1", "") }, []string{"freed their claims were deleted by hand: r1 b"}},

@@ -74,10 +74,10 @@ func OpenAccess(o AccessOptions) (*Access, error) {
 	if o.RightsFile != "" {
 		a.accessFile, err = certs.NewReloader(a.loadAccessFile, o.RightsFile)
 		if err != nil {
-			return nil, fmt.Errorf("read who may use the HTTP port: %w", err)
+			return nil, fmt.Errorf("read the access file: %w", err)
 		}
 		if len(refresh(a.accessFile, a.Log)) == 0 {
-			return nil, fmt.Errorf("the access file %s names nobody; write lines of NAME RIGHTS TOKEN, such as \"shop publish …\"", o.RightsFile)
+			return nil, fmt.Errorf("the access file %s has no entries; write lines of NAME RIGHTS TOKEN, such as \"shop publish …\"", o.RightsFile)
 		}
 	}
 	return a, nil
@@ -86,7 +86,7 @@ func OpenAccess(o AccessOptions) (*Access, error) {
 // refresh reloads r if its files have changed, logs the outcome, and returns the last good value.
 func refresh[T any](r *certs.Reloader[T], log *slog.Logger) T {
 	if changed, err := r.ReloadIfChanged(); err != nil {
-		log.Error("read files of the HTTP port again; what was in them before counts on", "err", err)
+		log.Error("reloading the files of the HTTP port failed; their previous content stays in use", "err", err)
 	} else if changed {
 		log.Info("files of the HTTP port have changed", "files", r.Files())
 	}
@@ -131,7 +131,7 @@ func (a *Access) loadTLSConfig() (*tls.Config, error) {
 func readCAPool(path string) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	if err := certs.Add(pool, path); err != nil {
-		return nil, fmt.Errorf("read authorities: %w", err)
+		return nil, fmt.Errorf("read CA certificates: %w", err)
 	}
 	return pool, nil
 }
@@ -171,15 +171,15 @@ func (a *Access) Warnings(at net.Addr) []string {
 	}
 	switch {
 	case !a.Asks() && a != nil && a.ReadOnly:
-		all = append(all, "whoever reaches this port may read all that is published: see --access-file")
+		all = append(all, "anyone who can reach this port may read all published events: see --access-file")
 	case !a.Asks():
-		all = append(all, "whoever reaches this port may publish, send on websockets, replay and drop events: "+
-			"see --access-file and --listen-client-ca, or --read-only; --metrics-listen lets Prometheus in alone")
+		all = append(all, "anyone who can reach this port may publish, send on websockets, replay and drop events: "+
+			"see --access-file and --listen-client-ca, or --read-only; --metrics-listen gives Prometheus a separate port")
 	case a.accessFile != nil && !a.Secure():
-		all = append(all, "tokens come to this port in clear: see --listen-cert and --listen-key")
+		all = append(all, "tokens are sent to this port in clear text: see --listen-cert and --listen-key")
 	}
 	if a.Asks() && a.nodeToken() == "" && a.ClientCAFile == "" {
-		all = append(all, "this node has nothing to show to others, which may not send what it passes on: give the --access-file of all nodes "+
+		all = append(all, "this node has no credentials for other nodes, which may reject the messages that it forwards: give the --access-file of all nodes "+
 			"the same line \"nodes operate TOKEN\"")
 	}
 	return all
@@ -192,9 +192,9 @@ type principal struct {
 }
 
 var (
-	errNoCredentials = errors.New("say who you are: this node asks for a token (Authorization: Bearer TOKEN) or a client certificate")
-	errUnknownToken  = errors.New("nobody has this token here; see the node's --access-file")
-	errPlaintext     = errors.New("this port speaks TLS: call it with https://")
+	errNoCredentials = errors.New("authentication required: send a token (Authorization: Bearer TOKEN) or a client certificate")
+	errUnknownToken  = errors.New("unknown token; see the node's --access-file")
+	errPlaintext     = errors.New("this port requires TLS: use https://")
 )
 
 // authenticate identifies the sender of r. A token takes precedence over a certificate, which clients often send
@@ -300,7 +300,7 @@ func parsePermissions(words string) (r permissions, err error) {
 	for name := range strings.SplitSeq(words, ",") {
 		i := slices.Index(permissionNames, name)
 		if i < 0 { // the error omits the name, which may be a misplaced token
-			return 0, errors.New("its second word must be rights: read, publish, operate and put, with commas and no spaces between them")
+			return 0, errors.New("its second word must be a list of permissions: read, publish, operate and put, with commas and no spaces between them")
 		}
 		r |= 1 << i
 	}
@@ -357,7 +357,7 @@ func readAccessFile(path string) (accessList, error) {
 		}
 		e, err := parseAccessEntry(words)
 		if err == nil && slices.ContainsFunc(all, func(o accessEntry) bool { return o.token == e.token && (e.token != "" || o.name == e.name) }) {
-			err = errors.New("a line before has the same token, or the same name and no token either")
+			err = errors.New("an earlier line has the same token, or the same name and no token either")
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s, line %d: %w", path, n+1, err)
@@ -387,7 +387,7 @@ func parseAccessEntry(words []string) (e accessEntry, err error) {
 	e.digest = sha256.Sum256([]byte(e.token))
 	switch {
 	case e.name == anonymousName:
-		return e, errors.New("who is anonymous has no token; leave it out")
+		return e, errors.New("the name anonymous takes no token; remove the token")
 	case len(e.token) < minTokenLength:
 		return e, fmt.Errorf("its token is shorter than %d characters; openssl rand -base64 24 makes one", minTokenLength)
 	}
@@ -483,14 +483,14 @@ func (s *server) authorize(route route, r *http.Request) (principal, error) {
 	}
 	switch {
 	case s.Access != nil && s.Access.ReadOnly && route.method != http.MethodGet:
-		return client, httpError{http.StatusForbidden, "this node takes no writes over HTTP (--read-only)"}
+		return client, httpError{http.StatusForbidden, "this node accepts no writes over HTTP (--read-only)"}
 	case route.permission == permPut && client.permissions&permPut == 0 && (s.Access == nil || s.Access.accessFile == nil):
-		return client, httpError{http.StatusForbidden, "changing resources needs the permission put, which nobody has without an access file; " +
+		return client, httpError{http.StatusForbidden, "changing resources needs the permission put, which only an access file grants; " +
 			"give this node an --access-file with a line such as \"backend read,put TOKEN\""}
 	case err != nil, client.permissions&route.permission == 0 && client.name == anonymousName:
 		return client, httpError{http.StatusUnauthorized, cmp.Or(err, errNoCredentials).Error()}
 	case client.permissions&route.permission == 0:
-		return client, httpError{http.StatusForbidden, fmt.Sprintf("%s lacks the right to %s here; see this node's --access-file", client.name, route.permission)}
+		return client, httpError{http.StatusForbidden, fmt.Sprintf("%s lacks the permission %s; see this node's --access-file", client.name, route.permission)}
 	}
 	return client, nil
 }

@@ -237,7 +237,7 @@ func TestCertificatesAloneAndAnonymous(t *testing.T) {
 	if status, body := g.request(t, clientTLSConfig(t, ca, "node"), "POST", "/v1/events/orders"); status != 201 && status != 200 {
 		t.Errorf("with a certificate: %d %s", status, body)
 	}
-	if status, body := g.request(t, clientTLSConfig(t, ca, ""), "POST", "/v1/events/orders"); status != 401 || !strings.Contains(body, "say who you are") {
+	if status, body := g.request(t, clientTLSConfig(t, ca, ""), "POST", "/v1/events/orders"); status != 401 || !strings.Contains(body, "authentication required") {
 		t.Errorf("without: %d %s", status, body)
 	}
 	alien := clientTLSConfig(t, other, "mallory")
@@ -319,16 +319,16 @@ func TestMistakesInAccess(t *testing.T) {
 	ca := certtest.New(t, dir)
 	ca.Leaf("node")
 	for text, want := range map[string]string{
-		"":                                       "names nobody",
-		"# nobody":                               "names nobody",
-		"shop hush-hush-hush-hush":               "line 1: its second word must be rights",
-		"\nshop write hush-hush-hush":            "line 2: its second word must be rights",
+		"":                                       "has no entries",
+		"# nobody":                               "has no entries",
+		"shop hush-hush-hush-hush":               "line 1: its second word must be a list of permissions",
+		"\nshop write hush-hush-hush":            "line 2: its second word must be a list of permissions",
 		"shop read, publish hush-hush-hush-hush": "it has 4 words",
 		"hush-hush-hush-hush":                    "it has 1 words",
 		"shop read hush":                         "shorter than 16 characters",
-		"anonymous read hush-hush-hush-hush":     "anonymous has no token",
-		"a read hush-hush-hush-hush\nb read hush-hush-hush-hush": "line 2: a line before has the same token",
-		"a read\na publish": "line 2: a line before has",
+		"anonymous read hush-hush-hush-hush":     "anonymous takes no token",
+		"a read hush-hush-hush-hush\nb read hush-hush-hush-hush": "line 2: an earlier line has the same token",
+		"a read\na publish": "line 2: an earlier line has",
 	} {
 		_, err := OpenAccess(AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), text)})
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hush") {
@@ -361,8 +361,8 @@ func TestWarnings(t *testing.T) {
 		want string
 	}{
 		{AccessOptions{}, "may publish, send on websockets, replay and drop"},
-		{AccessOptions{ReadOnly: true}, "may read all that is published"},
-		{AccessOptions{RightsFile: path}, "tokens come to this port in clear"},
+		{AccessOptions{ReadOnly: true}, "may read all published events"},
+		{AccessOptions{RightsFile: path}, "tokens are sent to this port in clear"},
 		{AccessOptions{RightsFile: path, CertFile: ca.Cert("node"), KeyFile: ca.Key("node")}, ""},
 		{AccessOptions{RightsFile: replaceFile(t, path+"2", "a read "+readToken), CertFile: ca.Cert("node"), KeyFile: ca.Key("node")}, "nodes operate TOKEN"},
 	} {

@@ -48,7 +48,7 @@ func (s *server) serveBoard(w http.ResponseWriter, r *http.Request) {
 	case s.boardSlots <- struct{}{}:
 		defer func() { <-s.boardSlots }()
 	case <-ctx.Done():
-		s.writeError(w, httpError{http.StatusServiceUnavailable, "others ask for the board here too; try again in a moment, or ask another node"})
+		s.writeError(w, httpError{http.StatusServiceUnavailable, "too many concurrent requests for the board; try again in a moment, or try another node"})
 		return
 	}
 	q, err := parseQuery(r, "q")
@@ -247,6 +247,6 @@ func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
 // logResponseError logs err, if any, when it is too late to report it to the client.
 func (s *server) logResponseError(err error) {
 	if err != nil {
-		s.Log.Warn("http request not answered", "err", err)
+		s.Log.Warn("http request failed", "err", err)
 	}
 }

@@ -76,7 +76,7 @@ func (c *Caller) Read(ctx context.Context, node cluster.Node, path, by string, i
 	}
 	defer body.Close()
 	if err := json.NewDecoder(body).Decode(into); err != nil {
-		return fmt.Errorf("read the answer of node %s at %s: %w", node.ID, node.Address, err)
+		return fmt.Errorf("read the response of node %s at %s: %w", node.ID, node.Address, err)
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (i
 	}
 	response, err := c.roundTrip(request, node.ID)
 	if err != nil {
-		return nil, fmt.Errorf("ask node %s at %s: %w", node.ID, node.Address, err)
+		return nil, fmt.Errorf("call node %s at %s: %w", node.ID, node.Address, err)
 	}
 	if response.StatusCode == http.StatusOK {
 		return response.Body, nil
@@ -105,7 +105,7 @@ func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (i
 		Error string `json:"error"`
 	}
 	if err := json.NewDecoder(io.LimitReader(response.Body, maxResponseBytes)).Decode(&failure); err != nil {
-		return nil, fmt.Errorf("read the answer of node %s at %s (%s): %w", node.ID, node.Address, response.Status, err)
+		return nil, fmt.Errorf("read the response of node %s at %s (%s): %w", node.ID, node.Address, response.Status, err)
 	}
 	return nil, &Refusal{Node: node.ID, Status: response.StatusCode, Says: failure.Error}
 }
@@ -122,7 +122,7 @@ type Refusal struct {
 	Says   string
 }
 
-func (r *Refusal) Error() string { return fmt.Sprintf("node %s says: %s", r.Node, r.Says) }
+func (r *Refusal) Error() string { return fmt.Sprintf("node %s responded: %s", r.Node, r.Says) }
 
 // roundTrip sends request to a node, with the caller's token.
 func (c *Caller) roundTrip(request *http.Request, node string) (*http.Response, error) {
@@ -173,7 +173,7 @@ func (c *Caller) tlsConfig(host string) (*tls.Config, error) {
 	names := []string{host}
 	roots, err := x509.SystemCertPool()
 	if err != nil {
-		return nil, fmt.Errorf("read authorities: %w", err)
+		return nil, fmt.Errorf("read CA certificates: %w", err)
 	}
 	config := &tls.Config{ServerName: host, MinVersion: tls.VersionTLS12}
 	if c.CertFile != "" {
@@ -190,7 +190,7 @@ func (c *Caller) tlsConfig(host string) (*tls.Config, error) {
 	if c.CAFile != "" {
 		shared, err := certs.ServerNames(c.CAFile)
 		if err := errors.Join(err, certs.Add(roots, c.CAFile)); err != nil {
-			return nil, fmt.Errorf("read authorities: %w", err)
+			return nil, fmt.Errorf("read CA certificates: %w", err)
 		}
 		names = append(names, shared...)
 	}

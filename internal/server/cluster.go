@@ -64,7 +64,7 @@ func (s *server) drainNode(r *http.Request) (any, error) {
 	}
 	d, err := s.Control.Drain(r.Context(), request.node, control.DrainOptions{Reason: request.Reason, Force: request.Force, DryRun: request.DryRun})
 	if errors.Is(err, control.ErrBound) {
-		return nil, httpError{http.StatusConflict, fmt.Sprintf(`%d of the resources that %s holds can go nowhere else, such as %s: %s; with "force": true they run on there`,
+		return nil, httpError{http.StatusConflict, fmt.Sprintf(`%d of the resources that %s holds can run nowhere else, such as %s: %s; with "force": true they keep running there`,
 			len(d.Bound), d.Node, d.Bound[0].Key, d.Bound[0].Detail)}
 	}
 	return d, err
@@ -84,7 +84,7 @@ func (s *server) killWorker(w http.ResponseWriter, r *http.Request) {
 	}
 	i := slices.IndexFunc(info.Nodes, func(n cluster.NodeInfo) bool { return n.ID == request.node && control.IsLive(n) })
 	if err == nil && i < 0 {
-		err = httpError{http.StatusNotFound, fmt.Sprintf("no node %s is there; GET /v1/cluster lists those that are", request.node)}
+		err = httpError{http.StatusNotFound, fmt.Sprintf("there is no live node %s; GET /v1/cluster lists the nodes", request.node)}
 	}
 	if err != nil {
 		s.writeError(w, err)

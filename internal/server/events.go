@@ -51,7 +51,7 @@ func (s *server) servePublish(w http.ResponseWriter, r *http.Request) {
 		defer func() { <-s.publishSlots }()
 	default:
 		w.Header().Set("Retry-After", "1")
-		s.writeError(w, httpError{http.StatusTooManyRequests, "this node publishes as much as it can; try again in a second, or ask another node"})
+		s.writeError(w, httpError{http.StatusTooManyRequests, "too many concurrent publish requests; try again in a second, or try another node"})
 		return
 	}
 	if err := s.Control.CheckTopicRoom(r.Context(), r.PathValue("topic")); err != nil { // before the body is read
@@ -117,7 +117,7 @@ func (s *server) writeBatchResponse(w http.ResponseWriter, receipts []events.Rec
 		}
 	}
 	if failed > 0 {
-		response.Error = fmt.Sprintf("%d of %d events were not published; each says why", failed, len(receipts))
+		response.Error = fmt.Sprintf("%d of %d events were not published; see the error of each", failed, len(receipts))
 	}
 	s.writeJSON(w, worst, response)
 }
@@ -143,7 +143,7 @@ func (s *server) newReceiptResponse(r events.Receipt) (int, receiptResponse) {
 	case errors.Is(r.Err, events.ErrConflict):
 		return http.StatusConflict, response
 	case !errors.Is(r.Err, cluster.ErrRefused):
-		response.Error += "; it may have been published all the same: say it again with this id"
+		response.Error += "; the event may have been published anyway: retry with the same id"
 	}
 	s.Log.Warn("event not published", "id", r.ID, "err", r.Err)
 	return http.StatusServiceUnavailable, response
@@ -160,7 +160,7 @@ func readEvents(w http.ResponseWriter, r *http.Request) (es []parsedEvent, batch
 		return nil, false, badRequest("%v", err)
 	}
 	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
-		return nil, false, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("the body is encoded as %s; send it as it is", encoding)}
+		return nil, false, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("the body is encoded as %s; send it uncompressed", encoding)}
 	}
 	format := mediaType(r)
 	batch = format == typeBatch
@@ -172,7 +172,7 @@ func readEvents(w http.ResponseWriter, r *http.Request) (es []parsedEvent, batch
 	tooLarge := (*http.MaxBytesError)(nil)
 	switch {
 	case errors.As(err, &tooLarge):
-		return nil, false, httpError{http.StatusRequestEntityTooLarge, "the body is larger than " + strconv.FormatInt(limit, 10) + " bytes; publish a reference to what is large"}
+		return nil, false, httpError{http.StatusRequestEntityTooLarge, "the body is larger than " + strconv.FormatInt(limit, 10) + " bytes; publish a reference to the data instead"}
 	case err != nil:
 		return nil, false, badRequest("read the body: %v", err)
 	}
@@ -187,7 +187,7 @@ func readEvents(w http.ResponseWriter, r *http.Request) (es []parsedEvent, batch
 			continue
 		}
 		if id := es[i].OwnID; id != "" && id != key {
-			return nil, false, badRequest("the event's id is %q and the header Idempotency-Key %q; give one of them, or the same", id, key)
+			return nil, false, badRequest("the event's id is %q and the header Idempotency-Key %q; set only one, or make them equal", id, key)
 		}
 		es[i].SetID(key)
 	}
@@ -234,7 +234,7 @@ func parseEvents(format string, header http.Header, body []byte) ([]parsedEvent,
 	case format == typeBatch:
 		var all []json.RawMessage
 		if err := json.Unmarshal(body, &all); err != nil {
-			return nil, badRequest("read the batch: it is no JSON array: %v", err)
+			return nil, badRequest("read the batch: it is not a JSON array: %v", err)
 		}
 		batch := make([]parsedEvent, len(all))
 		for i, one := range all {
@@ -246,10 +246,10 @@ func parseEvents(format string, header http.Header, body []byte) ([]parsedEvent,
 		}
 		return batch, nil
 	case strings.HasPrefix(format, "application/cloudevents"):
-		return nil, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("%s is not understood; send %s or %s, or data of any other type", format, typeEvent, typeBatch)}
+		return nil, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("%s is not supported; send %s or %s, or data of any other type", format, typeEvent, typeBatch)}
 	case format == "application/x-www-form-urlencoded" || format == "multipart/form-data":
 		// curl and browsers send these types by default.
-		return nil, httpError{http.StatusUnsupportedMediaType, format + " is what forms send; say what the data is: with curl, -H 'Content-Type: application/json'"}
+		return nil, httpError{http.StatusUnsupportedMediaType, format + " is the media type of forms; set the type of the data: with curl, -H 'Content-Type: application/json'"}
 	case strings.HasSuffix(format, "json") && !json.Valid(body) && (len(body) > 0 || header.Get("ce-specversion") == ""):
 		return nil, badRequest("read the event: its Content-Type is %s, but the body is not JSON", format)
 	}
@@ -283,7 +283,7 @@ func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 		defer func() { <-s.eventListSlots }()
 	default:
 		w.Header().Set("Retry-After", "1")
-		s.writeError(w, httpError{http.StatusTooManyRequests, "others look at topics here; try again in a second, or ask another node"})
+		s.writeError(w, httpError{http.StatusTooManyRequests, "too many concurrent requests for events; try again in a second, or try another node"})
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), eventListTimeout)

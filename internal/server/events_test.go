@@ -155,12 +155,12 @@ func TestWhatIsNoEventIsRefused(t *testing.T) {
 		{400, "orders", `{"specversion":"1.0","data_base64":"?"}`, "base64", asEvent, ""},
 		{400, "orders", `{"specversion":"1.0","x":{}}`, "neither a string", asEvent, ""},
 		{400, "orders", `{"specversion":"1.0","X":"1"}`, "lower-case", asEvent, ""},
-		{400, "orders", `{}`, "no JSON array", asBatch, ""},
+		{400, "orders", `{}`, "not a JSON array", asBatch, ""},
 		{400, "orders", `1`, "Idempotency-Key", "ce-id: a", "Idempotency-Key: b"},
 		{413, "orders", strings.Repeat("x", events.MaxBytes+1), "larger", "Content-Type: text/plain", ""},
 		{413, "orders", strings.Repeat("\x00", events.MaxBytes), "reference", "Content-Type: text/plain", ""},
 		{415, "orders", `a=1`, "curl", "Content-Type: application/x-www-form-urlencoded", ""},
-		{415, "orders", `<e/>`, "not understood", "Content-Type: application/cloudevents+xml", ""},
+		{415, "orders", `<e/>`, "not supported", "Content-Type: application/cloudevents+xml", ""},
 		{415, "orders", `1`, "gzip", asJSON, "Content-Encoding: gzip"},
 	} {
 		headers := []string{c.contentType}
@@ -192,7 +192,7 @@ func TestAFullOrAbsentStoreIsNoFaultOfThePublisher(t *testing.T) {
 	}
 	e.Stop()
 	status, answer := d.post("orders", `1`, asJSON)
-	if said := fmt.Sprint(answer["error"]); status != http.StatusServiceUnavailable || !strings.Contains(said, "with this id") || answer["id"] == nil {
+	if said := fmt.Sprint(answer["error"]); status != http.StatusServiceUnavailable || !strings.Contains(said, "with the same id") || answer["id"] == nil {
 		t.Errorf("no store: %d %v", status, answer)
 	}
 }

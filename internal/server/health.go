@@ -75,7 +75,7 @@ func (s *server) checkLoop(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	if d := statsAge(s.Cluster.Stats()); d > stuckAfter {
-		return fmt.Errorf("the node's loop has not moved for %s; restart the process, and report its goroutines if you can",
+		return fmt.Errorf("the node's loop has been stuck for %s; restart the process, and report the bug with a goroutine dump if you can",
 			d.Round(time.Second))
 	}
 	return nil
@@ -93,8 +93,8 @@ func statsAge(s cluster.Stats) time.Duration {
 // checkTerm returns an error if the node has no term, that is, no leases.
 func checkTerm(s cluster.Stats) error {
 	if s.Term == 0 {
-		return errors.New("the node has no term: etcd has given it no lease yet, or it waits to come back after losing one; " +
-			"its log says which")
+		return errors.New("the node has no term: etcd has not granted it a lease yet, or it is waiting to rejoin after losing one; " +
+			"see its log")
 	}
 	return nil
 }
@@ -118,7 +118,7 @@ func checkPlan(s cluster.Stats) error {
 // checkNotLeaving returns an error while the node is leaving the cluster.
 func checkNotLeaving(s cluster.Stats) error {
 	if s.Leaving {
-		return errors.New("the node is leaving: it hands off what it holds")
+		return errors.New("the node is leaving: it is handing off its resources")
 	}
 	return nil
 }

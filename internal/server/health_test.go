@@ -68,7 +68,7 @@ func TestStuck(t *testing.T) {
 			t.Errorf("alive after 30 s: %d", status)
 		}
 		time.Sleep(time.Second)
-		if status, body := n.probe("/livez"); status != 503 || !strings.Contains(body, "has not moved for 32s") {
+		if status, body := n.probe("/livez"); status != 503 || !strings.Contains(body, "has been stuck for 32s") {
 			t.Errorf("alive after 31 s: %d %q", status, body)
 		}
 		if status, body := n.probe("/readyz"); status != 503 || !strings.Contains(body, "[-] loop: ") {

@@ -67,7 +67,7 @@ func (s *server) getHistory(r *http.Request) (any, error) {
 			return nil, err
 		}
 		if !s.History.Reach(r.Context(), rev) {
-			return nil, httpError{http.StatusServiceUnavailable, "this node has not come to revision " + text + " yet; ask another"}
+			return nil, httpError{http.StatusServiceUnavailable, "this node has not reached revision " + text + " yet; try another node"}
 		}
 	}
 	if result := s.History.Tell(filter); result != nil {
@@ -84,7 +84,7 @@ type historyResponse struct {
 	Stale *cluster.Stale `json:"stale,omitempty"`
 }
 
-var errNoHistory = httpError{http.StatusServiceUnavailable, "this node has just started, and asks the others what was before; ask another, or again in a moment"}
+var errNoHistory = httpError{http.StatusServiceUnavailable, "this node has just started and is fetching the history from other nodes; try again in a moment, or try another node"}
 
 // History fetches a node's history. An error response of the node is returned as a *Refusal.
 func (c *Caller) History(ctx context.Context, node cluster.Node, query url.Values) (*history.Told, error) {
@@ -133,7 +133,7 @@ func (s *server) getHistoryEntry(r *http.Request) (any, error) {
 	if entry, found := s.History.Entry(id, after, limit); found {
 		return entry, nil
 	}
-	return nil, httpError{http.StatusNotFound, "nothing with the id " + r.PathValue("id") + " is remembered here; GET /v1/history lists what is"}
+	return nil, httpError{http.StatusNotFound, "no history entry with the id " + r.PathValue("id") + " is retained on this node; GET /v1/history lists the entries"}
 }
 
 // Moment parses the parameter name as a time or an age such as 10m. It returns the zero time for an empty text, and a
@@ -219,7 +219,7 @@ func (s *server) serveChanges(w http.ResponseWriter, r *http.Request) {
 		defer func() { <-s.streamSlots }()
 	default:
 		w.Header().Set("Retry-After", "1")
-		s.writeError(w, httpError{http.StatusTooManyRequests, fmt.Sprintf("%d others follow the changes here; ask another node", maxStreams)})
+		s.writeError(w, httpError{http.StatusTooManyRequests, fmt.Sprintf("this node already serves %d change streams; try another node", maxStreams)})
 		return
 	}
 	setStreamHeaders(w)

@@ -50,7 +50,7 @@ func decodeJSON(text []byte) (value any, err error) {
 		return nil, err
 	}
 	if decoder.More() {
-		return nil, errors.New("there is more after its end")
+		return nil, errors.New("unexpected data after the value")
 	}
 	return value, nil
 }

@@ -60,7 +60,7 @@ func (s *server) listResources(r *http.Request) (any, error) {
 	if text := q.Get("after"); text != "" {
 		k, id, _ := strings.Cut(text, "/")
 		if after, err = control.ParseKey(k, id); err != nil {
-			return nil, badRequest("after is %q; it must be KIND/ID, such as the next of the page before", text)
+			return nil, badRequest("after is %q; it must be KIND/ID, such as the field next of the previous page", text)
 		}
 	}
 	if kind != "" {
@@ -172,11 +172,11 @@ func (s *server) explainPlacement(r *http.Request) (any, error) {
 // resourceNotFound returns the 404 error for key, with a hint at the existing resources or kinds.
 func (s *server) resourceNotFound(key cluster.Key) httpError {
 	kinds := slices.Sorted(maps.Keys(s.Cluster.Stats().Resources))
-	hint := "those of its kind are at /v1/resources?kind=" + key.Kind
+	hint := "resources of this kind are listed at /v1/resources?kind=" + key.Kind
 	if !slices.Contains(kinds, key.Kind) {
 		hint = "there is no resource of that kind"
 		if len(kinds) > 0 {
-			hint += "; kinds there are: " + strings.Join(kinds[:min(len(kinds), 20)], ", ")
+			hint += "; existing kinds: " + strings.Join(kinds[:min(len(kinds), 20)], ", ")
 		}
 	}
 	return httpError{http.StatusNotFound, fmt.Sprintf("no resource %s (no key %s%s); %s",
@@ -200,9 +200,9 @@ func parseQuery(r *http.Request, allowed ...string) (url.Values, error) {
 	for _, name := range slices.Sorted(maps.Keys(q)) {
 		switch {
 		case len(allowed) == 0:
-			return nil, badRequest("unknown parameter %q; there are none here", name)
+			return nil, badRequest("unknown parameter %q; this route takes none", name)
 		case !slices.Contains(allowed, name):
-			return nil, badRequest("unknown parameter %q; known are %s", name, strings.Join(allowed, ", "))
+			return nil, badRequest("unknown parameter %q; valid parameters: %s", name, strings.Join(allowed, ", "))
 		case len(q[name]) > 1:
 			return nil, badRequest("%s is given %d times; give it once", name, len(q[name]))
 		}
@@ -362,9 +362,9 @@ const defaultRates, maxRates = 1000, 1_000_000
 // activityRoutes returns the routes about the activity of running resources.
 func (s *server) activityRoutes() []route {
 	return []route{
-		{"GET", "/v1/rates", "messages, deliveries and errors a second, and backlogs, of what this node holds; of one resource by any node: ?resource= ?limit=", s.serveRates, permRead},
-		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of its messages, from whichever node holds it (text/event-stream)", s.tailHandler(), permOperate},
-		{"POST", "/v1/resources/{kind}/{id}/restart", "stop it gracefully and start it again", s.jsonHandler(s.restartResource), permOperate},
+		{"GET", "/v1/rates", "messages, deliveries and errors per second, and backlogs, of this node's resources or of any one resource; ?resource= ?limit=", s.serveRates, permRead},
+		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of a resource's messages, from whichever node holds it (text/event-stream)", s.tailHandler(), permOperate},
+		{"POST", "/v1/resources/{kind}/{id}/restart", "stop a resource gracefully and start it again", s.jsonHandler(s.restartResource), permOperate},
 	}
 }
 
@@ -392,7 +392,7 @@ func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Told, 
 		return nil, err
 	}
 	if s.Rates == nil {
-		return nil, httpError{http.StatusNotFound, "this node doesn't count what its resources do"}
+		return nil, httpError{http.StatusNotFound, "this node doesn't measure rates"}
 	}
 	if !q.Has("resource") {
 		result := s.Rates.Tell(limit)
@@ -415,7 +415,7 @@ func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Told, 
 	case r.Header.Get(forwardedByHeader) != "":
 		return nil, httpError{http.StatusConflict, fmt.Sprintf("%s has moved; try again", key)}
 	case info.Holder == "":
-		return nil, httpError{http.StatusServiceUnavailable, fmt.Sprintf("nobody runs %s now; GET /v1/resources/%s says why", key, key)}
+		return nil, httpError{http.StatusServiceUnavailable, fmt.Sprintf("no node is running %s; see GET /v1/resources/%s for the reason", key, key)}
 	}
 	result, err := s.peers.Rates(ctx, holderNode(info), key, s.Node)
 	if err != nil {

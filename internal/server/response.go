@@ -40,8 +40,8 @@ func (s *server) writeError(w http.ResponseWriter, err error) {
 	} else if _, unknown := errors.AsType[*control.UnknownNodeError](err); unknown {
 		p = httpError{http.StatusNotFound, err.Error()}
 	} else if !errors.As(err, &p) {
-		s.Log.Warn("http request not answered", "err", err)
-		p = httpError{http.StatusServiceUnavailable, err.Error() + "; see /readyz?verbose, or ask another node"}
+		s.Log.Warn("http request failed", "err", err)
+		p = httpError{http.StatusServiceUnavailable, err.Error() + "; see /readyz?verbose, or try another node"}
 	}
 	s.writeJSON(w, p.status, map[string]string{"error": p.text})
 }
@@ -58,10 +58,10 @@ func (s *server) writeJSONWithIndent(w http.ResponseWriter, status int, value an
 	encoder.SetEscapeHTML(false)
 	encoder.SetIndent("", indent)
 	if err := encoder.Encode(value); err != nil {
-		s.Log.Error("encode answer", "err", err)
+		s.Log.Error("encode response", "err", err)
 		status = http.StatusInternalServerError
 		body.Reset()
-		body.WriteString(`{"error": "this node can't encode its answer; its log says more"}` + "\n")
+		body.WriteString(`{"error": "this node can't encode its response; see its log"}` + "\n")
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(body.Len())) // so that a flush completes the response
@@ -74,13 +74,13 @@ func (s *server) methodNotAllowed(served []string) http.HandlerFunc {
 	allowed := strings.ReplaceAll(strings.Join(served, ", "), http.MethodGet, "GET, HEAD")
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Allow", allowed)
-		s.writeError(w, httpError{http.StatusMethodNotAllowed, fmt.Sprintf("%s is not possible here, only %s", r.Method, strings.Join(served, ", "))})
+		s.writeError(w, httpError{http.StatusMethodNotAllowed, fmt.Sprintf("method %s is not allowed here, only %s", r.Method, strings.Join(served, ", "))})
 	}
 }
 
 // notFound responds with 404 and a hint at the right path.
 func (s *server) notFound(w http.ResponseWriter, r *http.Request) {
-	hint := "GET / lists what there is"
+	hint := "GET / lists the routes"
 	if kind, ok := strings.CutPrefix(r.URL.Path, "/v1/resources/"); ok && kind != "" {
 		kind, _, _ = strings.Cut(kind, "/")
 		hint = "a resource is at /v1/resources/KIND/ID, and those of a kind at /v1/resources?kind=" + kind
@@ -90,7 +90,7 @@ func (s *server) notFound(w http.ResponseWriter, r *http.Request) {
 
 // denyCrossOrigin responds with 403 to a write from a page of another origin.
 func (s *server) denyCrossOrigin(w http.ResponseWriter, r *http.Request) {
-	s.writeError(w, httpError{http.StatusForbidden, "a page of another origin sent this; nothing can be written from there. A reverse proxy must pass the Host header on"})
+	s.writeError(w, httpError{http.StatusForbidden, "a page of another origin sent this request, and cross-origin writes are not allowed; a reverse proxy must forward the Host header"})
 }
 
 // serveIndex serves the web page to browsers. To other clients it lists the routes, as JSON or text according to

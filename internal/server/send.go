@@ -54,7 +54,7 @@ func (s *server) serveSend(w http.ResponseWriter, r *http.Request) {
 		defer func() { <-s.sendSlots }()
 	default:
 		w.Header().Set("Retry-After", "1")
-		s.writeError(w, httpError{http.StatusTooManyRequests, "this node sends as much as it can; try again in a second"})
+		s.writeError(w, httpError{http.StatusTooManyRequests, "too many concurrent send requests; try again in a second"})
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), sendTimeout)
@@ -71,13 +71,13 @@ func (s *server) serveSend(w http.ResponseWriter, r *http.Request) {
 	case errors.Is(err, sending.ErrNotHeld) && by == "":
 		s.forwardMessage(ctx, w, r, m)
 	case errors.Is(err, sending.ErrNotHeld):
-		s.writeError(w, httpError{http.StatusConflict, fmt.Sprintf("%s has moved: node %s says that %s holds it, which doesn't; try again", m.key, by, s.Node)})
+		s.writeError(w, httpError{http.StatusConflict, fmt.Sprintf("%s has moved: node %s forwarded the message to %s, which no longer holds it; try again", m.key, by, s.Node)})
 	case errors.Is(err, sending.ErrNotConnected):
 		w.Header().Set("Retry-After", "1")
-		s.writeError(w, httpError{http.StatusServiceUnavailable, fmt.Sprintf("%s is not connected; GET /v1/resources/%s says why", m.key, m.key)})
+		s.writeError(w, httpError{http.StatusServiceUnavailable, fmt.Sprintf("%s is not connected; see GET /v1/resources/%s for the reason", m.key, m.key)})
 	case errors.Is(err, sending.ErrBusy):
 		w.Header().Set("Retry-After", "1")
-		s.writeError(w, httpError{http.StatusTooManyRequests, fmt.Sprintf("more is to be sent to %s than its send_rate allows", m.key)})
+		s.writeError(w, httpError{http.StatusTooManyRequests, fmt.Sprintf("too many messages for %s: its send_rate is exceeded", m.key)})
 	default:
 		s.writeError(w, httpError{http.StatusBadGateway, err.Error()})
 	}
@@ -118,7 +118,7 @@ func (s *server) forwardMessage(ctx context.Context, w http.ResponseWriter, r *h
 	}
 	response, err := s.peers.Send(ctx, info, r.Header.Get("Content-Type"), m.data, s.Node)
 	if dial := (*net.OpError)(nil); errors.As(err, &dial) && dial.Op == "dial" {
-		s.writeError(w, fmt.Errorf("ask node %s, which holds %s, at %s: %w", info.Holder, m.key, info.Address, err))
+		s.writeError(w, fmt.Errorf("call node %s, which holds %s, at %s: %w", info.Holder, m.key, info.Address, err))
 		return
 	}
 	var body []byte
@@ -127,7 +127,7 @@ func (s *server) forwardMessage(ctx context.Context, w http.ResponseWriter, r *h
 		body, err = io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
 	}
 	if err != nil {
-		s.writeError(w, httpError{http.StatusBadGateway, fmt.Sprintf("node %s gave no answer; the message may have been sent: %v", info.Holder, err)})
+		s.writeError(w, httpError{http.StatusBadGateway, fmt.Sprintf("node %s did not respond; the message may have been sent: %v", info.Holder, err)})
 		return
 	}
 	for _, name := range []string{"Content-Type", "Retry-After"} {
@@ -148,9 +148,9 @@ func (s *server) findRemoteHolder(ctx context.Context, key cluster.Key) (cluster
 	case !known:
 		return info, s.resourceNotFound(key)
 	case info.Holder == "" || info.Holder == s.Node:
-		return info, httpError{http.StatusServiceUnavailable, fmt.Sprintf("nobody runs %s now; GET /v1/resources/%s says why", key, key)}
+		return info, httpError{http.StatusServiceUnavailable, fmt.Sprintf("no node is running %s; see GET /v1/resources/%s for the reason", key, key)}
 	case info.Address == "":
-		return info, httpError{http.StatusServiceUnavailable, fmt.Sprintf("node %s holds %s, and says no address", info.Holder, key)}
+		return info, httpError{http.StatusServiceUnavailable, fmt.Sprintf("node %s holds %s, but has published no HTTP address", info.Holder, key)}
 	}
 	return info, nil
 }

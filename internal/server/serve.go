@@ -93,7 +93,7 @@ func listenLoopback(ctx context.Context, addr string) (net.Listener, error) {
 		return nil, fmt.Errorf("listen for debugging on %q: %w; write it as 127.0.0.1:PORT", addr, err)
 	}
 	if host == "" {
-		return nil, fmt.Errorf("listen for debugging on %q: that is every address; write it as 127.0.0.1%s", addr, addr)
+		return nil, fmt.Errorf("listen for debugging on %q: that listens on all interfaces; write it as 127.0.0.1%s", addr, addr)
 	}
 	var config net.ListenConfig
 	ln, err := config.Listen(ctx, "tcp", addr)
@@ -103,7 +103,7 @@ func listenLoopback(ctx context.Context, addr string) (net.Listener, error) {
 	// Check the address that the name resolved to, before any connection is accepted.
 	if bound, ok := ln.Addr().(*net.TCPAddr); !ok || !bound.IP.IsLoopback() {
 		return nil, errors.Join(
-			fmt.Errorf("listen for debugging on %q: that can be reached from outside; write it as 127.0.0.1:PORT", addr), ln.Close())
+			fmt.Errorf("listen for debugging on %q: the address can be reached from outside; write it as 127.0.0.1:PORT", addr), ln.Close())
 	}
 	return ln, nil
 }

@@ -179,39 +179,39 @@ type route struct {
 // routes returns all routes that the options enable.
 func (s *server) routes() []route {
 	routes := []route{
-		{"GET", "/{$}", "this list; to browsers a page of who holds what, and what happened", s.serveIndex, permRead},
+		{"GET", "/{$}", "this list, or the web page for browsers", s.serveIndex, permRead},
 		{"GET", "/metrics", "metrics for Prometheus", s.Metrics.ServeHTTP, permRead},
-		{"GET", "/healthz", "200 while the node itself works, whether or not etcd does; ?verbose lists each check", s.serveLiveness, permNone},
-		{"GET", "/livez", "the same, as Kubernetes names it", s.serveLiveness, permNone},
-		{"GET", "/-/healthy", "the same, as Prometheus names it", s.serveLiveness, permNone},
-		{"GET", "/readyz", "200 once the node holds a trusted lease and has made its first plan; ?verbose lists each check", s.serveReadiness, permNone},
-		{"GET", "/-/ready", "the same, as Prometheus names it", s.serveReadiness, permNone},
+		{"GET", "/healthz", "liveness: 200 while the node itself works, whether or not etcd does; ?verbose lists each check", s.serveLiveness, permNone},
+		{"GET", "/livez", "the same, under its Kubernetes name", s.serveLiveness, permNone},
+		{"GET", "/-/healthy", "the same, under its Prometheus name", s.serveLiveness, permNone},
+		{"GET", "/readyz", "readiness: 200 once the node holds a trusted lease and has made its first plan; ?verbose lists each check", s.serveReadiness, permNone},
+		{"GET", "/-/ready", "the same, under its Prometheus name", s.serveReadiness, permNone},
 		{"GET", "/v1/openapi.json", "this API as an OpenAPI 3.1 document", s.jsonHandler(s.getOpenAPI), permRead},
-		{"GET", "/v1/cluster", "the nodes, how much each holds, and what has no holder and why", s.loopHandler(s.getCluster), permRead},
-		{"GET", "/v1/board", "who holds what, of all resources at once and in short; ?q=", s.serveBoard, permRead},
-		{"GET", "/v1/history", "what has happened, by its causes; ?since= ?until= ?resource= ?node= ?moves=", s.historyHandler(s.getHistory), permRead},
-		{"GET", "/v1/history/{id}", "one of them, with all that followed from it; ?after= ?limit=", s.historyHandler(s.getHistoryEntry), permRead},
-		{"GET", "/v1/changes", "a stream of what changes, as it does (text/event-stream); ?after=", s.serveChanges, permRead},
+		{"GET", "/v1/cluster", "the nodes, their load, and why resources are unassigned", s.loopHandler(s.getCluster), permRead},
+		{"GET", "/v1/board", "a summary of all resources and their holders; ?q=", s.serveBoard, permRead},
+		{"GET", "/v1/history", "the cluster's history, grouped by cause; ?since= ?until= ?resource= ?node= ?moves=", s.historyHandler(s.getHistory), permRead},
+		{"GET", "/v1/history/{id}", "one history entry with its moves; ?after= ?limit=", s.historyHandler(s.getHistoryEntry), permRead},
+		{"GET", "/v1/changes", "a live stream of changes (text/event-stream); ?after=", s.serveChanges, permRead},
 		{"GET", "/v1/resources", "resources and their holders, in pages; ?kind= ?state= ?limit= ?after=", s.loopHandler(s.listResources), permRead},
 		{"GET", "/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.getResource, permRead},
 		{"PUT", "/v1/resources/{kind}/{id}", "create a resource or replace its spec; If-Match, If-None-Match", s.putResource, permPut},
 		{"DELETE", "/v1/resources/{kind}/{id}", "remove a resource; If-Match", s.deleteResource, permPut},
-		{"POST", "/v1/resources/{kind}/{id}/retry", "try it again now, if it failed or was given up", s.jsonHandler(s.retryResource), permOperate},
+		{"POST", "/v1/resources/{kind}/{id}/retry", "retry a failing or failed resource now", s.jsonHandler(s.retryResource), permOperate},
 		{"GET", "/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.serveEvents, permRead},
-		{"POST", "/v1/events/{topic}", "publish an event, or a batch of CloudEvents; answered when etcd has it", s.servePublish, permPublish},
-		{"GET", "/v1/resources/{kind}/{id}/explain", "why it is where it is, or why it is nowhere, and what speaks against each node", s.loopHandler(s.explainPlacement), permRead},
-		{"POST", "/v1/nodes/{node}/cordon", "give a node nothing more; what it holds stays", s.loopHandler(s.cordonNode), permOperate},
-		{"POST", "/v1/nodes/{node}/drain", "move everything from a node to others, or say where it would go", s.loopHandler(s.drainNode), permOperate},
-		{"POST", "/v1/nodes/{node}/uncordon", "let a node take its part again; ends a drain too", s.loopHandler(s.uncordonNode), permOperate},
+		{"POST", "/v1/events/{topic}", "publish an event, or a batch of CloudEvents; responds once etcd has stored it", s.servePublish, permPublish},
+		{"GET", "/v1/resources/{kind}/{id}/explain", "explain a resource's placement, node by node", s.loopHandler(s.explainPlacement), permRead},
+		{"POST", "/v1/nodes/{node}/cordon", "stop assigning resources to a node; it keeps those that it holds", s.loopHandler(s.cordonNode), permOperate},
+		{"POST", "/v1/nodes/{node}/drain", "move all resources off a node, or preview where they would go", s.loopHandler(s.drainNode), permOperate},
+		{"POST", "/v1/nodes/{node}/uncordon", "end a node's cordon or drain", s.loopHandler(s.uncordonNode), permOperate},
 		{"GET", "/v1/locks", "the locks that are held, each with its holder and waiters", s.loopHandler(s.listLocks), permRead},
 	}
 	routes = append(routes, s.activityRoutes()...)
 	if s.Dev {
-		routes = append(routes, route{"POST", "/v1/nodes/{node}/kill", "kill a node's worker, to see what happens", s.killWorker, permOperate})
+		routes = append(routes, route{"POST", "/v1/nodes/{node}/kill", "kill a node's worker, to try out failover", s.killWorker, permOperate})
 	}
 	if s.Send != nil {
 		routes = append(routes, route{
-			"POST", sendPath, "of a websocket: send the body as a message; answered when it is written to the connection", s.serveSend, permOperate,
+			"POST", sendPath, "send the body as a message on a websocket; responds once it is written to the connection", s.serveSend, permOperate,
 		})
 	}
 	for _, r := range s.More {
@@ -253,7 +253,7 @@ func acquireSlot(ctx context.Context, slots chan<- struct{}) error {
 	case slots <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return httpError{http.StatusServiceUnavailable, "others ask this node too; try again in a moment, or ask another node"}
+		return httpError{http.StatusServiceUnavailable, "this node is busy with other requests; try again in a moment, or try another node"}
 	}
 }
 

@@ -167,10 +167,10 @@ func TestErrors(t *testing.T) {
 		status             int
 		says               string
 	}{
-		{"no such page", "GET", "/v2/cluster", 404, "GET / lists what there is"},
+		{"no such page", "GET", "/v2/cluster", 404, "GET / lists the routes"},
 		{"kind as a path", "GET", "/v1/resources/websocket", 404, "/v1/resources?kind=websocket"},
 		{"no such id", "GET", "/v1/resources/websocket/nope", 404, "no key /drm/resources/websocket/nope"},
-		{"no such kind", "GET", "/v1/resources/webscoket/a", 404, "kinds there are: redis, websocket"},
+		{"no such kind", "GET", "/v1/resources/webscoket/a", 404, "existing kinds: redis, websocket"},
 		{"id that can't be", "GET", "/v1/resources/websocket/a%20b", 400, "is not allowed"},
 		{"id with a slash", "GET", "/v1/resources/websocket/a%2Fb", 400, "is not allowed"},
 		{"kind that can't be", "GET", "/v1/resources?kind=a%2Fb", 400, "kind:"},
@@ -178,9 +178,9 @@ func TestErrors(t *testing.T) {
 		{"limit 0", "GET", "/v1/resources?limit=0", 400, "from 1 to 5000"},
 		{"limit too high", "GET", "/v1/resources?limit=5001", 400, "from 1 to 5000"},
 		{"after no key", "GET", "/v1/resources?after=r1", 400, "KIND/ID"},
-		{"parameter misspelt", "GET", "/v1/resources?kinds=redis", 400, "known are kind, state, limit, after"},
+		{"parameter misspelt", "GET", "/v1/resources?kinds=redis", 400, "valid parameters: kind, state, limit, after"},
 		{"parameter twice", "GET", "/v1/resources?kind=a&kind=b", 400, "give it once"},
-		{"parameter where none is", "GET", "/v1/cluster?kind=a", 400, "there are none here"},
+		{"parameter where none is", "GET", "/v1/cluster?kind=a", 400, "this route takes none"},
 		{"query malformed", "GET", "/v1/resources?kind=%zz", 400, "read query"},
 		{"write", "PUT", "/v1/resources/websocket/a", 403, "--access-file"},
 		{"delete the index", "DELETE", "/", 405, "only GET"},
@@ -208,7 +208,7 @@ func TestLoopDoesNotAnswer(t *testing.T) {
 	n.loopErr = errors.New("ask the loop: context deadline exceeded")
 	for _, path := range []string{"/v1/cluster", "/v1/resources", "/v1/resources/websocket/a"} {
 		answer, body := n.request(t, "GET", path)
-		if answer.StatusCode != 503 || !strings.Contains(body, "ask another node") {
+		if answer.StatusCode != 503 || !strings.Contains(body, "try another node") {
 			t.Errorf("GET %s: %s %s", path, answer.Status, body)
 		}
 	}

@@ -3,7 +3,7 @@ package mutants
 // leaseMutants break the rules of lease.
 var leaseMutants = []mutant{
 	{
-		rule: "A process that is no node goes on after a restore.", broken: "not if it has called List",
+		rule: "A process that is not a node keeps working after a restore.", broken: "not if it has called List",
 		edits: []edit{{"lease/store.go", "	p.followers--\n", ""}},
 		in:    "test/library", test: "TestLockAfterARestore", says: `after the restore`,
 	},
@@ -38,7 +38,7 @@ var leaseMutants = []mutant{
 		test:  "TestAWaitingCallIsCheckedRepeatedly", says: `1 pings`, in: "lease",
 	},
 	{
-		rule: "A process that is no node goes on after a restore.", broken: "only Follow accepts a restored etcd",
+		rule: "A process that is not a node keeps working after a restore.", broken: "only Follow accepts a restored etcd",
 		edits: []edit{{"lease/store.go", "	if p.followers == 0 {", "	if false {"}},
 		test:  "TestLockAfterARestore", says: `after the restore`, in: "test/library",
 	},
@@ -48,12 +48,12 @@ var leaseMutants = []mutant{
 		test:  "TestJudge", says: `perhaps a clone`, in: "lease",
 	},
 	{
-		rule: "Who shares a request gets the keys that they asked for.", broken: "joint reads all get the first answer",
+		rule: "Each read in a batch gets its own keys.", broken: "joint reads all get the first answer",
 		edits: []edit{{"lease/read.go", "Responses[from:]", "Responses[0:]"}},
 		in:    "lease", test: "TestReadsThatWaitShareARequest", says: `is read as`,
 	},
 	{
-		rule: "No read fails because another was given up.", broken: "joint reads fail together",
+		rule: "No read fails because another was cancelled.", broken: "joint reads fail together",
 		edits: []edit{{"lease/read.go", "return s.readUnbatched(ctx, ranges)", "return nil, context.Canceled"}},
 		in:    "lease", test: "TestAReadOutlivesTheOneItJoined", says: `is read as`,
 	},
@@ -63,7 +63,7 @@ var leaseMutants = []mutant{
 		in:    "lease", test: "TestOneOfManyOpsFailsAlone", says: `is done: true`,
 	},
 	{
-		rule: "A new holder finds the trouble of the last, however many have some.", broken: "only the first statuses are read",
+		rule: "A new holder finds its predecessor's error status, however many resources have one.", broken: "only the first statuses are read",
 		edits: []edit{{"lease/read.go", "if !span.More {", "if true {"}},
 		in:    "lease", test: "TestStatusesAreFoundAmongMany", says: `is read as`,
 	},

@@ -23,28 +23,28 @@ var serverMutants = []mutant{
 		test:  "TestTheStreamSaysThatTheViewIsStale", says: `want stale`, in: "internal/server",
 	},
 	{
-		rule: "Nobody has the permission put without an access file.", broken: "put is among the default permissions",
+		rule: "No client has the permission put without an access file.", broken: "put is among the default permissions",
 		edits: []edit{{"internal/server/access.go", "permRead | permPublish | permOperate", "permRead | permPublish | permOperate | permPut"}},
 		in:    "internal/server", test: "TestPutPermission", says: `no access file: PUT`,
 	},
 	{
-		rule: "Who has one right over HTTP has no other.", broken: "whoever is known may do everything",
+		rule: "One HTTP permission grants no other.", broken: "whoever is known may do everything",
 		edits: []edit{{"internal/server/access.go", "	case client.permissions&route.permission == 0:\n", "	case client.permissions == 0:\n"}},
 		in:    "internal/server", test: "TestWhoMayDoWhat", says: `who may "read": POST`, short: true,
 	},
 	{
-		rule: "A node's word is taken without credentials only where it has none.", broken: "whoever names a node is taken for it",
+		rule: "A forwarding node is trusted without credentials only if it has none.", broken: "whoever names a node is taken for it",
 		edits: []edit{{"internal/server/access.go", "!from.Identified && isNodeAddress(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
 		in:    "internal/server", test: "TestNodesOfAnOldVersion", says: `a node with credentials: 200`,
 	},
 	{
-		rule: "What comes unsecured to a port with TLS is not admitted.", broken: "a token in clear is taken",
+		rule: "A port with TLS rejects plaintext requests.", broken: "a token in clear is taken",
 		edits: []edit{{"internal/server/access.go", "s.Access.Secure() && r.TLS == nil", "s.Access == nil"}},
 		in:    "internal/server", test: "TestNodesOfAnOldVersion", says: `a token in clear`,
 	},
 	{
-		rule: "A message that was passed on once goes no further.", broken: "who has passed it on is not asked",
+		rule: "A message is forwarded at most once.", broken: "who has passed it on is not asked",
 		edits: []edit{{"internal/server/send.go", `&& by == "":`, ":"}},
-		in:    "internal/server", test: "TestSend", says: `as much as it can`,
+		in:    "internal/server", test: "TestSend", says: `too many concurrent send requests`,
 	},
 }

@@ -8,12 +8,12 @@ var stateMutants = []mutant{
 		in:    "state", test: "TestOnlyTheHolderWrites", says: `a write of the holder before`,
 	},
 	{
-		rule: "A copy of a write that was given up on can't undo a later one.", broken: "a write that is repeated leaves the fence as it is",
+		rule: "A delayed copy of an abandoned write can't undo a later write.", broken: "a write that is repeated leaves the fence as it is",
 		edits: []edit{{"state/book.go", "	if w.retried {\n		ops = append(ops,", "	if w.retried && w.fence.Rev < 0 {\n		ops = append(ops,"}},
 		in:    "state", test: "TestALateCopyOfAWriteFails", says: `the late copy was taken`,
 	},
 	{
-		rule: "What is lost of a request is sent again.", broken: "a write that had no answer is given up",
+		rule: "A write without a response is retried.", broken: "a write that had no answer is given up",
 		edits: []edit{{"state/book.go", "if group = left; ctx.Err() != nil {", "if group = left; failed != nil || ctx.Err() != nil {"}},
 		in:    "state", test: "TestAWriteOutlivesAFrozenStore", says: `book is closed`,
 	},

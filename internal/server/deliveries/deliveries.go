@@ -55,23 +55,23 @@ func Routes(webhooks *webhook.Operator) []server.Route {
 	return []server.Route{
 		{
 			Path: "/v1/resources/{kind}/{id}/deliveries", Answer: o.withWebhook(o.listDeliveries),
-			Says: "of a webhook: how far it is, what waits, is in doubt or dead; ?state= ?since= ?limit=",
+			Says: "a webhook's cursor, and its waiting, in-doubt and dead-lettered events; ?state= ?since= ?limit=",
 		},
 		{
 			Path: "/v1/resources/{kind}/{id}/deliveries/{event...}", Answer: o.withWebhook(o.findEvent),
-			Says: "of a webhook: what became of one event, named by its id or topic/id",
+			Says: "the delivery state of one event of a webhook, by id or topic/id",
 		},
 		{
 			Path: "/v1/resources/{kind}/{id}/test", Answer: o.withWebhook(o.sendTestEvent), Posts: true,
-			Says: "send a test event to a webhook, and return the receiver's answer",
+			Says: "send a test event to a webhook, and return the receiver's response",
 		},
 		{
 			Path: "/v1/resources/{kind}/{id}/replay", Answer: o.withWebhook(o.actionHandler(webhook.Replay)), Posts: true,
-			Says: "have a webhook send events now, whatever has happened to them",
+			Says: "send events to a webhook now, regardless of their delivery state",
 		},
 		{
 			Path: "/v1/resources/{kind}/{id}/drop", Answer: o.withWebhook(o.actionHandler(webhook.Drop)), Posts: true,
-			Says: "have a webhook forget events that wait, are in doubt or dead",
+			Says: "drop a webhook's waiting, in-doubt or dead-lettered events",
 		},
 	}
 }
@@ -84,7 +84,7 @@ func (o *handlers) withWebhook(answer func(*http.Request, string) (any, error)) 
 		case o.slots <- struct{}{}:
 			defer func() { <-o.slots }()
 		default:
-			return nil, server.Problem(http.StatusTooManyRequests, "this node is asked about deliveries as often as it can answer; try again in a second, or ask another node")
+			return nil, server.Problem(http.StatusTooManyRequests, "too many concurrent requests about deliveries; try again in a second, or try another node")
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
@@ -111,7 +111,7 @@ func withHTTPStatus(err error, key cluster.Key) error {
 	case errors.Is(err, webhook.ErrRefused):
 		return server.Problem(http.StatusConflict, err.Error())
 	case errors.Is(err, state.ErrUnanswered):
-		return server.Problem(http.StatusGatewayTimeout, fmt.Sprintf("%v; GET /v1/resources/%s says how it fares", err, key))
+		return server.Problem(http.StatusGatewayTimeout, fmt.Sprintf("%v; see GET /v1/resources/%s for its state", err, key))
 	}
 	return err
 }
@@ -204,7 +204,7 @@ func readChoice(body io.Reader) (c webhook.Choice, dry bool, err error) {
 	d := json.NewDecoder(body)
 	d.DisallowUnknownFields()
 	if err := d.Decode(&request); err != nil || d.More() {
-		return c, false, badRequest(`the body is not {"events": […]}, {"all": …}, {"after": …} or {"since": …}, with "dry_run" if you like: %v`, err)
+		return c, false, badRequest(`the body is not {"events": […]}, {"all": …}, {"after": …} or {"since": …}, optionally with "dry_run": %v`, err)
 	}
 	c.Events, c.All = request.Events, request.All
 	for _, end := range []struct {

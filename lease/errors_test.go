@@ -1,0 +1,34 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+	"time"
+)
+
+// The error for an unreachable etcd names the address once, and omits gRPC's wrapping.
+func TestUnreachableErrorsAreShort(t *testing.T) {
+	t.Parallel()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := listener.Addr().String()
+	listener.Close()
+	s := open(t, []string{address}, func(c *Config) { c.RequestTimeout = time.Second })
+	_, readErr := s.Read(testContext(t), "claims/a/1")
+	_, revisionErr := s.Revision(testContext(t))
+	_, checkErr := s.Check(testContext(t))
+	for _, err := range []error{readErr, revisionErr, checkErr} {
+		if err == nil || strings.Count(err.Error(), address) != 1 || strings.Contains(err.Error(), "desc =") || strings.Contains(err.Error(), "deadline") {
+			t.Errorf("got %v", err)
+		}
+		t.Log(err)
+	}
+	if !errors.Is(readErr, context.DeadlineExceeded) || !errors.Is(revisionErr, context.DeadlineExceeded) {
+		t.Errorf("%v and %v don't both match context.DeadlineExceeded", readErr, revisionErr)
+	}
+}
