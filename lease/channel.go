@@ -38,7 +38,7 @@ const (
 // backs off between dials, and resolves a name once in 30 s. After lost packets, TCP backs off too. A new connection
 // has none of these delays, and a load balancer gives it a working member.
 //
-// The old connection is used until a new one answers, so a DNS outage costs nothing. It is closed when its last call
+// The old connection is used until a new one works, so a DNS outage costs nothing. It is closed when its last call
 // has ended: a write that is cut off would have an unknown outcome.
 type channel struct {
 	dial        func() (*grpc.ClientConn, error)
