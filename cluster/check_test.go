@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -118,5 +119,158 @@ func TestSpecsAreComparedExactly(t *testing.T) {
 			}
 		}
 		r.end(a)
+	})
+}
+
+// strictRunner refuses specs that say "wrong", and those that say "stale" as what earlier versions let pass.
+type strictRunner struct{ rigRunner }
+
+type staleError struct{ error }
+
+func (staleError) Overlooked() bool { return true }
+
+func (strictRunner) Check(spec json.RawMessage) error {
+	for _, word := range []string{"wrong", "stale"} {
+		if _, said, found := strings.Cut(string(spec), word); found {
+			err := fmt.Errorf("it says %s%s", word, strings.Trim(said, `"}`))
+			if word == "stale" {
+				return staleError{err}
+			}
+			return err
+		}
+	}
+	return nil
+}
+
+func strict(n *rigNode, cfg *cluster.Config) {
+	cfg.Runners["x"] = strictRunner{cfg.Runners["x"].(rigRunner)}
+}
+
+// status is what is noted of a resource.
+func (r *rig) status(key cluster.Key) (s cluster.Status) {
+	record, _ := r.memory.Get(cluster.StatusPath(key))
+	_ = json.Unmarshal(record.Value, &s) // nothing is noted while all is well
+	return s
+}
+
+// The reason told is that of the newest spec, however often one that is wrong is put, and nothing is run for it.
+func TestAMistakePutTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 0)
+		a := r.start("a", clustertest.Network{}, strict)
+		time.Sleep(5 * time.Second)
+		for _, said := range []string{"wrong 1", "wrong 1", "wrong 2"} {
+			r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"a":"`+said+`"}`)
+			time.Sleep(5 * time.Second)
+			if s := r.status(rigKey(0)); s.State != "invalid" || s.Error != "it says "+said {
+				t.Errorf("after %q was put, it is %s: %s", said, s.State, s.Error)
+			}
+		}
+		r.memory.Put(cluster.ResourcePath(rigKey(0)), "{}")
+		time.Sleep(5 * time.Second)
+		if n, s := r.running("a"), r.status(rigKey(0)); n != 1 || s.State != "" {
+			t.Errorf("once it is good, %d run, and it is noted as %q", n, s.State)
+		}
+		r.end(a)
+	})
+}
+
+// What earlier versions let pass runs on where it ran, and is refused when it is put, whoever holds it later.
+func TestWhatRanRunsOnWithAWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 0)
+		old, late := rigKey(0), rigKey(1)
+		r.memory.Put(cluster.ResourcePath(old), `{"a":"stale 1"}`)
+		a := r.start("a", clustertest.Network{}, strict)
+		time.Sleep(5 * time.Second)
+		r.memory.Put(cluster.ResourcePath(late), `{"a":"stale 2"}`)
+		check := func(node string) {
+			t.Helper()
+			time.Sleep(20 * time.Second)
+			if n, s := r.running(node), r.status(old); n != 1 || s.State != "running" || s.Error != "" || s.Warning != "it says stale 1" {
+				t.Errorf("%d run on %s, and of the old one is noted: %+v", n, node, s)
+			}
+			if s := r.status(late); s.State != "invalid" || s.Error != "it says stale 2" {
+				t.Errorf("on %s, of the new one is noted: %+v", node, s)
+			}
+		}
+		check("a")
+		b := r.start("b", clustertest.Network{}, strict)
+		time.Sleep(5 * time.Second)
+		a.quit()
+		check("b")
+		r.memory.Put(cluster.ResourcePath(old), `{"a":"stale 3"}`)
+		time.Sleep(5 * time.Second)
+		if n, s := r.running("b"), r.status(old); n != 1 || s.Error != "it says stale 3" {
+			t.Errorf("when another such spec is put, %d run, and is noted: %+v", n, s)
+		}
+		r.end(b)
+	})
+}
+
+// Planning takes only what a kind would take: a field in another case is none, and files may be saved as people do.
+func TestSharedFieldsAreReadExactly(t *testing.T) {
+	for spec, want := range map[string]cluster.Shared{
+		`{"Paused":true,"WEIGHT":7,"Requires":1}`: {Weight: 1},
+		`{"paused":true,"Paused":false}`:          {Weight: 1, Paused: true},
+		"\ufeff{\"weight\":3}\r\n":                {Weight: 3},
+		"\xff\xfe{\x00}\x00":                      {Weight: 1},
+	} {
+		if got, err := cluster.ReadShared([]byte(spec)); err != nil || got.Weight != want.Weight || got.Paused != want.Paused || got.Requires != nil {
+			t.Errorf("%q: read as %+v, %v", spec, got, err)
+		}
+	}
+	if _, err := cluster.ReadShared([]byte("{\x00}\x00")); err == nil || !strings.Contains(err.Error(), "UTF-16") {
+		t.Errorf("UTF-16 that doesn't say so: %v", err)
+	}
+	if err := errors.Join(staleError{errors.New("x")}); !cluster.IsOverlooked(err) {
+		t.Error("an error that wraps an overlooked one is not known as such")
+	}
+}
+
+// A node that takes over reads only those specs for which it had no room.
+func TestSpecsAreKeptForATakeover(t *testing.T) {
+	for size, unkept := range map[int]int64{100: 0, 1 << 20: 7} {
+		play(t, func(s *sim) {
+			for i := range 10 {
+				s.put(resource(i), `{"prefers":{"is":"a"},"more":"`+strings.Repeat("x", size)+`"}`)
+			}
+			s.start("a", func(cfg *cluster.Config) { cfg.Self.Labels = map[string]string{"is": "a"} })
+			s.settle(5 * time.Second)
+			var read atomic.Int64
+			w := &tamper{}
+			w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+				for _, op := range ops {
+					if strings.Contains(fmt.Sprint(op.Read), "resources/") {
+						read.Add(1)
+					}
+				}
+				defer time.Sleep(100 * time.Millisecond) // the watch is quicker
+				return w.Store.Commit(ctx, ops)
+			}
+			s.start("b", tampered(w))
+			time.Sleep(5 * time.Second)
+			s.crash("a", true)
+			s.settle(5 * time.Second)
+			s.require(read.Load() == unkept, "%d specs of %d bytes were read, want %d", read.Load(), size, unkept)
+		})
+	}
+}
+
+// What is removed before its claim is made never runs, though the watch tells of that only later.
+func TestAKeptSpecMayBeStale(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 0)
+		a := r.start("a", clustertest.Network{Watch: clustertest.Span{Min: time.Second / 2, Max: time.Second / 2}})
+		time.Sleep(5 * time.Second)
+		r.memory.Put(cluster.ResourcePath(rigKey(0)), "{}")
+		r.memory.Put(cluster.ResourcePath(rigKey(1)), "{}")
+		time.Sleep(400 * time.Millisecond)
+		r.memory.Delete(cluster.ResourcePath(rigKey(0)))
+		time.Sleep(5 * time.Second)
+		r.end(a)
+		if r.runs["r0"] != 0 || r.runs["r1"] != 1 {
+			t.Errorf("what was removed ran %d times, the other %d", r.runs["r0"], r.runs["r1"])
+		}
 	})
 }

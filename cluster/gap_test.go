@@ -3,8 +3,11 @@ package cluster_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -218,5 +221,289 @@ func TestGapAfterAPauseBeginsWhenTheRunWasComplete(t *testing.T) {
 			t.Errorf("it was complete until %s, and the next run is told %s", runner.complete, last)
 		}
 		r.end(a)
+	})
+}
+
+// claimOf returns the value of a claim as it is, and as it is read.
+func (r *rig) claimOf(key cluster.Key) (text string, v cluster.ClaimValue) {
+	r.t.Helper()
+	record, _ := r.memory.Get(cluster.ClaimPath(key))
+	if err := json.Unmarshal(record.Value, &v); err != nil {
+		r.t.Fatalf("claim of %s: %v", key, err)
+	}
+	return string(record.Value), v
+}
+
+// Every claim tells since when its node has the resource, why, and for how long nobody ran it.
+func TestClaimsTellHowTheyCame(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		key := rigKey(0)
+		expect := func(want cluster.ClaimValue, since time.Time, least, most time.Duration) {
+			t.Helper()
+			text, got := r.claimOf(key)
+			gap := time.Duration(got.Gap)
+			if got.Node != want.Node || got.From != want.From || got.Cause != want.Cause || got.Lost != want.Lost || gap < least || gap > most ||
+				got.Since.Before(since.Add(-time.Millisecond)) {
+				t.Errorf("the claim is %s; want %+v since %v, after a gap of %v to %v", text, want, since, least, most)
+			}
+		}
+		began := time.Now()
+		a := r.start("a", clustertest.Network{})
+		time.Sleep(3 * time.Second)
+		first := cluster.ClaimValue{Node: "a", Arrival: cluster.Arrival{Cause: cluster.CauseNew}}
+		expect(first, began, 0, 0)
+
+		_, before := r.claimOf(key)
+		r.memory.Put(cluster.ResourcePath(key), `{"changed":true}`)
+		time.Sleep(3 * time.Second)
+		if text, after := r.claimOf(key); after.Arrival != before.Arrival {
+			t.Errorf("after another spec the claim is %s; it was of %v", text, before.Since)
+		}
+
+		b := r.start("b", clustertest.Network{})
+		time.Sleep(5 * time.Second)
+		drained := time.Now()
+		r.memory.Put(cluster.CordonPath("a"), `{"drain":true}`)
+		time.Sleep(5 * time.Second)
+		expect(cluster.ClaimValue{Node: "b", From: "a", Arrival: cluster.Arrival{Cause: cluster.CauseDrain}}, drained, 0, 50*time.Millisecond)
+		r.memory.Delete(cluster.CordonPath("a"))
+		time.Sleep(5 * time.Second)
+		expect(cluster.ClaimValue{Node: "a", From: "b", Arrival: cluster.Arrival{Cause: cluster.CauseReturn}}, drained, 0, 50*time.Millisecond)
+
+		died := time.Now()
+		a.Cut(true)
+		time.Sleep(15 * time.Second)
+		lost := cluster.ClaimValue{Node: "b", Arrival: cluster.Arrival{Cause: cluster.CauseTakeover, Lost: "a"}}
+		expect(lost, died.Add(4900*time.Millisecond), 4900*time.Millisecond, 10*time.Second)
+		r.end(a, b)
+	})
+}
+
+// Beside a node of version 1 claims are as they were in it.
+func TestClaimsBesideAnOldNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		r.memory.Put(cluster.NodePath("old"), oldNode)
+		a := r.start("a", clustertest.Network{})
+		time.Sleep(5 * time.Second)
+		if text, _ := r.claimOf(rigKey(0)); text != `{"node":"a"}` {
+			t.Errorf("the claim is %s", text)
+		}
+		r.end(a)
+	})
+}
+
+// takeover has a node lose what it holds, and returns for how long nobody ran that, and for how long by the next
+// holder. With revoke somebody revokes its leases at once.
+func takeover(t *testing.T, revoke bool, slack time.Duration) (truly, told time.Duration) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		lost := r.start("a", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) { cfg.Slack = slack })
+		time.Sleep(3 * time.Second)
+		leases := r.memory.Leases()
+		var start atomic.Pointer[cluster.Event]
+		next := r.start("b", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) {
+			cfg.Observe = func(e cluster.Event) {
+				if e.Type == cluster.Started {
+					start.Store(&e)
+				}
+			}
+		})
+		time.Sleep(15 * time.Second)
+		died := time.Now()
+		lost.Cut(true)
+		for _, id := range leases {
+			if revoke {
+				r.memory.RevokeLease(id)
+			}
+		}
+		time.Sleep(15 * time.Second)
+		r.end(lost, next)
+		if e := start.Load(); e == nil || e.Reason != cluster.ChangeTakeover {
+			t.Fatalf("the next holder has told %v", e)
+		}
+		truly, told = start.Load().Time.Sub(died), start.Load().Gap
+	})
+	return truly, told
+}
+
+// Nobody can know when a lost machine ended, but the store knows when its leases were renewed: a TTL before the first
+// of them ran out, if nobody has asked before.
+func TestGapAfterALostMachine(t *testing.T) {
+	for slack, least := range map[time.Duration]time.Duration{0: 4 * time.Second, -1: 7 * time.Second} {
+		truly, told := takeover(t, false, slack)
+		if truly < least || truly > least+3*time.Second || told < truly || told > truly+time.Second {
+			t.Errorf("with a slack of %v nobody ran it for %v, and it is said to be %v", slack, truly, told)
+		}
+	}
+}
+
+// Leases that are revoked without a note may belong to a process that ended long before.
+func TestGapAfterARevocation(t *testing.T) {
+	truly, told := takeover(t, true, 0)
+	if truly > 100*time.Millisecond || told < 8*time.Second || told > 9*time.Second {
+		t.Errorf("nobody ran it for %v, and it is said to be %v; want a TTL more", truly, told)
+	}
+}
+
+// A runner is told how its claim came and when the resource was last run, so that it can tell what it has missed.
+func TestLastRun(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		key := resource(1)
+		s.start("a")
+		s.put(key, "{}")
+		s.settle(20 * time.Second)
+		if c := s.ledger.claimOf(key); c.Change != cluster.ChangeNew || !c.LastRun.IsZero() {
+			t.Errorf("what nobody ever ran came as %q, last run at %s", c.Change, c.LastRun)
+		}
+		follows := func(change string, since time.Time, what func()) {
+			t.Helper()
+			before := s.ledger.claimOf(key).Epoch
+			what()
+			for s.ledger.claimOf(key).Epoch <= before && time.Since(since) < time.Minute {
+				time.Sleep(10 * time.Millisecond)
+			}
+			began := time.Now()
+			if c := s.ledger.claimOf(key); c.Change != change || c.LastRun.Before(since) || c.LastRun.After(began) {
+				t.Errorf("came as %q, last run at %s; want %q, from %s to %s", c.Change, c.LastRun, change, since, began)
+			}
+		}
+		follows(cluster.ChangeRenewed, time.Now(), func() { s.put(key, `{"other":1}`) })
+		s.start("b")
+		time.Sleep(5 * time.Second) // until it knows what there is
+		follows(cluster.ChangeHandOff, time.Now(), func() { s.shutdown("a") })
+		s.start("c")
+		time.Sleep(5 * time.Second)
+		follows(cluster.ChangeTakeover, time.Now(), func() { s.crash("b", true) })
+	})
+}
+
+// receiver runs resources that have passed on what came in until some time before they end.
+type receiver struct {
+	complete time.Time
+	began    chan time.Time // LastRun of each run
+}
+
+func (*receiver) Check(json.RawMessage) error { return nil }
+
+func (r *receiver) Run(ctx context.Context, c cluster.Claim) error {
+	r.began <- c.LastRun
+	<-ctx.Done()
+	c.Report(cluster.Condition{State: "connected", Complete: &r.complete})
+	return context.Cause(ctx)
+}
+
+// A runner that says until when it was complete has that told to the next, be it here or on another node.
+func TestLastRunIsUntilWhenItWasComplete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		runner := &receiver{complete: time.Now().Round(0), began: make(chan time.Time, 10)}
+		runs := func(_ *rigNode, c *cluster.Config) { c.Runners = map[string]cluster.Runner{"x": runner} }
+		a := r.start("a", clustertest.Network{}, runs)
+		b := r.start("b", clustertest.Network{}, runs)
+		time.Sleep(10 * time.Second)
+		if last := <-runner.began; !last.IsZero() {
+			t.Errorf("what nobody ever ran was complete until %s", last)
+		}
+		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"changed":true}`)
+		if last := <-runner.began; !last.Equal(runner.complete) {
+			t.Errorf("after a change it was complete until %s, want %s", last, runner.complete)
+		}
+		time.Sleep(5 * time.Second)
+		for _, node := range []string{"a", "b"} { // one of them has it
+			r.memory.Put(cluster.CordonPath(node), `{"drain":true}`)
+			time.Sleep(5 * time.Second)
+			r.memory.Delete(cluster.CordonPath(node))
+		}
+		if last := <-runner.began; !last.Equal(runner.complete) {
+			t.Errorf("after a move it was complete until %s, want %s", last, runner.complete)
+		}
+		r.end(a, b)
+	})
+}
+
+// picky is a receiver that can't run some specs.
+type picky struct{ receiver }
+
+func (*picky) Check(json.RawMessage) error { return nil }
+
+func (r *picky) Run(ctx context.Context, c cluster.Claim) error {
+	if strings.Contains(string(c.Spec), "broken") {
+		return cluster.Permanent(errors.New("it can't be run"))
+	}
+	return r.receiver.Run(ctx, c)
+}
+
+// Between two runs that receive is one that can't: the next is told until when the first was complete, as nothing was
+// received since.
+func TestARunThatReceivesNothingHidesNoGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		runner := &picky{receiver{complete: time.Now().Round(0), began: make(chan time.Time, 10)}}
+		a := r.start("a", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) { c.Runners = map[string]cluster.Runner{"x": runner} })
+		time.Sleep(10 * time.Second)
+		<-runner.began
+		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"broken":true}`)
+		time.Sleep(time.Hour)
+		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{}`)
+		if last := <-runner.began; !last.Equal(runner.complete) {
+			t.Errorf("it was complete until %s, and the next run is told %s", runner.complete, last)
+		}
+		r.end(a)
+	})
+}
+
+// connecting is a runner that says when it is open.
+type connecting struct{ cluster.Runner }
+
+func (connecting) Opens(state string) bool { return state == "connected" }
+
+func (r connecting) Run(ctx context.Context, c cluster.Claim) error {
+	c.Report(cluster.Condition{State: "connected"})
+	return r.Runner.Run(ctx, c)
+}
+
+// That resources are open at their new holder is told of all at once, and again when the answer was lost.
+func TestOpenedIsTold(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		s.putAll(20)
+		w := &tamper{}
+		s.start("a", tampered(w), func(cfg *cluster.Config) { cfg.Runners["x"] = connecting{cfg.Runners["x"]} })
+		s.start("b")
+		s.settle(10 * time.Second)
+		time.Sleep(10 * time.Second)
+		taken := s.counts()["b"]
+		var mu sync.Mutex
+		told, writes := map[string]bool{}, 0
+		w.set(func() {
+			w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+				if !strings.HasPrefix(ops[0].Path, cluster.RunsRoot) {
+					return w.Store.Commit(ctx, ops)
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				if writes++; writes == 1 {
+					return cluster.Answer{}, errUnknown
+				}
+				var runs cluster.Runs
+				if err := json.Unmarshal(ops[0].Value, &runs); err != nil {
+					s.fail(err.Error())
+				}
+				for _, o := range runs.Opened {
+					told[o.Resource] = true
+				}
+				return w.Store.Commit(ctx, ops)
+			}
+		})
+		s.crash("b", true)
+		s.settle(10 * time.Second)
+		time.Sleep(5 * time.Second)
+		mu.Lock()
+		defer mu.Unlock()
+		s.require(taken > 0 && len(told) == taken, "it has told of %d of the %d that a took", len(told), taken)
+		s.require(writes < taken, "it took %d writes to tell of %d", writes, taken)
 	})
 }

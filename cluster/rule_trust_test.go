@@ -2,8 +2,10 @@ package cluster_test
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -183,4 +185,144 @@ func TestALostTermRevokesItsLeases(t *testing.T) {
 		s.settle(2 * time.Second)
 		s.require(s.counts()["a"] == 0, "the node that is told nothing still holds %d", s.counts()["a"])
 	})
+}
+
+// napper takes a while to stop. It tells what it was given, and when it has returned.
+type napper struct {
+	rigRunner
+	takes  time.Duration
+	claims chan cluster.Claim
+}
+
+func (r napper) Run(ctx context.Context, c cluster.Claim) error {
+	select {
+	case r.claims <- c:
+	default:
+	}
+	err := r.rigRunner.Run(ctx, c)
+	time.Sleep(r.takes)
+	return err
+}
+
+// nap has a node hold a resource and its machine sleep for 12 s, under a TTL of 8 s. It returns after how long the
+// process had to exit, 0 if it went on, and whether the resource is run afterwards.
+func nap(t *testing.T, outlive bool, stopTakes time.Duration) (exit time.Duration, runs bool) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		claims := make(chan cluster.Claim, 1)
+		var woke time.Time
+		var exited atomic.Int64
+		n := r.start("a", clustertest.Network{}, func(n *rigNode, cfg *cluster.Config) {
+			cfg.OutliveNaps = outlive
+			cfg.Runners["x"] = napper{rigRunner{r, n.name}, stopTakes, claims}
+			cfg.Exit = func(error) { exited.CompareAndSwap(0, int64(time.Since(woke)+1)) }
+		})
+		c := <-claims
+		time.Sleep(3 * time.Second)
+		woke = time.Now()
+		n.Jump(12 * time.Second)
+		if err := c.Held.Err(); err == nil || !errors.Is(context.Cause(c.Held), cluster.ErrTrustEnded) {
+			t.Errorf("who wakes up may still write: %v", err)
+		}
+		time.Sleep(10 * time.Second)
+		exit, runs = time.Duration(exited.Load()), r.running("a") == 1
+		r.end(n)
+	})
+	return exit, runs
+}
+
+// A program that nobody starts again goes on after a nap: its runners return in time, counted from when it woke up, and
+// what it holds is run anew.
+func TestANapIsOutlived(t *testing.T) {
+	if exit, runs := nap(t, true, 900*time.Millisecond); exit != 0 || !runs {
+		t.Errorf("exit after %v; the resource is run again: %t", exit, runs)
+	}
+}
+
+func TestWhoOverstaysANapEndsTheProcess(t *testing.T) {
+	if exit, _ := nap(t, true, 3*time.Second); exit < time.Second || exit > 1200*time.Millisecond {
+		t.Errorf("exit after %v; a runner has a second", exit)
+	}
+}
+
+// With a supervisor the process ends at once: another is quicker than its runners.
+func TestANapEndsASupervisedProcess(t *testing.T) {
+	if exit, _ := nap(t, false, 900*time.Millisecond); exit == 0 || exit > 200*time.Millisecond {
+		t.Errorf("exit after %v", exit)
+	}
+}
+
+func TestAStaleViewSaysSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 4)
+		a, b := r.start("a", clustertest.Network{}), r.start("b", clustertest.Network{})
+		expectFresh := func(when string) {
+			t.Helper()
+			if info, _ := a.loop.Cluster(t.Context()); info.Stale != nil || info.Held != 4 || a.loop.Stats().Stale != nil {
+				t.Errorf("%s, %d are held and the view is stale: %v", when, info.Held, info.Stale)
+			}
+		}
+		time.Sleep(10 * time.Second)
+		expectFresh("at first")
+
+		began := time.Now()
+		a.Cut(true)
+		time.Sleep(time.Minute)
+		info, _ := a.loop.Cluster(t.Context())
+		stale := a.loop.Stats().Stale
+		if stale == nil || !stale.Stopped || stale.Since.After(began) || stale.Since.Before(began.Add(-time.Second)) {
+			t.Errorf("a minute after %v, the gauges say %+v", began, stale)
+		}
+		if info.Stale == nil || info.Held != 0 || info.Nodes[0].State != "unknown" || info.Nodes[1].State != "unknown" {
+			t.Errorf("the cluster is %+v", info)
+		}
+		resources, _ := a.loop.Resources(t.Context(), "", cluster.Key{}, 10)
+		for _, resource := range resources {
+			if resource.State != "unknown" {
+				t.Errorf("%s is %s", resource.Key, resource.State)
+			}
+		}
+		a.Cut(false)
+		time.Sleep(30 * time.Second)
+		expectFresh("afterwards")
+		r.end(a, b)
+	})
+}
+
+// A stall of 3.2 s stops nothing and is not reported, whenever it begins, and however small the leases are.
+func TestAShortStallCostsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		a := r.start("a", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) { c.ClaimsPerLease = cluster.MaxCommit })
+		for i := range 10 {
+			time.Sleep(5*time.Second + time.Duration(i)*110*time.Millisecond)
+			r.memory.Stall(3200 * time.Millisecond)
+			time.Sleep(3200 * time.Millisecond)
+			if stale := a.loop.Stats().Stale; stale != nil {
+				t.Error(stale)
+			}
+		}
+		r.end(a)
+		if runs := r.runs["r0"]; runs != 1 {
+			t.Errorf("the resource was run %d times", runs)
+		}
+	})
+}
+
+// An election takes up to two election timeouts.
+func TestTrustOutlastsALongElection(t *testing.T) {
+	for _, election := range []time.Duration{2 * time.Second, 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1)
+			r.memory.Adjust(func(s *clustertest.Settings) { s.MinTTL, s.Election = election*3/2, election })
+			a := r.start("a", clustertest.Network{})
+			time.Sleep(10400 * time.Millisecond)
+			r.memory.ChangeLeader(2*election + 500*time.Millisecond)
+			time.Sleep(time.Minute)
+			r.end(a)
+			if runs := r.runs["r0"]; runs != 1 {
+				t.Errorf("under an election timeout of %v the resource was run %d times", election, runs)
+			}
+		})
+	}
 }

@@ -19,22 +19,22 @@ var electionMutants = []mutant{
 	},
 	{
 		rule: "A key moves soon after a fault has ended.", broken: "a failed lease move is retried late",
-		edits: []edit{{"election.go", "min(failures/attemptsPerLevel, maxBacklogLevel)", "maxBacklogLevel + 2"}},
+		edits: []edit{{"term.go", "min(failures/attemptsPerLevel, maxBacklogLevel)", "maxBacklogLevel + 2"}},
 		test:  "TestResumedLeaderTakesNoLock", says: `two holders`,
 	},
 	{
 		rule: "A slow grant ends no lock.", broken: "a lock depends on a lease whose trust is nearly over",
-		edits: []edit{{"lockleases.go", "l.deadline() < old.deadline()", "false"}},
+		edits: []edit{{"lock.go", "l.deadline() < old.deadline()", "false"}},
 		test:  "TestResumedLeaderTakesNoLock", says: `FAIL.*grant_slow`,
 	},
 	{
 		rule: "A key that moves needs both leases.", broken: "a lock outlives the lease that replaces its own",
-		edits: []edit{{"lockleases.go", "		held.add(t, l)\n", "		held.add(t, l)\n		held.newest().unwatch()\n"}},
+		edits: []edit{{"lock.go", "		held.add(t, l)\n", "		held.add(t, l)\n		held.newest().unwatch()\n"}},
 		test:  "TestLockNeedsBothLeases", says: `two holders`,
 	},
 	{
 		rule: "A lock's function that outlives its trust ends the process.", broken: "a replaced lease takes the deadline with it",
-		edits: []edit{{"lockleases.go", "		held.newest().enforceDeadline()\n", ""}},
+		edits: []edit{{"lock.go", "		held.newest().enforceDeadline()\n", ""}},
 		test:  "TestLockKeepsItsDeadline", says: `has not ended in time`,
 	},
 	{

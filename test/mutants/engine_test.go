@@ -34,7 +34,7 @@ var engineMutants = []mutant{
 	},
 	{
 		rule: "A named delay survives a move.", broken: "RetryAfter is recorded late",
-		edits: []edit{{"cluster/outcome.go", "t.delay > 0 &&", "false &&"}},
+		edits: []edit{{"cluster/status.go", "t.delay > 0 &&", "false &&"}},
 		in:    "drmtest", test: "TestRetryAfterSurvivesMoves", says: `came after`,
 	},
 	{

@@ -96,7 +96,7 @@ var limboMutants = []mutant{
 	},
 	{
 		rule: "What fails on a node is tried on another.", broken: "it stays where it is",
-		edits: []edit{{"trouble.go", "		l.tryElsewhere(h, now)\n", ""}},
+		edits: []edit{{"status.go", "		l.tryElsewhere(h, now)\n", ""}},
 		test:  "TestANodeWhereEverythingFailsShrinks", says: `says weight 100`,
 	},
 	{

@@ -44,7 +44,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "The history names the real cause.", broken: "a pause is taken for an outage",
-		edits: []edit{{"stale.go", "if l.wokeAt > contact {", "if false {"}},
+		edits: []edit{{"inspect.go", "if l.wokeAt > contact {", "if false {"}},
 		test:  "TestAPausedNodeHasSeenNoOutage", says: `etcd_outage`, in: "internal/history",
 	},
 	{
@@ -64,7 +64,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "Healthy resources are left alone.", broken: "every imbalance is evened out",
-		edits: []edit{{"tolerance.go", "case !withinTolerance(shares),", "case true,"}},
+		edits: []edit{{"move.go", "case !withinTolerance(shares),", "case true,"}},
 		test:  "TestASmallImbalanceIsTolerated", says: `moves after three`,
 	},
 	{
@@ -79,17 +79,17 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "Healthy resources are left alone.", broken: "a shared failure is tried elsewhere",
-		edits: []edit{{"failures.go", "nodes = append(nodes, node)", "_ = node"}},
+		edits: []edit{{"trial.go", "nodes = append(nodes, node)", "_ = node"}},
 		test:  "TestASharedFailureCausesNoTrials", says: `moves`,
 	},
 	{
 		rule: "Healthy resources are left alone.", broken: "the load of trials is evened out",
-		edits: []edit{{"tolerance.go", "lent := max(p.lent, -p.load)", "lent := int64(0)"}},
+		edits: []edit{{"move.go", "lent := max(p.lent, -p.load)", "lent := int64(0)"}},
 		test:  "TestTrialsDisplaceNoHealthyResource", says: `healthy resources were moved`,
 	},
 	{
 		rule: "What fails on one node only is tried elsewhere.", broken: "an inherited failure is published",
-		edits: []edit{{"failures.go", "!failing || attempts < 1", "!failing || attempts < 0"}},
+		edits: []edit{{"trial.go", "!failing || attempts < 1", "!failing || attempts < 0"}},
 		test:  "TestAnInheritedFailureIsNotPublished", says: `where nothing has failed`,
 	},
 	{
@@ -99,7 +99,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "Retries let an overloaded store recover.", broken: "the delay ignores the store's backlog",
-		edits: []edit{{"backoff.go", "if b.failures > 1 {", "if false {"}},
+		edits: []edit{{"loop.go", "if b.failures > 1 {", "if false {"}},
 		test:  "TestRecoveryOnASlowDisk", says: `not within`,
 	},
 	{
@@ -109,7 +109,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "A backoff delays no more than it must.", broken: "a store that is always slow is never tried",
-		edits: []edit{{"backoff.go", "b.tolerance += b.tolerance / 8", "b.tolerance += 0"}},
+		edits: []edit{{"loop.go", "b.tolerance += b.tolerance / 8", "b.tolerance += 0"}},
 		test:  "TestBackoffEndsOnAStoreThatIsAlwaysSlow", says: `not within`,
 	},
 	{

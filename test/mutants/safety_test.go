@@ -19,12 +19,12 @@ var lockMutants = []mutant{
 	},
 	{
 		rule: "A lock's function that outlives its trust ends the process.", broken: "the watchdog doesn't know of a lock's function",
-		edits: []edit{{"lockleases.go", "	l.runners.Store(1)\n", ""}},
+		edits: []edit{{"lock.go", "	l.runners.Store(1)\n", ""}},
 		test:  "TestLockThatIsOverstayed", says: `the process has not ended`,
 	},
 	{
 		rule: "The supervisor knows a lock's deadline before the function is called.", broken: "it hears of a lock with the next renewal",
-		edits: []edit{{"lockleases.go", "	l.term.tellSupervisor()\n", ""}},
+		edits: []edit{{"lock.go", "	l.term.tellSupervisor()\n", ""}},
 		test:  "TestLockDeadline", says: `has no deadline`,
 	},
 	{
@@ -131,7 +131,7 @@ var containMutants = []mutant{
 	},
 	{
 		rule: "What fails is retried for ever.", broken: "it is given up after 50 failures",
-		edits: []edit{{"trouble.go", "	case IsPermanent(r.err):", "	case IsPermanent(r.err) || t.failures >= 50:"}},
+		edits: []edit{{"status.go", "	case IsPermanent(r.err):", "	case IsPermanent(r.err) || t.failures >= 50:"}},
 		test:  "TestAFailingResourceIsRetriedForEver", says: `it was retried 1 times`,
 	},
 	{
@@ -151,7 +151,7 @@ var containMutants = []mutant{
 	},
 	{
 		rule: "A job that was removed and put again is a new one.", broken: "it stays done",
-		edits: []edit{{"outcome.go", " && spec.Created <= s.SpecRev", ""}},
+		edits: []edit{{"status.go", " && spec.Created <= s.SpecRev", ""}},
 		test:  "TestTheSameSpecLeavesAJobDone", says: `removed and put without a holder`,
 	},
 	{
@@ -166,7 +166,7 @@ var containMutants = []mutant{
 	},
 	{
 		rule: "Specs are compared exactly.", broken: "numbers are rounded",
-		edits: []edit{{"outcome.go", "			_ = json.Compact(&work, fields[name])", "			var value any\n			_ = json.Unmarshal(fields[name], &value)\n			fmt.Fprint(&work, value)"}},
+		edits: []edit{{"status.go", "			_ = json.Compact(&work, fields[name])", "			var value any\n			_ = json.Unmarshal(fields[name], &value)\n			fmt.Fprint(&work, value)"}},
 		test:  "TestSpecsAreComparedExactly", says: `789.* it was run 1 times`,
 	},
 	{

@@ -77,3 +77,46 @@ func TestClaimByHandWritesOldForms(t *testing.T) {
 		t.Error("it may write a new form")
 	}
 }
+
+// A key is either refused or the one that its parts make.
+func FuzzKey(f *testing.F) {
+	f.Fuzz(func(t *testing.T, path string) {
+		place, err := cluster.ParsePath(path)
+		if err != nil {
+			return
+		}
+		again := map[string]string{
+			"nodes": cluster.NodePath(place.Node), "cordons": cluster.CordonPath(place.Node),
+			"resources": cluster.ResourcePath(place.Key), "claims": cluster.ClaimPath(place.Key),
+		}[place.Family]
+		if again != path {
+			t.Errorf("%q is read as %+v, which lies at %q", path, place, again)
+		}
+	})
+}
+
+// What is read of a spec for planning is within its bounds.
+func FuzzReadShared(f *testing.F) {
+	f.Fuzz(func(t *testing.T, spec []byte) {
+		if s, err := cluster.ReadShared(spec); err == nil && (s.Weight < 1 || s.Weight > cluster.MaxWeight) {
+			t.Errorf("%q has a weight of %d", spec, s.Weight)
+		}
+	})
+}
+
+// A duration is the same when it is written and read again.
+func FuzzDuration(f *testing.F) {
+	f.Fuzz(func(t *testing.T, text string) {
+		var d, again cluster.Duration
+		if d.UnmarshalText([]byte(text)) != nil {
+			return
+		}
+		written, err := d.MarshalText()
+		if err == nil {
+			err = again.UnmarshalText(written)
+		}
+		if err != nil || again != d {
+			t.Errorf("%q is %s, and that %s (%v)", text, time.Duration(d), time.Duration(again), err)
+		}
+	})
+}

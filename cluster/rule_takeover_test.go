@@ -1,0 +1,334 @@
+package cluster_test
+
+import (
+	"flag"
+	"fmt"
+	"runtime"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/test/long"
+)
+
+// What a crashed worker held is taken over by rewriting its claims: one write and one event for each. While a node
+// lives that was made before, the supervisor revokes the leases instead, and the claims are made anew.
+func TestClaimsOfACrashedNodeAreRewritten(t *testing.T) {
+	for _, old := range []bool{false, true} {
+		play(t, func(s *sim) {
+			s.putAll(20)
+			s.start("a")
+			s.start("b")
+			if old {
+				s.joinOld()
+			}
+			s.settle(5 * time.Second)
+			time.Sleep(5 * time.Second) // until half of it has moved
+			held := s.claimsOf("a")
+			s.require(len(held) > 5, "a holds %d", len(held))
+			s.crash("a", true)
+			took := s.settle(2 * time.Second)
+			for _, before := range held {
+				now, _ := s.memory.Get(before.Path)
+				s.require(now.Rev > before.Rev, "%s was not taken over", before.Path)
+				s.require((now.Created == before.Created) == !old, "%s was created at %d and %d; a live node is of an old version: %t",
+					before.Path, before.Created, now.Created, old)
+			}
+			t.Logf("all run again after %v", took)
+		})
+	}
+}
+
+// joinOld registers a node that reads what the first version read, and runs nothing.
+func (s *sim) joinOld() {
+	on := cluster.TermID(1).Lease(0)
+	store := s.memory.Client("old")
+	_, err := store.Grant(s.t.Context(), on, time.Hour)
+	op := cluster.Op{
+		Path: cluster.NodePath("old"), Lease: on,
+		Value: []byte(`{"term":1,"planners":[1,2],"kinds":["y"],"weight":1,"ttl":"8s","intake":{"lease":"10001","quota":1}}`),
+	}
+	if err == nil {
+		_, err = store.Commit(s.t.Context(), []cluster.Op{op})
+	}
+	s.require(err == nil, "an old node can't join: %v", err)
+}
+
+// claimsOf returns the claims on the leases of a node's present term.
+func (s *sim) claimsOf(name string) (claims []cluster.Record) {
+	key, _ := s.memory.Get(cluster.NodePath(name))
+	for _, r := range s.memory.List("claims/") {
+		if r.Lease.Term() == key.Lease.Term() {
+			claims = append(claims, r)
+		}
+	}
+	return claims
+}
+
+// A node that is started again joins at once, over the key that says that its last term is over, also while all that
+// others hold stays where it is.
+func TestTheNextWorkerOverwritesWhatIsOver(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		s.putAll(5)
+		s.start("a")
+		s.settle(5 * time.Second)
+		s.crash("a", true)
+		time.Sleep(100 * time.Millisecond) // its supervisor's word
+		s.start("a")
+		s.settle(time.Second)
+	})
+}
+
+// A claim that comes late to a lease that is over, from the node whose that was, is as free as all on it.
+func TestALateBidOfADeadNode(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		w := &tamper{}
+		a := s.start("a", tampered(w))
+		time.Sleep(5 * time.Second)
+		caught, deliver := w.catch(isBid)
+		s.put(resource(0), "{}")
+		<-caught
+		s.crash("a", true)
+		s.start("b") // which sees the key first, and then the claim
+		time.Sleep(100 * time.Millisecond)
+		s.memory.Client(a.process.name).Cut(false)
+		deliver()
+		s.settle(2 * time.Second)
+	})
+}
+
+// What a lost machine held runs elsewhere as soon as its runners must be over, and not when etcd deletes its claims: a
+// trust window and the slack after its last renewal.
+func TestALostMachineIsFoundOut(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		s.putAll(50)
+		for _, name := range []string{"a", "b", "c", "d"} {
+			s.start(name)
+		}
+		s.settle(5 * time.Second)
+		time.Sleep(15 * time.Second) // until the leader has been seen for long enough
+		held := s.claimsOf("b")
+		s.crash("b", false)
+		took := s.settle(5500 * time.Millisecond)
+		for _, before := range held {
+			now, _ := s.memory.Get(before.Path)
+			s.require(now.Created == before.Created, "%s was deleted before it was taken over", before.Path)
+		}
+		t.Logf("all run again after %v", took)
+		s.crash("c", false)
+		s.crash("d", false)
+		t.Logf("all run again after %v, two being lost", s.settle(6500*time.Millisecond))
+	})
+}
+
+// A node that has others wait for its leases to expire still watches its neighbour, and hides no node behind it.
+func TestTakeoverAtExpiryIsOneNodesChoice(t *testing.T) {
+	t.Parallel()
+	expiry := func(cfg *cluster.Config) { cfg.Slack = -1 }
+	for _, lost := range [][]string{{"c"}, {"a", "c"}, {"b", "c"}} {
+		play(t, func(s *sim) {
+			s.memory.Put(cluster.CordonPath("b"), "") // so that everything can be taken over early
+			s.putAll(20)
+			s.start("a")
+			s.start("b", expiry)
+			s.start("c")
+			s.settle(5 * time.Second)
+			time.Sleep(15 * time.Second) // until the leader has been seen for long enough
+			for _, name := range lost {
+				s.crash(name, false)
+			}
+			if lost[0] == "a" {
+				s.memory.Delete(cluster.CordonPath("b"))
+			}
+			s.settle(6500 * time.Millisecond)
+		})
+	}
+}
+
+// Under the TTL that TTLForSlack names, the slack passes between the end of a lost node's runner and the next one.
+func TestTTLForSlack(t *testing.T) {
+	t.Parallel()
+	const slack = 10 * time.Second
+	ttl := cluster.TTLForSlack(slack)
+	if ttl > 25*time.Second || cluster.TTLForSlack(3900*time.Millisecond) != 0 || cluster.TTLForSlack(4*time.Second) <= 8*time.Second {
+		t.Errorf("a slack of %v needs a TTL of %v", slack, ttl)
+	}
+	play(t, func(s *sim) {
+		a := holdAlone(s, func(cfg *cluster.Config) { cfg.TTL, cfg.Slack = ttl, slack })
+		a.client.Cut(true)
+		for !s.ledger.isDead(a.process) {
+			time.Sleep(10 * time.Millisecond)
+		}
+		time.Sleep(slack - 10*time.Millisecond)
+		s.require(len(s.ledger.heldBy()) == 0, "the resource runs again before the slack is over")
+	})
+}
+
+// A deposed leader goes on to ack renewals, of which the new one knows nothing: whoever has had such an ack holds on
+// for longer than the new one's word would have it.
+func TestADeposedLeaderAcksRenewals(t *testing.T) {
+	for _, ttl := range []time.Duration{8 * time.Second, 20 * time.Second} {
+		play(t, func(s *sim) {
+			a := holdAlone(s, func(cfg *cluster.Config) { cfg.TTL = ttl })
+			s.memory.Adjust(func(set *clustertest.Settings) { set.StaleAcks = 1 })
+			s.memory.ChangeLeader(0)
+			time.Sleep(2 * time.Second)
+			a.client.Cut(true)
+			time.Sleep(2 * ttl)
+		})
+	}
+}
+
+// A node's key can be lost while the claims' leases are renewed: of them others have to know, too.
+func TestClaimsOutliveTheNodeLease(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		w := &tamper{}
+		holdAlone(s, tampered(w))
+		w.set(func() { w.renew = func(id cluster.LeaseID) bool { return number(id) != 0 } })
+		time.Sleep(20 * time.Second)
+	})
+}
+
+// Somebody deletes a node's key: its runners go on until it hears of that, and nobody else begins before its leases
+// end.
+func TestADeletedKeyFreesNothing(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		a := holdAlone(s, func(*cluster.Config) {})
+		a.client.Cut(true)
+		s.memory.Delete(cluster.NodePath("a"))
+		time.Sleep(20 * time.Second)
+	})
+}
+
+// holdAlone has node a hold one resource whose runner ends only with its process, beside a node that holds nothing.
+func holdAlone(s *sim, change func(*cluster.Config)) *simNode {
+	s.ledger.leastLeft = 0 // what counts is that nobody else has begun
+	s.put(resource(0), `{"hangs":true}`)
+	a := s.start("a", change, s.linger)
+	s.settle(5 * time.Second)
+	s.start("b")
+	time.Sleep(20 * time.Second) // until the leader has been seen for long enough
+	a.mayExit.Store(true)
+	return a
+}
+
+// The holder's runner goes on until its process exits. The ledger reports a peer that starts before then.
+func TestPeersHonourALongerStopBudget(t *testing.T) {
+	t.Parallel()
+	faults := []func(*sim){
+		func(*sim) {},
+		func(s *sim) { s.memory.Delete(cluster.NodePath("a")) },
+		func(s *sim) {
+			s.memory.Adjust(func(set *clustertest.Settings) { set.StaleAcks = 1 })
+			s.memory.ChangeLeader(0)
+			time.Sleep(2 * time.Second)
+		},
+	}
+	for stop, ttl := range map[time.Duration]time.Duration{3 * time.Second: 13 * time.Second, 20 * time.Second: 47 * time.Second} {
+		for _, fault := range faults {
+			play(t, func(s *sim) {
+				a := holdAlone(s, func(cfg *cluster.Config) { cfg.TTL, cfg.StopBudget = ttl, stop })
+				time.Sleep(ttl) // until the leader has been seen for long enough
+				fault(s)
+				a.client.Cut(true)
+				time.Sleep(stop)
+				s.require(!s.ledger.isDead(a.process), "the process exits within its stop budget")
+				time.Sleep(ttl)
+				s.require(s.counts()["b"] == 1, "the peer has not taken over")
+			})
+		}
+	}
+}
+
+var losses = flag.Int("sim.losses", long.Count(20, 100), "how many machines to lose in TestLosses")
+
+// Machines are lost, cut off in one direction or both, or asleep, one after the other and several at once, with runners
+// that do not return and processes that take long to be gone, while the store elects leaders and those deposed go on to
+// ack renewals: nothing is held twice though all is taken over before any lease expires.
+func TestLosses(t *testing.T) {
+	const each = 20
+	for seed := uint64(1); seed <= uint64(max(1, *losses/each)); seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { lose(t, seed, each) })
+		})
+	}
+}
+
+func lose(t *testing.T, seed uint64, times int) {
+	s := newSim(t, seed)
+	s.ledger.leastLeft = 0 // what counts is that nobody else has begun
+	s.memory.Adjust(func(set *clustertest.Settings) { set.StaleAcks = 0.5 })
+	names := []string{"a", "b", "c", "d", "e"}
+	for i := range 30 {
+		s.put(resource(i), []string{"{}", "{}", `{"hangs":true}`}[i%3])
+	}
+	begin := func(name string) *simNode { return s.start(name, s.linger) }
+	for _, name := range names {
+		begin(name)
+	}
+	time.Sleep(30 * time.Second)
+	early := 0
+	for range times {
+		n := s.nodes[names[s.rng.IntN(len(names))]]
+		n.mayExit.Store(true)
+		if s.rng.IntN(3) == 0 {
+			without := s.upTo(2 * time.Second)
+			time.AfterFunc(s.upTo(8*time.Second), func() { s.memory.ChangeLeader(without) })
+		}
+		switch s.rng.IntN(5) {
+		case 0, 1:
+			s.crash(n.name, false)
+		case 2:
+			s.note("%s is cut off", n.process.name)
+			n.client.Cut(true)
+		case 3:
+			s.note("%s gets no answers", n.process.name)
+			n.client.Adjust(func(net *clustertest.Network) { net.CutAnswers = true })
+		case 4:
+			s.note("%s was suspended", n.process.name)
+			n.client.Jump(s.upTo(10 * time.Second))
+		}
+		time.Sleep(s.upTo(25 * time.Second))
+		s.check()
+		n.network(clustertest.Network{Request: clustertest.Span{Max: 2 * time.Millisecond}})
+		s.reap()
+		for _, name := range names {
+			if s.nodes[name] == nil {
+				begin(name)
+			}
+		}
+		time.Sleep(s.upTo(20 * time.Second))
+	}
+	time.Sleep(30 * time.Second)
+	for _, name := range names {
+		early += len(slices.DeleteFunc(s.events(name, cluster.FoundLost), func(e cluster.Event) bool { return e.Err != nil }))
+	}
+	s.require(early > 0, "nothing was taken over before its lease expired")
+	for i := range 30 {
+		s.put(resource(i), `{}`) // what hangs would end its process as it leaves
+	}
+	time.Sleep(30 * time.Second)
+	s.end()
+	t.Logf("%d losses, %d of them found out early; %d runs", times, early, s.ledger.runs)
+}
+
+// linger has a process that ends itself take a while to be gone, as one does that has ten thousand sockets.
+func (s *sim) linger(cfg *cluster.Config) {
+	cfg.Exit = func(err error) {
+		s.mu.Lock()
+		n := s.pids[cfg.Self.Life.PID]
+		s.mu.Unlock()
+		s.note("%s exits: %v", n.process.name, err)
+		time.Sleep(200 * time.Millisecond)
+		s.ledger.kill(n.process, false)
+		runtime.Goexit()
+	}
+}
