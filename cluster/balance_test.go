@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// lopsided is a cluster of a, b and c in which a holds everything, seen by a and at rest.
-func lopsided(t *testing.T, resources int) (*world, *view, Instant) {
+// newLopsidedView is a cluster of a, b and c in which a holds everything, seen by a and at rest.
+func newLopsidedView(t *testing.T, resources int) (*world, *view, Instant) {
 	t.Helper()
-	w, v, now := few(t, resources)
+	w, v, now := newViewWithBids(t, resources)
 	for i := range resources {
 		w.claim("a", key(i))
 	}
@@ -21,18 +21,18 @@ func lopsided(t *testing.T, resources int) (*world, *view, Instant) {
 	return w, v, now
 }
 
-func anyOf(*slot) bool { return true }
+func alwaysMovable(*slot) bool { return true }
 
 // A node gives no more than the receivers have given credit for, in all and in each call.
 func TestBalanceStaysWithinCredit(t *testing.T) {
-	w, v, now := lopsided(t, 90)
+	w, v, now := newLopsidedView(t, 90)
 	for _, id := range []string{"b", "c"} {
 		w.change(id, func(n *Node) { n.Intake.Quota = 20 })
 	}
 	w.feed(v, w.rev, 1, now)
 	moving := map[*slot]bool{}
 	for range 3 {
-		for _, m := range v.balance(now, len(moving), func(s *slot) bool { return !moving[s] }) {
+		for _, m := range v.planMoves(now, len(moving), func(s *slot) bool { return !moving[s] }) {
 			moving[m.slot] = true
 		}
 	}
@@ -43,17 +43,17 @@ func TestBalanceStaysWithinCredit(t *testing.T) {
 
 // What was held longest moves first, and what has been moved stays for a while.
 func TestBalanceTakesTheLongestHeld(t *testing.T) {
-	_, v, now := lopsided(t, 9)
-	moves := v.balance(now, 0, anyOf)
+	_, v, now := newLopsidedView(t, 9)
+	moves := v.planMoves(now, 0, alwaysMovable)
 	if len(moves) != 6 {
 		t.Fatalf("%d moves, want 6", len(moves))
 	}
 	for _, m := range moves {
-		if m.slot.claim > v.slots[key(5)].claim {
-			t.Errorf("%s moves, held since %d", m.slot.key, m.slot.claim)
+		if m.slot.claimRev > v.slots[key(5)].claimRev {
+			t.Errorf("%s moves, held since %d", m.slot.key, m.slot.claimRev)
 		}
 	}
-	w2, v2, now := few(t, 6)
+	w2, v2, now := newViewWithBids(t, 6)
 	for i := range 6 {
 		w2.claim("b", key(i))
 	}
@@ -62,10 +62,10 @@ func TestBalanceTakesTheLongestHeld(t *testing.T) {
 	}
 	w2.feed(v2, w2.rev, 1, now)
 	v2.targetsStale = false
-	if moves := v2.balance(now.Add(quiet), 0, anyOf); len(moves) > 0 {
+	if moves := v2.planMoves(now.Add(quietPeriod), 0, alwaysMovable); len(moves) > 0 {
 		t.Errorf("%d resources move on that have only just come", len(moves))
 	}
-	if moves := v2.balance(now.Add(cooldown), 0, anyOf); len(moves) != 4 {
+	if moves := v2.planMoves(now.Add(moveCooldown), 0, alwaysMovable); len(moves) != 4 {
 		t.Errorf("%d resources move after the cooldown, want 4", len(moves))
 	}
 }
@@ -73,28 +73,28 @@ func TestBalanceTakesTheLongestHeld(t *testing.T) {
 // While resources come and go nothing moves for a few percent, and nothing at all while more than a few are held by
 // nobody.
 func TestBalanceWaits(t *testing.T) {
-	w, v, now := few(t, 300)
+	w, v, now := newViewWithBids(t, 300)
 	for i := range 300 {
 		w.claim([]string{"a", "a", "a", "b", "b", "b", "c", "c", "c", "a"}[min(i%9+i/291, 9)], key(i))
 	}
 	w.feed(v, w.rev, 1, now)
 	v.targetsStale = false
-	now = now.Add(exactFor / 2)
-	if len(v.balance(now, 0, anyOf)) == 0 {
+	now = now.Add(exactBalancePeriod / 2)
+	if len(v.planMoves(now, 0, alwaysMovable)) == 0 {
 		t.Error("nothing moves at rest after a join")
 	}
-	clear(v.calm.moving)
+	clear(v.balance.moving)
 	w.put(ResourcePath(key(300)), spec(1), 0)
 	w.feed(v, w.rev, 1, now)
-	if n := len(v.balance(now, 0, anyOf)); n > 0 {
+	if n := len(v.planMoves(now, 0, alwaysMovable)); n > 0 {
 		t.Errorf("%d resources move while others come", n)
 	}
-	w, v, now = lopsided(t, 90)
+	w, v, now = newLopsidedView(t, 90)
 	for i := range 5 {
 		w.put(ResourcePath(key(90+i)), spec(1), 0)
 	}
 	w.feed(v, w.rev, 1, now)
-	if n := len(v.balance(now.Add(time.Minute), 0, anyOf)); n > 0 {
+	if n := len(v.planMoves(now.Add(time.Minute), 0, alwaysMovable)); n > 0 {
 		t.Errorf("%d resources move while others have no holder", n)
 	}
 }
@@ -123,8 +123,8 @@ func TestBalanceInPairs(t *testing.T) {
 		for _, v := range views {
 			w.feed(v, w.rev, 100, now)
 			v.targetsStale = false
-			for _, m := range v.balance(now, 0, anyOf) {
-				if !m.to.suits(m.slot.class) {
+			for _, m := range v.planMoves(now, 0, alwaysMovable) {
+				if !m.to.canRun(m.slot.class) {
 					t.Fatalf("%s is given %s", m.to.id, m.slot.key)
 				}
 				w.handOff(m.slot.key, m.to.id)

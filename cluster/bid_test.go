@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// few is a view of node a in a cluster of a, b and c at rest, which has some resources to claim.
-func few(t *testing.T, resources int) (*world, *view, Instant) {
+// newViewWithBids is a view of node a in a cluster of a, b and c at rest, which has some resources to claim.
+func newViewWithBids(t *testing.T, resources int) (*world, *view, Instant) {
 	t.Helper()
 	w, v, now := newWorld(), newView("a"), Instant(time.Hour)
 	w.listTo(v, 100, now)
@@ -24,7 +24,7 @@ func few(t *testing.T, resources int) (*world, *view, Instant) {
 
 // While the own watch stalls, others seem to claim nothing, which says nothing about them.
 func TestNobodySeemsLateWhileTheWatchStalls(t *testing.T) {
-	_, v, now := few(t, 30)
+	_, v, now := newViewWithBids(t, 30)
 	own := len(v.dueBids(now, 100))
 	now = now.Add(time.Minute)
 	if got := len(v.dueBids(now, 100)); got != own {
@@ -38,24 +38,24 @@ func TestNobodySeemsLateWhileTheWatchStalls(t *testing.T) {
 
 // What was asked for is not asked for again before the view has reached the answer.
 func TestNoBidTwice(t *testing.T) {
-	w, v, now := few(t, 30)
+	w, v, now := newViewWithBids(t, 30)
 	due := v.dueBids(now, 100)
 	for _, s := range due {
-		s.asked = true
+		s.bidPending = true
 	}
 	if again := v.dueBids(now, 100); len(again) > 0 {
 		t.Errorf("%d resources are asked for twice", len(again))
 	}
 	w.claim("b", due[0].key)
 	for _, s := range due {
-		v.bidAnswered(s, time.Millisecond, w.rev)
+		v.onBidResponse(s, time.Millisecond, w.rev)
 	}
 	if again := v.dueBids(now, 100); len(again) > 0 {
 		t.Errorf("%d resources are asked for before the view has reached the answer", len(again))
 	}
 	w.feed(v, w.rev, 1, now)
 	v.targetsStale = false // what b did was a surprise, but is not the matter here
-	v.bids.settled = now
+	v.bids.settledAt = now
 	if again := v.dueBids(now, 100); len(again) != len(due)-1 {
 		t.Errorf("%d resources are asked for once the view has reached the answer, want %d", len(again), len(due)-1)
 	}
@@ -63,25 +63,25 @@ func TestNoBidTwice(t *testing.T) {
 
 // The slowest answers of late say how long others may take.
 func TestLatenessFollowsAnswers(t *testing.T) {
-	_, v, now := few(t, 1)
+	_, v, now := newViewWithBids(t, 1)
 	answer := func(took, after time.Duration) time.Duration {
 		now = now.Add(after)
 		v.fold(Batch{Rev: v.rev, Fresh: now}, now, ignore)
-		v.bidAnswered(v.slots[key(0)], took, v.rev)
+		v.onBidResponse(v.slots[key(0)], took, v.rev)
 		return v.lateAfter()
 	}
 	if got := answer(2*time.Second, 0); got != 8*time.Second {
 		t.Errorf("after an answer that took 2s, others are late after %v", got)
 	}
 	answer(time.Millisecond, 11*time.Second)
-	if got := answer(time.Millisecond, 11*time.Second); got != leastLate {
+	if got := answer(time.Millisecond, 11*time.Second); got != minLateAfter {
 		t.Errorf("long after that, others are late after %v", got)
 	}
 }
 
 // Nodes that keep joining can't put off all bids for ever.
 func TestJoinsDontPutOffBidsForEver(t *testing.T) {
-	w, v, now := few(t, 3)
+	w, v, now := newViewWithBids(t, 3)
 	for i := range 20 {
 		w.join(Node{ID: string(rune('d' + i))})
 		w.feed(v, w.rev, 1, now)
@@ -98,7 +98,7 @@ func TestJoinsDontPutOffBidsForEver(t *testing.T) {
 
 // The loop is told when time alone makes something due.
 func TestNextBid(t *testing.T) {
-	w, v, now := few(t, 3)
+	w, v, now := newViewWithBids(t, 3)
 	w.claim("b", key(0))
 	w.feed(v, w.rev, 1, now)
 	w.remove(ClaimPath(key(0)))
@@ -112,9 +112,9 @@ func TestNextBid(t *testing.T) {
 			t.Fatalf("at %d the next thing is due at %d", now, next)
 		}
 		now = next
-		v.endRests(now)
+		v.endCooldowns(now)
 	}
-	if v.resting.n > 0 {
+	if v.coolingDown.n > 0 {
 		t.Error("a claim deleted by hand is never bid for again")
 	}
 }
@@ -122,21 +122,21 @@ func TestNextBid(t *testing.T) {
 // What an answer tells of a claim is known at once, and what the watch brings later of older ones is no news; but
 // targets wait for the watch.
 func TestAnswersComeAheadOfTheWatch(t *testing.T) {
-	w, v, now := few(t, 3)
+	w, v, now := newViewWithBids(t, 3)
 	k := key(0)
 	w.claim("a", k)
 	put := w.keys[ClaimPath(k)]
 	w.remove(ClaimPath(k))
 	var heard []int64
 	note := func(_ *slot, r Record) { heard = append(heard, r.Rev) }
-	v.foldAnswer([]Record{{Path: ClaimPath(k), Deleted: true, Rev: w.rev}}, now, note)
+	v.foldResponse([]Record{{Path: ClaimPath(k), Deleted: true, Rev: w.rev}}, now, note)
 	s := v.slots[k]
-	if s.claim != w.rev || s.lease != 0 || s.holder != nil {
-		t.Errorf("after the answer the claim is known as of %d on lease %s", s.claim, s.lease)
+	if s.claimRev != w.rev || s.lease != 0 || s.holder != nil {
+		t.Errorf("after the answer the claim is known as of %d on lease %s", s.claimRev, s.lease)
 	}
 	v.fold(Batch{Records: []Record{put}, Rev: put.Rev, Fresh: now}, now, note)
-	if s.claim != w.rev || s.lease != 0 || s.holder != v.peer("a") {
-		t.Errorf("the watch has brought an older claim, and it is known as of %d on lease %s", s.claim, s.lease)
+	if s.claimRev != w.rev || s.lease != 0 || s.holder != v.peer("a") {
+		t.Errorf("the watch has brought an older claim, and it is known as of %d on lease %s", s.claimRev, s.lease)
 	}
 	w.feed(v, w.rev, 1, now)
 	if len(heard) != 1 || heard[0] != w.rev || s.holder != nil || len(v.leaseByWatch) != 0 {

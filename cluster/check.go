@@ -16,9 +16,9 @@ import (
 const (
 	// checkTimeout is how long a resource waits for Check. After that its spec counts as invalid until Check returns.
 	checkTimeout = 5 * time.Second
-	// addCheckersEvery is how often the goroutines that work on one batch of checks are doubled. Fast checks share one
+	// addCheckersInterval is how often the goroutines that work on one batch of checks are doubled. Fast checks share one
 	// goroutine, and a slow check delays the rest of its batch by about this long.
-	addCheckersEvery = 10 * time.Millisecond
+	addCheckersInterval = 10 * time.Millisecond
 )
 
 var errCheckOverdue = fmt.Errorf("check spec: Check has not returned for %v", checkTimeout)
@@ -42,10 +42,10 @@ type checkResult struct {
 	err   error
 }
 
-// checks are the spec checks of one term.
-type checks struct {
-	unstarted []*specCheck
-	pending   map[Key][]*specCheck // not applied yet, oldest first
+// checkQueue are the spec checks of one term.
+type checkQueue struct {
+	queued  []*specCheck
+	pending map[Key][]*specCheck // not applied yet, oldest first
 }
 
 // checkSpec queues a check of spec, which must not change afterwards. The verdicts on one resource's specs are applied
@@ -56,7 +56,7 @@ func (l *Loop) checkSpec(key Key, spec []byte, apply func(err error)) {
 		l.checks.pending = map[Key][]*specCheck{}
 	}
 	l.checks.pending[key] = append(l.checks.pending[key], c)
-	l.checks.unstarted = append(l.checks.unstarted, c)
+	l.checks.queued = append(l.checks.queued, c)
 }
 
 // awaitsCheck reports whether a verdict on one of the resource's specs is outstanding.
@@ -64,8 +64,8 @@ func (l *Loop) awaitsCheck(key Key) bool { return len(l.checks.pending[key]) > 0
 
 // startChecks starts the checks that were queued in this turn, as one batch.
 func (l *Loop) startChecks() {
-	if batch := l.checks.unstarted; len(batch) > 0 {
-		l.checks.unstarted = nil
+	if batch := l.checks.queued; len(batch) > 0 {
+		l.checks.queued = nil
 		ended := l.term.ctx.Done()
 		l.work.Go(func() { l.runChecks(batch, ended) })
 	}
@@ -82,7 +82,7 @@ func (l *Loop) runChecks(batch []*specCheck, ended <-chan struct{}) {
 		}
 	}
 	go work()
-	grow, overdue := time.NewTicker(addCheckersEvery), time.NewTimer(checkTimeout)
+	grow, overdue := time.NewTicker(addCheckersInterval), time.NewTimer(checkTimeout)
 	defer grow.Stop()
 	defer overdue.Stop()
 	var ready []checkResult
@@ -100,7 +100,7 @@ func (l *Loop) runChecks(batch []*specCheck, ended <-chan struct{}) {
 				go work()
 			}
 		case <-overdue.C:
-			grow.Reset(tick)
+			grow.Reset(tickInterval)
 			for _, c := range batch {
 				ready = append(ready, checkResult{c, errCheckOverdue})
 			}
@@ -172,17 +172,17 @@ func (l *Loop) checkHoldSpec(h *hold, spec []byte, rev int64, then func()) {
 
 // reportMalformed emits the event about a key that drm can't use. If the key is a spec, its kind is asked first, which
 // may have a more precise error.
-func (l *Loop) reportMalformed(v *view, m malformed) {
+func (l *Loop) reportMalformed(v *view, m malformedRecord) {
 	place, err := ParsePath(m.Path)
 	if err != nil || place.Family != "resources" {
-		l.tell(Event{Type: Malformed, Path: m.Path, Err: m.err})
+		l.emit(Event{Type: Malformed, Path: m.Path, Err: m.err})
 		return
 	}
 	l.checkSpec(place.Key, m.Value, func(err error) {
 		err = cmp.Or(err, m.err)
 		if v.unusable[m.Path].rev == m.Rev {
-			v.unusable[m.Path] = unusable{m.Rev, err.Error()}
+			v.unusable[m.Path] = unusableKey{m.Rev, err.Error()}
 		}
-		l.tell(Event{Type: Malformed, Path: m.Path, Err: err})
+		l.emit(Event{Type: Malformed, Path: m.Path, Err: err})
 	})
 }

@@ -238,7 +238,7 @@ func TestSpecsAreKeptForATakeover(t *testing.T) {
 			s.start("a", func(cfg *cluster.Config) { cfg.Self.Labels = map[string]string{"is": "a"} })
 			s.settle(5 * time.Second)
 			var read atomic.Int64
-			w := &tamper{}
+			w := &faultyStore{}
 			w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 				for _, op := range ops {
 					if strings.Contains(fmt.Sprint(op.Read), "resources/") {
@@ -248,7 +248,7 @@ func TestSpecsAreKeptForATakeover(t *testing.T) {
 				defer time.Sleep(100 * time.Millisecond) // the watch is quicker
 				return w.Store.Commit(ctx, ops)
 			}
-			s.start("b", tampered(w))
+			s.start("b", withFaultyStore(w))
 			time.Sleep(5 * time.Second)
 			s.crash("a", true)
 			s.settle(5 * time.Second)

@@ -232,10 +232,10 @@ func ReadShared(spec []byte) (Shared, error) {
 	if err != nil {
 		return s, fmt.Errorf("read spec: it %w", err)
 	}
-	if sharesNothing(spec) {
+	if hasNoSharedFields(spec) {
 		return s, nil
 	}
-	switch err := s.read(spec); {
+	switch err := s.decode(spec); {
 	case err != nil:
 		return s, fmt.Errorf("read spec: %w", err)
 	case s.Weight < 1 || s.Weight > MaxWeight:
@@ -244,9 +244,9 @@ func ReadShared(spec []byte) (Shared, error) {
 	return s, nil
 }
 
-// sharesNothing tells quickly that a spec is an object without any shared field, as most are. Every node reads them
+// hasNoSharedFields tells quickly that a spec is an object without any shared field, as most are. Every node reads them
 // all.
-func sharesNothing(spec []byte) bool {
+func hasNoSharedFields(spec []byte) bool {
 	for _, sign := range []string{`"paused"`, `"weight"`, `"requires"`, `"prefers"`, `"receive"`, `\u006`, `\u007`} { // the last are letters
 		if bytes.Contains(spec, []byte(sign)) {
 			return false
@@ -255,8 +255,8 @@ func sharesNothing(spec []byte) bool {
 	return bytes.HasPrefix(spec, []byte("{")) && scan.Valid(spec)
 }
 
-// read takes only members that are called exactly so: encoding/json takes Paused for paused, which no kind does.
-func (s *Shared) read(spec []byte) error {
+// decode takes only members that are called exactly so: encoding/json takes Paused for paused, which no kind does.
+func (s *Shared) decode(spec []byte) error {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(spec, &members); err != nil {
 		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
@@ -336,7 +336,8 @@ func (c Cordon) Mark(reason string, drain bool, now time.Time) Cordon {
 	if c.Since.IsZero() || c.Drain != drain {
 		c.Since = now.UTC().Truncate(time.Second)
 	}
-	if c.Drain = drain; reason != "" {
+	c.Drain = drain
+	if reason != "" {
 		c.Reason = reason
 	}
 	return c
@@ -424,14 +425,14 @@ func CheckID(id string) error {
 		return fmt.Errorf("read id %q: it would be lost in a path", id)
 	}
 	for _, r := range id {
-		if !idRune(r) {
+		if !isIDRune(r) {
 			return fmt.Errorf("read id %q: %q is not allowed; use letters, digits and . _ - ~ : @ + =", id, r)
 		}
 	}
 	return nil
 }
 
-func idRune(r rune) bool {
+func isIDRune(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._-~:@+=", r)
 }
 

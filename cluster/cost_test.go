@@ -10,8 +10,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// crowd is a view of many resources, held by fifty nodes.
-func crowd(tb testing.TB, resources int) (*world, *view) {
+// newLargeView is a view of many resources, held by fifty nodes.
+func newLargeView(tb testing.TB, resources int) (*world, *view) {
 	tb.Helper()
 	w, v := newWorld(), newView("n0")
 	for i := range 50 {
@@ -25,10 +25,10 @@ func crowd(tb testing.TB, resources int) (*world, *view) {
 		var b Batch
 		for i := from; i < min(from+page, resources); i++ {
 			rev++
-			b.Records = append(b.Records, Record{Path: ResourcePath(thing(i)), Value: value, Rev: rev})
+			b.Records = append(b.Records, Record{Path: ResourcePath(benchKey(i)), Value: value, Rev: rev})
 		}
 		for i := from; i < min(from+page, resources); i++ {
-			b.Records = append(b.Records, w.claimAt(thing(i), i%50, rev))
+			b.Records = append(b.Records, w.claimAt(benchKey(i), i%50, rev))
 		}
 		b.Rev = rev
 		v.fold(b, 1, ignore)
@@ -36,8 +36,8 @@ func crowd(tb testing.TB, resources int) (*world, *view) {
 	return w, v
 }
 
-// thing is a resource with an id of a usual length.
-func thing(i int) Key { return Key{"websocket", fmt.Sprintf("customer-%09d", i)} }
+// benchKey is a resource with an id of a usual length.
+func benchKey(i int) Key { return Key{"websocket", fmt.Sprintf("customer-%09d", i)} }
 
 func (w *world) claimAt(k Key, node int, rev int64) Record {
 	id := fmt.Sprintf("n%d", node)
@@ -56,7 +56,7 @@ func bytesPerResource(tb testing.TB, n int) int {
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
-	_, v := crowd(tb, n)
+	_, v := newLargeView(tb, n)
 	runtime.GC()
 	runtime.ReadMemStats(&after)
 	runtime.KeepAlive(v)
@@ -77,19 +77,19 @@ func BenchmarkMemory(b *testing.B) {
 // held, and a new plan with what is homeless.
 func BenchmarkFold(b *testing.B) {
 	for _, n := range []int{10_000, 100_000, 1_000_000} {
-		w, v := crowd(b, n)
-		c := &cost{w: w, v: v, n: n, now: Instant(time.Hour)}
+		w, v := newLargeView(b, n)
+		c := &benchView{w: w, v: v, n: n, now: Instant(time.Hour)}
 		for _, event := range []struct {
 			name    string
 			measure func(*testing.B)
 		}{
 			{"gauges", func(b *testing.B) { c.each(b, func(int) { v.gauges(c.now, time.Time{}) }) }},
-			{"page of 100", func(b *testing.B) { c.each(b, func(i int) { v.page("", thing(i*7919%n), 100) }) }},
+			{"page of 100", func(b *testing.B) { c.each(b, func(i int) { v.page("", benchKey(i*7919%n), 100) }) }},
 			{"spec changed", c.spec},
 			{"resource put, deleted", c.resource},
 			{"claim put, deleted", c.claim},
 			{"hand-off, back", c.handOff},
-			{"balance", func(b *testing.B) { c.each(b, func(int) { v.balance(c.now, 0, func(*slot) bool { return true }) }) }},
+			{"balance", func(b *testing.B) { c.each(b, func(int) { v.planMoves(c.now, 0, func(*slot) bool { return true }) }) }},
 			{"intake named", c.intake},
 			{"empty node comes, goes", c.empty},
 			{"death of one of 50", c.death},
@@ -100,65 +100,65 @@ func BenchmarkFold(b *testing.B) {
 	}
 }
 
-// cost is a view of n resources to which things happen.
-type cost struct {
+// benchView is a view of n resources to which things happen.
+type benchView struct {
 	w   *world
 	v   *view
 	n   int
 	now Instant
 }
 
-func (c *cost) each(b *testing.B, f func(i int)) {
+func (c *benchView) each(b *testing.B, f func(i int)) {
 	for i := 0; b.Loop(); i++ {
 		f(i)
 	}
 }
 
-func (c *cost) fold(r Record) {
+func (c *benchView) fold(r Record) {
 	r.Rev = c.v.rev + 1
 	c.v.fold(Batch{Records: []Record{r}, Rev: r.Rev}, c.now, ignore)
 }
 
-// somewhere names a resource that is not there, each time in another place among the others.
-func (c *cost) somewhere(i int) Key {
-	k := thing(i * 7919 % c.n)
+// unusedKey names a resource that is not there, each time in another place among the others.
+func (c *benchView) unusedKey(i int) Key {
+	k := benchKey(i * 7919 % c.n)
 	k.ID += "-more"
 	return k
 }
 
-func (c *cost) resource(b *testing.B) {
+func (c *benchView) resource(b *testing.B) {
 	c.each(b, func(i int) {
-		path := ResourcePath(c.somewhere(i))
+		path := ResourcePath(c.unusedKey(i))
 		c.fold(Record{Path: path, Value: []byte(`{"url":"wss://example.com/feed/of/things"}`)})
 		c.fold(Record{Path: path, Deleted: true})
 	})
 }
 
-func (c *cost) spec(b *testing.B) {
+func (c *benchView) spec(b *testing.B) {
 	c.each(b, func(i int) {
-		c.fold(Record{Path: ResourcePath(thing(i * 7919 % c.n)), Value: []byte(`{"url":"wss://example.com/feed/of/things"}`)})
+		c.fold(Record{Path: ResourcePath(benchKey(i * 7919 % c.n)), Value: []byte(`{"url":"wss://example.com/feed/of/things"}`)})
 	})
 }
 
-func (c *cost) claim(b *testing.B) {
+func (c *benchView) claim(b *testing.B) {
 	c.each(b, func(i int) {
-		k := c.somewhere(i)
+		k := c.unusedKey(i)
 		c.fold(c.w.claimAt(k, 7, 0))
 		c.fold(Record{Path: ClaimPath(k), Deleted: true})
 		c.now = c.now.Add(time.Minute) // nothing rests, as after the death of a node
-		c.v.endRests(c.now)
+		c.v.endCooldowns(c.now)
 	})
 }
 
-func (c *cost) handOff(b *testing.B) {
+func (c *benchView) handOff(b *testing.B) {
 	c.each(b, func(i int) {
 		k := i * 7919 % c.n
-		c.fold(c.w.claimAt(thing(k), (k+1)%50, 0))
-		c.fold(c.w.claimAt(thing(k), k%50, 0))
+		c.fold(c.w.claimAt(benchKey(k), (k+1)%50, 0))
+		c.fold(c.w.claimAt(benchKey(k), k%50, 0))
 	})
 }
 
-func (c *cost) intake(b *testing.B) {
+func (c *benchView) intake(b *testing.B) {
 	node := c.w.node("n7")
 	c.each(b, func(int) {
 		node.Intake.Lease++
@@ -166,7 +166,7 @@ func (c *cost) intake(b *testing.B) {
 	})
 }
 
-func (c *cost) empty(b *testing.B) {
+func (c *benchView) empty(b *testing.B) {
 	node := c.w.node("n7")
 	node.ID, node.Term = "new", 1000
 	record := c.w.record(node)
@@ -176,7 +176,7 @@ func (c *cost) empty(b *testing.B) {
 	})
 }
 
-func (c *cost) death(b *testing.B) {
+func (c *benchView) death(b *testing.B) {
 	node := c.w.keys[NodePath("n7")]
 	for b.Loop() {
 		c.fold(Record{Path: node.Path, Deleted: true})
@@ -187,7 +187,7 @@ func (c *cost) death(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(c.n/50), "ns/slot")
 }
 
-func (c *cost) replan(b *testing.B) {
+func (c *benchView) replan(b *testing.B) {
 	for i := range 50 {
 		c.fold(Record{Path: NodePath(fmt.Sprintf("n%d", i)), Deleted: true})
 	}

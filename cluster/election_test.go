@@ -29,13 +29,13 @@ func pauseLeader(memory *clustertest.Memory) (resume func()) {
 func writesKey(op cluster.Op) bool { return op.Path != "" && !isBid(op) }
 
 // moveFaults disturb the attempts to move a key to a new lease, until heal is called.
-var moveFaults = map[string]func(w *tamper) (heal func()){
-	"no fault": func(*tamper) func() { return func() {} },
-	"grant refused": func(w *tamper) func() {
+var moveFaults = map[string]func(w *faultyStore) (heal func()){
+	"no fault": func(*faultyStore) func() { return func() {} },
+	"grant refused": func(w *faultyStore) func() {
 		w.set(func() { w.grant = func(cluster.LeaseID) error { return cluster.ErrRefused } })
 		return func() { w.set(func() { w.grant = nil }) }
 	},
-	"grant slow": func(w *tamper) func() {
+	"grant slow": func(w *faultyStore) func() {
 		slow, heal := context.WithCancel(context.Background())
 		w.set(func() {
 			w.grant = func(cluster.LeaseID) error {
@@ -45,7 +45,7 @@ var moveFaults = map[string]func(w *tamper) (heal func()){
 		})
 		return heal
 	},
-	"put refused": func(w *tamper) func() {
+	"put refused": func(w *faultyStore) func() {
 		w.set(func() {
 			w.commit = func(context.Context, []cluster.Op) (cluster.Answer, error) {
 				return cluster.Answer{}, cluster.ErrRefused
@@ -53,15 +53,15 @@ var moveFaults = map[string]func(w *tamper) (heal func()){
 		})
 		return func() { w.set(func() { w.commit = nil }) }
 	},
-	"put late": func(w *tamper) func() {
-		_, deliver := w.catch(writesKey)
+	"put late": func(w *faultyStore) func() {
+		_, deliver := w.intercept(writesKey)
 		return deliver
 	},
 	"answer lost": loseAnswers,
 }
 
 // loseAnswers lets commits take effect, but reports their outcome as unknown.
-func loseAnswers(w *tamper) (heal func()) {
+func loseAnswers(w *faultyStore) (heal func()) {
 	w.set(func() {
 		w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 			_, _ = w.Store.Commit(ctx, ops)
@@ -83,7 +83,7 @@ func electTwice(memory *clustertest.Memory, fault func() (heal func()), resumed 
 	}
 }
 
-func tamperedLocks(w *tamper) func(*cluster.LockerConfig) {
+func withFaultyLockStore(w *faultyStore) func(*cluster.LockerConfig) {
 	return func(cfg *cluster.LockerConfig) { w.Store, cfg.Store = cfg.Store, w }
 }
 
@@ -92,14 +92,14 @@ func TestResumedLeaderRunsNothingTwice(t *testing.T) {
 	for name, fault := range moveFaults {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(s *sim) {
-				var w tamper
+				var w faultyStore
 				s.putAll(10)
-				a := s.start("a", tampered(&w))
+				a := s.start("a", withFaultyStore(&w))
 				s.start("b")
 				time.Sleep(10 * time.Second)
 				electTwice(s.memory, func() func() { return fault(&w) }, func(resume func()) {
 					a.client.Cut(true) // so that its runners go on
-					s.ledger.meddle(func() []cluster.Key {
+					s.checker.editClaims(func() []cluster.Key {
 						resume()
 						return slices.Collect(maps.Keys(s.specs))
 					})
@@ -139,10 +139,10 @@ func TestFailoverAfterAnElection(t *testing.T) {
 				s.start("a")
 				s.start("b")
 				time.Sleep(10 * time.Second)
-				epochs, leases := s.ledger.epochs(), len(s.memory.Leases())
+				epochs, leases := s.checker.epochs(), len(s.memory.Leases())
 				pauseLeader(s.memory)
 				time.Sleep(15 * time.Second)
-				s.require(maps.Equal(epochs, s.ledger.epochs()), "the election has restarted runners")
+				s.require(maps.Equal(epochs, s.checker.epochs()), "the election has restarted runners")
 				s.require(len(s.memory.Leases()) == leases, "%d leases have become %d", leases, len(s.memory.Leases()))
 				s.require(len(s.events("", cluster.LostLease)) == 0, "a replaced lease was reported as lost")
 				c.end(s)
@@ -157,9 +157,9 @@ func TestResumedLeaderTakesNoLock(t *testing.T) {
 	for name, fault := range moveFaults {
 		t.Run(name, func(t *testing.T) {
 			playLocks(t, func(r *lockRig) {
-				var w tamper
+				var w faultyStore
 				ctx, release := context.WithCancel(r.t.Context())
-				r.hold(ctx, r.start("a", tamperedLocks(&w)), "x", stopping)
+				r.hold(ctx, r.start("a", withFaultyLockStore(&w)), "x", stopping)
 				r.hold(r.t.Context(), r.start("b"), "x", 0)
 				electTwice(r.memory, func() func() { return fault(&w) }, func(resume func()) {
 					resume()
@@ -177,9 +177,9 @@ func TestResumedLeaderTakesNoLock(t *testing.T) {
 
 func TestLeaseMoveBacksOffDuringALastingFault(t *testing.T) {
 	playLocks(t, func(r *lockRig) {
-		var w tamper
+		var w faultyStore
 		var grants atomic.Int64
-		r.hold(r.t.Context(), r.start("a", tamperedLocks(&w)), "x", stopping)
+		r.hold(r.t.Context(), r.start("a", withFaultyLockStore(&w)), "x", stopping)
 		w.set(func() { w.grant = func(cluster.LeaseID) error { grants.Add(1); return cluster.ErrRefused } })
 		pauseLeader(r.memory)
 		time.Sleep(8 * time.Minute)
@@ -214,8 +214,8 @@ func TestLockWaiterReplacesItsLeaseBeforeItRuns(t *testing.T) {
 // While the outcome of the move is unknown, the key may be on the new lease.
 func TestLockNeedsBothLeasesWhileItMoves(t *testing.T) {
 	playLocks(t, func(r *lockRig) {
-		var w tamper
-		a := r.start("a", tamperedLocks(&w), func(cfg *cluster.LockerConfig) {
+		var w faultyStore
+		a := r.start("a", withFaultyLockStore(&w), func(cfg *cluster.LockerConfig) {
 			follow := cfg.Follow
 			cfg.Follow = func(ctx context.Context, below string, out chan<- cluster.Batch) error {
 				briefly, cancel := context.WithTimeout(ctx, time.Second)
@@ -230,7 +230,7 @@ func TestLockNeedsBothLeasesWhileItMoves(t *testing.T) {
 		loseAnswers(&w)
 		pauseLeader(r.memory)
 		time.Sleep(3 * time.Second)
-		w.set(func() { w.renew = func(id cluster.LeaseID) bool { return number(id) == 0 } })
+		w.set(func() { w.renew = func(id cluster.LeaseID) bool { return leaseNumber(id) == 0 } })
 		r.requireHolder(15*time.Second, "x", "b")
 		if a.exited.Load() != nil {
 			r.t.Error("a had to exit, though its function returns in time")

@@ -19,13 +19,13 @@ import (
 // foldContext is what folding one record needs to know beside the record.
 type foldContext struct {
 	now      Instant
-	listed   int64 // of a record that a listing told of, the revision listed at; 0: it came by watch or answer
+	listRev  int64 // of a record that a listing told of, the revision listed at; 0: it came by watch or answer
 	replay   bool  // it was newer than what was known, and has been put into its order
 	onRecord func(*slot, Record)
 }
 
-// ordered tells whether the record comes in an order on which all nodes agree.
-func (st *foldContext) ordered() bool { return st.listed == 0 || st.replay }
+// isOrdered tells whether the record comes in an order on which all nodes agree.
+func (st *foldContext) isOrdered() bool { return st.listRev == 0 || st.replay }
 
 // What the listing under way has named of a slot.
 const (
@@ -35,21 +35,21 @@ const (
 
 // listing is a listing under way: what it does not name is gone.
 type listing struct {
-	done   bool            // one has been complete
-	rev    int64           // of the one under way
-	listed map[string]bool // paths in it that are not of slots; nil: none is under way
-	ahead  []Record        // what it told of that was newer than what was known
-	drift  int             // differences found: what the watch had not told
+	done     bool            // one has been complete
+	rev      int64           // of the one under way
+	listed   map[string]bool // paths in it that are not of slots; nil: none is under way
+	deferred []Record        // what it told of that was newer than what was known
+	drift    int             // differences found: what the watch had not told
 }
 
-// unusable is a record that drm can't use.
-type unusable struct {
+// unusableKey is a record that drm can't use.
+type unusableKey struct {
 	rev int64
 	err string
 }
 
-// malformed is such a record that has not been reported yet.
-type malformed struct {
+// malformedRecord is such a record that has not been reported yet.
+type malformedRecord struct {
 	Record
 	err error
 }
@@ -67,14 +67,14 @@ func (v *view) fold(b Batch, now Instant, onRecord func(*slot, Record)) {
 		if v.listing.listed == nil || b.Rev != v.listing.rev {
 			v.beginListing(b.Rev)
 		}
-		st.listed = b.Rev
+		st.listRev = b.Rev
 	}
 	for _, r := range b.Records {
 		switch {
 		case b.Listing:
 			v.foldRecord(r, st)
 		case r.Rev > v.rev:
-			v.passRevision(r.Rev, now)
+			v.advanceRevision(r.Rev, now)
 			v.foldRecord(r, st)
 		}
 	}
@@ -84,19 +84,19 @@ func (v *view) fold(b Batch, now Instant, onRecord func(*slot, Record)) {
 	if b.Complete {
 		v.endListing(b.Rev, st)
 	}
-	v.fresh = max(v.fresh, b.Fresh)
-	v.noteLivePeers(b, now)
+	v.freshAt = max(v.freshAt, b.Fresh)
+	v.recordLivePeers(b, now)
 	if b.Rev > v.rev {
 		v.rev = b.Rev
-		v.catchUp()
+		v.dropEarlyResponses()
 	}
 }
 
-// foldAnswer takes in what the answer to an own request told, ahead of the watch. Of claims it is known at once,
+// foldResponse takes in what the answer to an own request told, ahead of the watch. Of claims it is known at once,
 // so that nothing starts on a claim that is known to be gone; per key the highest revision wins. The plan goes by the
 // watch alone: what came earlier here than elsewhere would give this node other targets than all others have. Only a
 // node that was not known, such as this one, is taken in, since all plan anew for it after a while.
-func (v *view) foldAnswer(recs []Record, now Instant, onRecord func(*slot, Record)) {
+func (v *view) foldResponse(recs []Record, now Instant, onRecord func(*slot, Record)) {
 	for _, r := range recs {
 		place, err := ParsePath(r.Path)
 		switch {
@@ -120,7 +120,7 @@ func (v *view) foldRecord(r Record, st foldContext) {
 	case err != nil && r.Deleted:
 		delete(v.unusable, r.Path)
 	case err != nil:
-		v.noteUnusable(r, st, err)
+		v.recordUnusable(r, st, err)
 	case place.Family == "nodes":
 		changed = v.foldNode(place.Node, r, st)
 	case place.Family == "cordons":
@@ -130,23 +130,23 @@ func (v *view) foldRecord(r Record, st foldContext) {
 	default:
 		changed = v.foldResource(place.Key, r, st)
 	}
-	if changed && st.listed != 0 {
+	if changed && st.listRev != 0 {
 		v.listing.drift++
 		v.targetsStale = v.targetsStale || !st.replay
 	}
 }
 
-// newer tells whether a record is newer than the revision known of its key, 0 when none is, and is to be taken in now.
-func (v *view) newer(r Record, known int64, st foldContext) bool {
+// shouldApply tells whether a record is newer than the revision known of its key, 0 when none is, and is to be taken in now.
+func (v *view) shouldApply(r Record, known int64, st foldContext) bool {
 	switch {
 	case r.Rev <= known:
 		return false
-	case st.ordered():
+	case st.isOrdered():
 		return true
-	case known == 0 && r.Rev <= v.rev && st.listed < v.rev:
+	case known == 0 && r.Rev <= v.rev && st.listRev < v.rev:
 		return false // the view is ahead of the listing: the key may have been deleted since
 	case v.listing.done && !r.Deleted:
-		v.listing.ahead = append(v.listing.ahead, r)
+		v.listing.deferred = append(v.listing.deferred, r)
 		return false
 	}
 	return true
@@ -158,16 +158,16 @@ func (v *view) beginListing(rev int64) {
 			s.listed = 0
 		}
 	}
-	v.listing.rev, v.listing.listed, v.listing.ahead, v.listing.drift = rev, map[string]bool{}, nil, 0
+	v.listing.rev, v.listing.listed, v.listing.deferred, v.listing.drift = rev, map[string]bool{}, nil, 0
 }
 
 // endListing takes in, in its order, what the listing told of that was newer, and deletes what it did not name. Nodes
 // go first: a claim whose holder went too was not deleted by an operator.
 func (v *view) endListing(rev int64, st foldContext) {
-	ahead := v.listing.ahead
+	ahead := v.listing.deferred
 	slices.SortStableFunc(ahead, func(a, b Record) int { return cmp.Compare(a.Rev, b.Rev) })
 	for _, r := range ahead {
-		v.foldRecord(r, foldContext{now: st.now, listed: st.listed, replay: true, onRecord: st.onRecord})
+		v.foldRecord(r, foldContext{now: st.now, listRev: st.listRev, replay: true, onRecord: st.onRecord})
 	}
 	var gone []string
 	missing := func(path string, known int64) {
@@ -178,8 +178,8 @@ func (v *view) endListing(rev int64, st foldContext) {
 	for _, p := range v.members {
 		missing(NodePath(p.id), p.rev)
 	}
-	for _, node := range slices.Sorted(maps.Keys(v.over.keys)) {
-		missing(NodePath(node), v.over.keys[node])
+	for _, node := range slices.Sorted(maps.Keys(v.ended.keys)) {
+		missing(NodePath(node), v.ended.keys[node])
 	}
 	for _, node := range slices.Sorted(maps.Keys(v.cordons)) {
 		missing(CordonPath(node), v.cordons[node].rev)
@@ -189,7 +189,7 @@ func (v *view) endListing(rev int64, st foldContext) {
 	}
 	others := len(gone)
 	for _, s := range v.slots {
-		if (s.holder != nil || s.stands != 0) && v.claimRev(s) <= rev && s.listed&listedClaim == 0 {
+		if (s.holder != nil || s.staleClaimRev != 0) && v.claimRev(s) <= rev && s.listed&listedClaim == 0 {
 			gone = append(gone, ClaimPath(s.key))
 		}
 		if s.exists() && s.rev <= rev && s.listed&listedResource == 0 {
@@ -201,55 +201,55 @@ func (v *view) endListing(rev int64, st foldContext) {
 	for _, path := range gone {
 		v.foldRecord(Record{Path: path, Rev: rev, Deleted: true}, st)
 	}
-	v.listing.done, v.listing.listed, v.listing.ahead = true, nil, nil
+	v.listing.done, v.listing.listed, v.listing.deferred = true, nil, nil
 }
 
 // markListed notes that the listing under way, if the record is of one, holds a path that is not a slot's.
 func (l *listing) markListed(path string, st foldContext) {
-	if st.listed != 0 {
+	if st.listRev != 0 {
 		l.listed[path] = true
 	}
 }
 
-// noteUnusable notes a record that drm can't use, for people to see.
-func (v *view) noteUnusable(r Record, st foldContext, why error) {
+// recordUnusable notes a record that drm can't use, for people to see.
+func (v *view) recordUnusable(r Record, st foldContext, why error) {
 	v.listing.markListed(r.Path, st)
 	if r.Rev > v.unusable[r.Path].rev {
-		v.unusable[r.Path] = unusable{r.Rev, why.Error()}
+		v.unusable[r.Path] = unusableKey{r.Rev, why.Error()}
 		r.Value = slices.Clone(r.Value)
-		v.newMalformed = append(v.newMalformed, malformed{r, why})
+		v.newMalformed = append(v.newMalformed, malformedRecord{r, why})
 	}
 }
 
-// takeMalformed returns what has been found since it was last called.
-func (v *view) takeMalformed() []malformed {
-	told := v.newMalformed
+// drainMalformed returns what has been found since it was last called.
+func (v *view) drainMalformed() []malformedRecord {
+	records := v.newMalformed
 	v.newMalformed = nil
-	return told
+	return records
 }
 
-// takeNews returns, since it was last called, which nodes joined, began to leave or went.
-func (v *view) takeNews() []Event {
-	news := v.news
-	v.news = nil
-	return news
+// drainEvents returns, since it was last called, which nodes joined, began to leave or went.
+func (v *view) drainEvents() []Event {
+	events := v.events
+	v.events = nil
+	return events
 }
 
 // foldClaim folds a claim. The lease that it is on says who holds; its value is only for people.
 func (v *view) foldClaim(k Key, r Record, st foldContext) bool {
 	s := v.slots[k]
 	if s == nil {
-		if r.Deleted || !v.newer(r, 0, st) {
+		if r.Deleted || !v.shouldApply(r, 0, st) {
 			return false
 		}
 		s = v.addSlot(k)
 	}
 	s.markListed(listedClaim, r, st)
-	if !v.newer(r, v.claimRev(s), st) {
+	if !v.shouldApply(r, v.claimRev(s), st) {
 		return false
 	}
 	was := s.holder
-	if saysReleased(r.Value) {
+	if isReleasedClaim(r.Value) {
 		v.released[s] = true
 	} else {
 		defer delete(v.released, s)
@@ -257,32 +257,32 @@ func (v *view) foldClaim(k Key, r Record, st foldContext) bool {
 	v.countLoad(s, -1)
 	v.moveClaim(s, r, st)
 	v.countLoad(s, +1)
-	delete(v.calm.moving, s)
-	switch now := s.holder; {
-	case s.stands != 0:
-		s.lost = cmp.Or(s.lost, v.over.loss(r.Lease))
-	case now == nil && was != nil && was.present() && (!v.released[s] || st.listed != 0):
+	delete(v.balance.moving, s)
+	switch holder := s.holder; {
+	case s.staleClaimRev != 0:
+		s.lost = cmp.Or(s.lost, v.ended.loss(r.Lease))
+	case holder == nil && was != nil && was.isPresent() && (!v.released[s] || st.listRev != 0):
 		// An operator deleted it, or a listing lacks it, since when it may have been claimed anew. The holder may run
 		// it for as long as it doesn't know.
-		v.notBefore[s] = st.now.Add(blindFor(was))
-		if st.listed != 0 {
-			s.lost = cmp.Or(s.lost, &loss{heard: v.fresh})
+		v.notBefore[s] = st.now.Add(deletionCooldown(was))
+		if st.listRev != 0 {
+			s.lost = cmp.Or(s.lost, &loss{lastAliveAt: v.freshAt})
 		}
-	case now == nil && was != nil && !was.present():
-		s.lost = cmp.Or(s.lost, &loss{was.id, was.heard})
-	case now == nil:
+	case holder == nil && was != nil && !was.isPresent():
+		s.lost = cmp.Or(s.lost, &loss{was.id, was.lastAliveAt})
+	case holder == nil:
 	default:
 		delete(v.notBefore, s)
 		s.lost = nil
-		if saysReleased(r.Value) {
+		if isReleasedClaim(r.Value) {
 			s.lost = releasedLoss(r.Value, st.now)
 		}
-		v.noteClaimer(s, was, r, st)
+		v.onNewHolder(s, was, r, st)
 	}
 	v.roomFreed = v.roomFreed || was != nil && was != s.holder
-	fresh := r.Rev > s.claim
-	if r.Rev >= s.claim {
-		s.claim, s.lease = r.Rev, r.Lease
+	fresh := r.Rev > s.claimRev
+	if r.Rev >= s.claimRev {
+		s.claimRev, s.lease = r.Rev, r.Lease
 		delete(v.leaseByWatch, s)
 	}
 	v.updateSlot(s, st)
@@ -298,24 +298,24 @@ func (v *view) foldClaim(k Key, r Record, st foldContext) bool {
 	return true
 }
 
-// saysReleased tells whether a claim is about to be deleted by its holder.
-func saysReleased(claim []byte) bool { return bytes.Contains(claim, []byte(`"released":true`)) }
+// isReleasedClaim tells whether a claim is about to be deleted by its holder.
+func isReleasedClaim(claim []byte) bool { return bytes.Contains(claim, []byte(`"released":true`)) }
 
-// blindFor is how long a node may act on claims of which it can't know that they were deleted: it renews its leases for
+// deletionCooldown is how long a node may act on claims of which it can't know that they were deleted: it renews its leases for
 // half a TTL after its view was last proven fresh, and trusts them for a window after that, which is less than two
 // thirds of a TTL whatever the margin is made of (see newTiming).
-func blindFor(p *peer) time.Duration { return time.Duration(p.TTL) * 5 / 4 }
+func deletionCooldown(p *peer) time.Duration { return time.Duration(p.TTL) * 5 / 4 }
 
 // foldClaimAhead takes in what an answer tells of a claim ahead of the watch.
 func (v *view) foldClaimAhead(s *slot, r Record, onRecord func(*slot, Record)) {
-	if s == nil || r.Rev <= s.claim || r.Rev <= v.rev {
+	if s == nil || r.Rev <= s.claimRev || r.Rev <= v.rev {
 		return
 	}
 	if _, ahead := v.leaseByWatch[s]; !ahead {
 		v.leaseByWatch[s] = s.lease
 	}
-	v.bids.keepAnswer(answer{slot: s, rev: r.Rev})
-	s.claim, s.lease = r.Rev, r.Lease
+	v.bids.addEarlyResponse(earlyResponse{slot: s, rev: r.Rev})
+	s.claimRev, s.lease = r.Rev, r.Lease
 	if r.Deleted {
 		s.lease = 0
 	}
@@ -327,7 +327,7 @@ func (v *view) claimRev(s *slot) int64 {
 	if _, ahead := v.leaseByWatch[s]; ahead {
 		return v.rev
 	}
-	return s.claim
+	return s.claimRev
 }
 
 // moveClaim moves the claim to the lease that the record names, and to who holds that.
@@ -337,20 +337,20 @@ func (v *view) moveClaim(s *slot, r Record, st foldContext) {
 	if !ahead {
 		lease = s.lease
 	}
-	v.leaveHolder(s, lease)
-	s.stands = 0
+	v.detachHolder(s, lease)
+	s.staleClaimRev = 0
 	if ahead {
 		v.leaseByWatch[s] = r.Lease
 	}
 	switch {
 	case r.Deleted:
 		return
-	case v.over.covers(r.Lease): // a request of that node that came late
-		s.stands = r.Rev
+	case v.ended.covers(r.Lease): // a request of that node that came late
+		s.staleClaimRev = r.Rev
 		return
 	}
 	if r.Lease == 0 {
-		v.noteUnusable(r, st, errors.New("the claim is on no lease, so it never ends by itself; delete it"))
+		v.recordUnusable(r, st, errors.New("the claim is on no lease, so it never ends by itself; delete it"))
 	}
 	s.holder = v.terms[r.Lease.Term()]
 	if s.holder == nil {
@@ -362,8 +362,8 @@ func (v *view) moveClaim(s *slot, r Record, st foldContext) {
 	v.setOrigin(s, originOf(r.Value))
 }
 
-// leaveHolder takes a claim on a lease from who holds it, if anybody does.
-func (v *view) leaveHolder(s *slot, lease LeaseID) {
+// detachHolder takes a claim on a lease from who holds it, if anybody does.
+func (v *view) detachHolder(s *slot, lease LeaseID) {
 	if s.holder != nil {
 		v.countClaim(lease, s.holder, -1)
 		v.setOrigin(s, 0)
@@ -374,7 +374,8 @@ func (v *view) leaveHolder(s *slot, lease LeaseID) {
 // countClaim counts a claim among those on its lease, or with -1 takes it out.
 func (v *view) countClaim(lease LeaseID, holder *peer, sign int) {
 	n := v.leases[lease] + sign
-	if v.leases[lease] = n; n == 0 {
+	v.leases[lease] = n
+	if n == 0 {
 		delete(v.leases, lease)
 	}
 	if holder.Intake.Lease == lease {
@@ -382,28 +383,28 @@ func (v *view) countClaim(lease LeaseID, holder *peer, sign int) {
 	}
 }
 
-// noteClaimer notes what a new claim tells about its holder: that it is not late, whether it plans as this node
+// onNewHolder notes what a new claim tells about its holder: that it is not late, whether it plans as this node
 // does, and whether it has the resource on trial.
-func (v *view) noteClaimer(s *slot, was *peer, claim Record, st foldContext) {
-	now := s.holder
-	if was != nil && was != now && isTrial(claim.Value) {
+func (v *view) onNewHolder(s *slot, was *peer, claim Record, st foldContext) {
+	holder := s.holder
+	if was != nil && was != holder && isTrial(claim.Value) {
 		was.lent += int64(s.weight)
-		now.lent -= int64(s.weight)
+		holder.lent -= int64(s.weight)
 	}
-	if s.target != nil && s.target != now {
+	if s.target != nil && s.target != holder {
 		v.onDisagreement(st.now)
 	}
 	if was == nil {
-		now.claimed, now.lateSince = st.now, 0
+		holder.claimedAt, holder.lateSince = st.now, 0
 	}
-	if was != nil && was != now && was.stays() && now.id == v.self {
-		v.calm.moved[s] = st.now
+	if was != nil && was != holder && was.isStaying() && holder.id == v.self {
+		v.balance.movedAt[s] = st.now
 	}
 }
 
-// markOf returns a node's mark, which is never 0. Two nodes may have the same: then a resource may be given back to the
+// markerOf returns a node's mark, which is never 0. Two nodes may have the same: then a resource may be given back to the
 // wrong one.
-func markOf(id string) uint16 { return uint16(xxhash.Sum64String(id)>>48) | 1 }
+func markerOf(id string) uint16 { return uint16(xxhash.Sum64String(id)>>48) | 1 }
 
 // originOf returns the mark of the origin that a claim names, 0 when it names none.
 func originOf(claim []byte) uint16 {
@@ -414,23 +415,25 @@ func originOf(claim []byte) uint16 {
 	if json.Unmarshal(claim, &c) != nil || c.Origin == "" {
 		return 0
 	}
-	return markOf(c.Origin)
+	return markerOf(c.Origin)
 }
 
 // cameFrom tells whether a node is the slot's origin.
-func (s *slot) cameFrom(p *peer) bool { return s.origin == p.mark }
+func (s *slot) cameFrom(p *peer) bool { return s.origin == p.marker }
 
 // setOrigin makes a slot a guest of its holder, or with mark 0 no guest any more.
-func (v *view) setOrigin(s *slot, mark uint16) {
+func (v *view) setOrigin(s *slot, marker uint16) {
 	if s.origin != 0 {
 		s.holder.guests--
-		if v.away[s.origin]--; v.away[s.origin] == 0 {
-			delete(v.away, s.origin)
+		v.claimsByOrigin[s.origin]--
+		if v.claimsByOrigin[s.origin] == 0 {
+			delete(v.claimsByOrigin, s.origin)
 		}
 	}
-	if s.origin = mark; mark != 0 {
+	s.origin = marker
+	if marker != 0 {
 		s.holder.guests++
-		v.away[mark]++
+		v.claimsByOrigin[marker]++
 	}
 }
 
@@ -439,27 +442,27 @@ func (v *view) setOrigin(s *slot, mark uint16) {
 func (v *view) foldNode(id string, r Record, st foldContext) bool {
 	v.listing.markListed(r.Path, st)
 	p := v.nodes[id]
-	known := v.over.keys[id]
+	known := v.ended.keys[id]
 	if p != nil {
 		known = p.rev
 	}
-	if !v.newer(r, known, st) {
+	if !v.shouldApply(r, known, st) {
 		return false
 	}
 	delete(v.unusable, r.Path)
-	n, err := readNode(id, r)
+	n, err := decodeNode(id, r)
 	if err != nil {
-		v.noteUnusable(r, st, err) // a node that can't be understood is as good as gone
+		v.recordUnusable(r, st, err) // a node that can't be understood is as good as gone
 	}
 	if p != nil && (r.Deleted || err != nil || p.Term != n.Term || n.Over != nil) {
 		v.removeNode(p, st)
 		p = nil
 	}
-	delete(v.over.keys, id)
+	delete(v.ended.keys, id)
 	switch {
 	case r.Deleted || err != nil:
 	case n.Over != nil:
-		v.endTerm(n, r.Rev, st)
+		v.onTermOver(n, r.Rev, st)
 	case p == nil:
 		v.addNode(v.peerOfTerm(n.Term, n.ID, st), n, r.Rev, st)
 	default:
@@ -468,7 +471,7 @@ func (v *view) foldNode(id string, r Record, st foldContext) bool {
 	return true
 }
 
-func readNode(id string, r Record) (Node, error) {
+func decodeNode(id string, r Record) (Node, error) {
 	n := Node{ID: strings.Clone(id), Lease: r.Lease} // a part of the path would keep all of it
 	if r.Deleted {
 		return n, nil
@@ -487,7 +490,7 @@ func readNode(id string, r Record) (Node, error) {
 func (v *view) peerOfTerm(t TermID, id string, st foldContext) *peer {
 	p := v.terms[t]
 	if p == nil {
-		p = &peer{Node: Node{ID: id, Term: t}, gone: st.now, byClass: map[*class]int64{}}
+		p = &peer{Node: Node{ID: id, Term: t}, goneAt: st.now, byClass: map[*class]int64{}}
 		p.setID(id)
 		v.terms[t] = p
 	}
@@ -498,46 +501,46 @@ func (v *view) peerOfTerm(t TermID, id string, st foldContext) *peer {
 func (v *view) addNode(p *peer, n Node, rev int64, st foldContext) {
 	p.setID(n.ID)
 	p.Node, p.rev, p.onIntake = n, rev, v.leases[n.Intake.Lease]
-	if st.ordered() {
-		p.heard = v.fresh // it has joined since
+	if st.isOrdered() {
+		p.lastAliveAt = v.freshAt // it has joined since
 	}
 	v.nodes[p.id] = p
 	v.applyCordon(p)
-	v.reconsider(p, st)
+	v.updatePeerSlots(p, st)
 	v.replanSoon(st)
-	v.news = append(v.news, Event{Type: NodeJoined, Node: p.id})
+	v.events = append(v.events, Event{Type: NodeJoined, Node: p.id})
 }
 
 // replanSoon has all targets chosen anew once no more nodes come, unless there is nothing to choose for.
 func (v *view) replanSoon(st foldContext) {
-	v.targetsStale = v.homelessCount() > 0
-	v.bids.waitForMore(st.now)
+	v.targetsStale = v.unassignedCount() > 0
+	v.bids.extendSettling(st.now)
 }
 
 // changeNode takes in what a node that is there says of itself now.
 func (v *view) changeNode(p *peer, n Node, rev int64, st foldContext) {
 	was := p.Node
 	p.Node, p.rev, p.onIntake = n, rev, v.leases[n.Intake.Lease]
-	if sameOffer(was, n) {
+	if samePlanInputs(was, n) {
 		return
 	}
-	v.reconsider(p, st)
+	v.updatePeerSlots(p, st)
 	switch {
 	case was.Ailing == nil:
 	case p.held.n == 0 && n.Weight > was.Weight:
-		v.wantExact(st.now) // an empty node needs resources to show whether it has recovered
+		v.startExactBalance(st.now) // an empty node needs resources to show whether it has recovered
 	default:
-		v.calm.exactUntil = 0 // a node that recovers is given healthy resources only if it lacks many
+		v.balance.exactUntil = 0 // a node that recovers is given healthy resources only if it lacks many
 	}
 	if n.Leaving {
-		v.news = append(v.news, Event{Type: NodeLeaving, Node: p.id})
+		v.events = append(v.events, Event{Type: NodeLeaving, Node: p.id})
 		return
 	}
 	v.replanSoon(st)
 }
 
-// sameOffer tells whether two records of a node are the same to whoever plans.
-func sameOffer(a, b Node) bool {
+// samePlanInputs tells whether two records of a node are the same to whoever plans.
+func samePlanInputs(a, b Node) bool {
 	return a.Leaving == b.Leaving && a.Weight == b.Weight && a.Room() == b.Room() && a.Zone == b.Zone &&
 		maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Kinds, b.Kinds) && slices.Equal(a.Planners, b.Planners)
 }
@@ -546,36 +549,36 @@ func sameOffer(a, b Node) bool {
 // while and end in any order; it can be claimed only when its claim has gone.
 func (v *view) removeNode(p *peer, st foldContext) {
 	if !p.Leaving {
-		v.calm.vanished(st.now, len(v.nodes), p)
+		v.balance.recordNodeLoss(st.now, len(v.nodes), p)
 	}
 	delete(v.nodes, p.id)
-	p.rev, p.gone, p.zone = 0, st.now, nil
-	v.reconsider(p, st)
+	p.rev, p.goneAt, p.zone = 0, st.now, nil
+	v.updatePeerSlots(p, st)
 	v.forgetTerm(p)
-	v.news = append(v.news, Event{Type: NodeGone, Node: p.id})
+	v.events = append(v.events, Event{Type: NodeGone, Node: p.id})
 }
 
 // forgetTerm forgets a term of which nothing is left.
 func (v *view) forgetTerm(p *peer) {
-	if !p.present() && p.held.n == 0 && v.terms[p.Term] == p {
+	if !p.isPresent() && p.held.n == 0 && v.terms[p.Term] == p {
 		delete(v.terms, p.Term)
 	}
 }
 
-// reconsider updates all slots that are held by a node or targeted at it, after what the node may have has changed, in
+// updatePeerSlots updates all slots that are held by a node or targeted at it, after what the node may have has changed, in
 // an order on which all nodes agree.
-func (v *view) reconsider(p *peer, st foldContext) {
-	v.calm.changed = st.now
+func (v *view) updatePeerSlots(p *peer, st foldContext) {
+	v.balance.membersChangedAt = st.now
 	accepted := p.zone != nil
 	v.updateMembers()
-	if p.accepts() && !accepted {
-		v.wantExact(st.now)
+	if p.acceptsWork() && !accepted {
+		v.startExactBalance(st.now)
 	}
 	affected := slices.Collect(p.held.all())
-	affected = slices.AppendSeq(affected, p.wanted.all())
-	if p.targets > p.wanted.n { // others are still claimed, or rest
-		for s := range v.homeless() {
-			if s.target == p && s.on != &p.wanted && s.holder != p {
+	affected = slices.AppendSeq(affected, p.toClaim.all())
+	if p.targets > p.toClaim.n { // others are still claimed, or rest
+		for s := range v.unassignedSlots() {
+			if s.target == p && s.list != &p.toClaim && s.holder != p {
 				affected = append(affected, s)
 			}
 		}
@@ -595,7 +598,7 @@ type cordon struct {
 // foldCordon folds that an operator wants a node to be given nothing, to be drained, or no longer wants that.
 func (v *view) foldCordon(node string, r Record, st foldContext) bool {
 	v.listing.markListed(r.Path, st)
-	if !v.newer(r, v.cordons[node].rev, st) {
+	if !v.shouldApply(r, v.cordons[node].rev, st) {
 		return false
 	}
 	if r.Deleted {
@@ -604,7 +607,7 @@ func (v *view) foldCordon(node string, r Record, st foldContext) bool {
 		v.cordons[strings.Clone(node)] = cordon{ReadCordon(r.Value), r.Rev}
 	}
 	if p := v.nodes[node]; p != nil && v.applyCordon(p) {
-		v.reconsider(p, st)
+		v.updatePeerSlots(p, st)
 		v.roomFreed = true
 	}
 	return true
@@ -633,32 +636,32 @@ func (v *view) foldResource(k Key, r Record, st foldContext) bool {
 	}
 	s := v.slots[k]
 	if s == nil {
-		if r.Deleted || !v.newer(r, 0, st) {
+		if r.Deleted || !v.shouldApply(r, 0, st) {
 			return false
 		}
 		s = v.addSlot(k)
 	}
 	s.markListed(listedResource, r, st)
-	if !v.newer(r, s.rev, st) {
+	if !v.shouldApply(r, s.rev, st) {
 		return false
 	}
 	delete(v.unusable, r.Path)
 	r.Value = text.OrBytes(r.Value)
 	if v.self != "" { // nothing comes to a snapshot
-		v.specs.keep(s, r.Value)
+		v.specs.store(s, r.Value)
 	}
 	was := *s
 	v.countResource(s, -1)
 	v.countLoad(s, -1)
 	if r.Deleted {
-		s.rev, s.class, s.weight, s.paused, s.bad = 0, nil, 1, false, false // as for one who lists only now
+		s.rev, s.class, s.weight, s.paused, s.invalid = 0, nil, 1, false, false // as for one who lists only now
 	} else {
 		v.foldSpec(s, r, st)
 	}
 	v.countResource(s, +1)
 	v.countLoad(s, +1)
-	if was.live() != s.live() && st.ordered() {
-		v.calm.churned = st.now
+	if was.isActive() != s.isActive() && st.isOrdered() {
+		v.balance.churnedAt = st.now
 	}
 	v.roomFreed = v.roomFreed || s.weight < was.weight
 	v.updateSlot(s, st)
@@ -670,7 +673,7 @@ func (v *view) foldResource(k Key, r Record, st foldContext) bool {
 // in force.
 func (v *view) foldSpec(s *slot, r Record, st foldContext) {
 	shared, err := ReadShared(r.Value)
-	s.rev, s.bad = r.Rev, err != nil && (s.class == nil || s.bad)
+	s.rev, s.invalid = r.Rev, err != nil && (s.class == nil || s.invalid)
 	switch {
 	case err == nil:
 		s.class, s.weight, s.paused = v.class(s.key.Kind, shared.Requires, shared.Prefers), int16(shared.Weight), shared.Paused
@@ -680,7 +683,7 @@ func (v *view) foldSpec(s *slot, r Record, st foldContext) {
 	default:
 		s.class = v.class(s.key.Kind, s.class.requires, s.class.prefers)
 	}
-	v.noteUnusable(r, st, err)
+	v.recordUnusable(r, st, err)
 }
 
 // countResource counts an existing resource among those of its class and weight, or with -1 takes it out.
@@ -688,18 +691,20 @@ func (v *view) countResource(s *slot, sign int) {
 	if !s.exists() {
 		return
 	}
-	if s.class.resources += sign; s.class.resources == 0 {
+	s.class.resources += sign
+	if s.class.resources == 0 {
 		delete(v.classes, s.class.name)
 	}
 	v.resources += sign
-	if v.weights[s.weight] += sign; v.weights[s.weight] == 0 {
+	v.weights[s.weight] += sign
+	if v.weights[s.weight] == 0 {
 		delete(v.weights, s.weight)
 	}
 }
 
 // markListed notes that the listing under way, if the record is of one, holds a record of the slot.
 func (s *slot) markListed(what uint8, r Record, st foldContext) {
-	if st.listed != 0 && !r.Deleted {
+	if st.listRev != 0 && !r.Deleted {
 		s.listed |= what
 	}
 }

@@ -18,7 +18,7 @@ type chaos struct {
 	v   *view // sees everything at once; the events are chosen by it
 	now Instant
 
-	sane bool // no spec gets bad: nobody who lists later knows what was last good
+	validSpecsOnly bool // no spec gets bad: nobody who lists later knows what was last good
 }
 
 func newChaos(seed uint64) *chaos {
@@ -35,7 +35,7 @@ func (c *chaos) step() {
 	p, s := c.v.peer(node), c.v.slots[k]
 	switch n := c.rng.IntN(100); {
 	case n < 8 && p == nil:
-		c.join(c.offer(node))
+		c.join(c.randomNode(node))
 	case n < 11 && p != nil:
 		c.remove(NodePath(node))
 	case n < 13 && p != nil:
@@ -48,7 +48,7 @@ func (c *chaos) step() {
 		c.remove(CordonPath(node))
 	case n < 45:
 		c.put(ResourcePath(k), c.spec(), 0)
-	case n < 48 && !c.sane:
+	case n < 48 && !c.validSpecsOnly:
 		c.commit(Record{Path: ResourcePath(k), Value: []byte(`{"weight":-1}`)})
 	case n < 53:
 		c.remove(ResourcePath(k))
@@ -60,21 +60,21 @@ func (c *chaos) step() {
 		c.handOff(k, node)
 	case n < 72: // leases of the dead end, many at once and in any order
 		for _, p := range c.v.terms {
-			if !p.present() {
+			if !p.isPresent() {
 				c.expire(p)
 				break
 			}
 		}
 	case p != nil && !c.v.targetsStale:
 		var keys []Key
-		for s := range p.wanted.all() {
+		for s := range p.toClaim.all() {
 			keys = append(keys, s.key)
 		}
 		c.claim(node, keys...)
 	}
 }
 
-func (c *chaos) offer(id string) Node {
+func (c *chaos) randomNode(id string) Node {
 	n := Node{ID: id, Weight: 1 + c.rng.Int64N(3), Kinds: []string{"x"}, Zone: fmt.Sprintf("z%d", c.rng.IntN(2))}
 	if c.rng.IntN(3) == 0 {
 		room := c.rng.Int64N(40)
@@ -106,11 +106,11 @@ func (c *chaos) expire(p *peer) {
 // follow lets the view that sees everything catch up.
 func (c *chaos) follow() { c.feed(c.v, c.rev, 1, c.now) }
 
-// pass lets some time pass.
-func (c *chaos) pass(views ...*view) {
+// advanceClock lets some time pass.
+func (c *chaos) advanceClock(views ...*view) {
 	c.now = c.now.Add(time.Duration(c.rng.IntN(300)) * time.Millisecond)
 	for _, v := range views {
-		v.endRests(c.now)
+		v.endCooldowns(c.now)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestFoldKeepsItsBooks(t *testing.T) {
 			c.step()
 			c.follow()
 			audit(t, c.v)
-			c.pass(c.v)
+			c.advanceClock(c.v)
 			if c.v.replanDue(c.now) {
 				c.v.replan(c.now)
 				audit(t, c.v)
@@ -157,7 +157,7 @@ func TestTargetsDontDependOnBatches(t *testing.T) {
 				c.v.replan(c.now)
 				other.replan(c.now)
 			}
-			c.pass(c.v, other)
+			c.advanceClock(c.v, other)
 		}
 	}
 }
@@ -166,12 +166,12 @@ func TestTargetsDontDependOnBatches(t *testing.T) {
 func TestNewcomerAgrees(t *testing.T) {
 	for seed := range uint64(60) {
 		c := newChaos(seed)
-		c.sane = true
+		c.validSpecsOnly = true
 		c.start()
 		for range 300 {
 			c.step()
 			c.follow()
-			c.pass(c.v)
+			c.advanceClock(c.v)
 		}
 		late := newView("late")
 		c.listTo(late, 7, c.now)
@@ -213,7 +213,7 @@ func TestListingAgain(t *testing.T) {
 				if c.v.unusable[ResourcePath(k)].rev != 0 {
 					continue // each goes by the last good spec that it has seen
 				}
-				if (s.exists() || s.holder != nil) && (o == nil || o.rev != s.rev || o.lease != s.lease || o.homeless() != s.homeless()) {
+				if (s.exists() || s.holder != nil) && (o == nil || o.rev != s.rev || o.lease != s.lease || o.isUnassigned() != s.isUnassigned()) {
 					t.Fatalf("seed %d: %s is %+v after listing, %+v after all events", seed, k, o, s)
 				}
 			}
@@ -254,7 +254,7 @@ func TestReleasedThenListed(t *testing.T) {
 // good as gone, a resource that has them waits and says why.
 func TestSenselessNumbers(t *testing.T) {
 	for _, weight := range []string{"0", "-1", "NaN", "1e308", "1001", `"3"`, "9223372036854775807", "0.5"} {
-		w, v, now := few(t, 6)
+		w, v, now := newViewWithBids(t, 6)
 		node := strings.Replace(string(w.keys[NodePath("a")].Value), `"weight":1`, `"weight":`+weight, 1)
 		w.commit(Record{Path: NodePath("bad"), Value: []byte(node), Lease: 1 << 40})
 		w.commit(Record{Path: ResourcePath(key(100)), Value: fmt.Appendf(nil, `{"weight": %s}`, weight)})

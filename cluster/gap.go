@@ -36,12 +36,12 @@ func (g gap) length(now Instant) time.Duration {
 
 // loss records how a resource lost its runner. It may be shared, and is never changed.
 type loss struct {
-	node  string  // the holder that is gone; empty: the claim was given up, or the holder is unknown
-	heard Instant // when the resource was last known to run; 0: unknown
+	node        string  // the holder that is gone; empty: the claim was given up, or the holder is unknown
+	lastAliveAt Instant // when the resource was last known to run; 0: unknown
 }
 
-// unlisted is the loss of a resource that had no claim in a view's first listing. It may never have run.
-var unlisted loss
+// unclaimedAtStart is the loss of a resource that had no claim in a view's first listing. It may never have run.
+var unclaimedAtStart loss
 
 // instantOf converts a time of day to this node's clock. The zero time, which means unknown, becomes 0.
 func instantOf(wall time.Time, now Instant) Instant {
@@ -54,20 +54,20 @@ func instantOf(wall time.Time, now Instant) Instant {
 // expiryLag is how long etcd may keep a lease that has expired.
 const expiryLag = 500 * time.Millisecond
 
-// noteLivePeers records that each node whose key was there at b.Fresh had renewed its lease within the TTL before. That
+// recordLivePeers records that each node whose key was there at b.Fresh had renewed its lease within the TTL before. That
 // doesn't hold after an election, which extends every lease by its TTL and an election timeout.
-func (v *view) noteLivePeers(b Batch, now Instant) {
+func (v *view) recordLivePeers(b Batch, now Instant) {
 	if b.Leader == 0 {
 		return
 	}
 	if b.Leader != v.leader {
-		v.leader, v.ledSince = b.Leader, now
+		v.leader, v.leaderSince = b.Leader, now
 	}
 	for _, p := range v.members {
 		ttl := time.Duration(p.TTL)
 		renewed := b.Fresh.Add(-ttl - expiryLag)
-		if renewed.Sub(v.ledSince) > ttl/2 { // an election timeout is less than half of a TTL, see newTiming
-			p.heard = max(p.heard, renewed)
+		if renewed.Sub(v.leaderSince) > ttl/2 { // an election timeout is less than half of a TTL, see newTiming
+			p.lastAliveAt = max(p.lastAliveAt, renewed)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func releasedLoss(claim []byte, now Instant) *loss {
 	if json.Unmarshal(claim, &c) != nil || c.Complete == nil {
 		return nil
 	}
-	return &loss{heard: instantOf(*c.Complete, now)}
+	return &loss{lastAliveAt: instantOf(*c.Complete, now)}
 }
 
 // lastLoss returns what a view knows of a slot's last runner, if that runner is over by now.
@@ -88,11 +88,11 @@ func (s *slot) lastLoss() *loss {
 	case s.lost != nil:
 		return s.lost
 	case s.holder != nil:
-		return &loss{s.holder.id, s.holder.heard}
-	case s.claim != 0:
-		return &loss{heard: s.since}
+		return &loss{s.holder.id, s.holder.lastAliveAt}
+	case s.claimRev != 0:
+		return &loss{lastAliveAt: s.unheldSince}
 	}
-	return &unlisted
+	return &unclaimedAtStart
 }
 
 // inheritLosses completes a first listing with the view of the previous term. A listing shows neither that a resource
@@ -100,26 +100,26 @@ func (s *slot) lastLoss() *loss {
 func (v *view) inheritLosses(old *view) {
 	for term, p := range v.terms {
 		if was := old.terms[term]; was != nil {
-			p.heard = max(p.heard, was.heard)
+			p.lastAliveAt = max(p.lastAliveAt, was.lastAliveAt)
 		}
 	}
 	for key, s := range v.slots {
 		switch was := old.slots[key]; {
-		case s.claim == 0:
+		case s.claimRev == 0:
 			s.lost = was.lastLoss()
-		case was != nil && was.claim == s.claim && was.lost != nil:
+		case was != nil && was.claimRev == s.claimRev && was.lost != nil:
 			s.lost = was.lost
 		}
 	}
 }
 
-// keepLosses records in the view, for the next term, when the runners of an ended term were last known to run.
-func (l *Loop) keepLosses(heard, now Instant) {
+// saveLosses records in the view, for the next term, when the runners of an ended term were last known to run.
+func (l *Loop) saveLosses(heard, now Instant) {
 	if me := l.view.terms[l.term.id]; me != nil {
-		me.heard = heard
+		me.lastAliveAt = heard
 	}
 	for _, h := range l.holds {
-		if h.hasOpenGap() && l.ownClaim(h.slot) {
+		if h.hasOpenGap() && l.isOwnClaim(h.slot) {
 			h.slot.lost = &loss{l.cfg.Self.ID, min(heard, instantOf(h.lastRun(now), now))}
 		}
 	}
@@ -128,11 +128,11 @@ func (l *Loop) keepLosses(heard, now Instant) {
 // gapOf returns the gap of a resource that nobody holds.
 func (l *Loop) gapOf(s *slot) gap {
 	switch {
-	case s.lost == &unlisted && !l.use.beforeListing:
+	case s.lost == &unclaimedAtStart && !l.used.beforeListing:
 	case s.lost != nil:
-		return gap{from: s.lost.heard, unknown: s.lost.heard == 0}
-	case s.claim != 0:
-		return gap{from: s.since}
+		return gap{from: s.lost.lastAliveAt, unknown: s.lost.lastAliveAt == 0}
+	case s.claimRev != 0:
+		return gap{from: s.unheldSince}
 	}
 	return gap{}
 }
@@ -170,15 +170,15 @@ func (h *hold) stopTimes(now Instant) (stopped, complete *time.Time) {
 // stopped could not tell its resources from those of a new cluster, which have no gap.
 const UsedPath = "used"
 
-// use is what a term knows of UsedPath.
-type use struct {
+// usedMarker is what a term knows of UsedPath.
+type usedMarker struct {
 	listedAt      int64 // the revision of the term's first listing
 	beforeListing bool  // the key was written before it
 	recorded      bool  // the key exists, or is being written
 }
 
 // onRead takes in the key as it was when the node registered.
-func (u *use) onRead(key Record) {
+func (u *usedMarker) onRead(key Record) {
 	u.recorded = !key.Deleted
 	u.beforeListing = u.recorded && key.Rev <= u.listedAt
 }
@@ -186,16 +186,16 @@ func (u *use) onRead(key Record) {
 // recordUse creates UsedPath once this node has claimed its first resources. It waits until no bid is left, so that the
 // nodes of a new cluster, which start together, report no gap for what they claim first.
 func (l *Loop) recordUse(now Instant) {
-	if l.use.recorded || len(l.holds) == 0 || len(l.asking) > 0 || l.view.peer(l.cfg.Self.ID).wanted.n > 0 || now < l.askPause {
+	if l.used.recorded || len(l.holds) == 0 || len(l.pendingBids) > 0 || l.view.peer(l.cfg.Self.ID).toClaim.n > 0 || now < l.requestRetryAt {
 		return
 	}
-	l.use.recorded = true
-	l.post(request{
+	l.used.recorded = true
+	l.enqueue(request{
 		op: Op{If: []Guard{{UsedPath, 0}}, Path: UsedPath, Value: []byte("{}")},
 		then: func(_ Result, _ Answer, err error) {
 			if err != nil {
-				l.use.recorded = false
-				l.pauseAsking()
+				l.used.recorded = false
+				l.backOffRequests()
 			}
 		},
 	})

@@ -186,14 +186,14 @@ func TestGapAfterARestartOfAllNodes(t *testing.T) {
 // The answer to a bid is lost, and its claim shows up after the bid was forgotten.
 func TestGapOfAnAdoptedClaim(t *testing.T) {
 	playGaps(t, func(g *gapRig) {
-		lost, w := g.join("a")[0], &tamper{}
+		lost, w := g.join("a")[0], &faultyStore{}
 		g.memory.Put(cluster.CordonPath("b"), "{}")
 		g.nodes = append(g.nodes, g.start("b", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) {
 			c.Runners = map[string]cluster.Runner{"x": g}
-			tampered(w)(c)
+			withFaultyStore(w)(c)
 		}))
 		time.Sleep(30 * time.Second)
-		caught, deliver := w.catch(isBid)
+		caught, deliver := w.intercept(isBid)
 		began := time.Now()
 		lost.Cut(true)
 		time.Sleep(2 * time.Second)
@@ -294,9 +294,9 @@ func TestClaimsBesideAnOldNode(t *testing.T) {
 	})
 }
 
-// takeover has a node lose what it holds, and returns for how long nobody ran that, and for how long by the next
+// measureTakeover has a node lose what it holds, and returns for how long nobody ran that, and for how long by the next
 // holder. With revoke somebody revokes its leases at once.
-func takeover(t *testing.T, revoke bool, slack time.Duration) (truly, told time.Duration) {
+func measureTakeover(t *testing.T, revoke bool, slack time.Duration) (truly, told time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		lost := r.start("a", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) { cfg.Slack = slack })
@@ -332,7 +332,7 @@ func takeover(t *testing.T, revoke bool, slack time.Duration) (truly, told time.
 // of them ran out, if nobody has asked before.
 func TestGapAfterALostMachine(t *testing.T) {
 	for slack, least := range map[time.Duration]time.Duration{0: 4 * time.Second, -1: 7 * time.Second} {
-		truly, told := takeover(t, false, slack)
+		truly, told := measureTakeover(t, false, slack)
 		if truly < least || truly > least+3*time.Second || told < truly || told > truly+time.Second {
 			t.Errorf("with a slack of %v nobody ran it for %v, and it is said to be %v", slack, truly, told)
 		}
@@ -341,7 +341,7 @@ func TestGapAfterALostMachine(t *testing.T) {
 
 // Leases that are revoked without a note may belong to a process that ended long before.
 func TestGapAfterARevocation(t *testing.T) {
-	truly, told := takeover(t, true, 0)
+	truly, told := measureTakeover(t, true, 0)
 	if truly > 100*time.Millisecond || told < 8*time.Second || told > 9*time.Second {
 		t.Errorf("nobody ran it for %v, and it is said to be %v; want a TTL more", truly, told)
 	}
@@ -355,18 +355,18 @@ func TestLastRun(t *testing.T) {
 		s.start("a")
 		s.put(key, "{}")
 		s.settle(20 * time.Second)
-		if c := s.ledger.claimOf(key); c.Change != cluster.ChangeNew || !c.LastRun.IsZero() {
+		if c := s.checker.claimOf(key); c.Change != cluster.ChangeNew || !c.LastRun.IsZero() {
 			t.Errorf("what nobody ever ran came as %q, last run at %s", c.Change, c.LastRun)
 		}
 		follows := func(change string, since time.Time, what func()) {
 			t.Helper()
-			before := s.ledger.claimOf(key).Epoch
+			before := s.checker.claimOf(key).Epoch
 			what()
-			for s.ledger.claimOf(key).Epoch <= before && time.Since(since) < time.Minute {
+			for s.checker.claimOf(key).Epoch <= before && time.Since(since) < time.Minute {
 				time.Sleep(10 * time.Millisecond)
 			}
 			began := time.Now()
-			if c := s.ledger.claimOf(key); c.Change != change || c.LastRun.Before(since) || c.LastRun.After(began) {
+			if c := s.checker.claimOf(key); c.Change != change || c.LastRun.Before(since) || c.LastRun.After(began) {
 				t.Errorf("came as %q, last run at %s; want %q, from %s to %s", c.Change, c.LastRun, change, since, began)
 			}
 		}
@@ -424,12 +424,12 @@ func TestLastRunIsUntilWhenItWasComplete(t *testing.T) {
 	})
 }
 
-// picky is a receiver that can't run some specs.
-type picky struct{ receiver }
+// pickyReceiver is a receiver that can't run some specs.
+type pickyReceiver struct{ receiver }
 
-func (*picky) Check(json.RawMessage) error { return nil }
+func (*pickyReceiver) Check(json.RawMessage) error { return nil }
 
-func (r *picky) Run(ctx context.Context, c cluster.Claim) error {
+func (r *pickyReceiver) Run(ctx context.Context, c cluster.Claim) error {
 	if strings.Contains(string(c.Spec), "broken") {
 		return cluster.Permanent(errors.New("it can't be run"))
 	}
@@ -441,7 +441,7 @@ func (r *picky) Run(ctx context.Context, c cluster.Claim) error {
 func TestARunThatReceivesNothingHidesNoGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
-		runner := &picky{receiver{complete: time.Now().Round(0), began: make(chan time.Time, 10)}}
+		runner := &pickyReceiver{receiver{complete: time.Now().Round(0), began: make(chan time.Time, 10)}}
 		a := r.start("a", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) { c.Runners = map[string]cluster.Runner{"x": runner} })
 		time.Sleep(10 * time.Second)
 		<-runner.began
@@ -455,12 +455,12 @@ func TestARunThatReceivesNothingHidesNoGap(t *testing.T) {
 	})
 }
 
-// connecting is a runner that says when it is open.
-type connecting struct{ cluster.Runner }
+// connectingRunner is a runner that says when it is open.
+type connectingRunner struct{ cluster.Runner }
 
-func (connecting) Opens(state string) bool { return state == "connected" }
+func (connectingRunner) Opens(state string) bool { return state == "connected" }
 
-func (r connecting) Run(ctx context.Context, c cluster.Claim) error {
+func (r connectingRunner) Run(ctx context.Context, c cluster.Claim) error {
 	c.Report(cluster.Condition{State: "connected"})
 	return r.Runner.Run(ctx, c)
 }
@@ -470,8 +470,8 @@ func TestOpenedIsTold(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(20)
-		w := &tamper{}
-		s.start("a", tampered(w), func(cfg *cluster.Config) { cfg.Runners["x"] = connecting{cfg.Runners["x"]} })
+		w := &faultyStore{}
+		s.start("a", withFaultyStore(w), func(cfg *cluster.Config) { cfg.Runners["x"] = connectingRunner{cfg.Runners["x"]} })
 		s.start("b")
 		s.settle(10 * time.Second)
 		time.Sleep(10 * time.Second)

@@ -102,8 +102,8 @@ func (r *rig) running(node string) int {
 	return r.live[node]
 }
 
-// asked returns how often an operation was asked for since the last call.
-func (n *rigNode) asked(op string) int {
+// callCount returns how often an operation was asked for since the last call.
+func (n *rigNode) callCount(op string) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	count := n.calls[op]
@@ -198,8 +198,8 @@ func playSeed(t *testing.T, seed uint64, scene func(s *sim)) {
 	})
 }
 
-// tamper is a way to the store on which single requests are held up. Whatever is nil goes through.
-type tamper struct {
+// faultyStore is a way to the store on which single requests are held up. Whatever is nil goes through.
+type faultyStore struct {
 	cluster.Store
 	mu     sync.Mutex
 	commit func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) // guarded by mu, as are these
@@ -210,19 +210,19 @@ type tamper struct {
 
 var errUnknown = errors.New("no answer: the outcome is unknown")
 
-// tampered puts a tamper between a node and the store.
-func tampered(w *tamper) func(*cluster.Config) {
+// withFaultyStore puts a tamper between a node and the store.
+func withFaultyStore(w *faultyStore) func(*cluster.Config) {
 	return func(cfg *cluster.Config) { w.Store, cfg.Store = cfg.Store, w }
 }
 
 // set changes what is held up.
-func (w *tamper) set(change func()) {
+func (w *faultyStore) set(change func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	change()
 }
 
-func (w *tamper) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+func (w *faultyStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 	w.mu.Lock()
 	f := w.commit
 	w.mu.Unlock()
@@ -232,7 +232,7 @@ func (w *tamper) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, 
 	return w.Store.Commit(ctx, ops)
 }
 
-func (w *tamper) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duration) (time.Duration, error) {
+func (w *faultyStore) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duration) (time.Duration, error) {
 	w.mu.Lock()
 	f := w.grant
 	w.mu.Unlock()
@@ -244,7 +244,7 @@ func (w *tamper) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duratio
 	return w.Store.Grant(ctx, id, ttl)
 }
 
-func (w *tamper) Revoke(ctx context.Context, id cluster.LeaseID) error {
+func (w *faultyStore) Revoke(ctx context.Context, id cluster.LeaseID) error {
 	w.mu.Lock()
 	f := w.revoke
 	w.mu.Unlock()
@@ -256,7 +256,7 @@ func (w *tamper) Revoke(ctx context.Context, id cluster.LeaseID) error {
 	return w.Store.Revoke(ctx, id)
 }
 
-func (w *tamper) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
+func (w *faultyStore) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
 	w.mu.Lock()
 	f := w.renew
 	w.mu.Unlock()
@@ -272,9 +272,9 @@ func (w *tamper) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clus
 	return w.Store.Renew(ctx, kept, ack)
 }
 
-// catch holds up the first request that has an op of the sort asked for, and answers that its outcome is unknown.
+// intercept holds up the first request that has an op of the sort asked for, and answers that its outcome is unknown.
 // caught is closed then; deliver sends the request after all.
-func (w *tamper) catch(which func(cluster.Op) bool) (caught <-chan struct{}, deliver func()) {
+func (w *faultyStore) intercept(which func(cluster.Op) bool) (caught <-chan struct{}, deliver func()) {
 	var mu sync.Mutex
 	var held []cluster.Op
 	done := make(chan struct{})
@@ -301,8 +301,8 @@ func (w *tamper) catch(which func(cluster.Op) bool) (caught <-chan struct{}, del
 	}
 }
 
-// number is that of a lease among those of its term: 0 is the node lease.
-func number(id cluster.LeaseID) int { return int(id & 0xffff) }
+// leaseNumber is that of a lease among those of its term: 0 is the node lease.
+func leaseNumber(id cluster.LeaseID) int { return int(id & 0xffff) }
 
 // Hand-offs say who they are from, bids whose the claim is to be, and releases delete it.
 func isHandOff(op cluster.Op) bool {

@@ -13,33 +13,33 @@ import (
 // hold is one claim on a lease of this term, its runner, and what is known about both. Everybody only notes facts in it
 // and marks it; advance alone decides what is done next.
 type hold struct {
-	key   Key
-	slot  *slot  // the claim as of the newest record
-	lease *lease // that the claim is on
-	epoch int64  // mod revision of the claim, as of when advance last looked
-	spent int64  // epochs up to this one never run again
-	how   string // how the claim came: one of the Change constants
-	gap   gap
-	came  *ClaimValue // as it was when it came; shared with what came along
+	key          Key
+	slot         *slot  // the claim as of the newest record
+	lease        *lease // that the claim is on
+	epoch        int64  // mod revision of the claim, as of when advance last looked
+	spentEpoch   int64  // epochs up to this one never run again
+	change       string // how the claim came: one of the Change constants
+	gap          gap
+	initialClaim *ClaimValue // as it was when it came; shared with what came along
 
 	spec    json.RawMessage // the last good one
 	specRev int64           // its mod revision; 0: not read yet
 	refused refusal         // why nothing is run, or why a newer spec isn't
 	warning error           // why the spec would be refused if it were put now
 
-	run      *run
-	runless  Instant    // since when nobody has run it, until others can be told when it was open; 0: they were
-	stopped  *time.Time // when its last run had returned, by the wall clock; nil: there was none
-	complete *time.Time // until when that, here or elsewhere, had passed on all that came in; nil: until it returned
-	pauseTo  Instant    // no request before this, since the last one went wrong
-	trouble  *trouble   // to change it, use ownTrouble
-	move     *move      // to another node, decided or begun; nil: it stays
-	note     note
+	run           *run
+	gapStartAt    Instant     // since when nobody has run it, until others can be told when it was open; 0: they were
+	stopped       *time.Time  // when its last run had returned, by the wall clock; nil: there was none
+	complete      *time.Time  // until when that, here or elsewhere, had passed on all that came in; nil: until it returned
+	nextRequestAt Instant     // no request before this, since the last one went wrong
+	retry         *retryState // to change it, use ownTrouble
+	move          *move       // to another node, decided or begun; nil: it stays
+	stored        storedState
 
-	changed  bool // a newer good spec waits for the run to end
-	searched bool // for a last good spec in the store
-	busy     bool // a request about the claim is under way
-	dirty    bool // in Loop.dirty
+	specChanged    bool // a newer good spec waits for the run to end
+	lastGoodRead   bool // for a last good spec in the store
+	requestPending bool // a request about the claim is under way
+	dirty          bool // in Loop.dirty
 }
 
 // refusal says that a spec is not run, and which.
@@ -69,29 +69,29 @@ func (h *hold) String() string { return fmt.Sprintf("%s@%d", h.key, h.epoch) }
 // refuse keeps the present spec from being run until it changes.
 func (h *hold) refuse(state string, err error) { h.refused = refusal{state, h.specRev, err} }
 
-// blocked tells whether the last good spec is not to be run.
-func (h *hold) blocked() bool { return h.refused.state != "" && h.refused.rev == h.specRev }
+// isBlocked tells whether the last good spec is not to be run.
+func (h *hold) isBlocked() bool { return h.refused.state != "" && h.refused.rev == h.specRev }
 
-// moving tells whether the hold is on its way to another node.
-func (h *hold) moving() bool { return h.move != nil && h.move.begun }
+// isMoving tells whether the hold is on its way to another node.
+func (h *hold) isMoving() bool { return h.move != nil && h.move.begun }
 
 // Facts: what is noted of a hold as records, answers, returned runners and the clock bring it.
 
 // onRecord is told by the view of every newer record of a resource or its claim.
 func (l *Loop) onRecord(s *slot, rec Record) {
 	h := l.holds[s.key]
-	if h == nil && l.ownClaim(s) && l.term.index[s.lease] != nil {
+	if h == nil && l.isOwnClaim(s) && l.term.index[s.lease] != nil {
 		h = l.newHold(s)
 	}
 	if h == nil {
-		if rec.Deleted && l.leavesNotes(s) {
+		if rec.Deleted && l.shouldDeleteOrphan(s) {
 			l.orphaned = append(l.orphaned, s.key)
 		}
 		return
 	}
 	h.slot = s
-	if rec.Path == ClaimPath(s.key) && saysReleased(rec.Value) {
-		h.spent = max(h.spent, rec.Rev) // its release may still be on its way: to run again, the claim must be written anew
+	if rec.Path == ClaimPath(s.key) && isReleasedClaim(rec.Value) {
+		h.spentEpoch = max(h.spentEpoch, rec.Rev) // its release may still be on its way: to run again, the claim must be written anew
 	}
 	switch {
 	case rec.Path == ResourcePath(s.key) && !rec.Deleted:
@@ -101,7 +101,7 @@ func (l *Loop) onRecord(s *slot, rec Record) {
 		var restart func()
 		if run := h.run; run != nil && rec.Created > max(h.specRev, run.epoch) {
 			// It was removed and put again between two turns. The run is the old resource's, even if the spec is the same.
-			restart = func() { h.changed = h.changed || h.run == run }
+			restart = func() { h.specChanged = h.specChanged || h.run == run }
 		}
 		l.checkHoldSpec(h, rec.Value, rec.Rev, restart)
 	case rec.Path == ClaimPath(s.key) && !rec.Deleted && h.epoch == 0:
@@ -115,9 +115,9 @@ func (l *Loop) onRecord(s *slot, rec Record) {
 // newHold begins to look after a claim that has come to a lease of this term: by a bid, from another node, or by a
 // request of which no answer came.
 func (l *Loop) newHold(s *slot) *hold {
-	h := &hold{key: s.key, slot: s, how: ChangeAdopted, came: &unreadClaim, trouble: &noTrouble}
-	if bid, ok := l.asking[s.key]; ok {
-		h.how, h.gap = bid.how, bid.gap
+	h := &hold{key: s.key, slot: s, change: ChangeAdopted, initialClaim: &unreadClaim, retry: &emptyRetryState}
+	if bid, ok := l.pendingBids[s.key]; ok {
+		h.change, h.gap = bid.change, bid.gap
 	}
 	l.holds[s.key] = h
 	return h
@@ -126,16 +126,16 @@ func (l *Loop) newHold(s *slot) *hold {
 // unreadClaim stands for the value of a claim until that is read. It is never changed.
 var unreadClaim ClaimValue
 
-// ownClaim tells whether the newest record of a claim is a put on a lease of this term.
-func (l *Loop) ownClaim(s *slot) bool { return s.lease != 0 && s.lease.Term() == l.term.id }
+// isOwnClaim tells whether the newest record of a claim is a put on a lease of this term.
+func (l *Loop) isOwnClaim(s *slot) bool { return s.lease != 0 && s.lease.Term() == l.term.id }
 
 // onClaim notes how a claim came: from another node, or by a bid of this one whose answer was lost.
 func (h *hold) onClaim(v *ClaimValue, now Instant) {
-	h.came = v
+	h.initialClaim = v
 	switch {
 	case v.From != "":
-		h.how, h.complete, h.gap = ChangeHandOff, v.Complete, gap{wall: v.Stopped, unknown: v.GapUnknown}
-	case h.how != ChangeAdopted || v.Cause == CauseNew:
+		h.change, h.complete, h.gap = ChangeHandOff, v.Complete, gap{wall: v.Stopped, unknown: v.GapUnknown}
+	case h.change != ChangeAdopted || v.Cause == CauseNew:
 	case v.Cause == "" || v.GapUnknown:
 		h.gap = gap{unknown: true}
 	default:
@@ -156,15 +156,15 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 		return
 	}
 	l.markDirty(h)
-	if err != nil && !(IsOverlooked(err) && l.hasRun(h, rev)) {
+	if err != nil && !(IsOverlooked(err) && l.mayHaveRun(h, rev)) {
 		switch {
-		case h.spec != nil && h.blocked() && errors.Is(err, errCheckOverdue):
+		case h.spec != nil && h.isBlocked() && errors.Is(err, errCheckOverdue):
 			return // its outcome stands until there is a verdict
-		case h.spec == nil || h.blocked(): // nothing has been good yet, or the last good spec is not to run again
+		case h.spec == nil || h.isBlocked(): // nothing has been good yet, or the last good spec is not to run again
 			h.specRev = rev
 		}
 		h.refused = refusal{stateInvalid, rev, err}
-		l.tell(Event{Type: Invalid, Key: h.key, Err: err})
+		l.emit(Event{Type: Invalid, Key: h.key, Err: err})
 		return
 	}
 	if h.refused.state == stateDone && h.spec != nil && sameWork(h.spec, spec) {
@@ -172,19 +172,19 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 		return
 	}
 	// A spec put again while it is in trouble asks for it to be tried again now.
-	_, failing := h.failing()
-	h.changed = h.changed || h.run != nil && (failing || !sameWork(h.spec, spec))
+	_, failing := h.failedAttempts()
+	h.specChanged = h.specChanged || h.run != nil && (failing || !sameWork(h.spec, spec))
 	h.spec, h.specRev = spec, rev
 	h.refused = refusal{}
-	h.trouble = &noTrouble
+	h.retry = &emptyRetryState
 	h.warning = err
 }
 
-// hasRun tells whether a spec may have been run by an earlier version, which let pass what this one refuses: it was
+// mayHaveRun tells whether a spec may have been run by an earlier version, which let pass what this one refuses: it was
 // there before this node was, or it came with a claim under which others have run it. That they did not is in status/,
 // which adoptTrouble reads.
-func (l *Loop) hasRun(h *hold, rev int64) bool {
-	return rev <= l.begun || h.specRev == 0 && h.arrival() != ChangeNew
+func (l *Loop) mayHaveRun(h *hold, rev int64) bool {
+	return rev <= l.firstListRev || h.specRev == 0 && h.nextRunChange() != ChangeNew
 }
 
 // markDirty has advance called for a hold in this turn of the loop.
@@ -195,8 +195,8 @@ func (l *Loop) markDirty(h *hold) {
 	}
 }
 
-// markLater does so at a time.
-func (l *Loop) markLater(h *hold, at Instant) { heap.Push(&l.alarms, alarm{at, h}) }
+// markDirtyAt does so at a time.
+func (l *Loop) markDirtyAt(h *hold, at Instant) { heap.Push(&l.alarms, alarm{at, h}) }
 
 // markDue marks the holds whose time has come.
 func (l *Loop) markDue(now Instant) {
@@ -251,14 +251,14 @@ func (l *Loop) advanceDirty(now Instant) {
 // advance takes the next step for one hold. Nothing else starts or stops its runner, or writes to its claim. To be
 // called again does no harm.
 func (l *Loop) advance(h *hold, now Instant) {
-	switch mine := l.ownClaim(h.slot); {
+	switch mine := l.isOwnClaim(h.slot); {
 	case h.run != nil:
 		l.advanceRunning(h, mine, now)
 	case !mine:
-		l.forget(h, now)
+		l.dropHold(h, now)
 	case !l.followClaim(h):
 		// The lease was revoked, and its claims with it.
-	case h.busy || now < h.pauseTo:
+	case h.requestPending || now < h.nextRequestAt:
 	default:
 		l.advanceStopped(h, now)
 	}
@@ -266,27 +266,27 @@ func (l *Loop) advance(h *hold, now Instant) {
 
 // advanceRunning decides whether a runner is to stop.
 func (l *Loop) advanceRunning(h *hold, mine bool, now Instant) {
-	unwanted := l.unwanted(h)
+	releaseReason := l.releaseReason(h)
 	switch {
 	case h.run.lost:
-	case !mine || h.slot.claim != h.run.epoch:
-		l.tell(Event{Type: LostClaim, Key: h.key, Epoch: h.run.epoch})
+	case !mine || h.slot.claimRev != h.run.epoch:
+		l.emit(Event{Type: LostClaim, Key: h.key, Epoch: h.run.epoch})
 		h.run.lost = true
-		l.stop(h, ErrClaimLost, now)
-		h.run.void(ErrClaimLost) // also if it was stopping already, and is finishing something
-	case h.run.stopping != nil:
-	case unwanted != nil:
-		l.stop(h, unwanted, now)
-	case h.moving() && l.leaving:
-		l.stop(h, ErrLeaving, now)
-	case h.moving():
-		l.stop(h, ErrMoving, now)
-	case h.changed:
-		l.stop(h, ErrChanged, now)
+		l.stopRun(h, ErrClaimLost, now)
+		h.run.cancelHeld(ErrClaimLost) // also if it was stopping already, and is finishing something
+	case h.run.stopCause != nil:
+	case releaseReason != nil:
+		l.stopRun(h, releaseReason, now)
+	case h.isMoving() && l.leaving:
+		l.stopRun(h, ErrLeaving, now)
+	case h.isMoving():
+		l.stopRun(h, ErrMoving, now)
+	case h.specChanged:
+		l.stopRun(h, ErrChanged, now)
 	case h.run.restart:
-		l.stop(h, errRestart, now)
+		l.stopRun(h, errRestart, now)
 	default:
-		l.keepLastGood(h)
+		l.syncLastGood(h)
 	}
 }
 
@@ -294,40 +294,40 @@ func (l *Loop) advanceRunning(h *hold, mine bool, now Instant) {
 // newest record of the claim is a put on a trusted lease of this term (advance saw to the first half), its epoch is not
 // spent, and its spec is good.
 func (l *Loop) advanceStopped(h *hold, now Instant) {
-	unwanted, kept := l.unwanted(h), l.keepLastGood(h)
+	releaseReason, lastGoodSynced := l.releaseReason(h), l.syncLastGood(h)
 	switch {
-	case unwanted != nil:
-		if l.clearNotes(h) { // else they would outlive the claim; the answer brings us back here
-			l.release(h, unwanted)
+	case releaseReason != nil:
+		if l.clearStoredState(h) { // else they would outlive the claim; the answer brings us back here
+			l.releaseClaim(h, releaseReason)
 		}
 	case h.outcomeUnrecorded():
 		l.recordOutcome(h, now)
 	case l.awaitsCheck(h.key):
-	case h.moving() && !h.move.to.accepts():
+	case h.isMoving() && !h.move.to.acceptsWork():
 		h.move = nil
 		l.markDirty(h)
-	case h.moving():
-		if kept { // else the next holder would have only the newest spec, which is invalid
+	case h.isMoving():
+		if lastGoodSynced { // else the next holder would have only the newest spec, which is invalid
 			l.handOff(h)
 		}
-	case l.closing != 0:
+	case l.closingSince != 0:
 	case h.lease.lost.Load():
-		l.rewrite(h)
+		l.rewriteClaim(h)
 	case h.specRev == 0:
 		l.readSpec(h)
-	case h.refused.state == stateInvalid && h.spec == nil && !h.searched:
+	case h.refused.state == stateInvalid && h.spec == nil && !h.lastGoodRead:
 		l.readLastGood(h)
-	case h.blocked() || now < h.trouble.retryAt:
+	case h.isBlocked() || now < h.retry.retryAt:
 	case l.waitsForMove(h): // a new run would only be stopped again
-	case h.epoch <= h.spent:
-		l.rewrite(h)
-	case h.lease.trusted(now, l.term.timing.stop):
-		l.start(h, now)
+	case h.epoch <= h.spentEpoch:
+		l.rewriteClaim(h)
+	case h.lease.isTrusted(now, l.term.timing.stop):
+		l.startRun(h, now)
 	}
 }
 
-// unwanted says why a claim is to be given back, nil if it isn't.
-func (l *Loop) unwanted(h *hold) error {
+// releaseReason says why a claim is to be given back, nil if it isn't.
+func (l *Loop) releaseReason(h *hold) error {
 	switch {
 	case h.slot.rev == 0 || h.slot.paused:
 		return ErrUnwanted
@@ -346,21 +346,22 @@ func (l *Loop) followClaim(h *hold) bool {
 		if h.lease != nil {
 			h.lease.claims--
 		}
-		if h.lease = l.term.index[h.slot.lease]; h.lease == nil {
+		h.lease = l.term.index[h.slot.lease]
+		if h.lease == nil {
 			return false
 		}
 		h.lease.claims++
 	}
-	if h.epoch != h.slot.claim {
-		h.epoch = h.slot.claim
-		l.tell(Event{Type: Claimed, Key: h.key, Epoch: h.epoch, Reason: h.how})
-		h.how = ChangeRenewed
+	if h.epoch != h.slot.claimRev {
+		h.epoch = h.slot.claimRev
+		l.emit(Event{Type: Claimed, Key: h.key, Epoch: h.epoch, Reason: h.change})
+		h.change = ChangeRenewed
 	}
 	return true
 }
 
-// forget drops a hold whose claim is no longer this node's and whose runner has returned.
-func (l *Loop) forget(h *hold, now Instant) {
+// dropHold drops a hold whose claim is no longer this node's and whose runner has returned.
+func (l *Loop) dropHold(h *hold, now Instant) {
 	if h.lease != nil {
 		h.lease.claims--
 		h.lease.emptySince = now
@@ -373,19 +374,19 @@ func (l *Loop) forget(h *hold, now Instant) {
 // not done with the claim: every member of the store does all that a request with a write in it asks for, one after the
 // other; one that only reads costs one of them, beside all else.
 func (l *Loop) readSpec(h *hold) {
-	h.busy = true
-	spec, kept := l.view.specs.take(h.slot)
+	h.requestPending = true
+	spec, cached := l.view.specs.remove(h.slot)
 	rev, paths := h.slot.rev, []string{StatusPath(h.key)}
-	if !kept {
+	if !cached {
 		paths = append(paths, ResourcePath(h.key))
 	}
-	l.post(request{
+	l.enqueue(request{
 		op: Op{Read: paths},
 		then: func(res Result, _ Answer, err error) {
 			l.afterRequest(h, err)
 			switch {
 			case err != nil:
-			case !kept:
+			case !cached:
 				l.onRead(h, res.Read[1], res.Read[0])
 			case mayStillBeDone(res.Read[0], rev): // that depends on when the spec was created, so it is read next
 			case l.view.rev >= h.epoch || h.specRev != 0: // else it may have changed before the claim, and is read next
@@ -412,12 +413,12 @@ func (l *Loop) onRead(h *hold, spec, status Record) {
 
 // onStatus takes in the status that the previous holder has left.
 func (l *Loop) onStatus(h *hold, status Record) {
-	h.adoptTrouble(status, l.out.answered)
-	if h.note.shown != nil && h.note.shown.NotHere {
-		l.view.keepFrom(h.slot, h.note.shown.Tried)
+	h.adoptStatus(status, l.out.respondedAt)
+	if h.stored.status != nil && h.stored.status.NotHere {
+		l.view.excludeNodes(h.slot, h.stored.status.Tried)
 	}
-	if h.trouble.retryAt != 0 {
-		l.markLater(h, h.trouble.retryAt) // nothing else would have it looked at then
+	if h.retry.retryAt != 0 {
+		l.markDirtyAt(h, h.retry.retryAt) // nothing else would have it looked at then
 	}
 	if h.specRev == 0 {
 		l.retryLater(h) // it was removed, and the watch is to tell of that
@@ -426,14 +427,14 @@ func (l *Loop) onStatus(h *hold, status Record) {
 
 // readLastGood looks for the last good spec that an earlier holder kept, since the newest is invalid.
 func (l *Loop) readLastGood(h *hold) {
-	h.busy = true
-	l.post(request{
-		op: Op{Read: []string{StatePath(h.key, lastGood)}},
+	h.requestPending = true
+	l.enqueue(request{
+		op: Op{Read: []string{StatePath(h.key, lastGoodName)}},
 		then: func(res Result, _ Answer, err error) {
 			if err == nil {
-				h.searched = true
+				h.lastGoodRead = true
 				if rec := res.Read[0]; !rec.Deleted {
-					h.note.kept = true
+					h.stored.hasLastGood = true
 					l.checkSpec(h.key, rec.Value, func(err error) { l.onLastGood(h, rec.Value, err) })
 				}
 			}
@@ -444,15 +445,15 @@ func (l *Loop) readLastGood(h *hold) {
 
 // onLastGood takes in the verdict on the last good spec that an earlier holder kept.
 func (l *Loop) onLastGood(h *hold, spec []byte, err error) {
-	if h.spec == nil && h.blocked() && (err == nil || IsOverlooked(err)) {
+	if h.spec == nil && h.isBlocked() && (err == nil || IsOverlooked(err)) {
 		h.spec, h.specRev = spec, 1 // older than the one refused
 		l.markDirty(h)
 	}
 }
 
-// rewrite puts the claim on a lease of this node again, under a new epoch: the present one is spent, or its lease is
+// rewriteClaim puts the claim on a lease of this node again, under a new epoch: the present one is spent, or its lease is
 // lost. It also makes any request about the present epoch fail that is still on its way.
-func (l *Loop) rewrite(h *hold) {
+func (l *Loop) rewriteClaim(h *hold) {
 	now := l.cfg.Clock()
 	l.grantAhead(1, now)
 	on := l.leaseWithRoom(now)
@@ -460,32 +461,32 @@ func (l *Loop) rewrite(h *hold) {
 		l.retryLater(h)
 		return
 	}
-	h.busy = true
-	value := ClaimValue{Node: l.cfg.Self.ID, Origin: h.came.Origin}
+	h.requestPending = true
+	value := ClaimValue{Node: l.cfg.Self.ID, Origin: h.initialClaim.Origin}
 	if l.AllRead(FormArrival) {
-		value.Arrival = h.came.Arrival
+		value.Arrival = h.initialClaim.Arrival
 	}
-	l.post(request{
+	l.enqueue(request{
 		op: Op{
-			If: []Guard{{ClaimPath(h.key), h.epoch}}, Path: ClaimPath(h.key), Value: claimText(value), Lease: on.id,
+			If: []Guard{{ClaimPath(h.key), h.epoch}}, Path: ClaimPath(h.key), Value: encodeClaim(value), Lease: on.id,
 		},
 		on:   on,
 		then: func(_ Result, _ Answer, err error) { l.afterRequest(h, err) },
 	})
 }
 
-// release gives a claim back that nobody is to run: the resource was removed or paused, or can't run here. The claim
+// releaseClaim gives a claim back that nobody is to run: the resource was removed or paused, or can't run here. The claim
 // first says so itself. Its deletion alone could be an operator's, who knows nothing of the runner: after that, others
 // have to wait.
-func (l *Loop) release(h *hold, why error) {
+func (l *Loop) releaseClaim(h *hold, why error) {
 	value := ClaimValue{Node: l.cfg.Self.ID, Released: true}
 	if h.hasOpenGap() {
 		value.Complete = new(h.lastRun(l.cfg.Clock()))
 	}
-	l.spendEpoch(h, Op{Value: claimText(value), Lease: h.lease.id}, func(rev int64) {
+	l.spendEpoch(h, Op{Value: encodeClaim(value), Lease: h.lease.id}, func(rev int64) {
 		h.epoch = rev
 		l.spendEpoch(h, Op{Delete: true}, func(int64) {
-			l.tell(Event{Type: Released, Key: h.key, Reason: why.Error()})
+			l.emit(Event{Type: Released, Key: h.key, Reason: why.Error()})
 			l.afterRequest(h, nil)
 		})
 	})
@@ -493,10 +494,10 @@ func (l *Loop) release(h *hold, why error) {
 
 // spendEpoch makes a write after which nothing may run under the present epoch, and calls then once it is done.
 func (l *Loop) spendEpoch(h *hold, op Op, then func(rev int64)) {
-	h.busy = true
-	h.spent = max(h.spent, h.epoch)
+	h.requestPending = true
+	h.spentEpoch = max(h.spentEpoch, h.epoch)
 	op.If, op.Path = []Guard{{ClaimPath(h.key), h.epoch}}, ClaimPath(h.key)
-	l.post(request{op: op, then: func(res Result, ans Answer, err error) {
+	l.enqueue(request{op: op, then: func(res Result, ans Answer, err error) {
 		if !res.Done {
 			l.afterRequest(h, err)
 			return
@@ -510,13 +511,13 @@ func (l *Loop) spendEpoch(h *hold, op Op, then func(rev int64)) {
 func (l *Loop) handOff(h *hold) {
 	m := h.move
 	to, seen := m.to, m.to.rev
-	h.busy = true
-	h.spent = max(h.spent, h.epoch)
-	l.post(request{
+	h.requestPending = true
+	h.spentEpoch = max(h.spentEpoch, h.epoch)
+	l.enqueue(request{
 		op: Op{
 			If:    []Guard{{ClaimPath(h.key), h.epoch}, {NodePath(to.id), seen}},
 			Path:  ClaimPath(h.key),
-			Value: claimText(l.handOver(h)),
+			Value: encodeClaim(l.handOffValue(h)),
 			Lease: to.Intake.Lease,
 		},
 		then: func(res Result, ans Answer, err error) {
@@ -524,13 +525,13 @@ func (l *Loop) handOff(h *hold) {
 			l.afterRequest(h, err)
 			switch {
 			case res.Done:
-				m.landed = ans.Rev
-				l.tell(Event{Type: HandedOff, Key: h.key, Epoch: ans.Rev, Node: to.id})
+				m.landedRev = ans.Rev
+				l.emit(Event{Type: HandedOff, Key: h.key, Epoch: ans.Rev, Node: to.id})
 				if m.cause == CauseTrial {
 					l.trials.begin(h, to, l.cfg.Clock())
 				}
 			case errors.Is(err, ErrLeaseNotFound):
-				to.intakeGone = seen
+				to.intakeGoneRev = seen
 			case err == nil:
 				l.retryLater(h) // the watch is to tell what became of the target before it is tried again
 			}
@@ -538,10 +539,10 @@ func (l *Loop) handOff(h *hold) {
 	})
 }
 
-// handOver returns the claim that the next holder gets. A node that leaves or is drained is its origin, to be given it
+// handOffValue returns the claim that the next holder gets. A node that leaves or is drained is its origin, to be given it
 // back first when it takes its part again, unless the resource has come from another such node: then it has moved
 // twice, and is at home where it goes.
-func (l *Loop) handOver(h *hold) ClaimValue {
+func (l *Loop) handOffValue(h *hold) ClaimValue {
 	v := ClaimValue{Node: h.move.to.id, From: l.cfg.Self.ID}
 	v.Stopped, v.Complete = h.stopTimes(l.cfg.Clock())
 	if l.AllRead(FormArrival) {
@@ -551,7 +552,7 @@ func (l *Loop) handOver(h *hold) ClaimValue {
 		// The history takes Since minus Gap for the time of the stop, so both come from one reading of the clock.
 		v.Gap = Duration(max(v.Since.Sub(*v.Stopped), 0).Round(time.Millisecond))
 	}
-	if l.emptying() && l.view.peer(h.came.Origin) == nil {
+	if l.isEvacuating() && l.view.peer(h.initialClaim.Origin) == nil {
 		v.Origin = l.cfg.Self.ID
 	}
 	return v
@@ -559,7 +560,7 @@ func (l *Loop) handOver(h *hold) ClaimValue {
 
 // afterRequest has a hold looked at again after a request about it was answered, later if that went wrong.
 func (l *Loop) afterRequest(h *hold, err error) {
-	h.busy = false
+	h.requestPending = false
 	if err != nil {
 		l.retryLater(h)
 		return
@@ -569,12 +570,12 @@ func (l *Loop) afterRequest(h *hold, err error) {
 
 // retryLater lets no request be made about a hold for a while.
 func (l *Loop) retryLater(h *hold) {
-	h.pauseTo = l.cfg.Clock().Add(retryPause)
-	l.markLater(h, h.pauseTo)
+	h.nextRequestAt = l.cfg.Clock().Add(retryInterval)
+	l.markDirtyAt(h, h.nextRequestAt)
 }
 
-// claimText encodes the value of a claim.
-func claimText(v ClaimValue) []byte {
+// encodeClaim encodes the value of a claim.
+func encodeClaim(v ClaimValue) []byte {
 	text, err := json.Marshal(v)
 	if err != nil {
 		panic(errors.Join(errors.New("encode claim value"), err)) // strings and a time always encode

@@ -215,13 +215,13 @@ type Status struct {
 // Trouble is the error, or else the warning.
 func (s *Status) Trouble() string {
 	if s.Error == "" && s.Warning != "" {
-		return refusedNow + s.Warning
+		return specWarningPrefix + s.Warning
 	}
 	return s.Error
 }
 
-// refusedNow begins a warning about a spec.
-const refusedNow = "runs on, but would be refused if it were put now: "
+// specWarningPrefix begins a warning about a spec.
+const specWarningPrefix = "runs on, but would be refused if it were put now: "
 
 // Of tells whether the status is its present holder's: what an earlier one wrote is history.
 func (s *Status) Of(info ResourceInfo) bool { return info.Holder != "" && s.Node == info.Holder }
@@ -232,13 +232,13 @@ const maxExamples = 100
 // should.
 func (v *view) unheldReason(s *slot) string {
 	switch {
-	case !s.exists() || !s.unheld():
+	case !s.exists() || !s.isUnheld():
 		return ""
-	case s.bad:
+	case s.invalid:
 		return UnheldInvalid
 	case s.paused:
 		return UnheldPaused
-	case s.on == &v.resting:
+	case s.list == &v.coolingDown:
 		return UnheldDeleted
 	case s.target == nil:
 		return v.pendingReason(s.class)
@@ -264,9 +264,9 @@ func (v *view) unheldDetail(s *slot, reason string, now Instant) string {
 		}
 		return fmt.Sprintf("none of %d nodes is to be given anything: all are cordoned, drained, leaving or of another version", len(v.members))
 	case UnheldKind:
-		return fmt.Sprintf("no node runs kind %s; the nodes run %s", s.key.Kind, strings.Join(v.kindsTaken(), ", "))
+		return fmt.Sprintf("no node runs kind %s; the nodes run %s", s.key.Kind, strings.Join(v.availableKinds(), ", "))
 	case UnheldRequires:
-		return fmt.Sprintf("no ready node that runs kind %s has the labels required:%s", s.key.Kind, labelText(" ", s.class.requires))
+		return fmt.Sprintf("no ready node that runs kind %s has the labels required:%s", s.key.Kind, formatLabels(" ", s.class.requires))
 	}
 	if s.target == nil {
 		return "a node is about to claim it"
@@ -281,7 +281,7 @@ func (v *view) unheldDetail(s *slot, reason string, now Instant) string {
 func (v *view) pendingReason(c *class) string {
 	takers, run := 0, 0
 	for _, p := range v.members {
-		if p.accepts() {
+		if p.acceptsWork() {
 			takers++
 			if slices.Contains(p.Kinds, c.kind) {
 				run++
@@ -301,12 +301,12 @@ func (v *view) pendingReason(c *class) string {
 	return UnheldRequires
 }
 
-// kindsTaken are the kinds that some node runs which may be given something.
-func (v *view) kindsTaken() []string {
+// availableKinds are the kinds that some node runs which may be given something.
+func (v *view) availableKinds() []string {
 	var kinds []string
 	for _, p := range v.members {
 		for _, kind := range p.Kinds {
-			if p.accepts() && !slices.Contains(kinds, kind) {
+			if p.acceptsWork() && !slices.Contains(kinds, kind) {
 				kinds = append(kinds, kind)
 			}
 		}
@@ -317,15 +317,15 @@ func (v *view) kindsTaken() []string {
 
 // unheldLists yields the lists of those without a holder with the reason that all on one share. One kind is left out:
 // what a node that is gone still has claims on.
-func (v *view) unheldLists(yield func(reason string, l *list)) {
+func (v *view) unheldLists(yield func(reason string, l *slotList)) {
 	yield(UnheldPaused, &v.paused)
 	yield(UnheldInvalid, &v.invalid)
-	yield(UnheldDeleted, &v.resting)
+	yield(UnheldDeleted, &v.coolingDown)
 	for _, c := range v.classes {
 		yield(v.pendingReason(c), &c.pending)
 	}
 	for _, p := range v.members {
-		yield(UnheldWaiting, &p.wanted)
+		yield(UnheldWaiting, &p.toClaim)
 	}
 }
 
@@ -354,21 +354,21 @@ func (v *view) gauges(now Instant, wall time.Time) (nodes, resources map[string]
 		u.Count += n
 		unheld[reason] = u
 	}
-	v.unheldLists(func(reason string, l *list) {
+	v.unheldLists(func(reason string, l *slotList) {
 		if l.n > 0 {
 			add(reason, l.n, l.oldest())
 		}
 	})
 	for _, p := range v.terms {
-		if !p.present() && p.live > 0 {
-			add(UnheldWaiting, p.live, p.gone)
+		if !p.isPresent() && p.activeHeld > 0 {
+			add(UnheldWaiting, p.activeHeld, p.goneAt)
 		}
 	}
 	return nodes, resources, unheld
 }
 
-// working counts the nodes that hold something, or may be given something.
-func (v *view) working() (n int) {
+// countWorking counts the nodes that hold something, or may be given something.
+func (v *view) countWorking() (n int) {
 	for _, p := range v.members {
 		if p.held.n > 0 || !p.cordoned && !p.Leaving {
 			n++
@@ -390,7 +390,7 @@ const (
 
 func (p *peer) state() string {
 	switch {
-	case !p.present():
+	case !p.isPresent():
 		return stateGone
 	case p.Leaving:
 		return stateLeaving
@@ -414,13 +414,13 @@ func (v *view) clusterInfo(now Instant, wall time.Time) ClusterInfo {
 		info.Nodes = append(info.Nodes, v.nodeInfo(p))
 	}
 	var unheld []*slot
-	add := func(l *list) {
+	add := func(l *slotList) {
 		for s := range l.all() {
 			reason := v.unheldReason(s)
 			if reason == "" {
 				continue
 			}
-			u, since := info.Pending[reason], wall.Add(s.since.Sub(now))
+			u, since := info.Pending[reason], wall.Add(s.unheldSince.Sub(now))
 			if u.Count == 0 || since.Before(u.Oldest) {
 				u.Oldest = since
 			}
@@ -429,9 +429,9 @@ func (v *view) clusterInfo(now Instant, wall time.Time) ClusterInfo {
 			unheld = append(unheld, s)
 		}
 	}
-	v.unheldLists(func(_ string, l *list) { add(l) })
+	v.unheldLists(func(_ string, l *slotList) { add(l) })
 	for _, p := range v.terms {
-		if !p.present() {
+		if !p.isPresent() {
 			add(&p.held)
 		}
 	}
@@ -464,7 +464,7 @@ func (v *view) pendingInfo(s *slot, now Instant, wall time.Time) *PendingInfo {
 		return nil
 	}
 	return &PendingInfo{
-		Key: s.key, Reason: reason, Detail: v.unheldDetail(s, reason, now), Since: wall.Add(s.since.Sub(now)),
+		Key: s.key, Reason: reason, Detail: v.unheldDetail(s, reason, now), Since: wall.Add(s.unheldSince.Sub(now)),
 	}
 }
 
@@ -475,8 +475,8 @@ func (v *view) resourceInfo(s *slot, now Instant, wall time.Time) ResourceInfo {
 		Pending: v.pendingInfo(s, now, wall),
 	}
 	if s.holder != nil {
-		info.Holder, info.Epoch, info.Lease, info.Address, info.Scheme = s.holder.id, s.claim, s.lease, s.holder.Address, s.holder.Scheme
-		if s.holder.present() {
+		info.Holder, info.Epoch, info.Lease, info.Address, info.Scheme = s.holder.id, s.claimRev, s.lease, s.holder.Address, s.holder.Scheme
+		if s.holder.isPresent() {
 			info.State = stateHeld
 		}
 	}
@@ -486,28 +486,28 @@ func (v *view) resourceInfo(s *slot, now Instant, wall time.Time) ResourceInfo {
 // Stats returns the node's gauges. It doesn't block and may be called from anywhere.
 func (l *Loop) Stats() Stats { return *l.stats.Load() }
 
-// statsEvery is how often gauges are published, in every phase of the loop: that they are fresh tells that it is alive.
-const statsEvery = 250 * time.Millisecond
+// statsInterval is how often gauges are published, in every phase of the loop: that they are fresh tells that it is alive.
+const statsInterval = 250 * time.Millisecond
 
 func (l *Loop) publishStats(now Instant) {
-	if changed := l.updateStale(now); !changed && now.Sub(l.published) < statsEvery {
+	if changed := l.updateStale(now); !changed && now.Sub(l.publishedAt) < statsInterval {
 		return
 	}
-	l.published = now
+	l.publishedAt = now
 	last := l.stats.Load()
 	s := Stats{
 		At: time.Now(), Rev: l.view.rev, Stale: l.stale, Planned: l.planned, Leaving: l.leaving,
 		Held: last.Held, Troubled: last.Troubled, TroubledSince: last.TroubledSince, Invalid: last.Invalid,
 	}
 	if l.registered {
-		s.Term, s.Trust, s.Leases = l.term.id, l.term.remaining(now), len(l.term.all())
-		s.Part = float64(l.weight()) / float64(l.cfg.Self.Weight)
+		s.Term, s.Trust, s.Leases = l.term.id, l.term.minRemainingTrust(now), len(l.term.all())
+		s.Part = float64(l.currentWeight()) / float64(l.cfg.Self.Weight)
 	}
 	s.Nodes, s.Resources, s.Unheld = l.view.gauges(now, s.At)
-	s.Working = l.view.working()
-	if len(l.holds) <= fewHolds || now.Sub(l.counted) >= l.checkPause() {
-		l.counted = now
-		l.count(&s)
+	s.Working = l.view.countWorking()
+	if len(l.holds) <= fewHolds || now.Sub(l.countedAt) >= l.scanInterval() {
+		l.countedAt = now
+		l.countHolds(&s)
 	}
 	l.stats.Store(&s)
 }
@@ -516,8 +516,8 @@ func (l *Loop) publishStats(now Instant) {
 // hundred thousand took a quarter of a processor.
 const fewHolds = 1000
 
-// count counts what is held here, by kind and state, and by kind what has trouble and the specs refused.
-func (l *Loop) count(s *Stats) {
+// countHolds counts what is held here, by kind and state, and by kind what has trouble and the specs refused.
+func (l *Loop) countHolds(s *Stats) {
 	s.Held, s.Troubled, s.Invalid = map[string]map[string]int{}, map[string]int{}, map[string]int{}
 	s.TroubledSince = map[string]time.Time{}
 	for _, h := range l.holds {
@@ -528,7 +528,7 @@ func (l *Loop) count(s *Stats) {
 		s.Held[h.key.Kind][c.State]++
 		if c.Err != nil {
 			s.Troubled[h.key.Kind]++
-			first, since := s.TroubledSince[h.key.Kind], h.trouble.since
+			first, since := s.TroubledSince[h.key.Kind], h.retry.since
 			if h.refused.state != stateInvalid && !since.IsZero() && (first.IsZero() || since.Before(first)) {
 				s.TroubledSince[h.key.Kind] = since
 			}
@@ -567,7 +567,7 @@ func (l *Loop) Cluster(ctx context.Context) (info ClusterInfo, err error) {
 func (l *Loop) Resource(ctx context.Context, key Key) (info ResourceInfo, known bool, err error) {
 	err = l.query(ctx, func() {
 		if s := l.view.slots[key]; s != nil {
-			info, known = l.inspect(s), true
+			info, known = l.describeResource(s), true
 		}
 	})
 	return info, known, err
@@ -578,7 +578,7 @@ func (l *Loop) Resource(ctx context.Context, key Key) (info ResourceInfo, known 
 func (l *Loop) Resources(ctx context.Context, kind string, after Key, limit int) (infos []ResourceInfo, err error) {
 	err = l.query(ctx, func() {
 		for _, s := range l.view.page(kind, after, limit) {
-			infos = append(infos, l.inspect(s))
+			infos = append(infos, l.describeResource(s))
 		}
 	})
 	return infos, err
@@ -590,15 +590,15 @@ func (l *Loop) Find(ctx context.Context, keys []Key) (infos []ResourceInfo, rev 
 		rev = l.view.rev
 		for _, key := range keys {
 			if s := l.view.slots[key]; s != nil {
-				infos = append(infos, l.inspect(s))
+				infos = append(infos, l.describeResource(s))
 			}
 		}
 	})
 	return infos, rev, err
 }
 
-// inspect adds to what the view knows how a resource fares that is held here.
-func (l *Loop) inspect(s *slot) ResourceInfo {
+// describeResource adds to what the view knows how a resource fares that is held here.
+func (l *Loop) describeResource(s *slot) ResourceInfo {
 	info := l.view.resourceInfo(s, l.cfg.Clock(), time.Now())
 	if l.stale != nil && info.State == stateHeld {
 		info.State = stateUnknown
@@ -609,16 +609,16 @@ func (l *Loop) inspect(s *slot) ResourceInfo {
 		if c.Err != nil {
 			info.Error = c.Err.Error()
 		} else if h.warning != nil {
-			info.Error = refusedNow + h.warning.Error()
+			info.Error = specWarningPrefix + h.warning.Error()
 		}
 	}
 	return info
 }
 
 const (
-	// leastStale is how old a view is at least when it is reported as stale. Under a TTL above the default, that is half
+	// minStaleAge is how old a view is at least when it is reported as stale. Under a TTL above the default, that is half
 	// of the TTL: until then the node renews its leases, and an election of etcd takes less.
-	leastStale = 4 * time.Second
+	minStaleAge = 4 * time.Second
 	// pausedAfter is how long the loop must not have turned for its process to count as paused.
 	pausedAfter = 2 * time.Second
 )
@@ -665,21 +665,21 @@ func (l *Loop) updateStale(now Instant) (changed bool) {
 		l.wokeAt = now
 	}
 	l.turnedAt = now
-	was, contact := l.stale, l.view.fresh
+	was, contact := l.stale, l.view.freshAt
 	switch {
 	case !l.view.listing.done:
 		contact = now // the first call sets Since
 	case l.fencedAt != 0:
 		contact = min(contact, l.fencedAt)
-	case now.Sub(contact) <= max(leastStale, l.term.timing.usefulFor):
+	case now.Sub(contact) <= max(minStaleAge, l.term.timing.livenessTimeout):
 		l.stale = nil
 		if l.reportedStale {
 			l.reportedStale = false
-			l.tell(Event{Type: ViewFresh, Gap: time.Since(was.Since)})
+			l.emit(Event{Type: ViewFresh, Gap: time.Since(was.Since)})
 		}
 		return was != nil
 	}
-	next := Stale{Node: l.cfg.Self.ID, Stopped: !l.registered || l.over != nil}
+	next := Stale{Node: l.cfg.Self.ID, Stopped: !l.registered || l.end != nil}
 	switch {
 	case was == nil:
 		next.Since = time.Now().Add(contact.Sub(now)).UTC().Truncate(time.Millisecond)
@@ -695,7 +695,7 @@ func (l *Loop) updateStale(now Instant) (changed bool) {
 		if l.wokeAt > contact {
 			e.Reason = "paused"
 		}
-		l.tell(e)
+		l.emit(e)
 	}
 	return true
 }

@@ -18,23 +18,23 @@ func TestSnapshotIsThePlan(t *testing.T) {
 		for range 150 {
 			c.step()
 			c.follow()
-			c.pass(c.v)
+			c.advanceClock(c.v)
 		}
-		s := &Snapshot{view: c.lister(""), now: c.now, wall: time.Unix(1e9, 0)}
+		s := &Snapshot{view: c.newListedView(""), now: c.now, wall: time.Unix(1e9, 0)}
 		for _, slot := range s.view.slots {
 			for _, p := range s.view.members {
 				if slot.class == nil {
 					continue
 				}
-				if against := s.view.objections(slot, p); (len(against) == 0) != s.view.eligible(slot, p) {
-					t.Fatalf("seed %d: %s is against %s on %s, and eligible is %t", seed, against, slot.key, p.id, s.view.eligible(slot, p))
+				if against := s.view.ineligibilityReasons(slot, p); (len(against) == 0) != s.view.isEligible(slot, p) {
+					t.Fatalf("seed %d: %s is against %s on %s, and eligible is %t", seed, against, slot.key, p.id, s.view.isEligible(slot, p))
 				}
 			}
 		}
 		for _, p := range s.view.members {
 			bound += compareBound(t, c, p.id)
 		}
-		c.rest()
+		c.settleAll()
 		moves += compareMoves(t, c)
 	}
 	if bound < 20 || moves < 20 {
@@ -42,21 +42,21 @@ func TestSnapshotIsThePlan(t *testing.T) {
 	}
 }
 
-// rest has all nodes there and willing, with other weights than before, and everything claimed and handed off that
+// settleAll has all nodes there and willing, with other weights than before, and everything claimed and handed off that
 // waits for it.
-func (c *chaos) rest() {
+func (c *chaos) settleAll() {
 	for i := range 6 {
 		node := fmt.Sprintf("n%d", i)
 		if _, there := c.keys[NodePath(node)]; !there {
-			c.join(c.offer(node))
+			c.join(c.randomNode(node))
 		}
 		c.remove(CordonPath(node))
 		c.change(node, func(n *Node) { n.Leaving, n.Weight = false, 1+c.rng.Int64N(5) })
 	}
-	slots := slices.Collect(maps.Values(c.lister("").slots))
+	slots := slices.Collect(maps.Values(c.newListedView("").slots))
 	sortSlots(slots, heaviestFirst)
 	for _, slot := range slots {
-		if slot.target != nil && slot.unheld() {
+		if slot.target != nil && slot.isUnheld() {
 			c.remove(ClaimPath(slot.key))
 			c.claim(slot.target.id, slot.key)
 		} else if slot.target != nil {
@@ -65,8 +65,8 @@ func (c *chaos) rest() {
 	}
 }
 
-// lister returns the view of one who lists now.
-func (c *chaos) lister(id string) *view {
+// newListedView returns the view of one who lists now.
+func (c *chaos) newListedView(id string) *view {
 	v := newView(id)
 	c.listTo(v, 1000, c.now)
 	v.replan(c.now)
@@ -76,20 +76,20 @@ func (c *chaos) lister(id string) *view {
 // compareBound holds what a drain of a node is told to leave behind against what it does.
 func compareBound(t *testing.T, c *chaos, node string) int {
 	t.Helper()
-	s := &Snapshot{view: c.lister(""), now: c.now}
+	s := &Snapshot{view: c.newListedView(""), now: c.now}
 	was := *s.view.peer(node)
 	bound := s.Bound(node)
 	audit(t, s.view)
 	if now := s.view.peer(node); now.draining != was.draining || now.cordoned != was.cordoned {
 		t.Fatalf("to ask about %s has changed it", node)
 	}
-	v := c.lister("")
+	v := c.newListedView("")
 	p := v.peer(node)
 	p.cordoned, p.draining = true, true
-	v.reconsider(p, foldContext{now: c.now})
+	v.updatePeerSlots(p, foldContext{now: c.now})
 	n := 0
 	for slot := range p.held.all() {
-		if slot.live() && slot.target == nil {
+		if slot.isActive() && slot.target == nil {
 			n++
 		}
 	}
@@ -102,17 +102,17 @@ func compareBound(t *testing.T, c *chaos, node string) int {
 // compareMoves holds the moves of a snapshot against those of each node.
 func compareMoves(t *testing.T, c *chaos) int {
 	t.Helper()
-	s := &Snapshot{view: c.lister(""), now: c.now}
+	s := &Snapshot{view: c.newListedView(""), now: c.now}
 	b := s.Balance()
 	if b.Waits != "" {
 		return 0
 	}
 	var want []Move
 	for _, p := range s.view.members {
-		v := c.lister(p.id)
-		v.calm.exactUntil = 0 // no node has joined lately
-		for _, m := range v.balance(c.now.Add(quiet), 0, func(*slot) bool { return true }) {
-			want = append(want, Move{Key: m.slot.key, Weight: int64(m.slot.weight), From: p.id, To: m.to.id, Why: whyMove[m.cause]})
+		v := c.newListedView(p.id)
+		v.balance.exactUntil = 0 // no node has joined lately
+		for _, m := range v.planMoves(c.now.Add(quietPeriod), 0, func(*slot) bool { return true }) {
+			want = append(want, Move{Key: m.slot.key, Weight: int64(m.slot.weight), From: p.id, To: m.to.id, Why: moveReasons[m.cause]})
 		}
 	}
 	if !slices.Equal(b.Moves, want) {
@@ -143,7 +143,7 @@ func TestGaugesCountWhatIsThere(t *testing.T) {
 		for range 300 {
 			c.step()
 			c.follow()
-			c.pass(c.v)
+			c.advanceClock(c.v)
 			wall := time.Unix(1e9, 0)
 			nodes, resources, unheld := c.v.gauges(c.now, wall)
 			want := map[string]Unheld{}

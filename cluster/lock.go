@@ -232,7 +232,7 @@ func (k *Locker) grantLease(ctx context.Context) (*lockTerm, *lease, error) {
 
 // suggestsOverload reports whether a grant that has just failed was slow. A grant that was refused or cancelled at once
 // must not delay other calls of Lock.
-func suggestsOverload(began time.Time) bool { return time.Since(began) >= promptAnswer }
+func suggestsOverload(began time.Time) bool { return time.Since(began) >= promptLatency }
 
 // awaitRetry waits until a term may begin. It fails after a TTL, so that Lock reports why it is waiting.
 func (k *Locker) awaitRetry(ctx context.Context) error {
@@ -274,11 +274,11 @@ func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
 	cfg := k.termConfig
 	cfg.Guard = k.takeGuard()
 	t := &lockTerm{term: newTerm(&cfg, nil), attempts: 1}
-	t.ofLocks = true
+	t.forLocks = true
 	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl)
 	defer cancel()
 	began := time.Now()
-	l, timing, err := t.grantNode(ctx)
+	l, timing, err := t.grantNodeLease(ctx)
 	if err != nil {
 		if suggestsOverload(began) {
 			k.backoff.recordFailure()
@@ -314,7 +314,7 @@ func (k *Locker) takeGuard() (guard func(Guarded)) {
 // channel that is closed when that is over.
 func (k *Locker) startRelease(t *lockTerm, l *lease) <-chan struct{} {
 	l.lose(errRetired)
-	t.tellSupervisor()
+	t.notifySupervisor()
 	if errors.Is(context.Cause(l.ctx), ErrTrustEnded) {
 		k.failTerm(t)
 	}
@@ -327,7 +327,7 @@ func (k *Locker) startRelease(t *lockTerm, l *lease) <-chan struct{} {
 		ctx, cancel := context.WithTimeout(k.releasing, t.timing.ttl) // by then it has expired
 		defer cancel()
 		for ctx.Err() == nil && k.revoke(ctx, t, l) != nil {
-			_ = times.Pause(ctx, retryPause) // the loop looks at ctx
+			_ = times.Pause(ctx, retryInterval) // the loop looks at ctx
 		}
 		k.endAttempt(t, l)
 	})
@@ -380,7 +380,7 @@ func (k *Locker) endAttempt(t *lockTerm, l *lease) {
 
 // endTerm joins the goroutines of a term that has no leases left.
 func (k *Locker) endTerm(t *lockTerm) {
-	close(t.renewal)
+	close(t.stopRenewing)
 	t.cancel(errTermOver)
 	t.stop()
 	k.mu.Lock()
@@ -450,7 +450,7 @@ func (s *lockLeases) lose(cause error) {
 // Err checks the clock, so that a process that was paused notices the loss before the watchdog does.
 func (s *lockLeases) Err() error {
 	for _, l := range s.all() {
-		if l.trusted(l.term.cfg.Clock(), l.term.timing.stop) {
+		if l.isTrusted(l.term.cfg.Clock(), l.term.timing.stop) {
 			continue
 		}
 		l.lose(ErrTrustEnded)
@@ -472,7 +472,7 @@ func (s *lockLeases) Value(key any) any {
 // enforceDeadline has the watchdog and the supervisor end the process when the trust in l ends.
 func (l lockLease) enforceDeadline() {
 	l.runners.Store(1)
-	l.term.tellSupervisor()
+	l.term.notifySupervisor()
 }
 
 // liftDeadlines undoes enforceDeadline, once the lock's function has returned.
@@ -519,7 +519,7 @@ func (k *Locker) replaceInheritedLease(ctx context.Context, q *lockQueue) error 
 		if l.deadline() < old.deadline() { // a slow grant must not shorten the holder's trust
 			t.renewAll(ctx, k.cfg.Clock())
 		}
-		if !l.trusted(k.cfg.Clock(), t.timing.stop) {
+		if !l.isTrusted(k.cfg.Clock(), t.timing.stop) {
 			k.startRelease(t, l)
 			return ErrTrustEnded
 		}

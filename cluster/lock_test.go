@@ -89,7 +89,7 @@ func (r *lockRig) hold(ctx context.Context, p *lockProcess, lock string, stoppin
 	r.calls.Go(func() {
 		result <- p.Lock(ctx, lock, func(held context.Context, _ int64) error {
 			r.enter(p, lock)
-			defer r.leave(lock)
+			defer r.exit(lock)
 			select {
 			case <-held.Done():
 			case <-ctx.Done():
@@ -111,7 +111,7 @@ func (r *lockRig) enter(p *lockProcess, lock string) {
 	r.inside[lock], r.order = p.name, append(r.order, p.name)
 }
 
-func (r *lockRig) leave(lock string) {
+func (r *lockRig) exit(lock string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.inside, lock)
@@ -328,7 +328,7 @@ func TestLocksOutliveTheirTermsLeaseIDs(t *testing.T) {
 	})
 }
 
-func returnAtOnce(context.Context, int64) error { return nil }
+func returnImmediately(context.Context, int64) error { return nil }
 
 func TestLockErrorsNameTheHolder(t *testing.T) {
 	playLocks(t, func(r *lockRig) {
@@ -363,7 +363,7 @@ func TestTryLockWaitsOutLeftoverKeys(t *testing.T) {
 			r.t.Fatalf("want a loser and its key, got %v", err)
 		}
 		for _, p := range []*lockProcess{a, slow, slow} {
-			if err := p.TryLock(r.t.Context(), "x", returnAtOnce); err != nil {
+			if err := p.TryLock(r.t.Context(), "x", returnImmediately); err != nil {
 				r.t.Errorf("%s was refused a free lock: %v", p.name, err)
 			}
 		}
@@ -386,7 +386,7 @@ func TestTryLockInAnOutage(t *testing.T) {
 		}
 		a.Cut(false)
 		time.Sleep(8 * time.Second) // the longest backoff
-		if err := a.TryLock(r.t.Context(), "y", returnAtOnce); err != nil {
+		if err := a.TryLock(r.t.Context(), "y", returnImmediately); err != nil {
 			r.t.Error(err)
 		}
 	})

@@ -39,13 +39,13 @@ var errLockKeyDeleted = errors.New("the lock's key is gone")
 
 // lockQueue is one attempt's place in the queue of a lock.
 type lockQueue struct {
-	cfg         *LockerConfig
-	held        *lockLeases
-	timeout     time.Duration // of one request
-	value       LockValue
-	below, path string
-	epoch       int64 // the revision at which the key was created
-	rev         int64 // the revision at which it was last written
+	cfg          *LockerConfig
+	held         *lockLeases
+	timeout      time.Duration // of one request
+	value        LockValue
+	prefix, path string
+	epoch        int64 // the revision at which the key was created
+	rev          int64 // the revision at which it was last written
 
 	try      bool             // give up behind a holder
 	revoking map[LeaseID]bool // with try: the leases of this Locker's finished calls, which are no holders
@@ -66,7 +66,7 @@ func newLockQueue(cfg *LockerConfig, held *lockLeases, name string) *lockQueue {
 	below := LocksRoot + name + "/"
 	return &lockQueue{
 		cfg: cfg, held: held, timeout: held.newest().term.timing.ttl / 4,
-		value: LockValue{Node: cfg.Node, Asked: wallClock()}, below: below, path: below + rand.Text(),
+		value: LockValue{Node: cfg.Node, Asked: wallClock()}, prefix: below, path: below + rand.Text(),
 		unfollow: func() {}, decided: make(chan error, 1), ahead: map[string]Record{},
 	}
 }
@@ -141,7 +141,7 @@ func (q *lockQueue) putKey(ctx context.Context, tentative bool) error {
 		case errors.Is(err, ErrLeaseNotFound), errors.Is(err, ErrRefused), errors.Is(err, ErrRestored):
 			return err
 		}
-		if err := times.Pause(ctx, retryPause); err != nil {
+		if err := times.Pause(ctx, retryInterval); err != nil {
 			return err
 		}
 	}
@@ -154,7 +154,7 @@ func (q *lockQueue) follow() {
 	batches := make(chan Batch)
 	q.following.Go(func() {
 		defer close(batches)
-		if err := q.cfg.Follow(ctx, q.below, batches); ctx.Err() == nil {
+		if err := q.cfg.Follow(ctx, q.prefix, batches); ctx.Err() == nil {
 			q.held.lose(fmt.Errorf("follow the lock's queue: %w", err))
 		}
 	})
@@ -229,7 +229,7 @@ func (q *lockQueue) awaitPreviousHolder(ctx context.Context) error {
 	if json.Unmarshal(q.previous.Value, &value) != nil || value.Asked.IsZero() {
 		return nil // there was none, or it is of a version whose locks share one lease
 	}
-	for pause := 5 * time.Millisecond; ; pause = min(2*pause, retryPause) {
+	for pause := 5 * time.Millisecond; ; pause = min(2*pause, retryInterval) {
 		request, cancel := context.WithTimeout(ctx, q.timeout)
 		silence, err := q.cfg.Store.Silence(request, []LeaseID{q.previous.Lease})
 		cancel()

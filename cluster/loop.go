@@ -83,12 +83,12 @@ func (c *Config) setDefaults() {
 		c.Self.Weight = StandardWeight
 	}
 	if c.ClaimsPerLease <= 0 {
-		c.ClaimsPerLease = standardOnLease
+		c.ClaimsPerLease = defaultClaimsPerLease
 	}
 	orDefault(&c.TTL, 8*time.Second)
-	orDefault(&c.ElectionTimeout, standardElection)
-	orDefault(&c.StopBudget, standardStop)
-	orDefault(&c.Slack, standardSlack)
+	orDefault(&c.ElectionTimeout, defaultElectionTimeout)
+	orDefault(&c.StopBudget, defaultStopBudget)
+	orDefault(&c.Slack, defaultSlack)
 	orDefault(&c.DrainTimeout, 20*time.Second)
 	if c.Observe == nil {
 		c.Observe = func(Event) {}
@@ -124,67 +124,67 @@ type Loop struct {
 	returned chan *run     // runs whose runner has returned
 	wake     chan struct{} // a lease was lost
 
-	work    sync.WaitGroup    // requests under way
-	running sync.WaitGroup    // runners
-	past    map[TermID]ownEnd // this node's own earlier terms: a store that is restored may bring back the key of any
+	work      sync.WaitGroup    // requests under way
+	running   sync.WaitGroup    // runners
+	pastTerms map[TermID]ownEnd // this node's own earlier terms: a store that is restored may bring back the key of any
 
-	view      *view
-	begun     int64 // revision of the store when this node listed it first
-	backoff   backoff
-	leaving   bool
-	leaveBy   Instant
-	published Instant // when gauges last were,
-	counted   Instant // and what is held among them
+	view          *view
+	firstListRev  int64 // revision of the store when this node listed it first
+	backoff       backoff
+	leaving       bool
+	leaveDeadline Instant
+	publishedAt   Instant // when gauges last were,
+	countedAt     Instant // and what is held among them
 	freshness
 	termState
 }
 
 // termState is what the loop knows during one term. The next one begins with none of it.
 type termState struct {
-	term   *term
-	over   *ending
-	dirty  []*hold
-	holds  map[Key]*hold
-	alarms alarms
-	out    outbox
-	checks checks
-	asking map[Key]asking // bids under way
+	term        *term
+	end         *termEnd
+	dirty       []*hold
+	holds       map[Key]*hold
+	alarms      alarms
+	out         outbox
+	checks      checkQueue
+	pendingBids map[Key]pendingBid // bids under way
 
 	listed, registering, registered, planned bool
 	divided                                  bool // nodes share no version of the planner
-	namesakeSince                            Instant
-	namesakeTerm                             TermID
-	revokeAgain                              Instant
+	duplicateSince                           Instant
+	duplicateTerm                            TermID
+	nextRevokeAt                             Instant
 
-	closing    Instant // since when nothing is started any more: the node is leaving, and nobody is there to take over
-	publishing bool
-	written    int64  // revision of this node's key, as it was last written
-	intake     *lease // that this node's key names
-	next       *lease // that it is to name next
-	naming     bool   // that one is being granted
-	slowest    *hold  // of those on the intake lease that were yet to be started, the one found last
-	open       *lease // the lease that own bids go on at present
-	granting   int
-	leaseMove  nodeLeaseMove
+	closingSince   Instant // since when nothing is started any more: the node is leaving, and nobody is there to take over
+	publishing     bool
+	nodeKeyRev     int64  // revision of this node's key, as it was last written
+	intake         *lease // that this node's key names
+	nextIntake     *lease // that it is to name next
+	grantingIntake bool   // that one is being granted
+	lastUnstarted  *hold  // of those on the intake lease that were yet to be started, the one found last
+	bidLease       *lease // the lease that own bids go on at present
+	granting       int
+	leaseMove      nodeLeaseMove
 
-	moves     moves
-	orphaned  []Key   // removed while nobody held them: what was noted of them is to be deleted
-	lastWrite Instant // when a guarded write of ours last got through
-	probing   bool
-	bidPause  Instant
-	checkedAt Instant  // when conditions were last looked at
-	opening   []*hold  // others are to be told when they are open
-	opened    []Opened // not told yet
-	toldAt    Instant  // when that was last done, or there was nothing to tell
-	lookedAt  Instant  // at opening
-	telling   bool
-	quietTo   Instant // nothing is told before this, since it went wrong
-	trials    trials
-	failures  failures
-	use       use
-	health    health
-	askPause  Instant // no lease, probe or word about this node is asked for before this
-	ward      ward
+	moves          moveQueue
+	orphaned       []Key   // removed while nobody held them: what was noted of them is to be deleted
+	lastWriteAt    Instant // when a guarded write of ours last got through
+	probing        bool
+	nextBidAt      Instant
+	scannedAt      Instant  // when conditions were last looked at
+	opening        []*hold  // others are to be told when they are open
+	opened         []Opened // not told yet
+	openedSentAt   Instant  // when that was last done, or there was nothing to tell
+	openScanAt     Instant  // at opening
+	sendingOpened  bool
+	openedRetryAt  Instant // nothing is told before this, since it went wrong
+	trials         trialState
+	failures       failureSet
+	used           usedMarker
+	health         health
+	requestRetryAt Instant // no lease, probe or word about this node is asked for before this
+	monitor        peerMonitor
 }
 
 // New returns a loop that has not begun. It blocks on nothing.
@@ -195,7 +195,7 @@ func New(cfg Config) (*Loop, error) {
 	l := &Loop{
 		cfg:     cfg,
 		queries: make(chan func()), results: make(chan func()), returned: make(chan *run),
-		wake: make(chan struct{}, 1), past: map[TermID]ownEnd{}, view: newView(cfg.Self.ID),
+		wake: make(chan struct{}, 1), pastTerms: map[TermID]ownEnd{}, view: newView(cfg.Self.ID),
 	}
 	l.updateStale(0)
 	l.stats.Store(&Stats{At: time.Now(), Stale: l.stale})
@@ -207,10 +207,10 @@ func New(cfg Config) (*Loop, error) {
 // only ErrDuplicate. All runners have returned when it does. Their contexts carry the values of ctx.
 func (l *Loop) Run(ctx context.Context) error {
 	for {
-		over := l.serve(ctx)
+		end := l.runTerm(ctx)
 		switch {
-		case over.reason == endDuplicate:
-			return over.err
+		case end.reason == endDuplicate:
+			return end.err
 		case l.leaving || ctx.Err() != nil:
 			return nil
 		}
@@ -231,26 +231,26 @@ func (l *Loop) awaitRejoin(ctx context.Context) {
 		}
 	})
 	l.backoff.recordFailure()
-	l.await(func() { _ = l.backoff.awaitRetry(ctx, l.cfg.Store, l.term.timing.ttl) }) // serve looks at ctx and Abort
+	l.serveWhile(func() { _ = l.backoff.awaitRetry(ctx, l.cfg.Store, l.term.timing.ttl) }) // serve looks at ctx and Abort
 }
 
-// tick is how often the loop turns when nothing happens.
-const tick = 100 * time.Millisecond
+// tickInterval is how often the loop turns when nothing happens.
+const tickInterval = 100 * time.Millisecond
 
 // untilDue returns how long the loop may sleep when nothing happens.
 func (l *Loop) untilDue(now Instant) time.Duration {
 	if next, some := l.view.nextDue(now); some {
-		return min(tick, next.Sub(now))
+		return min(tickInterval, next.Sub(now))
 	}
-	return tick
+	return tickInterval
 }
 
-// serve is one term, from listing to revoking.
-func (l *Loop) serve(ctx context.Context) ending {
+// runTerm is one term, from listing to revoking.
+func (l *Loop) runTerm(ctx context.Context) termEnd {
 	l.termState = termState{
-		term: newTerm(&l.cfg, l.wake), holds: map[Key]*hold{}, asking: map[Key]asking{},
-		moves: moves{waiting: map[*peer][]*move{}}, out: outbox{queues: map[LeaseID][]request{}},
-		failures: failures{own: map[signature]failureSpan{}},
+		term: newTerm(&l.cfg, l.wake), holds: map[Key]*hold{}, pendingBids: map[Key]pendingBid{},
+		moves: moveQueue{waiting: map[*peer][]*move{}}, out: outbox{queues: map[LeaseID][]request{}},
+		failures: failureSet{own: map[signature]failureSpan{}},
 	}
 	l.term.values = context.WithoutCancel(ctx)
 	batches := make(chan Batch, 16)
@@ -261,13 +261,13 @@ func (l *Loop) serve(ctx context.Context) ending {
 		err := l.cfg.Store.Follow(following, batches)
 		close(batches)
 		if following.Err() == nil {
-			l.results <- func() { l.unfollowed(err) }
+			l.results <- func() { l.onFollowError(err) }
 		}
 	})
-	timer := time.NewTimer(tick)
+	timer := time.NewTimer(tickInterval)
 	defer timer.Stop()
-	leave := ctx.Done()
-	for l.over == nil {
+	done := ctx.Done()
+	for l.end == nil {
 		select {
 		case b, ok := <-in:
 			if !ok {
@@ -278,25 +278,25 @@ func (l *Loop) serve(ctx context.Context) ending {
 		case f := <-l.results:
 			f()
 		case r := <-l.returned:
-			l.finished(r, l.cfg.Clock())
+			l.onRunReturned(r, l.cfg.Clock())
 		case f := <-l.queries:
 			f()
 		case <-l.wake:
 		case <-timer.C:
-		case <-leave:
-			leave = nil
-			l.leaving, l.leaveBy = true, l.cfg.Clock().Add(l.cfg.DrainTimeout)
+		case <-done:
+			done = nil
+			l.leaving, l.leaveDeadline = true, l.cfg.Clock().Add(l.cfg.DrainTimeout)
 		case <-l.cfg.Abort:
 			l.leaving = true
 			l.endTerm(endLeaving, nil)
 		}
 		now := l.cfg.Clock()
-		l.turn(now, len(batches)+len(l.results) == 0)
+		l.runTurn(now, len(batches)+len(l.results) == 0)
 		l.startChecks()
 		timer.Reset(l.untilDue(now))
 	}
 	l.closeTerm(batches, unfollow)
-	return *l.over
+	return *l.end
 }
 
 // fold takes a batch into the view. Until the first listing is complete the view is a new one that nobody acts on.
@@ -304,33 +304,33 @@ func (l *Loop) fold(next *view, b Batch) *view {
 	now := l.cfg.Clock()
 	next.fold(b, now, l.onRecord)
 	if b.Fresh != 0 {
-		l.term.fresh.Store(int64(b.Fresh))
+		l.term.freshAt.Store(int64(b.Fresh))
 	}
 	if b.Listing && b.Complete {
 		e := Event{Type: Listed, Count: len(next.slots), Reason: "again", Drift: next.listing.drift}
 		if !l.listed {
 			next.inheritLosses(l.view)
-			l.view, l.listed, l.fencedAt, l.use.listedAt = next, true, 0, b.Rev
-			l.begun = cmp.Or(l.begun, b.Rev)
+			l.view, l.listed, l.fencedAt, l.used.listedAt = next, true, 0, b.Rev
+			l.firstListRev = cmp.Or(l.firstListRev, b.Rev)
 			e.Reason, e.Drift = "start", 0
 		}
-		l.tell(e)
+		l.emit(e)
 	}
-	l.tellNews(next)
+	l.emitViewEvents(next)
 	return next
 }
 
-// tellNews tells what the view has noticed.
-func (l *Loop) tellNews(v *view) {
-	for _, e := range v.takeNews() {
-		l.tell(e)
+// emitViewEvents tells what the view has noticed.
+func (l *Loop) emitViewEvents(v *view) {
+	for _, e := range v.drainEvents() {
+		l.emit(e)
 	}
-	for _, m := range v.takeMalformed() {
+	for _, m := range v.drainMalformed() {
 		l.reportMalformed(v, m)
 	}
 }
 
-func (l *Loop) unfollowed(err error) {
+func (l *Loop) onFollowError(err error) {
 	if errors.Is(err, ErrRestored) {
 		l.endTerm(endRestored, err)
 		return
@@ -338,45 +338,45 @@ func (l *Loop) unfollowed(err error) {
 	l.endTerm(endError, err)
 }
 
-// turn is one pass of the loop over all that may be due. calm says that no input waits, so that what is sent now
+// runTurn is one pass of the loop over all that may be due. calm says that no input waits, so that what is sent now
 // carries all that is known.
-func (l *Loop) turn(now Instant, calm bool) {
-	l.term.tick.Store(int64(now))
+func (l *Loop) runTurn(now Instant, inputIdle bool) {
+	l.term.turnedAt.Store(int64(now))
 	l.register(now)
-	if !l.registered || l.over != nil {
+	if !l.registered || l.end != nil {
 		if l.leaving {
 			l.endTerm(endLeaving, nil)
 		}
-		l.checkHolds(now)
+		l.scanHolds(now)
 		l.flush()
 		return
 	}
-	if l.checkTerm(); l.over != nil {
+	if l.checkTerm(); l.end != nil {
 		return
 	}
 	l.reads.Store(l.view.reads)
-	if read := l.AllRead(FormOver); l.term.overRead.Swap(read) != read {
-		l.term.tellSupervisor() // not only with the next renewal: the process may end before
+	if read := l.AllRead(FormOver); l.term.allReadOver.Swap(read) != read {
+		l.term.notifySupervisor() // not only with the next renewal: the process may end before
 	}
 	l.markDue(now)
 	l.advanceDirty(now)
-	if calm {
-		l.plan(now)
+	if inputIdle {
+		l.runPlanner(now)
 	}
 	if l.leaving {
-		l.leave(now)
+		l.leaveCluster(now)
 	}
 	l.replaceNodeLease(now)
 	l.renewIntake(now)
 	l.acknowledgeDrain()
-	l.lookAfterWard(now)
+	l.monitorPeer(now)
 	l.beginMoves(now)
 	l.advanceDirty(now) // what is to move need not wait for the next input
 	l.deleteOrphans()
 	l.recordUse(now)
 	l.retireLeases(now)
-	l.checkHolds(now)
-	l.tellOpened(now)
+	l.scanHolds(now)
+	l.publishOpened(now)
 	l.flush()
 }
 
@@ -395,33 +395,33 @@ func (l *Loop) checkTerm() {
 	}
 }
 
-// plan makes the view's plan and does what is this node's part in it.
-func (l *Loop) plan(now Instant) {
+// runPlanner makes the view's plan and does what is this node's part in it.
+func (l *Loop) runPlanner(now Instant) {
 	if l.view.replanDue(now) {
-		l.tell(Event{Type: Planned, Count: l.view.replan(now)})
+		l.emit(Event{Type: Planned, Count: l.view.replan(now)})
 	}
-	l.planned = l.planned || l.view.planned(now)
+	l.planned = l.planned || l.view.isPlanned(now)
 	if shared := l.view.allPlanAlike(); shared == l.divided {
 		l.divided = !shared
 		e := Event{Type: Divided}
 		if l.divided {
 			e.Err = fmt.Errorf("plan moves: some nodes don't know version %d of the planner; upgrade them", l.view.version)
 		}
-		l.tell(e)
+		l.emit(e)
 	}
 	if !l.leaving {
-		l.bid(now)
+		l.sendBids(now)
 	}
 	l.rebalance(now)
 }
 
-func (l *Loop) tell(e Event) {
+func (l *Loop) emit(e Event) {
 	e.Time = time.Now()
 	l.cfg.Observe(e)
 }
 
-// ending is why a term is to end.
-type ending struct {
+// termEnd is why a term is to end.
+type termEnd struct {
 	reason string
 	err    error
 }
@@ -438,8 +438,8 @@ const (
 
 // endTerm ends the term; the first reason stands.
 func (l *Loop) endTerm(reason string, err error) {
-	if l.over == nil {
-		l.over = &ending{reason, err}
+	if l.end == nil {
+		l.end = &termEnd{reason, err}
 	}
 }
 
@@ -447,73 +447,73 @@ func (l *Loop) endTerm(reason string, err error) {
 // which are done, then revoke. A runner that doesn't return is dealt with by the watchdog.
 func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	cause := ErrTrustEnded
-	if l.over.reason == endLeaving {
+	if l.end.reason == endLeaving {
 		cause = ErrLeaving
 	}
 	l.reads.Store(nil)
-	close(l.term.renewal)
+	close(l.term.stopRenewing)
 	end := l.describeEnd()
-	l.past[l.term.id] = end
-	if l.over.reason == endFenced {
-		l.fencedAt = end.heard
+	l.pastTerms[l.term.id] = end
+	if l.end.reason == endFenced {
+		l.fencedAt = end.lastAliveAt
 	}
 	l.term.cancel(cause)
 	unfollow()
-	l.await(func() {
+	l.serveWhile(func() {
 		for range batches { // Follow may be blocked on it
 		}
 		l.running.Wait()
 		l.work.Wait()
 	})
-	patience := l.term.timing.ttl / 2
+	timeout := l.term.timing.ttl / 2
 	select {
 	case <-l.cfg.Abort: // whoever ends a drain wants the process gone; what isn't revoked by then expires
-		patience = min(patience, time.Second)
+		timeout = min(timeout, time.Second)
 	default:
 	}
 	var err error
-	l.keepLosses(end.heard, l.cfg.Clock())
+	l.saveLosses(end.lastAliveAt, l.cfg.Clock())
 	outcomes := l.unrecordedOutcomes(l.cfg.Clock())
-	l.await(func() {
+	l.serveWhile(func() {
 		l.term.stop()
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		err = commitOutcomes(ctx, l.cfg.Store, outcomes)
-		l.noteEnd(ctx, l.term.id, end)
+		l.recordTermEnd(ctx, l.term.id, end)
 		err = errors.Join(err, l.term.revokeLeases(ctx))
 	})
-	l.tell(Event{Type: TermEnded, Term: l.term.id, Reason: l.over.reason, Err: errors.Join(l.over.err, err)})
+	l.emit(Event{Type: TermEnded, Term: l.term.id, Reason: l.end.reason, Err: errors.Join(l.end.err, err)})
 	l.registered, l.planned = false, false
 	l.holds = map[Key]*hold{}
 }
 
 // describeEnd returns how the present term ends. A node that has left in order needs no note.
 func (l *Loop) describeEnd() ownEnd {
-	end := ownEnd{heard: l.term.renewedAt()}
-	if l.closing != 0 {
-		end.heard = min(end.heard, l.closing)
+	end := ownEnd{lastAliveAt: l.term.renewedAt()}
+	if l.closingSince != 0 {
+		end.lastAliveAt = min(end.lastAliveAt, l.closingSince)
 	}
-	if l.term.overRead.Load() && (len(l.holds) > 0 || !l.leavingSeen()) {
-		end.reason = endReasons[l.over.reason]
+	if l.term.allReadOver.Load() && (len(l.holds) > 0 || !l.leavingSeen()) {
+		end.reason = endReasons[l.end.reason]
 	}
 	return end
 }
 
-// await does something that blocks, while the loop goes on to take back runs and results and to answer queries.
-func (l *Loop) await(f func()) {
+// serveWhile does something that blocks, while the loop goes on to take back runs and results and to answer queries.
+func (l *Loop) serveWhile(f func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		f()
 	}()
-	ticker := time.NewTicker(statsEvery)
+	ticker := time.NewTicker(statsInterval)
 	defer ticker.Stop()
 	for {
 		l.publishStats(l.cfg.Clock())
 		select {
 		case <-ticker.C:
 		case r := <-l.returned:
-			l.finished(r, l.cfg.Clock())
+			l.onRunReturned(r, l.cfg.Clock())
 		case g := <-l.results:
 			g()
 		case q := <-l.queries:
@@ -525,8 +525,8 @@ func (l *Loop) await(f func()) {
 }
 
 const (
-	stableTerm   = 30 * time.Second       // a term that lasts this long resets the backoff
-	promptAnswer = 250 * time.Millisecond // a slower answer suggests that the store has a backlog
+	stableTerm    = 30 * time.Second       // a term that lasts this long resets the backoff
+	promptLatency = 250 * time.Millisecond // a slower answer suggests that the store has a backlog
 
 	// The delay doubles with each level.
 	maxFailureLevel = 3 // reached by failed terms alone: up to 8 s
@@ -563,14 +563,14 @@ func (b *backoff) recordFailure() {
 	} else {
 		*b = backoff{failures: b.failures + 1, level: min(b.level+1, maxFailureLevel)}
 	}
-	b.until, b.tolerance = time.Now().Add(retryDelay(b.level)), promptAnswer
+	b.until, b.tolerance = time.Now().Add(retryDelay(b.level)), promptLatency
 }
 
 // awaitRetry returns nil when the next attempt may be made, or the cause of ctx. A later call continues the same delay.
 // ttl is that of the term to begin.
 func (b *backoff) awaitRetry(ctx context.Context, store Store, ttl time.Duration) error {
 	for !b.until.IsZero() {
-		if err := times.Pause(ctx, min(retryPause, time.Until(b.until))); err != nil {
+		if err := times.Pause(ctx, min(retryInterval, time.Until(b.until))); err != nil {
 			return err
 		}
 		if b.failures > 1 { // a single outage is no sign of overload

@@ -32,7 +32,7 @@ func (r *lockRig) keepLock(p *lockProcess, lock string) {
 		for ctx := r.t.Context(); ctx.Err() == nil; {
 			_ = p.Lock(ctx, lock, func(held context.Context, _ int64) error {
 				r.enter(p, lock)
-				defer r.leave(lock)
+				defer r.exit(lock)
 				return times.Pause(held, time.Hour)
 			})
 		}
@@ -82,7 +82,7 @@ func TestRecoveryOnASlowDisk(t *testing.T) {
 func (r *rig) startBackingOff(network clustertest.Network) *rigNode {
 	r.memory.Adjust(func(s *clustertest.Settings) { s.Full = true })
 	n := r.start("a", clustertest.Network{})
-	for refused := 0; refused < 4; refused += n.asked("grant") {
+	for refused := 0; refused < 4; refused += n.callCount("grant") {
 		time.Sleep(100 * time.Millisecond)
 	}
 	time.Sleep(100 * time.Millisecond)
@@ -135,12 +135,12 @@ func TestLockBackoffOutlastsACall(t *testing.T) {
 			return a.Lock(ctx, "x", func(context.Context, int64) error { return nil }) == nil
 		}
 		requireSteady(r.t, 0, "the lock is taken", tryLock)
-		counted.asked("grant")
+		counted.callCount("grant")
 		r.memory.Stall(time.Minute)
 		for range 199 {
 			tryLock()
 		}
-		if grants := counted.asked("grant"); grants > 3 { // two failures, and a call that had nearly timed out before it asked
+		if grants := counted.callCount("grant"); grants > 3 { // two failures, and a call that had nearly timed out before it asked
 			r.t.Errorf("%d leases were requested from a stalled store", grants)
 		}
 		requireSteady(r.t, 5*time.Second, "the lock is taken again", tryLock)

@@ -12,35 +12,35 @@ import (
 
 // Moves are for evenness alone, so they wait until nothing more urgent is left, and are as few as can be.
 const (
-	// quiet is how long nodes must neither have come nor gone before anything moves.
-	quiet = 2 * time.Second
+	// quietPeriod is how long nodes must neither have come nor gone before anything moves.
+	quietPeriod = 2 * time.Second
 	// maxInFlight bounds a node's moves under way.
 	maxInFlight = 256
-	// cooldown is how long a resource that was moved stays where it is.
-	cooldown = 30 * time.Second
-	// balancePause is how long a node that has found nothing to give away doesn't look again.
-	balancePause = 100 * time.Millisecond
-	// brakeFor is for how long nothing moves at most after more than half of the nodes have vanished at once: they may
+	// moveCooldown is how long a resource that was moved stays where it is.
+	moveCooldown = 30 * time.Second
+	// balanceRetryDelay is how long a node that has found nothing to give away doesn't look again.
+	balanceRetryDelay = 100 * time.Millisecond
+	// brakeDuration is for how long nothing moves at most after more than half of the nodes have vanished at once: they may
 	// all be back in a moment. What they held is claimed all the same, within the capacity of those left.
-	brakeFor = 30 * time.Second
+	brakeDuration = 30 * time.Second
 
 	bandExact  = 0 // percent of a node's part by which it may be off before anything moves
 	bandUneven = 2 // when resources differ in weight, and not every sum can be made
 	bandChurn  = 5 // while resources come and go, which evens out or undoes itself
 )
 
-// calm is what a node remembers so that it moves no more than it must.
-type calm struct {
-	changed    Instant // when a node last came, went, or changed what it may be given
-	churned    Instant // when a resource last came or went
-	braked     Instant // until when the brake is on
-	before     int     // nodes there were before they vanished
-	again      Instant // when to look again for what to give away
-	exactUntil Instant // until when even a small imbalance is evened out
-	vanishes   []Instant
-	moving     map[*slot]*peer   // own moves decided, of which no record has come yet
-	moved      map[*slot]Instant // resources that another node moved here, and when
-	unfit      map[*slot][]*peer // resources that came here since those nodes can't run them
+// balanceState is what a node remembers so that it moves no more than it must.
+type balanceState struct {
+	membersChangedAt Instant // when a node last came, went, or changed what it may be given
+	churnedAt        Instant // when a resource last came or went
+	brakeUntil       Instant // until when the brake is on
+	nodesBefore      int     // nodes there were before they vanished
+	nextScanAt       Instant // when to look again for what to give away
+	exactUntil       Instant // until when even a small imbalance is evened out
+	nodeLosses       []Instant
+	moving           map[*slot]*peer   // own moves decided, of which no record has come yet
+	movedAt          map[*slot]Instant // resources that another node moved here, and when
+	excluded         map[*slot][]*peer // resources that came here since those nodes can't run them
 }
 
 // transfer is something that this node is to hand off.
@@ -58,55 +58,55 @@ type flow struct {
 	cause  string
 }
 
-// quietFrom is when nodes have neither come nor gone for long enough for moves to begin.
-func (c *calm) quietFrom() Instant { return c.changed.Add(quiet) }
+// quietAt is when nodes have neither come nor gone for long enough for moves to begin.
+func (c *balanceState) quietAt() Instant { return c.membersChangedAt.Add(quietPeriod) }
 
-// vanished takes in that a node went without leaving, when there were so many.
-func (c *calm) vanished(now Instant, nodes int, p *peer) {
+// recordNodeLoss takes in that a node went without leaving, when there were so many.
+func (c *balanceState) recordNodeLoss(now Instant, nodes int, p *peer) {
 	within := now.Add(-time.Duration(p.TTL))
-	c.vanishes = append(slices.DeleteFunc(c.vanishes, func(t Instant) bool { return t < within }), now)
-	there := nodes - 1 + len(c.vanishes)
-	if 2*len(c.vanishes) > there {
-		c.braked, c.before = now.Add(brakeFor), max(c.before, there)
+	c.nodeLosses = append(slices.DeleteFunc(c.nodeLosses, func(t Instant) bool { return t < within }), now)
+	there := nodes - 1 + len(c.nodeLosses)
+	if 2*len(c.nodeLosses) > there {
+		c.brakeUntil, c.nodesBefore = now.Add(brakeDuration), max(c.nodesBefore, there)
 	}
 }
 
-// balance returns what this node is to begin handing off now so that all bear their parts. inflight is how many of its
+// planMoves returns what this node is to begin handing off now so that all bear their parts. inflight is how many of its
 // moves are under way; may tells whether a resource held here can be moved and isn't being moved. Only the one who has
 // too much acts, but all who see the same would have it do the same.
-func (v *view) balance(now Instant, inflight int, may func(*slot) bool) (moves []transfer) {
+func (v *view) planMoves(now Instant, inflight int, canMove func(*slot) bool) (moves []transfer) {
 	me := v.nodes[v.self]
-	if me == nil || !me.accepts() || inflight > maxInFlight/2 || !v.calmEnough(now) {
+	if me == nil || !me.acceptsWork() || inflight > maxInFlight/2 || !v.canBalance(now) {
 		return nil
 	}
 	idle := func(s *slot) bool {
 		_, ahead := v.leaseByWatch[s] // answered, and the watch is yet to tell
-		return !ahead && may(s)
+		return !ahead && canMove(s)
 	}
-	for s := range v.calm.moving {
+	for s := range v.balance.moving {
 		if idle(s) {
-			delete(v.calm.moving, s) // it came to nothing
+			delete(v.balance.moving, s) // it came to nothing
 		}
 	}
-	flows := v.flows(me, now)
-	if now < v.calm.again || !slices.ContainsFunc(flows, func(f flow) bool { return v.credit(f.to) > 0 }) {
+	flows := v.balanceFlows(me, now)
+	if now < v.balance.nextScanAt || !slices.ContainsFunc(flows, func(f flow) bool { return v.credit(f.to) > 0 }) {
 		return nil
 	}
 	moves = v.pickMoves(me, flows, maxInFlight-inflight, now, v.credit, idle)
 	if len(moves) == 0 {
-		v.calm.again = max(v.calm.again, now.Add(balancePause))
+		v.balance.nextScanAt = max(v.balance.nextScanAt, now.Add(balanceRetryDelay))
 	}
 	return moves
 }
 
-// calmEnough tells whether it is time for moves: nodes stay, all plan alike, and all but a few resources are held.
-func (v *view) calmEnough(now Instant) bool { return v.whyNoMoves(now) == "" }
+// canBalance tells whether it is time for moves: nodes stay, all plan alike, and all but a few resources are held.
+func (v *view) canBalance(now Instant) bool { return v.whyNoMoves(now) == "" }
 
 // whyNoMoves says why it is no time for moves, "" when it is.
 func (v *view) whyNoMoves(now Instant) string {
-	c := &v.calm
-	if now >= c.braked || len(v.nodes) >= c.before {
-		c.braked, c.before = 0, 0
+	c := &v.balance
+	if now >= c.brakeUntil || len(v.nodes) >= c.nodesBefore {
+		c.brakeUntil, c.nodesBefore = 0, 0
 	}
 	waiting := 0
 	for _, p := range v.members {
@@ -115,25 +115,25 @@ func (v *view) whyNoMoves(now Instant) string {
 	switch {
 	case !v.allPlanAlike():
 		return "some nodes don't know this version of the planner: upgrade them"
-	case c.braked != 0:
+	case c.brakeUntil != 0:
 		return "many nodes have vanished at once: they may be back in a moment"
 	case waiting*100 > v.resources:
 		return "more than 1 % of the resources wait for a holder, or for a move to a new one"
-	case !v.listing.done || v.targetsStale || now < c.quietFrom():
+	case !v.listing.done || v.targetsStale || now < c.quietAt():
 		return "a node has just come, gone or changed"
 	}
 	return ""
 }
 
-// flows returns how much this node is to give to whom. Own moves under way count as done.
-func (v *view) flows(me *peer, now Instant) []flow {
+// balanceFlows returns how much this node is to give to whom. Own moves under way count as done.
+func (v *view) balanceFlows(me *peer, now Instant) []flow {
 	var shares []share
 	for _, p := range v.members {
-		if p.accepts() {
+		if p.acceptsWork() {
 			shares = append(shares, v.shareOf(p))
 		}
 	}
-	for s, to := range v.calm.moving {
+	for s, to := range v.balance.moving {
 		for i := range shares {
 			sh, weight := &shares[i], int64(s.weight)
 			switch {
@@ -152,19 +152,19 @@ func (v *view) flows(me *peer, now Instant) []flow {
 			}
 		}
 	}
-	var placing, evening []flow
+	var placing, balancing []flow
 	var even bool
 	if v.sameCandidates(len(shares)) {
-		divide(shares)
-		evening, even = endToEnd(shares, me), v.withinBand(shares, now)
+		divideLoad(shares)
+		balancing, even = matchSurplus(shares, me), v.withinBand(shares, now)
 	} else {
-		placing, evening = v.evenInPairs(shares, me, now)
+		placing, balancing = v.balanceInPairs(shares, me, now)
 		even = !slices.ContainsFunc(shares, func(sh share) bool { return sh.load != sh.quota })
 	}
-	if !v.wantsEvening(shares, even, now) || me.NoBalance {
+	if !v.shouldBalance(shares, even, now) || me.NoBalance {
 		return placing
 	}
-	return append(placing, evening...)
+	return append(placing, balancing...)
 }
 
 // sameCandidates tells whether each resource that one of n nodes may be given may be given to all of them.
@@ -180,16 +180,16 @@ func (v *view) sameCandidates(n int) bool {
 // withinBand tells whether no node is off its part by more than the band.
 func (v *view) withinBand(shares []share, now Instant) bool {
 	for _, sh := range shares {
-		if off := sh.load - sh.quota; max(off, -off)*100 > v.band(now)*sh.quota {
+		if off := sh.load - sh.quota; max(off, -off)*100 > v.bandPercent(now)*sh.quota {
 			return false
 		}
 	}
 	return true
 }
 
-func (v *view) band(now Instant) int64 {
+func (v *view) bandPercent(now Instant) int64 {
 	switch {
-	case now.Sub(v.calm.churned) < quiet:
+	case now.Sub(v.balance.churnedAt) < quietPeriod:
 		return bandChurn
 	case len(v.weights) > 1:
 		return bandUneven
@@ -197,10 +197,10 @@ func (v *view) band(now Instant) int64 {
 	return bandExact
 }
 
-// endToEnd lays what nodes have too much of end to end, and what others lack along it: whatever lies beside each other
+// matchSurplus lays what nodes have too much of end to end, and what others lack along it: whatever lies beside each other
 // goes from the one to the other (the north-west corner rule). Nothing moves twice, and all agree on who gives what to
 // whom.
-func endToEnd(shares []share, me *peer) []flow {
+func matchSurplus(shares []share, me *peer) []flow {
 	var start, end int64 // of what this node has too much of
 	for _, sh := range shares {
 		if sh.peer == me {
@@ -221,11 +221,11 @@ func endToEnd(shares []share, me *peer) []flow {
 	return flows
 }
 
-// evenInPairs evens out nodes that can't all be given the same: whoever bears most gives to the one that bears least
+// balanceInPairs evens out nodes that can't all be given the same: whoever bears most gives to the one that bears least
 // and can take some of it, once all have gone to where they belong, until no gap is left that a move would narrow. Ways
 // through a third node would move twice as much for little gain. It leaves in each share its load after placing, and as
 // its quota the load after evening too.
-func (v *view) evenInPairs(shares []share, me *peer, now Instant) (placing, evening []flow) {
+func (v *view) balanceInPairs(shares []share, me *peer, now Instant) (placing, balancing []flow) {
 	held := make(map[*peer]map[*class]int64, len(shares))
 	for _, sh := range shares {
 		held[sh.peer] = map[*class]int64{}
@@ -233,7 +233,7 @@ func (v *view) evenInPairs(shares []share, me *peer, now Instant) (placing, even
 			held[sh.peer][c] = w
 		}
 	}
-	placing = sendWhereWanted(shares, held, me)
+	placing = placementFlows(shares, held, me)
 	for i := range shares {
 		shares[i].quota = shares[i].load
 	}
@@ -241,16 +241,16 @@ func (v *view) evenInPairs(shares []share, me *peer, now Instant) (placing, even
 		slices.SortFunc(shares, func(a, b share) int {
 			return cmp.Or(cmp.Compare(b.quota*a.peer.Weight, a.quota*b.peer.Weight), cmp.Compare(a.peer.id, b.peer.id))
 		})
-		from, to, c, w := widestGap(shares, held, v.band(now))
+		from, to, c, w := widestGap(shares, held, v.bandPercent(now))
 		if w == 0 {
-			return placing, evening
+			return placing, balancing
 		}
 		shares[from].quota -= w
 		shares[to].quota += w
 		held[shares[from].peer][c] -= w
 		held[shares[to].peer][c] += w
 		if shares[from].peer == me {
-			evening = append(evening, flow{to: shares[to].peer, class: c, weight: w, cause: CauseBalance})
+			balancing = append(balancing, flow{to: shares[to].peer, class: c, weight: w, cause: CauseBalance})
 		}
 	}
 }
@@ -280,16 +280,16 @@ func widestGap(shares []share, held map[*peer]map[*class]int64, band int64) (fro
 	return 0, 0, nil, 0
 }
 
-// sendWhereWanted sends resources that are with a node that may not have them any more, or that they don't prefer, to
+// placementFlows sends resources that are with a node that may not have them any more, or that they don't prefer, to
 // nodes that they do prefer, as far as these have room. They are where they are because there was no room, or no such
 // node, or because their specs were others.
-func sendWhereWanted(shares []share, held map[*peer]map[*class]int64, me *peer) (flows []flow) {
+func placementFlows(shares []share, held map[*peer]map[*class]int64, me *peer) (flows []flow) {
 	for i := range shares { // in order of id
 		from := &shares[i]
 		for _, c := range misplacedClasses(from.peer) {
 			w := held[from.peer][c]
 			best := slices.DeleteFunc(slices.Clone(shares), func(sh share) bool { return !c.prefersNode(sh.peer) })
-			fill(best, w)
+			fillQuotas(best, w)
 			for _, sh := range best {
 				if sh.quota == 0 {
 					continue
@@ -322,11 +322,11 @@ func misplacedClasses(p *peer) (classes []*class) {
 // mayEvenOut tells whether a node may give resources of a class to another to even out their loads: not if the class
 // prefers the first of them.
 func (c *class) mayEvenOut(from, to *peer) bool {
-	return c.prefersNode(to) || to.suits(c) && !c.prefersNode(from)
+	return c.prefersNode(to) || to.canRun(c) && !c.prefersNode(from)
 }
 
-// whyMove says for people why balancing moves a resource.
-var whyMove = map[string]string{
+// moveReasons says for people why balancing moves a resource.
+var moveReasons = map[string]string{
 	CauseBalance: "evens out the load",
 	CauseReturn:  "goes back to where it was before that node left",
 	CausePlace:   "belongs there by what it requires or prefers",
@@ -335,22 +335,22 @@ var whyMove = map[string]string{
 // pickMoves picks resources for the flows, as far as the receivers give credit: those that came from a receiver as it
 // left, then what was moved once already, then the heaviest that fit, and of those the ones held longest, so that what
 // moved lately stays.
-func (v *view) pickMoves(me *peer, flows []flow, limit int, now Instant, lend func(*peer) int, may func(*slot) bool) []transfer {
-	for s, at := range v.calm.moved {
-		if now.Sub(at) >= cooldown || s.holder != me {
-			delete(v.calm.moved, s)
+func (v *view) pickMoves(me *peer, flows []flow, limit int, now Instant, creditOf func(*peer) int, canMove func(*slot) bool) []transfer {
+	for s, at := range v.balance.movedAt {
+		if now.Sub(at) >= moveCooldown || s.holder != me {
+			delete(v.balance.movedAt, s)
 		}
 	}
-	for s := range v.calm.unfit {
+	for s := range v.balance.excluded {
 		if s.holder != nil && s.holder != me {
-			delete(v.calm.unfit, s)
+			delete(v.balance.excluded, s)
 		}
 	}
 	credit := map[*peer]int{}
 	for _, f := range flows {
-		credit[f.to] = lend(f.to)
+		credit[f.to] = creditOf(f.to)
 	}
-	for _, to := range v.calm.moving {
+	for _, to := range v.balance.moving {
 		credit[to]--
 	}
 	var moves []transfer
@@ -358,17 +358,17 @@ func (v *view) pickMoves(me *peer, flows []flow, limit int, now Instant, lend fu
 		if len(moves) == limit || !slices.ContainsFunc(flows, func(f flow) bool { return f.weight > 0 && credit[f.to] > 0 }) {
 			break
 		}
-		_, cooling := v.calm.moved[s]
-		if _, moving := v.calm.moving[s]; moving || !s.live() || !may(s) {
+		_, cooling := v.balance.movedAt[s]
+		if _, moving := v.balance.moving[s]; moving || !s.isActive() || !canMove(s) {
 			continue
 		}
-		f := flowFor(s, flows, credit, cooling, v.calm.unfit[s])
+		f := flowFor(s, flows, credit, cooling, v.balance.excluded[s])
 		if f == nil {
 			continue
 		}
 		f.weight -= int64(s.weight)
 		credit[f.to]--
-		v.calm.moving[s] = f.to
+		v.balance.moving[s] = f.to
 		cause := f.cause
 		if s.cameFrom(f.to) {
 			cause = CauseReturn
@@ -378,31 +378,31 @@ func (v *view) pickMoves(me *peer, flows []flow, limit int, now Instant, lend fu
 	return moves
 }
 
-// keepFrom remembers which nodes can't run a resource that this one holds, so that it isn't given to them to even out
+// excludeNodes remembers which nodes can't run a resource that this one holds, so that it isn't given to them to even out
 // the load. A node that starts again, as with another flag, is another peer.
-func (v *view) keepFrom(s *slot, nodes []string) {
+func (v *view) excludeNodes(s *slot, nodes []string) {
 	for _, id := range nodes {
 		if p := v.nodes[id]; p != nil {
-			v.calm.unfit[s] = append(v.calm.unfit[s], p)
+			v.balance.excluded[s] = append(v.balance.excluded[s], p)
 		}
 	}
 }
 
 // flowFor returns the flow that a resource is to go with, nil when it stays. One that goes back to where it came from
 // need not cool down, and goes nowhere else while it can. To nodes that can't run it, it does not go.
-func flowFor(s *slot, flows []flow, credit map[*peer]int, cooling bool, unfit []*peer) (with *flow) {
+func flowFor(s *slot, flows []flow, credit map[*peer]int, cooling bool, excluded []*peer) (chosen *flow) {
 	for i := range flows {
 		f := &flows[i]
 		switch {
-		case int64(s.weight) > f.weight || f.class != nil && f.class != s.class || !f.to.suits(s.class):
-		case credit[f.to] <= 0 || slices.Contains(unfit, f.to):
+		case int64(s.weight) > f.weight || f.class != nil && f.class != s.class || !f.to.canRun(s.class):
+		case credit[f.to] <= 0 || slices.Contains(excluded, f.to):
 		case s.cameFrom(f.to):
 			return f
-		case with == nil && !cooling:
-			with = f
+		case chosen == nil && !cooling:
+			chosen = f
 		}
 	}
-	return with
+	return chosen
 }
 
 // inMovingOrder yields what a node holds in the order in which it is given away: the heaviest first, and of those the
@@ -414,9 +414,9 @@ func flowFor(s *slot, flows []flow, credit map[*peer]int, cooling bool, unfit []
 // which have moved once and settle with the second time. So a rolling restart moves nothing more than twice.
 func (v *view) inMovingOrder(me *peer, flows []flow, now Instant) iter.Seq[*slot] {
 	if me.guests > 0 {
-		v.calm.again = now.Add(4 * planCost * time.Duration(me.held.n))
+		v.balance.nextScanAt = now.Add(4 * planCost * time.Duration(me.held.n))
 		return func(yield func(*slot) bool) {
-			for _, s := range guests(me, flows) {
+			for _, s := range guestSlots(me, flows) {
 				if !yield(s) {
 					return
 				}
@@ -427,8 +427,8 @@ func (v *view) inMovingOrder(me *peer, flows []flow, now Instant) iter.Seq[*slot
 	return v.heaviestHeld(me, now)
 }
 
-// guests returns what a node holds that has an origin, those first that go with a flow to theirs.
-func guests(me *peer, flows []flow) []*slot {
+// guestSlots returns what a node holds that has an origin, those first that go with a flow to theirs.
+func guestSlots(me *peer, flows []flow) []*slot {
 	var back, other []*slot
 	for s := range me.held.all() {
 		switch {
@@ -447,8 +447,8 @@ func (v *view) heaviestHeld(me *peer, now Instant) iter.Seq[*slot] {
 	if len(v.weights) <= 1 && me.id == v.self {
 		return me.held.all()
 	}
-	v.calm.again = now.Add(4 * planCost * time.Duration(me.held.n))
-	own := make(heaviest, 0, me.held.n)
+	v.balance.nextScanAt = now.Add(4 * planCost * time.Duration(me.held.n))
+	own := make(slotHeap, 0, me.held.n)
 	for s := range me.held.all() {
 		own = append(own, s)
 	}
@@ -459,22 +459,22 @@ func (v *view) heaviestHeld(me *peer, now Instant) iter.Seq[*slot] {
 	}
 }
 
-// heaviest is a heap.
-type heaviest []*slot
+// slotHeap is a heap.
+type slotHeap []*slot
 
-func (h heaviest) Len() int { return len(h) }
+func (h slotHeap) Len() int { return len(h) }
 
-func (h heaviest) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+func (h slotHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 
-func (h heaviest) Less(i, j int) bool {
-	return cmp.Or(cmp.Compare(h[j].weight, h[i].weight), cmp.Compare(h[i].claim, h[j].claim), h[i].key.Compare(h[j].key)) < 0
+func (h slotHeap) Less(i, j int) bool {
+	return cmp.Or(cmp.Compare(h[j].weight, h[i].weight), cmp.Compare(h[i].claimRev, h[j].claimRev), h[i].key.Compare(h[j].key)) < 0
 }
 
 // Push is for package heap.
-func (h *heaviest) Push(x any) { *h = append(*h, x.(*slot)) }
+func (h *slotHeap) Push(x any) { *h = append(*h, x.(*slot)) }
 
 // Pop is for package heap.
-func (h *heaviest) Pop() any {
+func (h *slotHeap) Pop() any {
 	last := len(*h) - 1
 	s := (*h)[last]
 	*h = (*h)[:last]
@@ -487,7 +487,7 @@ func (h *heaviest) Pop() any {
 // been found gone, until it names another: each try would stop a runner for nothing.
 func (v *view) credit(p *peer) int {
 	left := p.Intake.Quota - p.onIntake
-	if left <= 0 || p.intakeGone == p.rev {
+	if left <= 0 || p.intakeGoneRev == p.rev {
 		return 0
 	}
 	return max(1, left/max(1, len(v.members)-1))
@@ -498,30 +498,30 @@ func (v *view) credit(p *peer) int {
 const (
 	// maxMoving is how many resources a node has between two holders at once.
 	maxMoving = 256
-	// writesProven is how long after a guarded write got through a runner may be stopped for a move. A node that can't
+	// writeProofTTL is how long after a guarded write got through a runner may be stopped for a move. A node that can't
 	// write would stop it for nothing.
-	writesProven = 3 * time.Second
-	// evenFor is for how long a move that is to even out the load may wait: what it was decided from is old then.
-	evenFor = 10 * time.Second
+	writeProofTTL = 3 * time.Second
+	// moveDecisionTTL is for how long a move that is to even out the load may wait: what it was decided from is old then.
+	moveDecisionTTL = 10 * time.Second
 )
 
 // move is one hand-off by this node, from the decision until the view shows it done or nothing came of it. While its
 // hold names another move, or none, nothing comes of it.
 type move struct {
-	hold    *hold
-	to      *peer
-	cause   string // one of the Cause constants
-	decided Instant
-	begun   bool  // the runner is to stop, and then the claim goes
-	landed  int64 // revision of the claim at the next holder; 0: it isn't there yet
+	hold      *hold
+	to        *peer
+	cause     string // one of the Cause constants
+	decidedAt Instant
+	begun     bool  // the runner is to stop, and then the claim goes
+	landedRev int64 // revision of the claim at the next holder; 0: it isn't there yet
 }
 
-// moves are all of a term.
-type moves struct {
-	waiting  map[*peer][]*move // to begin, by target
-	begun    []*move           // they take up their targets' credit until the view counts them there
-	emptying bool              // everything is to go to others
-	again    Instant           // when it is next asked where to
+// moveQueue are all of a term.
+type moveQueue struct {
+	waiting        map[*peer][]*move // to begin, by target
+	begun          []*move           // they take up their targets' credit until the view counts them there
+	evacuating     bool              // everything is to go to others
+	nextRetargetAt Instant           // when it is next asked where to
 }
 
 // rebalance asks the plan what this node should give away.
@@ -529,27 +529,27 @@ func (l *Loop) rebalance(now Instant) {
 	if l.leaving || !l.planned {
 		return
 	}
-	decided := l.moves.underWay()
+	decided := l.moves.countInFlight()
 	for _, queue := range l.moves.waiting {
 		decided += len(queue)
 	}
-	moves := l.view.balance(now, decided, func(s *slot) bool {
+	moves := l.view.planMoves(now, decided, func(s *slot) bool {
 		h := l.holds[s.key]
-		if h == nil || h.busy || h.move != nil || h.specRev == 0 {
+		if h == nil || h.requestPending || h.move != nil || h.specRev == 0 {
 			return false
 		}
 		return l.health.stage == 0 || h.condition().Err != nil // an ailing node keeps its healthy resources
 	})
 	for _, m := range moves {
-		l.decideMove(move{hold: l.holds[m.slot.key], to: m.to, cause: m.cause, decided: now})
+		l.queueMove(move{hold: l.holds[m.slot.key], to: m.to, cause: m.cause, decidedAt: now})
 	}
 	if len(moves) > 0 {
-		l.tell(Event{Type: Balanced, Count: len(moves)})
+		l.emit(Event{Type: Balanced, Count: len(moves)})
 	}
 }
 
-// decideMove has a resource moved as soon as there is room for it.
-func (l *Loop) decideMove(m move) {
+// queueMove has a resource moved as soon as there is room for it.
+func (l *Loop) queueMove(m move) {
 	m.hold.move = &m
 	l.moves.waiting[m.to] = append(l.moves.waiting[m.to], &m)
 }
@@ -560,31 +560,31 @@ func (l *Loop) decideMove(m move) {
 func (l *Loop) beginMoves(now Instant) {
 	m := &l.moves
 	m.begun = slices.DeleteFunc(m.begun, func(b *move) bool {
-		return b.landed == 0 && b.hold.move != b || b.landed != 0 && b.landed <= l.view.rev
+		return b.landedRev == 0 && b.hold.move != b || b.landedRev != 0 && b.landedRev <= l.view.rev
 	})
-	if emptying := l.emptying(); emptying != m.emptying || emptying && now >= m.again {
-		m.emptying, m.again = emptying, now.Add(tick)
-		l.decideAnew(now)
+	if evacuating := l.isEvacuating(); evacuating != m.evacuating || evacuating && now >= m.nextRetargetAt {
+		m.evacuating, m.nextRetargetAt = evacuating, now.Add(tickInterval)
+		l.retargetMoves(now)
 	}
 	if len(m.waiting) == 0 {
 		return
 	}
-	if now.Sub(l.lastWrite) > writesProven {
-		l.probe()
+	if now.Sub(l.lastWriteAt) > writeProofTTL {
+		l.probeWrites()
 		return
 	}
-	free := maxMoving - m.underWay()
+	free := maxMoving - m.countInFlight()
 	for to, queue := range m.waiting {
-		credit := l.view.credit(to) - m.on(to)
+		credit := l.view.credit(to) - m.countTo(to)
 		for len(queue) > 0 {
 			next, h := queue[0], queue[0].hold
-			void := h.move != next || h.busy || !to.accepts() || !m.emptying && now.Sub(next.decided) > evenFor
-			if !void && (free <= 0 || credit <= 0) {
+			obsolete := h.move != next || h.requestPending || !to.acceptsWork() || !m.evacuating && now.Sub(next.decidedAt) > moveDecisionTTL
+			if !obsolete && (free <= 0 || credit <= 0) {
 				break
 			}
 			queue = queue[1:]
 			switch {
-			case !void:
+			case !obsolete:
 				next.begun = true
 				m.begun = append(m.begun, next)
 				free, credit = free-1, credit-1
@@ -593,24 +593,25 @@ func (l *Loop) beginMoves(now Instant) {
 				h.move = nil
 			}
 		}
-		if m.waiting[to] = queue; len(queue) == 0 {
+		m.waiting[to] = queue
+		if len(queue) == 0 {
 			delete(m.waiting, to)
 		}
 	}
 }
 
-// underWay counts the resources between two holders.
-func (m *moves) underWay() (n int) {
+// countInFlight counts the resources between two holders.
+func (m *moveQueue) countInFlight() (n int) {
 	for _, b := range m.begun {
-		if b.landed == 0 {
+		if b.landedRev == 0 {
 			n++
 		}
 	}
 	return n
 }
 
-// on counts the moves that take up a node's credit.
-func (m *moves) on(to *peer) (n int) {
+// countTo counts the moves that take up a node's credit.
+func (m *moveQueue) countTo(to *peer) (n int) {
 	for _, b := range m.begun {
 		if b.to == to {
 			n++
@@ -619,10 +620,10 @@ func (m *moves) on(to *peer) (n int) {
 	return n
 }
 
-// decideAnew has all that can go elsewhere go to its target while this node is emptied, and takes back what has not
+// retargetMoves has all that can go elsewhere go to its target while this node is emptied, and takes back what has not
 // begun once it isn't any more. What has no runner is looked at again: to whom it is to go, and whether at all, changes
 // without a word about the resource itself.
-func (l *Loop) decideAnew(now Instant) {
+func (l *Loop) retargetMoves(now Instant) {
 	cause := CauseDrain
 	if l.leaving {
 		cause = CauseLeaving
@@ -633,11 +634,11 @@ func (l *Loop) decideAnew(now Instant) {
 		}
 		to := h.slot.target
 		switch {
-		case h.moving():
-		case !l.moves.emptying || to == nil || to.id == l.cfg.Self.ID:
+		case h.isMoving():
+		case !l.moves.evacuating || to == nil || to.id == l.cfg.Self.ID:
 			h.move = nil
 		case h.move == nil || h.move.to != to || h.move.cause != cause:
-			l.decideMove(move{hold: h, to: to, cause: cause, decided: now})
+			l.queueMove(move{hold: h, to: to, cause: cause, decidedAt: now})
 		}
 	}
 }
@@ -646,24 +647,24 @@ func (l *Loop) decideAnew(now Instant) {
 // target takes nothing it would wait for long, and without a runner.
 func (l *Loop) waitsForMove(h *hold) bool {
 	to := h.slot.target
-	return to != nil && l.emptying() && l.view.credit(to) > 0
+	return to != nil && l.isEvacuating() && l.view.credit(to) > 0
 }
 
-// probe makes a write that harms nothing, to see whether writes get through.
-func (l *Loop) probe() {
-	if l.probing || l.cfg.Clock() < l.askPause {
+// probeWrites makes a write that harms nothing, to see whether writes get through.
+func (l *Loop) probeWrites() {
+	if l.probing || l.cfg.Clock() < l.requestRetryAt {
 		return
 	}
 	l.probing = true
 	self := l.cfg.Self.ID
-	l.post(request{
+	l.enqueue(request{
 		op: Op{
 			If:   []Guard{{NodePath(self), l.view.peer(self).rev}},
-			Path: StatePath(Key{"node", self}, "probe"), Value: claimText(ClaimValue{Node: l.cfg.Self.ID}), Lease: l.nodeLease().id,
+			Path: StatePath(Key{"node", self}, "probe"), Value: encodeClaim(ClaimValue{Node: l.cfg.Self.ID}), Lease: l.nodeLease().id,
 		},
 		then: func(Result, Answer, error) {
 			l.probing = false
-			l.pauseAsking()
+			l.backOffRequests()
 		},
 	})
 }
@@ -674,13 +675,13 @@ const (
 	// A node may be off its share by tolerancePercent of it, or by toleranceResources of average weight.
 	tolerancePercent   = 10
 	toleranceResources = 2
-	// exactFor is how long exact loads are pursued after the last reason or move. With weights, they may be impossible.
-	exactFor = 2 * cooldown
+	// exactBalancePeriod is how long exact loads are pursued after the last reason or move. With weights, they may be impossible.
+	exactBalancePeriod = 2 * moveCooldown
 )
 
-// wantExact starts to make the loads exact, as they are now: earlier trials count no longer.
-func (v *view) wantExact(now Instant) {
-	v.calm.exactUntil = now.Add(exactFor)
+// startExactBalance starts to make the loads exact, as they are now: earlier trials count no longer.
+func (v *view) startExactBalance(now Instant) {
+	v.balance.exactUntil = now.Add(exactBalancePeriod)
 	for _, p := range v.members {
 		p.lent = 0
 	}
@@ -696,21 +697,21 @@ func (v *view) shareOf(p *peer) share {
 	if sh.room != math.MaxInt64 {
 		sh.room = max(0, sh.room+lent)
 	}
-	sh.home = sh.load - int64(p.guests) + int64(v.away[p.mark])
+	sh.home = sh.load - int64(p.guests) + int64(v.claimsByOrigin[p.marker])
 	return sh
 }
 
-// wantsEvening reports whether moves are to bring the shares to their quotas, and updates calm.exactUntil. even says
+// shouldBalance reports whether moves are to bring the shares to their quotas, and updates calm.exactUntil. even says
 // that the shares are as near to their quotas as they need to get.
-func (v *view) wantsEvening(shares []share, even bool, now Instant) bool {
+func (v *view) shouldBalance(shares []share, even bool, now Instant) bool {
 	switch {
-	case even && v.band(now) != bandChurn:
-		v.calm.exactUntil = 0
+	case even && v.bandPercent(now) != bandChurn:
+		v.balance.exactUntil = 0
 	case even:
-	case !withinTolerance(shares), len(v.calm.moving) > 0 && now < v.calm.exactUntil:
-		v.calm.exactUntil = now.Add(exactFor)
+	case !withinTolerance(shares), len(v.balance.moving) > 0 && now < v.balance.exactUntil:
+		v.balance.exactUntil = now.Add(exactBalancePeriod)
 	}
-	return !even && now < v.calm.exactUntil
+	return !even && now < v.balance.exactUntil
 }
 
 // withinTolerance reports whether every node is near its quota, with or without the load that trials have shifted. New

@@ -46,14 +46,14 @@ func TestDrain(t *testing.T) {
 		}
 		s.settle(30 * time.Second)
 		time.Sleep(10 * time.Second)
-		s.balanced(names)
-		runs, on := s.ledger.runs, s.counts()["b"]
+		s.requireBalanced(names)
+		runs, on := s.checker.runs, s.counts()["b"]
 		s.memory.Put(cluster.CordonPath("b"), drain)
 		s.watch("b is drained", drained("b"))
 		s.settle(10 * time.Second)
 		time.Sleep(time.Second) // for the last answers
 		s.require(s.counts()["b"] == 0, "b still runs %d", s.counts()["b"])
-		s.require(s.ledger.runs-runs == on, "%d runs began anew, want the %d of b", s.ledger.runs-runs, on)
+		s.require(s.checker.runs-runs == on, "%d runs began anew, want the %d of b", s.checker.runs-runs, on)
 		s.require(len(s.events("b", cluster.HandedOff)) == on, "b handed off %d, want %d", len(s.events("b", cluster.HandedOff)), on)
 		s.put(resource(100), "{}")
 		time.Sleep(20 * time.Second)
@@ -65,7 +65,7 @@ func TestDrain(t *testing.T) {
 		s.memory.Delete(cluster.CordonPath("b"))
 		time.Sleep(40 * time.Second) // those that have just moved rest for a while
 		s.require(len(s.missing()) == 0, "%v", s.missing())
-		s.balanced(names)
+		s.requireBalanced(names)
 		s.require(working() == 3, "%d nodes work, want 3", working())
 		s.end()
 	})
@@ -82,13 +82,13 @@ func TestDrainOfTheLastNode(t *testing.T) {
 		s.memory.Put(cluster.CordonPath("a"), drain)
 		s.watch("a knows of it", func(c *cluster.Snapshot) bool { return c.Drained("a") })
 		time.Sleep(20 * time.Second)
-		s.require(s.ledger.runs == 10, "%d runs, want the 10 there were", s.ledger.runs)
+		s.require(s.checker.runs == 10, "%d runs, want the 10 there were", s.checker.runs)
 		s.watch("all are told to be bound", func(c *cluster.Snapshot) bool { return len(c.Bound("a")) == 10 })
 		s.require(s.nodes["a"].loop.Stats().Working == 1, "a has work, and does not count")
 		s.start("b")
 		s.watch("a is drained", drained("a"))
 		s.settle(10 * time.Second)
-		s.require(s.counts()["b"] == 10 && s.ledger.runs == 20, "b runs %d; %d runs in all", s.counts()["b"], s.ledger.runs)
+		s.require(s.counts()["b"] == 10 && s.checker.runs == 20, "b runs %d; %d runs in all", s.counts()["b"], s.checker.runs)
 		s.end()
 	})
 }
@@ -221,8 +221,8 @@ func total(counts map[cluster.Key]int) (n int) {
 // begun when its giver is gone.
 const longestGap = 50 * time.Millisecond
 
-// gapsEnd requires that what has no runner now has one soon. Amid a balance something else may have none by then.
-func (s *sim) gapsEnd() {
+// requireGapsEnd requires that what has no runner now has one soon. Amid a balance something else may have none by then.
+func (s *sim) requireGapsEnd() {
 	s.t.Helper()
 	open := s.missing()
 	for began := time.Now(); len(open) > 0 && time.Since(began) < longestGap; {
@@ -257,15 +257,15 @@ func rollingRestart(t *testing.T, seed uint64, rest time.Duration) {
 		time.Sleep(10 * time.Second)
 		before := total(s.moves())
 		for _, name := range names {
-			err := s.outcome(s.shutdown(name), 20*time.Second)
+			err := s.awaitExit(s.shutdown(name), 20*time.Second)
 			s.require(err == nil, "%s has not left: %v", name, err)
-			s.gapsEnd()
+			s.requireGapsEnd()
 			slow(s.start(name), 2*time.Millisecond)
 			time.Sleep(rest)
-			s.gapsEnd()
+			s.requireGapsEnd()
 		}
 		time.Sleep(time.Minute)
-		s.balanced(names)
+		s.requireBalanced(names)
 		moved := total(s.moves()) - before
 		most := 0
 		for _, n := range s.moves() {
@@ -482,7 +482,7 @@ func TestFailedTrialsMakeNoNodeAil(t *testing.T) {
 		for range 60 {
 			time.Sleep(5 * time.Second)
 			for _, n := range m.nodes {
-				if s := m.said(n.name); s.Ailing != nil {
+				if s := m.nodeRecord(n.name); s.Ailing != nil {
 					t.Errorf("%s ails: %+v", n.name, s.Ailing)
 					return
 				}

@@ -33,16 +33,16 @@ func bestTarget(s *slot) *peer {
 func lightestOf(s *slot, among []*peer) *peer {
 	var best *peer
 	for _, p := range among {
-		if p.load+int64(s.weight) <= p.Room() && (best == nil || lighter(s, p, best)) {
+		if p.load+int64(s.weight) <= p.Room() && (best == nil || isLighter(s, p, best)) {
 			best = p
 		}
 	}
 	return best
 }
 
-// lighter tells whether a would bear less than b for its weight, were it given the slot, or would as much and its zone
+// isLighter tells whether a would bear less than b for its weight, were it given the slot, or would as much and its zone
 // less.
-func lighter(s *slot, a, b *peer) bool {
+func isLighter(s *slot, a, b *peer) bool {
 	w := int64(s.weight)
 	if c := cmp.Compare((a.load+w)*b.Weight, (b.load+w)*a.Weight); c != 0 {
 		return c < 0
@@ -85,8 +85,8 @@ func heaviestFirst(a, b sortEntry) int {
 	return a.slot.key.Compare(b.slot.key)
 }
 
-// choosiestFirst is the order in which targets are chosen anew: by class, the choosiest first, then the heaviest first.
-func choosiestFirst(a, b sortEntry) int {
+// mostConstrainedFirst is the order in which targets are chosen anew: by class, the choosiest first, then the heaviest first.
+func mostConstrainedFirst(a, b sortEntry) int {
 	if a.class != b.class {
 		return cmp.Or(cmp.Compare(len(a.class.preferred), len(b.class.preferred)), cmp.Compare(a.class.name, b.class.name))
 	}
@@ -105,7 +105,7 @@ func sortSlots(slots []*slot, compare func(a, b sortEntry) int) {
 	}
 }
 
-// replan chooses targets for homeless slots that have none, from the loads of their peers and nothing else: in what
+// assignTargets chooses targets for homeless slots that have none, from the loads of their peers and nothing else: in what
 // order they became homeless, and what came before, doesn't matter. Each class is spread over the nodes that may have
 // it so that their loads come to one level, the class with the fewest such nodes first; which slot goes where within
 // these quotas is by rendezvous hash. Who plans again when a part of the plan has been carried out gets the same for
@@ -113,16 +113,16 @@ func sortSlots(slots []*slot, compare func(a, b sortEntry) int) {
 // each time.
 //
 // The slots are sorted by choosiestFirst. aim gives a slot its target, and the target its load.
-func replan(slots []*slot, aim func(*slot, *peer)) {
+func assignTargets(slots []*slot, setTarget func(*slot, *peer)) {
 	for len(slots) > 0 {
 		n := sort.Search(len(slots), func(i int) bool { return slots[i].class != slots[0].class })
-		spreadClass(slots[:n], aim)
+		spreadClass(slots[:n], setTarget)
 		slots = slots[n:]
 	}
 }
 
 // spreadClass gives the slots of one class to those who may have them.
-func spreadClass(slots []*slot, aim func(*slot, *peer)) {
+func spreadClass(slots []*slot, setTarget func(*slot, *peer)) {
 	var sum int64
 	for _, s := range slots {
 		sum += int64(s.weight)
@@ -131,7 +131,7 @@ func spreadClass(slots []*slot, aim func(*slot, *peer)) {
 	for i, p := range slots[0].class.preferred {
 		shares[i] = share{peer: p, load: p.load, room: p.Room()}
 	}
-	fill(shares, sum)
+	fillQuotas(shares, sum)
 	for _, s := range slots {
 		w := int64(s.weight)
 		var best *share
@@ -147,9 +147,9 @@ func spreadClass(slots []*slot, aim func(*slot, *peer)) {
 		}
 		if best != nil {
 			best.quota -= w
-			aim(s, best.peer)
+			setTarget(s, best.peer)
 		} else if p := bestTarget(s); p != nil { // the quotas are used up by rounding, but there is room
-			aim(s, p)
+			setTarget(s, p)
 		}
 	}
 }
@@ -167,12 +167,12 @@ type share struct {
 // steps is how many levels there are to a unit of load by weight: so many that no step raises a node by more than 1.
 const levelsPerUnit = MaxWeight
 
-// reach returns what the node can get to when k more is shared out.
-func (sh *share) reach(k int64) int64 { return min(sh.room, sh.load+k) }
+// maxLoad returns what the node can get to when k more is shared out.
+func (sh *share) maxLoad(k int64) int64 { return min(sh.room, sh.load+k) }
 
 // riseTo returns by how much a node is to rise for its load by weight to reach a level, when k is shared out.
 func (sh *share) riseTo(level, k int64) int64 {
-	reach := sh.reach(k)
+	reach := sh.maxLoad(k)
 	if level <= reach*levelsPerUnit/sh.peer.Weight { // else it is reached, and the product below might overflow
 		reach = min(reach, level*sh.peer.Weight/levelsPerUnit)
 	}
@@ -183,7 +183,7 @@ func (sh *share) riseTo(level, k int64) int64 {
 func highestLevel(shares []share, k int64) int64 {
 	top := 1
 	for i := range shares {
-		top = max(top, int((shares[i].reach(k)+1)*levelsPerUnit/shares[i].peer.Weight)+1)
+		top = max(top, int((shares[i].maxLoad(k)+1)*levelsPerUnit/shares[i].peer.Weight)+1)
 	}
 	return int64(sort.Search(top, func(l int) bool {
 		var sum int64
@@ -194,10 +194,10 @@ func highestLevel(shares []share, k int64) int64 {
 	}))
 }
 
-// fill sets quotas that sum up to k, or to all the room there is, and bring the loads to one level as far as that is
+// fillQuotas sets quotas that sum up to k, or to all the room there is, and bring the loads to one level as far as that is
 // possible by adding. What rounding leaves over goes, one each, to those whom the next step of the level would raise;
 // who is above the level already counts for its zone.
-func fill(shares []share, k int64) {
+func fillQuotas(shares []share, k int64) {
 	level, left := highestLevel(shares, k), k
 	for i := range shares {
 		shares[i].quota = shares[i].riseTo(level, k)
@@ -212,17 +212,17 @@ func fill(shares []share, k int64) {
 			spare.addSatisfied(sh)
 		}
 	}
-	spare.dealOut(left)
+	spare.distribute(left)
 }
 
-// divide sets the quotas of nodes that are to share all their load by weight, within their room. What rounding leaves
+// divideLoad sets the quotas of nodes that are to share all their load by weight, within their room. What rounding leaves
 // over goes, one each, over the zones, and within a zone first to those that have more than their part already, so that
 // nothing moves for it. Before those come who would have more if everybody were given back what they had: else some of
 // that would have to stay where it is, and move again and again, as nodes are restarted one after the other.
 //
 // Who has more than its part is decided by the part rounded down. The quota grows while this goes on, and by it two
 // pairs of nodes would hand the same resources to and fro for ever.
-func divide(shares []share) {
+func divideLoad(shares []share) {
 	var all int64
 	empty := slices.Clone(shares)
 	for i := range shares {
@@ -244,7 +244,7 @@ func divide(shares []share) {
 			}
 		}
 	}
-	spare.dealOut(left)
+	spare.distribute(left)
 }
 
 // zone is the nodes of one zone that may be given something. How much a zone is to bear is the sum of what its nodes
@@ -299,26 +299,26 @@ func (s *leftovers) addSatisfied(sh *share) {
 	s.got++
 }
 
-// dealOut gives so many units out, one to a share at the most: to each zone as many as its size calls for, rounded up
+// distribute gives so many units out, one to a share at the most: to each zone as many as its size calls for, rounded up
 // or down. Of two that could be rounded up it is the one in which nothing moves for it, then the one that is nearer to
 // it, then the one named first. Within a zone it goes by the order named.
-func (s *leftovers) dealOut(units int64) {
+func (s *leftovers) distribute(units int64) {
 	all := s.got + units
 	for ; units > 0; units-- {
 		var best *zoneShare
 		for _, c := range s.zones {
-			if len(c.first)+len(c.other) > 0 && (best == nil || s.before(c, best, all)) {
+			if len(c.first)+len(c.other) > 0 && (best == nil || s.ranksBefore(c, best, all)) {
 				best = c
 			}
 		}
 		if best == nil {
 			return
 		}
-		best.take().quota++
+		best.popShare().quota++
 	}
 }
 
-func (s *leftovers) before(a, b *zoneShare, all int64) bool {
+func (s *leftovers) ranksBefore(a, b *zoneShare, all int64) bool {
 	lackA, lackB := all*a.size-s.size*a.got, all*b.size-s.size*b.got // in parts of a unit, as many as there are shares
 	if a, b := s.urgency(lackA), s.urgency(lackB); a != b {
 		return a > b
@@ -341,8 +341,8 @@ func (s *leftovers) urgency(lack int64) int {
 	return 0
 }
 
-// take chooses the next share of the zone.
-func (c *zoneShare) take() *share {
+// popShare chooses the next share of the zone.
+func (c *zoneShare) popShare() *share {
 	from := &c.other
 	if len(c.first) > 0 {
 		from = &c.first
@@ -353,7 +353,7 @@ func (c *zoneShare) take() *share {
 }
 
 // setID gives the peer its node's id.
-func (p *peer) setID(id string) { p.id, p.hash, p.mark = id, xxhash.Sum64String(id), markOf(id) }
+func (p *peer) setID(id string) { p.id, p.hash, p.marker = id, xxhash.Sum64String(id), markerOf(id) }
 
 // addLoad adds to what the node bears, and its zone with it.
 func (p *peer) addLoad(weight int64) {
@@ -363,33 +363,33 @@ func (p *peer) addLoad(weight int64) {
 	}
 }
 
-// loadBeside is what the node bears without a resource that it may hold, or that may be targeted at it.
-func (p *peer) loadBeside(s *slot) int64 {
+// loadWithout is what the node bears without a resource that it may hold, or that may be targeted at it.
+func (p *peer) loadWithout(s *slot) int64 {
 	if s.target == p || s.holder == p {
 		return p.load - int64(s.weight)
 	}
 	return p.load
 }
 
-// present tells whether the node's key is there.
-func (p *peer) present() bool { return p.rev != 0 }
+// isPresent tells whether the node's key is there.
+func (p *peer) isPresent() bool { return p.rev != 0 }
 
-// stays tells whether what the node holds may stay with it.
-func (p *peer) stays() bool { return p.present() && !p.Leaving && !p.draining }
+// isStaying tells whether what the node holds may stay with it.
+func (p *peer) isStaying() bool { return p.isPresent() && !p.Leaving && !p.draining }
 
-// accepts tells whether the node may be given anything, by the version of the planner in force.
-func (p *peer) accepts() bool { return p.stays() && !p.cordoned && p.plansAlike }
+// acceptsWork tells whether the node may be given anything, by the version of the planner in force.
+func (p *peer) acceptsWork() bool { return p.isStaying() && !p.cordoned && p.sharesPlanner }
 
-// runs tells whether the node runs the kind of a class.
-func (p *peer) runs(c *class) bool { return slices.Contains(p.Kinds, c.kind) }
+// runsKind tells whether the node runs the kind of a class.
+func (p *peer) runsKind(c *class) bool { return slices.Contains(p.Kinds, c.kind) }
 
-// suits tells whether the node may be given resources of a class, room apart.
-func (p *peer) suits(c *class) bool {
-	return p.accepts() && p.runs(c) && p.matching(c.requires) == len(c.requires)
+// canRun tells whether the node may be given resources of a class, room apart.
+func (p *peer) canRun(c *class) bool {
+	return p.acceptsWork() && p.runsKind(c) && p.countLabels(c.requires) == len(c.requires)
 }
 
-// matching returns how many of some labels the node has.
-func (p *peer) matching(labels map[string]string) (n int) {
+// countLabels returns how many of some labels the node has.
+func (p *peer) countLabels(labels map[string]string) (n int) {
 	for label, value := range labels {
 		if has, ok := p.label(label); ok && has == value {
 			n++
@@ -419,8 +419,8 @@ func (v *view) updateMembers() {
 	v.reads = commonReads(v.members)
 	zones := map[string]*zone{}
 	for _, p := range v.members {
-		p.plansAlike, p.zone = slices.Contains(p.Planners, v.version), nil
-		if !p.accepts() {
+		p.sharesPlanner, p.zone = slices.Contains(p.Planners, v.version), nil
+		if !p.acceptsWork() {
 			continue
 		}
 		name := ""
@@ -460,7 +460,7 @@ func (v *view) commonPlanner() (best int) {
 // targets only among those who do, and moves nothing.
 func (v *view) allPlanAlike() bool {
 	for _, p := range v.members {
-		if !p.plansAlike {
+		if !p.sharesPlanner {
 			return false
 		}
 	}
@@ -472,11 +472,11 @@ func (v *view) findCandidates(c *class) {
 	c.candidates, c.preferred = nil, nil
 	most := 0
 	for _, p := range v.members {
-		if !p.suits(c) {
+		if !p.canRun(c) {
 			continue
 		}
 		c.candidates = append(c.candidates, p)
-		n := p.matching(c.prefers)
+		n := p.countLabels(c.prefers)
 		if n > most {
 			c.preferred, most = nil, n
 		}
@@ -492,13 +492,13 @@ func (v *view) findCandidates(c *class) {
 // prefersNode tells whether a node is among those that get resources of the class first.
 func (c *class) prefersNode(p *peer) bool { return slices.Contains(c.preferred, p) }
 
-// labelText writes labels in order, each behind a mark.
-func labelText(mark string, labels map[string]string) (text string) {
+// formatLabels writes labels in order, each behind a mark.
+func formatLabels(prefix string, labels map[string]string) (text string) {
 	if len(labels) == 0 {
 		return "" // as of most resources, and even to sort nothing makes garbage
 	}
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
-		text += mark + label + "=" + labels[label]
+		text += prefix + label + "=" + labels[label]
 	}
 	return text
 }

@@ -26,7 +26,8 @@ func members(weights ...int64) []*peer {
 func randomPlan(rng *rand.Rand, weighted, capped bool) ([]*peer, []*slot) {
 	weights := make([]int64, 1+rng.IntN(8))
 	for i := range weights {
-		if weights[i] = 1; weighted {
+		weights[i] = 1
+		if weighted {
 			weights[i] = 1 + rng.Int64N(5)
 		}
 	}
@@ -40,7 +41,8 @@ func randomPlan(rng *rand.Rand, weighted, capped bool) ([]*peer, []*slot) {
 	}
 	zones := []*zone{{}, {}, {}}
 	for _, p := range ps {
-		if p.zone = zones[0]; rng.IntN(3) > 0 {
+		p.zone = zones[0]
+		if rng.IntN(3) > 0 {
 			p.zone = zones[rng.IntN(3)]
 		}
 		p.zone.load, p.zone.weight = p.zone.load+p.load, p.zone.weight+p.Weight
@@ -54,12 +56,12 @@ func randomPlan(rng *rand.Rand, weighted, capped bool) ([]*peer, []*slot) {
 	return ps, slots
 }
 
-func planned(slots []*slot) map[Key]string {
+func targetsOf(slots []*slot) map[Key]string {
 	for _, s := range slots {
 		s.target = nil
 	}
-	sortSlots(slots, choosiestFirst)
-	replan(slots, aimAt)
+	sortSlots(slots, mostConstrainedFirst)
+	assignTargets(slots, setTestTarget)
 	got := map[Key]string{}
 	for _, s := range slots {
 		if s.target != nil {
@@ -70,7 +72,7 @@ func planned(slots []*slot) map[Key]string {
 	return got
 }
 
-func aimAt(s *slot, p *peer) {
+func setTestTarget(s *slot, p *peer) {
 	s.target = p
 	p.load += int64(s.weight)
 }
@@ -80,7 +82,7 @@ func TestReplanIsUnchangedByItsExecution(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		_, slots := randomPlan(rng, seed%2 == 0, seed%3 == 0)
-		first := planned(slots)
+		first := targetsOf(slots)
 		var rest []*slot
 		for _, s := range slots {
 			if first[s.key] != "" && rng.IntN(2) == 0 {
@@ -89,7 +91,7 @@ func TestReplanIsUnchangedByItsExecution(t *testing.T) {
 				rest = append(rest, s)
 			}
 		}
-		for k, to := range planned(rest) {
+		for k, to := range targetsOf(rest) {
 			if first[k] != to {
 				t.Fatalf("seed %d: %s was for %s and is for %s after part of the plan was done", seed, k, first[k], to)
 			}
@@ -105,9 +107,9 @@ func TestReplanHasNoHistory(t *testing.T) {
 		for _, s := range slots {
 			s.weight = 1 + int16(rng.IntN(9))
 		}
-		first := planned(slots)
+		first := targetsOf(slots)
 		rng.Shuffle(len(slots), func(i, j int) { slots[i], slots[j] = slots[j], slots[i] })
-		if again := planned(slots); !maps.Equal(first, again) {
+		if again := targetsOf(slots); !maps.Equal(first, again) {
 			t.Fatalf("seed %d: %v, then %v", seed, first, again)
 		}
 	}
@@ -119,7 +121,7 @@ func TestReplanEvensOut(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		ps, slots := randomPlan(rng, seed%2 == 0, seed%3 == 0)
-		got := planned(slots)
+		got := targetsOf(slots)
 		given := map[*peer]bool{}
 		for _, s := range slots {
 			if got[s.key] != "" {
@@ -163,7 +165,7 @@ func TestDivideIsSteady(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 4))
 		ps, _ := randomPlan(rng, false, false)
 		shares := sharesOf(ps)
-		divide(shares)
+		divideLoad(shares)
 		checkQuotas(t, seed, shares)
 		before := allFlows(shares)
 		for from, flows := range before {
@@ -175,7 +177,7 @@ func TestDivideIsSteady(t *testing.T) {
 			}
 		}
 		shares = sharesOf(ps)
-		divide(shares)
+		divideLoad(shares)
 		after := allFlows(shares)
 		for _, p := range ps {
 			left := slices.DeleteFunc(before[p], func(f flow) bool { return f.weight == 0 })
@@ -195,7 +197,7 @@ func TestWhatRoundingLeavesGoesHome(t *testing.T) {
 		}
 		shares[back].load, shares[back].home = 0, 101
 		shares[(back+1)%3].load++
-		if divide(shares); shares[back].quota != 101 {
+		if divideLoad(shares); shares[back].quota != 101 {
 			t.Errorf("n%d had 101 of 301, and is to get back %d", back, shares[back].quota)
 		}
 	}
@@ -253,7 +255,7 @@ func sharesOf(ps []*peer) []share {
 func allFlows(shares []share) map[*peer][]flow {
 	flows := map[*peer][]flow{}
 	for _, sh := range shares {
-		flows[sh.peer] = endToEnd(shares, sh.peer)
+		flows[sh.peer] = matchSurplus(shares, sh.peer)
 	}
 	return flows
 }
@@ -266,14 +268,14 @@ func TestPlanLeavesNothingToBalance(t *testing.T) {
 		for _, p := range ps {
 			p.load = 0
 		}
-		got := planned(slots)
+		got := targetsOf(slots)
 		for _, s := range slots {
 			if got[s.key] != "" {
 				s.target.load++
 			}
 		}
 		shares := sharesOf(ps)
-		divide(shares)
+		divideLoad(shares)
 		for p, flows := range allFlows(shares) {
 			if len(flows) > 0 {
 				t.Fatalf("seed %d: %s is to give %v", seed, p.id, flows)
@@ -314,12 +316,12 @@ func TestZonesHaveTheirParts(t *testing.T) {
 		for i := range shares {
 			all += shares[i].load
 		}
-		divide(shares)
+		divideLoad(shares)
 		checkZones(t, seed, shares, all)
 		for i := range shares {
 			shares[i].load = 0
 		}
-		fill(shares, all)
+		fillQuotas(shares, all)
 		checkZones(t, seed, shares, all)
 	}
 }

@@ -20,9 +20,9 @@ type planSim struct {
 	t     *testing.T
 	rng   *rand.Rand
 	now   Instant
-	queue agenda
+	queue eventQueue
 	made  int
-	nodes []*simulated
+	nodes []*planSimNode
 	lag   time.Duration // deliveries take up to so long
 
 	offer func(*Node) // what nodes say of themselves beside their ids
@@ -32,8 +32,8 @@ type planSim struct {
 	settledAt         Instant // when the last claim was made
 }
 
-// simulated is a node of a planSim.
-type simulated struct {
+// planSimNode is a node of a planSim.
+type planSimNode struct {
 	sim     *planSim
 	id      string
 	knows   []int // versions of the planner
@@ -48,22 +48,22 @@ type simulated struct {
 	stalled bool // its watch brings nothing
 }
 
-// agenda is what is going to happen, soonest first and in the order of its making.
-type agenda []happening
+// eventQueue is what is going to happen, soonest first and in the order of its making.
+type eventQueue []simEvent
 
-type happening struct {
+type simEvent struct {
 	at    Instant
 	order int
 	do    func()
 }
 
-func (a agenda) Len() int { return len(a) }
-func (a agenda) Less(i, j int) bool {
+func (a eventQueue) Len() int { return len(a) }
+func (a eventQueue) Less(i, j int) bool {
 	return cmp.Or(cmp.Compare(a[i].at, a[j].at), cmp.Compare(a[i].order, a[j].order)) < 0
 }
-func (a agenda) Swap(i, j int) { a[i], a[j] = a[j], a[i] }
-func (a *agenda) Push(h any)   { *a = append(*a, h.(happening)) }
-func (a *agenda) Pop() any {
+func (a eventQueue) Swap(i, j int) { a[i], a[j] = a[j], a[i] }
+func (a *eventQueue) Push(h any)   { *a = append(*a, h.(simEvent)) }
+func (a *eventQueue) Pop() any {
 	last := (*a)[len(*a)-1]
 	*a = (*a)[:len(*a)-1]
 	return last
@@ -83,14 +83,14 @@ func (s *planSim) after(least, most time.Duration, do func()) {
 
 func (s *planSim) at(at Instant, do func()) {
 	s.made++
-	heap.Push(&s.queue, happening{at, s.made, do})
+	heap.Push(&s.queue, simEvent{at, s.made, do})
 }
 
 // run lets time pass.
 func (s *planSim) run(d time.Duration) {
 	end := s.now.Add(d)
 	for len(s.queue) > 0 && s.queue[0].at <= end {
-		h := heap.Pop(&s.queue).(happening)
+		h := heap.Pop(&s.queue).(simEvent)
 		s.now = h.at
 		h.do()
 		s.deliver()
@@ -99,8 +99,8 @@ func (s *planSim) run(d time.Duration) {
 }
 
 // start has a node list, then register.
-func (s *planSim) start(id string) *simulated {
-	n := &simulated{sim: s, id: id, moving: map[Key]bool{}}
+func (s *planSim) start(id string) *planSimNode {
+	n := &planSimNode{sim: s, id: id, moving: map[Key]bool{}}
 	s.nodes = append(s.nodes, n)
 	node := Node{ID: id, Planners: planners}
 	s.offer(&node)
@@ -119,7 +119,7 @@ func (s *planSim) start(id string) *simulated {
 }
 
 // list has a node begin with a new view, or go on after a compaction.
-func (n *simulated) list() {
+func (n *planSimNode) list() {
 	if n.v == nil {
 		n.v = newView(n.id)
 		n.v.planners = n.knows
@@ -138,7 +138,7 @@ func (s *planSim) deliver() {
 	}
 }
 
-func (n *simulated) send(b Batch) {
+func (n *planSimNode) send(b Batch) {
 	s := n.sim
 	if n.stalled {
 		return
@@ -153,7 +153,7 @@ func (n *simulated) send(b Batch) {
 }
 
 // turn is what a loop does after each input.
-func (n *simulated) turn() {
+func (n *planSimNode) turn() {
 	v, now := n.v, n.sim.now
 	if n.gone || n.stuck {
 		return
@@ -168,13 +168,13 @@ func (n *simulated) turn() {
 		}
 		n.bid(due)
 	}
-	for _, m := range v.balance(now, len(n.moving), func(s *slot) bool { return !n.moving[s.key] }) {
-		n.give(m.slot, m.to)
+	for _, m := range v.planMoves(now, len(n.moving), func(s *slot) bool { return !n.moving[s.key] }) {
+		n.handOff(m.slot, m.to)
 	}
 	if me := v.peer(n.id); me != nil && me.Leaving {
 		for s := range me.held.all() {
 			if s.target != nil && !n.moving[s.key] && s.lease.Term() == me.Term && len(n.moving) < maxInFlight && v.credit(s.target) > 0 {
-				n.give(s, s.target)
+				n.handOff(s, s.target)
 			}
 		}
 	}
@@ -188,12 +188,12 @@ func (n *simulated) turn() {
 }
 
 // bid asks for some resources in one request.
-func (n *simulated) bid(due []*slot) {
+func (n *planSimNode) bid(due []*slot) {
 	s := n.sim
 	asked := s.now
 	keys := make([]Key, len(due))
 	for i, d := range due {
-		d.asked = true
+		d.bidPending = true
 		keys[i] = d.key
 	}
 	n.flying++
@@ -202,24 +202,25 @@ func (n *simulated) bid(due []*slot) {
 			return
 		}
 		won := s.claim(n.id, keys...)
-		if s.bids, s.lost = s.bids+len(keys), s.lost+len(keys)-won; won > 0 {
+		s.bids, s.lost = s.bids+len(keys), s.lost+len(keys)-won
+		if won > 0 {
 			s.settledAt = s.now
 		}
-		answer := s.answer(keys)
+		answer := s.readClaims(keys)
 		rev := s.rev
 		s.after(time.Millisecond, 10*time.Millisecond, func() {
 			n.flying--
-			n.v.foldAnswer(answer, s.now, ignore)
+			n.v.foldResponse(answer, s.now, ignore)
 			for _, d := range due {
-				n.v.bidAnswered(d, s.now.Sub(asked), rev)
+				n.v.onBidResponse(d, s.now.Sub(asked), rev)
 			}
 			n.turn()
 		})
 	})
 }
 
-// answer returns what a request reads of claims.
-func (s *planSim) answer(keys []Key) []Record {
+// readClaims returns what a request reads of claims.
+func (s *planSim) readClaims(keys []Key) []Record {
 	var records []Record
 	for _, k := range keys {
 		if r, ok := s.keys[ClaimPath(k)]; ok {
@@ -231,9 +232,9 @@ func (s *planSim) answer(keys []Key) []Record {
 	return records
 }
 
-// give hands a resource off, guarded by its claim and by the receiver's key.
-func (n *simulated) give(sl *slot, to *peer) {
-	s, k, epoch, seen := n.sim, sl.key, sl.claim, to.rev
+// handOff hands a resource off, guarded by its claim and by the receiver's key.
+func (n *planSimNode) handOff(sl *slot, to *peer) {
+	s, k, epoch, seen := n.sim, sl.key, sl.claimRev, to.rev
 	n.moving[k] = true
 	s.after(2*time.Millisecond, 20*time.Millisecond, func() {
 		if s.keys[ClaimPath(k)].Rev == epoch && s.keys[NodePath(to.id)].Rev == seen && !n.gone {
@@ -241,10 +242,10 @@ func (n *simulated) give(sl *slot, to *peer) {
 			s.moves++
 			s.moved[k]++
 		}
-		answer := s.answer([]Key{k})
+		answer := s.readClaims([]Key{k})
 		s.after(time.Millisecond, 10*time.Millisecond, func() {
 			delete(n.moving, k)
-			n.v.foldAnswer(answer, s.now, ignore)
+			n.v.foldResponse(answer, s.now, ignore)
 			n.turn()
 		})
 	})
@@ -287,8 +288,8 @@ func (s *planSim) boot(n int) {
 	}
 }
 
-// outcome is what a case of the simulation must come to.
-type outcome struct {
+// planExpectation is what a case of the simulation must come to.
+type planExpectation struct {
 	lost   float64       // the most percent of bids lost
 	moves  int           // exactly, -1 for any
 	spread int           // between the most and the least held
@@ -296,7 +297,7 @@ type outcome struct {
 }
 
 // check lets the cluster come to rest and compares.
-func (s *planSim) check(since Instant, want outcome) {
+func (s *planSim) check(since Instant, want planExpectation) {
 	t := s.t
 	t.Helper()
 	s.run(15 * time.Second)
@@ -338,100 +339,101 @@ func (s *planSim) check(since Instant, want outcome) {
 // planCases are what may happen to many nodes, and what must come of it.
 var planCases = []struct {
 	name string
-	run  func(s *planSim) (since Instant, want outcome)
+	run  func(s *planSim) (since Instant, want planExpectation)
 }{
-	{"boot", func(s *planSim) (Instant, outcome) {
+	{"boot", func(s *planSim) (Instant, planExpectation) {
 		s.add(0, 1000)
 		s.boot(10)
-		return s.now, outcome{spread: 0, within: 2 * time.Second}
+		return s.now, planExpectation{spread: 0, within: 2 * time.Second}
 	}},
-	{"resources before nodes and after", func(s *planSim) (Instant, outcome) {
+	{"resources before nodes and after", func(s *planSim) (Instant, planExpectation) {
 		s.boot(5)
 		s.run(3 * time.Second)
 		s.add(0, 1000)
-		return s.now, outcome{spread: 0, within: time.Second}
+		return s.now, planExpectation{spread: 0, within: time.Second}
 	}},
-	{"crash of one", func(s *planSim) (Instant, outcome) {
-		s.warm(10, 1000)
+	{"crash of one", func(s *planSim) (Instant, planExpectation) {
+		s.bootAndSettle(10, 1000)
 		s.crash(s.nodes[3], 1)
-		return s.now, outcome{spread: 1, within: time.Second}
+		return s.now, planExpectation{spread: 1, within: time.Second}
 	}},
-	{"crash of one, leases in any order", func(s *planSim) (Instant, outcome) {
-		s.warm(10, 1000)
+	{"crash of one, leases in any order", func(s *planSim) (Instant, planExpectation) {
+		s.bootAndSettle(10, 1000)
 		s.crash(s.nodes[3], 20)
-		return s.now, outcome{spread: 1, within: time.Second}
+		return s.now, planExpectation{spread: 1, within: time.Second}
 	}},
-	{"crash of half", func(s *planSim) (Instant, outcome) {
-		s.warm(10, 1000)
+	{"crash of half", func(s *planSim) (Instant, planExpectation) {
+		s.bootAndSettle(10, 1000)
 		for _, n := range s.nodes[:5] {
 			s.crash(n, 3)
 		}
-		return s.now, outcome{spread: 0, within: time.Second}
+		return s.now, planExpectation{spread: 0, within: time.Second}
 	}},
-	{"join", func(s *planSim) (Instant, outcome) {
-		s.warm(10, 1000)
+	{"join", func(s *planSim) (Instant, planExpectation) {
+		s.bootAndSettle(10, 1000)
 		s.start("late")
-		return s.now, outcome{moves: 90, spread: 1}
+		return s.now, planExpectation{moves: 90, spread: 1}
 	}},
-	{"leave", func(s *planSim) (Instant, outcome) {
-		s.warm(10, 1000)
-		s.leave(s.nodes[4])
-		return s.now, outcome{moves: 100, spread: 1}
+	{"leave", func(s *planSim) (Instant, planExpectation) {
+		s.bootAndSettle(10, 1000)
+		s.leaveCluster(s.nodes[4])
+		return s.now, planExpectation{moves: 100, spread: 1}
 	}},
-	{"join amid a crash", func(s *planSim) (Instant, outcome) {
-		s.warm(10, 1000)
+	{"join amid a crash", func(s *planSim) (Instant, planExpectation) {
+		s.bootAndSettle(10, 1000)
 		s.crash(s.nodes[3], 10)
 		s.start("late")
-		return s.now, outcome{moves: -1, spread: 1}
+		return s.now, planExpectation{moves: -1, spread: 1}
 	}},
-	{"churn", func(s *planSim) (Instant, outcome) {
-		s.warm(10, 1000)
+	{"churn", func(s *planSim) (Instant, planExpectation) {
+		s.bootAndSettle(10, 1000)
 		for i := range 1000 {
 			s.after(0, 3*time.Second, func() { s.toggle(500 + i) })
 		}
-		return s.now, outcome{spread: 2 * tolerancePercent} // each node has about 100
+		return s.now, planExpectation{spread: 2 * tolerancePercent} // each node has about 100
 	}},
-	{"nodes list again amid adds", func(s *planSim) (Instant, outcome) {
-		s.warm(10, 1000)
+	{"nodes list again amid adds", func(s *planSim) (Instant, planExpectation) {
+		s.bootAndSettle(10, 1000)
 		for i := range 1000 {
 			s.after(0, time.Second, func() { s.add(1000+i, 1001+i) })
 		}
 		for _, n := range s.nodes[:3] {
 			s.after(300*time.Millisecond, 600*time.Millisecond, n.list)
 		}
-		return s.now, outcome{lost: 5, moves: -1, spread: 1}
+		return s.now, planExpectation{lost: 5, moves: -1, spread: 1}
 	}},
-	{"crash while one is stuck", func(s *planSim) (Instant, outcome) {
-		s.warm(10, 1000)
+	{"crash while one is stuck", func(s *planSim) (Instant, planExpectation) {
+		s.bootAndSettle(10, 1000)
 		s.nodes[1].stuck = true
 		s.crash(s.nodes[3], 1)
-		return s.now, outcome{lost: 5, moves: -1, spread: 20, within: 4 * time.Second}
+		return s.now, planExpectation{lost: 5, moves: -1, spread: 20, within: 4 * time.Second}
 	}},
-	{"crash of one in three zones", func(s *planSim) (Instant, outcome) {
+	{"crash of one in three zones", func(s *planSim) (Instant, planExpectation) {
 		s.offer = func(n *Node) { n.Zone = string(n.ID[1] % 3) }
-		s.warm(10, 1000)
+		s.bootAndSettle(10, 1000)
 		s.crash(s.nodes[3], 1)
-		return s.now, outcome{spread: 1, within: time.Second}
+		return s.now, planExpectation{spread: 1, within: time.Second}
 	}},
-	{"new nodes among old ones, of two zones", func(s *planSim) (Instant, outcome) {
+	{"new nodes among old ones, of two zones", func(s *planSim) (Instant, planExpectation) {
 		s.offer = func(n *Node) {
-			if n.Zone = string(n.ID[1] % 2); n.ID[1] < '5' {
+			n.Zone = string(n.ID[1] % 2)
+			if n.ID[1] < '5' {
 				n.Planners = planners[:1]
 			}
 		}
-		s.warm(10, 1000)
+		s.bootAndSettle(10, 1000)
 		s.crash(s.nodes[3], 1)
 		s.crash(s.nodes[7], 1)
 		s.start("late")
-		return s.now, outcome{moves: -1, spread: 1, within: 2 * time.Second}
+		return s.now, planExpectation{moves: -1, spread: 1, within: 2 * time.Second}
 	}},
-	{"restart before the leave is done", func(s *planSim) (Instant, outcome) {
-		s.warm(5, 1000)
-		s.leave(s.nodes[2])
+	{"restart before the leave is done", func(s *planSim) (Instant, planExpectation) {
+		s.bootAndSettle(5, 1000)
+		s.leaveCluster(s.nodes[2])
 		s.run(30 * time.Millisecond)
 		s.crash(s.nodes[2], 50)
 		s.start("n2")
-		return s.now, outcome{moves: -1, spread: 1}
+		return s.now, planExpectation{moves: -1, spread: 1}
 	}},
 }
 
@@ -454,7 +456,7 @@ func TestPlanAmongMany(t *testing.T) {
 // go all the time.
 func TestDisagreementHeals(t *testing.T) {
 	s := newPlanSim(t, 1)
-	s.warm(10, 500)
+	s.bootAndSettle(10, 500)
 	for range 4000 {
 		s.after(0, 4*time.Second, func() { s.toggle(s.rng.IntN(1500)) })
 	}
@@ -474,8 +476,8 @@ func TestDisagreementHeals(t *testing.T) {
 	}
 }
 
-// warm has a cluster at rest, and forgets what that took.
-func (s *planSim) warm(nodes, resources int) {
+// bootAndSettle has a cluster at rest, and forgets what that took.
+func (s *planSim) bootAndSettle(nodes, resources int) {
 	s.add(0, resources)
 	s.boot(nodes)
 	s.run(5 * time.Second)
@@ -498,7 +500,7 @@ func (s *planSim) toggle(i int) {
 }
 
 // crash ends a node: its key goes first, then its claims, in so many parts and in any order.
-func (s *planSim) crash(n *simulated, parts int) {
+func (s *planSim) crash(n *planSimNode, parts int) {
 	n.gone = true
 	s.remove(NodePath(n.id))
 	claims := s.claimsOf(n.id)
@@ -509,8 +511,8 @@ func (s *planSim) crash(n *simulated, parts int) {
 	}
 }
 
-// leave has a node mark itself leaving, and go when it has nothing left.
-func (s *planSim) leave(n *simulated) {
+// leaveCluster has a node mark itself leaving, and go when it has nothing left.
+func (s *planSim) leaveCluster(n *planSimNode) {
 	s.change(n.id, func(node *Node) { node.Leaving = true })
 	var look func()
 	look = func() {

@@ -16,19 +16,19 @@ import (
 
 // A hand-off whose outcome is unknown is done late, or was done though nobody was told.
 func TestALateHandOff(t *testing.T) {
-	begin := func(s *sim, spec string) (a *simNode, w *tamper) {
+	begin := func(s *sim, spec string) (a *simNode, w *faultyStore) {
 		for i := range 4 {
 			s.put(resource(i), spec)
 		}
-		w = &tamper{}
-		a = s.start("a", tampered(w))
+		w = &faultyStore{}
+		a = s.start("a", withFaultyStore(w))
 		time.Sleep(5 * time.Second)
 		return a, w
 	}
 	t.Run("of what ran on", func(t *testing.T) {
 		play(t, func(s *sim) {
 			_, w := begin(s, "{}")
-			caught, deliver := w.catch(isHandOff)
+			caught, deliver := w.intercept(isHandOff)
 			s.start("b")
 			<-caught
 			time.Sleep(2 * time.Second)
@@ -41,7 +41,7 @@ func TestALateHandOff(t *testing.T) {
 	t.Run("of what had not run", func(t *testing.T) {
 		play(t, func(s *sim) {
 			_, w := begin(s, `{"invalid":true}`)
-			caught, deliver := w.catch(isHandOff)
+			caught, deliver := w.intercept(isHandOff)
 			s.start("b")
 			<-caught
 			s.memory.Put(cluster.CordonPath("b"), "{}") // or it would be sent again; this does not touch what guards it
@@ -94,10 +94,10 @@ func TestAReleaseWithoutAnAnswer(t *testing.T) {
 func releaseLate(t *testing.T, spec string, step func(cluster.Op) bool, after time.Duration) {
 	play(t, func(s *sim) {
 		s.put(resource(0), spec)
-		w := &tamper{}
-		s.start("a", tampered(w))
+		w := &faultyStore{}
+		s.start("a", withFaultyStore(w))
 		time.Sleep(5 * time.Second)
-		caught, deliver := w.catch(step)
+		caught, deliver := w.intercept(step)
 		s.put(resource(0), `{"paused":true}`)
 		<-caught
 		s.put(resource(0), "{}") // before it is sent again
@@ -144,8 +144,8 @@ func TestAnAnswerThatTheWatchHasOvertaken(t *testing.T) {
 
 func overtakenAnswer(t *testing.T, seed uint64) {
 	playSeed(t, seed, func(s *sim) {
-		w := &tamper{}
-		s.start("a", tampered(w))
+		w := &faultyStore{}
+		s.start("a", withFaultyStore(w))
 		time.Sleep(2 * time.Second)
 		claimed, answered := make(chan struct{}), make(chan struct{})
 		var held atomic.Bool
@@ -183,10 +183,10 @@ func TestALateRewrite(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.put(resource(0), "{}")
-		w := &tamper{}
-		s.start("a", tampered(w))
+		w := &faultyStore{}
+		s.start("a", withFaultyStore(w))
 		s.settle(5 * time.Second)
-		caught, deliver := w.catch(isBid)
+		caught, deliver := w.intercept(isBid)
 		s.put(resource(0), `{"n":2}`)
 		<-caught
 		time.Sleep(2 * time.Second)
@@ -201,9 +201,9 @@ func TestALateRewrite(t *testing.T) {
 func TestALateBid(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
-		w := &tamper{}
-		s.start("a", tampered(w))
-		caught, deliver := w.catch(isBid)
+		w := &faultyStore{}
+		s.start("a", withFaultyStore(w))
+		caught, deliver := w.intercept(isBid)
 		s.put(resource(0), "{}")
 		<-caught
 		time.Sleep(100 * time.Millisecond) // a moment later it would be sent again
@@ -236,7 +236,7 @@ func TestAForeignPutFoundByListing(t *testing.T) {
 		s.settle(5 * time.Second)
 		a.network(clustertest.Network{StallWatch: true})
 		path := cluster.ClaimPath(resource(0))
-		s.ledger.meddle(func() []cluster.Key {
+		s.checker.editClaims(func() []cluster.Key {
 			claim, _ := s.memory.Get(path)
 			op := cluster.Op{Path: path, Value: claim.Value, Lease: claim.Lease}
 			if _, err := s.memory.Client("operator").Commit(t.Context(), []cluster.Op{op}); err != nil {
@@ -248,7 +248,7 @@ func TestAForeignPutFoundByListing(t *testing.T) {
 		a.network(clustertest.Network{Request: clustertest.Span{Max: 2 * time.Millisecond}})
 		time.Sleep(5 * time.Second)
 		claim, _ := s.memory.Get(path)
-		s.require(s.ledger.epochs()[resource(0)] == claim.Rev, "it was not run again under its new epoch")
+		s.require(s.checker.epochs()[resource(0)] == claim.Rev, "it was not run again under its new epoch")
 	})
 }
 
@@ -257,8 +257,8 @@ func TestAHandOffToALeaver(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(4)
-		slow, keeps := &tamper{}, &tamper{}
-		s.start("a", tampered(slow))
+		slow, keeps := &faultyStore{}, &faultyStore{}
+		s.start("a", withFaultyStore(slow))
 		time.Sleep(5 * time.Second)
 		begun := make(chan struct{})
 		begin := sync.OnceFunc(func() { close(begun) })
@@ -272,7 +272,7 @@ func TestAHandOffToALeaver(t *testing.T) {
 			}
 		})
 		keeps.revoke = func(cluster.LeaseID) error { return errUnknown }
-		s.start("b", tampered(keeps))
+		s.start("b", withFaultyStore(keeps))
 		<-begun
 		s.shutdown("b")
 		time.Sleep(5 * time.Second)
@@ -285,9 +285,9 @@ func TestNothingStartsOnALostLease(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(4)
-		w := &tamper{}
+		w := &faultyStore{}
 		s.memory.Put(cluster.CordonPath("a"), "{}")
-		a := s.start("a", tampered(w))
+		a := s.start("a", withFaultyStore(w))
 		s.start("b")
 		s.settle(5 * time.Second)
 		time.Sleep(5 * time.Second)
@@ -318,7 +318,7 @@ func TestNothingStartsOnALostLease(t *testing.T) {
 		s.require(s.counts()["a"] == 0, "%d run on a lost lease", s.counts()["a"])
 		w.set(func() { w.renew, w.revoke, w.grant, w.commit = nil, nil, nil, nil })
 		s.settle(25 * time.Second)
-		s.require(!s.ledger.isDead(a.process), "the process ended")
+		s.require(!s.checker.isDead(a.process), "the process ended")
 	})
 }
 
@@ -327,7 +327,7 @@ func TestAReleaseTakenBackWhileTheWatchLags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		var lost, writes atomic.Int32
-		w := &tamper{}
+		w := &faultyStore{}
 		w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 			answer, err := w.Store.Commit(ctx, ops)
 			for _, op := range ops {
@@ -341,7 +341,7 @@ func TestAReleaseTakenBackWhileTheWatchLags(t *testing.T) {
 			}
 			return answer, err
 		}
-		a := r.start("a", clustertest.Network{Watch: always(200 * time.Millisecond)}, func(_ *rigNode, cfg *cluster.Config) { tampered(w)(cfg) })
+		a := r.start("a", clustertest.Network{Watch: always(200 * time.Millisecond)}, func(_ *rigNode, cfg *cluster.Config) { withFaultyStore(w)(cfg) })
 		time.Sleep(10 * time.Second)
 		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"paused":true}`)
 		time.Sleep(10 * time.Second)
@@ -376,7 +376,7 @@ func TestAReleaseTakenBackAndDeleted(t *testing.T) {
 		s.require(s.counts()["a"] == 1, "a does not run it")
 		s.memory.Put(cluster.CordonPath("a"), "{}") // so that b is the one to have it
 		a.network(clustertest.Network{Request: always(time.Millisecond), Watch: always(2 * time.Second)})
-		s.ledger.meddle(func() []cluster.Key {
+		s.checker.editClaims(func() []cluster.Key {
 			s.memory.Delete(cluster.ClaimPath(resource(0)))
 			return []cluster.Key{resource(0)}
 		})
@@ -388,8 +388,8 @@ func TestAReleaseTakenBackAndDeleted(t *testing.T) {
 // release it is written when that is over. Others start after a.
 func announceLate(s *sim, others ...string) *simNode {
 	s.put(resource(0), "{}")
-	w := &tamper{}
-	a := s.start("a", tampered(w))
+	w := &faultyStore{}
+	a := s.start("a", withFaultyStore(w))
 	time.Sleep(5 * time.Second)
 	for _, name := range others {
 		s.start(name)
@@ -397,7 +397,7 @@ func announceLate(s *sim, others ...string) *simNode {
 	}
 	a.network(clustertest.Network{Request: always(time.Millisecond), Watch: always(200 * time.Millisecond)})
 	time.Sleep(time.Second)
-	caught, deliver := w.catch(isAnnouncement)
+	caught, deliver := w.intercept(isAnnouncement)
 	s.put(resource(0), `{"paused":true}`)
 	<-caught
 	s.put(resource(0), "{}") // told after 200 ms

@@ -18,14 +18,14 @@ func TestARequestIsOnOneLease(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		var mixed atomic.Bool
-		w := &tamper{}
+		w := &faultyStore{}
 		w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 			if slices.ContainsFunc(ops, func(op cluster.Op) bool { return op.Lease != ops[0].Lease }) {
 				mixed.Store(true)
 			}
 			return w.Store.Commit(ctx, ops)
 		}
-		s.start("a", tampered(w), func(cfg *cluster.Config) { cfg.ClaimsPerLease = cluster.MaxCommit / 4 })
+		s.start("a", withFaultyStore(w), func(cfg *cluster.Config) { cfg.ClaimsPerLease = cluster.MaxCommit / 4 })
 		time.Sleep(5 * time.Second) // until it has spare leases
 		s.putAll(3 * cluster.MaxCommit)
 		time.Sleep(5 * time.Second)
@@ -52,21 +52,21 @@ func TestABlackHoleIsGivenNoMoreThanItsCredit(t *testing.T) {
 		s.putAll(2500)
 		s.start("a")
 		s.settle(10 * time.Second)
-		hole := &tamper{commit: nil}
+		hole := &faultyStore{commit: nil}
 		hole.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 			if ops[0].Path == "" {
 				return cluster.Answer{}, errUnknown
 			}
 			return hole.Store.Commit(ctx, ops)
 		}
-		s.start("b", tampered(hole))
+		s.start("b", withFaultyStore(hole))
 		time.Sleep(2 * time.Minute)
 		given := 2500 - s.counts()["a"]
-		s.require(given > 500 && given <= mostOnLease, "%d was given to a node that starts nothing", given)
+		s.require(given > 500 && given <= maxClaimsOnLease, "%d was given to a node that starts nothing", given)
 		hole.set(func() { hole.commit = nil })
 		time.Sleep(time.Minute)
 		s.settle(0)
-		s.balanced([]string{"a", "b"})
+		s.requireBalanced([]string{"a", "b"})
 	})
 }
 
@@ -79,16 +79,16 @@ func TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile(t *testing.T) {
 		s.putAll(2500)
 		s.start("a")
 		s.settle(10 * time.Second)
-		hole := &tamper{}
+		hole := &faultyStore{}
 		asked, granted := make(chan cluster.LeaseID, 1), make(chan struct{})
 		hole.grant = func(id cluster.LeaseID) error {
-			if n := number(id); n > 2 && n < 1<<16-1 { // but its node lease, its first two claim leases and the shortest one
+			if n := leaseNumber(id); n > 2 && n < 1<<16-1 { // but its node lease, its first two claim leases and the shortest one
 				asked <- id
 				<-granted
 			}
 			return nil
 		}
-		s.start("b", tampered(hole))
+		s.start("b", withFaultyStore(hole))
 		next := <-asked
 		hole.set(func() {
 			hole.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
@@ -107,11 +107,11 @@ func TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile(t *testing.T) {
 		close(granted)
 		time.Sleep(time.Minute)
 		given := len(s.memory.List("claims/")) - s.counts()["a"]
-		s.require(given > 900 && given <= mostOnLease, "%d was given to a node that starts nothing any more", given)
+		s.require(given > 900 && given <= maxClaimsOnLease, "%d was given to a node that starts nothing any more", given)
 		hole.set(func() { hole.commit = nil })
 		time.Sleep(time.Minute)
 		s.settle(0)
-		s.balanced([]string{"a", "b"})
+		s.requireBalanced([]string{"a", "b"})
 	})
 }
 
@@ -126,7 +126,7 @@ func TestNothingMovesWhileTheStoreIsFull(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		full := func(is bool) { s.memory.Adjust(func(set *clustertest.Settings) { set.Full = is }) }
 		s.memory.Put(cluster.CordonPath("b"), "for now")
-		for key, p := range s.ledger.heldBy() {
+		for key, p := range s.checker.heldBy() {
 			if p == b.process {
 				s.remove(key)
 			}
@@ -142,7 +142,7 @@ func TestNothingMovesWhileTheStoreIsFull(t *testing.T) {
 		full(false)
 		time.Sleep(10 * time.Second)
 		s.settle(0)
-		s.balanced([]string{"a", "b"})
+		s.requireBalanced([]string{"a", "b"})
 	})
 }
 
@@ -152,12 +152,12 @@ func TestAFullStoreIsNotAskedWithoutPause(t *testing.T) {
 	play(t, func(s *sim) {
 		s.putAll(10)
 		var asked atomic.Int32
-		w := &tamper{}
+		w := &faultyStore{}
 		w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 			asked.Add(1)
 			return w.Store.Commit(ctx, ops)
 		}
-		a := s.start("a", tampered(w))
+		a := s.start("a", withFaultyStore(w))
 		s.start("b")
 		s.settle(5 * time.Second)
 		a.network(clustertest.Network{Request: clustertest.Span{Min: time.Millisecond, Max: time.Millisecond}})
@@ -167,7 +167,7 @@ func TestAFullStoreIsNotAskedWithoutPause(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		s.require(asked.Load()/10 < 20, "%d requests in a second", asked.Load()/10)
 		s.memory.Adjust(func(set *clustertest.Settings) { set.Full = false })
-		s.require(s.outcome(a, 15*time.Second) == nil, "it has not left")
+		s.require(s.awaitExit(a, 15*time.Second) == nil, "it has not left")
 	})
 }
 
@@ -185,12 +185,12 @@ func TestAPermanentErrorIsNotRepeated(t *testing.T) {
 	})
 }
 
-// stranded has a node drained whose writes all fail from its first hand-off on, until what it has stopped waits to be
+// drainWithFailingWrites has a node drained whose writes all fail from its first hand-off on, until what it has stopped waits to be
 // handed off anew. mend lets its writes through again.
-func stranded(s *sim) (mend func()) {
+func drainWithFailingWrites(s *sim) (mend func()) {
 	s.putAll(20)
-	w := &tamper{}
-	s.start("a", tampered(w))
+	w := &faultyStore{}
+	s.start("a", withFaultyStore(w))
 	s.start("b")
 	s.settle(10 * time.Second)
 	time.Sleep(10 * time.Second)
@@ -217,7 +217,7 @@ func stranded(s *sim) (mend func()) {
 func TestADrainUndoneStrandsNothing(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
-		mend := stranded(s)
+		mend := drainWithFailingWrites(s)
 		s.memory.Delete(cluster.CordonPath("a"))
 		time.Sleep(100 * time.Millisecond)
 		mend()
@@ -230,7 +230,7 @@ func TestADrainUndoneStrandsNothing(t *testing.T) {
 func TestADrainWithoutATargetStrandsNothing(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
-		mend := stranded(s)
+		mend := drainWithFailingWrites(s)
 		s.crash("b", true)
 		time.Sleep(100 * time.Millisecond)
 		mend()
@@ -250,14 +250,14 @@ func TestADrainWaitsWithoutAGap(t *testing.T) {
 		s.putAll(2500)
 		s.start("a")
 		s.settle(10 * time.Second)
-		hole := &tamper{}
+		hole := &faultyStore{}
 		hole.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 			if ops[0].Path == "" {
 				return cluster.Answer{}, errUnknown
 			}
 			return hole.Store.Commit(ctx, ops)
 		}
-		s.start("b", tampered(hole))
+		s.start("b", withFaultyStore(hole))
 		s.memory.Put(cluster.CordonPath("a"), drain)
 		time.Sleep(time.Minute)
 		held := s.counts()["a"]

@@ -87,10 +87,10 @@ func TestTheNextWorkerOverwritesWhatIsOver(t *testing.T) {
 func TestALateBidOfADeadNode(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
-		w := &tamper{}
-		a := s.start("a", tampered(w))
+		w := &faultyStore{}
+		a := s.start("a", withFaultyStore(w))
 		time.Sleep(5 * time.Second)
-		caught, deliver := w.catch(isBid)
+		caught, deliver := w.intercept(isBid)
 		s.put(resource(0), "{}")
 		<-caught
 		s.crash("a", true)
@@ -162,11 +162,11 @@ func TestTTLForSlack(t *testing.T) {
 	play(t, func(s *sim) {
 		a := holdAlone(s, func(cfg *cluster.Config) { cfg.TTL, cfg.Slack = ttl, slack })
 		a.client.Cut(true)
-		for !s.ledger.isDead(a.process) {
+		for !s.checker.isDead(a.process) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		time.Sleep(slack - 10*time.Millisecond)
-		s.require(len(s.ledger.heldBy()) == 0, "the resource runs again before the slack is over")
+		s.require(len(s.checker.heldBy()) == 0, "the resource runs again before the slack is over")
 	})
 }
 
@@ -189,9 +189,9 @@ func TestADeposedLeaderAcksRenewals(t *testing.T) {
 func TestClaimsOutliveTheNodeLease(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
-		w := &tamper{}
-		holdAlone(s, tampered(w))
-		w.set(func() { w.renew = func(id cluster.LeaseID) bool { return number(id) != 0 } })
+		w := &faultyStore{}
+		holdAlone(s, withFaultyStore(w))
+		w.set(func() { w.renew = func(id cluster.LeaseID) bool { return leaseNumber(id) != 0 } })
 		time.Sleep(20 * time.Second)
 	})
 }
@@ -210,9 +210,9 @@ func TestADeletedKeyFreesNothing(t *testing.T) {
 
 // holdAlone has node a hold one resource whose runner ends only with its process, beside a node that holds nothing.
 func holdAlone(s *sim, change func(*cluster.Config)) *simNode {
-	s.ledger.leastLeft = 0 // what counts is that nobody else has begun
+	s.checker.minLeaseLeft = 0 // what counts is that nobody else has begun
 	s.put(resource(0), `{"hangs":true}`)
-	a := s.start("a", change, s.linger)
+	a := s.start("a", change, s.delayExit)
 	s.settle(5 * time.Second)
 	s.start("b")
 	time.Sleep(20 * time.Second) // until the leader has been seen for long enough
@@ -240,7 +240,7 @@ func TestPeersHonourALongerStopBudget(t *testing.T) {
 				fault(s)
 				a.client.Cut(true)
 				time.Sleep(stop)
-				s.require(!s.ledger.isDead(a.process), "the process exits within its stop budget")
+				s.require(!s.checker.isDead(a.process), "the process exits within its stop budget")
 				time.Sleep(ttl)
 				s.require(s.counts()["b"] == 1, "the peer has not taken over")
 			})
@@ -257,20 +257,20 @@ func TestLosses(t *testing.T) {
 	const each = 20
 	for seed := uint64(1); seed <= uint64(max(1, *losses/each)); seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { lose(t, seed, each) })
+			synctest.Test(t, func(t *testing.T) { loseMachines(t, seed, each) })
 		})
 	}
 }
 
-func lose(t *testing.T, seed uint64, times int) {
+func loseMachines(t *testing.T, seed uint64, times int) {
 	s := newSim(t, seed)
-	s.ledger.leastLeft = 0 // what counts is that nobody else has begun
+	s.checker.minLeaseLeft = 0 // what counts is that nobody else has begun
 	s.memory.Adjust(func(set *clustertest.Settings) { set.StaleAcks = 0.5 })
 	names := []string{"a", "b", "c", "d", "e"}
 	for i := range 30 {
 		s.put(resource(i), []string{"{}", "{}", `{"hangs":true}`}[i%3])
 	}
-	begin := func(name string) *simNode { return s.start(name, s.linger) }
+	begin := func(name string) *simNode { return s.start(name, s.delayExit) }
 	for _, name := range names {
 		begin(name)
 	}
@@ -317,18 +317,18 @@ func lose(t *testing.T, seed uint64, times int) {
 	}
 	time.Sleep(30 * time.Second)
 	s.end()
-	t.Logf("%d losses, %d of them found out early; %d runs", times, early, s.ledger.runs)
+	t.Logf("%d losses, %d of them found out early; %d runs", times, early, s.checker.runs)
 }
 
-// linger has a process that ends itself take a while to be gone, as one does that has ten thousand sockets.
-func (s *sim) linger(cfg *cluster.Config) {
+// delayExit has a process that ends itself take a while to be gone, as one does that has ten thousand sockets.
+func (s *sim) delayExit(cfg *cluster.Config) {
 	cfg.Exit = func(err error) {
 		s.mu.Lock()
 		n := s.pids[cfg.Self.Life.PID]
 		s.mu.Unlock()
 		s.note("%s exits: %v", n.process.name, err)
 		time.Sleep(200 * time.Millisecond)
-		s.ledger.kill(n.process, false)
+		s.checker.kill(n.process, false)
 		runtime.Goexit()
 	}
 }

@@ -42,7 +42,7 @@ func TestARestoredStoreEndsTheTerm(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		ended := s.memory.Rev()
-		s.ledger.meddle(func() (all []cluster.Key) {
+		s.checker.editClaims(func() (all []cluster.Key) {
 			s.memory.Restore(old)
 			for s.memory.Rev() <= ended {
 				s.memory.Put("bump", "")
@@ -73,7 +73,7 @@ func TestAnOldCopyBringsNoNamesake(t *testing.T) {
 		old := s.memory.Snapshot()
 		for term := 2; term <= 4; term++ {
 			ended := s.memory.Rev()
-			s.ledger.meddle(func() (all []cluster.Key) {
+			s.checker.editClaims(func() (all []cluster.Key) {
 				s.memory.Restore(old)
 				for s.memory.Rev() <= ended {
 					s.memory.Put("bump", "")
@@ -94,10 +94,10 @@ func TestAnOldCopyBringsNoNamesake(t *testing.T) {
 func TestAnEarlierTermsClaimsAreNotRun(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
-		w := &tamper{revoke: func(cluster.LeaseID) error { return errUnknown }}
-		s.start("a", tampered(w))
+		w := &faultyStore{revoke: func(cluster.LeaseID) error { return errUnknown }}
+		s.start("a", withFaultyStore(w))
 		time.Sleep(2 * time.Second)
-		caught, deliver := w.catch(isBid)
+		caught, deliver := w.intercept(isBid)
 		s.put(resource(0), "{}")
 		<-caught // it is not to be sent again
 		s.memory.Put(cluster.CordonPath("a"), "{}")
@@ -108,14 +108,14 @@ func TestAnEarlierTermsClaimsAreNotRun(t *testing.T) {
 		_, there := s.memory.Get(cluster.ClaimPath(resource(0)))
 		s.require(there, "the late claim was not made")
 		time.Sleep(8 * time.Second)
-		s.require(len(s.ledger.heldBy()) == 0, "it ran on an earlier term's claim")
+		s.require(len(s.checker.heldBy()) == 0, "it ran on an earlier term's claim")
 		s.memory.Delete(cluster.CordonPath("a"))
 		s.settle(15 * time.Second)
 	})
 }
 
-// outcome waits until a node's Run has returned, and returns what with.
-func (s *sim) outcome(n *simNode, within time.Duration) error {
+// awaitExit waits until a node's Run has returned, and returns what with.
+func (s *sim) awaitExit(n *simNode, within time.Duration) error {
 	select {
 	case <-n.ended:
 		n.mu.Lock()
@@ -126,8 +126,8 @@ func (s *sim) outcome(n *simNode, within time.Duration) error {
 	}
 }
 
-// second starts another process under the id of one that runs, and returns the first as well.
-func (s *sim) second(name string, verdict cluster.Verdict) (first, second *simNode) {
+// startDuplicate starts another process under the id of one that runs, and returns the first as well.
+func (s *sim) startDuplicate(name string, verdict cluster.Verdict) (first, second *simNode) {
 	first = s.nodes[name]
 	second = s.start(name, func(cfg *cluster.Config) {
 		cfg.Judge = func(cluster.Life) cluster.Verdict { return verdict }
@@ -142,8 +142,8 @@ func TestASecondProcessIsRefused(t *testing.T) {
 		s.putAll(5)
 		s.start("a")
 		s.settle(5 * time.Second)
-		_, second := s.second("a", cluster.Alive)
-		err := s.outcome(second, time.Second)
+		_, second := s.startDuplicate("a", cluster.Alive)
+		err := s.awaitExit(second, time.Second)
 		s.require(errors.Is(err, cluster.ErrDuplicate) && strings.Contains(fmt.Sprint(err), "a:7376"), "it was not refused, by address: %v", err)
 		s.settle(0)
 	})
@@ -156,10 +156,10 @@ func TestAnUnknownLifeIsNotBuried(t *testing.T) {
 		s.putAll(5)
 		s.start("a")
 		s.settle(5 * time.Second)
-		_, second := s.second("a", cluster.Unknown)
+		_, second := s.startDuplicate("a", cluster.Unknown)
 		time.Sleep(5 * time.Second)
 		s.check()
-		err := s.outcome(second, 20*time.Second)
+		err := s.awaitExit(second, 20*time.Second)
 		s.require(errors.Is(err, cluster.ErrDuplicate), "it was not refused: %v", err)
 		s.settle(0)
 	})
@@ -176,7 +176,7 @@ func TestLeavingHandsEverythingOff(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		held := s.counts()["a"]
 		a := s.shutdown("a")
-		err := s.outcome(a, 5*time.Second)
+		err := s.awaitExit(a, 5*time.Second)
 		s.require(err == nil, "it has not left: %v", err)
 		s.require(len(a.guarded.Leases()) == 0, "its supervisor is to revoke %v, which are revoked", a.guarded.Live)
 		handed := len(s.events("a", cluster.HandedOff))
@@ -190,8 +190,8 @@ func TestAbortEndsADrain(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
-		w := &tamper{}
-		s.start("a", tampered(w))
+		w := &faultyStore{}
+		s.start("a", withFaultyStore(w))
 		s.start("b")
 		s.settle(5 * time.Second)
 		time.Sleep(5 * time.Second)
@@ -204,10 +204,10 @@ func TestAbortEndsADrain(t *testing.T) {
 			}
 		})
 		a := s.shutdown("a")
-		err := s.outcome(a, 5*time.Second)
+		err := s.awaitExit(a, 5*time.Second)
 		s.require(errors.Is(err, context.DeadlineExceeded), "the drain ended by itself: %v", err)
 		a.abort()
-		err = s.outcome(a, 3*time.Second)
+		err = s.awaitExit(a, 3*time.Second)
 		s.require(err == nil, "it has not left: %v", err)
 		s.settle(5 * time.Second)
 	})
@@ -219,12 +219,12 @@ func TestALeaseForEachClaim(t *testing.T) {
 	play(t, func(s *sim) {
 		s.putAll(3)
 		var granted atomic.Int64
-		w := &tamper{grant: func(cluster.LeaseID) error {
+		w := &faultyStore{grant: func(cluster.LeaseID) error {
 			granted.Add(1)
 			time.Sleep(time.Millisecond)
 			return nil
 		}}
-		s.start("a", tampered(w), func(cfg *cluster.Config) { cfg.ClaimsPerLease = 1 })
+		s.start("a", withFaultyStore(w), func(cfg *cluster.Config) { cfg.ClaimsPerLease = 1 })
 		time.Sleep(5 * time.Second)
 		s.require(granted.Load() < 20, "%d leases were granted for three claims", granted.Load())
 		s.settle(5 * time.Second)

@@ -35,8 +35,8 @@ func TestTrustCountsFromTheRequest(t *testing.T) {
 	t.Run("grants", func(t *testing.T) {
 		play(t, func(s *sim) {
 			s.putAll(2500)
-			w := &tamper{renew: func(id cluster.LeaseID) bool { return number(id) <= 2 }}
-			s.start("a", tampered(w)).network(slowAnswers())
+			w := &faultyStore{renew: func(id cluster.LeaseID) bool { return leaseNumber(id) <= 2 }}
+			s.start("a", withFaultyStore(w)).network(slowAnswers())
 			time.Sleep(20 * time.Second)
 			s.require(len(s.events("a", cluster.LostLease)) > 0, "nothing was claimed on a lease that was not renewed")
 		})
@@ -48,8 +48,8 @@ func TestALeaseLostAloneEndsWhatIsOnIt(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(5)
-		w := &tamper{}
-		a := s.start("a", tampered(w))
+		w := &faultyStore{}
+		a := s.start("a", withFaultyStore(w))
 		s.settle(5 * time.Second)
 		claim, _ := s.memory.Get(cluster.ClaimPath(resource(0)))
 		w.set(func() { w.renew = func(id cluster.LeaseID) bool { return id != claim.Lease } })
@@ -62,7 +62,7 @@ func TestALeaseLostAloneEndsWhatIsOnIt(t *testing.T) {
 		time.Sleep(time.Second)
 		_, stands := s.memory.TimeToLive(claim.Lease)
 		s.require(!stands, "the lost lease was not revoked")
-		s.require(!s.ledger.isDead(a.process) && len(s.events("a", cluster.TermEnded)) == 0, "the process ended for one lease")
+		s.require(!s.checker.isDead(a.process) && len(s.events("a", cluster.TermEnded)) == 0, "the process ended for one lease")
 		s.settle(20 * time.Second)
 	})
 }
@@ -102,7 +102,7 @@ func TestAHangingLoopLetsGo(t *testing.T) {
 		s.settle(0)
 		a.unblock()
 		time.Sleep(20 * time.Second)
-		s.balanced([]string{"a", "b"})
+		s.requireBalanced([]string{"a", "b"})
 	})
 }
 
@@ -116,7 +116,7 @@ func TestASilentWatchLetsGo(t *testing.T) {
 		s.settle(5 * time.Second)
 		time.Sleep(10 * time.Second)
 		a.network(clustertest.Network{StallWatch: true})
-		for key, p := range s.ledger.heldBy() {
+		for key, p := range s.checker.heldBy() {
 			if p == a.process {
 				s.remove(key)
 				break
@@ -187,14 +187,14 @@ func TestALostTermRevokesItsLeases(t *testing.T) {
 	})
 }
 
-// napper takes a while to stop. It tells what it was given, and when it has returned.
-type napper struct {
+// suspendRunner takes a while to stop. It tells what it was given, and when it has returned.
+type suspendRunner struct {
 	rigRunner
 	takes  time.Duration
 	claims chan cluster.Claim
 }
 
-func (r napper) Run(ctx context.Context, c cluster.Claim) error {
+func (r suspendRunner) Run(ctx context.Context, c cluster.Claim) error {
 	select {
 	case r.claims <- c:
 	default:
@@ -204,9 +204,9 @@ func (r napper) Run(ctx context.Context, c cluster.Claim) error {
 	return err
 }
 
-// nap has a node hold a resource and its machine sleep for 12 s, under a TTL of 8 s. It returns after how long the
+// runWithSuspend has a node hold a resource and its machine sleep for 12 s, under a TTL of 8 s. It returns after how long the
 // process had to exit, 0 if it went on, and whether the resource is run afterwards.
-func nap(t *testing.T, outlive bool, stopTakes time.Duration) (exit time.Duration, runs bool) {
+func runWithSuspend(t *testing.T, outlive bool, stopTakes time.Duration) (exit time.Duration, runs bool) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		claims := make(chan cluster.Claim, 1)
@@ -214,7 +214,7 @@ func nap(t *testing.T, outlive bool, stopTakes time.Duration) (exit time.Duratio
 		var exited atomic.Int64
 		n := r.start("a", clustertest.Network{}, func(n *rigNode, cfg *cluster.Config) {
 			cfg.OutliveNaps = outlive
-			cfg.Runners["x"] = napper{rigRunner{r, n.name}, stopTakes, claims}
+			cfg.Runners["x"] = suspendRunner{rigRunner{r, n.name}, stopTakes, claims}
 			cfg.Exit = func(error) { exited.CompareAndSwap(0, int64(time.Since(woke)+1)) }
 		})
 		c := <-claims
@@ -234,20 +234,20 @@ func nap(t *testing.T, outlive bool, stopTakes time.Duration) (exit time.Duratio
 // A program that nobody starts again goes on after a nap: its runners return in time, counted from when it woke up, and
 // what it holds is run anew.
 func TestANapIsOutlived(t *testing.T) {
-	if exit, runs := nap(t, true, 900*time.Millisecond); exit != 0 || !runs {
+	if exit, runs := runWithSuspend(t, true, 900*time.Millisecond); exit != 0 || !runs {
 		t.Errorf("exit after %v; the resource is run again: %t", exit, runs)
 	}
 }
 
 func TestWhoOverstaysANapEndsTheProcess(t *testing.T) {
-	if exit, _ := nap(t, true, 3*time.Second); exit < time.Second || exit > 1200*time.Millisecond {
+	if exit, _ := runWithSuspend(t, true, 3*time.Second); exit < time.Second || exit > 1200*time.Millisecond {
 		t.Errorf("exit after %v; a runner has a second", exit)
 	}
 }
 
 // With a supervisor the process ends at once: another is quicker than its runners.
 func TestANapEndsASupervisedProcess(t *testing.T) {
-	if exit, _ := nap(t, false, 900*time.Millisecond); exit == 0 || exit > 200*time.Millisecond {
+	if exit, _ := runWithSuspend(t, false, 900*time.Millisecond); exit == 0 || exit > 200*time.Millisecond {
 		t.Errorf("exit after %v", exit)
 	}
 }

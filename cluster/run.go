@@ -74,11 +74,11 @@ type Condition struct {
 	Complete *time.Time
 }
 
-// plainConditions has one copy of each condition that is nothing but a state, as those of most runs are.
-type plainConditions [16]atomic.Pointer[Condition]
+// conditionCache has one copy of each condition that is nothing but a state, as those of most runs are.
+type conditionCache [16]atomic.Pointer[Condition]
 
-// share returns a copy of a condition, which must not be changed.
-func (p *plainConditions) share(c Condition) *Condition {
+// intern returns a copy of a condition, which must not be changed.
+func (p *conditionCache) intern(c Condition) *Condition {
 	for i := 0; i < len(p) && c == (Condition{State: c.State}); i++ {
 		if p[i].Load() == nil {
 			p[i].CompareAndSwap(nil, new(c))
@@ -140,27 +140,27 @@ var errGoexit = errors.New("its goroutine exited before it returned")
 // run is one life of a runner: one resource under one epoch. Each has its own goroutine, which the loop joins by
 // receiving it from Loop.returned.
 type run struct {
-	hold      *hold
-	epoch     int64
-	term      *term
-	lease     *lease
-	ctx, held heldContext
-	cancel    context.CancelCauseFunc
-	void      context.CancelCauseFunc // ends Claim.Held; ctx has ended before
-	started   Instant
-	open      atomic.Int64 // the Instant since when it is open; 0: it isn't yet
-	condition atomic.Pointer[Condition]
+	hold       *hold
+	epoch      int64
+	term       *term
+	lease      *lease
+	ctx, held  heldContext
+	cancel     context.CancelCauseFunc
+	cancelHeld context.CancelCauseFunc // ends Claim.Held; ctx has ended before
+	startedAt  Instant
+	openAt     atomic.Int64 // the Instant since when it is open; 0: it isn't yet
+	condition  atomic.Pointer[Condition]
 
 	// Set by the loop.
-	stopping      error   // why it was told to stop; nil while it is to go on
+	stopCause     error   // why it was told to stop; nil while it is to go on
 	stopAt        Instant // when it was told
 	reportedStuck bool    // that it doesn't stop has been said
 	lost          bool    // the claim is no longer ours
 	restart       bool    // an operator has requested a restart
 
 	// Set by the run's goroutine before it is sent back.
-	err   error
-	ended error // its cause when the runner returned
+	err      error
+	endCause error // its cause when the runner returned
 }
 
 // heldContext is a context of a run. Its Err asks the clock, not only whether the watchdog has been round: a process
@@ -172,7 +172,7 @@ type heldContext struct {
 }
 
 func (c *heldContext) Err() error {
-	if r := c.run; c.Context.Err() == nil && !r.lease.trusted(r.term.cfg.Clock(), r.term.timing.stop) {
+	if r := c.run; c.Context.Err() == nil && !r.lease.isTrusted(r.term.cfg.Clock(), r.term.timing.stop) {
 		r.lease.lose(ErrTrustEnded)
 	}
 	return c.Context.Err()
@@ -210,24 +210,24 @@ func RightOf(ctx context.Context) context.Context {
 	return right
 }
 
-// start begins a run. advance has seen to it that it may.
-func (l *Loop) start(h *hold, now Instant) {
-	r := &run{hold: h, epoch: h.epoch, term: l.term, lease: h.lease, started: now}
-	held, void := context.WithCancelCause(h.lease.ctx)
+// startRun begins a run. advance has seen to it that it may.
+func (l *Loop) startRun(h *hold, now Instant) {
+	r := &run{hold: h, epoch: h.epoch, term: l.term, lease: h.lease, startedAt: now}
+	held, cancelHeld := context.WithCancelCause(h.lease.ctx)
 	within, cancel := context.WithCancelCause(h.lease.ctx) // beside held, not below it: a context with a child takes 0.3 KB more
-	r.ctx, r.cancel, r.held, r.void = heldContext{within, r}, cancel, heldContext{held, r}, void
+	r.ctx, r.cancel, r.held, r.cancelHeld = heldContext{within, r}, cancel, heldContext{held, r}, cancelHeld
 	r.err = errGoexit // until the runner returns
 	h.run = r
 	h.lease.runners.Add(1)
 	runner := l.cfg.Runners[h.key.Kind]
 	claim := Claim{
 		Key: h.key, Spec: h.spec, SpecRev: h.specRev, Epoch: h.epoch, Node: l.cfg.Self.ID, Held: &r.held,
-		Change: h.arrival(), LastRun: h.lastRun(now), Past: h.trouble.past, Report: r.reporter(runner),
+		Change: h.nextRunChange(), LastRun: h.lastRun(now), Past: h.retry.lastCondition, Report: r.reporter(runner),
 		AllRead: l.AllRead,
 	}
 	_, opens := runner.(Opener)
 	if gap := h.gap.length(now); opens && gap >= 0 {
-		l.awaitOpen(h, now.Add(-gap), now)
+		l.trackOpening(h, now.Add(-gap), now)
 	}
 	if opens && h.gap != (gap{}) {
 		h.complete = new(claim.LastRun) // the gap goes on if this run ends before it has reported anything
@@ -236,24 +236,24 @@ func (l *Loop) start(h *hold, now Instant) {
 	// smallest of stacks, where a few bytes decide whether it doubles.
 	l.running.Add(1)
 	go func() {
-		defer l.giveBack(r)
+		defer l.returnRun(r)
 		if l.cfg.Begin != nil {
 			l.cfg.Begin(claim)
 		}
 		r.err = runner.Run(&r.ctx, claim)
 	}()
 	// Only now: the lease counts the run from when it was made, and telling may take its time.
-	l.tell(Event{Type: Started, Key: h.key, Epoch: h.epoch, Reason: claim.Change, Gap: h.gap.length(now)})
+	l.emit(Event{Type: Started, Key: h.key, Epoch: h.epoch, Reason: claim.Change, Gap: h.gap.length(now)})
 	if h.warning != nil {
-		l.tell(Event{Type: Overlooked, Key: h.key, Err: h.warning})
+		l.emit(Event{Type: Overlooked, Key: h.key, Err: h.warning})
 	}
-	h.changed, h.gap = false, gap{}
+	h.specChanged, h.gap = false, gap{}
 }
 
-// arrival is how the claim came, for its first run; later ones are renewals.
-func (h *hold) arrival() string {
+// nextRunChange is how the claim came, for its first run; later ones are renewals.
+func (h *hold) nextRunChange() string {
 	switch {
-	case h.spent != 0:
+	case h.spentEpoch != 0:
 		return ChangeRenewed
 	case h.gap == gap{}:
 		return ChangeNew
@@ -263,13 +263,13 @@ func (h *hold) arrival() string {
 	return ChangeHandOff
 }
 
-// giveBack sends a run back to the loop whose runner has returned. A panic of the runner is an error of its run: one
+// returnRun sends a run back to the loop whose runner has returned. A panic of the runner is an error of its run: one
 // resource must not end the others.
-func (l *Loop) giveBack(r *run) {
+func (l *Loop) returnRun(r *run) {
 	if p := recover(); p != nil {
 		r.err = fmt.Errorf("run %s: panic: %v\n%s", r.hold.key, p, debug.Stack())
 	}
-	r.ended = r.cause()
+	r.endCause = r.cause()
 	// Before anything else the lease must know that nothing runs on it: the watchdog looks there.
 	r.lease.runners.Add(-1)
 	l.returned <- r
@@ -287,43 +287,43 @@ func (l *Loop) Restart(ctx context.Context, key Key, rev int64) error {
 	})
 }
 
-// stop tells a run to end; its return is handled by finished.
-func (l *Loop) stop(h *hold, why error, now Instant) {
-	if h.run.stopping == nil {
-		h.run.stopping = why
+// stopRun tells a run to end; its return is handled by finished.
+func (l *Loop) stopRun(h *hold, why error, now Instant) {
+	if h.run.stopCause == nil {
+		h.run.stopCause = why
 		h.run.stopAt = now
 		h.run.cancel(why)
 	}
 }
 
-// finished takes a run back whose runner has returned. From here on its epoch is spent.
-func (l *Loop) finished(r *run, now Instant) {
+// onRunReturned takes a run back whose runner has returned. From here on its epoch is spent.
+func (l *Loop) onRunReturned(r *run, now Instant) {
 	h := r.hold
-	l.noteOpened(h)
+	l.recordOpened(h)
 	h.run = nil
-	h.spent = max(h.spent, r.epoch)
+	h.spentEpoch = max(h.spentEpoch, r.epoch)
 	h.stopped = new(time.Now())
-	cause := r.ended
+	cause := r.endCause
 	r.cancel(nil)
-	r.void(nil)
+	r.cancelHeld(nil)
 	e := Event{Type: Stopped, Key: h.key, Epoch: r.epoch, Reason: stopReason(cause, r.err), Gap: -1}
-	if r.stopping != nil {
+	if r.stopCause != nil {
 		e.Gap = now.Sub(r.stopAt)
 	}
 	if cause != nil && !onlyCancelled(r.err, cause) {
 		e.Err = r.err
 	}
-	l.tell(e)
-	if h.trouble.past != nil {
-		h.ownTrouble().past = nil
+	l.emit(e)
+	if h.retry.lastCondition != nil {
+		h.mutableRetry().lastCondition = nil
 	}
 	if c := r.condition.Load(); c != nil { // a run that has told nothing has received nothing
 		h.complete = c.Complete
 		if c.Err != nil && !errors.Is(cause, ErrChanged) {
-			h.ownTrouble().past = c
+			h.mutableRetry().lastCondition = c
 		}
 	}
-	if cause == nil && !h.changed { // else its outcome is that of an older spec
+	if cause == nil && !h.specChanged { // else its outcome is that of an older spec
 		l.onRunEnded(h, r, now)
 	}
 	l.markDirty(h)
@@ -386,8 +386,8 @@ const (
 	RunsRoot = "runs/"
 	// FormRuns is the form of Runs.
 	FormRuns = "runs/1"
-	// openedMost is how many resources one Runs is about at most, so that it fits into a request.
-	openedMost = 4000
+	// maxOpened is how many resources one Runs is about at most, so that it fits into a request.
+	maxOpened = 4000
 )
 
 // reporter returns the Claim.Report of a run, which also notes when the run is open. An attempt in vain ends the wait
@@ -395,64 +395,65 @@ const (
 func (r *run) reporter(runner Runner) func(Condition) {
 	opener, _ := runner.(Opener)
 	return func(c Condition) {
-		r.condition.Store(r.term.conditions.share(c))
-		if opener != nil && r.open.Load() == 0 && (c.Attempts > 0 || opener.Opens(c.State)) {
-			r.open.Store(int64(r.term.cfg.Clock()))
+		r.condition.Store(r.term.conditions.intern(c))
+		if opener != nil && r.openAt.Load() == 0 && (c.Attempts > 0 || opener.Opens(c.State)) {
+			r.openAt.Store(int64(r.term.cfg.Clock()))
 		}
 	}
 }
 
-// awaitOpen has others told when a hold is open that nobody had run since a while ago.
-func (l *Loop) awaitOpen(h *hold, since, now Instant) {
+// trackOpening has others told when a hold is open that nobody had run since a while ago.
+func (l *Loop) trackOpening(h *hold, since, now Instant) {
 	if len(l.opening) == 0 {
-		l.toldAt = now
+		l.openedSentAt = now
 	}
-	h.runless = since
+	h.gapStartAt = since
 	l.opening = append(l.opening, h)
 }
 
-// noteOpened notes that a hold is open, once it is.
-func (l *Loop) noteOpened(h *hold) {
-	if h.runless == 0 || h.run == nil {
+// recordOpened notes that a hold is open, once it is.
+func (l *Loop) recordOpened(h *hold) {
+	if h.gapStartAt == 0 || h.run == nil {
 		return
 	}
-	if open := Instant(h.run.open.Load()); open != 0 {
-		gap := Duration(open.Sub(h.runless).Round(time.Millisecond))
+	if open := Instant(h.run.openAt.Load()); open != 0 {
+		gap := Duration(open.Sub(h.gapStartAt).Round(time.Millisecond))
 		l.opened = append(l.opened, Opened{h.key.String(), h.run.epoch, gap})
-		h.runless = 0
+		h.gapStartAt = 0
 	}
 }
 
-// tellOpened tells others what is open: when all is, and once a second while some isn't.
-func (l *Loop) tellOpened(now Instant) {
-	if now.Sub(l.lookedAt) < tick {
+// publishOpened tells others what is open: when all is, and once a second while some isn't.
+func (l *Loop) publishOpened(now Instant) {
+	if now.Sub(l.openScanAt) < tickInterval {
 		return
 	}
-	l.lookedAt = now
+	l.openScanAt = now
 	l.opening = slices.DeleteFunc(l.opening, func(h *hold) bool {
-		l.noteOpened(h)
-		return h.runless == 0 || l.holds[h.key] != h
+		l.recordOpened(h)
+		return h.gapStartAt == 0 || l.holds[h.key] != h
 	})
-	if l.telling || now < l.quietTo || len(l.opened) == 0 || len(l.opening) > 0 && now.Sub(l.toldAt) < checkEvery {
+	if l.sendingOpened || now < l.openedRetryAt || len(l.opened) == 0 || len(l.opening) > 0 && now.Sub(l.openedSentAt) < holdScanInterval {
 		return
 	}
-	l.toldAt = now
+	l.openedSentAt = now
 	if !l.AllRead(FormRuns) {
 		l.opened = nil
 		return
 	}
-	some := l.opened[:min(len(l.opened), openedMost)]
+	some := l.opened[:min(len(l.opened), maxOpened)]
 	text, err := json.Marshal(Runs{some})
 	if err != nil {
 		panic(err) // strings and numbers always encode
 	}
-	l.telling, l.opened = true, l.opened[len(some):]
-	l.post(request{
+	l.sendingOpened, l.opened = true, l.opened[len(some):]
+	l.enqueue(request{
 		op: Op{Path: RunsPath(l.cfg.Self.ID), Value: text, Lease: l.nodeLease().id},
 		then: func(res Result, _ Answer, err error) {
-			if l.telling = false; !res.Done && !errors.Is(err, ErrRefused) { // else the claims have told nearly as much
+			l.sendingOpened = false
+			if !res.Done && !errors.Is(err, ErrRefused) { // else the claims have told nearly as much
 				l.opened = slices.Concat(some, l.opened)
-				l.quietTo = l.cfg.Clock().Add(checkEvery)
+				l.openedRetryAt = l.cfg.Clock().Add(holdScanInterval)
 			}
 		},
 	})

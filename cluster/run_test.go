@@ -13,16 +13,16 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 )
 
-// finishing runs resources that have something to finish when they are told to stop: it takes as long as they are held,
+// finishingRunner runs resources that have something to finish when they are told to stop: it takes as long as they are held,
 // and finish at most.
-type finishing struct {
+type finishingRunner struct {
 	finish time.Duration
 	ended  chan error // why what was finished ended, nil if it was done
 }
 
-func (*finishing) Check(json.RawMessage) error { return nil }
+func (*finishingRunner) Check(json.RawMessage) error { return nil }
 
-func (f *finishing) Run(ctx context.Context, c cluster.Claim) error {
+func (f *finishingRunner) Run(ctx context.Context, c cluster.Claim) error {
 	<-ctx.Done()
 	select {
 	case <-c.Held.Done():
@@ -34,9 +34,9 @@ func (f *finishing) Run(ctx context.Context, c cluster.Claim) error {
 }
 
 // startFinishing starts node a with a runner that finishes for longer than a TTL.
-func startFinishing(t *testing.T) (*rig, *rigNode, *finishing) {
+func startFinishing(t *testing.T) (*rig, *rigNode, *finishingRunner) {
 	r := newRig(t, 1)
-	runner := &finishing{finish: 15 * time.Second, ended: make(chan error, 10)}
+	runner := &finishingRunner{finish: 15 * time.Second, ended: make(chan error, 10)}
 	a := r.start("a", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) {
 		c.Runners = map[string]cluster.Runner{"x": runner}
 	})

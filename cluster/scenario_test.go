@@ -198,7 +198,7 @@ func (s *scenario) wait(args []string) {
 	for _, id := range s.ids() {
 		v := s.views[id]
 		v.fold(Batch{Rev: v.rev, Fresh: s.now}, s.now, ignore)
-		v.endRests(s.now)
+		v.endCooldowns(s.now)
 		if v.replanDue(s.now) {
 			if n := v.replan(s.now); id == "" {
 				s.printf("plan: %d targets changed\n", n)
@@ -240,7 +240,7 @@ func names(keys []Key) string {
 func (s *scenario) balance() {
 	all := map[string][]transfer{}
 	for _, id := range s.ids() {
-		if moves := s.views[id].balance(s.now, 0, func(*slot) bool { return true }); len(moves) > 0 {
+		if moves := s.views[id].planMoves(s.now, 0, func(*slot) bool { return true }); len(moves) > 0 {
 			all[id] = moves
 		}
 	}

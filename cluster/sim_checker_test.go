@@ -12,19 +12,19 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 )
 
-// ledger sees every run of every node from outside, at once and without delay, holds it against what the store
+// runChecker sees every run of every node from outside, at once and without delay, holds it against what the store
 // says at that moment, and notes what must never happen.
-type ledger struct {
-	store *clustertest.Memory
-	blind time.Duration // how long a node may run what it can't know to be deleted: 5/4 of a TTL of 8 s
-	// leastLeft is what is to be left between the end of a runner and the moment at which the store may delete its
+type runChecker struct {
+	store         *clustertest.Memory
+	deletionGrace time.Duration // how long a node may run what it can't know to be deleted: 5/4 of a TTL of 8 s
+	// minLeaseLeft is what is to be left between the end of a runner and the moment at which the store may delete its
 	// claim: with a TTL of 8 s the margin of 2 elections and 1 s, and the second by which claim leases last longer.
-	leastLeft time.Duration
+	minLeaseLeft time.Duration
 
 	mu       sync.Mutex
 	live     map[cluster.Key]entry
 	last     map[cluster.Key]int64 // highest epoch ever run
-	meddled  map[cluster.Key]meddling
+	meddled  map[cluster.Key]manualEdit
 	runs     int
 	problems []string
 }
@@ -36,8 +36,8 @@ type entry struct {
 	claim cluster.Claim // as the runner was given it
 }
 
-// meddling is what an operator did to a claim behind its holder's back. The holder may run on until it learns of that.
-type meddling struct {
+// manualEdit is what an operator did to a claim behind its holder's back. The holder may run on until it learns of that.
+type manualEdit struct {
 	rev   int64
 	until cluster.Instant
 }
@@ -50,22 +50,22 @@ type process struct {
 	listed int64 // the revision as of which it first listed
 }
 
-func newLedger(store *clustertest.Memory) *ledger {
-	return &ledger{
-		store: store, blind: 10 * time.Second, leastLeft: 4 * time.Second,
-		live: map[cluster.Key]entry{}, last: map[cluster.Key]int64{}, meddled: map[cluster.Key]meddling{},
+func newRunChecker(store *clustertest.Memory) *runChecker {
+	return &runChecker{
+		store: store, deletionGrace: 10 * time.Second, minLeaseLeft: 4 * time.Second,
+		live: map[cluster.Key]entry{}, last: map[cluster.Key]int64{}, meddled: map[cluster.Key]manualEdit{},
 	}
 }
 
 // begin notes that a runner has begun.
-func (l *ledger) begin(p *process, c cluster.Claim) {
+func (l *runChecker) begin(p *process, c cluster.Claim) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if p.dead {
 		return
 	}
 	l.runs++
-	if other, held := l.live[c.Key]; held && !l.unknowing(p, c.Key) {
+	if other, held := l.live[c.Key]; held && !l.listedAfterEdit(p, c.Key) {
 		l.problem("%s runs on %s at epoch %d and on %s at epoch %d", c.Key, other.by.name, other.epoch, p.name, c.Epoch)
 	}
 	if c.Epoch <= l.last[c.Key] {
@@ -77,7 +77,7 @@ func (l *ledger) begin(p *process, c cluster.Claim) {
 }
 
 // end notes that a runner has returned: only now may anything become of the claim.
-func (l *ledger) end(p *process, c cluster.Claim) {
+func (l *runChecker) end(p *process, c cluster.Claim) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if p.dead {
@@ -90,7 +90,7 @@ func (l *ledger) end(p *process, c cluster.Claim) {
 }
 
 // verify checks that a run's claim stands in the store, under the run's epoch and on a lease that will not end soon.
-func (l *ledger) verify(what string, p *process, c cluster.Claim) {
+func (l *runChecker) verify(what string, p *process, c cluster.Claim) {
 	claim, _ := l.store.Get(cluster.ClaimPath(c.Key))
 	left, exists := l.store.TimeToLive(claim.Lease)
 	m := l.meddled[c.Key]
@@ -100,14 +100,14 @@ func (l *ledger) verify(what string, p *process, c cluster.Claim) {
 		l.problem("%s %s on %s at epoch %d though its claim in the store is at %d", c.Key, what, p.name, c.Epoch, claim.Rev)
 	case released(claim.Value):
 		l.problem("%s %s on %s at epoch %d under a claim that says that it is released", c.Key, what, p.name, c.Epoch)
-	case !exists && l.leastLeft > 0 || left < l.leastLeft:
+	case !exists && l.minLeaseLeft > 0 || left < l.minLeaseLeft:
 		l.problem("%s %s on %s at epoch %d with only %v left on lease %s", c.Key, what, p.name, c.Epoch, left, claim.Lease)
 	}
 }
 
 // kill ends a process, and with it everything it runs, which is checked as if it had returned when the process ended
 // itself.
-func (l *ledger) kill(p *process, itself bool) {
+func (l *runChecker) kill(p *process, itself bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if p.dead {
@@ -125,54 +125,54 @@ func (l *ledger) kill(p *process, itself bool) {
 	}
 }
 
-func (l *ledger) isDead(p *process) bool {
+func (l *runChecker) isDead(p *process) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return p.dead
 }
 
-// meddle does what an operator does to claims, and excuses their holders for as long as they may not know. Those who
+// editClaims does what an operator does to claims, and excuses their holders for as long as they may not know. Those who
 // list in that time can't know of it either: what they then run beside a holder is excused too.
-func (l *ledger) meddle(do func() (keys []cluster.Key)) {
+func (l *runChecker) editClaims(do func() (keys []cluster.Key)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, key := range do() {
-		l.meddled[key] = meddling{l.store.Rev(), l.store.Now().Add(l.blind)}
+		l.meddled[key] = manualEdit{l.store.Rev(), l.store.Now().Add(l.deletionGrace)}
 	}
 }
 
-// unknowing tells whether a process lists too late to know of what an operator did.
-func (l *ledger) unknowing(p *process, key cluster.Key) bool {
+// listedAfterEdit tells whether a process lists too late to know of what an operator did.
+func (l *runChecker) listedAfterEdit(p *process, key cluster.Key) bool {
 	m := l.meddled[key]
 	return m.rev != 0 && m.rev <= p.listed && l.store.Now() <= m.until
 }
 
-// lists notes that a process begins a term with what the store holds now.
-func (l *ledger) lists(p *process) {
+// recordListing notes that a process begins a term with what the store holds now.
+func (l *runChecker) recordListing(p *process) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p.listed = l.store.Rev()
 }
 
-func (l *ledger) problem(format string, args ...any) {
+func (l *runChecker) problem(format string, args ...any) {
 	l.problems = append(l.problems, fmt.Sprintf(format, args...))
 }
 
 // report notes what somebody else has found.
-func (l *ledger) report(format string, args ...any) {
+func (l *runChecker) report(format string, args ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.problem(format, args...)
 }
 
-func (l *ledger) found() []string {
+func (l *runChecker) found() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.problems)
 }
 
 // heldBy returns which process runs each resource that runs.
-func (l *ledger) heldBy() map[cluster.Key]*process {
+func (l *runChecker) heldBy() map[cluster.Key]*process {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	held := map[cluster.Key]*process{}
@@ -183,7 +183,7 @@ func (l *ledger) heldBy() map[cluster.Key]*process {
 }
 
 // epochs returns under which epoch each resource runs.
-func (l *ledger) epochs() map[cluster.Key]int64 {
+func (l *runChecker) epochs() map[cluster.Key]int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	running := map[cluster.Key]int64{}
@@ -194,7 +194,7 @@ func (l *ledger) epochs() map[cluster.Key]int64 {
 }
 
 // claimOf returns the claim of the run that is live, the zero one if there is none.
-func (l *ledger) claimOf(key cluster.Key) cluster.Claim {
+func (l *runChecker) claimOf(key cluster.Key) cluster.Claim {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.live[key].claim
@@ -202,7 +202,7 @@ func (l *ledger) claimOf(key cluster.Key) cluster.Claim {
 
 // auditor reads the store's log as it is written and reports what no node may write, whatever its runners do.
 type auditor struct {
-	ledger *ledger
+	ledger *runChecker
 	nodes  map[string]cluster.Node
 	names  map[cluster.TermID]string // every term there ever was
 	claims map[cluster.Key]cluster.Record
@@ -211,10 +211,10 @@ type auditor struct {
 	listed []cluster.Record                // by the listing under way
 }
 
-// mostOnLease is what design §4 allows on a lease, and what rounding up each node's part of a quota may add.
-const mostOnLease = 1000 + 5
+// maxClaimsOnLease is what design §4 allows on a lease, and what rounding up each node's part of a quota may add.
+const maxClaimsOnLease = 1000 + 5
 
-func newAuditor(l *ledger) *auditor {
+func newAuditor(l *runChecker) *auditor {
 	return &auditor{
 		ledger: l, nodes: map[string]cluster.Node{}, names: map[cluster.TermID]string{},
 		claims: map[cluster.Key]cluster.Record{}, loads: map[cluster.LeaseID]int{}, over: map[cluster.TermID]cluster.Over{},
@@ -247,7 +247,7 @@ func (a *auditor) relist(b cluster.Batch) {
 	if !b.Complete {
 		return
 	}
-	quiet := newAuditor(newLedger(a.ledger.store))
+	quiet := newAuditor(newRunChecker(a.ledger.store))
 	quiet.names, quiet.over = a.names, a.over
 	for _, r := range a.listed {
 		quiet.read(r)
@@ -302,7 +302,7 @@ func (a *auditor) claim(key cluster.Key, r cluster.Record) {
 	switch {
 	case r.Lease == 0:
 		a.ledger.report("the claim of %s was put on no lease", key)
-	case a.loads[r.Lease] > mostOnLease:
+	case a.loads[r.Lease] > maxClaimsOnLease:
 		a.ledger.report("%d claims are on lease %s", a.loads[r.Lease], r.Lease)
 	case there && was.Lease.Term() != r.Lease.Term() && !a.isOver(was.Lease):
 		a.handOff(key, was, r)

@@ -21,13 +21,13 @@ import (
 // sim is a whole cluster in one bubble of virtual time: nodes that run the code that ships, a store with every
 // fault that clustertest knows, a ledger that sees all runs from outside and an auditor that reads all that is written.
 type sim struct {
-	t      *testing.T
-	rng    *rand.Rand
-	memory *clustertest.Memory
-	ledger *ledger
-	group  sync.WaitGroup
-	over   chan struct{} // closed when the simulation ends
-	stop   context.CancelFunc
+	t       *testing.T
+	rng     *rand.Rand
+	memory  *clustertest.Memory
+	checker *runChecker
+	group   sync.WaitGroup
+	over    chan struct{} // closed when the simulation ends
+	stop    context.CancelFunc
 
 	nodes map[string]*simNode    // that run now, by name
 	specs map[cluster.Key]string // what the user wants
@@ -35,12 +35,12 @@ type sim struct {
 	started func(*simNode) // called for each process that starts; may be nil
 
 	mu    sync.Mutex
-	pids  []*simNode // every process there ever was; guarded by mu
-	trace []line     // guarded by mu
+	pids  []*simNode   // every process there ever was; guarded by mu
+	trace []traceEntry // guarded by mu
 }
 
-// line is something that happened.
-type line struct {
+// traceEntry is something that happened.
+type traceEntry struct {
 	at    cluster.Instant
 	by    string
 	rev   int64
@@ -52,10 +52,10 @@ func newSim(t *testing.T, seed uint64) *sim {
 		t: t, rng: rand.New(rand.NewPCG(seed, 1)), memory: clustertest.NewMemory(seed),
 		over: make(chan struct{}), nodes: map[string]*simNode{}, specs: map[cluster.Key]string{},
 	}
-	s.ledger = newLedger(s.memory)
+	s.checker = newRunChecker(s.memory)
 	ctx, stop := context.WithCancel(context.Background())
 	s.stop = stop
-	s.group.Go(func() { newAuditor(s.ledger).audit(ctx, s.memory.Client("auditor")) })
+	s.group.Go(func() { newAuditor(s.checker).audit(ctx, s.memory.Client("auditor")) })
 	return s
 }
 
@@ -79,14 +79,14 @@ func (s *sim) remove(key cluster.Key) {
 }
 
 func (s *sim) note(format string, args ...any) {
-	s.keep("", cluster.Event{Reason: fmt.Sprintf(format, args...)})
+	s.recordEvent("", cluster.Event{Reason: fmt.Sprintf(format, args...)})
 }
 
-func (s *sim) keep(by string, e cluster.Event) {
+func (s *sim) recordEvent(by string, e cluster.Event) {
 	rev := s.memory.Rev()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.trace = append(s.trace, line{s.memory.Now(), by, rev, e})
+	s.trace = append(s.trace, traceEntry{s.memory.Now(), by, rev, e})
 }
 
 // events returns what a node has told of a type, all nodes for "".
@@ -103,7 +103,7 @@ func (s *sim) events(by string, of cluster.EventType) []cluster.Event {
 	return found
 }
 
-func (l line) String() string {
+func (l traceEntry) String() string {
 	e := l.event
 	at := fmt.Sprintf("%9.3fs rev %-4d %-5s", time.Duration(l.at).Seconds()-3600, l.rev, l.by)
 	if e.Type == "" {
@@ -131,7 +131,7 @@ func (l line) String() string {
 // check fails the test when something has gone wrong.
 func (s *sim) check() {
 	s.t.Helper()
-	if problems := s.ledger.found(); len(problems) > 0 {
+	if problems := s.checker.found(); len(problems) > 0 {
 		s.fail(problems...)
 	}
 }
@@ -173,7 +173,7 @@ func (s *sim) end() {
 	}
 	s.stop()
 	s.group.Wait()
-	if problems := s.ledger.found(); len(problems) > 0 {
+	if problems := s.checker.found(); len(problems) > 0 {
 		s.over = nil
 		s.fail(problems...)
 	}
@@ -185,7 +185,7 @@ func (s *sim) abandon() {
 		close(s.over)
 	}
 	for _, n := range s.pids {
-		s.ledger.kill(n.process, false)
+		s.checker.kill(n.process, false)
 		n.cut()
 	}
 	s.stop()
@@ -226,17 +226,17 @@ func (s *sim) start(name string, change ...func(*cluster.Config)) *simNode {
 		Self:    cluster.Node{ID: name, Address: name + ":7376", Life: cluster.Life{Machine: name, PID: pid}},
 		Store:   n.client,
 		Clock:   n.client.Clock,
-		Runners: map[string]cluster.Runner{"x": &slowRunner{n.process, s.ledger, s.over}},
+		Runners: map[string]cluster.Runner{"x": &slowRunner{n.process, s.checker, s.over}},
 		Abort:   aborted,
-		Judge:   s.judge,
+		Judge:   s.checkProcess,
 		Observe: func(e cluster.Event) { s.observe(n, e) },
 		Guard:   n.guard,
 		Exit: func(err error) {
 			s.note("%s exits: %v", n.process.name, err)
 			if !n.mayExit.Load() {
-				s.ledger.report("%s had to exit though its runners stop in time: %v", n.process.name, err)
+				s.checker.report("%s had to exit though its runners stop in time: %v", n.process.name, err)
 			}
-			s.ledger.kill(n.process, true)
+			s.checker.kill(n.process, true)
 			runtime.Goexit() // the rest of the process is ended by reap
 		},
 	}
@@ -260,7 +260,7 @@ func (s *sim) start(name string, change ...func(*cluster.Config)) *simNode {
 		n.mu.Lock()
 		n.err = err
 		n.mu.Unlock()
-		s.ledger.kill(n.process, true)
+		s.checker.kill(n.process, true)
 	})
 	if s.started != nil {
 		s.started(n)
@@ -269,9 +269,9 @@ func (s *sim) start(name string, change ...func(*cluster.Config)) *simNode {
 }
 
 func (s *sim) observe(n *simNode, e cluster.Event) {
-	s.keep(n.process.name, e)
+	s.recordEvent(n.process.name, e)
 	if e.Type == cluster.Listed && e.Reason == "start" {
-		s.ledger.lists(n.process)
+		s.checker.recordListing(n.process)
 	}
 	n.mu.Lock()
 	blocked := n.blocked
@@ -305,15 +305,15 @@ func (n *simNode) unblock() {
 	}
 }
 
-// judge looks at an earlier process of the same machine; sometimes it can't tell.
-func (s *sim) judge(l cluster.Life) cluster.Verdict {
+// checkProcess looks at an earlier process of the same machine; sometimes it can't tell.
+func (s *sim) checkProcess(l cluster.Life) cluster.Verdict {
 	s.mu.Lock()
 	other := s.pids[l.PID]
 	s.mu.Unlock()
 	switch {
 	case l.PID%3 == 0:
 		return cluster.Unknown
-	case s.ledger.isDead(other.process):
+	case s.checker.isDead(other.process):
 		return cluster.Dead
 	}
 	return cluster.Alive
@@ -325,7 +325,7 @@ func (s *sim) crash(name string, supervised bool) {
 	n := s.nodes[name]
 	delete(s.nodes, name)
 	s.note("%s crashes, supervised %v", n.process.name, supervised)
-	s.ledger.kill(n.process, false)
+	s.checker.kill(n.process, false)
 	n.cut()
 	if !supervised {
 		return
@@ -373,7 +373,7 @@ func (n *simNode) cut() {
 // reap ends what is left of processes that ended themselves; no supervisor was there to revoke their leases.
 func (s *sim) reap() {
 	for name, n := range s.nodes {
-		if s.ledger.isDead(n.process) {
+		if s.checker.isDead(n.process) {
 			s.crash(name, false)
 		}
 	}
@@ -405,8 +405,8 @@ func (s *sim) settle(within time.Duration) time.Duration {
 	return time.Since(began)
 }
 
-// calm takes all faults away and waits until everything that should be held is. Promise 5 gives it a bounded time.
-func (s *sim) calm(names []string) {
+// healAndSettle takes all faults away and waits until everything that should be held is. Promise 5 gives it a bounded time.
+func (s *sim) healAndSettle(names []string) {
 	s.note("calm")
 	s.reap()
 	s.memory.Adjust(func(set *clustertest.Settings) {
@@ -444,7 +444,7 @@ func paused(spec string) bool { return strings.Contains(spec, `"paused":true`) }
 // missing says what is held and should not be, or the other way round.
 func (s *sim) missing() []string {
 	var wrong []string
-	held := s.ledger.heldBy()
+	held := s.checker.heldBy()
 	for key, spec := range s.specs {
 		if held[key] == nil && !paused(spec) {
 			wrong = append(wrong, key.String()+" is held by nobody")
@@ -469,7 +469,7 @@ func (s *sim) counts() map[string]int {
 	for name, n := range s.nodes {
 		count[name], by[n.process] = 0, name
 	}
-	for _, p := range s.ledger.heldBy() {
+	for _, p := range s.checker.heldBy() {
 		if name, ok := by[p]; ok {
 			count[name]++
 		}
@@ -477,8 +477,8 @@ func (s *sim) counts() map[string]int {
 	return count
 }
 
-// balanced fails the test when some node runs more than one resource more than another.
-func (s *sim) balanced(names []string) {
+// requireBalanced fails the test when some node runs more than one resource more than another.
+func (s *sim) requireBalanced(names []string) {
 	count := s.counts()
 	least, most := len(s.specs), 0
 	for _, name := range names {
@@ -506,7 +506,7 @@ func (s *sim) checkTolerance(names []string) {
 // slowRunner runs resources that do nothing but take their time to stop. Words in a spec make it do worse.
 type slowRunner struct {
 	process *process
-	ledger  *ledger
+	ledger  *runChecker
 	over    <-chan struct{} // closed when the simulation is over: even what hangs returns then
 }
 

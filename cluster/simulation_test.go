@@ -46,10 +46,10 @@ func simulate(s *sim) {
 			s.fault(names)
 			s.check()
 		}
-		s.calm(names)
+		s.healAndSettle(names)
 	}
 	s.end()
-	s.t.Logf("%d runs on %d nodes, revision %d", s.ledger.runs, len(names), s.memory.Rev())
+	s.t.Logf("%d runs on %d nodes, revision %d", s.checker.runs, len(names), s.memory.Rev())
 }
 
 // fault makes one thing go wrong, or has a user or an operator do something.
@@ -77,9 +77,9 @@ func (s *sim) fault(names []string) {
 	case 4, 5:
 		s.breakStore()
 	case 6:
-		s.operate(names)
+		s.actAsOperator(names)
 	default:
-		s.use()
+		s.actAsUser()
 	}
 }
 
@@ -148,8 +148,8 @@ func (s *sim) breakStore() {
 	}
 }
 
-// operate is what operators do with etcdctl.
-func (s *sim) operate(names []string) {
+// actAsOperator is what operators do with etcdctl.
+func (s *sim) actAsOperator(names []string) {
 	name := names[s.rng.IntN(len(names))]
 	claims := s.memory.List("claims/")
 	if len(claims) == 0 {
@@ -179,14 +179,14 @@ func (s *sim) operate(names []string) {
 	}
 }
 
-// longestBid is more than a node can be blind for, and what its last request can take.
-const longestBid = 25 * time.Second
+// maxBidLifetime is more than a node can be blind for, and what its last request can take.
+const maxBidLifetime = 25 * time.Second
 
 // deleteClaims deletes claims behind the backs of holders whose keys stand. Whoever deletes a node's key and then its
 // claims has said twice that it is dead. If one of them is new all are left alone: a bid of somebody who does not know
 // of it may still be under way, and would be in time now.
 func (s *sim) deleteClaims(which func(cluster.Record) bool) (done bool) {
-	s.ledger.meddle(func() (keys []cluster.Key) {
+	s.checker.editClaims(func() (keys []cluster.Key) {
 		for _, r := range s.memory.List("claims/") {
 			if !which(r) {
 				continue
@@ -197,7 +197,7 @@ func (s *sim) deleteClaims(which func(cluster.Record) bool) (done bool) {
 				return nil
 			}
 			_, there := s.memory.Get(cluster.NodePath(claim.Node))
-			if run := s.ledger.live[place.Key]; !there || run.epoch != r.Rev || s.memory.Now().Sub(run.since) < longestBid {
+			if run := s.checker.live[place.Key]; !there || run.epoch != r.Rev || s.memory.Now().Sub(run.since) < maxBidLifetime {
 				return nil
 			}
 			keys = append(keys, place.Key)
@@ -211,8 +211,8 @@ func (s *sim) deleteClaims(which func(cluster.Record) bool) (done bool) {
 	return done
 }
 
-// use is what users do.
-func (s *sim) use() {
+// actAsUser is what users do.
+func (s *sim) actAsUser() {
 	key := resource(s.rng.IntN(40))
 	if s.specs[key] != "" && s.rng.IntN(4) == 0 {
 		s.note("user removes %s", key)
@@ -265,9 +265,9 @@ func (s *simLocks) contend(n *simNode) {
 		NewGuard: func() func(cluster.Guarded) { return func(g cluster.Guarded) { guarded.Store(g.Term, g) } },
 		Exit: func(err error) {
 			if !n.mayExit.Load() {
-				s.ledger.report("%s had to exit though its lock's function stops in time: %v", n.process.name, err)
+				s.checker.report("%s had to exit though its lock's function stops in time: %v", n.process.name, err)
 			}
-			s.ledger.kill(n.process, true)
+			s.checker.kill(n.process, true)
 			runtime.Goexit()
 		},
 	})
@@ -284,7 +284,7 @@ func (s *simLocks) contend(n *simNode) {
 	}
 	s.group.Go(func() {
 		<-n.ended
-		s.ledger.kill(n.process, false)
+		s.checker.kill(n.process, false)
 		if rand.IntN(2) == 0 {
 			ctx, cancel := context.WithTimeout(alive, 3*time.Second)
 			defer cancel()
@@ -312,13 +312,13 @@ func (s *simLocks) hold(held context.Context, p *process, name string, epoch int
 func (s *simLocks) observe(name string, now lockHolder) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ledger.isDead(now.process) {
+	if s.checker.isDead(now.process) {
 		return
 	}
 	if last := s.holders[name]; now.inside {
 		s.taken++
-		if last.inside && !s.ledger.isDead(last.process) || now.epoch <= last.epoch {
-			s.ledger.report("lock %s has two holders: %+v and %+v", name, last, now)
+		if last.inside && !s.checker.isDead(last.process) || now.epoch <= last.epoch {
+			s.checker.report("lock %s has two holders: %+v and %+v", name, last, now)
 		}
 	}
 	s.holders[name] = now
@@ -329,6 +329,6 @@ func (s *simLocks) observe(name string, now lockHolder) {
 		}
 	}
 	if left < 3*time.Second {
-		s.ledger.report("lock %s is held by %s with only %v left on its lease", name, now.process.name, left)
+		s.checker.report("lock %s is held by %s with only %v left on its lease", name, now.process.name, left)
 	}
 }

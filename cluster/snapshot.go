@@ -74,9 +74,9 @@ func Watch(ctx context.Context, store Store, clock func() Instant, see func(*Sna
 func (s *Snapshot) fold(b Batch, now Instant) {
 	s.now, s.wall = now, time.Now()
 	s.view.fold(b, now, func(*slot, Record) {})
-	s.view.endRests(now)
-	s.view.takeNews()
-	s.view.takeMalformed()
+	s.view.endCooldowns(now)
+	s.view.drainEvents()
+	s.view.drainMalformed()
 }
 
 // Rev is the revision up to which everything has been seen.
@@ -172,7 +172,7 @@ func (s *Snapshot) Explain(key Key) (Explanation, bool) {
 	if slot == nil {
 		return Explanation{}, false
 	}
-	e := Explanation{ResourceInfo: v.resourceInfo(slot, s.now, s.wall), Why: s.why(slot), Nodes: []Fit{}}
+	e := Explanation{ResourceInfo: v.resourceInfo(slot, s.now, s.wall), Why: s.explainPlacement(slot), Nodes: []Fit{}}
 	if slot.target != nil {
 		e.Target = slot.target.id
 	}
@@ -181,32 +181,32 @@ func (s *Snapshot) Explain(key Key) (Explanation, bool) {
 	}
 	e.Requires, e.Prefers = slot.class.requires, slot.class.prefers
 	for _, p := range v.members {
-		against := v.objections(slot, p)
+		against := v.ineligibilityReasons(slot, p)
 		e.Nodes = append(e.Nodes, Fit{
 			Node: p.id, Holds: slot.holder == p, Fits: len(against) == 0, Against: against,
-			Load: p.loadBeside(slot), Capacity: p.Capacity, Weight: p.Weight, Zone: p.Zone,
-			Last: p.accepts() && len(slot.class.prefers) > 0 && !slot.class.prefersNode(p),
+			Load: p.loadWithout(slot), Capacity: p.Capacity, Weight: p.Weight, Zone: p.Zone,
+			Last: p.acceptsWork() && len(slot.class.prefers) > 0 && !slot.class.prefersNode(p),
 		})
 	}
 	return e, true
 }
 
-// why says why a resource is where it is.
-func (s *Snapshot) why(slot *slot) string {
+// explainPlacement says why a resource is where it is.
+func (s *Snapshot) explainPlacement(slot *slot) string {
 	v, p := s.view, slot.holder
 	switch {
 	case p == nil && !slot.exists():
 		return "it was removed, and nobody holds it any more"
-	case slot.unheld() && slot.exists():
+	case slot.isUnheld() && slot.exists():
 		return v.unheldDetail(slot, v.unheldReason(slot), s.now)
 	case !slot.exists():
 		return fmt.Sprintf("it was removed, and %s is about to let go of it", p.id)
 	case slot.paused:
 		return fmt.Sprintf("its spec pauses it, and %s is about to let go of it", p.id)
-	case slot.bad:
+	case slot.invalid:
 		return fmt.Sprintf("%s holds it and runs the last good spec, if it has one; the newest can't be read: %s",
 			p.id, v.unusable[ResourcePath(slot.key)].err)
-	case p.stays():
+	case p.isStaying():
 		for _, m := range s.Balance().Moves {
 			if m.Key == slot.key {
 				return fmt.Sprintf("%s holds it, and is to hand it to %s: it %s", p.id, m.To, m.Why)
@@ -220,11 +220,11 @@ func (s *Snapshot) why(slot *slot) string {
 		p.id, p.state(), v.unheldDetail(slot, v.pendingReason(slot.class), s.now))
 }
 
-// objections says what keeps a node from being given a resource, nothing when it is eligible.
-func (v *view) objections(s *slot, p *peer) []string {
+// ineligibilityReasons says what keeps a node from being given a resource, nothing when it is eligible.
+func (v *view) ineligibilityReasons(s *slot, p *peer) []string {
 	var against []string
 	object := func(format string, args ...any) { against = append(against, fmt.Sprintf(format, args...)) }
-	if !p.accepts() {
+	if !p.acceptsWork() {
 		switch state := p.state(); {
 		case state != stateReady && v.cordons[p.id].Reason != "":
 			object("it is %s: %s", state, v.cordons[p.id].Reason)
@@ -234,7 +234,7 @@ func (v *view) objections(s *slot, p *peer) []string {
 			object("it doesn't know version %d of the planner", v.version)
 		}
 	}
-	if !p.runs(s.class) {
+	if !p.runsKind(s.class) {
 		object("it runs %s, not %s", strings.Join(p.Kinds, ", "), s.class.kind)
 	}
 	for _, label := range slices.Sorted(maps.Keys(s.class.requires)) {
@@ -245,7 +245,7 @@ func (v *view) objections(s *slot, p *peer) []string {
 			object("its label %s is %s, not %s", label, has, wanted)
 		}
 	}
-	if room := p.Room() - p.loadBeside(s); room < int64(s.weight) {
+	if room := p.Room() - p.loadWithout(s); room < int64(s.weight) {
 		object("it has room for %d, and the resource weighs %d", max(room, 0), s.weight)
 	}
 	return against
@@ -283,25 +283,25 @@ type Move struct {
 // imbalance that a snapshot tolerates.
 func (s *Snapshot) Balance() Balance {
 	v := s.view
-	at := max(s.now, v.calm.quietFrom()) // that the nodes were listed just now is no reason to wait
+	at := max(s.now, v.balance.quietAt()) // that the nodes were listed just now is no reason to wait
 	b := Balance{Waits: v.whyNoMoves(at), Shares: []Share{}, Moves: []Move{}}
 	after := map[*peer]int64{}
 	for _, p := range v.members {
-		if !p.accepts() {
+		if !p.acceptsWork() {
 			continue
 		}
-		v.calm.exactUntil = 0 // that the nodes were listed just now is no join
-		moves := v.pickMoves(p, v.flows(p, at), math.MaxInt, at, func(*peer) int { return math.MaxInt }, func(*slot) bool { return true })
-		clear(v.calm.moving) // pickMoves takes them for begun
+		v.balance.exactUntil = 0 // that the nodes were listed just now is no join
+		moves := v.pickMoves(p, v.balanceFlows(p, at), math.MaxInt, at, func(*peer) int { return math.MaxInt }, func(*slot) bool { return true })
+		clear(v.balance.moving) // pickMoves takes them for begun
 		for _, m := range moves {
 			weight := int64(m.slot.weight)
-			b.Moves = append(b.Moves, Move{Key: m.slot.key, Weight: weight, From: p.id, To: m.to.id, Why: whyMove[m.cause]})
+			b.Moves = append(b.Moves, Move{Key: m.slot.key, Weight: weight, From: p.id, To: m.to.id, Why: moveReasons[m.cause]})
 			after[p] -= weight
 			after[m.to] += weight
 		}
 	}
 	for _, p := range v.members {
-		if p.accepts() {
+		if p.acceptsWork() {
 			b.Shares = append(b.Shares, Share{Node: p.id, Weight: p.Weight, Load: p.load, After: p.load + after[p], NoBalance: p.NoBalance})
 		}
 	}
@@ -321,10 +321,10 @@ func (s *Snapshot) Rehearse(node string) Rehearsal {
 		return r
 	}
 	p.cordoned, p.draining = true, true
-	v.reconsider(p, foldContext{now: s.now})
+	v.updatePeerSlots(p, foldContext{now: s.now})
 	for slot := range p.held.all() {
 		switch {
-		case !slot.live():
+		case !slot.isActive():
 		case slot.target != nil:
 			r.To[slot.target.id]++
 		default:
@@ -333,7 +333,7 @@ func (s *Snapshot) Rehearse(node string) Rehearsal {
 		}
 	}
 	if v.applyCordon(p) {
-		v.reconsider(p, foldContext{now: s.now})
+		v.updatePeerSlots(p, foldContext{now: s.now})
 	}
 	slices.SortFunc(r.Bound, func(a, b PendingInfo) int { return a.Key.Compare(b.Key) })
 	return r

@@ -19,49 +19,49 @@ import (
 )
 
 const (
-	restartFirst = time.Second
-	restartMost  = time.Minute
-	// steadyAfter is how long all must have been well for what went wrong before to be forgotten.
-	steadyAfter = time.Minute
+	restartBaseDelay = time.Second
+	maxRestartDelay  = time.Minute
+	// failureResetAfter is how long all must have been well for what went wrong before to be forgotten.
+	failureResetAfter = time.Minute
 	// minDelay and maxDelay bound the delay that a runner's error names. Each attempt is a write to the store.
 	minDelay = 100 * time.Millisecond
 	maxDelay = 365 * 24 * time.Hour
-	// gaveUp begins the error with which released versions quarantined a resource after 50 failures in a row. Such a
+	// legacyQuarantinePrefix begins the error with which released versions quarantined a resource after 50 failures in a row. Such a
 	// resource is retried.
-	gaveUp = "given up after it failed "
+	legacyQuarantinePrefix = "given up after it failed "
 )
 
-// trouble is what is wrong with a hold, and what earlier holders have told of it. The zero value: nothing.
-type trouble struct {
-	failures int           // runs in a row that ended with an error
-	err      error         // of the last of them
-	retryAt  Instant       // no run before this
-	delay    time.Duration // that err names, and retryAt follows from; 0: the usual backoff
-	past     *Condition    // how the run before fared, when it was in trouble
-	before   int           // attempts in vain that earlier holders made
-	since    time.Time
-	well     Instant  // since when nothing has been wrong; 0: something is
-	tried    []string // nodes on which it went wrong again and again, in order
+// retryState is what is wrong with a hold, and what earlier holders have told of it. The zero value: nothing.
+type retryState struct {
+	failures          int           // runs in a row that ended with an error
+	err               error         // of the last of them
+	retryAt           Instant       // no run before this
+	delay             time.Duration // that err names, and retryAt follows from; 0: the usual backoff
+	lastCondition     *Condition    // how the run before fared, when it was in trouble
+	inheritedAttempts int           // attempts in vain that earlier holders made
+	since             time.Time
+	healthySince      Instant  // since when nothing has been wrong; 0: something is
+	tried             []string // nodes on which it went wrong again and again, in order
 
-	signed    string // the error that signature was computed from
-	signature signature
+	signedError string // the error that signature was computed from
+	signature   signature
 }
 
-// noTrouble is shared by all holds with which nothing is wrong, and never changed.
-var noTrouble trouble
+// emptyRetryState is shared by all holds with which nothing is wrong, and never changed.
+var emptyRetryState retryState
 
-// ownTrouble returns the hold's trouble, to be changed.
-func (h *hold) ownTrouble() *trouble {
-	if h.trouble == &noTrouble {
-		h.trouble = &trouble{}
+// mutableRetry returns the hold's trouble, to be changed.
+func (h *hold) mutableRetry() *retryState {
+	if h.retry == &emptyRetryState {
+		h.retry = &retryState{}
 	}
-	return h.trouble
+	return h.retry
 }
 
-// adoptTrouble goes on from the failures that an earlier holder noted: pauses between attempts and quarantine survive a
+// adoptStatus goes on from the failures that an earlier holder noted: pauses between attempts and quarantine survive a
 // move, as long as they are about the same spec.
-func (h *hold) adoptTrouble(rec Record, now Instant) {
-	h.note.read = true
+func (h *hold) adoptStatus(rec Record, now Instant) {
+	h.stored.wasRead = true
 	if rec.Deleted {
 		return
 	}
@@ -70,18 +70,18 @@ func (h *hold) adoptTrouble(rec Record, now Instant) {
 	if json.Unmarshal(rec.Value, &stored) != nil || s.State == "" {
 		return
 	}
-	h.note.shown = &s
-	h.note.kept = h.note.kept || s.State == stateInvalid // to be deleted once the spec is good
+	h.stored.status = &s
+	h.stored.hasLastGood = h.stored.hasLastGood || s.State == stateInvalid // to be deleted once the spec is good
 	if s.SpecRev != h.specRev {
 		return
 	}
-	t := h.ownTrouble()
-	t.since, t.tried, t.before = s.Since, s.Tried, s.Attempts
+	t := h.mutableRetry()
+	t.since, t.tried, t.inheritedAttempts = s.Since, s.Tried, s.Attempts
 	if s.NotHere {
 		return // what went wrong there says nothing about this node
 	}
 	state := s.State
-	if state == stateQuarantined && strings.HasPrefix(s.Error, gaveUp) {
+	if state == stateQuarantined && strings.HasPrefix(s.Error, legacyQuarantinePrefix) {
 		state = stateFailed
 	}
 	switch state {
@@ -103,25 +103,25 @@ func (h *hold) adoptTrouble(rec Record, now Instant) {
 		if s.Error == "" { // there was only a warning
 			return
 		}
-		t.past = &Condition{State: s.State, Err: errors.New(s.Error), Attempts: s.Attempts, NextTry: s.NextTry}
+		t.lastCondition = &Condition{State: s.State, Err: errors.New(s.Error), Attempts: s.Attempts, NextTry: s.NextTry}
 	}
-	t.retryAt = now.Add(min(max(time.Until(s.NextTry), 0), max(restartMost, t.delay)))
+	t.retryAt = now.Add(min(max(time.Until(s.NextTry), 0), max(maxRestartDelay, t.delay)))
 	s.retryAt = t.retryAt
 }
 
 // condition is how a hold fares: in the runner's words while it has any. What went wrong before counts until a runner
 // has told otherwise, or has run for a while.
 func (h *hold) condition() Condition {
-	c, t := Condition{State: stateStarting}, h.trouble
+	c, t := Condition{State: stateStarting}, h.retry
 	switch {
 	case h.run == nil && h.refused.state != "":
 		return Condition{State: h.refused.state, Err: h.refused.err, Attempts: t.failures}
-	case h.run != nil && h.run.stopping != nil:
+	case h.run != nil && h.run.stopCause != nil:
 		return Condition{State: stateStopping}
 	case h.run != nil && h.run.condition.Load() != nil:
 		c = *h.run.condition.Load()
-	case t.past != nil && t.failures == 0:
-		return *t.past
+	case t.lastCondition != nil && t.failures == 0:
+		return *t.lastCondition
 	case h.run != nil:
 		c.State = stateRunning
 	case t.failures > 0:
@@ -136,54 +136,54 @@ func (h *hold) condition() Condition {
 	return c
 }
 
-// failing tells whether something goes wrong that another node may do better, and how often it has gone wrong here.
+// failedAttempts tells whether something goes wrong that another node may do better, and how often it has gone wrong here.
 // What is refused is not: no node can do it.
-func (h *hold) failing() (attempts int, failing bool) {
+func (h *hold) failedAttempts() (attempts int, failing bool) {
 	if h.refused.state != "" {
 		return 0, false
 	}
 	c := h.condition()
 	if c.Err != nil && IsNotHere(c.Err) {
-		return tryAfter, true
+		return attemptsBeforeTrial, true
 	}
-	if h.trouble.delay > 0 { // the server has answered, so another node would do no better
+	if h.retry.delay > 0 { // the server has answered, so another node would do no better
 		return 0, c.Err != nil
 	}
-	return c.Attempts - h.trouble.before, c.Err != nil
+	return c.Attempts - h.retry.inheritedAttempts, c.Err != nil
 }
 
-// notHere tells whether this node can't run a resource at all, and another may.
-func (h *hold) notHere() bool { return IsNotHere(h.condition().Err) }
+// cannotRunHere tells whether this node can't run a resource at all, and another may.
+func (h *hold) cannotRunHere() bool { return IsNotHere(h.condition().Err) }
 
 // updateHealth updates, once a second, what is recorded of a hold's failures, and forgets them once all has been well
 // for a while. It returns whether the resource fails here again and again.
-func (h *hold) updateHealth(self string, now Instant) (ill bool) {
-	if _, failing := h.failing(); !failing && h.trouble == &noTrouble {
+func (h *hold) updateHealth(self string, now Instant) (failsRepeatedly bool) {
+	if _, failing := h.failedAttempts(); !failing && h.retry == &emptyRetryState {
 		return false
 	}
-	t := h.ownTrouble()
-	if h.run != nil && now.Sub(h.run.started) >= steadyAfter {
-		t.failures, t.err, t.past, t.delay = 0, nil, nil, 0
+	t := h.mutableRetry()
+	if h.run != nil && now.Sub(h.run.startedAt) >= failureResetAfter {
+		t.failures, t.err, t.lastCondition, t.delay = 0, nil, nil, 0
 	}
-	attempts, failing := h.failing()
-	ill = failing && attempts >= tryAfter
+	attempts, failing := h.failedAttempts()
+	failsRepeatedly = failing && attempts >= attemptsBeforeTrial
 	switch {
-	case ill && (len(t.tried) < tryMost || h.notHere()) && !slices.Contains(t.tried, self):
+	case failsRepeatedly && (len(t.tried) < maxTrialNodes || h.cannotRunHere()) && !slices.Contains(t.tried, self):
 		t.tried = append(slices.Clone(t.tried), self) // what was noted shares the old ones
-		t.well = 0
+		t.healthySince = 0
 	case failing || h.run == nil:
-		t.well = 0
-	case t.well == 0:
-		t.well = now
-	case now.Sub(t.well) >= steadyAfter && h.run.stopping == nil:
-		h.trouble = &noTrouble
+		t.healthySince = 0
+	case t.healthySince == 0:
+		t.healthySince = now
+	case now.Sub(t.healthySince) >= failureResetAfter && h.run.stopCause == nil:
+		h.retry = &emptyRetryState
 	}
-	return ill
+	return failsRepeatedly
 }
 
 // onRunEnded decides what becomes of a resource whose runner ended by itself.
 func (l *Loop) onRunEnded(h *hold, r *run, now Instant) {
-	t := h.ownTrouble()
+	t := h.mutableRetry()
 	switch {
 	case r.err == nil:
 		h.refuse(stateDone, nil)
@@ -191,29 +191,29 @@ func (l *Loop) onRunEnded(h *hold, r *run, now Instant) {
 	case IsPermanent(r.err):
 		l.quarantine(h, r.err)
 		return
-	case now.Sub(r.started) >= steadyAfter:
+	case now.Sub(r.startedAt) >= failureResetAfter:
 		t.failures = 0
 	}
 	t.failures++
 	t.err = r.err
-	l.tell(Event{Type: Failed, Key: h.key, Epoch: r.epoch, Err: r.err, Count: t.failures})
+	l.emit(Event{Type: Failed, Key: h.key, Epoch: r.epoch, Err: r.err, Count: t.failures})
 	t.delay = namedDelay(r.err)
-	t.retryAt = now.Add(cmp.Or(t.delay, restartPause(t.failures)))
-	l.markLater(h, t.retryAt)
+	t.retryAt = now.Add(cmp.Or(t.delay, restartBackoff(t.failures)))
+	l.markDirtyAt(h, t.retryAt)
 }
 
 // quarantine keeps a resource from being run until its spec is put again, which is what drm retry does.
 func (l *Loop) quarantine(h *hold, why error) {
 	h.refuse(stateQuarantined, why)
-	l.tell(Event{Type: Quarantined, Key: h.key, Err: why})
+	l.emit(Event{Type: Quarantined, Key: h.key, Err: why})
 }
 
-// restartPause draws from the whole range up to a doubling bound (full jitter), so that what failed together
+// restartBackoff draws from the whole range up to a doubling bound (full jitter), so that what failed together
 // doesn't come back together. See "Exponential Backoff and Jitter", AWS Architecture Blog, 2015.
-func restartPause(failures int) time.Duration {
-	bound := restartMost
+func restartBackoff(failures int) time.Duration {
+	bound := maxRestartDelay
 	if failures < 7 {
-		bound = min(bound, restartFirst<<failures)
+		bound = min(bound, restartBaseDelay<<failures)
 	}
 	return rand.N(bound) + time.Millisecond
 }
@@ -228,119 +228,121 @@ func namedDelay(err error) time.Duration {
 	return delay + rand.N(min(delay/10, time.Second))
 }
 
-// lastGood is the name under which the holder keeps the last good spec while the newest one is invalid, so that the
+// lastGoodName is the name under which the holder keeps the last good spec while the newest one is invalid, so that the
 // next holder can go on with it.
-const lastGood = "spec"
+const lastGoodName = "spec"
 
 const (
-	checkEvery = time.Second // how often conditions are looked at
-	// notesMost is how many status/ keys a node writes or deletes each time it looks: one request. Ten thousand
+	holdScanInterval = time.Second // how often conditions are looked at
+	// maxStatusWrites is how many status/ keys a node writes or deletes each time it looks: one request. Ten thousand
 	// resources that all fail then cost the store no more than that, and it takes longer until all of it is written
 	// down.
-	notesMost = MaxCommit
-	// noteLeast is how long a status/ key stands at least. While trouble goes on it doubles with each write up to
+	maxStatusWrites = MaxCommit
+	// minStatusInterval is how long a status/ key stands at least. While trouble goes on it doubles with each write up to
 	// noteRarest.
-	noteLeast  = time.Second
-	noteRarest = time.Minute
-	// errorMost is how many bytes of an error are noted.
-	errorMost = 1 << 10
+	minStatusInterval = time.Second
+	maxStatusInterval = time.Minute
+	// maxErrorBytes is how many bytes of an error are noted.
+	maxErrorBytes = 1 << 10
 )
 
-// note is what has been written about a hold beside its claim. A healthy resource has none.
-type note struct {
-	shown   *Status // what status/ holds; nil: nothing
-	writes  int     // of the same trouble
-	at      Instant // of the last of them
-	read    bool    // what it held when the claim came is known
-	kept    bool    // the last good spec is in state/
-	writing bool
+// storedState is what has been written about a hold beside its claim. A healthy resource has none.
+type storedState struct {
+	status      *Status // what status/ holds; nil: nothing
+	writes      int     // of the same trouble
+	writtenAt   Instant // of the last of them
+	wasRead     bool    // what it held when the claim came is known
+	hasLastGood bool    // the last good spec is in state/
+	writing     bool
 }
 
-// left names what may be in the store beside the claim.
-func (n *note) left(key Key) []string {
+// paths names what may be in the store beside the claim.
+func (n *storedState) paths(key Key) []string {
 	var paths []string
-	if n.shown != nil || !n.read {
+	if n.status != nil || !n.wasRead {
 		paths = append(paths, StatusPath(key))
 	}
-	if n.kept || !n.read {
-		paths = append(paths, StatePath(key, lastGood))
+	if n.hasLastGood || !n.wasRead {
+		paths = append(paths, StatePath(key, lastGoodName))
 	}
 	return paths
 }
 
-// pace is for how long what was written last is to stay as it is.
-func (n *note) pace() time.Duration { return min(noteLeast<<min(n.writes, 6), noteRarest) }
-
-// checkPause is the time between two looks at all holds. Tens of thousands take a tenth of a second, and what is still
-// to be claimed is more urgent.
-func (l *Loop) checkPause() time.Duration {
-	if len(l.holds) > 10*fewHolds && len(l.asking) > 0 {
-		return 5 * checkEvery
-	}
-	return checkEvery
+// writeInterval is for how long what was written last is to stay as it is.
+func (n *storedState) writeInterval() time.Duration {
+	return min(minStatusInterval<<min(n.writes, 6), maxStatusInterval)
 }
 
-// checkHolds updates, once a second, what is recorded of each hold's failures, writes to the store what others must
+// scanInterval is the time between two looks at all holds. Tens of thousands take a tenth of a second, and what is still
+// to be claimed is more urgent.
+func (l *Loop) scanInterval() time.Duration {
+	if len(l.holds) > 10*fewHolds && len(l.pendingBids) > 0 {
+		return 5 * holdScanInterval
+	}
+	return holdScanInterval
+}
+
+// scanHolds updates, once a second, what is recorded of each hold's failures, writes to the store what others must
 // know of them, and publishes the gauges.
-func (l *Loop) checkHolds(now Instant) {
+func (l *Loop) scanHolds(now Instant) {
 	l.publishStats(now)
-	if now.Sub(l.checkedAt) < l.checkPause() {
+	if now.Sub(l.scannedAt) < l.scanInterval() {
 		return
 	}
-	l.checkedAt = now
-	budget, ill := notesMost, 0
+	l.scannedAt = now
+	budget, failing := maxStatusWrites, 0
 	for _, h := range l.holds {
 		if h.updateHealth(l.cfg.Self.ID, now) {
-			ill++
+			failing++
 		}
-		l.noteFailure(h, now)
+		l.recordSignature(h, now)
 		l.reportStuckRunner(h, now)
-		l.keepLastGood(h) // first: it matters more, and one write is under way at a time
-		if budget > 0 && l.noteStatus(h, now) {
+		l.syncLastGood(h) // first: it matters more, and one write is under way at a time
+		if budget > 0 && l.syncStatus(h, now) {
 			budget--
 		}
-		l.tryElsewhere(h, now)
+		l.maybeStartTrial(h, now)
 	}
 	l.publishFailures(now)
 	l.checkTrials(now)
-	l.updateWeight(ill, now)
+	l.updateWeight(failing, now)
 }
 
 // reportStuckRunner tells of a runner that was told to stop and hasn't returned, while its lease is trusted: the
 // resource can be neither run nor moved. Its move is given up, so that others need not wait for it.
 func (l *Loop) reportStuckRunner(h *hold, now Instant) {
-	patience := 5*l.term.timing.stop + l.cfg.StopGrace
-	if h.run == nil || h.run.stopping == nil || h.run.reportedStuck || now.Sub(h.run.stopAt) < patience {
+	timeout := 5*l.term.timing.stop + l.cfg.StopGrace
+	if h.run == nil || h.run.stopCause == nil || h.run.reportedStuck || now.Sub(h.run.stopAt) < timeout {
 		return
 	}
 	h.run.reportedStuck = true
 	h.move = nil
-	l.tell(Event{Type: Stuck, Key: h.key, Epoch: h.run.epoch, Err: fmt.Errorf(
+	l.emit(Event{Type: Stuck, Key: h.key, Epoch: h.run.epoch, Err: fmt.Errorf(
 		"stop resource: its runner was told to stop (%w) and has not returned for %v; it is run and moved no more until it does",
-		h.run.stopping, patience)})
+		h.run.stopCause, timeout)})
 }
 
-// noteStatus writes status/ while something is wrong with a hold, and deletes it once all is well. It returns whether
+// syncStatus writes status/ while something is wrong with a hold, and deletes it once all is well. It returns whether
 // it has begun to.
-func (l *Loop) noteStatus(h *hold, now Instant) bool {
-	n, c := &h.note, h.condition()
-	wrong := c.Err != nil || h.warning != nil || h.run == nil && h.refused.state != ""
-	since := now.Sub(n.at)
+func (l *Loop) syncStatus(h *hold, now Instant) bool {
+	n, c := &h.stored, h.condition()
+	unhealthy := c.Err != nil || h.warning != nil || h.run == nil && h.refused.state != ""
+	since := now.Sub(n.writtenAt)
 	switch {
-	case n.writing || h.busy || h.epoch == 0 || h.run != nil && h.run.stopping != nil:
+	case n.writing || h.requestPending || h.epoch == 0 || h.run != nil && h.run.stopCause != nil:
 		return false
-	case !wrong && (n.shown == nil || h.run == nil || n.at != 0 && since < noteLeast):
+	case !unhealthy && (n.status == nil || h.run == nil || n.writtenAt != 0 && since < minStatusInterval):
 		return false
-	case !wrong:
-		n.at = now
-		l.write(h, Op{Path: StatusPath(h.key), Delete: true}, func() { n.shown = nil })
+	case !unhealthy:
+		n.writtenAt = now
+		l.writeGuarded(h, Op{Path: StatusPath(h.key), Delete: true}, func() { n.status = nil })
 		return true
 	}
-	s := l.status(h, c, now)
-	if n.shown != nil && !s.news(n.shown) && (s.same(n.shown) || n.at != 0 && since < n.pace()) {
+	s := l.buildStatus(h, c, now)
+	if n.status != nil && !s.mustWriteNow(n.status) && (s.sameAs(n.status) || n.writtenAt != 0 && since < n.writeInterval()) {
 		return false
 	}
-	if n.shown == nil && since >= noteRarest {
+	if n.status == nil && since >= maxStatusInterval {
 		n.writes = 0 // another trouble
 	}
 	l.writeStatus(h, s, now)
@@ -348,9 +350,9 @@ func (l *Loop) noteStatus(h *hold, now Instant) bool {
 }
 
 func (l *Loop) writeStatus(h *hold, s *Status, now Instant) {
-	h.note.at = now
-	h.note.writes++
-	l.write(h, Op{Path: StatusPath(h.key), Value: statusText(s)}, func() { h.note.shown = s })
+	h.stored.writtenAt = now
+	h.stored.writes++
+	l.writeGuarded(h, Op{Path: StatusPath(h.key), Value: encodeStatus(s)}, func() { h.stored.status = s })
 }
 
 // storedStatus is the value of a status/ key.
@@ -360,7 +362,7 @@ type storedStatus struct {
 	Delay Duration `json:"retry_after,omitempty"`
 }
 
-func statusText(s *Status) []byte {
+func encodeStatus(s *Status) []byte {
 	stored := storedStatus{s, Duration(s.delay)}
 	text, err := json.Marshal(stored)
 	if err != nil { // a runner has reported a time that JSON can't hold
@@ -370,9 +372,9 @@ func statusText(s *Status) []byte {
 	return text
 }
 
-// status returns what is written below status/ about a hold in this condition.
-func (l *Loop) status(h *hold, c Condition, now Instant) *Status {
-	t := h.ownTrouble()
+// buildStatus returns what is written below status/ about a hold in this condition.
+func (l *Loop) buildStatus(h *hold, c Condition, now Instant) *Status {
+	t := h.mutableRetry()
 	if t.since.IsZero() {
 		t.since = time.Now()
 	}
@@ -380,7 +382,7 @@ func (l *Loop) status(h *hold, c Condition, now Instant) *Status {
 		Node: l.cfg.Self.ID, Epoch: h.epoch, State: c.State, Attempts: c.Attempts, NextTry: c.NextTry,
 		Since: t.since, SpecRev: h.specRev, Tried: t.tried, NotHere: IsNotHere(c.Err), delay: t.delay, retryAt: t.retryAt,
 	}
-	s.Error, s.Warning = noted(c.Err), noted(h.warning)
+	s.Error, s.Warning = truncateError(c.Err), truncateError(h.warning)
 	switch {
 	case h.refused.state == stateDone:
 		s.SpecRev, s.SpecHash = h.refused.rev, hashWork(h.spec)
@@ -392,67 +394,67 @@ func (l *Loop) status(h *hold, c Condition, now Instant) *Status {
 	return s
 }
 
-// noted is as much of an error as is written down.
-func noted(err error) string {
+// truncateError is as much of an error as is written down.
+func truncateError(err error) string {
 	if err == nil {
 		return ""
 	}
 	text := err.Error()
-	return strings.ToValidUTF8(text[:min(len(text), errorMost)], "")
+	return strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
 }
 
-// news tells whether a status is by another node than the last, or says that one more has tried: that is written at
+// mustWriteNow tells whether a status is by another node than the last, or says that one more has tried: that is written at
 // once.
-func (s *Status) news(last *Status) bool {
+func (s *Status) mustWriteNow(last *Status) bool {
 	return s.Node != last.Node || len(s.Tried) != len(last.Tried)
 }
 
-// same tells whether a status says the same as the last, the time of the next try apart.
-func (s *Status) same(last *Status) bool {
-	return !s.news(last) && s.State == last.State && s.Error == last.Error && s.Warning == last.Warning &&
+// sameAs tells whether a status says the same as the last, the time of the next try apart.
+func (s *Status) sameAs(last *Status) bool {
+	return !s.mustWriteNow(last) && s.State == last.State && s.Error == last.Error && s.Warning == last.Warning &&
 		s.Attempts == last.Attempts && s.SpecRev == last.SpecRev
 }
 
-// clearNotes deletes what is noted about a hold that is to be released, and returns whether nothing is left.
-func (l *Loop) clearNotes(h *hold) bool {
-	n := &h.note
-	paths := n.left(h.key)
+// clearStoredState deletes what is noted about a hold that is to be released, and returns whether nothing is left.
+func (l *Loop) clearStoredState(h *hold) bool {
+	n := &h.stored
+	paths := n.paths(h.key)
 	if len(paths) == 0 || n.writing {
 		return len(paths) == 0 && !n.writing
 	}
-	l.write(h, Op{Path: paths[0], Delete: true}, func() {
+	l.writeGuarded(h, Op{Path: paths[0], Delete: true}, func() {
 		if paths[0] == StatusPath(h.key) {
-			n.shown, n.read, n.kept = nil, true, n.kept || !n.read
+			n.status, n.wasRead, n.hasLastGood = nil, true, n.hasLastGood || !n.wasRead
 		} else {
-			n.kept = false
+			n.hasLastGood = false
 		}
 	})
 	return false
 }
 
-// keepLastGood keeps the last good spec in the store while the newest is invalid. It returns whether all is as it
+// syncLastGood keeps the last good spec in the store while the newest is invalid. It returns whether all is as it
 // should be; if not, a write is under way whose answer has the hold looked at again.
-func (l *Loop) keepLastGood(h *hold) bool {
-	n := &h.note
-	want := h.refused.state == stateInvalid && h.refused.rev != h.specRev && l.unwanted(h) == nil
+func (l *Loop) syncLastGood(h *hold) bool {
+	n := &h.stored
+	want := h.refused.state == stateInvalid && h.refused.rev != h.specRev && l.releaseReason(h) == nil
 	switch {
-	case want == n.kept || l.awaitsCheck(h.key): // a verdict may change what is wanted
+	case want == n.hasLastGood || l.awaitsCheck(h.key): // a verdict may change what is wanted
 		return true
-	case n.writing || h.busy:
+	case n.writing || h.requestPending:
 	case want:
-		l.write(h, Op{Path: StatePath(h.key, lastGood), Value: h.spec}, func() { n.kept = true })
+		l.writeGuarded(h, Op{Path: StatePath(h.key, lastGoodName), Value: h.spec}, func() { n.hasLastGood = true })
 	default:
-		l.write(h, Op{Path: StatePath(h.key, lastGood), Delete: true}, func() { n.kept = false })
+		l.writeGuarded(h, Op{Path: StatePath(h.key, lastGoodName), Delete: true}, func() { n.hasLastGood = false })
 	}
 	return false
 }
 
-// write makes a write on the resource's behalf, guarded by its epoch.
-func (l *Loop) write(h *hold, op Op, done func()) {
-	h.note.writing = true
+// writeGuarded makes a write on the resource's behalf, guarded by its epoch.
+func (l *Loop) writeGuarded(h *hold, op Op, done func()) {
+	h.stored.writing = true
 	op.If = []Guard{{ClaimPath(h.key), h.epoch}}
-	l.post(request{op: op, then: func(res Result, _ Answer, err error) {
-		h.note.writing = false
+	l.enqueue(request{op: op, then: func(res Result, _ Answer, err error) {
+		h.stored.writing = false
 		if res.Done {
 			done()
 		}
@@ -479,12 +481,12 @@ func Retry(ctx context.Context, commit func(context.Context, []Op) (Answer, erro
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", k, err)
 	}
-	spec, noted := answer.Results[0].Read[0], answer.Results[0].Read[1]
+	spec, status := answer.Results[0].Read[0], answer.Results[0].Read[1]
 	if spec.Deleted {
 		return nil, fmt.Errorf("retry %s: %w", k, ErrNoResource)
 	}
 	var s Status
-	if noted.Deleted || json.Unmarshal(noted.Value, &s) != nil {
+	if status.Deleted || json.Unmarshal(status.Value, &s) != nil {
 		return nil, nil
 	}
 	if !s.Retriable() {
@@ -498,29 +500,29 @@ func Retry(ctx context.Context, commit func(context.Context, []Op) (Answer, erro
 	return &s, nil
 }
 
-// leavesNotes tells whether a resource is gone of which something may still be noted that nobody else deletes: its
+// shouldDeleteOrphan tells whether a resource is gone of which something may still be noted that nobody else deletes: its
 // holder died before it was removed, or it was removed while it waited for one. One node does it, the first for the
 // resource by rendezvous hash among those there are. An orderly release leaves nothing behind, and of what is removed
 // while no node is there the note stays until the resource comes again: it does no harm, being about another spec.
-func (l *Loop) leavesNotes(s *slot) bool {
-	_, rests := l.view.notBefore[s]
-	return l.registered && !l.leaving && !s.exists() && s.holder == nil && s.lease == 0 && !rests && !l.view.released[s] &&
-		l.view.firstFor(s) == l.cfg.Self.ID
+func (l *Loop) shouldDeleteOrphan(s *slot) bool {
+	_, coolingDown := l.view.notBefore[s]
+	return l.registered && !l.leaving && !s.exists() && s.holder == nil && s.lease == 0 && !coolingDown && !l.view.released[s] &&
+		l.view.firstNodeFor(s) == l.cfg.Self.ID
 }
 
 // deleteOrphans deletes what is noted of such resources.
 func (l *Loop) deleteOrphans() {
 	for _, k := range l.orphaned {
 		gone := []Guard{{ClaimPath(k), 0}, {ResourcePath(k), 0}}
-		for _, path := range []string{StatusPath(k), StatePath(k, lastGood)} {
-			l.post(request{op: Op{If: gone, Path: path, Delete: true}, then: func(Result, Answer, error) {}})
+		for _, path := range []string{StatusPath(k), StatePath(k, lastGoodName)} {
+			l.enqueue(request{op: Op{If: gone, Path: path, Delete: true}, then: func(Result, Answer, error) {}})
 		}
 	}
 	l.orphaned = nil
 }
 
-// firstFor returns the node that comes first for a resource among all that are there, whether or not it may have it.
-func (v *view) firstFor(s *slot) string {
+// firstNodeFor returns the node that comes first for a resource among all that are there, whether or not it may have it.
+func (v *view) firstNodeFor(s *slot) string {
 	var first *peer
 	for _, p := range v.members {
 		if first == nil || rendezvous(s, p) > rendezvous(s, first) {
@@ -539,8 +541,8 @@ func (v *view) firstFor(s *slot) string {
 
 // outcomeUnrecorded reports whether the hold has an outcome that status/ doesn't show yet.
 func (h *hold) outcomeUnrecorded() bool {
-	r, shown := h.refused, h.note.shown
-	if t := h.trouble; t.delay > 0 && h.run == nil && (shown == nil || shown.retryAt != t.retryAt) {
+	r, shown := h.refused, h.stored.status
+	if t := h.retry; t.delay > 0 && h.run == nil && (shown == nil || shown.retryAt != t.retryAt) {
 		return true
 	}
 	return (r.state == stateDone || r.state == stateQuarantined) && h.run == nil &&
@@ -549,16 +551,16 @@ func (h *hold) outcomeUnrecorded() bool {
 
 // recordOutcome writes the hold's outcome to status/. The answer, or that of a write under way, marks the hold again.
 func (l *Loop) recordOutcome(h *hold, now Instant) {
-	if !h.note.writing {
-		l.writeStatus(h, l.status(h, h.condition(), now), now)
+	if !h.stored.writing {
+		l.writeStatus(h, l.buildStatus(h, h.condition(), now), now)
 	}
 }
 
 // unrecordedOutcomes returns the writes of all outcomes that status/ doesn't show yet.
 func (l *Loop) unrecordedOutcomes(now Instant) (ops []Op) {
 	for _, h := range l.holds {
-		if h.outcomeUnrecorded() && l.unwanted(h) == nil {
-			text := statusText(l.status(h, h.condition(), now))
+		if h.outcomeUnrecorded() && l.releaseReason(h) == nil {
+			text := encodeStatus(l.buildStatus(h, h.condition(), now))
 			ops = append(ops, Op{If: []Guard{{ClaimPath(h.key), h.epoch}}, Path: StatusPath(h.key), Value: text})
 		}
 	}

@@ -18,35 +18,35 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// frail runs resources as a rig does, unless the node is sick: then each fails at once.
-type frail struct {
+// faultyRunner runs resources as a rig does, unless the node is sick: then each fails at once.
+type faultyRunner struct {
 	rigRunner
 	sick      atomic.Bool
 	permanent atomic.Bool // its errors are
 }
 
-var errSick = errors.New("no way out from here")
+var errNodeFault = errors.New("no way out from here")
 
-func (f *frail) Run(ctx context.Context, c cluster.Claim) error {
+func (f *faultyRunner) Run(ctx context.Context, c cluster.Claim) error {
 	switch {
 	case f.sick.Load() && f.permanent.Load():
-		return cluster.Permanent(errSick)
+		return cluster.Permanent(errNodeFault)
 	case f.sick.Load():
-		return errSick
+		return errNodeFault
 	}
 	return f.rigRunner.Run(ctx, c)
 }
 
-func (r *rig) startFrail(name string) (*rigNode, *frail) {
-	f := &frail{rigRunner: rigRunner{r, name}}
+func (r *rig) startFaulty(name string) (*rigNode, *faultyRunner) {
+	f := &faultyRunner{rigRunner: rigRunner{r, name}}
 	n := r.start(name, clustertest.Network{}, func(_ *rigNode, c *cluster.Config) {
 		c.Runners = map[string]cluster.Runner{"x": f}
 	})
 	return n, f
 }
 
-// said returns what a node says of itself.
-func (r *rig) said(node string) (n cluster.Node) {
+// nodeRecord returns what a node says of itself.
+func (r *rig) nodeRecord(node string) (n cluster.Node) {
 	record, _ := r.memory.Get(cluster.NodePath(node))
 	if err := json.Unmarshal(record.Value, &n); err != nil {
 		r.t.Fatal(err)
@@ -54,8 +54,8 @@ func (r *rig) said(node string) (n cluster.Node) {
 	return n
 }
 
-// troubles returns what is noted of resources, by id.
-func (r *rig) troubles() map[string]cluster.Status {
+// statuses returns what is noted of resources, by id.
+func (r *rig) statuses() map[string]cluster.Status {
 	all := map[string]cluster.Status{}
 	for _, record := range r.memory.List("status/") {
 		var s cluster.Status
@@ -73,22 +73,22 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 60)
-		a, sick := r.startFrail("a")
-		b, _ := r.startFrail("b")
-		c, _ := r.startFrail("c")
+		a, sick := r.startFaulty("a")
+		b, _ := r.startFaulty("b")
+		c, _ := r.startFaulty("c")
 		defer r.end(a, b, c)
 		time.Sleep(20 * time.Second)
 		if n := r.running("a"); n != 20 {
 			t.Fatalf("a runs %d before it is sick; want 20", n)
 		}
-		full := r.said("a").Weight
+		full := r.nodeRecord("a").Weight
 		sick.sick.Store(true)
 		for i := range 60 { // what it holds begins anew, and fails
 			r.memory.Put(cluster.ResourcePath(rigKey(i)), `{"changed":true}`)
 		}
 		time.Sleep(10 * time.Minute)
 		for at := 10 * time.Minute; at < 25*time.Minute; at += 5 * time.Second { // a is emptied and tested again
-			if said := r.said("a"); said.Ailing == nil || said.Weight >= full || said.Ailing.Of != full {
+			if said := r.nodeRecord("a"); said.Ailing == nil || said.Weight >= full || said.Ailing.Of != full {
 				t.Fatalf("after %v a says weight %d, %+v; want less than %d, and why", at, said.Weight, said.Ailing, full)
 			}
 			if n := r.running("b") + r.running("c"); n < 55 {
@@ -96,12 +96,12 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 			}
 			time.Sleep(5 * time.Second)
 		}
-		if s := r.said("b"); s.Ailing != nil || s.Weight != full {
+		if s := r.nodeRecord("b"); s.Ailing != nil || s.Weight != full {
 			t.Errorf("b ails too: %+v", s.Ailing)
 		}
 		sick.sick.Store(false)
 		time.Sleep(10 * time.Minute)
-		if said := r.said("a"); said.Ailing != nil || said.Weight != full || r.running("a") < 18 {
+		if said := r.nodeRecord("a"); said.Ailing != nil || said.Weight != full || r.running("a") < 18 {
 			t.Errorf("ten minutes after it is well a says weight %d, %+v, and runs %d", said.Weight, said.Ailing, r.running("a"))
 		}
 	})
@@ -115,7 +115,7 @@ func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 		r := newRig(t, 60)
 		var nodes []*rigNode
 		for _, name := range []string{"a", "b", "c", "d"} {
-			n, f := r.startFrail(name)
+			n, f := r.startFaulty(name)
 			f.sick.Store(true)
 			nodes = append(nodes, n)
 		}
@@ -123,7 +123,7 @@ func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 		for range 60 { // such a node would soon think better of it
 			time.Sleep(10 * time.Second)
 			for _, n := range nodes {
-				if s := r.said(n.name); s.Ailing != nil {
+				if s := r.nodeRecord(n.name); s.Ailing != nil {
 					t.Fatalf("%s ails: %+v", n.name, s.Ailing)
 				}
 			}
@@ -132,7 +132,7 @@ func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 			t.Errorf("%d writes in ten minutes for 60 resources that fail", writes)
 		}
 		tried := 0
-		for id, s := range r.troubles() {
+		for id, s := range r.statuses() {
 			if tried = max(tried, len(s.Tried)); s.Attempts == 0 || s.Error == "" || len(s.Tried) > 3 {
 				t.Errorf("%s: %+v", id, s)
 			}
@@ -141,9 +141,9 @@ func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 			t.Errorf("a resource was tried on %d nodes, though all have the same failure", tried)
 		}
 		time.Sleep(30 * time.Minute)
-		for id, s := range r.troubles() {
-			if s.State == "quarantined" || r.said(s.Node).Ailing != nil {
-				t.Errorf("after forty minutes of failing %s is %s, on a node that ails: %+v", id, s.State, r.said(s.Node).Ailing)
+		for id, s := range r.statuses() {
+			if s.State == "quarantined" || r.nodeRecord(s.Node).Ailing != nil {
+				t.Errorf("after forty minutes of failing %s is %s, on a node that ails: %+v", id, s.State, r.nodeRecord(s.Node).Ailing)
 			}
 		}
 		r.end(nodes...)
@@ -154,11 +154,11 @@ func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 func TestTroubleIsAsOldAsItIs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
-		a, sick := r.startFrail("a")
+		a, sick := r.startFaulty("a")
 		sick.sick.Store(true)
 		began := time.Now()
 		time.Sleep(3 * time.Minute)
-		b, too := r.startFrail("b")
+		b, too := r.startFaulty("b")
 		too.sick.Store(true)
 		time.Sleep(3 * time.Minute)
 		a.leave()
@@ -181,7 +181,7 @@ func TestRetry(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2)
-		a, f := r.startFrail("a")
+		a, f := r.startFaulty("a")
 		f.permanent.Store(true)
 		f.sick.Store(true)
 		time.Sleep(time.Minute)
@@ -199,7 +199,7 @@ func TestRetry(t *testing.T) {
 			t.Errorf("%d run a second after the retry; want the one", n)
 		}
 		time.Sleep(5 * time.Second)
-		if _, noted := r.troubles()["r0"]; noted {
+		if _, noted := r.statuses()["r0"]; noted {
 			t.Error("it runs, and trouble is noted still")
 		}
 		before := r.memory.Rev()
@@ -247,7 +247,7 @@ func TestTenThousandThatAllFail(t *testing.T) {
 		time.Sleep(90 * time.Second) // all have failed often enough for the longest pauses
 		terms := map[string]string{}
 		for _, n := range all {
-			terms[n.name] = r.said(n.name).Term.Lease(0).String()
+			terms[n.name] = r.nodeRecord(n.name).Term.Lease(0).String()
 		}
 		before := r.memory.Rev()
 		const seconds = 20
@@ -258,26 +258,26 @@ func TestTenThousandThatAllFail(t *testing.T) {
 		}
 		t.Logf("%d transactions a second", a)
 		for _, n := range all {
-			if term := r.said(n.name).Term.Lease(0).String(); term != terms[n.name] {
+			if term := r.nodeRecord(n.name).Term.Lease(0).String(); term != terms[n.name] {
 				t.Errorf("%s has another term", n.name)
 			}
 		}
-		if noted := len(r.troubles()); noted < resources*9/10 {
+		if noted := len(r.statuses()); noted < resources*9/10 {
 			t.Errorf("%d of %d are noted", noted, resources)
 		}
 		r.end(all...)
 	})
 }
 
-// stubborn runs resources that don't stop before they are let.
-type stubborn struct {
+// hangingRunner runs resources that don't stop before they are let.
+type hangingRunner struct {
 	let  chan struct{}
 	runs atomic.Int32
 }
 
-func (*stubborn) Check(json.RawMessage) error { return nil }
+func (*hangingRunner) Check(json.RawMessage) error { return nil }
 
-func (s *stubborn) Run(ctx context.Context, _ cluster.Claim) error {
+func (s *hangingRunner) Run(ctx context.Context, _ cluster.Claim) error {
 	s.runs.Add(1)
 	<-ctx.Done()
 	<-s.let
@@ -288,7 +288,7 @@ func (s *stubborn) Run(ctx context.Context, _ cluster.Claim) error {
 func TestARunnerThatDoesNotStopIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
-		runner := &stubborn{let: make(chan struct{})}
+		runner := &hangingRunner{let: make(chan struct{})}
 		var told atomic.Int32
 		a := r.start("a", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) {
 			c.Runners = map[string]cluster.Runner{"x": runner}
@@ -325,7 +325,7 @@ func TestWhatIsRemovedWhileUnheldLeavesNothing(t *testing.T) {
 		a := r.start("a", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) { c.Self.Labels = map[string]string{"disk": "fast"} })
 		b := r.start("b", clustertest.Network{})
 		time.Sleep(20 * time.Second)
-		if len(r.troubles()) != 1 {
+		if len(r.statuses()) != 1 {
 			t.Fatal("no trouble is noted")
 		}
 		a.Adjust(func(n *clustertest.Network) { n.CutRequests, n.CutAnswers = true, true }) // as if the machine were gone
@@ -346,13 +346,13 @@ func TestReleaseLeavesNoNote(t *testing.T) {
 		r := newRig(t, 1)
 		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"broken":true}`)
 		var lose atomic.Int32
-		loser := &losing{lose: &lose}
+		loser := &lossyStore{lose: &lose}
 		a := r.start("a", clustertest.Network{}, func(n *rigNode, c *cluster.Config) {
 			loser.Store = n
 			c.Store = loser
 		})
 		time.Sleep(20 * time.Second)
-		if len(r.troubles()) != 1 {
+		if len(r.statuses()) != 1 {
 			t.Fatal("no trouble is noted")
 		}
 		lose.Store(2)
@@ -368,13 +368,13 @@ func TestReleaseLeavesNoNote(t *testing.T) {
 	})
 }
 
-// losing loses some requests that delete a note.
-type losing struct {
+// lossyStore loses some requests that delete a note.
+type lossyStore struct {
 	cluster.Store
 	lose *atomic.Int32
 }
 
-func (l *losing) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+func (l *lossyStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 	for _, op := range ops {
 		if op.Delete && strings.HasPrefix(op.Path, "status/") && l.lose.Add(-1) >= 0 {
 			return cluster.Answer{}, context.DeadlineExceeded
@@ -383,8 +383,8 @@ func (l *losing) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, 
 	return l.Store.Commit(ctx, ops)
 }
 
-// choosy runs only some resources, and can't run the others whatever it tries.
-type choosy struct {
+// selectiveRunner runs only some resources, and can't run the others whatever it tries.
+type selectiveRunner struct {
 	rigRunner
 	may     func(cluster.Key) bool
 	refused atomic.Int64
@@ -395,7 +395,7 @@ type notAllowed struct{}
 func (notAllowed) Error() string { return "this node may not" }
 func (notAllowed) NotHere() bool { return true }
 
-func (p *choosy) Run(ctx context.Context, c cluster.Claim) error {
+func (p *selectiveRunner) Run(ctx context.Context, c cluster.Claim) error {
 	if !p.may(c.Key) {
 		p.refused.Add(1)
 		return notAllowed{}
@@ -415,7 +415,7 @@ func TestAResourceRunsWhereItMay(t *testing.T) {
 		some := func(k cluster.Key) bool { return slices.Index(keys, k)%3 == 0 }
 		a, b := r.start("a", clustertest.Network{}), r.start("b", clustertest.Network{})
 		time.Sleep(10 * time.Second)
-		few := &choosy{rigRunner: rigRunner{r, "c"}, may: some}
+		few := &selectiveRunner{rigRunner: rigRunner{r, "c"}, may: some}
 		c := r.start("c", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) { c.Runners = map[string]cluster.Runner{"x": few} })
 		time.Sleep(5 * time.Second) // it is given its part
 		for began := time.Now(); r.running("a")+r.running("b")+r.running("c") < 60; time.Sleep(time.Second) {
@@ -432,7 +432,7 @@ func TestAResourceRunsWhereItMay(t *testing.T) {
 		if refused > 3*20 || r.running("c") == 0 {
 			t.Errorf("c runs %d, and has refused %d runs; it is to be given its share of 20 once", r.running("c"), refused)
 		}
-		if n := len(r.troubles()); n != 0 {
+		if n := len(r.statuses()); n != 0 {
 			t.Errorf("%d are still in trouble", n)
 		}
 		r.end(a, b, c)
@@ -464,7 +464,7 @@ func runWith(run func(context.Context, cluster.Claim) error) func(*rigNode, *clu
 	}
 }
 
-var finishAtOnce = runWith(func(context.Context, cluster.Claim) error { return nil })
+var finishImmediately = runWith(func(context.Context, cluster.Claim) error { return nil })
 
 // Jobs finish just before their node goes away, and the store is slow enough that no status has been written by then.
 func TestDoneJobsDoNotRunAgain(t *testing.T) {
@@ -483,7 +483,7 @@ func TestDoneJobsDoNotRunAgain(t *testing.T) {
 				r.memory.Put(cluster.CordonPath("b"), "")
 				slow := clustertest.Network{Request: clustertest.Span{Min: 20 * time.Millisecond}}
 				a := r.start("a", slow, runWith(func(context.Context, cluster.Claim) error { <-finish; return nil }))
-				b := r.start("b", clustertest.Network{}, finishAtOnce)
+				b := r.start("b", clustertest.Network{}, finishImmediately)
 				time.Sleep(10 * time.Second)
 				close(finish)
 				synctest.Wait()
@@ -506,7 +506,7 @@ func TestDoneJobsDoNotRunAgain(t *testing.T) {
 func TestTheSameSpecLeavesAJobDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, path := newRig(t, 1), cluster.ResourcePath(rigKey(0))
-		a := r.start("a", clustertest.Network{}, finishAtOnce)
+		a := r.start("a", clustertest.Network{}, finishImmediately)
 		step := func(what string, held bool, runs int, do func()) {
 			t.Helper()
 			if !held {
@@ -514,7 +514,7 @@ func TestTheSameSpecLeavesAJobDone(t *testing.T) {
 			}
 			do()
 			if !held {
-				a = r.start("a", clustertest.Network{}, finishAtOnce)
+				a = r.start("a", clustertest.Network{}, finishImmediately)
 			}
 			time.Sleep(5 * time.Second)
 			if got := r.runsOf("r0"); got != runs {
@@ -539,7 +539,7 @@ func TestAJobThatAnEarlierVersionHasDone(t *testing.T) {
 		r := newRig(t, 0)
 		rev := r.memory.Put(cluster.ResourcePath(rigKey(0)), "{}")
 		r.memory.Put(cluster.StatusPath(rigKey(0)), fmt.Sprintf(`{"node":"old","state":"done","last_error":"","spec_revision":%d}`, rev))
-		a := r.start("a", clustertest.Network{}, finishAtOnce)
+		a := r.start("a", clustertest.Network{}, finishImmediately)
 		time.Sleep(5 * time.Second)
 		if runs, s := r.runsOf("r0"), r.status(rigKey(0)); runs != 0 || s.State != "done" || s.SpecHash == "" {
 			t.Errorf("it was run %d times; its status is %+v", runs, s)

@@ -143,37 +143,37 @@ type Result struct {
 const (
 	// maxRequests is how many Commits a node has under way. More would only queue up in the store.
 	maxRequests = 8
-	// allBidding is how many Commits with bids all nodes together have under way, about. With more, claims outrun the
+	// clusterBidCommits is how many Commits with bids all nodes together have under way, about. With more, claims outrun the
 	// watch, which tells every node of each; then nodes can't prove their views fresh, and lose their terms.
-	allBidding = 24
-	// behindPause is how long a node whose view is a quarter of a TTL behind waits after each Commit with bids: what it
+	clusterBidCommits = 24
+	// laggingBidDelay is how long a node whose view is a quarter of a TTL behind waits after each Commit with bids: what it
 	// claims only adds to what it has not heard of yet, and at half a TTL its renewals end. With a longer pause others
 	// would take it for late.
-	behindPause = leastLate / 2
-	// slowerBy is how much longer than the quickest an answer may take before a node makes fewer bids at once. A store
+	laggingBidDelay = minLateAfter / 2
+	// maxExtraLatency is how much longer than the quickest an answer may take before a node makes fewer bids at once. A store
 	// that has too much to do is late with renewals as well, and then nodes lose their terms.
-	slowerBy = leastLate / 4
-	// retryPause is how long a hold waits after a request about it went wrong.
-	retryPause = 250 * time.Millisecond
+	maxExtraLatency = minLateAfter / 4
+	// retryInterval is how long a hold waits after a request about it went wrong.
+	retryInterval = 250 * time.Millisecond
 )
 
-// maxBidding returns how many Commits with bids this node may have under way: one when its term begins, and one more
+// maxBidCommits returns how many Commits with bids this node may have under way: one when its term begins, and one more
 // for each that was answered in time.
-func (l *Loop) maxBidding() int {
-	return min(1+l.out.extra, max(2, allBidding/max(1, len(l.view.members))))
+func (l *Loop) maxBidCommits() int {
+	return min(1+l.out.extraBidCommits, max(2, clusterBidCommits/max(1, len(l.view.members))))
 }
 
-// updatePace takes in how long the store took for a Commit.
-func (l *Loop) updatePace(took time.Duration) {
+// updateBidLimit takes in how long the store took for a Commit.
+func (l *Loop) updateBidLimit(took time.Duration) {
 	o := &l.out
-	if o.quickest == 0 || took < o.quickest {
-		o.quickest = took
+	if o.minLatency == 0 || took < o.minLatency {
+		o.minLatency = took
 	}
-	if took > o.quickest+slowerBy {
-		o.extra /= 2
+	if took > o.minLatency+maxExtraLatency {
+		o.extraBidCommits /= 2
 		return
 	}
-	o.extra = min(o.extra+1, maxRequests-1)
+	o.extraBidCommits = min(o.extraBidCommits+1, maxRequests-1)
 }
 
 // request is one guarded write that waits for its turn, or is under way.
@@ -186,19 +186,19 @@ type request struct {
 // outbox groups requests: a Commit is refused whole when a lease in it is gone, so what is on different leases
 // goes in different Commits.
 type outbox struct {
-	queues   map[LeaseID][]request
-	order    []LeaseID     // first come, first served; no id twice
-	underWay int           // Commits under way
-	bidding  int           // those of them with bids
-	extra    int           // with bids, that the store has time for beside one
-	quickest time.Duration // answer of the term; 0: none yet
-	answered Instant       // when the last answer came
-	queued   int
+	queues          map[LeaseID][]request
+	order           []LeaseID     // first come, first served; no id twice
+	inFlight        int           // Commits under way
+	bidCommits      int           // those of them with bids
+	extraBidCommits int           // with bids, that the store has time for beside one
+	minLatency      time.Duration // answer of the term; 0: none yet
+	respondedAt     Instant       // when the last answer came
+	queued          int
 }
 
-// post queues a guarded write. then is called by the loop with what became of it: err says that the whole Commit
+// enqueue queues a guarded write. then is called by the loop with what became of it: err says that the whole Commit
 // went wrong, ErrLeaseNotFound and ErrRefused that nothing was written, anything else that the outcome is unknown.
-func (l *Loop) post(r request) {
+func (l *Loop) enqueue(r request) {
 	if r.on != nil {
 		r.on.reserved++
 	}
@@ -213,7 +213,7 @@ func (l *Loop) post(r request) {
 // flush sends what is queued, as far as requests are free.
 func (l *Loop) flush() {
 	o := &l.out
-	for o.underWay < maxRequests && len(o.order) > 0 {
+	for o.inFlight < maxRequests && len(o.order) > 0 {
 		id := o.order[0]
 		o.order = o.order[1:]
 		queue := o.queues[id]
@@ -234,8 +234,8 @@ func (l *Loop) commit(batch []request) {
 	for i, r := range batch {
 		ops[i] = r.op
 	}
-	l.out.underWay++
-	l.out.bidding += bidsIn(batch)
+	l.out.inFlight++
+	l.out.bidCommits += bidCommitCount(batch)
 	sent := l.cfg.Clock()
 	ctx, cancel := context.WithTimeout(l.term.ctx, l.term.timing.ttl/2)
 	l.work.Go(func() {
@@ -243,36 +243,36 @@ func (l *Loop) commit(batch []request) {
 		cancel()
 		took := l.cfg.Clock().Sub(sent)
 		l.results <- func() {
-			l.updatePace(took)
-			l.answered(batch, answer, err)
+			l.updateBidLimit(took)
+			l.onCommitResponse(batch, answer, err)
 		}
 	})
 }
 
-// bidsIn returns 1 for a batch that has bids in it, else 0.
-func bidsIn(batch []request) int {
+// bidCommitCount returns 1 for a batch that has bids in it, else 0.
+func bidCommitCount(batch []request) int {
 	if slices.ContainsFunc(batch, func(r request) bool { return r.on != nil }) {
 		return 1
 	}
 	return 0
 }
 
-// answered folds an answer like a step of the watch (per key the highest revision wins), then tells the askers.
-func (l *Loop) answered(batch []request, answer Answer, err error) {
+// onCommitResponse folds an answer like a step of the watch (per key the highest revision wins), then tells the askers.
+func (l *Loop) onCommitResponse(batch []request, answer Answer, err error) {
 	now := l.cfg.Clock()
-	l.out.answered = now
-	l.out.underWay--
-	l.out.bidding -= bidsIn(batch)
+	l.out.respondedAt = now
+	l.out.inFlight--
+	l.out.bidCommits -= bidCommitCount(batch)
 	if err == nil {
 		records := make([]Record, 0, len(batch))
 		for i, r := range batch {
 			records = appendRecords(records, r.op, answer, answer.Results[i])
 			if answer.Results[i].Done && r.op.Path != "" {
-				l.lastWrite = now
+				l.lastWriteAt = now
 			}
 		}
-		l.view.foldAnswer(records, now, l.onRecord)
-		l.tellNews(l.view)
+		l.view.foldResponse(records, now, l.onRecord)
+		l.emitViewEvents(l.view)
 	}
 	if errors.Is(err, ErrRestored) {
 		l.endTerm(endRestored, err)

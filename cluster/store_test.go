@@ -17,7 +17,7 @@ import (
 // A node that hears late of what happens bids little at a time, or it would hear later and later and in the end let go
 // of all that it has; and it bids all the same, or what it is to have would be held by nobody.
 func TestANodeThatIsBehindBidsLittle(t *testing.T) {
-	bidsLittle(t, clustertest.Network{Watch: always(3 * time.Second)})
+	requireThrottledBids(t, clustertest.Network{Watch: always(3 * time.Second)})
 }
 
 // A node whose store has too much to do soon asks little at a time: more would only have it take longer, for renewals
@@ -26,7 +26,7 @@ func TestABusyStoreIsAskedLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 20_000)
 		var flying, most atomic.Int64
-		w := &tamper{}
+		w := &faultyStore{}
 		w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 			n := flying.Add(1)
 			defer flying.Add(-1)
@@ -36,7 +36,7 @@ func TestABusyStoreIsAskedLittle(t *testing.T) {
 			time.Sleep(time.Duration(n) * 500 * time.Millisecond)
 			return w.Store.Commit(ctx, ops)
 		}
-		a := r.start("a", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) { tampered(w)(cfg) })
+		a := r.start("a", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) { withFaultyStore(w)(cfg) })
 		time.Sleep(10 * time.Second)
 		most.Store(0)
 		time.Sleep(10 * time.Second)
@@ -83,8 +83,8 @@ func TestABusyNodeStillBids(t *testing.T) {
 
 func always(d time.Duration) clustertest.Span { return clustertest.Span{Min: d, Max: d} }
 
-// bidsLittle has a node bid for much over a network, and sees to it that it does so little by little.
-func bidsLittle(t *testing.T, network clustertest.Network) {
+// requireThrottledBids has a node bid for much over a network, and sees to it that it does so little by little.
+func requireThrottledBids(t *testing.T, network clustertest.Network) {
 	synctest.Test(t, func(t *testing.T) {
 		const resources = 1000
 		r := newRig(t, 0)
@@ -143,15 +143,15 @@ func TestLateAnswersCount(t *testing.T) {
 	})
 }
 
-// asks is a way to the store that asks again until a round is over, as lease.Store does: for most of the round nothing
+// retryingStore is a way to the store that asks again until a round is over, as lease.Store does: for most of the round nothing
 // is answered.
-type asks struct {
+type retryingStore struct {
 	cluster.Store
 	mu   sync.Mutex
 	late time.Duration
 }
 
-func (s *asks) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
+func (s *retryingStore) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
 	s.mu.Lock()
 	late := s.late
 	s.mu.Unlock()
@@ -171,9 +171,9 @@ func TestASilentNodeLetsGoInTime(t *testing.T) {
 	for _, ttl := range []time.Duration{8 * time.Second, 60 * time.Second} {
 		t.Run(ttl.String(), func(t *testing.T) {
 			play(t, func(s *sim) {
-				s.ledger.blind = ttl * 5 / 4
+				s.checker.deletionGrace = ttl * 5 / 4
 				s.put(resource(0), "{}")
-				w := &asks{}
+				w := &retryingStore{}
 				long := func(cfg *cluster.Config) { cfg.TTL = ttl }
 				a := s.start("a", long, func(cfg *cluster.Config) { w.Store, cfg.Store = cfg.Store, w })
 				time.Sleep(5 * time.Second)
@@ -185,7 +185,7 @@ func TestASilentNodeLetsGoInTime(t *testing.T) {
 				w.late = cluster.TrustWindow(ttl, time.Second, time.Second) - 700*time.Millisecond
 				w.mu.Unlock()
 				a.network(clustertest.Network{StallWatch: true})
-				s.ledger.meddle(func() []cluster.Key {
+				s.checker.editClaims(func() []cluster.Key {
 					s.memory.Delete(cluster.ClaimPath(resource(0)))
 					return []cluster.Key{resource(0)}
 				})

@@ -19,11 +19,11 @@ func TestALeaseThatIsHeardOfLate(t *testing.T) {
 		{[]LeaseID{1}, second / 2},
 		{[]LeaseID{1, 2}, now - 2*second},
 	} {
-		l.ward = ward{late: true, leases: []LeaseID{1}, heard: second / 2, asked: now - second/4}
+		l.monitor = peerMonitor{late: true, leases: []LeaseID{1}, silentSince: second / 2, polledAt: now - second/4}
 		silence := []time.Duration{4 * time.Second, 2 * time.Second}[2-len(test.leases):] // the last is of the last lease
-		l.hearOfWard(p, test.leases, now, Silence{Leases: silence}, nil)
-		if l.ward.heard != test.want {
-			t.Errorf("leases %v were last heard of at %v, want %v", test.leases, time.Duration(l.ward.heard), time.Duration(test.want))
+		l.onPeerSilence(p, test.leases, now, Silence{Leases: silence}, nil)
+		if l.monitor.silentSince != test.want {
+			t.Errorf("leases %v were last heard of at %v, want %v", test.leases, time.Duration(l.monitor.silentSince), time.Duration(test.want))
 		}
 	}
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// standardOnLease is how many claims one lease carries. etcd deletes what is on a lease in one step that stops all
+// defaultClaimsPerLease is how many claims one lease carries. etcd deletes what is on a lease in one step that stops all
 // else.
-const standardOnLease = 1000
+const defaultClaimsPerLease = 1000
 
 // maxLeases is how many leases a term can name, in 16 bits, beside one that is asked for at its beginning.
 const maxLeases = 1<<16 - 1
@@ -34,31 +34,31 @@ type term struct {
 	// values has the values of Loop.Run's context, for runners; nil in a Locker. It is not the parent of ctx, because
 	// gRPC would send its metadata to the store.
 	values context.Context
-	// ofLocks marks the term of a Locker. It has no loop, view or node key, and a lease without a runner is a waiter's.
-	ofLocks bool
+	// forLocks marks the term of a Locker. It has no loop, view or node key, and a lease without a runner is a waiter's.
+	forLocks bool
 
-	leases   atomic.Pointer[[]*lease] // replaced, never changed, by the loop; leases[0] is the node lease
-	index    map[LeaseID]*lease       // the same, for the loop
-	reserved atomic.Int32             // lease numbers handed out
-	tick     atomic.Int64             // Instant of the loop's last turn
-	fresh    atomic.Int64             // Instant up to which the view is proven complete
-	overRead atomic.Bool              // every live node reads FormOver
+	leases      atomic.Pointer[[]*lease] // replaced, never changed, by the loop; leases[0] is the node lease
+	index       map[LeaseID]*lease       // the same, for the loop
+	reserved    atomic.Int32             // lease numbers handed out
+	turnedAt    atomic.Int64             // Instant of the loop's last turn
+	freshAt     atomic.Int64             // Instant up to which the view is proven complete
+	allReadOver atomic.Bool              // every live node reads FormOver
 
-	conditions plainConditions // of its runs
-	guarding   sync.Mutex      // orders the calls of Config.Guard, so that an old deadline never replaces a newer one
+	conditions conditionCache // of its runs
+	guardMu    sync.Mutex     // orders the calls of Config.Guard, so that an old deadline never replaces a newer one
 
-	wake    chan struct{} // nudges the loop; holds one
-	renewal chan struct{} // closed to stop renewing
-	over    chan struct{} // closed to stop the watchdog, when no runner is left
-	group   sync.WaitGroup
-	revoked bool // all leases are, once the goroutines have ended
+	wake         chan struct{} // nudges the loop; holds one
+	stopRenewing chan struct{} // closed to stop renewing
+	stopWatchdog chan struct{} // closed to stop the watchdog, when no runner is left
+	group        sync.WaitGroup
+	revoked      bool // all leases are, once the goroutines have ended
 }
 
 func newTerm(cfg *Config, wake chan struct{}) *term {
 	t := &term{
 		id: TermID(rand.Uint64N(1<<47-1) + 1), cfg: cfg, wake: wake,
 		timing: newTiming(cfg.TTL, cfg.ElectionTimeout, cfg.StopBudget),
-		index:  map[LeaseID]*lease{}, renewal: make(chan struct{}), over: make(chan struct{}),
+		index:  map[LeaseID]*lease{}, stopRenewing: make(chan struct{}), stopWatchdog: make(chan struct{}),
 	}
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	t.leases.Store(new([]*lease))
@@ -69,11 +69,11 @@ func newTerm(cfg *Config, wake chan struct{}) *term {
 func (t *term) begin(node *lease, timing timing) {
 	now := int64(t.cfg.Clock())
 	t.timing = timing
-	t.tick.Store(now)
-	t.fresh.Store(now)
+	t.turnedAt.Store(now)
+	t.freshAt.Store(now)
 	t.add(node)
 	t.group.Go(t.watchdog)
-	t.group.Go(t.renew)
+	t.group.Go(t.renewLoop)
 }
 
 func (t *term) all() []*lease { return *t.leases.Load() }
@@ -86,7 +86,7 @@ func (t *term) reserveID() (LeaseID, bool) {
 		return 0, false
 	}
 	t.reserved.Add(1)
-	t.tellSupervisor()
+	t.notifySupervisor()
 	return t.id.Lease(n), true
 }
 
@@ -94,7 +94,7 @@ func (t *term) add(l *lease) {
 	next := append(append([]*lease{}, t.all()...), l)
 	t.leases.Store(&next)
 	t.index[l.id] = l
-	t.tellSupervisor()
+	t.notifySupervisor()
 }
 
 // promote makes one of the term's leases the node lease.
@@ -103,7 +103,7 @@ func (t *term) promote(node *lease) {
 	i := slices.Index(next, node)
 	next[0], next[i] = node, next[0]
 	t.leases.Store(&next)
-	t.tellSupervisor()
+	t.notifySupervisor()
 }
 
 func (t *term) remove(gone *lease) {
@@ -123,22 +123,22 @@ func (t *term) grant(ctx context.Context, id LeaseID, ttl time.Duration) (*lease
 	if _, err := t.cfg.Store.Grant(ctx, id, ttl); err != nil {
 		return nil, fmt.Errorf("grant lease %s: %w", id, err)
 	}
-	return t.usable(id, sentAt, t.timing)
+	return t.newTrustedLease(id, sentAt, t.timing)
 }
 
-// usable returns a lease that was granted. One that was granted so late that nothing could be held on it any more is of
+// newTrustedLease returns a lease that was granted. One that was granted so late that nothing could be held on it any more is of
 // no use: its deadline would have the supervisor end a process that holds nothing.
-func (t *term) usable(id LeaseID, sentAt Instant, timing timing) (*lease, error) {
+func (t *term) newTrustedLease(id LeaseID, sentAt Instant, timing timing) (*lease, error) {
 	l, now := newLease(t.ctx, id, sentAt, timing.window), t.cfg.Clock()
-	if !l.trusted(now, timing.stop) {
+	if !l.isTrusted(now, timing.stop) {
 		return nil, fmt.Errorf("grant lease %s: it took %v, and trust in it lasts for %v", id, now.Sub(sentAt), timing.window-timing.stop)
 	}
 	return l, nil
 }
 
-// grantNode asks for the node lease. A TTL longer than asked for tells of a long election timeout: if it leaves too
+// grantNodeLease asks for the node lease. A TTL longer than asked for tells of a long election timeout: if it leaves too
 // little trust, a longer one is asked for.
-func (t *term) grantNode(ctx context.Context) (*lease, timing, error) {
+func (t *term) grantNodeLease(ctx context.Context) (*lease, timing, error) {
 	timing := t.timing
 	election, err := t.electionTimeout(ctx)
 	if err != nil {
@@ -156,7 +156,7 @@ func (t *term) grantNode(ctx context.Context) (*lease, timing, error) {
 		}
 		next, again := timing.forGranted(ttl)
 		if !again {
-			node, err := t.usable(id, sentAt, next)
+			node, err := t.newTrustedLease(id, sentAt, next)
 			return node, next, err
 		}
 		if err := t.cfg.Store.Revoke(ctx, id); err != nil {
@@ -182,8 +182,8 @@ func (t *term) electionTimeout(ctx context.Context) (time.Duration, error) {
 	return least * 2 / 3, nil
 }
 
-// remaining returns the least trust left over all leases.
-func (t *term) remaining(now Instant) time.Duration {
+// minRemainingTrust returns the least trust left over all leases.
+func (t *term) minRemainingTrust(now Instant) time.Duration {
 	least := time.Duration(0)
 	for i, l := range t.all() {
 		if errors.Is(context.Cause(l.ctx), errReplaced) {
@@ -203,12 +203,12 @@ func (t *term) remaining(now Instant) time.Duration {
 // stop joins the term's goroutines and ends the trust in its leases. No runner may be left. It must come before any
 // further request to the store: until then, the supervisor kills the process at the last deadline.
 func (t *term) stop() {
-	close(t.over)
+	close(t.stopWatchdog)
 	t.group.Wait()
 	for _, l := range t.all() {
 		l.lose(errTermOver)
 	}
-	t.tellSupervisor() // should this process end now, its supervisor does the rest
+	t.notifySupervisor() // should this process end now, its supervisor does the rest
 }
 
 // revokeLeases revokes the leases of a stopped term. What can't be revoked in the time given expires by itself.
@@ -218,8 +218,9 @@ func (t *term) revokeLeases(ctx context.Context) error {
 		ids[i] = l.id
 	}
 	err := RevokeTerm(ctx, t.cfg.Store, ids)
-	if t.revoked = err == nil; t.revoked {
-		t.tellSupervisor() // who would ask the store for them again, which complains of that in its log
+	t.revoked = err == nil
+	if t.revoked {
+		t.notifySupervisor() // who would ask the store for them again, which complains of that in its log
 	}
 	return err
 }
@@ -253,12 +254,12 @@ func RevokeTerm(ctx context.Context, store Store, ids []LeaseID) error {
 // leaseWithRoom returns a lease that takes one more claim of this node's own, nil when a new one must be granted first.
 // Intake leases are left to others.
 func (l *Loop) leaseWithRoom(now Instant) *lease {
-	if l.open != nil && l.roomOn(l.open, now) > 0 {
-		return l.open
+	if l.bidLease != nil && l.roomOn(l.bidLease, now) > 0 {
+		return l.bidLease
 	}
 	for _, c := range l.term.all()[1:] {
 		if l.roomOn(c, now) > 0 {
-			l.open = c
+			l.bidLease = c
 			return c
 		}
 	}
@@ -267,7 +268,7 @@ func (l *Loop) leaseWithRoom(now Instant) *lease {
 
 // roomOn returns how many more of this node's own bids a lease takes.
 func (l *Loop) roomOn(c *lease, now Instant) int {
-	if c.intake || c.retired || c == l.leaseMove.next || !c.trusted(now, l.term.timing.stop) {
+	if c.intake || c.retired || c == l.leaseMove.next || !c.isTrusted(now, l.term.timing.stop) {
 		return 0
 	}
 	return l.cfg.ClaimsPerLease - c.claims - c.reserved
@@ -284,23 +285,23 @@ func (l *Loop) freeRoom(now Instant) int {
 
 // grantAhead asks for leases until there is room for n more claims, and some to spare.
 func (l *Loop) grantAhead(n int, now Instant) {
-	const spare = standardOnLease / 2
-	for now >= l.askPause && l.granting < maxRequests && l.freeRoom(now) < n+spare {
+	const spare = defaultClaimsPerLease / 2
+	for now >= l.requestRetryAt && l.granting < maxRequests && l.freeRoom(now) < n+spare {
 		l.granting++
-		l.grant(func(c *lease, err error) { l.granting-- })
+		l.grantClaimLease(func(c *lease, err error) { l.granting-- })
 	}
 }
 
-// grant asks for one more claim lease and calls then, on the loop, once it is usable or refused.
-func (l *Loop) grant(then func(*lease, error)) { l.grantFor(l.term.timing.claimTTL, then) }
+// grantClaimLease asks for one more claim lease and calls then, on the loop, once it is usable or refused.
+func (l *Loop) grantClaimLease(then func(*lease, error)) { l.grantLease(l.term.timing.claimTTL, then) }
 
-// grantFor is grant with a given TTL.
-func (l *Loop) grantFor(ttl time.Duration, then func(*lease, error)) {
+// grantLease is grant with a given TTL.
+func (l *Loop) grantLease(ttl time.Duration, then func(*lease, error)) {
 	term := l.term
 	id, ok := term.reserveID()
 	if !ok {
-		l.endTerm(endError, errUsedUp)
-		then(nil, errUsedUp)
+		l.endTerm(endError, errLeaseIDsExhausted)
+		then(nil, errLeaseIDsExhausted)
 		return
 	}
 	ctx, cancel := context.WithTimeout(term.ctx, term.timing.ttl/2)
@@ -312,20 +313,20 @@ func (l *Loop) grantFor(ttl time.Duration, then func(*lease, error)) {
 				c.emptySince = l.cfg.Clock()
 				term.add(c)
 			} else {
-				l.pauseAsking()
+				l.backOffRequests()
 			}
-			if l.over == nil { // nothing is begun any more that nobody would wait for
+			if l.end == nil { // nothing is begun any more that nobody would wait for
 				then(c, err)
 			}
 		}
 	})
 }
 
-var errUsedUp = errors.New("grant lease: all 65,536 lease numbers of this term are used; it ends, and another begins")
+var errLeaseIDsExhausted = errors.New("grant lease: all 65,536 lease numbers of this term are used; it ends, and another begins")
 
-// pauseAsking has the node wait before it asks again: a store that is full refuses at once, as often as it is asked,
+// backOffRequests has the node wait before it asks again: a store that is full refuses at once, as often as it is asked,
 // and a watch that lags shows late what was written.
-func (l *Loop) pauseAsking() { l.askPause = l.cfg.Clock().Add(retryPause) }
+func (l *Loop) backOffRequests() { l.requestRetryAt = l.cfg.Clock().Add(retryInterval) }
 
 // retireLeases revokes leases that are lost, once their claims were rewritten onto other leases, and those that
 // nothing has been on for a while. Revoked with its claims, a lease would look like a deletion by hand.
@@ -335,20 +336,20 @@ func (l *Loop) retireLeases(now Instant) {
 			continue // a node lease ends with the term, or in replaceNodeLease
 		}
 		empty := c.claims == 0 && c.reserved == 0 && c.runners.Load() == 0
-		if empty && !c.retired && !c.intake && now.Sub(c.emptySince) > time.Minute && l.freeRoom(now) > 2*standardOnLease {
+		if empty && !c.retired && !c.intake && now.Sub(c.emptySince) > time.Minute && l.freeRoom(now) > 2*defaultClaimsPerLease {
 			c.lose(errRetired)
 		}
 		if c.lost.Load() && !c.retired {
 			c.retired = true
-			l.tell(Event{Type: LostLease, Lease: c.id, Reason: context.Cause(c.ctx).Error()})
+			l.emit(Event{Type: LostLease, Lease: c.id, Reason: context.Cause(c.ctx).Error()})
 		}
 		if c.retired && !c.revoking && now >= c.revokeAfter && empty {
-			l.revoke(c)
+			l.revokeLease(c)
 		}
 	}
 }
 
-func (l *Loop) revoke(c *lease) {
+func (l *Loop) revokeLease(c *lease) {
 	c.revoking = true
 	ctx, cancel := context.WithTimeout(l.term.ctx, l.term.timing.ttl/2)
 	l.work.Go(func() {
@@ -357,7 +358,7 @@ func (l *Loop) revoke(c *lease) {
 		l.results <- func() {
 			c.revoking = false
 			if err != nil {
-				c.revokeAfter = l.cfg.Clock().Add(retryPause)
+				c.revokeAfter = l.cfg.Clock().Add(retryInterval)
 				return
 			}
 			l.term.remove(c)
@@ -372,43 +373,44 @@ func (l *Loop) renewIntake(now Instant) {
 	if l.intake != c && l.intake != nil {
 		l.intake.intake = false // from now on own bids may fill it up
 	}
-	if l.intake = c; l.next == c || l.next != nil && l.next.lost.Load() {
-		l.next = nil
+	l.intake = c
+	if l.nextIntake == c || l.nextIntake != nil && l.nextIntake.lost.Load() {
+		l.nextIntake = nil
 	}
 	gone := c == nil || c.lost.Load()
 	switch {
-	case l.leaving || l.naming || l.publishing || now < l.askPause:
-	case !gone && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.unstarted(c, now)):
-	case l.next != nil: // more may have come while it was granted, so the case above is asked again
-		l.publish(func(n *Node) { n.Intake.Lease = l.next.id })
+	case l.leaving || l.grantingIntake || l.publishing || now < l.requestRetryAt:
+	case !gone && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.hasUnstartedHolds(c, now)):
+	case l.nextIntake != nil: // more may have come while it was granted, so the case above is asked again
+		l.updateNodeKey(func(n *Node) { n.Intake.Lease = l.nextIntake.id })
 	default:
-		l.naming = true
-		l.grant(func(next *lease, err error) {
-			l.naming = false
+		l.grantingIntake = true
+		l.grantClaimLease(func(next *lease, err error) {
+			l.grantingIntake = false
 			if err == nil {
 				next.intake = true
-				l.next = next
+				l.nextIntake = next
 			}
 		})
 	}
 }
 
-// unstarted tells whether something on a lease is yet to be started. It looks at the one found last first: looking
+// hasUnstartedHolds tells whether something on a lease is yet to be started. It looks at the one found last first: looking
 // through all of them in each turn would cost more than starting them.
-func (l *Loop) unstarted(c *lease, now Instant) bool {
+func (l *Loop) hasUnstartedHolds(c *lease, now Instant) bool {
 	waits := func(h *hold) bool {
-		return h.lease == c && h.run == nil && !h.blocked() && now >= h.trouble.retryAt && l.holds[h.key] == h
+		return h.lease == c && h.run == nil && !h.isBlocked() && now >= h.retry.retryAt && l.holds[h.key] == h
 	}
-	if l.slowest != nil && waits(l.slowest) {
+	if l.lastUnstarted != nil && waits(l.lastUnstarted) {
 		return true
 	}
 	for _, h := range l.holds {
 		if waits(h) {
-			l.slowest = h
+			l.lastUnstarted = h
 			return true
 		}
 	}
-	l.slowest = nil
+	l.lastUnstarted = nil
 	return false
 }
 
@@ -424,7 +426,7 @@ func (l *Loop) register(now Instant) {
 		return
 	}
 	if p := l.view.peer(l.cfg.Self.ID); p != nil && p.rev != 0 {
-		l.checkNamesake(p, now)
+		l.checkDuplicateID(p, now)
 		return
 	}
 	l.registering = true
@@ -432,16 +434,16 @@ func (l *Loop) register(now Instant) {
 	ctx, cancel := context.WithTimeout(term.ctx, term.timing.ttl)
 	l.work.Go(func() {
 		defer cancel()
-		node, timing, err := term.grantNode(ctx)
+		node, timing, err := term.grantNodeLease(ctx)
 		l.results <- func() {
 			if err != nil {
 				l.joinFailed(err)
 				return
 			}
 			term.begin(node, timing)
-			if l.over == nil {
-				l.grant(func(*lease, error) {}) // for own bids
-				l.grant(l.createKey)
+			if l.end == nil {
+				l.grantClaimLease(func(*lease, error) {}) // for own bids
+				l.grantClaimLease(l.createKey)
 			}
 		}
 	})
@@ -467,7 +469,7 @@ func (l *Loop) createKey(intake *lease, err error) {
 	if l.cfg.Slack >= 0 {
 		self.Silence = Duration(l.term.timing.silence(l.cfg.Slack))
 	}
-	if l.cfg.StopBudget != standardStop {
+	if l.cfg.StopBudget != defaultStopBudget {
 		self.StopBudget = Duration(l.cfg.StopBudget)
 	}
 	self.Planners = planners
@@ -475,8 +477,8 @@ func (l *Loop) createKey(intake *lease, err error) {
 	self.Intake = Intake{Lease: intake.id, Quota: l.cfg.ClaimsPerLease}
 	self.Kinds = slices.Sorted(maps.Keys(l.cfg.Runners))
 	path := NodePath(self.ID)
-	l.post(request{
-		op: Op{If: []Guard{{path, l.view.over.keys[self.ID]}}, Path: path, Value: nodeText(self), Lease: l.nodeLease().id, Read: []string{UsedPath}},
+	l.enqueue(request{
+		op: Op{If: []Guard{{path, l.view.ended.keys[self.ID]}}, Path: path, Value: encodeNode(self), Lease: l.nodeLease().id, Read: []string{UsedPath}},
 		then: func(res Result, _ Answer, err error) {
 			l.registering = false
 			if err != nil || !res.Done {
@@ -485,39 +487,39 @@ func (l *Loop) createKey(intake *lease, err error) {
 			}
 			l.registered = true
 			l.backoff.recordStart()
-			l.use.onRead(res.Read[0])
+			l.used.onRead(res.Read[0])
 			t := l.term.timing
-			l.tell(Event{Type: TermStarted, Term: l.term.id, TTL: t.ttl, Margin: t.margin, Election: t.election})
+			l.emit(Event{Type: TermStarted, Term: l.term.id, TTL: t.ttl, Margin: t.margin, Election: t.election})
 		},
 	})
 }
 
-// checkNamesake deals with a key under this node's id that this term has not written. An earlier term whose process is
+// checkDuplicateID deals with a key under this node's id that this term has not written. An earlier term whose process is
 // proven dead, or that was this process's own, is revoked at once; otherwise the lease must expire first, and if
 // somebody renews it, that process is alive and this one must not run.
-func (l *Loop) checkNamesake(p *peer, now Instant) {
+func (l *Loop) checkDuplicateID(p *peer, now Instant) {
 	verdict := l.cfg.Judge(p.Life)
-	if _, own := l.past[p.Term]; own {
+	if _, own := l.pastTerms[p.Term]; own {
 		verdict = Dead
 	}
 	switch {
-	case verdict == Dead && now < l.revokeAgain:
+	case verdict == Dead && now < l.nextRevokeAt:
 	case verdict == Dead:
-		l.revokeAgain = now.Add(time.Second) // by then the watch has told of it
+		l.nextRevokeAt = now.Add(time.Second) // by then the watch has told of it
 		l.revokeDeadTerm(p)
 	case verdict == Alive && !p.Leaving:
-		l.endTerm(endDuplicate, fmt.Errorf("%w: node %s is alive%s (pid %d)", ErrDuplicate, p.id, p.at(), p.Life.PID))
-	case l.namesakeSince == 0 || l.namesakeTerm != p.Term:
-		l.namesakeSince, l.namesakeTerm = now, p.Term
-		l.tell(Event{Type: TermWaiting, Node: p.id, Err: fmt.Errorf(
-			"join cluster: node %s is registered%s and can't be proven dead from here; waiting for its lease to end", p.id, p.at())})
-	case now.Sub(l.namesakeSince) > 2*(time.Duration(p.TTL)+l.cfg.ElectionTimeout) && !p.Leaving:
-		l.endTerm(endDuplicate, fmt.Errorf("%w: node %s%s keeps renewing its lease", ErrDuplicate, p.id, p.at()))
+		l.endTerm(endDuplicate, fmt.Errorf("%w: node %s is alive%s (pid %d)", ErrDuplicate, p.id, p.addressSuffix(), p.Life.PID))
+	case l.duplicateSince == 0 || l.duplicateTerm != p.Term:
+		l.duplicateSince, l.duplicateTerm = now, p.Term
+		l.emit(Event{Type: TermWaiting, Node: p.id, Err: fmt.Errorf(
+			"join cluster: node %s is registered%s and can't be proven dead from here; waiting for its lease to end", p.id, p.addressSuffix())})
+	case now.Sub(l.duplicateSince) > 2*(time.Duration(p.TTL)+l.cfg.ElectionTimeout) && !p.Leaving:
+		l.endTerm(endDuplicate, fmt.Errorf("%w: node %s%s keeps renewing its lease", ErrDuplicate, p.id, p.addressSuffix()))
 	}
 }
 
-// at says for people where a node's HTTP side is reached, if it has one.
-func (p *peer) at() string {
+// addressSuffix says for people where a node's HTTP side is reached, if it has one.
+func (p *peer) addressSuffix() string {
 	if p.Address == "" {
 		return ""
 	}
@@ -529,9 +531,9 @@ func (l *Loop) revokeDeadTerm(p *peer) {
 	l.registering = true
 	ids := append([]LeaseID{p.Lease, p.Intake.Lease}, l.view.leasesOf(p.Term)...)
 	ctx, cancel := context.WithTimeout(l.term.ctx, l.term.timing.ttl)
-	term, end := p.Term, l.past[p.Term]
+	term, end := p.Term, l.pastTerms[p.Term]
 	l.work.Go(func() {
-		l.noteEnd(ctx, term, end)
+		l.recordTermEnd(ctx, term, end)
 		err := RevokeTerm(ctx, l.cfg.Store, ids)
 		cancel()
 		l.results <- func() {
@@ -540,41 +542,41 @@ func (l *Loop) revokeDeadTerm(p *peer) {
 				l.joinFailed(err)
 				return
 			}
-			if _, own := l.past[term]; !own { // TermEnded has reported an own term
-				l.tell(Event{Type: TermWaiting, Node: p.id, Err: errBuried})
+			if _, own := l.pastTerms[term]; !own { // TermEnded has reported an own term
+				l.emit(Event{Type: TermWaiting, Node: p.id, Err: errDeadTermRevoked})
 			}
 		}
 	})
 }
 
-var errBuried = errors.New("the leases of an earlier, dead process of this node were revoked")
+var errDeadTermRevoked = errors.New("the leases of an earlier, dead process of this node were revoked")
 
-// publish rewrites this node's key, once the view shows what was written last.
-func (l *Loop) publish(change func(*Node)) {
+// updateNodeKey rewrites this node's key, once the view shows what was written last.
+func (l *Loop) updateNodeKey(change func(*Node)) {
 	p := l.view.peer(l.cfg.Self.ID)
-	if l.publishing || l.cfg.Clock() < l.askPause || p.rev < l.written {
+	if l.publishing || l.cfg.Clock() < l.requestRetryAt || p.rev < l.nodeKeyRev {
 		return
 	}
 	l.publishing = true
 	next := p.Node
 	change(&next)
-	l.post(request{
+	l.enqueue(request{
 		op: Op{
 			If:   []Guard{{NodePath(p.id), p.rev}},
-			Path: NodePath(p.id), Value: nodeText(next), Lease: l.nodeLease().id,
+			Path: NodePath(p.id), Value: encodeNode(next), Lease: l.nodeLease().id,
 		},
 		then: func(res Result, ans Answer, _ error) {
 			l.publishing = false
 			if !res.Done {
-				l.pauseAsking()
+				l.backOffRequests()
 				return
 			}
-			l.written = ans.Rev
+			l.nodeKeyRev = ans.Rev
 		},
 	})
 }
 
-func nodeText(n Node) []byte {
+func encodeNode(n Node) []byte {
 	text, err := json.Marshal(n)
 	if err != nil {
 		panic(err) // strings, numbers and maps of them always encode
@@ -589,27 +591,27 @@ func (l *Loop) leavingSeen() bool {
 	return p != nil && p.Leaving && l.view.rev >= p.rev
 }
 
-// leave says that this node is leaving, and ends the term when all that can be handed off has been, and what nobody
+// leaveCluster says that this node is leaving, and ends the term when all that can be handed off has been, and what nobody
 // takes over has finished what it was at: the end of the term would cut that short. After DrainTimeout all
 // runners are stopped, and have StopGrace to return.
-func (l *Loop) leave(now Instant) {
-	draining := now < l.leaveBy
+func (l *Loop) leaveCluster(now Instant) {
+	draining := now < l.leaveDeadline
 	switch {
-	case !l.registered || now >= l.leaveBy.Add(l.cfg.StopGrace):
+	case !l.registered || now >= l.leaveDeadline.Add(l.cfg.StopGrace):
 		l.endTerm(endLeaving, nil)
 	case draining && !l.leavingSeen():
-		l.publish(func(n *Node) { n.Leaving = true })
+		l.updateNodeKey(func(n *Node) { n.Leaving = true })
 	default:
 		for _, h := range l.holds {
-			if draining && (h.slot.target != nil || h.moving()) {
+			if draining && (h.slot.target != nil || h.isMoving()) {
 				return
 			}
 		}
-		l.closing = cmp.Or(l.closing, now)
+		l.closingSince = cmp.Or(l.closingSince, now)
 		running := false
 		for _, h := range l.holds {
 			if h.run != nil {
-				l.stop(h, ErrLeaving, now)
+				l.stopRun(h, ErrLeaving, now)
 				running = true
 			}
 		}
@@ -619,9 +621,9 @@ func (l *Loop) leave(now Instant) {
 	}
 }
 
-// emptying tells whether all that this node holds is to go to others: it is leaving, as everybody knows by now, or
+// isEvacuating tells whether all that this node holds is to go to others: it is leaving, as everybody knows by now, or
 // an operator has it drained.
-func (l *Loop) emptying() bool {
+func (l *Loop) isEvacuating() bool {
 	return l.leaving && l.leavingSeen() || l.view.peer(l.cfg.Self.ID).draining
 }
 
@@ -630,10 +632,10 @@ func (l *Loop) emptying() bool {
 // what this node holds only gets less.
 func (l *Loop) acknowledgeDrain() {
 	drain := l.view.drainRev(l.cfg.Self.ID)
-	if l.view.peer(l.cfg.Self.ID).Draining == drain || l.leaving || drain != 0 && len(l.asking) > 0 {
+	if l.view.peer(l.cfg.Self.ID).Draining == drain || l.leaving || drain != 0 && len(l.pendingBids) > 0 {
 		return
 	}
-	l.publish(func(n *Node) { n.Draining = drain })
+	l.updateNodeKey(func(n *Node) { n.Draining = drain })
 }
 
 // An etcd leader that was paused for longer than a TTL finds all leases expired when it resumes, and may revoke them
@@ -683,7 +685,7 @@ func (l *Loop) replaceNodeLease(now Instant) {
 	case !m.used && m.next.deadline() < old.deadline(): // a slow grant must not shorten the node's trust
 	case l.view.peer(l.cfg.Self.ID).Lease != m.next.id:
 		m.used = true
-		l.publish(func(*Node) {})
+		l.updateNodeKey(func(*Node) {})
 	default:
 		l.term.promote(m.next)
 		old.lose(errReplaced)
@@ -696,7 +698,7 @@ func (l *Loop) replaceNodeLease(now Instant) {
 func (l *Loop) grantNextNodeLease() {
 	m := &l.leaseMove
 	m.granting = true
-	l.grantFor(l.term.timing.ttl, func(next *lease, _ error) {
+	l.grantLease(l.term.timing.ttl, func(next *lease, _ error) {
 		m.next, m.granting = next, false
 		m.retryAt = l.cfg.Clock().Add(leaseMoveDelay(m.attempts))
 		m.attempts++

@@ -52,7 +52,7 @@ func TestIntakeIsRenewedOnce(t *testing.T) {
 		if n := r.running("b"); n != 2000 {
 			t.Errorf("b runs %d; want 2000", n)
 		}
-		if n := b.asked("grant"); n > 7 { // to see how long elections take, of the node, for bids, and for each thousand handed over
+		if n := b.callCount("grant"); n > 7 { // to see how long elections take, of the node, for bids, and for each thousand handed over
 			t.Errorf("b asked for %d leases", n)
 		}
 		r.end(a, b)
@@ -107,9 +107,9 @@ func TestARefusedRevokeIsTriedNowAndThen(t *testing.T) {
 		claim, _ := r.memory.Get(cluster.ClaimPath(rigKey(0)))
 		r.memory.RevokeLease(claim.Lease)
 		time.Sleep(2 * time.Second)
-		a.asked("revoke")
+		a.callCount("revoke")
 		time.Sleep(10 * time.Second)
-		if n := a.asked("revoke"); n == 0 || n > 50 {
+		if n := a.callCount("revoke"); n == 0 || n > 50 {
 			t.Errorf("a lease was revoked %d times in 10 s; want each 250 ms", n)
 		}
 		r.end(a)
@@ -123,7 +123,7 @@ func TestJoiningAFullStoreIsTriedMoreAndMoreRarely(t *testing.T) {
 		r.memory.Adjust(func(s *clustertest.Settings) { s.Full = true })
 		a := r.start("a", clustertest.Network{})
 		time.Sleep(5 * time.Minute)
-		if n := a.asked("follow"); n < 30 || n > 120 {
+		if n := a.callCount("follow"); n < 30 || n > 120 {
 			t.Errorf("the range was listed %d times in five minutes", n)
 		}
 		r.memory.Adjust(func(s *clustertest.Settings) { s.Full = false })
@@ -326,7 +326,7 @@ func TestNothingIsHandedToALeaseThatIsGone(t *testing.T) {
 		slow(b, 0)
 		time.Sleep(40 * time.Second)
 		s.require(len(s.missing()) == 0, "%v", s.missing())
-		s.balanced([]string{"a", "b"})
+		s.requireBalanced([]string{"a", "b"})
 		s.end()
 	})
 }

@@ -13,26 +13,26 @@ import (
 
 // timing holds the durations that safety rests on. They are computed together, because each bounds another.
 type timing struct {
-	ttl       time.Duration // of the node lease, whole seconds
-	claimTTL  time.Duration // of claim leases: longer, so that a node's key goes before its claims
-	election  time.Duration // the store's election timeout, as assumed
-	margin    time.Duration
-	stop      time.Duration // stop budget: runners are cancelled this long before their trust ends
-	window    time.Duration // trust lasts this long from the moment a renewal was sent
-	renew     time.Duration // a renewal each
-	usefulFor time.Duration // renewals end when the loop has hung, or the view has not been proven fresh, for this long
+	ttl             time.Duration // of the node lease, whole seconds
+	claimTTL        time.Duration // of claim leases: longer, so that a node's key goes before its claims
+	election        time.Duration // the store's election timeout, as assumed
+	margin          time.Duration
+	stop            time.Duration // stop budget: runners are cancelled this long before their trust ends
+	window          time.Duration // trust lasts this long from the moment a renewal was sent
+	renewInterval   time.Duration // a renewal each
+	livenessTimeout time.Duration // renewals end when the loop has hung, or the view has not been proven fresh, for this long
 }
 
 const (
-	driftPercent = 1                      // how much faster the store's clock may run than ours
-	leastTrust   = 500 * time.Millisecond // least time between a renewal sent and runners cancelled
-	watchEvery   = 50 * time.Millisecond  // the watchdog looks as often at least
+	driftPercent     = 1                      // how much faster the store's clock may run than ours
+	minTrust         = 500 * time.Millisecond // least time between a renewal sent and runners cancelled
+	watchdogInterval = 50 * time.Millisecond  // the watchdog looks as often at least
 
-	standardStop     = time.Second // the default stop budget
-	standardElection = time.Second // etcd's default election timeout
-	// aroundElection is the trust that an election costs beside its own time: the last renewal before it is up to half
+	defaultStopBudget      = time.Second // the default stop budget
+	defaultElectionTimeout = time.Second // etcd's default election timeout
+	// electionOverhead is the trust that an election costs beside its own time: the last renewal before it is up to half
 	// a second old, and the next one has to find the new leader.
-	aroundElection = 1500 * time.Millisecond
+	electionOverhead = 1500 * time.Millisecond
 )
 
 // newTiming computes the durations for a TTL, raising it where it is too short to be of use. The margin covers a
@@ -43,19 +43,19 @@ const (
 // The default TTL outlasts an election at etcd's default timeout, and a shorter TTL is the operator's choice. Under a
 // longer election timeout the TTL is raised until trust outlasts an election, which takes up to two timeouts.
 func newTiming(ttl, election, stop time.Duration) timing {
-	margin, trust := 2*election+stop, leastTrust
-	if election > standardElection {
-		trust = 2*election + aroundElection
+	margin, trust := 2*election+stop, minTrust
+	if election > defaultElectionTimeout {
+		trust = 2*election + electionOverhead
 	}
 	least := time.Duration(float64(margin+stop+trust) / (1 - driftPercent/100.0))
-	ttl = wholeSeconds(max(ttl, least))
+	ttl = ceilSeconds(max(ttl, least))
 	counted := ttl * (100 - driftPercent) / 100
 	margin = max(margin, counted-(ttl+2*election)/2)
 	return timing{
 		ttl: ttl, claimTTL: ttl + time.Second, election: election, margin: margin, stop: stop,
-		window:    counted - margin,
-		renew:     min(max(ttl/16, 100*time.Millisecond), 500*time.Millisecond),
-		usefulFor: ttl / 2,
+		window:          counted - margin,
+		renewInterval:   min(max(ttl/16, 100*time.Millisecond), 500*time.Millisecond),
+		livenessTimeout: ttl / 2,
 	}
 }
 
@@ -67,7 +67,7 @@ func TrustWindow(ttl, election, stop time.Duration) time.Duration {
 }
 
 // RenewEvery returns how often a node renews its leases.
-func RenewEvery(ttl time.Duration) time.Duration { return newTiming(ttl, 0, 0).renew }
+func RenewEvery(ttl time.Duration) time.Duration { return newTiming(ttl, 0, 0).renewInterval }
 
 // forGranted returns the timing for the TTL that the store granted. One longer than asked for tells of an election
 // timeout of up to two thirds of it, which asks for another margin; more says that a longer TTL must be asked for.
@@ -79,7 +79,7 @@ func (t timing) forGranted(ttl time.Duration) (timing, bool) {
 	return next, next.ttl > ttl
 }
 
-func wholeSeconds(d time.Duration) time.Duration {
+func ceilSeconds(d time.Duration) time.Duration {
 	return time.Duration(math.Ceil(d.Seconds())) * time.Second
 }
 
@@ -93,7 +93,7 @@ type lease struct {
 	ctx    context.Context // ends, with a cause, one stop budget before trust does
 	cancel context.CancelCauseFunc
 
-	askedAt       Instant       // when the grant was sent
+	requestedAt   Instant       // when the grant was sent
 	inherited     chan struct{} // closed once the store has another leader than it had then
 	markInherited func()
 
@@ -101,7 +101,7 @@ type lease struct {
 	lost    atomic.Bool
 	runners atomic.Int32 // runners on it that have not returned
 
-	told Instant // when the watchdog first found it lost, whose own this is; 0: it hasn't
+	lossSeenAt Instant // when the watchdog first found it lost, whose own this is; 0: it hasn't
 
 	// The loop's own.
 	claims      int  // claims of ours on it, as far as the view shows
@@ -114,7 +114,7 @@ type lease struct {
 }
 
 func newLease(parent context.Context, id LeaseID, sentAt Instant, window time.Duration) *lease {
-	l := &lease{id: id, askedAt: sentAt, inherited: make(chan struct{})}
+	l := &lease{id: id, requestedAt: sentAt, inherited: make(chan struct{})}
 	l.markInherited = sync.OnceFunc(func() { close(l.inherited) })
 	l.ctx, l.cancel = context.WithCancelCause(parent)
 	l.until.Store(int64(sentAt.Add(window)))
@@ -123,21 +123,21 @@ func newLease(parent context.Context, id LeaseID, sentAt Instant, window time.Du
 
 func (l *lease) deadline() Instant { return Instant(l.until.Load()) }
 
-// trusted tells whether a runner may start, or go on, on this lease. Runners get the stop budget to return before the
+// isTrusted tells whether a runner may start, or go on, on this lease. Runners get the stop budget to return before the
 // deadline, so trust is over for them when only that is left.
-func (l *lease) trusted(now Instant, stop time.Duration) bool {
+func (l *lease) isTrusted(now Instant, stop time.Duration) bool {
 	return !l.lost.Load() && now < l.deadline().Add(-stop)
 }
 
-// renewed takes the answer to a renewal in. An answer that comes after trust has ended counts for nothing.
-func (l *lease) renewed(a Ack, now Instant, t timing) {
-	if a.Elected > l.askedAt {
+// onRenewal takes the answer to a renewal in. An answer that comes after trust has ended counts for nothing.
+func (l *lease) onRenewal(a Ack, now Instant, t timing) {
+	if a.Elected > l.requestedAt {
 		l.markInherited()
 	}
 	switch {
 	case a.TTL <= 0:
 		l.lose(errLeaseGone)
-	case !l.trusted(now, t.stop):
+	case !l.isTrusted(now, t.stop):
 		l.lose(ErrTrustEnded)
 	default:
 		until := int64(a.SentAt.Add(t.window))
@@ -159,23 +159,23 @@ var (
 	errTermOver  = errors.New("the term is over")
 )
 
-// renew keeps the leases alive, in rounds, for as long as the node is of use: its loop turns and its view is
+// renewLoop keeps the leases alive, in rounds, for as long as the node is of use: its loop turns and its view is
 // proven fresh. A node that is stuck must let go, or what it holds would be held by nobody and free for nobody.
-func (t *term) renew() {
+func (t *term) renewLoop() {
 	ctx, cancel := context.WithCancel(t.ctx)
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
 	defer cancel()
-	ticker := time.NewTicker(t.timing.renew)
+	ticker := time.NewTicker(t.timing.renewInterval)
 	defer ticker.Stop()
 	for {
 		select {
-		case <-t.renewal:
+		case <-t.stopRenewing:
 			return
 		case <-ticker.C:
 		}
 		now := t.cfg.Clock()
-		if err := t.notUseful(now); err != nil {
+		if err := t.checkLiveness(now); err != nil {
 			t.cfg.Observe(Event{Type: Stuck, Time: time.Now(), Term: t.id, Err: err})
 			continue
 		}
@@ -189,7 +189,7 @@ func (t *term) renewAll(ctx context.Context, began Instant) {
 	ids := make([]LeaseID, 0, len(t.all()))
 	byID := make(map[LeaseID]*lease, len(t.all()))
 	for _, l := range t.all() {
-		if l.trusted(t.cfg.Clock(), t.timing.stop) {
+		if l.isTrusted(t.cfg.Clock(), t.timing.stop) {
 			ids = append(ids, l.id)
 			byID[l.id] = l
 		}
@@ -200,20 +200,20 @@ func (t *term) renewAll(ctx context.Context, began Instant) {
 	_ = t.cfg.Store.Renew(ctx, ids, func(a Ack) {
 		if l := byID[a.Lease]; l != nil {
 			a.SentAt = min(a.SentAt, began) // a round may have asked again, when the node was of no use any more
-			l.renewed(a, t.cfg.Clock(), t.timing)
+			l.onRenewal(a, t.cfg.Clock(), t.timing)
 		}
 	})
-	t.tellSupervisor()
+	t.notifySupervisor()
 }
 
-func (t *term) notUseful(now Instant) error {
-	if t.ofLocks {
+func (t *term) checkLiveness(now Instant) error {
+	if t.forLocks {
 		return nil
 	}
-	if age := now.Sub(Instant(t.tick.Load())); age > t.timing.usefulFor {
+	if age := now.Sub(Instant(t.turnedAt.Load())); age > t.timing.livenessTimeout {
 		return fmt.Errorf("renew leases: the loop has not turned for %v", age.Round(time.Millisecond))
 	}
-	if age := now.Sub(Instant(t.fresh.Load())); age > t.timing.usefulFor {
+	if age := now.Sub(Instant(t.freshAt.Load())); age > t.timing.livenessTimeout {
 		return fmt.Errorf("renew leases: the view has not been proven fresh for %v", age.Round(time.Millisecond))
 	}
 	return nil
@@ -222,26 +222,26 @@ func (t *term) notUseful(now Instant) error {
 // watchdog ends trust in time even when the loop is stuck, and ends the process when a runner outlives its trust. It
 // looks often instead of sleeping until a deadline, because timers don't count time spent suspended.
 func (t *term) watchdog() {
-	ticker := time.NewTicker(min(t.timing.renew/4, watchEvery))
+	ticker := time.NewTicker(min(t.timing.renewInterval/4, watchdogInterval))
 	defer ticker.Stop()
 	for {
 		select {
-		case <-t.over:
+		case <-t.stopWatchdog:
 			return
 		case <-ticker.C:
 		}
 		now := t.cfg.Clock()
 		for _, l := range t.all() {
-			if !l.lost.Load() && !l.trusted(now, t.timing.stop) {
+			if !l.lost.Load() && !l.isTrusted(now, t.timing.stop) {
 				l.lose(ErrTrustEnded)
 			}
 			if l.lost.Load() {
 				t.wakeLoop()
-				if l.told == 0 {
-					l.told = now
+				if l.lossSeenAt == 0 {
+					l.lossSeenAt = now
 				}
 			}
-			if n := l.runners.Load(); n > 0 && now >= t.lastMoment(l) {
+			if n := l.runners.Load(); n > 0 && now >= t.exitDeadline(l) {
 				t.cfg.Exit(fmt.Errorf("%d runners on lease %s did not return within the stop budget of %v",
 					n, l.id, t.timing.stop))
 			}
@@ -249,11 +249,11 @@ func (t *term) watchdog() {
 	}
 }
 
-// lastMoment is when a runner that has not returned ends the process: when trust in its lease ends. A process that
+// exitDeadline is when a runner that has not returned ends the process: when trust in its lease ends. A process that
 // wakes up from a nap is past that; if it may outlive naps, its runners have the stop budget from when they were told.
-func (t *term) lastMoment(l *lease) Instant {
-	if t.cfg.OutliveNaps && l.told != 0 {
-		return max(l.deadline(), l.told.Add(t.timing.stop))
+func (t *term) exitDeadline(l *lease) Instant {
+	if t.cfg.OutliveNaps && l.lossSeenAt != 0 {
+		return max(l.deadline(), l.lossSeenAt.Add(t.timing.stop))
 	}
 	return l.deadline()
 }
@@ -307,20 +307,20 @@ func (g Guarded) After(earlier Guarded) Guarded {
 	return g
 }
 
-// tellSupervisor tells the supervisor which leases there are and when the first trust ends. Leases that are lost and
+// notifySupervisor tells the supervisor which leases there are and when the first trust ends. Leases that are lost and
 // have no runner left don't count for that: nothing can overrun there. One that is granted but not told of yet holds
 // nothing.
-func (t *term) tellSupervisor() {
-	t.guarding.Lock()
-	defer t.guarding.Unlock()
+func (t *term) notifySupervisor() {
+	t.guardMu.Lock()
+	defer t.guardMu.Unlock()
 	g := Guarded{Term: t.id, Named: int(t.reserved.Load())}
-	if t.overRead.Load() {
+	if t.allReadOver.Load() {
 		g.Node = t.cfg.Self.ID
 	}
 	numbers := make([]int, 0, len(t.all()))
 	for _, l := range t.all() {
 		numbers = append(numbers, int(l.id&0xffff))
-		if (l.runners.Load() > 0 || !l.lost.Load() && !t.ofLocks) && (g.Deadline == 0 || l.deadline() < g.Deadline) {
+		if (l.runners.Load() > 0 || !l.lost.Load() && !t.forLocks) && (g.Deadline == 0 || l.deadline() < g.Deadline) {
 			g.Deadline = l.deadline()
 		}
 	}
@@ -329,21 +329,21 @@ func (t *term) tellSupervisor() {
 		if len(numbers) > 0 && numbers[0] != slices.Min(numbers) { // the node lease was replaced
 			g.Live, numbers = []Span{{numbers[0], numbers[0]}}, numbers[1:]
 		}
-		g.Live = append(g.Live, spans(numbers, maxSpans-len(g.Live))...)
+		g.Live = append(g.Live, toSpans(numbers, maxSpans-len(g.Live))...)
 	}
 	t.cfg.Guard(g)
 }
 
 // renewedAt returns when the last answered renewal of the node lease was sent, 0 if there is no such lease.
 func (t *term) renewedAt() Instant {
-	if all := t.all(); len(all) > 0 && !t.ofLocks {
+	if all := t.all(); len(all) > 0 && !t.forLocks {
 		return all[0].deadline().Add(-t.timing.window)
 	}
 	return 0
 }
 
-// spans puts numbers into so many spans at most, with the least of others between them.
-func spans(numbers []int, most int) []Span {
+// toSpans puts numbers into so many spans at most, with the least of others between them.
+func toSpans(numbers []int, limit int) []Span {
 	slices.Sort(numbers)
 	var all []Span
 	for _, n := range numbers {
@@ -353,7 +353,7 @@ func spans(numbers []int, most int) []Span {
 		}
 		all = append(all, Span{n, n})
 	}
-	for len(all) > most {
+	for len(all) > limit {
 		closest := 1
 		for i := range all[1:] {
 			if all[i+1].First-all[i].Last < all[closest].First-all[closest-1].Last {

@@ -20,8 +20,8 @@ func trustOf(t *testing.T, sentAt Instant) (*lease, timing) {
 
 func TestTrustIsAnchoredAtTheRequest(t *testing.T) {
 	l, tm := trustOf(t, 0)
-	l.renewed(Ack{Lease: l.id, SentAt: second, TTL: 8 * time.Second}, 3*second+second/2, tm)
-	if !l.trusted(4*second+second*9/10, tm.stop) || l.trusted(5*second, tm.stop) {
+	l.onRenewal(Ack{Lease: l.id, SentAt: second, TTL: 8 * time.Second}, 3*second+second/2, tm)
+	if !l.isTrusted(4*second+second*9/10, tm.stop) || l.isTrusted(5*second, tm.stop) {
 		t.Errorf("trust ends at %v, want 5.92 s after the start less the stop budget", time.Duration(l.deadline()))
 	}
 }
@@ -29,16 +29,16 @@ func TestTrustIsAnchoredAtTheRequest(t *testing.T) {
 func TestTrustIsLostForGood(t *testing.T) {
 	for name, lose := range map[string]func(*lease, timing){
 		"an answer after the deadline": func(l *lease, tm timing) {
-			l.renewed(Ack{SentAt: 3 * second, TTL: 8 * time.Second}, 5*second, tm)
+			l.onRenewal(Ack{SentAt: 3 * second, TTL: 8 * time.Second}, 5*second, tm)
 		},
-		"a lease that is gone": func(l *lease, tm timing) { l.renewed(Ack{SentAt: second, TTL: 0}, second, tm) },
+		"a lease that is gone": func(l *lease, tm timing) { l.onRenewal(Ack{SentAt: second, TTL: 0}, second, tm) },
 		"a revoke":             func(l *lease, _ timing) { l.lose(errRetired) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			l, tm := trustOf(t, 0)
 			lose(l, tm)
-			l.renewed(Ack{SentAt: 4 * second, TTL: 8 * time.Second}, 4*second, tm)
-			if l.trusted(4*second, tm.stop) {
+			l.onRenewal(Ack{SentAt: 4 * second, TTL: 8 * time.Second}, 4*second, tm)
+			if l.isTrusted(4*second, tm.stop) {
 				t.Error("an answer revived the lease")
 			}
 			if l.ctx.Err() == nil || context.Cause(l.ctx) == nil {
@@ -51,8 +51,8 @@ func TestTrustIsLostForGood(t *testing.T) {
 // An older answer that comes late never shortens trust.
 func TestTrustTakesTheLatestRequest(t *testing.T) {
 	l, tm := trustOf(t, 0)
-	l.renewed(Ack{SentAt: 2 * second, TTL: 8 * time.Second}, 2*second, tm)
-	l.renewed(Ack{SentAt: second, TTL: 8 * time.Second}, 2*second, tm)
+	l.onRenewal(Ack{SentAt: 2 * second, TTL: 8 * time.Second}, 2*second, tm)
+	l.onRenewal(Ack{SentAt: second, TTL: 8 * time.Second}, 2*second, tm)
 	if want := (2 * second).Add(tm.window); l.deadline() != want {
 		t.Errorf("trust ends at %v, want %v", l.deadline(), want)
 	}
@@ -114,9 +114,9 @@ func TestTimingKeepsItsBounds(t *testing.T) {
 					t.Errorf("%+v: the margin is below two elections and the stop budget", tm)
 				case 2*tm.window > tm.ttl+2*election:
 					t.Errorf("%+v: two windows don't fit into what a new leader grants", tm)
-				case tm.window < stop+leastTrust:
+				case tm.window < stop+minTrust:
 					t.Errorf("%+v: no time is left to run", tm)
-				case tm.usefulFor+tm.window > blindFor(&peer{Node: Node{TTL: Duration(tm.ttl)}})*99/100:
+				case tm.livenessTimeout+tm.window > deletionCooldown(&peer{Node: Node{TTL: Duration(tm.ttl)}})*99/100:
 					t.Errorf("%+v: a node that sees nothing acts for longer than others wait", tm)
 				}
 			}
@@ -126,10 +126,10 @@ func TestTimingKeepsItsBounds(t *testing.T) {
 
 func TestTimingDefaults(t *testing.T) {
 	tm := newTiming(8*time.Second, time.Second, time.Second)
-	if tm.ttl != 8*time.Second || tm.margin != 3*time.Second || tm.renew != 500*time.Millisecond {
+	if tm.ttl != 8*time.Second || tm.margin != 3*time.Second || tm.renewInterval != 500*time.Millisecond {
 		t.Errorf("defaults are %+v, want TTL 8 s, margin 3 s, a renewal each 0.5 s", tm)
 	}
-	if window := TrustWindow(8*time.Second, time.Second, time.Second); window != 3920*time.Millisecond || RenewEvery(8*time.Second) != tm.renew {
+	if window := TrustWindow(8*time.Second, time.Second, time.Second); window != 3920*time.Millisecond || RenewEvery(8*time.Second) != tm.renewInterval {
 		t.Errorf("runners go on for %v after a renewal, which is sent each %v", window, RenewEvery(8*time.Second))
 	}
 }
@@ -160,7 +160,7 @@ func TestSpansCoverAll(t *testing.T) {
 		}
 		numbers = append(numbers, 60_000) // far from the others
 		most := 2 + rng.IntN(60)
-		g := Guarded{Term: 7, Live: spans(slices.Clone(numbers), most)}
+		g := Guarded{Term: 7, Live: toSpans(slices.Clone(numbers), most)}
 		ids := g.Leases()
 		if len(g.Live) > most || ids[0] != g.Term.Lease(0) || !slices.IsSorted(ids) || len(ids) > 1001 {
 			t.Fatalf("%d spans of %d for %d numbers, %d leases", len(g.Live), most, len(numbers), len(ids))

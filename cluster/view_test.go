@@ -43,8 +43,8 @@ func TestIndexKeepsOrder(t *testing.T) {
 		for _, s := range there {
 			v.removeSlot(s)
 		}
-		if len(v.index.runs) != 0 || len(v.slots) != 0 || len(v.kinds) != 0 {
-			t.Fatalf("seed %d: %d runs, %d slots and %d kinds are left of nothing", seed, len(v.index.runs), len(v.slots), len(v.kinds))
+		if len(v.index.chunks) != 0 || len(v.slots) != 0 || len(v.kinds) != 0 {
+			t.Fatalf("seed %d: %d runs, %d slots and %d kinds are left of nothing", seed, len(v.index.chunks), len(v.slots), len(v.kinds))
 		}
 	}
 }
@@ -65,12 +65,12 @@ func comparePage(t *testing.T, v *view, there map[Key]*slot, rng *rand.Rand, aft
 	if !slices.Equal(got, want) {
 		t.Fatalf("page of %d of kind %q after %s has %d, want %d", limit, kind, after, len(got), len(want))
 	}
-	for i, run := range v.index.runs {
-		if len(run) == 0 || len(run) > runLength {
+	for i, run := range v.index.chunks {
+		if len(run) == 0 || len(run) > maxChunkLen {
 			t.Fatalf("a run has %d", len(run))
 		}
-		if i > 0 && len(run)+len(v.index.runs[i-1]) <= runLength/2 {
-			t.Fatalf("two neighbours have %d and %d", len(v.index.runs[i-1]), len(run))
+		if i > 0 && len(run)+len(v.index.chunks[i-1]) <= maxChunkLen/2 {
+			t.Fatalf("two neighbours have %d and %d", len(v.index.chunks[i-1]), len(run))
 		}
 	}
 }

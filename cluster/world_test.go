@@ -187,7 +187,7 @@ func audit(t *testing.T, v *view) {
 				guests[s.holder]++
 			}
 			leases[s.lease]++
-			if s.live() {
+			if s.isActive() {
 				live[s.holder]++
 			}
 		}
@@ -196,23 +196,23 @@ func audit(t *testing.T, v *view) {
 			load[s.target] += int64(s.weight)
 			targeted[s.target]++
 		}
-		if s.homeless() || s.on == &v.resting {
+		if s.isUnassigned() || s.list == &v.coolingDown {
 			homeless++
 		}
-		if (s.since != 0) != s.unheld() {
-			t.Fatalf("%s: since %d, but unheld is %t", s.key, s.since, s.unheld())
+		if (s.unheldSince != 0) != s.isUnheld() {
+			t.Fatalf("%s: since %d, but unheld is %t", s.key, s.unheldSince, s.isUnheld())
 		}
 	}
 	for _, p := range v.terms {
-		if p.load != load[p] || p.targets != targeted[p] || p.held.n != held[p] || p.live != live[p] || p.onIntake != leases[p.Intake.Lease] {
+		if p.load != load[p] || p.targets != targeted[p] || p.held.n != held[p] || p.activeHeld != live[p] || p.onIntake != leases[p.Intake.Lease] {
 			t.Fatalf("%s: load %d, targets %d, held %d, live %d, on intake %d; recomputed %d, %d, %d, %d, %d",
-				p.id, p.load, p.targets, p.held.n, p.live, p.onIntake, load[p], targeted[p], held[p], live[p], leases[p.Intake.Lease])
+				p.id, p.load, p.targets, p.held.n, p.activeHeld, p.onIntake, load[p], targeted[p], held[p], live[p], leases[p.Intake.Lease])
 		}
 	}
 	for _, p := range v.members {
 		zones[p.zone] += p.load
-		if p.guests != guests[p] || (p.zone != nil) != p.accepts() {
-			t.Fatalf("%s: guests %d, recomputed %d; it takes %t", p.id, p.guests, guests[p], p.accepts())
+		if p.guests != guests[p] || (p.zone != nil) != p.acceptsWork() {
+			t.Fatalf("%s: guests %d, recomputed %d; it takes %t", p.id, p.guests, guests[p], p.acceptsWork())
 		}
 	}
 	for z, load := range zones {
@@ -220,17 +220,17 @@ func audit(t *testing.T, v *view) {
 			t.Fatalf("a zone has load %d, recomputed %d", z.load, load)
 		}
 	}
-	if !maps.Equal(leases, v.leases) || resources != v.resources || homeless != v.homelessCount() {
-		t.Fatalf("leases %v, resources %d, homeless %d; recomputed %v, %d, %d", v.leases, v.resources, v.homelessCount(), leases, resources, homeless)
+	if !maps.Equal(leases, v.leases) || resources != v.resources || homeless != v.unassignedCount() {
+		t.Fatalf("leases %v, resources %d, homeless %d; recomputed %v, %d, %d", v.leases, v.resources, v.unassignedCount(), leases, resources, homeless)
 	}
 	n := 0
-	for s := range v.homeless() {
-		if n++; !s.homeless() {
+	for s := range v.unassignedSlots() {
+		if n++; !s.isUnassigned() {
 			t.Fatalf("%s is on a list of the homeless", s.key)
 		}
 	}
 	for _, s := range v.slots {
-		if s.homeless() {
+		if s.isUnassigned() {
 			n--
 		}
 	}
@@ -243,11 +243,11 @@ func audit(t *testing.T, v *view) {
 func auditTarget(t *testing.T, v *view, s *slot) {
 	t.Helper()
 	switch {
-	case s.target != nil && (!s.homeless() || !s.target.suits(s.class)):
-		t.Fatalf("%s: target %s, but homeless is %t", s.key, s.target.id, s.homeless())
-	case s.target == nil && s.homeless() && !v.targetsStale && !v.roomFreed:
+	case s.target != nil && (!s.isUnassigned() || !s.target.canRun(s.class)):
+		t.Fatalf("%s: target %s, but homeless is %t", s.key, s.target.id, s.isUnassigned())
+	case s.target == nil && s.isUnassigned() && !v.targetsStale && !v.roomFreed:
 		for _, p := range v.members {
-			if v.eligible(s, p) {
+			if v.isEligible(s, p) {
 				t.Fatalf("%s has no target, but %s could take it", s.key, p.id)
 			}
 		}

@@ -71,12 +71,12 @@ func brokenBuilds() []brokenBuild {
 		},
 		{
 			check: checkFrozen, broken: "whoever writes to a connection doesn't ask the clock whether trust has ended",
-			edits:  []edit{{"cluster/run.go", "c.Context.Err() == nil && !r.lease.trusted(r.term.cfg.Clock(), r.term.timing.stop) {", "false {"}},
+			edits:  []edit{{"cluster/run.go", "c.Context.Err() == nil && !r.lease.isTrusted(r.term.cfg.Clock(), r.term.timing.stop) {", "false {"}},
 			faults: []string{"machine frozen"},
 		},
 		{
 			check: checkEpochs, broken: "the end of a run spends nothing",
-			edits:  []edit{{"cluster/run.go", "	h.spent = max(h.spent, r.epoch)\n", ""}},
+			edits:  []edit{{"cluster/run.go", "	h.spentEpoch = max(h.spentEpoch, r.epoch)\n", ""}},
 			faults: []string{"compacted behind a watch"},
 		},
 		{
@@ -96,8 +96,8 @@ func brokenBuilds() []brokenBuild {
 		{
 			check: checkLinear, broken: "a rewrite overwrites whatever is there",
 			edits: []edit{{
-				"cluster/hold.go", "If: []Guard{{ClaimPath(h.key), h.epoch}}, Path: ClaimPath(h.key), Value: claimText(value), Lease: on.id,",
-				"Path: ClaimPath(h.key), Value: claimText(value), Lease: on.id,",
+				"cluster/hold.go", "If: []Guard{{ClaimPath(h.key), h.epoch}}, Path: ClaimPath(h.key), Value: encodeClaim(value), Lease: on.id,",
+				"Path: ClaimPath(h.key), Value: encodeClaim(value), Lease: on.id,",
 			}},
 			faults: []string{"compacted behind a watch"},
 		},
@@ -108,7 +108,7 @@ func brokenBuilds() []brokenBuild {
 		},
 		{
 			check: checkLogs, broken: "some runs panic",
-			edits:  []edit{{"cluster/run.go", "		defer l.giveBack(r)\n", "		defer l.giveBack(r)\n		if r.epoch%50 == 0 {\n			panic(claim.Key)\n		}\n"}},
+			edits:  []edit{{"cluster/run.go", "		defer l.returnRun(r)\n", "		defer l.returnRun(r)\n		if r.epoch%50 == 0 {\n			panic(claim.Key)\n		}\n"}},
 			faults: []string{"ten times the resources"},
 		},
 	}

@@ -4,7 +4,7 @@ package mutants
 var engineMutants = []mutant{
 	{
 		rule: "A planned stop gets its grace period.", broken: "a command loses its grace at the drain timeout",
-		edits: []edit{{"term.go", "l.leaveBy.Add(l.cfg.StopGrace)", "l.leaveBy"}},
+		edits: []edit{{"term.go", "l.leaveDeadline.Add(l.cfg.StopGrace)", "l.leaveDeadline"}},
 		test:  "TestALeavingNodeGivesEveryRunnerItsGrace", says: ` 0 had their grace`,
 	},
 	{
@@ -14,22 +14,22 @@ var engineMutants = []mutant{
 	},
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "its run goes on if it is put again at once",
-		edits: []edit{{"hold.go", "h.changed || h.run == run }", "h.changed && h.run == run }"}},
+		edits: []edit{{"hold.go", "h.specChanged || h.run == run }", "h.specChanged && h.run == run }"}},
 		in:    "drmtest", test: "TestWhatIsSavedAfterARemovalIsForgotten", says: `loaded`,
 	},
 	{
 		rule: "What ran before a version that refuses more runs on.", broken: "it is refused like what is put now",
-		edits: []edit{{"hold.go", "!(IsOverlooked(err) && l.hasRun(h, rev))", "true"}},
+		edits: []edit{{"hold.go", "!(IsOverlooked(err) && l.mayHaveRun(h, rev))", "true"}},
 		test:  "TestWhatRanRunsOnWithAWarning", says: `of the old one is noted`,
 	},
 	{
 		rule: "What earlier versions let pass is refused when it is put.", broken: "it is run with a warning, too",
-		edits: []edit{{"hold.go", "return rev <= l.begun || h.specRev == 0 && h.arrival() != ChangeNew", "return rev > 0"}},
+		edits: []edit{{"hold.go", "return rev <= l.firstListRev || h.specRev == 0 && h.nextRunChange() != ChangeNew", "return rev > 0"}},
 		test:  "TestWhatRanRunsOnWithAWarning", says: `of the new one is noted`,
 	},
 	{
 		rule: "The reason told is that of the newest spec.", broken: "the second mistake is taken for one in place of a good spec",
-		edits: []edit{{"hold.go", "case h.spec == nil || h.blocked():", "case h.specRev == 0:"}},
+		edits: []edit{{"hold.go", "case h.spec == nil || h.isBlocked():", "case h.specRev == 0:"}},
 		test:  "TestAMistakePutTwice", says: `after "wrong`,
 	},
 	{

@@ -4,17 +4,17 @@ package mutants
 var limboMutants = []mutant{
 	{
 		rule: "A claim deleted while its holder's node key stands rests.", broken: "a deleted claim is bid for at once",
-		edits: []edit{{"fold.go", "v.notBefore[s] = st.now.Add(blindFor(was))", ""}},
+		edits: []edit{{"fold.go", "v.notBefore[s] = st.now.Add(deletionCooldown(was))", ""}},
 		test:  "TestSimulation", says: overlap,
 	},
 	{
 		rule: "A claim deleted while its holder's node key stands rests.", broken: "it does not when the holder is leaving",
-		edits: []edit{{"fold.go", "was != nil && was.present() && (!v.released[s]", "was != nil && was.stays() && (!v.released[s]"}},
+		edits: []edit{{"fold.go", "was != nil && was.isPresent() && (!v.released[s]", "was != nil && was.isStaying() && (!v.released[s]"}},
 		test:  "TestScenarios/drain-unclaimed", says: `the plan differs from`,
 	},
 	{
 		rule: "What was released in good order is free at once.", broken: "every deleted claim rests",
-		edits: []edit{{"fold.go", "(!v.released[s] || st.listed != 0)", "true"}},
+		edits: []edit{{"fold.go", "(!v.released[s] || st.listRev != 0)", "true"}},
 		test:  "TestPausedAndResumed", says: `are not as they should be`,
 	},
 	{
@@ -24,7 +24,7 @@ var limboMutants = []mutant{
 	},
 	{
 		rule: "To go on, the holder rewrites the claim on an own lease.", broken: "what is spent stays so",
-		edits: []edit{{"hold.go", "	case h.epoch <= h.spent:\n		l.rewrite(h)\n", "	case h.epoch <= h.spent:\n"}},
+		edits: []edit{{"hold.go", "	case h.epoch <= h.spentEpoch:\n		l.rewriteClaim(h)\n", "	case h.epoch <= h.spentEpoch:\n"}},
 		test:  "TestALateHandOff", says: `are not as they should be|is held by nobody`,
 	},
 	{
@@ -34,7 +34,7 @@ var limboMutants = []mutant{
 	},
 	{
 		rule: "A timed-out transaction is unknown: adopt or release what the watch then shows.", broken: "only what was answered is held",
-		edits: []edit{{"hold.go", "		h = l.newHold(s)\n", "		if _, bid := l.asking[s.key]; !bid && !l.term.index[s.lease].intake {\n			return\n		}\n		h = l.newHold(s)\n"}},
+		edits: []edit{{"hold.go", "		h = l.newHold(s)\n", "		if _, bid := l.pendingBids[s.key]; !bid && !l.term.index[s.lease].intake {\n			return\n		}\n		h = l.newHold(s)\n"}},
 		test:  "TestALateBid", says: `is held by nobody`,
 	},
 	{
@@ -46,22 +46,22 @@ var limboMutants = []mutant{
 	},
 	{
 		rule: "Intake is by credit.", broken: "what was handed over is forgotten before the view shows it",
-		edits: []edit{{"hold.go", "				m.landed = ans.Rev\n", ""}},
+		edits: []edit{{"hold.go", "				m.landedRev = ans.Rev\n", ""}},
 		test:  "TestAnIntakeLeaseTakesNoMoreThanItsQuota", says: `has more than 1,000 claims`,
 	},
 	{
 		rule: "A new intake lease only after what came on the last was started.", broken: "the next intake lease is named when the last is full",
-		edits: []edit{{"term.go", "p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.unstarted(c, now)", "p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10)"}},
+		edits: []edit{{"term.go", "p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.hasUnstartedHolds(c, now)", "p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10)"}},
 		test:  "TestABlackHoleIsGivenNoMoreThanItsCredit", says: `was given`,
 	},
 	{
 		rule: "A new intake lease only after what came on the last was started.", broken: "what comes while the next lease is granted is not asked about",
-		edits: []edit{{"term.go", "case !gone && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.unstarted(c, now)):", "case !gone && l.next == nil && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.unstarted(c, now)):"}},
+		edits: []edit{{"term.go", "case !gone && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.hasUnstartedHolds(c, now)):", "case !gone && l.nextIntake == nil && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.hasUnstartedHolds(c, now)):"}},
 		test:  "TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile", says: `was given`,
 	},
 	{
 		rule: "No runner is stopped for a move unless a guarded write got through in the last seconds.", broken: "moves begin whatever happens to writes",
-		edits: []edit{{"move.go", "if now.Sub(l.lastWrite) > writesProven {", "if false {"}},
+		edits: []edit{{"move.go", "if now.Sub(l.lastWriteAt) > writeProofTTL {", "if false {"}},
 		test:  "TestNothingMovesWhileTheStoreIsFull", says: `was stopped for a move`,
 	},
 	{
@@ -76,7 +76,7 @@ var limboMutants = []mutant{
 	},
 	{
 		rule: "What waits for credit waits with its runner going.", broken: "what lands on a drained node waits without one",
-		edits: []edit{{"move.go", "l.emptying() && l.view.credit(to) > 0", "l.emptying()"}},
+		edits: []edit{{"move.go", "l.isEvacuating() && l.view.credit(to) > 0", "l.isEvacuating()"}},
 		test:  "TestADrainWaitsWithoutAGap", says: `not what landed on it`,
 	},
 	{
@@ -86,22 +86,22 @@ var limboMutants = []mutant{
 	},
 	{
 		rule: "What is refused is not asked for again at once.", broken: "leases are asked for without a pause",
-		edits: []edit{{"term.go", "func (l *Loop) pauseAsking() { l.askPause = l.cfg.Clock().Add(retryPause) }", "func (l *Loop) pauseAsking() {}"}},
+		edits: []edit{{"term.go", "func (l *Loop) backOffRequests() { l.requestRetryAt = l.cfg.Clock().Add(retryInterval) }", "func (l *Loop) backOffRequests() {}"}},
 		test:  "TestAFullStoreIsNotAskedWithoutPause", says: `requests in a second`,
 	},
 	{
 		rule: "Trouble outlives its holder.", broken: "what was noted is not read",
-		edits: []edit{{"hold.go", "h.adoptTrouble(status, l.out.answered)", "_, h.note.read = status, true"}},
+		edits: []edit{{"hold.go", "h.adoptStatus(status, l.out.respondedAt)", "_, h.stored.wasRead = status, true"}},
 		test:  "TestBackoffOfAnEarlierHolderEnds", says: `the pause ended with its holder`,
 	},
 	{
 		rule: "What fails on a node is tried on another.", broken: "it stays where it is",
-		edits: []edit{{"status.go", "		l.tryElsewhere(h, now)\n", ""}},
+		edits: []edit{{"status.go", "		l.maybeStartTrial(h, now)\n", ""}},
 		test:  "TestANodeWhereEverythingFailsShrinks", says: `says weight 100`,
 	},
 	{
 		rule: "A node where everything fails asks for less.", broken: "any evidence will do",
-		edits: []edit{{"trial.go", "well < ailEvidence || well < 2*failed", "well+failed == 0"}},
+		edits: []edit{{"trial.go", "succeeded < minTrialEvidence || succeeded < 2*failed", "succeeded+failed == 0"}},
 		test:  "TestFailedTrialsMakeNoNodeAil", says: `ails: `,
 	},
 	{

@@ -29,7 +29,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "A gap covers the time without a runner.", broken: "an adopted claim is taken for new",
-		edits: []edit{{"hold.go", "case h.how != ChangeAdopted || v.Cause == CauseNew:", "case true:"}},
+		edits: []edit{{"hold.go", "case h.change != ChangeAdopted || v.Cause == CauseNew:", "case true:"}},
 		test:  "TestGapOfAnAdoptedClaim", says: `a run came as`,
 	},
 	{
@@ -54,7 +54,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "Ordinary events close nothing.", broken: "the TTL ignores how long an election takes",
-		edits: []edit{{"trust.go", "trust = 2*election + aroundElection", "trust = leastTrust"}},
+		edits: []edit{{"trust.go", "trust = 2*election + electionOverhead", "trust = minTrust"}},
 		test:  "TestTrustOutlastsALongElection", says: `was run`,
 	},
 	{
@@ -69,7 +69,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "Healthy resources are left alone.", broken: "a join is tolerated",
-		edits: []edit{{"fold.go", "if p.accepts() && !accepted {", "if false && !accepted {"}},
+		edits: []edit{{"fold.go", "if p.acceptsWork() && !accepted {", "if false && !accepted {"}},
 		test:  "TestAJoiningNodeGetsASmallShare", says: `want 2`,
 	},
 	{
@@ -124,7 +124,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "A backoff delays no more than it must.", broken: "a cancelled Lock counts as overload",
-		edits: []edit{{"lock.go", "time.Since(began) >= promptAnswer", "time.Since(began) >= 0"}},
+		edits: []edit{{"lock.go", "time.Since(began) >= promptLatency", "time.Since(began) >= 0"}},
 		test:  "TestLockCancelledAtOnceCausesNoBackoff", says: `the next Lock took`,
 	},
 }

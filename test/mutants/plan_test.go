@@ -9,7 +9,7 @@ var planMutants = []mutant{
 	},
 	{
 		rule: "What has moved twice is at home where it is.", broken: "it is given another origin",
-		edits: []edit{{"hold.go", "if l.emptying() && l.view.peer(h.came.Origin) == nil {", "if l.emptying() {"}},
+		edits: []edit{{"hold.go", "if l.isEvacuating() && l.view.peer(h.initialClaim.Origin) == nil {", "if l.isEvacuating() {"}},
 		test:  "TestRollingRestart", says: `has moved \d times`,
 	},
 	{

@@ -24,12 +24,12 @@ var lockMutants = []mutant{
 	},
 	{
 		rule: "The supervisor knows a lock's deadline before the function is called.", broken: "it hears of a lock with the next renewal",
-		edits: []edit{{"lock.go", "	l.term.tellSupervisor()\n", ""}},
+		edits: []edit{{"lock.go", "	l.term.notifySupervisor()\n", ""}},
 		test:  "TestLockDeadline", says: `has no deadline`,
 	},
 	{
 		rule: "A waiter has no deadline.", broken: "a frozen waiter is killed",
-		edits: []edit{{"trust.go", "!l.lost.Load() && !t.ofLocks)", "!l.lost.Load())"}},
+		edits: []edit{{"trust.go", "!l.lost.Load() && !t.forLocks)", "!l.lost.Load())"}},
 		test:  "TestLockDeadline", says: `a deadline for a waiter`,
 	},
 	{
@@ -64,7 +64,7 @@ var lockMutants = []mutant{
 	},
 	{
 		rule: "Locks don't share their fate.", broken: "a release that fails ends all locks",
-		edits: []edit{{"lock.go", "			_ = times.Pause(ctx, retryPause)", "			t.cancel(ErrTrustEnded)\n			_ = times.Pause(ctx, retryPause)"}},
+		edits: []edit{{"lock.go", "			_ = times.Pause(ctx, retryInterval)", "			t.cancel(ErrTrustEnded)\n			_ = times.Pause(ctx, retryInterval)"}},
 		test:  "TestLockReleaseThatFails", says: `long is held by ""`,
 	},
 	{
@@ -93,14 +93,14 @@ var containMutants = []mutant{
 	},
 	{
 		rule: "A node's choice of takeover slows no other's.", broken: "a node that expires watches nobody",
-		edits: []edit{{"takeover.go", "	if w.busy || p == nil ||", "	if l.cfg.Slack < 0 || w.busy || p == nil ||"}},
+		edits: []edit{{"takeover.go", "	if m.busy || p == nil ||", "	if l.cfg.Slack < 0 || m.busy || p == nil ||"}},
 		test:  "TestTakeoverAtExpiry", says: `are not as they should be`,
 	},
 	{
 		rule: "A node's choice of takeover slows no other's.", broken: "a node that expires hides the next",
 		edits: []edit{
 			{"takeover.go", "case p.Silence == 0 || p.id == id:", "case p.id == id:"},
-			{"takeover.go", "	if w.busy || p == nil ||", "	if w.busy || p == nil || p.Silence == 0 ||"},
+			{"takeover.go", "	if m.busy || p == nil ||", "	if m.busy || p == nil || p.Silence == 0 ||"},
 		},
 		test: "TestTakeoverAtExpiry", says: `are not as they should be`,
 	},
@@ -161,7 +161,7 @@ var containMutants = []mutant{
 	},
 	{
 		rule: "An invalid spec leaves a job done.", broken: "the last good spec runs again",
-		edits: []edit{{"hold.go", "case h.spec == nil || h.blocked():", "case h.spec == nil:"}},
+		edits: []edit{{"hold.go", "case h.spec == nil || h.isBlocked():", "case h.spec == nil:"}},
 		test:  "TestTheSameSpecLeavesAJobDone", says: `an invalid spec put`,
 	},
 	{

@@ -5,8 +5,8 @@ var startMutants = []mutant{
 	{
 		rule: "Start only on a lease of this term.", broken: "claims of an earlier term of the node are its own",
 		edits: []edit{
-			{"hold.go", "l.ownClaim(s) && l.term.index[s.lease] != nil", "l.ownClaim(s)"},
-			{"hold.go", "s.lease != 0 && s.lease.Term() == l.term.id", "s.lease != 0 && (s.lease.Term() == l.term.id || l.past[s.lease.Term()] != ownEnd{})"},
+			{"hold.go", "l.isOwnClaim(s) && l.term.index[s.lease] != nil", "l.isOwnClaim(s)"},
+			{"hold.go", "s.lease != 0 && s.lease.Term() == l.term.id", "s.lease != 0 && (s.lease.Term() == l.term.id || l.pastTerms[s.lease.Term()] != ownEnd{})"},
 			{"hold.go", "if h.lease = l.term.index[h.slot.lease]; h.lease == nil {", "if h.lease = l.term.index[h.slot.lease]; h.lease == nil {\n\t\t\th.lease = l.term.all()[0]\n\t\t}\n\t\tif h.lease == nil {"},
 		},
 		test: "TestAnEarlierTermsClaimsAreNotRun", says: `ran on an earlier term's claim|though its claim in the store|with only .* left`,
@@ -15,38 +15,38 @@ var startMutants = []mutant{
 		rule: "Start only on a trusted lease.", broken: "a lease that is lost or past its trust will do",
 		edits: []edit{
 			{"hold.go", "case h.lease.lost.Load():", "case false:"},
-			{"hold.go", "case h.lease.trusted(now, l.term.timing.stop):", "default:"},
+			{"hold.go", "case h.lease.isTrusted(now, l.term.timing.stop):", "default:"},
 		},
 		test: "TestNothingStartsOnALostLease", says: `with only .* left on lease`,
 	},
 	{
 		rule: "Per key the highest revision wins.", broken: "an answer is believed though the watch is past it",
-		edits: []edit{{"fold.go", "if s == nil || r.Rev <= s.claim || r.Rev <= v.rev {", "if s == nil {"}},
+		edits: []edit{{"fold.go", "if s == nil || r.Rev <= s.claimRev || r.Rev <= v.rev {", "if s == nil {"}},
 		test:  "TestAnAnswerThatTheWatchHasOvertaken", says: overlap,
 	},
 	{
 		rule: "An epoch whose runner has ended never runs again.", broken: "the end of a run spends nothing",
-		edits: []edit{{"run.go", "	h.spent = max(h.spent, r.epoch)\n", ""}},
+		edits: []edit{{"run.go", "	h.spentEpoch = max(h.spentEpoch, r.epoch)\n", ""}},
 		test:  "TestSimulation", says: `runs on .* at epoch \d+ after epoch`, short: true,
 	},
 	{
 		rule: "An epoch for which a hand-off was sent never runs again, whatever the answer.", broken: "a hand-off spends nothing",
-		edits: []edit{{"hold.go", "	h.spent = max(h.spent, h.epoch)\n	l.post", "	l.post"}},
+		edits: []edit{{"hold.go", "	h.spentEpoch = max(h.spentEpoch, h.epoch)\n	l.enqueue", "	l.enqueue"}},
 		test:  "TestALateHandOff", says: overlap,
 	},
 	{
 		rule: "An epoch for which a release was sent never runs again, whatever the answer.", broken: "a release spends nothing",
-		edits: []edit{{"hold.go", "	h.spent = max(h.spent, h.epoch)\n	op.If", "	op.If"}},
+		edits: []edit{{"hold.go", "	h.spentEpoch = max(h.spentEpoch, h.epoch)\n	op.If", "	op.If"}},
 		test:  "TestALateRelease", says: overlap,
 	},
 	{
 		rule: "A DELETE or foreign PUT seen on an own claim ends that claim at once.", broken: "the runner of a deleted claim goes on",
-		edits: []edit{{"hold.go", "case !mine || h.slot.claim != h.run.epoch:", "case false:"}},
+		edits: []edit{{"hold.go", "case !mine || h.slot.claimRev != h.run.epoch:", "case false:"}},
 		test:  "TestSimulation", says: overlap + `|is held by nobody`,
 	},
 	{
 		rule: "On compaction: relist and diff by mod revision.", broken: "a relist compares holders",
-		edits: []edit{{"fold.go", "	if !v.newer(r, v.claimRev(s), st) {", "	if !v.newer(r, v.claimRev(s), st) || st.listed != 0 && s.lease == r.Lease {"}},
+		edits: []edit{{"fold.go", "	if !v.shouldApply(r, v.claimRev(s), st) {", "	if !v.shouldApply(r, v.claimRev(s), st) || st.listRev != 0 && s.lease == r.Lease {"}},
 		test:  "TestAForeignPutFoundByListing", says: `though its claim in the store|was not run again`,
 	},
 	{

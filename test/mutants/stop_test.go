@@ -4,12 +4,12 @@ package mutants
 var stopMutants = []mutant{
 	{
 		rule: "Hand-off: runner returned, then the claim is put on the target's lease.", broken: "the claim moves before its runner has returned",
-		edits: []edit{{"hold.go", "		l.stop(h, ErrMoving, now)\n", "		l.stop(h, ErrMoving, now)\n		l.handOff(h)\n"}},
+		edits: []edit{{"hold.go", "		l.stopRun(h, ErrMoving, now)\n", "		l.stopRun(h, ErrMoving, now)\n		l.handOff(h)\n"}},
 		test:  "TestSimulation", says: overlap, short: true,
 	},
 	{
 		rule: "Release: runner returned, then the claim is deleted.", broken: "the claim is deleted before its runner has returned",
-		edits: []edit{{"hold.go", "		l.stop(h, unwanted, now)\n", "		l.stop(h, unwanted, now)\n		l.release(h, unwanted)\n"}},
+		edits: []edit{{"hold.go", "		l.stopRun(h, releaseReason, now)\n", "		l.stopRun(h, releaseReason, now)\n		l.releaseClaim(h, releaseReason)\n"}},
 		test:  "TestSimulation", says: overlap,
 	},
 	{
@@ -34,7 +34,7 @@ var stopMutants = []mutant{
 	},
 	{
 		rule: "A rewrite is guarded by the epoch.", broken: "a rewrite overwrites whatever is there",
-		edits: []edit{{"hold.go", "If: []Guard{{ClaimPath(h.key), h.epoch}}, Path: ClaimPath(h.key), Value: claimText(value), Lease: on.id,", "Path: ClaimPath(h.key), Value: claimText(value), Lease: on.id,"}},
+		edits: []edit{{"hold.go", "If: []Guard{{ClaimPath(h.key), h.epoch}}, Path: ClaimPath(h.key), Value: encodeClaim(value), Lease: on.id,", "Path: ClaimPath(h.key), Value: encodeClaim(value), Lease: on.id,"}},
 		test:  "TestALateRewrite", says: overlap,
 	},
 	{
@@ -44,12 +44,12 @@ var stopMutants = []mutant{
 	},
 	{
 		rule: "Nothing runs under a claim that says it is released.", broken: "what was released without an answer goes on",
-		edits: []edit{{"hold.go", "&& saysReleased(rec.Value) {", "&& false {"}},
+		edits: []edit{{"hold.go", "&& isReleasedClaim(rec.Value) {", "&& false {"}},
 		test:  "TestAReleaseWithoutAnAnswer", says: `under a claim that says that it is released`,
 	},
 	{
 		rule: "A leaver hands everything off before it revokes.", broken: "a leaver ends before its view has passed the mark",
-		edits: []edit{{"term.go", "	case draining && !l.leavingSeen():\n		l.publish(func(n *Node) { n.Leaving = true })\n	default:", "	default:"}},
+		edits: []edit{{"term.go", "	case draining && !l.leavingSeen():\n		l.updateNodeKey(func(n *Node) { n.Leaving = true })\n	default:", "	default:"}},
 		test:  "TestLeavingHandsEverythingOff", says: `were handed off`,
 	},
 	{

@@ -9,17 +9,17 @@ var trustMutants = []mutant{
 	},
 	{
 		rule: "Trust is counted from before the request was sent.", broken: "a grant counts from its answer",
-		edits: []edit{{"term.go", "	return t.usable(id, sentAt, t.timing)", "	return t.usable(id, max(sentAt, t.cfg.Clock()), t.timing)"}},
+		edits: []edit{{"term.go", "	return t.newTrustedLease(id, sentAt, t.timing)", "	return t.newTrustedLease(id, max(sentAt, t.cfg.Clock()), t.timing)"}},
 		test:  "TestTrustCountsFromTheRequest", says: `with only .* left on lease`,
 	},
 	{
 		rule: "A lease granted when its trust is over is of no use.", broken: "it is taken all the same",
-		edits: []edit{{"term.go", "if !l.trusted(now, timing.stop) {", "if false {"}},
+		edits: []edit{{"term.go", "if !l.isTrusted(now, timing.stop) {", "if false {"}},
 		test:  "TestALeaseGrantedTooLateIsOfNoUse", says: `a deadline that passed`,
 	},
 	{
 		rule: "A claim's trust is that of its own lease.", broken: "the node lease's trust holds for all claims",
-		edits: []edit{{"trust.go", "if !l.lost.Load() && !l.trusted(now, t.timing.stop) {", "if l == t.all()[0] && !l.lost.Load() && !l.trusted(now, t.timing.stop) {"}},
+		edits: []edit{{"trust.go", "if !l.lost.Load() && !l.isTrusted(now, t.timing.stop) {", "if l == t.all()[0] && !l.lost.Load() && !l.isTrusted(now, t.timing.stop) {"}},
 		test:  "TestALeaseLostAloneEndsWhatIsOnIt", says: `had to exit`,
 	},
 	{
@@ -44,19 +44,19 @@ var trustMutants = []mutant{
 	},
 	{
 		rule: "At the deadline the worker exits if any runner has not returned.", broken: "it does not exit",
-		edits: []edit{{"trust.go", "n > 0 && now >= t.lastMoment(l) {", "n > 0 && now < 0 {"}},
+		edits: []edit{{"trust.go", "n > 0 && now >= t.exitDeadline(l) {", "n > 0 && now < 0 {"}},
 		test:  "TestAHangingRunnerEndsTheProcess", says: `the process has not ended`,
 	},
 	{
 		// The loop folds what proves the view fresh, so one that hangs is caught by either check; both are left out
 		// here.
 		rule: "Renew only while useful: a round of renewals needs a recent tick of the loop.", broken: "a hanging loop renews",
-		edits: []edit{{"trust.go", "if err := t.notUseful(now); err != nil {", "if err := t.notUseful(0); err != nil {"}},
+		edits: []edit{{"trust.go", "if err := t.checkLiveness(now); err != nil {", "if err := t.checkLiveness(0); err != nil {"}},
 		test:  "TestAHangingLoopLetsGo", says: `the node that hangs still holds`,
 	},
 	{
 		rule: "Renew only while useful: a round of renewals needs a view proven fresh.", broken: "a node that sees nothing renews",
-		edits: []edit{{"trust.go", "age := now.Sub(Instant(t.fresh.Load())); age > t.timing.usefulFor", "age := now.Sub(Instant(t.fresh.Load())); age < 0"}},
+		edits: []edit{{"trust.go", "age := now.Sub(Instant(t.freshAt.Load())); age > t.timing.livenessTimeout", "age := now.Sub(Instant(t.freshAt.Load())); age < 0"}},
 		test:  "TestASilentWatchLetsGo", says: `though it was removed|still holds`,
 	},
 	{
@@ -79,17 +79,17 @@ var trustMutants = []mutant{
 	},
 	{
 		rule: "A program that may outlive naps gives runners the stop budget from when it wakes up.", broken: "it exits at once",
-		edits: []edit{{"trust.go", "max(l.deadline(), l.told.Add(t.timing.stop))", "l.deadline()"}},
+		edits: []edit{{"trust.go", "max(l.deadline(), l.lossSeenAt.Add(t.timing.stop))", "l.deadline()"}},
 		test:  "TestANapIsOutlived", says: `exit after`,
 	},
 	{
 		rule: "A gap is counted from when the holder may last have acted.", broken: "from when it was known to be gone",
-		edits: []edit{{"gap.go", "p.heard = max(p.heard, renewed)", "p.heard = b.Fresh"}},
+		edits: []edit{{"gap.go", "p.lastAliveAt = max(p.lastAliveAt, renewed)", "p.lastAliveAt = b.Fresh"}},
 		test:  "TestGapAfterALostMachine", says: `it is said to be`,
 	},
 	{
 		rule: "A lost machine is left alone until its runners must be over.", broken: "it is a second too early",
-		edits: []edit{{"takeover.go", "asked.Sub(heard) >= time.Duration(p.Silence)", "asked.Sub(heard) >= time.Duration(p.Silence)-time.Second"}},
+		edits: []edit{{"takeover.go", "polledAt.Sub(heard) >= time.Duration(p.Silence)", "polledAt.Sub(heard) >= time.Duration(p.Silence)-time.Second"}},
 		test:  "TestLosses", says: overlap,
 	},
 	{
@@ -101,13 +101,13 @@ var trustMutants = []mutant{
 		rule: "The claims' own leases are asked about.", broken: "the node lease stands for all",
 		edits: []edit{
 			{"takeover.go", "		leases = append(leases, p.Intake.Lease)\n		leases = append(leases, l.view.leasesOf(p.Term)...)\n", ""},
-			{"takeover.go", "Leases: spans(numbers, len(numbers))", "Leases: []Span{{0, maxLeases}}"},
+			{"takeover.go", "Leases: toSpans(numbers, len(numbers))", "Leases: []Span{{0, maxLeases}}"},
 		},
 		test: "TestClaimsOutliveTheNodeLease", says: overlap,
 	},
 	{
 		rule: "A node's key that is gone proves nothing of its claims.", broken: "they count as free",
-		edits: []edit{{"fold.go", "		v.removeNode(p, st)\n		p = nil", "		v.removeNode(p, st)\n		gone := p.Node\n		gone.Over = &Over{Leases: []Span{{0, maxLeases}}}\n		v.endTerm(gone, r.Rev, st)\n		p = nil"}},
+		edits: []edit{{"fold.go", "		v.removeNode(p, st)\n		p = nil", "		v.removeNode(p, st)\n		gone := p.Node\n		gone.Over = &Over{Leases: []Span{{0, maxLeases}}}\n		v.onTermOver(gone, r.Rev, st)\n		p = nil"}},
 		test:  "TestADeletedKeyFreesNothing", says: `held by a, was taken by b|` + overlap,
 	},
 }

@@ -4,30 +4,30 @@ package mutants
 var writeMutants = []mutant{
 	{
 		rule: "A term is said to be over only while every live node reads that.", broken: "nobody asks whether they do",
-		edits: []edit{{"trust.go", "if t.overRead.Load() {", "if true {"}},
+		edits: []edit{{"trust.go", "if t.allReadOver.Load() {", "if true {"}},
 		test:  "TestClaimsOfACrashedNodeAreRewritten", says: `a live node is of an old version: true`,
 	},
 	{
 		rule: "The claims of a term that is over are free.", broken: "those that come late are not",
-		edits: []edit{{"fold.go", "case v.over.covers(r.Lease):", "case false:"}},
+		edits: []edit{{"fold.go", "case v.ended.covers(r.Lease):", "case false:"}},
 		test:  "TestALateBidOfADeadNode", says: `are not as they should be`,
 	},
 	{
 		rule: "A term creates its node key and never overwrites.", broken: "a node key is overwritten",
 		edits: []edit{
-			{"term.go", "op: Op{If: []Guard{{path, l.view.over.keys[self.ID]}}, Path: path,", "op: Op{Path: path,"},
-			{"term.go", "p != nil && p.rev != 0 {\n		l.checkNamesake(p, now)", "p != nil && p.rev < 0 {\n		l.checkNamesake(p, now)"},
+			{"term.go", "op: Op{If: []Guard{{path, l.view.ended.keys[self.ID]}}, Path: path,", "op: Op{Path: path,"},
+			{"term.go", "p != nil && p.rev != 0 {\n		l.checkDuplicateID(p, now)", "p != nil && p.rev < 0 {\n		l.checkDuplicateID(p, now)"},
 		},
 		test: "TestSimulation", says: `was overwritten`,
 	},
 	{
 		rule: "Claim: if the key does not exist, then put.", broken: "a bid has no guard",
-		edits: []edit{{"bid.go", "If: []Guard{{ClaimPath(key), s.stands}}, Path: ClaimPath(key)", "Path: ClaimPath(key)"}},
+		edits: []edit{{"bid.go", "If: []Guard{{ClaimPath(key), s.staleClaimRev}}, Path: ClaimPath(key)", "Path: ClaimPath(key)"}},
 		test:  "TestSimulation", says: overlap + `|was taken by`, short: true,
 	},
 	{
 		rule: "Never write a claim without its lease.", broken: "a bid puts without one",
-		edits: []edit{{"bid.go", "If: []Guard{{ClaimPath(key), s.stands}}, Path: ClaimPath(key), Value: value, Lease: on.id,", "If: []Guard{{ClaimPath(key), s.stands}}, Path: ClaimPath(key), Value: value,"}},
+		edits: []edit{{"bid.go", "If: []Guard{{ClaimPath(key), s.staleClaimRev}}, Path: ClaimPath(key), Value: value, Lease: on.id,", "If: []Guard{{ClaimPath(key), s.staleClaimRev}}, Path: ClaimPath(key), Value: value,"}},
 		test:  "TestSimulation", says: `on no lease`,
 	},
 	{
@@ -78,7 +78,7 @@ var writeMutants = []mutant{
 	},
 	{
 		rule: "Specs that are kept take 4 MiB at most.", broken: "all specs are kept",
-		edits: []edit{{"view.go", " || k.bytes+len(spec)+keptCost > keptRoom", ""}},
+		edits: []edit{{"view.go", " || k.bytes+len(spec)+specCacheOverhead > specCacheBytes", ""}},
 		test:  "TestSpecsAreKeptForATakeover", says: `0 specs of \d+ bytes were read`,
 	},
 }
