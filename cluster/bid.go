@@ -6,54 +6,56 @@ import (
 	"time"
 )
 
-// When to bid is the only part of planning that asks a clock. Clocks that differ only delay a bid, or make two nodes
-// bid for the same resource: compare-and-swap then decides, and one of them has asked in vain.
+// Deciding when to bid is the only part of planning that depends on a clock. Clock differences can only delay a bid or
+// make two nodes bid for the same resource. Compare-and-swap then picks the winner.
 const (
-	// settleDelay is for how long after a node has joined nobody bids, since more may be joining.
+	// settleDelay is how long all bids wait after a node has joined, because more nodes may be joining.
 	settleDelay = 250 * time.Millisecond
-	// maxSettleDelay is for how long nodes that keep joining can put off all bids.
+	// maxSettleDelay limits how long a stream of joining nodes can delay bids.
 	maxSettleDelay = time.Second
-	// checkpointRevs is how many revisions apart new plans are made while much goes on, and checkpointWait for how long one
-	// is waited for.
+	// On a busy cluster, nodes replan only at revisions that are checkpointRevs apart. They wait up to checkpointWait
+	// for such a revision.
 	checkpointRevs = 64
 	checkpointWait = 100 * time.Millisecond
-	// strayBidWindow is how long bids made from a state that nodes disagreed on may still arrive.
+	// strayBidWindow is how long bids may still arrive that were made while nodes disagreed on the plan.
 	strayBidWindow = 50 * time.Millisecond
-	// minLateAfter is how long a node must have claimed nothing for others to bid for what it is to claim.
+	// minLateAfter is the minimum time that a node must have claimed nothing before others bid for its resources.
 	minLateAfter = time.Second
-	// planCost is taken for the time that a new plan needs for each homeless resource, so that plans take up a
-	// quarter of a node's time at most.
+	// planCost is the estimated planning time per unassigned resource. It is used to limit planning to a quarter of a
+	// node's time.
 	planCost = time.Microsecond
-	// latencyWindow is how long the slowest answer to a bid is remembered, and at most twice that.
+	// latencyWindow is the length of the two windows over which the slowest bid response is tracked.
 	latencyWindow = 10 * time.Second
 )
 
-// bidState is what bidding needs to remember.
+// bidState is the view's state for timing plans and bids.
 type bidState struct {
-	headRev        int64            // highest revision that the watch has brought
-	planFromAt     Instant          // from when a new plan is made when the log comes to a checkpoint
-	settledAt      Instant          // by when it is made anyway; nobody bids before
-	settleDeadline Instant          // when it is taken for settled, whatever else joins
-	nextReplanAt   Instant          // no new plan before this
-	early          []earlyResponse  // that are ahead of the view, by revision
-	maxLatency     [2]time.Duration // answers, in this span of recent and the one before
-	windowStart    Instant          // when this span began
+	headRev        int64            // highest revision that the watch has delivered
+	planFromAt     Instant          // earliest time to replan at a checkpoint
+	settledAt      Instant          // time to replan even without a checkpoint; no bids before it
+	settleDeadline Instant          // limit to which further joins can postpone settledAt
+	nextReplanAt   Instant          // no new plan before this time
+	early          []earlyResponse  // responses that are ahead of the view, sorted by revision
+	maxLatency     [2]time.Duration // of bid responses, in the current and the previous latencyWindow
+	windowStart    Instant          // start of the current latencyWindow
 }
 
-// earlyResponse is what an answer told of a slot ahead of the view: until the view has come to that revision, it counts.
+// earlyResponse records that a response about a slot arrived ahead of the watch. It is retained until the view reaches
+// rev.
 type earlyResponse struct {
 	slot  *slot
 	rev   int64
-	isBid bool // of ours
+	isBid bool // the response is to one of this node's bids
 }
 
-// addEarlyResponse keeps an answer until the view is there. Answers come nearly in order, so its place is found near the end.
-// Searching all of them each time would make 100,000 claims take a minute while the watch is slow.
+// addEarlyResponse inserts a in revision order. Responses arrive nearly in order, so the position is near the end. A
+// linear search would make 100,000 claims take a minute while the watch is slow.
 func (b *bidState) addEarlyResponse(a earlyResponse) {
 	i, _ := slices.BinarySearchFunc(b.early, a.rev+1, func(a earlyResponse, rev int64) int { return cmp.Compare(a.rev, rev) })
 	b.early = slices.Insert(b.early, i, a)
 }
 
+// extendSettling delays bids by settleDelay because a node has joined or changed, up to maxSettleDelay in total.
 func (b *bidState) extendSettling(now Instant) {
 	if now >= b.settledAt {
 		b.settleDeadline = now.Add(maxSettleDelay)
@@ -62,9 +64,9 @@ func (b *bidState) extendSettling(now Instant) {
 	b.planFromAt = b.settledAt.Add(-checkpointWait)
 }
 
-// onDisagreement notes that a node has claimed what this one had targeted at a third. The two have planned from
-// different states, and would go on to disagree about whatever comes; so all who notice choose all targets anew, and
-// bid for nothing until then.
+// onDisagreement handles a claim by a node other than the target that this view had chosen. The two nodes planned from
+// different states and would keep disagreeing. Every node that notices therefore recomputes all targets and stops
+// bidding until then.
 func (v *view) onDisagreement(now Instant) {
 	if v.targetsStale {
 		return
@@ -74,9 +76,9 @@ func (v *view) onDisagreement(now Instant) {
 	v.bids.settledAt = max(v.bids.settledAt, v.bids.planFromAt.Add(checkpointWait))
 }
 
-// advanceRevision comes to the next revision of the log. While much goes on, nodes that plan anew at the same moment do so
-// from different states, and go on to disagree; so each does at the same revision, whenever it gets there. When little
-// goes on the states are the same, and no checkpoint need be waited for.
+// advanceRevision is called before each watched record is applied, and replans if rev crosses a checkpoint. On a busy
+// cluster, nodes that replan at the same time see different states and keep disagreeing, so they replan at the same
+// revision instead. On an idle cluster the states are equal, and no checkpoint is needed.
 func (v *view) advanceRevision(rev int64, now Instant) {
 	passed := v.bids.headRev/checkpointRevs != rev/checkpointRevs
 	v.bids.headRev = rev
@@ -86,20 +88,20 @@ func (v *view) advanceRevision(rev int64, now Instant) {
 	}
 }
 
-// replanDue tells whether targets are to be chosen anew now.
+// replanDue reports whether targets should be recomputed now.
 func (v *view) replanDue(now Instant) bool {
 	return v.listing.done && now >= v.bids.settledAt && now >= v.bids.nextReplanAt && (v.targetsStale || v.roomFreed && v.roomMayHelp())
 }
 
-// roomMayHelp tells whether something waits for room, and there are nodes that may have it: something unclaimed, or
-// held by a node that is to give it away.
+// roomMayHelp reports whether freed capacity could give a resource a target. That needs a resource that has candidate
+// nodes but no target, either unclaimed or held by a node that must give it up.
 func (v *view) roomMayHelp() bool {
 	for _, c := range v.classes {
 		if c.pending.n > 0 && len(c.candidates) > 0 {
 			return true
 		}
 	}
-	without := v.unassignedCount() // a target
+	without := v.unassignedCount() // becomes the number without a target
 	for _, p := range v.members {
 		without -= p.targets
 	}
@@ -113,8 +115,8 @@ func (v *view) roomMayHelp() bool {
 	return false
 }
 
-// replan chooses targets anew, of all that is homeless or, when only room came free, of what had none, and returns how
-// many changed.
+// replan recomputes the targets of all unassigned resources and returns how many changed. If only capacity was freed,
+// it covers just the resources without a target.
 func (v *view) replan(now Instant) int {
 	var slots []*slot
 	for s := range v.unassignedSlots() {
@@ -141,15 +143,15 @@ func (v *view) replan(now Instant) int {
 		}
 	}
 	for p, since := range waited {
-		p.waitingSince = since // a new plan resets no timer
+		p.waitingSince = since // a new plan must not reset the lateness timer
 	}
 	v.targetsStale, v.roomFreed = false, false
 	v.bids.nextReplanAt = now.Add(4 * planCost * time.Duration(len(slots)))
 	return changed
 }
 
-// dueBids returns up to limit resources that this node is to bid for now: what is targeted at it, then what others are
-// late with. What was asked for already is left out.
+// dueBids returns up to limit resources that this node should bid for now: first those targeted at it, then those that
+// other nodes are late to claim. Resources with a pending bid are skipped.
 func (v *view) dueBids(now Instant, limit int) []*slot {
 	v.endCooldowns(now)
 	me := v.nodes[v.self]
@@ -173,7 +175,7 @@ func (v *view) dueBids(now Instant, limit int) []*slot {
 	return due
 }
 
-// endCooldowns has resources bid for again whose rest is over.
+// endCooldowns makes resources available for bids again whose deletion cooldown has expired.
 func (v *view) endCooldowns(now Instant) {
 	for s := range v.coolingDown.all() {
 		if v.notBefore[s] > now {
@@ -183,9 +185,10 @@ func (v *view) endCooldowns(now Instant) {
 	}
 }
 
-// appendOverdueBids adds what another node is so late with that it is this node's turn to bid: the k-th by rendezvous hash
-// bids after k times lateAfter, and one turn earlier for what came after the other was found to be late. Lateness is
-// measured in time that the view is proven to have seen, so that nobody seems late while the own watch stalls.
+// appendOverdueBids appends to due the resources that p is so late to claim that it is this node's turn to bid. The
+// k-th node by rendezvous hash bids after k times lateAfter, and one turn earlier for resources that became unheld
+// after p was found late. Lateness is measured up to view.freshAt, so that no peer appears late while this node's watch
+// stalls.
 func (v *view) appendOverdueBids(p, me *peer, now Instant, due []*slot, limit int) []*slot {
 	idle := max(p.waitingSince, p.claimedAt)
 	if p.toClaim.n == 0 || p.lateSince == 0 && v.freshAt.Sub(idle) <= v.lateAfter() {
@@ -209,12 +212,12 @@ func (v *view) appendOverdueBids(p, me *peer, now Instant, due []*slot, limit in
 	return due
 }
 
-// lateAfter is how long a node may take to claim something.
+// lateAfter returns how long a node may take to claim a resource before it counts as late.
 func (v *view) lateAfter() time.Duration {
 	return max(minLateAfter, 4*max(v.bids.maxLatency[0], v.bids.maxLatency[1]))
 }
 
-// rank returns this node's place, from 1, among those who may have a resource when the one left out is late with it.
+// rank returns the 1-based position of me, by rendezvous hash, among the candidates for s other than without.
 func (v *view) rank(s *slot, me, without *peer) int {
 	rank, mine := 1, rendezvous(s, me)
 	for _, p := range s.class.candidates {
@@ -225,8 +228,8 @@ func (v *view) rank(s *slot, me, without *peer) int {
 	return rank
 }
 
-// onBidResponse takes in that a bid of this node was answered, after how long, as of which revision. It may be made
-// again once the view has reached that revision: before, the view doesn't know what the answer rests on.
+// onBidResponse records the latency and revision of the response to a bid. The bid may be repeated only once the view
+// has reached rev, because until then the view lacks the state that decided it.
 func (v *view) onBidResponse(s *slot, took time.Duration, rev int64) {
 	b := &v.bids
 	if v.freshAt.Sub(b.windowStart) > latencyWindow {
@@ -237,7 +240,7 @@ func (v *view) onBidResponse(s *slot, took time.Duration, rev int64) {
 	v.dropEarlyResponses()
 }
 
-// dropEarlyResponses drops what is remembered of answers that the view has caught up with.
+// dropEarlyResponses discards the early responses whose revision the view has reached.
 func (v *view) dropEarlyResponses() {
 	b := &v.bids
 	for len(b.early) > 0 && b.early[0].rev <= v.rev {
@@ -248,13 +251,14 @@ func (v *view) dropEarlyResponses() {
 		} else if ahead && a.slot.claimRev <= v.rev {
 			delete(v.leaseByWatch, a.slot)
 		} else {
-			continue // the watch has told of it, and the slot may be forgotten already
+			continue // the watch has delivered the claim, and the slot may already be removed
 		}
 		v.removeIfEmpty(a.slot)
 	}
 }
 
-// nextDue returns when something will be due without any news: a plan, a bid, the end of a rest, or moves.
+// nextDue returns the next time at which work is due without any input: a plan, a bid, the end of a cooldown, or
+// rebalancing. It returns false if there is none.
 func (v *view) nextDue(now Instant) (Instant, bool) {
 	next, found := Instant(0), false
 	at := func(t Instant) {
@@ -279,7 +283,7 @@ func (v *view) nextDue(now Instant) (Instant, bool) {
 	return next, found
 }
 
-// sendBids claims what the plan says is this node's to claim.
+// sendBids queues bids for the resources that this node should claim. It bids more slowly while the view lags.
 func (l *Loop) sendBids(now Instant) {
 	limit := (l.maxBidCommits()-l.out.bidCommits)*MaxCommit - l.out.queued
 	behind := now.Sub(l.view.freshAt) > l.term.timing.livenessTimeout/2
@@ -311,13 +315,14 @@ func (l *Loop) sendBids(now Instant) {
 	}
 }
 
-// pendingBid is what is remembered of a bid until it is answered: the watch may bring the claim before the answer does.
+// pendingBid describes a bid until its response arrives, because the watch may deliver the claim first.
 type pendingBid struct {
 	change string
 	gap    gap
 }
 
-// bidValues returns what makes the values of the claims that are bid for at one moment. Most of them are the same.
+// bidValues returns a function that encodes the claim value for a bid made at now. The function caches encodings, since
+// most are identical.
 func (l *Loop) bidValues(now Instant) func(*slot) []byte {
 	wall, texts := wallClock(), map[Arrival][]byte{}
 	return func(s *slot) []byte {
@@ -345,9 +350,11 @@ func (l *Loop) arrivalOf(s *slot, now Instant, wall time.Time) Arrival {
 	return a
 }
 
-// wallClock is the time of day, as exact as claims tell it.
+// wallClock returns the current UTC time at the precision stored in claims.
 func wallClock() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
 
+// queueBid queues a compare-and-swap that claims s on the given lease. It succeeds only if the claim key is absent, or
+// is the stale claim of a term that has ended.
 func (l *Loop) queueBid(s *slot, value []byte, on *lease, now Instant) {
 	key := s.key
 	a := pendingBid{change: ChangeNew, gap: l.gapOf(s)}
@@ -367,7 +374,8 @@ func (l *Loop) queueBid(s *slot, value []byte, on *lease, now Instant) {
 			l.view.onBidResponse(s, answered.Sub(now), ans.Rev)
 			switch {
 			case err != nil:
-				// Unknown, or refused: the watch shows which. What it shows on our lease is adopted.
+				// The write was refused or its outcome is unknown. If the watch shows the claim on our lease, it is
+				// adopted.
 				l.nextBidAt = answered.Add(retryInterval)
 			case !res.Done:
 				l.emit(Event{Type: BidLost, Key: key})

@@ -10,14 +10,14 @@ import (
 	"github.com/drm-cluster/drm/internal/callback"
 )
 
-// Runner.Check is user code: it may panic, take long or never return. The loop therefore queues checks, goroutines run
-// them, and the verdicts return to the loop as results, like the answers of the store.
+// Runner.Check is user code: it may panic, be slow or never return. The loop therefore queues checks, goroutines run
+// them, and the verdicts return to the loop as results, like the store's responses.
 
 const (
 	// checkTimeout is how long a resource waits for Check. After that its spec counts as invalid until Check returns.
 	checkTimeout = 5 * time.Second
-	// addCheckersInterval is how often the goroutines that work on one batch of checks are doubled. Fast checks share one
-	// goroutine, and a slow check delays the rest of its batch by about this long.
+	// addCheckersInterval is how often the number of goroutines that work on one batch of checks is doubled. Fast
+	// checks share one goroutine, and a slow check delays the rest of its batch by about this long.
 	addCheckersInterval = 10 * time.Millisecond
 )
 
@@ -42,7 +42,7 @@ type checkResult struct {
 	err   error
 }
 
-// checkQueue are the spec checks of one term.
+// checkQueue holds the spec checks of one term.
 type checkQueue struct {
 	queued  []*specCheck
 	pending map[Key][]*specCheck // not applied yet, oldest first
@@ -114,7 +114,7 @@ func (l *Loop) runChecks(batch []*specCheck, ended <-chan struct{}) {
 	}
 }
 
-// callCheck returns what is wrong with a spec. It may be called from any goroutine.
+// callCheck validates a spec's shared fields and calls its kind's Check. It may be called from any goroutine.
 func (l *Loop) callCheck(key Key, spec []byte) error {
 	_, err := ReadShared(spec)
 	runner := l.cfg.Runners[key.Kind]
@@ -170,8 +170,8 @@ func (l *Loop) checkHoldSpec(h *hold, spec []byte, rev int64, then func()) {
 	})
 }
 
-// reportMalformed emits the event about a key that drm can't use. If the key is a spec, its kind is asked first, which
-// may have a more precise error.
+// reportMalformed emits the Malformed event for an unusable key. If the key is a spec, its kind's Check runs first,
+// because it may return a more precise error.
 func (l *Loop) reportMalformed(v *view, m malformedRecord) {
 	place, err := ParsePath(m.Path)
 	if err != nil || place.Family != "resources" {

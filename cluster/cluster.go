@@ -17,7 +17,7 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// Key names a resource: its kind and its id.
+// Key identifies a resource by its kind and its id.
 type Key struct {
 	Kind string `json:"kind"`
 	ID   string `json:"id"`
@@ -31,9 +31,9 @@ func (k Key) Compare(other Key) int {
 	return cmp.Or(cmp.Compare(k.Kind, other.Kind), cmp.Compare(k.ID, other.ID))
 }
 
-// Instant is a point on a clock that never stops or steps while the machine is up, in
-// nanoseconds from an arbitrary start. On Linux it is CLOCK_BOOTTIME: Go's own monotonic clock
-// stops during suspend, and a suspended holder must wake up knowing that its trust is over.
+// Instant is a point on a clock that never stops or steps while the machine is up, in nanoseconds from an arbitrary
+// start. On Linux it is CLOCK_BOOTTIME: Go's monotonic clock stops during suspend, and a holder that resumes must know
+// that its trust has expired.
 type Instant int64
 
 // Add returns the instant d later.
@@ -42,11 +42,11 @@ func (i Instant) Add(d time.Duration) Instant { return i + Instant(d) }
 // Sub returns the time from o to i.
 func (i Instant) Sub(o Instant) time.Duration { return time.Duration(i - o) }
 
-// TermID is one life of a node's leases: a random number of 47 bits.
+// TermID identifies a term, which is one lifetime of a node's leases. It is a random 47-bit number.
 type TermID uint64
 
-// LeaseID is a lease in the store. Ids are chosen by the node that asks for the lease, term<<16|n, so
-// that whose lease it is, and of which term, is arithmetic.
+// LeaseID identifies a lease in the store. The requesting node chooses the id as term<<16|n, so the term that owns a
+// lease can be computed from its id.
 type LeaseID int64
 
 // Lease returns the id of the term's n-th lease; n = 0 is its first node lease.
@@ -61,7 +61,7 @@ func (l LeaseID) String() string { return strconv.FormatInt(int64(l), 16) }
 // MarshalText encodes the id in hexadecimal: 63 bits don't survive a JSON number.
 func (l LeaseID) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
-// UnmarshalText decodes what MarshalText wrote.
+// UnmarshalText decodes a hexadecimal lease id.
 func (l *LeaseID) UnmarshalText(b []byte) error {
 	n, err := strconv.ParseInt(string(b), 16, 64)
 	if err != nil {
@@ -71,65 +71,68 @@ func (l *LeaseID) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// Node is what a node says of itself under nodes/<id>. It changes at most when the node leaves, is drained, names a
-// new intake lease or, once a minute, finds itself ailing, because its mod revision guards every hand-off to it.
+// Node is the record that a node publishes under nodes/<id>. Its mod revision guards every hand-off to the node, so it
+// changes rarely: when the node leaves, is drained, announces a new intake lease or, at most once a minute, changes its
+// weight because it is ailing.
 type Node struct {
-	ID       string            `json:"-"`
-	Lease    LeaseID           `json:"-"` // the node lease, on which the key was read
-	Term     TermID            `json:"term"`
-	Version  string            `json:"version,omitempty"`
-	Planners []int             `json:"planners"`
-	Reads    []string          `json:"reads,omitempty"` // stored forms newer than version 1 that it reads (Loop.AllRead)
+	ID       string  `json:"-"`
+	Lease    LeaseID `json:"-"` // the node lease, to which the key is attached
+	Term     TermID  `json:"term"`
+	Version  string  `json:"version,omitempty"`
+	Planners []int   `json:"planners"`
+	// storage formats newer than version 1 that the node can read (Loop.AllRead)
+	Reads    []string          `json:"reads,omitempty"`
 	Zone     string            `json:"zone,omitempty"`
 	Labels   map[string]string `json:"labels,omitempty"`
 	Kinds    []string          `json:"kinds"`
-	Capacity *int64            `json:"capacity,omitempty"` // sum of resource weights; nil: no limit
-	Weight   int64             `json:"weight"`             // share of the load, 1..MaxWeight
-	Ailing   *Ailing           `json:"ailing,omitempty"`   // why Weight is less than it was set to; nil: it isn't
-	Address  string            `json:"address,omitempty"`  // host:port of its HTTP listener
-	Scheme   string            `json:"scheme,omitempty"`   // https where that speaks TLS; empty: http
+	Capacity *int64            `json:"capacity,omitempty"` // limit on the sum of resource weights; nil: no limit
+	Weight   int64             `json:"weight"`             // relative share of the load, 1..MaxWeight
+	Ailing   *Ailing           `json:"ailing,omitempty"`   // why Weight is below the configured weight; nil if it isn't
+	Address  string            `json:"address,omitempty"`  // host:port of the node's HTTP listener
+	Scheme   string            `json:"scheme,omitempty"`   // https if the listener uses TLS; empty: http
 	TTL      Duration          `json:"ttl"`
 	Intake   Intake            `json:"intake"`
 	Life     Life              `json:"life"`
 	Leaving  bool              `json:"leaving,omitempty"`
-	Draining int64             `json:"draining,string,omitempty"` // revision of the cordon whose drain it carries out: it asks for nothing since
+	// revision of the drain cordon that the node has acknowledged; it bids no more
+	Draining int64 `json:"draining,string,omitempty"`
 	// NoBalance keeps the node from handing resources off to even out the load.
 	NoBalance bool `json:"no_balance,omitempty"`
-	// Identified tells whether the node has credentials to show to the HTTP listeners of others.
+	// Identified reports whether the node has credentials for the HTTP listeners of other nodes.
 	Identified bool `json:"identified,omitempty"`
-	// Silence is for how long the store must not have heard of this node for others to take what it holds; 0: they wait
-	// until its leases have expired.
+	// Silence is how long this node's leases must have gone unrenewed before other nodes may take over its resources.
+	// If it is 0, they wait for the leases to expire.
 	Silence Duration `json:"silence,omitempty"`
 	// StopBudget is the node's Config.StopBudget, or 0 for the default. It is for diagnosis: TTL and Silence cover it.
 	StopBudget Duration `json:"stop_budget,omitempty"`
-	// Over is what others write here once this term runs nothing any more. The node is gone then, though its key
-	// stands.
+	// Over is set once this term runs nothing any more, usually by another process. The node then counts as gone,
+	// although its key still exists.
 	Over *Over `json:"over,omitempty"`
 }
 
-// Over says on which leases of a term it is proven that nothing runs any more, nor ever will. Whoever is to have what
-// is claimed there rewrites the claims, and doesn't wait until they are deleted.
+// Over lists the leases of a term on which it is proven that no runner is active or ever will be. The next holders
+// overwrite the claims on these leases instead of waiting for their deletion.
 type Over struct {
 	Leases []Span `json:"leases"`
-	// Silent is how long before this note the node's runners were last known to run.
+	// Silent is how long before this record was written the node's runners were last known to run.
 	Silent Duration `json:"silent,omitempty"`
-	// Ended says for people how its process ended; empty: nobody has seen that.
+	// Ended describes how the node's process exited. It is empty if no supervisor observed the exit.
 	Ended string `json:"ended,omitempty"`
-	// Reason says for people why the node has ended the term itself; empty: another process wrote this note.
+	// Reason describes why the node ended the term itself. It is empty if another process wrote this record.
 	Reason string `json:"reason,omitempty"`
 }
 
-// FormOver is the form of a node's key that says what is over.
+// FormOver names the storage format of a node record that has the Over field.
 const FormOver = "node/2"
 
-// MaxWeight is the greatest weight of a node or a resource. With it, every comparison of loads by
-// weight fits into 64 bits for up to 2^43 units of load.
+// MaxWeight is the maximum weight of a node or a resource. It keeps every weighted comparison of loads within 64 bits
+// for up to 2^43 units of load.
 const MaxWeight = 1000
 
-// StandardWeight is a node's weight unless it is told another: it leaves room for a node to ask for less (see Ailing).
+// StandardWeight is the default weight of a node. It is large enough for an ailing node to lower it (see Ailing).
 const StandardWeight = 100
 
-// Room returns the node's capacity, math.MaxInt64 when it has no limit.
+// Room returns the node's capacity, or math.MaxInt64 if it has no limit.
 func (n *Node) Room() int64 {
 	if n.Capacity == nil {
 		return math.MaxInt64
@@ -137,19 +140,20 @@ func (n *Node) Room() int64 {
 	return *n.Capacity
 }
 
-// URL is where the node's HTTP server is called.
+// URL returns the base URL of the node's HTTP server.
 func (n *Node) URL() string { return cmp.Or(n.Scheme, "http") + "://" + n.Address }
 
-// Intake is the lease on which others may put claims for a node, and how many it takes before the node
-// names a new one: credit, so that a node that doesn't start what it was given is given no more.
+// Intake is the lease on which other nodes put the claims that they hand off to a node. Quota is how many claims the
+// lease accepts before the node must announce a new one. This is backpressure: a node that doesn't start the resources
+// it has received gets no more.
 type Intake struct {
 	Lease LeaseID `json:"lease"`
 	Quota int     `json:"quota"`
 }
 
-// Life is what proves that the process which published it is dead, to a process that can look: the same boot and
-// pid namespace, in which that pid is absent or started at another time. Machine proves nothing, since a cloned machine
-// has the same.
+// Life identifies a process, so that another process on the same machine can prove it dead: the boot and pid namespace
+// are the same, and the pid is absent or has another start time. Machine proves nothing, because a cloned machine has
+// the same value.
 type Life struct {
 	Machine string `json:"machine,omitempty"`
 	Boot    string `json:"boot,omitempty"`
@@ -158,71 +162,72 @@ type Life struct {
 	Started uint64 `json:"started,omitempty"` // /proc/PID/stat field 22
 }
 
-// Verdict is what can be said of a Life from here.
+// Verdict is the result of checking whether the process identified by a Life is running.
 type Verdict int
 
-// The verdicts: only Dead lets a node revoke the leases of its own earlier term.
+// The verdicts. Only Dead lets a node revoke the leases of an earlier process with its id.
 const (
-	Unknown Verdict = iota // can't be told from here: wait for the lease to expire
-	Alive                  // that very process runs on this machine
-	Dead                   // that process has ended
+	Unknown Verdict = iota // can't be determined from this process: wait for the lease to expire
+	Alive                  // the process is running on this machine
+	Dead                   // the process has exited
 )
 
-// ClaimValue is the value of a claim. It is for people and figures; who holds a resource is decided by the
-// lease that the claim is on.
+// ClaimValue is the value of a claim key. It describes the claim but does not define ownership: the lease of the key
+// decides which node holds the resource.
 type ClaimValue struct {
 	Node    string     `json:"node"`
-	From    string     `json:"from,omitempty"`    // who handed it off
-	Stopped *time.Time `json:"stopped,omitempty"` // when that node's runner had returned, by its wall clock
-	// Complete is until when that runner had passed on all that came in, if it has said so.
+	From    string     `json:"from,omitempty"`    // the node that handed the resource off
+	Stopped *time.Time `json:"stopped,omitempty"` // when that node's runner returned, by its wall clock
+	// Complete is the time up to which the previous runner had forwarded all input, if it reported one.
 	Complete *time.Time `json:"complete,omitempty"`
-	Origin   string     `json:"origin,omitempty"` // the node that handed it off as it left, to which it is given back first
-	// Released says that the runner has ended and the claim is about to be deleted.
+	Origin   string     `json:"origin,omitempty"` // the node that handed it off while leaving, and gets it back first
+	// Released means that the runner has returned and the holder is about to delete the claim.
 	Released bool `json:"released,omitempty"`
-	// Arrival is there if the claim was made when every live node read FormArrival.
+	// Arrival is set only if every live node could read FormArrival when the claim was written.
 	Arrival
 }
 
-// FormArrival is the form of claims that tell how they came about.
+// FormArrival names the storage format of claims that include an Arrival.
 const FormArrival = "claim/2"
 
-// Arrival tells how a resource came to its holder. It stays as it is when the holder runs the resource anew.
+// Arrival records how a resource came to its holder. It is unchanged when the holder restarts the resource.
 type Arrival struct {
-	Since time.Time `json:"since,omitzero"` // by the wall clock of the node that made the claim
+	Since time.Time `json:"since,omitzero"` // by the wall clock of the node that wrote the claim
 	Cause string    `json:"cause,omitempty"`
-	Lost  string    `json:"lost,omitempty"` // at a takeover, the node that held it before; at a hand-off that is From
-	Gap   Duration  `json:"gap,omitempty"`  // for how long nobody had run it by then: the next runner starts milliseconds later
+	Lost  string    `json:"lost,omitempty"` // the previous holder in a takeover; for a hand-off see ClaimValue.From
+	Gap   Duration  `json:"gap,omitempty"`  // downtime until the claim was written; the runner starts milliseconds later
 	// GapUnknown means that there was a gap of unknown length; Gap is 0.
 	GapUnknown bool `json:"gap_unknown,omitempty"`
 }
 
-// Why a resource came to its holder.
+// Values of Arrival.Cause.
 const (
-	CauseNew      = "new"      // nobody is known to have held it
-	CauseFreed    = "freed"    // its claim had been given up, as when it was paused, or was deleted
-	CauseTakeover = "takeover" // its holder was gone
-	CauseLeaving  = "leaving"  // its holder left,
-	CauseDrain    = "drain"    // or was drained
-	CauseBalance  = "balance"  // it evens out the load
-	CauseReturn   = "return"   // it was there before that node left or was drained
-	CausePlace    = "place"    // it belongs there by what it requires or prefers
-	CauseTrial    = "trial"    // it failed where it was
+	CauseNew      = "new"      // there is no known previous holder
+	CauseFreed    = "freed"    // the previous claim was released, as for a pause, or deleted
+	CauseTakeover = "takeover" // the previous holder was lost
+	CauseLeaving  = "leaving"  // the previous holder left the cluster
+	CauseDrain    = "drain"    // the previous holder was drained
+	CauseBalance  = "balance"  // it was moved to even out the load
+	CauseReturn   = "return"   // it returned to the node that held it before leaving or being drained
+	CausePlace    = "place"    // it was moved to match the labels that it requires or prefers
+	CauseTrial    = "trial"    // it kept failing on the previous holder
 )
 
-// Shared are the fields of a spec that every kind has and that planning needs.
+// Shared holds the spec fields that are common to all kinds and that planning uses.
 type Shared struct {
 	Paused   bool              `json:"paused"`
 	Weight   int64             `json:"weight" min:"1" max:"1000"` // up to MaxWeight
 	Requires map[string]string `json:"requires"`                  // labels that a node must have
-	Prefers  map[string]string `json:"prefers"`                   // labels of nodes that are to have it as long as they have room
+	// labels of the nodes to use as long as they have capacity
+	Prefers map[string]string `json:"prefers"`
 }
 
-// ReceiveLabel is the label of nodes whose program takes messages with a callback. A spec whose sink has the type
+// ReceiveLabel is the label of nodes whose program receives messages through a callback. A spec whose sink has the type
 // "receive" requires it.
 const ReceiveLabel = "drm.receive"
 
-// ReadShared reads the shared fields of a spec, leniently: what else the spec says is for its kind to judge.
-// The error says what to mend.
+// ReadShared parses and validates the shared fields of a spec. It ignores all other fields, which the spec's kind
+// validates. The error explains how to fix the spec.
 func ReadShared(spec []byte) (Shared, error) {
 	s := Shared{Weight: 1}
 	if len(spec) == 0 {
@@ -244,10 +249,11 @@ func ReadShared(spec []byte) (Shared, error) {
 	return s, nil
 }
 
-// hasNoSharedFields tells quickly that a spec is an object without any shared field, as most are. Every node reads them
-// all.
+// hasNoSharedFields reports whether spec is a valid JSON object that certainly has no shared field. It is a fast path,
+// because every node reads every spec and most have none.
 func hasNoSharedFields(spec []byte) bool {
-	for _, sign := range []string{`"paused"`, `"weight"`, `"requires"`, `"prefers"`, `"receive"`, `\u006`, `\u007`} { // the last are letters
+	// the last two match escaped letters
+	for _, sign := range []string{`"paused"`, `"weight"`, `"requires"`, `"prefers"`, `"receive"`, `\u006`, `\u007`} {
 		if bytes.Contains(spec, []byte(sign)) {
 			return false
 		}
@@ -255,7 +261,8 @@ func hasNoSharedFields(spec []byte) bool {
 	return bytes.HasPrefix(spec, []byte("{")) && scan.Valid(spec)
 }
 
-// decode takes only members that are called exactly so: encoding/json takes Paused for paused, which no kind does.
+// decode parses the shared fields of spec. It matches names exactly, as the kinds do; encoding/json would accept
+// "Paused" for "paused".
 func (s *Shared) decode(spec []byte) error {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(spec, &members); err != nil {
@@ -290,16 +297,16 @@ func (s *Shared) decode(spec []byte) error {
 	return nil
 }
 
-// reservedFields ends the error about a shared field.
+// reservedFields is appended to errors about a shared field.
 const reservedFields = " (drm reserves paused, weight, requires and prefers in every spec; if this field is your own, rename it)"
 
 // Duration is a time.Duration that is a string such as "8s" in JSON.
 type Duration time.Duration
 
-// MarshalText writes the duration as Go does.
+// MarshalText encodes the duration in the format of time.Duration.String.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }
 
-// UnmarshalText reads a duration such as "1.5s" or "250ms".
+// UnmarshalText parses a duration such as "1.5s" or "250ms".
 func (d *Duration) UnmarshalText(b []byte) error {
 	v, err := time.ParseDuration(string(b))
 	if err != nil {
@@ -312,16 +319,17 @@ func (d *Duration) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// Cordon is what an operator says of a node under cordons/<node>: it is to be given nothing and keeps what it has
-// or, when it is to be drained, hands that on as well. It stands until it is deleted, also over restarts of the node.
+// Cordon is the record that an operator writes under cordons/<node>. A cordoned node receives no resources and retains
+// those it has. With Drain it also hands them off. A cordon lasts until it is deleted, even across restarts of the
+// node.
 type Cordon struct {
-	Reason string    `json:"reason,omitempty"` // for people
+	Reason string    `json:"reason,omitempty"` // human-readable
 	Drain  bool      `json:"drain,omitempty"`
 	Since  time.Time `json:"since,omitzero"`
 }
 
-// ReadCordon reads the value of a cordon. Whatever is no JSON object is the reason of a plain one, so that
-// "etcdctl put /drm/cordons/a 'disk to be replaced'" does what it seems to.
+// ReadCordon decodes the value of a cordon key. A value that isn't a JSON object becomes the reason of a plain cordon,
+// so that "etcdctl put /drm/cordons/a 'disk to be replaced'" works as expected.
 func ReadCordon(value []byte) Cordon {
 	var c Cordon
 	if json.Unmarshal(value, &c) != nil {
@@ -330,8 +338,8 @@ func ReadCordon(value []byte) Cordon {
 	return c
 }
 
-// Mark returns the cordon to put on a node that has this one: what was said of it before stands, as long as nothing
-// else is said now.
+// Mark returns c updated for a new cordon or drain request. An empty reason retains the existing one, and Since is
+// reset only if drain changes.
 func (c Cordon) Mark(reason string, drain bool, now time.Time) Cordon {
 	if c.Since.IsZero() || c.Drain != drain {
 		c.Since = now.UTC().Truncate(time.Second)
@@ -343,9 +351,9 @@ func (c Cordon) Mark(reason string, drain bool, now time.Time) Cordon {
 	return c
 }
 
-// Paths are keys below the prefix. What planning needs lies between ControlFirst and ControlEnd, so that one
-// watch gives a consistent view in revision order; the other families (asks, runs, state, status, topics, trials,
-// used) sort outside it.
+// Paths are keys relative to the cluster's prefix. All keys that planning needs lie in the control range, from
+// ControlFirst to ControlEnd, so that one watch gives a consistent view in revision order. The other key families
+// (asks, runs, state, status, topics, trials, used) sort outside it.
 const (
 	ControlFirst = "claims/"
 	ControlEnd   = "resources0"
@@ -354,42 +362,44 @@ const (
 	maxIDBytes = 256
 )
 
-// ResourcePath is where the spec of a resource lies.
+// ResourcePath returns the path of a resource's spec.
 func ResourcePath(k Key) string { return "resources/" + k.Kind + "/" + k.ID }
 
-// ClaimPath is where the claim on a resource lies.
+// ClaimPath returns the path of the claim on a resource.
 func ClaimPath(k Key) string { return "claims/" + k.Kind + "/" + k.ID }
 
-// StatusRoot is what every StatusPath begins with.
+// StatusRoot is the prefix of every StatusPath.
 const StatusRoot = "status/"
 
-// StatusPath is where the holder tells of trouble with a resource; absent while all is well.
+// StatusPath returns the path of a resource's Status. The key is absent while the resource is healthy.
 func StatusPath(k Key) string { return StatusRoot + k.Kind + "/" + k.ID }
 
-// StatePath is where the holder keeps what must survive it, such as a cursor, guarded by the claim's epoch.
+// StatePath returns the path of state that must outlive a holder, such as a cursor. Writes to it are guarded by the
+// claim's epoch.
 func StatePath(k Key, name string) string { return "state/" + k.Kind + "/" + k.ID + "/" + name }
 
-// AskPath is where an operator asks the holder of a resource to do something; the holder deletes it when it is done.
+// AskPath returns the path of an operator's request to the holder of a resource. The holder deletes the key once it has
+// handled the request.
 func AskPath(k Key, name string) string { return "asks/" + k.Kind + "/" + k.ID + "/" + name }
 
-// NodePath is where a node tells of itself.
+// NodePath returns the path of a node's record.
 func NodePath(node string) string { return "nodes/" + node }
 
-// CordonPath is where an operator says that a node is to be given nothing.
+// CordonPath returns the path of a node's Cordon.
 func CordonPath(node string) string { return "cordons/" + node }
 
-// Place is a path of the control range taken apart. Node is set for nodes and cordons, Key for the others.
+// Place is a parsed path in the control range. Node is set for nodes and cordons, and Key for claims and resources.
 type Place struct {
 	Family string // claims, cordons, nodes or resources
 	Node   string
 	Key    Key
 }
 
-// ErrForeign tells of a path in the control range that is no family of drm's.
+// ErrForeign means that a path in the control range belongs to none of drm's key families.
 var ErrForeign = errors.New("read key: it is none of drm's; a resource is resources/<kind>/<id>")
 
-// ParsePath takes a path of the control range apart. The error says what is wrong with a malformed one,
-// ErrForeign if it belongs to nothing we know.
+// ParsePath parses a path in the control range. It returns ErrForeign if the key family is unknown, and a descriptive
+// error if the path is malformed.
 func ParsePath(path string) (Place, error) {
 	family, rest, ok := strings.Cut(path, "/")
 	if !ok || !strings.Contains(families, family) {
@@ -411,8 +421,8 @@ func ParsePath(path string) (Place, error) {
 	return Place{}, ErrForeign
 }
 
-// CheckID says what is wrong with an id of a resource or a node, or with a kind. An id is 1 to 256 bytes of
-// letters, digits and . _ - ~ : @ + = and is neither . nor .. .
+// CheckID validates a resource id, a node id or a kind name. An id consists of 1 to 256 ASCII letters, digits and . _ -
+// ~ : @ + = and is neither "." nor "..".
 func CheckID(id string) error {
 	switch {
 	case id == "":
@@ -436,20 +446,20 @@ func isIDRune(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._-~:@+=", r)
 }
 
-// While a cluster is rolled from one release to the next, and back, old and new nodes read what the others store. So a
-// new form is written only while every live node's key says that it reads it. CONTRIBUTING.md says how one is added.
+// During a rolling upgrade or rollback, old and new nodes read each other's data. A new storage format is therefore
+// written only while every live node's record lists it in Reads. CONTRIBUTING.md describes how to add one.
 
-// AllRead tells whether every live node reads a stored form, as this node sees it; false while it is not registered. It
-// doesn't block and may be called from anywhere, as often as something is written.
+// AllRead reports whether every live node in this node's view can read the given storage format. It returns false while
+// this node is not registered. It doesn't block and may be called from any goroutine, before every write.
 func (l *Loop) AllRead(form string) bool {
 	reads := l.reads.Load()
 	return reads != nil && slices.Contains(*reads, form)
 }
 
-// AllRead tells whether every node that is there reads a stored form; false if there is none.
+// AllRead reports whether every live node can read the given storage format. It returns false if there are no nodes.
 func (s *Snapshot) AllRead(form string) bool { return slices.Contains(*s.view.reads, form) }
 
-// commonReads returns the stored forms that all of some nodes read.
+// commonReads returns the storage formats that all members can read.
 func commonReads(members []*peer) *[]string {
 	var common []string
 	if len(members) > 0 {

@@ -1,78 +1,101 @@
-// Package cluster keeps every resource held by exactly one live node, without a leader.
+// Package cluster is drm's engine. It runs each resource on exactly one live node, and moves the resource when that
+// node fails, leaves or holds more than its share. There is no leader.
 //
-// A resource is anything that must run somewhere and only once. Users put it into a store; nodes claim it with keys on
-// their leases, watch for deletions, and take over by compare-and-swap what falls free. This package is the whole of
-// that, above a small port to the store: it holds the words, the plan and the one loop, and knows neither etcd, nor
-// HTTP, nor Prometheus. The arrow points this way on purpose: package lease depends on cluster, so that what the
-// project is about can be read, tested and simulated by itself.
+// Users put resource specs into a linearizable store, normally etcd. Every node watches the same keys and computes the
+// same deterministic plan from them. A node takes a resource by creating its claim key with compare-and-swap, attached
+// to one of the node's leases. If the node dies, its claims become free and the other nodes take over.
 //
-//	           batches                     advance
+// The package reaches the store only through the [Store] interface, and imports no etcd, HTTP or Prometheus code.
+// Package lease implements Store on etcd, and package clustertest in memory, so the whole protocol can be simulated in
+// virtual time. [Loop] is a node, [Locker] provides named locks, and [Snapshot] gives tools a read-only view.
+//
+// # Terms
+//
+//   - A claim is the key claims/<kind>/<id>. The node that owns its lease is the resource's holder. Its mod revision is
+//     the epoch, which runners use as a fencing token.
+//   - A term is one lifetime of a node's leases. A node that loses them stops its runners and rejoins under a new term.
+//   - Trust is the time for which a node may act on a lease. It counts from when the last acknowledged renewal was sent,
+//     and ends well before the store can expire the lease.
+//   - The view is a node's copy of the watched keys. It has a slot for each resource and a peer for each term of a node.
+//   - The plan gives each unassigned resource a target node. A bid is an attempt to claim a resource.
+//   - A hold is a node's state for one of its own claims. A run is one call of [Runner.Run], under one epoch.
+//   - A hand-off moves a claim directly to another node, by rewriting it onto that node's intake lease. The room left on
+//     that lease is the sender's credit.
+//   - A gap is a resource's downtime between two runs.
+//
+// docs/words.md and docs/internals/words.md have the full glossary.
+//
+// # From a change to a runner
+//
+//	           batches                      advance
 //	Store ───────────────▶ view ─▶ plan ─▶ hold ─▶ run ─▶ Runner
 //	  ▲      (one watch)                    │        │
 //	  └──── guarded writes (request) ◀──────┘        └──▶ Event ─▶ log, metrics
 //
-// # One change, followed to its runner
+// One goroutine, the loop, owns all of this state and never waits for the store or a runner.
 //
-//  1. loop.go:serve takes a batch from the watch, and ends with a turn of steps 4 to 8.
-//  2. fold.go:fold takes each record into the view, in revision order.
-//  3. hold.go:onRecord notes in a hold what the record says of a claim of this node.
-//  4. bid.go:replan says who is to have what nobody holds, by the rules in plan.go.
-//  5. bid.go:bid claims what is this node's part of that; move.go:beginMoves chooses what it gives away.
-//  6. hold.go:advance decides the next step for each claim about which something has changed.
-//  7. run.go:start runs it, in a goroutine of its own.
-//  8. store.go:flush sends the guarded writes that these steps have asked for.
+//  1. loop.go:runTerm receives a batch from the watch. After steps 2 and 3, loop.go:runTurn performs steps 4 to 8.
+//  2. fold.go:fold applies each record to the view, in revision order.
+//  3. hold.go:onRecord updates the hold, if the record concerns a claim of this node, and marks it dirty.
+//  4. bid.go:replan chooses targets for unassigned resources, by the rules in plan.go.
+//  5. bid.go:sendBids bids for the resources targeted at this node, and move.go:beginMoves starts its hand-offs.
+//  6. hold.go:advance decides the next step for each dirty hold: start, stop, rewrite, hand off or release.
+//  7. run.go:startRun calls the runner in a new goroutine.
+//  8. store.go:flush sends the guarded writes that these steps have queued.
 //
-// No step calls an earlier one. Answers to writes, and runners that have returned, come in at step 1 as the watch does.
+// No step calls an earlier one. Responses from the store and returned runs enter at step 1, as the watch's batches do.
 //
-// # Beside this path
+// # Safety invariants
 //
-//	cluster.go   what lies in the store, and where
-//	view.go      what a node knows of that
-//	term.go      a node's own key, and the leases that its claims are on
-//	backoff.go   when it tries again after it has lost them
-//	trust.go     until when it may act on them
-//	takeover.go  how it is proven that another node's runners are over
-//	check.go     how specs are checked beside the loop
-//	trouble.go   what becomes of a resource that fails
-//	trial.go     whether that is the fault of its node
-//	failures.go  which failures other nodes have too, so that no trial can help
-//	tolerance.go when an imbalance is worth moves
-//	gap.go       since when a resource has had no runner
-//	stale.go     when the view is reported as out of date
-//	outcome.go   how "done" and permanent failures are recorded
-//	lock.go      named locks, on the same leases and trust; lockqueue.go has their queue
-//	election.go  why keys move to new leases after an election; lockleases.go does that for locks
-//	inspect.go   what a node tells: events, gauges, answers
-//	snapshot.go  the same view for programs that take no part
+//   - At most one runner of a resource is active on live processes. A runner starts only if the newest known record of
+//     the claim is a put on a trusted lease of this term, with an epoch that is not spent (hold.go:advanceStopped).
+//   - Trust is tracked per lease, and its loss is permanent (trust.go:onRenewal). One stop budget before the deadline,
+//     every runner on the lease is cancelled. If one is still active at the deadline, the process exits
+//     (trust.go:watchdog).
+//   - Runners stop first. A claim is handed off or released only after its runner has returned (hold.go:advance), and a
+//     lease is revoked only when it has no runner left (loop.go:closeTerm, term.go:retireLeases).
+//   - Epochs only grow, and each is used once. An epoch is spent when its runner has returned, or a hand-off or release
+//     was sent for it. To run again, the node rewrites the claim (hold.go:rewriteClaim), which also makes any delayed
+//     request under the old epoch fail.
+//   - Safety never depends on the plan. If nodes disagree on targets, compare-and-swap decides, and the rules above hold.
 //
-// # Words
+// test/mutants breaks these rules one at a time to show that a test fails, and docs/internals/model has a formal model.
 //
-// docs/words.md and docs/internals/words.md say what resource, term, claim, epoch, view, plan, runner and hand-off
-// mean. Beside them a hold is a claim of this node's term and what is known about it, a bid is an attempt to claim, a
-// peer is a node as the view has it, and a run is one life of a runner.
+// # Failures
 //
-// # What is promised, and what it rests on
+//   - A request times out. Its outcome is unknown. If the watch later shows a claim on one of this term's leases, the
+//     node adopts it, and runs or releases the resource.
+//   - The store is unreachable. Trust expires, the runners stop and the term ends. The node reports its view as stale,
+//     and rejoins with a backoff.
+//   - A process dies. Its supervisor marks the term as over in the node's key (takeover.go:EndTerm), and the other nodes
+//     overwrite its claims.
+//   - A machine is lost. The node that monitors it polls the store for its last renewal, and marks the term as over as
+//     soon as its runners must have stopped (takeover.go:monitorPeer). If that can't be proven, the leases expire.
+//   - The loop hangs. Renewals stop (trust.go:checkLiveness), and the watchdog ends trust independently of the loop.
+//   - A runner doesn't stop when trust ends. The process exits through [Config.Exit], and its supervisor ends the term.
+//   - An operator deletes a claim. The holder may not know yet, so other nodes wait (fold.go:deletionCooldown).
 //
-//   - At most one runner of a resource runs on live processes. A runner starts only when the newest record known of
-//     the claim is a put, on a lease of this term that is trusted, under an epoch that is not spent
-//     (hold.go:advanceStopped).
-//   - Trust is anchored at the request, per lease, and lost for good (trust.go:renewed). One stop budget before it ends
-//     every runner on the lease is cancelled; at its end a process with a runner left is ended (trust.go:watchdog).
-//   - Stop first: a claim is handed off or released only after its runner has returned (hold.go:advance), and leases
-//     are revoked only when no runner is left on them (loop.go:closeTerm, term.go:retireLeases).
-//   - Epochs only grow and are used once: an epoch whose runner has ended, or for which a hand-off or release was
-//     sent, never runs again (hold.spent). To go on, the claim is rewritten, which also makes the late request fail.
-//   - Safety never depends on the plan: whatever it says, the compare-and-swap and the rules above hold.
+// # Files
 //
-// # What happens when …
-//
-//   - a request times out: its outcome is unknown. What the watch shows later is adopted, run or given back.
-//   - the store can't be reached: trust runs out, runners stop, the term ends. The node reports its view as
-//     stale, and lists anew when it can.
-//   - a process dies: its supervisor writes into the node's key that the term is over, and others rewrite its claims
-//     (takeover.go:EndTerm).
-//   - a machine is lost: the node that looks after it asks the store when it was last heard of, and writes the same as
-//     soon as its runners must be over (takeover.go:lookAfterWard). What can't be proven so expires.
-//   - the loop hangs: renewals stop, since they need its tick, and the watchdog ends trust without it.
-//   - a runner doesn't stop: the process ends (Config.Exit), and its supervisor revokes the leases.
+//	cluster.go    the stored records and their paths
+//	store.go      the Store interface and request batching
+//	loop.go       Config, the event loop, and the backoff between terms
+//	view.go       the view's data structures
+//	fold.go       applying records to the view
+//	plan.go       target selection and quotas; pure functions, without a clock or I/O
+//	bid.go        when to replan and to bid
+//	move.go       rebalancing and the queue of hand-offs
+//	hold.go       the state machine of one claim
+//	check.go      spec validation outside the loop
+//	run.go        Runner, Claim and the contexts of a run
+//	status.go     retries, quarantine and status records
+//	trial.go      trying a failing resource on other nodes, and ailing nodes
+//	gap.go        measuring downtime
+//	term.go       a term's leases and node key: joining, leaving, and moving the key after an etcd election
+//	trust.go      timing, renewals, the watchdog and reports to the supervisor
+//	takeover.go   failover before the leases expire
+//	lock.go       named locks, on the same leases and trust
+//	lockqueue.go  the queue of one lock
+//	inspect.go    events, gauges, queries and stale views
+//	snapshot.go   the view for programs that are not nodes
 package cluster

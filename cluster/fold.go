@@ -16,51 +16,51 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// foldContext is what folding one record needs to know beside the record.
+// foldContext carries the context in which one record is folded, that is, applied to the view.
 type foldContext struct {
 	now      Instant
-	listRev  int64 // of a record that a listing told of, the revision listed at; 0: it came by watch or answer
-	replay   bool  // it was newer than what was known, and has been put into its order
+	listRev  int64 // revision of the listing that contained the record; 0 for a watch or a response
+	replay   bool  // the record was deferred by a listing and is now applied in revision order
 	onRecord func(*slot, Record)
 }
 
-// isOrdered tells whether the record comes in an order on which all nodes agree.
+// isOrdered reports whether the record is applied in an order on which all nodes agree.
 func (st *foldContext) isOrdered() bool { return st.listRev == 0 || st.replay }
 
-// What the listing under way has named of a slot.
+// Flags for slot.listed: which of the slot's keys the current listing contains.
 const (
 	listedClaim = 1 << iota
 	listedResource
 )
 
-// listing is a listing under way: what it does not name is gone.
+// listing tracks a paged listing of the control range. Keys that a complete listing lacks have been deleted.
 type listing struct {
-	done     bool            // one has been complete
-	rev      int64           // of the one under way
-	listed   map[string]bool // paths in it that are not of slots; nil: none is under way
-	deferred []Record        // what it told of that was newer than what was known
-	drift    int             // differences found: what the watch had not told
+	done     bool            // at least one listing has completed
+	rev      int64           // revision of the current listing
+	listed   map[string]bool // listed paths other than those of slots; nil: no listing in progress
+	deferred []Record        // listed records that are newer than the view's, applied at the end
+	drift    int             // number of changes found that the watch had not delivered
 }
 
-// unusableKey is a record that drm can't use.
+// unusableKey records why drm can't use a key.
 type unusableKey struct {
 	rev int64
 	err string
 }
 
-// malformedRecord is such a record that has not been reported yet.
+// malformedRecord is an unusable record that has not been reported yet.
 type malformedRecord struct {
 	Record
 	err error
 }
 
-// fold takes in one batch. onRecord is called for every slot of which a record, resource or claim, was newer than
-// what was known, with that record, whose Value is valid during the call; for what a complete listing didn't name, with
-// a deletion made up for it.
+// fold applies one batch to the view. It calls onRecord for each resource or claim record that is newer than the known
+// one; the record's Value is valid only during the call. For a key that a complete listing lacks, onRecord gets a
+// synthetic deletion.
 //
-// All nodes fold the same records in the same order, one by one, so that they agree on every target however the records
-// were put into batches. What a later listing adds to a view is put into that order too; what it lacks has no place in
-// it, and leads to a new plan, as does a first listing.
+// All nodes fold the same records one by one in the same order, so they agree on every target regardless of batching.
+// Records that a later listing adds are sorted into that order too. Deletions found by a listing have no known position
+// in it, so they trigger a new plan, as a first listing does.
 func (v *view) fold(b Batch, now Instant, onRecord func(*slot, Record)) {
 	st := foldContext{now: now, onRecord: onRecord}
 	if b.Listing {
@@ -79,7 +79,7 @@ func (v *view) fold(b Batch, now Instant, onRecord func(*slot, Record)) {
 		}
 	}
 	if b.Listing && !b.Complete {
-		return // what is known so far is not a state that ever was
+		return // a partial listing is not a consistent state
 	}
 	if b.Complete {
 		v.endListing(b.Rev, st)
@@ -92,10 +92,10 @@ func (v *view) fold(b Batch, now Instant, onRecord func(*slot, Record)) {
 	}
 }
 
-// foldResponse takes in what the answer to an own request told, ahead of the watch. Of claims it is known at once,
-// so that nothing starts on a claim that is known to be gone; per key the highest revision wins. The plan goes by the
-// watch alone: what came earlier here than elsewhere would give this node other targets than all others have. Only a
-// node that was not known, such as this one, is taken in, since all plan anew for it after a while.
+// foldResponse applies the records from a response to this node's own request, ahead of the watch. Claim records take
+// effect immediately, so that no runner starts on a claim that is known to be lost; per key, the highest revision wins.
+// Targets follow only the watch, because applying changes earlier than other nodes would produce different targets. The
+// exception is a previously unknown node, such as this one, since every node replans shortly after a join.
 func (v *view) foldResponse(recs []Record, now Instant, onRecord func(*slot, Record)) {
 	for _, r := range recs {
 		place, err := ParsePath(r.Path)
@@ -109,7 +109,7 @@ func (v *view) foldResponse(recs []Record, now Instant, onRecord func(*slot, Rec
 	}
 }
 
-// foldRecord folds one record.
+// foldRecord applies one record according to its key family.
 func (v *view) foldRecord(r Record, st foldContext) {
 	if r.Deleted {
 		r.Lease = 0
@@ -136,7 +136,8 @@ func (v *view) foldRecord(r Record, st foldContext) {
 	}
 }
 
-// shouldApply tells whether a record is newer than the revision known of its key, 0 when none is, and is to be taken in now.
+// shouldApply reports whether r should be applied now. known is the view's revision of the key, or 0 if it has none. A
+// newer record from a repeated listing is deferred until the listing ends.
 func (v *view) shouldApply(r Record, known int64, st foldContext) bool {
 	switch {
 	case r.Rev <= known:
@@ -152,8 +153,9 @@ func (v *view) shouldApply(r Record, known int64, st foldContext) bool {
 	return true
 }
 
+// beginListing resets the listing state for a new listing at rev.
 func (v *view) beginListing(rev int64) {
-	if v.listing.listed != nil { // the one before was broken off
+	if v.listing.listed != nil { // the previous listing was interrupted
 		for _, s := range v.slots {
 			s.listed = 0
 		}
@@ -161,8 +163,8 @@ func (v *view) beginListing(rev int64) {
 	v.listing.rev, v.listing.listed, v.listing.deferred, v.listing.drift = rev, map[string]bool{}, nil, 0
 }
 
-// endListing takes in, in its order, what the listing told of that was newer, and deletes what it did not name. Nodes
-// go first: a claim whose holder went too was not deleted by an operator.
+// endListing applies the deferred records in revision order and deletes the keys that the listing lacks. Nodes are
+// deleted first, so that a claim whose holder is also gone doesn't count as deleted by an operator.
 func (v *view) endListing(rev int64, st foldContext) {
 	ahead := v.listing.deferred
 	slices.SortStableFunc(ahead, func(a, b Record) int { return cmp.Compare(a.Rev, b.Rev) })
@@ -204,14 +206,15 @@ func (v *view) endListing(rev int64, st foldContext) {
 	v.listing.done, v.listing.listed, v.listing.deferred = true, nil, nil
 }
 
-// markListed notes that the listing under way, if the record is of one, holds a path that is not a slot's.
+// markListed records that the current listing contains path, which is not a slot's. It does nothing for records from
+// the watch.
 func (l *listing) markListed(path string, st foldContext) {
 	if st.listRev != 0 {
 		l.listed[path] = true
 	}
 }
 
-// recordUnusable notes a record that drm can't use, for people to see.
+// recordUnusable remembers a record that drm can't use, so that it is reported to operators.
 func (v *view) recordUnusable(r Record, st foldContext, why error) {
 	v.listing.markListed(r.Path, st)
 	if r.Rev > v.unusable[r.Path].rev {
@@ -221,21 +224,22 @@ func (v *view) recordUnusable(r Record, st foldContext, why error) {
 	}
 }
 
-// drainMalformed returns what has been found since it was last called.
+// drainMalformed returns and clears the malformed records found since the last call.
 func (v *view) drainMalformed() []malformedRecord {
 	records := v.newMalformed
 	v.newMalformed = nil
 	return records
 }
 
-// drainEvents returns, since it was last called, which nodes joined, began to leave or went.
+// drainEvents returns and clears the events, such as joins and departures of nodes, collected since the last call.
 func (v *view) drainEvents() []Event {
 	events := v.events
 	v.events = nil
 	return events
 }
 
-// foldClaim folds a claim. The lease that it is on says who holds; its value is only for people.
+// foldClaim applies a claim record and reports whether it was newer than the known one. The claim's lease, not its
+// value, determines the holder.
 func (v *view) foldClaim(k Key, r Record, st foldContext) bool {
 	s := v.slots[k]
 	if s == nil {
@@ -262,8 +266,8 @@ func (v *view) foldClaim(k Key, r Record, st foldContext) bool {
 	case s.staleClaimRev != 0:
 		s.lost = cmp.Or(s.lost, v.ended.loss(r.Lease))
 	case holder == nil && was != nil && was.isPresent() && (!v.released[s] || st.listRev != 0):
-		// An operator deleted it, or a listing lacks it, since when it may have been claimed anew. The holder may run
-		// it for as long as it doesn't know.
+		// An operator deleted the claim, or a listing lacks it and it may have been claimed again since. The holder may
+		// keep running the resource until it notices.
 		v.notBefore[s] = st.now.Add(deletionCooldown(was))
 		if st.listRev != 0 {
 			s.lost = cmp.Or(s.lost, &loss{lastAliveAt: v.freshAt})
@@ -287,7 +291,7 @@ func (v *view) foldClaim(k Key, r Record, st foldContext) bool {
 	}
 	v.updateSlot(s, st)
 	if was != nil && was == s.holder {
-		was.held.push(s) // what is held stays in the order of its claims
+		was.held.push(s) // held stays sorted by claim revision
 	}
 	if was != nil {
 		v.forgetTerm(was)
@@ -298,15 +302,16 @@ func (v *view) foldClaim(k Key, r Record, st foldContext) bool {
 	return true
 }
 
-// isReleasedClaim tells whether a claim is about to be deleted by its holder.
+// isReleasedClaim reports whether a claim value announces that its holder is about to delete it.
 func isReleasedClaim(claim []byte) bool { return bytes.Contains(claim, []byte(`"released":true`)) }
 
-// deletionCooldown is how long a node may act on claims of which it can't know that they were deleted: it renews its leases for
-// half a TTL after its view was last proven fresh, and trusts them for a window after that, which is less than two
-// thirds of a TTL whatever the margin is made of (see newTiming).
+// deletionCooldown returns how long p may keep acting on a claim without knowing that it was deleted. A node renews its
+// leases for half a TTL after its view was last proven fresh, and trusts them for one more window, which is always less
+// than two thirds of a TTL (see newTiming).
 func deletionCooldown(p *peer) time.Duration { return time.Duration(p.TTL) * 5 / 4 }
 
-// foldClaimAhead takes in what an answer tells of a claim ahead of the watch.
+// foldClaimAhead applies a claim record from a response that is ahead of the watch. It updates the slot's revision and
+// lease, but not its holder or target.
 func (v *view) foldClaimAhead(s *slot, r Record, onRecord func(*slot, Record)) {
 	if s == nil || r.Rev <= s.claimRev || r.Rev <= v.rev {
 		return
@@ -322,7 +327,7 @@ func (v *view) foldClaimAhead(s *slot, r Record, onRecord func(*slot, Record)) {
 	onRecord(s, r)
 }
 
-// claimRev returns the revision up to which the watch has told of a claim.
+// claimRev returns the revision up to which the watch has delivered the claim of s.
 func (v *view) claimRev(s *slot) int64 {
 	if _, ahead := v.leaseByWatch[s]; ahead {
 		return v.rev
@@ -330,7 +335,7 @@ func (v *view) claimRev(s *slot) int64 {
 	return s.claimRev
 }
 
-// moveClaim moves the claim to the lease that the record names, and to who holds that.
+// moveClaim detaches s from its holder and attaches it to the peer that owns the lease in r, if any.
 func (v *view) moveClaim(s *slot, r Record, st foldContext) {
 	delete(v.unusable, r.Path)
 	lease, ahead := v.leaseByWatch[s]
@@ -345,7 +350,7 @@ func (v *view) moveClaim(s *slot, r Record, st foldContext) {
 	switch {
 	case r.Deleted:
 		return
-	case v.ended.covers(r.Lease): // a request of that node that came late
+	case v.ended.covers(r.Lease): // a delayed request from the ended term
 		s.staleClaimRev = r.Rev
 		return
 	}
@@ -355,14 +360,14 @@ func (v *view) moveClaim(s *slot, r Record, st foldContext) {
 	s.holder = v.terms[r.Lease.Term()]
 	if s.holder == nil {
 		var c ClaimValue
-		_ = json.Unmarshal(r.Value, &c) // a claim with another value is still a claim
+		_ = json.Unmarshal(r.Value, &c) // a claim with an invalid value is still a claim
 		s.holder = v.peerOfTerm(r.Lease.Term(), c.Node, st)
 	}
 	v.countClaim(r.Lease, s.holder, +1)
 	v.setOrigin(s, originOf(r.Value))
 }
 
-// detachHolder takes a claim on a lease from who holds it, if anybody does.
+// detachHolder removes s, whose claim is on lease, from its holder if it has one.
 func (v *view) detachHolder(s *slot, lease LeaseID) {
 	if s.holder != nil {
 		v.countClaim(lease, s.holder, -1)
@@ -371,7 +376,7 @@ func (v *view) detachHolder(s *slot, lease LeaseID) {
 	}
 }
 
-// countClaim counts a claim among those on its lease, or with -1 takes it out.
+// countClaim adds sign, +1 or -1, to the number of claims on a lease.
 func (v *view) countClaim(lease LeaseID, holder *peer, sign int) {
 	n := v.leases[lease] + sign
 	v.leases[lease] = n
@@ -383,8 +388,8 @@ func (v *view) countClaim(lease LeaseID, holder *peer, sign int) {
 	}
 }
 
-// onNewHolder notes what a new claim tells about its holder: that it is not late, whether it plans as this node
-// does, and whether it has the resource on trial.
+// onNewHolder updates the state that a new claim implies: the weight moved by trials, whether the holder's plan
+// disagrees with this view's, that the holder is not late, and the move cooldown. was is the previous holder or nil.
 func (v *view) onNewHolder(s *slot, was *peer, claim Record, st foldContext) {
 	holder := s.holder
 	if was != nil && was != holder && isTrial(claim.Value) {
@@ -402,14 +407,13 @@ func (v *view) onNewHolder(s *slot, was *peer, claim Record, st foldContext) {
 	}
 }
 
-// markerOf returns a node's mark, which is never 0. Two nodes may have the same: then a resource may be given back to the
-// wrong one.
+// markerOf returns a non-zero 16-bit hash of a node id. After a collision, a resource may return to the wrong node.
 func markerOf(id string) uint16 { return uint16(xxhash.Sum64String(id)>>48) | 1 }
 
-// originOf returns the mark of the origin that a claim names, 0 when it names none.
+// originOf returns the marker of a claim's Origin, or 0 if it has none.
 func originOf(claim []byte) uint16 {
 	if !bytes.Contains(claim, []byte(`"origin"`)) {
-		return 0 // nearly all claims: a million of them are not decoded for this
+		return 0 // nearly all claims: avoids decoding a million of them
 	}
 	var c ClaimValue
 	if json.Unmarshal(claim, &c) != nil || c.Origin == "" {
@@ -418,10 +422,10 @@ func originOf(claim []byte) uint16 {
 	return markerOf(c.Origin)
 }
 
-// cameFrom tells whether a node is the slot's origin.
+// cameFrom reports whether p is the slot's origin.
 func (s *slot) cameFrom(p *peer) bool { return s.origin == p.marker }
 
-// setOrigin makes a slot a guest of its holder, or with mark 0 no guest any more.
+// setOrigin sets the slot's origin marker and updates the guest counters. Marker 0 clears the origin.
 func (v *view) setOrigin(s *slot, marker uint16) {
 	if s.origin != 0 {
 		s.holder.guests--
@@ -437,8 +441,9 @@ func (v *view) setOrigin(s *slot, marker uint16) {
 	}
 }
 
-// foldNode folds what a node says of itself. A node that names a new intake lease changes nobody's plan; one
-// that leaves, or goes, leaves orphans; one that joins makes everybody plan anew after a while.
+// foldNode applies a node record and reports whether it was newer than the known one. A new intake lease doesn't affect
+// the plan. A node that leaves or disappears makes its resources unassigned. A join makes all nodes replan after a
+// delay.
 func (v *view) foldNode(id string, r Record, st foldContext) bool {
 	v.listing.markListed(r.Path, st)
 	p := v.nodes[id]
@@ -452,7 +457,7 @@ func (v *view) foldNode(id string, r Record, st foldContext) bool {
 	delete(v.unusable, r.Path)
 	n, err := decodeNode(id, r)
 	if err != nil {
-		v.recordUnusable(r, st, err) // a node that can't be understood is as good as gone
+		v.recordUnusable(r, st, err) // a node with an invalid record counts as gone
 	}
 	if p != nil && (r.Deleted || err != nil || p.Term != n.Term || n.Over != nil) {
 		v.removeNode(p, st)
@@ -471,8 +476,9 @@ func (v *view) foldNode(id string, r Record, st foldContext) bool {
 	return true
 }
 
+// decodeNode decodes and validates a node record. For a deletion it returns a Node without a term.
 func decodeNode(id string, r Record) (Node, error) {
-	n := Node{ID: strings.Clone(id), Lease: r.Lease} // a part of the path would keep all of it
+	n := Node{ID: strings.Clone(id), Lease: r.Lease} // a substring would retain the whole path
 	if r.Deleted {
 		return n, nil
 	}
@@ -485,8 +491,8 @@ func decodeNode(id string, r Record) (Node, error) {
 	return n, nil
 }
 
-// peerOfTerm returns the peer that a term belongs to. A claim may tell of it before its node's key does, in a listing,
-// or long after that key has gone: until the key is seen, that peer is gone.
+// peerOfTerm returns the peer that owns term t, creating it if necessary. A claim can name a term before the node's key
+// appears in a listing, or long after the key was deleted. Until the key is seen, the peer counts as gone.
 func (v *view) peerOfTerm(t TermID, id string, st foldContext) *peer {
 	p := v.terms[t]
 	if p == nil {
@@ -497,12 +503,12 @@ func (v *view) peerOfTerm(t TermID, id string, st foldContext) *peer {
 	return p
 }
 
-// addNode takes a node in that was not there.
+// addNode adds a node that has joined.
 func (v *view) addNode(p *peer, n Node, rev int64, st foldContext) {
 	p.setID(n.ID)
 	p.Node, p.rev, p.onIntake = n, rev, v.leases[n.Intake.Lease]
 	if st.isOrdered() {
-		p.lastAliveAt = v.freshAt // it has joined since
+		p.lastAliveAt = v.freshAt // the node joined after freshAt
 	}
 	v.nodes[p.id] = p
 	v.applyCordon(p)
@@ -511,13 +517,13 @@ func (v *view) addNode(p *peer, n Node, rev int64, st foldContext) {
 	v.events = append(v.events, Event{Type: NodeJoined, Node: p.id})
 }
 
-// replanSoon has all targets chosen anew once no more nodes come, unless there is nothing to choose for.
+// replanSoon schedules a new plan for when joins have settled, unless no resource is unassigned.
 func (v *view) replanSoon(st foldContext) {
 	v.targetsStale = v.unassignedCount() > 0
 	v.bids.extendSettling(st.now)
 }
 
-// changeNode takes in what a node that is there says of itself now.
+// changeNode applies an updated record of a present node.
 func (v *view) changeNode(p *peer, n Node, rev int64, st foldContext) {
 	was := p.Node
 	p.Node, p.rev, p.onIntake = n, rev, v.leases[n.Intake.Lease]
@@ -530,7 +536,7 @@ func (v *view) changeNode(p *peer, n Node, rev int64, st foldContext) {
 	case p.held.n == 0 && n.Weight > was.Weight:
 		v.startExactBalance(st.now) // an empty node needs resources to show whether it has recovered
 	default:
-		v.balance.exactUntil = 0 // a node that recovers is given healthy resources only if it lacks many
+		v.balance.exactUntil = 0 // a recovering node receives healthy resources only if it lacks many
 	}
 	if n.Leaving {
 		v.events = append(v.events, Event{Type: NodeLeaving, Node: p.id})
@@ -539,14 +545,14 @@ func (v *view) changeNode(p *peer, n Node, rev int64, st foldContext) {
 	v.replanSoon(st)
 }
 
-// samePlanInputs tells whether two records of a node are the same to whoever plans.
+// samePlanInputs reports whether two records of a node agree in all fields that planning uses.
 func samePlanInputs(a, b Node) bool {
 	return a.Leaving == b.Leaving && a.Weight == b.Weight && a.Room() == b.Room() && a.Zone == b.Zone &&
 		maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Kinds, b.Kinds) && slices.Equal(a.Planners, b.Planners)
 }
 
-// removeNode takes in that a node's key is gone. What it holds is homeless at once, though its leases may stand for a
-// while and end in any order; it can be claimed only when its claim has gone.
+// removeNode handles the loss of a node's key. The node's resources become unassigned immediately, although its leases
+// may last a while longer and expire in any order. Each can be claimed only once its claim is deleted or stale.
 func (v *view) removeNode(p *peer, st foldContext) {
 	if !p.Leaving {
 		v.balance.recordNodeLoss(st.now, len(v.nodes), p)
@@ -558,15 +564,15 @@ func (v *view) removeNode(p *peer, st foldContext) {
 	v.events = append(v.events, Event{Type: NodeGone, Node: p.id})
 }
 
-// forgetTerm forgets a term of which nothing is left.
+// forgetTerm removes p from the view if it has neither a node key nor claims.
 func (v *view) forgetTerm(p *peer) {
 	if !p.isPresent() && p.held.n == 0 && v.terms[p.Term] == p {
 		delete(v.terms, p.Term)
 	}
 }
 
-// updatePeerSlots updates all slots that are held by a node or targeted at it, after what the node may have has changed, in
-// an order on which all nodes agree.
+// updatePeerSlots updates all slots that p holds or is the target of, after a change in what p may hold. It uses an
+// order on which all nodes agree.
 func (v *view) updatePeerSlots(p *peer, st foldContext) {
 	v.balance.membersChangedAt = st.now
 	accepted := p.zone != nil
@@ -576,7 +582,7 @@ func (v *view) updatePeerSlots(p *peer, st foldContext) {
 	}
 	affected := slices.Collect(p.held.all())
 	affected = slices.AppendSeq(affected, p.toClaim.all())
-	if p.targets > p.toClaim.n { // others are still claimed, or rest
+	if p.targets > p.toClaim.n { // the other targeted slots are still claimed or cooling down
 		for s := range v.unassignedSlots() {
 			if s.target == p && s.list != &p.toClaim && s.holder != p {
 				affected = append(affected, s)
@@ -589,13 +595,14 @@ func (v *view) updatePeerSlots(p *peer, st foldContext) {
 	}
 }
 
-// cordon is a cordon as the view keeps it.
+// cordon is a Cordon with its mod revision.
 type cordon struct {
 	Cordon
 	rev int64
 }
 
-// foldCordon folds that an operator wants a node to be given nothing, to be drained, or no longer wants that.
+// foldCordon applies the creation, change or deletion of a cordon, and reports whether the record was newer than the
+// known one.
 func (v *view) foldCordon(node string, r Record, st foldContext) bool {
 	v.listing.markListed(r.Path, st)
 	if !v.shouldApply(r, v.cordons[node].rev, st) {
@@ -613,7 +620,7 @@ func (v *view) foldCordon(node string, r Record, st foldContext) bool {
 	return true
 }
 
-// applyCordon brings a node in line with its cordon, and tells whether what it may be given or keep has changed.
+// applyCordon updates p's cordoned and draining flags from its cordon, and reports whether they changed.
 func (v *view) applyCordon(p *peer) (changed bool) {
 	c, cordoned := v.cordons[p.id]
 	changed = p.cordoned != cordoned || p.draining != c.Drain
@@ -621,7 +628,7 @@ func (v *view) applyCordon(p *peer) (changed bool) {
 	return changed
 }
 
-// drainRev returns the revision of the cordon that has a node drained, 0 when none does.
+// drainRev returns the revision of the cordon that drains a node, or 0 if it is not being drained.
 func (v *view) drainRev(node string) int64 {
 	if c := v.cordons[node]; c.Drain {
 		return c.rev
@@ -629,7 +636,7 @@ func (v *view) drainRev(node string) int64 {
 	return 0
 }
 
-// foldResource folds a spec, of which it keeps what planning needs.
+// foldResource applies a spec record and reports whether it was newer than the known one.
 func (v *view) foldResource(k Key, r Record, st foldContext) bool {
 	if v.unusable[r.Path].rev != 0 {
 		v.listing.markListed(r.Path, st)
@@ -647,14 +654,15 @@ func (v *view) foldResource(k Key, r Record, st foldContext) bool {
 	}
 	delete(v.unusable, r.Path)
 	r.Value = text.OrBytes(r.Value)
-	if v.self != "" { // nothing comes to a snapshot
+	if v.self != "" { // a Snapshot never runs resources
 		v.specs.store(s, r.Value)
 	}
 	was := *s
 	v.countResource(s, -1)
 	v.countLoad(s, -1)
 	if r.Deleted {
-		s.rev, s.class, s.weight, s.paused, s.invalid = 0, nil, 1, false, false // as for one who lists only now
+		// the same state as in a view that lists now
+		s.rev, s.class, s.weight, s.paused, s.invalid = 0, nil, 1, false, false
 	} else {
 		v.foldSpec(s, r, st)
 	}
@@ -669,8 +677,7 @@ func (v *view) foldResource(k Key, r Record, st foldContext) bool {
 	return true
 }
 
-// foldSpec takes from a spec what planning needs. Of one that can't be read nothing is taken: what was last good stays
-// in force.
+// foldSpec copies a spec's shared fields into s. If the spec can't be parsed, the last valid fields stay in effect.
 func (v *view) foldSpec(s *slot, r Record, st foldContext) {
 	shared, err := ReadShared(r.Value)
 	s.rev, s.invalid = r.Rev, err != nil && (s.class == nil || s.invalid)
@@ -686,7 +693,7 @@ func (v *view) foldSpec(s *slot, r Record, st foldContext) {
 	v.recordUnusable(r, st, err)
 }
 
-// countResource counts an existing resource among those of its class and weight, or with -1 takes it out.
+// countResource adds sign, +1 or -1, to the resource counts for the class and weight of s, if the resource exists.
 func (v *view) countResource(s *slot, sign int) {
 	if !s.exists() {
 		return
@@ -702,7 +709,8 @@ func (v *view) countResource(s *slot, sign int) {
 	}
 }
 
-// markListed notes that the listing under way, if the record is of one, holds a record of the slot.
+// markListed records that the current listing contains the slot's claim or spec. It does nothing for records from the
+// watch.
 func (s *slot) markListed(what uint8, r Record, st foldContext) {
 	if st.listRev != 0 && !r.Deleted {
 		s.listed |= what

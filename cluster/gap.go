@@ -5,24 +5,24 @@ import (
 	"time"
 )
 
-// A gap begins when the last runner of a resource stopped, or was last known to run. It never begins when another node
-// noticed: consumers backfill from it. The sources, best first:
+// A gap is a resource's downtime. It begins when the last runner stopped or was last known to run, never when another
+// node noticed, because consumers backfill from that time. The sources, best first:
 //
 //   - the claim, if the holder handed it off or released it;
-//   - the note in the holder's key that its term is over (Over.Silent);
-//   - the holder's key itself, which proves a renewal within the last TTL (noteLivePeers);
-//   - what this node knew in its previous term (inheritLosses).
+//   - the record in the holder's key that its term has ended (Over.Silent);
+//   - the holder's key itself, which proves a renewal within the last TTL (recordLivePeers);
+//   - this node's view from its previous term (inheritLosses).
 //
 // Without any of them, the next runner gets a gap without a start time.
 
-// gap is the time since a hold last had a runner. The zero gap: there is none, or the resource is new.
+// gap is the time since a hold last had a runner. The zero value means that there is no gap or the resource is new.
 type gap struct {
-	from    Instant    // by this node's clock
-	wall    *time.Time // by the wall clock of the node that handed it off; nil: none did
+	from    Instant    // start by this node's clock
+	wall    *time.Time // start by the wall clock of the node that handed it off; nil: no hand-off
 	unknown bool       // there is a gap, and its beginning is unknown
 }
 
-// length returns how long the gap is by now, -1 if there is none or its length is unknown.
+// length returns the gap's length at now, or -1 if there is no gap or its start is unknown.
 func (g gap) length(now Instant) time.Duration {
 	switch {
 	case g.unknown:
@@ -36,7 +36,7 @@ func (g gap) length(now Instant) time.Duration {
 
 // loss records how a resource lost its runner. It may be shared, and is never changed.
 type loss struct {
-	node        string  // the holder that is gone; empty: the claim was given up, or the holder is unknown
+	node        string  // the lost holder; empty if the claim was released or the holder is unknown
 	lastAliveAt Instant // when the resource was last known to run; 0: unknown
 }
 
@@ -54,8 +54,8 @@ func instantOf(wall time.Time, now Instant) Instant {
 // expiryLag is how long etcd may keep a lease that has expired.
 const expiryLag = 500 * time.Millisecond
 
-// recordLivePeers records that each node whose key was there at b.Fresh had renewed its lease within the TTL before. That
-// doesn't hold after an election, which extends every lease by its TTL and an election timeout.
+// recordLivePeers records that each node whose key existed at b.Fresh had renewed its lease within the preceding TTL.
+// That doesn't hold after an election, which extends every lease by its TTL and an election timeout.
 func (v *view) recordLivePeers(b Batch, now Instant) {
 	if b.Leader == 0 {
 		return
@@ -81,7 +81,8 @@ func releasedLoss(claim []byte, now Instant) *loss {
 	return &loss{lastAliveAt: instantOf(*c.Complete, now)}
 }
 
-// lastLoss returns what a view knows of a slot's last runner, if that runner is over by now.
+// lastLoss returns the loss record for a slot from an old view, assuming that its last runner has stopped by now. s may
+// be nil.
 func (s *slot) lastLoss() *loss {
 	switch {
 	case s == nil:
@@ -125,7 +126,7 @@ func (l *Loop) saveLosses(heard, now Instant) {
 	}
 }
 
-// gapOf returns the gap of a resource that nobody holds.
+// gapOf returns the gap of an unheld resource.
 func (l *Loop) gapOf(s *slot) gap {
 	switch {
 	case s.lost == &unclaimedAtStart && !l.used.beforeListing:
@@ -137,7 +138,7 @@ func (l *Loop) gapOf(s *slot) gap {
 	return gap{}
 }
 
-// hasOpenGap reports whether a hold's messages are missing since before its runner stopped, or it had no runner yet.
+// hasOpenGap reports whether h has a gap that began before its last runner stopped, or that no run has closed yet.
 func (h *hold) hasOpenGap() bool { return h.complete != nil || h.gap != gap{} }
 
 // lastRun returns when the previous run ended, or until when it was complete; the zero time if that is unknown.
@@ -155,7 +156,7 @@ func (h *hold) lastRun(now Instant) time.Time {
 }
 
 // stopTimes returns ClaimValue.Stopped and Complete for the next holder. A hold that never ran here passes on the gap
-// that it came with.
+// that it inherited.
 func (h *hold) stopTimes(now Instant) (stopped, complete *time.Time) {
 	switch {
 	case h.gap == gap{}:
@@ -167,17 +168,17 @@ func (h *hold) stopTimes(now Instant) (stopped, complete *time.Time) {
 }
 
 // UsedPath is a key that exists once any node has run a resource. Without it, a node that starts after all others have
-// stopped could not tell its resources from those of a new cluster, which have no gap.
+// stopped could not distinguish its resources from those of a new cluster, which have no gap.
 const UsedPath = "used"
 
-// usedMarker is what a term knows of UsedPath.
+// usedMarker is a term's knowledge of the key at UsedPath.
 type usedMarker struct {
 	listedAt      int64 // the revision of the term's first listing
-	beforeListing bool  // the key was written before it
+	beforeListing bool  // the key was written before that listing
 	recorded      bool  // the key exists, or is being written
 }
 
-// onRead takes in the key as it was when the node registered.
+// onRead records the state of the key when the node registered.
 func (u *usedMarker) onRead(key Record) {
 	u.recorded = !key.Deleted
 	u.beforeListing = u.recorded && key.Rev <= u.listedAt

@@ -10,54 +10,54 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// hold is one claim on a lease of this term, its runner, and what is known about both. Everybody only notes facts in it
-// and marks it; advance alone decides what is done next.
+// hold is one claim on a lease of this term, together with its runner and status. Event handlers only record facts in a
+// hold and mark it dirty. Loop.advance alone decides the next step.
 type hold struct {
 	key          Key
-	slot         *slot  // the claim as of the newest record
-	lease        *lease // that the claim is on
-	epoch        int64  // mod revision of the claim, as of when advance last looked
-	spentEpoch   int64  // epochs up to this one never run again
-	change       string // how the claim came: one of the Change constants
+	slot         *slot  // has the newest record of the claim
+	lease        *lease // the claim's lease
+	epoch        int64  // mod revision of the claim, as last seen by advance
+	spentEpoch   int64  // epochs up to this one must never run again
+	change       string // how the claim was obtained: one of the Change constants
 	gap          gap
-	initialClaim *ClaimValue // as it was when it came; shared with what came along
+	initialClaim *ClaimValue // the claim's value on arrival; shared between holds, so read-only
 
-	spec    json.RawMessage // the last good one
-	specRev int64           // its mod revision; 0: not read yet
-	refused refusal         // why nothing is run, or why a newer spec isn't
-	warning error           // why the spec would be refused if it were put now
+	spec    json.RawMessage // the last valid spec
+	specRev int64           // mod revision of spec; 0: not read yet
+	refused refusal         // why the resource, or its newest spec, isn't run
+	warning error           // why spec would be rejected if it were put now
 
 	run           *run
-	gapStartAt    Instant     // since when nobody has run it, until others can be told when it was open; 0: they were
-	stopped       *time.Time  // when its last run had returned, by the wall clock; nil: there was none
-	complete      *time.Time  // until when that, here or elsewhere, had passed on all that came in; nil: until it returned
-	nextRequestAt Instant     // no request before this, since the last one went wrong
-	retry         *retryState // to change it, use ownTrouble
-	move          *move       // to another node, decided or begun; nil: it stays
+	gapStartAt    Instant     // start of the gap, until recordOpened has recorded its end; else 0
+	stopped       *time.Time  // when the last run returned, by the wall clock; nil: no run yet
+	complete      *time.Time  // time up to which the last run on any node forwarded all input; nil: until it returned
+	nextRequestAt Instant     // no request before this time, because the last one failed
+	retry         *retryState // may be shared: modify it through mutableRetry
+	move          *move       // the queued or begun hand-off; nil: none
 	stored        storedState
 
-	specChanged    bool // a newer good spec waits for the run to end
-	lastGoodRead   bool // for a last good spec in the store
-	requestPending bool // a request about the claim is under way
-	dirty          bool // in Loop.dirty
+	specChanged    bool // a newer valid spec is waiting for the run to end
+	lastGoodRead   bool // the store was checked for a last valid spec
+	requestPending bool // a request about the claim is in flight
+	dirty          bool // the hold is in termState.dirty
 }
 
-// refusal says that a spec is not run, and which.
+// refusal records that the spec at revision rev is not run, and why.
 type refusal struct {
-	state string // stateInvalid, stateQuarantined, stateDone; "" for none
+	state string // stateInvalid, stateQuarantined or stateDone; "": no refusal
 	rev   int64
 	err   error
 }
 
-// The states of a resource that its runner has no word for.
+// Resource states that the loop sets, as opposed to those that a runner reports.
 const (
 	stateStarting    = "starting"
 	stateRunning     = "running"
 	stateStopping    = "stopping"
 	stateFailed      = "failed"
 	stateQuarantined = "quarantined" // no node can run it until the spec changes
-	stateInvalid     = "invalid"     // the newest spec can't be run; an older one may be running
-	stateDone        = "done"        // the work ended; until the spec changes there is none
+	stateInvalid     = "invalid"     // the newest spec is invalid; an older one may be running
+	stateDone        = "done"        // the work is finished; it doesn't run again until the spec changes
 	stateHeld        = "held"
 	statePending     = "pending"
 )
@@ -66,18 +66,19 @@ var errUnknownKind = errors.New("this node runs no such kind")
 
 func (h *hold) String() string { return fmt.Sprintf("%s@%d", h.key, h.epoch) }
 
-// refuse keeps the present spec from being run until it changes.
+// refuse blocks the current spec from running until it changes.
 func (h *hold) refuse(state string, err error) { h.refused = refusal{state, h.specRev, err} }
 
-// isBlocked tells whether the last good spec is not to be run.
+// isBlocked reports whether the refusal applies to the spec that would be run, and not only to a newer one.
 func (h *hold) isBlocked() bool { return h.refused.state != "" && h.refused.rev == h.specRev }
 
-// isMoving tells whether the hold is on its way to another node.
+// isMoving reports whether a hand-off of the hold has begun.
 func (h *hold) isMoving() bool { return h.move != nil && h.move.begun }
 
-// Facts: what is noted of a hold as records, answers, returned runners and the clock bring it.
+// The following functions record facts in a hold, from records, responses and timers.
 
-// onRecord is told by the view of every newer record of a resource or its claim.
+// onRecord is the view's callback for each newer record of a resource or its claim. It creates a hold for a new claim
+// of this term, and queues the check of a changed spec.
 func (l *Loop) onRecord(s *slot, rec Record) {
 	h := l.holds[s.key]
 	if h == nil && l.isOwnClaim(s) && l.term.index[s.lease] != nil {
@@ -91,16 +92,18 @@ func (l *Loop) onRecord(s *slot, rec Record) {
 	}
 	h.slot = s
 	if rec.Path == ClaimPath(s.key) && isReleasedClaim(rec.Value) {
-		h.spentEpoch = max(h.spentEpoch, rec.Rev) // its release may still be on its way: to run again, the claim must be written anew
+		// the deletion may still be in flight, so running again needs a rewritten claim
+		h.spentEpoch = max(h.spentEpoch, rec.Rev)
 	}
 	switch {
 	case rec.Path == ResourcePath(s.key) && !rec.Deleted:
 		if h.refused.state == stateDone && rec.Created > h.specRev {
-			h.spec = nil // it was removed since, so even the same spec is a new job
+			h.spec = nil // the resource was recreated, so even the same spec is a new job
 		}
 		var restart func()
 		if run := h.run; run != nil && rec.Created > max(h.specRev, run.epoch) {
-			// It was removed and put again between two turns. The run is the old resource's, even if the spec is the same.
+			// The resource was removed and recreated between two turns. The run belongs to the old one, even if the
+			// spec is the same.
 			restart = func() { h.specChanged = h.specChanged || h.run == run }
 		}
 		l.checkHoldSpec(h, rec.Value, rec.Rev, restart)
@@ -112,8 +115,8 @@ func (l *Loop) onRecord(s *slot, rec Record) {
 	l.markDirty(h)
 }
 
-// newHold begins to look after a claim that has come to a lease of this term: by a bid, from another node, or by a
-// request of which no answer came.
+// newHold starts tracking a claim that has appeared on a lease of this term, through a bid, a hand-off, or a request
+// whose response was lost.
 func (l *Loop) newHold(s *slot) *hold {
 	h := &hold{key: s.key, slot: s, change: ChangeAdopted, initialClaim: &unreadClaim, retry: &emptyRetryState}
 	if bid, ok := l.pendingBids[s.key]; ok {
@@ -123,13 +126,14 @@ func (l *Loop) newHold(s *slot) *hold {
 	return h
 }
 
-// unreadClaim stands for the value of a claim until that is read. It is never changed.
+// unreadClaim is the placeholder for a claim value that has not been decoded yet. It must not be modified.
 var unreadClaim ClaimValue
 
-// isOwnClaim tells whether the newest record of a claim is a put on a lease of this term.
+// isOwnClaim reports whether the newest record of the slot's claim is a put on a lease of this term.
 func (l *Loop) isOwnClaim(s *slot) bool { return s.lease != 0 && s.lease.Term() == l.term.id }
 
-// onClaim notes how a claim came: from another node, or by a bid of this one whose answer was lost.
+// onClaim records a new hold's claim value. It derives the gap from the value if the claim came by a hand-off, or by a
+// bid whose response was lost.
 func (h *hold) onClaim(v *ClaimValue, now Instant) {
 	h.initialClaim = v
 	switch {
@@ -146,7 +150,7 @@ func (h *hold) onClaim(v *ClaimValue, now Instant) {
 // onSpec applies a spec and the result of its Check to a hold. A refused spec is only reported: the last good spec keeps
 // running.
 func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
-	if rev == h.refused.rev && errors.Is(h.refused.err, errCheckOverdue) { // Check has returned after all
+	if rev == h.refused.rev && errors.Is(h.refused.err, errCheckOverdue) { // an overdue Check has finally returned
 		h.refused = refusal{}
 		if h.spec == nil {
 			h.specRev = 0
@@ -159,8 +163,8 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 	if err != nil && !(IsOverlooked(err) && l.mayHaveRun(h, rev)) {
 		switch {
 		case h.spec != nil && h.isBlocked() && errors.Is(err, errCheckOverdue):
-			return // its outcome stands until there is a verdict
-		case h.spec == nil || h.isBlocked(): // nothing has been good yet, or the last good spec is not to run again
+			return // the recorded outcome applies until Check returns
+		case h.spec == nil || h.isBlocked(): // there is no valid spec yet, or the last valid one must not run again
 			h.specRev = rev
 		}
 		h.refused = refusal{stateInvalid, rev, err}
@@ -171,7 +175,7 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 		h.spec, h.specRev, h.refused.rev = spec, rev, rev
 		return
 	}
-	// A spec put again while it is in trouble asks for it to be tried again now.
+	// Putting the spec of a failing resource again requests an immediate retry.
 	_, failing := h.failedAttempts()
 	h.specChanged = h.specChanged || h.run != nil && (failing || !sameWork(h.spec, spec))
 	h.spec, h.specRev = spec, rev
@@ -180,14 +184,14 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 	h.warning = err
 }
 
-// mayHaveRun tells whether a spec may have been run by an earlier version, which let pass what this one refuses: it was
-// there before this node was, or it came with a claim under which others have run it. That they did not is in status/,
-// which adoptTrouble reads.
+// mayHaveRun reports whether the spec at rev may have been run by an earlier version with laxer validation: it predates
+// this node's first listing, or it arrived with a claim that had an earlier holder. If that holder rejected the spec,
+// its status record shows this, and adoptStatus applies it.
 func (l *Loop) mayHaveRun(h *hold, rev int64) bool {
 	return rev <= l.firstListRev || h.specRev == 0 && h.nextRunChange() != ChangeNew
 }
 
-// markDirty has advance called for a hold in this turn of the loop.
+// markDirty schedules advance for h in this turn of the loop.
 func (l *Loop) markDirty(h *hold) {
 	if !h.dirty {
 		h.dirty = true
@@ -195,10 +199,10 @@ func (l *Loop) markDirty(h *hold) {
 	}
 }
 
-// markDirtyAt does so at a time.
+// markDirtyAt marks h dirty at the given instant.
 func (l *Loop) markDirtyAt(h *hold, at Instant) { heap.Push(&l.alarms, alarm{at, h}) }
 
-// markDue marks the holds whose time has come.
+// markDue marks the holds dirty whose alarms have expired.
 func (l *Loop) markDue(now Instant) {
 	for len(l.alarms) > 0 && l.alarms[0].at <= now {
 		if h := heap.Pop(&l.alarms).(alarm).hold; l.holds[h.key] == h {
@@ -207,23 +211,23 @@ func (l *Loop) markDue(now Instant) {
 	}
 }
 
-// alarm has a hold marked at a time. One that is no longer needed does no harm.
+// alarm marks a hold dirty at a given time. Alarms are never cancelled, because an obsolete one is harmless.
 type alarm struct {
 	at   Instant
 	hold *hold
 }
 
-// alarms is a heap, the earliest first.
+// alarms is a min-heap ordered by time.
 type alarms []alarm
 
 func (a alarms) Len() int           { return len(a) }
 func (a alarms) Less(i, j int) bool { return a[i].at < a[j].at }
 func (a alarms) Swap(i, j int)      { a[i], a[j] = a[j], a[i] }
 
-// Push is for package heap.
+// Push implements heap.Interface.
 func (a *alarms) Push(x any) { *a = append(*a, x.(alarm)) }
 
-// Pop is for package heap.
+// Pop implements heap.Interface.
 func (a *alarms) Pop() any {
 	last := len(*a) - 1
 	x := (*a)[last]
@@ -232,9 +236,9 @@ func (a *alarms) Pop() any {
 	return x
 }
 
-// The decision.
+// The following functions decide a hold's next step.
 
-// advanceDirty takes the next step for every hold about which something has changed.
+// advanceDirty calls advance for dirty holds until none is left.
 func (l *Loop) advanceDirty(now Instant) {
 	for len(l.dirty) > 0 {
 		dirty := l.dirty
@@ -248,8 +252,8 @@ func (l *Loop) advanceDirty(now Instant) {
 	}
 }
 
-// advance takes the next step for one hold. Nothing else starts or stops its runner, or writes to its claim. To be
-// called again does no harm.
+// advance takes the next step for one hold. It is the only place that starts the hold's runner or decides to write its
+// claim. Calling it again without a change is harmless.
 func (l *Loop) advance(h *hold, now Instant) {
 	switch mine := l.isOwnClaim(h.slot); {
 	case h.run != nil:
@@ -264,7 +268,8 @@ func (l *Loop) advance(h *hold, now Instant) {
 	}
 }
 
-// advanceRunning decides whether a runner is to stop.
+// advanceRunning stops the hold's runner if the claim was lost, or the resource was removed, paused, changed, restarted
+// or is moving. mine reports whether the claim is still on a lease of this term.
 func (l *Loop) advanceRunning(h *hold, mine bool, now Instant) {
 	releaseReason := l.releaseReason(h)
 	switch {
@@ -273,7 +278,7 @@ func (l *Loop) advanceRunning(h *hold, mine bool, now Instant) {
 		l.emit(Event{Type: LostClaim, Key: h.key, Epoch: h.run.epoch})
 		h.run.lost = true
 		l.stopRun(h, ErrClaimLost, now)
-		h.run.cancelHeld(ErrClaimLost) // also if it was stopping already, and is finishing something
+		h.run.cancelHeld(ErrClaimLost) // even if the run was already stopping and is finishing work under Held
 	case h.run.stopCause != nil:
 	case releaseReason != nil:
 		l.stopRun(h, releaseReason, now)
@@ -290,14 +295,14 @@ func (l *Loop) advanceRunning(h *hold, mine bool, now Instant) {
 	}
 }
 
-// advanceStopped decides what becomes of a claim of this node on which nothing runs. A runner starts only when the
-// newest record of the claim is a put on a trusted lease of this term (advance saw to the first half), its epoch is not
-// spent, and its spec is good.
+// advanceStopped takes the next step for a claim of this term that has no runner: release, hand off, rewrite, read the
+// spec, or start. A runner starts only if the newest record of the claim is a put on a lease of this term (checked by
+// advance), the lease is trusted, the epoch is not spent, and the spec is valid.
 func (l *Loop) advanceStopped(h *hold, now Instant) {
 	releaseReason, lastGoodSynced := l.releaseReason(h), l.syncLastGood(h)
 	switch {
 	case releaseReason != nil:
-		if l.clearStoredState(h) { // else they would outlive the claim; the answer brings us back here
+		if l.clearStoredState(h) { // or those keys would outlive the claim; the response marks h dirty
 			l.releaseClaim(h, releaseReason)
 		}
 	case h.outcomeUnrecorded():
@@ -307,7 +312,7 @@ func (l *Loop) advanceStopped(h *hold, now Instant) {
 		h.move = nil
 		l.markDirty(h)
 	case h.isMoving():
-		if lastGoodSynced { // else the next holder would have only the newest spec, which is invalid
+		if lastGoodSynced { // otherwise the next holder would have only the newest, invalid spec
 			l.handOff(h)
 		}
 	case l.closingSince != 0:
@@ -326,7 +331,7 @@ func (l *Loop) advanceStopped(h *hold, now Instant) {
 	}
 }
 
-// releaseReason says why a claim is to be given back, nil if it isn't.
+// releaseReason returns why the hold's claim must be released, or nil if it should be retained.
 func (l *Loop) releaseReason(h *hold) error {
 	switch {
 	case h.slot.rev == 0 || h.slot.paused:
@@ -337,10 +342,10 @@ func (l *Loop) releaseReason(h *hold) error {
 	return nil
 }
 
-// The steps. What blocks is a request: its answer is a fact again.
+// The following functions are the steps. None blocks: each queues a request whose response is recorded as a new fact.
 
-// followClaim brings the hold to the newest revision of its claim. It returns false when that is on a lease that is no
-// longer used.
+// followClaim updates the hold's lease and epoch to the newest record of its claim. It returns false if the claim is on
+// a lease that the term no longer has.
 func (l *Loop) followClaim(h *hold) bool {
 	if h.lease == nil || h.lease.id != h.slot.lease {
 		if h.lease != nil {
@@ -360,7 +365,7 @@ func (l *Loop) followClaim(h *hold) bool {
 	return true
 }
 
-// dropHold drops a hold whose claim is no longer this node's and whose runner has returned.
+// dropHold removes a hold whose claim is no longer this node's and whose runner has returned.
 func (l *Loop) dropHold(h *hold, now Instant) {
 	if h.lease != nil {
 		h.lease.claims--
@@ -370,9 +375,9 @@ func (l *Loop) dropHold(h *hold, now Instant) {
 	delete(l.holds, h.key)
 }
 
-// readSpec fetches what a new holder needs: the trouble that the last one had, and the spec unless that is kept. It is
-// not done with the claim: every member of the store does all that a request with a write in it asks for, one after the
-// other; one that only reads costs one of them, beside all else.
+// readSpec reads the previous holder's status and, unless it is cached, the spec. This is separate from the claim's
+// write because every etcd member executes a request that contains a write, serially. A read-only request runs on one
+// member, concurrently with other work.
 func (l *Loop) readSpec(h *hold) {
 	h.requestPending = true
 	spec, cached := l.view.specs.remove(h.slot)
@@ -388,15 +393,16 @@ func (l *Loop) readSpec(h *hold) {
 			case err != nil:
 			case !cached:
 				l.onRead(h, res.Read[1], res.Read[0])
-			case mayStillBeDone(res.Read[0], rev): // that depends on when the spec was created, so it is read next
-			case l.view.rev >= h.epoch || h.specRev != 0: // else it may have changed before the claim, and is read next
+			case mayStillBeDone(res.Read[0], rev): // that depends on the spec's create revision, so the spec is read next
+			// otherwise the cached spec may predate the claim, and it is read next
+			case l.view.rev >= h.epoch || h.specRev != 0:
 				l.onRead(h, Record{Value: []byte(spec), Rev: rev}, res.Read[0])
 			}
 		},
 	})
 }
 
-// onRead takes in the spec of a new hold and, once that is checked, its status.
+// onRead checks the spec of a new hold and then applies its status record.
 func (l *Loop) onRead(h *hold, spec, status Record) {
 	if spec.Deleted {
 		l.onStatus(h, status)
@@ -411,21 +417,21 @@ func (l *Loop) onRead(h *hold, spec, status Record) {
 	})
 }
 
-// onStatus takes in the status that the previous holder has left.
+// onStatus applies the status record that the previous holder left.
 func (l *Loop) onStatus(h *hold, status Record) {
 	h.adoptStatus(status, l.out.respondedAt)
 	if h.stored.status != nil && h.stored.status.NotHere {
 		l.view.excludeNodes(h.slot, h.stored.status.Tried)
 	}
 	if h.retry.retryAt != 0 {
-		l.markDirtyAt(h, h.retry.retryAt) // nothing else would have it looked at then
+		l.markDirtyAt(h, h.retry.retryAt) // nothing else would mark it dirty at that time
 	}
 	if h.specRev == 0 {
-		l.retryLater(h) // it was removed, and the watch is to tell of that
+		l.retryLater(h) // the resource was removed; wait for the watch to deliver that
 	}
 }
 
-// readLastGood looks for the last good spec that an earlier holder kept, since the newest is invalid.
+// readLastGood reads the last valid spec that an earlier holder stored, because the newest spec is invalid.
 func (l *Loop) readLastGood(h *hold) {
 	h.requestPending = true
 	l.enqueue(request{
@@ -443,16 +449,16 @@ func (l *Loop) readLastGood(h *hold) {
 	})
 }
 
-// onLastGood takes in the verdict on the last good spec that an earlier holder kept.
+// onLastGood adopts the last valid spec that an earlier holder stored, if err shows that it passed Check.
 func (l *Loop) onLastGood(h *hold, spec []byte, err error) {
 	if h.spec == nil && h.isBlocked() && (err == nil || IsOverlooked(err)) {
-		h.spec, h.specRev = spec, 1 // older than the one refused
+		h.spec, h.specRev = spec, 1 // any revision older than the rejected spec's
 		l.markDirty(h)
 	}
 }
 
-// rewriteClaim puts the claim on a lease of this node again, under a new epoch: the present one is spent, or its lease is
-// lost. It also makes any request about the present epoch fail that is still on its way.
+// rewriteClaim writes the claim again on a trusted lease of this term, because its epoch is spent or its lease is lost.
+// The write yields a new epoch, which also makes any delayed request under the old epoch fail.
 func (l *Loop) rewriteClaim(h *hold) {
 	now := l.cfg.Clock()
 	l.grantAhead(1, now)
@@ -475,9 +481,9 @@ func (l *Loop) rewriteClaim(h *hold) {
 	})
 }
 
-// releaseClaim gives a claim back that nobody is to run: the resource was removed or paused, or can't run here. The claim
-// first says so itself. Its deletion alone could be an operator's, who knows nothing of the runner: after that, others
-// have to wait.
+// releaseClaim deletes the claim of a resource that was removed or paused, or that this node can't run. It first marks
+// the claim as released. A plain deletion could be an operator's, after which the runner may still be active, so other
+// nodes would wait for deletionCooldown.
 func (l *Loop) releaseClaim(h *hold, why error) {
 	value := ClaimValue{Node: l.cfg.Self.ID, Released: true}
 	if h.hasOpenGap() {
@@ -492,7 +498,8 @@ func (l *Loop) releaseClaim(h *hold, why error) {
 	})
 }
 
-// spendEpoch makes a write after which nothing may run under the present epoch, and calls then once it is done.
+// spendEpoch marks the current epoch as spent and queues op as a write to the claim, guarded by that epoch. If the
+// write succeeds, it calls then with the new revision.
 func (l *Loop) spendEpoch(h *hold, op Op, then func(rev int64)) {
 	h.requestPending = true
 	h.spentEpoch = max(h.spentEpoch, h.epoch)
@@ -506,8 +513,8 @@ func (l *Loop) spendEpoch(h *hold, op Op, then func(rev int64)) {
 	}})
 }
 
-// handOff rewrites the claim of a stopped resource onto the next holder's intake lease. The guard on that node's key
-// makes it fail when the node has left, is leaving or has named another lease since.
+// handOff rewrites the claim of a stopped resource onto the target's intake lease. The guard on the target's node key
+// makes the write fail if that node is gone, is leaving or has announced another lease.
 func (l *Loop) handOff(h *hold) {
 	m := h.move
 	to, seen := m.to, m.to.rev
@@ -533,15 +540,15 @@ func (l *Loop) handOff(h *hold) {
 			case errors.Is(err, ErrLeaseNotFound):
 				to.intakeGoneRev = seen
 			case err == nil:
-				l.retryLater(h) // the watch is to tell what became of the target before it is tried again
+				l.retryLater(h) // wait for the watch to deliver the target's change before retrying
 			}
 		},
 	})
 }
 
-// handOffValue returns the claim that the next holder gets. A node that leaves or is drained is its origin, to be given it
-// back first when it takes its part again, unless the resource has come from another such node: then it has moved
-// twice, and is at home where it goes.
+// handOffValue returns the claim value for the next holder. A node that is leaving or draining names itself as the
+// origin, so that the resource returns to it first. The exception is a resource whose own origin is present: it is
+// moving for the second time and settles on its target.
 func (l *Loop) handOffValue(h *hold) ClaimValue {
 	v := ClaimValue{Node: h.move.to.id, From: l.cfg.Self.ID}
 	v.Stopped, v.Complete = h.stopTimes(l.cfg.Clock())
@@ -549,7 +556,7 @@ func (l *Loop) handOffValue(h *hold) ClaimValue {
 		v.Arrival = Arrival{Since: wallClock(), Cause: h.move.cause, GapUnknown: h.gap.unknown}
 	}
 	if v.Stopped != nil && v.Cause != "" && !v.GapUnknown {
-		// The history takes Since minus Gap for the time of the stop, so both come from one reading of the clock.
+		// The history computes the stop time as Since minus Gap, so both derive from one clock reading.
 		v.Gap = Duration(max(v.Since.Sub(*v.Stopped), 0).Round(time.Millisecond))
 	}
 	if l.isEvacuating() && l.view.peer(h.initialClaim.Origin) == nil {
@@ -558,7 +565,7 @@ func (l *Loop) handOffValue(h *hold) ClaimValue {
 	return v
 }
 
-// afterRequest has a hold looked at again after a request about it was answered, later if that went wrong.
+// afterRequest marks h dirty after the response to a request about it, with a delay if err is not nil.
 func (l *Loop) afterRequest(h *hold, err error) {
 	h.requestPending = false
 	if err != nil {
@@ -568,7 +575,7 @@ func (l *Loop) afterRequest(h *hold, err error) {
 	l.markDirty(h)
 }
 
-// retryLater lets no request be made about a hold for a while.
+// retryLater blocks requests about h for retryInterval and marks it dirty afterwards.
 func (l *Loop) retryLater(h *hold) {
 	h.nextRequestAt = l.cfg.Clock().Add(retryInterval)
 	l.markDirtyAt(h, h.nextRequestAt)

@@ -11,54 +11,62 @@ import (
 	"time"
 )
 
-// EventType says what happened.
+// EventType identifies the kind of an Event.
 type EventType string
 
-// The events. Each is one line in a log and moves one metric; in every event Time is set, and the fields named.
+// The event types. Each event produces one log line and updates one metric. Time is always set; the comments name the
+// other fields that are set.
 const (
-	TermStarted EventType = "term started" // Term, TTL granted, Margin of it that is never used, Election
+	TermStarted EventType = "term started" // Term, TTL (as granted), Margin (the part of it never trusted), Election
 	TermEnded   EventType = "term ended"   // Term, Reason (leaving, fenced, lost, restored, error, duplicate), Err
 	TermWaiting EventType = "term waiting" // Err: why the node can't register yet
 	NodeJoined  EventType = "node joined"  // Node
 	NodeLeaving EventType = "node leaving" // Node
 	NodeGone    EventType = "node gone"    // Node
-	FoundLost   EventType = "found lost"   // Node, Gap: for how long the store had not heard of it when this node said that it is over; or Err
-	Listed      EventType = "listed"       // Count records, Reason (start, again): the range was listed; Drift differences
-	Planned     EventType = "planned"      // Count targets chosen anew
-	BidsSent    EventType = "bids sent"    // Count
-	BidWon      EventType = "bid won"      // Key, Epoch
-	BidLost     EventType = "bid lost"     // Key
-	Claimed     EventType = "claimed"      // Key, Epoch, Reason (one of the Change constants): the claim is ours
-	Started     EventType = "started"      // Key, Epoch, Reason, Gap: time without a runner; negative if there was none, or its length is unknown
-	Stopped     EventType = "stopped"      // Key, Epoch, Reason (moving, changed, unwanted, lost, fenced, failed, done, leaving), Gap: time to stop, Err: an error or panic while stopping
-	Failed      EventType = "failed"       // Key, Epoch, Err, Count: failures in a row
-	Quarantined EventType = "quarantined"  // Key, Err: not run until its spec is put again
-	Tried       EventType = "tried"        // Key, Node, Reason (well, failed): how it fares there what failed here
-	Ailed       EventType = "ailing"       // Count: the weight asked for now; Err: why it is less than was set, nil when it isn't any more
-	Invalid     EventType = "invalid"      // Key, Err: a new spec was refused; the last good one runs on
-	Overlooked  EventType = "overlooked"   // Key, Err: it runs on, since it has run before, though it would be refused if it were put now
-	HandedOff   EventType = "handed off"   // Key, Epoch (of the new claim), Node (the next holder)
-	Released    EventType = "released"     // Key, Reason
-	LostClaim   EventType = "lost claim"   // Key, Epoch: deleted or taken while we held it
-	LostLease   EventType = "lost lease"   // Lease, Reason
-	Malformed   EventType = "malformed"    // Path, Err: a key that drm can't use
-	Balanced    EventType = "balanced"     // Count moves decided
-	Divided     EventType = "divided"      // Err: nodes share no version of the planner, so nothing moves; nil once they do
-	ViewStale   EventType = "view stale"   // Gap: for how long the store has not answered, Err: a *Stale, Reason: paused if the process itself stood still
-	ViewFresh   EventType = "view fresh"   // Gap: for how long the store had not answered
-	Stuck       EventType = "stuck"        // Err: renewals are withheld, or, with Key and Epoch, a runner does not stop
+	// Node, Gap (how long its leases were unrenewed when this node marked its term over), or Err
+	FoundLost EventType = "found lost"
+	// Count of records, Reason (start, again), Drift (changes that the watch had missed)
+	Listed   EventType = "listed"
+	Planned  EventType = "planned"   // Count of changed targets
+	BidsSent EventType = "bids sent" // Count
+	BidWon   EventType = "bid won"   // Key, Epoch
+	BidLost  EventType = "bid lost"  // Key
+	Claimed  EventType = "claimed"   // Key, Epoch, Reason (one of the Change constants): this node has the claim
+	// Key, Epoch, Reason, Gap (downtime; negative if there was none or it is unknown)
+	Started EventType = "started"
+	// Key, Epoch, Reason (moving, changed, restarted, unwanted, lost, fenced, failed, done, leaving), Gap (time to
+	// stop), Err (an error or panic while stopping)
+	Stopped     EventType = "stopped"
+	Failed      EventType = "failed"      // Key, Epoch, Err, Count of consecutive failures
+	Quarantined EventType = "quarantined" // Key, Err: not run until its spec is put again
+	Tried       EventType = "tried"       // Key, Node, Reason (well, failed): the result of a trial on Node
+	Ailed       EventType = "ailing"      // Count (the node's new weight), Err (why it is lowered; nil after recovery)
+	Invalid     EventType = "invalid"     // Key, Err: a new spec was rejected; the last valid one keeps running
+	// Key, Err: the spec keeps running because it ran before, but would be rejected if put now
+	Overlooked EventType = "overlooked"
+	HandedOff  EventType = "handed off" // Key, Epoch (of the new claim), Node (the next holder)
+	Released   EventType = "released"   // Key, Reason
+	LostClaim  EventType = "lost claim" // Key, Epoch: deleted or overwritten while this node held it
+	LostLease  EventType = "lost lease" // Lease, Reason
+	Malformed  EventType = "malformed"  // Path, Err: a key that drm can't use
+	Balanced   EventType = "balanced"   // Count of moves queued
+	Divided    EventType = "divided"    // Err: the nodes share no planner version, so nothing moves; nil once they do
+	// Gap (time without a response from the store), Err (a *Stale), Reason (paused if the process was suspended)
+	ViewStale EventType = "view stale"
+	ViewFresh EventType = "view fresh" // Gap (how long the store had not responded)
+	Stuck     EventType = "stuck"      // Err: renewals are withheld or, with Key and Epoch, a runner does not stop
 )
 
-// How a claim came to a node.
+// The ways in which a node obtains a claim.
 const (
-	ChangeNew      = "new"      // nobody has held it before
-	ChangeTakeover = "takeover" // its holder is gone
-	ChangeHandOff  = "handoff"  // its holder handed it over
+	ChangeNew      = "new"      // there is no known previous holder
+	ChangeTakeover = "takeover" // the previous holder is gone
+	ChangeHandOff  = "handoff"  // the previous holder handed it off
 	ChangeRenewed  = "renewed"  // this node's own claim under a new epoch
-	ChangeAdopted  = "adopted"  // a request whose outcome was unknown
+	ChangeAdopted  = "adopted"  // through a request whose outcome was unknown
 )
 
-// Event is something that happened on this node. Which fields are set is said at its type.
+// Event is something that happened on this node. The EventType constants document which fields are set.
 type Event struct {
 	Type     EventType
 	Time     time.Time
@@ -71,68 +79,70 @@ type Event struct {
 	Reason   string
 	Count    int
 	Drift    int
-	Gap      time.Duration // negative: not known
+	Gap      time.Duration // negative: unknown
 	TTL      time.Duration
 	Margin   time.Duration
-	Election time.Duration // the store's election timeout, at most
+	Election time.Duration // upper bound on the store's election timeout
 	Err      error
 }
 
-// Stats are the gauges of a node, as of At. They are published by the loop a few times a second.
+// Stats holds a node's gauges as of At. The loop publishes them several times a second.
 type Stats struct {
-	At        time.Time
-	Rev       int64
-	Stale     *Stale                    // nil: the view is fresh; else Nodes, Working, Resources and Unheld are as of Stale.Since
+	At  time.Time
+	Rev int64
+	// nil if the view is fresh; otherwise Nodes, Working, Resources and Unheld are as of Stale.Since
+	Stale     *Stale
 	Term      TermID                    // 0 while between terms
-	Planned   bool                      // the first plan of this term is made
-	Leaving   bool                      // the node hands off what it holds, or has done so
-	Trust     time.Duration             // least remaining over all leases of the term, at At
+	Planned   bool                      // the first plan of this term is complete
+	Leaving   bool                      // the node is handing off its resources to leave, or has done so
+	Trust     time.Duration             // shortest remaining trust of the term's leases
 	Leases    int                       // leases of the term
 	Nodes     map[string]int            // by state: ready, ailing, leaving, cordoned, draining
-	Working   int                       // nodes that hold something, or may be given something
+	Working   int                       // nodes that hold resources or may receive some
 	Resources map[string]int            // in the cluster, by kind
-	Held      map[string]map[string]int // here, by kind and state
+	Held      map[string]map[string]int // on this node, by kind and state
 	Unheld    map[string]Unheld         // in the cluster, by reason
-	Invalid   map[string]int            // specs held here that were refused, by kind
-	Troubled  map[string]int            // held here with something wrong, by kind
-	Part      float64                   // of its weight that the node asks for: 1, or less while it is ailing; 0 between terms
-	// TroubledSince is since when that of the Troubled which has been so for longest has been, under earlier holders
-	// too. Less than a minute in which it was well doesn't count. Refused specs are left out: a good one may be
-	// running.
+	Invalid   map[string]int            // resources held here whose spec was rejected, by kind
+	Troubled  map[string]int            // resources held here that have an error, by kind
+	// current weight as a fraction of the configured one: 1, less while ailing, 0 between terms
+	Part float64
+	// TroubledSince is, by kind, when the oldest error of the Troubled resources began, including time under earlier
+	// holders. A recovery of less than a minute doesn't reset it. Rejected specs are excluded, because a valid one may
+	// be running.
 	TroubledSince map[string]time.Time
 }
 
-// Unheld counts resources without a holder for one reason.
+// Unheld counts the resources that have no holder for one reason.
 type Unheld struct {
 	Count  int       `json:"count"`
-	Oldest time.Time `json:"oldest,omitzero"` // since when the one waiting longest has waited, as far as this node has seen
+	Oldest time.Time `json:"oldest,omitzero"` // when the longest wait began, as observed by this node
 }
 
-// Why a resource has no holder.
+// The reasons why a resource has no holder.
 const (
 	UnheldWaiting  = "waiting"  // its target is about to claim it
-	UnheldPaused   = "paused"   // its spec says so
-	UnheldInvalid  = "invalid"  // its spec or key can't be read
+	UnheldPaused   = "paused"   // its spec pauses it
+	UnheldInvalid  = "invalid"  // its spec or key can't be parsed
 	UnheldKind     = "kind"     // no node runs its kind
 	UnheldRequires = "requires" // no node has the labels it requires
-	UnheldCapacity = "capacity" // the nodes that could are full
+	UnheldCapacity = "capacity" // all eligible nodes are full
 	UnheldNoNode   = "no_node"  // every node is cordoned or leaving
-	UnheldDeleted  = "deleted"  // its claim was deleted while its holder lived: waits for 5/4 of a TTL
+	UnheldDeleted  = "deleted"  // its claim was deleted under a live holder: it waits for 5/4 of a TTL
 )
 
 // ClusterInfo is the whole cluster as one node sees it.
 type ClusterInfo struct {
 	Self string `json:"self"`
 	Rev  int64  `json:"revision"`
-	// Stale is nil while the view is fresh. Else Held is 0, the state of each node is unknown, and the rest is as of
-	// Stale.Since.
+	// Stale is nil while the view is fresh. Otherwise Held is 0, the state of each node is unknown, and the other
+	// fields are as of Stale.Since.
 	Stale     *Stale            `json:"stale,omitempty"`
 	Nodes     []NodeInfo        `json:"nodes"`
 	Resources int               `json:"resources"`
 	Held      int               `json:"held"`
 	Pending   map[string]Unheld `json:"pending"`   // by reason
-	Examples  []PendingInfo     `json:"examples"`  // of those pending, the first 100 by key
-	Malformed []MalformedInfo   `json:"malformed"` // keys drm can't use, the first 100
+	Examples  []PendingInfo     `json:"examples"`  // the first 100 pending resources, by key
+	Malformed []MalformedInfo   `json:"malformed"` // the first 100 keys that drm can't use
 }
 
 // NodeInfo is one node in a ClusterInfo.
@@ -141,20 +151,21 @@ type NodeInfo struct {
 	State string `json:"state"` // ready, ailing, leaving, cordoned, draining, gone (its claims have not expired yet), unknown
 	Held  int    `json:"held"`
 	Load  int64  `json:"load"`
-	// Cordon is what an operator says of the node, nil for nothing.
+	// Cordon is the node's cordon, or nil if it has none.
 	Cordon *Cordon `json:"cordon,omitempty"`
 	Node
 }
 
-// PendingInfo is a resource without a holder and why.
+// PendingInfo describes a resource that has no holder, and why.
 type PendingInfo struct {
 	Key
 	Reason string    `json:"reason"` // one of the Unheld constants
-	Detail string    `json:"detail"` // a sentence for people
+	Detail string    `json:"detail"` // a human-readable sentence
 	Since  time.Time `json:"since"`
 }
 
-// Hindered says that whoever is to claim the resource can't, since the store takes no writes; nil says nothing.
+// Hindered replaces the Detail of a resource that is waiting to be claimed with by, the reason why the store accepts no
+// writes. It does nothing if p or by is nil.
 func (p *PendingInfo) Hindered(by error) {
 	if p != nil && by != nil && p.Reason == UnheldWaiting {
 		p.Detail = by.Error()
@@ -176,43 +187,44 @@ type ResourceInfo struct {
 	Holder  string  `json:"holder,omitempty"`
 	Epoch   int64   `json:"epoch,omitempty"`
 	Lease   LeaseID `json:"lease,omitempty"`
-	// Address is where the holder's HTTP server is reached, as it says itself.
+	// Address is the host:port of the holder's HTTP server, from its node record.
 	Address string `json:"-"`
-	Scheme  string `json:"-"` // by which it is called; empty: http
-	// State is, for what is held here, the runner's own word; for what another node holds, "held", or "unknown"
-	// while the view is stale; else "pending".
+	Scheme  string `json:"-"` // of that server; empty: http
+	// State is the runner's state for a resource held by this node. For a resource held by another node it is "held",
+	// or "unknown" while the view is stale. Otherwise it is "pending".
 	State   string       `json:"state"`
 	Error   string       `json:"last_error,omitempty"`
 	Pending *PendingInfo `json:"pending,omitempty"`
 }
 
-// HolderURL is where the holder's HTTP server is called.
+// HolderURL returns the base URL of the holder's HTTP server.
 func (i *ResourceInfo) HolderURL() string { return cmp.Or(i.Scheme, "http") + "://" + i.Address }
 
-// Status is the value of status/<kind>/<id>, written by the holder while something is wrong.
+// Status is the value of status/<kind>/<id>. The holder writes it while the resource has an error or a warning, or is
+// done.
 type Status struct {
 	Node     string    `json:"node"`
 	Epoch    int64     `json:"epoch"`
-	State    string    `json:"state"` // the runner's word, or: failed, quarantined, invalid, done
+	State    string    `json:"state"` // the runner's state, or failed, quarantined, invalid, done
 	Error    string    `json:"last_error"`
-	Warning  string    `json:"warning,omitempty"`  // of a spec that runs, but would be refused if it were put now: why
-	Attempts int       `json:"attempts,omitempty"` // in vain, in a row
+	Warning  string    `json:"warning,omitempty"`  // why the running spec would be rejected if it were put now
+	Attempts int       `json:"attempts,omitempty"` // consecutive failed attempts
 	Since    time.Time `json:"since"`
 	NextTry  time.Time `json:"next_try,omitzero"`
-	SpecRev  int64     `json:"spec_revision,omitempty"` // the spec that the trouble is with
+	SpecRev  int64     `json:"spec_revision,omitempty"` // revision of the spec that this status refers to
 	// SpecHash identifies the content of the spec under which the resource is done; empty in other states.
 	SpecHash string `json:"spec_hash,omitempty"`
-	// Tried are the nodes on which it went wrong again and again, in order.
+	// Tried lists the nodes on which the resource has failed repeatedly, in order.
 	Tried []string `json:"tried,omitempty"`
-	// NotHere: these nodes can't run it, whatever they try, and another may.
+	// NotHere means that the nodes in Tried can never run the resource, but another node may.
 	NotHere bool `json:"not_here,omitempty"`
 
-	// Copies of the fields of trouble, at the holder.
+	// Copies of the retryState fields, set only at the holder.
 	delay   time.Duration
 	retryAt Instant
 }
 
-// Trouble is the error, or else the warning.
+// Trouble returns the error text or, if there is none, the warning.
 func (s *Status) Trouble() string {
 	if s.Error == "" && s.Warning != "" {
 		return specWarningPrefix + s.Warning
@@ -220,16 +232,17 @@ func (s *Status) Trouble() string {
 	return s.Error
 }
 
-// specWarningPrefix begins a warning about a spec.
+// specWarningPrefix is prepended to a warning about a spec.
 const specWarningPrefix = "runs on, but would be refused if it were put now: "
 
-// Of tells whether the status is its present holder's: what an earlier one wrote is history.
+// Of reports whether the resource's current holder wrote the status. A status from an earlier holder may be out of
+// date.
 func (s *Status) Of(info ResourceInfo) bool { return info.Holder != "" && s.Node == info.Holder }
 
 const maxExamples = 100
 
-// unheldReason says why no living node holds a resource: one of the Unheld constants; "" when one does, or nobody
-// should.
+// unheldReason returns the Unheld constant that explains why no live node holds s. It returns "" if one does or the
+// resource doesn't exist.
 func (v *view) unheldReason(s *slot) string {
 	switch {
 	case !s.exists() || !s.isUnheld():
@@ -246,7 +259,7 @@ func (v *view) unheldReason(s *slot) string {
 	return UnheldWaiting
 }
 
-// unheldDetail says the same in a sentence for people.
+// unheldDetail returns a human-readable sentence for reason, one of the Unheld constants.
 func (v *view) unheldDetail(s *slot, reason string, now Instant) string {
 	switch reason {
 	case UnheldInvalid:
@@ -277,7 +290,7 @@ func (v *view) unheldDetail(s *slot, reason string, now Instant) string {
 	return fmt.Sprintf("node %s is about to claim it", s.target.id)
 }
 
-// pendingReason says why nobody can take resources of a class.
+// pendingReason returns the Unheld constant that explains why resources of class c have no target.
 func (v *view) pendingReason(c *class) string {
 	takers, run := 0, 0
 	for _, p := range v.members {
@@ -290,7 +303,7 @@ func (v *view) pendingReason(c *class) string {
 	}
 	switch {
 	case v.targetsStale && slices.ContainsFunc(c.candidates, func(p *peer) bool { return p.load < p.Room() }):
-		return UnheldWaiting // the plan is about to be made again, as after a join
+		return UnheldWaiting // a new plan is imminent, as after a join
 	case len(c.candidates) > 0:
 		return UnheldCapacity
 	case takers == 0:
@@ -301,7 +314,7 @@ func (v *view) pendingReason(c *class) string {
 	return UnheldRequires
 }
 
-// availableKinds are the kinds that some node runs which may be given something.
+// availableKinds returns the sorted kinds that the nodes accepting work can run.
 func (v *view) availableKinds() []string {
 	var kinds []string
 	for _, p := range v.members {
@@ -315,8 +328,8 @@ func (v *view) availableKinds() []string {
 	return kinds
 }
 
-// unheldLists yields the lists of those without a holder with the reason that all on one share. One kind is left out:
-// what a node that is gone still has claims on.
+// unheldLists calls yield for each list of unheld slots, with the reason that its slots share. Slots still claimed by a
+// node that is gone are not included.
 func (v *view) unheldLists(yield func(reason string, l *slotList)) {
 	yield(UnheldPaused, &v.paused)
 	yield(UnheldInvalid, &v.invalid)
@@ -329,8 +342,8 @@ func (v *view) unheldLists(yield func(reason string, l *slotList)) {
 	}
 }
 
-// gauges counts nodes by state, resources by kind and those without a holder by reason. It doesn't look at each of
-// them, and takes what a dead node has claims on for waiting, though nobody may have room for it.
+// gauges counts nodes by state, resources by kind and unheld resources by reason, without visiting each slot. Resources
+// still claimed by a dead node count as waiting, even if no node has capacity for them.
 func (v *view) gauges(now Instant, wall time.Time) (nodes, resources map[string]int, unheld map[string]Unheld) {
 	nodes = map[string]int{stateReady: 0, stateLeaving: 0, stateCordoned: 0, stateDraining: 0, stateAiling: 0}
 	for _, p := range v.members {
@@ -367,7 +380,7 @@ func (v *view) gauges(now Instant, wall time.Time) (nodes, resources map[string]
 	return nodes, resources, unheld
 }
 
-// countWorking counts the nodes that hold something, or may be given something.
+// countWorking counts the nodes that hold resources or may receive some.
 func (v *view) countWorking() (n int) {
 	for _, p := range v.members {
 		if p.held.n > 0 || !p.cordoned && !p.Leaving {
@@ -383,11 +396,12 @@ const (
 	stateLeaving  = "leaving"
 	stateCordoned = "cordoned"
 	stateDraining = "draining"
-	stateAiling   = "ailing"  // ready, but asks for less than its weight, since what runs elsewhere fails there
-	stateGone     = "gone"    // its claims have not ended yet
-	stateUnknown  = "unknown" // the view is stale; also of resources
+	stateAiling   = "ailing"  // ready, but with a lowered weight, because resources fail there that run elsewhere
+	stateGone     = "gone"    // its claims have not expired yet
+	stateUnknown  = "unknown" // the view is stale; also used for resources
 )
 
+// state returns the node's state as shown to operators.
 func (p *peer) state() string {
 	switch {
 	case !p.isPresent():
@@ -404,7 +418,7 @@ func (p *peer) state() string {
 	return stateReady
 }
 
-// clusterInfo tells of the whole cluster. wall is the time of day at now.
+// clusterInfo describes the whole cluster. wall is the wall-clock time that corresponds to now.
 func (v *view) clusterInfo(now Instant, wall time.Time) ClusterInfo {
 	info := ClusterInfo{
 		Self: v.self, Rev: v.rev, Resources: v.resources, Nodes: []NodeInfo{}, Pending: map[string]Unheld{},
@@ -449,6 +463,7 @@ func (v *view) clusterInfo(now Instant, wall time.Time) ClusterInfo {
 	return info
 }
 
+// nodeInfo describes one node, including its cordon.
 func (v *view) nodeInfo(p *peer) NodeInfo {
 	info := NodeInfo{ID: p.id, State: p.state(), Held: p.held.n, Load: p.load, Node: p.Node}
 	if c, cordoned := v.cordons[p.id]; cordoned {
@@ -457,7 +472,7 @@ func (v *view) nodeInfo(p *peer) NodeInfo {
 	return info
 }
 
-// pendingInfo tells why a resource has no holder, nil when it has one.
+// pendingInfo explains why a resource has no holder. It returns nil if the resource has one.
 func (v *view) pendingInfo(s *slot, now Instant, wall time.Time) *PendingInfo {
 	reason := v.unheldReason(s)
 	if reason == "" {
@@ -468,7 +483,7 @@ func (v *view) pendingInfo(s *slot, now Instant, wall time.Time) *PendingInfo {
 	}
 }
 
-// resourceInfo tells of one resource. wall is the time of day at now.
+// resourceInfo describes one resource. wall is the wall-clock time that corresponds to now.
 func (v *view) resourceInfo(s *slot, now Instant, wall time.Time) ResourceInfo {
 	info := ResourceInfo{
 		Key: s.key, SpecRev: s.rev, Paused: s.paused, Weight: int64(s.weight), State: statePending,
@@ -483,12 +498,14 @@ func (v *view) resourceInfo(s *slot, now Instant, wall time.Time) ResourceInfo {
 	return info
 }
 
-// Stats returns the node's gauges. It doesn't block and may be called from anywhere.
+// Stats returns the node's gauges. It doesn't block and may be called from any goroutine.
 func (l *Loop) Stats() Stats { return *l.stats.Load() }
 
-// statsInterval is how often gauges are published, in every phase of the loop: that they are fresh tells that it is alive.
+// statsInterval is how often gauges are published. They are published in every phase of the loop, so their age shows
+// whether the loop is alive.
 const statsInterval = 250 * time.Millisecond
 
+// publishStats updates the value that Stats returns, every statsInterval and whenever the view's staleness changes.
 func (l *Loop) publishStats(now Instant) {
 	if changed := l.updateStale(now); !changed && now.Sub(l.publishedAt) < statsInterval {
 		return
@@ -512,11 +529,11 @@ func (l *Loop) publishStats(now Instant) {
 	l.stats.Store(&s)
 }
 
-// fewHolds is how many are counted whenever gauges are published. More are counted when they are looked at anyway: a
-// hundred thousand took a quarter of a processor.
+// fewHolds is the most holds that are counted each time gauges are published. More are counted once per scanInterval,
+// because counting 100,000 every time took a quarter of a processor.
 const fewHolds = 1000
 
-// countHolds counts what is held here, by kind and state, and by kind what has trouble and the specs refused.
+// countHolds sets s.Held, s.Troubled, s.TroubledSince and s.Invalid from this node's holds.
 func (l *Loop) countHolds(s *Stats) {
 	s.Held, s.Troubled, s.Invalid = map[string]map[string]int{}, map[string]int{}, map[string]int{}
 	s.TroubledSince = map[string]time.Time{}
@@ -543,7 +560,8 @@ func (l *Loop) countHolds(s *Stats) {
 func (l *Loop) query(ctx context.Context, f func()) error {
 	done := make(chan struct{})
 	select {
-	case l.queries <- func() { l.publishStats(l.cfg.Clock()); f(); close(done) }: // a process that was paused is stale
+	// after a pause of the process, the view is stale
+	case l.queries <- func() { l.publishStats(l.cfg.Clock()); f(); close(done) }:
 		<-done
 		return nil
 	case <-ctx.Done():
@@ -551,8 +569,8 @@ func (l *Loop) query(ctx context.Context, f func()) error {
 	}
 }
 
-// Cluster returns the cluster as this node sees it. It waits for the loop to have a moment, or ctx to end; it
-// may be called concurrently.
+// Cluster returns the cluster as this node sees it. It blocks until the loop is between two turns or ctx ends, and may
+// be called concurrently.
 func (l *Loop) Cluster(ctx context.Context) (info ClusterInfo, err error) {
 	err = l.query(ctx, func() {
 		info = l.view.clusterInfo(l.cfg.Clock(), time.Now())
@@ -563,7 +581,7 @@ func (l *Loop) Cluster(ctx context.Context) (info ClusterInfo, err error) {
 	return info, err
 }
 
-// Resource returns one resource as this node sees it, false if there is none. It blocks as Cluster does.
+// Resource returns one resource as this node sees it; known is false if it doesn't exist. It blocks as Cluster does.
 func (l *Loop) Resource(ctx context.Context, key Key) (info ResourceInfo, known bool, err error) {
 	err = l.query(ctx, func() {
 		if s := l.view.slots[key]; s != nil {
@@ -573,8 +591,8 @@ func (l *Loop) Resource(ctx context.Context, key Key) (info ResourceInfo, known 
 	return info, known, err
 }
 
-// Resources returns up to limit resources in the order of their keys, those after the key given, of one kind or, with
-// "", of all. It blocks as Cluster does.
+// Resources returns up to limit resources whose keys sort after the given one, in key order. An empty kind selects all
+// kinds. It blocks as Cluster does.
 func (l *Loop) Resources(ctx context.Context, kind string, after Key, limit int) (infos []ResourceInfo, err error) {
 	err = l.query(ctx, func() {
 		for _, s := range l.view.page(kind, after, limit) {
@@ -584,7 +602,7 @@ func (l *Loop) Resources(ctx context.Context, kind string, after Key, limit int)
 	return infos, err
 }
 
-// Find returns those of some resources that there are, as of which revision. It blocks as Cluster does.
+// Find returns the resources among keys that exist, and the view's revision. It blocks as Cluster does.
 func (l *Loop) Find(ctx context.Context, keys []Key) (infos []ResourceInfo, rev int64, err error) {
 	err = l.query(ctx, func() {
 		rev = l.view.rev
@@ -597,7 +615,7 @@ func (l *Loop) Find(ctx context.Context, keys []Key) (infos []ResourceInfo, rev 
 	return infos, rev, err
 }
 
-// describeResource adds to what the view knows how a resource fares that is held here.
+// describeResource returns the view's description of s, with the runner's state and error if this node holds it.
 func (l *Loop) describeResource(s *slot) ResourceInfo {
 	info := l.view.resourceInfo(s, l.cfg.Clock(), time.Now())
 	if l.stale != nil && info.State == stateHeld {
@@ -616,22 +634,22 @@ func (l *Loop) describeResource(s *slot) ResourceInfo {
 }
 
 const (
-	// minStaleAge is how old a view is at least when it is reported as stale. Under a TTL above the default, that is half
-	// of the TTL: until then the node renews its leases, and an election of etcd takes less.
+	// minStaleAge is the minimum age at which a view is reported as stale. With a TTL above the default, half of the
+	// TTL applies instead: the node renews its leases for that long, and an etcd election takes less.
 	minStaleAge = 4 * time.Second
 	// pausedAfter is how long the loop must not have turned for its process to count as paused.
 	pausedAfter = 2 * time.Second
 )
 
-// Stale reports that a node's view of the cluster is out of date, because the store doesn't answer it. Whatever the
-// node says about other nodes and their resources is the state at Since.
+// Stale reports that a node's view of the cluster is out of date, because the store doesn't respond. All that the node
+// reports about other nodes and their resources is the state at Since.
 type Stale struct {
 	Node    string    `json:"node"`
-	Since   time.Time `json:"since"`   // when the store last answered, or the node started
+	Since   time.Time `json:"since"`   // when the store last responded, or the node started
 	Stopped bool      `json:"stopped"` // the node runs no resources
 }
 
-// Error says for people what has happened and what to do.
+// Error describes the outage and what the operator should do.
 func (s *Stale) Error() string {
 	effect := "it stops all its resources if its leases are not renewed in time"
 	if s.Stopped {
@@ -650,13 +668,13 @@ func (s *Stale) MarshalJSON() ([]byte, error) {
 	}{(*fields)(s), s.Error()})
 }
 
-// freshness is what the loop knows about the age of its view, across terms.
+// freshness tracks the age of the loop's view, across terms.
 type freshness struct {
 	stale         *Stale  // nil: the view is fresh; replaced, never changed
 	reportedStale bool    // ViewStale was emitted, and ViewFresh not yet
 	fencedAt      Instant // the last renewal of a term that was fenced, until the next listing; else 0
 	turnedAt      Instant // the last call of updateStale
-	wokeAt        Instant // when the loop last went on after it had been paused
+	wokeAt        Instant // when the loop last resumed after a pause of the process
 }
 
 // updateStale brings l.stale up to date, and reports whether it has changed.
@@ -689,7 +707,7 @@ func (l *Loop) updateStale(now Instant) (changed bool) {
 		next.Since = was.Since
 	}
 	l.stale = &next
-	if l.registered && !l.reportedStale { // between two attempts to join, the store is not asked
+	if l.registered && !l.reportedStale { // between two attempts to join, the store is not contacted
 		l.reportedStale = true
 		e := Event{Type: ViewStale, Gap: now.Sub(contact), Err: l.stale}
 		if l.wokeAt > contact {
@@ -700,7 +718,7 @@ func (l *Loop) updateStale(now Instant) (changed bool) {
 	return true
 }
 
-// markUnknown removes from info the claims that a stale view can't make.
+// markUnknown clears the fields of info that a stale view can't vouch for.
 func (info *ClusterInfo) markUnknown(stale *Stale) {
 	info.Stale, info.Held = stale, 0
 	for i := range info.Nodes {

@@ -14,9 +14,9 @@ import (
 )
 
 // A lock is a queue of keys, and the oldest key holds it (lockqueue.go). Each attempt to take a lock puts its key on a
-// lease of its own, and releases it by revoking that lease. So a put that arrives late fails, and a release that doesn't
-// get through affects no other lock. The leases belong to a term, which renews them, ends trust in them and reports
-// their deadline to the supervisor exactly as for claims.
+// lease of its own, and releases it by revoking that lease. So a delayed put fails, and a failed release affects no
+// other lock. The leases belong to a term, which renews them, ends trust in them and reports their deadline to the
+// supervisor exactly as for claims.
 
 // LockerConfig configures a Locker. Node, Store, Follow and Clock are required.
 type LockerConfig struct {
@@ -32,7 +32,8 @@ type LockerConfig struct {
 	StopBudget  time.Duration
 	Exit        func(error)
 	OutliveNaps bool
-	// NewGuard returns a Config.Guard that nobody else uses, or nil if there is no supervisor. It may be nil itself.
+	// NewGuard returns a Config.Guard for exclusive use by one term, or nil if there is no supervisor. NewGuard may be
+	// nil.
 	NewGuard func() func(Guarded)
 	// Retrying is called when a call of Lock queues again for the first time, with the reason. It may be nil.
 	Retrying func(name string, err error)
@@ -72,7 +73,7 @@ type Locker struct {
 
 	mu          sync.Mutex       // also guards the leases of all terms
 	current     *lockTerm        // that new attempts use; nil: they begin one
-	revoking    map[LeaseID]bool // leases whose release is under way
+	revoking    map[LeaseID]bool // leases whose release is in progress
 	spareGuards []func(Guarded)
 	backoff     backoff // while current is nil, it belongs to the holder of opening
 }
@@ -99,19 +100,18 @@ func NewLocker(cfg LockerConfig) *Locker {
 	return k
 }
 
-// Lock waits for its turn at the lock name, calls f, releases the lock, and returns the error of f. A waiter that
-// loses its place, as in an outage of the store, queues again. Lock returns without calling f only when ctx ends, the
-// Locker is closed, or the store refuses the request. If ctx ends behind a known holder, the error also matches
-// ErrLocked.
+// Lock waits for its turn at the lock name, calls f, releases the lock, and returns the error of f. A waiter that loses
+// its place, as in an outage of the store, queues again. Lock returns without calling f only when ctx ends, the Locker
+// is closed, or the store refuses the request. If ctx ends behind a known holder, the error also matches ErrLocked.
 //
-// held ends with the right to the lock, and its Err asks the clock, like that of Claim.Held. f must then return within
-// the stop budget, or the process is ended. epoch grows from holder to holder.
+// held ends when the lock is lost, and its Err checks the clock, like that of Claim.Held. f must then return within the
+// stop budget, or the process is terminated. epoch is a fencing token that grows from holder to holder.
 func (k *Locker) Lock(ctx context.Context, name string, f func(held context.Context, epoch int64) error) error {
 	return k.runLocked(ctx, lockRequest{name: name, f: f})
 }
 
 // TryLock is like Lock, but returns ErrLocked instead of waiting for a holder. It returns another error after a few
-// seconds if the store doesn't answer.
+// seconds if the store doesn't respond.
 func (k *Locker) TryLock(ctx context.Context, name string, f func(held context.Context, epoch int64) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -147,11 +147,12 @@ func (k *Locker) runLocked(ctx context.Context, req lockRequest) error {
 		if failures == 0 && !req.try && k.cfg.Retrying != nil && ctx.Err() == nil && k.closing.Err() == nil {
 			k.cfg.Retrying(req.name, err)
 		}
-		_ = times.Pause(ctx, retryDelay(min(failures, maxFailureLevel))/4) // the loop looks at ctx
+		_ = times.Pause(ctx, retryDelay(min(failures, maxFailureLevel))/4) // the loop checks ctx
 	}
 	return context.Cause(ctx)
 }
 
+// enterCall registers a call of Lock for Close to wait for. It fails if the Locker is closed.
 func (k *Locker) enterCall() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -230,8 +231,8 @@ func (k *Locker) grantLease(ctx context.Context) (*lockTerm, *lease, error) {
 	return t, l, nil
 }
 
-// suggestsOverload reports whether a grant that has just failed was slow. A grant that was refused or cancelled at once
-// must not delay other calls of Lock.
+// suggestsOverload reports whether a grant that has just failed was slow. A grant that was refused or cancelled
+// immediately must not delay other calls of Lock.
 func suggestsOverload(began time.Time) bool { return time.Since(began) >= promptLatency }
 
 // awaitRetry waits until a term may begin. It fails after a TTL, so that Lock reports why it is waiting.
@@ -241,7 +242,7 @@ func (k *Locker) awaitRetry(ctx context.Context) error {
 	return k.backoff.awaitRetry(ctx, k.cfg.Store, k.termConfig.TTL)
 }
 
-// failTerm makes later attempts back off and begin a new term, which asks the store for its election timeout again. The
+// failTerm makes later attempts back off and begin a new term, which measures the store's election timeout again. The
 // caller has an attempt on t.
 func (k *Locker) failTerm(t *lockTerm) {
 	k.mu.Lock()
@@ -311,7 +312,7 @@ func (k *Locker) takeGuard() (guard func(Guarded)) {
 }
 
 // startRelease stops renewing a lease on which nothing runs any more, and revokes it in the background. It returns a
-// channel that is closed when that is over.
+// channel that is closed when the revocation has succeeded or was abandoned.
 func (k *Locker) startRelease(t *lockTerm, l *lease) <-chan struct{} {
 	l.lose(errRetired)
 	t.notifySupervisor()
@@ -327,7 +328,7 @@ func (k *Locker) startRelease(t *lockTerm, l *lease) <-chan struct{} {
 		ctx, cancel := context.WithTimeout(k.releasing, t.timing.ttl) // by then it has expired
 		defer cancel()
 		for ctx.Err() == nil && k.revoke(ctx, t, l) != nil {
-			_ = times.Pause(ctx, retryInterval) // the loop looks at ctx
+			_ = times.Pause(ctx, retryInterval) // the loop checks ctx
 		}
 		k.endAttempt(t, l)
 	})
@@ -357,6 +358,7 @@ func (k *Locker) release(ctx context.Context, held *lockLeases) {
 	}
 }
 
+// revoke makes one attempt to revoke l, with a timeout.
 func (k *Locker) revoke(ctx context.Context, t *lockTerm, l *lease) error {
 	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl/4)
 	defer cancel()
@@ -388,7 +390,7 @@ func (k *Locker) endTerm(t *lockTerm) {
 	k.spareGuards = append(k.spareGuards, t.cfg.Guard)
 }
 
-// Close ends the right to every lock, waits until all calls of Lock have returned, and then waits for up to a
+// Close cancels the context of every held lock, waits until all calls of Lock have returned, and then waits for up to a
 // second for their releases. A lock is never released while its function runs.
 func (k *Locker) Close() {
 	k.mu.Lock()
@@ -414,8 +416,8 @@ type lockLease struct {
 	unwatch func() bool // keeps the loss of the lease from ending the attempt
 }
 
-// lockLeases holds the leases that an attempt's key may be on: one, or two while the key moves after an election
-// (election.go). It is the context of the lock's function, and ends as soon as either lease is lost.
+// lockLeases holds the leases that an attempt's key may be on: one, or two while the key moves after an election (see
+// nodeLeaseMove). It is the context of the lock's function, and ends as soon as either lease is lost.
 type lockLeases struct {
 	context.Context
 	cancel context.CancelCauseFunc
@@ -434,6 +436,7 @@ func (s *lockLeases) all() []lockLease { return *s.leases.Load() }
 
 func (s *lockLeases) newest() lockLease { return s.all()[len(s.all())-1] }
 
+// add appends l, whose loss then ends the attempt.
 func (s *lockLeases) add(t *lockTerm, l *lease) {
 	unwatch := context.AfterFunc(l.ctx, func() { s.lose(context.Cause(l.ctx)) })
 	s.leases.Store(new(append(slices.Clone(s.all()), lockLease{l, t, unwatch})))
@@ -469,7 +472,7 @@ func (s *lockLeases) Value(key any) any {
 	return s.Context.Value(key)
 }
 
-// enforceDeadline has the watchdog and the supervisor end the process when the trust in l ends.
+// enforceDeadline makes the watchdog and the supervisor terminate the process when the trust in l ends.
 func (l lockLease) enforceDeadline() {
 	l.runners.Store(1)
 	l.term.notifySupervisor()
@@ -493,7 +496,7 @@ func (k *Locker) replaceLeases(q *lockQueue) (stop func()) {
 			case <-ctx.Done():
 			}
 			for failures := 0; ctx.Err() == nil && k.replaceInheritedLease(ctx, q) != nil; failures++ {
-				_ = times.Pause(ctx, leaseMoveDelay(failures)) // the loop looks at ctx
+				_ = times.Pause(ctx, leaseMoveDelay(failures)) // the loop checks ctx
 			}
 		}
 	})

@@ -15,8 +15,8 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// LocksRoot is what the paths of all lock keys begin with. Each holder and waiter has a key turns/<name>/<random>, and
-// the key that was created first holds the lock.
+// LocksRoot is the prefix of all lock keys. Each holder and waiter has a key turns/<name>/<random>, and the key that
+// was created first holds the lock.
 const LocksRoot = "turns/"
 
 // LockValue is the value of a lock key.
@@ -47,7 +47,7 @@ type lockQueue struct {
 	epoch        int64 // the revision at which the key was created
 	rev          int64 // the revision at which it was last written
 
-	try      bool             // give up behind a holder
+	try      bool             // fail instead of waiting behind a holder
 	revoking map[LeaseID]bool // with try: the leases of this Locker's finished calls, which are no holders
 
 	following sync.WaitGroup
@@ -57,9 +57,9 @@ type lockQueue struct {
 	// Owned by the goroutine that follows the queue, until decided receives nil or stopFollowing returns.
 	ahead    map[string]Record // the older keys
 	previous Record            // the last key that has left the head of the queue
-	listed   map[string]bool   // by the listing under way; nil: there is none
+	listed   map[string]bool   // paths in the current listing; nil: none is in progress
 	listRev  int64
-	complete bool // a listing has been
+	complete bool // a listing has completed
 }
 
 func newLockQueue(cfg *LockerConfig, held *lockLeases, name string) *lockQueue {
@@ -170,12 +170,13 @@ func (q *lockQueue) follow() {
 	})
 }
 
+// stopFollowing cancels the watch of the queue and waits for its goroutines.
 func (q *lockQueue) stopFollowing() {
 	q.unfollow()
 	q.following.Wait()
 }
 
-// fold takes in one batch. A key that a complete listing doesn't name was deleted, as happens across a compaction.
+// fold applies one batch. A key that a complete listing lacks was deleted, as happens across a compaction.
 func (q *lockQueue) fold(b Batch) {
 	if b.Listing && (q.listed == nil || b.Rev != q.listRev) {
 		q.listed, q.listRev = map[string]bool{}, b.Rev
@@ -227,7 +228,7 @@ func (q *lockQueue) removeAhead(path string) {
 func (q *lockQueue) awaitPreviousHolder(ctx context.Context) error {
 	var value LockValue
 	if json.Unmarshal(q.previous.Value, &value) != nil || value.Asked.IsZero() {
-		return nil // there was none, or it is of a version whose locks share one lease
+		return nil // there was no holder, or it runs a version whose locks share one lease
 	}
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, retryInterval) {
 		request, cancel := context.WithTimeout(ctx, q.timeout)

@@ -14,54 +14,57 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// Config says how a node takes part. Required: Self.ID, Store, Runners, Clock.
+// Config configures a node. Self.ID, Store, Runners and Clock are required.
 type Config struct {
-	// Self is what the node says of itself; the loop fills in Term, Planners, Reads, Kinds, Intake, TTL and Leaving.
+	// Self is the node's record. The loop fills in Term, Planners, Reads, Kinds, Intake, TTL and Leaving.
 	Self    Node
 	Store   Store
 	Runners map[string]Runner // by kind
 	Clock   func() Instant
 
-	TTL             time.Duration // asked for; default 8 s
-	ElectionTimeout time.Duration // the store's; default 1 s, etcd's own
+	TTL             time.Duration // lease TTL to request; default 8 s
+	ElectionTimeout time.Duration // the store's; default 1 s, as in etcd
 	StopBudget      time.Duration // how long runners may take to stop; default 1 s
-	// Slack is what is left between the end of a lost node's runners and the start of the next ones; default 0.3 s. It
-	// has to cover what a virtual machine's clock may miss while the machine is paused, and needs a TTL of at least
-	// TTLForSlack. Less than 0: what this node holds is taken over only when its leases have expired.
+	// Slack is the safety margin between the end of a lost node's runners and the start of their successors; default
+	// 0.3 s. It must cover the time that a virtual machine's clock may miss while the machine is paused, and needs a
+	// TTL of at least TTLForSlack. If it is negative, this node's resources are taken over only after its leases have
+	// expired.
 	Slack        time.Duration
-	DrainTimeout time.Duration // how long to hand off when leaving; default 20 s
+	DrainTimeout time.Duration // time limit for hand-offs when leaving; default 20 s
 	// StopGrace is how much longer than usual a runner may take over a planned stop, while Claim.Held lasts. Until then
 	// the runner is not reported as stuck, and a leaving node keeps renewing its leases, also after DrainTimeout.
 	StopGrace time.Duration
 
-	// ClaimsPerLease is how many claims one lease carries; default 1,000. Fewer cost more renewals, and may cost a
-	// store less that looks at all of a lease for each claim put on it.
+	// ClaimsPerLease is how many claims one lease carries; default 1,000. A lower value costs more renewals, but helps
+	// a store that scans all keys of a lease for each put on it.
 	ClaimsPerLease int
 
-	// Reads names the stored forms newer than version 1 that this program reads. Others write them once all nodes do.
+	// Reads names the storage formats newer than version 1 that this program can read. Nodes write a format once all of
+	// them can read it.
 	Reads []string
-	// Abort, when closed, ends a drain at once.
+	// Abort, when closed, makes the node leave immediately, without further hand-offs.
 	Abort <-chan struct{}
-	// Begin is told of each run before it begins, on its goroutine; nil: nobody is. A runner around another one could
-	// do the same, but would stay on the stacks of thousands of idle runs.
+	// Begin, if not nil, is called on each run's goroutine before the runner. Wrapping the Runner would have the same
+	// effect, but would add a frame to the stacks of thousands of idle runs.
 	Begin func(Claim)
-	// Judge looks at the process behind an earlier term of this node; nil: it can't be told.
+	// Judge checks whether the process of an earlier term with this node's id is alive. If it is nil, the verdict is
+	// always Unknown.
 	Judge func(Life) Verdict
-	// Observe is told every event, in order; only Stuck comes from beside the loop. It must not block, and may be
-	// called from two goroutines at once.
+	// Observe is called with every event, in order. Only Stuck events can come from outside the loop's goroutine.
+	// Observe must not block, and may be called from two goroutines concurrently.
 	Observe func(Event)
-	// Guard is told before a lease is first used and whenever the deadline moves, so that another process
-	// can end this one when it is stuck. It may be called from several goroutines and must not block.
+	// Guard is called before a lease is first used and whenever the trust deadline moves, so that a supervisor can kill
+	// this process if it hangs. It may be called from several goroutines and must not block.
 	Guard func(Guarded)
-	// Exit ends the process: a runner has outlived its trust. It must not return.
+	// Exit terminates the process because a runner has outlived its trust deadline. It must not return.
 	Exit func(error)
-	// OutliveNaps is for programs that no supervisor starts again. A process that was stopped (SIGSTOP), or whose
-	// machine slept, until trust was over tells its runners so when it wakes up, and they have the stop budget from
-	// then. Without it such a process exits at once.
+	// OutliveNaps is for programs that no supervisor restarts. If the process was stopped (SIGSTOP) or its machine
+	// suspended past the trust deadline, it cancels its runners when it resumes and gives them the stop budget from
+	// then. Without OutliveNaps such a process exits immediately.
 	OutliveNaps bool
 }
 
-// Validate fills in defaults and says what is wrong.
+// Validate checks the configuration and fills in defaults.
 func (c *Config) Validate() error {
 	switch {
 	case c.Store == nil || c.Clock == nil || len(c.Runners) == 0:
@@ -110,36 +113,37 @@ func orDefault(d *time.Duration, standard time.Duration) {
 	}
 }
 
-// Loop is a node's own part in the cluster. One goroutine, that of Run, owns all its state: it folds what the store
-// tells, decides, and starts and stops runners. What blocks is done beside it and comes back as a result.
+// Loop is a node's event loop. The goroutine that calls Run owns all of its state: it applies the store's changes,
+// plans, and starts and stops runners. Blocking calls run in other goroutines, which send their results back to the
+// loop.
 type Loop struct {
 	cfg     Config
 	claims  memo.JSON[ClaimValue]
 	stats   atomic.Pointer[Stats]
-	reads   atomic.Pointer[[]string] // stored forms that all nodes read; nil while this node is not registered
+	reads   atomic.Pointer[[]string] // storage formats that all nodes can read; nil while this node is not registered
 	queries chan func()
 
-	// The inputs, beside the clock and the batches of the store.
-	results  chan func()   // what requests came to
+	// The loop's inputs, in addition to the timer and the store's batches.
+	results  chan func()   // callbacks of completed requests
 	returned chan *run     // runs whose runner has returned
-	wake     chan struct{} // a lease was lost
+	wake     chan struct{} // signals that a lease was lost
 
-	work      sync.WaitGroup    // requests under way
+	work      sync.WaitGroup    // requests in flight
 	running   sync.WaitGroup    // runners
-	pastTerms map[TermID]ownEnd // this node's own earlier terms: a store that is restored may bring back the key of any
+	pastTerms map[TermID]ownEnd // this node's earlier terms; a restored store may bring back the key of any
 
 	view          *view
-	firstListRev  int64 // revision of the store when this node listed it first
+	firstListRev  int64 // revision of this node's first listing
 	backoff       backoff
 	leaving       bool
 	leaveDeadline Instant
-	publishedAt   Instant // when gauges last were,
-	countedAt     Instant // and what is held among them
+	publishedAt   Instant // when gauges were last published
+	countedAt     Instant // when holds were last counted for them
 	freshness
 	termState
 }
 
-// termState is what the loop knows during one term. The next one begins with none of it.
+// termState is the part of the loop's state that is reset at the start of each term.
 type termState struct {
 	term        *term
 	end         *termEnd
@@ -148,46 +152,46 @@ type termState struct {
 	alarms      alarms
 	out         outbox
 	checks      checkQueue
-	pendingBids map[Key]pendingBid // bids under way
+	pendingBids map[Key]pendingBid // bids in flight
 
 	listed, registering, registered, planned bool
-	divided                                  bool // nodes share no version of the planner
+	divided                                  bool // the nodes share no planner version
 	duplicateSince                           Instant
 	duplicateTerm                            TermID
 	nextRevokeAt                             Instant
 
-	closingSince   Instant // since when nothing is started any more: the node is leaving, and nobody is there to take over
+	closingSince   Instant // when a leaving node began to stop what it can't hand off; no runner starts after that
 	publishing     bool
-	nodeKeyRev     int64  // revision of this node's key, as it was last written
-	intake         *lease // that this node's key names
-	nextIntake     *lease // that it is to name next
-	grantingIntake bool   // that one is being granted
-	lastUnstarted  *hold  // of those on the intake lease that were yet to be started, the one found last
-	bidLease       *lease // the lease that own bids go on at present
+	nodeKeyRev     int64  // revision of the last write to this node's key
+	intake         *lease // the intake lease named in this node's key
+	nextIntake     *lease // the intake lease to announce next
+	grantingIntake bool   // nextIntake is being granted
+	lastUnstarted  *hold  // the hold that hasUnstartedHolds found last
+	bidLease       *lease // the lease that this node's bids currently use
 	granting       int
 	leaseMove      nodeLeaseMove
 
 	moves          moveQueue
-	orphaned       []Key   // removed while nobody held them: what was noted of them is to be deleted
-	lastWriteAt    Instant // when a guarded write of ours last got through
+	orphaned       []Key   // resources removed while unheld, whose status and last valid spec must be deleted
+	lastWriteAt    Instant // when a write by this node last succeeded
 	probing        bool
 	nextBidAt      Instant
-	scannedAt      Instant  // when conditions were last looked at
-	opening        []*hold  // others are to be told when they are open
-	opened         []Opened // not told yet
-	openedSentAt   Instant  // when that was last done, or there was nothing to tell
-	openScanAt     Instant  // at opening
+	scannedAt      Instant  // when scanHolds last visited all holds
+	opening        []*hold  // holds whose run is not open yet (see Opener)
+	opened         []Opened // not published yet
+	openedSentAt   Instant  // when opened was last published, or opening became non-empty
+	openScanAt     Instant  // when opening was last scanned
 	sendingOpened  bool
-	openedRetryAt  Instant // nothing is told before this, since it went wrong
+	openedRetryAt  Instant // opened is not published before this time, because the last write failed
 	trials         trialState
 	failures       failureSet
 	used           usedMarker
 	health         health
-	requestRetryAt Instant // no lease, probe or word about this node is asked for before this
+	requestRetryAt Instant // no grant, probe or write of this node's key before this time
 	monitor        peerMonitor
 }
 
-// New returns a loop that has not begun. It blocks on nothing.
+// New validates cfg and returns a Loop that has not started. It doesn't block.
 func New(cfg Config) (*Loop, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -202,9 +206,9 @@ func New(cfg Config) (*Loop, error) {
 	return l, nil
 }
 
-// Run takes part in the cluster until ctx ends. It then hands off what it holds, for up to DrainTimeout or until Abort
-// is closed, revokes its leases and returns nil. While ctx lives it comes back after every loss of a term, and returns
-// only ErrDuplicate. All runners have returned when it does. Their contexts carry the values of ctx.
+// Run takes part in the cluster until ctx ends. It then hands off its resources, for up to DrainTimeout or until Abort
+// is closed, revokes its leases and returns nil. Until then it rejoins whenever it loses a term; the only error that it
+// returns is ErrDuplicate. All runners have returned when Run returns. Their contexts carry the values of ctx.
 func (l *Loop) Run(ctx context.Context) error {
 	for {
 		end := l.runTerm(ctx)
@@ -231,13 +235,13 @@ func (l *Loop) awaitRejoin(ctx context.Context) {
 		}
 	})
 	l.backoff.recordFailure()
-	l.serveWhile(func() { _ = l.backoff.awaitRetry(ctx, l.cfg.Store, l.term.timing.ttl) }) // serve looks at ctx and Abort
+	l.serveWhile(func() { _ = l.backoff.awaitRetry(ctx, l.cfg.Store, l.term.timing.ttl) }) // runTerm checks ctx and Abort
 }
 
-// tickInterval is how often the loop turns when nothing happens.
+// tickInterval is the longest time between two turns of an idle loop.
 const tickInterval = 100 * time.Millisecond
 
-// untilDue returns how long the loop may sleep when nothing happens.
+// untilDue returns how long the loop may sleep if no input arrives.
 func (l *Loop) untilDue(now Instant) time.Duration {
 	if next, some := l.view.nextDue(now); some {
 		return min(tickInterval, next.Sub(now))
@@ -245,7 +249,8 @@ func (l *Loop) untilDue(now Instant) time.Duration {
 	return tickInterval
 }
 
-// runTerm is one term, from listing to revoking.
+// runTerm runs one term, from the first listing to the revocation of its leases, and returns why it ended. Each
+// iteration handles one input and then calls runTurn.
 func (l *Loop) runTerm(ctx context.Context) termEnd {
 	l.termState = termState{
 		term: newTerm(&l.cfg, l.wake), holds: map[Key]*hold{}, pendingBids: map[Key]pendingBid{},
@@ -256,7 +261,7 @@ func (l *Loop) runTerm(ctx context.Context) termEnd {
 	batches := make(chan Batch, 16)
 	in := batches
 	following, unfollow := context.WithCancel(context.Background())
-	next := newView(l.cfg.Self.ID) // the old one answers queries until the listing is complete
+	next := newView(l.cfg.Self.ID) // the old view serves queries until the listing is complete
 	l.work.Go(func() {
 		err := l.cfg.Store.Follow(following, batches)
 		close(batches)
@@ -271,7 +276,7 @@ func (l *Loop) runTerm(ctx context.Context) termEnd {
 		select {
 		case b, ok := <-in:
 			if !ok {
-				in = nil // Follow ended; its error is among the results
+				in = nil // Follow returned; its error arrives through l.results
 				continue
 			}
 			next = l.fold(next, b)
@@ -299,7 +304,8 @@ func (l *Loop) runTerm(ctx context.Context) termEnd {
 	return *l.end
 }
 
-// fold takes a batch into the view. Until the first listing is complete the view is a new one that nobody acts on.
+// fold applies a batch to the term's view, next. Once its first listing is complete, next replaces l.view and the loop
+// starts to act on it.
 func (l *Loop) fold(next *view, b Batch) *view {
 	now := l.cfg.Clock()
 	next.fold(b, now, l.onRecord)
@@ -320,7 +326,7 @@ func (l *Loop) fold(next *view, b Batch) *view {
 	return next
 }
 
-// emitViewEvents tells what the view has noticed.
+// emitViewEvents emits the events and malformed keys that v has collected.
 func (l *Loop) emitViewEvents(v *view) {
 	for _, e := range v.drainEvents() {
 		l.emit(e)
@@ -330,6 +336,7 @@ func (l *Loop) emitViewEvents(v *view) {
 	}
 }
 
+// onFollowError ends the term because the watch has failed permanently.
 func (l *Loop) onFollowError(err error) {
 	if errors.Is(err, ErrRestored) {
 		l.endTerm(endRestored, err)
@@ -338,8 +345,8 @@ func (l *Loop) onFollowError(err error) {
 	l.endTerm(endError, err)
 }
 
-// runTurn is one pass of the loop over all that may be due. calm says that no input waits, so that what is sent now
-// carries all that is known.
+// runTurn does all work that is due and flushes the queued requests. inputIdle means that no input is waiting. Planning
+// happens only then, so that bids and moves are based on everything received.
 func (l *Loop) runTurn(now Instant, inputIdle bool) {
 	l.term.turnedAt.Store(int64(now))
 	l.register(now)
@@ -356,7 +363,7 @@ func (l *Loop) runTurn(now Instant, inputIdle bool) {
 	}
 	l.reads.Store(l.view.reads)
 	if read := l.AllRead(FormOver); l.term.allReadOver.Swap(read) != read {
-		l.term.notifySupervisor() // not only with the next renewal: the process may end before
+		l.term.notifySupervisor() // don't wait for the next renewal: the process may exit before it
 	}
 	l.markDue(now)
 	l.advanceDirty(now)
@@ -371,7 +378,7 @@ func (l *Loop) runTurn(now Instant, inputIdle bool) {
 	l.acknowledgeDrain()
 	l.monitorPeer(now)
 	l.beginMoves(now)
-	l.advanceDirty(now) // what is to move need not wait for the next input
+	l.advanceDirty(now) // stop moving resources now, not after the next input
 	l.deleteOrphans()
 	l.recordUse(now)
 	l.retireLeases(now)
@@ -395,7 +402,7 @@ func (l *Loop) checkTerm() {
 	}
 }
 
-// runPlanner makes the view's plan and does what is this node's part in it.
+// runPlanner replans if that is due, and queues this node's bids and rebalancing moves.
 func (l *Loop) runPlanner(now Instant) {
 	if l.view.replanDue(now) {
 		l.emit(Event{Type: Planned, Count: l.view.replan(now)})
@@ -415,36 +422,37 @@ func (l *Loop) runPlanner(now Instant) {
 	l.rebalance(now)
 }
 
+// emit timestamps e and passes it to Config.Observe.
 func (l *Loop) emit(e Event) {
 	e.Time = time.Now()
 	l.cfg.Observe(e)
 }
 
-// termEnd is why a term is to end.
+// termEnd records why a term ends.
 type termEnd struct {
 	reason string
 	err    error
 }
 
-// Why a term ended.
+// The reasons for which a term ends.
 const (
 	endLeaving   = "leaving"
-	endFenced    = "fenced"   // the node lease lost its trust
+	endFenced    = "fenced"   // trust in the node lease expired
 	endLost      = "lost"     // the node's key or lease was deleted
-	endRestored  = "restored" // the store is another one
+	endRestored  = "restored" // the store was restored or replaced
 	endError     = "error"
 	endDuplicate = "duplicate"
 )
 
-// endTerm ends the term; the first reason stands.
+// endTerm makes runTerm close the term after this turn. The first reason given is retained.
 func (l *Loop) endTerm(reason string, err error) {
 	if l.end == nil {
 		l.end = &termEnd{reason, err}
 	}
 }
 
-// closeTerm ends the term in the only safe order: stop renewing, cancel runners, wait until each has returned, record
-// which are done, then revoke. A runner that doesn't return is dealt with by the watchdog.
+// closeTerm shuts the term down in the only safe order: stop renewing, cancel the runners, wait until all have
+// returned, record their outcomes, and then revoke the leases. The watchdog handles a runner that doesn't return.
 func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	cause := ErrTrustEnded
 	if l.end.reason == endLeaving {
@@ -460,14 +468,14 @@ func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	l.term.cancel(cause)
 	unfollow()
 	l.serveWhile(func() {
-		for range batches { // Follow may be blocked on it
+		for range batches { // Follow may be blocked on a send
 		}
 		l.running.Wait()
 		l.work.Wait()
 	})
 	timeout := l.term.timing.ttl / 2
 	select {
-	case <-l.cfg.Abort: // whoever ends a drain wants the process gone; what isn't revoked by then expires
+	case <-l.cfg.Abort: // the operator wants a quick exit; leases not revoked by then expire
 		timeout = min(timeout, time.Second)
 	default:
 	}
@@ -487,7 +495,8 @@ func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	l.holds = map[Key]*hold{}
 }
 
-// describeEnd returns how the present term ends. A node that has left in order needs no note.
+// describeEnd returns the ownEnd of the current term. Its reason is empty after an orderly departure, which needs no
+// Over record.
 func (l *Loop) describeEnd() ownEnd {
 	end := ownEnd{lastAliveAt: l.term.renewedAt()}
 	if l.closingSince != 0 {
@@ -499,7 +508,8 @@ func (l *Loop) describeEnd() ownEnd {
 	return end
 }
 
-// serveWhile does something that blocks, while the loop goes on to take back runs and results and to answer queries.
+// serveWhile runs the blocking function f in a goroutine. Until f returns, it keeps handling returned runs, results and
+// queries, and publishing gauges.
 func (l *Loop) serveWhile(f func()) {
 	done := make(chan struct{})
 	go func() {
@@ -526,7 +536,7 @@ func (l *Loop) serveWhile(f func()) {
 
 const (
 	stableTerm    = 30 * time.Second       // a term that lasts this long resets the backoff
-	promptLatency = 250 * time.Millisecond // a slower answer suggests that the store has a backlog
+	promptLatency = 250 * time.Millisecond // a slower response suggests that the store has a backlog
 
 	// The delay doubles with each level.
 	maxFailureLevel = 3 // reached by failed terms alone: up to 8 s
@@ -535,10 +545,10 @@ const (
 
 // backoff spaces the attempts of a node or a Locker to begin a term. It is not safe for concurrent use.
 //
-// A failed attempt leaves leases behind, and etcd syncs its disk for each lease that it deletes while all other requests
-// wait. On a slow disk that fails the attempts of other processes, which leave more leases, and the overload sustains
-// itself. So after repeated failures the store must answer reads promptly for the whole delay. Reads wait behind the
-// same backlog but don't add to it.
+// A failed attempt leaves leases behind, and etcd syncs its disk for each lease that it deletes while all other
+// requests wait. On a slow disk that fails the attempts of other processes, which leave more leases, and the overload
+// sustains itself. So after repeated failures the store must serve reads promptly for the whole delay. Reads wait
+// behind the same backlog but don't add to it.
 type backoff struct {
 	started   time.Time     // when the current term began; zero: there is none
 	failures  int           // since the last stable term
@@ -553,7 +563,7 @@ func retryDelay(level int) time.Duration {
 	return least + rand.N(4*least)
 }
 
-// recordStart notes that a term has begun.
+// recordStart records that a term has begun.
 func (b *backoff) recordStart() { b.started = time.Now() }
 
 // recordFailure starts a delay, because a term was lost or could not begin.

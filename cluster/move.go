@@ -10,58 +10,60 @@ import (
 	"time"
 )
 
-// Moves are for evenness alone, so they wait until nothing more urgent is left, and are as few as can be.
+// Rebalancing only evens out the load. It therefore waits until nothing more urgent is left, and makes as few moves as
+// possible.
 const (
-	// quietPeriod is how long nodes must neither have come nor gone before anything moves.
+	// quietPeriod is how long the membership must be unchanged before rebalancing starts.
 	quietPeriod = 2 * time.Second
-	// maxInFlight bounds a node's moves under way.
+	// maxInFlight limits a node's queued and running rebalancing moves.
 	maxInFlight = 256
-	// moveCooldown is how long a resource that was moved stays where it is.
+	// moveCooldown is how long a resource that was moved is exempt from further rebalancing.
 	moveCooldown = 30 * time.Second
-	// balanceRetryDelay is how long a node that has found nothing to give away doesn't look again.
+	// balanceRetryDelay is how long a node waits after it has found no resource to move.
 	balanceRetryDelay = 100 * time.Millisecond
-	// brakeDuration is for how long nothing moves at most after more than half of the nodes have vanished at once: they may
-	// all be back in a moment. What they held is claimed all the same, within the capacity of those left.
+	// brakeDuration is the longest that rebalancing is suspended after more than half of the nodes were lost within a
+	// TTL, since they may return shortly. Failover is not delayed, within the capacity of the remaining nodes.
 	brakeDuration = 30 * time.Second
 
-	bandExact  = 0 // percent of a node's part by which it may be off before anything moves
-	bandUneven = 2 // when resources differ in weight, and not every sum can be made
-	bandChurn  = 5 // while resources come and go, which evens out or undoes itself
+	bandExact  = 0 // percent by which a node's load may differ from its share and still count as even
+	bandUneven = 2 // the same when resources differ in weight, so that not every sum is reachable
+	bandChurn  = 5 // the same while resources are created and removed, which changes the loads anyway
 )
 
-// balanceState is what a node remembers so that it moves no more than it must.
+// balanceState is the view's state for avoiding unnecessary moves.
 type balanceState struct {
-	membersChangedAt Instant // when a node last came, went, or changed what it may be given
-	churnedAt        Instant // when a resource last came or went
-	brakeUntil       Instant // until when the brake is on
-	nodesBefore      int     // nodes there were before they vanished
-	nextScanAt       Instant // when to look again for what to give away
-	exactUntil       Instant // until when even a small imbalance is evened out
+	membersChangedAt Instant // when a node last joined, left or changed what it may hold
+	churnedAt        Instant // when a resource last became active or inactive
+	brakeUntil       Instant // rebalancing is suspended until this time
+	nodesBefore      int     // number of nodes before the loss that set brakeUntil
+	nextScanAt       Instant // no search for resources to move before this time
+	exactUntil       Instant // until this time, even a small imbalance is corrected
 	nodeLosses       []Instant
-	moving           map[*slot]*peer   // own moves decided, of which no record has come yet
+	moving           map[*slot]*peer   // targets of this node's moves that the watch has not confirmed yet
 	movedAt          map[*slot]Instant // resources that another node moved here, and when
-	excluded         map[*slot][]*peer // resources that came here since those nodes can't run them
+	excluded         map[*slot][]*peer // for resources held here, the nodes that can't run them
 }
 
-// transfer is something that this node is to hand off.
+// transfer is a resource that this node should hand off, and its target.
 type transfer struct {
 	slot  *slot
 	to    *peer
 	cause string
 }
 
-// flow is how much weight this node is to give to another.
+// flow is an amount of weight that this node should hand off to another node.
 type flow struct {
 	to     *peer
-	class  *class // nil: of any
+	class  *class // nil: any class
 	weight int64
 	cause  string
 }
 
-// quietAt is when nodes have neither come nor gone for long enough for moves to begin.
+// quietAt returns when the membership will have been unchanged for quietPeriod.
 func (c *balanceState) quietAt() Instant { return c.membersChangedAt.Add(quietPeriod) }
 
-// recordNodeLoss takes in that a node went without leaving, when there were so many.
+// recordNodeLoss records that p disappeared without leaving; nodes is the node count including p. It suspends
+// rebalancing if more than half of the nodes were lost within a TTL.
 func (c *balanceState) recordNodeLoss(now Instant, nodes int, p *peer) {
 	within := now.Add(-time.Duration(p.TTL))
 	c.nodeLosses = append(slices.DeleteFunc(c.nodeLosses, func(t Instant) bool { return t < within }), now)
@@ -71,21 +73,21 @@ func (c *balanceState) recordNodeLoss(now Instant, nodes int, p *peer) {
 	}
 }
 
-// planMoves returns what this node is to begin handing off now so that all bear their parts. inflight is how many of its
-// moves are under way; may tells whether a resource held here can be moved and isn't being moved. Only the one who has
-// too much acts, but all who see the same would have it do the same.
+// planMoves returns the hand-offs that this node should start now to even out the load. inflight is the number of its
+// unfinished moves. canMove reports whether a resource held here is movable and not already moving. Only overloaded
+// nodes act, but all nodes with the same view would compute the same moves.
 func (v *view) planMoves(now Instant, inflight int, canMove func(*slot) bool) (moves []transfer) {
 	me := v.nodes[v.self]
 	if me == nil || !me.acceptsWork() || inflight > maxInFlight/2 || !v.canBalance(now) {
 		return nil
 	}
 	idle := func(s *slot) bool {
-		_, ahead := v.leaseByWatch[s] // answered, and the watch is yet to tell
+		_, ahead := v.leaseByWatch[s] // a response has arrived that the watch has not confirmed yet
 		return !ahead && canMove(s)
 	}
 	for s := range v.balance.moving {
 		if idle(s) {
-			delete(v.balance.moving, s) // it came to nothing
+			delete(v.balance.moving, s) // the move failed or was abandoned
 		}
 	}
 	flows := v.balanceFlows(me, now)
@@ -99,10 +101,11 @@ func (v *view) planMoves(now Instant, inflight int, canMove func(*slot) bool) (m
 	return moves
 }
 
-// canBalance tells whether it is time for moves: nodes stay, all plan alike, and all but a few resources are held.
+// canBalance reports whether rebalancing may run: the membership is stable, all nodes share a planner version, and
+// nearly all resources are held.
 func (v *view) canBalance(now Instant) bool { return v.whyNoMoves(now) == "" }
 
-// whyNoMoves says why it is no time for moves, "" when it is.
+// whyNoMoves returns a human-readable reason why rebalancing must wait, or "" if it may run.
 func (v *view) whyNoMoves(now Instant) string {
 	c := &v.balance
 	if now >= c.brakeUntil || len(v.nodes) >= c.nodesBefore {
@@ -125,7 +128,8 @@ func (v *view) whyNoMoves(now Instant) string {
 	return ""
 }
 
-// balanceFlows returns how much this node is to give to whom. Own moves under way count as done.
+// balanceFlows returns how much weight me should hand off to each other node. This node's unfinished moves count as
+// completed.
 func (v *view) balanceFlows(me *peer, now Instant) []flow {
 	var shares []share
 	for _, p := range v.members {
@@ -148,7 +152,7 @@ func (v *view) balanceFlows(me *peer, now Instant) []flow {
 					sh.home += weight
 				}
 			case s.cameFrom(sh.peer):
-				sh.home -= weight // it is not given back
+				sh.home -= weight // the resource is not returning to its origin
 			}
 		}
 	}
@@ -167,7 +171,8 @@ func (v *view) balanceFlows(me *peer, now Instant) []flow {
 	return append(placing, balancing...)
 }
 
-// sameCandidates tells whether each resource that one of n nodes may be given may be given to all of them.
+// sameCandidates reports whether every class that has preferred nodes has all n of them, so that the nodes are
+// interchangeable.
 func (v *view) sameCandidates(n int) bool {
 	for _, c := range v.classes {
 		if len(c.preferred) != n && len(c.preferred) != 0 {
@@ -177,7 +182,7 @@ func (v *view) sameCandidates(n int) bool {
 	return true
 }
 
-// withinBand tells whether no node is off its part by more than the band.
+// withinBand reports whether every node's load is within bandPercent of its quota.
 func (v *view) withinBand(shares []share, now Instant) bool {
 	for _, sh := range shares {
 		if off := sh.load - sh.quota; max(off, -off)*100 > v.bandPercent(now)*sh.quota {
@@ -187,6 +192,7 @@ func (v *view) withinBand(shares []share, now Instant) bool {
 	return true
 }
 
+// bandPercent returns by how many percent a load may differ from its quota and still count as even.
 func (v *view) bandPercent(now Instant) int64 {
 	switch {
 	case now.Sub(v.balance.churnedAt) < quietPeriod:
@@ -197,11 +203,11 @@ func (v *view) bandPercent(now Instant) int64 {
 	return bandExact
 }
 
-// matchSurplus lays what nodes have too much of end to end, and what others lack along it: whatever lies beside each other
-// goes from the one to the other (the north-west corner rule). Nothing moves twice, and all agree on who gives what to
-// whom.
+// matchSurplus returns the flows from me to the nodes below their quota. It lays all surpluses end to end, lays all
+// deficits alongside, and matches the overlapping intervals (the north-west corner rule). No resource moves twice, and
+// all nodes compute the same flows.
 func matchSurplus(shares []share, me *peer) []flow {
-	var start, end int64 // of what this node has too much of
+	var start, end int64 // interval of this node's surplus
 	for _, sh := range shares {
 		if sh.peer == me {
 			end = start + max(0, sh.load-sh.quota)
@@ -210,7 +216,7 @@ func matchSurplus(shares []share, me *peer) []flow {
 		start += max(0, sh.load-sh.quota)
 	}
 	var flows []flow
-	var from int64 // where what this one lacks begins
+	var from int64 // start of the interval of sh's deficit
 	for _, sh := range shares {
 		to := from + max(0, sh.quota-sh.load)
 		if overlap := min(end, to) - max(start, from); overlap > 0 {
@@ -221,10 +227,12 @@ func matchSurplus(shares []share, me *peer) []flow {
 	return flows
 }
 
-// balanceInPairs evens out nodes that can't all be given the same: whoever bears most gives to the one that bears least
-// and can take some of it, once all have gone to where they belong, until no gap is left that a move would narrow. Ways
-// through a third node would move twice as much for little gain. It leaves in each share its load after placing, and as
-// its quota the load after evening too.
+// balanceInPairs returns the flows from me when nodes are not interchangeable. It first moves misplaced resources
+// (placing). Then the most loaded node repeatedly gives to the least loaded one that can accept some of its resources
+// (balancing), until no move would narrow a difference. Routes through a third node would double the moves for little
+// gain.
+//
+// On return, each share's load is the load after placing, and its quota is the load after balancing.
 func (v *view) balanceInPairs(shares []share, me *peer, now Instant) (placing, balancing []flow) {
 	held := make(map[*peer]map[*class]int64, len(shares))
 	for _, sh := range shares {
@@ -255,8 +263,8 @@ func (v *view) balanceInPairs(shares []share, me *peer, now Instant) (placing, b
 	}
 }
 
-// widestGap returns the two nodes with the widest gap that a move would narrow, of which class, and how much of it. The
-// shares are in the order of their quotas, most first.
+// widestGap returns the indexes of the two nodes with the largest load difference that a move would narrow, and the
+// class and weight to move. w is 0 if there is no such pair. shares must be sorted by weighted quota, descending.
 func widestGap(shares []share, held map[*peer]map[*class]int64, band int64) (from, to int, c *class, w int64) {
 	for i := range shares {
 		for j := len(shares) - 1; j > i; j-- {
@@ -280,9 +288,9 @@ func widestGap(shares []share, held map[*peer]map[*class]int64, band int64) (fro
 	return 0, 0, nil, 0
 }
 
-// placementFlows sends resources that are with a node that may not have them any more, or that they don't prefer, to
-// nodes that they do prefer, as far as these have room. They are where they are because there was no room, or no such
-// node, or because their specs were others.
+// placementFlows returns the flows from me that move misplaced resources to their preferred nodes, as far as those have
+// capacity. It applies the flows of all nodes to shares and held. A resource is misplaced if a preferred node was full
+// or absent when it was claimed, or if its spec has changed.
 func placementFlows(shares []share, held map[*peer]map[*class]int64, me *peer) (flows []flow) {
 	for i := range shares { // in order of id
 		from := &shares[i]
@@ -308,7 +316,7 @@ func placementFlows(shares []share, held map[*peer]map[*class]int64, me *peer) (
 	return flows
 }
 
-// misplacedClasses returns, in order, the classes of which a node holds something though they prefer other nodes.
+// misplacedClasses returns, sorted by name, the classes that p holds although they prefer other nodes.
 func misplacedClasses(p *peer) (classes []*class) {
 	for c := range p.byClass {
 		if c != nil && len(c.preferred) > 0 && !c.prefersNode(p) {
@@ -319,22 +327,21 @@ func misplacedClasses(p *peer) (classes []*class) {
 	return classes
 }
 
-// mayEvenOut tells whether a node may give resources of a class to another to even out their loads: not if the class
-// prefers the first of them.
+// mayEvenOut reports whether rebalancing may move resources of c between the two nodes. It never moves them from a
+// preferred node to one that is not preferred.
 func (c *class) mayEvenOut(from, to *peer) bool {
 	return c.prefersNode(to) || to.canRun(c) && !c.prefersNode(from)
 }
 
-// moveReasons says for people why balancing moves a resource.
+// moveReasons maps the cause of a rebalancing move to a human-readable phrase.
 var moveReasons = map[string]string{
 	CauseBalance: "evens out the load",
 	CauseReturn:  "goes back to where it was before that node left",
 	CausePlace:   "belongs there by what it requires or prefers",
 }
 
-// pickMoves picks resources for the flows, as far as the receivers give credit: those that came from a receiver as it
-// left, then what was moved once already, then the heaviest that fit, and of those the ones held longest, so that what
-// moved lately stays.
+// pickMoves selects up to limit resources for the flows, within each target's credit, and records them in
+// balance.moving. It considers resources in the order of inMovingOrder.
 func (v *view) pickMoves(me *peer, flows []flow, limit int, now Instant, creditOf func(*peer) int, canMove func(*slot) bool) []transfer {
 	for s, at := range v.balance.movedAt {
 		if now.Sub(at) >= moveCooldown || s.holder != me {
@@ -378,8 +385,8 @@ func (v *view) pickMoves(me *peer, flows []flow, limit int, now Instant, creditO
 	return moves
 }
 
-// excludeNodes remembers which nodes can't run a resource that this one holds, so that it isn't given to them to even out
-// the load. A node that starts again, as with another flag, is another peer.
+// excludeNodes records that the named nodes can't run s, so that rebalancing doesn't move it there. A node that
+// restarts, for example with other flags, is a new peer and is no longer excluded.
 func (v *view) excludeNodes(s *slot, nodes []string) {
 	for _, id := range nodes {
 		if p := v.nodes[id]; p != nil {
@@ -388,8 +395,8 @@ func (v *view) excludeNodes(s *slot, nodes []string) {
 	}
 }
 
-// flowFor returns the flow that a resource is to go with, nil when it stays. One that goes back to where it came from
-// need not cool down, and goes nowhere else while it can. To nodes that can't run it, it does not go.
+// flowFor returns the flow that s should join, or nil if s stays. A flow to the resource's origin has priority and
+// ignores the cooldown. Flows to excluded nodes are skipped.
 func flowFor(s *slot, flows []flow, credit map[*peer]int, cooling bool, excluded []*peer) (chosen *flow) {
 	for i := range flows {
 		f := &flows[i]
@@ -405,13 +412,14 @@ func flowFor(s *slot, flows []flow, credit map[*peer]int, cooling bool, excluded
 	return chosen
 }
 
-// inMovingOrder yields what a node holds in the order in which it is given away: the heaviest first, and of those the
-// ones held longest. When all weigh the same, that is the order in which they came to this node, and they are listed in
-// it. Sorting 100,000 for the sake of a few hundred takes longer than moving those, and even a heap of them is built
-// only so often that it takes a quarter of the time.
+// inMovingOrder yields the resources of me in the order in which they should be moved.
 //
-// Guests come first: those that a receiver had before it left, since nothing moves again for them, then other nodes',
-// which have moved once and settle with the second time. So a rolling restart moves nothing more than twice.
+// Guests, the resources that have an origin, come first: those that can return to their origin, and then the others,
+// which settle after their second move. So a rolling restart moves no resource more than twice.
+//
+// The rest follow by descending weight, and then longest held first, so that recently moved resources stay. With equal
+// weights that is already the order of peer.held. Sorting 100,000 resources takes longer than moving a few hundred, so
+// a heap is used, and nextScanAt limits building it to a quarter of the time.
 func (v *view) inMovingOrder(me *peer, flows []flow, now Instant) iter.Seq[*slot] {
 	if me.guests > 0 {
 		v.balance.nextScanAt = now.Add(4 * planCost * time.Duration(me.held.n))
@@ -427,7 +435,7 @@ func (v *view) inMovingOrder(me *peer, flows []flow, now Instant) iter.Seq[*slot
 	return v.heaviestHeld(me, now)
 }
 
-// guestSlots returns what a node holds that has an origin, those first that go with a flow to theirs.
+// guestSlots returns the resources of me that have an origin, starting with those whose origin is the target of a flow.
 func guestSlots(me *peer, flows []flow) []*slot {
 	var back, other []*slot
 	for s := range me.held.all() {
@@ -442,7 +450,7 @@ func guestSlots(me *peer, flows []flow) []*slot {
 	return append(back, other...)
 }
 
-// heaviestHeld is inMovingOrder without regard to origins.
+// heaviestHeld yields the resources of me by descending weight, and then longest held first.
 func (v *view) heaviestHeld(me *peer, now Instant) iter.Seq[*slot] {
 	if len(v.weights) <= 1 && me.id == v.self {
 		return me.held.all()
@@ -459,7 +467,7 @@ func (v *view) heaviestHeld(me *peer, now Instant) iter.Seq[*slot] {
 	}
 }
 
-// slotHeap is a heap.
+// slotHeap is a heap of slots, ordered by descending weight and then by the age of the claim.
 type slotHeap []*slot
 
 func (h slotHeap) Len() int { return len(h) }
@@ -470,10 +478,10 @@ func (h slotHeap) Less(i, j int) bool {
 	return cmp.Or(cmp.Compare(h[j].weight, h[i].weight), cmp.Compare(h[i].claimRev, h[j].claimRev), h[i].key.Compare(h[j].key)) < 0
 }
 
-// Push is for package heap.
+// Push implements heap.Interface.
 func (h *slotHeap) Push(x any) { *h = append(*h, x.(*slot)) }
 
-// Pop is for package heap.
+// Pop implements heap.Interface.
 func (h *slotHeap) Pop() any {
 	last := len(*h) - 1
 	s := (*h)[last]
@@ -481,10 +489,10 @@ func (h *slotHeap) Pop() any {
 	return s
 }
 
-// credit returns how many more claims this node may put on a node's present intake lease, besides those it has under
-// way: its part, among all who may, of what the lease still takes. Parts of less than one are rounded up, or nobody
-// could; the quota is then overdrawn by no more than the nodes there are. It is 0 for a node whose intake lease has
-// been found gone, until it names another: each try would stop a runner for nothing.
+// credit returns how many claims this node may have in flight to p's current intake lease. That is an equal share,
+// among all other nodes, of the lease's remaining quota. A share below one is rounded up so that hand-offs can proceed,
+// which exceeds the quota by at most the number of nodes. The credit is 0 while p's intake lease is known to be gone,
+// because each attempt would stop a runner needlessly.
 func (v *view) credit(p *peer) int {
 	left := p.Intake.Quota - p.onIntake
 	if left <= 0 || p.intakeGoneRev == p.rev {
@@ -493,38 +501,39 @@ func (v *view) credit(p *peer) int {
 	return max(1, left/max(1, len(v.members)-1))
 }
 
-// What was chosen above, or has to go because this node is emptied, begins to move as there is room for it.
+// Moves chosen for rebalancing, a trial or an evacuation are queued, and start when their target has credit.
 
 const (
-	// maxMoving is how many resources a node has between two holders at once.
+	// maxMoving limits how many of a node's resources are between two holders at the same time.
 	maxMoving = 256
-	// writeProofTTL is how long after a guarded write got through a runner may be stopped for a move. A node that can't
-	// write would stop it for nothing.
+	// writeProofTTL is how recently a write must have succeeded for a runner to be stopped for a move. A node that
+	// can't write would stop it needlessly.
 	writeProofTTL = 3 * time.Second
-	// moveDecisionTTL is for how long a move that is to even out the load may wait: what it was decided from is old then.
+	// moveDecisionTTL is how long a move may stay queued, except in an evacuation. After that the decision is out of
+	// date.
 	moveDecisionTTL = 10 * time.Second
 )
 
-// move is one hand-off by this node, from the decision until the view shows it done or nothing came of it. While its
-// hold names another move, or none, nothing comes of it.
+// move is one hand-off by this node, from the decision until the view shows it completed. It is cancelled once
+// hold.move no longer points to it.
 type move struct {
 	hold      *hold
 	to        *peer
 	cause     string // one of the Cause constants
 	decidedAt Instant
-	begun     bool  // the runner is to stop, and then the claim goes
-	landedRev int64 // revision of the claim at the next holder; 0: it isn't there yet
+	begun     bool  // the runner is being stopped, after which the claim is handed off
+	landedRev int64 // revision of the claim at the target; 0: not handed off yet
 }
 
-// moveQueue are all of a term.
+// moveQueue holds the moves of one term.
 type moveQueue struct {
-	waiting        map[*peer][]*move // to begin, by target
-	begun          []*move           // they take up their targets' credit until the view counts them there
-	evacuating     bool              // everything is to go to others
-	nextRetargetAt Instant           // when it is next asked where to
+	waiting        map[*peer][]*move // moves that have not begun, by target
+	begun          []*move           // these use their target's credit until the view counts them there
+	evacuating     bool              // the node is handing off all of its resources
+	nextRetargetAt Instant           // when an evacuation next calls retargetMoves
 }
 
-// rebalance asks the plan what this node should give away.
+// rebalance queues the moves that planMoves returns.
 func (l *Loop) rebalance(now Instant) {
 	if l.leaving || !l.planned {
 		return
@@ -548,15 +557,14 @@ func (l *Loop) rebalance(now Instant) {
 	}
 }
 
-// queueMove has a resource moved as soon as there is room for it.
+// queueMove queues m until beginMoves can start it.
 func (l *Loop) queueMove(m move) {
 	m.hold.move = &m
 	l.moves.waiting[m.to] = append(l.moves.waiting[m.to], &m)
 }
 
-// beginMoves begins no more moves at once than can be under way and than their targets have credit for: a resource
-// waits with its runner going, not without one. What can begin is at the front of its queue, so a turn doesn't look at
-// the rest.
+// beginMoves starts queued moves, up to maxMoving and each target's credit, and drops obsolete ones. A queued resource
+// keeps running, so waiting causes no downtime. Only the front of each queue is examined.
 func (l *Loop) beginMoves(now Instant) {
 	m := &l.moves
 	m.begun = slices.DeleteFunc(m.begun, func(b *move) bool {
@@ -600,7 +608,7 @@ func (l *Loop) beginMoves(now Instant) {
 	}
 }
 
-// countInFlight counts the resources between two holders.
+// countInFlight counts the moves that have begun and not landed.
 func (m *moveQueue) countInFlight() (n int) {
 	for _, b := range m.begun {
 		if b.landedRev == 0 {
@@ -610,7 +618,7 @@ func (m *moveQueue) countInFlight() (n int) {
 	return n
 }
 
-// countTo counts the moves that take up a node's credit.
+// countTo counts the moves that use credit of the given node.
 func (m *moveQueue) countTo(to *peer) (n int) {
 	for _, b := range m.begun {
 		if b.to == to {
@@ -620,9 +628,9 @@ func (m *moveQueue) countTo(to *peer) (n int) {
 	return n
 }
 
-// retargetMoves has all that can go elsewhere go to its target while this node is emptied, and takes back what has not
-// begun once it isn't any more. What has no runner is looked at again: to whom it is to go, and whether at all, changes
-// without a word about the resource itself.
+// retargetMoves queues a move to its target for every hold while this node is evacuating, and cancels the moves that
+// have not begun once it no longer is. Holds without a runner are marked dirty, because their target can change without
+// any record about the resource itself.
 func (l *Loop) retargetMoves(now Instant) {
 	cause := CauseDrain
 	if l.leaving {
@@ -643,14 +651,14 @@ func (l *Loop) retargetMoves(now Instant) {
 	}
 }
 
-// waitsForMove tells whether a resource is to be handed off, as all that this node holds, and can be soon. While its
-// target takes nothing it would wait for long, and without a runner.
+// waitsForMove reports whether h will be handed off soon as part of an evacuation, so that starting it is pointless. It
+// returns false while the target has no credit, because the resource would be down for long.
 func (l *Loop) waitsForMove(h *hold) bool {
 	to := h.slot.target
 	return to != nil && l.isEvacuating() && l.view.credit(to) > 0
 }
 
-// probeWrites makes a write that harms nothing, to see whether writes get through.
+// probeWrites makes a harmless write to find out whether the store accepts writes.
 func (l *Loop) probeWrites() {
 	if l.probing || l.cfg.Clock() < l.requestRetryAt {
 		return
@@ -669,17 +677,19 @@ func (l *Loop) probeWrites() {
 	})
 }
 
-// Every move costs a gap and a login. So loads are made exact only after a node has joined or was uncordoned, and
+// Every move costs downtime and a reconnect. So loads are made exact only after a node has joined or was uncordoned, or
 // after they have drifted beyond a tolerance. The load that trials shift is never evened out.
 const (
 	// A node may be off its share by tolerancePercent of it, or by toleranceResources of average weight.
 	tolerancePercent   = 10
 	toleranceResources = 2
-	// exactBalancePeriod is how long exact loads are pursued after the last reason or move. With weights, they may be impossible.
+	// exactBalancePeriod is how long exact loads are pursued after the last trigger or move. With weights, they may be
+	// impossible.
 	exactBalancePeriod = 2 * moveCooldown
 )
 
-// startExactBalance starts to make the loads exact, as they are now: earlier trials count no longer.
+// startExactBalance starts a period in which even a small imbalance is corrected. It forgets the load shifted by
+// earlier trials.
 func (v *view) startExactBalance(now Instant) {
 	v.balance.exactUntil = now.Add(exactBalancePeriod)
 	for _, p := range v.members {
@@ -701,8 +711,8 @@ func (v *view) shareOf(p *peer) share {
 	return sh
 }
 
-// shouldBalance reports whether moves are to bring the shares to their quotas, and updates calm.exactUntil. even says
-// that the shares are as near to their quotas as they need to get.
+// shouldBalance reports whether moves should bring the shares to their quotas, and updates balance.exactUntil. even
+// means that the shares are already close enough to their quotas.
 func (v *view) shouldBalance(shares []share, even bool, now Instant) bool {
 	switch {
 	case even && v.bandPercent(now) != bandChurn:
@@ -715,7 +725,7 @@ func (v *view) shouldBalance(shares []share, even bool, now Instant) bool {
 }
 
 // withinTolerance reports whether every node is near its quota, with or without the load that trials have shifted. New
-// resources go by the real loads, so they undo that shift over time.
+// resources are placed by the real loads, so they undo that shift over time.
 func withinTolerance(shares []share) bool {
 	var load, held int64
 	for _, sh := range shares {

@@ -9,18 +9,18 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// planners are the versions of the rules below, with every constant in them, that this node can plan by. Nodes agree on
-// targets only if they plan alike, so whatever changes a target needs a new version; the last one stays, for as long as
-// nodes are being replaced one by one.
+// planners lists the planner versions that this node supports. A version covers the rules in this file, including every
+// constant. Nodes agree on targets only if they use the same version, so any change that affects a target needs a new
+// one. The previous version stays, for rolling upgrades.
 var planners = []int{1, 2}
 
-// zonesSince is the version from which zones and preferences count. Before, the cluster is one zone.
+// zonesSince is the first planner version that considers zones and preferences. Earlier versions treat the cluster as
+// one zone.
 const zonesSince = 2
 
-// bestTarget returns who is to have a resource that has just become homeless: of those who may have it and have room,
-// the node with the least load for its weight; among equals one of the zone with the least load for its weight; then
-// the first by rendezvous hash, so that equal nodes get equal parts. Nodes that the class prefers come before all
-// others. It is nil when nobody has room.
+// bestTarget returns the target for a resource that has just become unassigned, or nil if no candidate has capacity.
+// Preferred nodes come before all others. Among them it picks the node with the least load for its weight, then the
+// zone with the least load for its weight, and then the first by rendezvous hash, so that equal nodes get equal shares.
 func bestTarget(s *slot) *peer {
 	p := lightestOf(s, s.class.preferred)
 	if p == nil && len(s.class.preferred) < len(s.class.candidates) {
@@ -29,7 +29,7 @@ func bestTarget(s *slot) *peer {
 	return p
 }
 
-// lightestOf chooses among some of the nodes.
+// lightestOf returns the least loaded of the given nodes that has capacity for s, or nil.
 func lightestOf(s *slot, among []*peer) *peer {
 	var best *peer
 	for _, p := range among {
@@ -40,15 +40,15 @@ func lightestOf(s *slot, among []*peer) *peer {
 	return best
 }
 
-// isLighter tells whether a would bear less than b for its weight, were it given the slot, or would as much and its zone
-// less.
+// isLighter reports whether a is a better target for s than b: by weighted load including s, then by the zone's
+// weighted load, and then by rendezvous hash.
 func isLighter(s *slot, a, b *peer) bool {
 	w := int64(s.weight)
 	if c := cmp.Compare((a.load+w)*b.Weight, (b.load+w)*a.Weight); c != 0 {
 		return c < 0
 	}
 	if a.zone != b.zone {
-		// Halfway to the next unit is what gives zones of all sizes their parts (Webster, 1832).
+		// Comparing at half a unit gives zones of all sizes proportional shares (Webster's method, 1832).
 		if c := cmp.Compare((2*a.zone.load+w)*b.zone.weight, (2*b.zone.load+w)*a.zone.weight); c != 0 {
 			return c < 0
 		}
@@ -56,8 +56,8 @@ func isLighter(s *slot, a, b *peer) bool {
 	return rendezvous(s, a) > rendezvous(s, b)
 }
 
-// rendezvous is the rank that a node has for a resource: highest random weight (Thaler and Ravishankar, 1998), from the
-// xxhash of both, mixed as in splitmix64. Weaker hashes of short ids gave one of three nodes everything.
+// rendezvous returns the score of p for s by highest random weight hashing (Thaler and Ravishankar, 1998). It mixes the
+// xxhashes of both as splitmix64 does. Weaker hashes of short ids gave all resources to one of three nodes.
 func rendezvous(s *slot, p *peer) uint64 {
 	x := s.hash ^ p.hash
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
@@ -65,8 +65,8 @@ func rendezvous(s *slot, p *peer) uint64 {
 	return x ^ x>>31
 }
 
-// sortEntry is a slot with what it is sorted by. What is compared lies side by side: a million slots all over memory
-// would take ten times as long.
+// sortEntry is a slot with a copy of its sort keys, for memory locality. Sorting a million slots through pointers would
+// take ten times as long.
 type sortEntry struct {
 	class  *class
 	hash   uint64
@@ -74,7 +74,7 @@ type sortEntry struct {
 	slot   *slot
 }
 
-// heaviestFirst orders slots in a way that all nodes agree on: large ones first, since small ones fit anywhere.
+// heaviestFirst orders slots deterministically by descending weight, since light ones fit anywhere.
 func heaviestFirst(a, b sortEntry) int {
 	switch {
 	case a.weight != b.weight:
@@ -85,7 +85,8 @@ func heaviestFirst(a, b sortEntry) int {
 	return a.slot.key.Compare(b.slot.key)
 }
 
-// mostConstrainedFirst is the order in which targets are chosen anew: by class, the choosiest first, then the heaviest first.
+// mostConstrainedFirst is the order for assigning targets: classes with the fewest preferred nodes first, and within a
+// class by heaviestFirst.
 func mostConstrainedFirst(a, b sortEntry) int {
 	if a.class != b.class {
 		return cmp.Or(cmp.Compare(len(a.class.preferred), len(b.class.preferred)), cmp.Compare(a.class.name, b.class.name))
@@ -93,7 +94,7 @@ func mostConstrainedFirst(a, b sortEntry) int {
 	return heaviestFirst(a, b)
 }
 
-// sortSlots sorts by heaviestFirst or choosiestFirst.
+// sortSlots sorts slots by compare, which is heaviestFirst or mostConstrainedFirst.
 func sortSlots(slots []*slot, compare func(a, b sortEntry) int) {
 	entries := make([]sortEntry, len(slots))
 	for i, s := range slots {
@@ -105,14 +106,14 @@ func sortSlots(slots []*slot, compare func(a, b sortEntry) int) {
 	}
 }
 
-// assignTargets chooses targets for homeless slots that have none, from the loads of their peers and nothing else: in what
-// order they became homeless, and what came before, doesn't matter. Each class is spread over the nodes that may have
-// it so that their loads come to one level, the class with the fewest such nodes first; which slot goes where within
-// these quotas is by rendezvous hash. Who plans again when a part of the plan has been carried out gets the same for
-// the rest (as long as classes don't overlap). Choosing a node for one slot after the other would change half of it
-// each time.
+// assignTargets chooses targets for unassigned slots that have none. The result depends only on the slots and the
+// peers' loads, not on history. Each class gets quotas that bring the loads of its nodes to one level, and rendezvous
+// hashing assigns the slots within these quotas. Replanning after part of a plan was executed gives the same targets
+// for the rest, unless classes overlap. Choosing a node for one slot at a time would change half of the targets each
+// time.
 //
-// The slots are sorted by choosiestFirst. aim gives a slot its target, and the target its load.
+// slots must be sorted by mostConstrainedFirst. setTarget must set a slot's target and add its weight to the target's
+// load.
 func assignTargets(slots []*slot, setTarget func(*slot, *peer)) {
 	for len(slots) > 0 {
 		n := sort.Search(len(slots), func(i int) bool { return slots[i].class != slots[0].class })
@@ -121,7 +122,7 @@ func assignTargets(slots []*slot, setTarget func(*slot, *peer)) {
 	}
 }
 
-// spreadClass gives the slots of one class to those who may have them.
+// spreadClass assigns targets to slots that all have the same class.
 func spreadClass(slots []*slot, setTarget func(*slot, *peer)) {
 	var sum int64
 	for _, s := range slots {
@@ -148,38 +149,39 @@ func spreadClass(slots []*slot, setTarget func(*slot, *peer)) {
 		if best != nil {
 			best.quota -= w
 			setTarget(s, best.peer)
-		} else if p := bestTarget(s); p != nil { // the quotas are used up by rounding, but there is room
+		} else if p := bestTarget(s); p != nil { // rounding has used up the quotas, but there is capacity
 			setTarget(s, p)
 		}
 	}
 }
 
-// share is what a node has of a load and what it is to have.
+// share holds a node's current load and its computed quota.
 type share struct {
 	peer  *peer
 	load  int64
-	room  int64 // the most that it can bear
-	home  int64 // what it would have if everybody were given back what they had before they left
-	lent  int64 // the part of load that is elsewhere on trial; negative: it has more than load
+	room  int64 // the node's capacity
+	home  int64 // the load if every resource returned to its origin
+	lent  int64 // the amount of load that trials have moved away; negative if they moved more here
 	quota int64
 }
 
-// steps is how many levels there are to a unit of load by weight: so many that no step raises a node by more than 1.
+// levelsPerUnit is the number of levels per unit of weighted load. It is large enough that one level raises no node's
+// load by more than 1.
 const levelsPerUnit = MaxWeight
 
-// maxLoad returns what the node can get to when k more is shared out.
+// maxLoad returns the highest load that the node can reach when k more units are distributed.
 func (sh *share) maxLoad(k int64) int64 { return min(sh.room, sh.load+k) }
 
-// riseTo returns by how much a node is to rise for its load by weight to reach a level, when k is shared out.
+// riseTo returns how much load the node needs to reach the given level of weighted load, when k units are distributed.
 func (sh *share) riseTo(level, k int64) int64 {
 	reach := sh.maxLoad(k)
-	if level <= reach*levelsPerUnit/sh.peer.Weight { // else it is reached, and the product below might overflow
+	if level <= reach*levelsPerUnit/sh.peer.Weight { // otherwise maxLoad is the limit, and the product below might overflow
 		reach = min(reach, level*sh.peer.Weight/levelsPerUnit)
 	}
 	return max(0, reach-sh.load)
 }
 
-// highestLevel returns the highest level to which the nodes can rise with k more in all.
+// highestLevel returns the highest level that the nodes can reach with k more units in total.
 func highestLevel(shares []share, k int64) int64 {
 	top := 1
 	for i := range shares {
@@ -194,9 +196,9 @@ func highestLevel(shares []share, k int64) int64 {
 	}))
 }
 
-// fillQuotas sets quotas that sum up to k, or to all the room there is, and bring the loads to one level as far as that is
-// possible by adding. What rounding leaves over goes, one each, to those whom the next step of the level would raise;
-// who is above the level already counts for its zone.
+// fillQuotas sets quotas of additional load that sum to k, or to the total free capacity, and level the loads as far as
+// adding can. Units left by rounding go, one each, to the nodes that the next level would raise. A node already above
+// the level counts as having received one for its zone.
 func fillQuotas(shares []share, k int64) {
 	level, left := highestLevel(shares, k), k
 	for i := range shares {
@@ -215,13 +217,13 @@ func fillQuotas(shares []share, k int64) {
 	spare.distribute(left)
 }
 
-// divideLoad sets the quotas of nodes that are to share all their load by weight, within their room. What rounding leaves
-// over goes, one each, over the zones, and within a zone first to those that have more than their part already, so that
-// nothing moves for it. Before those come who would have more if everybody were given back what they had: else some of
-// that would have to stay where it is, and move again and again, as nodes are restarted one after the other.
+// divideLoad sets quotas that divide the nodes' total load by weight, within their capacities. Units left by rounding
+// are spread over the zones, one per node. Within a zone they go first to nodes whose home load exceeds their share;
+// otherwise resources could not return to their origin and would move repeatedly in a rolling restart. Next come nodes
+// whose load already exceeds their share, so that nothing has to move.
 //
-// Who has more than its part is decided by the part rounded down. The quota grows while this goes on, and by it two
-// pairs of nodes would hand the same resources to and fro for ever.
+// Both comparisons use the share rounded down. The quota grows during distribution, and comparing with it would make
+// two pairs of nodes exchange the same resources forever.
 func divideLoad(shares []share) {
 	var all int64
 	empty := slices.Clone(shares)
@@ -247,30 +249,30 @@ func divideLoad(shares []share) {
 	spare.distribute(left)
 }
 
-// zone is the nodes of one zone that may be given something. How much a zone is to bear is the sum of what its nodes
-// are to, so that no node bears more for standing in a small one; what is decided by zone is who bears what doesn't
-// come out even, and who of equals is next.
+// zone sums the load and weight of one zone's nodes that accept work. A zone's share is the sum of its nodes' shares,
+// so a node in a small zone gets no extra load. Zones only decide rounding remainders and ties.
 type zone struct {
 	load   int64
 	weight int64
 }
 
-// leftovers deals out the single units of load that rounding has left over.
+// leftovers distributes the single units of load that rounding has left over.
 type leftovers struct {
 	zones []*zoneShare
-	size  int64 // of all zones
+	size  int64 // sum of the zones' sizes
 	got   int64
 }
 
-// zoneShare is what leftovers knows of a zone.
+// zoneShare is one zone's state in leftovers.
 type zoneShare struct {
 	zone  *zone
-	first []*share // that may have a unit, and have it in fact: giving it to them moves nothing
-	other []*share // that may have one
-	size  int64    // how many these are, with those that have one already
-	got   int64    // how many have one
+	first []*share // candidates that already hold the extra unit, so that giving it to them moves nothing
+	other []*share // the other candidates
+	size  int64    // number of candidates, plus the nodes that already have a unit
+	got   int64    // number of nodes that have a unit
 }
 
+// zoneShareOf counts a share in the size of its zone and returns that zone's state, creating it if necessary.
 func (s *leftovers) zoneShareOf(of *share) *zoneShare {
 	s.size++
 	for _, c := range s.zones {
@@ -284,7 +286,7 @@ func (s *leftovers) zoneShareOf(of *share) *zoneShare {
 	return c
 }
 
-// addCandidate adds a share to which a unit may be given.
+// addCandidate adds a share that may receive a unit, with priority if first is set.
 func (s *leftovers) addCandidate(sh *share, first bool) {
 	if c := s.zoneShareOf(sh); first {
 		c.first = append(c.first, sh)
@@ -293,15 +295,15 @@ func (s *leftovers) addCandidate(sh *share, first bool) {
 	}
 }
 
-// addSatisfied adds a share that has one more than its part already.
+// addSatisfied adds a share that already has an extra unit.
 func (s *leftovers) addSatisfied(sh *share) {
 	s.zoneShareOf(sh).got++
 	s.got++
 }
 
-// distribute gives so many units out, one to a share at the most: to each zone as many as its size calls for, rounded up
-// or down. Of two that could be rounded up it is the one in which nothing moves for it, then the one that is nearer to
-// it, then the one named first. Within a zone it goes by the order named.
+// distribute adds the given number of units to the candidates' quotas, at most one each. Every zone gets a number
+// proportional to its size, rounded up or down. Within a zone, candidates are served in the order in which they were
+// added.
 func (s *leftovers) distribute(units int64) {
 	all := s.got + units
 	for ; units > 0; units-- {
@@ -318,8 +320,10 @@ func (s *leftovers) distribute(units int64) {
 	}
 }
 
+// ranksBefore reports whether zone a should get the next unit before b, when all units are distributed in total. It
+// compares urgency, then whether the unit would need no move, and then the deficit.
 func (s *leftovers) ranksBefore(a, b *zoneShare, all int64) bool {
-	lackA, lackB := all*a.size-s.size*a.got, all*b.size-s.size*b.got // in parts of a unit, as many as there are shares
+	lackA, lackB := all*a.size-s.size*a.got, all*b.size-s.size*b.got // in units of 1/s.size
 	if a, b := s.urgency(lackA), s.urgency(lackB); a != b {
 		return a > b
 	}
@@ -329,8 +333,8 @@ func (s *leftovers) ranksBefore(a, b *zoneShare, all int64) bool {
 	return lackA > lackB
 }
 
-// urgency tells how much a zone needs a unit: 2 when it lacks a whole one, 1 when it may be rounded up, 0 when it has
-// its part.
+// urgency classifies a zone's deficit: 2 if it lacks a whole unit, 1 if its share may be rounded up, and 0 if it has
+// its share.
 func (s *leftovers) urgency(lack int64) int {
 	switch {
 	case lack >= s.size:
@@ -341,7 +345,7 @@ func (s *leftovers) urgency(lack int64) int {
 	return 0
 }
 
-// popShare chooses the next share of the zone.
+// popShare removes and returns the zone's next candidate, and counts its unit.
 func (c *zoneShare) popShare() *share {
 	from := &c.other
 	if len(c.first) > 0 {
@@ -352,10 +356,10 @@ func (c *zoneShare) popShare() *share {
 	return sh
 }
 
-// setID gives the peer its node's id.
+// setID sets the peer's id and the hashes derived from it.
 func (p *peer) setID(id string) { p.id, p.hash, p.marker = id, xxhash.Sum64String(id), markerOf(id) }
 
-// addLoad adds to what the node bears, and its zone with it.
+// addLoad adds weight to the load of the node and of its zone.
 func (p *peer) addLoad(weight int64) {
 	p.load += weight
 	if p.zone != nil {
@@ -363,7 +367,7 @@ func (p *peer) addLoad(weight int64) {
 	}
 }
 
-// loadWithout is what the node bears without a resource that it may hold, or that may be targeted at it.
+// loadWithout returns the node's load excluding s, which it may hold or be the target of.
 func (p *peer) loadWithout(s *slot) int64 {
 	if s.target == p || s.holder == p {
 		return p.load - int64(s.weight)
@@ -371,24 +375,25 @@ func (p *peer) loadWithout(s *slot) int64 {
 	return p.load
 }
 
-// isPresent tells whether the node's key is there.
+// isPresent reports whether the node's key exists and its term is not over.
 func (p *peer) isPresent() bool { return p.rev != 0 }
 
-// isStaying tells whether what the node holds may stay with it.
+// isStaying reports whether the node retains its resources: it is present, and neither leaving nor draining.
 func (p *peer) isStaying() bool { return p.isPresent() && !p.Leaving && !p.draining }
 
-// acceptsWork tells whether the node may be given anything, by the version of the planner in force.
+// acceptsWork reports whether the node may receive resources: it is staying, not cordoned, and supports the planner
+// version in use.
 func (p *peer) acceptsWork() bool { return p.isStaying() && !p.cordoned && p.sharesPlanner }
 
-// runsKind tells whether the node runs the kind of a class.
+// runsKind reports whether the node has a runner for the kind of c.
 func (p *peer) runsKind(c *class) bool { return slices.Contains(p.Kinds, c.kind) }
 
-// canRun tells whether the node may be given resources of a class, room apart.
+// canRun reports whether the node may receive resources of c, ignoring capacity.
 func (p *peer) canRun(c *class) bool {
 	return p.acceptsWork() && p.runsKind(c) && p.countLabels(c.requires) == len(c.requires)
 }
 
-// countLabels returns how many of some labels the node has.
+// countLabels returns how many of the given labels the node has with the same value.
 func (p *peer) countLabels(labels map[string]string) (n int) {
 	for label, value := range labels {
 		if has, ok := p.label(label); ok && has == value {
@@ -398,7 +403,7 @@ func (p *peer) countLabels(labels map[string]string) (n int) {
 	return n
 }
 
-// label returns a label of the node. Its zone and its id are labels without being written twice.
+// label returns the value of one of the node's labels. The labels "node" and "zone" are implicit.
 func (p *peer) label(name string) (string, bool) {
 	switch name {
 	case "node":
@@ -412,7 +417,8 @@ func (p *peer) label(name string) (string, bool) {
 
 func byID(a, b *peer) int { return cmp.Or(cmp.Compare(a.id, b.id), cmp.Compare(a.Term, b.Term)) }
 
-// updateMembers works out anew who is there, by which rules they plan, and who may be given what.
+// updateMembers recomputes everything that depends on the membership: the sorted members, the planner version, the
+// common formats, the zones and each class's candidates.
 func (v *view) updateMembers() {
 	v.members = slices.SortedFunc(maps.Values(v.nodes), byID)
 	v.version = v.commonPlanner()
@@ -438,8 +444,8 @@ func (v *view) updateMembers() {
 	}
 }
 
-// commonPlanner returns the version of the planner that most nodes know, of those that this one knows, and of several
-// the newest: the highest that all share, if there is one.
+// commonPlanner returns the planner version that the most nodes support, among those that this node supports. Ties go
+// to the newest.
 func (v *view) commonPlanner() (best int) {
 	most := -1
 	for _, version := range slices.Sorted(slices.Values(v.planners)) {
@@ -456,8 +462,8 @@ func (v *view) commonPlanner() (best int) {
 	return best
 }
 
-// allPlanAlike tells whether all nodes know the version of the planner in force. While they don't, this node chooses
-// targets only among those who do, and moves nothing.
+// allPlanAlike reports whether all nodes support the planner version in use. While they don't, this node picks targets
+// only among those that do, and doesn't rebalance.
 func (v *view) allPlanAlike() bool {
 	for _, p := range v.members {
 		if !p.sharesPlanner {
@@ -467,7 +473,7 @@ func (v *view) allPlanAlike() bool {
 	return true
 }
 
-// findCandidates finds which nodes may be given resources of a class, and which of them it prefers.
+// findCandidates recomputes c.candidates and c.preferred.
 func (v *view) findCandidates(c *class) {
 	c.candidates, c.preferred = nil, nil
 	most := 0
@@ -489,13 +495,13 @@ func (v *view) findCandidates(c *class) {
 	}
 }
 
-// prefersNode tells whether a node is among those that get resources of the class first.
+// prefersNode reports whether p is one of the class's preferred nodes.
 func (c *class) prefersNode(p *peer) bool { return slices.Contains(c.preferred, p) }
 
-// formatLabels writes labels in order, each behind a mark.
+// formatLabels returns the labels as sorted name=value pairs, each preceded by prefix.
 func formatLabels(prefix string, labels map[string]string) (text string) {
 	if len(labels) == 0 {
-		return "" // as of most resources, and even to sort nothing makes garbage
+		return "" // the common case; even sorting an empty map allocates
 	}
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
 		text += prefix + label + "=" + labels[label]

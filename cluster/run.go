@@ -14,70 +14,73 @@ import (
 
 // Runner runs the resources of one kind. A node calls its methods concurrently, for many resources.
 type Runner interface {
-	// Check says what is wrong with a spec, before anything is stopped for it. It runs beside the node's loop: a
-	// panic refuses the spec, and so does a call that takes over five seconds, until it returns. An error that
-	// IsOverlooked tells of refuses a spec when it is put; one that has run goes on, and the error is told as a
-	// warning.
+	// Check validates a spec before any run is stopped for it. It is called outside the node's loop. A panic rejects
+	// the spec, and so does a call that takes over five seconds, until it returns. An error for which IsOverlooked is
+	// true rejects a newly put spec, but is only a warning for a spec that has already run.
 	Check(spec json.RawMessage) error
 
-	// Run holds one resource until ctx ends, then returns promptly: within the stop budget everything that it started
-	// must have ended. context.Cause(ctx) tells why. ctx.Err() asks the clock: whoever calls it before each write sends
-	// nothing after trust has ended, even in a process that has just been woken up. A nil return while ctx lives means
-	// that the work is done; Permanent(err), that no node can do it until the spec changes; any other error, that it is
-	// to be tried again after a while, under a new epoch.
+	// Run runs one resource until ctx ends, and then returns promptly: everything that it started must have stopped
+	// within the stop budget. context.Cause(ctx) gives the reason. ctx.Err checks the clock, so a runner that calls it
+	// before each write sends nothing after trust has ended, even if the process was just resumed.
+	//
+	// While ctx is live, returning nil means that the work is done, and Permanent(err) that no node can do it until the
+	// spec changes. Any other error causes a retry after a backoff, under a new epoch.
 	Run(ctx context.Context, c Claim) error
 }
 
-// Claim is what a runner is given: the resource, and the right to hold it.
+// Claim is a runner's input: the resource and the right to hold it.
 type Claim struct {
 	Key  Key
-	Spec json.RawMessage // passed Check
-	// SpecRev is when the spec was put: one that was put again since, though it may say the same, has a greater one.
+	Spec json.RawMessage // has passed Check
+	// SpecRev is the revision at which the spec was put. Putting an identical spec again increases it.
 	SpecRev int64
-	// Epoch is the fencing token: strictly increasing per resource, used for one run only. Pass it on
-	// to whoever can refuse an older one.
+	// Epoch is the fencing token. It increases strictly per resource and is used for only one run. Pass it to any
+	// system that can reject older tokens.
 	Epoch int64
 	Node  string // the holder: this node
-	// Held ends, at the latest, with the right to hold: when the claim is lost or its lease no longer trusted. When the
-	// resource is to move, to change or to go, ctx ends and Held goes on until Run returns, for which that waits: what
-	// has been begun and must not be cut off, such as a request that was sent and not answered yet, may be finished
-	// under it. Its Err asks the clock, as that of ctx.
+	// Held ends no later than the right to hold the resource: when the claim is lost or its lease is no longer trusted.
+	// When the resource is moved, changed or removed, only Run's ctx ends. Held lasts until Run returns, and the change
+	// waits for that. Use it to finish work that must not be interrupted, such as a request that awaits its response.
+	// Its Err checks the clock, like that of ctx.
 	Held context.Context
-	// Change is how the claim came, one of the Change constants; new means that nobody is known to have run the
-	// resource before.
+	// Change is how the claim was obtained, one of the Change constants. ChangeNew means that there is no known earlier
+	// run.
 	Change string
-	// LastRun is when the run before this one ended, here or elsewhere; or until when it had passed on all that came in,
-	// if it has said so (Condition.Complete). At a takeover it is when that run was last known to go on, which may be up
-	// to a TTL early. It goes by the wall clock of the node that handed it off. Zero: not known.
+	// LastRun is when the previous run ended, on any node. If that run reported Condition.Complete, it is that time
+	// instead. After a takeover it is when the run was last known to be active, which may be up to a TTL early. After a
+	// hand-off it is by the previous holder's wall clock. It is zero if unknown.
 	LastRun time.Time
-	// Past is how the run before fared, here or on another node, if it was in trouble; nil if it wasn't. A runner that
-	// waits between attempts goes on from there: moving is no reason to begin anew.
+	// Past is the last condition of the previous run, on any node, if that had an error; otherwise it is nil. A runner
+	// with its own backoff should continue from it, so that a move doesn't reset the backoff.
 	Past *Condition
-	// AllRead is the node's Loop.AllRead; use MayWrite, which a claim made by hand has as well.
+	// AllRead is the node's Loop.AllRead. Call MayWrite instead, which also works if AllRead is nil.
 	AllRead func(form string) bool
-	// Report tells how the resource fares; it may be called at any time from any goroutine and doesn't block.
+	// Report sets the resource's current condition. It may be called at any time from any goroutine and doesn't block.
 	Report func(Condition)
 }
 
-// MayWrite tells whether every live node reads a stored form, so that it may be written for the next holder.
+// MayWrite reports whether every live node can read the given storage format, so that it is safe to write for the next
+// holder.
 func (c *Claim) MayWrite(form string) bool { return c.AllRead != nil && c.AllRead(form) }
 
-// Condition is how a held resource fares, in the words of its kind.
+// Condition is the state of a held resource, as reported by its runner.
 type Condition struct {
-	State string // a bounded set per kind, such as "connecting", "connected"; used as a metric label
-	Err   error  // the trouble, nil when all is well; must not hold secrets
-	// Of a runner that tries again by itself: how often in a row it has tried in vain, and when it does so next.
+	State string // one of a small set per kind, such as "connecting" or "connected"; used as a metric label
+	Err   error  // the current error, nil if healthy; must not contain secrets
+	// Attempts and NextTry are for a runner that retries by itself: the number of consecutive failed attempts, and the
+	// time of the next one.
 	Attempts int
 	NextTry  time.Time
-	// Of a runner that receives, as it ends: until when it has passed on all that came in, the zero time if it doesn't
-	// know. The next run is told, which can tell others what is missing. nil: until it returns.
+	// Complete is reported, as it stops, by a runner that receives messages. It is the time up to which all input was
+	// forwarded, or the zero time if that is unknown. The next run gets it as Claim.LastRun and can report the gap. Nil
+	// means that the run was complete until it returned.
 	Complete *time.Time
 }
 
-// conditionCache has one copy of each condition that is nothing but a state, as those of most runs are.
+// conditionCache interns conditions that have only a State, as those of most runs do.
 type conditionCache [16]atomic.Pointer[Condition]
 
-// intern returns a copy of a condition, which must not be changed.
+// intern returns a pointer to a copy of c. The copy may be shared and must not be modified.
 func (p *conditionCache) intern(c Condition) *Condition {
 	for i := 0; i < len(p) && c == (Condition{State: c.State}); i++ {
 		if p[i].Load() == nil {
@@ -90,7 +93,7 @@ func (p *conditionCache) intern(c Condition) *Condition {
 	return new(c)
 }
 
-// Permanent marks an error that no node can get past until the spec changes. Permanent(nil) is nil.
+// Permanent marks err as a failure that no node can overcome until the spec changes. Permanent(nil) is nil.
 func Permanent(err error) error {
 	if err == nil {
 		return nil
@@ -98,7 +101,7 @@ func Permanent(err error) error {
 	return permanentError{err}
 }
 
-// IsPermanent tells whether an error was marked by Permanent.
+// IsPermanent reports whether err was marked by Permanent.
 func IsPermanent(err error) bool {
 	var p permanentError
 	return errors.As(err, &p)
@@ -108,21 +111,21 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-// IsNotHere tells whether an error is one that this node can't get past, whatever it tries, and another may: it, or
-// what it wraps, has a method NotHere that says so. What it is about is given to another node at once.
+// IsNotHere reports whether err means that this node can never run the resource but another may: an error in its chain
+// has a NotHere method that returns true. Such a resource is moved to another node immediately.
 func IsNotHere(err error) bool {
 	var n interface{ NotHere() bool }
 	return errors.As(err, &n) && n.NotHere()
 }
 
-// IsOverlooked tells whether an error of Check is only about what earlier versions of its kind let pass: it, or what it
-// wraps, has a method Overlooked that says so.
+// IsOverlooked reports whether an error from Check concerns only a mistake that earlier versions of the kind accepted:
+// an error in its chain has an Overlooked method that returns true.
 func IsOverlooked(err error) bool {
 	var o interface{ Overlooked() bool }
 	return errors.As(err, &o) && o.Overlooked()
 }
 
-// Why a runner's context ended; context.Cause tells which.
+// The causes with which a runner's context ends, as returned by context.Cause.
 var (
 	ErrTrustEnded = errors.New("the lease is no longer trusted")
 	ErrClaimLost  = errors.New("the claim was deleted or taken by another")
@@ -137,8 +140,8 @@ var errRestart = fmt.Errorf("an operator restarts the resource, as if %w", ErrCh
 
 var errGoexit = errors.New("its goroutine exited before it returned")
 
-// run is one life of a runner: one resource under one epoch. Each has its own goroutine, which the loop joins by
-// receiving it from Loop.returned.
+// run is one call of Runner.Run: one resource under one epoch. Each run has its own goroutine, which the loop joins by
+// receiving the run from Loop.returned.
 type run struct {
 	hold       *hold
 	epoch      int64
@@ -146,31 +149,32 @@ type run struct {
 	lease      *lease
 	ctx, held  heldContext
 	cancel     context.CancelCauseFunc
-	cancelHeld context.CancelCauseFunc // ends Claim.Held; ctx has ended before
+	cancelHeld context.CancelCauseFunc // ends Claim.Held; called after cancel
 	startedAt  Instant
-	openAt     atomic.Int64 // the Instant since when it is open; 0: it isn't yet
+	openAt     atomic.Int64 // Instant at which the run opened (see Opener); 0: not yet
 	condition  atomic.Pointer[Condition]
 
 	// Set by the loop.
-	stopCause     error   // why it was told to stop; nil while it is to go on
-	stopAt        Instant // when it was told
-	reportedStuck bool    // that it doesn't stop has been said
+	stopCause     error   // why the run was cancelled; nil while it should continue
+	stopAt        Instant // when it was cancelled
+	reportedStuck bool    // the Stuck event was emitted
 	lost          bool    // the claim is no longer ours
 	restart       bool    // an operator has requested a restart
 
-	// Set by the run's goroutine before it is sent back.
+	// Set by the run's goroutine before it sends the run to the loop.
 	err      error
-	endCause error // its cause when the runner returned
+	endCause error // the value of cause() when the runner returned
 }
 
-// heldContext is a context of a run. Its Err asks the clock, not only whether the watchdog has been round: a process
-// that was stopped, or a machine that slept, wakes up with trust long over, and whoever asks before each write sends
-// nothing then.
+// heldContext is a context of a run. Its Err checks the clock instead of relying on the watchdog. A process that was
+// stopped or suspended resumes with its trust long expired, and a runner that checks Err before each write then sends
+// nothing.
 type heldContext struct {
 	context.Context
 	run *run
 }
 
+// Err marks the run's lease as lost if its trust has expired, and then returns the context's error.
 func (c *heldContext) Err() error {
 	if r := c.run; c.Context.Err() == nil && !r.lease.isTrusted(r.term.cfg.Clock(), r.term.timing.stop) {
 		r.lease.lose(ErrTrustEnded)
@@ -178,11 +182,11 @@ func (c *heldContext) Err() error {
 	return c.Context.Err()
 }
 
-// fenceKey is what a run's contexts have the right to hold under.
+// fenceKey is the context key under which Claim.Held, or a lock's context, is found.
 type fenceKey struct{}
 
-// Value implements context.Context. The fence is a value, so that it is found through whatever was derived from the
-// context: context.WithTimeout has an Err of its own, which goes by what its parent was told.
+// Value implements context.Context. It exposes Claim.Held as a value so that Fence can find it through derived
+// contexts, whose own Err doesn't check the clock.
 func (c *heldContext) Value(key any) any {
 	if key == (fenceKey{}) {
 		return &c.run.held
@@ -193,9 +197,9 @@ func (c *heldContext) Value(key any) any {
 	return c.run.term.values.Value(key)
 }
 
-// Fence returns why nobody may act for a resource any more under the context of its run, or under one derived from it
-// in whatever way; nil as long as somebody may, and of a context that no run has. It asks the clock. That the resource
-// is to move, and ctx has ended, takes nothing from the right to finish what was begun: see Claim.Held.
+// Fence returns an error if the run that ctx derives from has lost the right to act on its resource. It checks the
+// clock, and works through any derived or detached context. It returns nil while the right lasts, and for a context
+// that belongs to no run. A planned stop ends the run's ctx but not the right to finish started work; see Claim.Held.
 func Fence(ctx context.Context) error {
 	if right := RightOf(ctx); right != nil && right.Err() != nil {
 		return context.Cause(right)
@@ -203,20 +207,20 @@ func Fence(ctx context.Context) error {
 	return nil
 }
 
-// RightOf returns Claim.Held of the run that ctx is derived from, nil if it is of none. The run's own context goes by
-// the same clock and lease: who has asked the one need not ask the other.
+// RightOf returns Claim.Held of the run that ctx derives from, or nil if there is no such run. The run's own context
+// uses the same clock and lease, so checking one of the two is enough.
 func RightOf(ctx context.Context) context.Context {
 	right, _ := ctx.Value(fenceKey{}).(context.Context)
 	return right
 }
 
-// startRun begins a run. advance has seen to it that it may.
+// startRun starts the hold's runner in a new goroutine. advanceStopped has checked that this is safe.
 func (l *Loop) startRun(h *hold, now Instant) {
 	r := &run{hold: h, epoch: h.epoch, term: l.term, lease: h.lease, startedAt: now}
 	held, cancelHeld := context.WithCancelCause(h.lease.ctx)
-	within, cancel := context.WithCancelCause(h.lease.ctx) // beside held, not below it: a context with a child takes 0.3 KB more
+	within, cancel := context.WithCancelCause(h.lease.ctx) // a sibling of held, not a child, which would cost 0.3 KB more
 	r.ctx, r.cancel, r.held, r.cancelHeld = heldContext{within, r}, cancel, heldContext{held, r}, cancelHeld
-	r.err = errGoexit // until the runner returns
+	r.err = errGoexit // replaced when the runner returns
 	h.run = r
 	h.lease.runners.Add(1)
 	runner := l.cfg.Runners[h.key.Kind]
@@ -230,10 +234,10 @@ func (l *Loop) startRun(h *hold, now Instant) {
 		l.trackOpening(h, now.Add(-gap), now)
 	}
 	if opens && h.gap != (gap{}) {
-		h.complete = new(claim.LastRun) // the gap goes on if this run ends before it has reported anything
+		h.complete = new(claim.LastRun) // the gap continues if this run ends before it has reported a condition
 	}
-	// No call lies between this goroutine and the runner, not even WaitGroup.Go: thousands of idle runs live on the
-	// smallest of stacks, where a few bytes decide whether it doubles.
+	// The goroutine calls the runner directly, without even WaitGroup.Go. Thousands of idle runs have minimal stacks,
+	// and a few bytes decide whether each doubles.
 	l.running.Add(1)
 	go func() {
 		defer l.returnRun(r)
@@ -242,7 +246,7 @@ func (l *Loop) startRun(h *hold, now Instant) {
 		}
 		r.err = runner.Run(&r.ctx, claim)
 	}()
-	// Only now: the lease counts the run from when it was made, and telling may take its time.
+	// Emit only after the start: the lease already counts the run, and Observe may be slow.
 	l.emit(Event{Type: Started, Key: h.key, Epoch: h.epoch, Reason: claim.Change, Gap: h.gap.length(now)})
 	if h.warning != nil {
 		l.emit(Event{Type: Overlooked, Key: h.key, Err: h.warning})
@@ -250,7 +254,7 @@ func (l *Loop) startRun(h *hold, now Instant) {
 	h.specChanged, h.gap = false, gap{}
 }
 
-// nextRunChange is how the claim came, for its first run; later ones are renewals.
+// nextRunChange returns Claim.Change for the hold's next run. It is ChangeRenewed for all but the first.
 func (h *hold) nextRunChange() string {
 	switch {
 	case h.spentEpoch != 0:
@@ -263,14 +267,14 @@ func (h *hold) nextRunChange() string {
 	return ChangeHandOff
 }
 
-// returnRun sends a run back to the loop whose runner has returned. A panic of the runner is an error of its run: one
-// resource must not end the others.
+// returnRun sends r to the loop after its runner has returned. It must be deferred: it converts a panic into the run's
+// error, so that one resource can't crash the others.
 func (l *Loop) returnRun(r *run) {
 	if p := recover(); p != nil {
 		r.err = fmt.Errorf("run %s: panic: %v\n%s", r.hold.key, p, debug.Stack())
 	}
 	r.endCause = r.cause()
-	// Before anything else the lease must know that nothing runs on it: the watchdog looks there.
+	// Decrement before the send, which may block: the watchdog reads this counter.
 	r.lease.runners.Add(-1)
 	l.returned <- r
 	l.running.Done()
@@ -287,7 +291,7 @@ func (l *Loop) Restart(ctx context.Context, key Key, rev int64) error {
 	})
 }
 
-// stopRun tells a run to end; its return is handled by finished.
+// stopRun cancels the hold's run with the given cause, unless it is already stopping. onRunReturned handles its return.
 func (l *Loop) stopRun(h *hold, why error, now Instant) {
 	if h.run.stopCause == nil {
 		h.run.stopCause = why
@@ -296,7 +300,8 @@ func (l *Loop) stopRun(h *hold, why error, now Instant) {
 	}
 }
 
-// onRunReturned takes a run back whose runner has returned. From here on its epoch is spent.
+// onRunReturned handles a run whose runner has returned. It marks the epoch as spent, emits Stopped and records the
+// outcome.
 func (l *Loop) onRunReturned(r *run, now Instant) {
 	h := r.hold
 	l.recordOpened(h)
@@ -317,23 +322,23 @@ func (l *Loop) onRunReturned(r *run, now Instant) {
 	if h.retry.lastCondition != nil {
 		h.mutableRetry().lastCondition = nil
 	}
-	if c := r.condition.Load(); c != nil { // a run that has told nothing has received nothing
+	if c := r.condition.Load(); c != nil { // a run that has reported nothing has received nothing
 		h.complete = c.Complete
 		if c.Err != nil && !errors.Is(cause, ErrChanged) {
 			h.mutableRetry().lastCondition = c
 		}
 	}
-	if cause == nil && !h.specChanged { // else its outcome is that of an older spec
+	if cause == nil && !h.specChanged { // with specChanged, the outcome belongs to an older spec
 		l.onRunEnded(h, r, now)
 	}
 	l.markDirty(h)
 }
 
-// cause is why a run was to end; nil: it ended by itself. When a lease is lost its runs hear of it one after the other,
-// and of the two contexts that each has one comes first: who sees that Held has ended, and returns, has not done the
-// work.
+// cause returns why the run was cancelled, or nil if it wasn't. It also checks the lease, whose loss reaches the run's
+// two contexts one after the other. A runner that returns nil because Held has ended has not finished its work.
 func (r *run) cause() error { return cmp.Or(context.Cause(&r.ctx), context.Cause(r.lease.ctx)) }
 
+// stopReason returns the Reason of the Stopped event for a run that was cancelled with cause, or nil, and returned err.
 func stopReason(cause, err error) string {
 	switch {
 	case cause == nil && err == nil:
@@ -357,41 +362,42 @@ func stopReason(cause, err error) string {
 	}
 }
 
-// A claim is written before its runner starts, and many runners have to connect first. So a claim can't tell for how
-// long nobody truly ran the resource; its holder does, some moments later, of all that has come to it in one key.
+// A claim is written before its runner starts, and many runners have to connect first. So a claim can't record the
+// resource's full downtime. The holder publishes that shortly afterwards, for all of its new resources in one key.
 
-// Opener is a Runner whose runs have something to open first, such as a connection. Opens tells whether that is open in
-// a state of its kind. Runs of other runners are open as they begin, moments after their claims say.
+// Opener is a Runner whose runs must first open something, such as a connection. Opens reports whether a
+// Condition.State means that the run is open. The runs of other runners count as open when they start, just after their
+// claim is written.
 type Opener interface {
 	Opens(state string) bool
 }
 
-// Opened tells when a resource was open at a new holder.
+// Opened records that a resource has opened on a new holder.
 type Opened struct {
 	Resource string   `json:"resource"` // KIND/ID
 	Epoch    int64    `json:"epoch,string"`
-	Gap      Duration `json:"gap"` // for how long nobody had run it by then
+	Gap      Duration `json:"gap"` // downtime until it opened
 }
 
-// Runs is what a node says of what came to it last.
+// Runs is the record of the resources that most recently opened on a node.
 type Runs struct {
 	Opened []Opened `json:"opened"`
 }
 
-// RunsPath is where a node says so.
+// RunsPath returns the path of a node's Runs record.
 func RunsPath(node string) string { return RunsRoot + node }
 
 const (
-	// RunsRoot is what the paths of all Runs begin with.
+	// RunsRoot is the prefix of every RunsPath.
 	RunsRoot = "runs/"
-	// FormRuns is the form of Runs.
+	// FormRuns names the storage format of Runs.
 	FormRuns = "runs/1"
-	// maxOpened is how many resources one Runs is about at most, so that it fits into a request.
+	// maxOpened limits the entries in one Runs record, so that it fits into a request.
 	maxOpened = 4000
 )
 
-// reporter returns the Claim.Report of a run, which also notes when the run is open. An attempt in vain ends the wait
-// for that: how long it goes on is told as the trouble that it is.
+// reporter returns the run's Claim.Report, which also records when the run opens. A failed attempt counts as opening
+// too, because further downtime is reported as the resource's error.
 func (r *run) reporter(runner Runner) func(Condition) {
 	opener, _ := runner.(Opener)
 	return func(c Condition) {
@@ -402,7 +408,7 @@ func (r *run) reporter(runner Runner) func(Condition) {
 	}
 }
 
-// trackOpening has others told when a hold is open that nobody had run since a while ago.
+// trackOpening registers h, whose gap began at since, so that publishOpened reports when it opens.
 func (l *Loop) trackOpening(h *hold, since, now Instant) {
 	if len(l.opening) == 0 {
 		l.openedSentAt = now
@@ -411,7 +417,7 @@ func (l *Loop) trackOpening(h *hold, since, now Instant) {
 	l.opening = append(l.opening, h)
 }
 
-// recordOpened notes that a hold is open, once it is.
+// recordOpened appends h to l.opened if it is tracked and its run has opened.
 func (l *Loop) recordOpened(h *hold) {
 	if h.gapStartAt == 0 || h.run == nil {
 		return
@@ -423,7 +429,8 @@ func (l *Loop) recordOpened(h *hold) {
 	}
 }
 
-// publishOpened tells others what is open: when all is, and once a second while some isn't.
+// publishOpened writes the node's Runs record once all tracked holds have opened, and once a second while some have
+// not.
 func (l *Loop) publishOpened(now Instant) {
 	if now.Sub(l.openScanAt) < tickInterval {
 		return
@@ -451,7 +458,8 @@ func (l *Loop) publishOpened(now Instant) {
 		op: Op{Path: RunsPath(l.cfg.Self.ID), Value: text, Lease: l.nodeLease().id},
 		then: func(res Result, _ Answer, err error) {
 			l.sendingOpened = false
-			if !res.Done && !errors.Is(err, ErrRefused) { // else the claims have told nearly as much
+			// a refused write is dropped: the claims have nearly the same data
+			if !res.Done && !errors.Is(err, ErrRefused) {
 				l.opened = slices.Concat(some, l.opened)
 				l.openedRetryAt = l.cfg.Clock().Add(holdScanInterval)
 			}

@@ -10,19 +10,19 @@ import (
 	"time"
 )
 
-// Snapshot is the cluster as somebody sees it who takes no part in it: the view and the plan that the nodes have, made
-// of the same keys by the same code. What only nodes know is missing: how a resource fares at its holder, and what they
-// remember, such as a claim deleted under a living holder before the snapshot was begun.
+// Snapshot is the cluster as seen by a program that is not a node. It computes the same view and plan as the nodes,
+// from the same keys and with the same code. It lacks what only nodes know: a resource's condition at its holder, and
+// history such as a claim deleted under a live holder before the snapshot began.
 //
-// Its methods are for one goroutine.
+// A Snapshot is not safe for concurrent use.
 type Snapshot struct {
 	view *view
 	now  Instant
 	wall time.Time
 }
 
-// Look lists the store and returns what it holds. It blocks until the listing is complete, ctx ends or the store can't
-// go on; it writes nothing.
+// Look lists the store and returns a Snapshot of it. It blocks until the listing is complete, ctx ends or the store
+// fails. It writes nothing.
 func Look(ctx context.Context, store Store, clock func() Instant) (*Snapshot, error) {
 	var seen *Snapshot
 	err := Watch(ctx, store, clock, func(s *Snapshot) bool {
@@ -32,9 +32,9 @@ func Look(ctx context.Context, store Store, clock func() Instant) (*Snapshot, er
 	return seen, err
 }
 
-// Watch follows the store and calls see once all is listed, then after each batch of changes and at least every second
-// while the store answers, until see returns false. The snapshot is the same one each time, brought up to date. It
-// blocks, writes nothing, and returns an error when ctx ends or the store can't go on.
+// Watch follows the store and calls see until it returns false: once the listing is complete, after each batch of
+// changes, and at least every second while the store responds. Each call gets the same Snapshot, updated. Watch writes
+// nothing, and returns an error if ctx ends or the store fails.
 func Watch(ctx context.Context, store Store, clock func() Instant, see func(*Snapshot) (more bool)) error {
 	following, cancel := context.WithCancel(ctx)
 	batches := make(chan Batch, 16)
@@ -46,7 +46,7 @@ func Watch(ctx context.Context, store Store, clock func() Instant, see func(*Sna
 	s, first, more := &Snapshot{view: newView("")}, true, true
 	for b := range batches {
 		if !more {
-			continue // Follow may be blocked on it
+			continue // Follow may be blocked on a send
 		}
 		s.fold(b, clock())
 		if !s.view.listing.done || b.Listing && !b.Complete {
@@ -71,6 +71,7 @@ func Watch(ctx context.Context, store Store, clock func() Instant, see func(*Sna
 	}
 }
 
+// fold applies a batch to the snapshot's view and discards the resulting events.
 func (s *Snapshot) fold(b Batch, now Instant) {
 	s.now, s.wall = now, time.Now()
 	s.view.fold(b, now, func(*slot, Record) {})
@@ -79,13 +80,13 @@ func (s *Snapshot) fold(b Batch, now Instant) {
 	s.view.drainMalformed()
 }
 
-// Rev is the revision up to which everything has been seen.
+// Rev returns the revision up to which all changes are applied.
 func (s *Snapshot) Rev() int64 { return s.view.rev }
 
-// Cluster tells of the whole cluster.
+// Cluster describes the whole cluster.
 func (s *Snapshot) Cluster() ClusterInfo { return s.view.clusterInfo(s.now, s.wall) }
 
-// Cordons returns the cordons there are, by node, which need not be there.
+// Cordons returns all cordons by node id, including those of absent nodes.
 func (s *Snapshot) Cordons() map[string]Cordon {
 	all := make(map[string]Cordon, len(s.view.cordons))
 	for node, c := range s.view.cordons {
@@ -94,7 +95,7 @@ func (s *Snapshot) Cordons() map[string]Cordon {
 	return all
 }
 
-// Node tells of a node that is there, false if it is not.
+// Node describes a live node. It returns false if there is none with that id.
 func (s *Snapshot) Node(id string) (NodeInfo, bool) {
 	p := s.view.peer(id)
 	if p == nil {
@@ -103,7 +104,7 @@ func (s *Snapshot) Node(id string) (NodeInfo, bool) {
 	return s.view.nodeInfo(p), true
 }
 
-// Resource tells of one resource, false if there is none.
+// Resource describes one resource. It returns false if the resource doesn't exist.
 func (s *Snapshot) Resource(key Key) (ResourceInfo, bool) {
 	slot := s.view.slots[key]
 	if slot == nil {
@@ -112,7 +113,7 @@ func (s *Snapshot) Resource(key Key) (ResourceInfo, bool) {
 	return s.view.resourceInfo(slot, s.now, s.wall), true
 }
 
-// Resources returns the resources of a kind, or with "" of all, by key.
+// Resources returns the resources of a kind in key order. An empty kind selects all kinds.
 func (s *Snapshot) Resources(kind string) []ResourceInfo {
 	var infos []ResourceInfo
 	for _, slot := range s.view.page(kind, Key{}, len(s.view.slots)+1) {
@@ -121,7 +122,7 @@ func (s *Snapshot) Resources(kind string) []ResourceInfo {
 	return infos
 }
 
-// Held returns what is claimed on leases of a node, of all its terms, in no order.
+// Held returns the resources claimed on a node's leases in any of its terms, in no particular order.
 func (s *Snapshot) Held(node string) []Key {
 	var keys []Key
 	for _, p := range s.view.terms {
@@ -135,38 +136,38 @@ func (s *Snapshot) Held(node string) []Key {
 	return keys
 }
 
-// Drained tells whether a node has acknowledged the drain that its cordon asks for: what it holds only gets less from
-// there on. A node that is gone has.
+// Drained reports whether a node has a drain cordon and has acknowledged it or is gone. From then on the node receives
+// no resources, but it may still hold some.
 func (s *Snapshot) Drained(node string) bool {
 	p, drain := s.view.peer(node), s.view.drainRev(node)
 	return drain != 0 && (p == nil || p.Draining == drain)
 }
 
-// Explanation says where a resource is and why, or why it is nowhere.
+// Explanation describes which node holds a resource and why, or why none does.
 type Explanation struct {
 	ResourceInfo
 	Requires map[string]string `json:"requires,omitempty"`
 	Prefers  map[string]string `json:"prefers,omitempty"`
-	Target   string            `json:"target,omitempty"` // the node that the plan means it for
-	Why      string            `json:"why"`              // a sentence for people
+	Target   string            `json:"target,omitempty"` // the node that the plan has chosen for it
+	Why      string            `json:"why"`              // a human-readable sentence
 	Nodes    []Fit             `json:"nodes"`            // by id
 }
 
-// Fit says whether a node could have a resource.
+// Fit describes whether a node could hold a resource.
 type Fit struct {
 	Node     string   `json:"node"`
 	Holds    bool     `json:"holds,omitempty"`
 	Fits     bool     `json:"fits"`
-	Against  []string `json:"against,omitempty"` // what keeps it from being given the resource: sentences for people
+	Against  []string `json:"against,omitempty"` // human-readable reasons why the node can't receive the resource
 	Load     int64    `json:"load"`              // without the resource
 	Capacity *int64   `json:"capacity,omitempty"`
 	Weight   int64    `json:"weight"`
 	Zone     string   `json:"zone,omitempty"`
-	Last     bool     `json:"last,omitempty"` // others have more of what the resource prefers: it comes after them
+	Last     bool     `json:"last,omitempty"` // other nodes match more of the preferred labels and come first
 }
 
-// Explain says why a resource is where it is, or why it is nowhere, and what each node has to do with it; false if
-// there is no such resource.
+// Explain returns the reason for a resource's placement and how well each node fits it. It returns false if the
+// resource doesn't exist.
 func (s *Snapshot) Explain(key Key) (Explanation, bool) {
 	v, slot := s.view, s.view.slots[key]
 	if slot == nil {
@@ -191,7 +192,7 @@ func (s *Snapshot) Explain(key Key) (Explanation, bool) {
 	return e, true
 }
 
-// explainPlacement says why a resource is where it is.
+// explainPlacement returns a human-readable sentence on who holds the resource and what happens to it next.
 func (s *Snapshot) explainPlacement(slot *slot) string {
 	v, p := s.view, slot.holder
 	switch {
@@ -220,7 +221,7 @@ func (s *Snapshot) explainPlacement(slot *slot) string {
 		p.id, p.state(), v.unheldDetail(slot, v.pendingReason(slot.class), s.now))
 }
 
-// ineligibilityReasons says what keeps a node from being given a resource, nothing when it is eligible.
+// ineligibilityReasons returns human-readable reasons why p can't receive s, or nil if it can.
 func (v *view) ineligibilityReasons(s *slot, p *peer) []string {
 	var against []string
 	object := func(format string, args ...any) { against = append(against, fmt.Sprintf(format, args...)) }
@@ -251,16 +252,16 @@ func (v *view) ineligibilityReasons(s *slot, p *peer) []string {
 	return against
 }
 
-// Balance is what balancing would move, and what comes of it.
+// Balance lists the moves that rebalancing would make, and the resulting loads.
 type Balance struct {
-	// Waits says why nothing moves now, "" when moves may begin. Nodes may know more: nothing moves for a while when
-	// many of them have vanished at once, nor does a resource that has just moved.
+	// Waits is the reason why rebalancing must wait, or "" if it may run. The nodes may have further reasons that a
+	// Snapshot can't see: a recent loss of many nodes, or the cooldown of a resource that has just moved.
 	Waits  string  `json:"waits,omitempty"`
-	Shares []Share `json:"shares"` // of the nodes that may be given something, by id
-	Moves  []Move  `json:"moves"`  // by the nodes that give, then as they would
+	Shares []Share `json:"shares"` // of the nodes that accept resources, by id
+	Moves  []Move  `json:"moves"`  // by source node, then in the order of execution
 }
 
-// Share is what a node bears now, and would after all moves.
+// Share is a node's load now and after all moves.
 type Share struct {
 	Node      string `json:"node"`
 	Weight    int64  `json:"weight"`
@@ -269,30 +270,30 @@ type Share struct {
 	NoBalance bool   `json:"no_balance,omitempty"` // the node hands nothing off to even out the load
 }
 
-// Move is a resource that balancing would hand from one node to another.
+// Move is a hand-off that rebalancing would make.
 type Move struct {
 	Key
 	Weight int64  `json:"weight"`
 	From   string `json:"from"`
 	To     string `json:"to"`
-	Why    string `json:"why"` // for people
+	Why    string `json:"why"` // human-readable
 }
 
-// Balance works out all that nodes would move for all of them to bear their parts, with the plan of the nodes. Nodes go
-// there a limited number of moves at a time, and look anew after each. Just after a join, they also even out a small
-// imbalance that a snapshot tolerates.
+// Balance computes all moves that the nodes would make to even out the load, using their planner. The nodes make a
+// limited number of moves at a time and recompute after each batch. Just after a join, they also correct a small
+// imbalance that a Snapshot tolerates.
 func (s *Snapshot) Balance() Balance {
 	v := s.view
-	at := max(s.now, v.balance.quietAt()) // that the nodes were listed just now is no reason to wait
+	at := max(s.now, v.balance.quietAt()) // the snapshot's own listing is no membership change
 	b := Balance{Waits: v.whyNoMoves(at), Shares: []Share{}, Moves: []Move{}}
 	after := map[*peer]int64{}
 	for _, p := range v.members {
 		if !p.acceptsWork() {
 			continue
 		}
-		v.balance.exactUntil = 0 // that the nodes were listed just now is no join
+		v.balance.exactUntil = 0 // the snapshot's own listing is no join
 		moves := v.pickMoves(p, v.balanceFlows(p, at), math.MaxInt, at, func(*peer) int { return math.MaxInt }, func(*slot) bool { return true })
-		clear(v.balance.moving) // pickMoves takes them for begun
+		clear(v.balance.moving) // pickMoves has recorded the moves as begun
 		for _, m := range moves {
 			weight := int64(m.slot.weight)
 			b.Moves = append(b.Moves, Move{Key: m.slot.key, Weight: weight, From: p.id, To: m.to.id, Why: moveReasons[m.cause]})
@@ -308,13 +309,13 @@ func (s *Snapshot) Balance() Balance {
 	return b
 }
 
-// Rehearsal is what would become of all that a node holds.
+// Rehearsal is the result of simulating the drain of a node.
 type Rehearsal struct {
-	To    map[string]int `json:"to"`    // how many resources would go to which node
-	Bound []PendingInfo  `json:"bound"` // what would stay, since nobody else could take it, with the reasons, by key
+	To    map[string]int `json:"to"`    // number of resources by target node
+	Bound []PendingInfo  `json:"bound"` // resources that no other node could take, with the reasons, by key
 }
 
-// Rehearse works out where everything would go from a node if it were drained now.
+// Rehearse computes where a node's resources would go if it were drained now.
 func (s *Snapshot) Rehearse(node string) Rehearsal {
 	v, p, r := s.view, s.view.peer(node), Rehearsal{To: map[string]int{}, Bound: []PendingInfo{}}
 	if p == nil {
@@ -339,5 +340,5 @@ func (s *Snapshot) Rehearse(node string) Rehearsal {
 	return r
 }
 
-// Bound returns what would stay with a node if it were drained now.
+// Bound returns the resources that would stay on a node if it were drained now.
 func (s *Snapshot) Bound(node string) []PendingInfo { return s.Rehearse(node).Bound }

@@ -21,36 +21,38 @@ import (
 const (
 	restartBaseDelay = time.Second
 	maxRestartDelay  = time.Minute
-	// failureResetAfter is how long all must have been well for what went wrong before to be forgotten.
+	// failureResetAfter is how long a resource must be healthy before its earlier failures are forgotten.
 	failureResetAfter = time.Minute
-	// minDelay and maxDelay bound the delay that a runner's error names. Each attempt is a write to the store.
+	// minDelay and maxDelay bound the retry delay that a runner's error specifies. Each attempt is a write to the
+	// store.
 	minDelay = 100 * time.Millisecond
 	maxDelay = 365 * 24 * time.Hour
-	// legacyQuarantinePrefix begins the error with which released versions quarantined a resource after 50 failures in a row. Such a
-	// resource is retried.
+	// legacyQuarantinePrefix begins the error with which released versions quarantined a resource after 50 consecutive
+	// failures. Such a resource is retried.
 	legacyQuarantinePrefix = "given up after it failed "
 )
 
-// retryState is what is wrong with a hold, and what earlier holders have told of it. The zero value: nothing.
+// retryState holds a hold's failures and backoff, including those inherited from earlier holders. The zero value means
+// healthy.
 type retryState struct {
-	failures          int           // runs in a row that ended with an error
-	err               error         // of the last of them
-	retryAt           Instant       // no run before this
-	delay             time.Duration // that err names, and retryAt follows from; 0: the usual backoff
-	lastCondition     *Condition    // how the run before fared, when it was in trouble
-	inheritedAttempts int           // attempts in vain that earlier holders made
+	failures          int           // consecutive runs that ended with an error
+	err               error         // of the last one
+	retryAt           Instant       // no run starts before this time
+	delay             time.Duration // specified by err, and the basis of retryAt; 0: the usual backoff
+	lastCondition     *Condition    // of the previous run, if it had an error
+	inheritedAttempts int           // failed attempts of earlier holders
 	since             time.Time
-	healthySince      Instant  // since when nothing has been wrong; 0: something is
-	tried             []string // nodes on which it went wrong again and again, in order
+	healthySince      Instant  // since when the resource has been healthy; 0: it isn't
+	tried             []string // nodes on which it failed repeatedly, in order
 
 	signedError string // the error that signature was computed from
 	signature   signature
 }
 
-// emptyRetryState is shared by all holds with which nothing is wrong, and never changed.
+// emptyRetryState is shared by all healthy holds, and must not be modified.
 var emptyRetryState retryState
 
-// mutableRetry returns the hold's trouble, to be changed.
+// mutableRetry returns the hold's retry state for modification, allocating it if it is the shared empty one.
 func (h *hold) mutableRetry() *retryState {
 	if h.retry == &emptyRetryState {
 		h.retry = &retryState{}
@@ -58,8 +60,8 @@ func (h *hold) mutableRetry() *retryState {
 	return h.retry
 }
 
-// adoptStatus goes on from the failures that an earlier holder noted: pauses between attempts and quarantine survive a
-// move, as long as they are about the same spec.
+// adoptStatus continues from the status record of an earlier holder. Backoff and quarantine survive a move, as long as
+// the spec is the same.
 func (h *hold) adoptStatus(rec Record, now Instant) {
 	h.stored.wasRead = true
 	if rec.Deleted {
@@ -71,14 +73,14 @@ func (h *hold) adoptStatus(rec Record, now Instant) {
 		return
 	}
 	h.stored.status = &s
-	h.stored.hasLastGood = h.stored.hasLastGood || s.State == stateInvalid // to be deleted once the spec is good
+	h.stored.hasLastGood = h.stored.hasLastGood || s.State == stateInvalid // to be deleted once the spec is valid
 	if s.SpecRev != h.specRev {
 		return
 	}
 	t := h.mutableRetry()
 	t.since, t.tried, t.inheritedAttempts = s.Since, s.Tried, s.Attempts
 	if s.NotHere {
-		return // what went wrong there says nothing about this node
+		return // the earlier holder's error doesn't apply to this node
 	}
 	state := s.State
 	if state == stateQuarantined && strings.HasPrefix(s.Error, legacyQuarantinePrefix) {
@@ -92,7 +94,7 @@ func (h *hold) adoptStatus(rec Record, now Instant) {
 		h.refused = refusal{s.State, s.SpecRev, nil}
 		return
 	case stateInvalid:
-		if h.warning != nil { // it was refused when it was put, and has never run
+		if h.warning != nil { // the spec was rejected when it was put, and has never run
 			h.refuse(stateInvalid, h.warning)
 			h.spec, h.warning = nil, nil
 		}
@@ -109,8 +111,8 @@ func (h *hold) adoptStatus(rec Record, now Instant) {
 	s.retryAt = t.retryAt
 }
 
-// condition is how a hold fares: in the runner's words while it has any. What went wrong before counts until a runner
-// has told otherwise, or has run for a while.
+// condition returns the hold's current state and error, preferring what its runner has reported. An earlier error is
+// shown until the runner reports its own or has run for failureResetAfter.
 func (h *hold) condition() Condition {
 	c, t := Condition{State: stateStarting}, h.retry
 	switch {
@@ -136,8 +138,8 @@ func (h *hold) condition() Condition {
 	return c
 }
 
-// failedAttempts tells whether something goes wrong that another node may do better, and how often it has gone wrong here.
-// What is refused is not: no node can do it.
+// failedAttempts reports whether the hold has an error that another node might not have, and how many attempts have
+// failed on this node. A hold with a refusal doesn't count as failing, because no node can run its spec.
 func (h *hold) failedAttempts() (attempts int, failing bool) {
 	if h.refused.state != "" {
 		return 0, false
@@ -146,17 +148,17 @@ func (h *hold) failedAttempts() (attempts int, failing bool) {
 	if c.Err != nil && IsNotHere(c.Err) {
 		return attemptsBeforeTrial, true
 	}
-	if h.retry.delay > 0 { // the server has answered, so another node would do no better
+	if h.retry.delay > 0 { // the server has responded, so another node would do no better
 		return 0, c.Err != nil
 	}
 	return c.Attempts - h.retry.inheritedAttempts, c.Err != nil
 }
 
-// cannotRunHere tells whether this node can't run a resource at all, and another may.
+// cannotRunHere reports whether the hold's error means that only another node can run the resource.
 func (h *hold) cannotRunHere() bool { return IsNotHere(h.condition().Err) }
 
-// updateHealth updates, once a second, what is recorded of a hold's failures, and forgets them once all has been well
-// for a while. It returns whether the resource fails here again and again.
+// updateHealth is called once a second. It adds self to the tried nodes if the resource keeps failing, and resets the
+// retry state after failureResetAfter of health. It reports whether the resource keeps failing here.
 func (h *hold) updateHealth(self string, now Instant) (failsRepeatedly bool) {
 	if _, failing := h.failedAttempts(); !failing && h.retry == &emptyRetryState {
 		return false
@@ -169,7 +171,7 @@ func (h *hold) updateHealth(self string, now Instant) (failsRepeatedly bool) {
 	failsRepeatedly = failing && attempts >= attemptsBeforeTrial
 	switch {
 	case failsRepeatedly && (len(t.tried) < maxTrialNodes || h.cannotRunHere()) && !slices.Contains(t.tried, self):
-		t.tried = append(slices.Clone(t.tried), self) // what was noted shares the old ones
+		t.tried = append(slices.Clone(t.tried), self) // the stored Status shares the old slice
 		t.healthySince = 0
 	case failing || h.run == nil:
 		t.healthySince = 0
@@ -181,7 +183,8 @@ func (h *hold) updateHealth(self string, now Instant) (failsRepeatedly bool) {
 	return failsRepeatedly
 }
 
-// onRunEnded decides what becomes of a resource whose runner ended by itself.
+// onRunEnded handles a runner that returned without being cancelled: the resource is done, is quarantined, or is
+// retried after a delay.
 func (l *Loop) onRunEnded(h *hold, r *run, now Instant) {
 	t := h.mutableRetry()
 	switch {
@@ -202,14 +205,14 @@ func (l *Loop) onRunEnded(h *hold, r *run, now Instant) {
 	l.markDirtyAt(h, t.retryAt)
 }
 
-// quarantine keeps a resource from being run until its spec is put again, which is what drm retry does.
+// quarantine blocks a resource from running until its spec is put again, as "drm retry" does.
 func (l *Loop) quarantine(h *hold, why error) {
 	h.refuse(stateQuarantined, why)
 	l.emit(Event{Type: Quarantined, Key: h.key, Err: why})
 }
 
-// restartBackoff draws from the whole range up to a doubling bound (full jitter), so that what failed together
-// doesn't come back together. See "Exponential Backoff and Jitter", AWS Architecture Blog, 2015.
+// restartBackoff returns an exponential backoff with full jitter, so that resources that failed together don't retry
+// together. See "Exponential Backoff and Jitter", AWS Architecture Blog, 2015.
 func restartBackoff(failures int) time.Duration {
 	bound := maxRestartDelay
 	if failures < 7 {
@@ -218,7 +221,7 @@ func restartBackoff(failures int) time.Duration {
 	return rand.N(bound) + time.Millisecond
 }
 
-// namedDelay returns the delay that a runner's error names, plus jitter, or 0 if it names none.
+// namedDelay returns the retry delay that a runner's error specifies, plus jitter, or 0 if it specifies none.
 func namedDelay(err error) time.Duration {
 	delay := callback.Delay(err)
 	if delay <= 0 {
@@ -228,35 +231,35 @@ func namedDelay(err error) time.Duration {
 	return delay + rand.N(min(delay/10, time.Second))
 }
 
-// lastGoodName is the name under which the holder keeps the last good spec while the newest one is invalid, so that the
-// next holder can go on with it.
+// lastGoodName is the state key under which the holder stores the last valid spec while the newest one is invalid, so
+// that the next holder can run it.
 const lastGoodName = "spec"
 
 const (
-	holdScanInterval = time.Second // how often conditions are looked at
-	// maxStatusWrites is how many status/ keys a node writes or deletes each time it looks: one request. Ten thousand
-	// resources that all fail then cost the store no more than that, and it takes longer until all of it is written
-	// down.
+	holdScanInterval = time.Second // how often scanHolds checks every hold
+	// maxStatusWrites limits the status keys that a node writes or deletes per scan to one request. If ten thousand
+	// resources fail, the load on the store stays bounded, and recording all of them takes longer.
 	maxStatusWrites = MaxCommit
-	// minStatusInterval is how long a status/ key stands at least. While trouble goes on it doubles with each write up to
-	// noteRarest.
+	// minStatusInterval is the minimum time between two writes of a status key. While a failure continues, the interval
+	// doubles with each write, up to maxStatusInterval.
 	minStatusInterval = time.Second
 	maxStatusInterval = time.Minute
-	// maxErrorBytes is how many bytes of an error are noted.
+	// maxErrorBytes is how many bytes of an error are stored in a status record.
 	maxErrorBytes = 1 << 10
 )
 
-// storedState is what has been written about a hold beside its claim. A healthy resource has none.
+// storedState tracks the keys that a hold has in the store in addition to its claim: the status record and the last
+// valid spec. A healthy resource has neither.
 type storedState struct {
-	status      *Status // what status/ holds; nil: nothing
-	writes      int     // of the same trouble
-	writtenAt   Instant // of the last of them
-	wasRead     bool    // what it held when the claim came is known
-	hasLastGood bool    // the last good spec is in state/
+	status      *Status // the stored status record; nil: none
+	writes      int     // of the status during the current failure
+	writtenAt   Instant // of the last one
+	wasRead     bool    // the status left by the previous holder has been read
+	hasLastGood bool    // the last valid spec is stored in state/
 	writing     bool
 }
 
-// paths names what may be in the store beside the claim.
+// paths returns the paths of the keys that may exist for the resource in addition to its claim.
 func (n *storedState) paths(key Key) []string {
 	var paths []string
 	if n.status != nil || !n.wasRead {
@@ -268,13 +271,13 @@ func (n *storedState) paths(key Key) []string {
 	return paths
 }
 
-// writeInterval is for how long what was written last is to stay as it is.
+// writeInterval returns the minimum time between the last status write and the next.
 func (n *storedState) writeInterval() time.Duration {
 	return min(minStatusInterval<<min(n.writes, 6), maxStatusInterval)
 }
 
-// scanInterval is the time between two looks at all holds. Tens of thousands take a tenth of a second, and what is still
-// to be claimed is more urgent.
+// scanInterval returns the time between two scans of all holds. It is longer while bids are pending on a node with many
+// holds, because scanning tens of thousands takes a tenth of a second and claiming is more urgent.
 func (l *Loop) scanInterval() time.Duration {
 	if len(l.holds) > 10*fewHolds && len(l.pendingBids) > 0 {
 		return 5 * holdScanInterval
@@ -282,8 +285,8 @@ func (l *Loop) scanInterval() time.Duration {
 	return holdScanInterval
 }
 
-// scanHolds updates, once a second, what is recorded of each hold's failures, writes to the store what others must
-// know of them, and publishes the gauges.
+// scanHolds publishes the gauges. Once per scanInterval it also updates each hold's health and status record, starts
+// and checks trials, and adjusts the node's weight.
 func (l *Loop) scanHolds(now Instant) {
 	l.publishStats(now)
 	if now.Sub(l.scannedAt) < l.scanInterval() {
@@ -297,7 +300,7 @@ func (l *Loop) scanHolds(now Instant) {
 		}
 		l.recordSignature(h, now)
 		l.reportStuckRunner(h, now)
-		l.syncLastGood(h) // first: it matters more, and one write is under way at a time
+		l.syncLastGood(h) // first, because it matters more and a hold has one write in flight at a time
 		if budget > 0 && l.syncStatus(h, now) {
 			budget--
 		}
@@ -308,8 +311,8 @@ func (l *Loop) scanHolds(now Instant) {
 	l.updateWeight(failing, now)
 }
 
-// reportStuckRunner tells of a runner that was told to stop and hasn't returned, while its lease is trusted: the
-// resource can be neither run nor moved. Its move is given up, so that others need not wait for it.
+// reportStuckRunner emits Stuck once for a cancelled runner that has not returned although its lease is trusted. The
+// resource can then be neither restarted nor moved. Its move is abandoned, so that other moves need not wait for it.
 func (l *Loop) reportStuckRunner(h *hold, now Instant) {
 	timeout := 5*l.term.timing.stop + l.cfg.StopGrace
 	if h.run == nil || h.run.stopCause == nil || h.run.reportedStuck || now.Sub(h.run.stopAt) < timeout {
@@ -322,8 +325,8 @@ func (l *Loop) reportStuckRunner(h *hold, now Instant) {
 		h.run.stopCause, timeout)})
 }
 
-// syncStatus writes status/ while something is wrong with a hold, and deletes it once all is well. It returns whether
-// it has begun to.
+// syncStatus writes the hold's status record while it has an error, warning or refusal, and deletes the record once it
+// is healthy. It reports whether it has queued a write.
 func (l *Loop) syncStatus(h *hold, now Instant) bool {
 	n, c := &h.stored, h.condition()
 	unhealthy := c.Err != nil || h.warning != nil || h.run == nil && h.refused.state != ""
@@ -343,12 +346,13 @@ func (l *Loop) syncStatus(h *hold, now Instant) bool {
 		return false
 	}
 	if n.status == nil && since >= maxStatusInterval {
-		n.writes = 0 // another trouble
+		n.writes = 0 // this is a new failure
 	}
 	l.writeStatus(h, s, now)
 	return true
 }
 
+// writeStatus queues a write of s as the hold's status record.
 func (l *Loop) writeStatus(h *hold, s *Status, now Instant) {
 	h.stored.writtenAt = now
 	h.stored.writes++
@@ -358,10 +362,11 @@ func (l *Loop) writeStatus(h *hold, s *Status, now Instant) {
 // storedStatus is the value of a status/ key.
 type storedStatus struct {
 	*Status
-	// Delay is trouble.delay. The next holder waits until NextTry for at most this long, in case the clocks differ.
+	// Delay is retryState.delay. The next holder waits until NextTry for at most this long, in case the clocks differ.
 	Delay Duration `json:"retry_after,omitempty"`
 }
 
+// encodeStatus encodes the value of a status key.
 func encodeStatus(s *Status) []byte {
 	stored := storedStatus{s, Duration(s.delay)}
 	text, err := json.Marshal(stored)
@@ -372,7 +377,7 @@ func encodeStatus(s *Status) []byte {
 	return text
 }
 
-// buildStatus returns what is written below status/ about a hold in this condition.
+// buildStatus returns the status record for a hold in condition c.
 func (l *Loop) buildStatus(h *hold, c Condition, now Instant) *Status {
 	t := h.mutableRetry()
 	if t.since.IsZero() {
@@ -394,7 +399,7 @@ func (l *Loop) buildStatus(h *hold, c Condition, now Instant) *Status {
 	return s
 }
 
-// truncateError is as much of an error as is written down.
+// truncateError returns the text of err, cut to maxErrorBytes of valid UTF-8, or "" if err is nil.
 func truncateError(err error) string {
 	if err == nil {
 		return ""
@@ -403,19 +408,20 @@ func truncateError(err error) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
 }
 
-// mustWriteNow tells whether a status is by another node than the last, or says that one more has tried: that is written at
-// once.
+// mustWriteNow reports whether s differs from last in its node or its number of tried nodes. Such a change bypasses the
+// write interval.
 func (s *Status) mustWriteNow(last *Status) bool {
 	return s.Node != last.Node || len(s.Tried) != len(last.Tried)
 }
 
-// sameAs tells whether a status says the same as the last, the time of the next try apart.
+// sameAs reports whether s has the same content as last, ignoring times and the epoch.
 func (s *Status) sameAs(last *Status) bool {
 	return !s.mustWriteNow(last) && s.State == last.State && s.Error == last.Error && s.Warning == last.Warning &&
 		s.Attempts == last.Attempts && s.SpecRev == last.SpecRev
 }
 
-// clearStoredState deletes what is noted about a hold that is to be released, and returns whether nothing is left.
+// clearStoredState deletes the status record and last valid spec of a hold that is about to be released, one key per
+// call. It reports whether both are gone.
 func (l *Loop) clearStoredState(h *hold) bool {
 	n := &h.stored
 	paths := n.paths(h.key)
@@ -432,13 +438,13 @@ func (l *Loop) clearStoredState(h *hold) bool {
 	return false
 }
 
-// syncLastGood keeps the last good spec in the store while the newest is invalid. It returns whether all is as it
-// should be; if not, a write is under way whose answer has the hold looked at again.
+// syncLastGood stores the last valid spec while the newest one is invalid, and deletes it otherwise. It reports whether
+// no write is needed. If one is, a request is in flight whose response marks the hold dirty.
 func (l *Loop) syncLastGood(h *hold) bool {
 	n := &h.stored
 	want := h.refused.state == stateInvalid && h.refused.rev != h.specRev && l.releaseReason(h) == nil
 	switch {
-	case want == n.hasLastGood || l.awaitsCheck(h.key): // a verdict may change what is wanted
+	case want == n.hasLastGood || l.awaitsCheck(h.key): // a pending verdict may change want
 		return true
 	case n.writing || h.requestPending:
 	case want:
@@ -449,7 +455,7 @@ func (l *Loop) syncLastGood(h *hold) bool {
 	return false
 }
 
-// writeGuarded makes a write on the resource's behalf, guarded by its epoch.
+// writeGuarded queues op with the hold's epoch as its guard, and calls done if the write succeeds.
 func (l *Loop) writeGuarded(h *hold, op Op, done func()) {
 	h.stored.writing = true
 	op.If = []Guard{{ClaimPath(h.key), h.epoch}}
@@ -466,16 +472,17 @@ func (l *Loop) writeGuarded(h *hold, op Op, done func()) {
 	}})
 }
 
-// ErrNoResource is told of a resource that is not there.
+// ErrNoResource means that a resource doesn't exist.
 var ErrNoResource = errors.New("no such resource")
 
-// Retriable tells whether trying again can help: not with work that is done, nor with a spec that is invalid.
+// Retriable reports whether a retry can help. It can't if the work is done or the spec is invalid.
 func (s *Status) Retriable() bool { return s.State != stateDone && s.State != stateInvalid }
 
-// Retry has a resource that is in trouble tried again now, wherever it is held: its holder forgets how often it has
-// failed, when it was to be tried next, and that it was given up. It returns what is noted of the resource, nil if
-// there is nothing: then nothing is done, nor if that is not Retriable. It puts the spec again as it is, on the lease
-// that it is on, which anybody who may write it can do as well. commit is that of a Store; Retry blocks as it does.
+// Retry makes the holder of a failing resource retry it now, by resetting its failure count, backoff and quarantine. It
+// returns the resource's status, or nil if there is none. It changes nothing if the status is nil or not Retriable.
+//
+// Retry puts the unchanged spec again, on its current lease, so any client that may write the spec can do the same.
+// commit is a Store's Commit method, and Retry blocks as that does.
 func Retry(ctx context.Context, commit func(context.Context, []Op) (Answer, error), k Key) (*Status, error) {
 	answer, err := commit(ctx, []Op{{Read: []string{ResourcePath(k), StatusPath(k)}}})
 	if err != nil {
@@ -493,24 +500,25 @@ func Retry(ctx context.Context, commit func(context.Context, []Op) (Answer, erro
 		return &s, nil
 	}
 	op := Op{If: []Guard{{ResourcePath(k), spec.Rev}}, Path: ResourcePath(k), Value: spec.Value, Lease: spec.Lease}
-	// When the guard doesn't hold, somebody has just put another spec, which has the same effect.
+	// If the guard fails, another client has just put a spec, which has the same effect.
 	if _, err := commit(ctx, []Op{op}); err != nil {
 		return nil, fmt.Errorf("retry %s: %w", k, err)
 	}
 	return &s, nil
 }
 
-// shouldDeleteOrphan tells whether a resource is gone of which something may still be noted that nobody else deletes: its
-// holder died before it was removed, or it was removed while it waited for one. One node does it, the first for the
-// resource by rendezvous hash among those there are. An orderly release leaves nothing behind, and of what is removed
-// while no node is there the note stays until the resource comes again: it does no harm, being about another spec.
+// shouldDeleteOrphan reports whether this node should delete the status and last valid spec of a removed resource. They
+// are orphaned if the holder died before the removal, or the resource had no holder; an orderly release deletes them.
+// The first node by rendezvous hash is responsible. If no node is running, the keys remain until the resource is
+// recreated, which is harmless because they refer to another spec revision.
 func (l *Loop) shouldDeleteOrphan(s *slot) bool {
 	_, coolingDown := l.view.notBefore[s]
 	return l.registered && !l.leaving && !s.exists() && s.holder == nil && s.lease == 0 && !coolingDown && !l.view.released[s] &&
 		l.view.firstNodeFor(s) == l.cfg.Self.ID
 }
 
-// deleteOrphans deletes what is noted of such resources.
+// deleteOrphans deletes the status and last valid spec of each resource in l.orphaned, unless it has been recreated or
+// claimed.
 func (l *Loop) deleteOrphans() {
 	for _, k := range l.orphaned {
 		gone := []Guard{{ClaimPath(k), 0}, {ResourcePath(k), 0}}
@@ -521,7 +529,8 @@ func (l *Loop) deleteOrphans() {
 	l.orphaned = nil
 }
 
-// firstNodeFor returns the node that comes first for a resource among all that are there, whether or not it may have it.
+// firstNodeFor returns the id of the node with the highest rendezvous score for s, whether or not it is eligible. It
+// returns "" if there are no nodes.
 func (v *view) firstNodeFor(s *slot) string {
 	var first *peer
 	for _, p := range v.members {
@@ -536,8 +545,8 @@ func (v *view) firstNodeFor(s *slot) string {
 }
 
 // A run that is done or has failed permanently has an outcome: the resource must not run again until its spec changes.
-// The next holder learns that from status/, so the outcome is written at once, before any hand-off, and before the
-// term's leases are revoked. So is a delay that a runner's error names.
+// The next holder learns that from status/, so the outcome is written immediately, before any hand-off, and before the
+// term's leases are revoked. So is a retry delay that a runner's error specifies.
 
 // outcomeUnrecorded reports whether the hold has an outcome that status/ doesn't show yet.
 func (h *hold) outcomeUnrecorded() bool {
@@ -549,7 +558,8 @@ func (h *hold) outcomeUnrecorded() bool {
 		(shown == nil || shown.State != r.state || shown.SpecRev != r.rev)
 }
 
-// recordOutcome writes the hold's outcome to status/. The answer, or that of a write under way, marks the hold again.
+// recordOutcome writes the hold's outcome to status/. The response, or that of a write already in flight, marks the
+// hold dirty.
 func (l *Loop) recordOutcome(h *hold, now Instant) {
 	if !h.stored.writing {
 		l.writeStatus(h, l.buildStatus(h, h.condition(), now), now)
@@ -567,7 +577,7 @@ func (l *Loop) unrecordedOutcomes(now Instant) (ops []Op) {
 	return ops
 }
 
-// commitOutcomes makes those writes when a term ends, and the loop sends no more requests.
+// commitOutcomes writes the ops from unrecordedOutcomes at the end of a term, when the loop sends no more requests.
 func commitOutcomes(ctx context.Context, store Store, ops []Op) error {
 	for some := range slices.Chunk(ops, MaxCommit) {
 		if _, err := store.Commit(ctx, some); err != nil {
@@ -620,8 +630,8 @@ func stillDone(spec, status Record) bool {
 	return done && spec.Created != 0 && spec.Created <= s.SpecRev && s.SpecHash == hashWork(spec.Value)
 }
 
-// onlyCancelled reports whether the error of a runner that was told to stop for cause says nothing else. An error that
-// joins another one to the cancellation does.
+// onlyCancelled reports whether err, returned by a runner that was cancelled with cause, is nil or only that
+// cancellation. It returns false if err joins another error to the cancellation.
 func onlyCancelled(err, cause error) bool {
 	switch e := err.(type) { //nolint:errorlint // each step of the chain is looked at
 	case nil:

@@ -7,60 +7,62 @@ import (
 	"time"
 )
 
-// Store is what the protocol needs of a linearizable key-value store with leases. Paths are relative to the
-// cluster's prefix. All methods may be called concurrently and block until they have an answer or ctx ends.
-// Two implementations exist, lease.Store on etcd and clustertest.Memory; both pass clustertest.TestStore.
+// Store is the linearizable key-value store with leases that the protocol needs. Paths are relative to the cluster's
+// prefix. All methods may be called concurrently, and block until they have a response or ctx ends. There are two
+// implementations, lease.Store for etcd and clustertest.Memory; both pass clustertest.TestStore.
 type Store interface {
-	// Follow lists the control range and then delivers every later change, in revision order, until ctx ends
-	// or it can't go on (ErrRestored, lasting lack of permission). It survives lost connections, compaction and expired
-	// tokens by itself: after a compaction, and now and then in the background, it lists again. It sends a
-	// Batch with a newer Fresh at least every second while the store answers.
+	// Follow lists the control range and then delivers every later change in revision order, until ctx ends or a
+	// permanent error occurs (ErrRestored, or lasting lack of permission). It recovers by itself from lost connections,
+	// compaction and expired tokens. It lists again after a compaction, and occasionally in the background. While the
+	// store responds, it sends a Batch with a newer Fresh at least every second.
 	Follow(ctx context.Context, out chan<- Batch) error
 
-	// Grant creates a lease under the id given, and returns the TTL granted, which may be longer than ttl (whole
-	// seconds). Granting again what this call's own retry already granted is no error. A caller whose Grant went wrong
-	// takes a new id: the lease may exist.
+	// Grant creates a lease with the given id and returns the granted TTL, in whole seconds, which may be longer than
+	// ttl. It is not an error if an internal retry of this call has already created the lease. After an error the
+	// caller must use a new id, because the lease may exist.
 	Grant(ctx context.Context, id LeaseID, ttl time.Duration) (time.Duration, error)
 
-	// Renew renews leases once and calls ack, one call at a time, as answers come; it returns when all have
-	// been answered or ctx ends. A lease that no longer exists is acked with TTL 0.
+	// Renew renews each lease once and calls ack for each response, never concurrently. It returns when all responses
+	// have arrived or ctx ends. A lease that no longer exists is acked with TTL 0.
 	Renew(ctx context.Context, ids []LeaseID, ack func(Ack)) error
 
-	// Revoke ends a lease and deletes its keys. A lease that is gone already is no error.
+	// Revoke deletes a lease and its keys. It is not an error if the lease doesn't exist.
 	Revoke(ctx context.Context, id LeaseID) error
 
-	// Silence tells for how long leases have not been renewed, as the store's present leader knows it.
+	// Silence returns how long each lease has gone without a renewal, according to the store's current leader.
 	Silence(ctx context.Context, ids []LeaseID) (Silence, error)
 
-	// Commit sends up to MaxCommit ops as one request in which each succeeds or fails alone; all guards are evaluated
-	// before any write. Ops that all only read may take several requests, as of one revision. ErrLeaseNotFound and
-	// ErrRefused say that nothing was written; after any other error the outcome is unknown, and may be decided later.
-	// All ops must be on one lease.
+	// Commit sends up to MaxCommit ops as one transaction in which each op succeeds or fails independently. All guards
+	// are evaluated before any write, and all ops must use the same lease. If all ops only read, they may be split into
+	// several requests at one revision.
+	//
+	// ErrLeaseNotFound and ErrRefused mean that nothing was written. After any other error the outcome is unknown, and
+	// the write may still commit later.
 	Commit(ctx context.Context, ops []Op) (Answer, error)
 }
 
-// MaxCommit is how many ops one Commit may carry. etcd takes 128 operations in a request and what a nested
-// transaction may hold is 128 less the size of the outer one.
+// MaxCommit is the maximum number of ops in one Commit. etcd allows 128 operations per request, and a nested
+// transaction may have 128 minus the size of the outer one.
 const MaxCommit = 120
 
-// MaxParts is how many guards an Op may have, and how many reads and writes together: what MaxCommit leaves of etcd's
-// 128.
+// MaxParts is the maximum number of guards in an Op, and of its reads and writes together: the remainder of etcd's
+// limit of 128 after MaxCommit.
 const MaxParts = 128 - MaxCommit
 
-// Errors that a caller branches on.
+// Errors that callers of a Store must distinguish.
 var (
-	// ErrLeaseNotFound: a lease named in the request doesn't exist, so nothing of it was written.
+	// ErrLeaseNotFound means that a lease named in the request doesn't exist, so nothing was written.
 	ErrLeaseNotFound = errors.New("lease not found")
-	// ErrRefused: the store took nothing of the request and says why (no space, no permission).
+	// ErrRefused means that the store rejected the whole request, for example for lack of space or permission.
 	ErrRefused = errors.New("refused by the store")
-	// ErrRestored: the store is not the one it was: another cluster id, or a revision below one already
-	// seen. Every lease and view taken from it is void. If Follow is used, Commit answers so until Follow is
-	// called again.
+	// ErrRestored means that the store was replaced or restored: it has another cluster id, or a revision below one
+	// already seen. All leases and views from before are invalid. If Follow is in use, Commit returns this error until
+	// Follow is called again.
 	ErrRestored = errors.New("the store was restored or replaced")
 )
 
-// Ack is the answer to one renewal. SentAt was taken before the request that it answers was sent; a TTL of 0 or
-// less says that the lease is gone.
+// Ack is the response to one renewal. SentAt is a time before the request was sent. A TTL of 0 or less means that the
+// lease no longer exists.
 type Ack struct {
 	Lease  LeaseID
 	SentAt Instant
@@ -70,12 +72,12 @@ type Ack struct {
 	Elected Instant
 }
 
-// Silence is what the store has not heard.
+// Silence is the result of Store.Silence.
 type Silence struct {
-	// Leases has, for each lease in the order asked for, how long ago it was renewed or granted, at least; less than 0
-	// where that can't be told.
+	// Leases has, for each requested lease in order, a lower bound on the time since it was renewed or granted. A
+	// negative value means unknown.
 	Leases []time.Duration
-	// Led is for how long there has been no other leader, as far as the caller's store has seen.
+	// Led is how long the caller's Store has observed the current leader in office.
 	Led time.Duration
 }
 
@@ -84,86 +86,88 @@ type Record struct {
 	Path    string
 	Value   []byte
 	Lease   LeaseID
-	Rev     int64 // mod revision; of a deletion, its revision
-	Created int64 // revision at which the key was created: Rev, unless it was there before; 0 of a deletion
+	Rev     int64 // mod revision; for a deletion, the revision of the deletion
+	Created int64 // create revision of the key; 0 for a deletion
 	Deleted bool
 }
 
-// Batch is a step of what Follow tells.
+// Batch is one delivery of Store.Follow.
 type Batch struct {
 	// Records are in revision order, and all changes of one revision are in one batch.
 	Records []Record
-	// Rev: everything up to this revision has been delivered with this batch. For a page of a listing, the
-	// revision at which the range was listed.
+	// Rev is the revision up to which all changes have been delivered, including this batch. For a page of a listing,
+	// it is the revision of the listing.
 	Rev int64
-	// Listing marks a page of a listing, whose records are in no order; Complete marks its last page: what the
-	// listing did not name and is not newer than Rev has been deleted. A page of another Rev before that begins a new
-	// listing: the one before was cut off. Newer changes may come between the pages.
+	// Listing marks a page of a listing, whose records are unordered. Complete marks the last page: a key that the
+	// listing lacks and that is not newer than Rev has been deleted. A page with another Rev before the last one starts
+	// a new listing, because the previous one was interrupted. Newer changes may arrive between pages.
 	Listing, Complete bool
-	// Fresh, when not 0: this batch and those before it hold everything committed before this instant.
+	// Fresh, if not 0, means that this batch and the earlier ones contain everything committed before that instant.
 	Fresh Instant
 	// Leader, when not 0, identifies the store's leader as of Fresh. It changes with each election, after which every
 	// lease has its whole TTL again.
 	Leader uint64
 }
 
-// Op is one guarded write, with what to read beside it.
+// Op is one guarded write, with optional reads.
 type Op struct {
-	If    []Guard // all must hold for Then to be done
-	Path  string  // what is written; "" writes nothing
+	If    []Guard // all must hold for the write and the reads to happen
+	Path  string  // the key to write; "" writes nothing
 	Value []byte
 	// Delete deletes Path instead of putting Value.
 	Delete bool
 	Lease  LeaseID  // of the put; 0 for none
-	Read   []string // read as of the same revision, when the guards hold; not to name Path
+	Read   []string // keys to read at the same revision if the guards hold; must not include Path
 }
 
-// Guard holds while the mod revision of the path is Rev; 0 stands for an absent key.
+// Guard is a condition that holds if the mod revision of Path is Rev. Rev 0 requires the key to be absent.
 type Guard struct {
 	Path string
 	Rev  int64
 }
 
-// Answer is what a Commit did. Results are in the order of the ops.
+// Answer is the response to a Commit. Results are in the order of the ops.
 type Answer struct {
-	Rev     int64 // the store's revision after the request: that of every write in it
+	Rev     int64 // the store's revision after the request, which is that of every write in it
 	Results []Result
 }
 
-// Result is what became of one Op.
+// Result is the outcome of one Op.
 type Result struct {
 	Done bool // the guards held and the write was made
-	// Read has a record for each path read, Deleted when it is absent (its Rev is then that of the
-	// answer). When the guards did not hold it has the records of the guarded paths instead.
+	// Read has a record for each path read. For an absent key, Deleted is set and Rev is Answer.Rev. If the guards
+	// failed, Read has the records of the guarded paths instead.
 	Read []Record
 }
 
-// The loop never waits for the store: it posts requests, which go out together, and their answers come back to it.
+// The loop never waits for the store. It queues requests, sends them in batches, and handles the responses as results.
 
 const (
-	// maxRequests is how many Commits a node has under way. More would only queue up in the store.
+	// maxRequests limits a node's Commits in flight. More would only queue up in the store.
 	maxRequests = 8
-	// clusterBidCommits is how many Commits with bids all nodes together have under way, about. With more, claims outrun the
-	// watch, which tells every node of each; then nodes can't prove their views fresh, and lose their terms.
+	// clusterBidCommits is the approximate limit on Commits with bids in flight across the cluster. With more, claims
+	// outrun the watch, which delivers each to every node. Nodes then can't prove their views fresh, and lose their
+	// terms.
 	clusterBidCommits = 24
-	// laggingBidDelay is how long a node whose view is a quarter of a TTL behind waits after each Commit with bids: what it
-	// claims only adds to what it has not heard of yet, and at half a TTL its renewals end. With a longer pause others
-	// would take it for late.
+	// laggingBidDelay is how long a node waits after each Commit with bids while its view lags by a quarter of a TTL.
+	// Its claims add to the watch's backlog, and at half a TTL it stops renewing. With a longer delay, other nodes
+	// would consider it late.
 	laggingBidDelay = minLateAfter / 2
-	// maxExtraLatency is how much longer than the quickest an answer may take before a node makes fewer bids at once. A store
-	// that has too much to do is late with renewals as well, and then nodes lose their terms.
+	// maxExtraLatency is how much slower than the fastest response a response may be before the node reduces its
+	// concurrent bids. An overloaded store also delays renewals, which makes nodes lose their terms.
 	maxExtraLatency = minLateAfter / 4
-	// retryInterval is how long a hold waits after a request about it went wrong.
+	// retryInterval is the delay before a failed request is retried.
 	retryInterval = 250 * time.Millisecond
 )
 
-// maxBidCommits returns how many Commits with bids this node may have under way: one when its term begins, and one more
-// for each that was answered in time.
+// maxBidCommits returns how many Commits with bids this node may have in flight. It starts at one in each term, and is
+// limited by the node's share of clusterBidCommits.
 func (l *Loop) maxBidCommits() int {
 	return min(1+l.out.extraBidCommits, max(2, clusterBidCommits/max(1, len(l.view.members))))
 }
 
-// updateBidLimit takes in how long the store took for a Commit.
+// updateBidLimit adapts the bid concurrency to the latency of a Commit: it adds one after a fast response and halves it
+// after a slow one.
 func (l *Loop) updateBidLimit(took time.Duration) {
 	o := &l.out
 	if o.minLatency == 0 || took < o.minLatency {
@@ -176,28 +180,28 @@ func (l *Loop) updateBidLimit(took time.Duration) {
 	o.extraBidCommits = min(o.extraBidCommits+1, maxRequests-1)
 }
 
-// request is one guarded write that waits for its turn, or is under way.
+// request is an Op that is queued or in flight, with its callback.
 type request struct {
 	op   Op
-	on   *lease // own lease that the op puts on, nil for none: it counts as reserved until answered
+	on   *lease // this node's lease that the op puts a claim on, or nil; a place on it is reserved until the response
 	then func(Result, Answer, error)
 }
 
-// outbox groups requests: a Commit is refused whole when a lease in it is gone, so what is on different leases
-// goes in different Commits.
+// outbox batches requests by lease. A Commit fails as a whole if its lease is gone, so requests on different leases go
+// into different Commits.
 type outbox struct {
 	queues          map[LeaseID][]request
-	order           []LeaseID     // first come, first served; no id twice
-	inFlight        int           // Commits under way
-	bidCommits      int           // those of them with bids
-	extraBidCommits int           // with bids, that the store has time for beside one
-	minLatency      time.Duration // answer of the term; 0: none yet
-	respondedAt     Instant       // when the last answer came
+	order           []LeaseID     // the keys of queues in FIFO order, without duplicates
+	inFlight        int           // Commits in flight
+	bidCommits      int           // those among them that contain bids
+	extraBidCommits int           // Commits with bids allowed in addition to the first
+	minLatency      time.Duration // of the term's responses; 0: none yet
+	respondedAt     Instant       // when the last response arrived
 	queued          int
 }
 
-// enqueue queues a guarded write. then is called by the loop with what became of it: err says that the whole Commit
-// went wrong, ErrLeaseNotFound and ErrRefused that nothing was written, anything else that the outcome is unknown.
+// enqueue queues r for the next flush. The loop later calls r.then with the result. An error applies to the whole
+// Commit: ErrLeaseNotFound and ErrRefused mean that nothing was written, and any other that the outcome is unknown.
 func (l *Loop) enqueue(r request) {
 	if r.on != nil {
 		r.on.reserved++
@@ -210,7 +214,7 @@ func (l *Loop) enqueue(r request) {
 	o.queued++
 }
 
-// flush sends what is queued, as far as requests are free.
+// flush sends queued requests, round-robin by lease, until maxRequests Commits are in flight.
 func (l *Loop) flush() {
 	o := &l.out
 	for o.inFlight < maxRequests && len(o.order) > 0 {
@@ -229,6 +233,7 @@ func (l *Loop) flush() {
 	}
 }
 
+// commit sends one batch in a goroutine, and passes the response back to the loop.
 func (l *Loop) commit(batch []request) {
 	ops := make([]Op, len(batch))
 	for i, r := range batch {
@@ -249,7 +254,7 @@ func (l *Loop) commit(batch []request) {
 	})
 }
 
-// bidCommitCount returns 1 for a batch that has bids in it, else 0.
+// bidCommitCount returns 1 if the batch contains a bid or a claim rewrite, and 0 otherwise.
 func bidCommitCount(batch []request) int {
 	if slices.ContainsFunc(batch, func(r request) bool { return r.on != nil }) {
 		return 1
@@ -257,7 +262,8 @@ func bidCommitCount(batch []request) int {
 	return 0
 }
 
-// onCommitResponse folds an answer like a step of the watch (per key the highest revision wins), then tells the askers.
+// onCommitResponse folds the records in a Commit's response into the view, and then calls the callbacks of its
+// requests.
 func (l *Loop) onCommitResponse(batch []request, answer Answer, err error) {
 	now := l.cfg.Clock()
 	l.out.respondedAt = now
@@ -290,7 +296,7 @@ func (l *Loop) onCommitResponse(batch []request, answer Answer, err error) {
 	}
 }
 
-// appendRecords appends what an answered op shows of the control range.
+// appendRecords appends the control-range records that an op has written or read.
 func appendRecords(records []Record, op Op, answer Answer, result Result) []Record {
 	if result.Done && op.Path >= ControlFirst && op.Path < ControlEnd {
 		records = append(records, Record{

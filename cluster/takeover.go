@@ -11,28 +11,29 @@ import (
 	"time"
 )
 
-// A claim falls free when the store deletes it, with the lease that it is on. It does so sooner when somebody has found
-// out that nothing runs on that lease any more, and has said so in the key of the node whose it was: then whoever is to
-// have the resource rewrites the claim, which is one write and one event instead of two.
+// A claim normally becomes free when the store deletes it with its lease. It becomes free earlier if another process
+// proves that nothing runs on the lease any more, and records this in the Over field of the owner's node key. The next
+// holder then overwrites the stale claim, which costs one write and one watch event instead of two.
 
-// endedTerms is what is known of such terms, whose keys and claims still stand.
+// endedTerms tracks the terms that are marked as over while their keys and claims may still exist.
 type endedTerms struct {
 	terms map[TermID]endedTerm
-	keys  map[string]int64 // revisions of the keys that say so, by node
+	keys  map[string]int64 // mod revisions of the node keys that have Over set, by node
 }
 
-// endedTerm is a term of which some leases are over.
+// endedTerm is a term that is proven to run nothing on some of its leases.
 type endedTerm struct {
 	*loss
 	leases []Span
 	seenAt Instant
 }
 
-// endedTermRetention is when a term that is over is forgotten: by then its leases are long gone, and no request can come late.
+// endedTermRetention is how long an ended term is remembered. By then its leases are long gone, and no delayed request
+// can arrive.
 const endedTermRetention = 10 * time.Minute
 
-// onTermOver takes in that a term, whose node is not there any more, runs nothing on some of its leases. All nodes do so
-// at the same revision, so they go on to agree on who is to have what.
+// onTermOver handles a node record with Over set, and frees the claims on the leases that it lists. All nodes do this
+// at the same revision, so they continue to agree on targets.
 func (v *view) onTermOver(n Node, rev int64, st foldContext) {
 	for term, past := range v.ended.terms {
 		if st.now.Sub(past.seenAt) > endedTermRetention {
@@ -47,17 +48,18 @@ func (v *view) onTermOver(n Node, rev int64, st foldContext) {
 	}
 	p.lastAliveAt = past.lastAliveAt
 	for _, s := range slices.Collect(p.held.all()) {
-		if _, ahead := v.leaseByWatch[s]; !ahead && past.covers(s.lease) { // else the watch is about to tell of another claim
+		// if ahead, the watch is about to deliver a newer claim
+		if _, ahead := v.leaseByWatch[s]; !ahead && past.covers(s.lease) {
 			v.freeClaim(s, st)
 		}
 	}
 	v.forgetTerm(p)
 	if me := v.nodes[v.self]; me != nil {
-		me.toClaim.sortByKey() // bids follow this order, and a store finds keys faster that lie together
+		me.toClaim.sortByKey() // bids follow this order, and the store is faster for adjacent keys
 	}
 }
 
-// freeClaim takes a claim that stands from its holder.
+// freeClaim detaches s from its dead holder and marks its claim key as stale, so that a bid may overwrite it.
 func (v *view) freeClaim(s *slot, st foldContext) {
 	v.countLoad(s, -1)
 	v.detachHolder(s, s.lease)
@@ -66,22 +68,24 @@ func (v *view) freeClaim(s *slot, st foldContext) {
 	v.updateSlot(s, st)
 }
 
-// covers tells whether nothing runs on a lease of the term any more.
+// covers reports whether lease is one of the term's leases on which nothing runs any more.
 func (p *endedTerm) covers(lease LeaseID) bool {
 	n := int(lease & 0xffff)
 	return slices.ContainsFunc(p.leases, func(s Span) bool { return s.First <= n && n <= s.Last })
 }
 
-// covers tells whether it is known that nothing runs on a lease any more.
+// covers reports whether it is proven that nothing runs on lease any more.
 func (o *endedTerms) covers(lease LeaseID) bool {
 	past, ok := o.terms[lease.Term()]
 	return ok && past.covers(lease)
 }
 
+// loss returns the loss record of the ended term that owns lease, or nil.
 func (o *endedTerms) loss(lease LeaseID) *loss { return o.terms[lease.Term()].loss }
 
-// EndTerm has others take over what a term held whose process has ended some time ago, with all that it started: in one
-// write, which says so in its node's key, and how. When that can't be, it revokes the leases as RevokeTerm does.
+// EndTerm lets other nodes take over the resources of a term whose process, with everything that it started, exited the
+// given time ago. It sets Over in the node's key in one write; how describes the exit. If that is not possible, it
+// revokes the leases as RevokeTerm does.
 func EndTerm(ctx context.Context, store Store, g Guarded, how string, ago time.Duration) error {
 	if g.Node == "" {
 		return RevokeTerm(ctx, store, g.Leases())
@@ -93,23 +97,23 @@ func EndTerm(ctx context.Context, store Store, g Guarded, how string, ago time.D
 	return nil
 }
 
-// ownEnd is how one of this node's own terms has ended.
+// ownEnd records how one of this node's own terms ended.
 type ownEnd struct {
 	lastAliveAt Instant // when its runners were last known to run
-	reason      string  // Over.Reason; empty: no note is written
+	reason      string  // for Over.Reason; empty: no Over record is written
 }
 
-// endReasons are the values of Over.Reason, by the reason for which a term has ended.
+// endReasons maps the reason for which a term ended to the value of Over.Reason.
 var endReasons = map[string]string{
 	endFenced:  "its leases were not renewed in time, so it stopped its resources",
 	endLeaving: "it stopped without handing its resources off",
 	endError:   "it could not go on following etcd, so it stopped its resources",
 }
 
-// recordTermEnd writes into this node's key why and when a term ended, before its leases are revoked. The revocation alone
-// would look like a crash at this moment. A failure only makes the gaps of the next holders less exact.
+// recordTermEnd writes into this node's key why and when a term ended, before its leases are revoked. The revocation
+// alone would look like a crash at that moment. A failure only makes the next holders' gaps less exact.
 //
-// The note frees no claim. Bids that rewrite a claim would fail when the revocation deletes it.
+// The record frees no claim, because bids that overwrite a claim would fail when the revocation deletes it.
 func (l *Loop) recordTermEnd(ctx context.Context, term TermID, end ownEnd) {
 	if end.reason == "" {
 		return
@@ -118,8 +122,8 @@ func (l *Loop) recordTermEnd(ctx context.Context, term TermID, end ownEnd) {
 	_, _ = markTermOver(ctx, l.cfg.Store, l.cfg.Self.ID, term, Over{Leases: []Span{}, Silent: silent, Reason: end.reason})
 }
 
-// markTermOver writes into a node's key what is over of its term. It returns false when the key isn't there, is another
-// term's, or has just been changed.
+// markTermOver sets Over in a node's key by compare-and-swap. It returns false if the key is absent, belongs to another
+// term, or was changed concurrently.
 func markTermOver(ctx context.Context, store Store, node string, term TermID, over Over) (marked bool, err error) {
 	path, began := NodePath(node), time.Now()
 	found, err := store.Commit(ctx, []Op{{Read: []string{path}}})
@@ -132,7 +136,7 @@ func markTermOver(ctx context.Context, store Store, node string, term TermID, ov
 		return false, nil
 	}
 	if n.Over != nil && over.Reason != "" {
-		return false, nil // the first note stands
+		return false, nil // a node doesn't replace an existing record
 	}
 	over.Silent += Duration(time.Since(began).Round(time.Millisecond))
 	n.Over = &over
@@ -146,18 +150,18 @@ func markTermOver(ctx context.Context, store Store, node string, term TermID, ov
 	return answer.Results[0].Done, nil
 }
 
-// A machine that is lost says nothing, and the store deletes what was on its leases only after a whole TTL. But its
-// runners are over before that: trust in a lease ends some seconds after its last renewal, for good. So each node looks
-// after another one, its ward, and asks the store when that was last heard of. Once this is longer ago than its runners
-// can have gone on, it writes into the ward's key that the term is over, and all take what was there.
+// A lost machine reports nothing, and the store deletes its keys only after a whole TTL. Its runners stop earlier,
+// because trust in a lease ends permanently some seconds after the last renewal. So each node monitors one peer by
+// asking the store when that peer's leases were last renewed. Once the silence is longer than the peer's runners can
+// have lasted, the node marks the peer's term as over, and all nodes take over its resources.
 //
-// Whatever can't be proven so is left to expire.
+// If this can't be proven, the leases expire normally.
 
-// defaultSlack is what a node leaves between the end of a lost node's runners and the next ones' start.
+// defaultSlack is the default of Config.Slack.
 const defaultSlack = 300 * time.Millisecond
 
-// silence returns for how long the store must not have heard of a node before others take what it holds: a lease is
-// trusted for a window from when its last renewal was sent, the watchdog looks now and then, and its clock may be slow.
+// silence returns how long a node's leases must have gone unrenewed before others may take over. It is the trust window
+// plus the watchdog's interval, stretched by the allowed clock drift, plus slack.
 func (t *timing) silence(slack time.Duration) time.Duration {
 	return (t.window+watchdogInterval)*(100+driftPercent)/100 + slack
 }
@@ -177,20 +181,21 @@ func shortestTTL(enough func(timing) bool) time.Duration {
 	}))
 }
 
-// peerMonitor is the node that this one looks after.
+// peerMonitor is the state of monitoring one peer for an early takeover.
 type peerMonitor struct {
 	term        TermID
-	busy        bool      // something is being asked or written about it
-	nextPollAt  Instant   // when to ask next
-	late        bool      // it has missed renewals: all its leases are asked about
-	leases      []LeaseID // that were asked about last
-	silentSince Instant   // the store has heard of none of them since
+	busy        bool      // a poll or a write is in flight
+	nextPollAt  Instant   // when to poll next
+	late        bool      // the peer has missed renewals, so all of its leases are polled
+	leases      []LeaseID // the leases in the last poll
+	silentSince Instant   // none of them has been renewed since this time
 	polledAt    Instant   // when that was last confirmed
-	aliveAt     Instant   // the store has heard of one of them since
+	aliveAt     Instant   // one of them was renewed at or after this time
 }
 
-// monitorPeer asks about the next node in order of id that allows an early takeover, whether or not this one does.
-// When that is over, the one after it is next, so several that are lost together are found one after the other.
+// monitorPeer polls the store for the silence of the next node, in order of id, that allows an early takeover. It does
+// so whether or not this node allows one. Once that peer's term is over the following node is monitored, so nodes that
+// are lost together are detected in turn.
 func (l *Loop) monitorPeer(now Instant) {
 	m, p := &l.monitor, l.view.peerToMonitor(l.cfg.Self.ID)
 	if m.busy || p == nil || !l.AllRead(FormOver) {
@@ -222,7 +227,8 @@ func (l *Loop) monitorPeer(now Instant) {
 	})
 }
 
-// onPeerSilence takes in what the store said when it was asked at an instant about leases of the ward.
+// onPeerSilence handles the result of a poll about p's leases that was sent at polledAt. It marks p's term as over once
+// the leases have been silent for p.Silence under one leader.
 func (l *Loop) onPeerSilence(p *peer, leases []LeaseID, polledAt Instant, s Silence, err error) {
 	m, now := &l.monitor, l.cfg.Clock()
 	m.nextPollAt = now.Add(max(tickInterval, 4*now.Sub(polledAt)))
@@ -239,18 +245,19 @@ func (l *Loop) onPeerSilence(p *peer, leases []LeaseID, polledAt Instant, s Sile
 		return
 	}
 	heard := now.Add(-silent)
-	if slices.Equal(leases, m.leases) && silent > now.Sub(m.polledAt) { // else one may have been renewed since
+	// otherwise a lease may have been renewed since the last poll
+	if slices.Equal(leases, m.leases) && silent > now.Sub(m.polledAt) {
 		heard = min(heard, m.silentSince)
 	}
 	m.leases, m.silentSince, m.polledAt = leases, heard, polledAt
 	m.aliveAt = max(m.aliveAt, polledAt.Add(-silent-time.Second)) // etcd rounds to whole seconds
-	// A new leader gives every lease a whole TTL again, and the old one may have gone on to renew them for a while.
+	// A new leader resets every lease to its whole TTL, and the old leader may have kept renewing them for a while.
 	if polledAt.Sub(heard) >= time.Duration(p.Silence) && s.Led >= time.Duration(p.TTL)+2*l.term.timing.election {
 		l.markPeerOver(p, leases, now.Sub(min(heard, m.aliveAt)))
 	}
 }
 
-// markPeerOver writes into the ward's key that nothing runs on its leases any more.
+// markPeerOver writes into p's node key that nothing runs on the given leases any more, and emits FoundLost.
 func (l *Loop) markPeerOver(p *peer, leases []LeaseID, silent time.Duration) {
 	m := &l.monitor
 	m.busy = true
@@ -272,8 +279,8 @@ func (l *Loop) markPeerOver(p *peer, leases []LeaseID, silent time.Duration) {
 	})
 }
 
-// peerToMonitor returns the first node that allows an early takeover after node id, in cyclic order of id; nil if no other
-// node does.
+// peerToMonitor returns the first node after id, in cyclic order of id, that allows an early takeover. It returns nil
+// if no other node does.
 func (v *view) peerToMonitor(id string) (first *peer) {
 	for _, p := range v.members {
 		switch {

@@ -16,15 +16,15 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// defaultClaimsPerLease is how many claims one lease carries. etcd deletes what is on a lease in one step that stops all
-// else.
+// defaultClaimsPerLease is the default of Config.ClaimsPerLease. etcd deletes all keys of a lease in one step that
+// blocks other requests.
 const defaultClaimsPerLease = 1000
 
-// maxLeases is how many leases a term can name, in 16 bits, beside one that is asked for at its beginning.
+// maxLeases is how many leases a term can number in 16 bits. One more number is reserved for term.electionTimeout.
 const maxLeases = 1<<16 - 1
 
-// term is one life of this node's leases. Its goroutines renew them, watch over their deadlines and follow the
-// store; end joins them all.
+// term is one lifetime of a node's leases. Its goroutines renew the leases and enforce their deadlines; stop joins
+// them.
 type term struct {
 	id     TermID
 	cfg    *Config
@@ -37,21 +37,21 @@ type term struct {
 	// forLocks marks the term of a Locker. It has no loop, view or node key, and a lease without a runner is a waiter's.
 	forLocks bool
 
-	leases      atomic.Pointer[[]*lease] // replaced, never changed, by the loop; leases[0] is the node lease
-	index       map[LeaseID]*lease       // the same, for the loop
-	reserved    atomic.Int32             // lease numbers handed out
+	leases      atomic.Pointer[[]*lease] // copy-on-write, written by the loop; leases[0] is the node lease
+	index       map[LeaseID]*lease       // the same leases by id; owned by the loop
+	reserved    atomic.Int32             // count of lease numbers allocated
 	turnedAt    atomic.Int64             // Instant of the loop's last turn
 	freshAt     atomic.Int64             // Instant up to which the view is proven complete
-	allReadOver atomic.Bool              // every live node reads FormOver
+	allReadOver atomic.Bool              // every live node can read FormOver
 
-	conditions conditionCache // of its runs
+	conditions conditionCache // shared by the term's runs
 	guardMu    sync.Mutex     // orders the calls of Config.Guard, so that an old deadline never replaces a newer one
 
-	wake         chan struct{} // nudges the loop; holds one
+	wake         chan struct{} // wakes the loop; capacity 1
 	stopRenewing chan struct{} // closed to stop renewing
-	stopWatchdog chan struct{} // closed to stop the watchdog, when no runner is left
+	stopWatchdog chan struct{} // closed to stop the watchdog, once no runner is left
 	group        sync.WaitGroup
-	revoked      bool // all leases are, once the goroutines have ended
+	revoked      bool // all leases were revoked; set after the goroutines have ended
 }
 
 func newTerm(cfg *Config, wake chan struct{}) *term {
@@ -65,7 +65,7 @@ func newTerm(cfg *Config, wake chan struct{}) *term {
 	return t
 }
 
-// begin puts the node lease, and the timing that came with it, in force: from here on leases are renewed and watched.
+// begin installs the node lease and its timing, and starts the renewal and watchdog goroutines.
 func (t *term) begin(node *lease, timing timing) {
 	now := int64(t.cfg.Clock())
 	t.timing = timing
@@ -78,8 +78,8 @@ func (t *term) begin(node *lease, timing timing) {
 
 func (t *term) all() []*lease { return *t.leases.Load() }
 
-// reserveID reserves the next lease id, telling the supervisor before the store can know it. It returns false when the
-// term has used up its numbers: none is used twice, since a request that is still on its way may name it.
+// reserveID allocates the next lease id, and notifies the supervisor before the store can know it. It returns false if
+// the term's numbers are exhausted. Numbers are never reused, because a delayed request may name one.
 func (t *term) reserveID() (LeaseID, bool) {
 	n := int(t.reserved.Load())
 	if n == maxLeases {
@@ -90,6 +90,7 @@ func (t *term) reserveID() (LeaseID, bool) {
 	return t.id.Lease(n), true
 }
 
+// add starts renewing and watching l, and notifies the supervisor.
 func (t *term) add(l *lease) {
 	next := append(append([]*lease{}, t.all()...), l)
 	t.leases.Store(&next)
@@ -106,6 +107,7 @@ func (t *term) promote(node *lease) {
 	t.notifySupervisor()
 }
 
+// remove deletes a lease from the term's list and index.
 func (t *term) remove(gone *lease) {
 	next := make([]*lease, 0, len(t.all()))
 	for _, l := range t.all() {
@@ -117,7 +119,7 @@ func (t *term) remove(gone *lease) {
 	delete(t.index, gone.id)
 }
 
-// grant asks for a lease. Trust counts from before the first request, so that retries inside Grant are covered.
+// grant requests a lease. Trust counts from before the first request, which covers retries inside Store.Grant.
 func (t *term) grant(ctx context.Context, id LeaseID, ttl time.Duration) (*lease, error) {
 	sentAt := t.cfg.Clock()
 	if _, err := t.cfg.Store.Grant(ctx, id, ttl); err != nil {
@@ -126,8 +128,8 @@ func (t *term) grant(ctx context.Context, id LeaseID, ttl time.Duration) (*lease
 	return t.newTrustedLease(id, sentAt, t.timing)
 }
 
-// newTrustedLease returns a lease that was granted. One that was granted so late that nothing could be held on it any more is of
-// no use: its deadline would have the supervisor end a process that holds nothing.
+// newTrustedLease returns the lease for a successful grant. It fails if the grant was so slow that trust has already
+// expired, since that deadline would make the supervisor kill a process that holds nothing.
 func (t *term) newTrustedLease(id LeaseID, sentAt Instant, timing timing) (*lease, error) {
 	l, now := newLease(t.ctx, id, sentAt, timing.window), t.cfg.Clock()
 	if !l.isTrusted(now, timing.stop) {
@@ -136,8 +138,8 @@ func (t *term) newTrustedLease(id LeaseID, sentAt Instant, timing timing) (*leas
 	return l, nil
 }
 
-// grantNodeLease asks for the node lease. A TTL longer than asked for tells of a long election timeout: if it leaves too
-// little trust, a longer one is asked for.
+// grantNodeLease requests the node lease and returns it with the timing to use. A TTL longer than requested indicates a
+// long election timeout. If that leaves too little trust, the lease is requested again with a longer TTL.
 func (t *term) grantNodeLease(ctx context.Context) (*lease, timing, error) {
 	timing := t.timing
 	election, err := t.electionTimeout(ctx)
@@ -147,7 +149,7 @@ func (t *term) grantNodeLease(ctx context.Context) (*lease, timing, error) {
 	if election > timing.election {
 		timing = newTiming(t.cfg.TTL, election, t.cfg.StopBudget)
 	}
-	id, _ := t.reserveID() // the first
+	id, _ := t.reserveID() // the first id is always available
 	for {
 		sentAt := t.cfg.Clock()
 		ttl, err := t.cfg.Store.Grant(ctx, id, timing.ttl)
@@ -166,23 +168,23 @@ func (t *term) grantNodeLease(ctx context.Context) (*lease, timing, error) {
 	}
 }
 
-// electionTimeout returns how long the store's election timeout may be, 0 if it is no longer than what a TTL of two
-// seconds allows for: etcd's own of 1 s. The store raises a TTL below three halves of it, so the shortest lease tells;
-// a long enough TTL would be granted as asked, whatever the election timeout is.
+// electionTimeout returns an upper bound on the store's election timeout, or 0 if the store grants a TTL of two
+// seconds, as etcd does with its default of 1 s. The store raises any TTL to at least 1.5 election timeouts, so a grant
+// of the shortest lease reveals it. A normal TTL would be granted unchanged.
 func (t *term) electionTimeout(ctx context.Context) (time.Duration, error) {
 	id := t.id.Lease(maxLeases) // no other lease has this number
 	least, err := t.cfg.Store.Grant(ctx, id, time.Second)
 	if err != nil {
 		return 0, fmt.Errorf("ask for the shortest lease: %w", err)
 	}
-	_ = t.cfg.Store.Revoke(ctx, id) // if that fails it ends by itself, in a moment
+	_ = t.cfg.Store.Revoke(ctx, id) // if this fails, the lease expires shortly
 	if least <= 2*time.Second {
 		return 0, nil
 	}
 	return least * 2 / 3, nil
 }
 
-// minRemainingTrust returns the least trust left over all leases.
+// minRemainingTrust returns the shortest remaining trust of the term's leases, ignoring a replaced node lease.
 func (t *term) minRemainingTrust(now Instant) time.Duration {
 	least := time.Duration(0)
 	for i, l := range t.all() {
@@ -208,10 +210,10 @@ func (t *term) stop() {
 	for _, l := range t.all() {
 		l.lose(errTermOver)
 	}
-	t.notifySupervisor() // should this process end now, its supervisor does the rest
+	t.notifySupervisor() // if this process exits now, the supervisor revokes the leases
 }
 
-// revokeLeases revokes the leases of a stopped term. What can't be revoked in the time given expires by itself.
+// revokeLeases revokes the leases of a stopped term. Leases that aren't revoked before ctx ends expire by themselves.
 func (t *term) revokeLeases(ctx context.Context) error {
 	ids := make([]LeaseID, len(t.all()))
 	for i, l := range t.all() {
@@ -220,14 +222,14 @@ func (t *term) revokeLeases(ctx context.Context) error {
 	err := RevokeTerm(ctx, t.cfg.Store, ids)
 	t.revoked = err == nil
 	if t.revoked {
-		t.notifySupervisor() // who would ask the store for them again, which complains of that in its log
+		t.notifySupervisor() // or it would revoke them again, which etcd logs as a warning
 	}
 	return err
 }
 
-// RevokeTerm revokes the leases of a term whose runners have all ended, the first one, the node lease, before the
-// others: once a node's key is gone, its claims are free the moment they vanish. It blocks until all are answered or
-// ctx ends, and returns what could not be revoked; that expires by itself.
+// RevokeTerm revokes the leases of a term whose runners have all returned. It revokes ids[0], the node lease, first:
+// once a node's key is gone, its claims are free as soon as they are deleted. It blocks until all responses have
+// arrived or ctx ends. The error names the leases that could not be revoked; they expire by themselves.
 func RevokeTerm(ctx context.Context, store Store, ids []LeaseID) error {
 	if len(ids) == 0 {
 		return nil
@@ -251,8 +253,8 @@ func RevokeTerm(ctx context.Context, store Store, ids []LeaseID) error {
 	return errors.Join(errs...)
 }
 
-// leaseWithRoom returns a lease that takes one more claim of this node's own, nil when a new one must be granted first.
-// Intake leases are left to others.
+// leaseWithRoom returns a lease that can carry one more of this node's own claims, or nil if a new one must be granted
+// first. Intake leases are reserved for hand-offs.
 func (l *Loop) leaseWithRoom(now Instant) *lease {
 	if l.bidLease != nil && l.roomOn(l.bidLease, now) > 0 {
 		return l.bidLease
@@ -266,7 +268,7 @@ func (l *Loop) leaseWithRoom(now Instant) *lease {
 	return nil
 }
 
-// roomOn returns how many more of this node's own bids a lease takes.
+// roomOn returns how many more of this node's own claims c can carry.
 func (l *Loop) roomOn(c *lease, now Instant) int {
 	if c.intake || c.retired || c == l.leaseMove.next || !c.isTrusted(now, l.term.timing.stop) {
 		return 0
@@ -274,7 +276,7 @@ func (l *Loop) roomOn(c *lease, now Instant) int {
 	return l.cfg.ClaimsPerLease - c.claims - c.reserved
 }
 
-// freeRoom returns how many claims the own leases still take, granted and being granted.
+// freeRoom returns how many more claims the term's leases can carry, including leases being granted.
 func (l *Loop) freeRoom(now Instant) int {
 	n := l.granting * l.cfg.ClaimsPerLease
 	for _, c := range l.term.all()[1:] {
@@ -283,7 +285,7 @@ func (l *Loop) freeRoom(now Instant) int {
 	return n
 }
 
-// grantAhead asks for leases until there is room for n more claims, and some to spare.
+// grantAhead requests leases until there is room for n more claims plus a reserve.
 func (l *Loop) grantAhead(n int, now Instant) {
 	const spare = defaultClaimsPerLease / 2
 	for now >= l.requestRetryAt && l.granting < maxRequests && l.freeRoom(now) < n+spare {
@@ -292,10 +294,11 @@ func (l *Loop) grantAhead(n int, now Instant) {
 	}
 }
 
-// grantClaimLease asks for one more claim lease and calls then, on the loop, once it is usable or refused.
+// grantClaimLease requests one claim lease. It calls then on the loop with the result, unless the term has ended
+// meanwhile.
 func (l *Loop) grantClaimLease(then func(*lease, error)) { l.grantLease(l.term.timing.claimTTL, then) }
 
-// grantLease is grant with a given TTL.
+// grantLease is grantClaimLease with the given TTL.
 func (l *Loop) grantLease(ttl time.Duration, then func(*lease, error)) {
 	term := l.term
 	id, ok := term.reserveID()
@@ -315,7 +318,7 @@ func (l *Loop) grantLease(ttl time.Duration, then func(*lease, error)) {
 			} else {
 				l.backOffRequests()
 			}
-			if l.end == nil { // nothing is begun any more that nobody would wait for
+			if l.end == nil { // start no new work in a term that is closing
 				then(c, err)
 			}
 		}
@@ -324,12 +327,12 @@ func (l *Loop) grantLease(ttl time.Duration, then func(*lease, error)) {
 
 var errLeaseIDsExhausted = errors.New("grant lease: all 65,536 lease numbers of this term are used; it ends, and another begins")
 
-// backOffRequests has the node wait before it asks again: a store that is full refuses at once, as often as it is asked,
-// and a watch that lags shows late what was written.
+// backOffRequests delays the next grant, probe or write of the node's key. A full store rejects requests immediately,
+// which would cause a busy loop, and a lagging watch shows a write late.
 func (l *Loop) backOffRequests() { l.requestRetryAt = l.cfg.Clock().Add(retryInterval) }
 
-// retireLeases revokes leases that are lost, once their claims were rewritten onto other leases, and those that
-// nothing has been on for a while. Revoked with its claims, a lease would look like a deletion by hand.
+// retireLeases revokes leases that are lost, once their claims were rewritten onto other leases, and spare leases that
+// have been empty for a minute. Revoking a lease with claims would look like a deletion by an operator.
 func (l *Loop) retireLeases(now Instant) {
 	for i, c := range l.term.all() {
 		if i == 0 || c == l.leaseMove.next {
@@ -349,6 +352,7 @@ func (l *Loop) retireLeases(now Instant) {
 	}
 }
 
+// revokeLease revokes c in the background and then removes it from the term. After a failure, retireLeases retries.
 func (l *Loop) revokeLease(c *lease) {
 	c.revoking = true
 	ctx, cancel := context.WithTimeout(l.term.ctx, l.term.timing.ttl/2)
@@ -366,12 +370,13 @@ func (l *Loop) revokeLease(c *lease) {
 	})
 }
 
-// renewIntake names a new intake lease once what came on the present one has been started, and it is nearly used up.
+// renewIntake announces a new intake lease if the current one is lost, or if it is nearly full and all resources on it
+// have started.
 func (l *Loop) renewIntake(now Instant) {
 	p := l.view.peer(l.cfg.Self.ID)
 	c := l.term.index[p.Intake.Lease]
 	if l.intake != c && l.intake != nil {
-		l.intake.intake = false // from now on own bids may fill it up
+		l.intake.intake = false // this node's own bids may now fill it
 	}
 	l.intake = c
 	if l.nextIntake == c || l.nextIntake != nil && l.nextIntake.lost.Load() {
@@ -381,7 +386,7 @@ func (l *Loop) renewIntake(now Instant) {
 	switch {
 	case l.leaving || l.grantingIntake || l.publishing || now < l.requestRetryAt:
 	case !gone && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.hasUnstartedHolds(c, now)):
-	case l.nextIntake != nil: // more may have come while it was granted, so the case above is asked again
+	case l.nextIntake != nil: // claims may have arrived during the grant, so the case above is checked first
 		l.updateNodeKey(func(n *Node) { n.Intake.Lease = l.nextIntake.id })
 	default:
 		l.grantingIntake = true
@@ -395,8 +400,8 @@ func (l *Loop) renewIntake(now Instant) {
 	}
 }
 
-// hasUnstartedHolds tells whether something on a lease is yet to be started. It looks at the one found last first: looking
-// through all of them in each turn would cost more than starting them.
+// hasUnstartedHolds reports whether a hold on c is waiting to start. It first checks the hold that it found last,
+// because scanning all holds in each turn would cost more than starting them.
 func (l *Loop) hasUnstartedHolds(c *lease, now Instant) bool {
 	waits := func(h *hold) bool {
 		return h.lease == c && h.run == nil && !h.isBlocked() && now >= h.retry.retryAt && l.holds[h.key] == h
@@ -414,13 +419,14 @@ func (l *Loop) hasUnstartedHolds(c *lease, now Instant) bool {
 	return false
 }
 
-// A term shows itself to others by the node's key: it is created, kept up to date, and says when the node leaves.
+// The following functions manage the node's key, through which other nodes know the term: they create it, update it,
+// and mark the node as leaving.
 
-// ErrDuplicate says that another live process has this node's id.
+// ErrDuplicate means that another live process has this node's id.
 var ErrDuplicate = errors.New("another process runs under this node id")
 
-// register registers the node, once the listing is complete: whoever registers has seen what there is, so that
-// all plan from the same state.
+// register starts to join the cluster: it grants the first leases and then creates the node's key. It waits for the
+// first listing to complete, so that all registered nodes plan from the same state.
 func (l *Loop) register(now Instant) {
 	if l.registered || l.registering || !l.listed || l.leaving {
 		return
@@ -442,21 +448,21 @@ func (l *Loop) register(now Instant) {
 			}
 			term.begin(node, timing)
 			if l.end == nil {
-				l.grantClaimLease(func(*lease, error) {}) // for own bids
+				l.grantClaimLease(func(*lease, error) {}) // for this node's bids
 				l.grantClaimLease(l.createKey)
 			}
 		}
 	})
 }
 
-// joinFailed has the node try again after a while, under a new term.
+// joinFailed ends the term, so that the node retries under a new one after a backoff.
 func (l *Loop) joinFailed(err error) {
 	l.registering = false
 	l.endTerm(endError, fmt.Errorf("join cluster: %w", err))
 }
 
-// createKey creates the node's key. Of another term it overwrites only a key that says that the term is over: any other
-// means that its runners may still run.
+// createKey creates the node's key once the intake lease is granted. It overwrites another term's key only if that has
+// Over set, because otherwise the term's runners may still be active.
 func (l *Loop) createKey(intake *lease, err error) {
 	if err != nil {
 		l.joinFailed(err)
@@ -494,9 +500,9 @@ func (l *Loop) createKey(intake *lease, err error) {
 	})
 }
 
-// checkDuplicateID deals with a key under this node's id that this term has not written. An earlier term whose process is
-// proven dead, or that was this process's own, is revoked at once; otherwise the lease must expire first, and if
-// somebody renews it, that process is alive and this one must not run.
+// checkDuplicateID handles a key with this node's id that this term has not written. If the key's term was this
+// process's own, or its process is proven dead, its leases are revoked immediately. Otherwise this node waits for the
+// lease to expire. If the lease keeps being renewed, the other process is alive, and the term ends with ErrDuplicate.
 func (l *Loop) checkDuplicateID(p *peer, now Instant) {
 	verdict := l.cfg.Judge(p.Life)
 	if _, own := l.pastTerms[p.Term]; own {
@@ -505,7 +511,7 @@ func (l *Loop) checkDuplicateID(p *peer, now Instant) {
 	switch {
 	case verdict == Dead && now < l.nextRevokeAt:
 	case verdict == Dead:
-		l.nextRevokeAt = now.Add(time.Second) // by then the watch has told of it
+		l.nextRevokeAt = now.Add(time.Second) // by then the watch has delivered the deletion
 		l.revokeDeadTerm(p)
 	case verdict == Alive && !p.Leaving:
 		l.endTerm(endDuplicate, fmt.Errorf("%w: node %s is alive%s (pid %d)", ErrDuplicate, p.id, p.addressSuffix(), p.Life.PID))
@@ -518,7 +524,7 @@ func (l *Loop) checkDuplicateID(p *peer, now Instant) {
 	}
 }
 
-// addressSuffix says for people where a node's HTTP side is reached, if it has one.
+// addressSuffix returns " at host:port" for use in messages, or "" if the node has no HTTP listener.
 func (p *peer) addressSuffix() string {
 	if p.Address == "" {
 		return ""
@@ -542,7 +548,7 @@ func (l *Loop) revokeDeadTerm(p *peer) {
 				l.joinFailed(err)
 				return
 			}
-			if _, own := l.pastTerms[term]; !own { // TermEnded has reported an own term
+			if _, own := l.pastTerms[term]; !own { // TermEnded has already reported this node's own terms
 				l.emit(Event{Type: TermWaiting, Node: p.id, Err: errDeadTermRevoked})
 			}
 		}
@@ -551,7 +557,8 @@ func (l *Loop) revokeDeadTerm(p *peer) {
 
 var errDeadTermRevoked = errors.New("the leases of an earlier, dead process of this node were revoked")
 
-// updateNodeKey rewrites this node's key, once the view shows what was written last.
+// updateNodeKey applies change to this node's record and writes it by compare-and-swap. It does nothing while a write
+// is in flight or backing off, or until the view shows the previous write, so callers repeat it each turn.
 func (l *Loop) updateNodeKey(change func(*Node)) {
 	p := l.view.peer(l.cfg.Self.ID)
 	if l.publishing || l.cfg.Clock() < l.requestRetryAt || p.rev < l.nodeKeyRev {
@@ -584,16 +591,16 @@ func encodeNode(n Node) []byte {
 	return text
 }
 
-// leavingSeen tells whether the view has come to the revision at which this node's key says that it is leaving: by then
-// nobody hands it anything more, and the plan says who is to have what it holds.
+// leavingSeen reports whether the view has reached the revision at which this node's key was marked as leaving. From
+// then on no hand-off to the node succeeds, and the plan has targets for its resources.
 func (l *Loop) leavingSeen() bool {
 	p := l.view.peer(l.cfg.Self.ID)
 	return p != nil && p.Leaving && l.view.rev >= p.rev
 }
 
-// leaveCluster says that this node is leaving, and ends the term when all that can be handed off has been, and what nobody
-// takes over has finished what it was at: the end of the term would cut that short. After DrainTimeout all
-// runners are stopped, and have StopGrace to return.
+// leaveCluster takes the next step of leaving. It marks the node as leaving, waits until all resources with a target
+// are handed off, and stops the rest. It ends the term only after these have returned, because that would cancel
+// Claim.Held. After DrainTimeout all runners are stopped, and have StopGrace to return.
 func (l *Loop) leaveCluster(now Instant) {
 	draining := now < l.leaveDeadline
 	switch {
@@ -621,15 +628,15 @@ func (l *Loop) leaveCluster(now Instant) {
 	}
 }
 
-// isEvacuating tells whether all that this node holds is to go to others: it is leaving, as everybody knows by now, or
-// an operator has it drained.
+// isEvacuating reports whether this node should hand off all of its resources, because its key is marked as leaving or
+// an operator is draining it.
 func (l *Loop) isEvacuating() bool {
 	return l.leaving && l.leavingSeen() || l.view.peer(l.cfg.Self.ID).draining
 }
 
-// acknowledgeDrain says in this node's key which drain it carries out, once no bid of its own is under way. A hand-off
-// is guarded by that key's revision, so those that were sent before their senders knew of the drain fail: from here on,
-// what this node holds only gets less.
+// acknowledgeDrain records in this node's key which drain it is executing, once none of its bids is in flight.
+// Hand-offs are guarded by that key's revision, so those sent before their senders saw the drain fail. From then on the
+// node receives no resources.
 func (l *Loop) acknowledgeDrain() {
 	drain := l.view.drainRev(l.cfg.Self.ID)
 	if l.view.peer(l.cfg.Self.ID).Draining == drain || l.leaving || drain != 0 && len(l.pendingBids) > 0 {
@@ -642,8 +649,9 @@ func (l *Loop) acknowledgeDrain() {
 // although its successor has been renewing them. Holders would then still run while their keys are free.
 //
 // That leader doesn't know the leases granted since it was deposed. So after each election, a node moves its key to a
-// new lease, and so does the holder of a lock (lockleases.go). Claims can't move, because a write changes their epoch.
-// But with their node's key in place, revoked claims count as deleted under a live holder, and others wait (blindFor).
+// new lease, and so does the holder of a lock (Locker.replaceLeases). Claims can't move, because a write changes their
+// epoch. But with their node's key in place, revoked claims count as deleted under a live holder, and other nodes wait
+// for deletionCooldown.
 
 // nodeLeaseMove is the state of the replacement of an inherited node lease.
 type nodeLeaseMove struct {
@@ -690,11 +698,13 @@ func (l *Loop) replaceNodeLease(now Instant) {
 		l.term.promote(m.next)
 		old.lose(errReplaced)
 		old.retired = true
-		l.failures.changed = l.failures.changed || len(l.failures.own) > 0 // their key goes with the old lease
+		// the signatures' key is deleted with the old lease
+		l.failures.changed = l.failures.changed || len(l.failures.own) > 0
 		*m = nodeLeaseMove{}
 	}
 }
 
+// grantNextNodeLease requests the lease to which the node's key will move.
 func (l *Loop) grantNextNodeLease() {
 	m := &l.leaseMove
 	m.granting = true

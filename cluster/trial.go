@@ -13,64 +13,65 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// A trial is a move to see whether another node does better with what goes wrong here again and again. It helps the
-// resource when the fault lies with this node, and tells this node so: what it gave away is looked at later. Trials are
-// few, since a fault of the other end looks the same and no move helps against it.
+// A trial moves a resource that keeps failing on this node, to see whether it works on another. If this node is at
+// fault, the trial fixes the resource, and this node learns so by reading the resource's status later. Trials are
+// rate-limited, because a fault of the remote service looks the same and no move can fix it.
 const (
-	// attemptsBeforeTrial is how many attempts in a row go wrong on a node before another one is tried.
+	// attemptsBeforeTrial is how many consecutive attempts must fail on a node before another node is tried.
 	attemptsBeforeTrial = 5
-	// maxTrialNodes is on how many nodes a resource is tried. What goes wrong on all of them is its own fault, or that of the
-	// other end.
+	// maxTrialNodes is the maximum number of nodes on which a resource is tried. If it fails on all of them, the
+	// resource or the remote service is at fault.
 	maxTrialNodes = 3
-	// maxOpenTrials is how many trials of a node may be without a verdict.
+	// maxOpenTrials limits a node's trials that have no result yet.
 	maxOpenTrials = 8
-	// Trials begin so far apart at least; the pause doubles with each that went no better, up to the longest.
+	// minTrialInterval and maxTrialInterval bound the time between the starts of two trials. It is longer after a
+	// failed trial.
 	minTrialInterval = time.Second
 	maxTrialInterval = time.Minute
-	// A trial is judged once the other node has had some time, and given up after much.
+	// A trial's result is first read after minTrialDuration. The trial is abandoned after maxTrialDuration.
 	minTrialDuration = 15 * time.Second
 	maxTrialDuration = 2 * time.Minute
-	// trialResultTTL is how long the outcome of a trial counts.
+	// trialResultTTL is how long the result of a trial counts towards the node's health.
 	trialResultTTL = 5 * time.Minute
 )
 
 // The outcomes of trials.
 const (
-	TrialWell   = "well"   // it runs there
-	TrialFailed = "failed" // it goes wrong there as well
+	TrialWell   = "well"   // the resource runs on the other node
+	TrialFailed = "failed" // it fails there too
 )
 
-// trial is a resource that was handed to another node because it went wrong here.
+// trial is a resource that was handed to another node because it kept failing here.
 type trial struct {
 	key       Key
 	node      string
-	attempts  int // in vain, before
+	attempts  int // failed attempts before the hand-off
 	startedAt Instant
 	reading   bool
 }
 
-// trialResult is what came of a trial.
+// trialResult is the outcome of a finished trial.
 type trialResult struct {
 	at        Instant
 	succeeded bool
 }
 
-// trialState are those of one term.
+// trialState holds the trials of one term.
 type trialState struct {
 	open     []*trial
 	results  []trialResult
 	interval time.Duration
-	nextAt   Instant // none begins before this
+	nextAt   Instant // no trial starts before this time
 }
 
-// begin takes in that a resource was handed over on trial.
+// begin records that h was handed off to the given node as a trial.
 func (t *trialState) begin(h *hold, to *peer, now Instant) {
 	if h.stored.status != nil && len(t.open) < maxOpenTrials {
 		t.open = append(t.open, &trial{key: h.key, node: to.id, attempts: h.stored.status.Attempts, startedAt: now})
 	}
 }
 
-// countResults returns how many of the trials of late went well and how many did not.
+// countResults drops expired results and returns how many of the remaining trials succeeded and failed.
 func (t *trialState) countResults(now Instant) (succeeded, failed int) {
 	t.results = slices.DeleteFunc(t.results, func(v trialResult) bool { return now.Sub(v.at) >= trialResultTTL })
 	for _, v := range t.results {
@@ -81,9 +82,9 @@ func (t *trialState) countResults(now Instant) (succeeded, failed int) {
 	return succeeded, len(t.results) - succeeded
 }
 
-// maybeStartTrial has a hold moved that goes wrong here again and again, if there is a node where it has not been tried
-// and that doesn't have the same failure. That it has been tried here must be written down first, for the next holder
-// to know. What can't run here at all is no matter of trying: it goes at once, however much of it there is.
+// maybeStartTrial queues a move for a hold that keeps failing here, if some node has not tried it and doesn't have the
+// same failure. The status record must first list this node in Tried, for the next holder. A resource that can never
+// run here (IsNotHere) is exempt from the limits on trials and moves immediately.
 func (l *Loop) maybeStartTrial(h *hold, now Instant) {
 	t, n := &l.trials, h.stored.status
 	if n == nil || !slices.Contains(n.Tried, l.cfg.Self.ID) {
@@ -118,14 +119,15 @@ func (l *Loop) maybeStartTrial(h *hold, now Instant) {
 		t.interval = max(t.interval, minTrialInterval)
 		t.nextAt = now.Add(t.interval)
 		if l.health.stage > 0 {
-			t.nextAt = now.Add(maxTrialInterval) // what they are to show is known; what is left here tells when all is well again
+			// the node is known to be ailing, and needs failing resources to detect its recovery
+			t.nextAt = now.Add(maxTrialInterval)
 		}
 	}
 	l.queueMove(move{hold: h, to: to, cause: CauseTrial, decidedAt: now})
 }
 
-// trialTarget returns who is to try a resource that goes wrong on the nodes named: of those who may have it, have room
-// and do well themselves, the one with the least load for its weight. It is nil when there is none.
+// trialTarget returns the node to try s on, or nil if there is none. It is the node with the least weighted load among
+// the others that are eligible, have credit, are not ailing and are not in tried.
 func (v *view) trialTarget(s *slot, tried []string) *peer {
 	if s.class == nil {
 		return nil
@@ -142,7 +144,7 @@ func (v *view) trialTarget(s *slot, tried []string) *peer {
 	return best
 }
 
-// checkTrials asks how those fare that were given to others.
+// checkTrials reads the status of each resource that has been on trial for long enough, and drops inconclusive trials.
 func (l *Loop) checkTrials(now Instant) {
 	l.trials.open = slices.DeleteFunc(l.trials.open, func(t *trial) bool {
 		s := l.view.slots[t.key]
@@ -153,7 +155,7 @@ func (l *Loop) checkTrials(now Instant) {
 		case now.Sub(t.startedAt) < minTrialDuration:
 			return false
 		case moved || now.Sub(t.startedAt) >= maxTrialDuration:
-			return true // nothing can be said
+			return true // inconclusive
 		}
 		t.reading = true
 		l.enqueue(request{
@@ -169,12 +171,13 @@ func (l *Loop) checkTrials(now Instant) {
 	})
 }
 
-// endTrial takes in what a holder has noted of a resource that it was given on trial: nothing, when all is well.
+// endTrial records the result of t from the resource's status record. An absent record means that the resource is
+// healthy.
 func (l *Loop) endTrial(t *trial, rec Record) {
 	var s Status
 	well := rec.Deleted
 	if !well && (json.Unmarshal(rec.Value, &s) != nil || s.Node != t.node || s.Attempts <= t.attempts) {
-		return // it is yet to be tried there
+		return // the new holder has not recorded a failed attempt yet
 	}
 	all := &l.trials
 	all.open = slices.DeleteFunc(all.open, func(o *trial) bool { return o == t })
@@ -188,40 +191,42 @@ func (l *Loop) endTrial(t *trial, rec Record) {
 	l.emit(e)
 }
 
-// A node on which everything fails is told apart from resources that fail everywhere by trials: only what runs
-// elsewhere speaks against the node. Such a node asks for less of the load by lowering the weight under its own key, so
-// that balancing takes its failing resources from it. By what it keeps, it notices that all is well again. If it keeps
-// nothing, it starts again from the lowest weight, and goes up one step for each minute without failures.
+// Trials distinguish a faulty node from resources that fail everywhere: only a resource that works elsewhere counts
+// against the node. Such a node is ailing. It lowers the weight in its own key, so that rebalancing takes its failing
+// resources away. It detects its recovery through the resources that remain. If none remain, it starts again from the
+// lowest weight, and goes up one stage for each minute without failures.
 const (
-	// maxAilingStage is how often a node lowers its weight at most, each time to a quarter.
+	// maxAilingStage is how many times a node may lower its weight, each time to a quarter.
 	maxAilingStage = 3
-	// weightChangeInterval is how far apart changes of the weight are at least: the key that says so guards every hand-off to the
-	// node.
+	// weightChangeInterval is the minimum time between two changes of the weight, because the node's key guards every
+	// hand-off to it.
 	weightChangeInterval = time.Minute
-	// minTrialEvidence is how many trials must have gone well of late, and twice as many as went wrong.
+	// minTrialEvidence is how many recent trials must have succeeded before the node lowers its weight. At least twice
+	// as many must have succeeded as failed.
 	minTrialEvidence = 3
-	// idleRecoveryDelay is after how long a node that holds nothing asks for more: it can learn nothing otherwise.
+	// idleRecoveryDelay is how long an ailing node without resources waits before it raises its weight, which is its
+	// only way to detect a recovery.
 	idleRecoveryDelay = 5 * time.Minute
 )
 
-// Ailing is what a node says of itself on which resources fail that run elsewhere.
+// Ailing is set in the record of a node on which resources fail that work on other nodes.
 type Ailing struct {
-	Of     int64     `json:"of"` // the weight that it was set to
+	Of     int64     `json:"of"` // the configured weight
 	Reason string    `json:"reason"`
 	Since  time.Time `json:"since"`
 }
 
-// health is what a node makes of how its resources fare.
+// health is the node's assessment of whether it is ailing.
 type health struct {
-	stage        int     // how often the weight was lowered
-	changedAt    Instant // when that last changed
-	healthySince Instant // since when next to nothing has failed here; 0: something does
+	stage        int     // how many times the weight was lowered
+	changedAt    Instant // when stage last changed
+	healthySince Instant // since when at most a tenth of the holds keep failing; 0: more do
 	reason       string
 	since        time.Time
 }
 
-// updateWeight decides, once a second, whether this node is to ask for less of the load, or for more again.
-// ill is how many resources fail here again and again.
+// updateWeight lowers or raises this node's weight according to its failures and trials. It is called once a second.
+// failing is the number of resources that keep failing here.
 func (l *Loop) updateWeight(failing int, now Instant) {
 	if !l.registered || l.leaving {
 		return
@@ -238,10 +243,10 @@ func (l *Loop) updateWeight(failing int, now Instant) {
 	rank, limit := l.view.ailingRank()
 	switch {
 	case v.stage > 0 && rank >= limit:
-		l.setHealthStage(0, "", now) // so many at once are not to blame themselves: the world outside is
+		l.setHealthStage(0, "", now) // with so many ailing nodes, the fault is external
 	case v.changedAt != 0 && now.Sub(v.changedAt) < weightChangeInterval:
 	case v.stage > 0 && (v.isRecovered(all, now) || failed >= minTrialEvidence && failed >= succeeded):
-		l.trials.results = nil // to get worse again takes new evidence
+		l.trials.results = nil // lowering the weight again needs new evidence
 		l.setHealthStage(v.stage-1, v.reason, now)
 	case v.stage > 0 && v.stage < maxAilingStage && all == 0:
 		l.setHealthStage(maxAilingStage, v.reason, now) // so that the next step up risks few healthy resources
@@ -252,7 +257,7 @@ func (l *Loop) updateWeight(failing int, now Instant) {
 	l.publishWeight()
 }
 
-// isRecovered tells whether all has been well for long enough to ask for more.
+// isRecovered reports whether a node with held resources has been healthy for long enough to raise its weight.
 func (v *health) isRecovered(held int, now Instant) bool {
 	least := weightChangeInterval
 	if held == 0 {
@@ -261,7 +266,7 @@ func (v *health) isRecovered(held int, now Instant) bool {
 	return v.healthySince != 0 && now.Sub(v.healthySince) >= least
 }
 
-// setHealthStage changes how much less than its weight the node asks for: a quarter of it for each stage.
+// setHealthStage sets the ailing stage and emits Ailed. Each stage divides the node's weight by four.
 func (l *Loop) setHealthStage(stage int, reason string, now Instant) {
 	v := &l.health
 	if v.stage == 0 {
@@ -275,10 +280,10 @@ func (l *Loop) setHealthStage(stage int, reason string, now Instant) {
 	l.emit(e)
 }
 
-// currentWeight is what the node asks for now.
+// currentWeight returns the configured weight, reduced according to the ailing stage.
 func (l *Loop) currentWeight() int64 { return max(1, l.cfg.Self.Weight>>(2*l.health.stage)) }
 
-// publishWeight says under the node's key what it asks for, if that has changed.
+// publishWeight writes the current weight and Ailing to the node's key, if they have changed.
 func (l *Loop) publishWeight() {
 	p, v := l.view.peer(l.cfg.Self.ID), l.health
 	if p == nil || p.Weight == l.currentWeight() && (p.Ailing != nil) == (v.stage > 0) {
@@ -292,8 +297,8 @@ func (l *Loop) publishWeight() {
 	})
 }
 
-// ailingRank returns how many nodes come before this one among those that ail, or would if it did, and how many may at
-// once: a third of all. Two that begin at the same time find out here, and the one whose id comes later takes it back.
+// ailingRank returns how many ailing nodes have precedence over this one, and the limit on ailing nodes, which is a
+// third of all. If two nodes exceed the limit by starting at the same time, the one with the greater id reverts.
 func (v *view) ailingRank() (rank, limit int) {
 	me := v.nodes[v.self]
 	for _, p := range v.members {
@@ -307,18 +312,19 @@ func (v *view) ailingRank() (rank, limit int) {
 // From one node, a provider that is down looks like a fault of that node. So each node publishes signatures of its
 // failures, and no resource is tried on a node that has the same failure already.
 const (
-	// failureSettleTime is how long a failure must have lasted here before other nodes are expected to have published it.
+	// failureSettleTime is how long a failure must have lasted here before other nodes are expected to have published
+	// it.
 	failureSettleTime = 3 * time.Second
-	// failureRetention is how long a signature stays published after its last failure. When a provider comes back, some
+	// failureRetention is how long a signature stays published after its last failure. When a provider recovers, some
 	// resources are still waiting out their backoff.
 	failureRetention = 2 * maxRestartDelay
-	// failureCacheTTL is for how long the signatures of other nodes are used before they are read again.
+	// failureCacheTTL is how long the signatures of other nodes are cached.
 	failureCacheTTL = 5 * time.Second
-	// maxSignatures is how many signatures a node publishes. It takes the lowest, so that all nodes take the same.
+	// maxSignatures is how many signatures a node publishes. It picks the lowest, so that all nodes pick the same.
 	maxSignatures = 1000
 )
 
-// failuresPath is where a node publishes its signatures, on its node lease.
+// failuresPath returns the path at which a node publishes its signatures, on its node lease.
 func failuresPath(node string) string { return "trials/" + node }
 
 // signature identifies a failure by the resource's kind, the host of its url, and the constant words of the error.
@@ -335,6 +341,7 @@ var (
 	variableWord = regexp.MustCompile(`\S*[0-9/]\S*`)
 )
 
+// signatureOf computes the signature of a resource's failure from the text of its error.
 func signatureOf(key Key, spec json.RawMessage, failure string) signature {
 	var fields struct {
 		URL string `json:"url"`
@@ -349,22 +356,22 @@ func signatureOf(key Key, spec json.RawMessage, failure string) signature {
 	return signature(xxhash.Sum64String(key.Kind + " " + host + " " + strings.Join(words, " ")))
 }
 
-// failureSet holds the signatures of this node's failures, and those last read of other nodes.
+// failureSet holds the signatures of this node's failures, and those last read from other nodes.
 type failureSet struct {
 	own     map[signature]failureSpan
 	changed bool // own has other signatures than were published
 	writing bool
 
 	others  map[string][]signature // by node
-	readAt  Instant                // when others were asked for
-	reading int                    // requests under way
+	readAt  Instant                // when others was requested
+	reading int                    // requests in flight
 }
 
 // failureSpan is when a failure was first and last seen.
 type failureSpan struct{ first, last Instant }
 
-// recordSignature records the signature of a hold's failure, if it has failed on this node. An error that came with the
-// resource from its last holder doesn't count.
+// recordSignature records the signature of a hold's failure, if it has failed on this node. An error inherited from the
+// previous holder doesn't count.
 func (l *Loop) recordSignature(h *hold, now Instant) {
 	if h.retry == &emptyRetryState {
 		return
@@ -407,8 +414,8 @@ func (l *Loop) publishFailures(now Instant) {
 	})
 }
 
-// sharingNodes returns the other nodes that have the same failure as a hold. If that is not known yet, it asks the
-// store and returns false.
+// sharingNodes returns the other nodes that have the same failure as h. If that is not known yet, it starts a read of
+// their signatures when one is due and returns false.
 func (l *Loop) sharingNodes(h *hold, now Instant) (nodes []string, known bool) {
 	f, s := &l.failures, h.retry.signature
 	settled := f.own[s].first.Add(failureSettleTime)

@@ -11,34 +11,35 @@ import (
 	"time"
 )
 
-// timing holds the durations that safety rests on. They are computed together, because each bounds another.
+// timing holds the durations on which safety depends. They are computed together, because they constrain each other.
 type timing struct {
-	ttl             time.Duration // of the node lease, whole seconds
-	claimTTL        time.Duration // of claim leases: longer, so that a node's key goes before its claims
-	election        time.Duration // the store's election timeout, as assumed
-	margin          time.Duration
-	stop            time.Duration // stop budget: runners are cancelled this long before their trust ends
-	window          time.Duration // trust lasts this long from the moment a renewal was sent
-	renewInterval   time.Duration // a renewal each
-	livenessTimeout time.Duration // renewals end when the loop has hung, or the view has not been proven fresh, for this long
+	ttl           time.Duration // of the node lease, whole seconds
+	claimTTL      time.Duration // of claim leases; longer, so that a node's key expires before its claims
+	election      time.Duration // the assumed election timeout of the store
+	margin        time.Duration
+	stop          time.Duration // stop budget: runners are cancelled this long before their trust ends
+	window        time.Duration // trust lasts this long from the moment a renewal was sent
+	renewInterval time.Duration // time between renewals
+	// renewals stop once the loop has hung, or the view has not been proven fresh, for this long
+	livenessTimeout time.Duration
 }
 
 const (
 	driftPercent     = 1                      // how much faster the store's clock may run than ours
-	minTrust         = 500 * time.Millisecond // least time between a renewal sent and runners cancelled
-	watchdogInterval = 50 * time.Millisecond  // the watchdog looks as often at least
+	minTrust         = 500 * time.Millisecond // minimum time from sending a renewal to cancelling the runners
+	watchdogInterval = 50 * time.Millisecond  // maximum time between the watchdog's checks
 
 	defaultStopBudget      = time.Second // the default stop budget
 	defaultElectionTimeout = time.Second // etcd's default election timeout
-	// electionOverhead is the trust that an election costs beside its own time: the last renewal before it is up to half
-	// a second old, and the next one has to find the new leader.
+	// electionOverhead is the trust that an election costs in addition to its duration: the last renewal before it is
+	// up to half a second old, and the next one has to find the new leader.
 	electionOverhead = 1500 * time.Millisecond
 )
 
-// newTiming computes the durations for a TTL, raising it where it is too short to be of use. The margin covers a
-// leader that renews for up to two election timeouts after it was deposed, and the stop budget; and two
-// trust windows must fit into what a new leader grants at least (TTL + 2 elections), since a stale leader's
-// acks can be followed by one more: 2 × window <= ttl + 2 × election.
+// newTiming computes the durations for a TTL, and raises the TTL if it is too short to be usable. The margin covers the
+// stop budget and a deposed leader that keeps renewing for up to two election timeouts. In addition, two trust windows
+// must fit into the least that a new leader grants, because a stale leader's acks can be followed by one more: 2 ×
+// window <= ttl + 2 × election.
 //
 // The default TTL outlasts an election at etcd's default timeout, and a shorter TTL is the operator's choice. Under a
 // longer election timeout the TTL is raised until trust outlasts an election, which takes up to two timeouts.
@@ -59,8 +60,8 @@ func newTiming(ttl, election, stop time.Duration) timing {
 	}
 }
 
-// TrustWindow returns for how long the runners of a node go on after the last of its renewals that was answered was
-// sent, under a TTL and etcd's election timeout: at its end they are told to stop, and have the stop budget for it.
+// TrustWindow returns how long a node's runners continue after it sent its last acknowledged renewal, for the given
+// TTL, etcd election timeout and stop budget. After that they are cancelled and have the stop budget to return.
 func TrustWindow(ttl, election, stop time.Duration) time.Duration {
 	t := newTiming(ttl, election, stop)
 	return t.window - t.stop
@@ -69,8 +70,9 @@ func TrustWindow(ttl, election, stop time.Duration) time.Duration {
 // RenewEvery returns how often a node renews its leases.
 func RenewEvery(ttl time.Duration) time.Duration { return newTiming(ttl, 0, 0).renewInterval }
 
-// forGranted returns the timing for the TTL that the store granted. One longer than asked for tells of an election
-// timeout of up to two thirds of it, which asks for another margin; more says that a longer TTL must be asked for.
+// forGranted returns the timing for the TTL that the store granted. A TTL longer than requested indicates an election
+// timeout of up to two thirds of it, which needs a larger margin. The boolean reports whether a still longer TTL must
+// be requested.
 func (t timing) forGranted(ttl time.Duration) (timing, bool) {
 	if ttl <= t.ttl {
 		return t, false
@@ -83,34 +85,34 @@ func ceilSeconds(d time.Duration) time.Duration {
 	return time.Duration(math.Ceil(d.Seconds())) * time.Second
 }
 
-// lease is one lease of this node's term and the trust in it. Trust is anchored at the moment a request was sent, is
-// kept per lease, and is lost once and for good: no answer revives it, since between the loss and the answer others
-// may have taken what was on the lease.
+// lease is one lease of this node's term, with its trust deadline. Trust counts from the moment a request was sent. Its
+// loss is permanent: a later response doesn't restore it, because other nodes may have taken over the lease's claims in
+// between.
 //
-// The renewing goroutine, the watchdog and the loop share it; what they share is atomic.
+// The renewal goroutines, the watchdog and the loop share a lease; the shared fields are atomic.
 type lease struct {
 	id     LeaseID
 	ctx    context.Context // ends, with a cause, one stop budget before trust does
 	cancel context.CancelCauseFunc
 
 	requestedAt   Instant       // when the grant was sent
-	inherited     chan struct{} // closed once the store has another leader than it had then
+	inherited     chan struct{} // closed once the store's leader has changed since the grant
 	markInherited func()
 
 	until   atomic.Int64 // Instant at which trust ends
 	lost    atomic.Bool
 	runners atomic.Int32 // runners on it that have not returned
 
-	lossSeenAt Instant // when the watchdog first found it lost, whose own this is; 0: it hasn't
+	lossSeenAt Instant // when the watchdog, which owns this field, first saw the loss; 0: not yet
 
-	// The loop's own.
-	claims      int  // claims of ours on it, as far as the view shows
-	reserved    int  // puts on it under way
-	intake      bool // others put claims on it, so this node's bids don't
-	retired     bool // to be revoked as soon as no runner is left on it
+	// Owned by the loop.
+	claims      int  // holds whose claim is on this lease
+	reserved    int  // claim writes queued or in flight for this lease
+	intake      bool // reserved for hand-offs from other nodes, so this node's bids don't use it
+	retired     bool // to be revoked as soon as it is empty
 	revoking    bool
-	revokeAfter Instant // no revoke before this, since the last one failed
-	emptySince  Instant // since when there has been nothing on it
+	revokeAfter Instant // no revocation before this time, because the last one failed
+	emptySince  Instant // when it was last used; the idle time counts from here
 }
 
 func newLease(parent context.Context, id LeaseID, sentAt Instant, window time.Duration) *lease {
@@ -123,13 +125,14 @@ func newLease(parent context.Context, id LeaseID, sentAt Instant, window time.Du
 
 func (l *lease) deadline() Instant { return Instant(l.until.Load()) }
 
-// isTrusted tells whether a runner may start, or go on, on this lease. Runners get the stop budget to return before the
-// deadline, so trust is over for them when only that is left.
+// isTrusted reports whether a runner may start or continue on this lease. It turns false one stop budget before the
+// deadline, to give runners that time to return.
 func (l *lease) isTrusted(now Instant, stop time.Duration) bool {
 	return !l.lost.Load() && now < l.deadline().Add(-stop)
 }
 
-// onRenewal takes the answer to a renewal in. An answer that comes after trust has ended counts for nothing.
+// onRenewal extends the deadline from a renewal's ack, or marks the lease as lost if it no longer exists. An ack that
+// arrives after trust has ended extends nothing.
 func (l *lease) onRenewal(a Ack, now Instant, t timing) {
 	if a.Elected > l.requestedAt {
 		l.markInherited()
@@ -146,8 +149,8 @@ func (l *lease) onRenewal(a Ack, now Instant, t timing) {
 	}
 }
 
-// lose ends trust for good and cancels every runner on the lease, in this order: whoever sees that a lease is lost can
-// ask its context why.
+// lose permanently ends trust in the lease and cancels its runners. It cancels the context before setting lost, so that
+// a reader of lost always finds the cause.
 func (l *lease) lose(cause error) {
 	l.cancel(cause)
 	l.lost.Store(true)
@@ -159,8 +162,8 @@ var (
 	errTermOver  = errors.New("the term is over")
 )
 
-// renewLoop keeps the leases alive, in rounds, for as long as the node is of use: its loop turns and its view is
-// proven fresh. A node that is stuck must let go, or what it holds would be held by nobody and free for nobody.
+// renewLoop starts a round of renewals every renewInterval, as long as checkLiveness passes. A stuck node must let its
+// leases expire, or its resources would be neither managed nor free for other nodes.
 func (t *term) renewLoop() {
 	ctx, cancel := context.WithCancel(t.ctx)
 	var rounds sync.WaitGroup
@@ -183,8 +186,8 @@ func (t *term) renewLoop() {
 	}
 }
 
-// renewAll renews each lease once. It waits for answers for as long as they would still count, and no
-// round waits for the one before: a store that takes long to answer costs some trust, not the term.
+// renewAll renews each trusted lease once, and waits for responses for as long as they could extend trust. Rounds may
+// overlap, so a slow store costs some trust but not the term.
 func (t *term) renewAll(ctx context.Context, began Instant) {
 	ids := make([]LeaseID, 0, len(t.all()))
 	byID := make(map[LeaseID]*lease, len(t.all()))
@@ -196,16 +199,17 @@ func (t *term) renewAll(ctx context.Context, began Instant) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, t.timing.window-t.timing.stop)
 	defer cancel()
-	// What was not answered shows in the deadlines; an error has no other consequence than the next round.
+	// A missing response shows in the deadlines, and the next round is the retry.
 	_ = t.cfg.Store.Renew(ctx, ids, func(a Ack) {
 		if l := byID[a.Lease]; l != nil {
-			a.SentAt = min(a.SentAt, began) // a round may have asked again, when the node was of no use any more
+			a.SentAt = min(a.SentAt, began) // Renew may have retried after the node stopped passing checkLiveness
 			l.onRenewal(a, t.cfg.Clock(), t.timing)
 		}
 	})
 	t.notifySupervisor()
 }
 
+// checkLiveness returns an error if the loop has hung or the view has not been proven fresh for livenessTimeout.
 func (t *term) checkLiveness(now Instant) error {
 	if t.forLocks {
 		return nil
@@ -219,8 +223,8 @@ func (t *term) checkLiveness(now Instant) error {
 	return nil
 }
 
-// watchdog ends trust in time even when the loop is stuck, and ends the process when a runner outlives its trust. It
-// looks often instead of sleeping until a deadline, because timers don't count time spent suspended.
+// watchdog ends trust on time even if the loop is stuck, and terminates the process if a runner outlives its deadline.
+// It polls instead of sleeping until a deadline, because timers don't count time spent suspended.
 func (t *term) watchdog() {
 	ticker := time.NewTicker(min(t.timing.renewInterval/4, watchdogInterval))
 	defer ticker.Stop()
@@ -249,8 +253,9 @@ func (t *term) watchdog() {
 	}
 }
 
-// exitDeadline is when a runner that has not returned ends the process: when trust in its lease ends. A process that
-// wakes up from a nap is past that; if it may outlive naps, its runners have the stop budget from when they were told.
+// exitDeadline returns when a runner that is still active on l terminates the process: normally the trust deadline. A
+// process that resumes from a suspend is already past it. With OutliveNaps, its runners get the stop budget from when
+// the watchdog saw the loss.
 func (t *term) exitDeadline(l *lease) Instant {
 	if t.cfg.OutliveNaps && l.lossSeenAt != 0 {
 		return max(l.deadline(), l.lossSeenAt.Add(t.timing.stop))
@@ -265,26 +270,26 @@ func (t *term) wakeLoop() {
 	}
 }
 
-// Guarded is what a supervisor must know to end a node's term for it.
+// Guarded is the state that a supervisor needs to end a node's term on its behalf.
 type Guarded struct {
 	Term     TermID
-	Named    int     // leases have been asked for by the ids Term.Lease(0) … Term.Lease(Named-1), and no others
-	Live     []Span  // of those, the ones that may hold something, the node lease first, with a few that hold nothing
-	Deadline Instant // when trust of the first lease ends; 0: nothing is held
-	Renewed  Instant // when the last answered renewal of the node lease was sent; 0: there is no such lease
-	Node     string  // whose key is to say that the term is over (EndTerm); "": its leases are to be revoked
+	Named    int     // only the lease ids Term.Lease(0) … Term.Lease(Named-1) have been requested
+	Live     []Span  // the lease numbers that may have keys, node lease first; may include a few that have none
+	Deadline Instant // the earliest trust deadline; 0: nothing is held
+	Renewed  Instant // when the last acknowledged renewal of the node lease was sent; 0: there is no such lease
+	Node     string  // the node whose key EndTerm should mark as over; "": revoke the leases instead
 }
 
-// Span is the lease numbers from one to another, both included.
+// Span is an inclusive range of lease numbers.
 type Span struct {
 	First int `json:"first"`
 	Last  int `json:"last"`
 }
 
-// maxSpans bounds what a supervisor is told at once: a line of it must fit into what a pipe takes whole, 4,096 bytes.
+// maxSpans limits the size of a report to the supervisor, which must fit into one atomic pipe write of 4,096 bytes.
 const maxSpans = 64
 
-// Leases returns the ids of the leases that may hold something, the node lease first.
+// Leases returns the ids of the leases that may have keys, node lease first.
 func (g *Guarded) Leases() []LeaseID {
 	var ids []LeaseID
 	for _, s := range g.Live {
@@ -307,9 +312,9 @@ func (g Guarded) After(earlier Guarded) Guarded {
 	return g
 }
 
-// notifySupervisor tells the supervisor which leases there are and when the first trust ends. Leases that are lost and
-// have no runner left don't count for that: nothing can overrun there. One that is granted but not told of yet holds
-// nothing.
+// notifySupervisor calls Config.Guard with the term's leases and the earliest trust deadline. A lost lease without
+// runners has no deadline, because nothing can overrun there. A lease that is granted but not yet added to the term
+// carries no keys.
 func (t *term) notifySupervisor() {
 	t.guardMu.Lock()
 	defer t.guardMu.Unlock()
@@ -334,7 +339,7 @@ func (t *term) notifySupervisor() {
 	t.cfg.Guard(g)
 }
 
-// renewedAt returns when the last answered renewal of the node lease was sent, 0 if there is no such lease.
+// renewedAt returns when the last acknowledged renewal of the node lease was sent, or 0 if there is no such lease.
 func (t *term) renewedAt() Instant {
 	if all := t.all(); len(all) > 0 && !t.forLocks {
 		return all[0].deadline().Add(-t.timing.window)
@@ -342,7 +347,7 @@ func (t *term) renewedAt() Instant {
 	return 0
 }
 
-// toSpans puts numbers into so many spans at most, with the least of others between them.
+// toSpans sorts numbers and covers them with at most limit spans, merging the closest spans first.
 func toSpans(numbers []int, limit int) []Span {
 	slices.Sort(numbers)
 	var all []Span

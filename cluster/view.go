@@ -10,93 +10,95 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// view is what this node knows of nodes, resources and claims as of one revision, and the targets that follow
-// from it. It is owned by the loop's goroutine; fold and foldAnswer are the only ways in. Work is
-// proportional to what changed: every slot is on exactly one list, so whatever is to be done next is found there.
+// view is this node's copy of the nodes, resources and claims at one revision, with the targets derived from them. The
+// loop's goroutine owns it, and records enter only through fold and foldResponse. Work is proportional to the changes:
+// each slot is on one list, according to what it needs next.
 type view struct {
 	self    string
-	rev     int64   // everything up to here has been folded
-	freshAt Instant // and everything committed before this instant
+	rev     int64   // all changes up to this revision are applied
+	freshAt Instant // all changes committed before this instant are applied
 
 	leader      uint64  // the newest Batch.Leader
-	leaderSince Instant // when that was first seen
+	leaderSince Instant // when that leader was first seen
 
 	slots          map[Key]*slot
-	index          slotIndex         // of the same
-	specs          specCache         // of some of them
-	nodes          map[string]*peer  // present, by id
-	terms          map[TermID]*peer  // present, or gone while claims on their leases are left
-	members        []*peer           // present, in order of id
+	index          slotIndex         // the same slots in key order
+	specs          specCache         // the specs of some slots
+	nodes          map[string]*peer  // present nodes, by id
+	terms          map[TermID]*peer  // present nodes, and gone ones that still have claims
+	members        []*peer           // present nodes, sorted by id
 	cordons        map[string]cordon // by node
 	classes        map[string]*class
-	planners       []int           // versions of the planner that this node can plan by
-	version        int             // the one it plans by
-	reads          *[]string       // stored forms that every present node reads; replaced, never changed
-	leases         map[LeaseID]int // claims on each lease
-	claimsByOrigin map[uint16]int  // claims that name each origin, by its mark
+	planners       []int           // planner versions that this node supports
+	version        int             // the planner version in use
+	reads          *[]string       // storage formats that every present node can read; copy-on-write
+	leases         map[LeaseID]int // number of claims on each lease
+	claimsByOrigin map[uint16]int  // number of claims that name each origin, by its marker
 	kinds          map[string]*internedKind
 
 	resources int
-	weights   map[int16]int // resources of each weight
+	weights   map[int16]int // number of resources of each weight
 
-	paused      slotList // unclaimed, because the spec says so
-	invalid     slotList // unclaimed, the spec can't be read
-	coolingDown slotList // unclaimed, not to be bid for before notBefore; or nothing but that is left of it
+	paused      slotList // unclaimed, because the spec is paused
+	invalid     slotList // unclaimed, because the spec can't be parsed
+	coolingDown slotList // unclaimed, and not to be bid for until notBefore; the resource may be removed
 	notBefore   map[*slot]Instant
-	released    map[*slot]bool // whose claims say that their runners have ended and they are about to be deleted
+	released    map[*slot]bool // slots whose claim is marked as released and about to be deleted
 	ended       endedTerms
 
-	listing      listing
-	leaseByWatch map[*slot]LeaseID // the lease on which the watch last saw a claim, while an answer has told of a newer one
+	listing listing
+	// the claim's lease according to the watch, while a response has delivered a newer record
+	leaseByWatch map[*slot]LeaseID
 	unusable     map[string]unusableKey
 	newMalformed []malformedRecord
 	events       []Event
 
-	targetsStale bool // all targets are to be chosen anew
-	roomFreed    bool // room came free where something may be waiting for it
+	targetsStale bool // all targets must be recomputed
+	roomFreed    bool // capacity was freed that a resource may be waiting for
 	bids         bidState
 	balance      balanceState
 }
 
-// slot is one resource and the claim on it, as far as planning needs them. It is forgotten when neither is left.
-// Its 144 bytes are counted: a node knows every resource of the cluster.
+// slot holds the planning data of one resource and its claim. It is removed when neither exists. Its size of 144 bytes
+// matters, because every node has a slot for every resource in the cluster.
 type slot struct {
 	key           Key
 	hash          uint64
 	rev           int64   // mod revision of the resource; 0: it doesn't exist
-	claimRev      int64   // mod revision of the newest claim record, by watch or answer; of a deletion, its revision
-	lease         LeaseID // that the claim is on, by the same; 0: none
+	claimRev      int64   // revision of the newest record of the claim, put or deletion, from the watch or a response
+	lease         LeaseID // the claim's lease in that record; 0: none
 	class         *class  // nil until the resource has been seen
-	holder        *peer   // by the watch alone; nil: unclaimed
-	target        *peer   // who is to claim it or be handed it; nil: not homeless, or nobody can
-	unheldSince   Instant // when it was first seen without a living holder; 0: it has one
-	lost          *loss   // how it lost its last runner; nil: it has one, has had none, or lost it at since
-	staleClaimRev int64   // revision of a claim that is free though it stands, since its term is over; 0: there is none
+	holder        *peer   // according to the watch only; nil: unclaimed
+	target        *peer   // the node that should claim or receive it; nil: it is assigned, or no node can take it
+	unheldSince   Instant // when it was first seen without a live holder; 0: it has one
+	lost          *loss   // how it lost its last runner; nil: it has one, never had one, or lost it at unheldSince
+	staleClaimRev int64   // revision of a claim key whose term is over, which a bid may overwrite; 0: none
 
-	list       *slotList // holder.held, target.wanted, class.pending, or one of the view's
+	list       *slotList // holder.held, target.toClaim, class.pending, or one of the view's lists
 	prev, next *slot
 
 	weight     int16
-	origin     uint16 // the mark of the node that handed it off as it left, and may have it back; 0: none
+	origin     uint16 // marker of the node that handed it off while leaving and gets it back first; 0: none
 	paused     bool
-	invalid    bool  // no spec of it that could be read has been seen; of one that was, the last good fields stay
-	bidPending bool  // a bid of ours is unanswered, or its answer is ahead of the view; set by the loop
-	listed     uint8 // by the listing under way: namedClaim, namedResource
+	invalid    bool  // no valid spec has been seen; after a valid one, its fields stay in effect instead
+	bidPending bool  // this node's bid is in flight, or its response is ahead of the view; set by the loop
+	listed     uint8 // listedClaim and listedResource flags for the current listing
 }
 
-// specCache are the newest specs of resources that may come to this node, as many as there is room for. To read them
-// again would be a third of the store's work in a takeover.
+// specCache holds the newest specs of resources that this node may take over, up to specCacheBytes. Reading them again
+// would be a third of the store's work in a takeover.
 type specCache struct {
 	specs map[*slot]string
 	bytes int
 }
 
 const (
-	specCacheBytes    = 4 << 20 // bytes for all of them
-	specCacheOverhead = 48      // bytes that each takes beside its text
+	specCacheBytes    = 4 << 20 // limit on the total size
+	specCacheOverhead = 48      // bytes per entry in addition to the spec
 )
 
-// store replaces what is kept for a slot; an empty spec, as that of a deletion, leaves nothing.
+// store replaces the cached spec of s. An empty spec, as from a deletion, or one that doesn't fit only removes the old
+// entry.
 func (k *specCache) store(s *slot, spec []byte) {
 	k.remove(s)
 	if len(spec) == 0 || k.bytes+len(spec)+specCacheOverhead > specCacheBytes {
@@ -109,7 +111,7 @@ func (k *specCache) store(s *slot, spec []byte) {
 	k.bytes += len(spec) + specCacheOverhead
 }
 
-// remove returns what is kept for a slot, and keeps it no longer.
+// remove deletes and returns the cached spec of s.
 func (k *specCache) remove(s *slot) (spec string, kept bool) {
 	if spec, kept = k.specs[s]; kept {
 		delete(k.specs, s)
@@ -121,53 +123,53 @@ func (k *specCache) remove(s *slot) (spec string, kept bool) {
 	return spec, kept
 }
 
-// peer is one life of a node: a term. A node that comes back is another peer, and what its earlier life claimed
-// stays with that one.
+// peer is one term of a node, as the view sees it. A node that rejoins is a new peer, and its earlier claims stay with
+// the old one.
 type peer struct {
 	id            string
-	Node                   // the newest record; of a peer that only a claim has told of, the term alone
+	Node                   // the newest record; only ID and Term if the peer is known only from a claim
 	hash          uint64   // of id
-	marker        uint16   // of id, by which a resource remembers where it came from
-	zone          *zone    // of those that may be given something; nil: it may not
-	sharesPlanner bool     // it can plan by the version that this node plans by
-	rev           int64    // mod revision of nodes/<id>, what guards a hand-off; 0: absent, the node is gone
-	cordoned      bool     // an operator says: give it nothing
-	draining      bool     // and what it has is to go; else it stays
-	load          int64    // weight held by it and targeted at it
-	lent          int64    // weight that it has given away in trials, less what it was given so, since view.wantExact
-	targets       int      // homeless resources targeted at it
-	activeHeld    int      // resources held by it that somebody should hold
-	onIntake      int      // claims on its present intake lease
-	intakeGoneRev int64    // revision of its key at which the lease named there was found gone: nothing is put on that any more
-	guests        int      // resources held by it that have an origin
-	held          slotList // claims on its leases
-	toClaim       slotList // unclaimed resources that it is to claim
+	marker        uint16   // short hash of id, used as slot.origin
+	zone          *zone    // nil if the node doesn't accept work
+	sharesPlanner bool     // it supports the planner version in use
+	rev           int64    // mod revision of nodes/<id>, which guards hand-offs; 0: the node is gone
+	cordoned      bool     // an operator has barred it from receiving resources
+	draining      bool     // it must also hand off the resources that it holds
+	load          int64    // weight of the resources that it holds or is the target of
+	lent          int64    // net weight that it has handed off in trials since view.startExactBalance
+	targets       int      // number of unassigned resources targeted at it
+	activeHeld    int      // number of active resources that it holds
+	onIntake      int      // number of claims on its current intake lease
+	intakeGoneRev int64    // value of rev when its intake lease was found gone; no hand-offs while they are equal
+	guests        int      // number of its resources that have an origin
+	held          slotList // slots claimed on its leases
+	toClaim       slotList // unclaimed slots that it is the target of
 
-	byClass      map[*class]int64 // weight held of each class
+	byClass      map[*class]int64 // weight held, by class
 	goneAt       Instant          // when it was first seen to be gone
 	lastAliveAt  Instant          // when its runners were last known to run; 0: unknown
-	waitingSince Instant          // when it first had some of wanted
-	claimedAt    Instant          // when it was last seen to claim one
+	waitingSince Instant          // when toClaim last became non-empty
+	claimedAt    Instant          // when it was last seen to claim a free resource
 	lateSince    Instant          // when it was found to be late; 0: it has claimed something since
 }
 
-// internedKind has the one copy kept of a kind's name, which all slots of that kind share: a part of a record's path would keep
-// all of it.
+// internedKind is the single copy of a kind's name that all slots of the kind share. A substring of a record's path
+// would retain the whole path.
 type internedKind struct {
 	name  string
 	slots int
 }
 
-// class is what decides who may have a resource: its kind, and the labels that it requires and prefers.
+// class groups the resources with the same placement constraints: kind, required labels and preferred labels.
 type class struct {
-	name       string // kind, then the sorted requirements and preferences: the order of classes
+	name       string // kind, then the sorted requirements and preferences; the sort key of classes
 	kind       string
 	requires   map[string]string
 	prefers    map[string]string
-	resources  int      // that exist
-	candidates []*peer  // who may be given them, room apart, in order of id
-	preferred  []*peer  // those of them with the most of the labels preferred: the others are given what these have no room for
-	pending    slotList // homeless and unclaimed, and nobody can take them
+	resources  int      // number of existing resources
+	candidates []*peer  // nodes that may receive them, ignoring capacity, sorted by id
+	preferred  []*peer  // the candidates with the most preferred labels; the others get only the overflow
+	pending    slotList // unclaimed slots that no node can take
 }
 
 func newView(self string) *view {
@@ -194,10 +196,10 @@ func newView(self string) *view {
 	}
 }
 
-// peer returns the present life of a node, nil when the node is not there.
+// peer returns the current term of a node, or nil if the node is not present.
 func (v *view) peer(id string) *peer { return v.nodes[id] }
 
-// addSlot makes room for a resource, or a claim on one.
+// addSlot creates the slot for k.
 func (v *view) addSlot(k Key) *slot {
 	of := v.kinds[k.Kind]
 	if of == nil {
@@ -212,7 +214,7 @@ func (v *view) addSlot(k Key) *slot {
 	return s
 }
 
-// removeSlot drops a slot.
+// removeSlot deletes s from the view's map and index.
 func (v *view) removeSlot(s *slot) {
 	delete(v.slots, s.key)
 	v.index.remove(s)
@@ -223,7 +225,7 @@ func (v *view) removeSlot(s *slot) {
 	}
 }
 
-// class returns the one class of a kind, requirements and preferences.
+// class returns the canonical class for a kind and its required and preferred labels, creating it if necessary.
 func (v *view) class(kind string, requires, prefers map[string]string) *class {
 	name := kind + formatLabels(" ", requires) + formatLabels(" ~", prefers)
 	c := v.classes[name]
@@ -235,7 +237,7 @@ func (v *view) class(kind string, requires, prefers map[string]string) *class {
 	return c
 }
 
-// isEligible tells whether a node may be given a resource, and has room for it.
+// isEligible reports whether p may receive s and has capacity for it.
 func (v *view) isEligible(s *slot, p *peer) bool {
 	return s.class != nil && p.canRun(s.class) && p.loadWithout(s)+int64(s.weight) <= p.Room()
 }
@@ -251,25 +253,24 @@ func (v *view) leasesOf(t TermID) []LeaseID {
 	return ids
 }
 
-// isPlanned tells whether all that is homeless has been given a target, if it can have one: then it is known what this
-// node is to have.
+// isPlanned reports whether the plan is current: every unassigned resource that can have a target has one.
 func (v *view) isPlanned(now Instant) bool {
 	return v.listing.done && !v.targetsStale && now >= v.bids.settledAt
 }
 
-// exists tells whether the resource is there, and not only a claim on it.
+// exists reports whether the resource's spec exists, as opposed to only a claim.
 func (s *slot) exists() bool { return s.rev != 0 }
 
-// isActive tells whether somebody should hold the resource.
+// isActive reports whether the resource should have a holder: it exists, is not paused and has a valid spec.
 func (s *slot) isActive() bool { return s.exists() && !s.paused && !s.invalid }
 
-// isUnassigned tells whether somebody should hold the resource and no staying node does.
+// isUnassigned reports whether the resource is active and needs a target, because no staying node holds it.
 func (s *slot) isUnassigned() bool { return s.isActive() && (s.holder == nil || !s.holder.isStaying()) }
 
-// isUnheld tells whether no living node holds the resource; a leaving one still does.
+// isUnheld reports whether no live node holds the resource. A leaving node still counts as a holder.
 func (s *slot) isUnheld() bool { return s.holder == nil || !s.holder.isPresent() }
 
-// countLoad adds a slot's weight to the loads of its holder and its target, or with -1 takes it off.
+// countLoad adds the slot's weight, multiplied by sign (+1 or -1), to the loads of its holder and its target.
 func (v *view) countLoad(s *slot, sign int64) {
 	w := sign * int64(s.weight)
 	if s.target != nil {
@@ -289,8 +290,8 @@ func (v *view) countLoad(s *slot, sign int64) {
 	}
 }
 
-// updateSlot brings a slot's target and list in line with what is known of it. A target once chosen stays while it can,
-// so that nobody's progress changes anybody's target.
+// updateSlot recomputes the target and list of s after a change. A target is retained for as long as it is valid, so
+// that the progress of one node doesn't change the targets of others.
 func (v *view) updateSlot(s *slot, st foldContext) {
 	if t := s.target; t != nil && !(s.isUnassigned() && t.canRun(s.class) && t.load <= t.Room()) {
 		v.setTarget(s, nil)
@@ -302,7 +303,7 @@ func (v *view) updateSlot(s *slot, st foldContext) {
 	v.placeInList(s, st.now)
 }
 
-// setTarget changes the target of a slot.
+// setTarget changes the target of s and moves its weight between the targets' loads.
 func (v *view) setTarget(s *slot, to *peer) {
 	if s.target != nil {
 		s.target.addLoad(-int64(s.weight))
@@ -315,7 +316,7 @@ func (v *view) setTarget(s *slot, to *peer) {
 	}
 }
 
-// placeInList puts a slot on the list where it belongs, or drops it when nothing is left of it.
+// placeInList moves s to the list that matches its state, or removes the slot if it is no longer needed.
 func (v *view) placeInList(s *slot, now Instant) {
 	switch {
 	case !s.isUnheld():
@@ -354,8 +355,8 @@ func (v *view) placeInList(s *slot, now Instant) {
 	}
 }
 
-// removeIfEmpty drops a slot of which neither resource nor claim is left, once no bid for it is under way and no answer
-// is ahead of the watch: an older claim, yet to come, must not be taken for news.
+// removeIfEmpty removes a slot that has neither a resource nor a claim. It waits while a bid is pending or a response
+// is ahead of the watch, so that an older claim record that is still to arrive doesn't appear new.
 func (v *view) removeIfEmpty(s *slot) {
 	_, ahead := v.leaseByWatch[s]
 	if s.exists() || s.holder != nil || s.staleClaimRev != 0 || s.list == &v.coolingDown || s.bidPending || ahead {
@@ -366,7 +367,7 @@ func (v *view) removeIfEmpty(s *slot) {
 	delete(v.balance.excluded, s)
 }
 
-// unassignedSlots yields every homeless slot, in no order.
+// unassignedSlots yields every unassigned slot, in no particular order.
 func (v *view) unassignedSlots() iter.Seq[*slot] {
 	return func(yield func(*slot) bool) {
 		lists := []*slotList{&v.coolingDown}
@@ -389,7 +390,8 @@ func (v *view) unassignedSlots() iter.Seq[*slot] {
 	}
 }
 
-// unassignedCount counts them without looking at each; all that rest are taken for homeless.
+// unassignedCount returns the number of unassigned slots without visiting them. All slots that are cooling down count
+// as unassigned.
 func (v *view) unassignedCount() int {
 	n := v.coolingDown.n
 	for _, c := range v.classes {
@@ -404,14 +406,14 @@ func (v *view) unassignedCount() int {
 	return n
 }
 
-// slotList is a queue of slots, each of which is on one list at most: what joined it first comes first.
+// slotList is an intrusive, doubly linked FIFO list of slots. A slot is on at most one list.
 type slotList struct {
 	first, last *slot
 	n           int
-	floor       Instant // no slot on the list has been without a holder for longer than since this
+	floor       Instant // lower bound on the slots' unheldSince
 }
 
-// push puts a slot at the end, taking it off the list it was on.
+// push appends s, removing it from its current list.
 func (l *slotList) push(s *slot) {
 	s.removeFromList()
 	s.list, s.prev = l, l.last
@@ -427,7 +429,7 @@ func (l *slotList) push(s *slot) {
 	l.n++
 }
 
-// removeFromList takes a slot off the list that it is on, if any.
+// removeFromList removes s from its current list, if any.
 func (s *slot) removeFromList() {
 	l := s.list
 	if l == nil {
@@ -447,7 +449,7 @@ func (s *slot) removeFromList() {
 	l.n--
 }
 
-// all yields the slots in order. The one yielded may be moved to another list meanwhile.
+// all yields the slots in order. The caller may move the current slot to another list.
 func (l *slotList) all() iter.Seq[*slot] {
 	return func(yield func(*slot) bool) {
 		for s := l.first; s != nil; {
@@ -460,15 +462,15 @@ func (l *slotList) all() iter.Seq[*slot] {
 	}
 }
 
-// sortByKey brings the slots into the order of their keys.
+// sortByKey sorts the list by key.
 func (l *slotList) sortByKey() {
 	for _, s := range slices.SortedFunc(l.all(), func(a, b *slot) int { return a.key.Compare(b.key) }) {
 		l.push(s)
 	}
 }
 
-// oldest returns since when the slot that has been longest without a holder has been so. It looks no further than the
-// first one that is as old as any can be, so that a million of the same age cost one step.
+// oldest returns the earliest unheldSince of the list's slots. It stops at the first slot that reaches floor, so a
+// million slots of the same age cost one step.
 func (l *slotList) oldest() Instant {
 	least := Instant(math.MaxInt64)
 	for s := range l.all() {
@@ -481,17 +483,17 @@ func (l *slotList) oldest() Instant {
 	return least
 }
 
-// slotIndex keeps the slots in the order of their keys, in runs of some hundred: to add or remove one moves a few kilobytes
-// at most, and a page is found without looking at what lies before it, however many there are.
+// slotIndex holds the slots in key order, in chunks of a few hundred. An insertion or removal copies at most a few
+// kilobytes, and a page is found by binary search.
 type slotIndex struct {
 	chunks [][]*slot // none is empty
 }
 
-// maxChunkLen is how long a run may get: 4 KiB of pointers.
+// maxChunkLen is the maximum length of a chunk: 4 KiB of pointers.
 const maxChunkLen = 512
 
-// find returns the run in which a key lies or belongs, and the place in it of the first slot that doesn't come before
-// the key.
+// find returns the chunk in which k lies or belongs, and the position in it of the first slot whose key is not less
+// than k.
 func (x *slotIndex) find(k Key) (chunk, place int) {
 	chunk = max(0, sort.Search(len(x.chunks), func(i int) bool { return x.chunks[i][0].key.Compare(k) > 0 })-1)
 	if chunk == len(x.chunks) {
@@ -501,7 +503,7 @@ func (x *slotIndex) find(k Key) (chunk, place int) {
 	return chunk, sort.Search(len(of), func(i int) bool { return of[i].key.Compare(k) >= 0 })
 }
 
-// add puts in a slot whose key is not there.
+// add inserts a slot whose key is not in the index yet, splitting a full chunk.
 func (x *slotIndex) add(s *slot) {
 	at, place := x.find(s.key)
 	switch {
@@ -509,7 +511,7 @@ func (x *slotIndex) add(s *slot) {
 		x.chunks = append(x.chunks, []*slot{s})
 		return
 	case len(x.chunks[at]) < maxChunkLen:
-	case at == len(x.chunks)-1 && place == maxChunkLen: // listings come in order: what is full stays so
+	case at == len(x.chunks)-1 && place == maxChunkLen: // listings arrive in key order, so leave the full chunk as it is
 		x.chunks = append(x.chunks, append(make([]*slot, 0, maxChunkLen), s))
 		return
 	default:
@@ -523,7 +525,7 @@ func (x *slotIndex) add(s *slot) {
 	x.chunks[at] = slices.Insert(x.chunks[at], place, s)
 }
 
-// remove takes a slot out.
+// remove deletes s from the index.
 func (x *slotIndex) remove(s *slot) {
 	at, place := x.find(s.key)
 	x.chunks[at] = slices.Delete(x.chunks[at], place, place+1)
@@ -531,7 +533,8 @@ func (x *slotIndex) remove(s *slot) {
 	x.mergeChunks(at - 1)
 }
 
-// mergeChunks makes one run of two neighbours that have become short, so that what many slots took up is given back.
+// mergeChunks merges the chunk at index at with the next one if both are short, or drops it if it is empty, to release
+// memory.
 func (x *slotIndex) mergeChunks(at int) {
 	switch {
 	case at < 0:
@@ -543,7 +546,7 @@ func (x *slotIndex) mergeChunks(at int) {
 	}
 }
 
-// after yields the slots whose keys come after one, in order.
+// after yields the slots whose keys are greater than k, in order.
 func (x *slotIndex) after(k Key) iter.Seq[*slot] {
 	return func(yield func(*slot) bool) {
 		at, place := x.find(k)
@@ -557,7 +560,7 @@ func (x *slotIndex) after(k Key) iter.Seq[*slot] {
 	}
 }
 
-// page returns the first slots after a key, in order, of one kind or, with "", of all.
+// page returns up to limit slots whose keys are greater than after, in order. An empty kind selects all kinds.
 func (v *view) page(kind string, after Key, limit int) []*slot {
 	if first := (Key{Kind: kind}); after.Compare(first) < 0 {
 		after = first
