@@ -396,7 +396,7 @@ type Place struct {
 }
 
 // ErrForeign means that a path in the control range belongs to none of drm's key families.
-var ErrForeign = errors.New("read key: it is none of drm's; a resource is resources/<kind>/<id>")
+var ErrForeign = errors.New("read key: drm does not use this key; the key of a resource is resources/<kind>/<id>")
 
 // ParsePath parses a path in the control range. It returns ErrForeign if the key family is unknown, and a descriptive
 // error if the path is malformed.
@@ -428,11 +428,11 @@ func CheckID(id string) error {
 	case id == "":
 		return errors.New("read id: it is empty")
 	case len(id) > maxIDBytes:
-		return fmt.Errorf("read id: it has %d bytes; %d is the most", len(id), maxIDBytes)
+		return fmt.Errorf("read id: it has %d bytes; the maximum is %d", len(id), maxIDBytes)
 	case !utf8.ValidString(id):
 		return fmt.Errorf("read id %q: it is not valid UTF-8", id)
 	case id == "." || id == "..":
-		return fmt.Errorf("read id %q: it would be lost in a path", id)
+		return fmt.Errorf("read id %q: it is not allowed, because it has a special meaning in paths", id)
 	}
 	for _, r := range id {
 		if !isIDRune(r) {

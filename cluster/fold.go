@@ -355,7 +355,7 @@ func (v *view) moveClaim(s *slot, r Record, st foldContext) {
 		return
 	}
 	if r.Lease == 0 {
-		v.recordUnusable(r, st, errors.New("the claim is on no lease, so it never ends by itself; delete it"))
+		v.recordUnusable(r, st, errors.New("the claim has no lease, so it never expires; delete it"))
 	}
 	s.holder = v.terms[r.Lease.Term()]
 	if s.holder == nil {
@@ -486,7 +486,7 @@ func decodeNode(id string, r Record) (Node, error) {
 		return n, fmt.Errorf("read node: %w", err)
 	}
 	if n.Term == 0 || n.Weight < 1 || n.Weight > MaxWeight {
-		return n, fmt.Errorf("read node: term is %d and weight %d; a node has a term and a weight from 1 to %d", n.Term, n.Weight, MaxWeight)
+		return n, fmt.Errorf("read node: term is %d and weight %d; a node needs a non-zero term and a weight from 1 to %d", n.Term, n.Weight, MaxWeight)
 	}
 	return n, nil
 }

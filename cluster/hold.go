@@ -62,7 +62,7 @@ const (
 	statePending     = "pending"
 )
 
-var errUnknownKind = errors.New("this node runs no such kind")
+var errUnknownKind = errors.New("this node has no runner for this kind")
 
 func (h *hold) String() string { return fmt.Sprintf("%s@%d", h.key, h.epoch) }
 

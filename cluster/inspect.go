@@ -233,7 +233,7 @@ func (s *Status) Trouble() string {
 }
 
 // specWarningPrefix is prepended to a warning about a spec.
-const specWarningPrefix = "runs on, but would be refused if it were put now: "
+const specWarningPrefix = "still runs, but the spec would be rejected if it were put now: "
 
 // Of reports whether the resource's current holder wrote the status. A status from an earlier holder may be out of
 // date.
@@ -265,27 +265,27 @@ func (v *view) unheldDetail(s *slot, reason string, now Instant) string {
 	case UnheldInvalid:
 		return v.unusable[ResourcePath(s.key)].err
 	case UnheldPaused:
-		return "its spec says so"
+		return "its spec has paused set to true"
 	case UnheldDeleted:
 		wait := max(0, v.notBefore[s].Sub(now)).Round(time.Millisecond)
-		return fmt.Sprintf("its claim was deleted while its holder lived, which may run it still; it is free in %s", wait)
+		return fmt.Sprintf("its claim was deleted, and its live holder may still be running it; it can be claimed in %s", wait)
 	case UnheldCapacity:
-		return fmt.Sprintf("all %d nodes that could are full; raise their capacity or add a node", len(s.class.candidates))
+		return fmt.Sprintf("all %d eligible nodes are full; raise their capacity or add a node", len(s.class.candidates))
 	case UnheldNoNode:
 		if len(v.members) == 0 {
-			return "no node is there"
+			return "no node is running"
 		}
-		return fmt.Sprintf("none of %d nodes is to be given anything: all are cordoned, drained, leaving or of another version", len(v.members))
+		return fmt.Sprintf("none of the %d nodes accepts resources: all are cordoned, draining, leaving or of an incompatible version", len(v.members))
 	case UnheldKind:
 		return fmt.Sprintf("no node runs kind %s; the nodes run %s", s.key.Kind, strings.Join(v.availableKinds(), ", "))
 	case UnheldRequires:
-		return fmt.Sprintf("no ready node that runs kind %s has the labels required:%s", s.key.Kind, formatLabels(" ", s.class.requires))
+		return fmt.Sprintf("no ready node that runs kind %s has the required labels:%s", s.key.Kind, formatLabels(" ", s.class.requires))
 	}
 	if s.target == nil {
 		return "a node is about to claim it"
 	}
 	if s.holder != nil {
-		return fmt.Sprintf("node %s is gone; when its lease %s ends, %s claims it", s.holder.id, s.lease, s.target.id)
+		return fmt.Sprintf("node %s is gone; when its lease %s expires, %s will claim it", s.holder.id, s.lease, s.target.id)
 	}
 	return fmt.Sprintf("node %s is about to claim it", s.target.id)
 }
@@ -565,7 +565,7 @@ func (l *Loop) query(ctx context.Context, f func()) error {
 		<-done
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("ask the loop: %w", context.Cause(ctx))
+		return fmt.Errorf("query the node's event loop: %w", context.Cause(ctx))
 	}
 }
 

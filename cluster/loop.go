@@ -398,7 +398,7 @@ func (l *Loop) checkTerm() {
 		}
 		l.endTerm(reason, cause)
 	case p == nil || p.rev == 0 || p.Term != l.term.id:
-		l.endTerm(endLost, errors.New("the node's key was deleted or taken"))
+		l.endTerm(endLost, errors.New("the node's key was deleted or overwritten"))
 	}
 }
 
@@ -412,7 +412,7 @@ func (l *Loop) runPlanner(now Instant) {
 		l.divided = !shared
 		e := Event{Type: Divided}
 		if l.divided {
-			e.Err = fmt.Errorf("plan moves: some nodes don't know version %d of the planner; upgrade them", l.view.version)
+			e.Err = fmt.Errorf("plan moves: some nodes don't support version %d of the planner; upgrade them", l.view.version)
 		}
 		l.emit(e)
 	}

@@ -117,13 +117,13 @@ func (v *view) whyNoMoves(now Instant) string {
 	}
 	switch {
 	case !v.allPlanAlike():
-		return "some nodes don't know this version of the planner: upgrade them"
+		return "some nodes don't support this version of the planner: upgrade them"
 	case c.brakeUntil != 0:
-		return "many nodes have vanished at once: they may be back in a moment"
+		return "more than half of the nodes were just lost, and may return shortly"
 	case waiting*100 > v.resources:
-		return "more than 1 % of the resources wait for a holder, or for a move to a new one"
+		return "more than 1 % of the resources are waiting for a holder or for a hand-off"
 	case !v.listing.done || v.targetsStale || now < c.quietAt():
-		return "a node has just come, gone or changed"
+		return "a node has just joined, left or changed"
 	}
 	return ""
 }
@@ -336,8 +336,8 @@ func (c *class) mayEvenOut(from, to *peer) bool {
 // moveReasons maps the cause of a rebalancing move to a human-readable phrase.
 var moveReasons = map[string]string{
 	CauseBalance: "evens out the load",
-	CauseReturn:  "goes back to where it was before that node left",
-	CausePlace:   "belongs there by what it requires or prefers",
+	CauseReturn:  "returns to the node that held it before a restart or drain",
+	CausePlace:   "requires or prefers that node's labels",
 }
 
 // pickMoves selects up to limit resources for the flows, within each target's credit, and records them in

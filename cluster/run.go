@@ -128,7 +128,7 @@ func IsOverlooked(err error) bool {
 // The causes with which a runner's context ends, as returned by context.Cause.
 var (
 	ErrTrustEnded = errors.New("the lease is no longer trusted")
-	ErrClaimLost  = errors.New("the claim was deleted or taken by another")
+	ErrClaimLost  = errors.New("the claim was deleted or taken by another node")
 	ErrMoving     = errors.New("the resource moves to another node")
 	ErrChanged    = errors.New("the spec changed")
 	ErrUnwanted   = errors.New("the resource was removed or paused")

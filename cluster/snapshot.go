@@ -65,9 +65,9 @@ func Watch(ctx context.Context, store Store, clock func() Instant, see func(*Sna
 	case !more:
 		return nil
 	case ctx.Err() != nil:
-		return fmt.Errorf("look at the cluster: %w", context.Cause(ctx))
+		return fmt.Errorf("read cluster state: %w", context.Cause(ctx))
 	default:
-		return fmt.Errorf("look at the cluster: %w", err)
+		return fmt.Errorf("read cluster state: %w", err)
 	}
 }
 
@@ -201,23 +201,23 @@ func (s *Snapshot) explainPlacement(slot *slot) string {
 	case slot.isUnheld() && slot.exists():
 		return v.unheldDetail(slot, v.unheldReason(slot), s.now)
 	case !slot.exists():
-		return fmt.Sprintf("it was removed, and %s is about to let go of it", p.id)
+		return fmt.Sprintf("it was removed, and %s is about to release it", p.id)
 	case slot.paused:
-		return fmt.Sprintf("its spec pauses it, and %s is about to let go of it", p.id)
+		return fmt.Sprintf("its spec pauses it, and %s is about to release it", p.id)
 	case slot.invalid:
-		return fmt.Sprintf("%s holds it and runs the last good spec, if it has one; the newest can't be read: %s",
+		return fmt.Sprintf("%s holds it and runs the last valid spec, if it has one; the newest spec is invalid: %s",
 			p.id, v.unusable[ResourcePath(slot.key)].err)
 	case p.isStaying():
 		for _, m := range s.Balance().Moves {
 			if m.Key == slot.key {
-				return fmt.Sprintf("%s holds it, and is to hand it to %s: it %s", p.id, m.To, m.Why)
+				return fmt.Sprintf("%s holds it, and will hand it off to %s: it %s", p.id, m.To, m.Why)
 			}
 		}
-		return fmt.Sprintf("%s holds it, and keeps it until it leaves, is drained or bears more than its part", p.id)
+		return fmt.Sprintf("%s holds it until that node leaves, is drained or has more than its share of the load", p.id)
 	case slot.target != nil:
-		return fmt.Sprintf("%s holds it and is %s; it is to go to %s", p.id, p.state(), slot.target.id)
+		return fmt.Sprintf("%s holds it and is %s; the resource will move to %s", p.id, p.state(), slot.target.id)
 	}
-	return fmt.Sprintf("%s holds it and is %s, but can hand it to nobody: %s",
+	return fmt.Sprintf("%s holds it and is %s, but no other node can take it: %s",
 		p.id, p.state(), v.unheldDetail(slot, v.pendingReason(slot.class), s.now))
 }
 
@@ -232,7 +232,7 @@ func (v *view) ineligibilityReasons(s *slot, p *peer) []string {
 		case state != stateReady:
 			object("it is %s", state)
 		default:
-			object("it doesn't know version %d of the planner", v.version)
+			object("it doesn't support version %d of the planner", v.version)
 		}
 	}
 	if !p.runsKind(s.class) {

@@ -321,7 +321,7 @@ func (l *Loop) reportStuckRunner(h *hold, now Instant) {
 	h.run.reportedStuck = true
 	h.move = nil
 	l.emit(Event{Type: Stuck, Key: h.key, Epoch: h.run.epoch, Err: fmt.Errorf(
-		"stop resource: its runner was told to stop (%w) and has not returned for %v; it is run and moved no more until it does",
+		"stop resource: its runner was cancelled (%w) and has not returned for %v; the resource can't restart or move until it does",
 		h.run.stopCause, timeout)})
 }
 
@@ -581,7 +581,7 @@ func (l *Loop) unrecordedOutcomes(now Instant) (ops []Op) {
 func commitOutcomes(ctx context.Context, store Store, ops []Op) error {
 	for some := range slices.Chunk(ops, MaxCommit) {
 		if _, err := store.Commit(ctx, some); err != nil {
-			return fmt.Errorf("record that %d resources have ended, which may run again: %w", len(ops), err)
+			return fmt.Errorf("record the outcome of %d resources, which may therefore run again: %w", len(ops), err)
 		}
 	}
 	return nil

@@ -145,7 +145,7 @@ func markTermOver(ctx context.Context, store Store, node string, term TermID, ov
 		return false, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("say that node %s is over: %w", node, err)
+		return false, fmt.Errorf("mark the term of node %s as over: %w", node, err)
 	}
 	return answer.Results[0].Done, nil
 }

@@ -133,7 +133,7 @@ func (t *term) grant(ctx context.Context, id LeaseID, ttl time.Duration) (*lease
 func (t *term) newTrustedLease(id LeaseID, sentAt Instant, timing timing) (*lease, error) {
 	l, now := newLease(t.ctx, id, sentAt, timing.window), t.cfg.Clock()
 	if !l.isTrusted(now, timing.stop) {
-		return nil, fmt.Errorf("grant lease %s: it took %v, and trust in it lasts for %v", id, now.Sub(sentAt), timing.window-timing.stop)
+		return nil, fmt.Errorf("grant lease %s: it took %v, longer than the trust window of %v", id, now.Sub(sentAt), timing.window-timing.stop)
 	}
 	return l, nil
 }
@@ -175,7 +175,7 @@ func (t *term) electionTimeout(ctx context.Context) (time.Duration, error) {
 	id := t.id.Lease(maxLeases) // no other lease has this number
 	least, err := t.cfg.Store.Grant(ctx, id, time.Second)
 	if err != nil {
-		return 0, fmt.Errorf("ask for the shortest lease: %w", err)
+		return 0, fmt.Errorf("grant the shortest lease, to measure etcd's election timeout: %w", err)
 	}
 	_ = t.cfg.Store.Revoke(ctx, id) // if this fails, the lease expires shortly
 	if least <= 2*time.Second {
@@ -325,7 +325,7 @@ func (l *Loop) grantLease(ttl time.Duration, then func(*lease, error)) {
 	})
 }
 
-var errLeaseIDsExhausted = errors.New("grant lease: all 65,536 lease numbers of this term are used; it ends, and another begins")
+var errLeaseIDsExhausted = errors.New("grant lease: all 65,536 lease numbers of this term are used; the node rejoins under a new term")
 
 // backOffRequests delays the next grant, probe or write of the node's key. A full store rejects requests immediately,
 // which would cause a busy loop, and a lagging watch shows a write late.
@@ -518,7 +518,7 @@ func (l *Loop) checkDuplicateID(p *peer, now Instant) {
 	case l.duplicateSince == 0 || l.duplicateTerm != p.Term:
 		l.duplicateSince, l.duplicateTerm = now, p.Term
 		l.emit(Event{Type: TermWaiting, Node: p.id, Err: fmt.Errorf(
-			"join cluster: node %s is registered%s and can't be proven dead from here; waiting for its lease to end", p.id, p.addressSuffix())})
+			"join cluster: node %s is registered%s and can't be proven dead from here; waiting for its lease to expire", p.id, p.addressSuffix())})
 	case now.Sub(l.duplicateSince) > 2*(time.Duration(p.TTL)+l.cfg.ElectionTimeout) && !p.Leaving:
 		l.endTerm(endDuplicate, fmt.Errorf("%w: node %s%s keeps renewing its lease", ErrDuplicate, p.id, p.addressSuffix()))
 	}

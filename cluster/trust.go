@@ -158,7 +158,7 @@ func (l *lease) lose(cause error) {
 
 var (
 	errLeaseGone = errors.New("the lease no longer exists in the store")
-	errRetired   = errors.New("nothing is left on the lease")
+	errRetired   = errors.New("the lease is no longer in use")
 	errTermOver  = errors.New("the term is over")
 )
 
@@ -215,10 +215,10 @@ func (t *term) checkLiveness(now Instant) error {
 		return nil
 	}
 	if age := now.Sub(Instant(t.turnedAt.Load())); age > t.timing.livenessTimeout {
-		return fmt.Errorf("renew leases: the loop has not turned for %v", age.Round(time.Millisecond))
+		return fmt.Errorf("renew leases: the event loop has been blocked for %v", age.Round(time.Millisecond))
 	}
 	if age := now.Sub(Instant(t.freshAt.Load())); age > t.timing.livenessTimeout {
-		return fmt.Errorf("renew leases: the view has not been proven fresh for %v", age.Round(time.Millisecond))
+		return fmt.Errorf("renew leases: etcd has not confirmed that the node's view is current for %v", age.Round(time.Millisecond))
 	}
 	return nil
 }
