@@ -132,3 +132,192 @@ func (c *Client) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, 
 	}
 	return answer, nil
 }
+
+// Span is a range of durations, of which one is drawn.
+type Span struct{ Min, Max time.Duration }
+
+func (s Span) draw(r *rand.Rand) time.Duration {
+	if s.Max <= s.Min {
+		return s.Min
+	}
+	return s.Min + time.Duration(r.Int64N(int64(s.Max-s.Min)+1))
+}
+
+// Network is how one client's connection treats what goes over it. The zero value is perfect: nothing is lost and
+// nothing takes time. Shares are from 0 to 1. A call whose request or answer is lost blocks until
+// its context ends, as with etcd.
+type Network struct {
+	Request Span // how long a request takes to the store
+	Answer  Span // how long an answer takes back, and a page of a listing
+	Watch   Span // how long after a change the client is told; the order is kept
+
+	CutRequests bool // requests are lost from now on; those under way still arrive
+	CutAnswers  bool // answers are lost, those under way too; what is watched waits
+	StallWatch  bool // what is watched waits, while all else goes on
+
+	LoseRequests float64 // share of requests lost
+	LoseAnswers  float64 // share of answers lost: what they answer was done
+	Duplicate    float64 // share of requests that arrive twice; the first arrival is the one answered
+
+	SlowRequests float64 // share of requests that take Slow more, so that they are done after the caller gave up
+	SlowAnswers  float64 // share of answers that take Slow more, though what they answer was done long before
+	Slow         Span
+
+	Relist Span // between listings in the background; 0: none
+}
+
+// Rough draws a connection that may have every fault but a cut, each mild in some draws and harsh in others. Delays
+// reach some seconds, more than a short lease lives. Draw a new one now and then, and Cut in between.
+func Rough(r *rand.Rand) Network {
+	share := func(most float64) float64 { return r.Float64() * r.Float64() * most }
+	upTo := func(most time.Duration) Span { return Span{Max: time.Duration(share(float64(most)))} }
+	return Network{
+		Request:      upTo(100 * time.Millisecond),
+		Answer:       upTo(100 * time.Millisecond),
+		Watch:        upTo(1500 * time.Millisecond),
+		StallWatch:   r.IntN(20) == 0,
+		LoseRequests: share(0.2),
+		LoseAnswers:  share(0.2),
+		Duplicate:    share(0.2),
+		SlowRequests: share(0.2),
+		SlowAnswers:  share(0.2),
+		Slow:         Span{Min: 500 * time.Millisecond, Max: 12 * time.Second},
+		Relist:       Span{Min: 5 * time.Second, Max: 60 * time.Second},
+	}
+}
+
+// clock shows an instant that went on at a rate since another.
+type clock struct {
+	real, shown cluster.Instant
+	rate        float64
+}
+
+func (c clock) at(now cluster.Instant) cluster.Instant {
+	return c.shown.Add(time.Duration(float64(now.Sub(c.real)) * c.rate))
+}
+
+// flight is a request on its way to the store, or its answer on the way back. The store's lock guards it.
+type flight[A any] struct {
+	client *Client
+	// serve does in the store what is asked for, or says when to ask again.
+	serve  func(at cluster.Instant) (answer A, again cluster.Instant)
+	due    cluster.Instant // when it reaches where it is going; never: it is lost
+	served bool
+	landed bool
+	answer A
+}
+
+// call sends one request and waits for its answer or the end of ctx.
+func call[A any](ctx context.Context, c *Client, serve func(at cluster.Instant) (A, error)) (answer A, err error) {
+	if err := ctx.Err(); err != nil {
+		return answer, err
+	}
+	type outcome struct {
+		answer A
+		err    error
+	}
+	f := send(c, func(at cluster.Instant) (outcome, cluster.Instant) {
+		answer, err := serve(at)
+		return outcome{answer, err}, 0
+	})
+	if err := await(ctx, c, []*flight[outcome]{f}, func(int, outcome) {}); err != nil {
+		return answer, err
+	}
+	return f.answer.answer, f.answer.err
+}
+
+// send puts a request on its way.
+func send[A any](c *Client, serve func(at cluster.Instant) (A, cluster.Instant)) *flight[A] {
+	f := &flight[A]{client: c, serve: serve, due: never}
+	c.store.do(f.depart)
+	return f
+}
+
+// depart draws what becomes of a request.
+func (f *flight[A]) depart(now cluster.Instant) {
+	n := &f.client.network
+	if n.CutRequests || f.client.store.frozen == never || f.client.chance(n.LoseRequests) {
+		return
+	}
+	arrivals := 1
+	if f.client.chance(n.Duplicate) {
+		arrivals = 2
+	}
+	for range arrivals {
+		due := now.Add(f.client.delay(n.Request, n.SlowRequests))
+		f.client.store.agenda.add(due, f.arrive)
+		f.due = min(f.due, due)
+	}
+}
+
+// arrive serves the request. Of a second arrival nothing is told.
+func (f *flight[A]) arrive(at cluster.Instant) {
+	n := &f.client.network
+	answer, again := f.serve(at)
+	switch {
+	case f.served:
+	case again != 0:
+		f.due = again
+		f.client.store.agenda.add(again, f.arrive)
+	case f.client.chance(n.LoseAnswers):
+		f.served, f.due = true, never
+	default:
+		f.served, f.answer, f.due = true, answer, at.Add(f.client.delay(n.Answer, n.SlowAnswers))
+	}
+}
+
+// await calls got with every answer as it arrives, one call at a time, until all have arrived or ctx ends.
+func await[A any](ctx context.Context, c *Client, flights []*flight[A], got func(i int, answer A)) error {
+	for landed := 0; landed < len(flights); {
+		i, next, err := land(c, flights)
+		if err != nil {
+			return err
+		}
+		if i >= 0 {
+			got(i, flights[i].answer)
+			landed++
+			continue
+		}
+		if err := c.store.sleep(ctx, next, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// land takes an answer that has arrived, or tells when to look again.
+func land[A any](c *Client, flights []*flight[A]) (landed int, next cluster.Instant, err error) {
+	landed, next = -1, never
+	c.store.do(func(now cluster.Instant) {
+		for i, f := range flights {
+			switch {
+			case f.landed:
+			case !f.served:
+				next = min(next, max(f.due, c.store.frozen))
+			case f.due > now:
+				next = min(next, f.due)
+			case c.network.CutAnswers:
+				f.due = never
+			default:
+				f.landed, landed = true, i
+				if c.life != c.store.life {
+					err = cluster.ErrRestored
+				}
+				return
+			}
+		}
+	})
+	return landed, next, err
+}
+
+// chance draws whether something that happens in a share of cases happens now.
+func (c *Client) chance(share float64) bool { return c.rng.Float64() < share }
+
+// delay draws how long something takes, of which a share is slow.
+func (c *Client) delay(usual Span, slow float64) time.Duration {
+	d := usual.draw(c.rng)
+	if c.chance(slow) {
+		d += c.network.Slow.draw(c.rng)
+	}
+	return d
+}
