@@ -14,22 +14,22 @@ import (
 // Client is one node's way to a Memory: a cluster.Store over a connection of its own, and a clock of its own. All
 // methods may be called concurrently.
 type Client struct {
-	store   *Memory
-	rng     *rand.Rand
-	network Network
-	clock   clock
-	life    int // of the store, as far as this client has accepted it
+	store      *Memory
+	rng        *rand.Rand
+	network    Network
+	clock      clock
+	generation int // of the store, as far as this client has accepted it
 
-	elected cluster.Instant // the last Memory.elected that this client has noticed
-	noticed cluster.Instant // when it did, by its own clock
-	granted bool            // it has had a lease
+	elected   cluster.Instant // the last Memory.elected that this client has noticed
+	noticedAt cluster.Instant // when it did, by its own clock
+	granted   bool            // it has had a lease
 }
 
 var _ cluster.Store = (*Client)(nil)
 
 // Adjust changes the connection from now on.
 func (c *Client) Adjust(change func(*Network)) {
-	c.store.do(func(cluster.Instant) {
+	c.store.withLock(func(cluster.Instant) {
 		change(&c.network)
 		c.store.broadcast()
 	})
@@ -49,12 +49,12 @@ func (c *Client) Clock() (shown cluster.Instant) {
 
 // Drift lets the clock run at a rate from now on. What drm allows for is 0.99 to 1.01.
 func (c *Client) Drift(rate float64) {
-	c.store.do(func(now cluster.Instant) { c.clock = clock{real: now, shown: c.clock.at(now), rate: rate} })
+	c.store.withLock(func(now cluster.Instant) { c.clock = clock{real: now, shown: c.clock.at(now), rate: rate} })
 }
 
 // Jump puts the clock forward, as a machine finds it after a suspend.
 func (c *Client) Jump(by time.Duration) {
-	c.store.do(func(cluster.Instant) { c.clock.shown = c.clock.shown.Add(by) })
+	c.store.withLock(func(cluster.Instant) { c.clock.shown = c.clock.shown.Add(by) })
 }
 
 // Grant is as cluster.Store says. An id that exists already is refused.
@@ -71,11 +71,11 @@ func (c *Client) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duratio
 func (c *Client) noticeElection() cluster.Instant {
 	c.store.mu.Lock()
 	defer c.store.mu.Unlock()
-	if c.granted && c.elected != c.store.elected {
-		c.noticed = c.clock.at(c.store.Now())
+	if c.granted && c.elected != c.store.electedAt {
+		c.noticedAt = c.clock.at(c.store.Now())
 	}
-	c.elected, c.granted = c.store.elected, true
-	return c.noticed
+	c.elected, c.granted = c.store.electedAt, true
+	return c.noticedAt
 }
 
 // Renew is as cluster.Store says. The renewals travel apart: each may be lost, late or overtaken by another.
@@ -84,11 +84,11 @@ func (c *Client) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clus
 		return fmt.Errorf("renew %d leases: %w", len(ids), err)
 	}
 	sentAt := c.Clock()
-	flights := make([]*flight[time.Duration], len(ids))
+	flights := make([]*rpc[time.Duration], len(ids))
 	for i, id := range ids {
 		flights[i] = send(c, func(at cluster.Instant) (time.Duration, cluster.Instant) { return c.store.renew(at, id) })
 	}
-	err := await(ctx, c, flights, func(i int, ttl time.Duration) {
+	err := awaitResponses(ctx, c, flights, func(i int, ttl time.Duration) {
 		ack(cluster.Ack{Lease: ids[i], SentAt: sentAt, TTL: ttl, Elected: c.noticeElection()})
 	})
 	if err != nil {
@@ -169,8 +169,8 @@ type Network struct {
 // Rough draws a connection that may have every fault but a cut, each mild in some draws and harsh in others. Delays
 // reach some seconds, more than a short lease lives. Draw a new one now and then, and Cut in between.
 func Rough(r *rand.Rand) Network {
-	share := func(most float64) float64 { return r.Float64() * r.Float64() * most }
-	upTo := func(most time.Duration) Span { return Span{Max: time.Duration(share(float64(most)))} }
+	share := func(limit float64) float64 { return r.Float64() * r.Float64() * limit }
+	upTo := func(limit time.Duration) Span { return Span{Max: time.Duration(share(float64(limit)))} }
 	return Network{
 		Request:      upTo(100 * time.Millisecond),
 		Answer:       upTo(100 * time.Millisecond),
@@ -196,15 +196,15 @@ func (c clock) at(now cluster.Instant) cluster.Instant {
 	return c.shown.Add(time.Duration(float64(now.Sub(c.real)) * c.rate))
 }
 
-// flight is a request on its way to the store, or its answer on the way back. The store's lock guards it.
-type flight[A any] struct {
+// rpc is a request on its way to the store, or its answer on the way back. The store's lock guards it.
+type rpc[A any] struct {
 	client *Client
 	// serve does in the store what is asked for, or says when to ask again.
-	serve  func(at cluster.Instant) (answer A, again cluster.Instant)
-	due    cluster.Instant // when it reaches where it is going; never: it is lost
-	served bool
-	landed bool
-	answer A
+	serve    func(at cluster.Instant) (answer A, again cluster.Instant)
+	due      cluster.Instant // when it reaches where it is going; never: it is lost
+	served   bool
+	received bool
+	response A
 }
 
 // call sends one request and waits for its answer or the end of ctx.
@@ -220,23 +220,23 @@ func call[A any](ctx context.Context, c *Client, serve func(at cluster.Instant) 
 		answer, err := serve(at)
 		return outcome{answer, err}, 0
 	})
-	if err := await(ctx, c, []*flight[outcome]{f}, func(int, outcome) {}); err != nil {
+	if err := awaitResponses(ctx, c, []*rpc[outcome]{f}, func(int, outcome) {}); err != nil {
 		return answer, err
 	}
-	return f.answer.answer, f.answer.err
+	return f.response.answer, f.response.err
 }
 
 // send puts a request on its way.
-func send[A any](c *Client, serve func(at cluster.Instant) (A, cluster.Instant)) *flight[A] {
-	f := &flight[A]{client: c, serve: serve, due: never}
-	c.store.do(f.depart)
+func send[A any](c *Client, serve func(at cluster.Instant) (A, cluster.Instant)) *rpc[A] {
+	f := &rpc[A]{client: c, serve: serve, due: never}
+	c.store.withLock(f.dispatch)
 	return f
 }
 
-// depart draws what becomes of a request.
-func (f *flight[A]) depart(now cluster.Instant) {
+// dispatch draws what becomes of a request.
+func (f *rpc[A]) dispatch(now cluster.Instant) {
 	n := &f.client.network
-	if n.CutRequests || f.client.store.frozen == never || f.client.chance(n.LoseRequests) {
+	if n.CutRequests || f.client.store.frozenUntil == never || f.client.chance(n.LoseRequests) {
 		return
 	}
 	arrivals := 1
@@ -245,36 +245,36 @@ func (f *flight[A]) depart(now cluster.Instant) {
 	}
 	for range arrivals {
 		due := now.Add(f.client.delay(n.Request, n.SlowRequests))
-		f.client.store.agenda.add(due, f.arrive)
+		f.client.store.events.add(due, f.arrive)
 		f.due = min(f.due, due)
 	}
 }
 
 // arrive serves the request. Of a second arrival nothing is told.
-func (f *flight[A]) arrive(at cluster.Instant) {
+func (f *rpc[A]) arrive(at cluster.Instant) {
 	n := &f.client.network
-	answer, again := f.serve(at)
+	answer, retryAt := f.serve(at)
 	switch {
 	case f.served:
-	case again != 0:
-		f.due = again
-		f.client.store.agenda.add(again, f.arrive)
+	case retryAt != 0:
+		f.due = retryAt
+		f.client.store.events.add(retryAt, f.arrive)
 	case f.client.chance(n.LoseAnswers):
 		f.served, f.due = true, never
 	default:
-		f.served, f.answer, f.due = true, answer, at.Add(f.client.delay(n.Answer, n.SlowAnswers))
+		f.served, f.response, f.due = true, answer, at.Add(f.client.delay(n.Answer, n.SlowAnswers))
 	}
 }
 
-// await calls got with every answer as it arrives, one call at a time, until all have arrived or ctx ends.
-func await[A any](ctx context.Context, c *Client, flights []*flight[A], got func(i int, answer A)) error {
+// awaitResponses calls got with every answer as it arrives, one call at a time, until all have arrived or ctx ends.
+func awaitResponses[A any](ctx context.Context, c *Client, flights []*rpc[A], got func(i int, answer A)) error {
 	for landed := 0; landed < len(flights); {
-		i, next, err := land(c, flights)
+		i, next, err := pollResponse(c, flights)
 		if err != nil {
 			return err
 		}
 		if i >= 0 {
-			got(i, flights[i].answer)
+			got(i, flights[i].response)
 			landed++
 			continue
 		}
@@ -285,22 +285,22 @@ func await[A any](ctx context.Context, c *Client, flights []*flight[A], got func
 	return nil
 }
 
-// land takes an answer that has arrived, or tells when to look again.
-func land[A any](c *Client, flights []*flight[A]) (landed int, next cluster.Instant, err error) {
+// pollResponse takes an answer that has arrived, or tells when to look again.
+func pollResponse[A any](c *Client, flights []*rpc[A]) (landed int, next cluster.Instant, err error) {
 	landed, next = -1, never
-	c.store.do(func(now cluster.Instant) {
+	c.store.withLock(func(now cluster.Instant) {
 		for i, f := range flights {
 			switch {
-			case f.landed:
+			case f.received:
 			case !f.served:
-				next = min(next, max(f.due, c.store.frozen))
+				next = min(next, max(f.due, c.store.frozenUntil))
 			case f.due > now:
 				next = min(next, f.due)
 			case c.network.CutAnswers:
 				f.due = never
 			default:
-				f.landed, landed = true, i
-				if c.life != c.store.life {
+				f.received, landed = true, i
+				if c.generation != c.store.generation {
 					err = cluster.ErrRestored
 				}
 				return

@@ -16,14 +16,14 @@ import (
 
 // Broken to see it fail: late requests dropped; the value shared with the caller.
 func TestLateRequestCommitsAfterItsCallerGaveUp(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
-		mirror := follow(t, m.Client("b"), m.Now)
-		mirror.until("list", func() bool { return true })
+		mirror := startMirror(t, m.Client("b"), m.Now)
+		mirror.waitUntil("list", func() bool { return true })
 		a.Adjust(func(n *Network) { n.SlowRequests, n.Slow = 1, Span{Min: 3 * time.Second} })
 		start := m.Now()
 		value := []byte("late")
-		_, err := a.Commit(soon(t), []cluster.Op{{Path: path(1), Value: value}})
+		_, err := a.Commit(shortContext(t), []cluster.Op{{Path: path(1), Value: value}})
 		if waited := m.Now().Sub(start); !errors.Is(err, context.DeadlineExceeded) || waited != time.Second {
 			t.Fatalf("Commit returned %v after %v, want the end of its context after 1s", err, waited)
 		}
@@ -31,7 +31,7 @@ func TestLateRequestCommitsAfterItsCallerGaveUp(t *testing.T) {
 		if _, ok := m.Get(path(1)); ok {
 			t.Fatal("committed before it arrived")
 		}
-		mirror.until("the late commit", func() bool { return mirror.has(path(1)) })
+		mirror.waitUntil("the late commit", func() bool { return mirror.has(path(1)) })
 		if waited := m.Now().Sub(start); waited != 3*time.Second {
 			t.Errorf("committed after %v, want 3s", waited)
 		}
@@ -43,7 +43,7 @@ func TestLateRequestCommitsAfterItsCallerGaveUp(t *testing.T) {
 
 // Broken to see it fail: SentAt taken at the answer; no answer slow.
 func TestSlowAnswerTellsOfALongPastEffect(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay = Span{} })
 		a := m.Client("a")
 		id := grant(t, a, 5*time.Second)
@@ -65,11 +65,11 @@ func TestSlowAnswerTellsOfALongPastEffect(t *testing.T) {
 
 // Broken to see it fail: either cut ignored.
 func TestCutEachWay(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		try := func(path string) {
 			t.Helper()
-			if _, err := a.Commit(soon(t), []cluster.Op{put(path, "", 0)}); !errors.Is(err, context.DeadlineExceeded) {
+			if _, err := a.Commit(shortContext(t), []cluster.Op{put(path, "", 0)}); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("Commit over a cut connection returned %v", err)
 			}
 		}
@@ -78,7 +78,7 @@ func TestCutEachWay(t *testing.T) {
 		a.Adjust(func(n *Network) { n.CutRequests, n.CutAnswers = false, true })
 		try(path("answer"))
 		a.Cut(false)
-		done(t, a, put(path("after"), "", 0))
+		mustCommit(t, a, put(path("after"), "", 0))
 		if _, ok := m.Get(path("request")); ok {
 			t.Error("a request that was cut off was done")
 		}
@@ -90,12 +90,12 @@ func TestCutEachWay(t *testing.T) {
 
 // Broken to see it fail: the cut of answers ignored.
 func TestSentBeforeTheCutStillCommits(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		a.Adjust(func(n *Network) { n.Request = Span{Min: 500 * time.Millisecond} })
 		failed := make(chan error)
 		go func() {
-			_, err := a.Commit(soon(t), []cluster.Op{put(path(1), "", 0)})
+			_, err := a.Commit(shortContext(t), []cluster.Op{put(path(1), "", 0)})
 			failed <- err
 		}()
 		time.Sleep(100 * time.Millisecond)
@@ -111,13 +111,13 @@ func TestSentBeforeTheCutStillCommits(t *testing.T) {
 
 // Broken to see it fail: no share below one ever happens; answers never lost.
 func TestSharesAreLost(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		const calls = 300
 		a := m.Client("a")
 		a.Adjust(func(n *Network) { n.LoseRequests, n.LoseAnswers = 0.3, 0.5 })
 		answered, before := 0, m.Rev()
 		for range calls {
-			if _, err := a.Commit(soon(t), []cluster.Op{put(path(1), "", 0)}); err == nil {
+			if _, err := a.Commit(shortContext(t), []cluster.Op{put(path(1), "", 0)}); err == nil {
 				answered++
 			}
 		}
@@ -129,16 +129,16 @@ func TestSharesAreLost(t *testing.T) {
 
 // Broken to see it fail: no second arrival; its answer the one told.
 func TestDuplicateIsAppliedTwiceAndAnsweredOnce(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a, before := m.Client("a"), m.Rev()
 		a.Adjust(func(n *Network) {
 			n.Duplicate, n.Request, n.Answer = 1, Span{Max: 100 * time.Millisecond}, Span{Min: time.Second}
 		})
 		id := grant(t, a, time.Minute)
 		created := put(path(1), "", id)
-		created.If = absent(path(1))
-		done(t, a, created)
-		done(t, a, put(path(2), "", id))
+		created.If = guardAbsent(path(1))
+		mustCommit(t, a, created)
+		mustCommit(t, a, put(path(2), "", id))
 		if err := a.Revoke(t.Context(), id); err != nil {
 			t.Fatal(err)
 		}
@@ -150,7 +150,7 @@ func TestDuplicateIsAppliedTwiceAndAnsweredOnce(t *testing.T) {
 		}
 		a.Adjust(func(n *Network) { n.Request = Span{} })
 		before = m.Rev()
-		done(t, a, put(path(3), "", 0))
+		mustCommit(t, a, put(path(3), "", 0))
 		if made := m.Rev() - before; made != 2 {
 			t.Errorf("a put that arrived twice made %d revisions", made)
 		}
@@ -159,7 +159,7 @@ func TestDuplicateIsAppliedTwiceAndAnsweredOnce(t *testing.T) {
 
 // Broken to see it fail: no drift; no jump.
 func TestClockDriftsAndJumps(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		start := m.Now()
 		a.Drift(0.99)
@@ -200,7 +200,7 @@ func rough(t *testing.T, seed uint64) {
 	)
 	for i := range clients {
 		c := m.Client(fmt.Sprint(i))
-		mirrors[i] = follow(t, c, c.Clock)
+		mirrors[i] = startMirror(t, c, c.Clock)
 		c.Adjust(func(n *Network) { *n = Rough(r) })
 		wg.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
@@ -227,7 +227,7 @@ func rough(t *testing.T, seed uint64) {
 	last := m.Put(path("last"), "")
 	least, most, sum := 0, 0, 0
 	for i, mirror := range mirrors {
-		mirror.reach(last)
+		mirror.waitForRev(last)
 		least, most = least+counted[i], most+counted[i]+unknown[i]
 	}
 	for k := range keys {

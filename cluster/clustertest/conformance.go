@@ -47,35 +47,35 @@ var conformance = []struct {
 	{"revoking a lease that is gone is no error", testRevokeGone},
 	{"of a lease that nobody renews it is known for how long at least, and of one that is gone nothing", testSilence},
 	{"of two who create a key one wins and the others see it", testOneWinner},
-	{"each op succeeds or fails alone", testAlone},
+	{"each op succeeds or fails alone", testOpsAreIndependent},
 	{"all guards are evaluated before any write", testGuardsFirst},
 	{"a put moves a key from one lease to another", testMove},
 	{"a put without a lease takes a key off its lease", testDetach},
 	{"an unknown lease rejects the whole request", testUnknownLease},
 	{"an unknown lease behind guards that fail rejects nothing", testUnknownLeaseUnused},
 	{"what is read is as of the revision of the writes", testRead},
-	{"ops that only read are done as of one revision, however many", testLookUp},
+	{"ops that only read are done as of one revision, however many", testConsistentRead},
 	{"guards that fail tell the records they found", testFailedGuards},
 	{"a delete is guarded by the revision", testDelete},
 	{"a value comes back as it was put", testValues},
 	{"a request holds MaxCommit ops and no more", testMaxCommit},
 	{"an op holds MaxParts guards, reads and writes and no more", testMaxParts},
 	{"a request holds 1.5 MiB and no more", testMaxBytes},
-	{"a path written twice is refused", testTwice},
+	{"a path written twice is refused", testDuplicateWrite},
 	{"calls end with their context", testContext},
 	{"eight clients counting together lose no count", testCount},
 	{"a follower is told the range and no other keys", testRange},
 	{"a listing is followed by changes without gap or repeat", testGapless},
-	{"all changes of one revision come in one batch", testWhole},
+	{"all changes of one revision come in one batch", testRevisionInOneBatch},
 	{"everything committed before Fresh has been delivered", testFresh},
 	{"Fresh keeps coming while nothing happens", testIdle},
-	{"two followers are told the same", testSame},
+	{"two followers are told the same", testFollowersAgree},
 }
 
 // timeout is how long a test waits for what must come.
 const timeout = 3 * time.Minute
 
-func within(t *testing.T) context.Context {
+func timeoutContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	t.Cleanup(cancel)
 	return ctx
@@ -84,16 +84,16 @@ func within(t *testing.T) context.Context {
 // path names a claim for tests.
 func path(n any) string { return cluster.ClaimPath(cluster.Key{Kind: "test", ID: fmt.Sprint(n)}) }
 
-// anyLease is a lease id that nobody else has.
-func anyLease() cluster.LeaseID {
+// randomLeaseID is a lease id that nobody else has.
+func randomLeaseID() cluster.LeaseID {
 	return cluster.TermID(1 + rand.Uint64N(1<<47-1)).Lease(0)
 }
 
 // grant grants a lease that lasts as long as the test, or what ttl says.
 func grant(t *testing.T, s cluster.Store, ttl time.Duration) cluster.LeaseID {
 	t.Helper()
-	id := anyLease()
-	if _, err := s.Grant(within(t), id, ttl); err != nil {
+	id := randomLeaseID()
+	if _, err := s.Grant(timeoutContext(t), id, ttl); err != nil {
 		t.Fatalf("Grant: %v", err)
 	}
 	return id
@@ -102,7 +102,7 @@ func grant(t *testing.T, s cluster.Store, ttl time.Duration) cluster.LeaseID {
 // commit commits ops.
 func commit(t *testing.T, s cluster.Store, ops ...cluster.Op) cluster.Answer {
 	t.Helper()
-	answer, err := s.Commit(within(t), ops)
+	answer, err := s.Commit(timeoutContext(t), ops)
 	if err != nil {
 		t.Fatalf("Commit: %v", err)
 	}
@@ -112,8 +112,8 @@ func commit(t *testing.T, s cluster.Store, ops ...cluster.Op) cluster.Answer {
 	return answer
 }
 
-// done commits ops that must all be done, and returns their revision.
-func done(t *testing.T, s cluster.Store, ops ...cluster.Op) int64 {
+// mustCommit commits ops that must all be done, and returns their revision.
+func mustCommit(t *testing.T, s cluster.Store, ops ...cluster.Op) int64 {
 	t.Helper()
 	answer := commit(t, s, ops...)
 	for i, result := range answer.Results {
@@ -157,7 +157,7 @@ func wantAbsent(t *testing.T, got cluster.Record, path string, rev int64) {
 func testGrant(t *testing.T, c Cluster) {
 	s := c.Store("a")
 	for _, ttl := range []time.Duration{time.Millisecond, c.TTL, c.TTL + 300*time.Millisecond} {
-		granted, err := s.Grant(within(t), anyLease(), ttl)
+		granted, err := s.Grant(timeoutContext(t), randomLeaseID(), ttl)
 		if err != nil {
 			t.Fatalf("Grant: %v", err)
 		}
@@ -169,17 +169,17 @@ func testGrant(t *testing.T, c Cluster) {
 
 func testRenew(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	ids := []cluster.LeaseID{anyLease(), anyLease(), anyLease()}
+	ids := []cluster.LeaseID{randomLeaseID(), randomLeaseID(), randomLeaseID()}
 	granted := map[cluster.LeaseID]time.Duration{}
 	for i, id := range ids {
-		ttl, err := s.Grant(within(t), id, c.TTL+time.Duration(60+i)*time.Second)
+		ttl, err := s.Grant(timeoutContext(t), id, c.TTL+time.Duration(60+i)*time.Second)
 		if err != nil {
 			t.Fatalf("Grant: %v", err)
 		}
 		granted[id] = ttl
 	}
 	called := c.Clock()
-	err := s.Renew(within(t), ids, func(ack cluster.Ack) {
+	err := s.Renew(timeoutContext(t), ids, func(ack cluster.Ack) {
 		if now := c.Clock(); ack.SentAt < called || ack.SentAt > now {
 			t.Errorf("SentAt is %d; Renew was called at %d and acked at %d", ack.SentAt, called, now)
 		}
@@ -196,7 +196,7 @@ func testRenew(t *testing.T, c Cluster) {
 func testRenewed(t *testing.T, c Cluster) {
 	s := c.Store("a")
 	for {
-		switch lives, late := renewed(t, c, s); {
+		switch lives, late := renewPastTTL(t, c, s); {
 		case lives:
 			return
 		case !late:
@@ -205,21 +205,21 @@ func testRenewed(t *testing.T, c Cluster) {
 	}
 }
 
-// renewed keeps a lease for longer than its TTL and tells whether its key is there then, and whether any renewal came
+// renewPastTTL keeps a lease for longer than its TTL and tells whether its key is there then, and whether any renewal came
 // too late: a busy machine may stand still for as long.
-func renewed(t *testing.T, c Cluster, s cluster.Store) (lives, late bool) {
-	id, last := anyLease(), c.Clock()
-	ttl, err := s.Grant(within(t), id, c.TTL)
+func renewPastTTL(t *testing.T, c Cluster, s cluster.Store) (lives, late bool) {
+	id, last := randomLeaseID(), c.Clock()
+	ttl, err := s.Grant(timeoutContext(t), id, c.TTL)
 	if err != nil {
 		t.Fatalf("Grant: %v", err)
 	}
-	done(t, s, put(path(1), "", id))
+	mustCommit(t, s, put(path(1), "", id))
 	tick := time.NewTicker(ttl / 5)
 	defer tick.Stop()
 	for end := c.Clock().Add(ttl + ttl/2); c.Clock() < end; <-tick.C {
 		before := last
 		last = c.Clock()
-		if err := s.Renew(within(t), []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
+		if err := s.Renew(timeoutContext(t), []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
 			t.Fatalf("Renew: %v", err)
 		}
 		late = late || c.Clock().Sub(before) >= ttl
@@ -230,22 +230,22 @@ func renewed(t *testing.T, c Cluster, s cluster.Store) (lives, late bool) {
 
 func testExpiry(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	m := follow(t, c.Store("b"), c.Clock)
-	id, asked := anyLease(), c.Clock()
-	ttl, err := s.Grant(within(t), id, c.TTL)
+	m := startMirror(t, c.Store("b"), c.Clock)
+	id, asked := randomLeaseID(), c.Clock()
+	ttl, err := s.Grant(timeoutContext(t), id, c.TTL)
 	if err != nil {
 		t.Fatalf("Grant: %v", err)
 	}
-	m.reach(done(t, s, put(path(1), "", id), put(path(2), "", id), put(path(3), "", id), put(path(4), "", 0)))
-	m.until("deletions by expiry", func() bool { return len(m.deletions(path(1), path(2), path(3))) > 0 })
+	m.waitForRev(mustCommit(t, s, put(path(1), "", id), put(path(2), "", id), put(path(3), "", id), put(path(4), "", 0)))
+	m.waitUntil("deletions by expiry", func() bool { return len(m.deletions(path(1), path(2), path(3))) > 0 })
 	if lived := c.Clock().Sub(asked); lived < ttl {
 		t.Errorf("a lease of %v expired after %v", ttl, lived)
 	}
-	wantTogether(t, m)
+	wantDeletedTogether(t, m)
 }
 
-// wantTogether fails unless the first three keys were deleted at one revision and the fourth was not.
-func wantTogether(t *testing.T, m *mirror) {
+// wantDeletedTogether fails unless the first three keys were deleted at one revision and the fourth was not.
+func wantDeletedTogether(t *testing.T, m *mirror) {
 	t.Helper()
 	d := m.deletions(path(1), path(2), path(3), path(4))
 	if len(d) != 3 || d[path(1)] != d[path(2)] || d[path(2)] != d[path(3)] || !m.has(path(4)) {
@@ -255,25 +255,25 @@ func wantTogether(t *testing.T, m *mirror) {
 
 func testRevoke(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	m := follow(t, c.Store("b"), c.Clock)
+	m := startMirror(t, c.Store("b"), c.Clock)
 	id, other := grant(t, s, timeout), grant(t, s, timeout)
-	done(t, s, put(path(1), "", id), put(path(2), "", id), put(path(3), "", id))
-	m.reach(done(t, s, put(path(4), "", other)))
-	if err := s.Revoke(within(t), id); err != nil {
+	mustCommit(t, s, put(path(1), "", id), put(path(2), "", id), put(path(3), "", id))
+	m.waitForRev(mustCommit(t, s, put(path(4), "", other)))
+	if err := s.Revoke(timeoutContext(t), id); err != nil {
 		t.Fatalf("Revoke: %v", err)
 	}
-	m.until("deletions by revocation", func() bool { return len(m.deletions(path(1), path(2), path(3))) > 0 })
-	wantTogether(t, m)
+	m.waitUntil("deletions by revocation", func() bool { return len(m.deletions(path(1), path(2), path(3))) > 0 })
+	wantDeletedTogether(t, m)
 }
 
 func testRenewGone(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	alive, revoked, unheard := grant(t, s, timeout), grant(t, s, timeout), anyLease()
-	if err := s.Revoke(within(t), revoked); err != nil {
+	alive, revoked, unheard := grant(t, s, timeout), grant(t, s, timeout), randomLeaseID()
+	if err := s.Revoke(timeoutContext(t), revoked); err != nil {
 		t.Fatalf("Revoke: %v", err)
 	}
 	acked := map[cluster.LeaseID]time.Duration{}
-	err := s.Renew(within(t), []cluster.LeaseID{revoked, alive, unheard}, func(ack cluster.Ack) { acked[ack.Lease] = ack.TTL })
+	err := s.Renew(timeoutContext(t), []cluster.LeaseID{revoked, alive, unheard}, func(ack cluster.Ack) { acked[ack.Lease] = ack.TTL })
 	if err != nil || len(acked) != 3 {
 		t.Fatalf("Renew of three leases returned %v, acked %v", err, acked)
 	}
@@ -285,10 +285,10 @@ func testRenewGone(t *testing.T, c Cluster) {
 func testSilence(t *testing.T, c Cluster) {
 	s := c.Store("a")
 	const long = 30 * time.Second
-	silent, renewed, gone := anyLease(), anyLease(), anyLease()
+	silent, renewed, gone := randomLeaseID(), randomLeaseID(), randomLeaseID()
 	granted := c.Clock()
 	for _, id := range []cluster.LeaseID{silent, renewed} {
-		if _, err := s.Grant(within(t), id, long); err != nil {
+		if _, err := s.Grant(timeoutContext(t), id, long); err != nil {
 			t.Fatalf("Grant: %v", err)
 		}
 	}
@@ -296,10 +296,10 @@ func testSilence(t *testing.T, c Cluster) {
 	defer tick.Stop()
 	for ; ; <-tick.C {
 		last := c.Clock()
-		if err := s.Renew(within(t), []cluster.LeaseID{renewed}, func(cluster.Ack) {}); err != nil {
+		if err := s.Renew(timeoutContext(t), []cluster.LeaseID{renewed}, func(cluster.Ack) {}); err != nil {
 			t.Fatalf("Renew: %v", err)
 		}
-		heard, err := s.Silence(within(t), []cluster.LeaseID{silent, renewed, gone})
+		heard, err := s.Silence(timeoutContext(t), []cluster.LeaseID{silent, renewed, gone})
 		if err != nil {
 			t.Fatalf("Silence: %v", err)
 		}
@@ -322,12 +322,12 @@ func testSilence(t *testing.T, c Cluster) {
 func testRevokeGone(t *testing.T, c Cluster) {
 	s := c.Store("a")
 	id := grant(t, s, timeout)
-	for _, id := range []cluster.LeaseID{id, id, anyLease()} {
-		if err := s.Revoke(within(t), id); err != nil {
+	for _, id := range []cluster.LeaseID{id, id, randomLeaseID()} {
+		if err := s.Revoke(timeoutContext(t), id); err != nil {
 			t.Errorf("Revoke: %v", err)
 		}
 	}
-	if _, err := s.Commit(within(t), []cluster.Op{put(path(1), "", id)}); !errors.Is(err, cluster.ErrLeaseNotFound) {
+	if _, err := s.Commit(timeoutContext(t), []cluster.Op{put(path(1), "", id)}); !errors.Is(err, cluster.ErrLeaseNotFound) {
 		t.Errorf("a put on a revoked lease returned %v, want ErrLeaseNotFound", err)
 	}
 }

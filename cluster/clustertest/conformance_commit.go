@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-func absent(paths ...string) []cluster.Guard {
+func guardAbsent(paths ...string) []cluster.Guard {
 	var guards []cluster.Guard
 	for _, path := range paths {
 		guards = append(guards, cluster.Guard{Path: path})
@@ -29,9 +29,10 @@ func testOneWinner(t *testing.T, c Cluster) {
 		leases[i] = grant(t, s, timeout)
 		wg.Go(func() {
 			op := put(path(1), fmt.Sprint(i), leases[i])
-			op.If = absent(path(1))
+			op.If = guardAbsent(path(1))
 			var err error
-			if answers[i], err = s.Commit(within(t), []cluster.Op{op}); err != nil {
+			answers[i], err = s.Commit(timeoutContext(t), []cluster.Op{op})
+			if err != nil {
 				t.Errorf("Commit: %v", err)
 			}
 		})
@@ -63,13 +64,13 @@ func testOneWinner(t *testing.T, c Cluster) {
 	}
 }
 
-func testAlone(t *testing.T, c Cluster) {
+func testOpsAreIndependent(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	rev := done(t, s, put(path(1), "old", 0))
+	rev := mustCommit(t, s, put(path(1), "old", 0))
 	taken := put(path(1), "new", 0)
-	taken.If = absent(path(1))
+	taken.If = guardAbsent(path(1))
 	free := put(path(2), "new", 0)
-	free.If = absent(path(2))
+	free.If = guardAbsent(path(2))
 	answer := commit(t, s, taken, free, put(path(3), "new", 0))
 	if r := answer.Results; r[0].Done || !r[1].Done || !r[2].Done {
 		t.Errorf("done: %t, %t, %t; want only the first op to fail", r[0].Done, r[1].Done, r[2].Done)
@@ -83,24 +84,24 @@ func testAlone(t *testing.T, c Cluster) {
 func testGuardsFirst(t *testing.T, c Cluster) {
 	s := c.Store("a")
 	first, second := put(path(1), "", 0), put(path(2), "", 0)
-	first.If, second.If = absent(path(1), path(2)), absent(path(1), path(2))
-	rev := done(t, s, first, second)
+	first.If, second.If = guardAbsent(path(1), path(2)), guardAbsent(path(1), path(2))
+	rev := mustCommit(t, s, first, second)
 
 	first.If, second.If = []cluster.Guard{{Path: path(1), Rev: rev}}, []cluster.Guard{{Path: path(1), Rev: rev}}
-	done(t, s, first, second)
+	mustCommit(t, s, first, second)
 }
 
 func testMove(t *testing.T, c Cluster) {
 	s := c.Store("a")
 	from, to := grant(t, s, timeout), grant(t, s, timeout)
-	rev := done(t, s, put(path(1), "from", from))
+	rev := mustCommit(t, s, put(path(1), "from", from))
 	op := put(path(1), "to", to)
 	op.If = []cluster.Guard{{Path: path(1), Rev: rev}}
-	moved := done(t, s, op)
+	moved := mustCommit(t, s, op)
 	if moved <= rev {
 		t.Errorf("the key moved at revision %d, not after %d", moved, rev)
 	}
-	if err := s.Revoke(within(t), from); err != nil {
+	if err := s.Revoke(timeoutContext(t), from); err != nil {
 		t.Fatalf("Revoke: %v", err)
 	}
 	found := read(t, s, path(1))[0]
@@ -108,7 +109,7 @@ func testMove(t *testing.T, c Cluster) {
 	if found.Created != rev {
 		t.Errorf("the key is said to be created at %d; it was at %d", found.Created, rev)
 	}
-	if err := s.Revoke(within(t), to); err != nil {
+	if err := s.Revoke(timeoutContext(t), to); err != nil {
 		t.Fatalf("Revoke: %v", err)
 	}
 	if r := read(t, s, path(1))[0]; !r.Deleted {
@@ -119,9 +120,9 @@ func testMove(t *testing.T, c Cluster) {
 func testDetach(t *testing.T, c Cluster) {
 	s := c.Store("a")
 	id := grant(t, s, timeout)
-	done(t, s, put(path(1), "", id))
-	rev := done(t, s, put(path(1), "free", 0))
-	if err := s.Revoke(within(t), id); err != nil {
+	mustCommit(t, s, put(path(1), "", id))
+	rev := mustCommit(t, s, put(path(1), "free", 0))
+	if err := s.Revoke(timeoutContext(t), id); err != nil {
 		t.Fatalf("Revoke: %v", err)
 	}
 	wantRecord(t, read(t, s, path(1))[0], path(1), "free", 0, rev)
@@ -129,10 +130,10 @@ func testDetach(t *testing.T, c Cluster) {
 
 func testUnknownLease(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	rev := done(t, s, put(path(1), "old", 0))
-	id := anyLease()
+	rev := mustCommit(t, s, put(path(1), "old", 0))
+	id := randomLeaseID()
 	ops := []cluster.Op{{Path: path(1), Delete: true}, put(path(2), "", 0), put(path(3), "", id)}
-	if _, err := s.Commit(within(t), ops); !errors.Is(err, cluster.ErrLeaseNotFound) {
+	if _, err := s.Commit(timeoutContext(t), ops); !errors.Is(err, cluster.ErrLeaseNotFound) {
 		t.Errorf("a put on an unknown lease returned %v, want ErrLeaseNotFound", err)
 	}
 	records := read(t, s, path(1), path(2), path(3))
@@ -144,9 +145,9 @@ func testUnknownLease(t *testing.T, c Cluster) {
 
 func testUnknownLeaseUnused(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	rev := done(t, s, put(path(1), "", 0))
-	op := put(path(1), "", anyLease())
-	op.If = absent(path(1))
+	rev := mustCommit(t, s, put(path(1), "", 0))
+	op := put(path(1), "", randomLeaseID())
+	op.If = guardAbsent(path(1))
 	answer := commit(t, s, op, put(path(2), "", 0))
 	if r := answer.Results; r[0].Done || !r[1].Done {
 		t.Errorf("done: %t, %t; want only the second op", r[0].Done, r[1].Done)
@@ -158,7 +159,7 @@ func testUnknownLeaseUnused(t *testing.T, c Cluster) {
 
 func testRead(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	rev := done(t, s, put(path(1), "one", 0))
+	rev := mustCommit(t, s, put(path(1), "one", 0))
 	op := put(path(2), "two", 0)
 	op.Read = []string{path(1), path(3)}
 	answer := commit(t, s, op)
@@ -178,7 +179,7 @@ func testRead(t *testing.T, c Cluster) {
 func testFailedGuards(t *testing.T, c Cluster) {
 	s := c.Store("a")
 	id := grant(t, s, timeout)
-	rev := done(t, s, put(path(1), "one", id))
+	rev := mustCommit(t, s, put(path(1), "one", id))
 	op := put(path(2), "", 0)
 	op.If = []cluster.Guard{{Path: path(1), Rev: rev}, {Path: path(3), Rev: rev}}
 	op.Read = []string{path(4)}
@@ -193,14 +194,14 @@ func testFailedGuards(t *testing.T, c Cluster) {
 
 func testDelete(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	first := done(t, s, put(path(1), "", 0))
-	second := done(t, s, put(path(1), "", 0))
+	first := mustCommit(t, s, put(path(1), "", 0))
+	second := mustCommit(t, s, put(path(1), "", 0))
 	remove := cluster.Op{If: []cluster.Guard{{Path: path(1), Rev: first}}, Path: path(1), Delete: true}
 	if commit(t, s, remove).Results[0].Done {
 		t.Fatal("a delete guarded by an old revision was done")
 	}
 	remove.If[0].Rev = second
-	deleted := done(t, s, remove)
+	deleted := mustCommit(t, s, remove)
 	if commit(t, s, remove).Results[0].Done {
 		t.Error("a guarded delete was done twice")
 	}
@@ -211,12 +212,12 @@ func testDelete(t *testing.T, c Cluster) {
 
 func testValues(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	m := follow(t, c.Store("b"), c.Clock)
+	m := startMirror(t, c.Store("b"), c.Clock)
 	values := []string{"", "\x00\xff", `{"node":"a"}`, string(make([]byte, 100_000))}
 	for i, value := range values {
-		rev := done(t, s, put(path(i), value, 0))
+		rev := mustCommit(t, s, put(path(i), value, 0))
 		wantRecord(t, read(t, s, path(i))[0], path(i), value, 0, rev)
-		m.reach(rev)
+		m.waitForRev(rev)
 		wantRecord(t, m.records[path(i)], path(i), value, 0, rev)
 	}
 }
@@ -226,7 +227,7 @@ func testCount(t *testing.T, c Cluster) {
 	var wg sync.WaitGroup
 	for i := range clients {
 		s := c.Store(fmt.Sprint(i))
-		ctx := within(t)
+		ctx := timeoutContext(t)
 		wg.Go(func() {
 			for range rounds {
 				if err := increment(ctx, s, path("count")); err != nil {
@@ -243,7 +244,7 @@ func testCount(t *testing.T, c Cluster) {
 
 // increment adds one to the number at path, by compare and swap.
 func increment(ctx context.Context, s cluster.Store, path string) error {
-	op := cluster.Op{If: absent(path), Path: path, Value: []byte("1")}
+	op := cluster.Op{If: guardAbsent(path), Path: path, Value: []byte("1")}
 	for {
 		answer, err := s.Commit(ctx, []cluster.Op{op})
 		if err != nil || answer.Results[0].Done {
@@ -264,16 +265,16 @@ func testMaxCommit(t *testing.T, c Cluster) {
 	var ops []cluster.Op
 	for i := range cluster.MaxCommit {
 		op := put(path(i), "", id)
-		op.If = absent(path(i), cluster.NodePath("a"))
+		op.If = guardAbsent(path(i), cluster.NodePath("a"))
 		op.Read = []string{cluster.NodePath("a")}
 		ops = append(ops, op)
 	}
-	done(t, s, ops...)
+	mustCommit(t, s, ops...)
 	ops = append(ops, put(path("more"), "", id))
 	for i := range ops {
 		ops[i].If = nil
 	}
-	if _, err := s.Commit(within(t), ops); err == nil {
+	if _, err := s.Commit(timeoutContext(t), ops); err == nil {
 		t.Errorf("a request of %d ops was taken", len(ops))
 	}
 	if r := read(t, s, path("more"))[0]; !r.Deleted {
@@ -289,15 +290,15 @@ func testMaxParts(t *testing.T, c Cluster) {
 	}
 	full := make([]cluster.Op, cluster.MaxCommit)
 	for i := range full {
-		full[i] = cluster.Op{If: absent(paths...), Read: paths}
+		full[i] = cluster.Op{If: guardAbsent(paths...), Read: paths}
 	}
-	done(t, s, full...)
+	mustCommit(t, s, full...)
 	for what, op := range map[string]cluster.Op{
-		"guards":                {If: absent(append(paths, path("more"))...)},
+		"guards":                {If: guardAbsent(append(paths, path("more"))...)},
 		"reads":                 {Read: append(paths, path("more"))},
 		"reads besides a write": {Path: path("more"), Read: paths},
 	} {
-		if _, err := s.Commit(within(t), []cluster.Op{op}); err == nil {
+		if _, err := s.Commit(timeoutContext(t), []cluster.Op{op}); err == nil {
 			t.Errorf("an op with too many %s was taken", what)
 		}
 	}
@@ -305,13 +306,13 @@ func testMaxParts(t *testing.T, c Cluster) {
 
 func testMaxBytes(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	done(t, s, cluster.Op{Path: path(0), Value: make([]byte, maxRequestBytes-512)})
+	mustCommit(t, s, cluster.Op{Path: path(0), Value: make([]byte, maxRequestBytes-512)})
 	for _, sizes := range [][]int{{maxRequestBytes}, {maxRequestBytes / 2, maxRequestBytes / 2}, {2 * maxRequestBytes}} {
 		var ops []cluster.Op
 		for i, size := range sizes {
 			ops = append(ops, cluster.Op{Path: path(i + 1), Value: make([]byte, size)})
 		}
-		if _, err := s.Commit(within(t), ops); !errors.Is(err, cluster.ErrRefused) {
+		if _, err := s.Commit(timeoutContext(t), ops); !errors.Is(err, cluster.ErrRefused) {
 			t.Errorf("a request with values of %v bytes returned %v, want ErrRefused", sizes, err)
 		}
 	}
@@ -320,10 +321,10 @@ func testMaxBytes(t *testing.T, c Cluster) {
 	}
 }
 
-func testTwice(t *testing.T, c Cluster) {
+func testDuplicateWrite(t *testing.T, c Cluster) {
 	s := c.Store("a")
 	for _, again := range []cluster.Op{put(path(1), "two", 0), {Path: path(1), Delete: true}} {
-		if _, err := s.Commit(within(t), []cluster.Op{put(path(1), "one", 0), again}); err == nil {
+		if _, err := s.Commit(timeoutContext(t), []cluster.Op{put(path(1), "one", 0), again}); err == nil {
 			t.Errorf("a request that writes a path twice was taken")
 		}
 	}
@@ -340,7 +341,7 @@ func testContext(t *testing.T, c Cluster) {
 	if _, err := s.Commit(ctx, []cluster.Op{put(path(1), "", 0)}); err == nil {
 		t.Error("Commit: no error, though its context had ended")
 	}
-	if _, err := s.Grant(ctx, anyLease(), c.TTL); err == nil {
+	if _, err := s.Grant(ctx, randomLeaseID(), c.TTL); err == nil {
 		t.Error("Grant: no error, though its context had ended")
 	}
 	if err := s.Renew(ctx, []cluster.LeaseID{id}, func(cluster.Ack) {}); err == nil {
@@ -351,11 +352,11 @@ func testContext(t *testing.T, c Cluster) {
 	}
 }
 
-// testLookUp reads as much as one request may ask for, while all of it is written again and again.
-func testLookUp(t *testing.T, c Cluster) {
+// testConsistentRead reads as much as one request may ask for, while all of it is written again and again.
+func testConsistentRead(t *testing.T, c Cluster) {
 	s, writer := c.Store("a"), c.Store("writer")
 	ends := []cluster.Op{put(path(0), "0", 0), put(path("last"), "0", 0)}
-	done(t, s, ends...)
+	mustCommit(t, s, ends...)
 	var ops []cluster.Op
 	for i := range cluster.MaxCommit {
 		op := cluster.Op{}
@@ -378,7 +379,7 @@ func testLookUp(t *testing.T, c Cluster) {
 			for i := range ends {
 				ends[i].Value = fmt.Append(nil, n)
 			}
-			if _, err := writer.Commit(within(t), ends); err != nil {
+			if _, err := writer.Commit(timeoutContext(t), ends); err != nil {
 				t.Errorf("Commit: %v", err)
 				return
 			}

@@ -15,20 +15,20 @@ import (
 func testRange(t *testing.T, c Cluster) {
 	s := c.Store("a")
 	key := cluster.Key{Kind: "test", ID: "1"}
-	told := []string{cluster.ClaimPath(key), cluster.CordonPath("n"), cluster.NodePath("n"), cluster.ResourcePath(key)}
+	inRange := []string{cluster.ClaimPath(key), cluster.CordonPath("n"), cluster.NodePath("n"), cluster.ResourcePath(key)}
 	others := []string{cluster.StatePath(key, "cursor"), cluster.StatusPath(key), "topics/t/1", "claim", "resources0", "a"}
 	for _, when := range []string{"before", "after"} {
-		m := follow(t, c.Store(when), c.Clock)
+		m := startMirror(t, c.Store(when), c.Clock)
 		if when == "after" {
-			m.until("list", func() bool { return true })
+			m.waitUntil("list", func() bool { return true })
 		}
 		var ops []cluster.Op
-		for _, path := range slices.Concat(told, others) {
+		for _, path := range slices.Concat(inRange, others) {
 			ops = append(ops, put(path, when, 0))
 		}
-		m.reach(done(t, s, ops...)) // the mirror fails on a path from outside the range
-		if got := slices.Sorted(maps.Keys(m.records)); !slices.Equal(got, told) {
-			t.Errorf("%s: told of %v, want %v", when, got, told)
+		m.waitForRev(mustCommit(t, s, ops...)) // the mirror fails on a path from outside the range
+		if got := slices.Sorted(maps.Keys(m.records)); !slices.Equal(got, inRange) {
+			t.Errorf("%s: told of %v, want %v", when, got, inRange)
 		}
 	}
 }
@@ -40,9 +40,9 @@ func testGapless(t *testing.T, c Cluster) {
 	for i := range cluster.MaxCommit {
 		ops = append(ops, put(path(i), "first", 0))
 	}
-	done(t, s, ops...)
+	mustCommit(t, s, ops...)
 
-	m := follow(t, c.Store("b"), c.Clock)
+	m := startMirror(t, c.Store("b"), c.Clock)
 	var mu sync.Mutex
 	written := map[int64]string{} // path by revision
 	last := int64(0)
@@ -53,7 +53,7 @@ func testGapless(t *testing.T, c Cluster) {
 			for i := range writes {
 				// By 19, so that no key is deleted twice in a row: the second time would make no revision.
 				op := cluster.Op{Path: path(w + writers*(i%19)), Value: fmt.Append(nil, i), Delete: i%5 == 4}
-				answer, err := s.Commit(within(t), []cluster.Op{op})
+				answer, err := s.Commit(timeoutContext(t), []cluster.Op{op})
 				if err != nil {
 					t.Errorf("Commit: %v", err)
 					return
@@ -66,17 +66,17 @@ func testGapless(t *testing.T, c Cluster) {
 		})
 	}
 	listed := int64(0)
-	m.until("list", func() bool { listed = m.rev; return true })
+	m.waitUntil("list", func() bool { listed = m.rev; return true })
 	wg.Wait()
-	m.reach(last)
+	m.waitForRev(last)
 
-	told := map[int64]string{}
+	delivered := map[int64]string{}
 	for _, r := range m.changes {
-		told[r.Rev] = r.Path // the mirror fails when a revision is told twice
+		delivered[r.Rev] = r.Path // the mirror fails when a revision is told twice
 	}
 	maps.DeleteFunc(written, func(rev int64, _ string) bool { return rev <= listed })
-	if !maps.Equal(told, written) {
-		t.Errorf("told of %d changes after the listing at %d, want the %d written after it", len(told), listed, len(written))
+	if !maps.Equal(delivered, written) {
+		t.Errorf("told of %d changes after the listing at %d, want the %d written after it", len(delivered), listed, len(written))
 	}
 	for path, r := range m.records {
 		if now := read(t, s, path)[0]; now.Deleted != r.Deleted || string(now.Value) != string(r.Value) {
@@ -85,10 +85,10 @@ func testGapless(t *testing.T, c Cluster) {
 	}
 }
 
-func testWhole(t *testing.T, c Cluster) {
+func testRevisionInOneBatch(t *testing.T, c Cluster) {
 	const requests, size = 20, 30
-	m := follow(t, c.Store("b"), c.Clock)
-	m.until("list", func() bool { return true })
+	m := startMirror(t, c.Store("b"), c.Clock)
+	m.waitUntil("list", func() bool { return true })
 	s := c.Store("a")
 	revs := make(chan int64, requests)
 	var wg sync.WaitGroup
@@ -100,7 +100,7 @@ func testWhole(t *testing.T, c Cluster) {
 			for i := range size {
 				ops = append(ops, put(path(i), "", 0))
 			}
-			answer, err := s.Commit(within(t), ops)
+			answer, err := s.Commit(timeoutContext(t), ops)
 			if err != nil {
 				t.Errorf("Commit: %v", err)
 				return
@@ -109,17 +109,17 @@ func testWhole(t *testing.T, c Cluster) {
 		}
 	})
 	for rev := range revs {
-		m.reach(rev) // the mirror fails when a batch goes on with a revision of the one before
-		told := slices.DeleteFunc(slices.Clone(m.changes), func(r cluster.Record) bool { return r.Rev != rev })
-		if len(told) != size {
-			t.Errorf("revision %d was told with %d of %d changes", rev, len(told), size)
+		m.waitForRev(rev) // the mirror fails when a batch goes on with a revision of the one before
+		delivered := slices.DeleteFunc(slices.Clone(m.changes), func(r cluster.Record) bool { return r.Rev != rev })
+		if len(delivered) != size {
+			t.Errorf("revision %d was told with %d of %d changes", rev, len(delivered), size)
 		}
 	}
 }
 
 func testFresh(t *testing.T, c Cluster) {
 	const writes = 100
-	m := follow(t, c.Store("b"), c.Clock)
+	m := startMirror(t, c.Store("b"), c.Clock)
 	type stamp struct {
 		rev   int64
 		known cluster.Instant // committed before
@@ -131,7 +131,7 @@ func testFresh(t *testing.T, c Cluster) {
 	wg.Go(func() {
 		defer close(stamps)
 		for i := range writes {
-			answer, err := s.Commit(within(t), []cluster.Op{put(path(i%7), "", 0)})
+			answer, err := s.Commit(timeoutContext(t), []cluster.Op{put(path(i%7), "", 0)})
 			if err != nil {
 				t.Errorf("Commit: %v", err)
 				return
@@ -142,7 +142,7 @@ func testFresh(t *testing.T, c Cluster) {
 	var all []stamp
 	var end cluster.Instant
 	checked := cluster.Instant(0)
-	m.until("Fresh after the last write", func() bool {
+	m.waitUntil("Fresh after the last write", func() bool {
 		for more := end == 0; more; { // first what is known to have been written
 			select {
 			case s, ok := <-stamps:
@@ -168,11 +168,11 @@ func testFresh(t *testing.T, c Cluster) {
 }
 
 func testIdle(t *testing.T, c Cluster) {
-	m := follow(t, c.Store("a"), c.Clock)
-	m.until("list", func() bool { return m.fresh != 0 })
+	m := startMirror(t, c.Store("a"), c.Clock)
+	m.waitUntil("list", func() bool { return m.fresh != 0 })
 	for range 2 {
 		last, since := m.fresh, c.Clock()
-		m.until("a newer Fresh", func() bool { return m.fresh > last })
+		m.waitUntil("a newer Fresh", func() bool { return m.fresh > last })
 		// Twice what is promised, for a busy machine.
 		if waited := c.Clock().Sub(since); waited > 2*time.Second {
 			t.Errorf("a newer Fresh came after %v, want one each second", waited)
@@ -180,21 +180,21 @@ func testIdle(t *testing.T, c Cluster) {
 	}
 }
 
-func testSame(t *testing.T, c Cluster) {
+func testFollowersAgree(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	one, two := follow(t, c.Store("b"), c.Clock), follow(t, c.Store("c"), c.Clock)
-	one.until("list", func() bool { return true })
-	two.until("list", func() bool { return true })
+	one, two := startMirror(t, c.Store("b"), c.Clock), startMirror(t, c.Store("c"), c.Clock)
+	one.waitUntil("list", func() bool { return true })
+	two.waitUntil("list", func() bool { return true })
 	id := grant(t, s, timeout)
 	for i := range 10 {
-		done(t, s, put(path(i), "", id), cluster.Op{Path: path(i - 1), Delete: true})
+		mustCommit(t, s, put(path(i), "", id), cluster.Op{Path: path(i - 1), Delete: true})
 	}
-	if err := s.Revoke(within(t), id); err != nil {
+	if err := s.Revoke(timeoutContext(t), id); err != nil {
 		t.Fatalf("Revoke: %v", err)
 	}
-	last := done(t, s, put(path("last"), "", 0))
-	one.reach(last)
-	two.reach(last)
+	last := mustCommit(t, s, put(path("last"), "", 0))
+	one.waitForRev(last)
+	two.waitForRev(last)
 	same := func(a, b cluster.Record) bool {
 		return a.Path == b.Path && a.Rev == b.Rev && a.Deleted == b.Deleted && a.Lease == b.Lease
 	}
@@ -210,22 +210,22 @@ type mirror struct {
 	clock   func() cluster.Instant
 	batches chan cluster.Batch
 
-	listed  bool
-	rev     int64
-	fresh   cluster.Instant
-	records map[string]cluster.Record
-	changes []cluster.Record // all that were told as changes
-	naming  map[string]bool  // by the pages of the listing under way
-	page    int64            // its revision
+	listed      bool
+	rev         int64
+	fresh       cluster.Instant
+	records     map[string]cluster.Record
+	changes     []cluster.Record // all that were told as changes
+	listedPaths map[string]bool  // by the pages of the listing under way
+	listRev     int64            // its revision
 }
 
-// follow starts a mirror that ends with its test.
-func follow(t *testing.T, s cluster.Store, clock func() cluster.Instant) *mirror {
+// startMirror starts a mirror that ends with its test.
+func startMirror(t *testing.T, s cluster.Store, clock func() cluster.Instant) *mirror {
 	m := &mirror{
 		t: t, clock: clock,
-		batches: make(chan cluster.Batch),
-		records: map[string]cluster.Record{},
-		naming:  map[string]bool{},
+		batches:     make(chan cluster.Batch),
+		records:     map[string]cluster.Record{},
+		listedPaths: map[string]bool{},
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -246,8 +246,8 @@ func follow(t *testing.T, s cluster.Store, clock func() cluster.Instant) *mirror
 	return m
 }
 
-// until folds batches until something holds.
-func (m *mirror) until(what string, holds func() bool) {
+// waitUntil folds batches until something holds.
+func (m *mirror) waitUntil(what string, holds func() bool) {
 	m.t.Helper()
 	limit := time.NewTimer(timeout)
 	defer limit.Stop()
@@ -261,16 +261,16 @@ func (m *mirror) until(what string, holds func() bool) {
 	}
 }
 
-// reach folds batches until a revision has been told.
-func (m *mirror) reach(rev int64) {
+// waitForRev folds batches until a revision has been told.
+func (m *mirror) waitForRev(rev int64) {
 	m.t.Helper()
-	m.until("reach a revision", func() bool { return m.rev >= rev })
+	m.waitUntil("reach a revision", func() bool { return m.rev >= rev })
 }
 
 func (m *mirror) fold(b cluster.Batch) {
 	m.t.Helper()
 	for _, r := range b.Records {
-		if !controlled(r.Path) {
+		if !inControlRange(r.Path) {
 			m.t.Errorf("told of %s, which is outside the control range", r.Path)
 		}
 		if r.Rev > b.Rev {
@@ -278,9 +278,9 @@ func (m *mirror) fold(b cluster.Batch) {
 		}
 	}
 	if b.Listing {
-		m.list(b)
+		m.applyListing(b)
 	} else {
-		m.change(b)
+		m.applyChanges(b)
 	}
 	if b.Fresh == 0 {
 		return
@@ -291,7 +291,7 @@ func (m *mirror) fold(b cluster.Batch) {
 	m.fresh = b.Fresh
 }
 
-func (m *mirror) change(b cluster.Batch) {
+func (m *mirror) applyChanges(b cluster.Batch) {
 	m.t.Helper()
 	if !m.listed {
 		m.t.Errorf("told of changes before the range was listed: %+v", b)
@@ -311,28 +311,28 @@ func (m *mirror) change(b cluster.Batch) {
 	m.rev = max(m.rev, b.Rev)
 }
 
-func (m *mirror) list(b cluster.Batch) {
+func (m *mirror) applyListing(b cluster.Batch) {
 	m.t.Helper()
-	if b.Rev != m.page { // another listing: the one before may have been given up
-		m.page = b.Rev
-		clear(m.naming)
+	if b.Rev != m.listRev { // another listing: the one before may have been given up
+		m.listRev = b.Rev
+		clear(m.listedPaths)
 	}
 	for _, r := range b.Records {
-		if m.naming[r.Path] {
+		if m.listedPaths[r.Path] {
 			m.t.Errorf("a listing names %s twice", r.Path)
 		}
 		if r.Deleted {
 			m.t.Errorf("a listing names %s as deleted", r.Path)
 		}
-		m.naming[r.Path] = true
+		m.listedPaths[r.Path] = true
 		m.put(r)
 	}
 	if !b.Complete {
 		return
 	}
-	maps.DeleteFunc(m.records, func(path string, r cluster.Record) bool { return !m.naming[path] && r.Rev <= b.Rev })
-	clear(m.naming)
-	m.page, m.listed, m.rev = 0, true, max(m.rev, b.Rev)
+	maps.DeleteFunc(m.records, func(path string, r cluster.Record) bool { return !m.listedPaths[path] && r.Rev <= b.Rev })
+	clear(m.listedPaths)
+	m.listRev, m.listed, m.rev = 0, true, max(m.rev, b.Rev)
 }
 
 // put keeps the newest record of each path.

@@ -11,15 +11,15 @@ import (
 
 // Broken to see it fail: no lag; Fresh of the time of delivery.
 func TestWatchLags(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
-		mirror := follow(t, a, a.Clock)
-		mirror.until("list", func() bool { return true })
+		mirror := startMirror(t, a, a.Clock)
+		mirror.waitUntil("list", func() bool { return true })
 		a.Adjust(func(n *Network) { n.Watch = Span{Min: 500 * time.Millisecond, Max: 2 * time.Second} })
 		longest := time.Duration(0)
 		for i := range 30 {
 			rev, start := m.Put(path(i), ""), m.Now()
-			mirror.until("the change", func() bool {
+			mirror.waitUntil("the change", func() bool {
 				if mirror.fresh > start && mirror.rev < rev {
 					t.Errorf("Fresh is after the change at %d, which was not told", rev)
 				}
@@ -38,12 +38,12 @@ func TestWatchLags(t *testing.T) {
 
 // Broken to see it fail: the stall ignored.
 func TestStalledWatchWaitsWhileCallsGoOn(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
-		mirror := follow(t, a, a.Clock)
-		mirror.until("list", func() bool { return mirror.fresh > 0 })
+		mirror := startMirror(t, a, a.Clock)
+		mirror.waitUntil("list", func() bool { return mirror.fresh > 0 })
 		a.Adjust(func(n *Network) { n.StallWatch = true })
-		rev := done(t, a, put(path(1), "", 0))
+		rev := mustCommit(t, a, put(path(1), "", 0))
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
 		select {
@@ -55,7 +55,7 @@ func TestStalledWatchWaitsWhileCallsGoOn(t *testing.T) {
 		}
 		a.Adjust(func(n *Network) { n.StallWatch = false })
 		start := m.Now()
-		mirror.reach(rev)
+		mirror.waitForRev(rev)
 		if waited := m.Now().Sub(start); waited != 0 {
 			t.Errorf("told %v after the stall, want at once", waited)
 		}
@@ -64,14 +64,14 @@ func TestStalledWatchWaitsWhileCallsGoOn(t *testing.T) {
 
 // Broken to see it fail: the follower goes on with what is left of the history.
 func TestCompactionMakesThoseWhoLagListAgain(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		m.Adjust(func(s *Settings) { s.Page = 2 })
 		for i := range 9 {
 			m.Put(path(i), "")
 		}
-		mirror := follow(t, a, a.Clock)
-		mirror.until("list", func() bool { return true })
+		mirror := startMirror(t, a, a.Clock)
+		mirror.waitUntil("list", func() bool { return true })
 		for _, compacted := range []bool{false, true} {
 			a.Cut(true)
 			told := len(mirror.changes)
@@ -86,7 +86,7 @@ func TestCompactionMakesThoseWhoLagListAgain(t *testing.T) {
 			m.Put(path(3), fmt.Sprint(compacted))
 			time.Sleep(time.Minute)
 			a.Cut(false)
-			mirror.reach(m.Rev())
+			mirror.waitForRev(m.Rev())
 			if got := len(mirror.changes) - told; compacted == (got > 1) {
 				t.Errorf("compacted %t: told of %d changes", compacted, got)
 			}
@@ -99,19 +99,19 @@ func TestCompactionMakesThoseWhoLagListAgain(t *testing.T) {
 
 // Broken to see it fail: the follower goes on with what is left of the history.
 func TestCompactionDuringAListingLosesNothing(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		m.Adjust(func(s *Settings) { s.Page = 1 })
 		for i := range 5 {
 			m.Put(path(i), "")
 		}
 		a.Adjust(func(n *Network) { n.Answer = Span{Min: time.Second} })
-		out := follow(t, a, a.Clock)
+		out := startMirror(t, a, a.Clock)
 		time.Sleep(500 * time.Millisecond)
 		m.Delete(path(1))
 		m.Compact()
 		last := m.Put(path(2), "again")
-		out.until("the last change", func() bool { return out.rev >= last })
+		out.waitUntil("the last change", func() bool { return out.rev >= last })
 		if out.has(path(1)) || string(out.records[path(2)].Value) != "again" {
 			t.Errorf("told of %v", out.records)
 		}
@@ -120,7 +120,7 @@ func TestCompactionDuringAListingLosesNothing(t *testing.T) {
 
 // Broken to see it fail: no overtaking, so that nothing comes between pages.
 func TestBackgroundListingRepeatsTheRange(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		m.Adjust(func(s *Settings) { s.Page = 3 })
 		for i := range 20 {
@@ -129,8 +129,8 @@ func TestBackgroundListingRepeatsTheRange(t *testing.T) {
 		a.Adjust(func(n *Network) {
 			n.Relist, n.Answer = Span{Min: 2 * time.Second}, Span{Max: 200 * time.Millisecond}
 		})
-		mirror := follow(t, a, a.Clock)
-		mirror.until("list", func() bool { return true })
+		mirror := startMirror(t, a, a.Clock)
+		mirror.waitUntil("list", func() bool { return true })
 		listings, between, under := 0, 0, false
 		for i := 0; listings < 20 && i < 1000; {
 			b := <-mirror.batches
@@ -149,7 +149,7 @@ func TestBackgroundListingRepeatsTheRange(t *testing.T) {
 				m.Put(path(i%20), "again")
 			}
 		}
-		mirror.reach(m.Rev())
+		mirror.waitForRev(m.Rev())
 		if listings < 20 || between == 0 {
 			t.Errorf("the range was listed %d times, with %d changes between pages; want 20 and some", listings, between)
 		}
@@ -158,15 +158,15 @@ func TestBackgroundListingRepeatsTheRange(t *testing.T) {
 
 // Broken to see it fail: how far the store is asked every ten seconds only.
 func TestFollowerSurvivesLostRequests(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		a.Adjust(func(n *Network) { n.LoseRequests = 0.7 })
 		m.Put(path(1), "")
-		mirror := follow(t, a, a.Clock)
-		mirror.reach(m.Rev())
+		mirror := startMirror(t, a, a.Clock)
+		mirror.waitForRev(m.Rev())
 		last := cluster.Instant(0)
 		for range 5 {
-			mirror.until("a newer Fresh", func() bool { return mirror.fresh > last })
+			mirror.waitUntil("a newer Fresh", func() bool { return mirror.fresh > last })
 			last = mirror.fresh
 		}
 	})

@@ -17,8 +17,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// boot is what clocks show when a Memory is made: not 0, which stands for "no instant" in several places.
-const boot = cluster.Instant(time.Hour)
+// bootInstant is what clocks show when a Memory is made: not 0, which stands for "no instant" in several places.
+const bootInstant = cluster.Instant(time.Hour)
 
 // Memory is a linearizable store with leases that lives in this process. Nodes reach it through a Client each;
 // its own methods are an operator's: they take effect at once, whatever the faults. All methods may be called
@@ -29,17 +29,17 @@ type Memory struct {
 
 	// mu guards what follows and all that clients, followers and flights hold. Nobody waits while
 	// holding it: a goroutine that waits for a mutex would stop the clock of a synctest bubble.
-	mu       sync.Mutex
-	state    state
-	settings Settings
-	rng      *rand.Rand
-	agenda   agenda
-	frozen   cluster.Instant // nothing on the agenda is done before; never: the store is stopped
-	elected  cluster.Instant // when the leader was
-	deposed  cluster.Instant // until when the last one may go on to ack renewals
-	life     int             // counts restores
-	clients  map[string]*Client
-	changed  chan struct{} // closed when those who wait should look again
+	mu           sync.Mutex
+	state        state
+	settings     Settings
+	rng          *rand.Rand
+	events       eventQueue
+	frozenUntil  cluster.Instant // nothing on the agenda is done before; never: the store is stopped
+	electedAt    cluster.Instant // when the leader was
+	deposedUntil cluster.Instant // until when the last one may go on to ack renewals
+	generation   int             // counts restores
+	clients      map[string]*Client
+	changed      chan struct{} // closed when those who wait should look again
 }
 
 // Settings is how the store itself behaves.
@@ -74,7 +74,7 @@ func NewMemory(seed uint64) *Memory {
 }
 
 // Now is the store's own clock, by which leases expire.
-func (m *Memory) Now() cluster.Instant { return boot.Add(time.Since(m.start)) }
+func (m *Memory) Now() cluster.Instant { return bootInstant.Add(time.Since(m.start)) }
 
 // Client returns the connection called name, made at the first call. A node that restarts keeps it.
 func (m *Memory) Client(name string) *Client {
@@ -86,10 +86,10 @@ func (m *Memory) Client(name string) *Client {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(name))
 	c := &Client{
-		store: m,
-		rng:   rand.New(rand.NewPCG(m.seed, h.Sum64())),
-		clock: clock{real: boot, shown: boot, rate: 1},
-		life:  m.life,
+		store:      m,
+		rng:        rand.New(rand.NewPCG(m.seed, h.Sum64())),
+		clock:      clock{real: bootInstant, shown: bootInstant, rate: 1},
+		generation: m.generation,
 	}
 	m.clients[name] = c
 	return c
@@ -97,7 +97,7 @@ func (m *Memory) Client(name string) *Client {
 
 // Adjust changes how the store behaves from now on.
 func (m *Memory) Adjust(change func(*Settings)) {
-	m.do(func(cluster.Instant) {
+	m.withLock(func(cluster.Instant) {
 		change(&m.settings)
 		m.broadcast()
 	})
@@ -106,25 +106,25 @@ func (m *Memory) Adjust(change func(*Settings)) {
 // Stall makes the leader stand still: for d nothing is answered, nothing expires and nobody is told
 // anything new. Then everything that came meanwhile is done in turn.
 func (m *Memory) Stall(d time.Duration) {
-	m.do(func(now cluster.Instant) { m.frozen = max(m.frozen, now.Add(d)) })
+	m.withLock(func(now cluster.Instant) { m.frozenUntil = max(m.frozenUntil, now.Add(d)) })
 }
 
 // ChangeLeader kills the leader. For the outage nothing happens; then every lease lasts its whole TTL again and
 // Settings.Election more, as the new leader can't know what the old one acked.
 func (m *Memory) ChangeLeader(outage time.Duration) {
-	m.do(func(now cluster.Instant) {
-		m.frozen = max(m.frozen, now.Add(outage))
-		m.agenda.add(now, m.electLeader)
+	m.withLock(func(now cluster.Instant) {
+		m.frozenUntil = max(m.frozenUntil, now.Add(outage))
+		m.events.add(now, m.electLeader)
 	})
 }
 
 // Stop shuts the store down until restart is called. Meanwhile requests are lost and no lease expires. The restart
 // extends every lease as ChangeLeader does.
 func (m *Memory) Stop() (restart func()) {
-	m.do(func(cluster.Instant) { m.frozen = never })
+	m.withLock(func(cluster.Instant) { m.frozenUntil = never })
 	return func() {
-		m.do(func(now cluster.Instant) {
-			m.frozen = now
+		m.withLock(func(now cluster.Instant) {
+			m.frozenUntil = now
 			m.electLeader(now)
 			m.broadcast()
 		})
@@ -135,33 +135,33 @@ func (m *Memory) electLeader(at cluster.Instant) {
 	for _, l := range m.state.leases {
 		m.refresh(l, at.Add(m.settings.Election))
 	}
-	m.elected, m.deposed = at, at.Add(2*m.settings.Election)
+	m.electedAt, m.deposedUntil = at, at.Add(2*m.settings.Election)
 }
 
-// do brings the store up to date and runs f as of now, with the lock held. Those who wait hear of a new revision,
+// withLock brings the store up to date and runs f as of now, with the lock held. Those who wait hear of a new revision,
 // and of an item on the agenda that is due before all others.
-func (m *Memory) do(f func(now cluster.Instant)) {
+func (m *Memory) withLock(f func(now cluster.Instant)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	now, rev, next := m.Now(), m.state.rev, m.agenda.next()
-	m.doDue(now)
+	now, rev, next := m.Now(), m.state.rev, m.events.nextDue()
+	m.runDue(now)
 	f(now)
-	m.doDue(now)
-	if m.state.rev != rev || m.agenda.next() < next {
+	m.runDue(now)
+	if m.state.rev != rev || m.events.nextDue() < next {
 		m.broadcast()
 	}
 }
 
-// doDue does what has fallen due.
-func (m *Memory) doDue(now cluster.Instant) {
-	for m.due() <= now {
-		i := m.agenda.take()
-		i.do(max(i.due, m.frozen))
+// runDue does what has fallen due.
+func (m *Memory) runDue(now cluster.Instant) {
+	for m.nextDue() <= now {
+		i := m.events.popNext()
+		i.do(max(i.due, m.frozenUntil))
 	}
 }
 
-// due tells when there is something to settle.
-func (m *Memory) due() cluster.Instant { return max(m.agenda.next(), m.frozen) }
+// nextDue tells when there is something to settle.
+func (m *Memory) nextDue() cluster.Instant { return max(m.events.nextDue(), m.frozenUntil) }
 
 func (m *Memory) broadcast() {
 	close(m.changed)
@@ -187,9 +187,9 @@ func (m *Memory) sleep(ctx context.Context, until cluster.Instant, changed <-cha
 
 // Put writes a key without a lease and returns its revision. A lease that the key was on no longer has it.
 func (m *Memory) Put(path, value string) (rev int64) {
-	m.do(func(now cluster.Instant) {
+	m.withLock(func(now cluster.Instant) {
 		m.state.put(path, []byte(value), 0)
-		m.state.end(now)
+		m.state.finishRevision(now)
 		rev = m.state.rev
 	})
 	return rev
@@ -197,17 +197,17 @@ func (m *Memory) Put(path, value string) (rev int64) {
 
 // Delete deletes a key and tells whether it was there.
 func (m *Memory) Delete(path string) (existed bool) {
-	m.do(func(now cluster.Instant) {
+	m.withLock(func(now cluster.Instant) {
 		_, existed = m.state.records[path]
 		m.state.delete(path)
-		m.state.end(now)
+		m.state.finishRevision(now)
 	})
 	return existed
 }
 
 // Get returns the record of a key and whether it exists. Its Value is not to be modified.
 func (m *Memory) Get(path string) (record cluster.Record, ok bool) {
-	m.do(func(cluster.Instant) { record, ok = m.state.records[path] })
+	m.withLock(func(cluster.Instant) { record, ok = m.state.records[path] })
 	return record, ok
 }
 
@@ -219,7 +219,7 @@ func (m *Memory) List(prefix string) (records []cluster.Record) {
 
 // ListAt is List as of a revision, or of the current one if rev is 0. It fails if rev is compacted or in the future.
 func (m *Memory) ListAt(prefix string, rev int64) (listing cluster.Batch, err error) {
-	m.do(func(cluster.Instant) {
+	m.withLock(func(cluster.Instant) {
 		rev = cmp.Or(rev, m.state.rev)
 		if rev < m.state.compacted || rev > m.state.rev {
 			err = fmt.Errorf("list %s at revision %d: the store has revisions %d to %d", prefix, rev, m.state.compacted, m.state.rev)
@@ -233,22 +233,22 @@ func (m *Memory) ListAt(prefix string, rev int64) (listing cluster.Batch, err er
 
 // Rev is the store's revision.
 func (m *Memory) Rev() (rev int64) {
-	m.do(func(cluster.Instant) { rev = m.state.rev })
+	m.withLock(func(cluster.Instant) { rev = m.state.rev })
 	return rev
 }
 
 // Leases returns the leases that exist, by id.
 func (m *Memory) Leases() (ids []cluster.LeaseID) {
-	m.do(func(cluster.Instant) { ids = slices.Sorted(maps.Keys(m.state.leases)) })
+	m.withLock(func(cluster.Instant) { ids = slices.Sorted(maps.Keys(m.state.leases)) })
 	return ids
 }
 
 // TimeToLive returns how long the store would go on to keep a lease that nobody renews any more, and whether it
 // exists. While the leader stands still that may be negative.
 func (m *Memory) TimeToLive(id cluster.LeaseID) (left time.Duration, exists bool) {
-	m.do(func(now cluster.Instant) {
+	m.withLock(func(now cluster.Instant) {
 		if l := m.state.leases[id]; l != nil {
-			left, exists = l.expires.Sub(now), true
+			left, exists = l.expiresAt.Sub(now), true
 		}
 	})
 	return left, exists
@@ -256,7 +256,7 @@ func (m *Memory) TimeToLive(id cluster.LeaseID) (left time.Duration, exists bool
 
 // RevokeLease ends a lease, deletes its keys in one revision and tells whether it existed.
 func (m *Memory) RevokeLease(id cluster.LeaseID) (existed bool) {
-	m.do(func(now cluster.Instant) {
+	m.withLock(func(now cluster.Instant) {
 		existed = m.state.leases[id] != nil
 		m.revoke(now, id)
 	})
@@ -265,7 +265,7 @@ func (m *Memory) RevokeLease(id cluster.LeaseID) (existed bool) {
 
 // Compact drops the history. Whoever follows and has not been told everything yet has to list again.
 func (m *Memory) Compact() {
-	m.do(func(cluster.Instant) {
+	m.withLock(func(cluster.Instant) {
 		m.state.compact()
 		m.broadcast()
 	})
@@ -281,7 +281,7 @@ type Snapshot struct {
 // Snapshot copies what the store holds.
 func (m *Memory) Snapshot() Snapshot {
 	var s Snapshot
-	m.do(func(cluster.Instant) {
+	m.withLock(func(cluster.Instant) {
 		s = Snapshot{rev: m.state.rev, records: maps.Clone(m.state.records), leases: map[cluster.LeaseID]time.Duration{}}
 		for id, l := range m.state.leases {
 			s.leases[id] = l.ttl
@@ -294,14 +294,14 @@ func (m *Memory) Snapshot() Snapshot {
 // back, and leases that were long gone return with their whole TTL. Every client is answered ErrRestored until it
 // follows anew; what it asks for meanwhile is done all the same, as etcd doesn't know what a client has seen.
 func (m *Memory) Restore(s Snapshot) {
-	m.do(func(now cluster.Instant) {
-		m.life++
-		m.elected = now
+	m.withLock(func(now cluster.Instant) {
+		m.generation++
+		m.electedAt = now
 		m.state = newState()
 		m.state.rev, m.state.compacted = s.rev, s.rev
 		maps.Copy(m.state.records, s.records)
 		for _, id := range slices.Sorted(maps.Keys(s.leases)) {
-			m.begin(now, &lease{id: id, ttl: s.leases[id], paths: map[string]bool{}})
+			m.addLease(now, &lease{id: id, ttl: s.leases[id], paths: map[string]bool{}})
 		}
 		for path, r := range s.records {
 			if l := m.state.leases[r.Lease]; l != nil {
@@ -315,48 +315,48 @@ func (m *Memory) Restore(s Snapshot) {
 // never is later than everything.
 const never = cluster.Instant(math.MaxInt64)
 
-// agenda is what will happen in the store, by time and, at the same time, in the order in which it was scheduled.
-type agenda struct {
-	items []item
-	count int
+// eventQueue is what will happen in the store, by time and, at the same time, in the order in which it was scheduled.
+type eventQueue struct {
+	events []event
+	count  int
 }
 
-type item struct {
+type event struct {
 	due cluster.Instant
-	n   int
+	seq int
 	do  func(at cluster.Instant)
 }
 
-func (a *agenda) add(due cluster.Instant, do func(at cluster.Instant)) {
+func (a *eventQueue) add(due cluster.Instant, do func(at cluster.Instant)) {
 	a.count++
-	heap.Push(a, item{due: due, n: a.count, do: do})
+	heap.Push(a, event{due: due, seq: a.count, do: do})
 }
 
-// next tells when the first item is due.
-func (a *agenda) next() cluster.Instant {
-	if len(a.items) == 0 {
+// nextDue tells when the first item is due.
+func (a *eventQueue) nextDue() cluster.Instant {
+	if len(a.events) == 0 {
 		return never
 	}
-	return a.items[0].due
+	return a.events[0].due
 }
 
-func (a *agenda) take() item { return heap.Pop(a).(item) }
+func (a *eventQueue) popNext() event { return heap.Pop(a).(event) }
 
 // Len, Less, Swap, Push and Pop are for package heap.
-func (a *agenda) Len() int { return len(a.items) }
+func (a *eventQueue) Len() int { return len(a.events) }
 
-func (a *agenda) Less(i, j int) bool {
-	x, y := a.items[i], a.items[j]
-	return x.due < y.due || x.due == y.due && x.n < y.n
+func (a *eventQueue) Less(i, j int) bool {
+	x, y := a.events[i], a.events[j]
+	return x.due < y.due || x.due == y.due && x.seq < y.seq
 }
 
-func (a *agenda) Swap(i, j int) { a.items[i], a.items[j] = a.items[j], a.items[i] }
+func (a *eventQueue) Swap(i, j int) { a.events[i], a.events[j] = a.events[j], a.events[i] }
 
-func (a *agenda) Push(x any) { a.items = append(a.items, x.(item)) }
+func (a *eventQueue) Push(x any) { a.events = append(a.events, x.(event)) }
 
-func (a *agenda) Pop() any {
-	last := a.items[len(a.items)-1]
-	a.items[len(a.items)-1] = item{} // what it closes over can be freed
-	a.items = a.items[:len(a.items)-1]
+func (a *eventQueue) Pop() any {
+	last := a.events[len(a.events)-1]
+	a.events[len(a.events)-1] = event{} // what it closes over can be freed
+	a.events = a.events[:len(a.events)-1]
 	return last
 }

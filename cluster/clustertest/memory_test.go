@@ -11,21 +11,21 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// bubble runs a test on a new Memory in virtual time.
-func bubble(t *testing.T, test func(t *testing.T, m *Memory)) {
+// runInBubble runs a test on a new Memory in virtual time.
+func runInBubble(t *testing.T, test func(t *testing.T, m *Memory)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { test(t, NewMemory(1)) })
 }
 
-// soon is a context that ends after a second.
-func soon(t *testing.T) context.Context {
+// shortContext is a context that ends after a second.
+func shortContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	t.Cleanup(cancel)
 	return ctx
 }
 
 func TestOperatorReachesTheStoreDirectly(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		a.Cut(true)
 		rev := m.Put(path(1), "one")
@@ -41,7 +41,7 @@ func TestOperatorReachesTheStoreDirectly(t *testing.T) {
 		}
 		a.Cut(false)
 		id := grant(t, a, time.Minute)
-		done(t, a, put(path(2), "", id))
+		mustCommit(t, a, put(path(2), "", id))
 		if got := m.Leases(); len(got) != 1 || got[0] != id {
 			t.Errorf("Leases are %v, want %s", got, id)
 		}
@@ -56,7 +56,7 @@ func TestOperatorReachesTheStoreDirectly(t *testing.T) {
 
 // Broken to see it fail: a revision for each request.
 func TestOnlyWritesMakeRevisions(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a, before := m.Client("a"), m.Rev()
 		id := grant(t, a, time.Minute)
 		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
@@ -67,7 +67,7 @@ func TestOnlyWritesMakeRevisions(t *testing.T) {
 		if m.Rev() != before {
 			t.Errorf("revision went from %d to %d, though nothing was written", before, m.Rev())
 		}
-		done(t, a, put(path(1), "", 0), put(path(2), "", 0))
+		mustCommit(t, a, put(path(1), "", 0), put(path(2), "", 0))
 		if m.Rev() != before+1 {
 			t.Errorf("two puts in a request made %d revisions", m.Rev()-before)
 		}
@@ -76,22 +76,22 @@ func TestOnlyWritesMakeRevisions(t *testing.T) {
 
 // Broken to see it fail: Full ignored.
 func TestFullStoreRefusesPutsAndGrants(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		id := grant(t, a, time.Minute)
-		done(t, a, put(path(1), "", id))
+		mustCommit(t, a, put(path(1), "", id))
 		m.Adjust(func(s *Settings) { s.Full = true })
 		if _, err := a.Commit(t.Context(), []cluster.Op{put(path(2), "", id)}); !errors.Is(err, cluster.ErrRefused) {
 			t.Errorf("a put returned %v, want ErrRefused", err)
 		}
-		if _, err := a.Grant(t.Context(), anyLease(), time.Minute); !errors.Is(err, cluster.ErrRefused) {
+		if _, err := a.Grant(t.Context(), randomLeaseID(), time.Minute); !errors.Is(err, cluster.ErrRefused) {
 			t.Errorf("a grant returned %v, want ErrRefused", err)
 		}
 		acked := time.Duration(0)
 		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, func(ack cluster.Ack) { acked = ack.TTL }); err != nil || acked == 0 {
 			t.Errorf("a renewal returned %v, acked %v", err, acked)
 		}
-		done(t, a, cluster.Op{Path: path(1), Delete: true})
+		mustCommit(t, a, cluster.Op{Path: path(1), Delete: true})
 		if err := a.Revoke(t.Context(), id); err != nil {
 			t.Errorf("a revocation returned %v", err)
 		}
@@ -100,7 +100,7 @@ func TestFullStoreRefusesPutsAndGrants(t *testing.T) {
 
 // Broken to see it fail: leases not compared.
 func TestRequestsOnSeveralLeasesAreRefused(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		ops := []cluster.Op{put(path(1), "", grant(t, a, time.Minute)), put(path(2), "", grant(t, a, time.Minute))}
 		if _, err := a.Commit(t.Context(), ops); !errors.Is(err, cluster.ErrRefused) {
@@ -111,10 +111,10 @@ func TestRequestsOnSeveralLeasesAreRefused(t *testing.T) {
 
 // Broken to see it fail: leases not brought back; no ErrRestored from Follow, from calls.
 func TestRestoreBringsBackWhatWas(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		id := grant(t, a, 5*time.Second)
-		done(t, a, put(path(1), "", id))
+		mustCommit(t, a, put(path(1), "", id))
 		snapshot := m.Snapshot()
 		m.Put(path(2), "")
 		m.RevokeLease(id)
@@ -132,9 +132,9 @@ func TestRestoreBringsBackWhatWas(t *testing.T) {
 		if got := fmt.Sprint(paths(m)); got != fmt.Sprint([]string{path(1), path(3)}) {
 			t.Errorf("the restored store holds %s", got)
 		}
-		mirror := follow(t, a, a.Clock)
-		mirror.until("list", func() bool { return true })
-		done(t, a, put(path(4), "", 0)) // following anew accepts the store
+		mirror := startMirror(t, a, a.Clock)
+		mirror.waitUntil("list", func() bool { return true })
+		mustCommit(t, a, put(path(4), "", 0)) // following anew accepts the store
 		time.Sleep(5*time.Second - time.Millisecond)
 		if len(m.Leases()) != 1 {
 			t.Error("the lease that came back did not last its whole TTL")
@@ -163,15 +163,15 @@ func TestLeasesOfANodeEndInAnyOrderAndNeverEarly(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := NewMemory(seed)
 			a := m.Client("a")
-			mirror := follow(t, m.Client("b"), m.Now)
-			mirror.until("list", func() bool { return true })
+			mirror := startMirror(t, m.Client("b"), m.Now)
+			mirror.waitUntil("list", func() bool { return true })
 			for i := range leases {
-				done(t, a, put(path(i), "", grant(t, a, ttl)))
+				mustCommit(t, a, put(path(i), "", grant(t, a, ttl)))
 			}
 			granted := m.Now()
 			order := ""
 			for len(order) < leases {
-				mirror.until("another expiry", func() bool {
+				mirror.waitUntil("another expiry", func() bool {
 					return len(mirror.deletions(path(0), path(1), path(2))) > len(order)
 				})
 				for _, r := range mirror.changes[leases+len(order):] {
@@ -191,12 +191,12 @@ func TestLeasesOfANodeEndInAnyOrderAndNeverEarly(t *testing.T) {
 
 // Broken to see it fail: a lease is refreshed though its TTL is over.
 func TestRenewalOfAnExpiredLeaseWaitsForItsEnd(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay = Span{Min: 400 * time.Millisecond} })
 		a := m.Client("a")
 		id := grant(t, a, 2*time.Second)
 		time.Sleep(2100 * time.Millisecond)
-		done(t, a, put(path(1), "", id)) // as in etcd, the lease still takes keys
+		mustCommit(t, a, put(path(1), "", id)) // as in etcd, the lease still takes keys
 		start := m.Now()
 		var got cluster.Ack
 		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, func(ack cluster.Ack) { got = ack }); err != nil {
@@ -213,7 +213,7 @@ func TestRenewalOfAnExpiredLeaseWaitsForItsEnd(t *testing.T) {
 
 // Broken to see it fail: the lease refreshed all the same.
 func TestFalseAck(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay, s.FalseAcks = Span{Min: 400 * time.Millisecond}, 1 })
 		a := m.Client("a")
 		id := grant(t, a, 2*time.Second)
@@ -234,14 +234,14 @@ func TestFalseAck(t *testing.T) {
 
 // Broken to see it fail: no extension; Election left out; no outage; what waited done as of when it was due.
 func TestLeaderChangeGivesEveryLeaseAnotherTTL(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay = Span{} })
 		a := m.Client("a")
 		id := grant(t, a, 5*time.Second)
 		time.Sleep(4 * time.Second)
 		m.ChangeLeader(2 * time.Second)
 		start := m.Now()
-		if err := a.Renew(t.Context(), []cluster.LeaseID{anyLease()}, func(cluster.Ack) {}); err != nil {
+		if err := a.Renew(t.Context(), []cluster.LeaseID{randomLeaseID()}, func(cluster.Ack) {}); err != nil {
 			t.Fatal(err)
 		}
 		if waited := m.Now().Sub(start); waited != 2*time.Second {
@@ -260,17 +260,17 @@ func TestLeaderChangeGivesEveryLeaseAnotherTTL(t *testing.T) {
 
 // Broken to see it fail: no stall.
 func TestStalledLeaderDoesNothingAndThenAll(t *testing.T) {
-	bubble(t, func(t *testing.T, m *Memory) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay = Span{} })
 		a := m.Client("a")
 		id := grant(t, a, 2*time.Second)
-		done(t, a, put(path(1), "", id))
-		mirror := follow(t, m.Client("b"), m.Now)
-		mirror.until("list", func() bool { return true })
+		mustCommit(t, a, put(path(1), "", id))
+		mirror := startMirror(t, m.Client("b"), m.Now)
+		mirror.waitUntil("list", func() bool { return true })
 		m.Stall(5 * time.Second)
 		start := m.Now()
-		done(t, a, put(path(2), "", 0))
-		mirror.reach(m.Rev())
+		mustCommit(t, a, put(path(2), "", 0))
+		mirror.waitForRev(m.Rev())
 		if waited := m.Now().Sub(start); waited != 5*time.Second {
 			t.Errorf("answered and told after %v, want 5s", waited)
 		}

@@ -27,11 +27,11 @@ type state struct {
 
 // lease is a lease and the keys that end with it.
 type lease struct {
-	id      cluster.LeaseID
-	ttl     time.Duration
-	expires cluster.Instant // from here on it can't be renewed
-	removal cluster.Instant // and here its keys go
-	paths   map[string]bool
+	id        cluster.LeaseID
+	ttl       time.Duration
+	expiresAt cluster.Instant // from here on it can't be renewed
+	removeAt  cluster.Instant // and here its keys go
+	paths     map[string]bool
 }
 
 // change is one revision.
@@ -54,8 +54,8 @@ func newState() state {
 func (s *state) commit(at cluster.Instant, ops []cluster.Op) (cluster.Answer, error) {
 	holds := make([]bool, len(ops))
 	for i, op := range ops {
-		holds[i] = s.hold(op.If)
-		if holds[i] && puts(op) && op.Lease != 0 && s.leases[op.Lease] == nil {
+		holds[i] = s.guardsHold(op.If)
+		if holds[i] && isPut(op) && op.Lease != 0 && s.leases[op.Lease] == nil {
 			return cluster.Answer{}, fmt.Errorf("put %s on lease %s: %w", op.Path, op.Lease, cluster.ErrLeaseNotFound)
 		}
 	}
@@ -65,11 +65,11 @@ func (s *state) commit(at cluster.Instant, ops []cluster.Op) (cluster.Answer, er
 		if holds[i] {
 			s.write(op)
 		} else {
-			read = guarded(op.If)
+			read = guardPaths(op.If)
 		}
 		results[i] = cluster.Result{Done: holds[i], Read: s.read(read)}
 	}
-	s.end(at)
+	s.finishRevision(at)
 	for _, result := range results {
 		for i := range result.Read {
 			if result.Read[i].Deleted {
@@ -80,11 +80,11 @@ func (s *state) commit(at cluster.Instant, ops []cluster.Op) (cluster.Answer, er
 	return cluster.Answer{Rev: s.rev, Results: results}, nil
 }
 
-func (s *state) hold(guards []cluster.Guard) bool {
+func (s *state) guardsHold(guards []cluster.Guard) bool {
 	return !slices.ContainsFunc(guards, func(g cluster.Guard) bool { return s.records[g.Path].Rev != g.Rev })
 }
 
-func guarded(guards []cluster.Guard) []string {
+func guardPaths(guards []cluster.Guard) []string {
 	paths := make([]string, len(guards))
 	for i, g := range guards {
 		paths[i] = g.Path
@@ -146,23 +146,23 @@ func (s *state) detach(path string) {
 	}
 }
 
-func (s *state) end(at cluster.Instant) {
+func (s *state) finishRevision(at cluster.Instant) {
 	if len(s.writing) == 0 {
 		return
 	}
 	s.rev++
-	records := slices.DeleteFunc(s.writing, func(r cluster.Record) bool { return !controlled(r.Path) })
+	records := slices.DeleteFunc(s.writing, func(r cluster.Record) bool { return !inControlRange(r.Path) })
 	s.history = append(s.history, change{rev: s.rev, at: at, records: records, undo: s.undo})
 	s.writing, s.undo = nil, nil
 }
 
-// remove ends a lease and deletes its keys in one revision.
-func (s *state) remove(at cluster.Instant, l *lease) {
+// removeLease ends a lease and deletes its keys in one revision.
+func (s *state) removeLease(at cluster.Instant, l *lease) {
 	for _, path := range slices.Sorted(maps.Keys(l.paths)) {
 		s.delete(path)
 	}
 	delete(s.leases, l.id)
-	s.end(at)
+	s.finishRevision(at)
 }
 
 // since returns the history after a revision.
@@ -177,10 +177,10 @@ func (s *state) compact() {
 }
 
 // list returns the records whose paths pass as they were at rev, by path. rev must not be compacted.
-func (s *state) list(rev int64, pass func(path string) bool) []cluster.Record {
+func (s *state) list(rev int64, match func(path string) bool) []cluster.Record {
 	records := map[string]cluster.Record{}
 	for path, r := range s.records {
-		if pass(path) {
+		if match(path) {
 			records[path] = r
 		}
 	}
@@ -189,13 +189,15 @@ func (s *state) list(rev int64, pass func(path string) bool) []cluster.Record {
 			records[r.Path] = r
 		}
 	}
-	maps.DeleteFunc(records, func(path string, r cluster.Record) bool { return r.Deleted || !pass(path) })
+	maps.DeleteFunc(records, func(path string, r cluster.Record) bool { return r.Deleted || !match(path) })
 	return slices.SortedFunc(maps.Values(records), func(a, b cluster.Record) int { return cmp.Compare(a.Path, b.Path) })
 }
 
-func controlled(path string) bool { return path >= cluster.ControlFirst && path < cluster.ControlEnd }
+func inControlRange(path string) bool {
+	return path >= cluster.ControlFirst && path < cluster.ControlEnd
+}
 
-func puts(op cluster.Op) bool { return op.Path != "" && !op.Delete }
+func isPut(op cluster.Op) bool { return op.Path != "" && !op.Delete }
 
 // grant creates a lease.
 func (m *Memory) grant(at cluster.Instant, id cluster.LeaseID, ttl time.Duration) (time.Duration, error) {
@@ -207,35 +209,35 @@ func (m *Memory) grant(at cluster.Instant, id cluster.LeaseID, ttl time.Duration
 	case m.state.leases[id] != nil:
 		return 0, fmt.Errorf("it exists already: %w", cluster.ErrRefused)
 	}
-	l := &lease{id: id, ttl: wholeSeconds(max(ttl, m.settings.MinTTL)), paths: map[string]bool{}}
-	m.begin(at, l)
+	l := &lease{id: id, ttl: ceilSeconds(max(ttl, m.settings.MinTTL)), paths: map[string]bool{}}
+	m.addLease(at, l)
 	return l.ttl, nil
 }
 
-func wholeSeconds(d time.Duration) time.Duration {
+func ceilSeconds(d time.Duration) time.Duration {
 	return (d + time.Second - 1).Truncate(time.Second)
 }
 
-// begin starts a lease's life. Its end goes on the agenda once and is put off there as the lease is renewed.
-func (m *Memory) begin(at cluster.Instant, l *lease) {
+// addLease starts a lease's life. Its end goes on the agenda once and is put off there as the lease is renewed.
+func (m *Memory) addLease(at cluster.Instant, l *lease) {
 	m.state.leases[l.id] = l
 	m.refresh(l, at)
-	m.agenda.add(l.removal, func(at cluster.Instant) { m.expire(at, l) })
+	m.events.add(l.removeAt, func(at cluster.Instant) { m.expire(at, l) })
 }
 
 // refresh gives a lease its whole TTL from an instant on. When its keys go after that is drawn anew, so that the leases
 // of one node, renewed together, end in any order.
 func (m *Memory) refresh(l *lease, from cluster.Instant) {
-	l.expires = from.Add(l.ttl)
-	l.removal = l.expires.Add(m.settings.ExpiryDelay.draw(m.rng))
+	l.expiresAt = from.Add(l.ttl)
+	l.removeAt = l.expiresAt.Add(m.settings.ExpiryDelay.draw(m.rng))
 }
 
 // expire ends a lease whose time has come, or looks again when it will have.
 func (m *Memory) expire(at cluster.Instant, l *lease) {
 	switch {
 	case m.state.leases[l.id] != l: // revoked, or the store was restored
-	case at < l.removal:
-		m.agenda.add(l.removal, func(at cluster.Instant) { m.expire(at, l) })
+	case at < l.removeAt:
+		m.events.add(l.removeAt, func(at cluster.Instant) { m.expire(at, l) })
 	default:
 		m.removeLease(at, l)
 	}
@@ -244,32 +246,32 @@ func (m *Memory) expire(at cluster.Instant, l *lease) {
 // renew answers with the TTL, 0 when the lease is gone. For one that has expired and whose keys are still there it
 // answers when to ask again: etcd too lets such a renewal wait until the lease is gone, or a new leader has given it
 // another life.
-func (m *Memory) renew(at cluster.Instant, id cluster.LeaseID) (ttl time.Duration, again cluster.Instant) {
+func (m *Memory) renew(at cluster.Instant, id cluster.LeaseID) (ttl time.Duration, retryAt cluster.Instant) {
 	l := m.state.leases[id]
 	switch {
 	case l == nil:
 		return 0, 0
-	case at < m.deposed && m.rng.Float64() < m.settings.StaleAcks:
+	case at < m.deposedUntil && m.rng.Float64() < m.settings.StaleAcks:
 		return l.ttl, 0 // which the present leader knows nothing of
-	case at < l.expires:
+	case at < l.expiresAt:
 		m.refresh(l, at)
 		return l.ttl, 0
 	case m.rng.Float64() < m.settings.FalseAcks:
 		return l.ttl, 0
-	case at >= l.removal: // its end was drawn anew to be sooner than the agenda knows
+	case at >= l.removeAt: // its end was drawn anew to be sooner than the agenda knows
 		m.removeLease(at, l)
 		return 0, 0
 	}
-	return 0, l.removal
+	return 0, l.removeAt
 }
 
 // silence tells how long ago leases were renewed, in whole seconds that each has left, as etcd does.
 func (m *Memory) silence(at cluster.Instant, ids []cluster.LeaseID) cluster.Silence {
-	s := cluster.Silence{Led: at.Sub(m.elected)}
+	s := cluster.Silence{Led: at.Sub(m.electedAt)}
 	for _, id := range ids {
 		silent := time.Duration(-1)
 		if l := m.state.leases[id]; l != nil {
-			if left := l.expires.Sub(at).Truncate(time.Second); left >= 0 && left <= l.ttl {
+			if left := l.expiresAt.Sub(at).Truncate(time.Second); left >= 0 && left <= l.ttl {
 				silent = max(0, l.ttl-left-time.Second)
 			}
 		}
@@ -286,13 +288,13 @@ func (m *Memory) revoke(at cluster.Instant, id cluster.LeaseID) {
 
 // removeLease deletes a lease and its keys, which holds up the store for Settings.RevokeTime.
 func (m *Memory) removeLease(at cluster.Instant, l *lease) {
-	m.state.remove(at, l)
-	m.frozen = max(m.frozen, at.Add(m.settings.RevokeTime))
+	m.state.removeLease(at, l)
+	m.frozenUntil = max(m.frozenUntil, at.Add(m.settings.RevokeTime))
 }
 
 // commit checks what etcd refuses outright, then commits.
 func (m *Memory) commit(at cluster.Instant, ops []cluster.Op) (cluster.Answer, error) {
-	if err := m.refuse(ops); err != nil {
+	if err := m.validateOps(ops); err != nil {
 		return cluster.Answer{}, fmt.Errorf("%w: %w", err, cluster.ErrRefused)
 	}
 	return m.state.commit(at, ops)
@@ -316,7 +318,7 @@ func estimateSize(ops []cluster.Op) (size int) {
 	return size
 }
 
-func (m *Memory) refuse(ops []cluster.Op) error {
+func (m *Memory) validateOps(ops []cluster.Op) error {
 	if size := estimateSize(ops); size > maxRequestBytes {
 		return fmt.Errorf("request is too large: it has %d bytes, and etcd's limit is %d", size, maxRequestBytes)
 	}
