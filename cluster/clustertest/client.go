@@ -11,23 +11,23 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Client is one node's way to a Memory: a cluster.Store over a connection of its own, and a clock of its own. All
-// methods may be called concurrently.
+// Client is one node's connection to a Memory. It implements cluster.Store, with its own simulated network and clock.
+// All methods may be called concurrently.
 type Client struct {
 	store      *Memory
 	rng        *rand.Rand
 	network    Network
 	clock      clock
-	generation int // of the store, as far as this client has accepted it
+	generation int // the Memory.generation that this client has accepted
 
-	elected   cluster.Instant // the last Memory.elected that this client has noticed
-	noticedAt cluster.Instant // when it did, by its own clock
-	granted   bool            // it has had a lease
+	elected   cluster.Instant // the last Memory.electedAt that this client has noticed
+	noticedAt cluster.Instant // when it noticed that election, by its own clock
+	granted   bool            // the client has had a lease
 }
 
 var _ cluster.Store = (*Client)(nil)
 
-// Adjust changes the connection from now on.
+// Adjust changes the connection's Network from now on.
 func (c *Client) Adjust(change func(*Network)) {
 	c.store.withLock(func(cluster.Instant) {
 		change(&c.network)
@@ -35,29 +35,30 @@ func (c *Client) Adjust(change func(*Network)) {
 	})
 }
 
-// Cut cuts the connection off in both directions, or mends it. For one direction alone use Adjust.
+// Cut disconnects the client in both directions if off is true, and reconnects it otherwise. Use Adjust to cut one
+// direction.
 func (c *Client) Cut(off bool) {
 	c.Adjust(func(n *Network) { n.CutRequests, n.CutAnswers = off, off })
 }
 
-// Clock is the node's clock, the one that its Config.Clock is to be.
+// Clock returns the time on the node's clock. Use it as the node's Config.Clock.
 func (c *Client) Clock() (shown cluster.Instant) {
 	c.store.mu.Lock()
 	defer c.store.mu.Unlock()
 	return c.clock.at(c.store.Now())
 }
 
-// Drift lets the clock run at a rate from now on. What drm allows for is 0.99 to 1.01.
+// Drift makes the clock run at the given rate from now on. drm tolerates rates from 0.99 to 1.01.
 func (c *Client) Drift(rate float64) {
 	c.store.withLock(func(now cluster.Instant) { c.clock = clock{real: now, shown: c.clock.at(now), rate: rate} })
 }
 
-// Jump puts the clock forward, as a machine finds it after a suspend.
+// Jump advances the clock, as happens when a machine resumes from a suspend.
 func (c *Client) Jump(by time.Duration) {
 	c.store.withLock(func(cluster.Instant) { c.clock.shown = c.clock.shown.Add(by) })
 }
 
-// Grant is as cluster.Store says. An id that exists already is refused.
+// Grant implements cluster.Store. It refuses an id that already exists.
 func (c *Client) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duration) (time.Duration, error) {
 	granted, err := call(ctx, c, func(at cluster.Instant) (time.Duration, error) { return c.store.grant(at, id, ttl) })
 	if err != nil {
@@ -78,7 +79,7 @@ func (c *Client) noticeElection() cluster.Instant {
 	return c.noticedAt
 }
 
-// Renew is as cluster.Store says. The renewals travel apart: each may be lost, late or overtaken by another.
+// Renew implements cluster.Store. Each renewal is a separate request that may be lost, delayed or reordered.
 func (c *Client) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("renew %d leases: %w", len(ids), err)
@@ -97,7 +98,7 @@ func (c *Client) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clus
 	return nil
 }
 
-// Revoke is as cluster.Store says.
+// Revoke implements cluster.Store.
 func (c *Client) Revoke(ctx context.Context, id cluster.LeaseID) error {
 	_, err := call(ctx, c, func(at cluster.Instant) (struct{}, error) {
 		c.store.revoke(at, id)
@@ -109,7 +110,7 @@ func (c *Client) Revoke(ctx context.Context, id cluster.LeaseID) error {
 	return nil
 }
 
-// Silence is as cluster.Store says.
+// Silence implements cluster.Store.
 func (c *Client) Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Silence, error) {
 	ids = slices.Clone(ids)
 	silence, err := call(ctx, c, func(at cluster.Instant) (cluster.Silence, error) { return c.store.silence(at, ids), nil })
@@ -119,9 +120,9 @@ func (c *Client) Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Si
 	return silence, nil
 }
 
-// Commit is as cluster.Store says.
+// Commit implements cluster.Store.
 func (c *Client) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
-	ops = slices.Clone(ops) // they may be served after the caller has gone on
+	ops = slices.Clone(ops) // they may be executed after this call has returned
 	for i := range ops {
 		ops[i].If, ops[i].Read = slices.Clone(ops[i].If), slices.Clone(ops[i].Read)
 		ops[i].Value = bytes.Clone(ops[i].Value)
@@ -133,7 +134,7 @@ func (c *Client) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, 
 	return answer, nil
 }
 
-// Span is a range of durations, of which one is drawn.
+// Span is a range from which a random duration is chosen.
 type Span struct{ Min, Max time.Duration }
 
 func (s Span) draw(r *rand.Rand) time.Duration {
@@ -143,31 +144,31 @@ func (s Span) draw(r *rand.Rand) time.Duration {
 	return s.Min + time.Duration(r.Int64N(int64(s.Max-s.Min)+1))
 }
 
-// Network is how one client's connection treats what goes over it. The zero value is perfect: nothing is lost and
-// nothing takes time. Shares are from 0 to 1. A call whose request or answer is lost blocks until
-// its context ends, as with etcd.
+// Network describes the latency and faults of one client's connection. The zero value is a perfect connection without
+// loss or delay. Fractions are from 0 to 1. As with etcd, a call whose request or response is lost blocks until its
+// context ends.
 type Network struct {
-	Request Span // how long a request takes to the store
-	Answer  Span // how long an answer takes back, and a page of a listing
-	Watch   Span // how long after a change the client is told; the order is kept
+	Request Span // latency of a request
+	Answer  Span // latency of a response or a page of a listing
+	Watch   Span // delay of watch events, which stay in order
 
-	CutRequests bool // requests are lost from now on; those under way still arrive
-	CutAnswers  bool // answers are lost, those under way too; what is watched waits
-	StallWatch  bool // what is watched waits, while all else goes on
+	CutRequests bool // new requests are lost; those in flight still arrive
+	CutAnswers  bool // responses are lost, including those in flight; watch events wait
+	StallWatch  bool // watch events wait, while other calls work
 
-	LoseRequests float64 // share of requests lost
-	LoseAnswers  float64 // share of answers lost: what they answer was done
-	Duplicate    float64 // share of requests that arrive twice; the first arrival is the one answered
+	LoseRequests float64 // fraction of requests lost
+	LoseAnswers  float64 // fraction of responses lost after the request was executed
+	Duplicate    float64 // fraction of requests that arrive twice; the response is that of the first
 
-	SlowRequests float64 // share of requests that take Slow more, so that they are done after the caller gave up
-	SlowAnswers  float64 // share of answers that take Slow more, though what they answer was done long before
+	SlowRequests float64 // fraction of requests delayed by Slow, so that they execute after the caller's timeout
+	SlowAnswers  float64 // fraction of responses delayed by Slow, long after the request was executed
 	Slow         Span
 
-	Relist Span // between listings in the background; 0: none
+	Relist Span // time between background listings; zero: none
 }
 
-// Rough draws a connection that may have every fault but a cut, each mild in some draws and harsh in others. Delays
-// reach some seconds, more than a short lease lives. Draw a new one now and then, and Cut in between.
+// Rough returns a random Network that may have every fault except a cut, each ranging from mild to severe. Delays reach
+// several seconds, longer than a short lease. Pick a new one occasionally, and use Client.Cut in between.
 func Rough(r *rand.Rand) Network {
 	share := func(limit float64) float64 { return r.Float64() * r.Float64() * limit }
 	upTo := func(limit time.Duration) Span { return Span{Max: time.Duration(share(float64(limit)))} }
@@ -186,7 +187,7 @@ func Rough(r *rand.Rand) Network {
 	}
 }
 
-// clock shows an instant that went on at a rate since another.
+// clock is a drifting clock. It showed shown at the store's time real, and has advanced at rate since.
 type clock struct {
 	real, shown cluster.Instant
 	rate        float64
@@ -196,18 +197,18 @@ func (c clock) at(now cluster.Instant) cluster.Instant {
 	return c.shown.Add(time.Duration(float64(now.Sub(c.real)) * c.rate))
 }
 
-// rpc is a request on its way to the store, or its answer on the way back. The store's lock guards it.
+// rpc is a simulated request on its way to the store, or its response on the way back. The store's lock guards it.
 type rpc[A any] struct {
 	client *Client
-	// serve does in the store what is asked for, or says when to ask again.
+	// serve executes the request in the store. A non-zero second result postpones the request until that time.
 	serve    func(at cluster.Instant) (answer A, again cluster.Instant)
-	due      cluster.Instant // when it reaches where it is going; never: it is lost
+	due      cluster.Instant // when the request or response arrives; never: it is lost
 	served   bool
 	received bool
 	response A
 }
 
-// call sends one request and waits for its answer or the end of ctx.
+// call sends one request and waits for its response or the end of ctx.
 func call[A any](ctx context.Context, c *Client, serve func(at cluster.Instant) (A, error)) (answer A, err error) {
 	if err := ctx.Err(); err != nil {
 		return answer, err
@@ -226,14 +227,15 @@ func call[A any](ctx context.Context, c *Client, serve func(at cluster.Instant) 
 	return f.response.answer, f.response.err
 }
 
-// send puts a request on its way.
+// send dispatches a request without waiting for its response.
 func send[A any](c *Client, serve func(at cluster.Instant) (A, cluster.Instant)) *rpc[A] {
 	f := &rpc[A]{client: c, serve: serve, due: never}
 	c.store.withLock(f.dispatch)
 	return f
 }
 
-// dispatch draws what becomes of a request.
+// dispatch randomly drops, delays or duplicates the request according to the client's Network, and schedules its
+// arrival.
 func (f *rpc[A]) dispatch(now cluster.Instant) {
 	n := &f.client.network
 	if n.CutRequests || f.client.store.frozenUntil == never || f.client.chance(n.LoseRequests) {
@@ -250,7 +252,7 @@ func (f *rpc[A]) dispatch(now cluster.Instant) {
 	}
 }
 
-// arrive serves the request. Of a second arrival nothing is told.
+// arrive executes the request and schedules its response. A duplicate is executed too, but gets no response.
 func (f *rpc[A]) arrive(at cluster.Instant) {
 	n := &f.client.network
 	answer, retryAt := f.serve(at)
@@ -266,7 +268,7 @@ func (f *rpc[A]) arrive(at cluster.Instant) {
 	}
 }
 
-// awaitResponses calls got with every answer as it arrives, one call at a time, until all have arrived or ctx ends.
+// awaitResponses calls got with each response as it arrives, never concurrently, until all have arrived or ctx ends.
 func awaitResponses[A any](ctx context.Context, c *Client, flights []*rpc[A], got func(i int, answer A)) error {
 	for landed := 0; landed < len(flights); {
 		i, next, err := pollResponse(c, flights)
@@ -285,7 +287,7 @@ func awaitResponses[A any](ctx context.Context, c *Client, flights []*rpc[A], go
 	return nil
 }
 
-// pollResponse takes an answer that has arrived, or tells when to look again.
+// pollResponse returns the index of a newly arrived response. If there is none, it returns -1 and when to poll again.
 func pollResponse[A any](c *Client, flights []*rpc[A]) (landed int, next cluster.Instant, err error) {
 	landed, next = -1, never
 	c.store.withLock(func(now cluster.Instant) {
@@ -310,10 +312,10 @@ func pollResponse[A any](c *Client, flights []*rpc[A]) (landed int, next cluster
 	return landed, next, err
 }
 
-// chance draws whether something that happens in a share of cases happens now.
+// chance returns true with the given probability.
 func (c *Client) chance(share float64) bool { return c.rng.Float64() < share }
 
-// delay draws how long something takes, of which a share is slow.
+// delay returns a random latency from usual, to which it adds Network.Slow with probability slow.
 func (c *Client) delay(usual Span, slow float64) time.Duration {
 	d := usual.draw(c.rng)
 	if c.chance(slow) {

@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Broken to see it fail: late requests dropped; the value shared with the caller.
+// Confirmed to fail if late requests are dropped, or share their value with the caller.
 func TestLateRequestCommitsAfterItsCallerGaveUp(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -41,7 +41,7 @@ func TestLateRequestCommitsAfterItsCallerGaveUp(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: SentAt taken at the answer; no answer slow.
+// Confirmed to fail if SentAt is the time of the response, or no response is slow.
 func TestSlowAnswerTellsOfALongPastEffect(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay = Span{} })
@@ -63,7 +63,7 @@ func TestSlowAnswerTellsOfALongPastEffect(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: either cut ignored.
+// Confirmed to fail if either cut is ignored.
 func TestCutEachWay(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -88,7 +88,7 @@ func TestCutEachWay(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: the cut of answers ignored.
+// Confirmed to fail if CutAnswers is ignored.
 func TestSentBeforeTheCutStillCommits(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -109,7 +109,7 @@ func TestSentBeforeTheCutStillCommits(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: no share below one ever happens; answers never lost.
+// Confirmed to fail if a fraction below one has no effect, or responses are never lost.
 func TestSharesAreLost(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		const calls = 300
@@ -127,7 +127,7 @@ func TestSharesAreLost(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: no second arrival; its answer the one told.
+// Confirmed to fail if the duplicate never arrives, or its response is the one returned.
 func TestDuplicateIsAppliedTwiceAndAnsweredOnce(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a, before := m.Client("a"), m.Rev()
@@ -143,8 +143,8 @@ func TestDuplicateIsAppliedTwiceAndAnsweredOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		// One for the guarded put; two for the other, unless its duplicate came when the lease was gone; one for
-		// the lease.
+		// One revision for the guarded put, two for the other unless its duplicate arrived after the revocation, and
+		// one for the lease.
 		if made := m.Rev() - before; made < 3 || made > 4 {
 			t.Errorf("made %d revisions, want 3 or 4", made)
 		}
@@ -157,7 +157,7 @@ func TestDuplicateIsAppliedTwiceAndAnsweredOnce(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: no drift; no jump.
+// Confirmed to fail if Drift or Jump has no effect.
 func TestClockDriftsAndJumps(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -176,9 +176,9 @@ func TestClockDriftsAndJumps(t *testing.T) {
 	})
 }
 
-// Whatever connections do, the store stays linearizable and, once they are mended, every follower knows all of it.
-// Broken to see it fail: what waits during a cut dropped; a follower that goes on after a compaction; a listing asked
-// for only once; late requests dropped.
+// The store stays linearizable under any network fault, and every follower catches up once the faults end. Confirmed to
+// fail if events are dropped during a cut, a follower continues after a compaction, a listing is not retried, or late
+// requests are dropped.
 func TestRoughConnections(t *testing.T) {
 	for seed := range uint64(10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -195,8 +195,8 @@ func rough(t *testing.T, seed uint64) {
 	var (
 		wg      sync.WaitGroup
 		mirrors [clients]*mirror
-		counted [clients]int // known to have been counted
-		unknown [clients]int // those that may have been
+		counted [clients]int // increments known to have committed
+		unknown [clients]int // increments with an unknown outcome
 	)
 	for i := range clients {
 		c := m.Client(fmt.Sprint(i))
@@ -223,7 +223,7 @@ func rough(t *testing.T, seed uint64) {
 	for i := range clients {
 		m.Client(fmt.Sprint(i)).Adjust(func(n *Network) { *n = Network{} })
 	}
-	drain(mirrors[:], 15*time.Second) // the latest of the late requests has arrived
+	drain(mirrors[:], 15*time.Second) // until the last delayed request has arrived
 	last := m.Put(path("last"), "")
 	least, most, sum := 0, 0, 0
 	for i, mirror := range mirrors {
@@ -245,7 +245,7 @@ func rough(t *testing.T, seed uint64) {
 	}
 }
 
-// disturb changes something at random.
+// disturb injects one random fault.
 func disturb(m *Memory, r *rand.Rand, clients int) {
 	c := m.Client(fmt.Sprint(r.IntN(clients)))
 	switch r.IntN(8) {
@@ -264,7 +264,7 @@ func disturb(m *Memory, r *rand.Rand, clients int) {
 	}
 }
 
-// drain folds what followers are told for a while.
+// drain applies the followers' batches for d.
 func drain(mirrors []*mirror, d time.Duration) {
 	var wg sync.WaitGroup
 	for _, m := range mirrors {

@@ -13,17 +13,17 @@ import (
 
 // Cluster is a store under test.
 type Cluster struct {
-	// Store returns a client of the store, another one for each name.
+	// Store returns a client of the store, a separate one for each name.
 	Store func(name string) cluster.Store
 	// Clock is the clock from which clients take Ack.SentAt and Batch.Fresh.
 	Clock func() cluster.Instant
-	// TTL is the least TTL that the store grants.
+	// TTL is the minimum TTL that the store grants.
 	TTL time.Duration
 }
 
-// TestStore tells whether a store keeps the contract of cluster.Store. Each subtest calls open for an empty range of
-// keys, several at a time; the store behind it may be shared, as no subtest counts revisions. Everything
-// takes about as long as the longest lease lives, twice TTL and a little.
+// TestStore checks that a store fulfils the contract of cluster.Store. The subtests run in parallel, and each calls
+// open for an empty key range. They may share the underlying store, because none counts revisions. The suite takes a
+// little more than twice Cluster.TTL.
 func TestStore(t *testing.T, open func(t *testing.T) Cluster) {
 	for _, c := range conformance {
 		t.Run(c.sentence, func(t *testing.T) {
@@ -33,7 +33,7 @@ func TestStore(t *testing.T, open func(t *testing.T) Cluster) {
 	}
 }
 
-// conformance is what must hold for any store, a sentence each.
+// conformance lists the properties of every store, each with its test.
 var conformance = []struct {
 	sentence string
 	test     func(*testing.T, Cluster)
@@ -72,7 +72,7 @@ var conformance = []struct {
 	{"two followers are told the same", testFollowersAgree},
 }
 
-// timeout is how long a test waits for what must come.
+// timeout is how long a test waits for an expected result.
 const timeout = 3 * time.Minute
 
 func timeoutContext(t *testing.T) context.Context {
@@ -81,15 +81,15 @@ func timeoutContext(t *testing.T) context.Context {
 	return ctx
 }
 
-// path names a claim for tests.
+// path returns the path of test claim n.
 func path(n any) string { return cluster.ClaimPath(cluster.Key{Kind: "test", ID: fmt.Sprint(n)}) }
 
-// randomLeaseID is a lease id that nobody else has.
+// randomLeaseID returns a lease id that is not in use.
 func randomLeaseID() cluster.LeaseID {
 	return cluster.TermID(1 + rand.Uint64N(1<<47-1)).Lease(0)
 }
 
-// grant grants a lease that lasts as long as the test, or what ttl says.
+// grant grants a lease with the given TTL, or fails the test.
 func grant(t *testing.T, s cluster.Store, ttl time.Duration) cluster.LeaseID {
 	t.Helper()
 	id := randomLeaseID()
@@ -99,7 +99,7 @@ func grant(t *testing.T, s cluster.Store, ttl time.Duration) cluster.LeaseID {
 	return id
 }
 
-// commit commits ops.
+// commit commits ops, and fails the test on an error.
 func commit(t *testing.T, s cluster.Store, ops ...cluster.Op) cluster.Answer {
 	t.Helper()
 	answer, err := s.Commit(timeoutContext(t), ops)
@@ -112,7 +112,7 @@ func commit(t *testing.T, s cluster.Store, ops ...cluster.Op) cluster.Answer {
 	return answer
 }
 
-// mustCommit commits ops that must all be done, and returns their revision.
+// mustCommit commits ops whose guards must all hold, and returns their revision.
 func mustCommit(t *testing.T, s cluster.Store, ops ...cluster.Op) int64 {
 	t.Helper()
 	answer := commit(t, s, ops...)
@@ -138,7 +138,7 @@ func put(path, value string, on cluster.LeaseID) cluster.Op {
 	return cluster.Op{Path: path, Value: []byte(value), Lease: on}
 }
 
-// wantRecord fails unless got is the record at path with a value, on a lease, as of rev.
+// wantRecord fails the test unless got has the given path, value, lease and revision.
 func wantRecord(t *testing.T, got cluster.Record, path, value string, on cluster.LeaseID, rev int64) {
 	t.Helper()
 	if got.Path != path || string(got.Value) != value || got.Lease != on || got.Rev != rev || got.Deleted {
@@ -146,7 +146,7 @@ func wantRecord(t *testing.T, got cluster.Record, path, value string, on cluster
 	}
 }
 
-// wantAbsent fails unless got says that nothing is at path as of rev.
+// wantAbsent fails the test unless got reports path as absent at rev.
 func wantAbsent(t *testing.T, got cluster.Record, path string, rev int64) {
 	t.Helper()
 	if got.Path != path || !got.Deleted || got.Rev != rev || len(got.Value) != 0 || got.Lease != 0 {
@@ -205,8 +205,8 @@ func testRenewed(t *testing.T, c Cluster) {
 	}
 }
 
-// renewPastTTL keeps a lease for longer than its TTL and tells whether its key is there then, and whether any renewal came
-// too late: a busy machine may stand still for as long.
+// renewPastTTL renews a lease for longer than its TTL. It reports whether the lease's key still exists, and whether a
+// renewal was late, which can happen on a busy machine.
 func renewPastTTL(t *testing.T, c Cluster, s cluster.Store) (lives, late bool) {
 	id, last := randomLeaseID(), c.Clock()
 	ttl, err := s.Grant(timeoutContext(t), id, c.TTL)
@@ -244,7 +244,8 @@ func testExpiry(t *testing.T, c Cluster) {
 	wantDeletedTogether(t, m)
 }
 
-// wantDeletedTogether fails unless the first three keys were deleted at one revision and the fourth was not.
+// wantDeletedTogether fails the test unless the first three keys were deleted at one revision and the fourth still
+// exists.
 func wantDeletedTogether(t *testing.T, m *mirror) {
 	t.Helper()
 	d := m.deletions(path(1), path(2), path(3), path(4))

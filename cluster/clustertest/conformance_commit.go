@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
+// guardAbsent returns guards that hold if none of the paths exists.
 func guardAbsent(paths ...string) []cluster.Guard {
 	var guards []cluster.Guard
 	for _, path := range paths {
@@ -352,7 +353,8 @@ func testContext(t *testing.T, c Cluster) {
 	}
 }
 
-// testConsistentRead reads as much as one request may ask for, while all of it is written again and again.
+// testConsistentRead reads the maximum number of keys in one Commit, while a writer keeps updating the first and the
+// last together.
 func testConsistentRead(t *testing.T, c Cluster) {
 	s, writer := c.Store("a"), c.Store("writer")
 	ends := []cluster.Op{put(path(0), "0", 0), put(path("last"), "0", 0)}

@@ -26,7 +26,7 @@ func testRange(t *testing.T, c Cluster) {
 		for _, path := range slices.Concat(inRange, others) {
 			ops = append(ops, put(path, when, 0))
 		}
-		m.waitForRev(mustCommit(t, s, ops...)) // the mirror fails on a path from outside the range
+		m.waitForRev(mustCommit(t, s, ops...)) // the mirror fails the test on a path outside the range
 		if got := slices.Sorted(maps.Keys(m.records)); !slices.Equal(got, inRange) {
 			t.Errorf("%s: told of %v, want %v", when, got, inRange)
 		}
@@ -51,7 +51,7 @@ func testGapless(t *testing.T, c Cluster) {
 		s := c.Store(fmt.Sprint("writer", w))
 		wg.Go(func() {
 			for i := range writes {
-				// By 19, so that no key is deleted twice in a row: the second time would make no revision.
+				// Modulo 19, so that no key is deleted twice in a row: the second deletion would create no revision.
 				op := cluster.Op{Path: path(w + writers*(i%19)), Value: fmt.Append(nil, i), Delete: i%5 == 4}
 				answer, err := s.Commit(timeoutContext(t), []cluster.Op{op})
 				if err != nil {
@@ -72,7 +72,7 @@ func testGapless(t *testing.T, c Cluster) {
 
 	delivered := map[int64]string{}
 	for _, r := range m.changes {
-		delivered[r.Rev] = r.Path // the mirror fails when a revision is told twice
+		delivered[r.Rev] = r.Path // the mirror fails the test if a revision is delivered twice
 	}
 	maps.DeleteFunc(written, func(rev int64, _ string) bool { return rev <= listed })
 	if !maps.Equal(delivered, written) {
@@ -109,7 +109,7 @@ func testRevisionInOneBatch(t *testing.T, c Cluster) {
 		}
 	})
 	for rev := range revs {
-		m.waitForRev(rev) // the mirror fails when a batch goes on with a revision of the one before
+		m.waitForRev(rev) // the mirror fails the test if a revision is split across batches
 		delivered := slices.DeleteFunc(slices.Clone(m.changes), func(r cluster.Record) bool { return r.Rev != rev })
 		if len(delivered) != size {
 			t.Errorf("revision %d was told with %d of %d changes", rev, len(delivered), size)
@@ -122,7 +122,7 @@ func testFresh(t *testing.T, c Cluster) {
 	m := startMirror(t, c.Store("b"), c.Clock)
 	type stamp struct {
 		rev   int64
-		known cluster.Instant // committed before
+		known cluster.Instant // the revision was committed before this instant
 	}
 	stamps := make(chan stamp, writes)
 	var wg sync.WaitGroup
@@ -143,7 +143,7 @@ func testFresh(t *testing.T, c Cluster) {
 	var end cluster.Instant
 	checked := cluster.Instant(0)
 	m.waitUntil("Fresh after the last write", func() bool {
-		for more := end == 0; more; { // first what is known to have been written
+		for more := end == 0; more; { // first collect the writes known so far
 			select {
 			case s, ok := <-stamps:
 				if more = ok; ok {
@@ -173,7 +173,7 @@ func testIdle(t *testing.T, c Cluster) {
 	for range 2 {
 		last, since := m.fresh, c.Clock()
 		m.waitUntil("a newer Fresh", func() bool { return m.fresh > last })
-		// Twice what is promised, for a busy machine.
+		// Twice the promised interval, to allow for a busy machine.
 		if waited := c.Clock().Sub(since); waited > 2*time.Second {
 			t.Errorf("a newer Fresh came after %v, want one each second", waited)
 		}
@@ -203,8 +203,8 @@ func testFollowersAgree(t *testing.T, c Cluster) {
 	}
 }
 
-// mirror is the range as a follower is told of it. It checks each batch against the contract as it folds it. It belongs
-// to the goroutine of its test.
+// mirror rebuilds the control range from the batches of Follow, and checks each batch against the contract. Only its
+// test's goroutine may use it.
 type mirror struct {
 	t       *testing.T
 	clock   func() cluster.Instant
@@ -214,12 +214,12 @@ type mirror struct {
 	rev         int64
 	fresh       cluster.Instant
 	records     map[string]cluster.Record
-	changes     []cluster.Record // all that were told as changes
-	listedPaths map[string]bool  // by the pages of the listing under way
-	listRev     int64            // its revision
+	changes     []cluster.Record // all records delivered as changes
+	listedPaths map[string]bool  // paths in the current listing
+	listRev     int64            // revision of the current listing
 }
 
-// startMirror starts a mirror that ends with its test.
+// startMirror starts a mirror that stops when the test ends.
 func startMirror(t *testing.T, s cluster.Store, clock func() cluster.Instant) *mirror {
 	m := &mirror{
 		t: t, clock: clock,
@@ -246,7 +246,7 @@ func startMirror(t *testing.T, s cluster.Store, clock func() cluster.Instant) *m
 	return m
 }
 
-// waitUntil folds batches until something holds.
+// waitUntil applies batches until the first listing is complete and holds returns true.
 func (m *mirror) waitUntil(what string, holds func() bool) {
 	m.t.Helper()
 	limit := time.NewTimer(timeout)
@@ -261,12 +261,13 @@ func (m *mirror) waitUntil(what string, holds func() bool) {
 	}
 }
 
-// waitForRev folds batches until a revision has been told.
+// waitForRev applies batches until rev has been delivered.
 func (m *mirror) waitForRev(rev int64) {
 	m.t.Helper()
 	m.waitUntil("reach a revision", func() bool { return m.rev >= rev })
 }
 
+// fold checks and applies one batch.
 func (m *mirror) fold(b cluster.Batch) {
 	m.t.Helper()
 	for _, r := range b.Records {
@@ -291,6 +292,7 @@ func (m *mirror) fold(b cluster.Batch) {
 	m.fresh = b.Fresh
 }
 
+// applyChanges applies a batch from the watch, and checks its revision order.
 func (m *mirror) applyChanges(b cluster.Batch) {
 	m.t.Helper()
 	if !m.listed {
@@ -299,7 +301,7 @@ func (m *mirror) applyChanges(b cluster.Batch) {
 	if b.Rev < m.rev {
 		m.t.Errorf("changes up to revision %d came after %d", b.Rev, m.rev)
 	}
-	last := m.rev + 1 // a batch holds whole revisions, so none goes on with the last one of the batch before
+	last := m.rev + 1 // a batch holds whole revisions, so it can't continue the previous batch's last one
 	for _, r := range b.Records {
 		if r.Rev < last {
 			m.t.Errorf("told of %s at revision %d, out of order: %d was told before", r.Path, r.Rev, last)
@@ -311,9 +313,10 @@ func (m *mirror) applyChanges(b cluster.Batch) {
 	m.rev = max(m.rev, b.Rev)
 }
 
+// applyListing applies one page of a listing. After the last page it removes the keys that the listing lacks.
 func (m *mirror) applyListing(b cluster.Batch) {
 	m.t.Helper()
-	if b.Rev != m.listRev { // another listing: the one before may have been given up
+	if b.Rev != m.listRev { // a new listing: the previous one may have been abandoned
 		m.listRev = b.Rev
 		clear(m.listedPaths)
 	}
@@ -335,20 +338,20 @@ func (m *mirror) applyListing(b cluster.Batch) {
 	m.listRev, m.listed, m.rev = 0, true, max(m.rev, b.Rev)
 }
 
-// put keeps the newest record of each path.
+// put stores r unless a newer record of its path is known.
 func (m *mirror) put(r cluster.Record) {
 	if r.Rev >= m.records[r.Path].Rev {
 		m.records[r.Path] = r
 	}
 }
 
-// has tells whether a path is there.
+// has reports whether path exists.
 func (m *mirror) has(path string) bool {
 	r, ok := m.records[path]
 	return ok && !r.Deleted
 }
 
-// deletions returns the revisions at which paths were deleted, by path; only those that are.
+// deletions returns the deletion revision of each of the given paths that is deleted.
 func (m *mirror) deletions(paths ...string) map[string]int64 {
 	found := map[string]int64{}
 	for _, path := range paths {

@@ -8,7 +8,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// openMemory opens a Memory all of whose clients have the same connection.
+// openMemory returns an open function for TestStore whose clients all use the Network n.
 func openMemory(n Network) func(t *testing.T) Cluster {
 	return func(*testing.T) Cluster {
 		m := NewMemory(1)
@@ -25,12 +25,12 @@ func openMemory(n Network) func(t *testing.T) Cluster {
 	}
 }
 
-// What was broken to see the subtests fail, one at a time: expiry at 0.4 of the TTL; the keys of a lease deleted one
-// revision each; a lease that is gone acked alive; a renewal that doesn't count; SentAt just before the call, and just
-// after the ack; TTLs not rounded; guards ignored, and evaluated op by op; keys not taken off their old lease by a put;
-// unknown leases taken, and checked where guards fail; absent reads without a revision; MaxCommit, MaxParts and double
-// writes not checked; an ended context not looked at; keys told from outside the range; a change skipped, and told
-// twice; a revision told in two halves; Fresh of the time of delivery; Fresh every ten seconds.
+// Each of these faults was injected to confirm that a subtest fails: expiry at 0.4 of the TTL; a lease's keys deleted
+// in separate revisions; a deleted lease acked as alive; a renewal without effect; SentAt just before the call, or just
+// after the ack; TTLs not rounded; guards ignored, or evaluated op by op; keys not detached from their old lease by a
+// put; unknown leases accepted, or checked where guards fail; absent reads without a revision; MaxCommit, MaxParts and
+// double writes not checked; a cancelled context ignored; keys delivered from outside the range; a change skipped, or
+// delivered twice; a revision delivered in two halves; Fresh set to the time of delivery; Fresh only every ten seconds.
 func TestMemoryConforms(t *testing.T) {
 	for name, network := range map[string]Network{
 		"perfect": {},

@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	progressInterval = 250 * time.Millisecond // how often a follower asks how far the store is
-	listTimeout      = time.Second            // how long it waits for a listing before it asks again
+	progressInterval = 250 * time.Millisecond // how often a follower requests the store's revision
+	listTimeout      = time.Second            // how long a follower waits for a listing before it retries
 )
 
-// Follow is as cluster.Store says. After ErrRestored, following anew accepts the store as it is now.
+// Follow implements cluster.Store. After ErrRestored, calling Follow again accepts the restored store.
 func (c *Client) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 	var f *follower
 	c.store.withLock(func(cluster.Instant) {
@@ -40,30 +40,31 @@ func (c *Client) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 	}
 }
 
-// follower is one Follow. What is to be delivered stands in line: changes, pages of a listing and, in between, the
-// store's answers to "how far are you?". As such an answer takes its place in the line when it is given, all that was
-// committed before it was asked for stands before it: that is what makes Fresh true, however late the line is.
+// follower is the state of one Follow call. Changes, listing pages and progress responses wait in one queue for
+// delivery. A progress response is queued behind everything committed before it was requested, which keeps Batch.Fresh
+// correct however long the queue lags.
 type follower struct {
 	client     *Client
-	generation int // of the store when it began
+	generation int // of the store when Follow was called
 
 	listed       bool  // the first listing, or the one after a compaction, has been delivered
-	deliveredRev int64 // every revision up to here has been delivered
-	queuedRev    int64 // and up to here stands in line
+	deliveredRev int64 // all revisions up to this one have been delivered
+	queuedRev    int64 // all revisions up to this one have been queued
 	pending      []delivery
-	listing      int             // the number of the listing waited for; pages of another are void
-	fresh        cluster.Instant // the newest delivered
+	listing      int             // number of the awaited listing; responses to others are ignored
+	fresh        cluster.Instant // the newest Batch.Fresh delivered
 
-	listAt, relistAt, progressAt cluster.Instant // when to do so next
+	listAt, relistAt, progressAt cluster.Instant // when each request is next due
 }
 
-// delivery is one thing in line.
+// delivery is a queued batch and its delivery time.
 type delivery struct {
 	due   cluster.Instant
 	batch cluster.Batch
 }
 
-// step brings the follower up to date and returns what is to be delivered, or how long to wait.
+// step advances the follower and returns the next batch. If there is none, it returns when to call it again, and a
+// channel that is closed on an earlier change.
 func (f *follower) step() (batch *cluster.Batch, next cluster.Instant, changed <-chan struct{}, err error) {
 	c, m := f.client, f.client.store
 	m.withLock(func(now cluster.Instant) {
@@ -82,7 +83,7 @@ func (f *follower) step() (batch *cluster.Batch, next cluster.Instant, changed <
 			f.reset()
 		}
 		f.sendDueRequests(now)
-		m.runDue(now) // a perfect connection answers at once
+		m.runDue(now) // a perfect connection responds immediately
 		f.enqueueChanges()
 		batch, next = f.deliver(now)
 		next, changed = min(next, m.nextDue()), m.changed
@@ -90,14 +91,14 @@ func (f *follower) step() (batch *cluster.Batch, next cluster.Instant, changed <
 	return batch, next, changed, err
 }
 
-// reset makes the follower list from scratch.
+// reset drops the queue and makes the follower list from scratch.
 func (f *follower) reset() {
 	f.listed, f.listAt, f.relistAt = false, 0, never
 	f.pending = nil
-	f.queuedRev = int64(never) // nothing is taken before the listing says from where on
+	f.queuedRev = int64(never) // no change is queued until the listing sets the start revision
 }
 
-// sendDueRequests sends off what is to be asked of the store by now.
+// sendDueRequests requests a listing or the store's progress, if one is due.
 func (f *follower) sendDueRequests(now cluster.Instant) {
 	c := f.client
 	if f.relistAt == never && c.network.Relist != (Span{}) {
@@ -116,6 +117,7 @@ func (f *follower) sendDueRequests(now cluster.Instant) {
 	}
 }
 
+// requestProgress requests the store's current revision, whose delivery carries a new Batch.Fresh.
 func (f *follower) requestProgress(now cluster.Instant) {
 	c := f.client
 	asked := c.clock.at(now)
@@ -127,7 +129,7 @@ func (f *follower) requestProgress(now cluster.Instant) {
 	})
 }
 
-// requestListing asks for a listing. Its pages take their place in line after every change that they include.
+// requestListing requests a listing. Its pages are queued behind every change that they include.
 func (f *follower) requestListing(now cluster.Instant) {
 	c, m := f.client, f.client.store
 	f.listing++
@@ -136,7 +138,7 @@ func (f *follower) requestListing(now cluster.Instant) {
 		if n != f.listing {
 			return
 		}
-		f.listing++ // a second arrival is void
+		f.listing++ // ignore a duplicate of this request
 		f.enqueueChanges()
 		if !f.listed {
 			f.queuedRev = m.state.rev
@@ -147,7 +149,7 @@ func (f *follower) requestListing(now cluster.Instant) {
 	})
 }
 
-// listPages lists the control range, in no order.
+// listPages returns the control range as pages, in random order.
 func (f *follower) listPages(asked cluster.Instant) []cluster.Batch {
 	c, m := f.client, f.client.store
 	records := m.state.list(m.state.rev, inControlRange)
@@ -159,7 +161,7 @@ func (f *follower) listPages(asked cluster.Instant) []cluster.Batch {
 	return append(pages, cluster.Batch{Records: records, Rev: m.state.rev, Listing: true, Complete: true, Fresh: asked})
 }
 
-// send sends a request whose answer comes by the line.
+// send dispatches a request whose response is delivered through the follower's queue.
 func (f *follower) send(now cluster.Instant, serve func(at cluster.Instant)) {
 	request := &rpc[struct{}]{client: f.client, due: never, serve: func(at cluster.Instant) (struct{}, cluster.Instant) {
 		serve(at)
@@ -168,7 +170,7 @@ func (f *follower) send(now cluster.Instant, serve func(at cluster.Instant)) {
 	request.dispatch(now)
 }
 
-// enqueueChanges puts the changes of which the follower has not heard in line.
+// enqueueChanges queues the changes after queuedRev.
 func (f *follower) enqueueChanges() {
 	for _, change := range f.client.store.state.since(f.queuedRev) {
 		f.queuedRev = change.rev
@@ -177,20 +179,21 @@ func (f *follower) enqueueChanges() {
 	}
 }
 
-// enqueue puts a batch at the end of the line.
+// enqueue appends a batch to the queue, due after a random delay.
 func (f *follower) enqueue(at cluster.Instant, delay Span, batch cluster.Batch) {
 	f.pending = append(f.pending, delivery{due: at.Add(delay.draw(f.client.rng)), batch: batch})
 }
 
-// reorderLast lets the last in line, a change, go before some pages of a background listing: they don't include it, and a
-// real listing takes its time while changes go on.
+// reorderLast randomly moves the last queued change ahead of pages of a background listing. The pages don't include
+// that change, and changes continue during a real listing.
 func (f *follower) reorderLast() {
 	for i := len(f.pending) - 1; f.listed && i > 0 && f.pending[i-1].batch.Listing && f.client.chance(0.5); i-- {
 		f.pending[i-1], f.pending[i] = f.pending[i], f.pending[i-1]
 	}
 }
 
-// deliver takes from the line what is due: one page, or all changes up to the next page, in one batch.
+// deliver removes the due entries from the queue and returns them as one batch: one page, or all changes up to the next
+// page. If none is due, it returns nil and the time of the follower's next action.
 func (f *follower) deliver(now cluster.Instant) (batch *cluster.Batch, next cluster.Instant) {
 	var b cluster.Batch
 	for len(f.pending) > 0 && f.pending[0].due <= now && !b.Listing {
@@ -219,7 +222,7 @@ func (f *follower) deliver(now cluster.Instant) (batch *cluster.Batch, next clus
 	return nil, next
 }
 
-// recordDelivery notes what a batch has told.
+// recordDelivery updates the follower's position after b was delivered.
 func (f *follower) recordDelivery(b cluster.Batch) {
 	switch {
 	case !b.Listing:

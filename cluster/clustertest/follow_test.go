@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Broken to see it fail: no lag; Fresh of the time of delivery.
+// Confirmed to fail without the lag, or if Fresh is the time of delivery.
 func TestWatchLags(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -36,7 +36,7 @@ func TestWatchLags(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: the stall ignored.
+// Confirmed to fail if StallWatch is ignored.
 func TestStalledWatchWaitsWhileCallsGoOn(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -62,7 +62,7 @@ func TestStalledWatchWaitsWhileCallsGoOn(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: the follower goes on with what is left of the history.
+// Confirmed to fail if the follower continues with the remaining history.
 func TestCompactionMakesThoseWhoLagListAgain(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -97,7 +97,7 @@ func TestCompactionMakesThoseWhoLagListAgain(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: the follower goes on with what is left of the history.
+// Confirmed to fail if the follower continues with the remaining history.
 func TestCompactionDuringAListingLosesNothing(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -118,7 +118,7 @@ func TestCompactionDuringAListingLosesNothing(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: no overtaking, so that nothing comes between pages.
+// Confirmed to fail if no change is delivered between pages.
 func TestBackgroundListingRepeatsTheRange(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -156,7 +156,7 @@ func TestBackgroundListingRepeatsTheRange(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: how far the store is asked every ten seconds only.
+// Confirmed to fail if progress is requested only every ten seconds.
 func TestFollowerSurvivesLostRequests(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")

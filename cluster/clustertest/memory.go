@@ -17,45 +17,45 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// bootInstant is what clocks show when a Memory is made: not 0, which stands for "no instant" in several places.
+// bootInstant is the time on all clocks when a Memory is created. It is not 0, which means "unset" in several places.
 const bootInstant = cluster.Instant(time.Hour)
 
-// Memory is a linearizable store with leases that lives in this process. Nodes reach it through a Client each;
-// its own methods are an operator's: they take effect at once, whatever the faults. All methods may be called
-// concurrently, and none blocks.
+// Memory is an in-process linearizable store with leases. Each node reaches it through a Client. Memory's own methods
+// act as an operator: they take effect immediately, regardless of faults. All methods may be called concurrently, and
+// none blocks.
 type Memory struct {
 	seed  uint64
 	start time.Time
 
-	// mu guards what follows and all that clients, followers and flights hold. Nobody waits while
-	// holding it: a goroutine that waits for a mutex would stop the clock of a synctest bubble.
+	// mu guards the following fields and the state of all clients, followers and rpcs. It is never held while waiting,
+	// because a goroutine blocked on a mutex would stop the clock of a synctest bubble.
 	mu           sync.Mutex
 	state        state
 	settings     Settings
 	rng          *rand.Rand
 	events       eventQueue
-	frozenUntil  cluster.Instant // nothing on the agenda is done before; never: the store is stopped
-	electedAt    cluster.Instant // when the leader was
-	deposedUntil cluster.Instant // until when the last one may go on to ack renewals
-	generation   int             // counts restores
+	frozenUntil  cluster.Instant // no event runs before this time; never: the store is stopped
+	electedAt    cluster.Instant // when the current leader was elected
+	deposedUntil cluster.Instant // until when the previous leader may still ack renewals
+	generation   int             // number of restores
 	clients      map[string]*Client
-	changed      chan struct{} // closed when those who wait should look again
+	changed      chan struct{} // closed to wake waiting clients
 }
 
-// Settings is how the store itself behaves.
+// Settings configures the behaviour and faults of the store itself.
 type Settings struct {
-	MinTTL      time.Duration // least TTL granted; less is silently raised
-	Election    time.Duration // what a change of leader adds to every lease
-	ExpiryDelay Span          // from the end of a lease's TTL to the deletion of its keys, drawn anew for each renewal
-	RevokeTime  time.Duration // how long each revoked or expired lease holds up the store; etcd syncs its disk for each
-	StaleAcks   float64       // share of renewals that a leader acks for up to two elections after it was deposed
-	FalseAcks   float64       // share of renewals of an expired lease, its keys not deleted yet, that are acked as if in time
-	Full        bool          // out of space: puts and grants are refused; deletions, revocations and renewals go on
-	Page        int           // records in a page of a listing
+	MinTTL      time.Duration // minimum TTL granted; shorter ones are silently raised
+	Election    time.Duration // time that a leader election adds to every lease
+	ExpiryDelay Span          // from the end of a lease's TTL to the deletion of its keys; random for each renewal
+	RevokeTime  time.Duration // how long each revoked or expired lease blocks the store; etcd syncs its disk for each
+	StaleAcks   float64       // fraction of renewals that a deposed leader acks, for up to twice Election
+	FalseAcks   float64       // fraction of renewals that are acked although the lease has expired and awaits deletion
+	Full        bool          // out of space: puts and grants are refused; deletions, revocations and renewals succeed
+	Page        int           // records per page of a listing
 }
 
-// NewMemory returns an empty store that behaves as etcd does by default, with perfect connections. What its
-// faults draw follows from the seed. Inside a synctest bubble, make it there.
+// NewMemory returns an empty store with etcd's default behaviour and perfect connections. The seed determines its
+// random faults. A Memory used in a synctest bubble must be created there.
 func NewMemory(seed uint64) *Memory {
 	return &Memory{
 		seed:  seed,
@@ -73,10 +73,10 @@ func NewMemory(seed uint64) *Memory {
 	}
 }
 
-// Now is the store's own clock, by which leases expire.
+// Now returns the time on the store's clock, by which leases expire.
 func (m *Memory) Now() cluster.Instant { return bootInstant.Add(time.Since(m.start)) }
 
-// Client returns the connection called name, made at the first call. A node that restarts keeps it.
+// Client returns the connection with the given name, creating it on the first call. A node that restarts can reuse it.
 func (m *Memory) Client(name string) *Client {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -95,7 +95,7 @@ func (m *Memory) Client(name string) *Client {
 	return c
 }
 
-// Adjust changes how the store behaves from now on.
+// Adjust changes the store's Settings from now on.
 func (m *Memory) Adjust(change func(*Settings)) {
 	m.withLock(func(cluster.Instant) {
 		change(&m.settings)
@@ -103,14 +103,14 @@ func (m *Memory) Adjust(change func(*Settings)) {
 	})
 }
 
-// Stall makes the leader stand still: for d nothing is answered, nothing expires and nobody is told
-// anything new. Then everything that came meanwhile is done in turn.
+// Stall pauses the leader for d: no request is served, no lease expires and no watch progresses. Afterwards the delayed
+// events run in order.
 func (m *Memory) Stall(d time.Duration) {
 	m.withLock(func(now cluster.Instant) { m.frozenUntil = max(m.frozenUntil, now.Add(d)) })
 }
 
-// ChangeLeader kills the leader. For the outage nothing happens; then every lease lasts its whole TTL again and
-// Settings.Election more, as the new leader can't know what the old one acked.
+// ChangeLeader simulates the loss of the leader. The store is unavailable for outage. Then every lease is extended to
+// its whole TTL plus Settings.Election, because the new leader can't know which renewals the old one acked.
 func (m *Memory) ChangeLeader(outage time.Duration) {
 	m.withLock(func(now cluster.Instant) {
 		m.frozenUntil = max(m.frozenUntil, now.Add(outage))
@@ -131,6 +131,7 @@ func (m *Memory) Stop() (restart func()) {
 	}
 }
 
+// electLeader extends all leases as a new leader does, and records the election.
 func (m *Memory) electLeader(at cluster.Instant) {
 	for _, l := range m.state.leases {
 		m.refresh(l, at.Add(m.settings.Election))
@@ -138,8 +139,8 @@ func (m *Memory) electLeader(at cluster.Instant) {
 	m.electedAt, m.deposedUntil = at, at.Add(2*m.settings.Election)
 }
 
-// withLock brings the store up to date and runs f as of now, with the lock held. Those who wait hear of a new revision,
-// and of an item on the agenda that is due before all others.
+// withLock locks the store, runs the due events and calls f with the current time. It wakes waiting clients if the
+// revision has changed or an earlier event was scheduled.
 func (m *Memory) withLock(f func(now cluster.Instant)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -152,7 +153,7 @@ func (m *Memory) withLock(f func(now cluster.Instant)) {
 	}
 }
 
-// runDue does what has fallen due.
+// runDue runs all events that are due by now.
 func (m *Memory) runDue(now cluster.Instant) {
 	for m.nextDue() <= now {
 		i := m.events.popNext()
@@ -160,7 +161,7 @@ func (m *Memory) runDue(now cluster.Instant) {
 	}
 }
 
-// nextDue tells when there is something to settle.
+// nextDue returns when the next event can run.
 func (m *Memory) nextDue() cluster.Instant { return max(m.events.nextDue(), m.frozenUntil) }
 
 func (m *Memory) broadcast() {
@@ -168,7 +169,7 @@ func (m *Memory) broadcast() {
 	m.changed = make(chan struct{})
 }
 
-// sleep waits until an instant, changed being closed (nil: it never is), or the end of ctx.
+// sleep waits until the given instant, until changed is closed, or until ctx ends. changed may be nil.
 func (m *Memory) sleep(ctx context.Context, until cluster.Instant, changed <-chan struct{}) error {
 	var timer <-chan time.Time
 	if until != never {
@@ -185,7 +186,7 @@ func (m *Memory) sleep(ctx context.Context, until cluster.Instant, changed <-cha
 	return nil
 }
 
-// Put writes a key without a lease and returns its revision. A lease that the key was on no longer has it.
+// Put writes a key without a lease and returns its revision. An existing key is detached from its lease.
 func (m *Memory) Put(path, value string) (rev int64) {
 	m.withLock(func(now cluster.Instant) {
 		m.state.put(path, []byte(value), 0)
@@ -195,7 +196,7 @@ func (m *Memory) Put(path, value string) (rev int64) {
 	return rev
 }
 
-// Delete deletes a key and tells whether it was there.
+// Delete deletes a key and reports whether it existed.
 func (m *Memory) Delete(path string) (existed bool) {
 	m.withLock(func(now cluster.Instant) {
 		_, existed = m.state.records[path]
@@ -205,13 +206,13 @@ func (m *Memory) Delete(path string) (existed bool) {
 	return existed
 }
 
-// Get returns the record of a key and whether it exists. Its Value is not to be modified.
+// Get returns the record of a key and whether it exists. The caller must not modify its Value.
 func (m *Memory) Get(path string) (record cluster.Record, ok bool) {
 	m.withLock(func(cluster.Instant) { record, ok = m.state.records[path] })
 	return record, ok
 }
 
-// List returns the records whose paths begin with prefix, by path. Their Values are not to be modified.
+// List returns the records whose paths begin with prefix, sorted by path. The caller must not modify their Values.
 func (m *Memory) List(prefix string) (records []cluster.Record) {
 	listing, _ := m.ListAt(prefix, 0) // the current revision always exists
 	return listing.Records
@@ -231,20 +232,20 @@ func (m *Memory) ListAt(prefix string, rev int64) (listing cluster.Batch, err er
 	return listing, err
 }
 
-// Rev is the store's revision.
+// Rev returns the store's revision.
 func (m *Memory) Rev() (rev int64) {
 	m.withLock(func(cluster.Instant) { rev = m.state.rev })
 	return rev
 }
 
-// Leases returns the leases that exist, by id.
+// Leases returns the sorted ids of all leases.
 func (m *Memory) Leases() (ids []cluster.LeaseID) {
 	m.withLock(func(cluster.Instant) { ids = slices.Sorted(maps.Keys(m.state.leases)) })
 	return ids
 }
 
-// TimeToLive returns how long the store would go on to keep a lease that nobody renews any more, and whether it
-// exists. While the leader stands still that may be negative.
+// TimeToLive returns the remaining TTL of a lease, and whether it exists. The TTL may be negative while the leader is
+// stalled.
 func (m *Memory) TimeToLive(id cluster.LeaseID) (left time.Duration, exists bool) {
 	m.withLock(func(now cluster.Instant) {
 		if l := m.state.leases[id]; l != nil {
@@ -254,7 +255,7 @@ func (m *Memory) TimeToLive(id cluster.LeaseID) (left time.Duration, exists bool
 	return left, exists
 }
 
-// RevokeLease ends a lease, deletes its keys in one revision and tells whether it existed.
+// RevokeLease revokes a lease, deletes its keys in one revision and reports whether it existed.
 func (m *Memory) RevokeLease(id cluster.LeaseID) (existed bool) {
 	m.withLock(func(now cluster.Instant) {
 		existed = m.state.leases[id] != nil
@@ -263,7 +264,7 @@ func (m *Memory) RevokeLease(id cluster.LeaseID) (existed bool) {
 	return existed
 }
 
-// Compact drops the history. Whoever follows and has not been told everything yet has to list again.
+// Compact discards the history. Followers that lag behind must list again.
 func (m *Memory) Compact() {
 	m.withLock(func(cluster.Instant) {
 		m.state.compact()
@@ -278,7 +279,7 @@ type Snapshot struct {
 	leases  map[cluster.LeaseID]time.Duration
 }
 
-// Snapshot copies what the store holds.
+// Snapshot returns a copy of the store's keys and leases.
 func (m *Memory) Snapshot() Snapshot {
 	var s Snapshot
 	m.withLock(func(cluster.Instant) {
@@ -290,9 +291,9 @@ func (m *Memory) Snapshot() Snapshot {
 	return s
 }
 
-// Restore replaces what the store holds by a snapshot, as an operator does after a disaster: the revision goes
-// back, and leases that were long gone return with their whole TTL. Every client is answered ErrRestored until it
-// follows anew; what it asks for meanwhile is done all the same, as etcd doesn't know what a client has seen.
+// Restore replaces the store's contents with a snapshot, as in a disaster recovery. The revision goes back, and deleted
+// leases return with their whole TTL. Every client gets ErrRestored until it calls Follow again. Its requests are still
+// executed meanwhile, because etcd doesn't know which revisions a client has seen.
 func (m *Memory) Restore(s Snapshot) {
 	m.withLock(func(now cluster.Instant) {
 		m.generation++
@@ -312,10 +313,10 @@ func (m *Memory) Restore(s Snapshot) {
 	})
 }
 
-// never is later than everything.
+// never is an instant later than all others.
 const never = cluster.Instant(math.MaxInt64)
 
-// eventQueue is what will happen in the store, by time and, at the same time, in the order in which it was scheduled.
+// eventQueue is a min-heap of the store's scheduled events, ordered by time and then by the order of scheduling.
 type eventQueue struct {
 	events []event
 	count  int
@@ -332,7 +333,7 @@ func (a *eventQueue) add(due cluster.Instant, do func(at cluster.Instant)) {
 	heap.Push(a, event{due: due, seq: a.count, do: do})
 }
 
-// nextDue tells when the first item is due.
+// nextDue returns when the first event is due, or never if there is none.
 func (a *eventQueue) nextDue() cluster.Instant {
 	if len(a.events) == 0 {
 		return never
@@ -342,7 +343,7 @@ func (a *eventQueue) nextDue() cluster.Instant {
 
 func (a *eventQueue) popNext() event { return heap.Pop(a).(event) }
 
-// Len, Less, Swap, Push and Pop are for package heap.
+// Len, Less, Swap, Push and Pop implement heap.Interface.
 func (a *eventQueue) Len() int { return len(a.events) }
 
 func (a *eventQueue) Less(i, j int) bool {
@@ -356,7 +357,7 @@ func (a *eventQueue) Push(x any) { a.events = append(a.events, x.(event)) }
 
 func (a *eventQueue) Pop() any {
 	last := a.events[len(a.events)-1]
-	a.events[len(a.events)-1] = event{} // what it closes over can be freed
+	a.events[len(a.events)-1] = event{} // lets the closure be collected
 	a.events = a.events[:len(a.events)-1]
 	return last
 }

@@ -17,7 +17,7 @@ func runInBubble(t *testing.T, test func(t *testing.T, m *Memory)) {
 	synctest.Test(t, func(t *testing.T) { test(t, NewMemory(1)) })
 }
 
-// shortContext is a context that ends after a second.
+// shortContext returns a context that ends after a second.
 func shortContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	t.Cleanup(cancel)
@@ -54,7 +54,7 @@ func TestOperatorReachesTheStoreDirectly(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: a revision for each request.
+// Confirmed to fail if every request creates a revision.
 func TestOnlyWritesMakeRevisions(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a, before := m.Client("a"), m.Rev()
@@ -74,7 +74,7 @@ func TestOnlyWritesMakeRevisions(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: Full ignored.
+// Confirmed to fail if Full is ignored.
 func TestFullStoreRefusesPutsAndGrants(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -98,7 +98,7 @@ func TestFullStoreRefusesPutsAndGrants(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: leases not compared.
+// Confirmed to fail if the ops' leases are not compared.
 func TestRequestsOnSeveralLeasesAreRefused(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -109,7 +109,7 @@ func TestRequestsOnSeveralLeasesAreRefused(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: leases not brought back; no ErrRestored from Follow, from calls.
+// Confirmed to fail if leases are not restored, or if Follow or other calls don't return ErrRestored.
 func TestRestoreBringsBackWhatWas(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
@@ -134,7 +134,7 @@ func TestRestoreBringsBackWhatWas(t *testing.T) {
 		}
 		mirror := startMirror(t, a, a.Clock)
 		mirror.waitUntil("list", func() bool { return true })
-		mustCommit(t, a, put(path(4), "", 0)) // following anew accepts the store
+		mustCommit(t, a, put(path(4), "", 0)) // a new Follow accepts the restored store
 		time.Sleep(5*time.Second - time.Millisecond)
 		if len(m.Leases()) != 1 {
 			t.Error("the lease that came back did not last its whole TTL")
@@ -146,7 +146,7 @@ func TestRestoreBringsBackWhatWas(t *testing.T) {
 	})
 }
 
-// paths lists the claims.
+// paths returns the paths of all claims.
 func paths(m *Memory) []string {
 	var found []string
 	for _, r := range m.List("claims/") {
@@ -155,7 +155,7 @@ func paths(m *Memory) []string {
 	return found
 }
 
-// Broken to see it fail: expiry at 0.8 of the TTL; every delay the longest.
+// Confirmed to fail if leases expire at 0.8 of the TTL, or every delay is the maximum.
 func TestLeasesOfANodeEndInAnyOrderAndNeverEarly(t *testing.T) {
 	const ttl, leases = 3 * time.Second, 3
 	orders := map[string]int{}
@@ -189,14 +189,14 @@ func TestLeasesOfANodeEndInAnyOrderAndNeverEarly(t *testing.T) {
 	}
 }
 
-// Broken to see it fail: a lease is refreshed though its TTL is over.
+// Confirmed to fail if an expired lease is refreshed.
 func TestRenewalOfAnExpiredLeaseWaitsForItsEnd(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay = Span{Min: 400 * time.Millisecond} })
 		a := m.Client("a")
 		id := grant(t, a, 2*time.Second)
 		time.Sleep(2100 * time.Millisecond)
-		mustCommit(t, a, put(path(1), "", id)) // as in etcd, the lease still takes keys
+		mustCommit(t, a, put(path(1), "", id)) // as in etcd, keys can still be attached to the lease
 		start := m.Now()
 		var got cluster.Ack
 		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, func(ack cluster.Ack) { got = ack }); err != nil {
@@ -211,7 +211,7 @@ func TestRenewalOfAnExpiredLeaseWaitsForItsEnd(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: the lease refreshed all the same.
+// Confirmed to fail if a false ack refreshes the lease.
 func TestFalseAck(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay, s.FalseAcks = Span{Min: 400 * time.Millisecond}, 1 })
@@ -232,7 +232,8 @@ func TestFalseAck(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: no extension; Election left out; no outage; what waited done as of when it was due.
+// Confirmed to fail without the extension, without Election, without the outage, or if delayed events run at their
+// original time.
 func TestLeaderChangeGivesEveryLeaseAnotherTTL(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay = Span{} })
@@ -258,7 +259,7 @@ func TestLeaderChangeGivesEveryLeaseAnotherTTL(t *testing.T) {
 	})
 }
 
-// Broken to see it fail: no stall.
+// Confirmed to fail if Stall has no effect.
 func TestStalledLeaderDoesNothingAndThenAll(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay = Span{} })

@@ -12,45 +12,44 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// state is what the store holds. It has no clock, no lock and no connection: every method is told when it
-// happens.
+// state is the store's data. It has no clock, lock or connections; its methods take the current time as an argument.
 type state struct {
 	rev       int64
 	records   map[string]cluster.Record
 	leases    map[cluster.LeaseID]*lease
 	history   []change
-	compacted int64 // history up to here is gone
+	compacted int64 // history up to this revision is discarded
 
-	writing []cluster.Record // of the revision being made
+	writing []cluster.Record // records of the revision being built
 	undo    []cluster.Record // the records that writing replaces
 }
 
-// lease is a lease and the keys that end with it.
+// lease is a lease and its attached keys.
 type lease struct {
 	id        cluster.LeaseID
 	ttl       time.Duration
-	expiresAt cluster.Instant // from here on it can't be renewed
-	removeAt  cluster.Instant // and here its keys go
+	expiresAt cluster.Instant // it can't be renewed after this time
+	removeAt  cluster.Instant // when its keys are deleted
 	paths     map[string]bool
 }
 
-// change is one revision.
+// change is one revision in the history.
 type change struct {
 	rev     int64
 	at      cluster.Instant
 	records []cluster.Record // written in the control range
-	undo    []cluster.Record // every written key as it was before
+	undo    []cluster.Record // the previous record of every written key
 }
 
 func newState() state {
 	return state{
-		rev:     1, // as an empty etcd
+		rev:     1, // as in an empty etcd
 		records: map[string]cluster.Record{},
 		leases:  map[cluster.LeaseID]*lease{},
 	}
 }
 
-// commit does what cluster.Store promises of Commit, all at one revision.
+// commit executes ops as specified by cluster.Store.Commit, at one revision.
 func (s *state) commit(at cluster.Instant, ops []cluster.Op) (cluster.Answer, error) {
 	holds := make([]bool, len(ops))
 	for i, op := range ops {
@@ -92,7 +91,7 @@ func guardPaths(guards []cluster.Guard) []string {
 	return paths
 }
 
-// read returns a record for each path; the caller fills in the revision at which an absent one was absent.
+// read returns a record for each path. The caller sets the revision of absent keys.
 func (s *state) read(paths []string) []cluster.Record {
 	var found []cluster.Record
 	for _, path := range paths {
@@ -115,7 +114,7 @@ func (s *state) write(op cluster.Op) {
 	}
 }
 
-// put, delete and end make one revision: the writes, then end.
+// put adds a write to the revision being built, which finishRevision completes.
 func (s *state) put(path string, value []byte, on cluster.LeaseID) {
 	s.detach(path)
 	if l := s.leases[on]; l != nil {
@@ -130,9 +129,10 @@ func (s *state) put(path string, value []byte, on cluster.LeaseID) {
 	s.writing = append(s.writing, r)
 }
 
+// delete adds a deletion to the revision being built.
 func (s *state) delete(path string) {
 	if _, ok := s.records[path]; !ok {
-		return // deleting what isn't there makes no revision
+		return // deleting an absent key creates no revision
 	}
 	s.detach(path)
 	s.undo = append(s.undo, s.records[path])
@@ -146,6 +146,7 @@ func (s *state) detach(path string) {
 	}
 }
 
+// finishRevision appends the pending writes to the history as a new revision, if there are any.
 func (s *state) finishRevision(at cluster.Instant) {
 	if len(s.writing) == 0 {
 		return
@@ -156,7 +157,7 @@ func (s *state) finishRevision(at cluster.Instant) {
 	s.writing, s.undo = nil, nil
 }
 
-// removeLease ends a lease and deletes its keys in one revision.
+// removeLease deletes a lease and its keys in one revision.
 func (s *state) removeLease(at cluster.Instant, l *lease) {
 	for _, path := range slices.Sorted(maps.Keys(l.paths)) {
 		s.delete(path)
@@ -176,7 +177,7 @@ func (s *state) compact() {
 	s.history = nil
 }
 
-// list returns the records whose paths pass as they were at rev, by path. rev must not be compacted.
+// list returns the records at rev whose paths match, sorted by path. rev must not be compacted.
 func (s *state) list(rev int64, match func(path string) bool) []cluster.Record {
 	records := map[string]cluster.Record{}
 	for path, r := range s.records {
@@ -218,21 +219,21 @@ func ceilSeconds(d time.Duration) time.Duration {
 	return (d + time.Second - 1).Truncate(time.Second)
 }
 
-// addLease starts a lease's life. Its end goes on the agenda once and is put off there as the lease is renewed.
+// addLease adds a lease to the store. Its expiry is scheduled once, and expire reschedules it after renewals.
 func (m *Memory) addLease(at cluster.Instant, l *lease) {
 	m.state.leases[l.id] = l
 	m.refresh(l, at)
 	m.events.add(l.removeAt, func(at cluster.Instant) { m.expire(at, l) })
 }
 
-// refresh gives a lease its whole TTL from an instant on. When its keys go after that is drawn anew, so that the leases
-// of one node, renewed together, end in any order.
+// refresh restarts the lease's TTL at from. It also picks a new random delay for the deletion of its keys, so that
+// leases that are renewed together expire in any order.
 func (m *Memory) refresh(l *lease, from cluster.Instant) {
 	l.expiresAt = from.Add(l.ttl)
 	l.removeAt = l.expiresAt.Add(m.settings.ExpiryDelay.draw(m.rng))
 }
 
-// expire ends a lease whose time has come, or looks again when it will have.
+// expire removes l if its removal time has come, and otherwise reschedules itself.
 func (m *Memory) expire(at cluster.Instant, l *lease) {
 	switch {
 	case m.state.leases[l.id] != l: // revoked, or the store was restored
@@ -243,29 +244,29 @@ func (m *Memory) expire(at cluster.Instant, l *lease) {
 	}
 }
 
-// renew answers with the TTL, 0 when the lease is gone. For one that has expired and whose keys are still there it
-// answers when to ask again: etcd too lets such a renewal wait until the lease is gone, or a new leader has given it
-// another life.
+// renew renews a lease and returns its TTL, or 0 if it doesn't exist. For an expired lease whose keys still exist, it
+// returns a time to retry at: etcd also blocks such a renewal until the lease is deleted or a new leader extends it.
 func (m *Memory) renew(at cluster.Instant, id cluster.LeaseID) (ttl time.Duration, retryAt cluster.Instant) {
 	l := m.state.leases[id]
 	switch {
 	case l == nil:
 		return 0, 0
 	case at < m.deposedUntil && m.rng.Float64() < m.settings.StaleAcks:
-		return l.ttl, 0 // which the present leader knows nothing of
+		return l.ttl, 0 // a deposed leader's ack, unknown to the current leader
 	case at < l.expiresAt:
 		m.refresh(l, at)
 		return l.ttl, 0
 	case m.rng.Float64() < m.settings.FalseAcks:
 		return l.ttl, 0
-	case at >= l.removeAt: // its end was drawn anew to be sooner than the agenda knows
+	case at >= l.removeAt: // refresh has picked a removal time earlier than the scheduled event
 		m.removeLease(at, l)
 		return 0, 0
 	}
 	return 0, l.removeAt
 }
 
-// silence tells how long ago leases were renewed, in whole seconds that each has left, as etcd does.
+// silence returns how long ago leases were renewed. Like etcd, it knows only each lease's remaining TTL in whole
+// seconds.
 func (m *Memory) silence(at cluster.Instant, ids []cluster.LeaseID) cluster.Silence {
 	s := cluster.Silence{Led: at.Sub(m.electedAt)}
 	for _, id := range ids {
@@ -286,13 +287,13 @@ func (m *Memory) revoke(at cluster.Instant, id cluster.LeaseID) {
 	}
 }
 
-// removeLease deletes a lease and its keys, which holds up the store for Settings.RevokeTime.
+// removeLease deletes a lease and its keys, which blocks the store for Settings.RevokeTime.
 func (m *Memory) removeLease(at cluster.Instant, l *lease) {
 	m.state.removeLease(at, l)
 	m.frozenUntil = max(m.frozenUntil, at.Add(m.settings.RevokeTime))
 }
 
-// commit checks what etcd refuses outright, then commits.
+// commit validates ops and then executes them.
 func (m *Memory) commit(at cluster.Instant, ops []cluster.Op) (cluster.Answer, error) {
 	if err := m.validateOps(ops); err != nil {
 		return cluster.Answer{}, fmt.Errorf("%w: %w", err, cluster.ErrRefused)
@@ -318,6 +319,7 @@ func estimateSize(ops []cluster.Op) (size int) {
 	return size
 }
 
+// validateOps returns an error if ops exceed a limit, write a path twice, use several leases or put into a full store.
 func (m *Memory) validateOps(ops []cluster.Op) error {
 	if size := estimateSize(ops); size > maxRequestBytes {
 		return fmt.Errorf("request is too large: it has %d bytes, and etcd's limit is %d", size, maxRequestBytes)
