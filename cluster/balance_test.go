@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// newLopsidedView is a cluster of a, b and c in which a holds everything, seen by a and at rest.
+// newLopsidedView returns a's view of a settled cluster of a, b and c in which a holds everything.
 func newLopsidedView(t *testing.T, resources int) (*world, *view, Instant) {
 	t.Helper()
 	w, v, now := newViewWithBids(t, resources)
@@ -23,7 +23,7 @@ func newLopsidedView(t *testing.T, resources int) (*world, *view, Instant) {
 
 func alwaysMovable(*slot) bool { return true }
 
-// A node gives no more than the receivers have given credit for, in all and in each call.
+// A node's hand-offs stay within the targets' credit, in total and in each call.
 func TestBalanceStaysWithinCredit(t *testing.T) {
 	w, v, now := newLopsidedView(t, 90)
 	for _, id := range []string{"b", "c"} {
@@ -41,7 +41,7 @@ func TestBalanceStaysWithinCredit(t *testing.T) {
 	}
 }
 
-// What was held longest moves first, and what has been moved stays for a while.
+// The longest-held resources move first, and moved resources stay for a cooldown.
 func TestBalanceTakesTheLongestHeld(t *testing.T) {
 	_, v, now := newLopsidedView(t, 9)
 	moves := v.planMoves(now, 0, alwaysMovable)
@@ -70,8 +70,8 @@ func TestBalanceTakesTheLongestHeld(t *testing.T) {
 	}
 }
 
-// While resources come and go nothing moves for a few percent, and nothing at all while more than a few are held by
-// nobody.
+// While resources are created and removed, an imbalance of a few percent is tolerated. Nothing moves while more than a
+// few are unheld.
 func TestBalanceWaits(t *testing.T) {
 	w, v, now := newViewWithBids(t, 300)
 	for i := range 300 {
@@ -99,7 +99,7 @@ func TestBalanceWaits(t *testing.T) {
 	}
 }
 
-// Nodes that can't all be given the same are evened out in pairs, as far as labels let them.
+// Nodes that are not interchangeable are balanced in pairs, as far as their labels allow.
 func TestBalanceInPairs(t *testing.T) {
 	w, now := newWorld(), Instant(time.Hour)
 	var views []*view

@@ -9,9 +9,9 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 )
 
-// BenchmarkNode is what a node costs with so many resources and a watch that lags by 20 ms, in processor time, with
-// that of the store and of the runners: until all run elsewhere after a death, half of them after a join and all after
-// a leave, and of a second in which nothing happens. It must grow no faster than the resources.
+// BenchmarkNode measures processor time, including that of the store and runners, with a watch that lags by 20 ms. It
+// covers failover after a death, rebalancing after a join, hand-off after a leave, and one idle second. The cost must
+// grow at most linearly with the resources.
 func BenchmarkNode(b *testing.B) {
 	for _, n := range []int{10_000, 100_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -55,14 +55,14 @@ func benchmarkNode(b *testing.B, n int) {
 	r.end(third)
 }
 
-// await waits until a node runs so many.
+// await waits until a node runs n resources.
 func (r *rig) await(node string, n int) {
 	for r.running(node) != n {
 		time.Sleep(5 * time.Millisecond)
 	}
 }
 
-// quit has a node leave at once.
+// quit makes a node leave immediately.
 func (n *rigNode) quit() {
 	close(n.abort)
 	n.leave()

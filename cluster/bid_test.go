@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// newViewWithBids is a view of node a in a cluster of a, b and c at rest, which has some resources to claim.
+// newViewWithBids returns a's view of a settled cluster of a, b and c with unclaimed resources.
 func newViewWithBids(t *testing.T, resources int) (*world, *view, Instant) {
 	t.Helper()
 	w, v, now := newWorld(), newView("a"), Instant(time.Hour)
@@ -22,7 +22,7 @@ func newViewWithBids(t *testing.T, resources int) (*world, *view, Instant) {
 	return w, v, now
 }
 
-// While the own watch stalls, others seem to claim nothing, which says nothing about them.
+// While a node's own watch stalls, it sees no claims by others, and must not conclude that they are late.
 func TestNobodySeemsLateWhileTheWatchStalls(t *testing.T) {
 	_, v, now := newViewWithBids(t, 30)
 	own := len(v.dueBids(now, 100))
@@ -36,7 +36,7 @@ func TestNobodySeemsLateWhileTheWatchStalls(t *testing.T) {
 	}
 }
 
-// What was asked for is not asked for again before the view has reached the answer.
+// A bid is not repeated until the view has reached the revision of its response.
 func TestNoBidTwice(t *testing.T) {
 	w, v, now := newViewWithBids(t, 30)
 	due := v.dueBids(now, 100)
@@ -54,14 +54,14 @@ func TestNoBidTwice(t *testing.T) {
 		t.Errorf("%d resources are asked for before the view has reached the answer", len(again))
 	}
 	w.feed(v, w.rev, 1, now)
-	v.targetsStale = false // what b did was a surprise, but is not the matter here
+	v.targetsStale = false // b's claim disagreed with the plan, which is irrelevant here
 	v.bids.settledAt = now
 	if again := v.dueBids(now, 100); len(again) != len(due)-1 {
 		t.Errorf("%d resources are asked for once the view has reached the answer, want %d", len(again), len(due)-1)
 	}
 }
 
-// The slowest answers of late say how long others may take.
+// The slowest recent responses determine when other nodes count as late.
 func TestLatenessFollowsAnswers(t *testing.T) {
 	_, v, now := newViewWithBids(t, 1)
 	answer := func(took, after time.Duration) time.Duration {
@@ -79,7 +79,7 @@ func TestLatenessFollowsAnswers(t *testing.T) {
 	}
 }
 
-// Nodes that keep joining can't put off all bids for ever.
+// A stream of joining nodes can't delay bids forever.
 func TestJoinsDontPutOffBidsForEver(t *testing.T) {
 	w, v, now := newViewWithBids(t, 3)
 	for i := range 20 {
@@ -96,7 +96,7 @@ func TestJoinsDontPutOffBidsForEver(t *testing.T) {
 	t.Error("nobody has planned for two seconds")
 }
 
-// The loop is told when time alone makes something due.
+// nextDue returns when work becomes due without any input.
 func TestNextBid(t *testing.T) {
 	w, v, now := newViewWithBids(t, 3)
 	w.claim("b", key(0))
@@ -119,8 +119,8 @@ func TestNextBid(t *testing.T) {
 	}
 }
 
-// What an answer tells of a claim is known at once, and what the watch brings later of older ones is no news; but
-// targets wait for the watch.
+// A claim in a response takes effect immediately, and older records from the watch are then ignored. Targets follow
+// only the watch.
 func TestAnswersComeAheadOfTheWatch(t *testing.T) {
 	w, v, now := newViewWithBids(t, 3)
 	k := key(0)

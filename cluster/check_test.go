@@ -15,8 +15,8 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 )
 
-// buggyRunner has a Check that panics on specs that say "panics", takes as long as their field "takes" says, and then
-// refuses those that say "wrong". It records the spec that was run last.
+// buggyRunner has a Check that panics on specs that contain "panics", sleeps for their field "takes", and then rejects
+// those that contain "wrong". It records the spec that was run last.
 type buggyRunner struct {
 	rigRunner
 	last *atomic.Value
@@ -122,7 +122,7 @@ func TestSpecsAreComparedExactly(t *testing.T) {
 	})
 }
 
-// strictRunner refuses specs that say "wrong", and those that say "stale" as what earlier versions let pass.
+// strictRunner rejects specs that contain "wrong", and rejects those that contain "stale" with an Overlooked error.
 type strictRunner struct{ rigRunner }
 
 type staleError struct{ error }
@@ -146,14 +146,14 @@ func strict(n *rigNode, cfg *cluster.Config) {
 	cfg.Runners["x"] = strictRunner{cfg.Runners["x"].(rigRunner)}
 }
 
-// status is what is noted of a resource.
+// status returns the status record of a resource.
 func (r *rig) status(key cluster.Key) (s cluster.Status) {
 	record, _ := r.memory.Get(cluster.StatusPath(key))
-	_ = json.Unmarshal(record.Value, &s) // nothing is noted while all is well
+	_ = json.Unmarshal(record.Value, &s) // a healthy resource has no record
 	return s
 }
 
-// The reason told is that of the newest spec, however often one that is wrong is put, and nothing is run for it.
+// The reported error is that of the newest spec, however many invalid ones are put, and none of them runs.
 func TestAMistakePutTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
@@ -175,7 +175,8 @@ func TestAMistakePutTwice(t *testing.T) {
 	})
 }
 
-// What earlier versions let pass runs on where it ran, and is refused when it is put, whoever holds it later.
+// A spec that only earlier versions accepted keeps running if it ran before. It is rejected if it is newly put, also by
+// later holders.
 func TestWhatRanRunsOnWithAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
@@ -208,7 +209,7 @@ func TestWhatRanRunsOnWithAWarning(t *testing.T) {
 	})
 }
 
-// Planning takes only what a kind would take: a field in another case is none, and files may be saved as people do.
+// Planning reads the same fields as a kind: names are case-sensitive, and common file encodings are handled.
 func TestSharedFieldsAreReadExactly(t *testing.T) {
 	for spec, want := range map[string]cluster.Shared{
 		`{"Paused":true,"WEIGHT":7,"Requires":1}`: {Weight: 1},
@@ -228,7 +229,7 @@ func TestSharedFieldsAreReadExactly(t *testing.T) {
 	}
 }
 
-// A node that takes over reads only those specs for which it had no room.
+// A node that takes over reads only the specs that didn't fit into its cache.
 func TestSpecsAreKeptForATakeover(t *testing.T) {
 	for size, unkept := range map[int]int64{100: 0, 1 << 20: 7} {
 		play(t, func(s *sim) {
@@ -257,7 +258,7 @@ func TestSpecsAreKeptForATakeover(t *testing.T) {
 	}
 }
 
-// What is removed before its claim is made never runs, though the watch tells of that only later.
+// A resource that is removed before it is claimed never runs, even if the watch delivers the removal later.
 func TestAKeptSpecMayBeStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)

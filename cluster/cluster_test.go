@@ -10,7 +10,7 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 )
 
-// formRunner tells, when it is asked, whether its claim may write a form.
+// formRunner reports on request whether its claim may write a storage format.
 type formRunner struct {
 	rigRunner
 	may chan func(string) bool
@@ -21,11 +21,11 @@ func (r formRunner) Run(ctx context.Context, c cluster.Claim) error {
 	return r.rigRunner.Run(ctx, c)
 }
 
-// oldNode is the key of a node of version 1.
+// oldNode is the record of a version 1 node.
 const oldNode = `{"term":7,"planners":[1,2],"kinds":["x"],"weight":100,"ttl":"8s","intake":{"lease":"70001","quota":1000},"life":{},"leaving":true}`
 
-// A new form is written while every node that is there says that it reads it: not while an old one is, whose key knows
-// no such field, nor by a node that has left and can't know who has come.
+// A new storage format is written only while every live node can read it. It is not written while an old node is
+// present, whose record has no such field, nor by a node that has left and can't know who has joined.
 func TestNewFormsWaitForOldNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -71,14 +71,14 @@ func TestNewFormsWaitForOldNodes(t *testing.T) {
 	})
 }
 
-// A claim made by hand, as in tests of runners, knows of no node that reads anything new.
+// A Claim constructed by hand, as in tests of runners, allows no new storage format.
 func TestClaimByHandWritesOldForms(t *testing.T) {
 	if c := (cluster.Claim{}); c.MayWrite("claim/2") {
 		t.Error("it may write a new form")
 	}
 }
 
-// A key is either refused or the one that its parts make.
+// A path is either rejected or equals the path built from its parsed parts.
 func FuzzKey(f *testing.F) {
 	f.Fuzz(func(t *testing.T, path string) {
 		place, err := cluster.ParsePath(path)
@@ -95,7 +95,7 @@ func FuzzKey(f *testing.F) {
 	})
 }
 
-// What is read of a spec for planning is within its bounds.
+// The shared fields that ReadShared accepts are within their bounds.
 func FuzzReadShared(f *testing.F) {
 	f.Fuzz(func(t *testing.T, spec []byte) {
 		if s, err := cluster.ReadShared(spec); err == nil && (s.Weight < 1 || s.Weight > cluster.MaxWeight) {
@@ -104,7 +104,7 @@ func FuzzReadShared(f *testing.F) {
 	})
 }
 
-// A duration is the same when it is written and read again.
+// A duration survives encoding and decoding.
 func FuzzDuration(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		var d, again cluster.Duration

@@ -10,7 +10,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// newLargeView is a view of many resources, held by fifty nodes.
+// newLargeView returns a view of many resources held by fifty nodes.
 func newLargeView(tb testing.TB, resources int) (*world, *view) {
 	tb.Helper()
 	w, v := newWorld(), newView("n0")
@@ -36,7 +36,7 @@ func newLargeView(tb testing.TB, resources int) (*world, *view) {
 	return w, v
 }
 
-// benchKey is a resource with an id of a usual length.
+// benchKey returns a key with an id of typical length.
 func benchKey(i int) Key { return Key{"websocket", fmt.Sprintf("customer-%09d", i)} }
 
 func (w *world) claimAt(k Key, node int, rev int64) Record {
@@ -44,7 +44,7 @@ func (w *world) claimAt(k Key, node int, rev int64) Record {
 	return Record{Path: ClaimPath(k), Value: fmt.Appendf(nil, `{"node":%q}`, id), Lease: w.terms[id].Lease(2), Rev: rev}
 }
 
-// A resource held elsewhere costs 400 bytes at most, key, maps and all.
+// A resource held elsewhere costs at most 400 bytes, including its key and map entries.
 func TestMemoryPerResource(t *testing.T) {
 	long.Only(t)
 	if got := bytesPerResource(t, 100_000); got > 400 {
@@ -73,8 +73,8 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
-// What an event costs doesn't grow with the resources there are; what the death of a node costs grows with what it
-// held, and a new plan with what is homeless.
+// The cost of an event doesn't grow with the number of resources. A node's death costs in proportion to its resources,
+// and a new plan to the unassigned ones.
 func BenchmarkFold(b *testing.B) {
 	for _, n := range []int{10_000, 100_000, 1_000_000} {
 		w, v := newLargeView(b, n)
@@ -100,7 +100,7 @@ func BenchmarkFold(b *testing.B) {
 	}
 }
 
-// benchView is a view of n resources to which things happen.
+// benchView is a view of n resources to which benchmarks apply events.
 type benchView struct {
 	w   *world
 	v   *view
@@ -119,7 +119,7 @@ func (c *benchView) fold(r Record) {
 	c.v.fold(Batch{Records: []Record{r}, Rev: r.Rev}, c.now, ignore)
 }
 
-// unusedKey names a resource that is not there, each time in another place among the others.
+// unusedKey returns a key that doesn't exist, at a different position in key order for each i.
 func (c *benchView) unusedKey(i int) Key {
 	k := benchKey(i * 7919 % c.n)
 	k.ID += "-more"
@@ -145,7 +145,7 @@ func (c *benchView) claim(b *testing.B) {
 		k := c.unusedKey(i)
 		c.fold(c.w.claimAt(k, 7, 0))
 		c.fold(Record{Path: ClaimPath(k), Deleted: true})
-		c.now = c.now.Add(time.Minute) // nothing rests, as after the death of a node
+		c.now = c.now.Add(time.Minute) // no cooldown, as after the death of a node
 		c.v.endCooldowns(c.now)
 	})
 }
@@ -191,7 +191,7 @@ func (c *benchView) replan(b *testing.B) {
 	for i := range 50 {
 		c.fold(Record{Path: NodePath(fmt.Sprintf("n%d", i)), Deleted: true})
 	}
-	for i := range 50 { // and under new terms, so that nothing is held
+	for i := range 50 { // under new terms, so that nothing is held
 		node := c.w.node(fmt.Sprintf("n%d", i))
 		node.Term += 100
 		c.fold(c.w.record(node))
@@ -203,7 +203,7 @@ func (c *benchView) replan(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(c.n), "ns/slot")
 }
 
-// record is a node's key with what it says of itself now.
+// record returns the record of a node's key with the value n.
 func (w *world) record(n Node) Record {
 	text, err := json.Marshal(n)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// What doc.go names as file.go:function is there.
+// Every file.go:function that doc.go names exists.
 func TestDocNamesWhatExists(t *testing.T) {
 	text, err := os.ReadFile("doc.go")
 	if err != nil {
@@ -38,7 +38,7 @@ func TestDocNamesWhatExists(t *testing.T) {
 	}
 }
 
-// A reader of doc.go has heard of every file.
+// doc.go names every source file.
 func TestDocNamesEveryFile(t *testing.T) {
 	text, err := os.ReadFile("doc.go")
 	if err != nil {

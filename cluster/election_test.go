@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// pauseLeader has the store elect a new leader. resume does what etcd's old leader does after a long pause: it revokes
+// pauseLeader makes the store elect a new leader. resume acts as etcd's old leader does after a long pause: it revokes
 // all leases that it knows.
 func pauseLeader(memory *clustertest.Memory) (resume func()) {
 	known := memory.Leases()
@@ -71,8 +71,8 @@ func loseAnswers(w *faultyStore) (heal func()) {
 	return func() { w.set(func() { w.commit = nil }) }
 }
 
-// electTwice has two leaders in a row pause and resume, with a fault after each election. The fault ends
-// shortly before the leader resumes, so the move succeeds only if it is retried promptly.
+// electTwice makes two leaders in a row pause and resume, with a fault after each election. The fault ends shortly
+// before the leader resumes, so the move succeeds only if it is retried promptly.
 func electTwice(memory *clustertest.Memory, fault func() (heal func()), resumed func(resume func())) {
 	for range 2 {
 		heal, resume := fault(), pauseLeader(memory)
@@ -98,7 +98,7 @@ func TestResumedLeaderRunsNothingTwice(t *testing.T) {
 				s.start("b")
 				time.Sleep(10 * time.Second)
 				electTwice(s.memory, func() func() { return fault(&w) }, func(resume func()) {
-					a.client.Cut(true) // so that its runners go on
+					a.client.Cut(true) // so that its runners continue
 					s.checker.editClaims(func() []cluster.Key {
 						resume()
 						return slices.Collect(maps.Keys(s.specs))

@@ -11,14 +11,14 @@ import (
 	"time"
 )
 
-// chaos makes random but possible changes in a world, as nodes, users and operators would.
+// chaos makes random but valid changes in a world, as nodes, users and operators would.
 type chaos struct {
 	*world
 	rng *rand.Rand
-	v   *view // sees everything at once; the events are chosen by it
+	v   *view // is always up to date, and is used to choose events
 	now Instant
 
-	validSpecsOnly bool // no spec gets bad: nobody who lists later knows what was last good
+	validSpecsOnly bool // a later listing can't know the last valid spec
 }
 
 func newChaos(seed uint64) *chaos {
@@ -29,7 +29,7 @@ func (c *chaos) someNode() string { return fmt.Sprintf("n%d", c.rng.IntN(6)) }
 
 func (c *chaos) someKey() Key { return key(c.rng.IntN(60)) }
 
-// step makes one change, of one revision or a few.
+// step makes one random change, of one or a few revisions.
 func (c *chaos) step() {
 	node, k := c.someNode(), c.someKey()
 	p, s := c.v.peer(node), c.v.slots[k]
@@ -54,11 +54,11 @@ func (c *chaos) step() {
 		c.remove(ResourcePath(k))
 	case n < 56 && s != nil && s.holder != nil:
 		c.remove(ClaimPath(k))
-	case n < 60 && p != nil: // anybody may claim anything
+	case n < 60 && p != nil: // any node may claim any resource
 		c.claim(node, k)
 	case n < 64 && p != nil && s != nil && s.holder != nil:
 		c.handOff(k, node)
-	case n < 72: // leases of the dead end, many at once and in any order
+	case n < 72: // leases of dead nodes expire, several together and in any order
 		for _, p := range c.v.terms {
 			if !p.isPresent() {
 				c.expire(p)
@@ -91,7 +91,7 @@ func (c *chaos) spec() map[string]any {
 	return s
 }
 
-// expire deletes some of what a dead node still has claims on, in one revision.
+// expire deletes some of a dead node's claims, in one revision.
 func (c *chaos) expire(p *peer) {
 	var paths []string
 	for s := range p.held.all() {
@@ -103,10 +103,10 @@ func (c *chaos) expire(p *peer) {
 	c.remove(paths...)
 }
 
-// follow lets the view that sees everything catch up.
+// follow brings c.v up to date.
 func (c *chaos) follow() { c.feed(c.v, c.rev, 1, c.now) }
 
-// advanceClock lets some time pass.
+// advanceClock lets some time pass for the given views.
 func (c *chaos) advanceClock(views ...*view) {
 	c.now = c.now.Add(time.Duration(c.rng.IntN(300)) * time.Millisecond)
 	for _, v := range views {
@@ -118,8 +118,8 @@ func (c *chaos) start() {
 	c.listTo(c.v, 10, c.now)
 }
 
-// Loads, lists and counters are what can be worked out from the slots alone, after every event; every target may have
-// its resource, and there is none only when nobody has room.
+// After every event, loads, lists and counters match a recomputation from the slots. Every target is eligible, and a
+// slot lacks one only if no node has capacity.
 func TestFoldKeepsItsBooks(t *testing.T) {
 	for seed := range uint64(60) {
 		c := newChaos(seed)
@@ -137,7 +137,7 @@ func TestFoldKeepsItsBooks(t *testing.T) {
 	}
 }
 
-// All who fold the same events agree on every target, however the events were put into batches.
+// Views that fold the same events agree on every target, regardless of batching.
 func TestTargetsDontDependOnBatches(t *testing.T) {
 	for seed := range uint64(60) {
 		c := newChaos(seed)
@@ -162,7 +162,7 @@ func TestTargetsDontDependOnBatches(t *testing.T) {
 	}
 }
 
-// A node lists, then registers: from the plan that all make after its join, it wants the same as all others.
+// A node lists and then registers. After the replan that follows its join, it has the same targets as all others.
 func TestNewcomerAgrees(t *testing.T) {
 	for seed := range uint64(60) {
 		c := newChaos(seed)
@@ -179,7 +179,7 @@ func TestNewcomerAgrees(t *testing.T) {
 		c.join(Node{ID: "late"})
 		c.feed(c.v, c.rev, 1, c.now)
 		c.feed(late, c.rev, 1, c.now)
-		// What rests, and since when, a listing can't tell; it makes no difference to the targets.
+		// A listing doesn't show cooldowns, but they don't affect targets.
 		c.v.targetsStale, late.targetsStale = true, true
 		c.v.replan(c.now)
 		late.replan(c.now)
@@ -191,14 +191,14 @@ func TestNewcomerAgrees(t *testing.T) {
 	}
 }
 
-// A listing, be it again, over what is known, or in the midst of events, leads to the state that the events lead to.
+// A repeated listing, even one interleaved with events, leads to the same state as the events.
 func TestListingAgain(t *testing.T) {
 	for seed := range uint64(60) {
 		c := newChaos(seed)
 		c.start()
 		missed := newView("n1")
 		for round := range 30 {
-			if round%3 == 0 { // broken off after a page
+			if round%3 == 0 { // interrupted after one page
 				some := slices.SortedFunc(maps.Values(c.keys), func(a, b Record) int { return cmp.Compare(a.Path, b.Path) })
 				missed.fold(Batch{Records: some[:len(some)/2], Rev: c.rev, Listing: true}, c.now, ignore)
 			}
@@ -211,7 +211,7 @@ func TestListingAgain(t *testing.T) {
 			for k, s := range c.v.slots {
 				o := missed.slots[k]
 				if c.v.unusable[ResourcePath(k)].rev != 0 {
-					continue // each goes by the last good spec that it has seen
+					continue // each view uses the last valid spec that it has seen
 				}
 				if (s.exists() || s.holder != nil) && (o == nil || o.rev != s.rev || o.lease != s.lease || o.isUnassigned() != s.isUnassigned()) {
 					t.Fatalf("seed %d: %s is %+v after listing, %+v after all events", seed, k, o, s)
@@ -224,8 +224,8 @@ func TestListingAgain(t *testing.T) {
 	}
 }
 
-// A released claim that its holder took up again, and that an operator deleted then, both between two listings: whoever
-// saw only the release must wait as for any deletion by hand, for the holder may run it.
+// Between two listings, a holder takes back a released claim and an operator then deletes it. A node that saw only the
+// release must wait as for any manual deletion, because the holder may still run the resource.
 func TestReleasedThenListed(t *testing.T) {
 	w := newWorld()
 	w.join(Node{ID: "a", Weight: 1, Kinds: []string{"x"}})
@@ -241,7 +241,7 @@ func TestReleasedThenListed(t *testing.T) {
 	if !v.released[v.slots[key(0)]] {
 		t.Fatal("not told of the release")
 	}
-	w.put(ClaimPath(key(0)), ClaimValue{Node: "a"}, lease) // the answer was lost, and it is wanted again: a runs it
+	w.put(ClaimPath(key(0)), ClaimValue{Node: "a"}, lease) // the response was lost and the resource resumed, so a runs it
 	w.remove(ClaimPath(key(0)))                            // an operator
 	w.listTo(v, 100, 3)                                    // the watch was compacted
 	s := v.slots[key(0)]
@@ -250,8 +250,8 @@ func TestReleasedThenListed(t *testing.T) {
 	}
 }
 
-// Numbers that make no sense, written by hand, are refused by name and hurt nobody else: a node that has them is as
-// good as gone, a resource that has them waits and says why.
+// Invalid hand-written numbers are rejected with a specific error and affect nothing else. Such a node counts as gone,
+// and such a resource stays pending with a reason.
 func TestSenselessNumbers(t *testing.T) {
 	for _, weight := range []string{"0", "-1", "NaN", "1e308", "1001", `"3"`, "9223372036854775807", "0.5"} {
 		w, v, now := newViewWithBids(t, 6)
@@ -275,7 +275,8 @@ func TestSenselessNumbers(t *testing.T) {
 	}
 }
 
-// A node without room is given nothing, odd zones are zones like others, and nodes of any TTL are planned for alike.
+// A node without capacity receives nothing, unusual zone names work like others, and a node's TTL doesn't affect the
+// plan.
 func TestOddNodes(t *testing.T) {
 	w, now, none := newWorld(), Instant(time.Hour), int64(0)
 	v := newView("")

@@ -185,7 +185,7 @@ func (u *usedMarker) onRead(key Record) {
 }
 
 // recordUse creates UsedPath once this node has claimed its first resources. It waits until no bid is left, so that the
-// nodes of a new cluster, which start together, report no gap for what they claim first.
+// nodes of a new cluster, which start together, report no gap for their first claims.
 func (l *Loop) recordUse(now Instant) {
 	if l.used.recorded || len(l.holds) == 0 || len(l.pendingBids) > 0 || l.view.peer(l.cfg.Self.ID).toClaim.n > 0 || now < l.requestRetryAt {
 		return

@@ -16,7 +16,7 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 )
 
-// gapRig is a rig whose runners record what each run was told about the run before it.
+// gapRig is a rig whose runners record what each Claim reports about the previous run.
 type gapRig struct {
 	*rig
 	nodes []*rigNode
@@ -33,7 +33,7 @@ type gapStart struct {
 
 const gapResources = 6
 
-// playGaps runs a scenario on a rig with some resources, and ends its nodes.
+// playGaps runs a scenario on a rig with some resources, and then stops its nodes.
 func playGaps(t *testing.T, scenario func(*gapRig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -71,7 +71,7 @@ func cut(off bool, nodes ...*rigNode) {
 	}
 }
 
-// firstStartsAfter returns, of each resource that was started after a moment, the first such start.
+// firstStartsAfter returns each resource's first start after moment.
 func (g *gapRig) firstStartsAfter(moment time.Time, want int) (first []gapStart) {
 	g.t.Helper()
 	g.mu.Lock()
@@ -87,7 +87,7 @@ func (g *gapRig) firstStartsAfter(moment time.Time, want int) (first []gapStart)
 	return first
 }
 
-// expectGaps checks that so many resources were told of a gap that begins before a moment, by early at most.
+// expectGaps checks that want resources got a gap that begins before moment, by at most early.
 func (g *gapRig) expectGaps(moment time.Time, want int, early time.Duration) {
 	g.t.Helper()
 	for _, s := range g.firstStartsAfter(moment, want) {
@@ -141,7 +141,7 @@ func TestGapAfterTheStoreWasDown(t *testing.T) {
 	})
 }
 
-// A node stops its runners and then reaches the store again before anybody has taken it for lost.
+// A node stops its runners and then reaches the store again before any peer has found it lost.
 func TestGapAfterANodeHasFencedItself(t *testing.T) {
 	playGaps(t, func(g *gapRig) {
 		nodes := g.join("a", "b")
@@ -154,7 +154,7 @@ func TestGapAfterANodeHasFencedItself(t *testing.T) {
 	})
 }
 
-// The new leader extends the lost node's leases, so their expiry says nothing about its last renewal.
+// The new leader extends the lost node's leases, so their expiry doesn't reveal its last renewal.
 func TestGapAfterAMachineWasLostWithTheLeader(t *testing.T) {
 	playGaps(t, func(g *gapRig) {
 		nodes := g.join("a", "b")
@@ -183,7 +183,7 @@ func TestGapAfterARestartOfAllNodes(t *testing.T) {
 	})
 }
 
-// The answer to a bid is lost, and its claim shows up after the bid was forgotten.
+// The response to a bid is lost, and its claim appears after the bid was forgotten.
 func TestGapOfAnAdoptedClaim(t *testing.T) {
 	playGaps(t, func(g *gapRig) {
 		lost, w := g.join("a")[0], &faultyStore{}
@@ -224,7 +224,7 @@ func TestGapAfterAPauseBeginsWhenTheRunWasComplete(t *testing.T) {
 	})
 }
 
-// claimOf returns the value of a claim as it is, and as it is read.
+// claimOf returns the raw and the decoded value of a claim.
 func (r *rig) claimOf(key cluster.Key) (text string, v cluster.ClaimValue) {
 	r.t.Helper()
 	record, _ := r.memory.Get(cluster.ClaimPath(key))
@@ -234,7 +234,7 @@ func (r *rig) claimOf(key cluster.Key) (text string, v cluster.ClaimValue) {
 	return string(record.Value), v
 }
 
-// Every claim tells since when its node has the resource, why, and for how long nobody ran it.
+// Every claim records since when its node has held the resource, why, and the preceding downtime.
 func TestClaimsTellHowTheyCame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -280,7 +280,7 @@ func TestClaimsTellHowTheyCame(t *testing.T) {
 	})
 }
 
-// Beside a node of version 1 claims are as they were in it.
+// While a version 1 node is present, claims use the version 1 format.
 func TestClaimsBesideAnOldNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -294,8 +294,8 @@ func TestClaimsBesideAnOldNode(t *testing.T) {
 	})
 }
 
-// measureTakeover has a node lose what it holds, and returns for how long nobody ran that, and for how long by the next
-// holder. With revoke somebody revokes its leases at once.
+// measureTakeover makes a node lose its resource, and returns the true downtime and the one that the next holder
+// reports. With revoke, the node's leases are revoked immediately.
 func measureTakeover(t *testing.T, revoke bool, slack time.Duration) (truly, told time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -328,8 +328,8 @@ func measureTakeover(t *testing.T, revoke bool, slack time.Duration) (truly, tol
 	return truly, told
 }
 
-// Nobody can know when a lost machine ended, but the store knows when its leases were renewed: a TTL before the first
-// of them ran out, if nobody has asked before.
+// The time at which a machine was lost is unknown, but the store knows its last renewal: without an earlier poll, one
+// TTL before its first lease expired.
 func TestGapAfterALostMachine(t *testing.T) {
 	for slack, least := range map[time.Duration]time.Duration{0: 4 * time.Second, -1: 7 * time.Second} {
 		truly, told := measureTakeover(t, false, slack)
@@ -339,7 +339,7 @@ func TestGapAfterALostMachine(t *testing.T) {
 	}
 }
 
-// Leases that are revoked without a note may belong to a process that ended long before.
+// Leases that are revoked without an Over record may belong to a process that exited long before.
 func TestGapAfterARevocation(t *testing.T) {
 	truly, told := measureTakeover(t, true, 0)
 	if truly > 100*time.Millisecond || told < 8*time.Second || told > 9*time.Second {
@@ -347,7 +347,7 @@ func TestGapAfterARevocation(t *testing.T) {
 	}
 }
 
-// A runner is told how its claim came and when the resource was last run, so that it can tell what it has missed.
+// A runner learns how its claim was obtained and when the resource last ran, so that it can report its gap.
 func TestLastRun(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -372,7 +372,7 @@ func TestLastRun(t *testing.T) {
 		}
 		follows(cluster.ChangeRenewed, time.Now(), func() { s.put(key, `{"other":1}`) })
 		s.start("b")
-		time.Sleep(5 * time.Second) // until it knows what there is
+		time.Sleep(5 * time.Second) // until it has listed the store
 		follows(cluster.ChangeHandOff, time.Now(), func() { s.shutdown("a") })
 		s.start("c")
 		time.Sleep(5 * time.Second)
@@ -380,7 +380,7 @@ func TestLastRun(t *testing.T) {
 	})
 }
 
-// receiver runs resources that have passed on what came in until some time before they end.
+// receiver is a runner that reports a Complete time some time before it stops.
 type receiver struct {
 	complete time.Time
 	began    chan time.Time // LastRun of each run
@@ -395,7 +395,7 @@ func (r *receiver) Run(ctx context.Context, c cluster.Claim) error {
 	return context.Cause(ctx)
 }
 
-// A runner that says until when it was complete has that told to the next, be it here or on another node.
+// A runner's Complete time becomes the next run's LastRun, on the same node or another.
 func TestLastRunIsUntilWhenItWasComplete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -412,7 +412,7 @@ func TestLastRunIsUntilWhenItWasComplete(t *testing.T) {
 			t.Errorf("after a change it was complete until %s, want %s", last, runner.complete)
 		}
 		time.Sleep(5 * time.Second)
-		for _, node := range []string{"a", "b"} { // one of them has it
+		for _, node := range []string{"a", "b"} { // one of them holds it
 			r.memory.Put(cluster.CordonPath(node), `{"drain":true}`)
 			time.Sleep(5 * time.Second)
 			r.memory.Delete(cluster.CordonPath(node))
@@ -424,7 +424,7 @@ func TestLastRunIsUntilWhenItWasComplete(t *testing.T) {
 	})
 }
 
-// pickyReceiver is a receiver that can't run some specs.
+// pickyReceiver is a receiver that fails on some specs.
 type pickyReceiver struct{ receiver }
 
 func (*pickyReceiver) Check(json.RawMessage) error { return nil }
@@ -436,8 +436,7 @@ func (r *pickyReceiver) Run(ctx context.Context, c cluster.Claim) error {
 	return r.receiver.Run(ctx, c)
 }
 
-// Between two runs that receive is one that can't: the next is told until when the first was complete, as nothing was
-// received since.
+// If a run that receives nothing lies between two others, the third still gets the Complete time of the first.
 func TestARunThatReceivesNothingHidesNoGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -455,7 +454,7 @@ func TestARunThatReceivesNothingHidesNoGap(t *testing.T) {
 	})
 }
 
-// connectingRunner is a runner that says when it is open.
+// connectingRunner is an Opener that reports when it is connected.
 type connectingRunner struct{ cluster.Runner }
 
 func (connectingRunner) Opens(state string) bool { return state == "connected" }
@@ -465,7 +464,7 @@ func (r connectingRunner) Run(ctx context.Context, c cluster.Claim) error {
 	return r.Runner.Run(ctx, c)
 }
 
-// That resources are open at their new holder is told of all at once, and again when the answer was lost.
+// A new holder publishes all of its opened resources in one write, and repeats it if the response is lost.
 func TestOpenedIsTold(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {

@@ -18,16 +18,16 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 )
 
-// rig is a small cluster for one scenario: nodes that run the code that ships on a store in memory, in which what
-// they ask of the store is counted. Inside a synctest bubble, make it there.
+// rig is a small cluster for one scenario. Its nodes run the production code on an in-memory store, and their requests
+// are counted. A rig used in a synctest bubble must be created there.
 type rig struct {
 	t      testing.TB
 	memory *clustertest.Memory
 	group  sync.WaitGroup
 
 	mu   sync.Mutex
-	runs map[string]int // runs begun, by resource id; guarded by mu
-	live map[string]int // runs going on, by node; guarded by mu
+	runs map[string]int // runs started, by resource id; guarded by mu
+	live map[string]int // active runs, by node; guarded by mu
 }
 
 // rigNode is one node of a rig.
@@ -39,7 +39,7 @@ type rigNode struct {
 	abort chan struct{}
 
 	refuse  func(op string) error // nil: nothing is refused
-	granted func()                // called before a granted lease is told of
+	granted func()                // called before a successful Grant returns
 
 	refuseRenewals atomic.Bool
 
@@ -57,8 +57,8 @@ func newRig(t testing.TB, resources int) *rig {
 
 func rigKey(i int) cluster.Key { return cluster.Key{Kind: "x", ID: fmt.Sprintf("r%d", i)} }
 
-// start starts a node, its connection as given and with a millisecond of latency at least, so that whoever asks again
-// and again takes time for it.
+// start starts a node on the given network. It adds a latency of at least a millisecond, so that a retry loop consumes
+// virtual time.
 func (r *rig) start(name string, network clustertest.Network, change ...func(*rigNode, *cluster.Config)) *rigNode {
 	n := &rigNode{
 		Client: r.memory.Client(name), name: name, abort: make(chan struct{}),
@@ -88,7 +88,7 @@ func (r *rig) start(name string, network clustertest.Network, change ...func(*ri
 	return n
 }
 
-// end has nodes leave at once and waits for the end of all.
+// end makes nodes leave immediately, and waits for all to stop.
 func (r *rig) end(nodes ...*rigNode) {
 	for _, n := range nodes {
 		n.quit()
@@ -102,7 +102,7 @@ func (r *rig) running(node string) int {
 	return r.live[node]
 }
 
-// callCount returns how often an operation was asked for since the last call.
+// callCount returns how often op was called since the last callCount.
 func (n *rigNode) callCount(op string) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -160,7 +160,7 @@ func (n *rigNode) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 	return n.Client.Follow(ctx, out)
 }
 
-// rigRunner runs resources that do nothing and stop at once; one whose spec says "broken" fails at once.
+// rigRunner's runs do nothing and stop immediately. They fail immediately if the spec contains "broken".
 type rigRunner struct {
 	rig  *rig
 	node string
@@ -185,8 +185,8 @@ func (r rigRunner) Run(ctx context.Context, c cluster.Claim) error {
 	return context.Cause(ctx)
 }
 
-// play acts one scene: a few nodes to which one thing happens that a simulation meets too seldom. What each scene
-// catches, when which rule is broken, is in test/mutants.
+// play runs one scenario: a few nodes and one event that the random simulation produces too rarely. test/mutants lists
+// which broken rule each scenario catches.
 func play(t *testing.T, scene func(s *sim)) { playSeed(t, 1, scene) }
 
 func playSeed(t *testing.T, seed uint64, scene func(s *sim)) {
@@ -198,24 +198,24 @@ func playSeed(t *testing.T, seed uint64, scene func(s *sim)) {
 	})
 }
 
-// faultyStore is a way to the store on which single requests are held up. Whatever is nil goes through.
+// faultyStore wraps a store to delay or fail single requests. Operations whose hook is nil pass through.
 type faultyStore struct {
 	cluster.Store
 	mu     sync.Mutex
-	commit func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) // guarded by mu, as are these
+	commit func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) // guarded by mu, as are the following hooks
 	grant  func(id cluster.LeaseID) error
 	revoke func(id cluster.LeaseID) error
-	renew  func(id cluster.LeaseID) bool // whether the renewal goes through
+	renew  func(id cluster.LeaseID) bool // reports whether the renewal passes
 }
 
 var errUnknown = errors.New("no answer: the outcome is unknown")
 
-// withFaultyStore puts a tamper between a node and the store.
+// withFaultyStore returns an option that puts w between a node and the store.
 func withFaultyStore(w *faultyStore) func(*cluster.Config) {
 	return func(cfg *cluster.Config) { w.Store, cfg.Store = cfg.Store, w }
 }
 
-// set changes what is held up.
+// set calls change with the hooks' mutex held.
 func (w *faultyStore) set(change func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -272,15 +272,15 @@ func (w *faultyStore) Renew(ctx context.Context, ids []cluster.LeaseID, ack func
 	return w.Store.Renew(ctx, kept, ack)
 }
 
-// intercept holds up the first request that has an op of the sort asked for, and answers that its outcome is unknown.
-// caught is closed then; deliver sends the request after all.
+// intercept holds back the first request with an op that matches which, and returns an unknown outcome to its caller.
+// It then closes caught. deliver sends the request to the store late.
 func (w *faultyStore) intercept(which func(cluster.Op) bool) (caught <-chan struct{}, deliver func()) {
 	var mu sync.Mutex
 	var held []cluster.Op
 	done := make(chan struct{})
 	w.set(func() {
 		w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
-			mu.Lock() // not while the store is asked: who waits for a mutex stops the clock
+			mu.Lock() // not held during the store call: waiting for a mutex stops the virtual clock
 			first := held == nil && slices.ContainsFunc(ops, which)
 			if first {
 				held = ops
@@ -297,14 +297,14 @@ func (w *faultyStore) intercept(which func(cluster.Op) bool) (caught <-chan stru
 		mu.Lock()
 		ops := held
 		mu.Unlock()
-		_, _ = w.Store.Commit(context.Background(), ops) // whoever sent it does not listen any more
+		_, _ = w.Store.Commit(context.Background(), ops) // the sender is no longer waiting
 	}
 }
 
-// leaseNumber is that of a lease among those of its term: 0 is the node lease.
+// leaseNumber returns the number of a lease within its term; 0 is the first node lease.
 func leaseNumber(id cluster.LeaseID) int { return int(id & 0xffff) }
 
-// Hand-offs say who they are from, bids whose the claim is to be, and releases delete it.
+// isHandOff reports whether op writes a claim that names the node it comes from.
 func isHandOff(op cluster.Op) bool {
 	var claim cluster.ClaimValue
 	return json.Unmarshal(op.Value, &claim) == nil && claim.From != ""
@@ -315,7 +315,7 @@ func isBid(op cluster.Op) bool {
 	return err == nil && place.Family == "claims" && !op.Delete && !isHandOff(op)
 }
 
-// isAnnouncement tells whether an op says that a claim is about to be released.
+// isAnnouncement reports whether op marks a claim as released.
 func isAnnouncement(op cluster.Op) bool { return released(op.Value) }
 
 func released(claim []byte) bool { return bytes.Contains(claim, []byte(`"released":true`)) }

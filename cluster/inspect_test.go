@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// What is told of a node as to a resource is what the plan goes by; what a drain would leave behind is what it leaves
-// behind, and asking changes nothing; and who looks on finds the moves that the nodes make.
+// A Snapshot agrees with the plan: on each node's eligibility, on the resources that a drain leaves behind, and on the
+// rebalancing moves. Querying it changes nothing.
 func TestSnapshotIsThePlan(t *testing.T) {
 	bound, moves := 0, 0
 	for seed := range uint64(40) {
@@ -42,8 +42,7 @@ func TestSnapshotIsThePlan(t *testing.T) {
 	}
 }
 
-// settleAll has all nodes there and willing, with other weights than before, and everything claimed and handed off that
-// waits for it.
+// settleAll makes all nodes present and uncordoned with new weights, and executes all pending claims and hand-offs.
 func (c *chaos) settleAll() {
 	for i := range 6 {
 		node := fmt.Sprintf("n%d", i)
@@ -65,7 +64,7 @@ func (c *chaos) settleAll() {
 	}
 }
 
-// newListedView returns the view of one who lists now.
+// newListedView returns the view of a node that lists now.
 func (c *chaos) newListedView(id string) *view {
 	v := newView(id)
 	c.listTo(v, 1000, c.now)
@@ -73,7 +72,7 @@ func (c *chaos) newListedView(id string) *view {
 	return v
 }
 
-// compareBound holds what a drain of a node is told to leave behind against what it does.
+// compareBound compares the resources that Bound predicts a drain to leave behind with those that it does.
 func compareBound(t *testing.T, c *chaos, node string) int {
 	t.Helper()
 	s := &Snapshot{view: c.newListedView(""), now: c.now}
@@ -99,7 +98,7 @@ func compareBound(t *testing.T, c *chaos, node string) int {
 	return n
 }
 
-// compareMoves holds the moves of a snapshot against those of each node.
+// compareMoves compares a snapshot's moves with those that each node computes.
 func compareMoves(t *testing.T, c *chaos) int {
 	t.Helper()
 	s := &Snapshot{view: c.newListedView(""), now: c.now}
@@ -110,7 +109,7 @@ func compareMoves(t *testing.T, c *chaos) int {
 	var want []Move
 	for _, p := range s.view.members {
 		v := c.newListedView(p.id)
-		v.balance.exactUntil = 0 // no node has joined lately
+		v.balance.exactUntil = 0 // no node has joined recently
 		for _, m := range v.planMoves(c.now.Add(quietPeriod), 0, func(*slot) bool { return true }) {
 			want = append(want, Move{Key: m.slot.key, Weight: int64(m.slot.weight), From: p.id, To: m.to.id, Why: moveReasons[m.cause]})
 		}
@@ -135,7 +134,7 @@ func compareMoves(t *testing.T, c *chaos) int {
 	return len(want)
 }
 
-// What gauges count without looking is what one finds who looks at everything.
+// The gauges, which don't visit each slot, match a full count.
 func TestGaugesCountWhatIsThere(t *testing.T) {
 	for seed := range uint64(20) {
 		c := newChaos(seed)
@@ -153,7 +152,7 @@ func TestGaugesCountWhatIsThere(t *testing.T) {
 					total++
 				}
 				p := c.v.pendingInfo(s, c.now, wall)
-				if p == nil || s.holder != nil { // what a dead node has claims on is counted in a lump
+				if p == nil || s.holder != nil { // a dead node's claims are counted together
 					continue
 				}
 				u := want[p.Reason]

@@ -51,7 +51,8 @@ var (
 )
 
 const (
-	// Lock waits releaseWait for its release, or releaseGrace once its context has ended. The release goes on after that.
+	// Lock waits for its release for up to releaseWait, or releaseGrace once its context has ended. The release then
+	// continues in the background.
 	releaseWait  = time.Second
 	releaseGrace = 100 * time.Millisecond
 	// tryTimeout bounds TryLock until it calls its function. It outlasts an election in etcd.

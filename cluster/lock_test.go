@@ -17,8 +17,8 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// pollRange returns a LockerConfig.Follow that lists the range again and again through client, as a watch does that
-// is always compacted.
+// pollRange returns a LockerConfig.Follow that lists the range repeatedly through client, like a watch that is always
+// compacted.
 func pollRange(memory *clustertest.Memory, client *clustertest.Client) func(context.Context, string, chan<- cluster.Batch) error {
 	return func(ctx context.Context, below string, out chan<- cluster.Batch) error {
 		for {
@@ -38,7 +38,7 @@ func pollRange(memory *clustertest.Memory, client *clustertest.Client) func(cont
 	}
 }
 
-// lockRig is processes that only take locks, on a store in memory.
+// lockRig runs processes that only take locks, on an in-memory store.
 type lockRig struct {
 	t      *testing.T
 	memory *clustertest.Memory
@@ -54,7 +54,7 @@ type lockProcess struct {
 	*clustertest.Client
 	name     string
 	exited   atomic.Pointer[time.Time]
-	deadline atomic.Int64 // that the supervisor was told last
+	deadline atomic.Int64 // the last one reported to the supervisor
 }
 
 func playLocks(t *testing.T, f func(r *lockRig)) {
@@ -82,8 +82,8 @@ func (r *lockRig) start(name string, change ...func(*cluster.LockerConfig)) *loc
 	return p
 }
 
-// hold has p take a lock in the background, keep it until it is lost or ctx ends, and then take stopping to return. It
-// returns a second later, with a channel for the error of Lock.
+// hold makes p take a lock in the background, hold it until it is lost or ctx ends, and then take stopping to return.
+// It returns a second later, with a channel for the error of Lock.
 func (r *lockRig) hold(ctx context.Context, p *lockProcess, lock string, stopping time.Duration) <-chan error {
 	result := make(chan error, 1)
 	r.calls.Go(func() {
@@ -117,7 +117,7 @@ func (r *lockRig) exit(lock string) {
 	delete(r.inside, lock)
 }
 
-// requireHolder checks who holds a lock after a while.
+// requireHolder waits for after, and then checks which process holds a lock.
 func (r *lockRig) requireHolder(after time.Duration, lock, want string) {
 	r.t.Helper()
 	time.Sleep(after)
@@ -201,7 +201,7 @@ func TestLockDeadlineIsTheHoldersAlone(t *testing.T) {
 	})
 }
 
-// lateCommits delivers each write a while after its caller has given up.
+// lateCommits delivers each write some time after its caller has timed out.
 type lateCommits struct {
 	cluster.Store
 	arriving *sync.WaitGroup
@@ -282,7 +282,7 @@ func TestLockReturnsWithItsContext(t *testing.T) {
 	}
 }
 
-// A key of 698f37b has no time, and its lease lives on after the release.
+// A key written by version 698f37b has no time, and its lease outlives the release.
 func TestLockHeldByAnEarlierVersion(t *testing.T) {
 	playLocks(t, func(r *lockRig) {
 		const path, shared = cluster.LocksRoot + "x/old", cluster.LeaseID(1 << 16)
@@ -308,7 +308,7 @@ func TestLockIsFreeOnlyAfterTheSlack(t *testing.T) {
 		stopped := r.hold(r.t.Context(), a, "x", time.Second-time.Millisecond)
 		r.hold(r.t.Context(), r.start("b"), "x", 0)
 		a.Cut(true)
-		<-stopped // 1.1 s after the function has returned, since the release gets no answer
+		<-stopped // 1.1 s after the function has returned, since the release gets no response
 		r.requireHolder(slack-1100*time.Millisecond, "x", "")
 		r.requireHolder(time.Minute, "x", "b")
 	})

@@ -81,6 +81,8 @@ func (c *Config) Validate() error {
 	return nil
 }
 
+// setDefaults replaces unset fields with their defaults, and unset callbacks with harmless ones. The default Exit
+// panics.
 func (c *Config) setDefaults() {
 	if c.Self.Weight == 0 {
 		c.Self.Weight = StandardWeight

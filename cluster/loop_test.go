@@ -26,7 +26,7 @@ func requireSteady(t *testing.T, limit time.Duration, what string, ok func() boo
 	}
 }
 
-// keepLock has p take a lock, and take it again whenever it is lost, until the test ends.
+// keepLock makes p take a lock, and take it again whenever it is lost, until the test ends.
 func (r *lockRig) keepLock(p *lockProcess, lock string) {
 	r.calls.Go(func() {
 		for ctx := r.t.Context(); ctx.Err() == nil; {
@@ -39,7 +39,7 @@ func (r *lockRig) keepLock(p *lockProcess, lock string) {
 	})
 }
 
-// An outage ends every term at once, on a disk that lets the store delete only three leases a second.
+// An outage ends all terms together, on a disk that lets the store delete only three leases a second.
 func TestRecoveryOnASlowDisk(t *testing.T) {
 	const ttl, resources = 6 * time.Second, 20
 	for name, c := range map[string]struct{ nodes, lockers, locks int }{
@@ -124,7 +124,8 @@ func TestBackoffIsResetByAStableTerm(t *testing.T) {
 	})
 }
 
-// The backoff belongs to the process, so it also limits a caller that gives up and calls again, and ends for it.
+// The backoff belongs to the process, so it also applies to a caller that times out and calls again, and eventually
+// ends for it.
 func TestLockBackoffOutlastsACall(t *testing.T) {
 	playLocks(t, func(r *lockRig) {
 		counted := &rigNode{Client: r.memory.Client("a"), calls: map[string]int{}}
@@ -140,7 +141,8 @@ func TestLockBackoffOutlastsACall(t *testing.T) {
 		for range 199 {
 			tryLock()
 		}
-		if grants := counted.callCount("grant"); grants > 3 { // two failures, and a call that had nearly timed out before it asked
+		// two failures, and a call that had nearly timed out before its request
+		if grants := counted.callCount("grant"); grants > 3 {
 			r.t.Errorf("%d leases were requested from a stalled store", grants)
 		}
 		requireSteady(r.t, 5*time.Second, "the lock is taken again", tryLock)

@@ -18,7 +18,7 @@ import (
 
 const drain = `{"drain":true}`
 
-// watch looks at the cluster, as an operator's command does, until so holds.
+// watch follows the cluster, as an operator's command does, until so returns true.
 func (s *sim) watch(what string, so func(*cluster.Snapshot) bool) {
 	s.t.Helper()
 	client := s.memory.Client("operator")
@@ -29,13 +29,13 @@ func (s *sim) watch(what string, so func(*cluster.Snapshot) bool) {
 	}
 }
 
-// drained tells whether a node holds nothing any more, and never will until it is uncordoned.
+// drained returns a predicate that is true once node has acknowledged its drain and holds nothing.
 func drained(node string) func(*cluster.Snapshot) bool {
 	return func(c *cluster.Snapshot) bool { return c.Drained(node) && len(c.Held(node)) == 0 }
 }
 
-// A drained node hands off each of its resources once, nobody moves anything else, it lives on, and has its part again
-// once uncordoned. In between it counts for nothing in what nodes share.
+// A drained node hands off each resource once and keeps running, and no other resource moves. It is excluded from the
+// shares until it is uncordoned, and then gets its share again.
 func TestDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, 1)
@@ -51,7 +51,7 @@ func TestDrain(t *testing.T) {
 		s.memory.Put(cluster.CordonPath("b"), drain)
 		s.watch("b is drained", drained("b"))
 		s.settle(10 * time.Second)
-		time.Sleep(time.Second) // for the last answers
+		time.Sleep(time.Second) // for the last responses
 		s.require(s.counts()["b"] == 0, "b still runs %d", s.counts()["b"])
 		s.require(s.checker.runs-runs == on, "%d runs began anew, want the %d of b", s.checker.runs-runs, on)
 		s.require(len(s.events("b", cluster.HandedOff)) == on, "b handed off %d, want %d", len(s.events("b", cluster.HandedOff)), on)
@@ -63,7 +63,7 @@ func TestDrain(t *testing.T) {
 		s.require(working() == 2, "%d nodes work beside a drained one, want 2", working())
 
 		s.memory.Delete(cluster.CordonPath("b"))
-		time.Sleep(40 * time.Second) // those that have just moved rest for a while
+		time.Sleep(40 * time.Second) // wait out the cooldown of moved resources
 		s.require(len(s.missing()) == 0, "%v", s.missing())
 		s.requireBalanced(names)
 		s.require(working() == 3, "%d nodes work, want 3", working())
@@ -71,8 +71,7 @@ func TestDrain(t *testing.T) {
 	})
 }
 
-// What nobody else can take runs on where it is, without a stop, until somebody can; until then the node counts as
-// working.
+// A resource that no other node can take keeps running until one can. Until then the drained node counts as working.
 func TestDrainOfTheLastNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, 2)
@@ -93,7 +92,7 @@ func TestDrainOfTheLastNode(t *testing.T) {
 	})
 }
 
-// A node that is uncordoned in the midst of its drain keeps what it has not begun to hand off.
+// A node that is uncordoned during its drain retains the resources whose hand-off has not begun.
 func TestDrainUndone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, 3)
@@ -114,8 +113,8 @@ func TestDrainUndone(t *testing.T) {
 	})
 }
 
-// Once a node has acknowledged a drain and holds nothing, nothing comes to it any more: neither by a bid of its own nor
-// by a hand-off that was on its way when the drain began.
+// Once a node has acknowledged a drain and holds nothing, it receives no resource, neither by its own bid nor by a
+// hand-off that was in flight when the drain began.
 func TestNothingComesAfterADrain(t *testing.T) {
 	for name, before := range map[string]func(*sim){
 		"a bid": func(s *sim) {
@@ -151,7 +150,7 @@ func TestNothingComesAfterADrain(t *testing.T) {
 				began := len(s.events("b", cluster.Started))
 				s.memory.Put(cluster.CordonPath("b"), drain)
 				s.watch("b is drained", drained("b"))
-				slow(s.nodes["b"], 200*time.Millisecond) // so that what comes is seen before it is handed on
+				slow(s.nodes["b"], 200*time.Millisecond) // so that an arriving claim is seen before it is handed on
 				stays := true
 				time.AfterFunc(5*time.Second, func() { s.memory.Delete(cluster.CordonPath("b")) })
 				s.watch("b is uncordoned", func(c *cluster.Snapshot) bool {
@@ -171,7 +170,7 @@ func slow(n *simNode, by time.Duration) {
 	n.network(clustertest.Network{Request: clustertest.Span{Min: by, Max: by}})
 }
 
-// moves returns how often each resource has begun to run on another process than before, from what the nodes have told.
+// moves returns how often each resource has started on another process than before, according to the nodes' events.
 func (s *sim) moves() map[cluster.Key]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -217,11 +216,12 @@ func total(counts map[cluster.Key]int) (n int) {
 	return n
 }
 
-// longestGap is how long a resource may be without a runner in a hand-off, stopping excluded: the last one has just
-// begun when its giver is gone.
+// longestGap is the maximum downtime in a hand-off, excluding the time to stop. The last hand-off has just begun when
+// the leaving node exits.
 const longestGap = 50 * time.Millisecond
 
-// requireGapsEnd requires that what has no runner now has one soon. Amid a balance something else may have none by then.
+// requireGapsEnd requires that each resource without a runner soon has one. During rebalancing, others may lack one by
+// then.
 func (s *sim) requireGapsEnd() {
 	s.t.Helper()
 	open := s.missing()
@@ -233,9 +233,8 @@ func (s *sim) requireGapsEnd() {
 	s.require(len(open) == 0, "after %v %d resources are not as they should be: %v", longestGap, len(open), open)
 }
 
-// Each of three nodes leaves and comes back in turn. What it holds must go somewhere, and comes back to it, whether the
-// next restart waits for that or not: no resource moves more than twice in all, and what all of them were without a
-// runner adds up to little.
+// Each of three nodes leaves and rejoins in turn. Its resources move away and return, whether or not the next restart
+// waits for that. No resource moves more than twice, and the total downtime is small.
 func TestRollingRestart(t *testing.T) {
 	long.Only(t)
 	for name, rest := range map[string]time.Duration{"at rest": 20 * time.Second, "at once": time.Second, "amid balance": 2100 * time.Millisecond} {
@@ -249,7 +248,7 @@ func rollingRestart(t *testing.T, seed uint64, rest time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, seed)
 		names := []string{"a", "b", "c"}
-		s.putAll(301) // one too many to come out even
+		s.putAll(301) // not divisible by three
 		for _, name := range names {
 			slow(s.start(name), 2*time.Millisecond)
 		}
@@ -287,7 +286,7 @@ func rollingRestart(t *testing.T, seed uint64, rest time.Duration) {
 	})
 }
 
-// moveRig is a rig that counts hand-offs, and whose resources fail where a rule says.
+// moveRig is a rig that counts hand-offs, and whose resources fail according to a configurable rule.
 type moveRig struct {
 	*rig
 	nodes []*rigNode
@@ -353,7 +352,7 @@ func (m *moveRig) putAll(keys []cluster.Key, spec string) {
 	}
 }
 
-// failOn has resources fail on some nodes if their specs name the host "down".
+// failOn makes resources fail on the given nodes if their specs name the host "down".
 func (m *moveRig) failOn(nodes string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -362,7 +361,7 @@ func (m *moveRig) failOn(nodes string) {
 	}
 }
 
-// movesAfter waits, and returns how many hand-offs there were in all, leaving out those of some resources.
+// movesAfter waits, and returns the total number of hand-offs, excluding those of the given resources.
 func (m *moveRig) movesAfter(wait time.Duration, except ...cluster.Key) (n int) {
 	time.Sleep(wait)
 	m.mu.Lock()
@@ -424,14 +423,14 @@ func TestASharedFailureCausesNoTrials(t *testing.T) {
 			}
 		}
 		time.Sleep(5 * time.Minute)
-		m.failOn("") // some resources recover at once, others after their backoff
+		m.failOn("") // some resources recover immediately, others after their backoff
 		if n := m.movesAfter(5 * time.Minute); n != 0 {
 			t.Errorf("%d moves", n)
 		}
 	})
 }
 
-// The other nodes fail in the same words, but at another host.
+// The other nodes fail with the same error text, but for another host.
 func TestTrialsDisplaceNoHealthyResource(t *testing.T) {
 	playMoves(t, func(m *moveRig) {
 		m.mu.Lock()

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// members makes peers that take everything.
+// members returns peers with the given weights that accept every resource.
 func members(weights ...int64) []*peer {
 	var ps []*peer
 	for i, w := range weights {
@@ -22,7 +22,7 @@ func members(weights ...int64) []*peer {
 	return ps
 }
 
-// randomPlan makes a class of slots and the nodes that may have them, loaded somehow.
+// randomPlan returns randomly loaded peers, and slots of one class for which they are candidates.
 func randomPlan(rng *rand.Rand, weighted, capped bool) ([]*peer, []*slot) {
 	weights := make([]int64, 1+rng.IntN(8))
 	for i := range weights {
@@ -77,7 +77,7 @@ func setTestTarget(s *slot, p *peer) {
 	p.load += int64(s.weight)
 }
 
-// Whoever carries out any part of a plan and plans again gets the same for the rest.
+// Replanning after any part of a plan was executed gives the same targets for the rest.
 func TestReplanIsUnchangedByItsExecution(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -115,8 +115,8 @@ func TestReplanHasNoHistory(t *testing.T) {
 	}
 }
 
-// What is homeless is poured to one level: no node that was given something has more by weight than another with room
-// would with one more.
+// Unassigned resources level the loads: no node that received one has a higher weighted load than a node with capacity
+// would have with one more.
 func TestReplanEvensOut(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 3))
@@ -142,7 +142,7 @@ func TestReplanEvensOut(t *testing.T) {
 	}
 }
 
-// Nodes whose loads are equal get equal parts, though their ids differ by one digit: so good is the hash.
+// The hash gives equally loaded nodes equal shares, even if their ids differ by one digit.
 func TestRendezvousIsFair(t *testing.T) {
 	ps := members(1, 1, 1)
 	won := map[string]int{}
@@ -158,8 +158,8 @@ func TestRendezvousIsFair(t *testing.T) {
 	}
 }
 
-// Quotas sum up to the load, differ by one at most, and need no more moves than there is excess; carrying out some
-// moves leaves the others as they were.
+// Quotas sum to the load, differ by at most one, and need no more moves than the surplus. Executing some moves leaves
+// the others unchanged.
 func TestDivideIsSteady(t *testing.T) {
 	for seed := range uint64(500) {
 		rng := rand.New(rand.NewPCG(seed, 4))
@@ -188,7 +188,7 @@ func TestDivideIsSteady(t *testing.T) {
 	}
 }
 
-// What rounding leaves over is for the node that had it before it left, whoever has it meanwhile.
+// A unit left by rounding goes to the node that had it before leaving, regardless of its current holder.
 func TestWhatRoundingLeavesGoesHome(t *testing.T) {
 	for back := range 3 {
 		shares := sharesOf(members(100, 100, 100))
@@ -223,7 +223,7 @@ func checkQuotas(t *testing.T, seed uint64, shares []share) {
 	}
 }
 
-// leastMoves is how many moves even out equal nodes at the least.
+// leastMoves returns the minimum number of moves that evens out equal nodes.
 func leastMoves(shares []share) int64 {
 	loads := make([]int64, len(shares))
 	var sum int64
@@ -260,7 +260,7 @@ func allFlows(shares []share) map[*peer][]flow {
 	return flows
 }
 
-// The quotas that a plan fills and those that balance asks for are the same, or every boot would end in moves.
+// Planning and rebalancing compute the same quotas, or every cluster start would end in moves.
 func TestPlanLeavesNothingToBalance(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 5))
@@ -284,7 +284,7 @@ func TestPlanLeavesNothingToBalance(t *testing.T) {
 	}
 }
 
-// zonePart is what the nodes of a zone are to have.
+// zonePart is the node count and total quota of a zone.
 type zonePart struct{ nodes, quota int64 }
 
 func zoneParts(shares []share) map[*zone]zonePart {
@@ -296,7 +296,7 @@ func zoneParts(shares []share) map[*zone]zonePart {
 	return parts
 }
 
-// checkZones requires that each zone has its part of the whole, rounded up or down.
+// checkZones requires that each zone has its share of the total, rounded up or down.
 func checkZones(t *testing.T, seed uint64, shares []share, all int64) {
 	t.Helper()
 	for _, part := range zoneParts(shares) {
@@ -306,8 +306,8 @@ func checkZones(t *testing.T, seed uint64, shares []share, all int64) {
 	}
 }
 
-// Whichever zone is lost, no more is without a holder than the part of its nodes, rounded: by what nodes are given when
-// all is homeless, and by what they are to have however it came to lie.
+// Losing any zone leaves no more than its nodes' rounded share unheld. This holds for a plan from scratch, and for
+// rebalancing from any distribution.
 func TestZonesHaveTheirParts(t *testing.T) {
 	for seed := range uint64(500) {
 		rng := rand.New(rand.NewPCG(seed, 6))
@@ -326,7 +326,7 @@ func TestZonesHaveTheirParts(t *testing.T) {
 	}
 }
 
-// What comes one by one is spread over the zones as well as what is planned at once.
+// Resources that are created one by one spread over the zones as evenly as those planned together.
 func TestOneByOneOverZones(t *testing.T) {
 	for seed := range uint64(100) {
 		ps := members(1, 1, 1, 1, 1, 1)

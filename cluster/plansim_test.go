@@ -12,9 +12,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// planSim is many views over one linearizable log, with deliveries, requests and answers that take their time: what the
-// plan is worth when nobody sees the same at the same moment. Runners, leases and trust are left to the simulation of
-// the whole loop.
+// planSim simulates many views over one linearizable log, with delayed deliveries, requests and responses. It tests the
+// plan when no two nodes see the same state at the same time. Runners, leases and trust are covered by sim.
 type planSim struct {
 	*world
 	t     *testing.T
@@ -23,9 +22,9 @@ type planSim struct {
 	queue eventQueue
 	made  int
 	nodes []*planSimNode
-	lag   time.Duration // deliveries take up to so long
+	lag   time.Duration // maximum delay of a delivery
 
-	offer func(*Node) // what nodes say of themselves beside their ids
+	offer func(*Node) // customizes each node's record
 
 	bids, lost, moves int
 	moved             map[Key]int
@@ -36,19 +35,19 @@ type planSim struct {
 type planSimNode struct {
 	sim     *planSim
 	id      string
-	knows   []int // versions of the planner
+	knows   []int // supported planner versions
 	v       *view
-	arrives Instant // when what was last sent to it arrives
-	sent    int64   // revision sent to it
+	arrives Instant // when the last batch sent to it arrives
+	sent    int64   // last revision sent to it
 	flying  int
-	alarm   Instant // when it wakes up by itself
+	alarm   Instant // when its timer fires
 	moving  map[Key]bool
-	stuck   bool // alive, and never bids nor gives
+	stuck   bool // alive, but never bids or hands off
 	gone    bool
-	stalled bool // its watch brings nothing
+	stalled bool // its watch delivers nothing
 }
 
-// eventQueue is what is going to happen, soonest first and in the order of its making.
+// eventQueue is a heap of scheduled events, ordered by time and then by the order of scheduling.
 type eventQueue []simEvent
 
 type simEvent struct {
@@ -76,7 +75,7 @@ func newPlanSim(t *testing.T, seed uint64) *planSim {
 	}
 }
 
-// after has something happen between least and most from now.
+// after schedules do after a random delay between least and most.
 func (s *planSim) after(least, most time.Duration, do func()) {
 	s.at(s.now.Add(least+time.Duration(s.rng.Int64N(int64(most-least)+1))), do)
 }
@@ -86,7 +85,7 @@ func (s *planSim) at(at Instant, do func()) {
 	heap.Push(&s.queue, simEvent{at, s.made, do})
 }
 
-// run lets time pass.
+// run advances the simulation by d.
 func (s *planSim) run(d time.Duration) {
 	end := s.now.Add(d)
 	for len(s.queue) > 0 && s.queue[0].at <= end {
@@ -98,7 +97,7 @@ func (s *planSim) run(d time.Duration) {
 	s.now = end
 }
 
-// start has a node list, then register.
+// start makes a node list and then register.
 func (s *planSim) start(id string) *planSimNode {
 	n := &planSimNode{sim: s, id: id, moving: map[Key]bool{}}
 	s.nodes = append(s.nodes, n)
@@ -118,7 +117,7 @@ func (s *planSim) start(id string) *planSimNode {
 	return n
 }
 
-// list has a node begin with a new view, or go on after a compaction.
+// list delivers a listing to the node, for a new view or after a compaction.
 func (n *planSimNode) list() {
 	if n.v == nil {
 		n.v = newView(n.id)
@@ -128,7 +127,7 @@ func (n *planSimNode) list() {
 	n.sent = n.sim.rev
 }
 
-// deliver sends every node what was committed since, each revision with its own lag but in order.
+// deliver sends each node the new revisions in order, each with a random lag.
 func (s *planSim) deliver() {
 	for _, n := range s.nodes {
 		for n.sent < s.rev && !n.gone && !n.stalled {
@@ -152,7 +151,7 @@ func (n *planSimNode) send(b Batch) {
 	})
 }
 
-// turn is what a loop does after each input.
+// turn does the planning that a Loop does after each input.
 func (n *planSimNode) turn() {
 	v, now := n.v, n.sim.now
 	if n.gone || n.stuck {
@@ -187,7 +186,7 @@ func (n *planSimNode) turn() {
 	}
 }
 
-// bid asks for some resources in one request.
+// bid claims the given resources in one request.
 func (n *planSimNode) bid(due []*slot) {
 	s := n.sim
 	asked := s.now
@@ -219,7 +218,7 @@ func (n *planSimNode) bid(due []*slot) {
 	})
 }
 
-// readClaims returns what a request reads of claims.
+// readClaims returns the records that a request would read for the claims of keys.
 func (s *planSim) readClaims(keys []Key) []Record {
 	var records []Record
 	for _, k := range keys {
@@ -232,7 +231,7 @@ func (s *planSim) readClaims(keys []Key) []Record {
 	return records
 }
 
-// handOff hands a resource off, guarded by its claim and by the receiver's key.
+// handOff hands a resource off, guarded by its claim and by the target's key.
 func (n *planSimNode) handOff(sl *slot, to *peer) {
 	s, k, epoch, seen := n.sim, sl.key, sl.claimRev, to.rev
 	n.moving[k] = true
@@ -258,7 +257,7 @@ func (v *view) peerTerm(id string) TermID {
 	return 0
 }
 
-// state returns how many claims each living node has, and how many resources have none.
+// state returns the number of claims of each live node, and the number of unclaimed resources.
 func (s *planSim) state() (held map[string]int, unheld int) {
 	held = map[string]int{}
 	for _, n := range s.nodes {
@@ -288,15 +287,15 @@ func (s *planSim) boot(n int) {
 	}
 }
 
-// planExpectation is what a case of the simulation must come to.
+// planExpectation is the required result of a simulation case.
 type planExpectation struct {
-	lost   float64       // the most percent of bids lost
-	moves  int           // exactly, -1 for any
-	spread int           // between the most and the least held
+	lost   float64       // maximum percentage of bids lost
+	moves  int           // exact number; -1 for any
+	spread int           // maximum difference between the nodes' resource counts
 	within time.Duration // from the start of the fault to the last claim; 0 for any
 }
 
-// check lets the cluster come to rest and compares.
+// check lets the cluster settle and compares the result with want.
 func (s *planSim) check(since Instant, want planExpectation) {
 	t := s.t
 	t.Helper()
@@ -336,7 +335,7 @@ func (s *planSim) check(since Instant, want planExpectation) {
 	}
 }
 
-// planCases are what may happen to many nodes, and what must come of it.
+// planCases are events in a cluster of many nodes, with their required results.
 var planCases = []struct {
 	name string
 	run  func(s *planSim) (since Instant, want planExpectation)
@@ -437,9 +436,9 @@ var planCases = []struct {
 	}},
 }
 
-// The plan in a cluster whose nodes all see things at other moments. The figures are those of the study that chose this
-// design: no bid is lost in boots, crashes and churn, few when nodes list again or one is stuck, and nothing moves that
-// need not. Nodes of two versions of the planner go by the older.
+// The plan works in a cluster whose nodes see each change at different times. The limits come from the study that chose
+// this design: no bid is lost in starts, crashes and churn, few when nodes list again or one is stuck, and there are no
+// unnecessary moves. Nodes with two planner versions use the older.
 func TestPlanAmongMany(t *testing.T) {
 	for _, c := range planCases {
 		for seed := range uint64(long.Count(1, 3)) {
@@ -452,8 +451,7 @@ func TestPlanAmongMany(t *testing.T) {
 	}
 }
 
-// Nodes that missed something, and so plan from another state, come to agree with the others though resources come and
-// go all the time.
+// Nodes that missed a change, and so plan from another state, converge with the others despite constant churn.
 func TestDisagreementHeals(t *testing.T) {
 	s := newPlanSim(t, 1)
 	s.bootAndSettle(10, 500)
@@ -476,7 +474,7 @@ func TestDisagreementHeals(t *testing.T) {
 	}
 }
 
-// bootAndSettle has a cluster at rest, and forgets what that took.
+// bootAndSettle starts a cluster, lets it settle, and resets the counters.
 func (s *planSim) bootAndSettle(nodes, resources int) {
 	s.add(0, resources)
 	s.boot(nodes)
@@ -488,7 +486,7 @@ func (s *planSim) bootAndSettle(nodes, resources int) {
 	clear(s.moved)
 }
 
-// toggle removes a resource, holder's claim and all, or adds it.
+// toggle removes resource i with its claim, or adds it if it is absent.
 func (s *planSim) toggle(i int) {
 	k := key(i)
 	if _, ok := s.keys[ResourcePath(k)]; !ok {
@@ -499,7 +497,7 @@ func (s *planSim) toggle(i int) {
 	s.after(10*time.Millisecond, 60*time.Millisecond, func() { s.remove(ClaimPath(k)) })
 }
 
-// crash ends a node: its key goes first, then its claims, in so many parts and in any order.
+// crash kills a node. Its key is deleted first, and then its claims, in the given number of parts and in random order.
 func (s *planSim) crash(n *planSimNode, parts int) {
 	n.gone = true
 	s.remove(NodePath(n.id))
@@ -511,7 +509,7 @@ func (s *planSim) crash(n *planSimNode, parts int) {
 	}
 }
 
-// leaveCluster has a node mark itself leaving, and go when it has nothing left.
+// leaveCluster makes a node mark itself as leaving, and stop once it holds nothing.
 func (s *planSim) leaveCluster(n *planSimNode) {
 	s.change(n.id, func(node *Node) { node.Leaving = true })
 	var look func()

@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 )
 
-// A hand-off whose outcome is unknown is done late, or was done though nobody was told.
+// A hand-off with an unknown outcome commits late, or has committed without a response.
 func TestALateHandOff(t *testing.T) {
 	begin := func(s *sim, spec string) (a *simNode, w *faultyStore) {
 		for i := range 4 {
@@ -44,7 +44,8 @@ func TestALateHandOff(t *testing.T) {
 			caught, deliver := w.intercept(isHandOff)
 			s.start("b")
 			<-caught
-			s.memory.Put(cluster.CordonPath("b"), "{}") // or it would be sent again; this does not touch what guards it
+			// or the hand-off would be retried; a cordon doesn't affect its guards
+			s.memory.Put(cluster.CordonPath("b"), "{}")
 			for i := range 4 {
 				s.put(resource(i), "{}")
 			}
@@ -78,7 +79,7 @@ func TestALateHandOff(t *testing.T) {
 	})
 }
 
-// A release whose outcome is unknown is done late, when the resource is wanted again.
+// A release with an unknown outcome commits late, after the resource was resumed.
 func TestALateRelease(t *testing.T) {
 	for name, spec := range map[string]string{"of what had run": "{}", "of what had not run": `{"invalid":true}`} {
 		t.Run(name, func(t *testing.T) { releaseLate(t, spec, isRelease, 2*time.Second) })
@@ -86,7 +87,8 @@ func TestALateRelease(t *testing.T) {
 	}
 }
 
-// The answer to a release is lost, and the resource is wanted again: it goes on under a claim that says so.
+// The response to a release is lost and the resource is resumed. It must run under a claim that is not marked as
+// released.
 func TestAReleaseWithoutAnAnswer(t *testing.T) {
 	releaseLate(t, "{}", isAnnouncement, 0)
 }
@@ -100,7 +102,7 @@ func releaseLate(t *testing.T, spec string, step func(cluster.Op) bool, after ti
 		caught, deliver := w.intercept(step)
 		s.put(resource(0), `{"paused":true}`)
 		<-caught
-		s.put(resource(0), "{}") // before it is sent again
+		s.put(resource(0), "{}") // before the release is retried
 		time.Sleep(after)
 		deliver()
 		time.Sleep(2 * time.Second)
@@ -110,8 +112,8 @@ func releaseLate(t *testing.T, spec string, step func(cluster.Op) bool, after ti
 	})
 }
 
-// Who pauses a resource and resumes it at once has it back at once: a holder says that it has stopped before it deletes
-// its claim.
+// A resource that is paused and resumed restarts without a cooldown, because the holder marks its claim as released
+// before deleting it.
 func TestPausedAndResumed(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -133,8 +135,8 @@ func TestPausedAndResumed(t *testing.T) {
 	})
 }
 
-// The answer to a bid comes when the watch has long told that the claim went again. Whether believing it shows depends
-// on which goroutine comes first, so it is played several times.
+// The response to a bid arrives long after the watch has delivered the claim's deletion. A wrong start depends on
+// goroutine order, so the test uses several seeds.
 func TestAnAnswerThatTheWatchHasOvertaken(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(5) {
@@ -178,7 +180,7 @@ func overtakenAnswer(t *testing.T, seed uint64) {
 	})
 }
 
-// A rewrite whose outcome is unknown is done late, after another one.
+// A rewrite with an unknown outcome commits late, after another one.
 func TestALateRewrite(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -197,7 +199,7 @@ func TestALateRewrite(t *testing.T) {
 	})
 }
 
-// A bid whose outcome is unknown was made all the same.
+// A bid with an unknown outcome has committed.
 func TestALateBid(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -206,13 +208,13 @@ func TestALateBid(t *testing.T) {
 		caught, deliver := w.intercept(isBid)
 		s.put(resource(0), "{}")
 		<-caught
-		time.Sleep(100 * time.Millisecond) // a moment later it would be sent again
+		time.Sleep(100 * time.Millisecond) // shorter than the retry interval
 		deliver()
 		s.settle(5 * time.Second)
 	})
 }
 
-// What was removed while the watch was silent is found by a listing alone.
+// A removal that the watch has missed is found by a listing.
 func TestADeletionFoundByListing(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -227,7 +229,7 @@ func TestADeletionFoundByListing(t *testing.T) {
 	})
 }
 
-// Somebody writes a claim anew on the same lease, and a listing is the first to tell.
+// Another client rewrites a claim on the same lease, and a listing is the first to show it.
 func TestAForeignPutFoundByListing(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -252,7 +254,7 @@ func TestAForeignPutFoundByListing(t *testing.T) {
 	})
 }
 
-// A hand-off is slow, and meanwhile its target begins to leave.
+// A hand-off is slow, and its target begins to leave meanwhile.
 func TestAHandOffToALeaver(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -322,7 +324,7 @@ func TestNothingStartsOnALostLease(t *testing.T) {
 	})
 }
 
-// The answer to a release is lost, the watch is late, and the resource is wanted again: one write does it.
+// The response to a release is lost, the watch lags, and the resource is resumed. One write suffices to run it again.
 func TestAReleaseTakenBackWhileTheWatchLags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -332,7 +334,7 @@ func TestAReleaseTakenBackWhileTheWatchLags(t *testing.T) {
 			answer, err := w.Store.Commit(ctx, ops)
 			for _, op := range ops {
 				if isAnnouncement(op) && lost.CompareAndSwap(0, 1) {
-					r.memory.Put(cluster.ResourcePath(rigKey(0)), "{}") // wanted again
+					r.memory.Put(cluster.ResourcePath(rigKey(0)), "{}") // resumed
 					return cluster.Answer{}, errUnknown
 				}
 				if lost.Load() == 1 && isBid(op) {
@@ -355,7 +357,8 @@ func TestAReleaseTakenBackWhileTheWatchLags(t *testing.T) {
 	})
 }
 
-// A release is announced late, and the answer to what came next tells of it before the watch does.
+// The write that marks a claim as released commits late, and the response to the next request shows it before the watch
+// does.
 func TestNothingRunsUnderAReleasedClaim(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -367,14 +370,14 @@ func TestNothingRunsUnderAReleasedClaim(t *testing.T) {
 	})
 }
 
-// The same, and then an operator deletes the claim while its holder's watch is late.
+// A claim is marked as released late and taken back, and an operator then deletes it while its holder's watch lags.
 func TestAReleaseTakenBackAndDeleted(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		a := announceLate(s, "b")
 		time.Sleep(5 * time.Second)
 		s.require(s.counts()["a"] == 1, "a does not run it")
-		s.memory.Put(cluster.CordonPath("a"), "{}") // so that b is the one to have it
+		s.memory.Put(cluster.CordonPath("a"), "{}") // so that b becomes the target
 		a.network(clustertest.Network{Request: always(time.Millisecond), Watch: always(2 * time.Second)})
 		s.checker.editClaims(func() []cluster.Key {
 			s.memory.Delete(cluster.ClaimPath(resource(0)))
@@ -384,8 +387,8 @@ func TestAReleaseTakenBackAndDeleted(t *testing.T) {
 	})
 }
 
-// announceLate has node a, whose watch is late, hold a resource that is paused and resumed at once: that a is about to
-// release it is written when that is over. Others start after a.
+// announceLate makes node a, whose watch lags, hold a resource that is paused and immediately resumed. The write that
+// marks the claim as released commits only after that. The other nodes start after a.
 func announceLate(s *sim, others ...string) *simNode {
 	s.put(resource(0), "{}")
 	w := &faultyStore{}
@@ -400,8 +403,8 @@ func announceLate(s *sim, others ...string) *simNode {
 	caught, deliver := w.intercept(isAnnouncement)
 	s.put(resource(0), `{"paused":true}`)
 	<-caught
-	s.put(resource(0), "{}") // told after 200 ms
+	s.put(resource(0), "{}") // delivered after 200 ms
 	time.Sleep(240 * time.Millisecond)
-	deliver() // told after 440 ms; the node asks again after 250 to 350
+	deliver() // delivered after 440 ms; the node retries after 250 to 350 ms
 	return a
 }

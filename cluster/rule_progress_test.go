@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// A store refuses a request whole when a lease in it is gone, so what is claimed on two leases goes in two requests.
+// The store rejects a whole request if a lease in it is gone, so claims on two leases go into two requests.
 func TestARequestIsOnOneLease(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -44,7 +44,7 @@ func TestThreeThousandResources(t *testing.T) {
 	})
 }
 
-// A node takes claims and starts none of them. It is given what its intake lease may carry, and no more.
+// A node receives claims and starts none of them. It gets no more than its intake lease's quota.
 func TestABlackHoleIsGivenNoMoreThanItsCredit(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -70,8 +70,8 @@ func TestABlackHoleIsGivenNoMoreThanItsCredit(t *testing.T) {
 	})
 }
 
-// A node has started all that came, asks for its next intake lease, and starts nothing from then on. While the store
-// takes its time, one more claim comes: the new lease is not named.
+// A node has started all of its claims, requests its next intake lease, and starts nothing from then on. One more claim
+// arrives during the slow grant, so the new lease is not announced.
 func TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -82,7 +82,8 @@ func TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile(t *testing.T) {
 		hole := &faultyStore{}
 		asked, granted := make(chan cluster.LeaseID, 1), make(chan struct{})
 		hole.grant = func(id cluster.LeaseID) error {
-			if n := leaseNumber(id); n > 2 && n < 1<<16-1 { // but its node lease, its first two claim leases and the shortest one
+			// all except its node lease, its first two claim leases and the shortest one
+			if n := leaseNumber(id); n > 2 && n < 1<<16-1 {
 				asked <- id
 				<-granted
 			}
@@ -115,7 +116,7 @@ func TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile(t *testing.T) {
 	})
 }
 
-// While the store takes no writes nothing is stopped for the sake of evenness.
+// While the store accepts no writes, no runner is stopped for rebalancing.
 func TestNothingMovesWhileTheStoreIsFull(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -133,7 +134,7 @@ func TestNothingMovesWhileTheStoreIsFull(t *testing.T) {
 		}
 		time.Sleep(20 * time.Second)
 		full(true)
-		s.memory.Delete(cluster.CordonPath("b")) // which a full store takes: b is to have half of what a holds
+		s.memory.Delete(cluster.CordonPath("b")) // a full store accepts deletions; b should now get half of a's resources
 		time.Sleep(30 * time.Second)
 		for _, e := range s.events("a", cluster.Stopped) {
 			s.require(e.Reason != "moving", "%s was stopped for a move that can't be made", e.Key)
@@ -146,7 +147,7 @@ func TestNothingMovesWhileTheStoreIsFull(t *testing.T) {
 	})
 }
 
-// A store that refuses, refuses at once: a node that asked again at once would keep it from all else.
+// A full store rejects requests immediately, so a node that retried without a delay would overload it.
 func TestAFullStoreIsNotAskedWithoutPause(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -171,7 +172,7 @@ func TestAFullStoreIsNotAskedWithoutPause(t *testing.T) {
 	})
 }
 
-// What no node can run is tried once, until its spec changes.
+// A resource that fails permanently is tried once, until its spec changes.
 func TestAPermanentErrorIsNotRepeated(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -185,8 +186,8 @@ func TestAPermanentErrorIsNotRepeated(t *testing.T) {
 	})
 }
 
-// drainWithFailingWrites has a node drained whose writes all fail from its first hand-off on, until what it has stopped waits to be
-// handed off anew. mend lets its writes through again.
+// drainWithFailingWrites drains a node whose writes all fail from its first hand-off on, and returns when its stopped
+// resources wait for another attempt. The returned function lets its writes through again.
 func drainWithFailingWrites(s *sim) (mend func()) {
 	s.putAll(20)
 	w := &faultyStore{}
@@ -213,7 +214,7 @@ func drainWithFailingWrites(s *sim) (mend func()) {
 	return func() { w.set(func() { w.commit = nil }) }
 }
 
-// A drain is undone while what it has stopped waits to be handed off: it is run where it is.
+// A drain is cancelled while stopped resources wait to be handed off. They restart on the same node.
 func TestADrainUndoneStrandsNothing(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -226,7 +227,7 @@ func TestADrainUndoneStrandsNothing(t *testing.T) {
 	})
 }
 
-// The node to which all was to go dies in the midst of a drain: what has stopped for it is run where it is.
+// The only target dies during a drain. The resources that were stopped for it restart on the same node.
 func TestADrainWithoutATargetStrandsNothing(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -242,7 +243,7 @@ func TestADrainWithoutATargetStrandsNothing(t *testing.T) {
 	})
 }
 
-// A claim lands on a node that is being drained while the others take nothing: it is run where it is until they do.
+// A claim lands on a draining node while the others have no credit. It runs there until they do.
 func TestADrainWaitsWithoutAGap(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -266,7 +267,8 @@ func TestADrainWaitsWithoutAGap(t *testing.T) {
 		own := claims[slices.IndexFunc(claims, func(r cluster.Record) bool { return strings.HasPrefix(string(r.Value), `{"node":"a"`) })].Lease
 		landed := resource(2500)
 		s.specs[landed] = "{}"
-		if _, err := s.memory.Client("c").Commit(t.Context(), []cluster.Op{ // at once: a claim without its resource is deleted
+		// in one revision, because a claim without its resource is deleted
+		if _, err := s.memory.Client("c").Commit(t.Context(), []cluster.Op{
 			{Path: cluster.ClaimPath(landed), Value: []byte(`{"node":"a","from":"c"}`), Lease: own},
 			{Path: cluster.ResourcePath(landed), Value: []byte("{}")},
 		}); err != nil {

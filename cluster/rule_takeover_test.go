@@ -14,8 +14,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// What a crashed worker held is taken over by rewriting its claims: one write and one event for each. While a node
-// lives that was made before, the supervisor revokes the leases instead, and the claims are made anew.
+// A crashed worker's resources are taken over by overwriting its claims, with one write and one event each. While an
+// older node is present, the supervisor revokes the leases instead, and the claims are recreated.
 func TestClaimsOfACrashedNodeAreRewritten(t *testing.T) {
 	for _, old := range []bool{false, true} {
 		play(t, func(s *sim) {
@@ -26,7 +26,7 @@ func TestClaimsOfACrashedNodeAreRewritten(t *testing.T) {
 				s.joinOld()
 			}
 			s.settle(5 * time.Second)
-			time.Sleep(5 * time.Second) // until half of it has moved
+			time.Sleep(5 * time.Second) // until half of the resources have moved
 			held := s.claimsOf("a")
 			s.require(len(held) > 5, "a holds %d", len(held))
 			s.crash("a", true)
@@ -42,7 +42,7 @@ func TestClaimsOfACrashedNodeAreRewritten(t *testing.T) {
 	}
 }
 
-// joinOld registers a node that reads what the first version read, and runs nothing.
+// joinOld registers a version 1 node that runs nothing.
 func (s *sim) joinOld() {
 	on := cluster.TermID(1).Lease(0)
 	store := s.memory.Client("old")
@@ -57,7 +57,7 @@ func (s *sim) joinOld() {
 	s.require(err == nil, "an old node can't join: %v", err)
 }
 
-// claimsOf returns the claims on the leases of a node's present term.
+// claimsOf returns the claims on the leases of a node's current term.
 func (s *sim) claimsOf(name string) (claims []cluster.Record) {
 	key, _ := s.memory.Get(cluster.NodePath(name))
 	for _, r := range s.memory.List("claims/") {
@@ -68,8 +68,8 @@ func (s *sim) claimsOf(name string) (claims []cluster.Record) {
 	return claims
 }
 
-// A node that is started again joins at once, over the key that says that its last term is over, also while all that
-// others hold stays where it is.
+// A restarted node joins immediately by overwriting the key that marks its last term as over. The other nodes'
+// resources stay where they are.
 func TestTheNextWorkerOverwritesWhatIsOver(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -77,13 +77,13 @@ func TestTheNextWorkerOverwritesWhatIsOver(t *testing.T) {
 		s.start("a")
 		s.settle(5 * time.Second)
 		s.crash("a", true)
-		time.Sleep(100 * time.Millisecond) // its supervisor's word
+		time.Sleep(100 * time.Millisecond) // until its supervisor has marked the term as over
 		s.start("a")
 		s.settle(time.Second)
 	})
 }
 
-// A claim that comes late to a lease that is over, from the node whose that was, is as free as all on it.
+// A dead node's delayed claim on a lease that is over is free, like all others on that lease.
 func TestALateBidOfADeadNode(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -94,7 +94,7 @@ func TestALateBidOfADeadNode(t *testing.T) {
 		s.put(resource(0), "{}")
 		<-caught
 		s.crash("a", true)
-		s.start("b") // which sees the key first, and then the claim
+		s.start("b") // b sees the node's key first, and then the claim
 		time.Sleep(100 * time.Millisecond)
 		s.memory.Client(a.process.name).Cut(false)
 		deliver()
@@ -102,8 +102,8 @@ func TestALateBidOfADeadNode(t *testing.T) {
 	})
 }
 
-// What a lost machine held runs elsewhere as soon as its runners must be over, and not when etcd deletes its claims: a
-// trust window and the slack after its last renewal.
+// A lost machine's resources fail over as soon as its runners must have stopped, a trust window plus the slack after
+// its last renewal, and before etcd deletes its claims.
 func TestALostMachineIsFoundOut(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -127,7 +127,8 @@ func TestALostMachineIsFoundOut(t *testing.T) {
 	})
 }
 
-// A node that has others wait for its leases to expire still watches its neighbour, and hides no node behind it.
+// A node that disables its own early takeover still monitors its neighbour, and doesn't keep the next node from being
+// monitored.
 func TestTakeoverAtExpiryIsOneNodesChoice(t *testing.T) {
 	t.Parallel()
 	expiry := func(cfg *cluster.Config) { cfg.Slack = -1 }
@@ -151,7 +152,7 @@ func TestTakeoverAtExpiryIsOneNodesChoice(t *testing.T) {
 	}
 }
 
-// Under the TTL that TTLForSlack names, the slack passes between the end of a lost node's runner and the next one.
+// With the TTL that TTLForSlack returns, the slack passes between the end of a lost node's runner and the next one.
 func TestTTLForSlack(t *testing.T) {
 	t.Parallel()
 	const slack = 10 * time.Second
@@ -170,8 +171,8 @@ func TestTTLForSlack(t *testing.T) {
 	})
 }
 
-// A deposed leader goes on to ack renewals, of which the new one knows nothing: whoever has had such an ack holds on
-// for longer than the new one's word would have it.
+// A deposed leader keeps acking renewals that the new one doesn't know of. A node with such an ack runs for longer than
+// the new leader's data suggests.
 func TestADeposedLeaderAcksRenewals(t *testing.T) {
 	for _, ttl := range []time.Duration{8 * time.Second, 20 * time.Second} {
 		play(t, func(s *sim) {
@@ -185,7 +186,7 @@ func TestADeposedLeaderAcksRenewals(t *testing.T) {
 	}
 }
 
-// A node's key can be lost while the claims' leases are renewed: of them others have to know, too.
+// A node lease can go silent while the claim leases are renewed, so the monitor must poll those too.
 func TestClaimsOutliveTheNodeLease(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -196,8 +197,8 @@ func TestClaimsOutliveTheNodeLease(t *testing.T) {
 	})
 }
 
-// Somebody deletes a node's key: its runners go on until it hears of that, and nobody else begins before its leases
-// end.
+// An operator deletes a node's key. Its runners continue until it notices, and no other node starts them before its
+// leases end.
 func TestADeletedKeyFreesNothing(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -208,9 +209,9 @@ func TestADeletedKeyFreesNothing(t *testing.T) {
 	})
 }
 
-// holdAlone has node a hold one resource whose runner ends only with its process, beside a node that holds nothing.
+// holdAlone makes node a hold one resource whose runner ends only with its process, next to a node that holds nothing.
 func holdAlone(s *sim, change func(*cluster.Config)) *simNode {
-	s.checker.minLeaseLeft = 0 // what counts is that nobody else has begun
+	s.checker.minLeaseLeft = 0 // only overlapping runs matter here
 	s.put(resource(0), `{"hangs":true}`)
 	a := s.start("a", change, s.delayExit)
 	s.settle(5 * time.Second)
@@ -220,7 +221,7 @@ func holdAlone(s *sim, change func(*cluster.Config)) *simNode {
 	return a
 }
 
-// The holder's runner goes on until its process exits. The ledger reports a peer that starts before then.
+// The holder's runner continues until its process exits. The runChecker reports a peer that starts before then.
 func TestPeersHonourALongerStopBudget(t *testing.T) {
 	t.Parallel()
 	faults := []func(*sim){
@@ -250,9 +251,9 @@ func TestPeersHonourALongerStopBudget(t *testing.T) {
 
 var losses = flag.Int("sim.losses", long.Count(20, 100), "how many machines to lose in TestLosses")
 
-// Machines are lost, cut off in one direction or both, or asleep, one after the other and several at once, with runners
-// that do not return and processes that take long to be gone, while the store elects leaders and those deposed go on to
-// ack renewals: nothing is held twice though all is taken over before any lease expires.
+// Machines are lost, suspended or cut off in one or both directions, singly and together. Runners hang, processes exit
+// slowly, and the store elects leaders while deposed ones keep acking renewals. No resource runs twice, although all
+// are taken over before any lease expires.
 func TestLosses(t *testing.T) {
 	const each = 20
 	for seed := uint64(1); seed <= uint64(max(1, *losses/each)); seed++ {
@@ -264,7 +265,7 @@ func TestLosses(t *testing.T) {
 
 func loseMachines(t *testing.T, seed uint64, times int) {
 	s := newSim(t, seed)
-	s.checker.minLeaseLeft = 0 // what counts is that nobody else has begun
+	s.checker.minLeaseLeft = 0 // only overlapping runs matter here
 	s.memory.Adjust(func(set *clustertest.Settings) { set.StaleAcks = 0.5 })
 	names := []string{"a", "b", "c", "d", "e"}
 	for i := range 30 {
@@ -313,14 +314,14 @@ func loseMachines(t *testing.T, seed uint64, times int) {
 	}
 	s.require(early > 0, "nothing was taken over before its lease expired")
 	for i := range 30 {
-		s.put(resource(i), `{}`) // what hangs would end its process as it leaves
+		s.put(resource(i), `{}`) // a hanging runner would kill its process when it leaves
 	}
 	time.Sleep(30 * time.Second)
 	s.end()
 	t.Logf("%d losses, %d of them found out early; %d runs", times, early, s.checker.runs)
 }
 
-// delayExit has a process that ends itself take a while to be gone, as one does that has ten thousand sockets.
+// delayExit makes a process take a while to exit, like one with ten thousand sockets.
 func (s *sim) delayExit(cfg *cluster.Config) {
 	cfg.Exit = func(err error) {
 		s.mu.Lock()

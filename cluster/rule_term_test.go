@@ -28,7 +28,7 @@ func TestALostNodeKeyEndsTheTerm(t *testing.T) {
 	})
 }
 
-// A store comes back from a snapshot. As its operator should, we see to it that revisions go on from where they were.
+// A store is restored from a snapshot. As an operator should, the test bumps the revision past the old one.
 func TestARestoredStoreEndsTheTerm(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -62,13 +62,14 @@ func TestARestoredStoreEndsTheTerm(t *testing.T) {
 	})
 }
 
-// An old copy may bring back the key of any earlier term, which is no other process's.
+// A restored snapshot may bring back the key of any earlier term of a node, which must not count as a duplicate
+// process.
 func TestAnOldCopyBringsNoNamesake(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
 		s.start("a")
-		s.start("b") // of whose process it can be told that it is alive
+		s.start("b") // whose process can be proven alive
 		s.settle(5 * time.Second)
 		old := s.memory.Snapshot()
 		for term := 2; term <= 4; term++ {
@@ -90,7 +91,8 @@ func TestAnOldCopyBringsNoNamesake(t *testing.T) {
 	})
 }
 
-// What was claimed in an earlier term, and comes to light in a later one, is that term's: nobody renews its lease.
+// A claim from an earlier term that appears during a later one still belongs to the earlier term, whose lease is not
+// renewed.
 func TestAnEarlierTermsClaimsAreNotRun(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -99,7 +101,7 @@ func TestAnEarlierTermsClaimsAreNotRun(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		caught, deliver := w.intercept(isBid)
 		s.put(resource(0), "{}")
-		<-caught // it is not to be sent again
+		<-caught // it must not be retried
 		s.memory.Put(cluster.CordonPath("a"), "{}")
 		s.memory.Delete(cluster.NodePath("a"))
 		time.Sleep(2 * time.Second)
@@ -114,7 +116,7 @@ func TestAnEarlierTermsClaimsAreNotRun(t *testing.T) {
 	})
 }
 
-// awaitExit waits until a node's Run has returned, and returns what with.
+// awaitExit waits until a node's Run has returned, and returns its error.
 func (s *sim) awaitExit(n *simNode, within time.Duration) error {
 	select {
 	case <-n.ended:
@@ -126,7 +128,7 @@ func (s *sim) awaitExit(n *simNode, within time.Duration) error {
 	}
 }
 
-// startDuplicate starts another process under the id of one that runs, and returns the first as well.
+// startDuplicate starts a second process with the id of a running node, and returns both.
 func (s *sim) startDuplicate(name string, verdict cluster.Verdict) (first, second *simNode) {
 	first = s.nodes[name]
 	second = s.start(name, func(cfg *cluster.Config) {
@@ -149,7 +151,7 @@ func TestASecondProcessIsRefused(t *testing.T) {
 	})
 }
 
-// From where nobody can tell whether the other process lives, it is left alone; when its lease goes on, it lives.
+// If the other process can't be checked, its leases are not revoked. If they keep being renewed, it is alive.
 func TestAnUnknownLifeIsNotBuried(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -165,7 +167,7 @@ func TestAnUnknownLifeIsNotBuried(t *testing.T) {
 	})
 }
 
-// A node that leaves gives nothing up that somebody else could have been handed.
+// A leaving node hands off every resource that another node can take.
 func TestLeavingHandsEverythingOff(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -185,7 +187,7 @@ func TestLeavingHandsEverythingOff(t *testing.T) {
 	})
 }
 
-// A drain that gets nowhere is ended by a second signal.
+// A second signal aborts a drain that makes no progress.
 func TestAbortEndsADrain(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -213,7 +215,7 @@ func TestAbortEndsADrain(t *testing.T) {
 	})
 }
 
-// A lease that carries a single claim is used up by that one, not before: else a node would ask for leases without end.
+// A lease with a quota of one claim is full only after that claim. Otherwise a node would request leases endlessly.
 func TestALeaseForEachClaim(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {

@@ -16,8 +16,8 @@ func slowAnswers() clustertest.Network {
 	return clustertest.Network{Answer: clustertest.Span{Min: time.Second, Max: time.Second}}
 }
 
-// Answers take a second, and then nothing is renewed: the ledger sees whether that second was trusted, after many
-// renewals and after none, on leases whose trust comes from their grants.
+// Responses take a second, and then renewals stop. The runChecker detects if that second was trusted, both after many
+// renewals and for leases that were only granted.
 func TestTrustCountsFromTheRequest(t *testing.T) {
 	t.Run("renewals", func(t *testing.T) {
 		play(t, func(s *sim) {
@@ -27,7 +27,7 @@ func TestTrustCountsFromTheRequest(t *testing.T) {
 			a.network(slowAnswers())
 			time.Sleep(10 * time.Second)
 			s.require(len(s.missing()) == 0, "slow answers ended runners: %v", s.missing())
-			a.client.Adjust(func(n *clustertest.Network) { n.CutRequests = true }) // what was asked is answered
+			a.client.Adjust(func(n *clustertest.Network) { n.CutRequests = true }) // requests in flight still get responses
 			time.Sleep(10 * time.Second)
 			s.check()
 		})
@@ -43,7 +43,7 @@ func TestTrustCountsFromTheRequest(t *testing.T) {
 	})
 }
 
-// One lease is not renewed while all others are: what is on it ends in time, and goes on at once on another lease.
+// One lease is not renewed while all others are. Its runners stop in time, and restart immediately on another lease.
 func TestALeaseLostAloneEndsWhatIsOnIt(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -67,7 +67,7 @@ func TestALeaseLostAloneEndsWhatIsOnIt(t *testing.T) {
 	})
 }
 
-// A runner that does not return takes its process with it before others may have what it held.
+// A runner that does not return terminates its process before other nodes can take its resource.
 func TestAHangingRunnerEndsTheProcess(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -85,7 +85,7 @@ func TestAHangingRunnerEndsTheProcess(t *testing.T) {
 	})
 }
 
-// A loop that hangs lets go, since it would not hear that something is to be stopped.
+// A hanging loop gives up its resources, because it would not notice that one must be stopped.
 func TestAHangingLoopLetsGo(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -106,7 +106,7 @@ func TestAHangingLoopLetsGo(t *testing.T) {
 	})
 }
 
-// A node that is told nothing new lets go, though it can renew and write.
+// A node whose watch is silent gives up its resources, although it can renew and write.
 func TestASilentWatchLetsGo(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -128,8 +128,8 @@ func TestASilentWatchLetsGo(t *testing.T) {
 	})
 }
 
-// When a machine is lost, its node's key goes first. Claims that went before it would rest, as nobody could tell that
-// from an operator's doing. Which of two leases that end together goes first is drawn, so several seeds are played.
+// When a machine is lost, its node key expires first. Claims that expired earlier would look like an operator's
+// deletion and get a cooldown. Leases that are due together expire in random order, so the test uses several seeds.
 func TestANodesKeyGoesBeforeItsClaims(t *testing.T) {
 	for seed := range uint64(6) {
 		playSeed(t, seed, func(s *sim) {
@@ -144,7 +144,7 @@ func TestANodesKeyGoesBeforeItsClaims(t *testing.T) {
 	}
 }
 
-// byExpiry has a node wait until the store has deleted what another one held.
+// byExpiry disables the early takeover of a node's resources.
 func byExpiry(cfg *cluster.Config) { cfg.Slack = -1 }
 
 // revocationLog is a store that records which leases are revoked.
@@ -171,7 +171,7 @@ func TestTheNodeLeaseIsRevokedFirst(t *testing.T) {
 	}
 }
 
-// A node that ends a term while it can still write gives everything back at once.
+// A node that ends a term while it can still write revokes its leases immediately.
 func TestALostTermRevokesItsLeases(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -181,13 +181,13 @@ func TestALostTermRevokesItsLeases(t *testing.T) {
 		s.settle(5 * time.Second)
 		time.Sleep(5 * time.Second)
 		a.network(clustertest.Network{StallWatch: true})
-		time.Sleep(9500 * time.Millisecond) // half a TTL of renewals, a window, and what ending takes
+		time.Sleep(9500 * time.Millisecond) // half a TTL of renewals, a trust window, and the time to close the term
 		s.settle(2 * time.Second)
 		s.require(s.counts()["a"] == 0, "the node that is told nothing still holds %d", s.counts()["a"])
 	})
 }
 
-// suspendRunner takes a while to stop. It tells what it was given, and when it has returned.
+// suspendRunner takes a while to stop, and reports when it starts and returns.
 type suspendRunner struct {
 	rigRunner
 	takes  time.Duration
@@ -204,8 +204,8 @@ func (r suspendRunner) Run(ctx context.Context, c cluster.Claim) error {
 	return err
 }
 
-// runWithSuspend has a node hold a resource and its machine sleep for 12 s, under a TTL of 8 s. It returns after how long the
-// process had to exit, 0 if it went on, and whether the resource is run afterwards.
+// runWithSuspend makes a node hold a resource and suspends its machine for 12 s, with a TTL of 8 s. It returns after
+// how long the process had to exit, or 0 if it survived, and whether the resource runs afterwards.
 func runWithSuspend(t *testing.T, outlive bool, stopTakes time.Duration) (exit time.Duration, runs bool) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -231,8 +231,8 @@ func runWithSuspend(t *testing.T, outlive bool, stopTakes time.Duration) (exit t
 	return exit, runs
 }
 
-// A program that nobody starts again goes on after a nap: its runners return in time, counted from when it woke up, and
-// what it holds is run anew.
+// With OutliveNaps a program survives a suspend. Its runners return within the stop budget after it resumes, and its
+// resources restart.
 func TestANapIsOutlived(t *testing.T) {
 	if exit, runs := runWithSuspend(t, true, 900*time.Millisecond); exit != 0 || !runs {
 		t.Errorf("exit after %v; the resource is run again: %t", exit, runs)
@@ -245,7 +245,7 @@ func TestWhoOverstaysANapEndsTheProcess(t *testing.T) {
 	}
 }
 
-// With a supervisor the process ends at once: another is quicker than its runners.
+// With a supervisor the process exits immediately, because a restart is quicker than stopping its runners.
 func TestANapEndsASupervisedProcess(t *testing.T) {
 	if exit, _ := runWithSuspend(t, false, 900*time.Millisecond); exit == 0 || exit > 200*time.Millisecond {
 		t.Errorf("exit after %v", exit)

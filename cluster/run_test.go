@@ -13,11 +13,10 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 )
 
-// finishingRunner runs resources that have something to finish when they are told to stop: it takes as long as they are held,
-// and finish at most.
+// finishingRunner's runs continue under Claim.Held after they are cancelled, until Held ends or finish has passed.
 type finishingRunner struct {
 	finish time.Duration
-	ended  chan error // why what was finished ended, nil if it was done
+	ended  chan error // why the remaining work was interrupted; nil if it finished
 }
 
 func (*finishingRunner) Check(json.RawMessage) error { return nil }
@@ -44,8 +43,8 @@ func startFinishing(t *testing.T) (*rig, *rigNode, *finishingRunner) {
 	return r, a, runner
 }
 
-// What a runner finishes after it was told to stop for a move is held until it returns, longer than a TTL, and the move
-// waits for that.
+// A runner that finishes work after being stopped for a move retains Held until it returns, even beyond a TTL, and the
+// move waits for it.
 func TestWhatIsFinishedForAMoveStaysHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, a, runner := startFinishing(t)
@@ -67,7 +66,7 @@ func TestWhatIsFinishedForAMoveStaysHeld(t *testing.T) {
 	})
 }
 
-// The last node to leave has nobody to hand anything to, and finishes what it is at all the same.
+// The last node to leave can hand nothing off, but still lets its runners finish.
 func TestWhatTheLastNodeFinishesStaysHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, a, runner := startFinishing(t)
@@ -85,14 +84,14 @@ func TestWhatTheLastNodeFinishesStaysHeld(t *testing.T) {
 		default:
 			t.Error("it is not finished after 16 s")
 		}
-		r.group.Wait() // it has left by itself, and started nothing again
+		r.group.Wait() // it has left by itself, without restarting anything
 		if len(runner.ended) > 0 {
 			t.Error("it ran once more")
 		}
 	})
 }
 
-// When the claim is lost while a runner finishes something, that is told at once.
+// Held ends immediately if the claim is lost while a runner is finishing.
 func TestWhatIsFinishedEndsWithTheClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, a, runner := startFinishing(t)
@@ -112,7 +111,7 @@ func TestWhatIsFinishedEndsWithTheClaim(t *testing.T) {
 	})
 }
 
-// When the node can't renew, what is being finished is no longer held before the lease can expire.
+// If the node can't renew, Held of a finishing runner ends before the lease can expire.
 func TestWhatIsFinishedEndsWithTrust(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, a, runner := startFinishing(t)
@@ -174,7 +173,7 @@ func (s *slowStopper) Run(ctx context.Context, c cluster.Claim) error {
 	return nil
 }
 
-// A node has more resources than move at once, so some are stopped only when DrainTimeout is over.
+// A node has more resources than can move concurrently, so some are stopped only after DrainTimeout.
 func TestALeavingNodeGivesEveryRunnerItsGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const resources = 300

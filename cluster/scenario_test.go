@@ -16,8 +16,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write what the scenarios come to into their files")
 
-// Scenarios are read like a conversation: what happens behind ">", and below it what the plan makes of it. All nodes
-// see everything at once, and must agree on every target all the time.
+// Each scenario file is a transcript: commands follow ">", with the resulting plan below them. All nodes see every
+// change immediately, and must always agree on every target.
 func TestScenarios(t *testing.T) {
 	files, err := filepath.Glob("testdata/plan/*.txt")
 	if err != nil || len(files) < 12 {
@@ -41,12 +41,12 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// scenario is a cluster in which all see everything at once and time passes only when told.
+// scenario is a cluster in which all nodes see every change immediately, and time passes only on command.
 type scenario struct {
 	*world
 	t     *testing.T
 	now   Instant
-	views map[string]*view // by node; the one of "" only looks on
+	views map[string]*view // by node; the view of "" is an observer
 	out   bytes.Buffer
 }
 
@@ -56,7 +56,7 @@ func newScenario(t *testing.T) *scenario {
 	return s
 }
 
-// play carries out the commands in a text and returns it with the answers as they are now.
+// play executes the commands in text, and returns the text with their current output.
 func (s *scenario) play(text string) []byte {
 	for line := range strings.Lines(text) {
 		command, isCommand := strings.CutPrefix(line, "> ")
@@ -83,7 +83,7 @@ func (s *scenario) watch(id string) {
 	s.views[id] = v
 }
 
-// sync has all views catch up, and compares them.
+// sync brings all views up to date and compares them.
 func (s *scenario) sync() {
 	s.t.Helper()
 	want := s.views[""]
@@ -124,7 +124,7 @@ var commands = map[string]func(*scenario, []string){
 	"leave": func(s *scenario, args []string) {
 		s.change(args[0], func(n *Node) { n.Leaving = true })
 	},
-	"expire": func(s *scenario, args []string) { // all claims of a node that has died, or those named
+	"expire": func(s *scenario, args []string) { // all claims of a dead node, or those named
 		paths := s.claimsOf(args[0])
 		if len(args) > 1 {
 			paths = []string{ClaimPath(parseKey(args[1]))}
@@ -138,7 +138,7 @@ func parseKey(text string) Key {
 	return Key{Kind: kind, ID: id}
 }
 
-// node takes: id, then any of weight=, capacity=, kinds=, zone=, planners=.
+// node executes the command "node". Arguments: id, then any of weight=, capacity=, kinds=, zone=, planners=.
 func (s *scenario) node(args []string) {
 	n := Node{ID: args[0]}
 	for _, arg := range args[1:] {
@@ -161,7 +161,7 @@ func (s *scenario) node(args []string) {
 	s.join(n)
 }
 
-// resource takes: kind/id or kind/1..n, then any of weight=, zone=, paused.
+// resource executes the command "resource". Arguments: kind/id or kind/1..n, then any of weight=, zone=, paused.
 func (s *scenario) resource(args []string) {
 	spec := map[string]any{}
 	for _, arg := range args[1:] {
@@ -188,7 +188,7 @@ func (s *scenario) resource(args []string) {
 	}
 }
 
-// wait lets time pass, and everybody plan who is to.
+// wait advances the time, and replans in each view where that is due.
 func (s *scenario) wait(args []string) {
 	d, err := time.ParseDuration(args[0])
 	if err != nil {
@@ -207,7 +207,7 @@ func (s *scenario) wait(args []string) {
 	}
 }
 
-// bid has all nodes, or those named, bid for what they are to have.
+// bid makes all nodes, or those named, bid for their resources.
 func (s *scenario) bid(ids []string) {
 	due := map[string][]Key{}
 	if len(ids) == 0 {
@@ -236,7 +236,7 @@ func names(keys []Key) string {
 	return strings.Join(all, " ")
 }
 
-// balance has all nodes hand off what they have too much of.
+// balance makes all nodes hand off their surplus.
 func (s *scenario) balance() {
 	all := map[string][]transfer{}
 	for _, id := range s.ids() {
@@ -259,7 +259,7 @@ func (s *scenario) balance() {
 	}
 }
 
-// handOffAll has a node that is leaving or drained hand off all that another can have.
+// handOffAll makes a leaving or draining node hand off every resource that has a target.
 func (s *scenario) handOffAll(args []string) {
 	v := s.views[args[0]]
 	for _, slot := range slices.SortedFunc(v.peer(args[0]).held.all(), func(a, b *slot) int { return a.key.Compare(b.key) }) {
@@ -270,7 +270,7 @@ func (s *scenario) handOffAll(args []string) {
 	}
 }
 
-// show tells how everything stands.
+// show prints the state of the cluster.
 func (s *scenario) show() {
 	v := s.views[""]
 	if !v.allPlanAlike() {

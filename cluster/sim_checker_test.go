@@ -12,13 +12,13 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 )
 
-// runChecker sees every run of every node from outside, at once and without delay, holds it against what the store
-// says at that moment, and notes what must never happen.
+// runChecker observes every run on every node without delay, compares it with the store's state at that moment, and
+// records safety violations.
 type runChecker struct {
 	store         *clustertest.Memory
-	deletionGrace time.Duration // how long a node may run what it can't know to be deleted: 5/4 of a TTL of 8 s
-	// minLeaseLeft is what is to be left between the end of a runner and the moment at which the store may delete its
-	// claim: with a TTL of 8 s the margin of 2 elections and 1 s, and the second by which claim leases last longer.
+	deletionGrace time.Duration // how long a node may run a resource whose claim was deleted: 5/4 of a TTL of 8 s
+	// minLeaseLeft is the required time between the end of a runner and the earliest deletion of its claim. With a TTL
+	// of 8 s it is the margin of 2 elections and 1 s, plus the extra second of claim leases.
 	minLeaseLeft time.Duration
 
 	mu       sync.Mutex
@@ -33,21 +33,22 @@ type entry struct {
 	by    *process
 	epoch int64
 	since cluster.Instant
-	claim cluster.Claim // as the runner was given it
+	claim cluster.Claim // as passed to the runner
 }
 
-// manualEdit is what an operator did to a claim behind its holder's back. The holder may run on until it learns of that.
+// manualEdit records that an operator changed a claim without its holder's knowledge. The holder may keep running until
+// it notices.
 type manualEdit struct {
 	rev   int64
 	until cluster.Instant
 }
 
-// process is one life of a node's process. When it is dead, what its goroutines still do no longer counts. The ledger
-// guards it.
+// process is one lifetime of a node's process. Once it is dead, the actions of its goroutines are ignored. The
+// runChecker's mutex guards it.
 type process struct {
 	name   string
 	dead   bool
-	listed int64 // the revision as of which it first listed
+	listed int64 // revision of its first listing
 }
 
 func newRunChecker(store *clustertest.Memory) *runChecker {
@@ -57,7 +58,7 @@ func newRunChecker(store *clustertest.Memory) *runChecker {
 	}
 }
 
-// begin notes that a runner has begun.
+// begin records and verifies the start of a runner.
 func (l *runChecker) begin(p *process, c cluster.Claim) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -76,7 +77,7 @@ func (l *runChecker) begin(p *process, c cluster.Claim) {
 	l.verify("begins to run", p, c)
 }
 
-// end notes that a runner has returned: only now may anything become of the claim.
+// end records and verifies the return of a runner. Its claim may change only after this.
 func (l *runChecker) end(p *process, c cluster.Claim) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -89,7 +90,7 @@ func (l *runChecker) end(p *process, c cluster.Claim) {
 	}
 }
 
-// verify checks that a run's claim stands in the store, under the run's epoch and on a lease that will not end soon.
+// verify checks that a run's claim exists in the store, with the run's epoch and on a lease that will not expire soon.
 func (l *runChecker) verify(what string, p *process, c cluster.Claim) {
 	claim, _ := l.store.Get(cluster.ClaimPath(c.Key))
 	left, exists := l.store.TimeToLive(claim.Lease)
@@ -105,8 +106,8 @@ func (l *runChecker) verify(what string, p *process, c cluster.Claim) {
 	}
 }
 
-// kill ends a process, and with it everything it runs, which is checked as if it had returned when the process ended
-// itself.
+// kill marks a process as dead and ends its runs. If the process exited by itself, they are verified as if they had
+// returned.
 func (l *runChecker) kill(p *process, itself bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -131,8 +132,8 @@ func (l *runChecker) isDead(p *process) bool {
 	return p.dead
 }
 
-// editClaims does what an operator does to claims, and excuses their holders for as long as they may not know. Those who
-// list in that time can't know of it either: what they then run beside a holder is excused too.
+// editClaims applies an operator's edit of claims, and excuses their holders for as long as they may not know of it.
+// Nodes that list during that time can't know either, so their overlapping runs are excused too.
 func (l *runChecker) editClaims(do func() (keys []cluster.Key)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -141,13 +142,13 @@ func (l *runChecker) editClaims(do func() (keys []cluster.Key)) {
 	}
 }
 
-// listedAfterEdit tells whether a process lists too late to know of what an operator did.
+// listedAfterEdit reports whether p listed too late to know of an operator's edit of key.
 func (l *runChecker) listedAfterEdit(p *process, key cluster.Key) bool {
 	m := l.meddled[key]
 	return m.rev != 0 && m.rev <= p.listed && l.store.Now() <= m.until
 }
 
-// recordListing notes that a process begins a term with what the store holds now.
+// recordListing records that p begins a term at the store's current revision.
 func (l *runChecker) recordListing(p *process) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -158,7 +159,7 @@ func (l *runChecker) problem(format string, args ...any) {
 	l.problems = append(l.problems, fmt.Sprintf(format, args...))
 }
 
-// report notes what somebody else has found.
+// report records a violation that another checker has found.
 func (l *runChecker) report(format string, args ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -171,7 +172,7 @@ func (l *runChecker) found() []string {
 	return slices.Clone(l.problems)
 }
 
-// heldBy returns which process runs each resource that runs.
+// heldBy returns the process of each running resource.
 func (l *runChecker) heldBy() map[cluster.Key]*process {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -182,7 +183,7 @@ func (l *runChecker) heldBy() map[cluster.Key]*process {
 	return held
 }
 
-// epochs returns under which epoch each resource runs.
+// epochs returns the epoch of each running resource.
 func (l *runChecker) epochs() map[cluster.Key]int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -193,25 +194,25 @@ func (l *runChecker) epochs() map[cluster.Key]int64 {
 	return running
 }
 
-// claimOf returns the claim of the run that is live, the zero one if there is none.
+// claimOf returns the Claim of a resource's active run, or the zero Claim if there is none.
 func (l *runChecker) claimOf(key cluster.Key) cluster.Claim {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.live[key].claim
 }
 
-// auditor reads the store's log as it is written and reports what no node may write, whatever its runners do.
+// auditor follows the store's log and reports writes that the protocol forbids, regardless of what runners do.
 type auditor struct {
 	ledger *runChecker
 	nodes  map[string]cluster.Node
-	names  map[cluster.TermID]string // every term there ever was
+	names  map[cluster.TermID]string // the node of every term seen
 	claims map[cluster.Key]cluster.Record
 	loads  map[cluster.LeaseID]int
-	over   map[cluster.TermID]cluster.Over // what the keys of nodes have ever said is over
-	listed []cluster.Record                // by the listing under way
+	over   map[cluster.TermID]cluster.Over // every Over record seen
+	listed []cluster.Record                // records of the current listing
 }
 
-// maxClaimsOnLease is what design §4 allows on a lease, and what rounding up each node's part of a quota may add.
+// maxClaimsOnLease is the quota of a lease, plus the excess that rounding up each node's credit may cause.
 const maxClaimsOnLease = 1000 + 5
 
 func newAuditor(l *runChecker) *auditor {
@@ -221,13 +222,13 @@ func newAuditor(l *runChecker) *auditor {
 	}
 }
 
-// audit reads until ctx ends.
+// audit follows the store until ctx ends.
 func (a *auditor) audit(ctx context.Context, store cluster.Store) {
 	batches := make(chan cluster.Batch)
 	go func() {
 		defer close(batches)
 		for ctx.Err() == nil {
-			_ = store.Follow(ctx, batches) // after a restore it follows what there is now
+			_ = store.Follow(ctx, batches) // after a restore, follow the restored store
 		}
 	}()
 	for b := range batches {
@@ -241,7 +242,7 @@ func (a *auditor) audit(ctx context.Context, store cluster.Store) {
 	}
 }
 
-// relist takes over what a listing says: how that came about can't be told.
+// relist adopts the state from a listing without checking it, because the writes that led to it are unknown.
 func (a *auditor) relist(b cluster.Batch) {
 	a.listed = append(a.listed, b.Records...)
 	if !b.Complete {
@@ -309,14 +310,14 @@ func (a *auditor) claim(key cluster.Key, r cluster.Record) {
 	}
 }
 
-// isOver tells whether it was said that nothing runs on a lease any more: then anybody may take what is on it.
+// isOver reports whether an Over record covers lease, so that any node may take its claims.
 func (a *auditor) isOver(lease cluster.LeaseID) bool {
 	n := int(lease & 0xffff)
 	return slices.ContainsFunc(a.over[lease.Term()].Leases, func(s cluster.Span) bool { return s.First <= n && n <= s.Last })
 }
 
-// handOff checks what brings a claim from one node to another: only its holder may, and only onto the lease that the
-// next one names at that very revision.
+// handOff checks a write that moves a claim between nodes. Only the holder may make it, and only onto the intake lease
+// that the target announces at that revision.
 func (a *auditor) handOff(key cluster.Key, was, now cluster.Record) {
 	var v cluster.ClaimValue
 	if err := json.Unmarshal(now.Value, &v); err != nil {

@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 )
 
-// sim is a whole cluster in one bubble of virtual time: nodes that run the code that ships, a store with every
-// fault that clustertest knows, a ledger that sees all runs from outside and an auditor that reads all that is written.
+// sim is a whole cluster in one bubble of virtual time. It has nodes that run the production code, a store with all of
+// clustertest's faults, a runChecker that observes all runs, and an auditor that reads all writes.
 type sim struct {
 	t       *testing.T
 	rng     *rand.Rand
@@ -29,22 +29,22 @@ type sim struct {
 	over    chan struct{} // closed when the simulation ends
 	stop    context.CancelFunc
 
-	nodes map[string]*simNode    // that run now, by name
-	specs map[cluster.Key]string // what the user wants
+	nodes map[string]*simNode    // running nodes, by name
+	specs map[cluster.Key]string // the specs that the user has put
 
 	started func(*simNode) // called for each process that starts; may be nil
 
 	mu    sync.Mutex
-	pids  []*simNode   // every process there ever was; guarded by mu
+	pids  []*simNode   // every process started so far; guarded by mu
 	trace []traceEntry // guarded by mu
 }
 
-// traceEntry is something that happened.
+// traceEntry is one event in the simulation's trace.
 type traceEntry struct {
 	at    cluster.Instant
 	by    string
 	rev   int64
-	event cluster.Event // with the text as its Reason when it is none of a node's
+	event cluster.Event // for the simulation's own notes, only Reason is set
 }
 
 func newSim(t *testing.T, seed uint64) *sim {
@@ -66,7 +66,7 @@ func (s *sim) put(key cluster.Key, spec string) {
 	s.memory.Put(cluster.ResourcePath(key), spec)
 }
 
-// putAll has the user put n resources.
+// putAll puts n resources.
 func (s *sim) putAll(n int) {
 	for i := range n {
 		s.put(resource(i), "{}")
@@ -89,7 +89,7 @@ func (s *sim) recordEvent(by string, e cluster.Event) {
 	s.trace = append(s.trace, traceEntry{s.memory.Now(), by, rev, e})
 }
 
-// events returns what a node has told of a type, all nodes for "".
+// events returns a node's events of one type, or those of all nodes if by is "".
 func (s *sim) events(by string, of cluster.EventType) []cluster.Event {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -128,7 +128,7 @@ func (l traceEntry) String() string {
 	return text
 }
 
-// check fails the test when something has gone wrong.
+// check fails the test if a violation was recorded.
 func (s *sim) check() {
 	s.t.Helper()
 	if problems := s.checker.found(); len(problems) > 0 {
@@ -136,9 +136,8 @@ func (s *sim) check() {
 	}
 }
 
-// fail fails the test with what went wrong first, then what happened to the resource concerned, and to no other. All
-// nodes have ended by then: whoever reads the output is to see this and not the goroutines of a bubble left in the
-// middle.
+// fail fails the test with the first problem, followed by the trace of only the affected resource. It stops all nodes
+// first, so that the output shows this and not a dump of leftover goroutines.
 func (s *sim) fail(problems ...string) {
 	s.t.Helper()
 	s.abandon()
@@ -151,7 +150,7 @@ func (s *sim) fail(problems ...string) {
 	s.t.FailNow()
 }
 
-// require fails the test unless something holds.
+// require fails the test unless holds is true.
 func (s *sim) require(holds bool, format string, args ...any) {
 	s.t.Helper()
 	s.check()
@@ -160,8 +159,8 @@ func (s *sim) require(holds bool, format string, args ...any) {
 	}
 }
 
-// end has all nodes leave in order, and fails the test when something went wrong up to the last moment; synctest does
-// when a goroutine is left.
+// end makes all nodes leave gracefully, and fails the test on any violation up to then. synctest fails it if a
+// goroutine is left.
 func (s *sim) end() {
 	s.t.Helper()
 	for _, n := range s.pids {
@@ -179,7 +178,7 @@ func (s *sim) end() {
 	}
 }
 
-// abandon ends everything at once.
+// abandon stops all nodes immediately.
 func (s *sim) abandon() {
 	if s.over != nil {
 		close(s.over)
@@ -199,18 +198,18 @@ type simNode struct {
 	client  *clustertest.Client
 	loop    *cluster.Loop
 	leave   context.CancelFunc
-	abort   func()        // the second signal; may be called again
+	abort   func()        // the second signal; may be called repeatedly
 	ended   chan struct{} // closed when Run has returned
 
-	mayExit atomic.Bool // set before something is done to it for which its process may have to end
+	mayExit atomic.Bool // set before a fault that may force the process to exit
 
 	mu      sync.Mutex
 	guarded cluster.Guarded // guarded by mu
-	blocked chan struct{}   // closed when the loop may go on; guarded by mu
-	err     error           // what Run returned; guarded by mu
+	blocked chan struct{}   // closed when the loop may continue; guarded by mu
+	err     error           // the result of Run; guarded by mu
 }
 
-// start begins a process of a node on a connection of its own.
+// start starts a node's process with its own connection.
 func (s *sim) start(name string, change ...func(*cluster.Config)) *simNode {
 	aborted := make(chan struct{})
 	s.mu.Lock()
@@ -237,7 +236,7 @@ func (s *sim) start(name string, change ...func(*cluster.Config)) *simNode {
 				s.checker.report("%s had to exit though its runners stop in time: %v", n.process.name, err)
 			}
 			s.checker.kill(n.process, true)
-			runtime.Goexit() // the rest of the process is ended by reap
+			runtime.Goexit() // reap stops the rest of the process
 		},
 	}
 	for _, f := range change {
@@ -276,7 +275,7 @@ func (s *sim) observe(n *simNode, e cluster.Event) {
 	n.mu.Lock()
 	blocked := n.blocked
 	n.mu.Unlock()
-	if blocked != nil && e.Type != cluster.Stuck { // that one does not come from the loop
+	if blocked != nil && e.Type != cluster.Stuck { // Stuck events don't come from the loop
 		<-blocked
 	}
 }
@@ -287,7 +286,7 @@ func (n *simNode) guard(g cluster.Guarded) {
 	n.guarded = g
 }
 
-// block makes the node's loop hang at the next event that it tells, until unblocked.
+// block makes the node's loop hang at its next event, until unblock is called.
 func (n *simNode) block() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -305,7 +304,7 @@ func (n *simNode) unblock() {
 	}
 }
 
-// checkProcess looks at an earlier process of the same machine; sometimes it can't tell.
+// checkProcess is the nodes' Config.Judge. It sometimes returns Unknown.
 func (s *sim) checkProcess(l cluster.Life) cluster.Verdict {
 	s.mu.Lock()
 	other := s.pids[l.PID]
@@ -319,8 +318,7 @@ func (s *sim) checkProcess(l cluster.Life) cluster.Verdict {
 	return cluster.Alive
 }
 
-// crash ends a process in an instant. Its supervisor, if it has one, has others take over at once; else its leases
-// expire.
+// crash kills a process instantly. If it is supervised, other nodes take over immediately; otherwise its leases expire.
 func (s *sim) crash(name string, supervised bool) {
 	n := s.nodes[name]
 	delete(s.nodes, name)
@@ -355,14 +353,14 @@ func (s *sim) hasSuccessor(n *simNode) bool {
 	return slices.ContainsFunc(s.pids[slices.Index(s.pids, n)+1:], func(later *simNode) bool { return later.name == n.name })
 }
 
-// isOver tells whether a node's key says that one of its terms is over.
+// isOver reports whether a node's key marks the given term as over.
 func (s *sim) isOver(name string, term cluster.TermID) bool {
 	key, _ := s.memory.Get(cluster.NodePath(name))
 	var n cluster.Node
 	return json.Unmarshal(key.Value, &n) == nil && n.Term == term && n.Over != nil
 }
 
-// cut ends what is left of a dead process.
+// cut stops the remaining goroutines of a dead process.
 func (n *simNode) cut() {
 	n.unblock()
 	n.client.Cut(true)
@@ -370,7 +368,7 @@ func (n *simNode) cut() {
 	n.leave()
 }
 
-// reap ends what is left of processes that ended themselves; no supervisor was there to revoke their leases.
+// reap cleans up processes that have exited by themselves. No supervisor revokes their leases.
 func (s *sim) reap() {
 	for name, n := range s.nodes {
 		if s.checker.isDead(n.process) {
@@ -379,7 +377,7 @@ func (s *sim) reap() {
 	}
 }
 
-// shutdown has a node leave in order. It may be drained for a while.
+// shutdown makes a node leave gracefully. Its hand-offs may take a while.
 func (s *sim) shutdown(name string) *simNode {
 	n := s.nodes[name]
 	delete(s.nodes, name)
@@ -388,16 +386,16 @@ func (s *sim) shutdown(name string) *simNode {
 	return n
 }
 
-// network gives a node another connection.
+// network replaces the Network of a node's connection.
 func (n *simNode) network(net clustertest.Network) {
 	n.client.Adjust(func(now *clustertest.Network) { *now = net })
 }
 
-// settle waits until all that should be held is held by somebody, and returns how long that took.
+// settle waits until every active resource is held, and returns how long that took.
 func (s *sim) settle(within time.Duration) time.Duration {
 	s.t.Helper()
 	began := time.Now()
-	missing := s.missing() // once for each moment: nodes go on while it is looked at
+	missing := s.missing() // once per iteration, because the nodes keep running
 	for ; len(missing) > 0 && time.Since(began) < within; missing = s.missing() {
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -405,7 +403,8 @@ func (s *sim) settle(within time.Duration) time.Duration {
 	return time.Since(began)
 }
 
-// healAndSettle takes all faults away and waits until everything that should be held is. Promise 5 gives it a bounded time.
+// healAndSettle removes all faults and waits until every active resource is held, which must happen within a bounded
+// time.
 func (s *sim) healAndSettle(names []string) {
 	s.note("calm")
 	s.reap()
@@ -426,7 +425,7 @@ func (s *sim) healAndSettle(names []string) {
 	}
 	time.Sleep(30 * time.Second)
 	s.reap()
-	for _, name := range names { // a process that ended by itself is started again, as systemd would
+	for _, name := range names { // restart processes that have exited, as systemd would
 		if s.nodes[name] == nil {
 			s.start(name)
 		}
@@ -441,7 +440,7 @@ func (s *sim) healAndSettle(names []string) {
 
 func paused(spec string) bool { return strings.Contains(spec, `"paused":true`) }
 
-// missing says what is held and should not be, or the other way round.
+// missing describes the resources that are held but shouldn't be, and the reverse.
 func (s *sim) missing() []string {
 	var wrong []string
 	held := s.checker.heldBy()
@@ -462,7 +461,7 @@ func (s *sim) missing() []string {
 	return wrong
 }
 
-// counts returns how many resources each of the nodes that run now runs.
+// counts returns the number of running resources of each running node.
 func (s *sim) counts() map[string]int {
 	count := map[string]int{}
 	by := map[*process]string{}
@@ -477,7 +476,7 @@ func (s *sim) counts() map[string]int {
 	return count
 }
 
-// requireBalanced fails the test when some node runs more than one resource more than another.
+// requireBalanced fails the test if the nodes' resource counts differ by more than one.
 func (s *sim) requireBalanced(names []string) {
 	count := s.counts()
 	least, most := len(s.specs), 0
@@ -503,14 +502,14 @@ func (s *sim) checkTolerance(names []string) {
 	}
 }
 
-// slowRunner runs resources that do nothing but take their time to stop. Words in a spec make it do worse.
+// slowRunner's runs do nothing and take a while to stop. Keywords in the spec make them misbehave.
 type slowRunner struct {
 	process *process
 	ledger  *runChecker
-	over    <-chan struct{} // closed when the simulation is over: even what hangs returns then
+	over    <-chan struct{} // closed when the simulation ends; even hanging runs return then
 }
 
-// stopping is the most that it takes to stop: almost the stop budget.
+// stopping is the longest time that a run takes to stop: almost the stop budget.
 const stopping = 900 * time.Millisecond
 
 var errRefused = errors.New("the spec says that nobody can run it")

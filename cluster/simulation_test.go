@@ -24,8 +24,8 @@ var (
 	firstSeed = flag.Uint64("sim.first", 1, "the seed of the first one")
 )
 
-// Whatever goes wrong, and in whatever order: what the README promises holds, 1 to 5. test/mutants breaks it rule by
-// rule to see this fail.
+// The README's guarantees hold under any sequence of faults. test/mutants breaks the rules one by one to confirm that
+// this test fails.
 func TestSimulation(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+uint64(*seeds); seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -52,7 +52,7 @@ func simulate(s *sim) {
 	s.t.Logf("%d runs on %d nodes, revision %d", s.checker.runs, len(names), s.memory.Rev())
 }
 
-// fault makes one thing go wrong, or has a user or an operator do something.
+// fault injects one random fault, or one action of a user or an operator.
 func (s *sim) fault(names []string) {
 	s.reap()
 	if len(s.nodes) == 0 || len(s.nodes) < len(names) && s.rng.IntN(3) == 0 {
@@ -114,7 +114,7 @@ func (s *sim) breakNode(n *simNode) {
 	case 3:
 		n.client.Drift(0.99 + 0.02*s.rng.Float64())
 	case 4:
-		n.mayExit.Store(true) // it may wake up after a deadline
+		n.mayExit.Store(true) // it may resume after a deadline
 		n.client.Jump(s.upTo(10 * time.Second))
 		s.note("%s was suspended", n.process.name)
 	default:
@@ -148,7 +148,7 @@ func (s *sim) breakStore() {
 	}
 }
 
-// actAsOperator is what operators do with etcdctl.
+// actAsOperator makes one random change that an operator could make with etcdctl.
 func (s *sim) actAsOperator(names []string) {
 	name := names[s.rng.IntN(len(names))]
 	claims := s.memory.List("claims/")
@@ -179,12 +179,12 @@ func (s *sim) actAsOperator(names []string) {
 	}
 }
 
-// maxBidLifetime is more than a node can be blind for, and what its last request can take.
+// maxBidLifetime exceeds the time that a node can act on a stale view plus the delay of its last request.
 const maxBidLifetime = 25 * time.Second
 
-// deleteClaims deletes claims behind the backs of holders whose keys stand. Whoever deletes a node's key and then its
-// claims has said twice that it is dead. If one of them is new all are left alone: a bid of somebody who does not know
-// of it may still be under way, and would be in time now.
+// deleteClaims deletes the selected claims of holders whose node keys exist. Deleting a node's key and then its claims
+// would declare the node dead, which is unsafe. If any of the claims is recent, none is deleted, because a delayed bid
+// from a node that doesn't know of it could then succeed.
 func (s *sim) deleteClaims(which func(cluster.Record) bool) (done bool) {
 	s.checker.editClaims(func() (keys []cluster.Key) {
 		for _, r := range s.memory.List("claims/") {
@@ -211,7 +211,7 @@ func (s *sim) deleteClaims(which func(cluster.Record) bool) (done bool) {
 	return done
 }
 
-// actAsUser is what users do.
+// actAsUser makes one random change to the specs.
 func (s *sim) actAsUser() {
 	key := resource(s.rng.IntN(40))
 	if s.specs[key] != "" && s.rng.IntN(4) == 0 {
@@ -242,11 +242,11 @@ func TestLocksInSimulation(t *testing.T) {
 	}
 }
 
-// simLocks sees the holders of all locks from outside.
+// simLocks observes the holders of all locks.
 type simLocks struct {
 	*sim
 	mu      sync.Mutex
-	holders map[string]lockHolder // the last one of each lock
+	holders map[string]lockHolder // the last holder of each lock
 	taken   int
 }
 
@@ -256,7 +256,7 @@ type lockHolder struct {
 	inside  bool
 }
 
-// contend has a process take locks again and again until it ends. Half of the processes have a supervisor, which then
+// contend makes a process take locks repeatedly until it exits. Half of the processes have a supervisor, which then
 // revokes the leases that it knows of.
 func (s *simLocks) contend(n *simNode) {
 	var guarded sync.Map // *cluster.Guarded, by term
@@ -308,7 +308,8 @@ func (s *simLocks) hold(held context.Context, p *process, name string, epoch int
 	return nil
 }
 
-// observe checks that a function enters or leaves as the only one, under a key whose lease will not end soon.
+// observe checks that a lock's function enters or leaves as the only holder, under a key whose lease will not expire
+// soon.
 func (s *simLocks) observe(name string, now lockHolder) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

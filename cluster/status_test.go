@@ -18,11 +18,11 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// faultyRunner runs resources as a rig does, unless the node is sick: then each fails at once.
+// faultyRunner is a rigRunner whose runs fail immediately while the node is faulty.
 type faultyRunner struct {
 	rigRunner
 	sick      atomic.Bool
-	permanent atomic.Bool // its errors are
+	permanent atomic.Bool // its errors are permanent
 }
 
 var errNodeFault = errors.New("no way out from here")
@@ -45,7 +45,7 @@ func (r *rig) startFaulty(name string) (*rigNode, *faultyRunner) {
 	return n, f
 }
 
-// nodeRecord returns what a node says of itself.
+// nodeRecord returns a node's record from the store.
 func (r *rig) nodeRecord(node string) (n cluster.Node) {
 	record, _ := r.memory.Get(cluster.NodePath(node))
 	if err := json.Unmarshal(record.Value, &n); err != nil {
@@ -54,7 +54,7 @@ func (r *rig) nodeRecord(node string) (n cluster.Node) {
 	return n
 }
 
-// statuses returns what is noted of resources, by id.
+// statuses returns the status records of all resources, by id.
 func (r *rig) statuses() map[string]cluster.Status {
 	all := map[string]cluster.Status{}
 	for _, record := range r.memory.List("status/") {
@@ -67,8 +67,8 @@ func (r *rig) statuses() map[string]cluster.Status {
 	return all
 }
 
-// A node where everything fails gives most of what it holds to the others, which run it, says so under its key, and
-// asks for its share again once it is well. While it is empty, it is tested with two resources, which may not return.
+// A node on which everything fails hands most resources to the others, where they work, and marks itself as ailing. It
+// restores its weight once it recovers. While it is empty, it is tested with two resources, which may not return.
 func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -83,7 +83,7 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 		}
 		full := r.nodeRecord("a").Weight
 		sick.sick.Store(true)
-		for i := range 60 { // what it holds begins anew, and fails
+		for i := range 60 { // its resources restart and fail
 			r.memory.Put(cluster.ResourcePath(rigKey(i)), `{"changed":true}`)
 		}
 		time.Sleep(10 * time.Minute)
@@ -107,8 +107,8 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 	})
 }
 
-// Where everything fails for all, no node asks for less: the world outside is to blame. What fails is retried where
-// it is.
+// If resources fail on all nodes, the fault is external and no node lowers its weight. Each resource is retried on its
+// holder.
 func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -120,7 +120,7 @@ func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 			nodes = append(nodes, n)
 		}
 		before := r.memory.Rev()
-		for range 60 { // such a node would soon think better of it
+		for range 60 { // check often, because such a node would soon revert
 			time.Sleep(10 * time.Second)
 			for _, n := range nodes {
 				if s := r.nodeRecord(n.name); s.Ailing != nil {
@@ -150,7 +150,7 @@ func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 	})
 }
 
-// The gauges tell since when something has been in trouble, whoever held it then, until it is well.
+// The gauges show when a failure began, across holders, until the resource recovers.
 func TestTroubleIsAsOldAsItIs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -175,8 +175,8 @@ func TestTroubleIsAsOldAsItIs(t *testing.T) {
 	})
 }
 
-// What has failed permanently is tried again when an operator says so, within a second, and what is well is left alone; a spec
-// that is on a lease stays on it.
+// Retry restarts a permanently failed resource within a second and leaves a healthy one alone. A spec on a lease stays
+// on it.
 func TestRetry(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -229,9 +229,9 @@ func TestRetry(t *testing.T) {
 	})
 }
 
-// Ten thousand resources that all fail cost the store few transactions: a node notes 120 troubles a second at most, in
-// one, and the claims that are rewritten for another attempt, which backoff spreads over a minute, share theirs. No
-// node loses its term by it.
+// Ten thousand failing resources cause few transactions, and no node loses its term. A node writes at most 120 status
+// records a second, in one request. The claim rewrites for retries, which backoff spreads over a minute, are batched
+// too.
 func TestTenThousandThatAllFail(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -244,7 +244,7 @@ func TestTenThousandThatAllFail(t *testing.T) {
 		for _, name := range []string{"a", "b", "c"} {
 			all = append(all, r.start(name, clustertest.Network{}))
 		}
-		time.Sleep(90 * time.Second) // all have failed often enough for the longest pauses
+		time.Sleep(90 * time.Second) // until all have reached the maximum backoff
 		terms := map[string]string{}
 		for _, n := range all {
 			terms[n.name] = r.nodeRecord(n.name).Term.Lease(0).String()
@@ -269,7 +269,7 @@ func TestTenThousandThatAllFail(t *testing.T) {
 	})
 }
 
-// hangingRunner runs resources that don't stop before they are let.
+// hangingRunner's runs don't return until the test releases them.
 type hangingRunner struct {
 	let  chan struct{}
 	runs atomic.Int32
@@ -284,7 +284,7 @@ func (s *hangingRunner) Run(ctx context.Context, _ cluster.Claim) error {
 	return context.Cause(ctx)
 }
 
-// A runner that doesn't stop when its spec changes is said to be stuck, once; when it has stopped, the new spec is run.
+// A runner that doesn't stop when its spec changes is reported as stuck, once. The new spec runs after it has returned.
 func TestARunnerThatDoesNotStopIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -317,7 +317,7 @@ func TestARunnerThatDoesNotStopIsTold(t *testing.T) {
 	})
 }
 
-// Nothing is left of the trouble of a resource that was removed while nobody could have it.
+// The status of a resource that was removed while unheld is deleted.
 func TestWhatIsRemovedWhileUnheldLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -328,7 +328,7 @@ func TestWhatIsRemovedWhileUnheldLeavesNothing(t *testing.T) {
 		if len(r.statuses()) != 1 {
 			t.Fatal("no trouble is noted")
 		}
-		a.Adjust(func(n *clustertest.Network) { n.CutRequests, n.CutAnswers = true, true }) // as if the machine were gone
+		a.Adjust(func(n *clustertest.Network) { n.CutRequests, n.CutAnswers = true, true }) // as if the machine were lost
 		time.Sleep(30 * time.Second)
 		r.memory.Delete(cluster.ResourcePath(rigKey(0)))
 		time.Sleep(5 * time.Second)
@@ -340,7 +340,7 @@ func TestWhatIsRemovedWhileUnheldLeavesNothing(t *testing.T) {
 	})
 }
 
-// A troubled resource that is removed is released without leaving its note, also when the store is slow to delete that.
+// A failing resource that is removed leaves no status record, even if deleting it needs retries.
 func TestReleaseLeavesNoNote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -368,7 +368,7 @@ func TestReleaseLeavesNoNote(t *testing.T) {
 	})
 }
 
-// lossyStore loses some requests that delete a note.
+// lossyStore drops some requests that delete a status record.
 type lossyStore struct {
 	cluster.Store
 	lose *atomic.Int32
@@ -383,7 +383,7 @@ func (l *lossyStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answ
 	return l.Store.Commit(ctx, ops)
 }
 
-// selectiveRunner runs only some resources, and can't run the others whatever it tries.
+// selectiveRunner runs only some resources, and returns a NotHere error for the others.
 type selectiveRunner struct {
 	rigRunner
 	may     func(cluster.Key) bool
@@ -403,8 +403,8 @@ func (p *selectiveRunner) Run(ctx context.Context, c cluster.Claim) error {
 	return p.rigRunner.Run(ctx, c)
 }
 
-// Where nodes may not all run the same, each resource soon runs where it may, and is not given back to a node that
-// can't run it. Nor are others moved in its place.
+// If nodes can't all run the same resources, each resource soon reaches a node that can, and is not moved back. No
+// other resource is moved in its place.
 func TestAResourceRunsWhereItMay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 60)
@@ -417,7 +417,7 @@ func TestAResourceRunsWhereItMay(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		few := &selectiveRunner{rigRunner: rigRunner{r, "c"}, may: some}
 		c := r.start("c", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) { c.Runners = map[string]cluster.Runner{"x": few} })
-		time.Sleep(5 * time.Second) // it is given its part
+		time.Sleep(5 * time.Second) // until it has its share
 		for began := time.Now(); r.running("a")+r.running("b")+r.running("c") < 60; time.Sleep(time.Second) {
 			if time.Since(began) > 30*time.Second {
 				t.Fatal("not all run half a minute after a node has joined that may not run all")
@@ -466,11 +466,12 @@ func runWith(run func(context.Context, cluster.Claim) error) func(*rigNode, *clu
 
 var finishImmediately = runWith(func(context.Context, cluster.Claim) error { return nil })
 
-// Jobs finish just before their node goes away, and the store is slow enough that no status has been written by then.
+// Jobs finish just before their node stops, and the store is so slow that no status has been written by then.
 func TestDoneJobsDoNotRunAgain(t *testing.T) {
 	for name, end := range map[string]func(r *rig, a *rigNode){
 		"handed off": func(_ *rig, a *rigNode) { a.leave() },
-		"closed":     func(_ *rig, a *rigNode) { a.quit(); a.abort = make(chan struct{}) }, // so that it can be ended again
+		// so that it can be stopped again
+		"closed": func(_ *rig, a *rigNode) { a.quit(); a.abort = make(chan struct{}) },
 		"lost soon after": func(_ *rig, a *rigNode) {
 			time.Sleep(500 * time.Millisecond)
 			a.Cut(true)
@@ -478,7 +479,7 @@ func TestDoneJobsDoNotRunAgain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				const jobs = 1200 // more than the requests under way can carry
+				const jobs = 1200 // more than the requests in flight can carry
 				r, finish := newRig(t, jobs), make(chan struct{})
 				r.memory.Put(cluster.CordonPath("b"), "")
 				slow := clustertest.Network{Request: clustertest.Span{Min: 20 * time.Millisecond}}
@@ -533,7 +534,7 @@ func TestTheSameSpecLeavesAJobDone(t *testing.T) {
 	})
 }
 
-// A status of 698f37b has no hash of the spec.
+// A status written by version 698f37b has no hash of the spec.
 func TestAJobThatAnEarlierVersionHasDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
@@ -552,7 +553,7 @@ func TestAFailingResourceIsRetriedForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
 		rev := r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"broken":true}`)
-		r.memory.Put(cluster.StatusPath(rigKey(0)), fmt.Sprintf( // as 698f37b has left it
+		r.memory.Put(cluster.StatusPath(rigKey(0)), fmt.Sprintf( // as version 698f37b wrote it
 			`{"node":"old","state":"quarantined","last_error":"given up after it failed 50 times in a row: broken","attempts":50,"spec_revision":%d}`, rev))
 		a := r.start("a", clustertest.Network{})
 		time.Sleep(15 * time.Minute)

@@ -14,14 +14,13 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// A node that hears late of what happens bids little at a time, or it would hear later and later and in the end let go
-// of all that it has; and it bids all the same, or what it is to have would be held by nobody.
+// A node with a lagging watch bids in small batches, or the lag would grow until it lost its term. It still bids, or
+// its resources would stay unheld.
 func TestANodeThatIsBehindBidsLittle(t *testing.T) {
 	requireThrottledBids(t, clustertest.Network{Watch: always(3 * time.Second)})
 }
 
-// A node whose store has too much to do soon asks little at a time: more would only have it take longer, for renewals
-// too.
+// A node soon reduces its concurrent bids on an overloaded store, because more would also delay renewals.
 func TestABusyStoreIsAskedLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 20_000)
@@ -47,7 +46,7 @@ func TestABusyStoreIsAskedLittle(t *testing.T) {
 	})
 }
 
-// One that is only far away is asked for as much as any other.
+// A store with high but constant latency gets the full number of concurrent bids.
 func TestAStoreFarAwayIsAskedForMuch(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -61,7 +60,7 @@ func TestAStoreFarAwayIsAskedForMuch(t *testing.T) {
 	})
 }
 
-// What else a node has to write doesn't keep it from bidding.
+// A node's other writes don't keep it from bidding.
 func TestABusyNodeStillBids(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
@@ -83,7 +82,7 @@ func TestABusyNodeStillBids(t *testing.T) {
 
 func always(d time.Duration) clustertest.Span { return clustertest.Span{Min: d, Max: d} }
 
-// requireThrottledBids has a node bid for much over a network, and sees to it that it does so little by little.
+// requireThrottledBids makes a node bid for many resources over network, and checks that it does so in small steps.
 func requireThrottledBids(t *testing.T, network clustertest.Network) {
 	synctest.Test(t, func(t *testing.T) {
 		const resources = 1000
@@ -105,7 +104,7 @@ func requireThrottledBids(t *testing.T, network clustertest.Network) {
 				most = max(most, burst)
 			}
 		})
-		time.Sleep(10 * time.Second) // what it listed was fresh
+		time.Sleep(10 * time.Second) // until the initial listing is no longer fresh
 		for i := range resources {
 			r.memory.Put(cluster.ResourcePath(rigKey(i)), "{}")
 		}
@@ -120,8 +119,8 @@ func requireThrottledBids(t *testing.T, network clustertest.Network) {
 	})
 }
 
-// A store that answers late, but before trust is over, costs no term: each round of renewals hears its own answers,
-// however many have begun meanwhile.
+// Slow responses that arrive within the trust window cost no term. Each round of renewals receives its own responses,
+// however many rounds overlap.
 func TestLateAnswersCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 10)
@@ -143,8 +142,7 @@ func TestLateAnswersCount(t *testing.T) {
 	})
 }
 
-// retryingStore is a way to the store that asks again until a round is over, as lease.Store does: for most of the round nothing
-// is answered.
+// retryingStore retries renewals until the round ends, as lease.Store does. It gets no response for most of the round.
 type retryingStore struct {
 	cluster.Store
 	mu   sync.Mutex
@@ -165,8 +163,8 @@ func (s *retryingStore) Renew(ctx context.Context, ids []cluster.LeaseID, ack fu
 	return s.Store.Renew(ctx, ids, ack)
 }
 
-// A node whose watch is silent, and whose renewals get through late in their rounds, must have let go when others take
-// its claim, which an operator has deleted: 5/4 of a TTL after that.
+// A node's watch is silent, and its renewals succeed late in their rounds. It must have stopped its runner when others
+// take its claim, 5/4 of a TTL after an operator has deleted it.
 func TestASilentNodeLetsGoInTime(t *testing.T) {
 	for _, ttl := range []time.Duration{8 * time.Second, 60 * time.Second} {
 		t.Run(ttl.String(), func(t *testing.T) {

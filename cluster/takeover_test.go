@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// The store tells whole seconds, so what it said of the same leases before makes it exact: none was renewed since. Of a
-// lease that was not asked about then, that says nothing.
+// The store reports whole seconds, so the monitor refines the silence with earlier polls of the same leases. That
+// doesn't apply to a lease that the earlier poll didn't include.
 func TestALeaseThatIsHeardOfLate(t *testing.T) {
 	const second = Instant(time.Second)
 	now := 5 * second
@@ -20,7 +20,8 @@ func TestALeaseThatIsHeardOfLate(t *testing.T) {
 		{[]LeaseID{1, 2}, now - 2*second},
 	} {
 		l.monitor = peerMonitor{late: true, leases: []LeaseID{1}, silentSince: second / 2, polledAt: now - second/4}
-		silence := []time.Duration{4 * time.Second, 2 * time.Second}[2-len(test.leases):] // the last is of the last lease
+		// the last value is that of the last lease
+		silence := []time.Duration{4 * time.Second, 2 * time.Second}[2-len(test.leases):]
 		l.onPeerSilence(p, test.leases, now, Silence{Leases: silence}, nil)
 		if l.monitor.silentSince != test.want {
 			t.Errorf("leases %v were last heard of at %v, want %v", test.leases, time.Duration(l.monitor.silentSince), time.Duration(test.want))

@@ -15,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// The pause after a failure goes on when the resource moves, and ends.
+// The backoff after a failure continues when the resource moves, and then ends.
 func TestBackoffOfAnEarlierHolderEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -41,7 +41,7 @@ func TestBackoffOfAnEarlierHolderEnds(t *testing.T) {
 	})
 }
 
-// A node whose watch is slow names one intake lease after the other, each once.
+// A node with a slow watch announces each new intake lease only once.
 func TestIntakeIsRenewedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 4000)
@@ -52,14 +52,15 @@ func TestIntakeIsRenewedOnce(t *testing.T) {
 		if n := r.running("b"); n != 2000 {
 			t.Errorf("b runs %d; want 2000", n)
 		}
-		if n := b.callCount("grant"); n > 7 { // to see how long elections take, of the node, for bids, and for each thousand handed over
+		// the shortest lease, the node lease, one for bids, and one per thousand hand-offs
+		if n := b.callCount("grant"); n > 7 {
 			t.Errorf("b asked for %d leases", n)
 		}
 		r.end(a, b)
 	})
 }
 
-// A leaving node's watch lags: what it has handed over and not seen there yet takes up credit.
+// A leaving node's watch lags. Its hand-offs use up credit until its view shows them.
 func TestAnIntakeLeaseTakesNoMoreThanItsQuota(t *testing.T) {
 	long.Only(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -98,7 +99,7 @@ func TestARefusedRevokeIsTriedNowAndThen(t *testing.T) {
 				if op != "revoke" {
 					return nil
 				}
-				time.Sleep(time.Millisecond) // in a bubble
+				time.Sleep(time.Millisecond) // virtual time
 				return fmt.Errorf("no permission: %w", cluster.ErrRefused)
 			}
 		})
@@ -135,7 +136,7 @@ func TestJoiningAFullStoreIsTriedMoreAndMoreRarely(t *testing.T) {
 	})
 }
 
-// An intake lease is granted while the node's key is being deleted: the answer finds the term over.
+// An intake lease is granted while the node's key is being deleted, so the response arrives after the term has ended.
 func TestALeaseGrantedAfterTheEndOfItsTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 10)
@@ -170,7 +171,7 @@ func TestALeaseGrantedAfterTheEndOfItsTerm(t *testing.T) {
 	})
 }
 
-// The last good spec goes on when its holder is lost, even when the newest isn't JSON at all.
+// The last valid spec keeps running after its holder is lost, even if the newest isn't JSON.
 func TestTheLastGoodSpecOutlivesItsHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2)
@@ -191,9 +192,8 @@ func TestTheLastGoodSpecOutlivesItsHolder(t *testing.T) {
 	})
 }
 
-// A store so slow that trust in a lease is over before it is granted: the supervisor must not hear of a deadline that
-// has passed, or it would end a process that holds nothing, again and again. When the store is itself again, the node
-// joins.
+// The store is so slow that trust in a lease expires before the grant returns. The supervisor must not get a deadline
+// in the past, or it would repeatedly kill a process that holds nothing. The node joins once the store recovers.
 func TestALeaseGrantedTooLateIsOfNoUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -217,8 +217,8 @@ func TestALeaseGrantedTooLateIsOfNoUse(t *testing.T) {
 	})
 }
 
-// A fenced node writes to a store that may not answer. Its supervisor must know before that nothing runs any more, or it
-// would kill the process at the deadline.
+// A fenced node writes to a store that may not respond. Its supervisor must first learn that nothing runs any more, or
+// it would kill the process at the deadline.
 func TestAFencedNodeIsNotKilled(t *testing.T) {
 	for name, fault := range map[string]func(*rigNode){
 		"cut off": func(n *rigNode) { n.Cut(true) },
@@ -253,8 +253,7 @@ func TestAFencedNodeIsNotKilled(t *testing.T) {
 	}
 }
 
-// lateGrants is a store that is late to say that it has granted a lease, but for the shortest, of which its election
-// timeout is told.
+// lateGrants delays the response to each grant, except that of the shortest lease, which measures the election timeout.
 type lateGrants struct {
 	cluster.Store
 	late atomic.Bool
@@ -268,8 +267,8 @@ func (l *lateGrants) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Dur
 	return granted, err
 }
 
-// A store whose elections take long may honour renewals of a leader that was deposed long before. It grants the TTL
-// that is asked for all the same when that is long enough, so a node finds out otherwise and leaves more margin.
+// With a long election timeout, a leader may ack renewals long after it was deposed. The store still grants a long
+// enough TTL unchanged, so the node must detect the timeout another way and use a larger margin.
 func TestALongElectionTimeoutIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
@@ -299,8 +298,8 @@ func TestALongElectionTimeoutIsNoticed(t *testing.T) {
 	})
 }
 
-// What could not be handed to a node, because its intake lease is gone while its key stands, runs on where it was until
-// that node has named another lease.
+// If a node's intake lease is gone while its key exists, a resource meant for it keeps running on its holder until that
+// node announces another lease.
 func TestNothingIsHandedToALeaseThatIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, 5)

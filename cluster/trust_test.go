@@ -48,7 +48,7 @@ func TestTrustIsLostForGood(t *testing.T) {
 	}
 }
 
-// An older answer that comes late never shortens trust.
+// An older response that arrives late never shortens trust.
 func TestTrustTakesTheLatestRequest(t *testing.T) {
 	l, tm := trustOf(t, 0)
 	l.onRenewal(Ack{SentAt: 2 * second, TTL: 8 * time.Second}, 2*second, tm)
@@ -70,7 +70,7 @@ func TestLeaseIDsTellTheirTerm(t *testing.T) {
 	}
 }
 
-// A process that wakes up finds its context over before any timer has fired.
+// A process that resumes finds its context cancelled before any timer has fired.
 func TestAHeldContextAsksTheClock(t *testing.T) {
 	l, tm := trustOf(t, 0)
 	now := second
@@ -82,14 +82,14 @@ func TestAHeldContextAsksTheClock(t *testing.T) {
 	}
 	ended := make(chan struct{})
 	context.AfterFunc(held, func() { close(ended) })
-	now = 100 * second // it slept
+	now = 100 * second // the machine was suspended
 	if held.Err() == nil || !errors.Is(context.Cause(held), ErrTrustEnded) {
 		t.Errorf("after the deadline: %v because of %v", held.Err(), context.Cause(held))
 	}
 	<-ended
 }
 
-// Whoever returns because the lease is lost, before the context of the run has heard of it, has not done the work.
+// A runner that returns because its lease is lost, before its own context is cancelled, does not count as done.
 func TestARunOnALostLeaseWasToEnd(t *testing.T) {
 	l := newLease(t.Context(), 1, 0, time.Second)
 	r := heldOn(t.Context(), l, timing{}, new(Instant)).run
@@ -134,7 +134,7 @@ func TestTimingDefaults(t *testing.T) {
 	}
 }
 
-// A TTL above the one asked for comes from a long election timeout, and the margin must follow it.
+// A TTL longer than requested indicates a long election timeout, and the margin must grow accordingly.
 func TestTimingFollowsALongerGrant(t *testing.T) {
 	tm := newTiming(8*time.Second, time.Second, time.Second)
 	if got, again := tm.forGranted(8 * time.Second); again || got != tm {
@@ -149,8 +149,7 @@ func TestTimingFollowsALongerGrant(t *testing.T) {
 	}
 }
 
-// A supervisor is told of every lease that may hold something, however many there have been, in a line of bounded
-// length; and of few others.
+// A report to the supervisor has a bounded length. It covers every lease that may have keys, and few others.
 func TestSpansCoverAll(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
@@ -173,7 +172,7 @@ func TestSpansCoverAll(t *testing.T) {
 	}
 }
 
-// Words that change places leave out no lease.
+// Merging reordered reports loses no lease.
 func TestWordsOfAGuardMayChangePlaces(t *testing.T) {
 	old := Guarded{Term: 7, Named: 3, Live: []Span{{0, 2}}}
 	young := Guarded{Term: 7, Named: 6, Live: []Span{{0, 0}, {4, 5}}}
@@ -195,8 +194,7 @@ func TestWordsOfAGuardMayChangePlaces(t *testing.T) {
 	}
 }
 
-// Whoever derives a context in the usual way, or detaches one, is refused all the same by a clock that nobody was told
-// of.
+// Fence checks the clock through derived and detached contexts, even before anything has cancelled them.
 func TestTheFenceIsFoundThroughDerivedContexts(t *testing.T) {
 	tm := newTiming(8*time.Second, time.Second, time.Second)
 	l := newLease(t.Context(), 1, 0, tm.window)
@@ -221,7 +219,7 @@ func TestTheFenceIsFoundThroughDerivedContexts(t *testing.T) {
 	}
 }
 
-// heldOn returns Claim.Held of a run on a lease, by a clock that the test sets.
+// heldOn returns Claim.Held of a run on l, with a clock that the test sets.
 func heldOn(ctx context.Context, l *lease, tm timing, now *Instant) *heldContext {
 	r := &run{lease: l, term: &term{timing: tm, cfg: &Config{Clock: func() Instant { return *now }}}}
 	r.ctx, r.held = heldContext{ctx, r}, heldContext{ctx, r}

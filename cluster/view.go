@@ -172,6 +172,7 @@ type class struct {
 	pending    slotList // unclaimed slots that no node can take
 }
 
+// newView returns an empty view for the node self, or for a Snapshot if self is empty.
 func newView(self string) *view {
 	return &view{
 		self:           self,

@@ -10,8 +10,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// An index has what was added and not removed, in order, whatever came in which order; a page is what sorting all would
-// give; and what is removed leaves nothing behind.
+// The index stays sorted under any sequence of insertions and removals. A page matches a full sort, and removals
+// release their memory.
 func TestIndexKeepsOrder(t *testing.T) {
 	for seed := range uint64(long.Count(2, 4)) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -19,7 +19,7 @@ func TestIndexKeepsOrder(t *testing.T) {
 		some := func() Key { return Key{Kind: string('a' + rune(rng.IntN(3))), ID: fmt.Sprint(rng.IntN(20_000))} }
 		for step := range 60_000 {
 			k := some()
-			if seed%2 == 0 && step < 10_000 { // as a listing brings them
+			if seed%2 == 0 && step < 10_000 { // in key order, as in a listing
 				k = Key{Kind: "b", ID: fmt.Sprintf("%05d", step)}
 			}
 			switch s := there[k]; {
@@ -33,7 +33,7 @@ func TestIndexKeepsOrder(t *testing.T) {
 				comparePage(t, v, there, rng, some())
 			}
 		}
-		for i, k := range slices.SortedFunc(maps.Keys(there), Key.Compare) { // the hardest order
+		for i, k := range slices.SortedFunc(maps.Keys(there), Key.Compare) { // the worst-case order
 			if i%100 != 0 {
 				v.removeSlot(there[k])
 				delete(there, k)

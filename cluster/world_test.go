@@ -12,12 +12,12 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// world is a store without a store: a linearizable log of records, from which the views of tests are fed.
+// world is a minimal model of the store: a linearizable log of records, from which tests feed views.
 type world struct {
 	rev   int64
 	log   [][]Record // by revision, from 1
 	keys  map[string]Record
-	terms map[string]TermID // the present term of each node
+	terms map[string]TermID // the current term of each node
 	lives TermID
 }
 
@@ -79,7 +79,7 @@ func (w *world) join(n Node) {
 	w.put(NodePath(n.ID), n, n.Term.Lease(0))
 }
 
-// node returns what a node says of itself.
+// node returns a node's current record.
 func (w *world) node(id string) Node {
 	var n Node
 	if err := json.Unmarshal(w.keys[NodePath(id)].Value, &n); err != nil {
@@ -96,7 +96,7 @@ func (w *world) change(id string, change func(*Node)) {
 	w.put(NodePath(id), n, n.Term.Lease(0))
 }
 
-// claim has a node claim resources at one revision, as far as they are unclaimed, and returns how many were.
+// claim makes a node claim those of the resources that are unclaimed, at one revision, and returns their number.
 func (w *world) claim(node string, keys ...Key) int {
 	var won []Record
 	for _, k := range keys {
@@ -119,7 +119,7 @@ func (w *world) claimRecord(node string, k Key) Record {
 	return Record{Path: ClaimPath(k), Value: fmt.Appendf(nil, `{"node":%q}`, node), Lease: w.terms[node].Lease(1)}
 }
 
-// claimsOf returns the paths of the claims on leases of a node's present term.
+// claimsOf returns the paths of the claims on the leases of a node's current term.
 func (w *world) claimsOf(node string) []string {
 	var paths []string
 	for path, r := range w.keys {
@@ -131,7 +131,7 @@ func (w *world) claimsOf(node string) []string {
 	return paths
 }
 
-// feed has a view follow from where it is to a revision, with so many revisions in a batch.
+// feed delivers the log to v up to revision to, with lump revisions per batch.
 func (w *world) feed(v *view, to int64, lump int, now Instant) {
 	for v.rev < to {
 		end := min(v.rev+int64(lump), to)
@@ -143,7 +143,7 @@ func (w *world) feed(v *view, to int64, lump int, now Instant) {
 	}
 }
 
-// listTo has a view list everything, in pages.
+// listTo delivers a complete listing to v, in pages of the given size.
 func (w *world) listTo(v *view, page int, now Instant) {
 	records := slices.SortedFunc(maps.Values(w.keys), func(a, b Record) int { return cmp.Compare(a.Path, b.Path) })
 	for len(records) > page {
@@ -155,7 +155,7 @@ func (w *world) listTo(v *view, page int, now Instant) {
 
 func ignore(*slot, Record) {}
 
-// targets returns what a view has in mind, to compare.
+// targets returns a view's targets in a comparable form.
 func targets(v *view) map[Key]string {
 	all := map[Key]string{}
 	for k, s := range v.slots {
@@ -170,7 +170,7 @@ func key(i int) Key { return Key{Kind: "x", ID: fmt.Sprintf("r%d", i)} }
 
 func spec(weight int64) map[string]any { return map[string]any{"weight": weight} }
 
-// audit works out from the slots alone all that a view keeps while folding.
+// audit recomputes from the slots all state that a view maintains incrementally, and compares it.
 func audit(t *testing.T, v *view) {
 	t.Helper()
 	load, targeted, held, live := map[*peer]int64{}, map[*peer]int{}, map[*peer]int{}, map[*peer]int{}
@@ -239,7 +239,7 @@ func audit(t *testing.T, v *view) {
 	}
 }
 
-// auditTarget checks one slot's target by definition: it may have it; there is none only if nobody has room.
+// auditTarget checks that a slot's target is eligible, and that it lacks one only if no node has capacity.
 func auditTarget(t *testing.T, v *view, s *slot) {
 	t.Helper()
 	switch {
