@@ -1,6 +1,6 @@
 package mutants
 
-// A deposed leader of etcd may revoke the leases that it knows.
+// electionMutants break the protection against a deposed etcd leader that revokes the leases it knows.
 var electionMutants = []mutant{
 	{
 		rule: "A node's key moves to a new lease after an election.", broken: "the node lease is never replaced",

@@ -18,22 +18,22 @@ var engineMutants = []mutant{
 		in:    "drmtest", test: "TestWhatIsSavedAfterARemovalIsForgotten", says: `loaded`,
 	},
 	{
-		rule: "What ran before a version that refuses more runs on.", broken: "it is refused like what is put now",
+		rule: "A spec that ran before keeps running under a version with stricter validation.", broken: "it is refused like what is put now",
 		edits: []edit{{"hold.go", "!(IsOverlooked(err) && l.mayHaveRun(h, rev))", "true"}},
 		test:  "TestWhatRanRunsOnWithAWarning", says: `of the old one is noted`,
 	},
 	{
-		rule: "What earlier versions let pass is refused when it is put.", broken: "it is run with a warning, too",
+		rule: "A spec that only earlier versions accepted is rejected when it is put.", broken: "it is run with a warning, too",
 		edits: []edit{{"hold.go", "return rev <= l.firstListRev || h.specRev == 0 && h.nextRunChange() != ChangeNew", "return rev > 0"}},
 		test:  "TestWhatRanRunsOnWithAWarning", says: `of the new one is noted`,
 	},
 	{
-		rule: "The reason told is that of the newest spec.", broken: "the second mistake is taken for one in place of a good spec",
+		rule: "The reported error is that of the newest spec.", broken: "the second mistake is taken for one in place of a good spec",
 		edits: []edit{{"hold.go", "case h.spec == nil || h.isBlocked():", "case h.specRev == 0:"}},
 		test:  "TestAMistakePutTwice", says: `after "wrong`,
 	},
 	{
-		rule: "A named delay survives a move.", broken: "RetryAfter is recorded late",
+		rule: "A retry delay specified by a runner survives a move.", broken: "RetryAfter is recorded late",
 		edits: []edit{{"cluster/status.go", "t.delay > 0 &&", "false &&"}},
 		in:    "drmtest", test: "TestRetryAfterSurvivesMoves", says: `came after`,
 	},

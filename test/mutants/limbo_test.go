@@ -1,61 +1,61 @@
 package mutants
 
-// No silent limbo: what could be held is held within a bounded time.
+// limboMutants break the liveness rules: a resource that can be held is held within a bounded time.
 var limboMutants = []mutant{
 	{
-		rule: "A claim deleted while its holder's node key stands rests.", broken: "a deleted claim is bid for at once",
+		rule: "A claim deleted while its holder's node key exists gets a cooldown.", broken: "a deleted claim is bid for at once",
 		edits: []edit{{"fold.go", "v.notBefore[s] = st.now.Add(deletionCooldown(was))", ""}},
 		test:  "TestSimulation", says: overlap,
 	},
 	{
-		rule: "A claim deleted while its holder's node key stands rests.", broken: "it does not when the holder is leaving",
+		rule: "A claim deleted while its holder's node key exists gets a cooldown.", broken: "it does not when the holder is leaving",
 		edits: []edit{{"fold.go", "was != nil && was.isPresent() && (!v.released[s]", "was != nil && was.isStaying() && (!v.released[s]"}},
 		test:  "TestScenarios/drain-unclaimed", says: `the plan differs from`,
 	},
 	{
-		rule: "What was released in good order is free at once.", broken: "every deleted claim rests",
+		rule: "A claim that its holder has released is free immediately.", broken: "every deleted claim rests",
 		edits: []edit{{"fold.go", "(!v.released[s] || st.listRev != 0)", "true"}},
 		test:  "TestPausedAndResumed", says: `are not as they should be`,
 	},
 	{
-		rule: "A target that is late is passed over by rank.", broken: "it is waited for",
+		rule: "If a target is late, other nodes bid in order of rank.", broken: "it is waited for",
 		edits: []edit{{"bid.go", "		if p != me && len(due) < limit {", "		if p == nil {"}},
 		test:  "TestScenarios/late", says: `the plan differs from`,
 	},
 	{
-		rule: "To go on, the holder rewrites the claim on an own lease.", broken: "what is spent stays so",
+		rule: "To run again after a spent epoch, the holder rewrites the claim on its own lease.", broken: "what is spent stays so",
 		edits: []edit{{"hold.go", "	case h.epoch <= h.spentEpoch:\n		l.rewriteClaim(h)\n", "	case h.epoch <= h.spentEpoch:\n"}},
 		test:  "TestALateHandOff", says: `are not as they should be|is held by nobody`,
 	},
 	{
-		rule: "Half a TTL of blind renewals and a window are less than the rest of a deleted claim.", broken: "a deleted claim rests for one TTL",
+		rule: "The cooldown of a deleted claim outlasts half a TTL of renewals plus a trust window.", broken: "a deleted claim rests for one TTL",
 		edits: []edit{{"fold.go", "return time.Duration(p.TTL) * 5 / 4", "return time.Duration(p.TTL)"}},
 		test:  "TestTimingKeepsItsBounds", says: `acts for longer than others wait`,
 	},
 	{
-		rule: "A timed-out transaction is unknown: adopt or release what the watch then shows.", broken: "only what was answered is held",
+		rule: "A claim that appears after its request has timed out is adopted or released.", broken: "only what was answered is held",
 		edits: []edit{{"hold.go", "		h = l.newHold(s)\n", "		if _, bid := l.pendingBids[s.key]; !bid && !l.term.index[s.lease].intake {\n			return\n		}\n		h = l.newHold(s)\n"}},
 		test:  "TestALateBid", says: `is held by nobody`,
 	},
 	{
-		rule: "Intake is by credit.", broken: "a node that starts nothing is given everything",
+		rule: "Hand-offs are limited by the target's credit.", broken: "a node that starts nothing is given everything",
 		edits: []edit{
 			{"move.go", "	left := p.Intake.Quota - p.onIntake\n", "	left := 1 << 20\n"},
 		},
 		test: "TestABlackHoleIsGivenNoMoreThanItsCredit", says: `claims are on lease`,
 	},
 	{
-		rule: "Intake is by credit.", broken: "what was handed over is forgotten before the view shows it",
+		rule: "Hand-offs are limited by the target's credit.", broken: "what was handed over is forgotten before the view shows it",
 		edits: []edit{{"hold.go", "				m.landedRev = ans.Rev\n", ""}},
 		test:  "TestAnIntakeLeaseTakesNoMoreThanItsQuota", says: `has more than 1,000 claims`,
 	},
 	{
-		rule: "A new intake lease only after what came on the last was started.", broken: "the next intake lease is named when the last is full",
+		rule: "A new intake lease is announced only after all resources on the last one have started.", broken: "the next intake lease is named when the last is full",
 		edits: []edit{{"term.go", "p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.hasUnstartedHolds(c, now)", "p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10)"}},
 		test:  "TestABlackHoleIsGivenNoMoreThanItsCredit", says: `was given`,
 	},
 	{
-		rule: "A new intake lease only after what came on the last was started.", broken: "what comes while the next lease is granted is not asked about",
+		rule: "A new intake lease is announced only after all resources on the last one have started.", broken: "what comes while the next lease is granted is not asked about",
 		edits: []edit{{"term.go", "case !gone && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.hasUnstartedHolds(c, now)):", "case !gone && l.nextIntake == nil && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.hasUnstartedHolds(c, now)):"}},
 		test:  "TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile", says: `was given`,
 	},
@@ -65,17 +65,17 @@ var limboMutants = []mutant{
 		test:  "TestNothingMovesWhileTheStoreIsFull", says: `was stopped for a move`,
 	},
 	{
-		rule: "What waits to be handed off is looked at again when it need not go.", broken: "an undone drain tells nobody",
+		rule: "A stopped resource restarts when its hand-off is no longer needed.", broken: "an undone drain tells nobody",
 		edits: []edit{{"move.go", "		if h.run == nil {\n			l.markDirty(h)\n		}\n", ""}},
 		test:  "TestADrainUndoneStrandsNothing", says: `is held by nobody`,
 	},
 	{
-		rule: "What waits to be handed off is looked at again when it need not go.", broken: "that its target is gone tells nobody",
+		rule: "A stopped resource restarts when its hand-off is no longer needed.", broken: "that its target is gone tells nobody",
 		edits: []edit{{"move.go", "		if h.run == nil {\n			l.markDirty(h)\n		}\n", ""}},
 		test:  "TestADrainWithoutATargetStrandsNothing", says: `nobody else can take`,
 	},
 	{
-		rule: "What waits for credit waits with its runner going.", broken: "what lands on a drained node waits without one",
+		rule: "A resource keeps running while it waits for credit.", broken: "what lands on a drained node waits without one",
 		edits: []edit{{"move.go", "l.isEvacuating() && l.view.credit(to) > 0", "l.isEvacuating()"}},
 		test:  "TestADrainWaitsWithoutAGap", says: `not what landed on it`,
 	},
@@ -85,27 +85,27 @@ var limboMutants = []mutant{
 		test:  "TestSimulation", says: `held though it is paused`,
 	},
 	{
-		rule: "What is refused is not asked for again at once.", broken: "leases are asked for without a pause",
+		rule: "A refused request is retried only after a delay.", broken: "leases are asked for without a pause",
 		edits: []edit{{"term.go", "func (l *Loop) backOffRequests() { l.requestRetryAt = l.cfg.Clock().Add(retryInterval) }", "func (l *Loop) backOffRequests() {}"}},
 		test:  "TestAFullStoreIsNotAskedWithoutPause", says: `requests in a second`,
 	},
 	{
-		rule: "Trouble outlives its holder.", broken: "what was noted is not read",
+		rule: "A resource's failures and backoff survive a change of holder.", broken: "what was noted is not read",
 		edits: []edit{{"hold.go", "h.adoptStatus(status, l.out.respondedAt)", "_, h.stored.wasRead = status, true"}},
 		test:  "TestBackoffOfAnEarlierHolderEnds", says: `the pause ended with its holder`,
 	},
 	{
-		rule: "What fails on a node is tried on another.", broken: "it stays where it is",
+		rule: "A resource that fails on one node is tried on another.", broken: "it stays where it is",
 		edits: []edit{{"status.go", "		l.maybeStartTrial(h, now)\n", ""}},
 		test:  "TestANodeWhereEverythingFailsShrinks", says: `says weight 100`,
 	},
 	{
-		rule: "A node where everything fails asks for less.", broken: "any evidence will do",
+		rule: "A node on which everything fails lowers its weight.", broken: "any evidence will do",
 		edits: []edit{{"trial.go", "succeeded < minTrialEvidence || succeeded < 2*failed", "succeeded+failed == 0"}},
 		test:  "TestFailedTrialsMakeNoNodeAil", says: `ails: `,
 	},
 	{
-		rule: "Nothing is left of what was removed while nobody held it.", broken: "nobody cleans up",
+		rule: "The status of a resource that was removed while unheld is deleted.", broken: "nobody cleans up",
 		edits: []edit{{"loop.go", "	l.deleteOrphans()\n", ""}},
 		test:  "TestWhatIsRemovedWhileUnheldLeavesNothing", says: `left behind`,
 	},

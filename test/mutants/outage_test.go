@@ -1,6 +1,6 @@
 package mutants
 
-// outageMutants break what drm does and reports when etcd or a provider has trouble.
+// outageMutants break drm's behaviour and reports during an outage of etcd or a provider.
 var outageMutants = []mutant{
 	{
 		rule: "A gap covers the time without a runner.", broken: "a new term forgets what the last one knew",
@@ -53,12 +53,12 @@ var outageMutants = []mutant{
 		test:  "TestAFencedNodeIsNotKilled", says: `deadline has passed`,
 	},
 	{
-		rule: "Ordinary events close nothing.", broken: "the TTL ignores how long an election takes",
+		rule: "Elections and short stalls stop no resource.", broken: "the TTL ignores how long an election takes",
 		edits: []edit{{"trust.go", "trust = 2*election + electionOverhead", "trust = minTrust"}},
 		test:  "TestTrustOutlastsALongElection", says: `was run`,
 	},
 	{
-		rule: "Ordinary events close nothing.", broken: "leases are renewed once a second",
+		rule: "Elections and short stalls stop no resource.", broken: "leases are renewed once a second",
 		edits: []edit{{"trust.go", "min(max(ttl/16, 100*time.Millisecond), 500*time.Millisecond)", "time.Second"}},
 		test:  "TestAShortStallCostsNothing", says: `was run`,
 	},
@@ -88,7 +88,7 @@ var outageMutants = []mutant{
 		test:  "TestTrialsDisplaceNoHealthyResource", says: `healthy resources were moved`,
 	},
 	{
-		rule: "What fails on one node only is tried elsewhere.", broken: "an inherited failure is published",
+		rule: "A resource that fails on only one node is tried on another.", broken: "an inherited failure is published",
 		edits: []edit{{"trial.go", "!failing || attempts < 1", "!failing || attempts < 0"}},
 		test:  "TestAnInheritedFailureIsNotPublished", says: `where nothing has failed`,
 	},
@@ -108,22 +108,22 @@ var outageMutants = []mutant{
 		test:  "TestLockBackoffOutlastsACall", says: `leases were requested`,
 	},
 	{
-		rule: "A backoff delays no more than it must.", broken: "a store that is always slow is never tried",
+		rule: "A backoff lasts no longer than necessary.", broken: "a store that is always slow is never tried",
 		edits: []edit{{"loop.go", "b.tolerance += b.tolerance / 8", "b.tolerance += 0"}},
 		test:  "TestBackoffEndsOnAStoreThatIsAlwaysSlow", says: `not within`,
 	},
 	{
-		rule: "A backoff delays no more than it must.", broken: "a stable term doesn't reset the backoff",
+		rule: "A backoff lasts no longer than necessary.", broken: "a stable term doesn't reset the backoff",
 		edits: []edit{{"term.go", "l.backoff.recordStart()", ""}},
 		test:  "TestBackoffIsResetByAStableTerm", says: `not within`,
 	},
 	{
-		rule: "A backoff delays no more than it must.", broken: "an abort doesn't end the backoff",
+		rule: "A backoff lasts no longer than necessary.", broken: "an abort doesn't end the backoff",
 		edits: []edit{{"loop.go", "case <-l.cfg.Abort:\n\t\t\tcancel()", "case <-l.cfg.Abort:"}},
 		test:  "TestBackoffEndsWithAnAbort", says: `after the abort`,
 	},
 	{
-		rule: "A backoff delays no more than it must.", broken: "a cancelled Lock counts as overload",
+		rule: "A backoff lasts no longer than necessary.", broken: "a cancelled Lock counts as overload",
 		edits: []edit{{"lock.go", "time.Since(began) >= promptLatency", "time.Since(began) >= 0"}},
 		test:  "TestLockCancelledAtOnceCausesNoBackoff", says: `the next Lock took`,
 	},

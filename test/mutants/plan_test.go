@@ -1,19 +1,19 @@
 package mutants
 
-// The plan: what is safe without it, but wasteful or uneven.
+// planMutants break rules of the plan. The result is still safe, but wasteful or uneven.
 var planMutants = []mutant{
 	{
-		rule: "What came from a node as it left goes back to it first.", broken: "the longest held goes first",
+		rule: "A resource that a leaving node handed off returns to it first.", broken: "the longest held goes first",
 		edits: []edit{{"move.go", "	if me.guests > 0 {", "	if false {"}},
 		test:  "TestRollingRestart", says: `has moved \d times`,
 	},
 	{
-		rule: "What has moved twice is at home where it is.", broken: "it is given another origin",
+		rule: "A resource that has moved twice stays where it is.", broken: "it is given another origin",
 		edits: []edit{{"hold.go", "if l.isEvacuating() && l.view.peer(h.initialClaim.Origin) == nil {", "if l.isEvacuating() {"}},
 		test:  "TestRollingRestart", says: `has moved \d times`,
 	},
 	{
-		rule: "Each zone has its part of what doesn't come out even.", broken: "what rounding leaves is dealt to whom it moves least",
+		rule: "Each zone gets its share of the rounding remainder.", broken: "what rounding leaves is dealt to whom it moves least",
 		edits: []edit{{"plan.go", "	if a, b := s.urgency(lackA), s.urgency(lackB); a != b {\n		return a > b\n	}\n", ""}},
 		test:  "TestZonesHaveTheirParts", says: `a zone of \d+ nodes out of`,
 	},

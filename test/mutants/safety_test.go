@@ -1,6 +1,6 @@
 package mutants
 
-// Locks: the rules of claims hold for them too.
+// lockMutants break the rules of locks, which mirror those of claims.
 var lockMutants = []mutant{
 	{
 		rule: "A lock's lease is trusted like a claim's.", broken: "a lock is trusted for twice the TTL",
@@ -38,7 +38,7 @@ var lockMutants = []mutant{
 		test:  "TestLockRequestThatArrivesLate", says: `x is held by ""`,
 	},
 	{
-		rule: "A key that a listing doesn't name is gone.", broken: "a release that was compacted is missed",
+		rule: "A key that a complete listing lacks counts as deleted.", broken: "a release that was compacted is missed",
 		edits: []edit{{"lockqueue.go", "		if !q.listed[path] {", "		if false {"}},
 		test:  "TestLockHeldByAnEarlierVersion", says: `x is held by ""`,
 	},
@@ -53,7 +53,7 @@ var lockMutants = []mutant{
 		test:  "TestALockWhoseKeyIsDeletedIsLost", says: `has not noticed`, in: "test/library",
 	},
 	{
-		rule: "A waiter lets a holder stop whose key was deleted by hand.", broken: "it enters at once",
+		rule: "If an operator deletes the holder's key, the next waiter waits for the holder to stop.", broken: "it enters at once",
 		edits: []edit{{"lockqueue.go", "		return q.awaitPreviousHolder(ctx)", "		return nil"}},
 		test:  "TestLockHasOneHolder", says: `two holders`,
 	},
@@ -63,7 +63,7 @@ var lockMutants = []mutant{
 		test:  "TestLockHeldByAnEarlierVersion", says: `x is held by ""`,
 	},
 	{
-		rule: "Locks don't share their fate.", broken: "a release that fails ends all locks",
+		rule: "The loss of one lock doesn't affect another.", broken: "a release that fails ends all locks",
 		edits: []edit{{"lock.go", "			_ = times.Pause(ctx, retryInterval)", "			t.cancel(ErrTrustEnded)\n			_ = times.Pause(ctx, retryInterval)"}},
 		test:  "TestLockReleaseThatFails", says: `long is held by ""`,
 	},
@@ -84,20 +84,20 @@ var lockMutants = []mutant{
 	},
 }
 
-// Containment: diagnostics and users' code can fail only themselves, and only proof counts as proof.
+// containMutants break the rules that isolate faults in user code and settings, and that record outcomes.
 var containMutants = []mutant{
 	{
-		rule: "A slack that the TTL can't give is refused.", broken: "every TTL will do",
+		rule: "A slack that the TTL can't cover is refused.", broken: "every TTL will do",
 		edits: []edit{{"takeover.go", "t.silence(slack) <= t.claimTTL", "t.silence(slack) <= 2*t.claimTTL"}},
 		test:  "TestTTLForSlack", says: `before the slack is over`,
 	},
 	{
-		rule: "A node's choice of takeover slows no other's.", broken: "a node that expires watches nobody",
+		rule: "One node's takeover setting doesn't slow the failover of another.", broken: "a node that expires watches nobody",
 		edits: []edit{{"takeover.go", "	if m.busy || p == nil ||", "	if l.cfg.Slack < 0 || m.busy || p == nil ||"}},
 		test:  "TestTakeoverAtExpiry", says: `are not as they should be`,
 	},
 	{
-		rule: "A node's choice of takeover slows no other's.", broken: "a node that expires hides the next",
+		rule: "One node's takeover setting doesn't slow the failover of another.", broken: "a node that expires hides the next",
 		edits: []edit{
 			{"takeover.go", "case p.Silence == 0 || p.id == id:", "case p.id == id:"},
 			{"takeover.go", "	if m.busy || p == nil ||", "	if m.busy || p == nil || p.Silence == 0 ||"},
@@ -130,12 +130,12 @@ var containMutants = []mutant{
 		test:  "TestErrorsWhileStopping", says: `stop 4 was reported with <nil>`,
 	},
 	{
-		rule: "What fails is retried for ever.", broken: "it is given up after 50 failures",
+		rule: "A failing resource is retried forever.", broken: "it is given up after 50 failures",
 		edits: []edit{{"status.go", "	case IsPermanent(r.err):", "	case IsPermanent(r.err) || t.failures >= 50:"}},
 		test:  "TestAFailingResourceIsRetriedForEver", says: `it was retried 1 times`,
 	},
 	{
-		rule: "Done is recorded at once, and before a hand-off.", broken: "it waits for the periodic check",
+		rule: "Done is recorded immediately, and before a hand-off.", broken: "it waits for the periodic check",
 		edits: []edit{{"hold.go", "	case h.outcomeUnrecorded():", "	case false:"}},
 		test:  "TestDoneJobsDoNotRunAgain", says: `ran again`,
 	},

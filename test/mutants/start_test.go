@@ -1,13 +1,13 @@
 package mutants
 
-// Start: under which claim a runner may begin.
+// startMutants break the rules on when a runner may start.
 var startMutants = []mutant{
 	{
 		rule: "Start only on a lease of this term.", broken: "claims of an earlier term of the node are its own",
 		edits: []edit{
 			{"hold.go", "l.isOwnClaim(s) && l.term.index[s.lease] != nil", "l.isOwnClaim(s)"},
 			{"hold.go", "s.lease != 0 && s.lease.Term() == l.term.id", "s.lease != 0 && (s.lease.Term() == l.term.id || l.pastTerms[s.lease.Term()] != ownEnd{})"},
-			{"hold.go", "if h.lease = l.term.index[h.slot.lease]; h.lease == nil {", "if h.lease = l.term.index[h.slot.lease]; h.lease == nil {\n\t\t\th.lease = l.term.all()[0]\n\t\t}\n\t\tif h.lease == nil {"},
+			{"hold.go", "h.lease = l.term.index[h.slot.lease]\n", "h.lease = l.term.index[h.slot.lease]\n\t\tif h.lease == nil {\n\t\t\th.lease = l.term.all()[0]\n\t\t}\n"},
 		},
 		test: "TestAnEarlierTermsClaimsAreNotRun", says: `ran on an earlier term's claim|though its claim in the store|with only .* left`,
 	},
@@ -30,17 +30,17 @@ var startMutants = []mutant{
 		test:  "TestSimulation", says: `runs on .* at epoch \d+ after epoch`, short: true,
 	},
 	{
-		rule: "An epoch for which a hand-off was sent never runs again, whatever the answer.", broken: "a hand-off spends nothing",
+		rule: "An epoch for which a hand-off was sent never runs again, regardless of the response.", broken: "a hand-off spends nothing",
 		edits: []edit{{"hold.go", "	h.spentEpoch = max(h.spentEpoch, h.epoch)\n	l.enqueue", "	l.enqueue"}},
 		test:  "TestALateHandOff", says: overlap,
 	},
 	{
-		rule: "An epoch for which a release was sent never runs again, whatever the answer.", broken: "a release spends nothing",
+		rule: "An epoch for which a release was sent never runs again, regardless of the response.", broken: "a release spends nothing",
 		edits: []edit{{"hold.go", "	h.spentEpoch = max(h.spentEpoch, h.epoch)\n	op.If", "	op.If"}},
 		test:  "TestALateRelease", says: overlap,
 	},
 	{
-		rule: "A DELETE or foreign PUT seen on an own claim ends that claim at once.", broken: "the runner of a deleted claim goes on",
+		rule: "A deletion or overwrite of a node's claim stops its runner immediately.", broken: "the runner of a deleted claim goes on",
 		edits: []edit{{"hold.go", "case !mine || h.slot.claimRev != h.run.epoch:", "case false:"}},
 		test:  "TestSimulation", says: overlap + `|is held by nobody`,
 	},

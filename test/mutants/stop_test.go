@@ -1,6 +1,6 @@
 package mutants
 
-// Stop first: what may become of a claim, and when.
+// stopMutants break the rules on when a claim may be moved, released or revoked.
 var stopMutants = []mutant{
 	{
 		rule: "Hand-off: runner returned, then the claim is put on the target's lease.", broken: "the claim moves before its runner has returned",
@@ -43,12 +43,12 @@ var stopMutants = []mutant{
 		test:  "TestALateRelease", says: overlap,
 	},
 	{
-		rule: "Nothing runs under a claim that says it is released.", broken: "what was released without an answer goes on",
+		rule: "Nothing runs under a claim that is marked as released.", broken: "what was released without an answer goes on",
 		edits: []edit{{"hold.go", "&& isReleasedClaim(rec.Value) {", "&& false {"}},
 		test:  "TestAReleaseWithoutAnAnswer", says: `under a claim that says that it is released`,
 	},
 	{
-		rule: "A leaver hands everything off before it revokes.", broken: "a leaver ends before its view has passed the mark",
+		rule: "A leaving node hands everything off before it revokes its leases.", broken: "a leaver ends before its view has passed the mark",
 		edits: []edit{{"term.go", "	case draining && !l.leavingSeen():\n		l.updateNodeKey(func(n *Node) { n.Leaving = true })\n	default:", "	default:"}},
 		test:  "TestLeavingHandsEverythingOff", says: `were handed off`,
 	},

@@ -1,6 +1,6 @@
 package mutants
 
-// Trust: until when a node may act on a lease.
+// trustMutants break the rules on how long a node may act on a lease.
 var trustMutants = []mutant{
 	{
 		rule: "Trust is counted from before the request was sent.", broken: "a renewal counts from its answer",
@@ -13,7 +13,7 @@ var trustMutants = []mutant{
 		test:  "TestTrustCountsFromTheRequest", says: `with only .* left on lease`,
 	},
 	{
-		rule: "A lease granted when its trust is over is of no use.", broken: "it is taken all the same",
+		rule: "A lease whose trust has expired before the grant returns is not used.", broken: "it is taken all the same",
 		edits: []edit{{"term.go", "if !l.isTrusted(now, timing.stop) {", "if false {"}},
 		test:  "TestALeaseGrantedTooLateIsOfNoUse", says: `a deadline that passed`,
 	},
@@ -23,7 +23,7 @@ var trustMutants = []mutant{
 		test:  "TestALeaseLostAloneEndsWhatIsOnIt", says: `had to exit`,
 	},
 	{
-		rule: "Lost is for good: no ack revives it.", broken: "an answer that comes late renews a lost lease",
+		rule: "The loss of a lease is permanent: no ack restores it.", broken: "an answer that comes late renews a lost lease",
 		edits: []edit{{"trust.go", "		l.lose(ErrTrustEnded)\n	default:", "		fallthrough\n	default:"}},
 		test:  "TestTrustIsLostForGood", says: `an answer revived the lease`,
 	},
@@ -38,7 +38,7 @@ var trustMutants = []mutant{
 		test:  "TestSimulation", says: `had to exit`,
 	},
 	{
-		rule: "Trust ends by the clock alone, whatever else hangs.", broken: "the watchdog ends no trust",
+		rule: "Trust expires on time even if the loop hangs.", broken: "the watchdog ends no trust",
 		edits: []edit{{"trust.go", "				l.lose(ErrTrustEnded)\n", ""}},
 		test:  "TestSimulation", says: `had to exit`, short: true,
 	},
@@ -48,24 +48,24 @@ var trustMutants = []mutant{
 		test:  "TestAHangingRunnerEndsTheProcess", says: `the process has not ended`,
 	},
 	{
-		// The loop folds what proves the view fresh, so one that hangs is caught by either check; both are left out
-		// here.
-		rule: "Renew only while useful: a round of renewals needs a recent tick of the loop.", broken: "a hanging loop renews",
+		// The loop also applies the batches that prove the view fresh, so either check catches a hanging loop. This
+		// mutant removes both.
+		rule: "Leases are renewed only if the loop has turned recently.", broken: "a hanging loop renews",
 		edits: []edit{{"trust.go", "if err := t.checkLiveness(now); err != nil {", "if err := t.checkLiveness(0); err != nil {"}},
 		test:  "TestAHangingLoopLetsGo", says: `the node that hangs still holds`,
 	},
 	{
-		rule: "Renew only while useful: a round of renewals needs a view proven fresh.", broken: "a node that sees nothing renews",
+		rule: "Leases are renewed only if the view was recently proven fresh.", broken: "a node that sees nothing renews",
 		edits: []edit{{"trust.go", "age := now.Sub(Instant(t.freshAt.Load())); age > t.timing.livenessTimeout", "age := now.Sub(Instant(t.freshAt.Load())); age < 0"}},
 		test:  "TestASilentWatchLetsGo", says: `though it was removed|still holds`,
 	},
 	{
-		rule: "Claim leases get TTL + 1 s, so a node's key goes before its claims.", broken: "all leases get the same TTL",
+		rule: "Claim leases get TTL + 1 s, so a node's key is deleted before its claims.", broken: "all leases get the same TTL",
 		edits: []edit{{"trust.go", "claimTTL: ttl + time.Second,", "claimTTL: ttl,"}},
 		test:  "TestANodesKeyGoesBeforeItsClaims", says: `are not as they should be`,
 	},
 	{
-		rule: "The node lease is revoked first, so a node's key goes before its claims.", broken: "it is revoked last",
+		rule: "The node lease is revoked first, so a node's key is deleted before its claims.", broken: "it is revoked last",
 		edits: []edit{
 			{"term.go", "	if err := store.Revoke(ctx, ids[0]); err != nil {\n		return fmt.Errorf(\"revoke node lease %s: %w\", ids[0], err)\n	}\n	errs", "	errs"},
 			{"term.go", "	group.Wait()\n	return errors.Join(errs...)", "	group.Wait()\n	errs[0] = store.Revoke(ctx, ids[0])\n	return errors.Join(errs...)"},
@@ -78,7 +78,7 @@ var trustMutants = []mutant{
 		test:  "TestALongElectionTimeoutIsNoticed", says: `the margin is`,
 	},
 	{
-		rule: "A program that may outlive naps gives runners the stop budget from when it wakes up.", broken: "it exits at once",
+		rule: "With OutliveNaps, runners get the stop budget from when the process resumes.", broken: "it exits at once",
 		edits: []edit{{"trust.go", "max(l.deadline(), l.lossSeenAt.Add(t.timing.stop))", "l.deadline()"}},
 		test:  "TestANapIsOutlived", says: `exit after`,
 	},
@@ -88,17 +88,17 @@ var trustMutants = []mutant{
 		test:  "TestGapAfterALostMachine", says: `it is said to be`,
 	},
 	{
-		rule: "A lost machine is left alone until its runners must be over.", broken: "it is a second too early",
+		rule: "A lost machine's resources are taken over only after its runners must have stopped.", broken: "it is a second too early",
 		edits: []edit{{"takeover.go", "polledAt.Sub(heard) >= time.Duration(p.Silence)", "polledAt.Sub(heard) >= time.Duration(p.Silence)-time.Second"}},
 		test:  "TestLosses", says: overlap,
 	},
 	{
-		rule: "A new leader's word on when a lease was renewed counts only after a TTL and an election.", broken: "it counts at once",
+		rule: "A new leader's renewal times are used only after a TTL and an election.", broken: "it counts at once",
 		edits: []edit{{"takeover.go", " && s.Led >= time.Duration(p.TTL)+2*l.term.timing.election", ""}},
 		test:  "TestADeposedLeaderAcksRenewals", says: overlap,
 	},
 	{
-		rule: "The claims' own leases are asked about.", broken: "the node lease stands for all",
+		rule: "The monitor polls the claim leases as well as the node lease.", broken: "the node lease stands for all",
 		edits: []edit{
 			{"takeover.go", "		leases = append(leases, p.Intake.Lease)\n		leases = append(leases, l.view.leasesOf(p.Term)...)\n", ""},
 			{"takeover.go", "Leases: toSpans(numbers, len(numbers))", "Leases: []Span{{0, maxLeases}}"},
@@ -106,7 +106,7 @@ var trustMutants = []mutant{
 		test: "TestClaimsOutliveTheNodeLease", says: overlap,
 	},
 	{
-		rule: "A node's key that is gone proves nothing of its claims.", broken: "they count as free",
+		rule: "The deletion of a node's key does not free its claims.", broken: "they count as free",
 		edits: []edit{{"fold.go", "		v.removeNode(p, st)\n		p = nil", "		v.removeNode(p, st)\n		gone := p.Node\n		gone.Over = &Over{Leases: []Span{{0, maxLeases}}}\n		v.onTermOver(gone, r.Rev, st)\n		p = nil"}},
 		test:  "TestADeletedKeyFreesNothing", says: `held by a, was taken by b|` + overlap,
 	},

@@ -1,9 +1,9 @@
 package mutants
 
-// Writes: what a node may put into the store.
+// writeMutants break the rules on a node's writes to the store.
 var writeMutants = []mutant{
 	{
-		rule: "A term is said to be over only while every live node reads that.", broken: "nobody asks whether they do",
+		rule: "A term is marked as over only while every live node can read that format.", broken: "nobody asks whether they do",
 		edits: []edit{{"trust.go", "if t.allReadOver.Load() {", "if true {"}},
 		test:  "TestClaimsOfACrashedNodeAreRewritten", says: `a live node is of an old version: true`,
 	},
@@ -44,7 +44,7 @@ var writeMutants = []mutant{
 		test: "TestARequestIsOnOneLease", says: `on several leases`,
 	},
 	{
-		rule: "A node key lost ends the term.", broken: "a term goes on without its node key",
+		rule: "The loss of the node's key ends the term.", broken: "a term goes on without its node key",
 		edits: []edit{{"loop.go", "case p == nil || p.rev == 0 || p.Term != l.term.id:", "case p == nil && l.leaving:"}},
 		test:  "TestALostNodeKeyEndsTheTerm", says: `has not begun another term|nil pointer`,
 	},
@@ -54,7 +54,7 @@ var writeMutants = []mutant{
 		test:  "TestAnUnknownLifeIsNotBuried", says: overlap,
 	},
 	{
-		rule: "A live one with the same id is refused, by address.", broken: "a second process waits",
+		rule: "A second process with a live node's id is refused, with that node's address.", broken: "a second process waits",
 		edits: []edit{{"term.go", "case verdict == Alive && !p.Leaving:", "case false:"}},
 		test:  "TestASecondProcessIsRefused", says: `was not refused`,
 	},
@@ -67,7 +67,7 @@ var writeMutants = []mutant{
 		test: "TestARestoredStoreEndsTheTerm", says: `has not begun another term|ended because it was fenced`,
 	},
 	{
-		rule: "A new stored form is written only while every live node reads it.", broken: "one node that reads it is enough",
+		rule: "A new storage format is written only while every live node can read it.", broken: "one node that reads it is enough",
 		edits: []edit{{"cluster.go", "return slices.ContainsFunc(members, func(p *peer) bool { return !slices.Contains(p.Reads, form) })", "return false"}},
 		test:  "TestNewFormsWaitForOldNodes", says: `may write what`,
 	},
@@ -77,7 +77,7 @@ var writeMutants = []mutant{
 		test:  "TestAKeptSpecMayBeStale", says: `what was removed ran 1 times`,
 	},
 	{
-		rule: "Specs that are kept take 4 MiB at most.", broken: "all specs are kept",
+		rule: "The spec cache takes at most 4 MiB.", broken: "all specs are kept",
 		edits: []edit{{"view.go", " || k.bytes+len(spec)+specCacheOverhead > specCacheBytes", ""}},
 		test:  "TestSpecsAreKeptForATakeover", says: `0 specs of \d+ bytes were read`,
 	},
