@@ -1,15 +1,15 @@
-/* The protocol of drm, as package cluster has it, for spin. check says what is checked and what each switch
- * removes, README.md what is left out.
+/* A spin model of the protocol in package cluster. The script check lists the configurations and the rule that each
+ * switch removes. README.md lists what is not modelled.
  *
- * Terms: 0 is node A's, 1 is node B's, 2 is the next term under A's id (-DSAMEID: the same process that joins again, one
- * that was started again, or another one under that id) or the first of a node C. A term has K leases: the
- * node lease and its claim leases. Leases are numbered term * K + k; where one is named, 0 is none and l + 1 is lease l.
+ * Terms: 0 is node A's, 1 is node B's, 2 is the next term under A's id (-DSAMEID: the same process rejoining, a
+ * restarted one, or a duplicate with that id) or the first of a node C. A term has K leases: the
+ * node lease and its claim leases. Leases are numbered term * K + k; in a variable, 0 is none and l + 1 is lease l.
  *
  * Every step is atomic, and steps are interleaved freely; only the clock moves time. One revision is one change of the
- * control range. Runners stop at once where they must; how long a stop takes is the stop budget's affair. */
+ * control range. Runners stop instantly; in the code, the stop budget covers the time that they take. */
 
 #ifndef TERMS
-#define TERMS 2          /* how many terms there are */
+#define TERMS 2          /* number of terms */
 #endif
 #ifndef RES
 #define RES 1            /* resources */
@@ -33,13 +33,13 @@
 #define MAXREV 6         /* the nodes' keys are the first two */
 #endif
 #ifndef WAIT
-#define WAIT 0           /* ticks for which what was deleted under a living node is not bid for */
+#define WAIT 0           /* cooldown, in ticks, of a claim deleted under a live holder */
 #endif
 #ifndef USEFUL
-#define USEFUL 15        /* ticks without a proven view after which nothing is renewed */
+#define USEFUL 15        /* ticks without a fresh view after which renewals stop */
 #endif
 #ifndef LATE
-#define LATE 2           /* ticks after which a target is passed over */
+#define LATE 2           /* ticks after which other nodes bid in place of a late target */
 #endif
 
 /* How often each may happen. */
@@ -47,7 +47,7 @@
 #define CRASHES 0        /* a worker dies */
 #endif
 #ifndef TIMEOUTS
-#define TIMEOUTS 0       /* a request is given up, and may be committed later or never */
+#define TIMEOUTS 0       /* a request times out, and may be committed later or never */
 #endif
 #ifndef DOUBLES
 #define DOUBLES 0        /* a request is committed once more, later */
@@ -65,7 +65,7 @@
 #define DELETIONS 0      /* an operator deletes a claim */
 #endif
 #ifndef RELEASES
-#define RELEASES 0       /* a holder gives a claim back */
+#define RELEASES 0       /* a holder releases a claim */
 #endif
 #ifndef LEAVES
 #define LEAVES 0         /* a node marks itself as leaving */
@@ -74,17 +74,17 @@
 #define STICKS 0         /* A's loop stops turning */
 #endif
 #ifndef MUTES
-#define MUTES 0          /* nothing that A writes gets through any more */
+#define MUTES 0          /* all further writes of A fail */
 #endif
 #ifndef MOVES
 #define MOVES 15         /* hand-offs begun; 15: as many as the revisions allow */
 #endif
 
 #ifndef FREEZES
-#define FREEZES 0        /* A's machine is paused: its clock goes on, nothing else does */
+#define FREEZES 0        /* A's machine is paused: only its clock keeps running */
 #endif
 #ifndef EARLY
-#define EARLY 0          /* ticks that a claim is taken before its holder is over */
+#define EARLY 0          /* ticks by which a takeover comes too early */
 #endif
 #ifndef AFTER
 #define AFTER (2 * ELECTION + WINDOW)  /* ticks after a change of leader in which nothing is proven */
@@ -108,7 +108,7 @@
 #define KEYINTAKE(key) L(KEYTERM(key), (((key) - 1) / 2 % 2 == 1 -> ROTATED : INTAKE))
 #define KEYLEAVING(key) (((key) - 1) % 2 == 1)
 #define INTAKE (K - 1)
-#define ROTATED 1        /* the next, which nothing has been put on before it is named */
+#define ROTATED 1        /* the next intake lease, which is empty until it is announced */
 
 #define NEW 0            /* phases of a term */
 #define JOINING 1        /* has listed, has no key yet */
@@ -130,23 +130,23 @@ bool alive[NL];
 byte rem[NL];            /* ticks until a lease may expire */
 byte logClaim[(MAXREV + 1) * RES];   /* per revision: 0 unchanged, 1 deleted, else the new content + 1 */
 byte logKey[(MAXREV + 1) * TERMS];
-byte stale;              /* ticks for which a deposed leader may still answer renewals */
+byte stale;              /* ticks for which a deposed leader may still ack renewals */
 
-/* Requests: one of each term that it waits for, and one that it has given up. */
+/* Requests: each term has one in flight and one that has timed out. */
 byte qKind[2 * TERMS]; byte qLease[2 * TERMS]; byte qState[2 * TERMS];   /* 0 none, 1 sent, 2 answered */
 byte qKeyOf[2 * TERMS]; byte qKeyRev[2 * TERMS];                         /* guard on a node's key: id + 1 */
 byte qEpoch[2 * TERMS * RES];
 bool qOn[2 * TERMS * RES];                                               /* resources in the batch */
-byte qClaim[TERMS * RES]; byte qRev[TERMS * RES];                        /* what the answer tells of a claim */
+byte qClaim[TERMS * RES]; byte qRev[TERMS * RES];                        /* the claim's record in the response */
 
-/* What a term knows and does. */
+/* The state of each term. */
 byte phase[TERMS];
-byte seen[TERMS];        /* revision up to which the watch has told */
+byte seen[TERMS];        /* revision up to which the watch has delivered */
 byte age[TERMS];         /* ticks since the view was proven to be complete */
-byte vClaim[TERMS * RES];  /* newest record known of a claim, by watch or answer */
+byte vClaim[TERMS * RES];  /* newest record known of a claim, by watch or response */
 byte vRev[TERMS * RES];
-byte wClaim[TERMS * RES];  /* the same by the watch alone: what the plan goes by */
-byte wait[TERMS * RES];    /* ticks of rest before it is bid for */
+byte wClaim[TERMS * RES];  /* the same by the watch alone, which the plan uses */
+byte wait[TERMS * RES];    /* remaining cooldown before a bid */
 byte vKey[TERMS * TERMS];  /* nodes' keys by the watch */
 byte vKeyRev[TERMS * TERMS];
 byte trust[NL];          /* ticks */
@@ -171,22 +171,22 @@ byte crashes = CRASHES; byte timeouts = TIMEOUTS; byte doubles = DOUBLES; byte r
 byte falseAcks = FALSEACKS; byte deletions = DELETIONS; byte releases = RELEASES; byte leaves = LEAVES; byte moves = MOVES;
 byte sticks = STICKS; byte mutes = MUTES;
 #ifdef TAKE             /* claims are taken over by rewriting them */
-byte asked[TERMS];       /* lease + 1 that a leader has called old enough, not confirmed yet */
-byte askedOf[TERMS];     /* the leader's term that the asker believes this to be of */
-byte proof[TERMS];       /* lease + 1 whose holder is over */
+byte asked[TERMS];       /* lease + 1 that a leader has reported as silent for long enough; unconfirmed */
+byte askedOf[TERMS];     /* the leader's term to which the monitor attributes that report */
+byte proof[TERMS];       /* lease + 1 whose runners are proven stopped */
 byte leader;             /* the leader's term */
-byte led = AFTER;        /* ticks since it was elected, as far as they matter */
-byte old[NL];            /* what is left of a lease in the eyes of the leader that was deposed */
+byte led = AFTER;        /* ticks since its election, up to AFTER */
+byte old[NL];            /* a lease's remaining TTL according to the deposed leader */
 #endif
 bool frozen; byte freezes = FREEZES;
 hidden byte i; hidden byte j; hidden byte x; hidden byte y; hidden byte b;
 
 /* ---- the rules, each with the switch that removes it ---- */
 
-#ifdef NOLEASECHECK     /* mine is what names me, not what is on a lease of mine */
+#ifdef NOLEASECHECK     /* ownership follows the name in the claim, not its lease */
 #define MINE(n, r) (vClaim[C(n, r)] != 0 && ID(TERMOF(vClaim[C(n, r)] - 1)) == ID(n))
 #define LEASEGOOD(n, l) true
-#elif defined(NOTERMCHECK)   /* an earlier term's lease is as good as mine */
+#elif defined(NOTERMCHECK)   /* a lease of an earlier term counts as the node's own */
 #define MINE(n, r) (vClaim[C(n, r)] != 0 && ID(TERMOF(vClaim[C(n, r)] - 1)) == ID(n))
 #define LEASEGOOD(n, l) (TERMOF(l) != (n) || trust[l] > 0 && !lost[l])
 #else
@@ -215,7 +215,7 @@ hidden byte i; hidden byte j; hidden byte x; hidden byte y; hidden byte b;
 #else
 #define FRESH(n) (age[n] <= USEFUL)
 #endif
-/* Is the node of a claim's lease there, by n's view? */
+/* Is the node that owns a claim's lease present in n's view? */
 #ifdef ONLYSTAYING
 #define LIVES(n, l) (vKey[N(n, ID(TERMOF(l)))] != 0 && KEYTERM(vKey[N(n, ID(TERMOF(l)))]) == TERMOF(l) && !KEYLEAVING(vKey[N(n, ID(TERMOF(l)))]))
 #else
@@ -236,13 +236,13 @@ hidden byte i; hidden byte j; hidden byte x; hidden byte y; hidden byte b;
 #else
 #define RETURNED(l) (!b)
 #endif
-#ifdef NOREWRITE        /* what is spent stays so */
+#ifdef NOREWRITE        /* a claim with a spent epoch is never rewritten */
 #define REWRITES false
 #else
 #define REWRITES true
 #endif
 
-/* ---- steps that others are made of ---- */
+/* ---- building blocks of the steps ---- */
 
 inline stop(n, r) { on[C(n, r)] = 0; onLease[C(n, r)] = 0; epoch[C(n, r)] = 0 }
 
@@ -304,7 +304,7 @@ inline kill(l) {                                   /* expiry or revocation: one 
 
 inline putKey(id, content) { rev++; key[id] = content; keyRev[id] = rev; logKey[rev * TERMS + id] = key[id] + 1 }
 
-inline forgetLog() {                               /* what all have seen */
+inline forgetLog() {                               /* drop the revisions that all have seen */
   x = 1;
   do
   :: x <= rev ->
@@ -321,7 +321,7 @@ inline forgetLog() {                               /* what all have seen */
   od; x = 0; y = 0; b = 0
 }
 
-inline endClaim(n, r) {                            /* the watch tells that a claim is gone */
+inline endClaim(n, r) {                            /* the watch delivers a claim's deletion */
   if
   :: wClaim[C(n, r)] != 0 && WAIT > 0 && LIVES(n, wClaim[C(n, r)] - 1) ->
      wait[C(n, r)] = WAIT;
@@ -333,7 +333,7 @@ inline endClaim(n, r) {                            /* the watch tells that a cla
   wClaim[C(n, r)] = 0
 }
 
-inline settle(n) {                                 /* a deletion or foreign put of an own claim ends it at once */
+inline settle(n) {                                 /* a deletion or foreign put of a node's claim stops its runner */
   j = 0;
   do
   :: j < RES -> if :: on[C(n, j)] && vRev[C(n, j)] != epoch[C(n, j)] -> stop(n, j) :: else fi; j++
@@ -366,7 +366,7 @@ inline fold(n) {                                   /* the next revision */
   settle(n); i = 0; j = 0; x = 0
 }
 
-inline list(n) {                                   /* all there is, and what is not there has been deleted */
+inline list(n) {                                   /* a complete listing: absent keys have been deleted */
   seen[n] = rev; age[n] = 0; i = 0;
   do
   :: i < TERMS -> vKey[N(n, i)] = key[i]; vKeyRev[N(n, i)] = keyRev[i]; i++
@@ -441,7 +441,7 @@ inline giveUp(n) {                                 /* the outcome is unknown, an
 
 /* ---- the store ---- */
 
-#ifdef NOKEYGUARD       /* a hand-off asks only that the node's key is there */
+#ifdef NOKEYGUARD       /* a hand-off requires only that the target's key exists */
 #define KEYHOLDS(m) (qKeyOf[m] == 0 || key[qKeyOf[m] - 1] != 0)
 #else
 #define KEYHOLDS(m) (qKeyOf[m] == 0 || keyRev[qKeyOf[m] - 1] == qKeyRev[m])
@@ -449,7 +449,7 @@ inline giveUp(n) {                                 /* the outcome is unknown, an
 #ifdef NOEPOCHGUARD
 #define GUARDHOLDS(m, r) (claim[r] != 0)
 #else
-#ifdef TAKEUNGUARDED    /* a take-over asks only that there is a claim */
+#ifdef TAKEUNGUARDED    /* a takeover requires only that the claim exists */
 #define GUARDHOLDS(m, r) (claim[r] != 0 && (claimRev[r] == qEpoch[(m) * RES + r] || qEpoch[(m) * RES + r] == 255))
 #else
 #define GUARDHOLDS(m, r) (claim[r] != 0 && claimRev[r] == qEpoch[(m) * RES + r])
@@ -464,13 +464,13 @@ inline giveUp(n) {                                 /* the outcome is unknown, an
 #define ACCEPTED(m) alive[qLease[m] - 1]
 #endif
 
-#ifdef HOLE             /* what starts nothing is given one quota, however many leases it has */
+#ifdef HOLE             /* a node that starts nothing gets one quota, however many leases it has */
 #define GIVEN(l, on) (TERMOF(l) == TERMOF(on))
 #else
 #define GIVEN(l, on) ((l) == (on))
 #endif
 
-inline apply(m) {                                  /* each op succeeds alone; all guards come before any write */
+inline apply(m) {                                  /* ops are independent; all guards are evaluated before any write */
   d_step {
     qState[m] == 1 && rev < MAXREV && !(mute && m % TERMS == 0) ->
     b = 0; i = 0;
@@ -484,13 +484,13 @@ inline apply(m) {                                  /* each op succeeds alone; al
           claimRev[i] = (qKind[m] == DEL -> 0 : rev);
           logClaim[rev * RES + i] = claim[i] + 1
        :: qOn[(m) * RES + i] && qKind[m] != DEL && !ACCEPTED(m) ->
-          assert(!alive[OPLEASE(m, i) - 1])        /* nothing is refused because another's lease is gone */
+          assert(!alive[OPLEASE(m, i) - 1])        /* no op is refused because another op's lease is gone */
        :: else
        fi; i++
     :: else -> break
     od;
     if
-    :: b && qKeyOf[m] != 0 ->                      /* what is handed over lands where the node looks for it */
+    :: b && qKeyOf[m] != 0 ->                      /* a hand-off lands on the target's announced intake lease */
        assert(key[qKeyOf[m] - 1] != 0 && !KEYLEAVING(key[qKeyOf[m] - 1]) && KEYINTAKE(key[qKeyOf[m] - 1]) == qLease[m] - 1);
 #ifdef QUOTA
        x = 0; i = 0;
@@ -498,7 +498,7 @@ inline apply(m) {                                  /* each op succeeds alone; al
        :: i < RES -> if :: claim[i] != 0 && GIVEN(claim[i] - 1, qLease[m] - 1) -> x++ :: else fi; i++
        :: else -> break
        od;
-       assert(x <= QUOTA)                          /* nobody is given more than the credit it named */
+       assert(x <= QUOTA)                          /* no node receives more than its announced quota */
 #endif
     :: else
     fi;
@@ -547,10 +547,10 @@ end:
 
 #define FULL(l) (rem[l] == TTL + (l % K == 0 -> 0 : LONGER))
 #define WELL(n) (phase[n] == UP && !((n) == 0 && (stuck || mute)))
-#ifdef LIVE             /* what is well is quicker than the clock */
+#ifdef LIVE             /* healthy nodes finish their steps before the clock ticks */
 #define QUIET(n) (!WELL(n) || seen[n] == rev && age[n] == 0 && qState[n] == 0 && FULL(L(n, 0)) && (FULL(L(n, 1)) || lost[L(n, 1)]))
 #define TURN (QUIET(0) && QUIET(1))
-#elif defined(CALM)     /* what has expired goes before time goes on */
+#elif defined(CALM)     /* expired leases are deleted before the clock ticks */
 #define TURN (!(alive[0] && rem[0] == 0) && !(alive[1] && rem[1] == 0) && !(alive[2] && rem[2] == 0) && !(alive[3] && rem[3] == 0))
 #else
 #define TURN true
@@ -625,7 +625,7 @@ end:
   od
 }
 
-#ifdef SETTLED          /* what is deleted by hand is a claim that all have seen, and no bid is on its way */
+#ifdef SETTLED          /* an operator deletes only a claim that all have seen, with no bid in flight */
 #define SENT(m) (qKind[m] == BID && qState[m] == 1)
 #define BIDSENT (SENT(0) || SENT(1) || SENT((TERMS - 1)) || SENT(TERMS) || SENT((TERMS + 1)) || SENT((2 * TERMS - 1)))
 #define KNOWS(n, r) (phase[n] == NEW || phase[n] >= OVER || TERMOF(claim[r] - 1) == n || wClaim[C(n, r)] == claim[r])
@@ -633,7 +633,7 @@ end:
 #else
 #define MAYDELETE(r) true
 #endif
-#ifdef LISTSAFTER       /* nobody lists before the wait is over, counted from the deletion */
+#ifdef LISTSAFTER       /* no node lists during the cooldown, counted from the deletion */
 #define MAYLIST (!meddled || rest == 0)
 #else
 #define MAYLIST true
@@ -724,7 +724,7 @@ end:
   od
 }
 
-/* Is it n's turn to bid? The first that stays is the target; others bid when it is late. */
+/* Is it n's turn to bid? The first staying node is the target; others bid when it is late. */
 #ifdef LIVE
 #ifdef NOPASSING
 #define MYTURN(n, r) (n == 0 || vKey[N(n, 0)] == 0 || KEYLEAVING(vKey[N(n, 0)]))
@@ -737,7 +737,7 @@ end:
 #define FREE(n, r) (wClaim[C(n, r)] == 0 && vClaim[C(n, r)] == 0 && wait[C(n, r)] == 0 && MYTURN(n, r))
 #define IDLE(n) (phase[n] == UP && AWAKE(n) && qState[n] == 0 && rev < MAXREV)
 #define HELD(n, r) (MINE(n, r) && !lost[vClaim[C(n, r)] - 1])
-#ifdef ROTATE           /* own bids go on what is not for others: A's on its claim lease, B's on what was its intake */
+#ifdef ROTATE           /* bids avoid the intake lease: A uses its claim lease, B its former intake lease */
 #define FOROWN(n, k) ((n) == 0 && (k) == ROTATED || (n) == 1 && (k) == INTAKE && vKey[N(n, n)] != 0 && KEYINTAKE(vKey[N(n, n)]) == L(n, ROTATED))
 #else
 #define FOROWN(n, k) true
@@ -780,8 +780,8 @@ inline bid(n, k, first, count) {                   /* for one resource, or for t
 #define SPEND(n, r) if :: vRev[C(n, r)] > spent[C(n, r)] -> spent[C(n, r)] = vRev[C(n, r)] :: else fi;
 #endif
 
-#if defined(QUOTA) && !defined(NOCREDIT)  /* what the watch has told, and what was sent and is not seen there yet */
-#ifdef FORGETSENT       /* what was sent counts only until it is answered */
+#if defined(QUOTA) && !defined(NOCREDIT)  /* count the claims in the view, and hand-offs that it doesn't show yet */
+#ifdef FORGETSENT       /* a hand-off counts only until its response */
 #define SENTTO(n, r, t) false
 #else
 #define SENTTO(n, r, t) (vClaim[C(n, r)] == KEYINTAKE(TARGETKEY(n, t)) + 1)
@@ -841,9 +841,9 @@ inline takeAnswer(n) {                             /* per key the highest revisi
 }
 
 #ifdef TAKE
-/* A claim may be rewritten when its holder is over. That is proven by asking the leader how long ago it has last
- * renewed the lease, and by a linearizable read afterwards that shows the same leader's term; or the holder's
- * supervisor has said so in one write. What is proven of a lease stays true: trust in it is lost for good. */
+/* A claim may be overwritten once its holder's runners have stopped. The proof is either the leader's report of the
+ * lease's last renewal, confirmed by a linearizable read that shows the same leader's term, or a write by the
+ * supervisor. A proof about a lease stays valid, because the loss of trust is permanent. */
 #ifdef ASKNODE          /* the node lease stands for all leases of its term */
 #define ABOUT(l) L(TERMOF(l), 0)
 #else
@@ -863,7 +863,7 @@ inline askDeposed(n) {                             /* it may believe that it lea
   d_step {
     SUSPECTS(n) && asked[n] == 0 && leader > 0 && OLD(old[ABOUT(SUSPECT(n))], ABOUT(SUSPECT(n))) ->
     asked[n] = vClaim[C(n, 0)];
-#ifdef HEADERTERM       /* the term is what the header says, which whoever forwarded the answer has filled in */
+#ifdef HEADERTERM       /* use the term in the response header, which the forwarding member has set */
     askedOf[n] = leader
 #else
     askedOf[n] = leader - 1
@@ -882,14 +882,14 @@ inline confirm(n) {
   }
 }
 #ifdef SAYS             /* one write of the supervisor, made when no process is left; it may come late or never */
-#ifdef SAIDEARLY        /* made when the worker is told to die */
+#ifdef SAIDEARLY        /* made when the worker is sent the kill signal */
 #define SAID(t) (phase[t] >= UP && crashes > 0)
 #else
 #define SAID(t) (phase[t] >= OVER)
 #endif
 inline hear(n) { d_step { SUSPECTS(n) && SAID(TERMOF(SUSPECT(n))) -> proof[n] = vClaim[C(n, 0)]; asked[n] = 0; askedOf[n] = 0 } }
 #endif
-#ifdef KEYGONE          /* a node whose key is gone is taken to be over */
+#ifdef KEYGONE          /* a node whose key is gone counts as stopped */
 inline hearKey(n) { d_step { SUSPECTS(n) && !LIVES(n, SUSPECT(n)) -> proof[n] = vClaim[C(n, 0)]; asked[n] = 0; askedOf[n] = 0 } }
 #endif
 inline take(n, k) {
@@ -923,10 +923,10 @@ end:
 
 #define OWNKEY(n) (phase[n] == UP && key[ID(n)] != 0 && KEYTERM(key[ID(n)]) == n && vKeyRev[N(n, ID(n))] == keyRev[ID(n)])
 
-/* B names its next intake lease when the one it has is used up, and what came on it runs. */
+/* B announces its next intake lease when the current one is full and all resources on it run. */
 #ifdef ROTATE
 #define ONIT(n, r) (MINE(n, r) && vClaim[C(n, r)] == L(n, INTAKE) + 1)
-#ifdef ANYROTATION      /* it is enough that it is used up */
+#ifdef ANYROTATION      /* a full lease suffices */
 #define UNSTARTED(n) false
 #else
 #define UNSTARTED(n) (ONIT(n, 0) && !on[C(n, 0)] || ONIT(n, 1) && !on[C(n, 1)])
@@ -1008,7 +1008,7 @@ end:
   od
 }
 
-/* ---- what goes wrong ---- */
+/* ---- faults ---- */
 
 
 inline crash(n) {
@@ -1067,7 +1067,7 @@ end:
 #endif
 #if FREEZES > 0
   :: d_step { freezes > 0 && phase[0] == UP -> freezes--; frozen = 1 }
-  :: d_step {                                      /* it asks the clock before it does anything */
+  :: d_step {                                      /* a resumed node checks the clock first */
        frozen -> frozen = 0; i = 0;
 #ifndef THAWRUNS
        do :: i < K -> if :: lost[L(0, i)] -> stopOn(L(0, i)) :: else fi; i++ :: else -> break od; i = 0; j = 0;
@@ -1123,6 +1123,6 @@ init {
   }
 }
 
-#ifdef LIVE             /* promise 5: what could be held is held, again and again */
+#ifdef LIVE             /* promise 5: a resource that can be held is always eventually held */
 ltl held { []<> (on[0] || on[1]) }
 #endif
