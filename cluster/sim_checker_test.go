@@ -203,13 +203,13 @@ func (l *runChecker) claimOf(key cluster.Key) cluster.Claim {
 
 // auditor follows the store's log and reports writes that the protocol forbids, regardless of what runners do.
 type auditor struct {
-	ledger *runChecker
-	nodes  map[string]cluster.Node
-	names  map[cluster.TermID]string // the node of every term seen
-	claims map[cluster.Key]cluster.Record
-	loads  map[cluster.LeaseID]int
-	over   map[cluster.TermID]cluster.Over // every Over record seen
-	listed []cluster.Record                // records of the current listing
+	checker *runChecker
+	nodes   map[string]cluster.Node
+	names   map[cluster.TermID]string // the node of every term seen
+	claims  map[cluster.Key]cluster.Record
+	loads   map[cluster.LeaseID]int
+	over    map[cluster.TermID]cluster.Over // every Over record seen
+	listed  []cluster.Record                // records of the current listing
 }
 
 // maxClaimsOnLease is the quota of a lease, plus the excess that rounding up each node's credit may cause.
@@ -217,7 +217,7 @@ const maxClaimsOnLease = 1000 + 5
 
 func newAuditor(l *runChecker) *auditor {
 	return &auditor{
-		ledger: l, nodes: map[string]cluster.Node{}, names: map[cluster.TermID]string{},
+		checker: l, nodes: map[string]cluster.Node{}, names: map[cluster.TermID]string{},
 		claims: map[cluster.Key]cluster.Record{}, loads: map[cluster.LeaseID]int{}, over: map[cluster.TermID]cluster.Over{},
 	}
 }
@@ -248,7 +248,7 @@ func (a *auditor) relist(b cluster.Batch) {
 	if !b.Complete {
 		return
 	}
-	quiet := newAuditor(newRunChecker(a.ledger.store))
+	quiet := newAuditor(newRunChecker(a.checker.store))
 	quiet.names, quiet.over = a.names, a.over
 	for _, r := range a.listed {
 		quiet.read(r)
@@ -275,13 +275,13 @@ func (a *auditor) node(id string, r cluster.Record) {
 	}
 	var now cluster.Node
 	if err := json.Unmarshal(r.Value, &now); err != nil {
-		a.ledger.report("nodes/%s holds %q: %v", id, r.Value, err)
+		a.checker.report("nodes/%s holds %q: %v", id, r.Value, err)
 	}
 	switch {
 	case there && was.Term != now.Term && was.Over == nil:
-		a.ledger.report("nodes/%s was overwritten: term %x by term %x", id, was.Term, now.Term)
+		a.checker.report("nodes/%s was overwritten: term %x by term %x", id, was.Term, now.Term)
 	case r.Lease.Term() != now.Term || r.Lease == now.Intake.Lease || a.loads[r.Lease] > 0:
-		a.ledger.report("nodes/%s is on lease %s, which is not its node lease", id, r.Lease)
+		a.checker.report("nodes/%s is on lease %s, which is not its node lease", id, r.Lease)
 	}
 	a.nodes[id], a.names[now.Term] = now, id
 	if now.Over != nil {
@@ -302,9 +302,9 @@ func (a *auditor) claim(key cluster.Key, r cluster.Record) {
 	a.loads[r.Lease]++
 	switch {
 	case r.Lease == 0:
-		a.ledger.report("the claim of %s was put on no lease", key)
+		a.checker.report("the claim of %s was put on no lease", key)
 	case a.loads[r.Lease] > maxClaimsOnLease:
-		a.ledger.report("%d claims are on lease %s", a.loads[r.Lease], r.Lease)
+		a.checker.report("%d claims are on lease %s", a.loads[r.Lease], r.Lease)
 	case there && was.Lease.Term() != r.Lease.Term() && !a.isOver(was.Lease):
 		a.handOff(key, was, r)
 	}
@@ -321,15 +321,15 @@ func (a *auditor) isOver(lease cluster.LeaseID) bool {
 func (a *auditor) handOff(key cluster.Key, was, now cluster.Record) {
 	var v cluster.ClaimValue
 	if err := json.Unmarshal(now.Value, &v); err != nil {
-		a.ledger.report("the claim of %s holds %q: %v", key, now.Value, err)
+		a.checker.report("the claim of %s holds %q: %v", key, now.Value, err)
 	}
 	to := a.nodes[v.Node]
 	switch {
 	case v.From == "" || v.From != a.names[was.Lease.Term()]:
-		a.ledger.report("the claim of %s, held by %s, was taken by %s", key, a.names[was.Lease.Term()], v.Node)
+		a.checker.report("the claim of %s, held by %s, was taken by %s", key, a.names[was.Lease.Term()], v.Node)
 	case to.Leaving:
-		a.ledger.report("the claim of %s was handed to %s, which is leaving", key, v.Node)
+		a.checker.report("the claim of %s was handed to %s, which is leaving", key, v.Node)
 	case to.Intake.Lease != now.Lease:
-		a.ledger.report("the claim of %s was handed to %s on lease %s, which names %s", key, v.Node, now.Lease, to.Intake.Lease)
+		a.checker.report("the claim of %s was handed to %s on lease %s, which names %s", key, v.Node, now.Lease, to.Intake.Lease)
 	}
 }
