@@ -1,9 +1,9 @@
 // Every command line that the page offers for copying. TestOfferedCommands runs each of them.
 
-// quote makes one word for a shell. Names may come from the address of the page, so from anybody.
-const quote = word => /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+// quote escapes a word for a shell. Names may come from the page's URL, so they are untrusted.
+const quote = word => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 const drm = (...words) => ['drm', ...words.filter(Boolean).map(quote)].join(' ');
-const because = reason => reason ? ['--reason', reason] : [];
+const reasonFlag = reason => (reason ? ['--reason', reason] : []);
 
 export const overview = () => 'drm nodes && drm get';
 export const history = () => drm('history');
@@ -13,18 +13,22 @@ export const retry = key => drm('retry', key);
 export const restart = key => drm('restart', key);
 export const tail = key => drm('tail', key);
 export const explain = key => drm('explain', key) + (key.startsWith('webhook/') ? '; ' + drm('deliveries', key) : '');
-export const cordon = (node, reason) => drm('cordon', node, ...because(reason));
+export const cordon = (node, reason) => drm('cordon', node, ...reasonFlag(reason));
 export const uncordon = node => drm('uncordon', node);
-export const drain = (node, reason, force) => drm('drain', node, force && '--force', ...because(reason));
+export const drain = (node, reason, force) => drm('drain', node, force && '--force', ...reasonFlag(reason));
 
-// settle replays or drops one event, or all in a state.
+// settle replays or drops one event, or all events in the state all.
 export const settle = (verb, key, {all, event}) => drm(verb, key, all ? '--all-' + all.replace('in_', '') : event);
 
-// search lists what the page's search finds. kinds are those that exist: drm get takes only a whole one.
+// search returns a command that lists the same resources as the page's search. kinds are the existing kinds: drm get
+// accepts a complete kind, but not a prefix.
 export function search(query, kinds) {
-  const args = [], filters = [], grep = (...words) => filters.push(['grep', '-i', ...words.map(quote)].join(' '));
+  const args = [];
+  const filters = [];
+  const grep = (...words) => filters.push(['grep', '-i', ...words.map(quote)].join(' '));
   for (const word of query.split(/\s+/).filter(Boolean)) {
-    const [, name, value] = word.match(/^(kind|state|phase|node|id|zone):(.+)$/i) ?? [], field = name?.toLowerCase();
+    const [, name, value] = word.match(/^(kind|state|phase|node|id|zone):(.+)$/i) ?? [];
+    const field = name?.toLowerCase();
     if (field === 'kind' && kinds.includes(value) && !kinds.includes(args[0])) args.unshift(value);
     else if (field === 'kind') grep('-e', '^' + value);
     else if (field === 'id') grep('-e', '^[^/]*/' + value);

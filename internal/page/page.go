@@ -10,20 +10,29 @@ import (
 	"embed"
 	"fmt"
 	"html/template"
+	"io/fs"
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 
 	"github.com/drm-cluster/drm/cluster"
 )
 
-//go:embed index.html page.css page.js data.js commands.js tail.js
+//go:embed index.html page.css *.js views/*.js
 var files embed.FS
 
-// Files are the names of what index.html needs beside itself.
-var Files = []string{"page.css", "page.js", "data.js", "commands.js", "tail.js"}
+// Files lists the style sheet and the scripts that index.html loads, as paths relative to it.
+var Files = listFiles()
+
+func listFiles() []string {
+	// Glob fails only if the pattern is malformed.
+	shared, _ := fs.Glob(files, "*.js")
+	views, _ := fs.Glob(files, "views/*.js")
+	return slices.Concat([]string{"page.css"}, shared, views)
+}
 
 // View is what index.html says.
 type View struct {

@@ -1,11 +1,15 @@
 // The live messages of one resource. The node that serves the page follows the resource from holder to holder.
-import {root} from './data.js';
+import {root} from './api.js';
 
-const maxEvents = 100, maxCharacters = 2000, reconnectDelay = 2000;
+const maxEvents = 100;
+const maxCharacters = 2000;
+const reconnectDelay = 2000;
 
 // events has the latest messages and notices, newest first.
 export const events = [];
-let source = null, reconnect = 0, lastID = 0;
+let source = null;
+let reconnect = 0;
+let lastID = 0;
 
 export const isOpen = () => source !== null;
 
@@ -24,23 +28,31 @@ export function reset() {
 export function open(path, onChange) {
   const add = event => {
     if (event.type !== 'message' && event.detail === events[0]?.text) return;
-    events.unshift({id: ++lastID, at: Date.parse(event.time) || Date.now(), notice: event.type !== 'message', text: formatEvent(event)});
+    events.unshift({
+      id: ++lastID,
+      at: Date.parse(event.time) || Date.now(),
+      notice: event.type !== 'message',
+      text: formatEvent(event),
+    });
     events.splice(maxEvents);
     if (event.type === 'end') close();
     onChange();
   };
   source = new EventSource(root + path);
-  for (const type of ['message', 'attached', 'waiting', 'skipped', 'end']) source.addEventListener(type, e => add(JSON.parse(e.data)));
-  source.onerror = () => { // an EventSource would give up after a proxy's 502
+  for (const type of ['message', 'attached', 'waiting', 'skipped', 'end']) {
+    source.addEventListener(type, ({data}) => add(JSON.parse(data)));
+  }
+  source.onerror = () => {
+    // EventSource does not reconnect by itself after an HTTP error, such as a proxy's 502.
     source.close();
     reconnect = setTimeout(open, reconnectDelay, path, onChange);
-    add({detail: 'waiting: the stream broke or was refused; messages are not shown until it is back'});
+    add({detail: 'waiting: the stream failed or was refused; no messages are shown until it reconnects'});
   };
 }
 
 // formatEvent shortens the text of an event, and escapes its control and bidi characters.
 function formatEvent(event) {
-  const text = event.detail ?? (event.data_base64 ? 'base64:' + event.data_base64 : event.data ?? '');
+  const text = event.detail ?? (event.data_base64 ? 'base64:' + event.data_base64 : (event.data ?? ''));
   const short = text.length > maxCharacters ? `${text.slice(0, maxCharacters)}… (${event.size} bytes)` : text;
-  return short.replace(/(?!\s)[\p{Cc}\p{Cf}]/gu, c => '\\u' + c.codePointAt(0).toString(16).padStart(4, '0'));
+  return short.replace(/(?!\s)[\p{Cc}\p{Cf}]/gu, char => '\\u' + char.codePointAt(0).toString(16).padStart(4, '0'));
 }

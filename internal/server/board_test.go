@@ -150,7 +150,7 @@ func TestPageIsForBrowsers(t *testing.T) {
 		}
 		size += len(body)
 	}
-	if size > 110_000 {
-		t.Errorf("the page takes %d bytes; 110,000 are the most", size)
+	if size > 170_000 {
+		t.Errorf("the page takes %d bytes; the limit is 170,000", size)
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/page"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -53,8 +54,11 @@ func TestOfferedCommands(t *testing.T) {
 	c := newTown(t)
 	spare := c.start(drm.Options{ID: "spare", Capacity: new(int64(0))})
 	b, sh := open(t, spare.url, 1200, 900, "light"), newShell(t, c)
-	if script := ask[string](b, `fetch('page.js').then(r => r.text())`); regexp.MustCompile("[`'\"]drm [a-z$]").MatchString(script) {
-		t.Error("page.js has a command of its own; move it to commands.js, and run it here")
+	for _, name := range page.Files {
+		script := ask[string](b, fmt.Sprintf(`fetch(%q).then(r => r.text())`, name))
+		if name != "commands.js" && regexp.MustCompile("[`'\"]drm [a-z$]").MatchString(script) {
+			t.Errorf("%s has a command of its own; move it to commands.js, and run it here", name)
+		}
 	}
 	untested := ask[[]string](b, `import('./commands.js').then(Object.keys)`)
 	offered := func(call, want string) {

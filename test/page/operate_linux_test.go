@@ -65,7 +65,7 @@ func TestOperators(t *testing.T) {
 	shop.opens.Store(true)
 	settle("replay", "first")
 	settle("drop", "second")
-	b.says("Nothing waits for a person.")
+	b.says("No events need attention.")
 	if got := shop.taken(); got != "first" {
 		t.Errorf("the receiver has taken %q; want the one that was sent again", got)
 	}
@@ -81,7 +81,7 @@ func TestOperators(t *testing.T) {
 		t.Error("a spec that is wrong is offered to be tried again")
 	}
 	ask[any](b, `location.hash = '#/resource/websocket/gone'`)
-	b.says(" in vain since ") // its holder has said so
+	b.until(`/ failed attempts? since /.test(document.body.innerText)`) // its holder has said so
 	before := c.rev("resources/websocket/gone")
 	ask[any](b, `document.querySelector('[data-do=retry]').click()`)
 	c.rewritten("resources/websocket/gone", before)

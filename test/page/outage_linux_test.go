@@ -46,9 +46,9 @@ func newOutage(t *testing.T) (*etcdtest.Server, *fleet.Fleet) {
 // saysNothingIsKnown waits for the headline of an outage, and checks that nothing beside it claims otherwise.
 func (b *tab) saysNothingIsKnown() {
 	b.t.Helper()
-	b.until(`/^No contact with etcd since .*everything has stopped/.test(document.querySelector('h1').innerText)`)
+	b.until(`/^No contact with etcd since .*this node has stopped all its resources/.test(document.querySelector('h1').innerText)`)
 	b.says("etcdctl endpoint health")
-	b.until(`document.querySelector('#pause').innerText == 'no etcd' && !/are held|is held|runs \d/.test(document.body.innerText)`)
+	b.until(`document.querySelector('#pause').innerText == 'no etcd' && !/(are|is) (un)?assigned|healthy \d/.test(document.body.innerText)`)
 	b.usable()
 }
 
@@ -59,7 +59,7 @@ func TestEtcdStopsWhileThePageIsOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := open(t, "http://"+a.Address+"/", 1200, 900, "light")
-	b.says("All 2 are held")
+	b.says("All 2 resources are assigned")
 	b.says("when the history begins")
 
 	etcd.Stop()
@@ -71,8 +71,8 @@ func TestEtcdStopsWhileThePageIsOpen(t *testing.T) {
 	second.picture("outage-list")
 
 	etcd.Start(t)
-	b.says("All 2 are held")
-	b.until(`/etcd was out of reach for .*2 resources stopped, each held by nobody for \d+ (s|min)/.test(document.body.innerText)`)
+	b.says("All 2 resources are assigned")
+	b.until(`/etcd was unreachable for .*2 resources stopped, down for at most \d+ (s|min)/.test(document.body.innerText)`)
 	b.picture("after-outage")
 }
 
@@ -92,7 +92,7 @@ func TestThePageOfANodeThatStartsWithoutEtcd(t *testing.T) {
 	b.saysNothingIsKnown()
 	b.picture("start-without-etcd")
 	etcd.Start(t)
-	b.says("All 2 are held")
+	b.says("All 2 resources are assigned")
 }
 
 func isAlive(address string) bool {

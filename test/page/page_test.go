@@ -15,12 +15,12 @@ import (
 
 // views are all there are, with what each says of the dozen.
 var views = []struct{ name, at, says string }{
-	{"board", "#/board", "1 of 12 is held by nobody, 1 is in trouble."},
-	{"timeline", "#/timeline", "What happened"},
-	{"list", "#/list", "12 resources, the worst first"},
-	{"resource", "#/resource/http_poll/shipments", "Could have it"},
+	{"board", "#/board", "1 of 12 resources is unassigned, 1 is troubled."},
+	{"timeline", "#/timeline", "Events j and k"},
+	{"list", "#/list", "12 resources, problems first"},
+	{"resource", "#/resource/http_poll/shipments", "Eligible"},
 	{"nowhere", "#/resource/websocket/trades-us", "Its label zone is par, not us-1"},
-	{"node", "#/node/par-1", "and has room for"},
+	{"node", "#/node/par-1", ", free capacity "},
 }
 
 // Everybody can read the page, in the light and in the dark, at a desk and on a phone.
@@ -59,26 +59,26 @@ func TestKeyboard(t *testing.T) {
 	c := dozen(t)
 	c.held(11)
 	b := open(t, c.nodes["fra-1"].url, 1440, 900, "light")
-	b.says("1 of 12 is held by nobody")
+	b.says("1 of 12 resources is unassigned")
 	b.press("t")
-	b.says("What happened")
+	b.says("Events j and k")
 	b.press("/")
 	b.press("trades-btc", kb.Enter)
 	b.says("holds it, and keeps it")
 	b.press("l")
-	b.says("12 resources, the worst first")
+	b.says("12 resources, problems first")
 	b.press("j", "j", kb.Enter) // the second
 	b.until(`location.hash === '#/resource/http_poll/shipments'`)
 
 	// Draining production takes the node's name.
 	b.press("/")
 	b.press("par-1", kb.Enter)
-	b.says("and has room for")
+	b.says(", free capacity ")
 	b.until(`document.activeElement.id === 'view'`)
 	b.press(kb.Tab, kb.Tab)
 	b.until(`document.activeElement.textContent === 'Drain…'`)
 	b.press(kb.Enter)
-	b.says("This is production. Type par-1 to go on")
+	b.says("This is production. Type par-1 to confirm")
 	b.picture("drain")
 	b.usable()
 	b.press("new disk", kb.Enter)
@@ -86,7 +86,7 @@ func TestKeyboard(t *testing.T) {
 	b.press("par-2", kb.Enter)
 	b.until(`document.querySelector('dialog').open && !document.activeElement.validity.valid`)
 	b.press(kb.Backspace, "1", kb.Enter)
-	b.says("Empty. Safe to switch off.")
+	b.says("Drained. Safe to shut down.")
 	b.says("draining: new disk")
 	b.picture("drained")
 	b.usable()
@@ -105,7 +105,7 @@ func TestMarkupStaysText(t *testing.T) {
 	})
 	c.held(1)
 	b := open(t, n.url, 1440, 900, "light")
-	b.says("2 of 3 are held by nobody, 1 is in trouble")
+	b.says("2 of 3 resources are unassigned, 1 is troubled")
 	for _, at := range []string{"#/board", "#/timeline", "#/list", "#/list?<img src=x onerror=alert(1)>", "#/resource/webhook/ill", "#/resource/websocket/nowhere", "#/resource/<script>/<b>", "#/node/a", "#/node/<b>", "#/timeline/<b>"} {
 		ask[any](b, fmt.Sprintf("location.hash = %q", at))
 		b.until(fmt.Sprintf("document.querySelector('main').dataset.view === %q", strings.FieldsFunc(at, func(r rune) bool { return r == '#' || r == '/' || r == '?' })[0]))
@@ -134,7 +134,7 @@ func TestTenThousand(t *testing.T) {
 	c.put(specs)
 	c.held(10_000)
 	b := open(t, c.nodes["fra-1"].url, 1440, 1100, "light")
-	b.says("All 10,000 are held, each by one node.")
+	b.says("All 10,000 resources are assigned.")
 	b.picture("many")
 	took := ask[float64](b, `(async () => {
 		const all = [];
@@ -167,12 +167,12 @@ func TestServingNodeGone(t *testing.T) {
 	c := dozen(t)
 	c.held(11)
 	b := open(t, c.nodes["ams-1"].url+"#/timeline", 1440, 900, "light")
-	b.says("as ams-1 sees it")
+	b.says("served by ams-1")
 	if err := c.nodes["ams-1"].server.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b.says("No news for")
-	b.says("ams-1 stopped answering. This is ")
+	b.says("No updates for")
+	b.says("ams-1 stopped responding. Switched to ")
 	b.until(`location.hash === '#/timeline' && document.documentElement.dataset.node !== 'ams-1' && document.querySelector('#pause').textContent === 'live'`)
 	b.picture("moved")
 }

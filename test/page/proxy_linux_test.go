@@ -84,7 +84,7 @@ func TestBrowserStaysAtTheProxy(t *testing.T) {
 	if err := first.server.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b.until(fmt.Sprintf(`location.href !== %q || document.body.textContent.match(/No news for (\d+) s/)?.[1] > 12`, address))
+	b.until(fmt.Sprintf(`location.href !== %q || document.body.textContent.match(/No updates for (\d+) s/)?.[1] > 12`, address))
 	if now := ask[string](b, `location.href`); now != address {
 		t.Errorf("the browser has left the proxy for %s", now)
 	}

@@ -1,0 +1,147 @@
+// The handlers of all buttons.
+import {nodePath, request, resourcePath} from './api.js';
+import * as commands from './commands.js';
+import {loadAllMoves} from './data.js';
+import {confirmAction, runAction, showShortcuts} from './dialogs.js';
+import {el, select} from './dom.js';
+import {capitalize, formatCount, pluralize} from './format.js';
+import {live, loadSetting, rewindTo, saveSetting, scheduleRender, state, togglePause} from './state.js';
+import * as tail from './tail.js';
+import {shortenEventRef} from './views/deliveries.js';
+import {openSelectedCell} from './views/grid.js';
+import {pageSize} from './views/list.js';
+
+// actions maps a button's data-do attribute to its handler, which receives the button's dataset.
+export const actions = {
+  // These change only the page.
+  pause: togglePause,
+  theme: cycleTheme,
+  help: showShortcuts,
+  copy: copyCommand,
+  'open-cell': openSelectedCell,
+  filter: ({q: query}) => toggleFilter(query),
+  more: () => (state.listLimit += pageSize),
+  range: ({v: minutes}) => (state.timelineMinutes = Number(minutes)),
+  by: ({v: grouping}) => groupTimeline(grouping),
+  rewind: ({t: time}) => runAction(() => showBoardAt(Number(time))),
+  tail: ({r: key}) => (tail.isOpen() ? tail.close() : tail.open(resourcePath(key) + '/tail', scheduleRender)),
+
+  // These change the cluster.
+  retry: ({r: key}) => runAction(() => retryResource(key)),
+  restart: ({r: key}) => confirmRestart(key),
+  settle: ({what: verb, r: key, choice}) => runAction(() => confirmSettle(verb, key, JSON.parse(choice))),
+  cordon: ({node}) => confirmCordon(node),
+  uncordon: ({node}) => runAction(() => request(nodePath(node) + '/uncordon', {})),
+  drain: ({node}) => runAction(() => confirmDrain(node)),
+  kill: ({node}) => runAction(() => request(nodePath(node) + '/kill', {})),
+};
+
+export function applyTheme() {
+  const theme = loadSetting('theme') ?? '';
+  document.documentElement.dataset.theme = theme;
+  select('#theme').textContent = theme || 'auto';
+}
+
+function cycleTheme() {
+  saveSetting('theme', {'': 'dark', dark: 'light', light: ''}[loadSetting('theme') ?? '']);
+  applyTheme();
+}
+
+function copyCommand() {
+  navigator.clipboard?.writeText(select('#command').textContent);
+  const button = select('#copied');
+  button.textContent = 'copied';
+  setTimeout(() => (button.textContent = 'copy'), 1500);
+}
+
+function toggleFilter(query) {
+  state.query = state.query === query ? '' : query;
+  select('#q').value = state.query;
+}
+
+function groupTimeline(grouping) {
+  state.timelineBy = grouping;
+  if (grouping === 'resource') runAction(() => loadAllMoves(live));
+}
+
+async function showBoardAt(time) {
+  await rewindTo(time);
+  location.hash = '#/board';
+}
+
+async function retryResource(key) {
+  const {retried} = await request(resourcePath(key) + '/retry', {});
+  if (!retried) throw new Error('the holder has not recorded the failure yet; try again in a moment');
+}
+
+function confirmRestart(key) {
+  confirmAction({
+    title: `Restart ${key}`,
+    content: el('p', {}, 'The resource stops gracefully and reconnects on the same node.'),
+    button: 'Restart',
+    action: () => request(resourcePath(key) + '/restart', {}),
+    command: () => commands.restart(key),
+  });
+}
+
+// confirmSettle offers to replay or drop the selected events of a webhook. A dry run finds out which events these are.
+async function confirmSettle(verb, key, selection) {
+  const path = `${resourcePath(key)}/${verb}`;
+  const {events} = await request(path, {...selection, dry_run: true});
+  const subject = events.length === 1 ? shortenEventRef(events[0].event) : pluralize(events.length, 'event');
+  let effect = 'Dropped events are not sent again. They stay in the log, so you can replay them later.';
+  if (verb === 'replay') {
+    effect = events.some(event => event.state === 'in_doubt')
+      ? 'The receiver may already have an event that is in doubt. It then gets a duplicate with the same webhook-id.'
+      : 'Replayed events are sent now, regardless of earlier responses.';
+  }
+  confirmAction({
+    title: `${capitalize(verb)} ${subject}`,
+    content: el('p', {}, effect),
+    button: capitalize(verb),
+    action: () => request(path, selection),
+    command: () => commands.settle(verb, key, {all: selection.all, event: selection.events?.[0]}),
+  });
+}
+
+function confirmCordon(node) {
+  confirmAction({
+    title: `Cordon ${node}`,
+    content: el('p', {}, 'The node keeps its resources and receives no new ones.'),
+    asksReason: true,
+    action: reason => request(nodePath(node) + '/cordon', {reason}),
+    command: reason => commands.cordon(node, reason),
+  });
+}
+
+// confirmDrain offers to drain a node. A dry run finds out where the node's resources would move.
+async function confirmDrain(node) {
+  const path = nodePath(node) + '/drain';
+  const plan = await request(path, {dry_run: true});
+  const force = plan.bound?.length > 0;
+  confirmAction({
+    title: `Drain ${node}`,
+    content: [el('p', {}, describeDrain(plan)), force && el('p', {class: 'warn'}, describeImmovable(plan.bound))],
+    asksReason: true,
+    confirmName: node,
+    action: reason => request(path, {reason, force}),
+    command: reason => commands.drain(node, reason, force),
+  });
+}
+
+function describeDrain({held, to}) {
+  if (!held) return 'The node holds no resources and will receive no new ones.';
+  const targets = Object.entries(to).map(([node, count]) => `${formatCount(count)} to ${node}`);
+  return [
+    `${pluralize(held, 'resource')} will move: ${targets.join(', ')}. `,
+    'Each stops here before it starts on another node.',
+  ];
+}
+
+function describeImmovable(resources) {
+  const examples = resources.slice(0, 3).map(({kind, id}) => `${kind}/${id}`);
+  return [
+    `${pluralize(resources.length, 'resource')} can't move and will keep running here: ${examples.join(', ')}. `,
+    `${capitalize(resources[0].detail)}.`,
+  ];
+}

@@ -1,0 +1,55 @@
+// Requests to the HTTP API of the node that serves the page.
+import {second} from './format.js';
+
+// served holds the data- attributes of index.html, which describe the node and the user's permissions.
+export const served = document.documentElement.dataset;
+
+// root is the API's base URL, including a reverse proxy's sub-path. It is absolute because browsers refuse relative
+// URLs on a page whose own URL contains credentials.
+export const root = location.origin + location.pathname.replace(/[^/]*$/, '');
+
+export const mayOperate = () => served.may.split(',').includes('operate');
+
+export const nodePath = id => `v1/nodes/${encodeURIComponent(id)}`;
+export const resourcePath = key => `v1/resources/${key.split('/').map(encodeURIComponent).join('/')}`;
+
+// request sends a GET, or a POST if there is a body, and returns the decoded response. If the node refuses the request,
+// it throws the node's error message.
+export async function request(path, body) {
+  const response = await fetch(root + path, {
+    signal: AbortSignal.timeout(30 * second),
+    ...(body && {method: 'POST', body: JSON.stringify(body)}),
+  });
+  const value = await response.json().catch(() => ({error: `${response.status} ${response.statusText}`}));
+  if (!response.ok) throw new Error(value.error);
+  return value;
+}
+
+const cache = new Map();
+
+// readCached returns the latest response for path as {value, error, fetchedAt}, without waiting. Until the first
+// response arrives there is neither a value nor an error. If the response is older than maxAge or belongs to another
+// version, readCached refreshes it in the background and then calls cluster.onChange.
+export function readCached(cluster, path, maxAge, version) {
+  if (!cache.has(path)) cache.set(path, {fetchedAt: 0});
+  const entry = cache.get(path);
+  const isOutdated = Date.now() - entry.fetchedAt > maxAge || entry.version !== version;
+  if (isOutdated && !entry.loading && !cluster.failingSince) {
+    Object.assign(entry, {loading: true, version});
+    request(path)
+      .then(
+        value => Object.assign(entry, {value, error: null}),
+        error => (entry.error = error.message),
+      )
+      .finally(() => {
+        Object.assign(entry, {loading: false, fetchedAt: Date.now()});
+        cluster.onChange();
+      });
+  }
+  return entry;
+}
+
+// expireCache makes readCached refresh every response on its next use.
+export function expireCache() {
+  for (const entry of cache.values()) entry.fetchedAt = 0;
+}

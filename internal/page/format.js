@@ -1,0 +1,47 @@
+// Formatting of numbers, times and words. Times and durations are in milliseconds.
+
+export const second = 1000;
+export const minute = 60 * second;
+export const hour = 60 * minute;
+const day = 24 * hour;
+
+export const formatCount = count => count.toLocaleString('en');
+
+// pluralize returns a count with its noun, such as "1 resource" or "1,200 resources".
+export const pluralize = (count, singular, plural = singular + 's') =>
+  `${formatCount(count)} ${count === 1 ? singular : plural}`;
+
+export const isOrAre = count => (count === 1 ? 'is' : 'are');
+export const wasOrWere = count => (count === 1 ? 'was' : 'were');
+
+// formatTime returns the local time of day.
+export function formatTime(time, withSeconds = true) {
+  const options = {hour: '2-digit', minute: '2-digit', ...(withSeconds && {second: '2-digit'})};
+  return new Date(time).toLocaleTimeString('en-GB', options);
+}
+
+export const formatUTC = time => new Date(time).toISOString().slice(11, 19) + ' UTC';
+export const differsFromUTC = time => new Date(time).getTimezoneOffset() !== 0;
+
+export function formatDuration(ms) {
+  if (ms < 1) return 'under 1 ms';
+  if (ms < second) return `${Math.round(ms)} ms`;
+  if (ms < minute) return `${(ms / second).toFixed(ms < 10 * second && ms % second ? 1 : 0)} s`;
+  if (ms < hour) return `${Math.floor(ms / minute)} min`;
+  if (ms < day) {
+    const minutes = Math.floor((ms % hour) / minute);
+    return `${Math.floor(ms / hour)} h${minutes ? ` ${minutes} min` : ''}`;
+  }
+  return `${Math.floor(ms / day)} d`;
+}
+
+// formatElapsed rounds a duration down to whole seconds, so that a running counter doesn't flicker.
+export const formatElapsed = ms => formatDuration(Math.floor(ms / second) * second);
+
+// formatAge returns "5 s ago" or "just now".
+export const formatAge = ms => (ms < 1500 ? 'just now' : `${formatElapsed(ms)} ago`);
+
+export const replaceUnderscores = name => name.replace(/_/g, ' ');
+
+// capitalize capitalizes text, unless its first word looks like a name, a path or a URL.
+export const capitalize = text => (/^[a-z]+\b(?![-:/.\d_])/.test(text) ? text[0].toUpperCase() + text.slice(1) : text);

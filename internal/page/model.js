@@ -1,0 +1,233 @@
+// The page's model of a cluster: nodes, resources and history events, parsed from API responses.
+
+// createCluster returns an empty model.
+export function createCluster() {
+  return {
+    revision: '0',
+    nodes: [],
+    resources: new Map(), // by key; if groups is set, only the troubled and the unassigned ones
+    groups: null, // in a very large cluster, counts by holder, kind and state, shaped like resources
+    history: [], // events, oldest first
+    historyBegan: 0,
+    outage: null, // set while the node has no contact with etcd
+  };
+}
+
+export function copyCluster(cluster) {
+  return {
+    ...cluster,
+    nodes: cluster.nodes.map(node => ({...node})),
+    resources: new Map([...cluster.resources].map(([key, resource]) => [key, {...resource}])),
+    history: cluster.history.map(event => ({...event})),
+  };
+}
+
+// Nodes
+
+export const findNode = (cluster, id) => cluster.nodes.find(node => node.id === id);
+
+// createGoneNode returns a placeholder for a node that appears only in the history.
+export const createGoneNode = id => ({
+  id,
+  state: 'gone',
+  zone: '',
+  weight: 100,
+  labels: {},
+  kinds: [],
+  held: 0,
+  load: 0,
+});
+
+// applyNode adds or updates a node.
+export function applyNode(cluster, update) {
+  const index = cluster.nodes.findIndex(node => node.id === update.id);
+  const old = cluster.nodes[index];
+  const endsEarlierTerm = old && update.state === 'gone' && old.state !== 'gone' && update.term !== old.term;
+  if (endsEarlierTerm) return;
+  // The API omits empty fields, which must not keep their old values.
+  const cleared = {labels: {}, kinds: [], cordon: undefined, draining: undefined, capacity: undefined};
+  const cordonedAt = update.cordon && Date.parse(update.cordon.since);
+  const node = {...old, ...cleared, zone: old?.zone ?? '', ...update, cordonedAt};
+  if (old) cluster.nodes[index] = node;
+  else cluster.nodes.push(node);
+}
+
+export function sortNodes(cluster) {
+  cluster.nodes.sort((a, b) => a.zone.localeCompare(b.zone) || a.id.localeCompare(b.id, 'en', {numeric: true}));
+}
+
+// recountNodes derives each node's held and load from the resources, if all resources are known.
+export function recountNodes(cluster) {
+  if (cluster.groups) return;
+  const nodes = new Map(cluster.nodes.map(node => [node.id, Object.assign(node, {held: 0, load: 0})]));
+  for (const resource of cluster.resources.values()) {
+    const node = nodes.get(resource.holder);
+    if (!node) continue;
+    node.held++;
+    node.load += resource.weight;
+  }
+}
+
+const acceptsResources = node => node.state === 'ready' || node.state === 'ailing';
+
+// computeShare returns the load that node would have if the cluster's load were divided exactly by weight.
+export function computeShare(cluster, node) {
+  if (!acceptsResources(node)) return 0;
+  const nodes = cluster.nodes.filter(acceptsResources);
+  const total = field => nodes.reduce((sum, other) => sum + other[field], 0);
+  return (total('load') * node.weight) / total('weight');
+}
+
+// Resources
+
+// parseResource converts one resource of v1/board.
+export function parseResource(raw) {
+  const slash = raw.resource.indexOf('/');
+  const movedAt = Date.parse(raw.since) || 0;
+  return {
+    ...raw,
+    key: raw.resource,
+    kind: raw.resource.slice(0, slash),
+    id: raw.resource.slice(slash + 1),
+    weight: raw.weight ?? 1,
+    gap: raw.gap_ms ?? null,
+    holder: raw.reason ? null : (raw.holder ?? null),
+    movedAt,
+    since: Date.parse(raw.error_since) || movedAt,
+  };
+}
+
+function parseGroup(raw) {
+  const error = raw.ill ? raw.state : undefined;
+  return {
+    ...raw,
+    key: [raw.holder, raw.kind, raw.phase, raw.state].join(' '),
+    id: raw.state,
+    weight: 1,
+    holder: raw.reason ? null : (raw.holder ?? null),
+    error,
+    recorded_state: error,
+  };
+}
+
+// applyBoard replaces the resources with those of a v1/board response.
+export function applyBoard(cluster, board) {
+  cluster.resources = new Map(board.resources.map(raw => [raw.resource, parseResource(raw)]));
+  cluster.groups = board.counts?.map(parseGroup) ?? null;
+  cluster.boardLoadedAt = Date.now();
+}
+
+// listResources returns all resources, or all groups in a very large cluster.
+export const listResources = cluster => cluster.groups ?? [...cluster.resources.values()];
+
+// countResources counts the resources in a list that may contain groups.
+export const countResources = list => list.reduce((sum, resource) => sum + (resource.count ?? 1), 0);
+
+// History
+
+// parseEvent converts one entry of v1/history. Its moves may be only the first few of count.
+export function parseEvent(raw) {
+  return {
+    id: raw.id,
+    at: Date.parse(raw.at),
+    until: Date.parse(raw.until),
+    type: raw.what,
+    node: raw.node,
+    note: raw.why,
+    count: raw.count,
+    gap: raw.gap_ms,
+    unknownGaps: raw.unknown_gaps ?? 0,
+    flows: raw.flows,
+    moves: raw.moves.map(parseMove),
+  };
+}
+
+function parseMove(raw) {
+  return {
+    key: raw.resource,
+    at: Date.parse(raw.at),
+    from: raw.from ?? null,
+    to: raw.to ?? null,
+    gap: raw.gap_ms ?? null,
+    gap_unknown: raw.gap_unknown,
+    epoch: raw.epoch,
+  };
+}
+
+export const parseHistory = response => response?.entries.map(parseEvent) ?? [];
+
+// applyEvent adds an event to the history, or merges it into the event with the same ID.
+export function applyEvent(cluster, raw) {
+  const event = parseEvent(raw);
+  const old = cluster.history.find(other => other.id === event.id);
+  if (!old) {
+    cluster.history.push(event);
+    cluster.history.sort((a, b) => a.at - b.at);
+    return;
+  }
+  const replaced = new Set(event.moves.map(move => move.key));
+  Object.assign(old, event, {moves: [...old.moves.filter(move => !replaced.has(move.key)), ...event.moves]});
+}
+
+export const isNodeFailure = event => event.type === 'died' || event.type === 'lost';
+export const isDeparture = event => isNodeFailure(event) || event.type === 'left';
+export const isUnplanned = event => isNodeFailure(event) || event.type === 'etcd_outage' || event.type === 'trouble';
+
+// isHealthChange reports whether an event's moves record a change of state rather than a change of holder.
+export const isHealthChange = event => event.type === 'trouble' || event.type === 'recovered';
+
+export const longestGap = event => event.gap?.most ?? 0;
+
+// listFlows returns how many resources an event moved between each pair of nodes, as {from, to, count}.
+export function listFlows(event) {
+  const groupMoves = () => [...Map.groupBy(event.moves, move => `${move.from}>${move.to}`).values()];
+  const flows = event.flows ?? groupMoves().map(moves => ({from: moves[0].from, to: moves[0].to, count: moves.length}));
+  return flows.filter(flow => flow.from !== flow.to);
+}
+
+// rewindCluster returns a copy of cluster as it was at time, by replaying the history up to then. The history must
+// contain all moves.
+export function rewindCluster(cluster, time) {
+  const past = copyCluster(cluster);
+  for (const node of past.nodes) Object.assign(node, {state: 'ready', cordon: null});
+  for (const resource of past.resources.values()) {
+    Object.assign(resource, {
+      holder: null,
+      error: null,
+      phase: 'pending',
+      reason: 'waiting',
+      detail: 'no node held it',
+    });
+  }
+  for (const event of past.history.filter(event => event.type === 'put' && event.at > time)) {
+    for (const move of event.moves) past.resources.delete(move.key);
+  }
+  past.history = past.history.filter(event => event.at <= time);
+  for (const event of past.history) {
+    const node = event.node && findNode(past, event.node);
+    if (node) replayNodeEvent(node, event);
+    for (const move of event.moves) {
+      const resource = past.resources.get(move.key);
+      if (resource && move.at <= time) replayMove(resource, event, move);
+    }
+  }
+  return past;
+}
+
+function replayNodeEvent(node, event) {
+  const cordonState = {drained: 'draining', cordoned: 'cordoned'}[event.type];
+  node.state = isDeparture(event) ? 'gone' : (cordonState ?? 'ready');
+  node.cordon = cordonState ? {reason: event.note} : null;
+}
+
+function replayMove(resource, event, {at, from, to, gap, gap_unknown, epoch}) {
+  if (event.type === 'trouble') {
+    Object.assign(resource, {error: event.note, phase: 'troubled', state: 'troubled', since: at});
+  } else if (event.type === 'recovered') {
+    Object.assign(resource, {error: null, phase: 'running', state: 'running', since: at});
+  } else {
+    const phase = !to ? 'pending' : resource.error ? 'troubled' : 'running';
+    Object.assign(resource, {holder: to, from, gap, gap_unknown, epoch, movedAt: at, phase});
+    if (!resource.error) Object.assign(resource, {since: at, state: 'running'});
+  }
+}

@@ -1,0 +1,92 @@
+// Classification of resources, and the search syntax.
+import {served} from './api.js';
+import {second} from './format.js';
+import {findNode, listResources} from './model.js';
+import {now, state} from './state.js';
+
+// A tone is the colour and marker with which a resource is drawn. Each tone has its own shape and lightness, so it can
+// be recognized without colour. The keys are also CSS classes and search words (state:nobody).
+export const toneLabels = {
+  well: 'healthy',
+  moving: 'just moved',
+  trouble: 'troubled',
+  over: 'needs a fix',
+  nobody: 'unassigned',
+  paused: 'paused',
+  unknown: 'unknown',
+};
+
+const toneRanks = {nobody: 0, over: 1, trouble: 2, paused: 3, unknown: 3, moving: 4, well: 4};
+const statesThatNeedFix = new Set(['quarantined', 'disabled', 'auth_failed', 'invalid']);
+
+export function toneOf(resource) {
+  if (resource.phase === 'unknown' || resource.phase === 'paused') return resource.phase;
+  if (!resource.holder) return 'nobody';
+  if (resource.phase === 'troubled') return statesThatNeedFix.has(resource.state) ? 'over' : 'trouble';
+  return resource.from && now() - resource.movedAt < 30 * second ? 'moving' : 'well';
+}
+
+export const isAlarming = tone => toneRanks[tone] <= toneRanks.trouble;
+export const isUnassigned = resource => toneOf(resource) === 'nobody';
+export const isFailing = resource => resource.holder && resource.error;
+
+// compareSeverity sorts the most urgent resources first.
+export const compareSeverity = (a, b) => toneRanks[toneOf(a)] - toneRanks[toneOf(b)];
+
+const inPhase = phase => resource => resource.phase === phase;
+
+// stateGroups has the search words that select by more than the recorded state. It must agree with stateGroups in
+// internal/control/filter.go.
+const stateGroups = new Map(
+  Object.entries({
+    pending: inPhase('pending'),
+    paused: inPhase('paused'),
+    running: inPhase('running'),
+    done: inPhase('done'),
+    unknown: inPhase('unknown'),
+    troubled: ({phase, reason}) => phase === 'troubled' || (phase === 'pending' && reason !== 'waiting'),
+    held: inPhase('running'),
+    well: inPhase('running'),
+    trouble: resource => resource.phase === 'troubled' && !!resource.holder,
+    nobody: isUnassigned,
+    moving: resource => resource.phase === 'running' && toneOf(resource) === 'moving',
+    over: resource => toneOf(resource) === 'over',
+  }),
+);
+
+const hasState = (resource, word) =>
+  stateGroups.get(word)?.(resource) ?? resource.recorded_state?.toLowerCase() === word;
+
+// findUnknownStates returns the states in query that are not built in and that no resource has.
+export function findUnknownStates(query) {
+  const terms = [...query.toLowerCase().matchAll(/(?:^|\s)(?:state|phase):(\S+)/g)];
+  return terms
+    .flatMap(term => term[1].split(','))
+    .filter(word => !served.states.split(' ').includes(word))
+    .filter(word => !listResources(state.cluster).some(resource => hasState(resource, word)));
+}
+
+// compileQuery returns a function that reports whether a resource matches all terms of query.
+export function compileQuery(query) {
+  const terms = query.toLowerCase().split(/\s+/).filter(Boolean);
+  return resource => terms.every(term => matchesTerm(resource, term));
+}
+
+function matchesTerm(resource, term) {
+  const [, field, value] = term.match(/^(kind|state|phase|node|id|zone):(.*)$/) ?? [];
+  const holder = (resource.holder ?? 'nobody').toLowerCase();
+  switch (field) {
+    case 'kind':
+    case 'id':
+      return resource[field].toLowerCase().startsWith(value);
+    case 'node':
+      return holder === value;
+    case 'zone':
+      return resource.holder && findNode(state.cluster, resource.holder)?.zone.toLowerCase() === value;
+    case 'state':
+    case 'phase':
+      return value.split(',').some(word => hasState(resource, word));
+  }
+  const message = resource.error ?? resource.detail ?? '';
+  return resource.key.toLowerCase().includes(term) || holder === term || message.toLowerCase().includes(term);
+}

@@ -1,0 +1,181 @@
+// Sentences that describe history events, and the headline that summarizes the cluster.
+import {put} from './commands.js';
+import {renderMarker, renderNodeLink, renderResourceLink, searchURL} from './components.js';
+import {historyHours} from './data.js';
+import {el} from './dom.js';
+import {
+  capitalize,
+  formatAge,
+  formatCount,
+  formatDuration,
+  formatElapsed,
+  formatTime,
+  hour,
+  isOrAre,
+  pluralize,
+  replaceUnderscores,
+  wasOrWere,
+} from './format.js';
+import {countResources, findNode, isNodeFailure, listResources, longestGap} from './model.js';
+import {isFailing, isUnassigned, toneOf} from './search.js';
+import {isRewound, live, now, outdatedSince, state} from './state.js';
+
+// describeFailoverTime returns the end of a sentence about a failover, such as " within 20 ms".
+export function describeFailoverTime(event) {
+  if (event.unknownGaps) return ' after an unknown time';
+  if (!event.gap) return '';
+  if (longestGap(event) < 1) return ' immediately';
+  return `${event.type === 'lost' ? ' after' : ' within'} ${formatDuration(longestGap(event))}`;
+}
+
+// describeDowntime returns the end of a sentence about moves, such as ", down for at most 20 ms".
+function describeDowntime(event) {
+  if (event.unknownGaps) return ', down for an unknown time';
+  if (!event.gap) return '';
+  return `, down for ${longestGap(event) < 1 ? '' : 'at most '}${formatDuration(longestGap(event))}`;
+}
+
+const describeFailover = event => `${pluralize(event.count, 'resource')} failed over${describeFailoverTime(event)}`;
+const describeFailure = event => (event.type === 'lost' ? 'was lost' : 'died');
+
+// describeEvent returns one sentence with the event's cause, the resources that it affected, and the longest gap.
+export function describeEvent(event) {
+  const {count} = event;
+  const node = renderNodeLink(event.node);
+  const resources = pluralize(count, 'resource');
+  const subject = count === 1 && event.moves[0] ? renderResourceLink(event.moves[0].key) : resources;
+  const downtime = describeDowntime(event);
+  switch (event.type) {
+    case 'began':
+      return ['The history begins here, with ', resources, ' assigned.'];
+    case 'died':
+    case 'lost':
+      return [node, ` ${describeFailure(event)}${count ? `: ${describeFailover(event)}` : '. It held no resources'}.`];
+    case 'etcd_outage':
+      return [
+        event.until ? `etcd was unreachable for ${formatDuration(event.until - event.at)}` : 'etcd is unreachable',
+        count ? `: ${resources} stopped${downtime}.` : '.',
+      ];
+    case 'left':
+      return [node, count ? ` shut down gracefully: ${resources} handed off${downtime}.` : ' shut down gracefully.'];
+    case 'drained':
+      if (findNode(live, event.node)?.state === 'draining' && findNode(state.cluster, event.node)?.held) {
+        return [node, ` is draining: ${resources} handed off so far.`];
+      }
+      return [node, ` was drained: ${resources} handed off${downtime}.`];
+    case 'joined':
+      return [node, count ? ` joined and received ${resources}${downtime}.` : ' joined.'];
+    case 'uncordoned':
+      return [node, count ? ` was uncordoned and received ${resources}${downtime}.` : ' was uncordoned.'];
+    case 'cordoned':
+      return [node, ' was cordoned: it receives no new resources.'];
+    case 'balanced':
+      return [resources, ` moved${event.note ? ' ' + event.note : ''}${downtime}.`];
+    case 'trouble':
+      return [subject, ' became troubled.'];
+    case 'recovered':
+      return [subject, ' recovered.'];
+    case 'put':
+      return [subject, ` ${wasOrWere(count)} created or updated.`];
+    case 'claimed':
+      return [subject, ` ${wasOrWere(count)} claimed${downtime || ' for the first time'}.`];
+    case 'freed':
+      return [subject, ` ${wasOrWere(count)} released.`];
+    case 'removed':
+      return [subject, ` ${wasOrWere(count)} removed.`];
+  }
+  return [event.node && node, ` ${replaceUnderscores(event.type)}: `, resources, '.'];
+}
+
+export const showsOutage = () => Boolean(state.cluster.outage) && !isRewound();
+
+// renderOutage returns the headline that every view shows while the node has no contact with etcd.
+export function renderOutage() {
+  if (!showsOutage()) return null;
+  const {since, stopped, detail} = state.cluster.outage;
+  const consequence = stopped ? ': this node has stopped all its resources' : '';
+  return el(
+    'div',
+    {class: 'headline', role: 'alert'},
+    el('h1', {}, `No contact with etcd since ${formatTime(Date.parse(since))}${consequence}.`),
+    el('p', {class: 'silent'}, renderMarker('trouble'), capitalize(detail), '. The last known holders are shown.'),
+  );
+}
+
+// renderHeadline returns the health of the cluster and its latest failure, for the board and the timeline.
+export function renderHeadline() {
+  if (showsOutage()) return null;
+  const resources = listResources(state.cluster);
+  const outdated = outdatedSince();
+  return el(
+    'div',
+    {class: 'headline'},
+    outdated > 0 && renderOutdatedWarning(outdated),
+    el('h1', {'aria-live': 'polite'}, describeHealth(resources, isRewound() ? state.frozenAt : outdated)),
+    el(
+      'p',
+      {},
+      describeLastFailure() ??
+        (countResources(resources) ? describeQuietPeriod() : ['Create one: ', el('code', {}, put())]),
+    ),
+  );
+}
+
+function renderOutdatedWarning(since) {
+  return el(
+    'p',
+    {class: 'silent', role: 'alert'},
+    renderMarker('trouble'),
+    `No updates for ${formatElapsed(Date.now() - since)}: ${live.failure || `${live.self} is not responding`}. `,
+    'The data below may be out of date. Reconnecting…',
+  );
+}
+
+// describeHealth counts the unassigned and the troubled resources. pastTime is 0 if the counts are current.
+function describeHealth(resources, pastTime) {
+  const total = countResources(resources);
+  const unassigned = countResources(resources.filter(isUnassigned));
+  const troubled = countResources(resources.filter(isFailing));
+  const active = total - countResources(resources.filter(resource => toneOf(resource) === 'paused'));
+  const verb = pastTime ? wasOrWere : isOrAre;
+  const renderCount = (count, query) => el('a', {href: searchURL(query)}, formatCount(count));
+
+  let assignment = 'there are no resources yet';
+  if (unassigned) {
+    assignment = [
+      renderCount(unassigned, 'state:nobody'),
+      ` of ${pluralize(total, 'resource')} ${verb(unassigned)} unassigned`,
+    ];
+  } else if (total) {
+    assignment = `${active > 1 ? 'all ' : ''}${pluralize(active, 'resource')} ${verb(active)} assigned`;
+  }
+  return [
+    pastTime ? `At ${formatTime(pastTime)}, ` : '',
+    pastTime || unassigned ? assignment : capitalize(assignment),
+    troubled > 0 && [', ', renderCount(troubled, 'state:trouble'), ` ${verb(troubled)} troubled`],
+    '.',
+  ];
+}
+
+// describeLastFailure describes the latest node failure or etcd outage. It returns null if the history has neither.
+function describeLastFailure() {
+  const {history} = state.cluster;
+  const failure = history.findLast(isNodeFailure);
+  const outage = history.findLast(event => event.type === 'etcd_outage');
+  if (outage && (!failure || outage.at >= failure.at)) return [`At ${formatTime(outage.at)}, `, describeEvent(outage)];
+  if (!failure) return null;
+  const rejoin = history.find(event => event.at > failure.at && event.node === failure.node && event.type === 'joined');
+  return [
+    renderNodeLink(failure.node),
+    ` ${describeFailure(failure)} ${formatAge(now() - failure.at)}: `,
+    failure.count ? `${describeFailover(failure)}. ` : 'it held no resources. ',
+    rejoin ? `It rejoined after ${formatDuration(rejoin.at - failure.at)}.` : 'It has not rejoined yet.',
+  ];
+}
+
+function describeQuietPeriod() {
+  const began = state.cluster.historyBegan;
+  if (!began) return '';
+  if (began < now() - historyHours * hour) return `No node has failed in the last ${historyHours} hours.`;
+  return `No node has failed since ${formatTime(began)}, when the history begins.`;
+}

@@ -1,0 +1,104 @@
+// The section of a webhook's view that lists its undelivered events, with buttons to replay or drop them.
+import {mayOperate, readCached} from '../api.js';
+import {renderLoading, renderNote, renderSection} from '../components.js';
+import {el} from '../dom.js';
+import {capitalize, formatAge, formatCount, pluralize, replaceUnderscores, second} from '../format.js';
+import {live, now} from '../state.js';
+
+const title = 'Undelivered events';
+const maxListed = 50;
+
+const stageNotes = {
+  backlog: 'not read yet',
+  sending: 'in flight',
+  waiting: 'will be retried',
+  in_doubt: 'may have arrived',
+  dead: 'no more retries',
+};
+
+const listTitles = {
+  in_doubt: 'In doubt: check whether the receiver has these events',
+  dead: 'Dead letters',
+  waiting: 'Waiting for a retry',
+};
+
+// shortenEventRef removes the log position from a reference to an event.
+export const shortenEventRef = ref => ref.split('~').slice(1).join('/') || ref;
+
+// renderDeliveries shows the undelivered events of webhook, whose API path is path.
+export function renderDeliveries(webhook, path) {
+  const response = readCached(
+    live,
+    path + '/deliveries?state=sending,waiting,in_doubt,dead',
+    3 * second,
+    webhook.state,
+  );
+  if (!response.value) return renderSection(title, renderLoading(response));
+  const {events, backlog} = response.value;
+  const counts = {...response.value.counts, backlog};
+  return renderSection(
+    title,
+    el(
+      'dl',
+      {class: 'flow'},
+      Object.keys(stageNotes).map(stage => renderStage(stage, counts[stage] ?? 0)),
+    ),
+    Object.keys(listTitles).map(stage => renderEvents(webhook, stage, events, counts[stage])),
+    !events.length && renderNote('No events need attention.'),
+  );
+}
+
+function renderStage(stage, count) {
+  return el(
+    'div',
+    {class: count ? stage : 'none'},
+    el('dt', {}, replaceUnderscores(stage)),
+    el('dd', {}, formatCount(count)),
+    el('dd', {class: 'soft'}, stageNotes[stage]),
+  );
+}
+
+// renderEvents lists the events that are in stage. total also counts those that the response omits.
+function renderEvents(webhook, stage, events, total) {
+  const listed = events.filter(event => event.state === stage).slice(0, maxListed);
+  if (!listed.length) return null;
+  const buttons =
+    total > 1 && renderButtons(webhook, {all: stage}, ` all ${formatCount(total)}`, replaceUnderscores(stage));
+  return el(
+    'div',
+    {class: 'letters', 'data-key': stage},
+    el('h3', {}, listTitles[stage], buttons),
+    el(
+      'ul',
+      {},
+      listed.map(event => renderEvent(webhook, event)),
+    ),
+  );
+}
+
+function renderEvent(webhook, {event: ref, reason, since, attempts}) {
+  const age = since && ` ${formatAge(now() - Date.parse(since))}, `;
+  return el(
+    'li',
+    {'data-key': ref},
+    el('b', {class: 'id'}, shortenEventRef(ref)),
+    el('span', {}, capitalize(reason ?? ''), el('small', {class: 'soft'}, age, pluralize(attempts, 'attempt'))),
+    el('span', {class: 'acts'}, renderButtons(webhook, {events: [ref]}, '', shortenEventRef(ref))),
+  );
+}
+
+// renderButtons returns the Replay and Drop buttons. selection is the request body, suffix extends the visible label,
+// and subject names the events for screen readers.
+function renderButtons(webhook, selection, suffix, subject) {
+  if (!mayOperate()) return null;
+  return ['replay', 'drop'].map(verb => {
+    const label = capitalize(verb) + suffix;
+    const data = {
+      'data-do': 'settle',
+      'data-what': verb,
+      'data-r': webhook.key,
+      'data-choice': JSON.stringify(selection),
+    };
+    return el('button', {...data, 'aria-label': `${label} ${subject}`}, label);
+  });
+}
