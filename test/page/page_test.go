@@ -176,3 +176,15 @@ func TestServingNodeGone(t *testing.T) {
 	b.until(`location.hash === '#/timeline' && document.documentElement.dataset.node !== 'ams-1' && document.querySelector('#pause').textContent === 'live'`)
 	b.picture("moved")
 }
+
+// The view of a resource that the board doesn't list caches its response like any other.
+func TestMissingResourceIsNotRequestedInALoop(t *testing.T) {
+	t.Parallel()
+	b := open(t, newTown(t).start(drm.Options{ID: "a"}).url+"#/resource/websocket/missing", 1200, 900, "light")
+	b.says("Resource websocket/missing not found.")
+	const requests = `performance.getEntriesByType('resource').filter(r => r.name.endsWith('/websocket/missing'))`
+	b.until(requests + `.length >= 2`)
+	if interval := ask[float64](b, requests+`[1].startTime - `+requests+`[0].startTime`); interval < 4000 {
+		t.Errorf("the request was repeated after %.0f ms; want 5 s", interval)
+	}
+}

@@ -36,7 +36,7 @@ export function renderResource(kind, id) {
   const key = `${kind}/${id}`;
   const path = `v1/resources/${encodeURIComponent(kind)}/${encodeURIComponent(id)}`;
   // Cached responses are refreshed when the resource moves or changes its state.
-  const version = live.resources.get(key)?.epoch + live.resources.get(key)?.state;
+  const version = `${live.resources.get(key)?.epoch} ${live.resources.get(key)?.state}`;
   const details = readCached(live, path, 5 * second, version);
   const resource =
     state.cluster.resources.get(key) ?? (live.groups && details.value && parseDetails(key, details.value));
