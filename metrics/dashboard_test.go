@@ -22,22 +22,98 @@ const dashboard = "../deploy/grafana/drm.json"
 // object is what Grafana's JSON is made of.
 type object = map[string]any
 
-// The dashboard asks the questions of the documentation and shows every metric that the registry holds.
-func TestDashboard(t *testing.T) {
+// overview lists the panels at the top of the dashboard.
+var overview = []struct {
+	title, description string
+	queries            []string
+}{
+	{"Unassigned resources", "Resources that are not paused and have no holder, by reason.", []string{
+		`max by (reason) (drm_cluster_resources_unowned{reason!="paused"})`,
+	}},
+	{"Longest failure", "Longest time for which a resource has been troubled. drm get KIND shows the error.", []string{
+		`max by (kind) (drm_troubled_resources_oldest_seconds)`,
+	}},
+	{"Failover time (p99)", "Downtime of resources after a node failure, over the last hour.", []string{
+		`histogram_quantile(0.99, sum by (le) (increase(drm_ownership_gap_seconds_bucket{reason="takeover"}[1h])))`,
+	}},
+	{"Hand-off downtime", "Total downtime of resources in planned moves, such as restarts, over the last hour.", []string{
+		`sum(increase(drm_ownership_gap_seconds_sum{reason="handoff"}[1h]))`,
+	}},
+	{"Gaps of unknown length", "Moves in the last hour whose downtime could not be measured.", []string{
+		`sum(increase(drm_ownership_gaps_unknown_total[1h]))`,
+	}},
+	{"Resources per node", "Resources that each node holds.", []string{
+		`sum by (instance) (drm_resources)`,
+	}},
+	{"Webhook backlog and delivery lag (p99)", "Unread events, and the time from an event to its delivery.", []string{
+		`sum(drm_event_backlog)`,
+		`histogram_quantile(0.99, sum by (le) (rate(drm_delivery_lag_seconds_bucket[5m])))`,
+	}},
+	{"Webhook responses", "Delivery attempts per second, by response.", []string{
+		`sum by (result) (rate(drm_delivery_attempts_total[5m]))`,
+	}},
+	{"Lost events", "Events that were deleted before delivery, and the gaps that webhooks saw, over the last day.", []string{
+		`sum by (reason) (increase(drm_events_trimmed_total{reason!="passed"}[1d]))`,
+		`sum(increase(drm_event_gaps_total[1d]))`,
+	}},
+	{"etcd quota usage", "Fraction of etcd's quota that is in use.", []string{
+		`max(drm_etcd_used_bytes / drm_etcd_quota_bytes)`,
+	}},
+	{"Time without etcd", "Time since each node lost contact with etcd. 0 is normal.", []string{
+		`drm_view_stale_seconds`,
+	}},
+	{"Recent crashes", "Crashes of each node in the last 20 minutes.", []string{
+		`max by (crashed_node) (drm_cluster_recent_crashes)`,
+	}},
+	{"etcd client certificate expiry", "Time until each node's certificate expires.", []string{
+		`(drm_etcd_client_certificate_expiry_timestamp_seconds > 0) - time()`,
+	}},
+	{"etcd latency (p99)", "Latency of etcd requests, by operation.", []string{
+		`histogram_quantile(0.99, sum by (le, op) (rate(drm_etcd_request_duration_seconds_bucket[5m])))`,
+	}},
+	{"Time until fencing", "Time until each node must stop its resources unless its leases are renewed. It should be steady.", []string{
+		`drm_lease_trust_seconds`,
+	}},
+	{"Watch lag", "Number of etcd revisions by which each node is behind the most current one.", []string{
+		`scalar(max(drm_view_revision)) - drm_view_revision`,
+	}},
+	{"Writes rejected by fencing", "Writes of former holders that etcd rejected in the last hour.", []string{
+		`sum(increase(drm_fence_rejected_total[1h]))`,
+	}},
+	{"Handler errors on stop", "Runs that failed while stopping, over the last hour.", []string{
+		`sum by (kind) (increase(drm_runner_stop_errors_total[1h]))`,
+	}},
+	{"Dropped log lines", "Log lines that each node dropped in the last hour.", []string{
+		`increase(drm_log_messages_dropped_total[1h])`,
+	}},
+	{"Claim conflicts", "Fraction of bids that another node won.", []string{
+		`sum(rate(drm_bids_total{result="lost"}[5m])) / sum(rate(drm_bids_total[5m]))`,
+	}},
+}
+
+// The queries in the manual's tables are valid.
+func TestDocumentedQueries(t *testing.T) {
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
+	var queries []string
+	for _, row := range regexp.MustCompile(`(?m)^\| .+? \| (.+) \|$`).FindAllStringSubmatch(string(text), -1) {
+		for _, code := range regexp.MustCompile("`([^`]*drm_[^`]*)`").FindAllStringSubmatch(row[1], -1) {
+			queries = append(queries, code[1])
+		}
+	}
+	if len(queries) < 10 {
+		t.Fatalf("%s has only %d queries", page, len(queries))
+	}
+	checkQueries(t, queries)
+}
+
+// The dashboard has the overview panels, and one panel for each metric in the registry.
+func TestDashboard(t *testing.T) {
 	d := &panels{}
-	for _, row := range regexp.MustCompile(`(?m)^\| (.+\?) \| (.+) \|$`).FindAllStringSubmatch(string(text), -1) {
-		var ask []string
-		for _, code := range regexp.MustCompile("`([^`]*drm_[^`]*)`").FindAllStringSubmatch(row[2], -1) {
-			ask = append(ask, code[1])
-		}
-		if len(ask) == 0 {
-			t.Errorf("%s has no metric to ask %q", page, row[1])
-		}
-		d.add(row[1], "", unitOf(row[2]), ask...)
+	for _, panel := range overview {
+		d.add(panel.title, panel.description, unitOf(strings.Join(panel.queries, " ")), panel.queries...)
 	}
 	questions := d.all
 	d.all, d.top = nil, d.bottom()+1
@@ -47,11 +123,11 @@ func TestDashboard(t *testing.T) {
 		d.add(strings.TrimPrefix(name, "drm_"), all[name].GetHelp(), unit, expr)
 	}
 	if len(questions) < 10 || len(d.all) < 50 {
-		t.Fatalf("%d questions and %d metrics: where are the others?", len(questions), len(d.all))
+		t.Fatalf("only %d overview panels and %d metrics", len(questions), len(d.all))
 	}
 	checkQueries(t, d.asked)
 	rest := object{
-		"type": "row", "title": "Every metric", "collapsed": true, "panels": d.all, "id": 1,
+		"type": "row", "title": "All metrics", "collapsed": true, "panels": d.all, "id": 1,
 		"gridPos": object{"x": 0, "y": d.top - 1, "w": 24, "h": 1},
 	}
 	var whole bytes.Buffer
@@ -65,7 +141,7 @@ func TestDashboard(t *testing.T) {
 	switch {
 	case err == nil && bytes.Equal(last, whole.Bytes()):
 	case !*update:
-		t.Fatalf("%s is not what documentation and registry say (%v); run: go test ./metrics -update", dashboard, err)
+		t.Fatalf("%s is out of date (%v); run: go test ./metrics -update", dashboard, err)
 	default:
 		if err := os.WriteFile(dashboard, whole.Bytes(), 0o644); err != nil {
 			t.Fatal(err)

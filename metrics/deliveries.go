@@ -25,24 +25,24 @@ type deliveries struct {
 func newDeliveries(with promauto.Factory) deliveries {
 	d := deliveries{
 		fates: counters(with, "drm_deliveries_total",
-			"What became of events on their way, at each change.", "outcome", resources.Fates()),
+			"State changes of webhook deliveries, by outcome.", "outcome", resources.Fates()),
 		attempts: counters(with, "drm_delivery_attempts_total",
-			"Attempts to deliver an event, by answer; not_sent and in_doubt had none.", "result", resources.AttemptResults()),
-		took: with.NewHistogram(durations("drm_delivery_duration_seconds", "One attempt to deliver an event.")),
+			"Webhook delivery attempts, by response; not_sent and in_doubt got no response.", "result", resources.AttemptResults()),
+		took: with.NewHistogram(durations("drm_delivery_duration_seconds", "Duration of a webhook delivery attempt.")),
 		lag: with.NewHistogram(durations("drm_delivery_lag_seconds",
-			"From an event's own time to its delivery; events without a time are left out.")),
+			"Time from an event's timestamp to its delivery. Events without a timestamp are omitted.")),
 		inDoubt: with.NewGauge(prometheus.GaugeOpts{
-			Name: "drm_webhook_in_doubt", Help: "Deliveries of which nobody knows whether they arrived.",
+			Name: "drm_webhook_in_doubt", Help: "Deliveries that may or may not have reached the receiver.",
 		}),
 		disabled: with.NewGauge(prometheus.GaugeOpts{
-			Name: "drm_webhook_disabled", Help: "Webhooks that deliver nothing until somebody mends them.",
+			Name: "drm_webhook_disabled", Help: "Disabled webhooks, which deliver nothing until an operator intervenes.",
 		}),
 		breakers: with.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "drm_breaker_state", Help: "Webhooks by their breaker; open lets nothing through, trying one attempt at a time.",
+			Name: "drm_breaker_state", Help: "Webhooks by circuit breaker state; open allows no attempts, and trying allows one at a time.",
 		}, []string{"state"}),
 		gaps: counter(with, "drm_event_gaps_total", "Times that events were deleted before a webhook delivered them."),
 		trimmed: counters(with, "drm_events_trimmed_total",
-			"Events deleted from the log; all but passed were still needed.", "reason", resources.TrimReasons()),
+			"Events deleted from the log. Any reason other than passed means that they were still needed.", "reason", resources.TrimReasons()),
 	}
 	for _, state := range resources.BreakerStates() {
 		d.breakers.WithLabelValues(state)
@@ -73,6 +73,6 @@ func (d *deliveries) meter(m *resources.Meter) {
 // it once; unread may be called concurrently.
 func (m *Metrics) CollectBacklog(unread func() int) {
 	promauto.With(m.Registry()).NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "drm_event_backlog", Help: "Events that webhooks have not come to yet, each webhook counting its own.",
+		Name: "drm_event_backlog", Help: "Events that webhooks have not read yet, summed over the webhooks on this node.",
 	}, func() float64 { return float64(unread()) })
 }

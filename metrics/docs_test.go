@@ -48,7 +48,7 @@ func TestNamesExist(t *testing.T) {
 	observe(cluster.Event{Type: cluster.Started, Key: cluster.Key{Kind: "websocket", ID: "trades"}})
 	exist := families(t, m)
 	name := regexp.MustCompile(`\bdrm_[a-z_]*[a-z]\b`)
-	for _, path := range []string{page, rules, ruleTests} {
+	for _, path := range []string{page, rules, ruleTests, dashboard} {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

@@ -51,7 +51,7 @@ type events struct {
 
 func newEvents(with promauto.Factory) events {
 	types := Counters(with, "drm_node_events_total",
-		"All that this node reported as having happened; each is also a line in its log.", "type", nil)
+		"Cluster events that this node reported. Each is also logged.", "type", nil)
 	ofType := map[cluster.EventType]prometheus.Counter{}
 	for _, t := range EventTypes {
 		ofType[t] = types.WithLabelValues(eventLabel(t))
@@ -59,37 +59,37 @@ func newEvents(with promauto.Factory) events {
 	return events{
 		types: types, ofType: ofType,
 		changes: Counters(with, "drm_ownership_changes_total",
-			"Claims that came to this node: new (nobody held it), takeover (its holder is gone), handoff, renewed (its own, "+
-				"under a new epoch), adopted (a request whose outcome was unknown).",
+			"Claims that this node acquired: new (no previous holder), takeover (failover), handoff, renewed (its own claim "+
+				"with a new epoch), adopted (from a request whose outcome was unknown).",
 			"reason", ChangeReasons),
 		gaps: Histograms(with, "drm_ownership_gap_seconds",
-			"How long a resource had no runner before it started here, where that is known.",
+			"Downtime of a resource before it started on this node, if known.",
 			"reason", ChangeReasons),
 		unknownGaps: Counter(with, "drm_ownership_gaps_unknown_total",
-			"Resources that started here after a gap of unknown length, which drm_ownership_gap_seconds leaves out."),
+			"Starts after a downtime of unknown length, which drm_ownership_gap_seconds omits."),
 		bids: Counters(with, "drm_bids_total",
-			"Attempts to claim a free resource; lost: another node was first.",
+			"Attempts to claim a free resource; lost means that another node claimed it first.",
 			"result", []string{"won", "lost"}),
 		ends: Counters(with, "drm_terms_ended_total",
-			"Terms (lives of this node's leases) that ended.", "reason", termEnds),
+			"Terms that ended. A term is one lifetime of this node's leases.", "reason", termEnds),
 		fenced: Counter(with, "drm_fenced_total",
-			"Times that this node stopped everything since its leases were no longer trusted."),
-		starts: Counters(with, "drm_runner_starts_total", "Runs that started.", "kind", nil),
+			"Times this node stopped all resources because it could not renew its leases before the trust deadline."),
+		starts: Counters(with, "drm_runner_starts_total", "Resource runs that started.", "kind", nil),
 		stops: Counters(with, "drm_runner_stops_total",
-			"Runs that ended.", "reason", stopReasons),
+			"Resource runs that ended.", "reason", stopReasons),
 		stopping: with.NewHistogram(Durations("drm_runner_stop_duration_seconds",
-			"From telling a run to stop to its end.")),
+			"Time from the request to stop a run until the run ended.")),
 		failures: Counters(with, "drm_runner_failures_total",
-			"Runs that ended with an error; each is tried again.", "kind", nil),
+			"Runs that ended with an error. Each is retried.", "kind", nil),
 		stopErrors: Counters(with, "drm_runner_stop_errors_total",
-			"Runs that returned an error or panicked after they were told to stop.", "kind", nil),
+			"Runs that returned an error or panicked while stopping.", "kind", nil),
 		trials: Counters(with, "drm_trials_total",
-			"Resources that failed here again and again and that another node tried; well: they run there, so the fault is here.",
+			"Trials on another node of resources that kept failing here; well means that they work there, so this node is at fault.",
 			"result", []string{cluster.TrialWell, cluster.TrialFailed}),
 		moves: Counter(with, "drm_balance_moves_total",
-			"Moves that this node made to even out the load."),
+			"Resources that this node handed off to rebalance the load."),
 		drift: Counter(with, "drm_reconcile_differences_total",
-			"Differences between a full listing and what the watch had told; more than 0 is a bug of drm or its store."),
+			"Differences between a full listing and the watched state. Any increase is a bug in drm or its store."),
 	}
 }
 

@@ -18,10 +18,10 @@ type kept struct {
 func newKept(with promauto.Factory) kept {
 	return kept{
 		writes: Histograms(with, "drm_state_write_duration_seconds",
-			"Writes of what holders remember; fenced: another node held the resource by then.",
+			"Latency of writes of resource state; fenced means that another node already held the resource.",
 			"result", state.Results()),
 		fenced: Counter(with, "drm_fence_rejected_total",
-			"Writes that etcd refused since another node held the resource by then."),
+			"Writes that etcd rejected because another node already held the resource."),
 	}
 }
 

@@ -81,7 +81,7 @@ func New(o Options) *Metrics {
 	m.Know(o.Kinds, o.States)
 	m.store = newStore(with)
 	m.kept = newKept(with)
-	m.logged = Counters(with, "drm_log_messages_total", "Lines logged.", "level", levels)
+	m.logged = Counters(with, "drm_log_messages_total", "Log lines, by level.", "level", levels)
 	countDroppedLogs(with, o.DroppedLogs)
 	return m
 }
@@ -116,7 +116,7 @@ func (m *Metrics) Handler() http.Handler {
 func describe(with promauto.Factory, o Options) {
 	with.NewGauge(prometheus.GaugeOpts{
 		Name: "drm_build_info",
-		Help: "Always 1; the labels say which build this is.",
+		Help: "Always 1; the labels identify the build.",
 		ConstLabels: prometheus.Labels{
 			"version": o.Version, "revision": o.Revision, "goversion": runtime.Version(),
 		},
@@ -127,7 +127,7 @@ func describe(with promauto.Factory, o Options) {
 func (m *Metrics) Name(node string) {
 	promauto.With(m.registry).NewGauge(prometheus.GaugeOpts{
 		Name:        "drm_node_info",
-		Help:        "Always 1; the label says which node this is.",
+		Help:        "Always 1; the label is the node's ID.",
 		ConstLabels: prometheus.Labels{"node": node},
 	}).Set(1)
 }

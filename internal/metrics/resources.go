@@ -21,8 +21,8 @@ var (
 	resourceLabels   = []string{"kind", "resource"}
 	resourceCounters = [...]*prometheus.Desc{
 		rates.Messages:   prometheus.NewDesc("drm_resource_messages_total", "Messages that the resource received in its current run.", resourceLabels, nil),
-		rates.Deliveries: prometheus.NewDesc("drm_resource_deliveries_total", "Messages or events that its sink or receiver accepted.", resourceLabels, nil),
-		rates.Errors:     prometheus.NewDesc("drm_resource_errors_total", "Its failed attempts to connect, poll or deliver.", resourceLabels, nil),
+		rates.Deliveries: prometheus.NewDesc("drm_resource_deliveries_total", "Messages or events that the resource's sink or receiver accepted.", resourceLabels, nil),
+		rates.Errors:     prometheus.NewDesc("drm_resource_errors_total", "The resource's failed attempts to connect, poll or deliver.", resourceLabels, nil),
 	}
 	resourceLastMessage = prometheus.NewDesc("drm_resource_last_message_timestamp_seconds",
 		"Time of the resource's last message; 0 if its current run has had none.", resourceLabels, nil)

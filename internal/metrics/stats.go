@@ -31,51 +31,51 @@ var (
 	heldDesc = gauge("drm_resources", "Resources that this node holds.", "kind", "state")
 
 	invalidDesc = gauge("drm_invalid_specs",
-		"Resources whose newest spec was refused.", "kind")
+		"Resources whose latest spec was rejected.", "kind")
 
 	troubledDesc = gauge("drm_troubled_resources",
-		"Resources with which something is wrong.", "kind")
+		"Troubled resources on this node.", "kind")
 
 	troubledAgeDesc = gauge("drm_troubled_resources_oldest_seconds",
-		"For how long the oldest trouble has lasted, under earlier holders too; 0: there is none.", "kind")
+		"Longest time for which a resource has been troubled, including on earlier holders; 0 if none is.", "kind")
 
 	partDesc = gauge("drm_node_weight_ratio",
-		"The part of its weight that this node asks for: 1, less while resources fail only here, 0 between terms.")
+		"Fraction of this node's weight that is in effect: normally 1, less while it is ailing, 0 without a lease.")
 
-	resourcesDesc = gauge("drm_cluster_resources", "Resources.", "kind")
+	resourcesDesc = gauge("drm_cluster_resources", "Resources in the cluster.", "kind")
 
-	nodesDesc = gauge("drm_cluster_nodes", "Nodes.", "state")
+	nodesDesc = gauge("drm_cluster_nodes", "Nodes in the cluster.", "state")
 
 	unheldDesc = gauge("drm_cluster_resources_unowned",
-		"Resources that no node holds; only waiting and deleted end by themselves.", "reason")
+		"Unassigned resources. Only the reasons waiting and deleted resolve automatically.", "reason")
 
 	// Prometheus' advice is to export the time since when rather than an age, because an age must be kept up to
 	// date. This one is computed when asked for. As an age it is 0 when nothing waits, where a timestamp would have
 	// no value that means so, and it doesn't depend on two machines' clocks agreeing.
 	unheldAgeDesc = gauge("drm_cluster_resources_unowned_oldest_seconds",
-		"For how long the oldest of them has had no holder; 0: there is none.", "reason")
+		"Longest time for which a resource has been unassigned; 0 if none is.", "reason")
 
 	trustDesc = gauge("drm_lease_trust_seconds",
-		"Time until this node must have stopped everything unless etcd renews its leases; 0 between terms.")
+		"Time until the trust deadline, by which this node must renew its leases or stop all resources; 0 without a lease.")
 
-	leasesDesc = gauge("drm_leases", "Leases of this node.")
+	leasesDesc = gauge("drm_leases", "etcd leases that this node has.")
 
-	plannedDesc = gauge("drm_planned", "1 once the first plan of the present term is made, else 0.")
+	plannedDesc = gauge("drm_planned", "1 once this node has made the first plan of its current term, else 0.")
 
 	revisionDesc = gauge("drm_view_revision",
-		"The etcd revision that this node knows of; one that stays behind the others is blind.")
+		"Latest etcd revision that this node has seen. A node that stays behind the others is missing changes.")
 
 	staleDesc = gauge("drm_view_stale_seconds",
-		"For how long this node has had no contact with etcd; 0 while its view is fresh. Meanwhile it exports no drm_cluster_ gauges.")
+		"Time since this node lost contact with etcd; 0 while it has contact. Without contact it exports no drm_cluster_ gauges.")
 
 	crashesDesc = gauge("drm_cluster_recent_crashes",
-		"Crashes in the last 20 minutes, of the 20 nodes with the most; 0 without a node's name if there were none.", "crashed_node")
+		"Crashes in the last 20 minutes, for the 20 nodes with the most; one unlabelled 0 if there were none.", "crashed_node")
 
 	expiryDesc = gauge("drm_etcd_client_certificate_expiry_timestamp_seconds",
-		"When the client certificate for the next connection to etcd expires, as Unix time; 0 without a certificate.")
+		"Unix time at which the client certificate for the next connection to etcd expires; 0 without a certificate.")
 
 	updatedDesc = gauge("drm_stats_timestamp_seconds",
-		"When the node's loop last told of its state, as Unix time; it does so several times a second, with or without etcd.")
+		"Unix time of the event loop's last statistics update. Updates occur several times a second, even without etcd.")
 )
 
 // Collect registers the gauges, which read stats at each scrape. Call it once, after Know; stats may be

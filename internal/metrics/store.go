@@ -32,26 +32,26 @@ type store struct {
 func newStore(with promauto.Factory) store {
 	return store{
 		requests: Histograms(with, "drm_etcd_request_duration_seconds",
-			"Requests to etcd, failed ones too, but not renewals of leases.", "op", StoreOps),
+			"Latency of etcd requests, including failed ones and excluding lease renewals.", "op", StoreOps),
 		errors: Counters(with, "drm_etcd_request_errors_total",
-			"Requests to etcd that failed or had no answer.", "op",
+			"Requests to etcd that failed or timed out.", "op",
 			append([]string{OpRenew}, StoreOps...)),
 		keepalive: with.NewHistogram(Durations("drm_lease_keepalive_duration_seconds",
-			"From sending a renewal of leases to etcd's answer.")),
+			"Latency of lease renewals.")),
 		restarts: Counters(with, "drm_watch_restarts_total",
-			"Times that the watch on etcd began anew.", "reason", watchReasons),
+			"Restarts of the etcd watch.", "reason", watchReasons),
 		reconcile: Counter(with, "drm_reconciles_total",
-			"Full listings in the background that check the watch."),
+			"Background listings that verify the watched state."),
 		used: with.NewGauge(prometheus.GaugeOpts{
-			Name: "drm_etcd_used_bytes", Help: "How much of etcd's database is in use.",
+			Name: "drm_etcd_used_bytes", Help: "Space in use in etcd's database.",
 		}),
 		file: with.NewGauge(prometheus.GaugeOpts{
 			Name: "drm_etcd_file_bytes",
-			Help: "How large etcd's database is with what has become free in it; at its quota, etcd takes no writes until it is defragmented.",
+			Help: "Size of etcd's database file, including free space. At the quota, etcd rejects writes until it is defragmented.",
 		}),
 		quota: with.NewGauge(prometheus.GaugeOpts{
 			Name: "drm_etcd_quota_bytes",
-			Help: "How large etcd's database may become; 0 where etcd doesn't say it, as before 3.6.",
+			Help: "Size limit of etcd's database; 0 if etcd does not report it, as before 3.6.",
 		}),
 	}
 }
