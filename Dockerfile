@@ -3,20 +3,20 @@
 #	CGO_ENABLED=0 go build -trimpath -o dist/drm ./cmd/drm
 #	docker build --tag drm .
 #
-# There is no shell in it, no user list and no certificates: drm brings the authorities for https:// and wss://
-# along. To use your own, mount them over /etc/ssl/certs.
+# The image has no shell, user database or certificates. drm embeds root CAs for https:// and wss://. To use your own,
+# mount them at /etc/ssl/certs.
 FROM scratch
 
 COPY dist/drm /drm
 
-# Any number does: drm writes no files. This one is what distroless images call nonroot.
+# Any UID works, because drm writes no files. This one is nonroot in distroless images.
 USER 65532:65532
 
-# Read by "drm run" and, so that it asks at the right place, by "drm healthcheck".
+# "drm run" listens on this address, and "drm healthcheck" connects to it.
 ENV DRM_LISTEN=:7376
 EXPOSE 7376
 
-# Alive, not ready: while etcd is away a node is not ready, and restarting it would not help.
+# Checks liveness, not readiness: a node is not ready while etcd is down, and a restart would not help.
 HEALTHCHECK --interval=5s --timeout=4s --start-period=15s CMD ["/drm", "healthcheck"]
 
 ENTRYPOINT ["/drm"]

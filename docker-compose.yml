@@ -1,27 +1,26 @@
-# A cluster to try things on: three etcd members, three drm nodes, and a feed for them to connect to.
+# A demo cluster: three etcd members, three drm nodes, and a websocket feed for the nodes to connect to.
 #
 #	CGO_ENABLED=0 go build -trimpath -o dist/drm ./cmd/drm
 #	docker compose up --build --detach --wait
 #
-# Put twelve resources and see who holds them; every node answers for the whole cluster:
+# Create twelve resources and see which nodes hold them. Any node reports on the whole cluster:
 #
 #	for i in $(seq 12); do docker compose exec -T etcd-1 \
 #	    etcdctl put /drm/resources/websocket/ticker-$i '{"url": "ws://feed:8080/ticker-'$i'"}'; done
 #	curl http://127.0.0.1:7371/v1/cluster
 #	docker compose logs --follow feed
 #
-# Everybody may look. To publish, send or replay takes the token of the access file at the end:
+# Reading needs no token. Publishing, sending and replaying need a token from the access file at the end:
 #
 #	curl -H 'Authorization: Bearer only-to-try-things-on' -d hello http://127.0.0.1:7371/v1/resources/websocket/ticker-1/send
 #
-# Take a node away, and look at the feed's log. Stopped, it hands over within milliseconds. Killed with all its
-# processes, which is what the loss of its machine looks like, it is replaced after its TTL, 8 s:
+# To see a failover, remove a node and watch the feed's log. A stopped node hands off its resources. Killing a container
+# simulates the loss of a machine, which the other nodes must detect before they take over:
 #
 #	docker compose stop drm-1
 #	docker compose kill drm-2
 #
-# A cluster to rely on has TLS between etcd and drm and on drm's own port, tokens that nobody can guess, and its members
-# and nodes on several machines.
+# For production, use TLS to etcd and on drm's port, random tokens, and separate machines for the members and nodes.
 
 x-etcd: &etcd
   image: ${ETCD_IMAGE:-gcr.io/etcd-development/etcd:v3.7.3}
@@ -36,7 +35,7 @@ x-etcd-environment: &etcd-environment
   ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
   ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
   ETCD_INITIAL_CLUSTER: etcd-1=http://etcd-1:2380,etcd-2=http://etcd-2:2380,etcd-3=http://etcd-3:2380
-  # drm warns of an etcd that keeps all history: it grows until it takes no more writes.
+  # Without compaction, etcd grows until it rejects writes. drm warns about that.
   ETCD_AUTO_COMPACTION_MODE: periodic
   ETCD_AUTO_COMPACTION_RETENTION: 5m
   ETCD_LOG_LEVEL: warn
@@ -48,11 +47,10 @@ x-drm: &drm
     etcd-1: {condition: service_healthy}
     etcd-2: {condition: service_healthy}
     etcd-3: {condition: service_healthy}
-  # drm's first process looks after all others, so it needs no init. It may use the whole of its drain
-  # timeout, 20 s, to hand its resources over.
+  # drm supervises its own child processes, so it needs no init. Handing off resources can take up to DRM_DRAIN_TIMEOUT.
   stop_grace_period: 30s
   restart: on-failure
-  # drm writes no files, but not read_only: Compose writes the access file into the container.
+  # drm writes no files, but read_only can't be set: Compose writes the access file into the container.
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   configs: [{source: access, target: /etc/drm/access}]
@@ -65,10 +63,10 @@ x-drm: &drm
 x-drm-environment: &drm-environment
   DRM_ENDPOINTS: etcd-1:2379,etcd-2:2379,etcd-3:2379
   DRM_DRAIN_TIMEOUT: 20s # less than stop_grace_period
-  # The feed is on a private network, where resources may not connect unless the operator says so.
+  # The feed is on a private network, which the egress guard blocks by default.
   DRM_EGRESS_ALLOW_PRIVATE: "true"
   DRM_ACCESS_FILE: /etc/drm/access
-  # Specs read secrets and certificates from there, and no other files.
+  # The only directory from which specs can read secrets and certificates.
   DRM_SECRET_DIR: /run/secrets
 
 services:
@@ -116,7 +114,7 @@ services:
       DRM_NODE: drm-3
     ports: ["127.0.0.1:7373:7376"]
 
-  # It sends a message a second on every connection, and prints who connects and who goes.
+  # The feed sends one message per second on each connection, and logs connects and disconnects.
   feed:
     image: drm
     build: .
@@ -132,7 +130,7 @@ volumes:
   etcd-3:
 
 configs:
-  # Who may do what over HTTP; nodes pass messages on to each other by the last line. See docs/api.md.
+  # Permissions for the HTTP API. Nodes use the last line to forward messages to each other. See docs/api.md.
   access:
     content: |
       anonymous read

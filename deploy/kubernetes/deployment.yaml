@@ -1,14 +1,14 @@
-# Three nodes that hold the resources of their cluster.
+# A drm cluster of three nodes.
 #
-# A Deployment fits: a node keeps nothing on disk, and a new pod is simply a new node. To roll out, one pod joins
-# before one leaves, and the one that leaves hands its resources to the others without a gap.
+# A Deployment is enough, because nodes store nothing on disk and a new pod is a new node. In a rollout, a new pod joins
+# before an old one hands off its resources and exits.
 #
-# Over HTTP they can be looked at and nothing more. What is to be done is done in a pod, by who may enter it:
+# The HTTP API is read-only. To make changes, run drm in a pod:
 #
 #	kubectl exec deploy/drm -- /drm put websocket/a '{"url": "wss://stream.example.com/"}'
 #	kubectl exec deploy/drm -- /drm get
 #
-# The component secured/ adds credentials for the API, and TLS there and to etcd.
+# The component secured/ adds API credentials, and TLS for the API and etcd.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -26,7 +26,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # More than DRM_DRAIN_TIMEOUT, 20 s, and what stopping takes.
+      # Must exceed DRM_DRAIN_TIMEOUT (20 s by default) plus the time to stop.
       terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
         - maxSkew: 1
@@ -53,31 +53,31 @@ spec:
             - name: DRM_NODE
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: DRM_LISTEN, value: ":7376"}
-            # Where the others reach it: the names of a Deployment's pods are known to nobody.
+            # Other nodes connect to the pod's IP, because a Deployment's pod names don't resolve.
             - name: DRM_ADVERTISE
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - {name: DRM_READ_ONLY, value: "true"}
-            # Health and metrics alone, for the kubelet and Prometheus.
+            # Only health checks and metrics, for the kubelet and Prometheus.
             - {name: DRM_METRICS_LISTEN, value: ":7377"}
             - {name: DRM_SECRET_DIR, value: /etc/drm/secrets}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            # The names of the Service: requests under any other name but an IP address are refused.
+            # The Service's host names. drm rejects requests for other names; IP addresses are always allowed.
             - {name: DRM_ALLOW_HOST, value: "drm,drm.$(POD_NAMESPACE),.svc,.svc.cluster.local"}
             - {name: DRM_LOG_FORMAT, value: json}
             - {name: DRM_ENDPOINTS, value: "etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379"}
-            # Pods of both start together. Less than the startupProbe allows.
+            # drm and etcd start at the same time. Keep this below the startupProbe's limit.
             - {name: DRM_WAIT_FOR_ETCD, value: 50s}
-            # To connect to services of your own as well, and not only out of the cluster: see network.yaml too.
+            # Uncomment to let resources connect to private addresses, and allow those in network.yaml too.
             #- {name: DRM_EGRESS_ALLOW_PRIVATE, value: "true"}
           ports:
             - {name: api, containerPort: 7376}
             - {name: metrics, containerPort: 7377}
-          # Ready: the node holds its lease and has planned. Until then a rollout waits.
+          # A node is ready once it has a lease and has made its first plan. A rollout waits for that.
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 2
-          # Alive does not depend on etcd: an outage of etcd must not restart every node on top of it.
+          # Liveness does not depend on etcd, so that an etcd outage doesn't restart every node.
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
@@ -86,7 +86,7 @@ spec:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 1
             failureThreshold: 60
-          # No limit on CPU: a throttled node renews its leases late, and others take over.
+          # No CPU limit: a throttled node renews its leases late and loses its resources.
           resources:
             requests: {cpu: 200m, memory: 128Mi}
             limits: {memory: 512Mi}
@@ -97,6 +97,6 @@ spec:
           volumeMounts:
             - {name: secrets, mountPath: /etc/drm/secrets, readOnly: true}
       volumes:
-        # What specs may read with from_file, and nothing else.
+        # The only files that specs can read with from_file.
         - name: secrets
           secret: {secretName: drm-secrets, defaultMode: 0440, optional: true}

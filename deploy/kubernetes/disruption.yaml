@@ -1,11 +1,11 @@
-# Nodes are taken away one at a time, so that those which stay have taken over before the next one goes.
+# Evict one node at a time, so that its resources have moved before the next eviction.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: drm
 spec:
   maxUnavailable: 1
-  # A node that isn't ready holds nothing, and is no reason to keep a machine from being drained.
+  # A pod that isn't ready holds no resources, and must not block the drain of a machine.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app.kubernetes.io/name: drm}

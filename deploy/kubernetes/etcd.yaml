@@ -1,11 +1,11 @@
-# Three members for drm alone. They keep their state on volumes of the cluster's default class.
+# A dedicated etcd with three members. Its volumes use the default storage class.
 apiVersion: v1
 kind: Service
 metadata:
   name: etcd
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true # members find each other by their names before they are ready
+  publishNotReadyAddresses: true # members must resolve each other's names before they are ready
   selector: {app.kubernetes.io/name: etcd}
   ports:
     - {name: client, port: 2379}
@@ -18,7 +18,7 @@ metadata:
 spec:
   serviceName: etcd
   replicas: 3
-  podManagementPolicy: Parallel # the first is ready only with the second
+  podManagementPolicy: Parallel # no member is ready until there is a quorum
   selector:
     matchLabels: {app.kubernetes.io/name: etcd}
   template:
@@ -26,7 +26,7 @@ spec:
       labels: {app.kubernetes.io/name: etcd}
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # ETCD_ variables of a Service would be read as settings
+      enableServiceLinks: false # etcd would read the Service's ETCD_ variables as settings
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -52,7 +52,7 @@ spec:
             - {name: ETCD_ADVERTISE_CLIENT_URLS, value: "http://$(ETCD_NAME).etcd:2379"}
             - name: ETCD_INITIAL_CLUSTER
               value: "etcd-0=http://etcd-0.etcd:2380,etcd-1=http://etcd-1.etcd:2380,etcd-2=http://etcd-2.etcd:2380"
-            # etcd that keeps all history grows until it takes no more writes.
+            # Without compaction, etcd grows until it rejects writes.
             - {name: ETCD_AUTO_COMPACTION_MODE, value: periodic}
             - {name: ETCD_AUTO_COMPACTION_RETENTION, value: 5m}
             - {name: ETCD_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381"}

@@ -9,7 +9,7 @@ resources:
   - disruption.yaml
   - service.yaml
   - network.yaml
-  - etcd.yaml # without this line if you have one, which deployment.yaml and network.yaml then name
+  - etcd.yaml # to use your own etcd, remove this line and edit deployment.yaml and network.yaml
   # Optional; see docs/kubernetes.md.
   #- monitor.yaml
   #- sidecar.yaml
@@ -17,5 +17,5 @@ resources:
 labels:
   - pairs: {app.kubernetes.io/part-of: drm}
     includeSelectors: false
-# Credentials and TLS; it says which secrets it needs.
+# Credentials and TLS. secured/kustomization.yaml lists the required secrets.
 #components: [secured]

@@ -1,13 +1,13 @@
-# For the Prometheus operator, which brings ServiceMonitor along, so that this is not part of kustomization.yaml:
+# Requires the Prometheus operator's CRDs, so kustomization.yaml does not include this file by default:
 #
 #	kubectl apply -f deploy/kubernetes/monitor.yaml
 #
-# Each node is scraped by itself. The alerts are in deploy/prometheus/rules.yml, and become a PrometheusRule by
+# Each node is scraped individually. To install the alerts of deploy/prometheus/rules.yml as a PrometheusRule:
 #
 #	{ printf 'apiVersion: monitoring.coreos.com/v1\nkind: PrometheusRule\nmetadata: {name: drm}\nspec:\n'
 #	  sed 's/^/  /' deploy/prometheus/rules.yml; } | kubectl apply -f -
 #
-# Add to each the labels by which your Prometheus selects them, such as release.
+# Add to each object the labels that your Prometheus selects, such as release.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -20,7 +20,7 @@ spec:
     - port: metrics
       interval: 15s
       relabelings:
-        # A job for each cluster, so that the alerts tell them apart.
+        # One job per cluster, so that alerts distinguish clusters.
         - sourceLabels: [__meta_kubernetes_namespace, __meta_kubernetes_service_name]
           separator: /
           targetLabel: job
@@ -38,7 +38,7 @@ spec:
     - port: drm
       interval: 15s
       relabelings:
-        # The same job as above: they are nodes of the same cluster.
+        # The same job as above, because sidecars are nodes of the same cluster.
         - sourceLabels: [__meta_kubernetes_namespace]
           replacement: $1/drm
           targetLabel: job

@@ -1,5 +1,5 @@
-# Who reaches whom, where the cluster's network keeps to policies. drm looks at each address that it connects to by itself
-# too, and refuses private ones unless DRM_EGRESS_ALLOW_PRIVATE says otherwise.
+# Takes effect only if the network plugin enforces policies. Independently, drm's egress guard blocks private addresses
+# unless DRM_EGRESS_ALLOW_PRIVATE is set.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -9,19 +9,19 @@ spec:
     matchLabels: {app.kubernetes.io/name: drm}
   policyTypes: [Ingress, Egress]
   ingress:
-    - from: [{podSelector: {}}] # all of this namespace
+    - from: [{podSelector: {}}] # all pods in this namespace
       ports: [{port: api}]
-    - from: [{namespaceSelector: {}}] # Prometheus, wherever it runs
+    - from: [{namespaceSelector: {}}] # Prometheus, in any namespace
       ports: [{port: metrics}]
   egress:
     - to: [{namespaceSelector: {}}]
       ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
-    # For an etcd of your own, put its pods or addresses here.
+    # If you use your own etcd, list its pods or addresses here.
     - to: [{podSelector: {matchLabels: {app.kubernetes.io/name: etcd}}}]
       ports: [{port: 2379}]
     - to: [{podSelector: {matchLabels: {app.kubernetes.io/name: drm}}}]
       ports: [{port: 7376}]
-    # The world. Add your own services here, when resources are to connect to them.
+    # Public addresses. Add any internal services that resources connect to.
     - to:
         - ipBlock:
             cidr: 0.0.0.0/0

@@ -1,4 +1,4 @@
-# Any node answers for the whole cluster. The port for metrics is for monitor.yaml, which has each node asked by itself.
+# Any node serves the API for the whole cluster. monitor.yaml uses the metrics port to scrape each node individually.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,13 +1,13 @@
-# drm beside an application (a native sidecar, Kubernetes 1.29 and later): each pod's drm holds a share of the
-# resources and passes what they receive to the application in its own pod. A resource for it:
+# drm as a native sidecar (Kubernetes 1.29 and later). Each pod's drm holds a share of the resources and forwards their
+# messages to the application in the same pod. An example resource:
 #
 #	etcdctl put /drm/resources/websocket/ticker '{
 #	  "url": "wss://stream.example.com/ticker",
 #	  "requires": {"sidecar": "app"},
 #	  "sink": {"type": "http", "url": "http://127.0.0.1:8080/events"}}'
 #
-# Kubernetes ends the application first and drm after it. Until then drm's posts fail and are tried again; what
-# it holds is handed to the other pods when its turn comes, with what is left of the grace period.
+# Kubernetes stops the application before drm. In between, drm's requests to the application fail and are retried. drm
+# then hands off its resources to the other pods in the remaining grace period.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -28,33 +28,33 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The application's own time to stop, then DRM_DRAIN_TIMEOUT.
+      # The application's shutdown time plus DRM_DRAIN_TIMEOUT.
       terminationGracePeriodSeconds: 45
       securityContext:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: drm
           image: drm:latest
-          restartPolicy: Always # this is what makes it a sidecar
+          restartPolicy: Always # makes the container a sidecar
           args: [run]
           env:
             - name: DRM_NODE
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: DRM_ENDPOINTS, value: "etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379"}
-            # Specs require this label to stay off nodes that have no application beside them.
+            # Specs require this label so that they run only on nodes with the application.
             - {name: DRM_LABEL, value: sidecar=app}
-            # A sidecar that exits keeps its pod from starting and from being ready.
+            # A sidecar that exits would keep its pod from starting or becoming ready.
             - {name: DRM_WAIT_FOR_ETCD, value: forever}
-            # The API is for this pod alone, at localhost:7376; health and metrics are for the kubelet and Prometheus too.
+            # The API is reachable only within the pod. The kubelet and Prometheus use the metrics port.
             - {name: DRM_LISTEN, value: "127.0.0.1:7376"}
             - {name: DRM_METRICS_LISTEN, value: ":7377"}
             - {name: DRM_SECRET_DIR, value: /etc/drm/secrets}
-            # The application is on this "machine", where resources may not connect unless the operator says so.
+            # The application listens on loopback, which the egress guard blocks by default.
             - {name: DRM_EGRESS_ALLOW_LOOPBACK, value: "true"}
           ports:
             - {name: drm, containerPort: 7377}
-          # The application starts once drm runs; it need not wait for etcd. No readinessProbe: it would count
-          # for the whole pod, and an outage of etcd would take the application out of service.
+          # The application starts once drm runs; it need not wait for etcd. There is no readinessProbe: it would apply
+          # to the whole pod, so an etcd outage would take the application out of service.
           startupProbe:
             httpGet: {path: /livez, port: drm}
             periodSeconds: 1

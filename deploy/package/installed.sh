@@ -1,13 +1,13 @@
 #!/bin/sh
-# After the files of the deb or rpm are in place. The service is not started: its node would have no etcd to ask yet.
+# Runs after the deb or rpm is installed. It doesn't start the service, because etcd is not configured yet.
 set -e
 getent group drm >/dev/null || groupadd --system drm
 getent passwd drm >/dev/null || useradd --system --gid drm --no-create-home --home-dir / --shell /usr/sbin/nologin drm
 chgrp drm /etc/drm/drm.env /etc/drm/secrets
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
-  systemctl try-restart drm # an upgrade: others take over for as long as it takes
+  systemctl try-restart drm # on an upgrade; other nodes take over during the restart
 fi
-if [ -z "$2" ] && [ "$1" != 2 ]; then # dpkg names the version before, rpm counts those that are installed
-  echo 'drm: say in /etc/drm/drm.env where etcd is, then: systemctl enable --now drm'
+if [ -z "$2" ] && [ "$1" != 2 ]; then # first install: dpkg passes the old version, rpm the number of versions
+  echo 'drm: set DRM_ENDPOINTS in /etc/drm/drm.env, then run: systemctl enable --now drm'
 fi

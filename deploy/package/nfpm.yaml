@@ -1,4 +1,4 @@
-# The deb and the rpm; ./build fills in what begins with a dollar.
+# Describes the deb and the rpm. ./build sets the variables.
 name: drm
 arch: ${ARCH}
 version: ${VERSION}
@@ -7,8 +7,8 @@ homepage: https://github.com/drm-cluster/drm
 license: Apache-2.0
 section: net
 description: |
-  Holds websockets, webhooks, polls and streams on exactly one machine of several.
-  Nodes claim resources by leases in etcd, and take over from each other when one dies.
+  Leaderless failover and work distribution on etcd.
+  Runs each websocket, webhook, poll or stream on exactly one node, and moves it when that node dies.
 contents:
   - {src: "${CONTENT}/drm", dst: /usr/bin/drm, expand: true}
   - {src: "${CONTENT}/man/*", dst: /usr/share/man/man1/, expand: true}
@@ -17,7 +17,7 @@ contents:
   - {src: "${CONTENT}/completions/drm.fish", dst: /usr/share/fish/vendor_completions.d/drm.fish, expand: true}
   - {src: LICENSE, dst: /usr/share/doc/drm/copyright}
   - {src: deploy/systemd/drm.service, dst: /usr/lib/systemd/system/drm.service}
-  # Passwords may stand there; the script below gives it to the group drm.
+  # This file may contain passwords. installed.sh sets its group to drm.
   - {src: deploy/systemd/drm.env, dst: /etc/drm/drm.env, type: config|noreplace, file_info: {mode: 0640}}
   - {dst: /etc/drm/secrets, type: dir, file_info: {mode: 0750}}
 scripts:

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Before the files of the deb or rpm go, and not when another version takes their place.
+# Runs before the deb or rpm is removed. It does nothing on an upgrade.
 set -e
 if [ -d /run/systemd/system ] && { [ "$1" = remove ] || [ "$1" = 0 ]; }; then
   systemctl disable --now drm

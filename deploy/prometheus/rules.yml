@@ -1,36 +1,35 @@
-# Alerts for drm. Each says what is broken for users of the cluster, and where to look first. What every
-# metric means is in docs/metrics.md, and each alert has a section in docs/runbooks.md.
-# Tested by rules_test.yml: promtool test rules rules_test.yml
+# Alerts for drm. Each has a runbook in docs/runbooks.md. The HELP texts at /metrics describe the metrics.
+# To test the rules: promtool test rules rules_test.yml
 groups:
   - name: drm
     rules:
       - alert: DrmAllNodesGone
-        # The last six hours say that there were nodes; after that, those that are still among the targets do.
+        # A job is a drm cluster if it had nodes in the last six hours, or while DrmNodeGone fires for it.
         expr: |
           group by (job) (last_over_time(drm_node_info[6h]) or ALERTS{alertname="DrmNodeGone"})
             unless on (job) drm_node_info
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No node of drm answers: nothing is held."
-          description: "See on their machines whether they run, and what their logs end with. If there are to be none, this ends by itself within six hours."
+          summary: "No drm node is responding, so no resources are running."
+          description: "Check on each machine whether drm is running, and read the end of its log. If the shutdown was intended, this alert resolves within six hours."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmallnodesgone
 
       - alert: DrmNodeGone
-        # Only what was a node counts, whatever its job is called, and it counts for as long as it is gone.
+        # Matches targets that were drm nodes, in any job. The ALERTS term keeps the alert firing after the first hour.
         expr: |
           up == 0 and on (job, instance)
             (last_over_time(drm_node_info[1h]) or ALERTS{alertname="DrmNodeGone"})
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has not answered for two minutes."
-          description: "The others have taken over what it held, if they have room. See whether it runs; if it is gone for good, take it out of Prometheus' targets."
+          summary: "{{ $labels.instance }} has not responded for two minutes."
+          description: "Its resources have failed over to other nodes, if those have capacity. Check whether the node is running. If it was retired, remove it from the Prometheus targets."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodegone
 
       - alert: DrmFewerNodes
-        # For nodes that are no target any more once they are gone, as in Kubernetes. The median forgets those that are
-        # there for the length of a rollout only, and after an hour takes what is left for what there should be.
+        # Covers nodes whose targets disappear with them, as in Kubernetes. The median ignores the extra nodes of a
+        # rollout, and accepts a smaller cluster as normal after an hour.
         expr: |
           max by (job) (sum by (job, instance) (drm_cluster_nodes))
             < quantile_over_time(0.5, max by (job) (sum by (job, instance) (drm_cluster_nodes))[2h:1m])
@@ -38,8 +37,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The cluster has {{ $value }} nodes, fewer than it had."
-          description: "\"drm nodes\" lists them. If that was meant, it ends by itself within an hour."
+          summary: "The cluster has shrunk to {{ $value }} nodes."
+          description: "\"drm nodes\" lists the nodes. If the change was intended, this alert resolves within an hour."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmfewernodes
 
       - alert: DrmWorkerCrashLooping
@@ -52,7 +51,8 @@ groups:
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmworkercrashlooping
 
       - alert: DrmNodeRestarting
-        # A crash loop without a witness: that of a single node, of all nodes together, or of a node that never joins.
+        # Covers crash loops that no other node reports: of the only node, of all nodes together, or of a node that
+        # never joins.
         expr: |
           changes(process_start_time_seconds[20m]) >= 3
             and on (job, instance) last_over_time(drm_node_info[20m])
@@ -82,55 +82,56 @@ groups:
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdcertificatecritical
 
       - alert: DrmEtcdNearlyFull
-        # At 90 % events are refused, and a full etcd takes no claims. It also counts what has become free in its file,
-        # and is only then in the way when nearly all is taken. Before 3.6 etcd doesn't say what its quota is.
+        # drm rejects new events at 90 %, and a full etcd rejects claims. etcd's quota also counts free space in the
+        # database file, which matters only close to the quota. etcd before 3.6 does not report its quota.
         expr: >-
           max by (job) (drm_etcd_used_bytes / (drm_etcd_quota_bytes > 0)) > 0.8
           or max by (job) (drm_etcd_file_bytes / (drm_etcd_quota_bytes > 0)) > 0.95
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "etcd is {{ $value | humanizePercentage }} full; when it is full, nothing is taken over."
-          description: "Have it compact its history and defragment it, let trim/topics keep less, or raise --quota-backend-bytes."
+          summary: "etcd is {{ $value | humanizePercentage }} full. A full etcd prevents failover."
+          description: "Compact and defragment etcd, lower the retention of trim/topics, or raise --quota-backend-bytes."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdnearlyfull
 
       - alert: DrmResourcesUnowned
-        # A takeover after the loss of a machine takes at most the TTL (8 s) and two seconds; "deleted" one TTL more.
+        # The threshold is well above a normal failover, and above the wait after a claim was "deleted" by hand.
         expr: max by (job, reason) (drm_cluster_resources_unowned_oldest_seconds{reason!~"paused|invalid"}) > 60
         labels: {severity: critical}
         annotations:
-          summary: "Resources have had no holder for {{ $value | humanizeDuration }} ({{ $labels.reason }})."
-          description: "GET /v1/cluster on any node lists examples and says what each of them waits for."
+          summary: "Resources have been unassigned for {{ $value | humanizeDuration }} ({{ $labels.reason }})."
+          description: "GET /v1/cluster on any node lists examples, each with its reason."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmresourcesunowned
 
       - alert: DrmUnownedGrows
-        # How many there are, for reasons whose waiting time a restarted node can't know.
+        # Uses the count rather than the age, because a restarted node does not know how long resources have waited.
         expr: max by (job) (drm_cluster_resources_unowned{reason="waiting"}) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} resources wait for a holder and none takes them."
-          description: "Compare drm_view_revision of the nodes, and look at drm_etcd_request_errors_total."
+          summary: "{{ $value }} resources are waiting for a holder, but no node claims them."
+          description: "Compare drm_view_revision across the nodes, and check drm_etcd_request_errors_total."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmunownedgrows
 
       - alert: DrmNodeFenced
-        # As short as a scrape each minute allows: whoever is still without leases is DrmNoTerm.
+        # The shortest window that works with a scrape interval of one minute. DrmNoTerm covers nodes that still have no
+        # lease.
         expr: increase(drm_fenced_total[3m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} lost trust in its leases and stopped everything it held."
-          description: "etcd did not answer its renewals in time: look at drm_lease_keepalive_duration_seconds and at etcd."
+          summary: "{{ $labels.instance }} was fenced and stopped all its resources."
+          description: "etcd did not confirm the node's lease renewals before the trust deadline. Check drm_lease_keepalive_duration_seconds and the health of etcd."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodefenced
 
       - alert: DrmLeaseTrustLow
-        # Renewals come twice a second, so a healthy node stays near the full window (4.9 s with a TTL of 8 s).
-        # 0 is a node between terms; that is DrmNoTerm.
+        # A healthy node renews its leases twice a second and stays near its full trust window. The threshold is about
+        # half of that window with the default TTL. 0 means that the node has no lease, which DrmNoTerm covers.
         expr: 0 < max_over_time(drm_lease_trust_seconds[1m]) < 2.5
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is {{ $value | humanizeDuration }} from stopping everything, at best, for a minute."
-          description: "Renewals are slow: look at drm_lease_keepalive_duration_seconds and at etcd's disks and network."
+          summary: "{{ $labels.instance }} is close to being fenced: its trust window was at most {{ $value | humanizeDuration }} in the last minute."
+          description: "Lease renewals are slow. Check drm_lease_keepalive_duration_seconds, and etcd's disks and network."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmleasetrustlow
 
       - alert: DrmEtcdUnreachable
@@ -139,7 +140,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node has had contact with etcd for {{ $value | humanizeDuration }}."
-          description: "Nodes stop all resources without etcd. Check it with \"etcdctl endpoint health\", and the network to it; they resume by themselves."
+          description: "Nodes stop all resources without etcd, and resume automatically when it is back. Run \"etcdctl endpoint health\", and check the network to etcd."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdunreachable
 
       - alert: DrmNoTerm
@@ -147,8 +148,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has no lease and can hold nothing."
-          description: "GET /readyz?verbose on that node says why; most often etcd is out of reach."
+          summary: "{{ $labels.instance }} has no lease and cannot hold resources."
+          description: "GET /readyz?verbose on that node shows the reason. Usually etcd is unreachable."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnoterm
 
       - alert: DrmLoopStuck
@@ -156,8 +157,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The loop of {{ $labels.instance }} has not moved for {{ $value | humanizeDuration }}."
-          description: "Restart it after saving /debug/pprof/goroutine?debug=2 from its debug listener, and report it."
+          summary: "The event loop of {{ $labels.instance }} has been stuck for {{ $value | humanizeDuration }}."
+          description: "Save /debug/pprof/goroutine?debug=2 from the node's debug listener, restart the node, and report the bug."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmloopstuck
 
       - alert: DrmInvalidSpecs
@@ -165,8 +166,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} specs of kind {{ $labels.kind }} were refused; their last good ones go on."
-          description: "GET /v1/resources?kind={{ $labels.kind }} shows them with state invalid and what is wrong."
+          summary: "{{ $value }} specs of kind {{ $labels.kind }} were rejected. The last valid specs stay in effect."
+          description: "GET /v1/resources?kind={{ $labels.kind }} lists the resources with state invalid, and their errors."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drminvalidspecs
 
       - alert: DrmUnreadableResources
@@ -174,29 +175,29 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} resources have no holder because their spec or key can't be read."
-          description: "GET /v1/cluster lists them with what to mend."
+          summary: "{{ $value }} resources are unassigned because their spec or key cannot be parsed."
+          description: "GET /v1/cluster lists the resources and their errors."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmunreadableresources
 
       - alert: DrmRunnerFailing
-        # One failure is life; a resource that fails again and again does so at least once a minute.
+        # Single failures are normal. A resource that keeps failing does so at least once a minute.
         expr: sum by (job, kind) (increase(drm_runner_failures_total[5m])) > 3
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Resources of kind {{ $labels.kind }} failed {{ $value | humanize }} times in 5 minutes."
-          description: "GET /v1/resources?kind={{ $labels.kind }} shows last_error of each."
+          description: "GET /v1/resources?kind={{ $labels.kind }} shows each resource's last_error."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmrunnerfailing
 
       - alert: DrmResourceFailing
-        # Those that try again by themselves, as a websocket does that is answered 404, never end with an error. Two
-        # minutes bridge a move to another node.
+        # Covers resources that retry internally and never exit with an error, such as a websocket that gets a 404. The
+        # two-minute window bridges a move to another node.
         expr: max by (job, kind) (max_over_time(drm_troubled_resources_oldest_seconds{kind!="webhook"}[2m])) > 600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A resource of kind {{ $labels.kind }} has been in trouble for {{ $value | humanizeDuration }}."
-          description: "\"drm get {{ $labels.kind }}\" shows which, and why."
+          summary: "A resource of kind {{ $labels.kind }} has been troubled for {{ $value | humanizeDuration }}."
+          description: "\"drm get {{ $labels.kind }}\" shows the resource and its error."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmresourcefailing
 
       - alert: DrmNodeAiling
@@ -204,8 +205,8 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Resources fail on {{ $labels.instance }} that run on other nodes; it asks for {{ $value | humanizePercentage }} of its load."
-          description: "Look at what this machine has and others lack: its network, DNS, proxy, secrets, clock. \"drm nodes\" says what it found; it recovers by itself."
+          summary: "Resources that work on other nodes fail on {{ $labels.instance }}. Its weight is reduced to {{ $value | humanizePercentage }}."
+          description: "Compare this machine with the others: network, DNS, proxy, secrets and clock. \"drm nodes\" shows the reason. The weight recovers automatically."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodeailing
 
       - alert: DrmMessagesDropped
@@ -214,25 +215,25 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} messages of kind {{ $labels.kind }} were dropped in 15 minutes ({{ $labels.reason }})."
-          description: "buffer_full and refused: look at the sink (drm_sink_errors_total, drm_sink_send_duration_seconds)."
+          description: "For the reasons buffer_full and refused, check the sink (drm_sink_errors_total, drm_sink_send_duration_seconds)."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmmessagesdropped
 
       - alert: DrmEventsLost
         expr: sum by (job, reason) (increase(drm_events_trimmed_total{reason!="passed"}[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} events were deleted in an hour that not every webhook has delivered ({{ $labels.reason }})."
-          description: "\"drm get webhook\" shows which are behind. Mend or remove them, or raise that bound of resource trim/topics."
+          summary: "{{ $value | humanize }} events were deleted in the last hour before every webhook had delivered them ({{ $labels.reason }})."
+          description: "\"drm get webhook\" shows which webhooks are behind. Fix or remove them, or raise that limit in the resource trim/topics."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmeventslost
 
       - alert: DrmDeliveriesInDoubt
-        # A receiver that is asked ("probe") has some minutes to answer; what is held waits for a person.
+        # The delay gives a "probe" time to resolve the delivery. Deliveries that remain in doubt need an operator.
         expr: sum by (job) (drm_webhook_in_doubt) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} events may have reached their receiver, and nobody knows."
-          description: "\"drm get webhook\" shows whose, \"drm deliveries webhook/ID\" which and why; decide with drm replay or drm drop."
+          summary: "{{ $value }} deliveries are in doubt: the receiver may or may not have the event."
+          description: "\"drm get webhook\" shows the webhooks, and \"drm deliveries webhook/ID\" the events and reasons. Resolve them with drm replay or drm drop."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmdeliveriesindoubt
 
       - alert: DrmWebhookDisabled
@@ -240,12 +241,12 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} webhooks deliver nothing: their receivers are gone, or have failed for days."
-          description: "\"drm get webhook\" shows which and why. Their events wait; \"drm retry webhook/ID\" has them sent once it is mended."
+          summary: "{{ $value }} webhooks are disabled because their receivers are gone or have failed for days."
+          description: "\"drm get webhook\" shows the webhooks and reasons. Their events are retained. After fixing the receiver, run \"drm retry webhook/ID\" to resume delivery."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmwebhookdisabled
 
       - alert: DrmReceiverFailing
-        # A breaker opens after many attempts; a webhook with few events may have none that is taken, and no open breaker.
+        # A circuit breaker opens only after many attempts, so a webhook with few events can fail with a closed breaker.
         expr: |
           sum by (job) (drm_breaker_state{state!="closed"}) > 0
             or sum by (job) (drm_resources{kind="webhook",state=~"failing|auth_failed"}) > 0
@@ -253,34 +254,34 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} webhooks have been sending next to nothing for 15 minutes: every attempt is in vain."
-          description: "\"drm deliveries webhook/ID\" shows the last attempts and what was answered."
+          summary: "All delivery attempts of {{ $value }} webhooks have been failing for 15 minutes."
+          description: "\"drm deliveries webhook/ID\" shows the latest attempts and responses."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmreceiverfailing
 
       - alert: DrmBacklogGrows
-        # A burst is worked off within minutes; one that grows for half an hour is more than the receivers take.
+        # A burst clears within minutes. A backlog that grows for half an hour exceeds the receivers' throughput.
         expr: |
           sum by (job) (drm_event_backlog) > 1000
             and sum by (job) (drm_event_backlog) > sum by (job) (drm_event_backlog offset 15m)
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} events have not been taken up by their webhooks, and they become more."
-          description: "\"drm deliveries webhook/ID\" shows how many of each. Raise concurrency or rate_limit, or ask the receiver; \"drm get webhook\" shows which are disabled or failing."
+          summary: "The webhook backlog has {{ $value }} events and is growing."
+          description: "\"drm deliveries webhook/ID\" shows each backlog, and \"drm get webhook\" shows disabled or failing webhooks. Raise concurrency or rate_limit, or check the receiver."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmbackloggrows
 
       - alert: DrmDeadLetters
         expr: sum by (job) (increase(drm_deliveries_total{outcome="dead_lettered"}[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} events were given up in 15 minutes."
-          description: "\"drm deliveries webhook/ID --dead\" shows which and why; drm replay sends them once more, until dead_letter.retention is over."
+          summary: "{{ $value | humanize }} events were dead-lettered in 15 minutes."
+          description: "\"drm deliveries webhook/ID --dead\" shows the events and reasons. drm replay can resend them until dead_letter.retention expires."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmdeadletters
 
       - alert: DrmViewDiffers
         expr: increase(drm_reconcile_differences_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A full listing on {{ $labels.instance }} found what its watch had not told."
-          description: "Nothing is held twice by it, but it should not happen: please report it."
+          summary: "A full listing on {{ $labels.instance }} found changes that its etcd watch had missed."
+          description: "This cannot cause a resource to run twice, but it is a bug. Please report it."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmviewdiffers

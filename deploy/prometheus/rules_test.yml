@@ -1,9 +1,9 @@
-# promtool test rules rules_test.yml: when each alert fires, and when not.
+# Tests of when each alert fires. To run them: promtool test rules rules_test.yml
 rule_files: [rules.yml]
 evaluation_interval: 15s
 
 tests:
-  - name: a node is gone for hours, another restarts, and what is no node is left alone
+  - name: a node is gone for hours, another restarts, and other targets are ignored
     interval: 1m
     input_series:
       - {series: 'up{job="drm",instance="a"}', values: "1x250"}
@@ -22,15 +22,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm, instance: b}
             exp_annotations:
-              summary: "b has not answered for two minutes."
-              description: "The others have taken over what it held, if they have room. See whether it runs; if it is gone for good, take it out of Prometheus' targets."
+              summary: "b has not responded for two minutes."
+              description: "Its resources have failed over to other nodes, if those have capacity. Check whether the node is running. If it was retired, remove it from the Prometheus targets."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodegone
       - {<<: *gone, eval_time: 2h30m}
       - {eval_time: 2h53m, alertname: DrmNodeGone, exp_alerts: []}
       - {eval_time: 20m, alertname: DrmFewerNodes, exp_alerts: []}
       - {eval_time: 20m, alertname: DrmAllNodesGone, exp_alerts: []}
 
-  - name: all nodes are gone for hours, of a cluster whose targets stay and of one whose targets go
+  - name: all nodes are gone for hours, with static targets and with targets that disappear
     interval: 1m
     input_series:
       - {series: 'up{job="drm",instance="a"}', values: "1x9 0x420 1x20"}
@@ -45,14 +45,14 @@ tests:
           - &none
             exp_labels: {severity: critical, job: drm}
             exp_annotations: &nothing
-              summary: "No node of drm answers: nothing is held."
-              description: "See on their machines whether they run, and what their logs end with. If there are to be none, this ends by itself within six hours."
+              summary: "No drm node is responding, so no resources are running."
+              description: "Check on each machine whether drm is running, and read the end of its log. If the shutdown was intended, this alert resolves within six hours."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmallnodesgone
           - {exp_labels: {severity: critical, job: pods}, exp_annotations: *nothing}
       - {eval_time: 7h, alertname: DrmAllNodesGone, exp_alerts: [*none]}
       - {eval_time: 7h15m, alertname: DrmAllNodesGone, exp_alerts: []}
 
-  - name: fewer nodes than there were, and a rollout with one more
+  - name: the cluster shrinks, and a rollout adds a node
     interval: 1m
     input_series:
       - {series: 'drm_cluster_nodes{job="drm",instance="a",state="ready"}', values: "2x120 1x180"}
@@ -65,12 +65,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
-              summary: "The cluster has 2 nodes, fewer than it had."
-              description: "\"drm nodes\" lists them. If that was meant, it ends by itself within an hour."
+              summary: "The cluster has shrunk to 2 nodes."
+              description: "\"drm nodes\" lists the nodes. If the change was intended, this alert resolves within an hour."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmfewernodes
       - {eval_time: 3h5m, alertname: DrmFewerNodes, exp_alerts: []}
 
-  - name: etcd fills up, is compacted, and later defragmented; one that says no quota is left alone
+  - name: etcd fills up, is compacted, and later defragmented; one that reports no quota is ignored
     interval: 1m
     input_series:
       - {series: 'drm_etcd_used_bytes{job="drm",instance="a"}', values: "70x9 85x9 20x9"}
@@ -85,8 +85,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
-              summary: "etcd is 85% full; when it is full, nothing is taken over."
-              description: "Have it compact its history and defragment it, let trim/topics keep less, or raise --quota-backend-bytes."
+              summary: "etcd is 85% full. A full etcd prevents failover."
+              description: "Compact and defragment etcd, lower the retention of trim/topics, or raise --quota-backend-bytes."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdnearlyfull
       - {eval_time: 21m, alertname: DrmEtcdNearlyFull, exp_alerts: []}
       - eval_time: 29m
@@ -94,8 +94,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
-              summary: "etcd is 97% full; when it is full, nothing is taken over."
-              description: "Have it compact its history and defragment it, let trim/topics keep less, or raise --quota-backend-bytes."
+              summary: "etcd is 97% full. A full etcd prevents failover."
+              description: "Compact and defragment etcd, lower the retention of trim/topics, or raise --quota-backend-bytes."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdnearlyfull
       - {eval_time: 37m, alertname: DrmEtcdNearlyFull, exp_alerts: []}
 
@@ -115,8 +115,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm, kind: websocket}
             exp_annotations:
-              summary: "A resource of kind websocket has been in trouble for 17m 0s."
-              description: "\"drm get websocket\" shows which, and why."
+              summary: "A resource of kind websocket has been troubled for 17m 0s."
+              description: "\"drm get websocket\" shows the resource and its error."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmresourcefailing
       - {eval_time: 27m, alertname: DrmResourceFailing, exp_alerts: []}
       - {eval_time: 20m, alertname: DrmReceiverFailing, exp_alerts: []}
@@ -125,12 +125,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
-              summary: "1 webhooks have been sending next to nothing for 15 minutes: every attempt is in vain."
-              description: "\"drm deliveries webhook/ID\" shows the last attempts and what was answered."
+              summary: "All delivery attempts of 1 webhooks have been failing for 15 minutes."
+              description: "\"drm deliveries webhook/ID\" shows the latest attempts and responses."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmreceiverfailing
       - {eval_time: 32m, alertname: DrmReceiverFailing, exp_alerts: []}
 
-  - name: a resource waits too long, a paused one may
+  - name: a resource waits too long, a paused one is ignored
     interval: 15s
     input_series:
       - series: 'drm_cluster_resources_unowned_oldest_seconds{job="drm",instance="a",reason="capacity"}'
@@ -146,11 +146,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: drm, reason: capacity}
             exp_annotations:
-              summary: "Resources have had no holder for 1m 15s (capacity)."
-              description: "GET /v1/cluster on any node lists examples and says what each of them waits for."
+              summary: "Resources have been unassigned for 1m 15s (capacity)."
+              description: "GET /v1/cluster on any node lists examples, each with its reason."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmresourcesunowned
 
-  - name: resources wait and nobody claims them
+  - name: resources wait and no node claims them
     interval: 15s
     input_series:
       - series: 'drm_cluster_resources_unowned{job="drm",instance="a",reason="waiting"}'
@@ -164,16 +164,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: drm}
             exp_annotations:
-              summary: "7 resources wait for a holder and none takes them."
-              description: "Compare drm_view_revision of the nodes, and look at drm_etcd_request_errors_total."
+              summary: "7 resources are waiting for a holder, but no node claims them."
+              description: "Compare drm_view_revision across the nodes, and check drm_etcd_request_errors_total."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmunownedgrows
       - eval_time: 6m
         alertname: DrmUnreadableResources
         exp_alerts:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
-              summary: "2 resources have no holder because their spec or key can't be read."
-              description: "GET /v1/cluster lists them with what to mend."
+              summary: "2 resources are unassigned because their spec or key cannot be parsed."
+              description: "GET /v1/cluster lists the resources and their errors."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmunreadableresources
 
   - name: a node fences itself
@@ -190,12 +190,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm, instance: a}
             exp_annotations:
-              summary: "a lost trust in its leases and stopped everything it held."
-              description: "etcd did not answer its renewals in time: look at drm_lease_keepalive_duration_seconds and at etcd."
+              summary: "a was fenced and stopped all its resources."
+              description: "etcd did not confirm the node's lease renewals before the trust deadline. Check drm_lease_keepalive_duration_seconds and the health of etcd."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodefenced
       - {eval_time: 4m, alertname: DrmNodeFenced, exp_alerts: []}
 
-  - name: trust is low, gone, and in order
+  - name: the trust window is short, zero, and normal
     interval: 15s
     input_series:
       - series: 'drm_lease_trust_seconds{job="drm",instance="slow"}'
@@ -210,16 +210,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm, instance: slow}
             exp_annotations:
-              summary: "slow is 2s from stopping everything, at best, for a minute."
-              description: "Renewals are slow: look at drm_lease_keepalive_duration_seconds and at etcd's disks and network."
+              summary: "slow is close to being fenced: its trust window was at most 2s in the last minute."
+              description: "Lease renewals are slow. Check drm_lease_keepalive_duration_seconds, and etcd's disks and network."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmleasetrustlow
       - eval_time: 3m
         alertname: DrmNoTerm
         exp_alerts:
           - exp_labels: {severity: critical, job: drm, instance: out}
             exp_annotations:
-              summary: "out has no lease and can hold nothing."
-              description: "GET /readyz?verbose on that node says why; most often etcd is out of reach."
+              summary: "out has no lease and cannot hold resources."
+              description: "GET /readyz?verbose on that node shows the reason. Usually etcd is unreachable."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnoterm
 
   - name: one node loses etcd, and then the other
@@ -238,7 +238,7 @@ tests:
           - exp_labels: {severity: critical, job: drm}
             exp_annotations:
               summary: "No node has had contact with etcd for 1m 0s."
-              description: "Nodes stop all resources without etcd. Check it with \"etcdctl endpoint health\", and the network to it; they resume by themselves."
+              description: "Nodes stop all resources without etcd, and resume automatically when it is back. Run \"etcdctl endpoint health\", and check the network to etcd."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdunreachable
 
   - name: a loop is stuck, another has not begun
@@ -256,11 +256,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: drm, instance: stuck}
             exp_annotations:
-              summary: "The loop of stuck has not moved for 1m 45s."
-              description: "Restart it after saving /debug/pprof/goroutine?debug=2 from its debug listener, and report it."
+              summary: "The event loop of stuck has been stuck for 1m 45s."
+              description: "Save /debug/pprof/goroutine?debug=2 from the node's debug listener, restart the node, and report the bug."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmloopstuck
 
-  - name: specs are refused
+  - name: specs are rejected
     interval: 15s
     input_series:
       - series: 'drm_invalid_specs{job="drm",instance="a",kind="websocket"}'
@@ -275,11 +275,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm, kind: websocket}
             exp_annotations:
-              summary: "3 specs of kind websocket were refused; their last good ones go on."
-              description: "GET /v1/resources?kind=websocket shows them with state invalid and what is wrong."
+              summary: "3 specs of kind websocket were rejected. The last valid specs stay in effect."
+              description: "GET /v1/resources?kind=websocket lists the resources with state invalid, and their errors."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drminvalidspecs
 
-  - name: a node ails
+  - name: a node is ailing
     interval: 15s
     input_series:
       - series: 'drm_node_weight_ratio{job="drm",instance="a"}'
@@ -294,8 +294,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm, instance: a}
             exp_annotations:
-              summary: "Resources fail on a that run on other nodes; it asks for 25% of its load."
-              description: "Look at what this machine has and others lack: its network, DNS, proxy, secrets, clock. \"drm nodes\" says what it found; it recovers by itself."
+              summary: "Resources that work on other nodes fail on a. Its weight is reduced to 25%."
+              description: "Compare this machine with the others: network, DNS, proxy, secrets and clock. \"drm nodes\" shows the reason. The weight recovers automatically."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodeailing
 
   - name: runners fail, messages are dropped, a view differs
@@ -322,7 +322,7 @@ tests:
           - exp_labels: {severity: warning, job: drm, kind: websocket}
             exp_annotations:
               summary: "Resources of kind websocket failed 5 times in 5 minutes."
-              description: "GET /v1/resources?kind=websocket shows last_error of each."
+              description: "GET /v1/resources?kind=websocket shows each resource's last_error."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmrunnerfailing
       - eval_time: 30m
         alertname: DrmMessagesDropped
@@ -330,26 +330,26 @@ tests:
           - exp_labels: {severity: warning, job: drm, kind: websocket, reason: buffer_full}
             exp_annotations:
               summary: "30 messages of kind websocket were dropped in 15 minutes (buffer_full)."
-              description: "buffer_full and refused: look at the sink (drm_sink_errors_total, drm_sink_send_duration_seconds)."
+              description: "For the reasons buffer_full and refused, check the sink (drm_sink_errors_total, drm_sink_send_duration_seconds)."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmmessagesdropped
       - eval_time: 2m
         alertname: DrmEventsLost
         exp_alerts:
           - exp_labels: {severity: warning, job: drm, reason: max_events}
             exp_annotations:
-              summary: "3 events were deleted in an hour that not every webhook has delivered (max_events)."
-              description: "\"drm get webhook\" shows which are behind. Mend or remove them, or raise that bound of resource trim/topics."
+              summary: "3 events were deleted in the last hour before every webhook had delivered them (max_events)."
+              description: "\"drm get webhook\" shows which webhooks are behind. Fix or remove them, or raise that limit in the resource trim/topics."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmeventslost
       - eval_time: 5m
         alertname: DrmViewDiffers
         exp_alerts:
           - exp_labels: {severity: warning, job: drm, instance: a}
             exp_annotations:
-              summary: "A full listing on a found what its watch had not told."
-              description: "Nothing is held twice by it, but it should not happen: please report it."
+              summary: "A full listing on a found changes that its etcd watch had missed."
+              description: "This cannot cause a resource to run twice, but it is a bug. Please report it."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmviewdiffers
 
-  - name: webhooks fare badly
+  - name: webhook deliveries fail
     interval: 15s
     input_series:
       - series: 'drm_webhook_in_doubt{job="drm",instance="a"}'
@@ -373,8 +373,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
-              summary: "3 events may have reached their receiver, and nobody knows."
-              description: "\"drm get webhook\" shows whose, \"drm deliveries webhook/ID\" which and why; decide with drm replay or drm drop."
+              summary: "3 deliveries are in doubt: the receiver may or may not have the event."
+              description: "\"drm get webhook\" shows the webhooks, and \"drm deliveries webhook/ID\" the events and reasons. Resolve them with drm replay or drm drop."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmdeliveriesindoubt
       - {eval_time: 2m15s, alertname: DrmWebhookDisabled, exp_alerts: []}
       - eval_time: 2m30s
@@ -382,8 +382,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
-              summary: "1 webhooks deliver nothing: their receivers are gone, or have failed for days."
-              description: "\"drm get webhook\" shows which and why. Their events wait; \"drm retry webhook/ID\" has them sent once it is mended."
+              summary: "1 webhooks are disabled because their receivers are gone or have failed for days."
+              description: "\"drm get webhook\" shows the webhooks and reasons. Their events are retained. After fixing the receiver, run \"drm retry webhook/ID\" to resume delivery."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmwebhookdisabled
       - {eval_time: 15m, alertname: DrmReceiverFailing, exp_alerts: []}
       - eval_time: 15m15s
@@ -391,8 +391,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
-              summary: "1 webhooks have been sending next to nothing for 15 minutes: every attempt is in vain."
-              description: "\"drm deliveries webhook/ID\" shows the last attempts and what was answered."
+              summary: "All delivery attempts of 1 webhooks have been failing for 15 minutes."
+              description: "\"drm deliveries webhook/ID\" shows the latest attempts and responses."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmreceiverfailing
       - {eval_time: 10m, alertname: DrmDeadLetters, exp_alerts: []}
       - eval_time: 10m30s
@@ -400,11 +400,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
-              summary: "3 events were given up in 15 minutes."
-              description: "\"drm deliveries webhook/ID --dead\" shows which and why; drm replay sends them once more, until dead_letter.retention is over."
+              summary: "3 events were dead-lettered in 15 minutes."
+              description: "\"drm deliveries webhook/ID --dead\" shows the events and reasons. drm replay can resend them until dead_letter.retention expires."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmdeadletters
 
-  - name: a backlog grows, one that shrinks is left alone
+  - name: a backlog grows, one that shrinks is ignored
     interval: 1m
     input_series:
       - series: 'drm_event_backlog{job="drm",instance="a"}'
@@ -420,8 +420,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
-              summary: "2700 events have not been taken up by their webhooks, and they become more."
-              description: "\"drm deliveries webhook/ID\" shows how many of each. Raise concurrency or rate_limit, or ask the receiver; \"drm get webhook\" shows which are disabled or failing."
+              summary: "The webhook backlog has 2700 events and is growing."
+              description: "\"drm deliveries webhook/ID\" shows each backlog, and \"drm get webhook\" shows disabled or failing webhooks. Raise concurrency or rate_limit, or check the receiver."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmbackloggrows
 
   - name: two nodes witness a crash loop, which causes one alert

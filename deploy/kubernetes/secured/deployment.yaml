@@ -1,4 +1,4 @@
-# What ./kustomization.yaml adds to the nodes.
+# API credentials and TLS for the nodes.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -13,7 +13,7 @@ spec:
             - {name: DRM_ACCESS_FILE, value: /etc/drm/access/access}
             - {name: DRM_LISTEN_CERT, value: /etc/drm/http/tls.crt}
             - {name: DRM_LISTEN_KEY, value: /etc/drm/http/tls.key}
-            # For commands in the pod that ask nodes, such as "drm top": what nodes show, and what to show them.
+            # The CA and token for commands in the pod that call the nodes' API, such as "drm top".
             - {name: DRM_NODE_CACERT, value: /etc/drm/http/tls.crt}
             - {name: DRM_TOKEN_FILE, value: /etc/drm/access/token}
             - {name: DRM_ENDPOINTS, value: "https://etcd-0.etcd:2379,https://etcd-1.etcd:2379,https://etcd-2.etcd:2379"}
