@@ -93,7 +93,7 @@ var overview = []struct {
 
 // The queries in the manual's tables are valid.
 func TestDocumentedQueries(t *testing.T) {
-	text, err := os.ReadFile(page)
+	text, err := os.ReadFile(manual)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestDocumentedQueries(t *testing.T) {
 		}
 	}
 	if len(queries) < 10 {
-		t.Fatalf("%s has only %d queries", page, len(queries))
+		t.Fatalf("%s has only %d queries", manual, len(queries))
 	}
 	checkQueries(t, queries)
 }
@@ -115,17 +115,17 @@ func TestDashboard(t *testing.T) {
 	for _, panel := range overview {
 		d.add(panel.title, panel.description, unitOf(strings.Join(panel.queries, " ")), panel.queries...)
 	}
-	questions := d.all
+	topPanels := d.all
 	d.all, d.top = nil, d.bottom()+1
-	all := families(t, fresh(cluster.Stats{}))
+	all := scrapeFamilies(t, newTestMetrics(cluster.Stats{}))
 	for _, name := range metricNames(all) {
-		expr, unit := graph(name, all[name])
+		expr, unit := buildQuery(name, all[name])
 		d.add(strings.TrimPrefix(name, "drm_"), all[name].GetHelp(), unit, expr)
 	}
-	if len(questions) < 10 || len(d.all) < 50 {
-		t.Fatalf("only %d overview panels and %d metrics", len(questions), len(d.all))
+	if len(topPanels) < 10 || len(d.all) < 50 {
+		t.Fatalf("only %d overview panels and %d metrics", len(topPanels), len(d.all))
 	}
-	checkQueries(t, d.asked)
+	checkQueries(t, d.queries)
 	rest := object{
 		"type": "row", "title": "All metrics", "collapsed": true, "panels": d.all, "id": 1,
 		"gridPos": object{"x": 0, "y": d.top - 1, "w": 24, "h": 1},
@@ -134,7 +134,7 @@ func TestDashboard(t *testing.T) {
 	write := json.NewEncoder(&whole)
 	write.SetEscapeHTML(false)
 	write.SetIndent("", " ")
-	if err := write.Encode(board(append(questions, rest))); err != nil {
+	if err := write.Encode(buildDashboard(append(topPanels, rest))); err != nil {
 		t.Fatal(err)
 	}
 	last, err := os.ReadFile(dashboard)
@@ -161,8 +161,8 @@ func metricNames(all map[string]*dto.MetricFamily) []string {
 	return names
 }
 
-// ofEach are the endings of gauges that say something of each node which has no sum.
-var ofEach = regexp.MustCompile(`_(seconds|ratio|bytes|revision|planned)$`)
+// perNodeGauge are the endings of gauges that say something of each node which has no sum.
+var perNodeGauge = regexp.MustCompile(`_(seconds|ratio|bytes|revision|planned)$`)
 
 // unitOf returns in which of Grafana's units something is told.
 func unitOf(expr string) string {
@@ -172,8 +172,8 @@ func unitOf(expr string) string {
 	return "short"
 }
 
-// graph returns how a metric is drawn, and in which of Grafana's units.
-func graph(name string, f *dto.MetricFamily) (expr, unit string) {
+// buildQuery returns how a metric is drawn, and in which of Grafana's units.
+func buildQuery(name string, f *dto.MetricFamily) (expr, unit string) {
 	var by []string
 	for _, l := range f.Metric[0].Label {
 		by = append(by, l.GetName())
@@ -186,7 +186,7 @@ func graph(name string, f *dto.MetricFamily) (expr, unit string) {
 		return fmt.Sprintf("histogram_quantile(0.99, sum by (%s) (rate(%s_bucket[$__rate_interval])))", strings.Join(by, ", "), name), "s"
 	case strings.HasPrefix(name, "drm_cluster_"):
 		return fmt.Sprintf("max by (%s) (%s)", strings.Join(by, ", "), name), unitOf(name)
-	case ofEach.MatchString(name):
+	case perNodeGauge.MatchString(name):
 		return fmt.Sprintf("max by (%s) (%s)", strings.Join(append(by, "instance"), ", "), name), unitOf(name)
 	}
 	return fmt.Sprintf("sum by (%s) (%s)", strings.Join(by, ", "), name), unitOf(name)
@@ -194,34 +194,34 @@ func graph(name string, f *dto.MetricFamily) (expr, unit string) {
 
 // panels are laid out three in a row.
 type panels struct {
-	all   []object
-	asked []string
-	top   int // where the first of them is
+	all     []object
+	queries []string
+	top     int // where the first of them is
 }
 
 const panelHeight = 7
 
 func (p *panels) bottom() int { return p.top + (len(p.all)+2)/3*panelHeight }
 
-func (p *panels) add(title, help, unit string, ask ...string) {
+func (p *panels) add(title, help, unit string, queries ...string) {
 	source := object{"type": "prometheus", "uid": "${datasource}"}
 	var targets []object
-	for i, expr := range ask {
+	for i, expr := range queries {
 		expr = regexp.MustCompile(`\bdrm_\w+`).ReplaceAllString(expr, `$0{job=~"$$job"}`)
 		expr = strings.ReplaceAll(expr, `"$job"}{`, `"$job",`)
-		p.asked = append(p.asked, expr)
+		p.queries = append(p.queries, expr)
 		targets = append(targets, object{"refId": string(rune('A' + i)), "datasource": source, "expr": expr, "legendFormat": "__auto"})
 	}
 	p.all = append(p.all, object{
 		"type": "timeseries", "title": title, "description": help, "datasource": source, "targets": targets,
-		"id":          len(p.asked) + 1,
+		"id":          len(p.queries) + 1,
 		"fieldConfig": object{"defaults": object{"unit": unit, "min": 0}, "overrides": []object{}},
 		"gridPos":     object{"x": len(p.all) % 3 * 8, "y": p.top + len(p.all)/3*panelHeight, "w": 8, "h": panelHeight},
 	})
 }
 
-// board is a whole dashboard, for any source of data and any job.
-func board(panels []object) object {
+// buildDashboard is a whole dashboard, for any source of data and any job.
+func buildDashboard(panels []object) object {
 	source := object{"type": "prometheus", "uid": "${datasource}"}
 	return object{
 		"title": "drm", "uid": "drm", "tags": []string{"drm"}, "schemaVersion": 39, "editable": true,
@@ -237,7 +237,7 @@ func board(panels []object) object {
 }
 
 // checkQueries has promtool, where it is installed, read what the dashboard asks.
-func checkQueries(t *testing.T, asked []string) {
+func checkQueries(t *testing.T, queries []string) {
 	t.Helper()
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {
@@ -245,7 +245,7 @@ func checkQueries(t *testing.T, asked []string) {
 		return
 	}
 	var records []object
-	for i, expr := range asked {
+	for i, expr := range queries {
 		records = append(records, object{"record": fmt.Sprintf("asked_%d", i), "expr": strings.ReplaceAll(expr, "$__rate_interval", "5m")})
 	}
 	file := filepath.Join(t.TempDir(), "asked.yml") // JSON is YAML

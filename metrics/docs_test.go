@@ -20,14 +20,14 @@ import (
 var update = flag.Bool("update", false, "rewrite deploy/grafana/drm.json")
 
 const (
-	page      = "../docs/metrics.md"
+	manual    = "../docs/metrics.md"
 	rules     = "../deploy/prometheus/rules.yml"
 	ruleTests = "../deploy/prometheus/rules_test.yml"
 )
 
 // What a metric is can be told by its name.
 func TestTypesFollowFromNames(t *testing.T) {
-	all := families(t, fresh(cluster.Stats{}))
+	all := scrapeFamilies(t, newTestMetrics(cluster.Stats{}))
 	for _, name := range metricNames(all) {
 		want := dto.MetricType_GAUGE
 		if strings.HasSuffix(name, "_total") {
@@ -43,12 +43,12 @@ func TestTypesFollowFromNames(t *testing.T) {
 
 // Rules, their tests and the page must not speak of metrics that don't exist: such an alert never fires.
 func TestNamesExist(t *testing.T) {
-	m := fresh(cluster.Stats{})
+	m := newTestMetrics(cluster.Stats{})
 	observe := metrics.CollectResources(m.Registry(), []string{"*/*"}, &rates.Rates{MessageKinds: []string{"websocket"}})
 	observe(cluster.Event{Type: cluster.Started, Key: cluster.Key{Kind: "websocket", ID: "trades"}})
-	exist := families(t, m)
+	exist := scrapeFamilies(t, m)
 	name := regexp.MustCompile(`\bdrm_[a-z_]*[a-z]\b`)
-	for _, path := range []string{page, rules, ruleTests, dashboard} {
+	for _, path := range []string{manual, rules, ruleTests, dashboard} {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

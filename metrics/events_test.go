@@ -19,16 +19,16 @@ import (
 )
 
 var (
-	key     = cluster.Key{Kind: "websocket", ID: "r1"}
-	strange = cluster.Key{Kind: "made-up", ID: "r1"}
-	errTest = errors.New("refused")
+	key        = cluster.Key{Kind: "websocket", ID: "r1"}
+	unknownKey = cluster.Key{Kind: "made-up", ID: "r1"}
+	errTest    = errors.New("refused")
 )
 
-// everything makes each metric move.
-func everything(m *Metrics) {
+// exerciseAll makes each metric move.
+func exerciseAll(m *Metrics) {
 	for _, t := range metrics.EventTypes {
 		m.Observe(cluster.Event{Type: t, Key: key, Reason: "lost", Count: 2, Drift: 1, Gap: 30 * time.Millisecond, Err: errTest})
-		m.Observe(cluster.Event{Type: t, Key: strange, Reason: "unheard of", Count: 2, Gap: -1})
+		m.Observe(cluster.Event{Type: t, Key: unknownKey, Reason: "unheard of", Count: 2, Gap: -1})
 	}
 	for _, op := range append(metrics.StoreOps, metrics.OpRenew, "unheard of") {
 		m.Request(op, time.Millisecond, errTest)
@@ -37,7 +37,7 @@ func everything(m *Metrics) {
 	m.WatchRestart("compacted")
 	m.WatchRestart("unheard of")
 	meter := m.Meter()
-	for _, kind := range []string{key.Kind, strange.Kind} {
+	for _, kind := range []string{key.Kind, unknownKey.Kind} {
 		meter.Connection(kind, "", resources.StateConnected)
 		meter.Connect(kind, resources.ConnectOK)
 		meter.Receive(kind)
@@ -93,7 +93,7 @@ func TestEvents(t *testing.T) {
 		{"failure", cluster.Event{Type: cluster.Failed, Key: key}, map[string]float64{
 			`drm_runner_failures_total{kind="websocket"}`: 1, `drm_runner_failures_total{kind="redis"}`: 0,
 		}},
-		{"kind that users made up", cluster.Event{Type: cluster.Failed, Key: strange}, map[string]float64{
+		{"kind that users made up", cluster.Event{Type: cluster.Failed, Key: unknownKey}, map[string]float64{
 			`drm_runner_failures_total{kind="other"}`: 1,
 		}},
 		{"reason unknown", cluster.Event{Type: cluster.Stopped, Reason: "boredom", Gap: -1}, map[string]float64{
@@ -105,9 +105,9 @@ func TestEvents(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			m := fresh(cluster.Stats{})
+			m := newTestMetrics(cluster.Stats{})
 			m.Observe(c.event)
-			want(t, m, c.moved)
+			expectSeries(t, m, c.moved)
 		})
 	}
 }

@@ -15,7 +15,7 @@ import (
 func goversion(t *testing.T) string { t.Helper(); return runtime.Version() }
 
 func TestRequests(t *testing.T) {
-	m := fresh(cluster.Stats{})
+	m := newTestMetrics(cluster.Stats{})
 	m.Request("commit", 2*time.Millisecond, nil)
 	m.Request("commit", 4*time.Millisecond, errTest)
 	m.Request("renew", time.Millisecond, context.DeadlineExceeded)
@@ -24,7 +24,7 @@ func TestRequests(t *testing.T) {
 	m.WatchRestart("compacted")
 	m.WatchRestart("boredom")
 	m.WatchRestart("reconcile")
-	want(t, m, map[string]float64{
+	expectSeries(t, m, map[string]float64{
 		`drm_etcd_request_duration_seconds_count{op="commit"}`: 2,
 		`drm_etcd_request_duration_seconds_sum{op="commit"}`:   .006,
 		`drm_etcd_request_duration_seconds_count{op="other"}`:  1,
@@ -41,7 +41,7 @@ func TestRequests(t *testing.T) {
 }
 
 func TestMeter(t *testing.T) {
-	m := fresh(cluster.Stats{})
+	m := newTestMetrics(cluster.Stats{})
 	meter := m.Meter()
 	meter.Connection("websocket", "", resources.StateConnecting)
 	meter.Connection("websocket", resources.StateConnecting, resources.StateConnected)
@@ -58,7 +58,7 @@ func TestMeter(t *testing.T) {
 	meter.Send(resources.SinkHTTP, 2*time.Second, false)
 	meter.Block(resources.BlockMetadata)
 	meter.Trim(resources.TrimMaxEvents, 7)
-	want(t, m, map[string]float64{
+	expectSeries(t, m, map[string]float64{
 		`drm_connections{kind="websocket",state="connected"}`:               1,
 		`drm_connections{kind="websocket",state="connecting"}`:              1,
 		`drm_connections{kind="redis",state="connected"}`:                   0,
@@ -80,7 +80,7 @@ func TestMeter(t *testing.T) {
 }
 
 func TestDeliveryMeter(t *testing.T) {
-	m := fresh(cluster.Stats{})
+	m := newTestMetrics(cluster.Stats{})
 	meter := m.Meter()
 	meter.Attempt(resources.Attempt5xx, 2*time.Second)
 	meter.Delivery(resources.FateWaiting)
@@ -94,7 +94,7 @@ func TestDeliveryMeter(t *testing.T) {
 	meter.Breaker(resources.BreakerOpen, resources.BreakerOpen)
 	m.Wrote("done", time.Second)
 	m.Wrote("fenced", time.Second)
-	want(t, m, map[string]float64{
+	expectSeries(t, m, map[string]float64{
 		`drm_delivery_attempts_total{result="5xx"}`:               1,
 		`drm_delivery_duration_seconds_sum`:                       2,
 		`drm_deliveries_total{outcome="waiting"}`:                 1,
@@ -114,14 +114,14 @@ func TestDeliveryMeter(t *testing.T) {
 func TestBacklog(t *testing.T) {
 	m, backlog := New(Options{}), 7
 	m.CollectBacklog(func() int { return backlog })
-	want(t, m, map[string]float64{"drm_event_backlog": 7})
+	expectSeries(t, m, map[string]float64{"drm_event_backlog": 7})
 	backlog = 3
-	want(t, m, map[string]float64{"drm_event_backlog": 3})
+	expectSeries(t, m, map[string]float64{"drm_event_backlog": 3})
 }
 
 // What is counted is what is written, at whatever depth the logger was derived.
 func TestCountLogs(t *testing.T) {
-	m := fresh(cluster.Stats{})
+	m := newTestMetrics(cluster.Stats{})
 	var out strings.Builder
 	log := slog.New(m.CountLogs(slog.NewTextHandler(&out, nil)))
 	log.Debug("below the level")
@@ -129,7 +129,7 @@ func TestCountLogs(t *testing.T) {
 	log.With("node", "a").Warn("two")
 	log.WithGroup("etcd").With("try", 1).Error("three")
 	log.Log(t.Context(), slog.LevelWarn+2, "four")
-	want(t, m, map[string]float64{
+	expectSeries(t, m, map[string]float64{
 		`drm_log_messages_total{level="debug"}`: 0,
 		`drm_log_messages_total{level="info"}`:  1,
 		`drm_log_messages_total{level="warn"}`:  2,

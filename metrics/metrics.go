@@ -27,8 +27,8 @@ type Options struct {
 // Metrics is one node's metrics in a registry of its own. All methods may be called concurrently; none blocks.
 type Metrics struct {
 	*metrics.Metrics
-	kinds []string
-	work  work
+	kinds     []string
+	resources resourceMetrics
 }
 
 // New returns metrics in which everything that is known in advance stands at 0.
@@ -43,14 +43,14 @@ func New(o Options) *Metrics {
 func Add(node *metrics.Metrics, kinds []string) *Metrics {
 	node.Know(kinds, resources.States())
 	kinds = slices.Sorted(slices.Values(kinds))
-	return &Metrics{Metrics: node, kinds: kinds, work: newWork(promauto.With(node.Registry()), kinds)}
+	return &Metrics{Metrics: node, kinds: kinds, resources: newResourceMetrics(promauto.With(node.Registry()), kinds)}
 }
 
 // As the files of this package call them.
 var (
-	known      = metrics.Known
-	counter    = metrics.Counter
-	counters   = metrics.Counters
-	histograms = metrics.Histograms
-	durations  = metrics.Durations
+	knownLabel    = metrics.Known
+	newCounter    = metrics.Counter
+	newCounters   = metrics.Counters
+	newHistograms = metrics.Histograms
+	durationOpts  = metrics.Durations
 )

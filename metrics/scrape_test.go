@@ -24,8 +24,8 @@ import (
 	"github.com/drm-cluster/drm/internal/server"
 )
 
-// fresh returns metrics of a node to which nothing has happened yet.
-func fresh(stats cluster.Stats) *Metrics {
+// newTestMetrics returns metrics of a node to which nothing has happened yet.
+func newTestMetrics(stats cluster.Stats) *Metrics {
 	m := New(Options{Node: "a", Version: "v1.2.3", Revision: "abc", Kinds: []string{"websocket", "redis"}})
 	m.Collect(func() cluster.Stats { return stats })
 	m.CollectBacklog(func() int { return 0 })
@@ -54,14 +54,14 @@ func TestOpenMetrics(t *testing.T) {
 	request := httptest.NewRequest(http.MethodGet, "/metrics", nil)
 	request.Header.Set("Accept", "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5")
 	answer := httptest.NewRecorder()
-	fresh(cluster.Stats{}).Handler().ServeHTTP(answer, request)
+	newTestMetrics(cluster.Stats{}).Handler().ServeHTTP(answer, request)
 	if kind := answer.Header().Get("Content-Type"); !strings.HasPrefix(kind, "application/openmetrics-text") || !strings.HasSuffix(answer.Body.String(), "\n# EOF\n") {
 		t.Errorf("answered with %s", kind)
 	}
 }
 
-// families reads a scrape.
-func families(t *testing.T, m *Metrics) map[string]*dto.MetricFamily {
+// scrapeFamilies reads a scrape.
+func scrapeFamilies(t *testing.T, m *Metrics) map[string]*dto.MetricFamily {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	all, err := parser.TextToMetricFamilies(bytes.NewReader(scrape(t, m)))
@@ -71,27 +71,27 @@ func families(t *testing.T, m *Metrics) map[string]*dto.MetricFamily {
 	return all
 }
 
-// series flattens a scrape to name{label="value",…} → value; of a histogram, to its count under name_count.
-func series(t *testing.T, m *Metrics) map[string]float64 {
+// scrapeSeries flattens a scrape to name{label="value",…} → value; of a histogram, to its count under name_count.
+func scrapeSeries(t *testing.T, m *Metrics) map[string]float64 {
 	t.Helper()
 	flat := map[string]float64{}
-	for name, family := range families(t, m) {
+	for name, family := range scrapeFamilies(t, m) {
 		for _, metric := range family.Metric {
 			switch {
 			case metric.Histogram != nil:
-				flat[name+"_count"+labels(metric)] = float64(metric.Histogram.GetSampleCount())
-				flat[name+"_sum"+labels(metric)] = metric.Histogram.GetSampleSum()
+				flat[name+"_count"+formatLabels(metric)] = float64(metric.Histogram.GetSampleCount())
+				flat[name+"_sum"+formatLabels(metric)] = metric.Histogram.GetSampleSum()
 			case metric.Counter != nil:
-				flat[name+labels(metric)] = metric.Counter.GetValue()
+				flat[name+formatLabels(metric)] = metric.Counter.GetValue()
 			case metric.Gauge != nil:
-				flat[name+labels(metric)] = metric.Gauge.GetValue()
+				flat[name+formatLabels(metric)] = metric.Gauge.GetValue()
 			}
 		}
 	}
 	return flat
 }
 
-func labels(metric *dto.Metric) string {
+func formatLabels(metric *dto.Metric) string {
 	if len(metric.Label) == 0 {
 		return ""
 	}
@@ -103,10 +103,10 @@ func labels(metric *dto.Metric) string {
 	return "{" + strings.Join(pairs, ",") + "}"
 }
 
-// want compares the series named with what is scraped.
-func want(t *testing.T, m *Metrics, expected map[string]float64) {
+// expectSeries compares the series named with what is scraped.
+func expectSeries(t *testing.T, m *Metrics, expected map[string]float64) {
 	t.Helper()
-	got := series(t, m)
+	got := scrapeSeries(t, m)
 	for name, v := range expected {
 		if found, ok := got[name]; !ok || found != v {
 			t.Errorf("%s is %v (present: %t), want %v", name, found, ok, v)
@@ -117,9 +117,9 @@ func want(t *testing.T, m *Metrics, expected map[string]float64) {
 // What Prometheus' own linter has to say of a real scrape must be nothing, for a fresh node and for one to which
 // everything has happened.
 func TestScrapeIsClean(t *testing.T) {
-	busy := fresh(busyStats())
-	everything(busy)
-	for name, m := range map[string]*Metrics{"fresh": fresh(cluster.Stats{}), "busy": busy} {
+	busy := newTestMetrics(busyStats())
+	exerciseAll(busy)
+	for name, m := range map[string]*Metrics{"fresh": newTestMetrics(cluster.Stats{}), "busy": busy} {
 		t.Run(name, func(t *testing.T) {
 			body := scrape(t, m)
 			problems, err := promlint.New(bytes.NewReader(body)).Lint()
@@ -143,14 +143,14 @@ func TestScrapeIsClean(t *testing.T) {
 // Every metric that can appear is there before anything has happened, so that an alert on its increase works the first
 // time.
 func TestEverythingStartsAtZero(t *testing.T) {
-	m := fresh(cluster.Stats{})
-	present := families(t, m)
-	for name := range described(m) {
+	m := newTestMetrics(cluster.Stats{})
+	present := scrapeFamilies(t, m)
+	for name := range listDescribed(m) {
 		if present[name] == nil {
 			t.Errorf("%s is not there before it first changes", name)
 		}
 	}
-	for name, v := range series(t, m) {
+	for name, v := range scrapeSeries(t, m) {
 		info := strings.HasPrefix(name, "drm_build_info") || strings.HasPrefix(name, "drm_node_info")
 		if strings.HasPrefix(name, "drm_") && v != 0 && !info {
 			t.Errorf("%s starts at %v, want 0", name, v)
@@ -158,8 +158,8 @@ func TestEverythingStartsAtZero(t *testing.T) {
 	}
 }
 
-// described returns the names and help of all metrics of drm's own that the registry knows.
-func described(m *Metrics) map[string]string {
+// listDescribed returns the names and help of all metrics of drm's own that the registry knows.
+func listDescribed(m *Metrics) map[string]string {
 	descs := make(chan *prometheus.Desc)
 	go func() {
 		m.Registry().Describe(descs)
@@ -178,7 +178,7 @@ func described(m *Metrics) map[string]string {
 
 // The scraper may ask for protobuf, which is how native histograms travel.
 func TestNativeHistograms(t *testing.T) {
-	m := fresh(cluster.Stats{})
+	m := newTestMetrics(cluster.Stats{})
 	m.Observe(cluster.Event{Type: cluster.Started, Reason: cluster.ChangeTakeover, Gap: 1})
 	all, err := m.Registry().Gather()
 	if err != nil {

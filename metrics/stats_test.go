@@ -26,8 +26,8 @@ func busyStats() cluster.Stats {
 }
 
 func TestGauges(t *testing.T) {
-	m := fresh(busyStats())
-	want(t, m, map[string]float64{
+	m := newTestMetrics(busyStats())
+	expectSeries(t, m, map[string]float64{
 		`drm_resources{kind="websocket",state="connected"}`:             4,
 		`drm_resources{kind="websocket",state="dreaming"}`:              1,
 		`drm_resources{kind="redis",state="running"}`:                   0,
@@ -50,7 +50,7 @@ func TestGauges(t *testing.T) {
 		`drm_build_info{goversion="` + goversion(t) + `",revision="abc",version="v1.2.3"}`: 1,
 		`drm_node_info{node="a"}`: 1,
 	})
-	got := series(t, m)
+	got := scrapeSeries(t, m)
 	if age := got[`drm_cluster_resources_unowned_oldest_seconds{reason="waiting"}`]; age < 3600 || age > 3700 {
 		t.Errorf("oldest has waited for %v s, want an hour", age)
 	}
@@ -73,31 +73,31 @@ func TestStateFallsToZero(t *testing.T) {
 	now.Store(&cluster.Stats{Held: map[string]map[string]int{"websocket": {"dreaming": 3}}})
 	m := New(Options{Kinds: []string{"websocket"}})
 	m.Collect(func() cluster.Stats { return *now.Load() })
-	want(t, m, map[string]float64{`drm_resources{kind="websocket",state="dreaming"}`: 3})
+	expectSeries(t, m, map[string]float64{`drm_resources{kind="websocket",state="dreaming"}`: 3})
 	now.Store(&cluster.Stats{})
-	want(t, m, map[string]float64{`drm_resources{kind="websocket",state="dreaming"}`: 0})
+	expectSeries(t, m, map[string]float64{`drm_resources{kind="websocket",state="dreaming"}`: 0})
 }
 
 // Between two publications of the loop trust goes on running out, never below 0, and a node without a term has none.
 func TestTrustRunsOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stats := cluster.Stats{At: time.Now(), Term: 1, Trust: 3 * time.Second}
-		m := fresh(stats)
+		m := newTestMetrics(stats)
 		for _, remaining := range []float64{3, 2, 1, 0, 0} {
-			if got := gathered(t, m, "drm_lease_trust_seconds"); got != remaining {
+			if got := gatherGauge(t, m, "drm_lease_trust_seconds"); got != remaining {
 				t.Errorf("trust is %v s, want %v", got, remaining)
 			}
 			time.Sleep(time.Second)
 		}
 		stats = cluster.Stats{At: time.Now(), Trust: 3 * time.Second}
-		if got := gathered(t, fresh(stats), "drm_lease_trust_seconds"); got != 0 {
+		if got := gatherGauge(t, newTestMetrics(stats), "drm_lease_trust_seconds"); got != 0 {
 			t.Errorf("trust between terms is %v s, want 0", got)
 		}
 	})
 }
 
-// gathered reads one gauge from the registry itself: no socket can be used in a bubble.
-func gathered(t *testing.T, m *Metrics, name string) float64 {
+// gatherGauge reads one gauge from the registry itself: no socket can be used in a bubble.
+func gatherGauge(t *testing.T, m *Metrics, name string) float64 {
 	t.Helper()
 	c := m.Registry()
 	all, err := c.Gather()
@@ -118,9 +118,9 @@ func TestGaugesOfAStaleView(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stats := busyStats()
 		stats.Stale = &cluster.Stale{Since: time.Now().Add(-time.Minute)}
-		m := fresh(stats)
-		want(t, m, map[string]float64{`drm_view_stale_seconds`: 60})
-		for name := range series(t, m) {
+		m := newTestMetrics(stats)
+		expectSeries(t, m, map[string]float64{`drm_view_stale_seconds`: 60})
+		for name := range scrapeSeries(t, m) {
 			if strings.HasPrefix(name, "drm_cluster_") {
 				t.Errorf("%s is exported", name)
 			}

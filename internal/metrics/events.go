@@ -25,39 +25,39 @@ var (
 	ChangeReasons = []string{
 		cluster.ChangeNew, cluster.ChangeTakeover, cluster.ChangeHandOff, cluster.ChangeRenewed, cluster.ChangeAdopted,
 	}
-	termEnds    = []string{"leaving", "fenced", "lost", "restored", "error", "duplicate"}
-	stopReasons = []string{"moving", "changed", "restarted", "unwanted", "lost", "fenced", "failed", "done", "leaving"}
+	termEndReasons = []string{"leaving", "fenced", "lost", "restored", "error", "duplicate"}
+	stopReasons    = []string{"moving", "changed", "restarted", "unwanted", "lost", "fenced", "failed", "done", "leaving"}
 )
 
-// events are the metrics that cluster events move.
-type events struct {
-	types       *prometheus.CounterVec
-	ofType      map[cluster.EventType]prometheus.Counter // found once: each resource that comes makes several events
-	changes     *prometheus.CounterVec
-	gaps        *prometheus.HistogramVec
-	unknownGaps prometheus.Counter
-	bids        *prometheus.CounterVec
-	ends        *prometheus.CounterVec
-	fenced      prometheus.Counter
-	starts      *prometheus.CounterVec
-	stops       *prometheus.CounterVec
-	stopping    prometheus.Histogram
-	failures    *prometheus.CounterVec
-	stopErrors  *prometheus.CounterVec
-	trials      *prometheus.CounterVec
-	moves       prometheus.Counter
-	drift       prometheus.Counter
+// eventMetrics are the metrics that cluster events move.
+type eventMetrics struct {
+	types        *prometheus.CounterVec
+	byType       map[cluster.EventType]prometheus.Counter // found once: each resource that comes makes several events
+	changes      *prometheus.CounterVec
+	gaps         *prometheus.HistogramVec
+	unknownGaps  prometheus.Counter
+	bids         *prometheus.CounterVec
+	termEnds     *prometheus.CounterVec
+	fenced       prometheus.Counter
+	starts       *prometheus.CounterVec
+	stops        *prometheus.CounterVec
+	stopDuration prometheus.Histogram
+	failures     *prometheus.CounterVec
+	stopErrors   *prometheus.CounterVec
+	trials       *prometheus.CounterVec
+	moves        prometheus.Counter
+	drift        prometheus.Counter
 }
 
-func newEvents(with promauto.Factory) events {
+func newEventMetrics(with promauto.Factory) eventMetrics {
 	types := Counters(with, "drm_node_events_total",
 		"Cluster events that this node reported. Each is also logged.", "type", nil)
 	ofType := map[cluster.EventType]prometheus.Counter{}
 	for _, t := range EventTypes {
 		ofType[t] = types.WithLabelValues(eventLabel(t))
 	}
-	return events{
-		types: types, ofType: ofType,
+	return eventMetrics{
+		types: types, byType: ofType,
 		changes: Counters(with, "drm_ownership_changes_total",
 			"Claims that this node acquired: new (no previous holder), takeover (failover), handoff, renewed (its own claim "+
 				"with a new epoch), adopted (from a request whose outcome was unknown).",
@@ -70,14 +70,14 @@ func newEvents(with promauto.Factory) events {
 		bids: Counters(with, "drm_bids_total",
 			"Attempts to claim a free resource; lost means that another node claimed it first.",
 			"result", []string{"won", "lost"}),
-		ends: Counters(with, "drm_terms_ended_total",
-			"Terms that ended. A term is one lifetime of this node's leases.", "reason", termEnds),
+		termEnds: Counters(with, "drm_terms_ended_total",
+			"Terms that ended. A term is one lifetime of this node's leases.", "reason", termEndReasons),
 		fenced: Counter(with, "drm_fenced_total",
 			"Times this node stopped all resources because it could not renew its leases before the trust deadline."),
 		starts: Counters(with, "drm_runner_starts_total", "Resource runs that started.", "kind", nil),
 		stops: Counters(with, "drm_runner_stops_total",
 			"Resource runs that ended.", "reason", stopReasons),
-		stopping: with.NewHistogram(Durations("drm_runner_stop_duration_seconds",
+		stopDuration: with.NewHistogram(Durations("drm_runner_stop_duration_seconds",
 			"Time from the request to stop a run until the run ended.")),
 		failures: Counters(with, "drm_runner_failures_total",
 			"Runs that ended with an error. Each is retried.", "kind", nil),
@@ -95,14 +95,14 @@ func newEvents(with promauto.Factory) events {
 
 // Observe counts what happened. Give it to cluster.Config.Observe.
 func (m *Metrics) Observe(e cluster.Event) {
-	count, known := m.events.ofType[e.Type]
+	count, known := m.events.byType[e.Type]
 	if !known {
 		count = m.events.types.WithLabelValues(eventLabel(e.Type))
 	}
 	count.Inc()
 	switch e.Type {
 	case cluster.TermEnded:
-		m.events.ends.WithLabelValues(Known(e.Reason, termEnds)).Inc()
+		m.events.termEnds.WithLabelValues(Known(e.Reason, termEndReasons)).Inc()
 		if e.Reason == "fenced" {
 			m.events.fenced.Inc()
 		}
@@ -122,7 +122,7 @@ func (m *Metrics) Observe(e cluster.Event) {
 	case cluster.Stopped:
 		m.events.stops.WithLabelValues(Known(e.Reason, stopReasons)).Inc()
 		if e.Gap >= 0 {
-			m.events.stopping.Observe(e.Gap.Seconds())
+			m.events.stopDuration.Observe(e.Gap.Seconds())
 		}
 		if e.Err != nil {
 			m.events.stopErrors.WithLabelValues(Known(e.Key.Kind, m.kinds)).Inc()

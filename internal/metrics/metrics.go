@@ -54,10 +54,10 @@ type Metrics struct {
 	log      *slog.Logger
 	options  Options
 
-	events events
-	store  store
-	kept   kept
-	logged *prometheus.CounterVec
+	events      eventMetrics
+	store       storeMetrics
+	stateWrites stateMetrics
+	logLines    *prometheus.CounterVec
 }
 
 // New returns metrics in which everything that is known in advance stands at 0.
@@ -74,15 +74,15 @@ func New(o Options) *Metrics {
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
 	with := promauto.With(m.registry)
-	describe(with, o)
+	registerBuildInfo(with, o)
 	if o.Node != "" {
 		m.Name(o.Node)
 	}
-	m.events = newEvents(with)
+	m.events = newEventMetrics(with)
 	m.Know(o.Kinds, o.States)
-	m.store = newStore(with)
-	m.kept = newKept(with)
-	m.logged = Counters(with, "drm_log_messages_total", "Log lines, by level.", "level", levels)
+	m.store = newStoreMetrics(with)
+	m.stateWrites = newStateMetrics(with)
+	m.logLines = Counters(with, "drm_log_messages_total", "Log lines, by level.", "level", logLevels)
 	countDroppedLogs(with, o.DroppedLogs)
 	return m
 }
@@ -113,8 +113,8 @@ func (m *Metrics) Handler() http.Handler {
 	})
 }
 
-// describe adds the series that is always 1 and whose labels say what runs here.
-func describe(with promauto.Factory, o Options) {
+// registerBuildInfo adds the series that is always 1 and whose labels say what runs here.
+func registerBuildInfo(with promauto.Factory, o Options) {
 	with.NewGauge(prometheus.GaugeOpts{
 		Name: "drm_build_info",
 		Help: "Always 1; the labels identify the build.",
@@ -137,15 +137,15 @@ func (m *Metrics) Name(node string) {
 // that registry again.
 func (m *Metrics) Collector() prometheus.Collector { return newExporter(m.registry) }
 
-// other stands for every label value that is not known in advance.
-const other = "other"
+// otherLabel stands for every label value that is not known in advance.
+const otherLabel = "other"
 
 // Known returns value if it is in the set, else "other".
 func Known(value string, set []string) string {
 	if slices.Contains(set, value) {
 		return value
 	}
-	return other
+	return otherLabel
 }
 
 // Counters returns counters under one label that stand at 0 for every value given.
@@ -184,7 +184,7 @@ func Durations(name, help string) prometheus.HistogramOpts {
 	}
 }
 
-var levels = []string{"debug", "info", "warn", "error"}
+var logLevels = []string{"debug", "info", "warn", "error"}
 
 // countDroppedLogs exports how many log lines were dropped.
 func countDroppedLogs(with promauto.Factory, dropped func() int64) {
@@ -199,7 +199,7 @@ func countDroppedLogs(with promauto.Factory, dropped func() int64) {
 // CountLogs returns a handler that counts by level what next handles. A line that next's level leaves out is not
 // counted: the count is of what an operator could have read.
 func (m *Metrics) CountLogs(next slog.Handler) slog.Handler {
-	return countingHandler{next, m.logged}
+	return countingHandler{next, m.logLines}
 }
 
 type countingHandler struct {

@@ -22,89 +22,89 @@ var (
 	runStates = []string{"starting", "running", "stopping", "failed", "quarantined", "invalid", "done", "held"}
 )
 
-// gauge describes one gauge.
-func gauge(name, help string, labels ...string) *prometheus.Desc {
+// newGaugeDesc describes one gauge.
+func newGaugeDesc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, labels, nil)
 }
 
 var (
-	heldDesc = gauge("drm_resources", "Resources that this node holds.", "kind", "state")
+	heldDesc = newGaugeDesc("drm_resources", "Resources that this node holds.", "kind", "state")
 
-	invalidDesc = gauge("drm_invalid_specs",
+	invalidDesc = newGaugeDesc("drm_invalid_specs",
 		"Resources whose latest spec was rejected.", "kind")
 
-	troubledDesc = gauge("drm_troubled_resources",
+	troubledDesc = newGaugeDesc("drm_troubled_resources",
 		"Troubled resources on this node.", "kind")
 
-	troubledAgeDesc = gauge("drm_troubled_resources_oldest_seconds",
+	troubledAgeDesc = newGaugeDesc("drm_troubled_resources_oldest_seconds",
 		"Longest time for which a resource has been troubled, including on earlier holders; 0 if none is.", "kind")
 
-	partDesc = gauge("drm_node_weight_ratio",
+	weightRatioDesc = newGaugeDesc("drm_node_weight_ratio",
 		"Fraction of this node's weight that is in effect: normally 1, less while it is ailing, 0 without a lease.")
 
-	resourcesDesc = gauge("drm_cluster_resources", "Resources in the cluster.", "kind")
+	resourcesDesc = newGaugeDesc("drm_cluster_resources", "Resources in the cluster.", "kind")
 
-	nodesDesc = gauge("drm_cluster_nodes", "Nodes in the cluster.", "state")
+	nodesDesc = newGaugeDesc("drm_cluster_nodes", "Nodes in the cluster.", "state")
 
-	unheldDesc = gauge("drm_cluster_resources_unowned",
+	unheldDesc = newGaugeDesc("drm_cluster_resources_unowned",
 		"Unassigned resources. Only the reasons waiting and deleted resolve automatically.", "reason")
 
 	// Prometheus' advice is to export the time since when rather than an age, because an age must be kept up to
 	// date. This one is computed when asked for. As an age it is 0 when nothing waits, where a timestamp would have
 	// no value that means so, and it doesn't depend on two machines' clocks agreeing.
-	unheldAgeDesc = gauge("drm_cluster_resources_unowned_oldest_seconds",
+	unheldAgeDesc = newGaugeDesc("drm_cluster_resources_unowned_oldest_seconds",
 		"Longest time for which a resource has been unassigned; 0 if none is.", "reason")
 
-	trustDesc = gauge("drm_lease_trust_seconds",
+	trustDesc = newGaugeDesc("drm_lease_trust_seconds",
 		"Time until the trust deadline, by which this node must renew its leases or stop all resources; 0 without a lease.")
 
-	leasesDesc = gauge("drm_leases", "etcd leases that this node has.")
+	leasesDesc = newGaugeDesc("drm_leases", "etcd leases that this node has.")
 
-	plannedDesc = gauge("drm_planned", "1 once this node has made the first plan of its current term, else 0.")
+	plannedDesc = newGaugeDesc("drm_planned", "1 once this node has made the first plan of its current term, else 0.")
 
-	revisionDesc = gauge("drm_view_revision",
+	revisionDesc = newGaugeDesc("drm_view_revision",
 		"Latest etcd revision that this node has seen. A node that stays behind the others is missing changes.")
 
-	staleDesc = gauge("drm_view_stale_seconds",
+	staleDesc = newGaugeDesc("drm_view_stale_seconds",
 		"Time since this node lost contact with etcd; 0 while it has contact. Without contact it exports no drm_cluster_ gauges.")
 
-	crashesDesc = gauge("drm_cluster_recent_crashes",
+	crashesDesc = newGaugeDesc("drm_cluster_recent_crashes",
 		"Crashes in the last 20 minutes, for the 20 nodes with the most; one unlabelled 0 if there were none.", "crashed_node")
 
-	expiryDesc = gauge("drm_etcd_client_certificate_expiry_timestamp_seconds",
+	expiryDesc = newGaugeDesc("drm_etcd_client_certificate_expiry_timestamp_seconds",
 		"Unix time at which the client certificate for the next connection to etcd expires; 0 without a certificate.")
 
-	updatedDesc = gauge("drm_stats_timestamp_seconds",
+	updatedDesc = newGaugeDesc("drm_stats_timestamp_seconds",
 		"Unix time of the event loop's last statistics update. Updates occur several times a second, even without etcd.")
 )
 
 // Collect registers the gauges, which read stats at each scrape. Call it once, after Know; stats may be
 // called concurrently and must not block.
 func (m *Metrics) Collect(stats func() cluster.Stats) {
-	c := &collector{stats: stats, options: m.options, kinds: m.kinds, held: map[[2]string]bool{}}
+	c := &statsCollector{stats: stats, options: m.options, kinds: m.kinds, seenLabels: map[[2]string]bool{}}
 	for _, kind := range m.kinds {
 		for _, state := range slices.Concat(runStates, m.states) {
-			c.held[[2]string{kind, state}] = true
+			c.seenLabels[[2]string{kind, state}] = true
 		}
 	}
 	m.registry.MustRegister(c)
 }
 
-type collector struct {
+type statsCollector struct {
 	stats   func() cluster.Stats
 	options Options
 	kinds   []string
 
 	mu sync.Mutex
-	// held remembers each kind and state that was ever reported: one that nothing is in any more must be seen to
+	// seenLabels remembers each kind and state that was ever reported: one that nothing is in any more must be seen to
 	// fall to 0 instead of keeping its last value until Prometheus finds it stale.
-	held map[[2]string]bool
+	seenLabels map[[2]string]bool
 }
 
 // Describe lists the gauges, so that the registry can refuse a name used twice.
-func (c *collector) Describe(ch chan<- *prometheus.Desc) {
+func (c *statsCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		heldDesc, invalidDesc, troubledDesc, troubledAgeDesc, partDesc, resourcesDesc, nodesDesc, unheldDesc, unheldAgeDesc,
+		heldDesc, invalidDesc, troubledDesc, troubledAgeDesc, weightRatioDesc, resourcesDesc, nodesDesc, unheldDesc, unheldAgeDesc,
 		trustDesc, leasesDesc, plannedDesc, revisionDesc, staleDesc, updatedDesc, crashesDesc, expiryDesc,
 	} {
 		ch <- d
@@ -112,45 +112,45 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 }
 
 // Collect reads the stats once, so that all gauges of a scrape are as of the same moment.
-func (c *collector) Collect(ch chan<- prometheus.Metric) {
+func (c *statsCollector) Collect(ch chan<- prometheus.Metric) {
 	s, now := c.stats(), time.Now()
-	tell := func(d *prometheus.Desc, v float64, labels ...string) {
+	emit := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
 	var expiry int64
 	if c.options.CertificateExpiry != nil {
 		expiry = max(c.options.CertificateExpiry().Unix(), 0)
 	}
-	tell(expiryDesc, float64(expiry))
-	tellEach := func(d *prometheus.Desc, counts map[string]int, set []string) {
-		for value, n := range bounded(counts, set) {
-			tell(d, float64(n), value)
+	emit(expiryDesc, float64(expiry))
+	emitEach := func(d *prometheus.Desc, counts map[string]int, set []string) {
+		for value, n := range countByLabel(counts, set) {
+			emit(d, float64(n), value)
 		}
 	}
 
-	tellEach(invalidDesc, s.Invalid, c.kinds)
-	tellEach(troubledDesc, s.Troubled, c.kinds)
-	for kind, age := range oldest(s.TroubledSince, c.kinds, now) {
-		tell(troubledAgeDesc, age.Seconds(), kind)
+	emitEach(invalidDesc, s.Invalid, c.kinds)
+	emitEach(troubledDesc, s.Troubled, c.kinds)
+	for kind, age := range maxAgeByLabel(s.TroubledSince, c.kinds, now) {
+		emit(troubledAgeDesc, age.Seconds(), kind)
 	}
-	tell(partDesc, s.Part)
-	for labels, n := range c.holds(s.Held) {
-		tell(heldDesc, float64(n), labels[0], labels[1])
+	emit(weightRatioDesc, s.Part)
+	for labels, n := range c.countHeld(s.Held) {
+		emit(heldDesc, float64(n), labels[0], labels[1])
 	}
 	if s.Stale != nil { // an absent series can't be taken for a healthy cluster, and leaves max() to the other nodes
-		tell(staleDesc, now.Sub(s.Stale.Since).Seconds())
+		emit(staleDesc, now.Sub(s.Stale.Since).Seconds())
 	} else {
-		tell(staleDesc, 0)
-		c.collectCrashes(tell)
-		tellEach(resourcesDesc, s.Resources, c.kinds)
-		tellEach(nodesDesc, s.Nodes, nodeStates)
+		emit(staleDesc, 0)
+		c.collectCrashes(emit)
+		emitEach(resourcesDesc, s.Resources, c.kinds)
+		emitEach(nodesDesc, s.Nodes, nodeStates)
 		for _, reason := range UnheldReasons {
 			u, age := s.Unheld[reason], time.Duration(0)
 			if u.Count > 0 && !u.Oldest.IsZero() {
 				age = max(now.Sub(u.Oldest), 0)
 			}
-			tell(unheldDesc, float64(u.Count), reason)
-			tell(unheldAgeDesc, age.Seconds(), reason)
+			emit(unheldDesc, float64(u.Count), reason)
+			emit(unheldAgeDesc, age.Seconds(), reason)
 		}
 	}
 
@@ -158,33 +158,33 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	if s.Term != 0 {
 		trust = max(s.Trust-now.Sub(s.At), 0)
 	}
-	tell(trustDesc, trust.Seconds())
-	tell(leasesDesc, float64(s.Leases))
-	tell(plannedDesc, truth(s.Planned))
-	tell(revisionDesc, float64(s.Rev))
-	tell(updatedDesc, seconds(s.At))
+	emit(trustDesc, trust.Seconds())
+	emit(leasesDesc, float64(s.Leases))
+	emit(plannedDesc, boolToFloat(s.Planned))
+	emit(revisionDesc, float64(s.Rev))
+	emit(updatedDesc, unixSeconds(s.At))
 }
 
-// holds counts by kind and state, with 0 for what there once was.
-func (c *collector) holds(now map[string]map[string]int) map[[2]string]int {
+// countHeld counts by kind and state, with 0 for what there once was.
+func (c *statsCollector) countHeld(held map[string]map[string]int) map[[2]string]int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	counts := make(map[[2]string]int, len(c.held))
-	for kind, states := range now {
+	counts := make(map[[2]string]int, len(c.seenLabels))
+	for kind, states := range held {
 		for state, n := range states {
 			labels := [2]string{Known(kind, c.kinds), state}
-			c.held[labels] = true
+			c.seenLabels[labels] = true
 			counts[labels] += n
 		}
 	}
-	for labels := range c.held {
+	for labels := range c.seenLabels {
 		counts[labels] += 0
 	}
 	return counts
 }
 
-// bounded counts under the values of a set, each of which is present, and "other" if there are any.
-func bounded(counts map[string]int, set []string) map[string]int {
+// countByLabel counts under the values of a set, each of which is present, and "other" if there are any.
+func countByLabel(counts map[string]int, set []string) map[string]int {
 	sums := make(map[string]int, len(set))
 	for _, value := range set {
 		sums[value] = 0
@@ -195,9 +195,9 @@ func bounded(counts map[string]int, set []string) map[string]int {
 	return sums
 }
 
-// oldest returns how long ago the earliest was under each value of a set, 0 for none, and under "other" if there are
+// maxAgeByLabel returns how long ago the earliest was under each value of a set, 0 for none, and under "other" if there are
 // any.
-func oldest(since map[string]time.Time, set []string, now time.Time) map[string]time.Duration {
+func maxAgeByLabel(since map[string]time.Time, set []string, now time.Time) map[string]time.Duration {
 	ages := make(map[string]time.Duration, len(set))
 	for _, value := range set {
 		ages[value] = 0
@@ -209,15 +209,15 @@ func oldest(since map[string]time.Time, set []string, now time.Time) map[string]
 	return ages
 }
 
-func truth(b bool) float64 {
+func boolToFloat(b bool) float64 {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-// seconds returns a time as Prometheus wants it, 0 for no time.
-func seconds(t time.Time) float64 {
+// unixSeconds returns a time as Prometheus wants it, 0 for no time.
+func unixSeconds(t time.Time) float64 {
 	if t.IsZero() {
 		return 0
 	}
@@ -228,7 +228,7 @@ func seconds(t time.Time) float64 {
 const maxCrashedNodes = 20
 
 // collectCrashes emits the crashes of all nodes, because a node in a crash loop may never live until a scrape.
-func (c *collector) collectCrashes(emit func(*prometheus.Desc, float64, ...string)) {
+func (c *statsCollector) collectCrashes(emit func(*prometheus.Desc, float64, ...string)) {
 	var crashes map[string]int
 	if c.options.RecentCrashes != nil {
 		crashes = c.options.RecentCrashes()

@@ -19,20 +19,20 @@ var (
 	watchReasons = []string{"compacted", "lost", "silent", "no_leader", "auth", "restored"}
 )
 
-// store are the metrics of what is asked of etcd.
-type store struct {
-	requests  *prometheus.HistogramVec
-	errors    *prometheus.CounterVec
-	keepalive prometheus.Histogram
-	restarts  *prometheus.CounterVec
-	reconcile prometheus.Counter
-	used      prometheus.Gauge
-	file      prometheus.Gauge
-	quota     prometheus.Gauge
+// storeMetrics are the metrics of what is asked of etcd.
+type storeMetrics struct {
+	requests   *prometheus.HistogramVec
+	errors     *prometheus.CounterVec
+	keepalive  prometheus.Histogram
+	restarts   *prometheus.CounterVec
+	reconciles prometheus.Counter
+	usedBytes  prometheus.Gauge
+	fileBytes  prometheus.Gauge
+	quotaBytes prometheus.Gauge
 }
 
-func newStore(with promauto.Factory) store {
-	return store{
+func newStoreMetrics(with promauto.Factory) storeMetrics {
+	return storeMetrics{
 		requests: Histograms(with, "drm_etcd_request_duration_seconds",
 			"Latency of etcd requests, including failed ones and excluding lease renewals.", "op", StoreOps),
 		errors: Counters(with, "drm_etcd_request_errors_total",
@@ -42,16 +42,16 @@ func newStore(with promauto.Factory) store {
 			"Latency of lease renewals.")),
 		restarts: Counters(with, "drm_watch_restarts_total",
 			"Restarts of the etcd watch.", "reason", watchReasons),
-		reconcile: Counter(with, "drm_reconciles_total",
+		reconciles: Counter(with, "drm_reconciles_total",
 			"Background listings that verify the watched state."),
-		used: with.NewGauge(prometheus.GaugeOpts{
+		usedBytes: with.NewGauge(prometheus.GaugeOpts{
 			Name: "drm_etcd_used_bytes", Help: "Space in use in etcd's database.",
 		}),
-		file: with.NewGauge(prometheus.GaugeOpts{
+		fileBytes: with.NewGauge(prometheus.GaugeOpts{
 			Name: "drm_etcd_file_bytes",
 			Help: "Size of etcd's database file, including free space. At the quota, etcd rejects writes until it is defragmented.",
 		}),
-		quota: with.NewGauge(prometheus.GaugeOpts{
+		quotaBytes: with.NewGauge(prometheus.GaugeOpts{
 			Name: "drm_etcd_quota_bytes",
 			Help: "Size limit of etcd's database; 0 if etcd does not report it, as before 3.6.",
 		}),
@@ -77,7 +77,7 @@ func (m *Metrics) Request(op string, took time.Duration, err error) {
 // "reconcile" tells that it goes on, and that everything is listed beside it.
 func (m *Metrics) WatchRestart(reason string) {
 	if reason == "reconcile" {
-		m.store.reconcile.Inc()
+		m.store.reconciles.Inc()
 		return
 	}
 	m.store.restarts.WithLabelValues(Known(reason, watchReasons)).Inc()
@@ -85,19 +85,19 @@ func (m *Metrics) WatchRestart(reason string) {
 
 // Space tells how many bytes of etcd's database are in use, how many it has, and how many it may have; 0: not known.
 func (m *Metrics) Space(used, file, quota int64) {
-	m.store.used.Set(float64(used))
-	m.store.file.Set(float64(file))
-	m.store.quota.Set(float64(quota))
+	m.store.usedBytes.Set(float64(used))
+	m.store.fileBytes.Set(float64(file))
+	m.store.quotaBytes.Set(float64(quota))
 }
 
-// kept are the metrics of what holders keep in the store.
-type kept struct {
+// stateMetrics are the metrics of what holders keep in the store.
+type stateMetrics struct {
 	writes *prometheus.HistogramVec
 	fenced prometheus.Counter
 }
 
-func newKept(with promauto.Factory) kept {
-	return kept{
+func newStateMetrics(with promauto.Factory) stateMetrics {
+	return stateMetrics{
 		writes: Histograms(with, "drm_state_write_duration_seconds",
 			"Latency of writes of resource state; fenced means that another node already held the resource.",
 			"result", state.Results()),
@@ -108,8 +108,8 @@ func newKept(with promauto.Factory) kept {
 
 // Wrote tells of one write of what a holder keeps: what became of it, one of state.Results, and how long it took.
 func (m *Metrics) Wrote(result string, took time.Duration) {
-	m.kept.writes.WithLabelValues(Known(result, state.Results())).Observe(took.Seconds())
+	m.stateWrites.writes.WithLabelValues(Known(result, state.Results())).Observe(took.Seconds())
 	if result == state.Fenced {
-		m.kept.fenced.Inc()
+		m.stateWrites.fenced.Inc()
 	}
 }

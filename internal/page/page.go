@@ -73,23 +73,23 @@ func (v View) Ill() (n int) {
 	return n
 }
 
-var index = sync.OnceValue(func() *template.Template { return template.Must(template.ParseFS(files, "index.html")) })
+var indexTemplate = sync.OnceValue(func() *template.Template { return template.Must(template.ParseFS(files, "index.html")) })
 
 // Write answers with index.html. The page may go on at the other nodes when this one has gone: it may ask them whether
 // they are there, and nothing else.
 func Write(w http.ResponseWriter, v View) error {
 	var body bytes.Buffer
-	if err := index().Execute(&body, v); err != nil {
+	if err := indexTemplate().Execute(&body, v); err != nil {
 		return fmt.Errorf("write page: %w", err)
 	}
-	w.Header().Set("Content-Security-Policy", policy(v.Nodes))
+	w.Header().Set("Content-Security-Policy", buildCSP(v.Nodes))
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	_, err := w.Write(body.Bytes())
 	return err
 }
 
-// types are said here, since those of package mime are whatever the machine has been told.
-var types = map[string]string{".css": "text/css", ".js": "text/javascript"}
+// contentTypes are said here, since those of package mime are whatever the machine has been told.
+var contentTypes = map[string]string{".css": "text/css", ".js": "text/javascript"}
 
 // File answers with one of Files.
 func File(w http.ResponseWriter, name string) error {
@@ -97,26 +97,26 @@ func File(w http.ResponseWriter, name string) error {
 	if err != nil {
 		return fmt.Errorf("write page: %w", err)
 	}
-	w.Header().Set("Content-Type", types[path.Ext(name)]+"; charset=utf-8")
+	w.Header().Set("Content-Type", contentTypes[path.Ext(name)]+"; charset=utf-8")
 	_, err = w.Write(body)
 	return err
 }
 
-// mostOthers is how many other nodes the page may look for: all of a small cluster, and enough of a large one.
-const mostOthers = 20
+// maxProbedNodes is how many other nodes the page may look for: all of a small cluster, and enough of a large one.
+const maxProbedNodes = 20
 
-// policy has the browser run, load and call nothing but the node's own, whatever should ever become markup.
-func policy(nodes []cluster.NodeInfo) string {
-	calls := []string{"'self'"}
+// buildCSP has the browser run, load and call nothing but the node's own, whatever should ever become markup.
+func buildCSP(nodes []cluster.NodeInfo) string {
+	sources := []string{"'self'"}
 	for _, n := range nodes {
 		// An address is a node's own word, and may hold anything.
-		at, err := url.Parse(n.URL())
-		if err != nil || at.Host == "" || strings.ContainsAny(at.Host, " ;,*'\"") || len(calls) > mostOthers {
+		address, err := url.Parse(n.URL())
+		if err != nil || address.Host == "" || strings.ContainsAny(address.Host, " ;,*'\"") || len(sources) > maxProbedNodes {
 			continue
 		}
-		calls = append(calls, at.Scheme+"://"+at.Host+"/livez")
+		sources = append(sources, address.Scheme+"://"+address.Host+"/livez")
 	}
-	return "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src " + strings.Join(calls, " ") +
+	return "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src " + strings.Join(sources, " ") +
 		"; form-action 'self'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 }
 
@@ -130,8 +130,8 @@ type Environment struct {
 // and the page asks once more.
 var Colours = []string{"red", "purple", "blue", "green", "grey"}
 
-// mostName is how long a name may be: it stands at the top of each view.
-const mostName = 40
+// maxNameLength is how long a name may be: it stands at the top of each view.
+const maxNameLength = 40
 
 // ParseEnvironment reads a name, and a colour after = if it is to have one.
 func ParseEnvironment(text string) (Environment, error) {
@@ -142,8 +142,8 @@ func ParseEnvironment(text string) (Environment, error) {
 	switch {
 	case text == "":
 		return Environment{}, nil
-	case name == "" || len(name) > mostName:
-		return Environment{}, fmt.Errorf("environment is %q; write a name of at most %d letters and a colour, such as production=red", text, mostName)
+	case name == "" || len(name) > maxNameLength:
+		return Environment{}, fmt.Errorf("environment is %q; write a name of at most %d letters and a colour, such as production=red", text, maxNameLength)
 	case !slices.Contains(Colours, colour):
 		return Environment{}, fmt.Errorf("environment has the colour %q; there are %s", colour, strings.Join(Colours, ", "))
 	}

@@ -23,11 +23,11 @@ const (
 	Messages   What = iota // came in
 	Deliveries             // were taken by a sink or a receiver
 	Errors                 // attempts in vain: to connect, to ask or to deliver
-	kinds
+	numCounters
 )
 
-// markEvery is how often it is noted how much there was. Rates are of the last one or two of these.
-const markEvery = 5 * time.Second
+// sampleInterval is how often it is noted how much there was. Rates are of the last one or two of these.
+const sampleInterval = 5 * time.Second
 
 // Rates counts. A nil one counts nothing. All methods may be called concurrently.
 type Rates struct {
@@ -37,16 +37,16 @@ type Rates struct {
 	// MessageKinds are the kinds whose resources call Record.
 	MessageKinds []string
 
-	taps   atomic.Pointer[[]*Tap] // replaced under mu, never changed
-	counts sync.Map               // of *count by cluster.Key: those that have done something
-	mu     sync.Mutex
-	marked [2]time.Time // when marks were made, the older first
+	taps      atomic.Pointer[[]*Tap] // replaced under mu, never changed
+	counts    sync.Map               // of *count by cluster.Key: those that have done something
+	mu        sync.Mutex
+	sampledAt [2]time.Time // when marks were made, the older first
 }
 
-// count is what one resource has done since it came here.
-type count struct {
-	total  [kinds]atomic.Int64
-	marked [2][kinds]int64 // at the times of Rates.marked; guarded by its mu
+// counters is what one resource has done since it came here.
+type counters struct {
+	total   [numCounters]atomic.Int64
+	samples [2][numCounters]int64 // at the times of Rates.marked; guarded by its mu
 
 	recorded    atomic.Int64 // calls of Record
 	lastMessage atomic.Int64 // in Unix milliseconds; 0: none
@@ -55,7 +55,7 @@ type count struct {
 // New returns rates of a node.
 func New(node string, backlog func() map[string]int) *Rates {
 	now := time.Now()
-	r := &Rates{Node: node, Backlog: backlog, marked: [2]time.Time{now, now}}
+	r := &Rates{Node: node, Backlog: backlog, sampledAt: [2]time.Time{now, now}}
 	r.taps.Store(new([]*Tap))
 	return r
 }
@@ -65,27 +65,27 @@ func (r *Rates) Count(key cluster.Key, what What, n int) {
 	if r == nil || n == 0 {
 		return
 	}
-	r.countOf(key).total[what].Add(int64(n))
+	r.countersOf(key).total[what].Add(int64(n))
 }
 
-func (r *Rates) countOf(key cluster.Key) *count {
+func (r *Rates) countersOf(key cluster.Key) *counters {
 	c, known := r.counts.Load(key)
 	if !known {
-		c, _ = r.counts.LoadOrStore(key, &count{})
+		c, _ = r.counts.LoadOrStore(key, &counters{})
 	}
-	return c.(*count)
+	return c.(*counters)
 }
 
 // Totals returns the counts of a resource's current run, and the time of its last message in Unix milliseconds or 0.
-func (r *Rates) Totals(key cluster.Key) (totals [kinds]int64, lastMessage int64) {
+func (r *Rates) Totals(key cluster.Key) (totals [numCounters]int64, lastMessage int64) {
 	c, known := r.counts.Load(key)
 	if !known {
 		return totals, 0
 	}
 	for what := range totals {
-		totals[what] = c.(*count).total[what].Load()
+		totals[what] = c.(*counters).total[what].Load()
 	}
-	return totals, c.(*count).lastMessage.Load()
+	return totals, c.(*counters).lastMessage.Load()
 }
 
 // Observe forgets resources that are not held any more.
@@ -97,27 +97,27 @@ func (r *Rates) Observe(e cluster.Event) {
 
 // Run makes marks until ctx ends.
 func (r *Rates) Run(ctx context.Context) error {
-	tick := time.NewTicker(markEvery)
+	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case now := <-tick.C:
-			r.mark(now)
+			r.takeSample(now)
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-func (r *Rates) mark(now time.Time) {
+func (r *Rates) takeSample(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.marked[0], r.marked[1] = r.marked[1], now
+	r.sampledAt[0], r.sampledAt[1] = r.sampledAt[1], now
 	r.counts.Range(func(_, c any) bool {
-		count := c.(*count)
-		count.marked[0] = count.marked[1]
+		count := c.(*counters)
+		count.samples[0] = count.samples[1]
 		for i := range count.total {
-			count.marked[1][i] = count.total[i].Load()
+			count.samples[1][i] = count.total[i].Load()
 		}
 		return true
 	})
@@ -145,15 +145,15 @@ type Told struct {
 	MessageKinds []string `json:"message_kinds,omitempty"`
 }
 
-// look returns what each resource does, by name, but for the rounding. Told has no resources yet.
-func (r *Rates) look() (Told, map[string]Rate) {
+// snapshot returns what each resource does, by name, but for the rounding. Told has no resources yet.
+func (r *Rates) snapshot() (Told, map[string]Rate) {
 	now := time.Now()
 	r.mu.Lock()
-	over := now.Sub(r.marked[0])
+	window := now.Sub(r.sampledAt[0])
 	all := map[string]Rate{}
 	r.counts.Range(func(key, c any) bool {
-		count, name := c.(*count), key.(cluster.Key).String()
-		rate := func(w What) float64 { return float64(count.total[w].Load()-count.marked[0][w]) / over.Seconds() }
+		count, name := c.(*counters), key.(cluster.Key).String()
+		rate := func(w What) float64 { return float64(count.total[w].Load()-count.samples[0][w]) / window.Seconds() }
 		var last time.Time
 		if millis := count.lastMessage.Load(); millis != 0 {
 			last = time.UnixMilli(millis).UTC()
@@ -169,33 +169,33 @@ func (r *Rates) look() (Told, map[string]Rate) {
 			all[name] = rate
 		}
 	}
-	return Told{Node: r.Node, At: now, Over: over.Milliseconds(), Resources: []Rate{}, MessageKinds: r.MessageKinds}, all
+	return Told{Node: r.Node, At: now, Over: window.Milliseconds(), Resources: []Rate{}, MessageKinds: r.MessageKinds}, all
 }
 
 // Tell returns the total of all resources, and the rates of at most limit of them.
 func (r *Rates) Tell(limit int) Told {
-	told, all := r.look()
+	report, all := r.snapshot()
 	for _, rate := range all {
-		told.Total.Add(rate)
+		report.Total.Add(rate)
 		if rate != (Rate{Resource: rate.Resource}) {
-			told.Resources = append(told.Resources, rate.rounded())
+			report.Resources = append(report.Resources, rate.rounded())
 		}
 	}
-	told.Total = told.Total.rounded()
-	slices.SortFunc(told.Resources, Busier)
-	told.Resources = told.Resources[:min(len(told.Resources), limit)]
-	return told
+	report.Total = report.Total.rounded()
+	slices.SortFunc(report.Resources, Busier)
+	report.Resources = report.Resources[:min(len(report.Resources), limit)]
+	return report
 }
 
 // Of tells of one resource, which may do nothing.
 func (r *Rates) Of(key cluster.Key) Told {
-	told, all := r.look()
-	told.Total = all[key.String()].rounded()
-	told.Total.Resource = ""
-	of := told.Total
-	of.Resource = key.String()
-	told.Resources = []Rate{of}
-	return told
+	report, all := r.snapshot()
+	report.Total = all[key.String()].rounded()
+	report.Total.Resource = ""
+	rate := report.Total
+	rate.Resource = key.String()
+	report.Resources = []Rate{rate}
+	return report
 }
 
 // Busier orders rates: errors first, then what waits, then what does most.

@@ -41,7 +41,7 @@ func TestRates(t *testing.T) {
 		}
 		r.Observe(cluster.Event{Type: cluster.Stopped, Key: sick})
 		want("after one has gone", Rate{Resource: busy.String(), Messages: 20, Deliveries: 10})
-		time.Sleep(2 * markEvery)
+		time.Sleep(2 * sampleInterval)
 		want("when nothing comes any more")
 		backlog["webhook/shop"] = 7
 		want("with a backlog", Rate{Resource: "webhook/shop", Backlog: 7})

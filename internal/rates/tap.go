@@ -59,7 +59,7 @@ func (r *Rates) Record(key cluster.Key, epoch int64, at time.Time, subject strin
 	if r == nil {
 		return
 	}
-	c := r.countOf(key)
+	c := r.countersOf(key)
 	c.lastMessage.Store(at.UnixMilli())
 	seq := c.recorded.Add(1)
 	for _, tap := range *r.taps.Load() {

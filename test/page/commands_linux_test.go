@@ -26,7 +26,7 @@ type shell struct {
 	env []string
 }
 
-func newShell(t *testing.T, c *town) shell {
+func newShell(t *testing.T, c *testCluster) shell {
 	t.Helper()
 	program, err := fleet.Build(t.TempDir())
 	if err != nil {
@@ -51,27 +51,27 @@ func (s shell) run(line, want string) string {
 // Every command that the page offers for copying works.
 func TestOfferedCommands(t *testing.T) {
 	long.Only(t)
-	c := newTown(t)
+	c := newTestCluster(t)
 	spare := c.start(drm.Options{ID: "spare", Capacity: new(int64(0))})
-	b, sh := open(t, spare.url, 1200, 900, "light"), newShell(t, c)
+	b, sh := openTab(t, spare.url, 1200, 900, "light"), newShell(t, c)
 	for _, name := range page.Files {
-		script := ask[string](b, fmt.Sprintf(`fetch(%q).then(r => r.text())`, name))
+		script := evaluate[string](b, fmt.Sprintf(`fetch(%q).then(r => r.text())`, name))
 		if name != "commands.js" && regexp.MustCompile("[`'\"]drm [a-z$]").MatchString(script) {
 			t.Errorf("%s has a command of its own; move it to commands.js, and run it here", name)
 		}
 	}
-	untested := ask[[]string](b, `import('./commands.js').then(Object.keys)`)
+	untested := evaluate[[]string](b, `import('./commands.js').then(Object.keys)`)
 	offered := func(call, want string) {
 		t.Helper()
 		untested = slices.DeleteFunc(untested, func(name string) bool { return strings.HasPrefix(call, name+"(") })
-		sh.run(ask[string](b, `import('./commands.js').then(cli => cli.`+call+`)`), want)
+		sh.run(evaluate[string](b, `import('./commands.js').then(cli => cli.`+call+`)`), want)
 	}
 
 	// No node has room yet, so none connects to the example's address.
 	offered(`put()`, "websocket/mine is put")
 	sh.run("drm remove websocket/mine", "is removed")
 
-	_, at := c.guarded()
+	_, at := c.startAuthenticatedNode()
 	shop := newShop(t)
 	c.put(map[string]string{
 		"webhook/shop": fmt.Sprintf(`{"url":%q,"topics":["orders"],"start":"oldest","retry":{"schedule":["1ms"]}}`, shop.URL),
@@ -94,15 +94,15 @@ func TestOfferedCommands(t *testing.T) {
 	// The dialogs have the commands for what their buttons do.
 	b.signIn()
 	b.do(chromedp.Navigate("http://" + at + "/?sign-in"))
-	b.until(`document.documentElement.dataset.may.includes('operate') && !document.querySelector('.before')`)
-	ask[any](b, `location.hash = '#/resource/webhook/shop'`)
-	b.says("Drop all 3")
+	b.waitFor(`document.documentElement.dataset.may.includes('operate') && !document.querySelector('.before')`)
+	evaluate[any](b, `location.hash = '#/resource/webhook/shop'`)
+	b.waitForText("Drop all 3")
 	offered(`explain('webhook/shop')`, "3 dead")
 	for _, step := range [][2]string{{`[data-choice*=events]`, "1 event forgotten"}, {`[data-choice*=all]`, "2 events forgotten"}} {
-		ask[any](b, fmt.Sprintf(`document.querySelector('[data-what=drop]%s').click()`, step[0]))
-		b.until(`document.querySelector('dialog').open`)
-		sh.run(ask[string](b, `document.querySelector('dialog code').textContent`), step[1])
-		ask[any](b, `document.querySelector('dialog [value=no]').click()`)
+		evaluate[any](b, fmt.Sprintf(`document.querySelector('[data-what=drop]%s').click()`, step[0]))
+		b.waitFor(`document.querySelector('dialog').open`)
+		sh.run(evaluate[string](b, `document.querySelector('dialog code').textContent`), step[1])
+		evaluate[any](b, `document.querySelector('dialog [value=no]').click()`)
 	}
 	for _, state := range []string{"in_doubt", "dead", "waiting"} {
 		offered(fmt.Sprintf(`settle('replay', 'webhook/shop', {all: %q})`, state), "0 events")
@@ -118,13 +118,13 @@ func TestOfferedCommands(t *testing.T) {
 // The page's search, the node's, and the command that the page offers for a search find the same resources.
 func TestSearchesAgree(t *testing.T) {
 	long.Only(t)
-	c := dozen(t)
-	c.held(11)
-	b, sh := open(t, c.nodes["fra-1"].url, 1200, 900, "light"), newShell(t, c)
+	c := newSampleCluster(t)
+	c.waitForClaims(11)
+	b, sh := openTab(t, c.nodes["fra-1"].url, 1200, 900, "light"), newShell(t, c)
 	c.put(map[string]string{"imap/old": `{"paused":true}`, "imap/once": `{"finishes":true}`, "imap/unreadable": `{`})
 	for query, phase := range map[string]string{"id:once": "done", "id:old": "paused", "id:unreadable": "troubled", "id:shipments": "troubled"} {
-		ask[any](b, fmt.Sprintf(`location.hash = '#/list?%s'`, query))
-		b.until(fmt.Sprintf(`document.querySelector('q')?.textContent === %q && document.querySelector('tbody td')?.textContent.startsWith(%q)`, query, phase))
+		evaluate[any](b, fmt.Sprintf(`location.hash = '#/list?%s'`, query))
+		b.waitFor(fmt.Sprintf(`document.querySelector('q')?.textContent === %q && document.querySelector('tbody td')?.textContent.startsWith(%q)`, query, phase))
 	}
 	queries := []string{"kind:web", "kind:redis", "id:trades", "Shop", "node:nobody", "kind:websocket state:Running", "state:done,paused", "phase:pending"}
 	for _, word := range control.StateWords() {
@@ -133,14 +133,14 @@ func TestSearchesAgree(t *testing.T) {
 		}
 	}
 	for _, query := range queries {
-		ask[any](b, fmt.Sprintf(`location.hash = '#/list?' + encodeURIComponent(%q)`, query))
-		b.until(fmt.Sprintf(`document.querySelector('q')?.textContent === %q`, query))
+		evaluate[any](b, fmt.Sprintf(`location.hash = '#/list?' + encodeURIComponent(%q)`, query))
+		b.waitFor(fmt.Sprintf(`document.querySelector('q')?.textContent === %q`, query))
 		var page, node, command []string
 		// A resource that is being moved has no holder for a moment, so one differing look proves nothing.
-		for late := time.Now().Add(patience); time.Now().Before(late); {
-			page = ask[[]string](b, `[...document.querySelectorAll('tbody tr')].map(r => r.dataset.key).sort()`)
-			node = ask[[]string](b, fmt.Sprintf(`fetch('v1/board?q=' + encodeURIComponent(%q)).then(r => r.json()).then(a => a.resources.map(r => r.resource).sort())`, query))
-			command = regexp.MustCompile(`(?m)^[a-z_]+/\S+`).FindAllString(sh.run(ask[string](b, `document.querySelector('#command').textContent`), ""), -1)
+		for late := time.Now().Add(timeout); time.Now().Before(late); {
+			page = evaluate[[]string](b, `[...document.querySelectorAll('tbody tr')].map(r => r.dataset.key).sort()`)
+			node = evaluate[[]string](b, fmt.Sprintf(`fetch('v1/board?q=' + encodeURIComponent(%q)).then(r => r.json()).then(a => a.resources.map(r => r.resource).sort())`, query))
+			command = regexp.MustCompile(`(?m)^[a-z_]+/\S+`).FindAllString(sh.run(evaluate[string](b, `document.querySelector('#command').textContent`), ""), -1)
 			if slices.Sort(command); slices.Equal(page, node) && slices.Equal(page, command) {
 				break
 			}
@@ -149,6 +149,6 @@ func TestSearchesAgree(t *testing.T) {
 			t.Fatalf("%s: the page finds %v, the node %v, the command %v", query, page, node, command)
 		}
 	}
-	ask[any](b, `location.hash = '#/list?state:runnnig'`)
-	b.says("Unknown state “runnnig”")
+	evaluate[any](b, `location.hash = '#/list?state:runnnig'`)
+	b.waitForText("Unknown state “runnnig”")
 }

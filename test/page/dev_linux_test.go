@@ -54,17 +54,17 @@ func TestWorkerKilled(t *testing.T) {
 	}
 	until(`12 of 12 websockets open`)
 
-	b := open(t, address, 1200, 750, "light")
-	b.says("All 12 resources are assigned.")
+	b := openTab(t, address, 1200, 750, "light")
+	b.waitForText("All 12 resources are assigned.")
 	// Another node than the one that serves the page, unless, as where the machine is busy, that has taken everything.
-	node := ask[string](b, `Object.entries(Object.groupBy(document.querySelectorAll('.cell'), c => c.dataset.at))
+	node := evaluate[string](b, `Object.entries(Object.groupBy(document.querySelectorAll('.cell'), c => c.dataset.at))
 		.sort((a, b) => (a[0] === document.documentElement.dataset.node) - (b[0] === document.documentElement.dataset.node) || b[1].length - a[1].length)[0][0]`)
 	began := time.Now()
-	ask[any](b, `document.querySelector('#kill [data-node=`+node+`]').click()`)
-	b.says(node + " died") // also if that was the node that serves the page, which then goes on at another
+	evaluate[any](b, `document.querySelector('#kill [data-node=`+node+`]').click()`)
+	b.waitForText(node + " died") // also if that was the node that serves the page, which then goes on at another
 	seen := time.Since(began)
 	feed := until(`ALL (\d+) WEBSOCKETS OF ` + node + ` ARE OPEN ELSEWHERE; the slowest was away for (\d+) ms`)
-	b.until(`/: ` + feed[1] + ` resources? failed over/.test(document.body.innerText)`)
-	t.Logf("seen after %v: %s; the feed: the slowest was away for %s ms", seen, ask[string](b, "document.querySelector('.headline p').textContent"), feed[2])
-	b.picture("board")
+	b.waitFor(`/: ` + feed[1] + ` resources? failed over/.test(document.body.innerText)`)
+	t.Logf("seen after %v: %s; the feed: the slowest was away for %s ms", seen, evaluate[string](b, "document.querySelector('.headline p').textContent"), feed[2])
+	b.saveScreenshot("board")
 }

@@ -33,8 +33,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// patience is how long anything may take that comes to pass by itself. It is no promise: others keep machines busy.
-var patience = long.Patience()
+// timeout is how long anything may take that comes to pass by itself. It is no promise: others keep machines busy.
+var timeout = long.Patience()
 
 // browserNames are those under which Chromium and its like are installed.
 var browserNames = []string{"chromium", "chromium-browser", "google-chrome", "google-chrome-stable", "chrome"}
@@ -44,18 +44,18 @@ type tab struct {
 	t   *testing.T
 	ctx context.Context
 
-	mu    sync.Mutex
-	wrong []string // what the browser complained about
+	mu            sync.Mutex
+	browserErrors []string // what the browser complained about
 
 	password string // see signIn
 }
 
-// open opens an address. When the test ends, the browser must have had nothing to complain about.
-func open(t *testing.T, address string, width, height int64, scheme string) *tab {
+// openTab opens an address. When the test ends, the browser must have had nothing to complain about.
+func openTab(t *testing.T, address string, width, height int64, scheme string) *tab {
 	t.Helper()
 	b := &tab{t: t}
 	options := []chromedp.ExecAllocatorOption{
-		chromedp.Headless, chromedp.DisableGPU, chromedp.NoFirstRun, chromedp.StartTimeout(patience),
+		chromedp.Headless, chromedp.DisableGPU, chromedp.NoFirstRun, chromedp.StartTimeout(timeout),
 		// It is to call nothing but the node.
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-background-networking", true),
 		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-sync", true),
@@ -72,7 +72,7 @@ func open(t *testing.T, address string, width, height int64, scheme string) *tab
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // it doesn't start for root otherwise
 	}
-	ctx, cancel := chromedp.NewContext(context.Background(), chromedp.WithAllocatorOptions(options...), chromedp.WithListener(b.hear))
+	ctx, cancel := chromedp.NewContext(context.Background(), chromedp.WithAllocatorOptions(options...), chromedp.WithListener(b.handleEvent))
 	t.Cleanup(cancel)
 	b.ctx = ctx
 	if err := chromedp.Do(ctx); err != nil { // the browser lives as long as the context that it is started with
@@ -85,12 +85,12 @@ func open(t *testing.T, address string, width, height int64, scheme string) *tab
 	b.must(chromedp.Call(ctx, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "Europe/Berlin"}))
 	b.must(chromedp.Call(ctx, log.Enable, cdp.Empty{}))
 	b.do(chromedp.Navigate(address))
-	b.until(`document.documentElement.classList.contains('live') && !document.querySelector('.before')`)
+	b.waitFor(`document.documentElement.classList.contains('live') && !document.querySelector('.before')`)
 	t.Cleanup(func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if len(b.wrong) > 0 {
-			t.Errorf("the browser says:\n%s", strings.Join(b.wrong, "\n"))
+		if len(b.browserErrors) > 0 {
+			t.Errorf("the browser says:\n%s", strings.Join(b.browserErrors, "\n"))
 		}
 	})
 	return b
@@ -105,20 +105,20 @@ func (b *tab) must(_ any, err error) {
 
 func (b *tab) do(actions ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, timeout)
 	defer cancel()
 	if err := chromedp.Do(ctx, actions...); err != nil {
 		b.t.Fatal(err)
 	}
 }
 
-// hear notes what the browser complains about: errors of the script, and what the page's policy forbids. That a node
+// handleEvent notes what the browser complains about: errors of the script, and what the page's policy forbids. That a node
 // refuses something or is gone is what some tests are about.
-func (b *tab) hear(event any) {
+func (b *tab) handleEvent(event any) {
 	var wrong string
 	switch e := event.(type) {
 	case *fetch.EventRequestPaused, *fetch.EventAuthRequired:
-		go b.admit(e) // whoever hears of events must not wait for the browser
+		go b.continueRequest(e) // whoever hears of events must not wait for the browser
 	case *log.EventEntryAdded:
 		if e.Entry.Level == log.EntryLevelError && !strings.HasPrefix(e.Entry.Text, "Failed to load resource") {
 			wrong = e.Entry.Text
@@ -129,14 +129,14 @@ func (b *tab) hear(event any) {
 	if wrong != "" {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.wrong = append(b.wrong, wrong)
+		b.browserErrors = append(b.browserErrors, wrong)
 	}
 }
 
-// ask evaluates an expression in the page.
-func ask[T any](b *tab, expression string) T {
+// evaluate evaluates an expression in the page.
+func evaluate[T any](b *tab, expression string) T {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, timeout)
 	defer cancel()
 	value, err := chromedp.Run(ctx, chromedp.Evaluate[T](expression, chromedp.EvalAwaitPromise))
 	if err != nil {
@@ -145,13 +145,13 @@ func ask[T any](b *tab, expression string) T {
 	return value
 }
 
-// until waits for an expression to be true.
-func (b *tab) until(expression string) {
+// waitFor waits for an expression to be true.
+func (b *tab) waitFor(expression string) {
 	b.t.Helper()
 	look := time.NewTicker(20 * time.Millisecond)
 	defer look.Stop()
-	for late := time.After(patience); ; {
-		ctx, cancel := context.WithTimeout(b.ctx, patience)
+	for late := time.After(timeout); ; {
+		ctx, cancel := context.WithTimeout(b.ctx, timeout)
 		is, err := chromedp.Run(ctx, chromedp.Evaluate[bool]("!!("+expression+")"))
 		cancel()
 		if err == nil && is { // it may have been between two pages
@@ -160,16 +160,16 @@ func (b *tab) until(expression string) {
 		select {
 		case <-look.C:
 		case <-late:
-			b.picture("failed")
-			b.t.Fatalf("%s is not so (%v); the page says\n%s", expression, err, ask[string](b, `document.body.innerText`))
+			b.saveScreenshot("failed")
+			b.t.Fatalf("%s is not so (%v); the page says\n%s", expression, err, evaluate[string](b, `document.body.innerText`))
 		}
 	}
 }
 
-// says waits for the page to say something.
-func (b *tab) says(text string) {
+// waitForText waits for the page to say something.
+func (b *tab) waitForText(text string) {
 	b.t.Helper()
-	b.until(fmt.Sprintf("document.body.innerText.includes(%q)", text))
+	b.waitFor(fmt.Sprintf("document.body.innerText.includes(%q)", text))
 }
 
 // press types keys, one after the other.
@@ -188,8 +188,8 @@ func (b *tab) press(keys ...string) {
 	}
 }
 
-// picture keeps how the page looks, if somebody wants to see it.
-func (b *tab) picture(name string) {
+// saveScreenshot keeps how the page looks, if somebody wants to see it.
+func (b *tab) saveScreenshot(name string) {
 	if *pictures == "" {
 		return
 	}
@@ -216,17 +216,17 @@ var axe = sync.OnceValues(func() (string, error) {
 	return string(script), err
 })
 
-// usable has axe-core judge what the page shows now: contrast, names, roles and order.
-func (b *tab) usable() {
+// checkAccessibility has axe-core judge what the page shows now: contrast, names, roles and order.
+func (b *tab) checkAccessibility() {
 	b.t.Helper()
 	script, err := axe()
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	ask[any](b, script+";null")
-	found := ask[[]string](b, `axe.run().then(r => r.violations.flatMap(v => v.nodes.map(n => v.id + ': ' + n.failureSummary.replace(/\s+/g, ' ') + ' ' + n.html.slice(0, 200))))`)
+	evaluate[any](b, script+";null")
+	found := evaluate[[]string](b, `axe.run().then(r => r.violations.flatMap(v => v.nodes.map(n => v.id + ': ' + n.failureSummary.replace(/\s+/g, ' ') + ' ' + n.html.slice(0, 200))))`)
 	for _, f := range found[:min(len(found), 10)] {
-		b.t.Errorf("%s, %s", ask[string](b, "location.hash"), f)
+		b.t.Errorf("%s, %s", evaluate[string](b, "location.hash"), f)
 	}
 }
 
@@ -234,33 +234,33 @@ var pictures = flag.String("pictures", "", "where to keep pictures of the page")
 
 func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
 
-// town is a cluster inside the test: real nodes on a real etcd, whose resources do nothing.
-type town struct {
+// testCluster is a cluster inside the test: real nodes on a real etcd, whose resources do nothing.
+type testCluster struct {
 	t      *testing.T
 	prefix string
 	etcd   *clientv3.Client
-	nodes  map[string]*house
+	nodes  map[string]*testNode
 }
 
-type house struct {
+type testNode struct {
 	*drm.Node
 	url    string
 	server *http.Server
 }
 
-var towns atomic.Int32
+var clusterCount atomic.Int32
 
-func newTown(t *testing.T) *town {
+func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
 	etcd := etcdtest.Client(t, []string{os.Getenv("ETCDCTL_ENDPOINTS")})
-	return &town{t: t, prefix: fmt.Sprintf("/town-%d/", towns.Add(1)), etcd: etcd, nodes: map[string]*house{}}
+	return &testCluster{t: t, prefix: fmt.Sprintf("/town-%d/", clusterCount.Add(1)), etcd: etcd, nodes: map[string]*testNode{}}
 }
 
 // kinds are those of a real cluster.
 var kinds = []string{"http_poll", "imap", "redis", "webhook", "websocket"}
 
-// do does nothing, or fails or finishes if the spec says so.
-func do(ctx context.Context, r *drm.Resource) error {
+// runFakeResource does nothing, or fails or finishes if the spec says so.
+func runFakeResource(ctx context.Context, r *drm.Resource) error {
 	if _, why, fails := strings.Cut(string(r.Spec), `"fails":"`); fails {
 		why, _, _ = strings.Cut(why, `"`)
 		return errors.New(why)
@@ -272,7 +272,7 @@ func do(ctx context.Context, r *drm.Resource) error {
 }
 
 // start starts a node that serves its page.
-func (c *town) start(o drm.Options) *house {
+func (c *testCluster) start(o drm.Options) *testNode {
 	c.t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -285,9 +285,9 @@ func (c *town) start(o drm.Options) *house {
 		c.t.Fatal(err)
 	}
 	for _, kind := range kinds {
-		node.HandleFunc(kind, do)
+		node.HandleFunc(kind, runFakeResource)
 	}
-	h := &house{node, "http://" + o.Address + "/", &http.Server{Handler: node.Handler()}}
+	h := &testNode{node, "http://" + o.Address + "/", &http.Server{Handler: node.Handler()}}
 	c.nodes[o.ID] = h
 	ended := make(chan error, 2)
 	go func() { ended <- node.Run(context.Background()) }()
@@ -303,7 +303,7 @@ func (c *town) start(o drm.Options) *house {
 }
 
 // put puts specs, many at a time.
-func (c *town) put(specs map[string]string) {
+func (c *testCluster) put(specs map[string]string) {
 	c.t.Helper()
 	var ops []clientv3.Op
 	send := func() {
@@ -320,10 +320,10 @@ func (c *town) put(specs map[string]string) {
 	send()
 }
 
-// dozen is a small cluster with a bit of everything.
-func dozen(t *testing.T) *town {
+// newSampleCluster is a small cluster with a bit of everything.
+func newSampleCluster(t *testing.T) *testCluster {
 	t.Helper()
-	c, six := newTown(t), int64(6)
+	c, six := newTestCluster(t), int64(6)
 	c.start(drm.Options{ID: "fra-1", Zone: "fra", Environment: "production=red"})
 	c.start(drm.Options{ID: "ams-1", Zone: "ams", Environment: "production=red"})
 	c.start(drm.Options{ID: "par-1", Zone: "par", Environment: "production=red", Capacity: &six})
@@ -344,12 +344,12 @@ func dozen(t *testing.T) *town {
 	return c
 }
 
-// held waits until so many resources are held.
-func (c *town) held(n int64) {
+// waitForClaims waits until so many resources are held.
+func (c *testCluster) waitForClaims(n int64) {
 	c.t.Helper()
 	look := time.NewTicker(50 * time.Millisecond)
 	defer look.Stop()
-	for late := time.After(patience); ; {
+	for late := time.After(timeout); ; {
 		answer, err := c.etcd.Get(c.t.Context(), c.prefix+"claims/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err != nil {
 			c.t.Fatal(err)
@@ -365,8 +365,8 @@ func (c *town) held(n int64) {
 	}
 }
 
-// rev is when a key was written last.
-func (c *town) rev(path string) int64 {
+// modRevision is when a key was written last.
+func (c *testCluster) modRevision(path string) int64 {
 	c.t.Helper()
 	answer, err := c.etcd.Get(c.t.Context(), c.prefix+path)
 	if err != nil || len(answer.Kvs) != 1 {
@@ -375,10 +375,10 @@ func (c *town) rev(path string) int64 {
 	return answer.Kvs[0].ModRevision
 }
 
-// rewritten waits until a key has been written after a revision.
-func (c *town) rewritten(path string, after int64) {
+// waitForWrite waits until a key has been written after a revision.
+func (c *testCluster) waitForWrite(path string, after int64) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
 	defer cancel()
 	for range c.etcd.Watch(ctx, c.prefix+path, clientv3.WithRev(after+1)) {
 		return

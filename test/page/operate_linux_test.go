@@ -24,8 +24,8 @@ import (
 func TestOperators(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	c := newTown(t)
-	program, at := c.guarded()
+	c := newTestCluster(t)
+	program, at := c.startAuthenticatedNode()
 	shop := newShop(t)
 	c.put(map[string]string{"webhook/shop": fmt.Sprintf(`{"url":%q,"topics":["orders"],"start":"oldest","retry":{"schedule":["1ms"]}}`, shop.URL)})
 	for _, id := range []string{"first", "second"} {
@@ -35,38 +35,38 @@ func TestOperators(t *testing.T) {
 		}
 	}
 
-	b := open(t, "http://"+at+"/#/resource/webhook/shop", 1200, 900, "light")
-	b.says("Dead letters")
-	b.says("first")
-	b.says("second")
-	if buttons := ask[int](b, `document.querySelectorAll('[data-do=settle], [data-do=retry], [data-do=drain]').length`); buttons > 0 {
+	b := openTab(t, "http://"+at+"/#/resource/webhook/shop", 1200, 900, "light")
+	b.waitForText("Dead letters")
+	b.waitForText("first")
+	b.waitForText("second")
+	if buttons := evaluate[int](b, `document.querySelectorAll('[data-do=settle], [data-do=retry], [data-do=drain]').length`); buttons > 0 {
 		t.Errorf("who may only read has %d buttons", buttons)
 	}
-	ask[any](b, `location.hash = '#/node/a'`)
-	b.says("drm drain a")
-	b.picture("read-only")
-	b.usable()
+	evaluate[any](b, `location.hash = '#/node/a'`)
+	b.waitForText("drm drain a")
+	b.saveScreenshot("read-only")
+	b.checkAccessibility()
 	b.signIn()
-	ask[any](b, `document.querySelector('a[href^="?sign-in"]').click()`)
-	b.until(`document.querySelector('[data-do=drain]')`) // and shows what it did before
+	evaluate[any](b, `document.querySelector('a[href^="?sign-in"]').click()`)
+	b.waitFor(`document.querySelector('[data-do=drain]')`) // and shows what it did before
 
-	ask[any](b, `location.hash = '#/resource/webhook/shop'`)
+	evaluate[any](b, `location.hash = '#/resource/webhook/shop'`)
 	settle := func(what, event string) {
 		t.Helper()
 		button := fmt.Sprintf(`document.querySelector('[data-do=settle][data-what=%s][data-choice*=%s]')`, what, event)
-		b.until(button)
-		ask[any](b, button+".click()")
-		b.until(`document.querySelector('dialog').open`)
-		b.usable()
-		b.picture(what)
-		ask[any](b, `document.querySelector('dialog [value=yes]').click()`)
-		b.until("!" + button)
+		b.waitFor(button)
+		evaluate[any](b, button+".click()")
+		b.waitFor(`document.querySelector('dialog').open`)
+		b.checkAccessibility()
+		b.saveScreenshot(what)
+		evaluate[any](b, `document.querySelector('dialog [value=yes]').click()`)
+		b.waitFor("!" + button)
 	}
-	shop.opens.Store(true)
+	shop.accepting.Store(true)
 	settle("replay", "first")
 	settle("drop", "second")
-	b.says("No events need attention.")
-	if got := shop.taken(); got != "first" {
+	b.waitForText("No events need attention.")
+	if got := shop.receivedIDs(); got != "first" {
 		t.Errorf("the receiver has taken %q; want the one that was sent again", got)
 	}
 
@@ -75,22 +75,22 @@ func TestOperators(t *testing.T) {
 		"websocket/bad":  `{"url":"none"}`,
 		"websocket/gone": `{"url":"ws://127.0.0.1:1","reconnect":{"initial":"1m","max":"1m"}}`,
 	})
-	ask[any](b, `location.hash = '#/resource/websocket/bad'`)
-	b.says("drm edit websocket/bad")
-	if ask[bool](b, `!!document.querySelector('[data-do=retry]')`) {
+	evaluate[any](b, `location.hash = '#/resource/websocket/bad'`)
+	b.waitForText("drm edit websocket/bad")
+	if evaluate[bool](b, `!!document.querySelector('[data-do=retry]')`) {
 		t.Error("a spec that is wrong is offered to be tried again")
 	}
-	ask[any](b, `location.hash = '#/resource/websocket/gone'`)
-	b.until(`/ failed attempts? since /.test(document.body.innerText)`) // its holder has said so
-	before := c.rev("resources/websocket/gone")
-	ask[any](b, `document.querySelector('[data-do=retry]').click()`)
-	c.rewritten("resources/websocket/gone", before)
+	evaluate[any](b, `location.hash = '#/resource/websocket/gone'`)
+	b.waitFor(`/ failed attempts? since /.test(document.body.innerText)`) // its holder has said so
+	before := c.modRevision("resources/websocket/gone")
+	evaluate[any](b, `document.querySelector('[data-do=retry]').click()`)
+	c.waitForWrite("resources/websocket/gone", before)
 }
 
 const password = "a-token-to-operate-it"
 
-// guarded starts a node that asks who somebody is, and returns the program that it runs and its address.
-func (c *town) guarded() (program, address string) {
+// startAuthenticatedNode starts a node that asks who somebody is, and returns the program that it runs and its address.
+func (c *testCluster) startAuthenticatedNode() (program, address string) {
 	c.t.Helper()
 	program, err := fleet.Build(c.t.TempDir())
 	if err != nil {
@@ -123,8 +123,8 @@ func (b *tab) signIn() {
 	b.must(chromedp.Call(b.ctx, fetch.Enable, fetch.EnableParams{HandleAuthRequests: &handle}))
 }
 
-// admit has a request go on that the browser holds up while it may need a password.
-func (b *tab) admit(event any) {
+// continueRequest has a request go on that the browser holds up while it may need a password.
+func (b *tab) continueRequest(event any) {
 	switch e := event.(type) {
 	case *fetch.EventRequestPaused:
 		// It may have been given up.
@@ -140,15 +140,15 @@ func (b *tab) admit(event any) {
 // shop is a receiver that refuses everything until it opens.
 type shop struct {
 	*httptest.Server
-	opens atomic.Bool
-	mu    sync.Mutex
-	ids   []string
+	accepting atomic.Bool
+	mu        sync.Mutex
+	ids       []string
 }
 
 func newShop(t *testing.T) *shop {
 	s := &shop{}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !s.opens.Load() {
+		if !s.accepting.Load() {
 			http.Error(w, "closed", http.StatusBadRequest)
 			return
 		}
@@ -160,7 +160,7 @@ func newShop(t *testing.T) *shop {
 	return s
 }
 
-func (s *shop) taken() string {
+func (s *shop) receivedIDs() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return strings.Join(s.ids, " ")

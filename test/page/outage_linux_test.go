@@ -43,13 +43,13 @@ func newOutage(t *testing.T) (*etcdtest.Server, *fleet.Fleet) {
 	return etcd, nodes
 }
 
-// saysNothingIsKnown waits for the headline of an outage, and checks that nothing beside it claims otherwise.
-func (b *tab) saysNothingIsKnown() {
+// waitForOutage waits for the headline of an outage, and checks that nothing beside it claims otherwise.
+func (b *tab) waitForOutage() {
 	b.t.Helper()
-	b.until(`/^No contact with etcd since .*this node has stopped all its resources/.test(document.querySelector('h1').innerText)`)
-	b.says("etcdctl endpoint health")
-	b.until(`document.querySelector('#pause').innerText == 'no etcd' && !/(are|is) (un)?assigned|healthy \d/.test(document.body.innerText)`)
-	b.usable()
+	b.waitFor(`/^No contact with etcd since .*this node has stopped all its resources/.test(document.querySelector('h1').innerText)`)
+	b.waitForText("etcdctl endpoint health")
+	b.waitFor(`document.querySelector('#pause').innerText == 'no etcd' && !/(are|is) (un)?assigned|healthy \d/.test(document.body.innerText)`)
+	b.checkAccessibility()
 }
 
 func TestEtcdStopsWhileThePageIsOpen(t *testing.T) {
@@ -58,22 +58,22 @@ func TestEtcdStopsWhileThePageIsOpen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := open(t, "http://"+a.Address+"/", 1200, 900, "light")
-	b.says("All 2 resources are assigned")
-	b.says("when the history begins")
+	b := openTab(t, "http://"+a.Address+"/", 1200, 900, "light")
+	b.waitForText("All 2 resources are assigned")
+	b.waitForText("when the history begins")
 
 	etcd.Stop()
-	b.saysNothingIsKnown()
-	b.picture("outage")
-	second := open(t, "http://"+a.Address+"/#/list", 1200, 900, "dark")
-	second.saysNothingIsKnown()
-	second.says("websocket/one")
-	second.picture("outage-list")
+	b.waitForOutage()
+	b.saveScreenshot("outage")
+	second := openTab(t, "http://"+a.Address+"/#/list", 1200, 900, "dark")
+	second.waitForOutage()
+	second.waitForText("websocket/one")
+	second.saveScreenshot("outage-list")
 
 	etcd.Start(t)
-	b.says("All 2 resources are assigned")
-	b.until(`/etcd was unreachable for .*2 resources stopped, down for at most \d+ (s|min)/.test(document.body.innerText)`)
-	b.picture("after-outage")
+	b.waitForText("All 2 resources are assigned")
+	b.waitFor(`/etcd was unreachable for .*2 resources stopped, down for at most \d+ (s|min)/.test(document.body.innerText)`)
+	b.saveScreenshot("after-outage")
 }
 
 func TestThePageOfANodeThatStartsWithoutEtcd(t *testing.T) {
@@ -84,15 +84,15 @@ func TestThePageOfANodeThatStartsWithoutEtcd(t *testing.T) {
 		t.Fatal(err)
 	}
 	for began := time.Now(); !isAlive(address); {
-		if time.Since(began) > patience || times.Pause(t.Context(), 50*time.Millisecond) != nil {
+		if time.Since(began) > timeout || times.Pause(t.Context(), 50*time.Millisecond) != nil {
 			t.Fatal("/livez doesn't answer without etcd")
 		}
 	}
-	b := open(t, "http://"+address+"/", 1200, 900, "light")
-	b.saysNothingIsKnown()
-	b.picture("start-without-etcd")
+	b := openTab(t, "http://"+address+"/", 1200, 900, "light")
+	b.waitForOutage()
+	b.saveScreenshot("start-without-etcd")
 	etcd.Start(t)
-	b.says("All 2 resources are assigned")
+	b.waitForText("All 2 resources are assigned")
 }
 
 func isAlive(address string) bool {

@@ -26,8 +26,8 @@ var views = []struct{ name, at, says string }{
 // Everybody can read the page, in the light and in the dark, at a desk and on a phone.
 func TestViews(t *testing.T) {
 	t.Parallel()
-	c := dozen(t)
-	c.held(11)
+	c := newSampleCluster(t)
+	c.waitForClaims(11)
 	screens := []struct {
 		name          string
 		width, height int64
@@ -38,13 +38,13 @@ func TestViews(t *testing.T) {
 	}
 	for _, screen := range screens {
 		t.Run(screen.name, func(t *testing.T) {
-			b := open(t, c.nodes["fra-1"].url, screen.width, screen.height, screen.scheme)
+			b := openTab(t, c.nodes["fra-1"].url, screen.width, screen.height, screen.scheme)
 			for _, v := range views {
-				ask[any](b, fmt.Sprintf("location.hash = %q", v.at))
-				b.says(v.says)
-				b.picture(v.name + "-" + screen.name)
-				b.usable()
-				if over := ask[int](b, "document.documentElement.scrollWidth - innerWidth"); over > 0 {
+				evaluate[any](b, fmt.Sprintf("location.hash = %q", v.at))
+				b.waitForText(v.says)
+				b.saveScreenshot(v.name + "-" + screen.name)
+				b.checkAccessibility()
+				if over := evaluate[int](b, "document.documentElement.scrollWidth - innerWidth"); over > 0 {
 					t.Errorf("%s is %d pixels wider than the screen", v.name, over)
 				}
 			}
@@ -56,66 +56,66 @@ func TestViews(t *testing.T) {
 func TestKeyboard(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	c := dozen(t)
-	c.held(11)
-	b := open(t, c.nodes["fra-1"].url, 1440, 900, "light")
-	b.says("1 of 12 resources is unassigned")
+	c := newSampleCluster(t)
+	c.waitForClaims(11)
+	b := openTab(t, c.nodes["fra-1"].url, 1440, 900, "light")
+	b.waitForText("1 of 12 resources is unassigned")
 	b.press("t")
-	b.says("Events j and k")
+	b.waitForText("Events j and k")
 	b.press("/")
 	b.press("trades-btc", kb.Enter)
-	b.says("holds it, and keeps it")
+	b.waitForText("holds it, and keeps it")
 	b.press("l")
-	b.says("12 resources, problems first")
+	b.waitForText("12 resources, problems first")
 	b.press("j", "j", kb.Enter) // the second
-	b.until(`location.hash === '#/resource/http_poll/shipments'`)
+	b.waitFor(`location.hash === '#/resource/http_poll/shipments'`)
 
 	// Draining production takes the node's name.
 	b.press("/")
 	b.press("par-1", kb.Enter)
-	b.says(", free capacity ")
-	b.until(`document.activeElement.id === 'view'`)
+	b.waitForText(", free capacity ")
+	b.waitFor(`document.activeElement.id === 'view'`)
 	b.press(kb.Tab, kb.Tab)
-	b.until(`document.activeElement.textContent === 'Drain…'`)
+	b.waitFor(`document.activeElement.textContent === 'Drain…'`)
 	b.press(kb.Enter)
-	b.says("This is production. Type par-1 to confirm")
-	b.picture("drain")
-	b.usable()
+	b.waitForText("This is production. Type par-1 to confirm")
+	b.saveScreenshot("drain")
+	b.checkAccessibility()
 	b.press("new disk", kb.Enter)
-	b.until(`document.querySelector('dialog').open && document.activeElement.name === 'typed'`)
+	b.waitFor(`document.querySelector('dialog').open && document.activeElement.name === 'typed'`)
 	b.press("par-2", kb.Enter)
-	b.until(`document.querySelector('dialog').open && !document.activeElement.validity.valid`)
+	b.waitFor(`document.querySelector('dialog').open && !document.activeElement.validity.valid`)
 	b.press(kb.Backspace, "1", kb.Enter)
-	b.says("Drained. Safe to shut down.")
-	b.says("draining: new disk")
-	b.picture("drained")
-	b.usable()
+	b.waitForText("Drained. Safe to shut down.")
+	b.waitForText("draining: new disk")
+	b.saveScreenshot("drained")
+	b.checkAccessibility()
 }
 
 // What users wrote is text, wherever it stands.
 func TestMarkupStaysText(t *testing.T) {
 	t.Parallel()
 	const evil = `<img src=x onerror=document.title=\"taken\"><script>document.title=\"taken\"</script>{{.}}`
-	c := newTown(t)
+	c := newTestCluster(t)
 	n := c.start(drm.Options{ID: "a", Zone: strings.ReplaceAll(evil, `\"`, `'`), Environment: "<b>staging</b>=purple", Labels: map[string]string{"l": "<i>x</i>"}})
 	c.put(map[string]string{
 		"webhook/ill":       `{"fails":"` + strings.ReplaceAll(evil, `\"`, "'") + `","<u>":"` + evil + `"}`,
 		"websocket/nowhere": `{"requires":{"zone":"` + evil + `"}}`,
 		"websocket/bad":     evil,
 	})
-	c.held(1)
-	b := open(t, n.url, 1440, 900, "light")
-	b.says("2 of 3 resources are unassigned, 1 is troubled")
+	c.waitForClaims(1)
+	b := openTab(t, n.url, 1440, 900, "light")
+	b.waitForText("2 of 3 resources are unassigned, 1 is troubled")
 	for _, at := range []string{"#/board", "#/timeline", "#/list", "#/list?<img src=x onerror=alert(1)>", "#/resource/webhook/ill", "#/resource/websocket/nowhere", "#/resource/<script>/<b>", "#/node/a", "#/node/<b>", "#/timeline/<b>"} {
-		ask[any](b, fmt.Sprintf("location.hash = %q", at))
-		b.until(fmt.Sprintf("document.querySelector('main').dataset.view === %q", strings.FieldsFunc(at, func(r rune) bool { return r == '#' || r == '/' || r == '?' })[0]))
-		if made := ask[int](b, `document.querySelectorAll('main img, main script, main i:not([class]), main u, header img, header i').length`); made > 0 {
+		evaluate[any](b, fmt.Sprintf("location.hash = %q", at))
+		b.waitFor(fmt.Sprintf("document.querySelector('main').dataset.view === %q", strings.FieldsFunc(at, func(r rune) bool { return r == '#' || r == '/' || r == '?' })[0]))
+		if made := evaluate[int](b, `document.querySelectorAll('main img, main script, main i:not([class]), main u, header img, header i').length`); made > 0 {
 			t.Errorf("at %s, %d elements were made of text", at, made)
 		}
 	}
-	ask[any](b, `location.hash = '#/resource/webhook/ill'`)
-	b.says("onerror=document.title='taken'>")
-	if title := ask[string](b, "document.title"); title != "(2) ill · <b>staging</b> · drm" {
+	evaluate[any](b, `location.hash = '#/resource/webhook/ill'`)
+	b.waitForText("onerror=document.title='taken'>")
+	if title := evaluate[string](b, "document.title"); title != "(2) ill · <b>staging</b> · drm" {
 		t.Errorf("the title is %q", title)
 	}
 }
@@ -124,7 +124,7 @@ func TestMarkupStaysText(t *testing.T) {
 func TestTenThousand(t *testing.T) {
 	long.Only(t)
 	// Not beside the others: on a busy machine their common etcd would not answer them in time.
-	c, specs := newTown(t), map[string]string{}
+	c, specs := newTestCluster(t), map[string]string{}
 	for i := range 12 {
 		c.start(drm.Options{ID: fmt.Sprintf("%s-%d", []string{"fra", "ams", "par"}[i%3], i/3+1), Zone: []string{"fra", "ams", "par"}[i%3], Environment: "production=red"})
 	}
@@ -132,11 +132,11 @@ func TestTenThousand(t *testing.T) {
 		specs[fmt.Sprintf("%s/feed-%05d", kinds[i%len(kinds)], i)] = `{}`
 	}
 	c.put(specs)
-	c.held(10_000)
-	b := open(t, c.nodes["fra-1"].url, 1440, 1100, "light")
-	b.says("All 10,000 resources are assigned.")
-	b.picture("many")
-	took := ask[float64](b, `(async () => {
+	c.waitForClaims(10_000)
+	b := openTab(t, c.nodes["fra-1"].url, 1440, 1100, "light")
+	b.waitForText("All 10,000 resources are assigned.")
+	b.saveScreenshot("many")
+	took := evaluate[float64](b, `(async () => {
 		const all = [];
 		for (let i = 0; i < 9; i++) {
 			const began = performance.now();
@@ -150,41 +150,41 @@ func TestTenThousand(t *testing.T) {
 	t.Logf("10,000 resources are drawn in %.0f ms", took)
 
 	// A cell says what it is, and leads there.
-	at := ask[[]float64](b, `(() => { const r = document.querySelector('.field canvas').getBoundingClientRect(); return [r.x + 30, r.y + 30]; })()`)
+	at := evaluate[[]float64](b, `(() => { const r = document.querySelector('.field canvas').getBoundingClientRect(); return [r.x + 30, r.y + 30]; })()`)
 	for tip := false; !tip; { // what moves meanwhile takes a tip away
 		b.do(chromedp.MouseEvent(input.DispatchMouseEventTypeMouseMoved, at[0], at[1]))
-		tip = ask[bool](b, `!document.querySelector('#tip').hidden && document.querySelector('#tip').textContent.includes('/feed-')`)
+		tip = evaluate[bool](b, `!document.querySelector('#tip').hidden && document.querySelector('#tip').textContent.includes('/feed-')`)
 	}
 	b.do(chromedp.MouseClickXY(at[0], at[1]))
-	b.until(`location.hash.startsWith('#/resource/') && location.hash.includes('feed-')`)
-	b.says("holds it, and keeps it")
+	b.waitFor(`location.hash.startsWith('#/resource/') && location.hash.includes('feed-')`)
+	b.waitForText("holds it, and keeps it")
 }
 
 // When the node that serves the page is gone, the page says so, and goes on at another.
 func TestServingNodeGone(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	c := dozen(t)
-	c.held(11)
-	b := open(t, c.nodes["ams-1"].url+"#/timeline", 1440, 900, "light")
-	b.says("served by ams-1")
+	c := newSampleCluster(t)
+	c.waitForClaims(11)
+	b := openTab(t, c.nodes["ams-1"].url+"#/timeline", 1440, 900, "light")
+	b.waitForText("served by ams-1")
 	if err := c.nodes["ams-1"].server.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b.says("No updates for")
-	b.says("ams-1 stopped responding. Switched to ")
-	b.until(`location.hash === '#/timeline' && document.documentElement.dataset.node !== 'ams-1' && document.querySelector('#pause').textContent === 'live'`)
-	b.picture("moved")
+	b.waitForText("No updates for")
+	b.waitForText("ams-1 stopped responding. Switched to ")
+	b.waitFor(`location.hash === '#/timeline' && document.documentElement.dataset.node !== 'ams-1' && document.querySelector('#pause').textContent === 'live'`)
+	b.saveScreenshot("moved")
 }
 
 // The view of a resource that the board doesn't list caches its response like any other.
 func TestMissingResourceIsNotRequestedInALoop(t *testing.T) {
 	t.Parallel()
-	b := open(t, newTown(t).start(drm.Options{ID: "a"}).url+"#/resource/websocket/missing", 1200, 900, "light")
-	b.says("Resource websocket/missing not found.")
+	b := openTab(t, newTestCluster(t).start(drm.Options{ID: "a"}).url+"#/resource/websocket/missing", 1200, 900, "light")
+	b.waitForText("Resource websocket/missing not found.")
 	const requests = `performance.getEntriesByType('resource').filter(r => r.name.endsWith('/websocket/missing'))`
-	b.until(requests + `.length >= 2`)
-	if interval := ask[float64](b, requests+`[1].startTime - `+requests+`[0].startTime`); interval < 4000 {
+	b.waitFor(requests + `.length >= 2`)
+	if interval := evaluate[float64](b, requests+`[1].startTime - `+requests+`[0].startTime`); interval < 4000 {
 		t.Errorf("the request was repeated after %.0f ms; want 5 s", interval)
 	}
 }

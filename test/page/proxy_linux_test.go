@@ -29,8 +29,8 @@ func startProxy(t *testing.T, nodeURL string) string {
 // Signing in, live messages and restarts work under a reverse proxy's sub-path.
 func TestFeedBehindAProxy(t *testing.T) {
 	long.Only(t)
-	c := newTown(t)
-	_, at := c.guarded()
+	c := newTestCluster(t)
+	_, at := c.startAuthenticatedNode()
 	feed, err := recorder.Start("127.0.0.1")
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func TestFeedBehindAProxy(t *testing.T) {
 	t.Cleanup(feed.Close)
 	awaitConnections := func(n int) {
 		t.Helper()
-		for tick, late := time.Tick(50*time.Millisecond), time.Now().Add(patience); time.Now().Before(late); <-tick {
+		for tick, late := time.Tick(50*time.Millisecond), time.Now().Add(timeout); time.Now().Before(late); <-tick {
 			if all := feed.Record().Of("trades"); len(all) == n && all[n-1].Received > 0 {
 				return
 			}
@@ -47,45 +47,45 @@ func TestFeedBehindAProxy(t *testing.T) {
 	}
 	c.put(map[string]string{"websocket/trades": fmt.Sprintf(`{"url":%q,"subscribe":["hello"]}`, feed.URL("trades"))})
 	awaitConnections(1)
-	b := open(t, startProxy(t, "http://"+at+"/")+"#/resource/websocket/trades", 1200, 900, "light")
+	b := openTab(t, startProxy(t, "http://"+at+"/")+"#/resource/websocket/trades", 1200, 900, "light")
 	click := func(selector string) {
 		t.Helper()
-		b.until(fmt.Sprintf(`document.querySelector(%q)`, selector))
-		ask[any](b, fmt.Sprintf(`document.querySelector(%q).click()`, selector))
+		b.waitFor(fmt.Sprintf(`document.querySelector(%q)`, selector))
+		evaluate[any](b, fmt.Sprintf(`document.querySelector(%q).click()`, selector))
 	}
-	b.says("No message since this run started.")
-	b.says("drm tail websocket/trades")
+	b.waitForText("No message since this run started.")
+	b.waitForText("drm tail websocket/trades")
 	b.signIn()
 	click(`a[href^="?sign-in"]`)
 	click(`[data-do=tail]`)
-	b.says("attached to node a")
+	b.waitForText("attached to node a")
 	feed.Send("<b>first</b>\u202e")
-	b.says(`<b>first</b>\u202e`)
-	b.says("Last message ")
+	b.waitForText(`<b>first</b>\u202e`)
+	b.waitForText("Last message ")
 	click(`[data-do=restart]`)
 	click(`dialog[open] [value=yes]`)
 	awaitConnections(2)
 	feed.Send("after the restart")
-	b.says("after the restart")
-	b.picture("messages")
-	b.usable()
+	b.waitForText("after the restart")
+	b.saveScreenshot("messages")
+	b.checkAccessibility()
 }
 
 // When its node is gone, a page behind a proxy doesn't look for another node, although it could reach one.
 func TestBrowserStaysAtTheProxy(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	c := newTown(t)
+	c := newTestCluster(t)
 	c.start(drm.Options{ID: "other"})
 	first := c.start(drm.Options{ID: "first"})
 	address := startProxy(t, first.url)
-	b := open(t, address, 1200, 900, "light")
-	b.until(`document.querySelectorAll('article.node').length === 2`)
+	b := openTab(t, address, 1200, 900, "light")
+	b.waitFor(`document.querySelectorAll('article.node').length === 2`)
 	if err := first.server.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b.until(fmt.Sprintf(`location.href !== %q || document.body.textContent.match(/No updates for (\d+) s/)?.[1] > 12`, address))
-	if now := ask[string](b, `location.href`); now != address {
+	b.waitFor(fmt.Sprintf(`location.href !== %q || document.body.textContent.match(/No updates for (\d+) s/)?.[1] > 12`, address))
+	if now := evaluate[string](b, `location.href`); now != address {
 		t.Errorf("the browser has left the proxy for %s", now)
 	}
 }
