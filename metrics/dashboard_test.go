@@ -19,7 +19,7 @@ import (
 
 const dashboard = "../deploy/grafana/drm.json"
 
-// object is what Grafana's JSON is made of.
+// object is a JSON object in Grafana's dashboard format.
 type object = map[string]any
 
 // overview lists the panels at the top of the dashboard.
@@ -149,7 +149,7 @@ func TestDashboard(t *testing.T) {
 	}
 }
 
-// metricNames returns those of drm's own metrics in order.
+// metricNames returns the sorted names of drm's own metrics.
 func metricNames(all map[string]*dto.MetricFamily) []string {
 	var names []string
 	for name := range all {
@@ -161,10 +161,10 @@ func metricNames(all map[string]*dto.MetricFamily) []string {
 	return names
 }
 
-// perNodeGauge are the endings of gauges that say something of each node which has no sum.
+// perNodeGauge matches the gauges that can't be summed across nodes.
 var perNodeGauge = regexp.MustCompile(`_(seconds|ratio|bytes|revision|planned)$`)
 
-// unitOf returns in which of Grafana's units something is told.
+// unitOf returns the Grafana unit for an expression.
 func unitOf(expr string) string {
 	if strings.Contains(expr, "_seconds") {
 		return "s"
@@ -172,7 +172,7 @@ func unitOf(expr string) string {
 	return "short"
 }
 
-// buildQuery returns how a metric is drawn, and in which of Grafana's units.
+// buildQuery returns the query and the Grafana unit for a metric's panel.
 func buildQuery(name string, f *dto.MetricFamily) (expr, unit string) {
 	var by []string
 	for _, l := range f.Metric[0].Label {
@@ -192,11 +192,11 @@ func buildQuery(name string, f *dto.MetricFamily) (expr, unit string) {
 	return fmt.Sprintf("sum by (%s) (%s)", strings.Join(by, ", "), name), unitOf(name)
 }
 
-// panels are laid out three in a row.
+// panels lays out panels in rows of three.
 type panels struct {
 	all     []object
 	queries []string
-	top     int // where the first of them is
+	top     int // the y position of the first row
 }
 
 const panelHeight = 7
@@ -220,7 +220,7 @@ func (p *panels) add(title, help, unit string, queries ...string) {
 	})
 }
 
-// buildDashboard is a whole dashboard, for any source of data and any job.
+// buildDashboard returns a dashboard with variables for the data source and the job.
 func buildDashboard(panels []object) object {
 	source := object{"type": "prometheus", "uid": "${datasource}"}
 	return object{
@@ -236,7 +236,7 @@ func buildDashboard(panels []object) object {
 	}
 }
 
-// checkQueries has promtool, where it is installed, read what the dashboard asks.
+// checkQueries validates queries with promtool, if it is installed.
 func checkQueries(t *testing.T, queries []string) {
 	t.Helper()
 	promtool, err := exec.LookPath("promtool")

@@ -25,7 +25,7 @@ const (
 	ruleTests = "../deploy/prometheus/rules_test.yml"
 )
 
-// What a metric is can be told by its name.
+// A metric's suffix determines its type.
 func TestTypesFollowFromNames(t *testing.T) {
 	all := scrapeFamilies(t, newTestMetrics(cluster.Stats{}))
 	for _, name := range metricNames(all) {
@@ -41,7 +41,7 @@ func TestTypesFollowFromNames(t *testing.T) {
 	}
 }
 
-// Rules, their tests and the page must not speak of metrics that don't exist: such an alert never fires.
+// The manual, the rules and the dashboard name only existing metrics. An alert on a missing metric would never fire.
 func TestNamesExist(t *testing.T) {
 	m := newTestMetrics(cluster.Stats{})
 	observe := metrics.CollectResources(m.Registry(), []string{"*/*"}, &rates.Rates{MessageKinds: []string{"websocket"}})
@@ -69,8 +69,8 @@ func TestNamesExist(t *testing.T) {
 	}
 }
 
-// The rules are valid and fire when they should, as promtool judges. Where promtool isn't installed only TestNamesExist
-// looks at them; CI installs it.
+// promtool validates the rules and runs their tests. CI installs promtool; without it, only TestNamesExist checks the
+// rules.
 func TestRules(t *testing.T) {
 	if _, err := exec.LookPath("promtool"); err != nil {
 		t.Skip("promtool is not installed: rules.yml is neither checked nor tested here")

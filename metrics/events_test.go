@@ -24,7 +24,7 @@ var (
 	errTest    = errors.New("refused")
 )
 
-// exerciseAll makes each metric move.
+// exerciseAll updates the metrics with known and unknown label values.
 func exerciseAll(m *Metrics) {
 	for _, t := range metrics.EventTypes {
 		m.Observe(cluster.Event{Type: t, Key: key, Reason: "lost", Count: 2, Drift: 1, Gap: 30 * time.Millisecond, Err: errTest})
@@ -112,10 +112,10 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// A word added to package cluster must be known here too: an event that isn't would have no series before it first
-// happens, a reason would be hidden.
+// Every event type and reason of package cluster must be listed in internal/metrics. An unlisted event would have no
+// series until it first occurs, and an unlisted reason would be counted as "other".
 func TestEveryWordIsKnown(t *testing.T) {
-	declared := map[string][]string{} // by first letters of the constant's name, or by its type
+	declared := map[string][]string{} // by the constant's name prefix or type
 	file, err := parser.ParseFile(token.NewFileSet(), "../cluster/inspect.go", nil, 0)
 	if err != nil {
 		t.Fatal(err)

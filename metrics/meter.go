@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// resourceMetrics are the metrics of what resources and sinks do.
+// resourceMetrics are the metrics of resources and sinks.
 type resourceMetrics struct {
 	connections   func(kind, state string) prometheus.Gauge
 	connects      func(kind, result string) prometheus.Counter
@@ -27,6 +27,7 @@ type resourceMetrics struct {
 	deliveries    deliveryMetrics
 }
 
+// newResourceMetrics registers the metrics of resources and sinks, with series for each of kinds.
 func newResourceMetrics(with promauto.Factory, kinds []string) resourceMetrics {
 	return resourceMetrics{
 		connections: cacheByKind(with.NewGaugeVec(prometheus.GaugeOpts{
@@ -66,8 +67,8 @@ func newResourceMetrics(with promauto.Factory, kinds []string) resourceMetrics {
 	}
 }
 
-// cacheByKind makes a metric for each kind and each value of a second label, so that all stand at 0, and returns what finds
-// one. That is quicker than to ask Prometheus, which matters when thousands connect at once.
+// cacheByKind creates the series for each pair of kind and value, so that all start at 0, and returns a lookup
+// function. The lookup is faster than WithLabelValues, which matters when thousands of resources connect concurrently.
 func cacheByKind[M any](metric func(labels ...string) M, kinds, values []string) func(kind, value string) M {
 	made := map[[2]string]M{}
 	for _, kind := range kinds {
@@ -83,10 +84,10 @@ func cacheByKind[M any](metric func(labels ...string) M, kinds, values []string)
 	}
 }
 
-// Meter returns what resources and sinks are to be given, so that what they do is counted here.
+// Meter returns the callbacks through which resources and sinks update these metrics.
 func (m *Metrics) Meter() resources.Meter {
 	w := m.resources
-	received := map[string]prometheus.Counter{} // a look-up by labels would take a tenth of the time for each message
+	received := map[string]prometheus.Counter{} // cached: a lookup by label would be a tenth of each message's cost
 	for _, kind := range m.kinds {
 		received[kind] = w.received.WithLabelValues(kind)
 	}
@@ -132,7 +133,7 @@ func (m *Metrics) Meter() resources.Meter {
 	return meter
 }
 
-// deliveryMetrics are the metrics of what becomes of events.
+// deliveryMetrics are the metrics of webhook deliveries and of the event log.
 type deliveryMetrics struct {
 	outcomes *prometheus.CounterVec
 	attempts *prometheus.CounterVec
@@ -145,6 +146,7 @@ type deliveryMetrics struct {
 	trimmed  *prometheus.CounterVec
 }
 
+// newDeliveryMetrics registers the metrics of webhook deliveries and of the event log.
 func newDeliveryMetrics(with promauto.Factory) deliveryMetrics {
 	d := deliveryMetrics{
 		outcomes: newCounters(with, "drm_deliveries_total",
@@ -173,7 +175,7 @@ func newDeliveryMetrics(with promauto.Factory) deliveryMetrics {
 	return d
 }
 
-// bindMeter has a Meter count here.
+// bindMeter sets the delivery callbacks of m to update these metrics.
 func (d *deliveryMetrics) bindMeter(m *resources.Meter) {
 	m.Attempts = func(result string, took time.Duration) {
 		d.attempts.WithLabelValues(knownLabel(result, resources.AttemptResults())).Inc()
@@ -192,8 +194,8 @@ func (d *deliveryMetrics) bindMeter(m *resources.Meter) {
 	}
 }
 
-// CollectBacklog registers how many events the webhooks held here have not come to, which is read at each scrape. Call
-// it once; unread may be called concurrently.
+// CollectBacklog registers drm_event_backlog. unread returns the number of events that this node's webhooks have not
+// read yet; it is called at each scrape, possibly concurrently. Call CollectBacklog once.
 func (m *Metrics) CollectBacklog(unread func() int) {
 	promauto.With(m.Registry()).NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "drm_event_backlog", Help: "Events that webhooks have not read yet, summed over the webhooks on this node.",

@@ -53,7 +53,7 @@ func TestMeter(t *testing.T) {
 	began := time.Unix(1_700_000_000, 0)
 	meter.Miss("websocket", resources.Gap{From: began, To: began.Add(90 * time.Second)})
 	meter.Miss("websocket", resources.Gap{To: began})
-	meter.Miss("websocket", resources.Gap{From: began, To: began.Add(-time.Second)}) // two clocks
+	meter.Miss("websocket", resources.Gap{From: began, To: began.Add(-time.Second)}) // clock skew
 	meter.Send(resources.SinkStdout, time.Second, true)
 	meter.Send(resources.SinkHTTP, 2*time.Second, false)
 	meter.Block(resources.BlockMetadata)
@@ -119,7 +119,7 @@ func TestBacklog(t *testing.T) {
 	expectSeries(t, m, map[string]float64{"drm_event_backlog": 3})
 }
 
-// What is counted is what is written, at whatever depth the logger was derived.
+// Exactly the lines that are written are counted, including those of derived loggers.
 func TestCountLogs(t *testing.T) {
 	m := newTestMetrics(cluster.Stats{})
 	var out strings.Builder

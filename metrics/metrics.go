@@ -1,5 +1,5 @@
-// Package metrics tells Prometheus how a node fares that runs the built-in kinds: what every node counts, which package
-// drm does by itself, and what resources and sinks do (Meter).
+// Package metrics exports the Prometheus metrics of the built-in kinds and sinks (see Metrics.Meter), in addition to
+// the metrics that package drm exports for every node.
 package metrics
 
 import (
@@ -12,15 +12,15 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Options says whose metrics they are.
+// Options configures New.
 type Options struct {
-	Node     string // required: the node's id
-	Version  string // of the program, such as v1.2.3; empty: unknown
-	Revision string // of its source; empty: unknown
-	// Kinds are the kinds that the program knows. A resource of any other is counted as kind "other": kinds are
-	// written by users, and a label must be bounded.
+	Node     string // the node's ID; required
+	Version  string // the program's version, such as v1.2.3; optional
+	Revision string // the program's source revision; optional
+	// Kinds are the kinds that the program handles. Other kinds are counted as "other", because users choose kind names
+	// and label values must be bounded.
 	Kinds []string
-	// Log is told of what can't be gathered; nil: nobody is.
+	// Log receives errors from gathering metrics. It may be nil.
 	Log *slog.Logger
 }
 
@@ -31,22 +31,22 @@ type Metrics struct {
 	resources resourceMetrics
 }
 
-// New returns metrics in which everything that is known in advance stands at 0.
+// New returns metrics in which all known series are 0.
 //
 // Deprecated: A node makes its own metrics; use drm.Node.Handler or drm.Options.Registerer.
 func New(o Options) *Metrics {
 	return Add(metrics.New(metrics.Options{Node: o.Node, Version: o.Version, Revision: o.Revision, Log: o.Log}), o.Kinds)
 }
 
-// Add has what resources and sinks do counted beside what the node tells of itself. Package kinds calls it; other
-// modules can't, because its parameter has an internal type.
+// Add registers the metrics of resources and sinks with a node's metrics. Package kinds calls it; other modules can't,
+// because its parameter has an internal type.
 func Add(node *metrics.Metrics, kinds []string) *Metrics {
 	node.Know(kinds, resources.States())
 	kinds = slices.Sorted(slices.Values(kinds))
 	return &Metrics{Metrics: node, kinds: kinds, resources: newResourceMetrics(promauto.With(node.Registry()), kinds)}
 }
 
-// As the files of this package call them.
+// Aliases for the helpers of internal/metrics.
 var (
 	knownLabel    = metrics.Known
 	newCounter    = metrics.Counter

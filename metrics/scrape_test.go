@@ -24,7 +24,7 @@ import (
 	"github.com/drm-cluster/drm/internal/server"
 )
 
-// newTestMetrics returns metrics of a node to which nothing has happened yet.
+// newTestMetrics returns the metrics of a new node whose gauges read stats.
 func newTestMetrics(stats cluster.Stats) *Metrics {
 	m := New(Options{Node: "a", Version: "v1.2.3", Revision: "abc", Kinds: []string{"websocket", "redis"}})
 	m.Collect(func() cluster.Stats { return stats })
@@ -32,7 +32,7 @@ func newTestMetrics(stats cluster.Stats) *Metrics {
 	return m
 }
 
-// scrape asks for the metrics over HTTP, as Prometheus does.
+// scrape fetches the metrics over HTTP, as Prometheus does.
 func scrape(t *testing.T, m *Metrics) []byte {
 	t.Helper()
 	server := httptest.NewServer(m.Handler())
@@ -49,7 +49,7 @@ func scrape(t *testing.T, m *Metrics) []byte {
 	return body
 }
 
-// Who asks for OpenMetrics, as Prometheus does before all else, gets it, which its last line proves.
+// A scraper that prefers OpenMetrics, as Prometheus does, gets that format, which ends with # EOF.
 func TestOpenMetrics(t *testing.T) {
 	request := httptest.NewRequest(http.MethodGet, "/metrics", nil)
 	request.Header.Set("Accept", "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5")
@@ -60,7 +60,7 @@ func TestOpenMetrics(t *testing.T) {
 	}
 }
 
-// scrapeFamilies reads a scrape.
+// scrapeFamilies scrapes and parses the metrics.
 func scrapeFamilies(t *testing.T, m *Metrics) map[string]*dto.MetricFamily {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.UTF8Validation)
@@ -71,7 +71,7 @@ func scrapeFamilies(t *testing.T, m *Metrics) map[string]*dto.MetricFamily {
 	return all
 }
 
-// scrapeSeries flattens a scrape to name{label="value",…} → value; of a histogram, to its count under name_count.
+// scrapeSeries returns a scrape as a map from name{label="value",…} to value. A histogram yields its _count and _sum.
 func scrapeSeries(t *testing.T, m *Metrics) map[string]float64 {
 	t.Helper()
 	flat := map[string]float64{}
@@ -103,7 +103,7 @@ func formatLabels(metric *dto.Metric) string {
 	return "{" + strings.Join(pairs, ",") + "}"
 }
 
-// expectSeries compares the series named with what is scraped.
+// expectSeries checks that a scrape has the expected values.
 func expectSeries(t *testing.T, m *Metrics, expected map[string]float64) {
 	t.Helper()
 	got := scrapeSeries(t, m)
@@ -114,8 +114,7 @@ func expectSeries(t *testing.T, m *Metrics, expected map[string]float64) {
 	}
 }
 
-// What Prometheus' own linter has to say of a real scrape must be nothing, for a fresh node and for one to which
-// everything has happened.
+// Prometheus' linter accepts a scrape of a new node and of a busy one.
 func TestScrapeIsClean(t *testing.T) {
 	busy := newTestMetrics(busyStats())
 	exerciseAll(busy)
@@ -140,8 +139,7 @@ func TestScrapeIsClean(t *testing.T) {
 	}
 }
 
-// Every metric that can appear is there before anything has happened, so that an alert on its increase works the first
-// time.
+// Every metric exists from the start, so that an alert on its increase fires the first time.
 func TestEverythingStartsAtZero(t *testing.T) {
 	m := newTestMetrics(cluster.Stats{})
 	present := scrapeFamilies(t, m)
@@ -158,7 +156,7 @@ func TestEverythingStartsAtZero(t *testing.T) {
 	}
 }
 
-// listDescribed returns the names and help of all metrics of drm's own that the registry knows.
+// listDescribed returns the descriptions of drm's registered metrics, by name.
 func listDescribed(m *Metrics) map[string]string {
 	descs := make(chan *prometheus.Desc)
 	go func() {

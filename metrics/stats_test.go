@@ -67,7 +67,7 @@ func TestGauges(t *testing.T) {
 	}
 }
 
-// A state that nothing is in any more must be seen to fall to 0.
+// A state without resources is exported as 0.
 func TestStateFallsToZero(t *testing.T) {
 	var now atomic.Pointer[cluster.Stats]
 	now.Store(&cluster.Stats{Held: map[string]map[string]int{"websocket": {"dreaming": 3}}})
@@ -78,7 +78,7 @@ func TestStateFallsToZero(t *testing.T) {
 	expectSeries(t, m, map[string]float64{`drm_resources{kind="websocket",state="dreaming"}`: 0})
 }
 
-// Between two publications of the loop trust goes on running out, never below 0, and a node without a term has none.
+// The trust gauge counts down between updates of the stats, stops at 0, and is 0 without a term.
 func TestTrustRunsOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stats := cluster.Stats{At: time.Now(), Term: 1, Trust: 3 * time.Second}
@@ -96,7 +96,7 @@ func TestTrustRunsOut(t *testing.T) {
 	})
 }
 
-// gatherGauge reads one gauge from the registry itself: no socket can be used in a bubble.
+// gatherGauge reads one gauge directly from the registry, because a synctest bubble can't use sockets.
 func gatherGauge(t *testing.T, m *Metrics, name string) float64 {
 	t.Helper()
 	c := m.Registry()

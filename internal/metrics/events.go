@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// The values that labels of events take; all are words of package cluster.
+// Label values of the event metrics. Package cluster defines them.
 var (
 	// EventTypes are the events that are counted.
 	EventTypes = []cluster.EventType{
@@ -21,7 +21,7 @@ var (
 		cluster.Malformed, cluster.Balanced, cluster.Stuck,
 		cluster.ViewStale, cluster.ViewFresh, cluster.Tried, cluster.Ailed,
 	}
-	// ChangeReasons are how claims come.
+	// ChangeReasons are the ways in which a node acquires a claim.
 	ChangeReasons = []string{
 		cluster.ChangeNew, cluster.ChangeTakeover, cluster.ChangeHandOff, cluster.ChangeRenewed, cluster.ChangeAdopted,
 	}
@@ -29,10 +29,10 @@ var (
 	stopReasons    = []string{"moving", "changed", "restarted", "unwanted", "lost", "fenced", "failed", "done", "leaving"}
 )
 
-// eventMetrics are the metrics that cluster events move.
+// eventMetrics are the metrics that cluster events update.
 type eventMetrics struct {
 	types        *prometheus.CounterVec
-	byType       map[cluster.EventType]prometheus.Counter // found once: each resource that comes makes several events
+	byType       map[cluster.EventType]prometheus.Counter // cached, because each new resource causes several events
 	changes      *prometheus.CounterVec
 	gaps         *prometheus.HistogramVec
 	unknownGaps  prometheus.Counter
@@ -49,6 +49,7 @@ type eventMetrics struct {
 	drift        prometheus.Counter
 }
 
+// newEventMetrics registers the metrics of cluster events.
 func newEventMetrics(with promauto.Factory) eventMetrics {
 	types := Counters(with, "drm_node_events_total",
 		"Cluster events that this node reported. Each is also logged.", "type", nil)
@@ -93,7 +94,7 @@ func newEventMetrics(with promauto.Factory) eventMetrics {
 	}
 }
 
-// Observe counts what happened. Give it to cluster.Config.Observe.
+// Observe records a cluster event. Use it as cluster.Config.Observe.
 func (m *Metrics) Observe(e cluster.Event) {
 	count, known := m.events.byType[e.Type]
 	if !known {

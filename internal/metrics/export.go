@@ -31,7 +31,7 @@ func (m *Metrics) Export(to prometheus.Registerer) (stop func(), err error) {
 }
 
 // exporter collects a node's metrics. It describes none, because a node adds metrics when it starts to run. A registry
-// can neither detect a duplicate of such a collector nor unregister it, so it is switched off instead.
+// can neither detect a duplicate of such a collector nor unregister it, so the exporter is disabled instead.
 type exporter struct {
 	from atomic.Pointer[prometheus.Registry]
 }

@@ -1,14 +1,13 @@
-// Package metrics tells Prometheus how a node fares, whatever kinds it runs.
+// Package metrics exports the Prometheus metrics that every node has, whatever kinds it runs. The public package
+// metrics adds those of the built-in kinds and sinks.
 //
-// Counters and histograms are fed as things happen: by the events of package cluster (Observe), by the store
-// (Request, WatchRestart), by what holders keep (Wrote) and by the log (CountLogs). Package metrics outside of internal
-// adds what the built-in kinds and sinks do. Gauges are read when Prometheus asks (Collect). Nothing is kept per
-// resource, and every label but crashed_node takes its values from a set that is known in advance; what falls outside
-// is counted as "other". Series whose labels are known exist from the start with the value 0, so that a first increase is seen as
-// one.
+// Counters and histograms are updated by cluster events (Observe), etcd requests (Request, WatchRestart), state writes
+// (Wrote) and log lines (CountLogs). Gauges are read at scrape time (Collect). Except in CollectResources, no series is
+// per resource, and every label but crashed_node has a fixed set of values; any other value is counted as "other".
+// Series with known labels start at 0, so that Prometheus sees their first increase.
 //
-// Names that begin with drm_cluster_ are the whole cluster as this node sees it: the same on every node, to be
-// taken with max, never summed. All others are about this node alone. docs/metrics.md lists every one.
+// Metrics named drm_cluster_* describe the whole cluster and are the same on every node: aggregate them with max, not
+// sum. All others describe only this node.
 package metrics
 
 import (
@@ -25,30 +24,30 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// Options says whose metrics they are.
+// Options configures New.
 type Options struct {
-	Node     string // the node's id; empty: Name says it
-	Version  string // of the program, such as v1.2.3; empty: unknown
-	Revision string // of its source; empty: unknown
-	// Kinds are the kinds that the program knows. A resource of any other is counted as kind "other": kinds are
-	// written by users, and a label must be bounded.
+	Node     string // the node's ID; if empty, call Name later
+	Version  string // the program's version, such as v1.2.3; optional
+	Revision string // the program's source revision; optional
+	// Kinds are the kinds that the program handles. Other kinds are counted as "other", because users choose kind names
+	// and label values must be bounded.
 	Kinds []string
-	// Log is told of what can't be gathered; nil: nobody is.
+	// Log receives errors from gathering metrics. It may be nil.
 	Log *slog.Logger
-	// DroppedLogs returns how many log lines were dropped; nil: none ever are.
+	// DroppedLogs returns the number of dropped log lines. It may be nil.
 	DroppedLogs func() int64
 	// CertificateExpiry returns when the etcd client certificate expires, or the zero time. RecentCrashes returns the
 	// number of recent crashes by node. Each may be nil, and is called at every scrape after Collect.
 	CertificateExpiry func() time.Time
 	RecentCrashes     func() map[string]int
-	// States are the words that the kinds have for how a resource fares, beside those of package cluster.
+	// States are the resource states that the kinds report, in addition to those of package cluster.
 	States []string
 }
 
 // Metrics is one node's metrics in a registry of its own. All methods may be called concurrently; none blocks.
 type Metrics struct {
 	registry *prometheus.Registry
-	process  *prometheus.Registry // Go's own figures, which a program may have already
+	process  *prometheus.Registry // Go runtime and process metrics, which a program may already export
 	kinds    []string
 	states   []string
 	log      *slog.Logger
@@ -60,7 +59,7 @@ type Metrics struct {
 	logLines    *prometheus.CounterVec
 }
 
-// New returns metrics in which everything that is known in advance stands at 0.
+// New returns metrics in which all known series are 0.
 func New(o Options) *Metrics {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(), process: prometheus.NewRegistry(),
@@ -87,7 +86,7 @@ func New(o Options) *Metrics {
 	return m
 }
 
-// Know adds to Options.Kinds and Options.States. Call it before Collect.
+// Know registers kinds and states in addition to Options.Kinds and Options.States. Call it before Collect.
 func (m *Metrics) Know(kinds, states []string) {
 	m.kinds = slices.Compact(slices.Sorted(slices.Values(append(m.kinds, kinds...))))
 	m.states = append(m.states, states...)
@@ -98,22 +97,22 @@ func (m *Metrics) Know(kinds, states []string) {
 	}
 }
 
-// Registry has all metrics of drm's own, and takes more.
+// Registry returns the registry of drm's metrics. Callers may register more.
 func (m *Metrics) Registry() *prometheus.Registry { return m.registry }
 
-// Handler serves the metrics in the format that the scraper asks for; native histograms need protobuf, which
-// Prometheus negotiates by itself. It goes on with what can be gathered when something can't.
+// Handler serves the metrics in the format that the scraper negotiates; native histograms need protobuf. If some
+// metrics can't be gathered, it serves the rest.
 func (m *Metrics) Handler() http.Handler {
 	return promhttp.HandlerFor(prometheus.Gatherers{m.registry, m.process}, promhttp.HandlerOpts{
 		ErrorLog:       slog.NewLogLogger(m.log.Handler(), slog.LevelError),
 		ErrorHandling:  promhttp.ContinueOnError,
 		CoalesceGather: true,
-		// OpenMetrics is what Prometheus asks for before all else.
+		// Prometheus prefers OpenMetrics.
 		EnableOpenMetrics: true,
 	})
 }
 
-// registerBuildInfo adds the series that is always 1 and whose labels say what runs here.
+// registerBuildInfo registers drm_build_info.
 func registerBuildInfo(with promauto.Factory, o Options) {
 	with.NewGauge(prometheus.GaugeOpts{
 		Name: "drm_build_info",
@@ -124,7 +123,7 @@ func registerBuildInfo(with promauto.Factory, o Options) {
 	}).Set(1)
 }
 
-// Name says which node this is, if Options.Node didn't. Call it once.
+// Name registers drm_node_info with the node's ID. Call it once, and only if Options.Node was empty.
 func (m *Metrics) Name(node string) {
 	promauto.With(m.registry).NewGauge(prometheus.GaugeOpts{
 		Name:        "drm_node_info",
@@ -133,11 +132,11 @@ func (m *Metrics) Name(node string) {
 	}).Set(1)
 }
 
-// Collector is all of drm's own metrics, for the registry of a program. Unlike with Export, they can't be removed from
-// that registry again.
+// Collector returns a collector of drm's metrics for a program's registry. Unlike with Export, the metrics can't be
+// removed from that registry again.
 func (m *Metrics) Collector() prometheus.Collector { return newExporter(m.registry) }
 
-// otherLabel stands for every label value that is not known in advance.
+// otherLabel replaces every label value that is not known in advance.
 const otherLabel = "other"
 
 // Known returns value if it is in the set, else "other".
@@ -148,7 +147,7 @@ func Known(value string, set []string) string {
 	return otherLabel
 }
 
-// Counters returns counters under one label that stand at 0 for every value given.
+// Counters registers a counter vector with one label, and initializes the series for values to 0.
 func Counters(with promauto.Factory, name, help, label string, values []string) *prometheus.CounterVec {
 	vec := with.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{label})
 	for _, v := range values {
@@ -157,12 +156,12 @@ func Counters(with promauto.Factory, name, help, label string, values []string) 
 	return vec
 }
 
-// Counter returns one counter.
+// Counter registers a counter without labels.
 func Counter(with promauto.Factory, name, help string) prometheus.Counter {
 	return with.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 }
 
-// Histograms is the same for durations in seconds.
+// Histograms registers a vector of duration histograms with one label, and initializes the series for values.
 func Histograms(with promauto.Factory, name, help, label string, values []string) *prometheus.HistogramVec {
 	vec := with.NewHistogramVec(Durations(name, help), []string{label})
 	for _, v := range values {
@@ -171,15 +170,15 @@ func Histograms(with promauto.Factory, name, help, label string, values []string
 	return vec
 }
 
-// Durations are the options of a histogram of seconds. It is classic and native at once: the classic buckets, from 1 ms
-// to 60 s, serve every Prometheus; the native ones, each at most 10 % wide, those that ask for them.
+// Durations returns the options for a histogram of seconds that is both classic and native. The classic buckets span 1
+// ms to 60 s and work with every Prometheus. The native buckets are at most 10 % wide.
 func Durations(name, help string) prometheus.HistogramOpts {
 	return prometheus.HistogramOpts{
 		Name:                        name,
 		Help:                        help,
 		Buckets:                     []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60},
 		NativeHistogramBucketFactor: 1.1,
-		// The widest range that occurs, microseconds to minutes, fits; the bound is against the unforeseen.
+		// The expected range, microseconds to minutes, fits in this limit.
 		NativeHistogramMaxBucketNumber: 200,
 	}
 }
@@ -196,12 +195,13 @@ func countDroppedLogs(with promauto.Factory, dropped func() int64) {
 	}, func() float64 { return float64(dropped()) })
 }
 
-// CountLogs returns a handler that counts by level what next handles. A line that next's level leaves out is not
-// counted: the count is of what an operator could have read.
+// CountLogs returns a handler that counts log lines by level and passes them to next. Lines below next's level are not
+// counted.
 func (m *Metrics) CountLogs(next slog.Handler) slog.Handler {
 	return countingHandler{next, m.logLines}
 }
 
+// countingHandler is a slog.Handler that counts records by level.
 type countingHandler struct {
 	slog.Handler
 	logged *prometheus.CounterVec
@@ -213,12 +213,12 @@ func (h countingHandler) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, r)
 }
 
-// WithAttrs returns a handler that counts too.
+// WithAttrs implements slog.Handler.
 func (h countingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return countingHandler{h.Handler.WithAttrs(attrs), h.logged}
 }
 
-// WithGroup returns a handler that counts too.
+// WithGroup implements slog.Handler.
 func (h countingHandler) WithGroup(name string) slog.Handler {
 	return countingHandler{h.Handler.WithGroup(name), h.logged}
 }

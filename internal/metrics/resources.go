@@ -49,6 +49,7 @@ func CollectResources(registry prometheus.Registerer, patterns []string, counts 
 	return c.observe
 }
 
+// resourceCollector exports the per-resource series.
 type resourceCollector struct {
 	patterns []string
 	counts   *rates.Rates
@@ -56,6 +57,7 @@ type resourceCollector struct {
 	running  map[cluster.Key]int // the index of the first pattern that matches
 }
 
+// observe tracks which of the selected resources are running on this node.
 func (c *resourceCollector) observe(e cluster.Event) {
 	if e.Type != cluster.Started && e.Type != cluster.Stopped || !slices.Contains(c.counts.MessageKinds, e.Key.Kind) {
 		return

@@ -13,16 +13,15 @@ import (
 
 var (
 	nodeStates = []string{"ready", "ailing", "leaving", "cordoned", "draining"}
-	// UnheldReasons are why a resource has no holder.
+	// UnheldReasons are the reasons for which a resource can be unassigned.
 	UnheldReasons = []string{
 		cluster.UnheldWaiting, cluster.UnheldPaused, cluster.UnheldInvalid, cluster.UnheldKind,
 		cluster.UnheldRequires, cluster.UnheldCapacity, cluster.UnheldNoNode, cluster.UnheldDeleted,
 	}
-	// runStates are the words that the loop has for a resource held here; the runner of a kind adds its own.
+	// runStates are the states that package cluster reports for a held resource. Kinds add their own.
 	runStates = []string{"starting", "running", "stopping", "failed", "quarantined", "invalid", "done", "held"}
 )
 
-// newGaugeDesc describes one gauge.
 func newGaugeDesc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, labels, nil)
 }
@@ -49,9 +48,8 @@ var (
 	unheldDesc = newGaugeDesc("drm_cluster_resources_unowned",
 		"Unassigned resources. Only the reasons waiting and deleted resolve automatically.", "reason")
 
-	// Prometheus' advice is to export the time since when rather than an age, because an age must be kept up to
-	// date. This one is computed when asked for. As an age it is 0 when nothing waits, where a timestamp would have
-	// no value that means so, and it doesn't depend on two machines' clocks agreeing.
+	// Prometheus recommends timestamps over ages, because ages go stale. This age is computed at scrape time. Unlike a
+	// timestamp, it can be 0 when nothing waits, and it does not depend on two machines' clocks agreeing.
 	unheldAgeDesc = newGaugeDesc("drm_cluster_resources_unowned_oldest_seconds",
 		"Longest time for which a resource has been unassigned; 0 if none is.", "reason")
 
@@ -90,14 +88,15 @@ func (m *Metrics) Collect(stats func() cluster.Stats) {
 	m.registry.MustRegister(c)
 }
 
+// statsCollector converts cluster.Stats to gauges at each scrape.
 type statsCollector struct {
 	stats   func() cluster.Stats
 	options Options
 	kinds   []string
 
 	mu sync.Mutex
-	// seenLabels remembers each kind and state that was ever reported: one that nothing is in any more must be seen to
-	// fall to 0 instead of keeping its last value until Prometheus finds it stale.
+	// seenLabels has every kind and state that was ever reported. A state without resources must be exported as 0, or
+	// Prometheus would keep its last value until the series goes stale.
 	seenLabels map[[2]string]bool
 }
 
@@ -137,7 +136,7 @@ func (c *statsCollector) Collect(ch chan<- prometheus.Metric) {
 	for labels, n := range c.countHeld(s.Held) {
 		emit(heldDesc, float64(n), labels[0], labels[1])
 	}
-	if s.Stale != nil { // an absent series can't be taken for a healthy cluster, and leaves max() to the other nodes
+	if s.Stale != nil { // absent series can't be mistaken for a healthy cluster, and don't affect max()
 		emit(staleDesc, now.Sub(s.Stale.Since).Seconds())
 	} else {
 		emit(staleDesc, 0)
@@ -165,7 +164,7 @@ func (c *statsCollector) Collect(ch chan<- prometheus.Metric) {
 	emit(updatedDesc, unixSeconds(s.At))
 }
 
-// countHeld counts by kind and state, with 0 for what there once was.
+// countHeld counts the held resources by kind and state. Pairs that were reported before but are now empty count 0.
 func (c *statsCollector) countHeld(held map[string]map[string]int) map[[2]string]int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -183,7 +182,7 @@ func (c *statsCollector) countHeld(held map[string]map[string]int) map[[2]string
 	return counts
 }
 
-// countByLabel counts under the values of a set, each of which is present, and "other" if there are any.
+// countByLabel returns a count for every value in set. Counts of other values are summed under "other".
 func countByLabel(counts map[string]int, set []string) map[string]int {
 	sums := make(map[string]int, len(set))
 	for _, value := range set {
@@ -195,8 +194,8 @@ func countByLabel(counts map[string]int, set []string) map[string]int {
 	return sums
 }
 
-// maxAgeByLabel returns how long ago the earliest was under each value of a set, 0 for none, and under "other" if there are
-// any.
+// maxAgeByLabel returns the time elapsed since the entry of since for every value in set, or 0 if there is no entry.
+// The oldest of all other entries is reported under "other".
 func maxAgeByLabel(since map[string]time.Time, set []string, now time.Time) map[string]time.Duration {
 	ages := make(map[string]time.Duration, len(set))
 	for _, value := range set {
@@ -216,7 +215,7 @@ func boolToFloat(b bool) float64 {
 	return 0
 }
 
-// unixSeconds returns a time as Prometheus wants it, 0 for no time.
+// unixSeconds returns t as Unix time in seconds, or 0 for the zero time.
 func unixSeconds(t time.Time) float64 {
 	if t.IsZero() {
 		return 0

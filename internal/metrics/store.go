@@ -9,17 +9,17 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// OpRenew is the one of what is asked of the store that has metrics of its own.
+// OpRenew is the operation that renews leases. Its latency has a separate histogram.
 const OpRenew = "renew"
 
-// The values that labels of the store take, OpRenew aside.
+// Label values of the etcd metrics.
 var (
-	// StoreOps are what else is asked.
+	// StoreOps are the etcd operations other than OpRenew.
 	StoreOps     = []string{"auth", "check", "commit", "grant", "list", "read", "revoke"}
 	watchReasons = []string{"compacted", "lost", "silent", "no_leader", "auth", "restored"}
 )
 
-// storeMetrics are the metrics of what is asked of etcd.
+// storeMetrics are the metrics of etcd requests and of etcd's size.
 type storeMetrics struct {
 	requests   *prometheus.HistogramVec
 	errors     *prometheus.CounterVec
@@ -31,6 +31,7 @@ type storeMetrics struct {
 	quotaBytes prometheus.Gauge
 }
 
+// newStoreMetrics registers the etcd metrics.
 func newStoreMetrics(with promauto.Factory) storeMetrics {
 	return storeMetrics{
 		requests: Histograms(with, "drm_etcd_request_duration_seconds",
@@ -58,9 +59,8 @@ func newStoreMetrics(with promauto.Factory) storeMetrics {
 	}
 }
 
-// Request tells of one request to etcd, answered or not. Known ops are auth, check, commit, grant, list, read,
-// renew and revoke. Renewals have a histogram of their own: they are the most frequent by far, and the only ones whose
-// latency decides whether the node may go on.
+// Request records one etcd request, successful or not. op is OpRenew or one of StoreOps. Renewals have their own
+// histogram: they are by far the most frequent requests, and their latency decides whether the node is fenced.
 func (m *Metrics) Request(op string, took time.Duration, err error) {
 	if op == OpRenew {
 		m.store.keepalive.Observe(took.Seconds())
@@ -73,8 +73,8 @@ func (m *Metrics) Request(op string, took time.Duration, err error) {
 	}
 }
 
-// WatchRestart tells that the watch was begun anew, and why: compacted, lost, silent, no_leader, auth or restored.
-// "reconcile" tells that it goes on, and that everything is listed beside it.
+// WatchRestart records a restart of the etcd watch. reason is compacted, lost, silent, no_leader, auth or restored. The
+// reason "reconcile" instead records a background listing, during which the watch continues.
 func (m *Metrics) WatchRestart(reason string) {
 	if reason == "reconcile" {
 		m.store.reconciles.Inc()
@@ -83,14 +83,14 @@ func (m *Metrics) WatchRestart(reason string) {
 	m.store.restarts.WithLabelValues(Known(reason, watchReasons)).Inc()
 }
 
-// Space tells how many bytes of etcd's database are in use, how many it has, and how many it may have; 0: not known.
+// Space records the bytes in use, the file size and the quota of etcd's database. 0 means unknown.
 func (m *Metrics) Space(used, file, quota int64) {
 	m.store.usedBytes.Set(float64(used))
 	m.store.fileBytes.Set(float64(file))
 	m.store.quotaBytes.Set(float64(quota))
 }
 
-// stateMetrics are the metrics of what holders keep in the store.
+// stateMetrics are the metrics of the state that holders store in etcd.
 type stateMetrics struct {
 	writes *prometheus.HistogramVec
 	fenced prometheus.Counter
@@ -106,7 +106,7 @@ func newStateMetrics(with promauto.Factory) stateMetrics {
 	}
 }
 
-// Wrote tells of one write of what a holder keeps: what became of it, one of state.Results, and how long it took.
+// Wrote records one write of a resource's state. result is one of state.Results.
 func (m *Metrics) Wrote(result string, took time.Duration) {
 	m.stateWrites.writes.WithLabelValues(Known(result, state.Results())).Observe(took.Seconds())
 	if result == state.Fenced {

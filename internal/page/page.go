@@ -1,8 +1,7 @@
-// Package page is what a node shows to browsers: who holds what, and what happened. Its files are the whole of it, as
-// they are in the program, with no step that builds them and nothing from elsewhere.
+// Package page embeds the web page that a node serves to browsers. There is no build step and no external dependency.
 //
-// index.html says by itself how the cluster is, as of when it was asked for. page.js, which draws everything, takes
-// that over with what data.js fetches from the API.
+// index.html is a template that shows the cluster as of the request, without JavaScript. page.js, the entry point of
+// the ES modules, replaces that content with live data from the API. Each view is a module in views/.
 package page
 
 import (
@@ -34,26 +33,26 @@ func listFiles() []string {
 	return slices.Concat([]string{"page.css"}, shared, views)
 }
 
-// View is what index.html says.
+// View is the data for the index.html template.
 type View struct {
-	Node        string // which serves it
+	Node        string // the ID of the serving node
 	Environment Environment
-	May         string         // what whoever asks may do, with commas between
+	May         string         // the caller's permissions, separated by commas
 	MayTail     bool           // the caller may read the messages of resources
-	Known       bool           // whoever asks has shown who it is, or need not
-	Dev         bool           // the cluster is that of drm dev
-	Error       string         // why nothing is known of the cluster
-	Stale       *cluster.Stale // nil: the view is fresh
+	Known       bool           // the caller is authenticated, or the node requires no token
+	Dev         bool           // the node belongs to drm dev
+	Error       string         // why the cluster's state could not be read
+	Stale       *cluster.Stale // nil while the node has contact with etcd
 	Nodes       []cluster.NodeInfo
 	Total       int
-	Resources   []Row  // the first, or those that need somebody
-	StateWords  string // the words that a search for a state knows, separated by spaces
+	Resources   []Row  // in a large cluster, only the troubled and the unassigned ones
+	StateWords  string // the values that a state: search accepts, separated by spaces
 }
 
 // Row is one resource in a View.
 type Row struct{ Resource, Phase, State, Holder, Reason string }
 
-// Nobody counts the resources that nobody holds.
+// Nobody returns the number of unassigned resources, excluding paused ones.
 func (v View) Nobody() (n int) {
 	for _, r := range v.Resources {
 		if r.Holder == "" && r.Phase != "paused" {
@@ -63,7 +62,7 @@ func (v View) Nobody() (n int) {
 	return n
 }
 
-// Ill counts those in trouble.
+// Ill returns the number of troubled resources that have a holder.
 func (v View) Ill() (n int) {
 	for _, r := range v.Resources {
 		if r.Holder != "" && r.Phase == "troubled" {
@@ -75,8 +74,7 @@ func (v View) Ill() (n int) {
 
 var indexTemplate = sync.OnceValue(func() *template.Template { return template.Must(template.ParseFS(files, "index.html")) })
 
-// Write answers with index.html. The page may go on at the other nodes when this one has gone: it may ask them whether
-// they are there, and nothing else.
+// Write renders index.html to w, with its Content-Security-Policy.
 func Write(w http.ResponseWriter, v View) error {
 	var body bytes.Buffer
 	if err := indexTemplate().Execute(&body, v); err != nil {
@@ -88,10 +86,10 @@ func Write(w http.ResponseWriter, v View) error {
 	return err
 }
 
-// contentTypes are said here, since those of package mime are whatever the machine has been told.
+// contentTypes replaces package mime, whose results depend on the machine's configuration.
 var contentTypes = map[string]string{".css": "text/css", ".js": "text/javascript"}
 
-// File answers with one of Files.
+// File writes one of Files to w.
 func File(w http.ResponseWriter, name string) error {
 	body, err := files.ReadFile(name)
 	if err != nil {
@@ -102,14 +100,15 @@ func File(w http.ResponseWriter, name string) error {
 	return err
 }
 
-// maxProbedNodes is how many other nodes the page may look for: all of a small cluster, and enough of a large one.
+// maxProbedNodes limits the nodes that the page may probe when its own node stops responding.
 const maxProbedNodes = 20
 
-// buildCSP has the browser run, load and call nothing but the node's own, whatever should ever become markup.
+// buildCSP returns the Content-Security-Policy. Even if markup is injected, the page can load and call only its own
+// origin, and /livez of the nodes to which it may fail over.
 func buildCSP(nodes []cluster.NodeInfo) string {
 	sources := []string{"'self'"}
 	for _, n := range nodes {
-		// An address is a node's own word, and may hold anything.
+		// Nodes report their own addresses, so an address must not be able to inject a directive.
 		address, err := url.Parse(n.URL())
 		if err != nil || address.Host == "" || strings.ContainsAny(address.Host, " ;,*'\"") || len(sources) > maxProbedNodes {
 			continue
@@ -120,20 +119,20 @@ func buildCSP(nodes []cluster.NodeInfo) string {
 		"; form-action 'self'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 }
 
-// Environment is where a cluster runs, for people to see before they do something there.
+// Environment names the deployment, such as production, so that operators see where they are before they act.
 type Environment struct {
 	Name   string `json:"name"`
 	Colour string `json:"colour"` // one of Colours
 }
 
-// Colours are those that an environment can have: white is read well on each. Where it is red, a mistake is expensive,
-// and the page asks once more.
+// Colours are the colours that an environment can have. White text is legible on each. In a red environment, the user
+// must type a node's name to confirm a drain.
 var Colours = []string{"red", "purple", "blue", "green", "grey"}
 
-// maxNameLength is how long a name may be: it stands at the top of each view.
+// maxNameLength limits an environment's name, which appears in the page's header.
 const maxNameLength = 40
 
-// ParseEnvironment reads a name, and a colour after = if it is to have one.
+// ParseEnvironment parses NAME or NAME=COLOUR. The default colour is grey. An empty text yields the zero Environment.
 func ParseEnvironment(text string) (Environment, error) {
 	name, colour, coloured := strings.Cut(text, "=")
 	if !coloured {

@@ -1,5 +1,5 @@
-// Package rates observes each resource that a node holds: its rates, the time of its last message, and, while somebody
-// tails it, the messages themselves. All of it is in memory and ends with the resource's run.
+// Package rates observes each resource that a node holds: its rates, the time of its last message, and, while a client
+// tails it, the messages themselves. The data is in memory and is discarded when the resource's run ends.
 package rates
 
 import (
@@ -15,44 +15,45 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// What is counted.
+// What selects one of a resource's counters.
 type What int
 
-// What a resource does.
+// The counters of a resource.
 const (
-	Messages   What = iota // came in
-	Deliveries             // were taken by a sink or a receiver
-	Errors                 // attempts in vain: to connect, to ask or to deliver
+	Messages   What = iota // messages received
+	Deliveries             // messages or events that a sink or receiver accepted
+	Errors                 // failed attempts to connect, poll or deliver
 	numCounters
 )
 
-// sampleInterval is how often it is noted how much there was. Rates are of the last one or two of these.
+// sampleInterval is the time between samples of the counters. Rates are averaged over the last one to two intervals.
 const sampleInterval = 5 * time.Second
 
-// Rates counts. A nil one counts nothing. All methods may be called concurrently.
+// Rates has the counters of a node's resources. Count and Record do nothing on a nil Rates. All methods may be called
+// concurrently.
 type Rates struct {
 	Node string
-	// Backlog returns how many events resources have yet to come to, by key; nil: it isn't known.
+	// Backlog returns the number of unread events by resource key. It may be nil.
 	Backlog func() map[string]int
 	// MessageKinds are the kinds whose resources call Record.
 	MessageKinds []string
 
-	taps      atomic.Pointer[[]*Tap] // replaced under mu, never changed
-	counts    sync.Map               // of *count by cluster.Key: those that have done something
+	taps      atomic.Pointer[[]*Tap] // copy-on-write; replaced under mu
+	counts    sync.Map               // cluster.Key to *counters, created on first use
 	mu        sync.Mutex
-	sampledAt [2]time.Time // when marks were made, the older first
+	sampledAt [2]time.Time // the times of the last two samples, older first
 }
 
-// counters is what one resource has done since it came here.
+// counters has the totals of one resource's current run.
 type counters struct {
 	total   [numCounters]atomic.Int64
-	samples [2][numCounters]int64 // at the times of Rates.marked; guarded by its mu
+	samples [2][numCounters]int64 // total at the times in Rates.sampledAt; guarded by Rates.mu
 
 	recorded    atomic.Int64 // calls of Record
-	lastMessage atomic.Int64 // in Unix milliseconds; 0: none
+	lastMessage atomic.Int64 // in Unix milliseconds; 0 if there was none
 }
 
-// New returns rates of a node.
+// New returns the Rates of a node. Call Run to keep the averaging window moving.
 func New(node string, backlog func() map[string]int) *Rates {
 	now := time.Now()
 	r := &Rates{Node: node, Backlog: backlog, sampledAt: [2]time.Time{now, now}}
@@ -60,7 +61,7 @@ func New(node string, backlog func() map[string]int) *Rates {
 	return r
 }
 
-// Count adds n to what a resource has done.
+// Count adds n to one of a resource's counters.
 func (r *Rates) Count(key cluster.Key, what What, n int) {
 	if r == nil || n == 0 {
 		return
@@ -68,6 +69,7 @@ func (r *Rates) Count(key cluster.Key, what What, n int) {
 	r.countersOf(key).total[what].Add(int64(n))
 }
 
+// countersOf returns a resource's counters, creating them if necessary.
 func (r *Rates) countersOf(key cluster.Key) *counters {
 	c, known := r.counts.Load(key)
 	if !known {
@@ -88,14 +90,14 @@ func (r *Rates) Totals(key cluster.Key) (totals [numCounters]int64, lastMessage 
 	return totals, c.(*counters).lastMessage.Load()
 }
 
-// Observe forgets resources that are not held any more.
+// Observe deletes a resource's counters when its run stops.
 func (r *Rates) Observe(e cluster.Event) {
 	if e.Type == cluster.Stopped {
 		r.counts.Delete(e.Key)
 	}
 }
 
-// Run makes marks until ctx ends.
+// Run samples the counters every sampleInterval until ctx ends.
 func (r *Rates) Run(ctx context.Context) error {
 	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
@@ -109,6 +111,7 @@ func (r *Rates) Run(ctx context.Context) error {
 	}
 }
 
+// takeSample records the current totals, and discards the older of the previous two samples.
 func (r *Rates) takeSample(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -123,29 +126,29 @@ func (r *Rates) takeSample(now time.Time) {
 	})
 }
 
-// Rate is what a resource, or all of a node, does in a second.
+// Rate is the activity per second of one resource, or of all resources of a node.
 type Rate struct {
 	Resource   string  `json:"resource,omitempty"`
 	Messages   float64 `json:"messages"`
 	Deliveries float64 `json:"deliveries"`
 	Errors     float64 `json:"errors"`
-	Backlog    int     `json:"backlog"` // events that it has yet to come to
+	Backlog    int     `json:"backlog"` // the number of unread events
 	// LastMessage is when a feed last received a message, or a webhook delivered an event; zero if its run has had none.
 	LastMessage time.Time `json:"last_message,omitzero"`
 }
 
-// Told is what a node tells of its resources.
+// Told is a node's report of its resources' rates.
 type Told struct {
 	Node      string    `json:"node"`
 	At        time.Time `json:"at"`
-	Over      int64     `json:"over_ms"` // the time that the rates are of
+	Over      int64     `json:"over_ms"` // the averaging window
 	Total     Rate      `json:"total"`
-	Resources []Rate    `json:"resources"` // those that do something or have had a message, the busiest first
+	Resources []Rate    `json:"resources"` // resources with activity, a backlog or a last message, sorted by Busier
 	// MessageKinds are the kinds for which a missing LastMessage means that there was no message.
 	MessageKinds []string `json:"message_kinds,omitempty"`
 }
 
-// snapshot returns what each resource does, by name, but for the rounding. Told has no resources yet.
+// snapshot returns a report without resources, and the unrounded rates by resource key.
 func (r *Rates) snapshot() (Told, map[string]Rate) {
 	now := time.Now()
 	r.mu.Lock()
@@ -187,7 +190,7 @@ func (r *Rates) Tell(limit int) Told {
 	return report
 }
 
-// Of tells of one resource, which may do nothing.
+// Of returns the report for one resource. An idle or unknown resource has zero rates.
 func (r *Rates) Of(key cluster.Key) Told {
 	report, all := r.snapshot()
 	report.Total = all[key.String()].rounded()
@@ -198,13 +201,13 @@ func (r *Rates) Of(key cluster.Key) Told {
 	return report
 }
 
-// Busier orders rates: errors first, then what waits, then what does most.
+// Busier is a comparison function that sorts by errors, then backlog, then throughput, each descending.
 func Busier(a, b Rate) int {
 	return cmp.Or(cmp.Compare(b.Errors, a.Errors), cmp.Compare(b.Backlog, a.Backlog),
 		cmp.Compare(b.Messages+b.Deliveries, a.Messages+a.Deliveries), cmp.Compare(a.Resource, b.Resource))
 }
 
-// Add adds what another does.
+// Add adds the rates and the backlog of o to r, and keeps the later LastMessage.
 func (r *Rate) Add(o Rate) {
 	r.Messages += o.Messages
 	r.Deliveries += o.Deliveries
@@ -213,6 +216,7 @@ func (r *Rate) Add(o Rate) {
 	r.LastMessage = times.Later(r.LastMessage, o.LastMessage)
 }
 
+// rounded returns r with its rates rounded to two decimals.
 func (r Rate) rounded() Rate {
 	for _, f := range []*float64{&r.Messages, &r.Deliveries, &r.Errors} {
 		*f = math.Round(*f*100) / 100

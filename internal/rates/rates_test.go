@@ -52,5 +52,5 @@ func TestRates(t *testing.T) {
 			t.Errorf("of one when more have a larger backlog than are told of: %+v", of)
 		}
 	})
-	(*Rates)(nil).Count(cluster.Key{}, Errors, 1) // whoever counts nothing needs none
+	(*Rates)(nil).Count(cluster.Key{}, Errors, 1) // a nil Rates must not panic
 }

@@ -69,6 +69,7 @@ func (r *Rates) Record(key cluster.Key, epoch int64, at time.Time, subject strin
 	}
 }
 
+// add buffers m with a copy of data, truncated to maxMessageSize. If the tap is full, add counts m as skipped.
 func (t *Tap) add(m Message, data []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

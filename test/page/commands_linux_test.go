@@ -20,7 +20,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// shell runs command lines as somebody would who has pasted them.
+// shell runs command lines as if a user had pasted them.
 type shell struct {
 	t   *testing.T
 	env []string
@@ -67,7 +67,7 @@ func TestOfferedCommands(t *testing.T) {
 		sh.run(evaluate[string](b, `import('./commands.js').then(cli => cli.`+call+`)`), want)
 	}
 
-	// No node has room yet, so none connects to the example's address.
+	// No node has capacity yet, so none connects to the example's address.
 	offered(`put()`, "websocket/mine is put")
 	sh.run("drm remove websocket/mine", "is removed")
 
@@ -91,7 +91,7 @@ func TestOfferedCommands(t *testing.T) {
 	offered(`drain('spare', 'new kernel', true)`, "spare is drained")
 	offered(`uncordon('spare')`, "spare is uncordoned")
 
-	// The dialogs have the commands for what their buttons do.
+	// Each dialog shows the command that is equivalent to its button.
 	b.signIn()
 	b.do(chromedp.Navigate("http://" + at + "/?sign-in"))
 	b.waitFor(`document.documentElement.dataset.may.includes('operate') && !document.querySelector('.before')`)
@@ -136,7 +136,7 @@ func TestSearchesAgree(t *testing.T) {
 		evaluate[any](b, fmt.Sprintf(`location.hash = '#/list?' + encodeURIComponent(%q)`, query))
 		b.waitFor(fmt.Sprintf(`document.querySelector('q')?.textContent === %q`, query))
 		var page, node, command []string
-		// A resource that is being moved has no holder for a moment, so one differing look proves nothing.
+		// A moving resource briefly has no holder, so retry until the results agree.
 		for late := time.Now().Add(timeout); time.Now().Before(late); {
 			page = evaluate[[]string](b, `[...document.querySelectorAll('tbody tr')].map(r => r.dataset.key).sort()`)
 			node = evaluate[[]string](b, fmt.Sprintf(`fetch('v1/board?q=' + encodeURIComponent(%q)).then(r => r.json()).then(a => a.resources.map(r => r.resource).sort())`, query))

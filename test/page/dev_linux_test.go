@@ -13,8 +13,8 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// drm dev says first where its page is. There a button kills a worker, and the page tells what the feed, which stands
-// for the other side, sees too.
+// drm dev prints its page's address first. After a button on the page kills a worker, the page reports the same
+// failover that the demo feed observes.
 func TestWorkerKilled(t *testing.T) {
 	t.Parallel()
 	program, err := fleet.Build(t.TempDir())
@@ -56,12 +56,12 @@ func TestWorkerKilled(t *testing.T) {
 
 	b := openTab(t, address, 1200, 750, "light")
 	b.waitForText("All 12 resources are assigned.")
-	// Another node than the one that serves the page, unless, as where the machine is busy, that has taken everything.
+	// Prefer a node that doesn't serve the page. On a busy machine, the serving node may hold all resources.
 	node := evaluate[string](b, `Object.entries(Object.groupBy(document.querySelectorAll('.cell'), c => c.dataset.at))
 		.sort((a, b) => (a[0] === document.documentElement.dataset.node) - (b[0] === document.documentElement.dataset.node) || b[1].length - a[1].length)[0][0]`)
 	began := time.Now()
 	evaluate[any](b, `document.querySelector('#kill [data-node=`+node+`]').click()`)
-	b.waitForText(node + " died") // also if that was the node that serves the page, which then goes on at another
+	b.waitForText(node + " died") // if the serving node was killed, the page fails over first
 	seen := time.Since(began)
 	feed := until(`ALL (\d+) WEBSOCKETS OF ` + node + ` ARE OPEN ELSEWHERE; the slowest was away for (\d+) ms`)
 	b.waitFor(`/: ` + feed[1] + ` resources? failed over/.test(document.body.innerText)`)

@@ -33,30 +33,30 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// timeout is how long anything may take that comes to pass by itself. It is no promise: others keep machines busy.
+// timeout bounds every wait. It is generous, because test machines may be busy.
 var timeout = long.Patience()
 
-// browserNames are those under which Chromium and its like are installed.
+// browserNames are the executable names of Chromium and Chrome.
 var browserNames = []string{"chromium", "chromium-browser", "google-chrome", "google-chrome-stable", "chrome"}
 
-// tab is a page in a browser of its own.
+// tab is a page in its own browser process.
 type tab struct {
 	t   *testing.T
 	ctx context.Context
 
 	mu            sync.Mutex
-	browserErrors []string // what the browser complained about
+	browserErrors []string // script errors and policy violations
 
 	password string // see signIn
 }
 
-// openTab opens an address. When the test ends, the browser must have had nothing to complain about.
+// openTab starts a browser and waits until the page at address has rendered. Any browser error fails the test.
 func openTab(t *testing.T, address string, width, height int64, scheme string) *tab {
 	t.Helper()
 	b := &tab{t: t}
 	options := []chromedp.ExecAllocatorOption{
 		chromedp.Headless, chromedp.DisableGPU, chromedp.NoFirstRun, chromedp.StartTimeout(timeout),
-		// It is to call nothing but the node.
+		// The browser must contact only the node.
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-background-networking", true),
 		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-sync", true),
 	}
@@ -70,12 +70,12 @@ func openTab(t *testing.T, address string, width, height int64, scheme string) *
 		}
 	}
 	if os.Geteuid() == 0 {
-		options = append(options, chromedp.NoSandbox) // it doesn't start for root otherwise
+		options = append(options, chromedp.NoSandbox) // Chromium's sandbox refuses to run as root
 	}
 	ctx, cancel := chromedp.NewContext(context.Background(), chromedp.WithAllocatorOptions(options...), chromedp.WithListener(b.handleEvent))
 	t.Cleanup(cancel)
 	b.ctx = ctx
-	if err := chromedp.Do(ctx); err != nil { // the browser lives as long as the context that it is started with
+	if err := chromedp.Do(ctx); err != nil { // the browser lives as long as the context of its first action
 		t.Fatal(err)
 	}
 	b.do(chromedp.EmulateViewport(width, height))
@@ -112,13 +112,13 @@ func (b *tab) do(actions ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-// handleEvent notes what the browser complains about: errors of the script, and what the page's policy forbids. That a node
-// refuses something or is gone is what some tests are about.
+// handleEvent records script errors and Content-Security-Policy violations. It ignores failed requests, which some
+// tests cause on purpose.
 func (b *tab) handleEvent(event any) {
 	var wrong string
 	switch e := event.(type) {
 	case *fetch.EventRequestPaused, *fetch.EventAuthRequired:
-		go b.continueRequest(e) // whoever hears of events must not wait for the browser
+		go b.continueRequest(e) // an event listener must not wait for the browser
 	case *log.EventEntryAdded:
 		if e.Entry.Level == log.EntryLevelError && !strings.HasPrefix(e.Entry.Text, "Failed to load resource") {
 			wrong = e.Entry.Text
@@ -133,7 +133,7 @@ func (b *tab) handleEvent(event any) {
 	}
 }
 
-// evaluate evaluates an expression in the page.
+// evaluate evaluates a JavaScript expression in the page.
 func evaluate[T any](b *tab, expression string) T {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, timeout)
@@ -154,7 +154,7 @@ func (b *tab) waitFor(expression string) {
 		ctx, cancel := context.WithTimeout(b.ctx, timeout)
 		is, err := chromedp.Run(ctx, chromedp.Evaluate[bool]("!!("+expression+")"))
 		cancel()
-		if err == nil && is { // it may have been between two pages
+		if err == nil && is { // an error may be due to a navigation in progress
 			return
 		}
 		select {
@@ -166,7 +166,7 @@ func (b *tab) waitFor(expression string) {
 	}
 }
 
-// waitForText waits for the page to say something.
+// waitForText waits until the page shows text.
 func (b *tab) waitForText(text string) {
 	b.t.Helper()
 	b.waitFor(fmt.Sprintf("document.body.innerText.includes(%q)", text))
@@ -179,7 +179,7 @@ func (b *tab) press(keys ...string) {
 		for _, r := range key {
 			events := kb.Encode(r)
 			down, up := *events[0], *events[len(events)-1]
-			if len(events) == 3 { // the text goes with the key, so that a page that takes the key for itself gets no letter
+			if len(events) == 3 { // send the text with keydown, so that preventDefault suppresses it
 				down.Type, down.Text = input.DispatchKeyEventTypeKeyDown, events[1].Text
 			}
 			b.must(chromedp.Call(b.ctx, input.DispatchKeyEvent, down))
@@ -188,7 +188,7 @@ func (b *tab) press(keys ...string) {
 	}
 }
 
-// saveScreenshot keeps how the page looks, if somebody wants to see it.
+// saveScreenshot saves a screenshot if -pictures is set.
 func (b *tab) saveScreenshot(name string) {
 	if *pictures == "" {
 		return
@@ -216,7 +216,7 @@ var axe = sync.OnceValues(func() (string, error) {
 	return string(script), err
 })
 
-// checkAccessibility has axe-core judge what the page shows now: contrast, names, roles and order.
+// checkAccessibility runs axe-core on the current page, which checks contrast, names, roles and order.
 func (b *tab) checkAccessibility() {
 	b.t.Helper()
 	script, err := axe()
@@ -234,7 +234,7 @@ var pictures = flag.String("pictures", "", "where to keep pictures of the page")
 
 func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
 
-// testCluster is a cluster inside the test: real nodes on a real etcd, whose resources do nothing.
+// testCluster is a cluster of in-process nodes on a real etcd. Its resources do nothing.
 type testCluster struct {
 	t      *testing.T
 	prefix string
@@ -256,10 +256,10 @@ func newTestCluster(t *testing.T) *testCluster {
 	return &testCluster{t: t, prefix: fmt.Sprintf("/town-%d/", clusterCount.Add(1)), etcd: etcd, nodes: map[string]*testNode{}}
 }
 
-// kinds are those of a real cluster.
+// kinds are the names of the built-in kinds.
 var kinds = []string{"http_poll", "imap", "redis", "webhook", "websocket"}
 
-// runFakeResource does nothing, or fails or finishes if the spec says so.
+// runFakeResource blocks until ctx ends, unless the spec has the field "fails" or "finishes".
 func runFakeResource(ctx context.Context, r *drm.Resource) error {
 	if _, why, fails := strings.Cut(string(r.Spec), `"fails":"`); fails {
 		why, _, _ = strings.Cut(why, `"`)
@@ -279,7 +279,7 @@ func (c *testCluster) start(o drm.Options) *testNode {
 		c.t.Fatal(err)
 	}
 	o.Prefix, o.Address, o.Log, o.Version = c.prefix, listener.Addr().String(), slog.New(slog.DiscardHandler), "1.0.0"
-	o.TTL = time.Minute // for a machine that is busy
+	o.TTL = time.Minute // tolerates a busy machine
 	node, err := drm.Open(c.t.Context(), o)
 	if err != nil {
 		c.t.Fatal(err)
@@ -302,7 +302,7 @@ func (c *testCluster) start(o drm.Options) *testNode {
 	return h
 }
 
-// put puts specs, many at a time.
+// put writes specs to etcd in batches.
 func (c *testCluster) put(specs map[string]string) {
 	c.t.Helper()
 	var ops []clientv3.Op
@@ -320,7 +320,7 @@ func (c *testCluster) put(specs map[string]string) {
 	send()
 }
 
-// newSampleCluster is a small cluster with a bit of everything.
+// newSampleCluster returns three nodes with twelve resources, of which one fails and one can't be assigned.
 func newSampleCluster(t *testing.T) *testCluster {
 	t.Helper()
 	c, six := newTestCluster(t), int64(6)
@@ -344,7 +344,7 @@ func newSampleCluster(t *testing.T) *testCluster {
 	return c
 }
 
-// waitForClaims waits until so many resources are held.
+// waitForClaims waits until exactly n resources are claimed.
 func (c *testCluster) waitForClaims(n int64) {
 	c.t.Helper()
 	look := time.NewTicker(50 * time.Millisecond)
@@ -365,7 +365,7 @@ func (c *testCluster) waitForClaims(n int64) {
 	}
 }
 
-// modRevision is when a key was written last.
+// modRevision returns the revision of a key's last write.
 func (c *testCluster) modRevision(path string) int64 {
 	c.t.Helper()
 	answer, err := c.etcd.Get(c.t.Context(), c.prefix+path)
@@ -375,7 +375,7 @@ func (c *testCluster) modRevision(path string) int64 {
 	return answer.Kvs[0].ModRevision
 }
 
-// waitForWrite waits until a key has been written after a revision.
+// waitForWrite waits until a key is written at a revision greater than after.
 func (c *testCluster) waitForWrite(path string, after int64) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)

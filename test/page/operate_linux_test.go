@@ -19,8 +19,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// Who may only read is told the commands. Who signs in, by the browser's own prompt, does it with buttons: events are
-// sent again or dropped, and what was given up is tried again.
+// A read-only user sees commands. After signing in through the browser's prompt, the user gets buttons to replay and
+// drop events and to retry resources.
 func TestOperators(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -48,7 +48,7 @@ func TestOperators(t *testing.T) {
 	b.checkAccessibility()
 	b.signIn()
 	evaluate[any](b, `document.querySelector('a[href^="?sign-in"]').click()`)
-	b.waitFor(`document.querySelector('[data-do=drain]')`) // and shows what it did before
+	b.waitFor(`document.querySelector('[data-do=drain]')`) // the same view as before signing in
 
 	evaluate[any](b, `location.hash = '#/resource/webhook/shop'`)
 	settle := func(what, event string) {
@@ -70,7 +70,7 @@ func TestOperators(t *testing.T) {
 		t.Errorf("the receiver has taken %q; want the one that was sent again", got)
 	}
 
-	// What fails is tried again by a button, unless that can't help.
+	// A failing resource has a retry button, unless its spec is invalid.
 	c.put(map[string]string{
 		"websocket/bad":  `{"url":"none"}`,
 		"websocket/gone": `{"url":"ws://127.0.0.1:1","reconnect":{"initial":"1m","max":"1m"}}`,
@@ -81,7 +81,7 @@ func TestOperators(t *testing.T) {
 		t.Error("a spec that is wrong is offered to be tried again")
 	}
 	evaluate[any](b, `location.hash = '#/resource/websocket/gone'`)
-	b.waitFor(`/ failed attempts? since /.test(document.body.innerText)`) // its holder has said so
+	b.waitFor(`/ failed attempts? since /.test(document.body.innerText)`) // the holder has recorded the failure
 	before := c.modRevision("resources/websocket/gone")
 	evaluate[any](b, `document.querySelector('[data-do=retry]').click()`)
 	c.waitForWrite("resources/websocket/gone", before)
@@ -89,7 +89,7 @@ func TestOperators(t *testing.T) {
 
 const password = "a-token-to-operate-it"
 
-// startAuthenticatedNode starts a node that asks who somebody is, and returns the program that it runs and its address.
+// startAuthenticatedNode starts a drm process with an access file, and returns the path of its binary and its address.
 func (c *testCluster) startAuthenticatedNode() (program, address string) {
 	c.t.Helper()
 	program, err := fleet.Build(c.t.TempDir())
@@ -114,7 +114,7 @@ func (c *testCluster) startAuthenticatedNode() (program, address string) {
 	return program, a.Address
 }
 
-// signIn answers the prompt for a password from now on.
+// signIn makes the tab answer password prompts from now on.
 func (b *tab) signIn() {
 	b.mu.Lock()
 	b.password = password
@@ -123,11 +123,11 @@ func (b *tab) signIn() {
 	b.must(chromedp.Call(b.ctx, fetch.Enable, fetch.EnableParams{HandleAuthRequests: &handle}))
 }
 
-// continueRequest has a request go on that the browser holds up while it may need a password.
+// continueRequest resumes a request that the browser has intercepted, supplying the password if it is required.
 func (b *tab) continueRequest(event any) {
 	switch e := event.(type) {
 	case *fetch.EventRequestPaused:
-		// It may have been given up.
+		// The request may have been cancelled.
 		_, _ = chromedp.Call(b.ctx, fetch.ContinueRequest, fetch.ContinueRequestParams{RequestID: e.RequestID})
 	case *fetch.EventAuthRequired:
 		b.mu.Lock()
@@ -137,7 +137,7 @@ func (b *tab) continueRequest(event any) {
 	}
 }
 
-// shop is a receiver that refuses everything until it opens.
+// shop is a webhook receiver that rejects all requests until accepting is set.
 type shop struct {
 	*httptest.Server
 	accepting atomic.Bool

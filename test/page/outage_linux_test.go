@@ -43,7 +43,7 @@ func newOutage(t *testing.T) (*etcdtest.Server, *fleet.Fleet) {
 	return etcd, nodes
 }
 
-// waitForOutage waits for the headline of an outage, and checks that nothing beside it claims otherwise.
+// waitForOutage waits for the outage headline, and checks that the rest of the page doesn't claim that resources run.
 func (b *tab) waitForOutage() {
 	b.t.Helper()
 	b.waitFor(`/^No contact with etcd since .*this node has stopped all its resources/.test(document.querySelector('h1').innerText)`)

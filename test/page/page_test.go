@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// views are all there are, with what each says of the dozen.
+// views lists each view, with a text that it shows for newSampleCluster.
 var views = []struct{ name, at, says string }{
 	{"board", "#/board", "1 of 12 resources is unassigned, 1 is troubled."},
 	{"timeline", "#/timeline", "Events j and k"},
@@ -23,7 +23,7 @@ var views = []struct{ name, at, says string }{
 	{"node", "#/node/par-1", ", free capacity "},
 }
 
-// Everybody can read the page, in the light and in the dark, at a desk and on a phone.
+// Every view is accessible and fits the screen, in both themes, on a desktop and on a phone.
 func TestViews(t *testing.T) {
 	t.Parallel()
 	c := newSampleCluster(t)
@@ -52,7 +52,7 @@ func TestViews(t *testing.T) {
 	}
 }
 
-// Whoever has no mouse gets everywhere, and does everything.
+// Navigating, searching and draining work with the keyboard alone.
 func TestKeyboard(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -67,10 +67,10 @@ func TestKeyboard(t *testing.T) {
 	b.waitForText("holds it, and keeps it")
 	b.press("l")
 	b.waitForText("12 resources, problems first")
-	b.press("j", "j", kb.Enter) // the second
+	b.press("j", "j", kb.Enter) // open the second row
 	b.waitFor(`location.hash === '#/resource/http_poll/shipments'`)
 
-	// Draining production takes the node's name.
+	// In a red environment, the user must type the node's name to confirm a drain.
 	b.press("/")
 	b.press("par-1", kb.Enter)
 	b.waitForText(", free capacity ")
@@ -92,7 +92,7 @@ func TestKeyboard(t *testing.T) {
 	b.checkAccessibility()
 }
 
-// What users wrote is text, wherever it stands.
+// User input is never rendered as markup.
 func TestMarkupStaysText(t *testing.T) {
 	t.Parallel()
 	const evil = `<img src=x onerror=document.title=\"taken\"><script>document.title=\"taken\"</script>{{.}}`
@@ -120,10 +120,10 @@ func TestMarkupStaysText(t *testing.T) {
 	}
 }
 
-// Ten thousand are drawn while nobody notices, and each can be opened.
+// The board renders 10,000 resources, and a click on a cell opens its resource.
 func TestTenThousand(t *testing.T) {
 	long.Only(t)
-	// Not beside the others: on a busy machine their common etcd would not answer them in time.
+	// Not parallel: on a busy machine, the shared etcd would respond too slowly for the other tests.
 	c, specs := newTestCluster(t), map[string]string{}
 	for i := range 12 {
 		c.start(drm.Options{ID: fmt.Sprintf("%s-%d", []string{"fra", "ams", "par"}[i%3], i/3+1), Zone: []string{"fra", "ams", "par"}[i%3], Environment: "production=red"})
@@ -149,9 +149,9 @@ func TestTenThousand(t *testing.T) {
 	})()`)
 	t.Logf("10,000 resources are drawn in %.0f ms", took)
 
-	// A cell says what it is, and leads there.
+	// A cell has a tooltip and links to its resource.
 	at := evaluate[[]float64](b, `(() => { const r = document.querySelector('.field canvas').getBoundingClientRect(); return [r.x + 30, r.y + 30]; })()`)
-	for tip := false; !tip; { // what moves meanwhile takes a tip away
+	for tip := false; !tip; { // a resource that moves meanwhile hides the tooltip
 		b.do(chromedp.MouseEvent(input.DispatchMouseEventTypeMouseMoved, at[0], at[1]))
 		tip = evaluate[bool](b, `!document.querySelector('#tip').hidden && document.querySelector('#tip').textContent.includes('/feed-')`)
 	}
@@ -160,7 +160,7 @@ func TestTenThousand(t *testing.T) {
 	b.waitForText("holds it, and keeps it")
 }
 
-// When the node that serves the page is gone, the page says so, and goes on at another.
+// When the serving node stops responding, the page shows a warning and fails over to another node.
 func TestServingNodeGone(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
