@@ -142,9 +142,9 @@ func ParseEnvironment(text string) (Environment, error) {
 	case text == "":
 		return Environment{}, nil
 	case name == "" || len(name) > maxNameLength:
-		return Environment{}, fmt.Errorf("environment is %q; write a name of at most %d letters and a colour, such as production=red", text, maxNameLength)
+		return Environment{}, fmt.Errorf("invalid environment %q: use a name of at most %d characters and a colour, such as production=red", text, maxNameLength)
 	case !slices.Contains(Colours, colour):
-		return Environment{}, fmt.Errorf("environment has the colour %q; there are %s", colour, strings.Join(Colours, ", "))
+		return Environment{}, fmt.Errorf("unknown environment colour %q: use one of %s", colour, strings.Join(Colours, ", "))
 	}
 	return Environment{name, colour}, nil
 }
